@@ -47,7 +47,7 @@ export async function startDemoSite(place: Place, signal: AbortSignal): Promise<
     const lines = [`The site ${NAMES[0]}:`, '', ...sites, '', 'Its backends:', '', ...behind]
     return { text: lines.join('\n'), stop }
   } catch (error) {
-    return { text: `The demo site is not in force: ${messageOf(error)}`, stop }
+    return { text: `The demo site is not active: ${messageOf(error)}`, stop }
   }
 }
 

@@ -380,7 +380,7 @@ export const settings = z.strictObject({
     .literal([true, false, 'basic'], { error: 'must be true, false or "basic"' })
     .default(false)
     .describe(
-      'Start with all openings closed; "init --secure" sets it. "basic", which a plain "init" sets, closes the worst ones. Without effect once the cluster has stored that, or "raft-nginx secure" has run.',
+      'Start with all insecure legacy permissions closed; "init --secure" sets it. "basic", which a plain "init" sets, closes the worst ones. Without effect once the cluster has stored that, or "raft-nginx secure" has run.',
     ),
   tree: tree.prefault({}).describe('Edges: gateways that follow the log and are no members.'),
   server: server.prefault({}).describe('The HTTP API of this agent.'),

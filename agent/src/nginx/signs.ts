@@ -91,7 +91,7 @@ export class Signs {
       renameSync(this.#directory, `${this.#directory}.${randomUUID()}`)
     } catch (error) {
       if (!existsSync(this.#directory)) return
-      const message = `delete ${this.#directory}: until then nginx takes this agent for down`
+      const message = `delete ${this.#directory}: until then nginx treats this agent as down`
       this.#options.logger.error({ err: error }, message)
     }
   }
@@ -117,7 +117,7 @@ export class Signs {
     } catch (error) {
       this.#delete()
       if (this.#retryAt === null)
-        logger.warn({ err: error }, 'cannot write the signs for nginx, so each write runs njs')
+        logger.warn({ err: error }, 'cannot write the heartbeat files for nginx, so each write runs njs')
       this.#retryAt = clock.now() + RETRY_MS
     }
   }

@@ -187,7 +187,7 @@ t.test('against an agent without guards, a command runs them itself', async t =>
     stderr: 'no gateway is in the group europe',
   })
   t.match(await old('redirect set /a /c'), { code: 1, stderr: 'Add --group europe to keep that' })
-  t.match(await old('deny add 192.0.2.7 --count-only'), { code: 1, stderr: 'is in force' })
+  t.match(await old('deny add 192.0.2.7 --count-only'), { code: 1, stderr: 'is active' })
   t.match(await old(`pool set api ${DEAD} --force`), { code: 0, stdout: 'changed pool api' })
 })
 

@@ -67,7 +67,7 @@ t.test('an edge is a whole gateway', async t => {
       t.equal((await cli('redirect add shop.example/old /new')).code, 0)
       const statuses = async () =>
         `${await Promise.all(['/', '/old'].map(path => served.status(`http://shop.example${path}`)))}`
-      await until('both are in force', async () =>
+      await until('both are active', async () =>
         /^200,30\d$/.test(await statuses().catch(() => '')),
       )
       await core.write({ last: 'before the crash' })

@@ -114,7 +114,7 @@ async function loseHost(t: Test, lost: SystemdHost, survivor: SystemdHost): Prom
   await visitDuring(addressOf(lost), lost.run(fromPage('sudo raft-nginx rejoin', token)))
   t.strictSame([...statuses], [200], 'the site was served all the time')
   await survivor.run('raft-nginx deny add 10.0.0.250')
-  await until('the ban is in force there', async () => (await visit(addressOf(lost))) === 403)
+  await until('the ban is active there', async () => (await visit(addressOf(lost))) === 403)
   await survivor.run('raft-nginx deny remove 10.0.0.250')
 }
 

@@ -14,11 +14,11 @@ import { limitedTokens } from './token-flows.ts'
 export async function rules(t: Test, { tab, open, shell }: Scene): Promise<void> {
   const node = await open('rules')
   await tab.sees('No rules yet')
-  t.equal(await tab.page.getByText('Index in force').count(), 0, 'quiet without rules')
+  t.equal(await tab.page.getByText('Active index').count(), 0, 'quiet without rules')
   await tab.inspect(t, 'empty')
   for (const line of await tab.page.locator('.empty code').allInnerTexts()) await shell(line)
   await tab.sees('scan', tab.row('203.0.113.0/24'))
-  await tab.sees('Index in force')
+  await tab.sees('Active index')
   await tab.sees('no compiler runs', tab.row(node.id))
   await tab.button('Turn off limit login').click()
   t.equal(await tab.confirm(/^off$/), 'raft-nginx rules off limit login')

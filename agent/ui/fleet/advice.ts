@@ -61,7 +61,7 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     manual: ['Troubleshooting', 'A member does not answer'],
   },
   RaftNginxRulesNotInForce: {
-    title: 'The newest rules are not in force on …',
+    title: 'The newest rules are not active on …',
     tone: 'bad',
     remedy:
       'Visitors of this gateway meet older rules, or none. Correct what the message names on that host, then run `raft-nginx rules compile`.',
@@ -102,7 +102,7 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     manual: ['Troubleshooting', 'Rules are not in force or not compiled'],
   },
   RaftNginxOpening: {
-    title: 'The cluster is open to more than it needs',
+    title: 'The cluster has insecure legacy permissions',
     tone: 'warn',
     remedy:
       'Run `sudo raft-nginx secure` on a voter, once every member runs release 1.2.0. With `--preview` it says what stops working. A node with `peer_insecure` needs `peer_tls` instead.',
@@ -119,7 +119,7 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     title: 'A change was withdrawn',
     tone: 'warn',
     remedy:
-      'The change is not in force. `raft-nginx rollout status` says why. Correct it, and make it again.',
+      'The change is not active. `raft-nginx rollout status` says why. Correct it, and submit it again.',
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxRolloutWaits: {

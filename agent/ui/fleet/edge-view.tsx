@@ -83,7 +83,7 @@ function stateOf({ status, seenAt }: EdgeDetail): Fact[] {
     ['Applied index', status.appliedIndex],
     ['Staleness', formatMs(status.stalenessMs)],
     ['nginx', status.nginx],
-    ['Rules', rules ? `${rules.state}; index ${rules.inForce ?? 'none'} is in force` : NONE],
+    ['Rules', rules ? `${rules.state}; index ${rules.inForce ?? 'none'} is active` : NONE],
     ['Compiler', rules?.compiler ?? NONE],
     ['Disk free', disk ? formatBytes(disk.freeBytes) : NONE],
   ]

@@ -13,6 +13,6 @@ export const FIGURES = {
   staleness: 'Staleness',
   disk: 'Disk free',
   version: 'Version',
-  inForce: 'Index in force',
+  inForce: 'Active index',
   compiled: 'Index compiled',
 } as const

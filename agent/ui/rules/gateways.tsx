@@ -53,7 +53,7 @@ export function Gateways(): JSX.Element | null {
     <Card title="Gateways">
       <Table columns={COLUMNS} rows={members} keyOf={({ id }) => id} />
       <p class="footnote">
-        With shared memory a change is in force at once, the live way. It is compiled, and costs
+        With shared memory a change is active at once. It becomes static configuration, and costs
         less, after the next reload. <code>raft-nginx rules compile</code> reloads now.
       </p>
     </Card>

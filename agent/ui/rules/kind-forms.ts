@@ -10,7 +10,7 @@ const PATTERN: FieldSpec = {
   ...ID,
   label: 'Pattern',
   placeholder: 'shop.example/docs/*',
-  hint: '/path, /prefix* or ~expression, with or without a host name in front.',
+  hint: '/path, /prefix* or ~regex, optionally after a host name.',
 }
 
 const ORDERED: readonly FieldSpec[] = [
@@ -166,7 +166,7 @@ export const RULE_FORMS: readonly KindForm[] = [
   PURGE_FORM,
   {
     kind: 'proxy',
-    about: 'Names the load balancers or the CDN whose word on the visitor counts.',
+    about: 'Names the load balancers or the CDN that are trusted to report the visitor\'s address.',
     words: 'proxy set',
     id: 'trusted',
     isLasting: true,

@@ -14,7 +14,7 @@ const TESTS: readonly (readonly [string, (t: Test) => Promise<void>, readonly Nj
   ['WebSockets and downloads go on', outages.longConnections, ['recent', 'old']],
   ['no change lapses across reloads', outages.changesUnderLoad, ['recent', 'old']],
   ['an agent returns with older data', outages.agentWithOlderData, ['recent', 'old']],
-  ['a change is in force within 2 s', outages.changesByReload, ['old']],
+  ['a change is active within 2 s', outages.changesByReload, ['old']],
   ['the sites of 1.1.0 take the compiled way', releasedSites, ['recent', 'old']],
 ]
 

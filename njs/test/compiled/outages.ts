@@ -189,7 +189,7 @@ export async function changesByReload(t: Test): Promise<void> {
     const workers = shop.gateway.workers()
     await shop.publish(edition)
     const isThere = async () => (await shop.observe('header', edition)) === String(edition)
-    await until('the change is in force', isThere, promisedMs(2_000))
+    await until('the change is active', isThere, promisedMs(2_000))
     await shop.gateway.untilNewest('inForce')
     t.strictSame(await shop.faults(edition), [])
     t.not(await shop.generation(), generation)

@@ -85,7 +85,7 @@ async function fullMemory(t: Test, { run, pipe, list, visit }: Sites): Promise<v
   t.strictSame(await list('header'), [], 'nothing is stored')
   const count = IS_LONG ? 21_000 : 325
   await run('header import - --source long', file(count))
-  t.ok((await visit(`shop/${count - 1}`)).headers['x-long'], 'what is accepted is in force')
+  t.ok((await visit(`shop/${count - 1}`)).headers['x-long'], 'what is accepted is active')
   await run('deny add 192.0.2.1\nrules check')
   t.equal((await visit('shop/', '192.0.2.1')).status, 403, 'a ban still fits')
   await run('header import - --source long --allow-empty')
@@ -98,7 +98,7 @@ async function replacements(t: Test, { pipe, visit }: Sites): Promise<void> {
     const words = ['deny', 'import', '-', '--source', 'feed', '--allow-removal']
     const { code, stderr } = await pipe(file, ...words)
     if (code !== 0) throw new Error(stderr)
-    t.equal((await visit('shop/', `${30 + (turn % 2)}.0.0.1`)).status, 403, 'in force at its end')
+    t.equal((await visit('shop/', `${30 + (turn % 2)}.0.0.1`)).status, 403, 'active at its end')
   }
   await replace(0)
   const statuses = new Set<number>()

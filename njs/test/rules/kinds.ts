@@ -67,7 +67,7 @@ async function sources(t: Test, { run, list, pipe }: Sites): Promise<void> {
   })
   t.match(await pipe('', 'deny', 'add', '192.0.2.1/32', '--dry-run'), {
     code: 1,
-    stderr: /is in force/,
+    stderr: /is active/,
   })
   t.strictSame(
     (await list('deny')).map(({ id, rule }) => [id, rule]),
@@ -135,11 +135,11 @@ async function redirects(t: Test, sites: Sites): Promise<void> {
   })
   for (const more of [[], ['--preview']]) {
     const refused = await sites.pipe('', 'redirect', 'set', '/reader', '/a.pdf', ...more)
-    t.match(refused, { code: 1, stderr: /in a circle/ })
+    t.match(refused, { code: 1, stderr: /a redirect loop/ })
   }
   t.match(await sites.pipe('/x,/y\n/y,/x\n', 'redirect', 'import', '-', '--check'), {
     code: 1,
-    stderr: /in a circle/,
+    stderr: /a redirect loop/,
   })
   t.equal((await sites.visit('shop/about')).status, 200, 'another host')
 }

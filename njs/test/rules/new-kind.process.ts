@@ -122,6 +122,6 @@ await withEdgeNginx('a new kind of rule', async t => {
   const file = join(copy.root, 'njs/test/rules/fleet.ts')
   const copied: { startFleet: typeof startFleet } = await import(pathToFileURL(file).href)
   const fleet = await copied.startFleet(t, { site })
-  await t.test('three files put it in force', t => inForce(t, fleet))
+  await t.test('three files activate it', t => inForce(t, fleet))
   await t.test('no status lets a request pass', t => failsClosed(t, copy, fleet))
 })

@@ -95,7 +95,7 @@ export function requireMembers({ failures, fleet }: Outcome): void {
   const hasMemory = fleet.gateways.some(({ node, rules }) => failing.has(node) && rules?.hasMemory)
   const title = hasMemory
     ? NOT_EVERYWHERE
-    : 'stored, but not in force where nginx has no shared memory:'
+    : 'stored, but not active where nginx has no shared memory:'
   throw unsettled(title, ...gatewayLines(failures))
 }
 

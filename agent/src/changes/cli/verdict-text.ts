@@ -22,8 +22,8 @@ export interface Counting extends Context {
   readonly onCount?: (count: Count) => void
 }
 
-export const NOT_EVERYWHERE = 'stored, but not in force everywhere:'
-export const NOT_ON_EVERY_GATEWAY = 'stored, but not in force on every gateway:'
+export const NOT_EVERYWHERE = 'stored, but not active everywhere:'
+export const NOT_ON_EVERY_GATEWAY = 'stored, but not active on every gateway:'
 
 /** Reports a change, and then confirms it. `--json` prints one object, so that waits for the count, also if the command fails. */
 export async function reportAndConfirm(

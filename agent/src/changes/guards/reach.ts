@@ -12,7 +12,7 @@ const COUNT_ONLY_GUARD: Guard = {
     changes.map(({ kind, id }) => ({
       reason: 'REPLACED_BY_COUNT_ONLY',
       subjects: [subjectOf({ kind, id })],
-      message: `the ${kind} rule ${id} is in force, and a count-only rule would replace it; if you mean that, first run "raft-nginx rules count-only ${kind} '${id}'"`,
+      message: `the ${kind} rule ${id} is active, and a count-only rule would replace it. If that is intended, first run "raft-nginx rules count-only ${kind} '${id}'"`,
     })),
 }
 

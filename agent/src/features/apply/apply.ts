@@ -184,6 +184,6 @@ function placeNotes({ owner, label }: Source, { owned, changes }: Plan): string[
   return owner.name === null
     ? [`${label} has no "name:", so it owns nothing, and a later run removes nothing`]
     : [
-        `the file is known as ${owner.name}. To apply it from another place too, give it a line "name: …" and apply it here once more`,
+        `the file is known as ${owner.name}. To apply it from another host or path too, give it a line "name: …" and apply it here once more`,
       ]
 }

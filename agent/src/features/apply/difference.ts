@@ -30,7 +30,7 @@ export function differenceOf(plan: Plan): Difference[] {
     const { section, id, action, wasEdited } = step
     if (action === 'none') return []
     const parts = partsOf(settingsOf(step, plan.before), settingsOf(step, plan.after), action)
-    if (moved.has(step)) parts.push('new place in the order')
+    if (moved.has(step)) parts.push('moved in the order of rules')
     // It only makes room for a new rule.
     if (action === 'change' && parts.length === 0 && section.isOrdered) return []
     const note = wasEdited ? ' (it was edited since this file wrote it)' : ''

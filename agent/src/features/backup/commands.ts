@@ -362,7 +362,7 @@ async function restore(context: Context, options: RestoreCommandOptions): Promis
     ...joinSteps(config, clusterId, open.includes('rejoin')),
     ...(open.length === 0
       ? []
-      : [`  run "raft-nginx secure": the backup leaves open ${open.join(', ')}`]),
+      : [`  run "raft-nginx secure": the backup has these insecure legacy permissions: ${open.join(', ')}`]),
     '  if you have turned tokens on or revoked some since the backup, do that again',
     '  if you have run "raft-nginx rotate" since the backup, run it again: the old keys of sites are back',
   ]

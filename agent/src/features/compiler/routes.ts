@@ -60,7 +60,7 @@ export const COMPILER_ROUTES: readonly RouteOf<{ readonly gateways: Gateways }>[
     name: 'rules-gateways',
     needsKeys: true,
     tag: 'cluster',
-    summary: 'The rules that are in force on each gateway, and those that are compiled.',
+    summary: 'The rules that are active on each gateway, and those that are compiled.',
     parameters: [
       query(
         'only',

@@ -44,7 +44,7 @@ export function addEnrolCommands(program: Command): void {
       'state machine; cannot be changed later (default: sqlite-kv)',
       parserOf(settings.shape.machine),
     )
-    .option('--secure', 'start with all openings closed: see "secure --help"')
+    .option('--secure', 'start without insecure legacy permissions: see "secure --help"')
     .option(
       '--from <backup>',
       'begin with the data of a backup: a directory, s3://BUCKET/PREFIX, or a file',

@@ -46,7 +46,7 @@ type Detail = readonly [alert: AlertName, holds: boolean, detail: string]
 
 function detailsOfRules(rules: GatewayReport): readonly Detail[] {
   const isBehind = rules.state === 'behind'
-  const indexes = `index ${rules.inForce ?? 'none'} is in force, ${rules.latest} is the newest`
+  const indexes = `index ${rules.inForce ?? 'none'} is active, but ${rules.latest} is the newest`
   return [
     ['RaftNginxRulesNotInForce', isBehind, obstacleOf(rules) || indexes],
     ['RaftNginxRulesNotCompiled', !isBehind && hasProblem(rules), rules.problem],

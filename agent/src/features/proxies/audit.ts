@@ -94,7 +94,7 @@ function conflicts(own: RealIp, server: Directive | null, rule: ProxyRule): Faul
   return [
     [
       isSameHeader(header?.args[0] ?? '', rule) ? undefined : header,
-      `keeps the fleet's trusted proxies, which use ${rule.header}, out of force`,
+      `overrides the fleet's trusted proxies, which use ${rule.header}`,
       'remove it and its set_real_ip_from lines, and run "raft-nginx rules compile"',
     ],
     [

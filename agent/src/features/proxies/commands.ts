@@ -27,7 +27,7 @@ type Options = ListOptions & {
 export function addProxyCommands(program: Command): void {
   const parent = program
     .command(kind)
-    .description('the load balancers or the CDN whose word on the visitor counts')
+    .description('trust load balancers or a CDN to report the visitor\'s address')
   const set = parent
     .command('set')
     .description('replace the trusted proxies, and wait until all gateways have reloaded')
@@ -54,7 +54,7 @@ export function addProxyCommands(program: Command): void {
   withListOptions(set)
     .addHelpText(
       'after',
-      '\nThe exit status is 3 unless the setting is in force on every gateway, except for edges that are off.',
+      '\nThe exit status is 3 unless the setting is active on every gateway, except for edges that are off.',
     )
     .examples(
       'raft-nginx proxy set 10.0.0.0/24',

@@ -28,7 +28,7 @@ export function problemsOf(all: readonly Rollout[], nowMs: number): RolloutProbl
     problems.push({ name: 'waiting', risk, remedy })
   }
   if (last?.state === 'withdrawn' && nowMs < (last.endedAt ?? 0) + WITHDRAWN_MS) {
-    const remedy = 'The change is not in force. Correct it, and make it again'
+    const remedy = 'The change is not active. Correct it, and submit it again'
     problems.push({ name: 'withdrawn', risk: `the leader ${withdrawalText(last)}`, remedy })
   }
   return problems

@@ -37,7 +37,7 @@ type Kinds = readonly RuleKind[]
 const FILE = 'JSON as "rules list --json" prints it; - is standard input'
 
 const MODES: readonly (readonly [names: string[], description: string, fields: object])[] = [
-  [['on'], 'put rules in force, after "off" or "count-only"', { off: null, dryRun: null }],
+  [['on'], 'activate rules again, after "off" or "count-only"', { off: null, dryRun: null }],
   [
     ['count-only', 'dry-run'],
     'let rules count their hits and change no response',

@@ -11,7 +11,7 @@ const problem = z.object({
 })
 
 export const ownOpenings = z.object({
-  closed: z.array(z.string()).describe('The openings that are closed on this node.'),
+  closed: z.array(z.string()).describe('The legacy permissions that are closed on this node.'),
   problems: z.array(problem).describe('What is open, and matters on this node.'),
 })
 
@@ -44,7 +44,7 @@ export const openingsChange = z.strictObject({
 })
 
 export const changedOpenings = z.object({
-  changed: z.array(z.string()).describe('The openings that were in the other state before.'),
+  changed: z.array(z.string()).describe('The legacy permissions that were in the other state before.'),
 })
 
 export type OpeningProblem = Json<typeof problem>

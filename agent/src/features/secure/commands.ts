@@ -21,29 +21,29 @@ const POLL_MS = 100
 const NAME = 'as in "secure list"'
 
 const EPILOGUE = `
-An opening is a right that programs written for an earlier release may rely on, and
-that an intruder could use. "status" names those that are open. "init --secure"
+Programs written for an earlier release may rely on a legacy permission, but
+an intruder could use it too. "status" names those that are open. "init --secure"
 starts a cluster with all of them closed.
 
-Exit status 0 means that the change is in force on every member that answers. The
+Exit status 0 means that the change is active on every member that answers. The
 others are named; they follow when they have caught up.`
 
 export function addSecureCommands(program: Command): void {
   const secure = program
     .command('secure')
-    .description('close all openings, for the whole cluster')
+    .description('close all insecure legacy permissions, for the whole cluster')
     .examples('sudo raft-nginx secure --preview     what would stop working', 'sudo raft-nginx secure').addHelpText('after', EPILOGUE)
     .writes(context => change(context, true, null))
-  secure.command('list').description('list the openings, and who can do what by each').reads(list)
+  secure.command('list').description('list the legacy permissions, and what each one allows').reads(list)
   secure
     .command('close')
-    .description('close only these openings')
+    .description('close only these legacy permissions')
     .argument('<name...>', NAME)
     .suggests(OPENING_NAMES)
     .writes((context, names: string[]) => change(context, true, names))
   secure
     .command('open')
-    .description('open these again, for a program that relies on them')
+    .description('reopen these legacy permissions, for a program that needs them')
     .argument('<name...>', NAME)
     .suggests(OPENING_NAMES)
     .writes((context, names: string[]) => change(context, false, names))
@@ -62,7 +62,7 @@ export function problemsText(problems: readonly OpeningProblem[]): string[] {
   return [...new Set(problems.map(({ remedy }) => remedy))].flatMap(remedy => [
     ...problems
       .filter(problem => problem.remedy === remedy)
-      .map(({ name, risk }) => `problem: ${name} is open. ${risk}`),
+      .map(({ name, risk }) => `problem: the legacy permission ${name} is open. ${risk}`),
     `  ${remedy}`,
   ])
 }
@@ -99,7 +99,7 @@ async function change(
   const names = given ?? known
   const unknown = names.find(name => !known.includes(name))
   if (unknown !== undefined)
-    throw failure(`there is no opening ${JSON.stringify(unknown)}; these are: ${known.join(', ')}`)
+    throw failure(`there is no legacy permission ${JSON.stringify(unknown)}; the known ones are: ${known.join(', ')}`)
   if (before.obstacle !== null) throw failure(before.obstacle)
   const changing = before.openings.filter(one => names.includes(one.name) && one.closed !== closed)
   const lines = changing.map(({ name, applies, instead, risk }) => {
@@ -122,15 +122,15 @@ async function change(
   const silent = idsOf(({ openings }) => openings === null)
   const summary = [
     ...lines,
-    `in force on: ${inForce.join(', ') || 'no member yet'}`,
+    `active on: ${inForce.join(', ') || 'no member yet'}`,
     ...after.members
       .filter(({ id }) => silent.includes(id))
-      .map(({ id, failure }) => `${id} does not answer (${failure}); it follows when it is back`),
+      .map(({ id, failure }) => `${id} does not answer (${failure}); it gets the change when it is back`),
     ...(closed ? notesOf(after) : []),
   ]
   reportChange(context, { summary, json: { changed, inForce, behind, silent } })
   const left = [
-    ...behind.map(id => `stored, but not in force on ${id}, which lags: see "raft-nginx status"`),
+    ...behind.map(id => `stored, but not active on ${id}, which is behind: see "raft-nginx status"`),
     ...problemsText(given === null ? unclosable(after) : []),
   ]
   if (left.length > 0) throw new CommandError(EXIT.unsettled, left.join('\n'), null)

@@ -20,7 +20,7 @@ export const SECURE = {
     if (ledger.startsSecure) storeSettingAsLeader(agent, openings)
     return openings
   },
-  off: refuse(503, 'NOT_SERVING', 'this agent knows no openings'),
+  off: refuse(503, 'NOT_SERVING', 'this agent does not manage legacy permissions'),
   replyFor: error =>
     error instanceof LedgerRefused ? refuse(409, 'BAD_CHANGE', error.message) : null,
   status: {
@@ -30,7 +30,7 @@ export const SECURE = {
   },
   metrics(openings, into) {
     const open = openings.problems().map(({ name }) => name)
-    const help = '1 while this opening is open, and matters on this node.'
+    const help = '1 while this insecure legacy permission is open and affects this node.'
     into.gauges(
       { name: 'opening_open', help, labels: ['name'] },
       [...new Set([...OPENING_NAMES, ...open])].map(name => [

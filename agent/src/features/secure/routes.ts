@@ -19,7 +19,7 @@ const ON_REPLICA = refuse(
 const LOCKED_OUT = refuse(
   403,
   'NOT_AN_OPERATOR',
-  'you are no named operator of this host, so closing the openings would lock you out. Use sudo; to go on without it, first run: sudo raft-nginx operators add "$USER"',
+  'you are not a named operator of this host, so closing the legacy permissions would lock you out. Use sudo, or first run: sudo raft-nginx operators add "$USER"',
 )
 
 /** Whoever may close the openings may also open them again. */
@@ -36,7 +36,7 @@ export const OPENING_ROUTES: readonly RouteOf<Openings>[] = [
     ...FOR_MONITORS,
     name: 'openings',
     tag: 'cluster',
-    summary: 'The openings, and which of them each member has closed.',
+    summary: 'The insecure legacy permissions, and which of them each member has closed.',
     reply: { description: 'As this node knows them.', schema: clusterOpenings },
     examples: [{ name: 'a new cluster', status: 200 }],
     async handle(openings, request) {
@@ -53,23 +53,23 @@ export const OPENING_ROUTES: readonly RouteOf<Openings>[] = [
     name: 'openings',
     on: 'leader',
     tag: 'cluster',
-    summary: 'Close openings for the whole cluster, or open them again.',
+    summary: 'Close legacy permissions for the whole cluster, or open them again.',
     guard: (_openings, request) => checkCaller(request),
     body: { schema: openingsChange },
     reply: {
-      description: 'Stored. It is in force on a member when that has applied the log entry.',
+      description: 'Stored. It is active on each member that has applied the log entry.',
       schema: changedOpenings,
     },
     responses: {
       403: { description: 'The caller would be no operator afterwards.' },
-      404: { description: 'No opening has this name.' },
+      404: { description: 'No legacy permission has this name.' },
       409: { description: 'A member may run a release before 1.2.0.' },
     },
     examples: [{ name: 'an unknown name', body: { closed: true, names: ['door'] }, status: 404 }],
     async handle(openings, { head, body: { closed, names = OPENING_NAMES } }) {
       const known = OPENING_NAMES.filter(name => names.includes(name))
       if (known.length < new Set(names).size) {
-        return refuse(404, 'NOT_FOUND', `the openings are: ${OPENING_NAMES.join(', ')}`)
+        return refuse(404, 'NOT_FOUND', `there is no such legacy permission; the known ones are: ${OPENING_NAMES.join(', ')}`)
       }
       const obstacle = await openings.obstacle(head.token)
       if (obstacle !== null) return refuse(409, 'BAD_CHANGE', obstacle)

@@ -249,6 +249,6 @@ function circleWarnings(
     .filter(word => own.includes(word.replace(/\*\d+$/, '')))
     .map(
       word =>
-        `${word} is where the gateway itself serves sites, so requests may go in a circle: name the application's port`,
+        `${word} is where the gateway itself serves sites, so requests may loop: name the application's port`,
     )
 }

@@ -57,6 +57,6 @@ export function reasonLines(groups: readonly NodesBehind[]): string[] {
 
 /** @param total the gateways that the change concerns, members and edges */
 export function activeLines(total: number, groups: readonly NodesBehind[]): string[] {
-  const title = `in force on ${thousands(total - countNodes(groups))} of ${thousands(total)}`
+  const title = `active on ${thousands(total - countNodes(groups))} of ${thousands(total)}`
   return [title, ...reasonLines(groups).map(line => `  ${line}`)]
 }

@@ -20,7 +20,7 @@ export const gatewayReport = z
     state: z
       .string()
       .describe(
-        'none: there are no rules, so `problem` does no harm. stored: no nginx of this member applies them. compiled, live: the newest rules are in force, that way. changing: a change is on its way. behind: it has not arrived for seconds.',
+        'none: there are no rules, so `problem` does no harm. stored: no nginx of this member applies them. compiled, live: the newest rules are active, as static configuration or from shared memory. changing: a change is being applied. behind: it has not arrived for seconds.',
       ),
     fitted: z.int().min(0).optional().describe(FITTED),
     labels: z.record(z.string(), z.string()).optional().describe('Missing if it has none.'),

@@ -34,7 +34,7 @@ function leadersParts(object: ChangedObject): string[] {
   const isMoved = partsOf(object, name => name === 'order').length > 0
   const others = partsOf(object, name => name === 'applied' || name === 'site')
   return [
-    ...(isMoved ? ['new place in the order'] : []),
+    ...(isMoved ? ['moved in the order of rules'] : []),
     ...others.filter(part => !part.startsWith('applied.digest')),
   ]
 }

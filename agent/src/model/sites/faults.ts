@@ -88,7 +88,7 @@ function ofTarget(location: SpecLocation): Candidate[] {
   const { check } = location
   const protocol = protocolOf(location) ?? 'http'
   return [
-    [second, second && `requests go to one place, and ${first} is given too`],
+    [second, second && `cannot be combined with ${first}: give only one target`],
     [
       'serverTls',
       location.serverTls && !protocol.endsWith('s') && 'needs the protocol https or grpcs',

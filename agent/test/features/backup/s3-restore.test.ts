@@ -92,7 +92,7 @@ t.test('only a log file with wrong content is a reason for --at', async t => {
   mock.faultOf = ({ key }) => (key === name ? { status: 403, code: 'AccessDenied' } : null)
   const refused = await verify(mock)
   t.equal(refused.code, 1)
-  t.match(refused.stderr, /403 AccessDenied.*\nRemove the cause/)
+  t.match(refused.stderr, /403 AccessDenied.*\nFix this error/)
   t.notMatch(refused.stderr, '--at')
   mock.faultOf = () => null
   mock.files.set(name, mock.files.get(name)?.subarray(0, 300) ?? DATA)

@@ -67,7 +67,7 @@ t.test('an edge that was off during a rotation and a change of its labels catche
   t.not(await serialAt(eu, 'eu.internal'), before)
   t.match(await cli(nodes, 'gateway', 'label', 'node2', 'region=eu'), {
     code: 3,
-    stderr: 'stored, but only in force on 0 of 1',
+    stderr: 'stored, but only active on 0 of 1',
   })
   await succeed(nodes, 'gateway', 'label', 'node1', 'region=us')
   await restart(us)
@@ -89,7 +89,7 @@ t.test('config sync waits for edges, but not for one that is off', async t => {
     return cli(nodes, 'config-sync', 'push', directory, '--wait', ...options)
   }
   const mapOf = (value: number) => `map $host $pushed { default ${value}; }\n`
-  t.match(await push(mapOf(1)), { code: 0, stdout: /in force on 2 of 3\n {2}node2: off/ })
+  t.match(await push(mapOf(1)), { code: 0, stdout: /active on 2 of 3\n {2}node2: off/ })
   t.match(readFileSync(join(eu.prefix, 'raft-structure/http.d/a.conf'), 'utf8'), mapOf(1))
   t.same(readdirSync(join(eu.prefix, 'raft-structure/certs')), [
     'all.internal.key',

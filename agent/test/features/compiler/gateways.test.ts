@@ -77,7 +77,7 @@ t.test('commands do not wait for an nginx that is stopped', async t => {
   )
 })
 
-t.test('the files stay in force when the compiler stops', async t => {
+t.test('the files stay active when the compiler stops', async t => {
   const reporter = new Reporter()
   reporter.report(factsOf({ ...SETTLED, hasMemory: false }), 0)
   t.equal(

@@ -119,7 +119,7 @@ async function automaticReloads(t: Test): Promise<void> {
     t.match(await cli(line), { code: 0, stderr: /^$/ }, line)
     const holds = async () => (await visit(cluster, '/old')).every(found => found === status)
     if (HAS_MEMORY) await until('memory has the change', holds)
-    else t.ok(await holds(), 'exit status 0 means in force')
+    else t.ok(await holds(), 'exit status 0 means active')
   }
   t.match(await cli('rules compile'), { code: 0 }, 'with a token, and without TLS')
 }

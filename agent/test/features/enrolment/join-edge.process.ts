@@ -168,7 +168,7 @@ t.test('many hosts join at once, and get no more than the uses', async t => {
   t.equal(results.filter(text => /used up/.test(text)).length, 5)
   t.match(await listed(id), { usesLeft: 0, joined: { length: uses } })
   // The voters have no nginx, and no edge runs.
-  const isNowhere = { code: 3, stderr: /in force on 0 of/ }
+  const isNowhere = { code: 3, stderr: /active on 0 of/ }
   t.match(await gw1.ask('rollback', '--to', String(number)), isNowhere)
   const labelled = (await edges(gw2)).filter((it: { labels: object }) => 'region' in it.labels)
   t.equal(labelled.length, uses, 'a rollback leaves the labels')

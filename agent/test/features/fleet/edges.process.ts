@@ -32,9 +32,9 @@ t.test('what operators see of edges', { timeout: TIMEOUT_MS }, async t => {
   await says('status', /2 edges: 2 well/)
   await says('status node5', /state +well.*node0 > node5/s)
   await says('status', /^node5 is an edge, fed by node0.*^node0 +leader/ms, one)
-  await says('group set eu region=eu', /in force on 2 of 2/)
-  await says('deny add 192.0.2.1', /in force on 3 of 3/)
-  await says(`site set shop.example --no-tls --to ${server} --group eu`, /in force on 2 of 2 in eu/)
+  await says('group set eu region=eu', /active on 2 of 2/)
+  await says('deny add 192.0.2.1', /active on 3 of 3/)
+  await says(`site set shop.example --no-tls --to ${server} --group eu`, /active on 2 of 2 in eu/)
   await says('explain http://shop.example/ --gateway node6', /on node6.*served/s)
 
   const staged = '--group eu --staged --stage-time 1 --stage-probe http://shop.example/'
@@ -47,21 +47,21 @@ t.test('what operators see of edges', { timeout: TIMEOUT_MS }, async t => {
   await says('status', /1 well, 1 off.*^off: node6/ms)
   t.match(await cli('deny add 192.0.2.2'), {
     code: 0,
-    stdout: /in force on 2 of 3\n {2}node6: off/,
+    stdout: /active on 2 of 3\n {2}node6: off/,
   })
   const [change] = /^\d+/m.exec((await cli('log')).stdout) ?? []
-  t.match(await cli(`undo ${change}`), { code: 0, stdout: 'in force on 2 of 3' })
-  t.match(await cli('gateway label node5 tier=a'), { code: 0, stdout: 'in force on 1 of 1' })
+  t.match(await cli(`undo ${change}`), { code: 0, stdout: 'active on 2 of 3' })
+  t.match(await cli('gateway label node5 tier=a'), { code: 0, stdout: 'active on 1 of 1' })
   const labelled = await cli('gateway label node6 tier=b --json')
-  t.equal(labelled.code, 3, 'in force nowhere')
+  t.equal(labelled.code, 3, 'active nowhere')
   t.match(JSON.parse(labelled.stdout).inForce, { count: 0, of: 1, lacking: [{ nodes: ['node6'] }] })
   t.match(await cli(`site set shop.example www.shop.example`), {
     code: 0,
-    stdout: 'in force on 1 of 2 in eu; off: node6',
+    stdout: 'active on 1 of 2 in eu; off: node6',
   })
   t.match(await cli('site remove shop.example --yes'), {
     code: 0,
-    stdout: /in force on 1 of 2\n {2}node6: off/,
+    stdout: /active on 1 of 2\n {2}node6: off/,
   })
 
   await kill(voter)

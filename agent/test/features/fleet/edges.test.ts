@@ -58,7 +58,7 @@ t.test(
       }
     }
     t.equal(edges.length, 5, 'equal reports are one')
-    const lines = ['in force on 498 of 500', `  e017, e204: ${EDGE_OFFLINE.message}`]
+    const lines = ['active on 498 of 500', `  e017, e204: ${EDGE_OFFLINE.message}`]
     t.strictSame(said({ versions: [{ group: 'eu' }] }), { lines, waits: false, fails: false })
     t.match(said({ versions: [{ group: 'eu' }] }, POLICIES.withdrawal), {
       waits: false,
@@ -66,15 +66,15 @@ t.test(
     })
     t.match(said({ versions: [{ group: 'eu' }] }, POLICIES.rulesInFiles), { fails: false })
     t.match(said({ versions: [], nodes: new Set(['e017', 'e204']) }), {
-      lines: ['in force on 0 of 2'],
+      lines: ['active on 0 of 2'],
       fails: true,
     })
     t.match(said({ versions: [{}] }), {
-      lines: ['in force on 996 of 1,000', 'e601: it has not received', `e600: ${STOPPED}`, 'e017'],
+      lines: ['active on 996 of 1,000', 'e601: it has not received', `e600: ${STOPPED}`, 'e017'],
       waits: true,
       fails: true,
     })
-    t.strictSame(said({ versions: [], nodes: new Set(['e001']) }).lines, ['in force on 1 of 1'])
+    t.strictSame(said({ versions: [], nodes: new Set(['e001']) }).lines, ['active on 1 of 1'])
   },
 )
 
@@ -117,10 +117,10 @@ t.test('edges that are off count against a site only if no gateway serves it', a
   )
   t.strictSame(excusedSites(sites, new Set()), [sites[1]], 'apply has not changed it')
   t.strictSame(excusedSites(sites, new Set(['e017'])), [])
-  t.strictSame(excusedSites(sites.slice(1, 2), new Set()), [], 'the file is in force nowhere')
+  t.strictSame(excusedSites(sites.slice(1, 2), new Set()), [], 'the file is active nowhere')
   t.doesNotThrow(() => requireActive(sites.slice(0, 1)))
-  t.throws(() => requireActive(sites.slice(1, 2)), /in force on 0 of 1/)
-  t.throws(() => requireActive(sites.slice(2)), /in force on 1 of 3/)
+  t.throws(() => requireActive(sites.slice(1, 2)), /active on 0 of 1/)
+  t.throws(() => requireActive(sites.slice(2)), /active on 1 of 3/)
 })
 
 t.test('status shows groups and outliers', async t => {

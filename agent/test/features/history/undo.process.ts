@@ -33,7 +33,7 @@ const statuses = (path: string) =>
   Promise.all([follower, other].map(node => new Served(node).status(`http://a.example${path}`)))
 
 t.test(
-  'the author survives the hop to the leader, and a rollback is in force when it ends',
+  'the author survives the hop to the leader, and a rollback is active when it ends',
   async t => {
     await does(`site set a.example --to ${server} --no-tls -m first`)
     const first = await newest()
@@ -78,7 +78,7 @@ t.test('the next leader undoes an import, and each journal has one line for it',
   await endServer(agentServer(leader), GRACE_MS)
   // The stopped gateway does not confirm it.
   await does(`undo ${number}`).catch(() => '')
-  await until('it is in force', async () => `${await statuses('/old/7')}` === '200,200')
+  await until('it is active', async () => `${await statuses('/old/7')}` === '200,200')
   for (const { agentLog } of [leader, follower, other])
     t.equal(readFileSync(agentLog, 'utf8').split(`change ${number} by `).length, 2)
 })

@@ -88,7 +88,7 @@ t.test('a saved dump shows whether a compiler has repeated the lines', async t =
   t.strictSame(found(compiled('x-user')), [])
 })
 
-t.test('a change of the repeated lines is in force only after a reload', async t => {
+t.test('a change of the repeated lines is active only after a reload', async t => {
   const keyOf = (lines: string): string | undefined => {
     const surroundings = surroundingsOf(nginxOf(`server { ${lines} location / { ${POOL} } }`))
     return new RuleFiles(RULE_KINDS).render({ index: 1, agentSocket: null, surroundings }).reloadKey

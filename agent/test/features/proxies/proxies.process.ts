@@ -140,7 +140,7 @@ t.test('one setting gives rules the address and the URL of the visitor', async t
   )
 
   write('set_real_ip_from 127.0.0.4;\nreal_ip_header X-Forwarded-For; real_ip_recursive on;')
-  const conflict = /site.conf:2: "real_ip_header X-Forwarded-For" keeps the fleet's/
+  const conflict = /site.conf:2: "real_ip_header X-Forwarded-For" overrides the fleet's/
   t.match(await cli('rules check'), { code: 1, stderr: conflict })
   await gateway.compile()
   t.match(await see(BALANCER, '/', secure), `${BALANCER} http `, 'not with their header')
@@ -191,7 +191,7 @@ t.test('one setting gives rules the address and the URL of the visitor', async t
 t.test('with automatic reloads; and ACME challenges pass, but nothing else does', async t => {
   const { gateway, cli, see } = await startSite(t, 'auto')
   t.match(await cli(`proxy set ${BALANCER} --scheme CF-Visitor`), { code: 0 })
-  t.match(await see(BALANCER, '/', from(VISITOR)), `${VISITOR} http `, 'in force at once')
+  t.match(await see(BALANCER, '/', from(VISITOR)), `${VISITOR} http `, 'active at once')
   t.match(await see(BALANCER, '/', { 'cf-visitor': '{"scheme":"https"}' }), ' https ')
   const rules = [
     [403, { kind: 'deny', id: VISITOR, rule: {} }],

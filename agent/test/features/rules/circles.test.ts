@@ -67,16 +67,16 @@ t.test(
       ['/a /x/../a'],
       ['a.example/a/* https://a.example/a/b/$1'],
     ]) {
-      t.match(new Leader().write(circle), 'in a circle', circle.join())
+      t.match(new Leader().write(circle), 'a redirect loop', circle.join())
       for (const last of circle) {
         const leader = new Leader()
         t.equal(leader.write(circle.filter(line => line !== last)), '')
-        t.match(leader.write([last]), 'in a circle', `${last} after ${circle}`)
+        t.match(leader.write([last]), 'a redirect loop', `${last} after ${circle}`)
       }
     }
     t.equal(
       new Leader().write(['/winter /sale', '/sale /winter']),
-      'redirect "/sale": visitors would be redirected in a circle, /winter → /sale → /winter; change or remove /winter first',
+      'redirect "/sale": this would create a redirect loop, /winter → /sale → /winter; change or remove /winter first',
     )
   },
 )
@@ -107,8 +107,8 @@ t.test('a circle is refused when a rule begins to act or an exception ends', asy
     leader.write(['/b/page /end', '/b/* /a/$1', '/a/page /b/page', '/end /b/page dryRun']),
     '',
   )
-  t.match(leader.write(['/end /b/page']), 'in a circle')
-  t.match(leader.write(['/b/page']), 'in a circle')
+  t.match(leader.write(['/end /b/page']), 'a redirect loop')
+  t.match(leader.write(['/b/page']), 'a redirect loop')
   t.equal(leader.write(['/b/page', '/a/page']), '')
 })
 
@@ -118,7 +118,7 @@ t.test('a stored circle blocks no write', async t => {
   leader.store('/b', '/a')
   for (const line of ['/c /d', '/e /a', '/x/* /$1', '/a /b dropQuery', '/a'])
     t.equal(leader.write([line]), '', line)
-  t.match(leader.write(['/a /b']), 'in a circle')
+  t.match(leader.write(['/a /b']), 'a redirect loop')
 })
 
 t.test('a rule is not hidden by another spelling of its pattern', async t => {
@@ -149,14 +149,14 @@ t.test('expressions that begin alike are counted across writes', async t => {
 })
 
 t.test('an expression for the bounded matcher is followed too', async t => {
-  t.match(new Leader().write(['~^/a(/\\w+/?)+$ /b', '/b /a/x']), 'in a circle')
+  t.match(new Leader().write(['~^/a(/\\w+/?)+$ /b', '/b /a/x']), 'a redirect loop')
 })
 
 t.test('a long chain is followed once', async t => {
   const length = sized(1_000, 20_000)
   const chain = Array.from({ length }, (_, at) => `/p${at} /p${at + 1}`)
-  t.match(new Leader().write([...chain, `/p${length} /p0`]), 'in a circle')
+  t.match(new Leader().write([...chain, `/p${length} /p0`]), 'a redirect loop')
   const leader = new Leader()
   t.equal(leader.write(chain.reverse()), '')
-  t.match(leader.write([`/p${length} /p0`]), 'in a circle')
+  t.match(leader.write([`/p${length} /p0`]), 'a redirect loop')
 })

@@ -103,7 +103,7 @@ server { rewrite ^ https://new.example permanent; }`,
   'ours, with a circle': {
     file: '/a,/b\n/c,/d\n/d,/c',
     rules: '/a 301 /b\n/c 301 /d',
-    says: [/line 3: .*circle/],
+    says: [/line 3: .*redirect loop/],
   },
   Shopify: { file: 'Redirect from,Redirect to\n/a,/b', rules: '/a 301 /b' },
   Wix: { file: 'Old URL,New URL\n/a,https://b.example/c', rules: '/a 301 https://b.example/c' },

@@ -88,7 +88,7 @@ t.test('an expression is indexed only by text that every match has', async t => 
   t.strictSame(Object.keys(starts).map(literalStart), Object.values(starts))
 })
 
-t.test('a stored rule that cannot be read leaves the others in force', async t => {
+t.test('a stored rule that cannot be read leaves the others active', async t => {
   const rules = new RuleSet(RULE_KINDS)
   const stored = {
     'deny/192.0.2.1': '{',

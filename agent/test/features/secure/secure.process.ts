@@ -75,7 +75,7 @@ t.test('init --secure is closed from the first response, and so are hosts that j
     t.strictSame(await start(host), OPENING_NAMES)
   }
   t.strictSame(await problemsOn(second), [])
-  t.match(await second.ask('secure'), { code: 0, stdout: /^unchanged.*\nin force on: a, b, c\n/ })
+  t.match(await second.ask('secure'), { code: 0, stdout: /^unchanged.*\nactive on: a, b, c\n/ })
 })
 
 t.test('what is opened again is a problem everywhere, and stays open over a restart', async t => {
@@ -94,7 +94,7 @@ t.test('what is opened again is a problem everywhere, and stays open over a rest
   const status = await third.ask('status')
   t.match(status, {
     code: 0,
-    stdout: new RegExp(`\nproblem: ${OPENING} is open.*\n.*nginx secure`),
+    stdout: new RegExp(`\nproblem: the legacy permission ${OPENING} is open.*\n.*nginx secure`),
   })
   t.equal((await problemsOn(third)).length, 1, 'once for all members')
   t.match((await third.ask('secure', 'list')).stdout, new RegExp(`${OPENING} +OPEN`))
@@ -132,7 +132,7 @@ t.test('a restore keeps what was closed, and names the rest', async t => {
     const env = { RAFT_NGINX_RAFT_DIR: first.places.data }
     const restored = JSON.parse((await run([...args, '--json'], { env })).stdout)
     t.strictSame(restored.open, open)
-    t.equal(restored.summary.join().includes(`leaves open ${OPENING}`), !secure)
+    t.equal(restored.summary.join().includes(`insecure legacy permissions: ${OPENING}`), !secure)
     t.strictSame(
       await start(first),
       OPENING_NAMES.filter(name => secure || name !== OPENING),

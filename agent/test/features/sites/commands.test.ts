@@ -222,7 +222,7 @@ longTest('mistakes name their option or field, and change nothing', async t => {
     'taken.example --to :1': "is not this site's own",
     'one.example:8080 --to :1': 'must have no port',
     'one.example --pool nope': '--pool nope: there is no pool nope',
-    'one.example --to :1 --redirect /a': 'requests go to one place',
+    'one.example --to :1 --redirect /a': 'give only one target',
     'one.example --redirect https://www.one.example': 'leads back to itself',
     'one.example --path /a --to http://127.0.0.1:1/b':
       '--path /a --to: "http://127.0.0.1:1/b" must be only',

@@ -63,7 +63,7 @@ t.test('a member stays only if it cannot have applied what the survivor lacks', 
   const three = configurationOf({ ...roles, c: 'voter' })
   t.strictSame(plan([two], {}), [true, 'r'])
   t.strictSame(plan([three], {}), [false])
-  t.strictSame(plan([two, three], {}), [false], 'the third voter may be in force elsewhere')
+  t.strictSame(plan([two, three], {}), [false], 'the third voter may be active elsewhere')
   t.strictSame(plan([three], { r: { applied: { index: 10, term: 1 } } }), [false, 'r'])
   t.strictSame(plan([three], { r: { applied: { index: 11, term: 1 } } }), [false])
   t.strictSame(plan([two], { r: { applied: { index: 11, term: 1 } } }), [false], 'a disk set back')

@@ -165,7 +165,7 @@ async function replayOf(context: Context, request: RecoveryRequest, wish: Wish):
 }
 
 function storageFailure({ message, isTransient }: StorageError): CommandError {
-  if (!isTransient) return failure(`${message}\nRemove the cause, and run this command again`)
+  if (!isTransient) return failure(`${message}\nFix this error, then run the command again`)
   const advice = 'The storage is unavailable. Run the same command again when it responds'
   return new CommandError(EXIT.unsettled, `${message}\n${advice}`, null)
 }

@@ -61,7 +61,7 @@ const schedule = z.object({
 
 export const fullBackup = z
   .object({
-    path: z.string().describe('Within the place.'),
+    path: z.string().describe('Withat the destination.'),
     bytes: z.number(),
     timeMs: z.number(),
     index: z.number().describe('The last log entry in it.'),
@@ -77,13 +77,13 @@ export const ownBackups = z.object({
 export const backupsStatus = ownBackups
   .extend({
     schedule: schedule.nullable().describe('Null: there is none.'),
-    series: z.string().nullable().describe("This cluster's folder in the place."),
+    series: z.string().nullable().describe("This cluster's folder at the destination."),
     node: z.string().describe('The member that makes the backups: the leader.'),
     nowMs: z.number(),
     last: fullBackup.nullable().describe('The newest full backup that was verified.'),
     isBusy: z.boolean().describe('A full backup is under way, or about to begin.'),
-    shippedIndex: z.number().nullable().describe('The log is in the place up to this entry.'),
-    unshippedMs: z.number().describe('Age of the oldest change that is not in the place; 0: none.'),
+    shippedIndex: z.number().nullable().describe('The log is at the destination up to this entry.'),
+    unshippedMs: z.number().describe('Age of the oldest change that is not at the destination; 0: none.'),
   })
   .meta({ id: 'Backups' })
 

@@ -59,7 +59,7 @@ export function addScheduleCommands(program: Command): Command {
     .option('--recipient <age1…>', 'encrypt for your own key of "age-keygen"', parseRecipient)
   addPlaceOptions(set).examples('(umask 077; raft-nginx backups set /var/backups/raft-nginx/nas >> recovery.key)', 'raft-nginx backups set s3://backups/edge --s3-endpoint https://s3.example.com --s3-credentials s3.env', 'raft-nginx backups set --every 1h --keep 30d').addHelpText('after', SET_EPILOGUE).writes(setSchedule).refuseEmptyArguments()
   group.command('status').description(STATUS).reads(status)
-  group.command('list').description("list this cluster's full backups in the place").reads(list)
+  group.command('list').description("list this cluster's full backups at the destination").reads(list)
   group
     .command('now')
     .description('make a full backup now, and wait until it is verified')
@@ -131,7 +131,7 @@ function requestOf(
 ): ScheduleRequest {
   const { every, keep, newKey, recipient, s3Credentials, s3Endpoint, s3Region } = options
   if (text === undefined && (s3Credentials ?? s3Endpoint ?? s3Region) !== undefined) {
-    throw usageError('with the options --s3-…, name the place too: s3://BUCKET/PREFIX')
+    throw usageError('with the options --s3-…, also give the destination: s3://BUCKET/PREFIX')
   }
   const access = text === undefined ? null : accessOf(text, options, context.env)
   if (access?.place.kind === 'directory' && !text?.startsWith('/')) {
@@ -157,7 +157,7 @@ async function setSchedule(
   const request = requestOf(context, text, options)
   const before = await fetchStatus(context)
   const place = request.place ?? before.schedule?.place
-  if (place === undefined) throw usageError('name the place: a directory, or s3://BUCKET/PREFIX')
+  if (place === undefined) throw usageError('give the destination: a directory, or s3://BUCKET/PREFIX')
   const needsKey = !request.recipient && (before.schedule === null || request.newKey === true)
   if (context.preview) {
     const usual = { everyMs: EVERY_MS.usual, keepMs: KEEP_MS.usual, ...before.schedule }
@@ -165,7 +165,7 @@ async function setSchedule(
     const summary = [
       `${did(context, 'set')} backups to ${placeText(place)}: ${scheduleText({ everyMs, keepMs })}`,
       ...(needsKey ? [`${did(context, 'create')} a recovery key`] : []),
-      'a preview does not try the place',
+      'a preview does not test the destination',
     ]
     return reportChange(context, { summary, json: { place, everyMs, keepMs } })
   }

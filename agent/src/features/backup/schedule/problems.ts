@@ -22,7 +22,7 @@ export function problemsOf({ schedule, series, failures, node, nowMs }: Facts): 
     retention: `${node} cannot delete old backups in ${place}`,
   }
   const remedy =
-    'Remove the cause, or change the place with "raft-nginx backups set". The leader keeps trying.'
+    'Fix the storage error, or choose another destination with "raft-nginx backups set". The leader keeps trying.'
   const found = [...failures].map(
     ([name, why]): BackupProblem => ({ name, risk: `${risks[name]}: ${why}`, remedy }),
   )

@@ -64,7 +64,7 @@ export const BACKUP_SCHEDULE: Feature<Scheduler, Needs> = {
       ...ON_LEADER,
       name: 'backups-schedule',
       summary:
-        'Set the schedule of backups, once the voters have proved that they can use the place.',
+        'Set the schedule of backups, once the voters have proved that they can use the destination.',
       body: { schema: scheduleRequest },
       reply: { description: 'Stored. The first backup follows.', schema: scheduleChanged },
       examples: [{ name: 'too often', body: { everyMs: 1000 }, status: 400 }],
@@ -80,7 +80,7 @@ export const BACKUP_SCHEDULE: Feature<Scheduler, Needs> = {
     route(`GET ${FULL_PATH}`, {
       ...ON_LEADER,
       name: 'backups-full',
-      summary: "List this cluster's full backups in the place.",
+      summary: "List this cluster's full backups at the destination.",
       reply: { description: 'As the storage lists them.', schema: fullBackups },
       examples: [{ name: 'there is no schedule', status: 409 }],
       async handle(scheduler) {
@@ -110,7 +110,7 @@ export const BACKUP_SCHEDULE: Feature<Scheduler, Needs> = {
       ...FOR_ADMINS,
       name: 'backups-probe',
       tag: 'cluster',
-      summary: 'For the leader: try a place for backups from this member.',
+      summary: 'For the leader: test a destination for backups from this member.',
       body: { schema: probeRequest },
       reply: { description: 'It has tried.', schema: probeReply },
       examples: [{ name: 'no place', body: {}, status: 400 }],

@@ -80,7 +80,7 @@ async function merged(
   const { everyMs = before?.everyMs ?? EVERY_MS.usual, keepMs = before?.keepMs ?? KEEP_MS.usual } =
     request
   if (place === undefined || recipient === undefined) {
-    return refuse(400, 'BAD_BODY', 'the first schedule needs a place and a recipient')
+    return refuse(400, 'BAD_BODY', 'the first schedule needs a destination and a recipient')
   }
   if (before !== null && recipient !== before.recipient && !newKey) {
     const detail = `backups are encrypted for ${before.recipient}; to change that, add --new-key`

@@ -27,7 +27,7 @@ export function checkReloaded(list: CertificateList): void {
   if (result === 'active') return
   const reloads = failures.filter(({ reason }) => reason !== 'change-pending')
   const lines = reloads.length > 0 ? gatewayLines(reloads) : reasonLines(failures)
-  throw unsettled('the change is stored, but not in force on every gateway', ...lines)
+  throw unsettled('the change is stored, but not active on every gateway', ...lines)
 }
 
 /** Only of the gateways that need a reload, or are about to get a certificate. */

@@ -57,7 +57,7 @@ interface InitOutcome extends NodeOutcome {
 }
 
 const NOT_SECURE =
-  'without --secure the cluster has openings of release 1.1.0. To close them: sudo raft-nginx secure'
+  'without --secure the cluster keeps the insecure legacy permissions of release 1.1.0. To close them: sudo raft-nginx secure'
 const CONFIG_SYNC = 'the cluster uses config sync: add --structure to each join'
 /** A guess would either show private keys to clients, or run as root what clients have written. */
 const UNKNOWN_CONFIG_SYNC =
@@ -211,7 +211,7 @@ function repeat(host: Host, config: Config, options: InitOptions): Promise<NodeO
   }
   if (options.secure && config.secure !== true) {
     throw failure(
-      `the cluster ${config.clusterName} was started without --secure. To close its openings: sudo raft-nginx secure`,
+      `the cluster ${config.clusterName} was started without --secure. To close its insecure legacy permissions: sudo raft-nginx secure`,
     )
   }
   // A node that cannot make a token is refused before anything changes.

@@ -41,7 +41,7 @@ export function detailLines(edge: EdgeDetail): string[] {
     ['state', findings.map(({ trouble }) => TROUBLES[trouble]).join(', ') || 'well'],
     ['labels', labelText(labels) || '-'],
     ['groups', groups.join(' ') || '-'],
-    ['place', path.length > 0 ? place : 'not in the tree'],
+    ['path', path.length > 0 ? place : 'not in the tree'],
     ['feeds', address === null ? 'nobody; it opens no port' : `${feeds}; at ${address}`],
     ['joined', new Date(edge.joinedAt).toISOString()],
     ...(status ? stateRows(status) : [['last seen', seenText(edge.seenAt)]]),
@@ -58,7 +58,7 @@ function seenText(seenAt: number | null): string {
 function stateRows(status: NonNullable<EdgeDetail['status']>): string[][] {
   const { version, appliedIndex, stalenessMs, nginx, rules, structure } = status
   const age = stalenessMs === null ? 'of unknown age' : `at most ${Math.ceil(stalenessMs)} ms old`
-  const indexes = rules && `newest ${rules.latest ?? '-'}, in force ${rules.inForce ?? '-'}`
+  const indexes = rules && `newest ${rules.latest ?? '-'}, active ${rules.inForce ?? '-'}`
   return [
     ['version', version],
     ['data', `index ${appliedIndex}, ${age}`],

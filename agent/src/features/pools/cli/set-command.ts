@@ -39,7 +39,7 @@ export function withPoolOptions(command: Command): Command {
   return command
     .option(...BACKUP_OPTION)
     .option('--empty', 'list no server: all register themselves')
-    .option('--balance <way>', BALANCE_WORDS, parseBalance)
+    .option('--balance <method>', BALANCE_WORDS, parseBalance)
     .option(
       '--slow-start <duration>',
       'a server that is new or back reaches its weight in this time',

@@ -224,6 +224,6 @@ function refusalOf(searched: string, circle: readonly Hop[], changes: Changes): 
       : `change or remove ${others.slice(0, HOPS_SHOWN).join(', ')} first`
   return [
     id,
-    `visitors would be redirected in a circle, ${way}${isClosed ? '' : ' → …'}; ${advice}`,
+    `this would create a redirect loop, ${way}${isClosed ? '' : ' → …'}; ${advice}`,
   ]
 }

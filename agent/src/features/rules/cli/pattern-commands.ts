@@ -29,7 +29,7 @@ import { patternPlaceholder } from '../placeholders.ts'
 import type { PatternFile } from './pattern-files.ts'
 
 const PATTERN =
-  "/path, '/prefix*' or '~expression', each with or without a host name, or scheme, host and port, in front"
+  "/path, '/prefix*' or '~regex'; a host name, or scheme://host:port, may precede each"
 
 interface Options extends ImportOptions {
   readonly first?: boolean

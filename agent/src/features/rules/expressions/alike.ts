@@ -52,7 +52,7 @@ export class AlikeExpressions<Rule> implements Reviewer<Rule> {
         continue
       return [
         added,
-        `each request for ${start}… would try over ${ALIKE_EXPRESSIONS_MAX} expressions. Begin them with ^ and more plain text`,
+        `each request for ${start}… would try over ${ALIKE_EXPRESSIONS_MAX} regular expressions. Begin them with ^ and more plain text`,
       ]
     }
     return null

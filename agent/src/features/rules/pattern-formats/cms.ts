@@ -153,7 +153,7 @@ export const RETOUR = tableFormat({
     const base = { status: statusOf(row.text('status')), ignoreCase: true, dropQuery: true, rank }
     if (!isRegex)
       return [{ ...base, from: literal(rooted(row.text('from'))), to: rooted(row.text('to')) }]
-    if (isWhole) throw new Error('an expression for the full URL is not supported; match the path')
+    if (isWhole) throw new Error('a regular expression for the full URL is not supported; match the path')
     const { source, to } = replacing(fromPcre(row.text('from')), withOurCaptures(row.text('to')))
     // Its expressions see the query, so a last capture takes it along.
     return byExpression('', source, {

@@ -199,7 +199,7 @@ export const HUBSPOT = tableFormat({
       return isFree ? withEitherSlash(redirect) : [redirect]
     }
     if (query !== '')
-      throw new Error('a pattern with a query is not supported; write an expression')
+      throw new Error('a pattern with a query is not supported; write a regular expression')
     const { source, names } = templateOf(
       isFree ? path.replace(/(?<=.)\/$/, '') : path,
       /[:*][\w-]+/g,

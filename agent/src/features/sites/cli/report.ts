@@ -18,7 +18,7 @@ export function partLines(site: SiteStatus, isPreview = false): string[] {
     words => `; ${words} ${namesBehind(behind.filter(each => behindWords(each) === words))}`,
   )
   const share = gateways.hasEdges
-    ? `in force on ${shareText(gateways)}`
+    ? `active on ${shareText(gateways)}`
     : `${shareText(gateways)} ${verb}`
   const rows = [
     ...pools.map(pool => [

@@ -150,6 +150,6 @@ function failureLines(gateways: SiteGateways): string[] {
 }
 
 function notActive(lines: readonly string[]): CommandError {
-  const title = 'stored, but not in force everywhere; the cluster keeps trying:'
+  const title = 'stored, but not active everywhere; the cluster keeps trying:'
   return unsettled(title, ...firstLines(lines))
 }
