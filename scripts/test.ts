@@ -92,7 +92,7 @@ async function main(): Promise<number> {
   const wishes = { ...values, only: values.only ?? null, parts }
   const stages = await planOf(wishes)
   if (stages.length === 0) {
-    console.error(`test: no test fits "${process.argv.slice(2).join(' ')}"`)
+    console.error(`test: no test matches "${process.argv.slice(2).join(' ')}"`)
     console.log(new Report().summary(0))
     return 1
   }

@@ -163,7 +163,7 @@ function Closed({ view }: { readonly view: View }): JSX.Element {
       <Heading title={view.title} />
       <div class="card">
         <Empty
-          title="This token does not open this view"
+          title="This token has no permission for this view"
           commands={['raft-nginx acl add --name page --role monitor --rule =read']}
         >
           The view needs a token with {needs}.

@@ -72,7 +72,7 @@ class CommandSender extends Sender {
   override async send(request: SentRequest): ReturnType<Sender['send']> {
     assert(
       this.#mayWrite || request.method === 'GET',
-      'a preview, or a command that reads, sends no write',
+      'a preview or a read-only command must not send a write',
     )
     if (request.method === 'GET') return super.send(request)
     return super.send({ ...request, headers: { ...this.#writeHeaders, ...request.headers } })

@@ -96,7 +96,7 @@ export function findContext({ contexts }: SavedContexts, name: string): SavedCon
   const known = contexts.map(each => each.name).join(', ')
   const advice = known
     ? `there are: ${known}`
-    : 'each user has their own, so leave out sudo if it is yours. See "raft-nginx context --help"'
+    : 'contexts are saved for each user, so run this without sudo to use your own. See "raft-nginx context --help"'
   throw failure(`there is no context ${JSON.stringify(name)}; ${advice}`)
 }
 
@@ -108,7 +108,7 @@ export async function changeContexts(
   const named = contextFileOf(env)
   if (named === null) throw failure('contexts need HOME or XDG_CONFIG_HOME, as an absolute path')
   if (isSudoCallers(named, env))
-    throw failure(`${named} is yours, and sudo would take it from you: run this without sudo`)
+    throw failure(`${named} belongs to you, and with sudo it would belong to root: run this without sudo`)
   try {
     await mkdir(dirname(named), { recursive: true, mode: 0o700 })
     const file = await realpath(named).catch(() => named)

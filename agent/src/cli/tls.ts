@@ -53,7 +53,7 @@ export function parseClusterCa(text: string, source: string): string[] {
     const pems =
       decodeAsciiText(readFileSync(text)).replace(/\r\n?/g, '\n').match(CERTIFICATE) ?? []
     const authorities = pems.map(pem => new X509Certificate(pem)).filter(({ ca }) => ca)
-    if (authorities.length === 0) throw new Error(`${text} has no CA's certificate in PEM format`)
+    if (authorities.length === 0) throw new Error(`${text} contains no CA certificate in PEM format`)
     return authorities.map(pinOf)
   } catch (error) {
     throw usageError(
@@ -114,6 +114,6 @@ function voterProblem(
   }
   // Splitting is safe: Node escapes a comma inside a name.
   if (!own.subjectAltName?.split(', ').includes(`URI:${VOTER_URI}`))
-    return "it is not a voter with the CA's key, so nothing was sent: a read replica must not learn a token. Connect to a voter, at the port of its address (8185)"
+    return "it is not a voter with the CA's key, so nothing was sent: tokens are never sent to a read replica. Connect to a voter, at the port of its address (8185)"
   return Date.parse(ca.validTo) < Date.now() ? `the cluster's CA expired on ${ca.validTo}` : null
 }

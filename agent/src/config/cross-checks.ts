@@ -146,7 +146,7 @@ function peerFaults(settings: Partial<Settings>): readonly Fault[] {
   const listened = address ?? bind
   if (isLoopback(parseHostPort(listened)?.host ?? '')) return []
   const path = address === undefined ? ['nodes', own, 'raft_bind'] : ['transport', 'address']
-  const problem = `is ${show(listened)}, which other hosts can reach, and agents do not authenticate each other: set peer_tls (certificates, made by \`raft-nginx tls init\`) or peer_secret_file (a shared secret); on a network that only agents can reach, peer_insecure: true will do`
+  const problem = `is ${show(listened)}, which other hosts can reach, and agents do not authenticate each other: set peer_tls (certificates, made by \`raft-nginx tls init\`) or peer_secret_file (a shared secret); on a network that only agents can reach, peer_insecure: true is enough`
   return [{ path, problem }]
 }
 
@@ -154,7 +154,7 @@ function peerFaults(settings: Partial<Settings>): readonly Fault[] {
 function edgeFaults(settings: Partial<Settings>): readonly Fault[] {
   const { tree, nodes = [] } = settings
   if (tree?.voters === undefined) {
-    const problem = 'is false, which only an edge can be told; this node is a member'
+    const problem = 'can be false only on an edge, and this node is a member'
     return tree?.writes === false ? [{ path: ['tree', 'writes'], problem }] : []
   }
   const problem = 'is for members, and tree.voters makes this node an edge: remove it'

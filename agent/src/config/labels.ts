@@ -27,7 +27,7 @@ export function parseLabels(words: readonly string[]): z.output<typeof LABELS> {
     const [, name = '', value = ''] = /^([^=]*)=(.*)$/.exec(word) ?? []
     if (!LABEL_WORD.test(name) || !LABEL_WORD.test(value))
       throw new Error(
-        `${JSON.stringify(word)} is no label: write NAME=VALUE, each 1 to 63 letters, digits, dots, dashes or underscores, such as region=eu`,
+        `${JSON.stringify(word)} is not a label: write NAME=VALUE, each 1 to 63 letters, digits, dots, dashes or underscores, such as region=eu`,
       )
     if ((labels.get(name) ?? value) !== value) throw new Error(`the label ${name} has two values`)
     labels.set(name, value)

@@ -23,7 +23,7 @@ export function checkNginx(host: Host): void {
   const version = /nginx\/(\d+)\.(\d+)/.exec(text)
   if (!ok || version === null)
     throw new Error(
-      `${host.nginx} is missing or is not nginx: install nginx, or name it with --nginx FILE. A host that shall only vote joins with --without-nginx`,
+      `${host.nginx} is missing or is not nginx: install nginx, or name it with --nginx FILE. A host that should only vote joins with --without-nginx`,
     )
   const [, major = '0', minor = '0'] = version
   if (Number(major) === 1 && Number(minor) < 22)

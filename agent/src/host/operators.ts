@@ -40,7 +40,7 @@ export function addOperatorCommands(program: Command): void {
   command('add <user...>', 'make users operators of this host, at once')
     .writes(add)
     .examples('sudo raft-nginx operators add ann backup')
-  command('remove <user...>', 'take that right away, at once')
+  command('remove <user...>', 'remove users from the operators of this host, at once')
     .writes(remove)
     .examples('sudo raft-nginx operators remove ann')
   command('list', 'show the named operators of this host')
@@ -93,7 +93,7 @@ async function remove(context: Context, given: string[], options: Options): Prom
   }
   const unknown = given.find((name, at) => users[at] === null && !namesIn(text).includes(name))
   if (unknown !== undefined)
-    throw failure(`${JSON.stringify(unknown)} is neither a user nor named; nothing was changed`)
+    throw failure(`${JSON.stringify(unknown)} is neither a user nor a named operator; nothing was changed`)
   const note = users.some(user => user?.canLogIn) ? `\n${LOGIN_USERS}` : ''
   await write(context, options, kept.join('\n'), `not named any more: ${given.join(', ')}${note}`)
 }

@@ -271,7 +271,7 @@ async function completeSettings(
   nodeHost: string,
 ): Promise<HostSettings> {
   if (given.serverName !== undefined && given.site === undefined)
-    throw new Error('--server-name chooses a server in the file of --site, which is missing')
+    throw new Error('--server-name needs --site: it chooses a server in that file')
   const installed = currentSettings(host)
   const listen =
     given.listen ??

@@ -140,7 +140,7 @@ export function checkOperator(
   const detail =
     user === 'untold'
       ? `${what} needs a token: without /proc/net/tcp the agent cannot tell the users of this host apart`
-      : `${what} needs a token or an operator, and the user ${user.name} is none on this host. Use sudo, or run: sudo raft-nginx operators add ${shellWord(user.name)}`
+      : `${what} needs a token or an operator, and the user ${user.name} is not an operator on this host. Use sudo, or run: sudo raft-nginx operators add ${shellWord(user.name)}`
   return refuse(403, 'NOT_AN_OPERATOR', detail)
 }
 

@@ -269,7 +269,7 @@ const LONG_REPLY_BYTES = 64 * 1024
 const NO_REPLY_MEMORY = refuse(
   503,
   'OVERLOADED',
-  'answers that other clients have not read yet fill the memory. Try again',
+  'response buffers are full because of slow clients. Try again',
 )
 
 /** Whether there is memory for the reply until its client has read it. A write has taken effect, so its reply is sent anyway. */

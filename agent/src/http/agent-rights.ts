@@ -104,7 +104,7 @@ export function checkEdge(api: Api, request: Exchange): Refusal | null {
   // A route that needs no permission, such as the first token's, relies on its sender being an operator.
   const isUnchecked = !isRead && endpoint.permission === 'open' && rights.role !== 'admin'
   if (rights.accessor !== null && !isUnchecked) return null
-  const detail = `${edge} is an edge, which may not ask for this. Run the command on a voter, or give it a token in RAFT_NGINX_TOKEN`
+  const detail = `${edge} is an edge, which may not make this request. Run the command on a voter, or give it a token in RAFT_NGINX_TOKEN`
   return refuse(403, 'EDGE', detail)
 }
 
@@ -121,7 +121,7 @@ function checkReplica(api: Api, host: Host, request: Exchange): Refusal | 'grant
   if (head.token !== null) return null
   if (name === 'join' || name === 'certificates-store-key') return 'granted'
   if (isOwnRemoval(host, request)) return 'granted'
-  const detail = `${host.proof.node} is a read replica, which may not ask for this. Run the command on a voter, or give it a token in RAFT_NGINX_TOKEN`
+  const detail = `${host.proof.node} is a read replica, which may not make this request. Run the command on a voter, or give it a token in RAFT_NGINX_TOKEN`
   return refuse(403, 'READ_REPLICA', detail)
 }
 

@@ -156,7 +156,7 @@ type ReadFailure = 'too-large' | 'no-memory' | 'aborted'
 function bodyOf(bytes: Buffer | ReadFailure, bytesMax: number): Buffer | Refusal {
   if (bytes === 'too-large') return tooLarge(bytesMax)
   if (bytes === 'no-memory') {
-    const detail = 'the bodies of other requests fill the memory; nothing was changed. Try again'
+    const detail = 'request buffers are full; nothing was changed. Try again'
     return refuse(503, 'OVERLOADED', detail)
   }
   if (bytes === 'aborted') {

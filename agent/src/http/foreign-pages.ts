@@ -99,6 +99,6 @@ function foreignPage(origin: string | null): Refusal {
 }
 
 function unknownHost(host: string): Refusal {
-  const detail = `browsers cannot use the name ${quote(host)}, since it might be a stranger's (DNS rebinding); if it is yours, add it to the setting server.allowed_hosts`
+  const detail = `browsers cannot use the name ${quote(host)}, because of the risk of DNS rebinding; if the name is yours, add it to the setting server.allowed_hosts`
   return refuse(403, 'UNKNOWN_HOST', detail)
 }

@@ -39,7 +39,7 @@ const OLDER_LEADER = refuse(
 export const READ_ONLY = refuse(
   403,
   'READ_ONLY',
-  'this edge takes no writes, because its setting tree.writes is false; nothing was changed. Send the request to another gateway',
+  'this edge accepts no writes, because its setting tree.writes is false; nothing was changed. Send the request to another gateway',
 )
 
 /**

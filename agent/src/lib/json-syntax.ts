@@ -105,7 +105,7 @@ class JsonScanner {
     this.#match(STRING_START)
     const next = this.#text[this.offset] ?? '\n'
     if (next === '\\') {
-      return new JsonSyntaxError('not an escape of JSON; a backslash itself is written as \\\\')
+      return new JsonSyntaxError('not a valid JSON escape; a backslash itself is written as \\\\')
     }
     if (next === '\t') return new JsonSyntaxError('a string cannot contain a tab; write it as \\t')
     if (next !== '\n' && next !== '\r') {

@@ -59,7 +59,7 @@ function createTlsConnector(config: Config, { logger, clock }: Shared): TlsConne
     try {
       connector.replaceCredentials(readCredentials(files, owner))
       const expires = expiryOf(connector.credentials)
-      logger.info({ peers: files.kind, expires }, 'SIGHUP: read again the credentials for peers')
+      logger.info({ peers: files.kind, expires }, 'SIGHUP: reloaded the credentials for peers')
       warn()
     } catch (error) {
       const message = `SIGHUP: the credentials for peers stay as they were: ${errorMessage(error)}`

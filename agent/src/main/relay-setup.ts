@@ -60,7 +60,7 @@ export function prepareRelay(settings: RelaySettings, logger: Logger): PreparedR
       if (peers === null) return
       try {
         connector?.replaceCredentials(readCredentials(peers, owner))
-        logger.info({}, 'read again the credentials for peers')
+        logger.info({}, 'reloaded the credentials for peers')
       } catch (error) {
         logger.error({}, `the credentials for peers stay as they were: ${messageOf(error)}`)
       }

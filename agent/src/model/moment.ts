@@ -21,7 +21,7 @@ export function parseMoment(typed: string, nowMs: number): number {
   const text = typed.trim().toLowerCase().replace(/\s+/g, ' ')
   const ms = text === 'now' ? nowMs : (onCalendar(text, nowMs) ?? nowMs - agoMs(text))
   if (Number.isNaN(new Date(ms).getTime()))
-    throw new Error(`${JSON.stringify(typed)} is no time; write it like ${MOMENT_EXAMPLES}`)
+    throw new Error(`${JSON.stringify(typed)} is not a time; write it like ${MOMENT_EXAMPLES}`)
   if (ms <= nowMs + SKEW_MS) return Math.floor(ms)
   const hint = /^\d\d?:/.test(text) ? `; did you mean "yesterday ${text}"?` : ''
   throw new Error(`${typed} is in the future: here it is ${momentText(nowMs)}${hint}`)

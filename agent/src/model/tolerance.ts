@@ -45,8 +45,8 @@ function withoutMajority(silent: readonly string[]): string {
 
 function withoutSpare(voters: number, missing: readonly string[]): string {
   if (voters === 1)
-    return `This is the only voter. Add two: run ${TOKEN} for each, and the line that it prints on the new host.`
+    return `This is the only voter. Add two: run ${TOKEN} for each, then run the command that it prints on the new host.`
   if (voters === 2)
-    return `If either voter fails, ${STOPS}. Add a third on any small machine: run ${TOKEN} here, and there the line that it prints, with --without-nginx.`
+    return `If either voter fails, ${STOPS}. Add a third on any small machine: run ${TOKEN} here, then run the command that it prints on that machine, with --without-nginx.`
   return `If one more voter fails, ${STOPS}. Bring back ${missing.join(', ')}; a voter that is lost for good needs "raft-nginx members remove" and a new host.`
 }

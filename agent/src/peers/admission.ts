@@ -50,7 +50,7 @@ export class MemoryPeerIdentities implements PeerIdentities {
   }
 
   mismatchReason(peer: NodeId, incarnation: string): string {
-    return `${peer} was known as another process (incarnation now ${incarnation}). It kept its votes and log in memory and lost them, so it may not vote. Remove it from the cluster and let it join again, or stop all nodes to start an empty cluster.`
+    return `${peer} has restarted (incarnation now ${incarnation}). It kept its votes and log in memory and lost them, so it may not vote. Remove it from the cluster and let it join again, or stop all nodes to start an empty cluster.`
   }
 }
 

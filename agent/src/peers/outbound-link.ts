@@ -232,7 +232,7 @@ export class OutboundLink {
     // The peer answers whatever it receives, so a ping is not needed while other bytes are waiting to be sent.
     if (connection.unsentBytes === 0) connection.write(PING_FRAME)
     if (connection.hasOldKeys && this.#context.clock.now() >= this.#renewKeysAt) {
-      this.#renew('its TLS keys have been used for long')
+      this.#renew('its TLS keys are due for renewal')
     }
   }
 

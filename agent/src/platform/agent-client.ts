@@ -263,7 +263,7 @@ export async function leaveCluster(options: LeaveOptions): Promise<void> {
     for (const address of agents) {
       const failure = await requestRemoval(options, address)
       if (failure === null) return
-      if (failure !== lastFailure) log.warn({}, `not let go yet: ${failure}`)
+      if (failure !== lastFailure) log.warn({}, `not removed yet: ${failure}`)
       lastFailure = failure
     }
     await new Promise<void>(resolve => clock.after(retryMs, resolve))

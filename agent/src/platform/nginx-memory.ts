@@ -28,7 +28,7 @@ const REFUSED_RETRY_MS = 10_000
 const STOPPED = 'the agent is stopping'
 const REFUSALS: Readonly<Record<number, string>> = {
   404: 'the configuration of nginx is from an older version: run "sudo raft-nginx host refresh", or render it again and reload nginx',
-  409: 'nginx was restarted, and is being filled again',
+  409: 'nginx was restarted, and its shared memory is being filled again',
   507: "nginx's memory is full",
 }
 

@@ -51,7 +51,7 @@ export const OPENINGS = {
   'join-tokens-without-role': {
     risk: 'A join token without a role is valid: whoever has it can join any number of hosts as voters, and gets the key of the CA.',
     instead:
-      'Such tokens end, and a plain "join-token" admits one voter. Use "join-token --voter" or "--replica", with --uses.',
+      'Such tokens become invalid, and a plain "join-token" admits one voter. Use "join-token --voter" or "--replica", with --uses.',
     applies: (_config, ledger) => hasTokenWithoutRole(ledger, Date.now()),
   },
   'login-users': {

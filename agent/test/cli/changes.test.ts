@@ -69,7 +69,7 @@ t.test('changes of rules and pools say what they were', async t => {
     ['deny set 192.0.2.1/32', 'added deny 192.0.2.1: refused with 403'],
     [
       'deny add 192.0.2.1 --source ban --for 10m',
-      'unchanged: deny 192.0.2.1, whose stored rule lasts at least as long',
+      'unchanged: deny 192.0.2.1, because the stored rule lasts at least as long',
     ],
     ['deny remove 192.0.2.1 --source ban', 'unchanged: no rule needs a change'],
     ['maintenance on shop.example', 'added maintenance shop.example: closed with 503'],
@@ -89,7 +89,7 @@ t.test('changes of rules and pools say what they were', async t => {
     ['pool drain shop 127.0.0.1:1', 'unchanged: pool shop'],
     [
       'pool remove shop 127.0.0.1:1',
-      "removed 127.0.0.1:1 from pool shop; 1 of 1 server takes requests\nto get it back: raft-nginx pool set shop 127.0.0.1:1 '127.0.0.1:2*3' && raft-nginx pool drain shop 127.0.0.1:1",
+      "removed 127.0.0.1:1 from pool shop; 1 of 1 server takes requests\nto undo this: raft-nginx pool set shop 127.0.0.1:1 '127.0.0.1:2*3' && raft-nginx pool drain shop 127.0.0.1:1",
     ],
   ] as const) {
     t.match(
@@ -157,7 +157,7 @@ t.test('a promotion names the canary and the pool, and nothing else', async t =>
   t.match((await cli('pool remove next')).stderr, 'first run "raft-nginx canary remove shop"')
   t.equal(
     (await cli('canary remove shop --promote')).stdout,
-    'removed canary shop: to next: 5 %\nchanged pool shop: 127.0.0.1:1 → 127.0.0.1:2\nto get it back: raft-nginx pool set shop 127.0.0.1:1\n',
+    'removed canary shop: to next: 5 %\nchanged pool shop: 127.0.0.1:1 → 127.0.0.1:2\nto undo this: raft-nginx pool set shop 127.0.0.1:1\n',
   )
 })
 

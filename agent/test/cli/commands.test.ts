@@ -129,7 +129,7 @@ t.test(
     )
     const unmet = await put(['a', 'x', '--cas', '9'])
     t.equal(unmet.code, 1)
-    t.match(unmet.stderr, 'has another modify index than --cas')
+    t.match(unmet.stderr, 'has a modify index that differs from --cas')
   },
 )
 

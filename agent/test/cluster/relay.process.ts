@@ -108,7 +108,7 @@ longTest(
 
     writeFileSync(join(cluster.place.directory, 'peer-secret'), randomBytes(33).toString('base64'))
     signalProcess(agentPid(later), 'SIGHUP')
-    await until('node1 has the secret', has(later.agentLog, 'read again'))
+    await until('node1 has the secret', has(later.agentLog, 'reloaded the credentials'))
     await until('node1 answers', async () => (await gateway.read('a')) === '1')
     const impatient = { path: '/key/a', headers: { Prefer: 'wait=0' } }
     t.equal((await gateway.ask({ ...impatient, method: 'DELETE' })).status, 503, 'nobody leads')

@@ -35,7 +35,7 @@ t.test('a JSON syntax error is reported with line and column', async t => {
       '{"a": "b\u0007"}',
       '1:9: a string cannot contain this character; write it as an escape like \\u0001, found an invisible character (U+0007)',
     ],
-    ['{"a": "C:\\data"}', '1:10: not an escape of JSON; a backslash itself is written as \\\\'],
+    ['{"a": "C:\\data"}', '1:10: not a valid JSON escape; a backslash itself is written as \\\\'],
     ["{'a': 1}", "1:2: expected a key in double quotes, found ' (U+0027)"],
     ['{}\0', '1:3: text after the end of the JSON, found an invisible character (U+0000)'],
     ['{"a": [1, 2', '1:12: expected , or ]'],

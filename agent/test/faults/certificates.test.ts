@@ -52,7 +52,7 @@ t.test('the CA is replaced in steps, and no agent is refused at any of them', as
 })
 
 /** Behaves like an agent at SIGHUP. */
-const LISTENER = `process.on('SIGHUP', () => console.log('SIGHUP: read again'));
+const LISTENER = `process.on('SIGHUP', () => console.log('SIGHUP: reloaded the credentials'));
 process.send('listens'); setInterval(() => undefined, 1000)`
 
 async function startListener(t: Test, node: NodePlace): Promise<void> {
@@ -83,6 +83,6 @@ t.test('a node that is about to be added reads its certificates again too', asyn
   const fault = await rotate(targets as unknown as FaultTargets)
   await fault?.heal()
   for (const node of [member, guest]) {
-    t.match(readFileSync(node.agentLog, 'utf8'), 'SIGHUP: read again', node.id)
+    t.match(readFileSync(node.agentLog, 'utf8'), 'SIGHUP: reloaded the credentials', node.id)
   }
 })

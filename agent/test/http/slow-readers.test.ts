@@ -39,7 +39,7 @@ for (const { way, ...how } of WAYS) {
     await until('both answers are in memory', async () => (await heldBytes(harness)) > 30 * MIB)
     const refused = await request(tcp, ALL, { headers: ['X-Raft-Min-Index: 0'] })
     t.equal(refused.status, 503)
-    t.match(refused.body, /answers that other clients have not read yet fill the memory/)
+    t.match(refused.body, /response buffers are full because of slow clients/)
     t.equal((await request(tcp, 'GET /key/a')).status, 200, 'short answers need no memory')
     for (const socket of sockets) socket.destroy()
     await until(

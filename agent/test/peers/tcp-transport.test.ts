@@ -311,7 +311,7 @@ t.test('in a cluster that keeps everything in memory, a restarted node is refuse
   const identities = new MemoryPeerIdentities()
   t.equal(await identities.verify(node1, 'a'), null)
   t.equal(await identities.verify(node1, 'a'), null)
-  t.match(await identities.verify(node1, 'b'), /node1 was known as another process/)
+  t.match(await identities.verify(node1, 'b'), /node1 has restarted/)
 })
 
 t.test('a peer is not accepted before its incarnation could be recorded', async t => {

@@ -111,7 +111,7 @@ function runner(args: readonly string[], imports: readonly string[] = []) {
 t.test('a pattern that fits nothing ends with status 1 and the usual last line', async t => {
   t.match(runner(['--only', 'sideways']), {
     status: 1,
-    stderr: /no test fits "--only sideways"/,
+    stderr: /no test matches "--only sideways"/,
     stdout: /\n0 passed, 0 failed\n$/,
   })
 })

@@ -24,7 +24,7 @@ export async function files(t: Test, scene: SiteScene): Promise<void> {
   await tab.page.getByLabel('YAML or JSON, from a file').setInputFiles(file)
   await tab.sees('2 new, 0 unchanged')
   await shell('raft-nginx redirect add /a /theirs')
-  await tab.confirm('the difference is another one')
+  await tab.confirm('the planned changes are out of date')
   await tab.button('Show the difference').press('Enter')
   await tab.sees('~ redirect /a: to /theirs → /b')
   await tab.inspect(t, 'apply-difference')

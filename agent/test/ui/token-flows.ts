@@ -77,7 +77,7 @@ export async function limitedTokens(
   await signIn('reader', { rules: [{ prefix: 'app/', access: 'read' }] })
   t.strictSame(await tabs(), ['Keys'])
   t.strictSame(await changing('keys?key=app/colour', 'green'), [])
-  t.strictSame(await changing('fleet', 'does not open this view'), [])
+  t.strictSame(await changing('fleet', 'has no permission for this view'), [])
   await tab.button('Sign out').click()
 
   const accessor = await signIn('deploy', { allow: ['site:shop.example'] })

@@ -36,14 +36,14 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     title: 'In quarantine: …',
     tone: 'bad',
     remedy:
-      "It has other data than the majority, so it has stopped answering reads, does not lead, and has emptied nginx's memory. It still votes and keeps the log. Restart this agent. It then fetches all data again. If it is quarantined again, replace the node.",
+      "Its data differs from the majority's, so it has stopped answering reads, does not lead, and has emptied nginx's memory. It still votes and keeps the log. Restart this agent. It then fetches all data again. If it is quarantined again, replace the node.",
     manual: ['Troubleshooting', 'Different data'],
   },
   RaftNginxDataUndecided: {
     title: 'The data of the voters differ, and none has a majority',
     tone: 'bad',
     remedy:
-      'Stop writing, take a backup of each node, and compare them. All nodes go on, since nobody can tell which one is right. Then make a new cluster of the right one.',
+      'Stop writing, take a backup of each node, and compare them. All nodes go on, since nobody can tell which one is right. Then restore a new cluster from the right backup.',
     manual: ['Troubleshooting', 'Different data'],
   },
   RaftNginxDiskNearlyFull: {
@@ -64,7 +64,7 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     title: 'The newest rules are not active on …',
     tone: 'bad',
     remedy:
-      'Visitors of this gateway meet older rules, or none. Correct what the message names on that host, then run `raft-nginx rules compile`.',
+      'This gateway applies older rules, or none. Fix the reported error on that host, then run `raft-nginx rules compile`.',
     manual: ['Troubleshooting', 'Rules are not in force or not compiled'],
   },
   RaftNginxNotReady: { ...NOT_READY, remedy: 'Wait. Gateways of the other nodes still work.' },
@@ -98,7 +98,7 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     title: 'Rules cannot be compiled on …',
     tone: 'warn',
     remedy:
-      'The files of nginx do not follow changes, so it would start with older rules while its agent is down. Or nginx does not load them, so sites and certificates may be out of date. Correct what the message names on that host, then run `raft-nginx rules compile`.',
+      'The files of nginx do not follow changes, so it would start with older rules while its agent is down. Or nginx does not load them, so sites and certificates may be out of date. Fix the reported error on that host, then run `raft-nginx rules compile`.',
     manual: ['Troubleshooting', 'Rules are not in force or not compiled'],
   },
   RaftNginxOpening: {
@@ -123,7 +123,7 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxRolloutWaits: {
-    title: 'A rollout waits for a person',
+    title: 'A rollout waits for your decision',
     tone: 'warn',
     remedy: 'Try the change, then run `raft-nginx rollout promote` or `raft-nginx rollout abort`.',
     manual: ['Monitoring', 'Alerts'],
@@ -179,14 +179,14 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     title: 'A site answers errors',
     tone: 'bad',
     remedy:
-      '`raft-nginx top SITE` shows which servers and gateways fail. Look into the logs of those servers.',
+      '`raft-nginx top SITE` shows which servers and gateways fail. Check the logs of those servers.',
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxSiteNotServed: {
     title: 'A site is not served on …',
     tone: 'bad',
     remedy:
-      "`raft-nginx site show SITE` says why. Correct that on the gateway's host, or change the site. The gateway then tries again by itself.",
+      "`raft-nginx site show SITE` says why. Fix the cause on the gateway's host, or change the site. The gateway then tries again by itself.",
     manual: ['Monitoring', 'Alerts'],
   },
 }

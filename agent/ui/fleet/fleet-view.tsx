@@ -38,7 +38,7 @@ const TERMS = {
   [FIGURES.lag]: 'Log entries that the member has not confirmed to the leader.',
   [FIGURES.staleness]: 'How old the data of the member can be at most.',
   Quarantine:
-    'The members compare hashes of their data. One that differs from the majority stops answering reads, by itself; nobody can order or lift that. Restart its agent (sudo systemctl restart raft-nginx), and it fetches all data again.',
+    'The members compare hashes of their data. One that differs from the majority stops answering reads, by itself; this quarantine cannot be started or ended by hand. Restart its agent (sudo systemctl restart raft-nginx), and it fetches all data again.',
 }
 
 const NGINX_TONES: Readonly<Record<MemberState['nginx'], Tone>> = {

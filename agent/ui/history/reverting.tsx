@@ -96,7 +96,7 @@ const SECTIONS: readonly Section[] = [
       },
       {
         path: 'withBans',
-        label: 'Also lift the bans that programs have made since',
+        label: 'Also undo the bans that programs have made since',
         input: 'check',
         flag: '--with-bans',
       },

@@ -125,7 +125,7 @@ function RolloutCard({
       title={`Rollout ${id}`}
       aside={
         <State tone={isOld ? 'idle' : TONES[state]}>
-          {isOld ? 'no news from the leader' : state}
+          {isOld ? 'no update from the leader' : state}
         </State>
       }
       tools={mayDecide && <Decisions rollout={rollout} />}

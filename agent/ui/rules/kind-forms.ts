@@ -82,7 +82,7 @@ export const RULE_FORMS: readonly KindForm[] = [
         label: 'Burst',
         input: 'number',
         placeholder: '0',
-        hint: 'May come ahead of the rate.',
+        hint: 'Extra requests allowed at once.',
         flag: '--burst',
         isHalf: true,
       },

@@ -63,7 +63,7 @@ export function Missing({ missing }: Pick<TrafficDetail, 'missing'>): JSX.Elemen
   return (
     <Notice
       tone="warn"
-      title={`The figures lack the requests of ${missing.map(({ node }) => node).join(', ')}`}
+      title={`The figures do not include the requests of ${missing.map(({ node }) => node).join(', ')}`}
     >
       <small>{[...new Set(missing.map(({ reason }) => reason))].join(' · ')}</small>
     </Notice>

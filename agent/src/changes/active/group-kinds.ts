@@ -17,7 +17,7 @@ const groupSchema = z.strictObject({
 
 export const GATEWAY: RuleKind<CommonFields & z.output<typeof gatewaySchema>> = {
   name: GATEWAY_KIND,
-  id: z.string().regex(NODE_ID, 'must be the id of a member'),
+  id: z.string().regex(NODE_ID, 'must be the name of a member'),
   schema: gatewaySchema.meta({ id: 'GatewayRule', description: 'The labels of one gateway.' }),
   newIn12: () => 'a label',
   summary: rule => labelText(rule.labels),

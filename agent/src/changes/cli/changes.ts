@@ -128,7 +128,7 @@ export async function storedIds(
     const isMeant = former && !(await exists(id)) && (await exists(former))
     if (isMeant)
       await context.checks.warnOrRefuse([
-        `there is no ${kind} ${id}, so this is taken to mean ${former}, which applies to HTTP and HTTPS`,
+        `there is no ${kind} ${id}, so the command uses ${former}, which applies to HTTP and HTTPS`,
       ])
     stored.push(isMeant ? former : id)
   }

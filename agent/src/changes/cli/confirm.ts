@@ -67,7 +67,7 @@ async function confirmOnMembers(
 ): Promise<{ readonly hasEdges: boolean }> {
   const warnings: string[] = []
   const warnOfError = (error: unknown): null => {
-    warnings.push(`stored, but the gateways cannot be asked: ${messageOf(error)}`)
+    warnings.push(`stored, but the state of the gateways is unknown: ${messageOf(error)}`)
     return null
   }
   // The rules are stored, so the command has succeeded whatever these requests do.
@@ -107,7 +107,7 @@ export async function confirmWithEdges(
   check?: () => Promise<void>,
 ): Promise<void> {
   const outcome = await awaitVerdict(context, change, policy).catch((error: unknown) => {
-    throw unsettled(`stored, but the edges cannot be asked: ${messageOf(error)}`)
+    throw unsettled(`stored, but the state of the edges is unknown: ${messageOf(error)}`)
   })
   await reportCount(context, outcome, check)
 }
@@ -120,14 +120,14 @@ function ownWarnings(
   const own = ownReport(fleet, versions)
   const isElsewhere = own === null ? versions.some(rule => rule?.group) : own.withoutNginx
   const problem = isElsewhere ? '' : ownProblem(own, nginx)
-  return problem === '' ? [] : [`stored, but this agent's nginx lacks rules: ${problem}`]
+  return problem === '' ? [] : [`stored, but this agent's nginx does not have all rules: ${problem}`]
 }
 
 /** Whoever applies an earlier file again, and reads "unchanged", must not think that this has ended the rollout. */
 function rolloutWarnings(fleet: FleetRules | undefined): string[] {
   if (fleet?.rollout === undefined) return []
   return [
-    `rollout ${fleet.rollout} goes on with its staged change; "raft-nginx rollout abort" ends it`,
+    `rollout ${fleet.rollout} is still running; "raft-nginx rollout abort" ends it`,
   ]
 }
 

@@ -78,7 +78,7 @@ export async function importRules(
   const read = await validRules(context, importer, entries, options)
   // A failed download must not empty a list.
   if (read.size === 0 && !options.allowEmpty && !importer.isTransient)
-    throw failure('the input has no rules; add --allow-empty if that is right')
+    throw failure('the input has no rules; add --allow-empty if that is intended')
   const changesOf = (all: Rules): RuleChange[] => [...all].map(([id, rule]) => ({ kind, id, rule }))
   const existing = options.check ? null : await listRules(context, { kind })
   const rules = (await importer.admit?.(read, existing)) ?? read
@@ -187,7 +187,7 @@ function reviewAlone(
 }
 
 export function outlastsNote(kind: string, id: string): string {
-  return `unchanged: ${kind} ${id}, whose stored rule lasts at least as long`
+  return `unchanged: ${kind} ${id}, because the stored rule lasts at least as long`
 }
 
 function checkEntries(

@@ -82,7 +82,7 @@ async function warnOfSilentMembers(context: Context): Promise<void> {
   const names = (await rulePage(context, { limit: '0' })).silentMembers.join(', ')
   if (names === '') return
   context.stderr.write(
-    `warning: the rate limits of this gateway count without ${names}: no counts arrive from there\n`,
+    `warning: the rate limits of this gateway do not count the requests of ${names}: no counts arrive from there\n`,
   )
 }
 
@@ -94,7 +94,7 @@ export async function showRule(context: Context, kind: string, id: string): Prom
     const ids = wider.map(other => other.id).filter(other => covers?.(other))
     if (ids.length === 0) throw noSuchRule(kind, [id])
     throw failure(
-      `there is no ${kind} rule ${id}, but these concern it: ${firstLines(ids).join(', ')}`,
+      `there is no ${kind} rule ${id}; related rules: ${firstLines(ids).join(', ')}`,
     )
   }
   const { summary, rule, hits, index } = listed

@@ -5,7 +5,7 @@ import { obstacleOf } from '../../model/gateways/state.ts'
 import type { RuleList } from '../../model/rules/api-types.ts'
 import { membersFor, type RuleVersion } from '../../model/rules/groups.ts'
 
-const NO_NGINX = 'it has none, since server.socket is not set'
+const NO_NGINX = 'the agent has no nginx, because server.socket is not set'
 const NO_SITES = 'no site includes rules.conf or pool.conf, and rules.reload is manual'
 
 /** Null: the agent is older than version 1.2, or outside the groups of these rules. */

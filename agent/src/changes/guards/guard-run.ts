@@ -71,7 +71,7 @@ export class GuardRun {
     const late: Observation = {
       reason: this.#reasonsOf(guard)[0] ?? '',
       subjects: changes.slice(0, FINDINGS_MAX).map(subjectOf),
-      message: `the check of this change has not ended in ${SLOW_GUARD_MS / 1000} s`,
+      message: `the safety check of this change did not finish within ${SLOW_GUARD_MS / 1000} s`,
       override: '--force',
     }
     const result = new Promise<Observation[]>((resolve, reject) => {

@@ -43,12 +43,12 @@ export function whyLeft({ kind, id, before, after }: ChangedObject): string {
 type Advice = Readonly<Record<'added' | 'changed' | 'removed', string>>
 
 const forAll = (text: string): Advice => ({ added: text, changed: text, removed: text })
-const NO_ADVICE = forAll('this agent cannot take it back')
+const NO_ADVICE = forAll('this agent cannot undo it')
 
 const ADVICE: Readonly<Record<string, (id: string) => Advice>> = {
   token: id => ({
     added: `programs may use it by now. "raft-nginx acl remove ${id}" revokes it`,
-    changed: `undo gives and takes no rights. "raft-nginx acl set ${id}" does`,
+    changed: `undo never changes permissions. Use "raft-nginx acl set ${id}"`,
     removed: 'its secret is gone. "raft-nginx acl add" makes a new one',
   }),
   acl: () => forAll('"raft-nginx acl enable" and "acl disable" switch tokens on and off'),
@@ -58,7 +58,7 @@ const ADVICE: Readonly<Record<string, (id: string) => Advice>> = {
   }),
   member: id => ({
     added: `it may hold a vote. "raft-nginx members remove ${id}" removes it`,
-    changed: 'undo moves no votes. See "raft-nginx members"',
+    changed: 'undo never changes the voters. See "raft-nginx members"',
     removed: 'its host has to join again, with "raft-nginx join"',
   }),
   edge: id => ({
@@ -71,7 +71,7 @@ const ADVICE: Readonly<Record<string, (id: string) => Advice>> = {
     removed: 'its private key is gone. Use "raft-nginx cert import" or "cert add"',
   }),
   'certificate-list': () => forAll('see --from-key of "raft-nginx cert add" and "cert remove"'),
-  revocation: () => forAll('no CA takes a revocation back'),
+  revocation: () => forAll('a revocation cannot be undone'),
   'key-versions': () => forAll('"raft-nginx kv versions" turns versions on and off'),
   'rollout-default': () => forAll('"raft-nginx rollout default" sets it'),
   'strict-mode': () => forAll('"raft-nginx strict set" switches it'),

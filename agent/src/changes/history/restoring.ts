@@ -56,7 +56,7 @@ export class RuleRestorer {
 
   /** Why the rule cannot be restored, for a sentence that names it; null if it can. */
   obstacle(object: RecordedObject): string | null {
-    if (object.kind === 'purge') return 'purged pages do not come back'
+    if (object.kind === 'purge') return 'a cache purge cannot be undone'
     if (isDeepStrictEqual(object.before, UNREADABLE)) return 'it was invalid'
     const isGone = object.kind === 'registered' && this.#now(object) === null
     return isGone ? 'the server is no longer registered' : null
@@ -84,7 +84,7 @@ export class RuleRestorer {
       const digest = this.#then(object, 'before') && object.digests?.before
       if (!digest || digest === this.#now(object)?.digest) continue
       const what = `${object.kind} ${object.id} had other passwords or secret headers`
-      if (secrets === null) return `${what}, and only an admin may bring those of others back`
+      if (secrets === null) return `${what}, and only an admin may restore another user's secrets`
       const found = await FORMER_SECRETS.get(secrets, digest)
       if (found === null)
         return `${what}, which are kept for ${FORMER_SECRETS_DAYS} days only; "raft-nginx diff" shows the rest`

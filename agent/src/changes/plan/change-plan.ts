@@ -240,7 +240,7 @@ export class ChangePlan implements RuleView {
     }
     this.#required ??= requiredIn(kinds, this)
     const user = this.#required.get(`${kind.name}/${id}`)
-    return user ? `the ${user} uses it; first change or remove that` : null
+    return user ? `the ${user} uses it; first change or remove the ${user}` : null
   }
 
   #requireNew(rights: RuleRights | null, kind: RuleKind, id: string, rule: CommonFields): void {

@@ -20,14 +20,14 @@ export function groupConflict(
       return `only the group ${limit} has the ${of} ${other}; limit the ${kind.name} to that group too`
   }
   const user = group && widerUsers(kinds, after).get(`${kind.name}/${id}`)
-  return user ? `the ${user} uses it outside the group ${group}; first limit or change that` : null
+  return user ? `the ${user} uses it outside the group ${group}; first change the ${user}, or limit it to that group` : null
 }
 
 function userOfGroup(kinds: readonly RuleKind[], group: string, after: RuleView): string | null {
   for (const kind of kinds) {
     for (const [id, rule] of after.all(kind))
       if (rule.group === group)
-        return `the ${kind.name} ${id} is limited to it; first change or remove that`
+        return `the ${kind.name} ${id} is limited to this group; first change or remove that ${kind.name}`
   }
   return null
 }

@@ -147,7 +147,7 @@ function checkLengths(kind: RuleKind, oldRows: Rows, rows: Rows, stored: Rows): 
     const max = kind.isLiveOnly?.(name) ? LIVE_ROW_BYTES_MAX : ROW_BYTES_MAX
     if (added <= 0 || bytes <= max) continue
     throw new NoRoom(
-      `the rules that nginx finds at "${name.slice(0, 100)}" would take ${bytes} bytes, and the limit is ${max}. Nothing was changed. Give them different hosts or paths`,
+      `the rules for "${name.slice(0, 100)}" would take ${bytes} bytes, and the limit is ${max}. Nothing was changed. Give them different hosts or paths`,
     )
   }
 }

@@ -23,7 +23,7 @@ export class NeedsLevel extends BadRule {
 export class RolloutRunning extends BadRule {
   constructor(id: number | undefined, why: string) {
     super(
-      `${id === undefined ? 'another rollout' : `rollout ${id}`} ${why}. Nothing was changed. Wait for its end (see "raft-nginx rollout status"), or end it with "raft-nginx rollout abort"`,
+      `${id === undefined ? 'another rollout' : `rollout ${id}`} ${why}. Nothing was changed. Wait until it has finished (see "raft-nginx rollout status"), or end it with "raft-nginx rollout abort"`,
     )
   }
 }
@@ -54,7 +54,7 @@ export function kindNamed(kinds: readonly RuleKind[], name: string): RuleKind {
   const kind = kinds.find(each => each.name === name)
   if (kind !== undefined) return kind
   const names = kinds.map(each => each.name).sort()
-  throw new BadRule(`${shown(name)} is no kind of rule; the kinds are ${names.join(', ')}`)
+  throw new BadRule(`${shown(name)} is not a kind of rule; the kinds are ${names.join(', ')}`)
 }
 
 /** The id in its one spelling. @throws BadRule */

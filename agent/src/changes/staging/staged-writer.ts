@@ -148,7 +148,7 @@ export class StagedWriter implements Stages {
     if (running?.digest === digest)
       return { kind: 'changed', counts: { ...running.counts, rollout: running.id } }
     if (running || this.#isStarting)
-      throw new RolloutRunning(running?.id, 'is under way, and changes go out one at a time')
+      throw new RolloutRunning(running?.id, 'is running, and only one staged change can run at a time')
     if (lastStep === null) return { kind: 'changed', counts }
     this.#isStarting = true
     const first = { ...start, operations: [...conditions, ...start.operations] }
@@ -175,7 +175,7 @@ export class StagedWriter implements Stages {
     if (why === null && isLeft && !author.reverts)
       return [STAGED.set('', { ...change, skipped }, { ifIndex: record.index })]
     const cause = author.reverts
-      ? `an undo or rollback has overtaken it: it ${why ?? 'changes the same rules'}`
+      ? `it was superseded by an undo or rollback, which ${why ?? 'changes the same rules'}`
       : 'a later write has changed the same rules'
     return [...((await this.stager?.overtaken(change, cause)) ?? []), ...removal(staged)]
   }
@@ -315,7 +315,7 @@ async function breakage(
     await finishInTurns(plan.finish())
     return null
   } catch (error) {
-    if (error instanceof BadRule) return `does not fit this change (${error.message})`
+    if (error instanceof BadRule) return `conflicts with this change (${error.message})`
     throw error
   }
 }

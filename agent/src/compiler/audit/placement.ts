@@ -151,7 +151,7 @@ function linesBefore(guard: Guard): Gap[] {
   const before = lines.slice(0, lines.indexOf(guard.line)).filter(line => kindOf(line) === null)
   const remedy = `move ${guard.kind === 'allow' ? 'the check' : 'the include'} above this line`
   return withBranches(before).flatMap((line): Gap[] => {
-    if (skips(guard, line)) return [[line, `requests that meet ${shown(line)} skip`, remedy]]
+    if (skips(guard, line)) return [[line, `requests that reach ${shown(line)} skip`, remedy]]
     const hides = line.name === 'rewrite' && !ADDRESS_KINDS.includes(guard.kind)
     return hides ? [[line, `${shown(line)} hides the visitor's path from`, remedy]] : []
   })

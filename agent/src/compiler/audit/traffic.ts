@@ -42,7 +42,7 @@ function unrepeated(nginx: HostNginx, server: Directive): Finding[] {
   if (!include || !hidden || hidden.args[0] === 'off' || !isLost) return []
   return findingAt(nginx, include, {
     topic,
-    problem: `this line hides ${shown(hidden)} of http {}, and no compiler has repeated that`,
+    problem: `this line hides ${shown(hidden)} of http {}, and the compiler has not copied that line yet`,
     remedy: 'run "raft-nginx rules compile", or copy that line into the server',
   })
 }
@@ -59,7 +59,7 @@ function inBlock(nginx: HostNginx, block: Directive, isInherited: boolean): Find
   const lost = `the requests of this ${block.name} are not counted as traffic`
   return [
     ...found(second, 'each request is counted twice', 'remove this line'),
-    ...found(isInherited || first ? off : undefined, lost, `replace this line by ${ONLY}`),
+    ...found(isInherited || first ? off : undefined, lost, `replace this line with ${ONLY}`),
     ...found(isInherited && !first && !off ? logs[0] : undefined, lost, `add ${ONLY} beside it`),
     ...lines.filter(line => line.block).flatMap(inner => inBlock(nginx, inner, isCounted)),
   ]

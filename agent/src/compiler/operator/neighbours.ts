@@ -129,7 +129,7 @@ export class Neighbours {
       return `your own server in ${this.#nginx.positionOf(same.directive)} has the name ${name}`
     const wide = this.#wide.find(each => isNear(each) && each.overlaps(name))
     if (wide === undefined) return null
-    return `your own server in ${this.#nginx.positionOf(wide.directive)} has the name ${name} by ${wide.text.slice(0, 100)}. To let sites take such names, end that line with "# raft-nginx: intended"`
+    return `your own server in ${this.#nginx.positionOf(wide.directive)} has the name ${name} through ${wide.text.slice(0, 100)}. To let sites take such names, end that line with "# raft-nginx: intended"`
   }
 
   /** @param earlyServers how many come before the sites */

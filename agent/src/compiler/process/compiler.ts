@@ -396,7 +396,7 @@ export class Compiler {
     this.#agent.report({ ...report, ...order }, part)
     if (problem === this.#logged) return
     this.#logged = problem
-    if (problem === '') this.#options.log('the problem is gone')
+    if (problem === '') this.#options.log('the earlier problem is resolved')
     else this.#options.log(problem, 'warning')
   }
 

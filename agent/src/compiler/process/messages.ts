@@ -20,7 +20,7 @@ export function snippetsMissing(mainFile: string): Condition {
 export function configInvalid(refusal: string): Condition {
   return condition(
     'config-invalid',
-    `nginx refuses its own configuration, so it is not reloaded, and new files are tested without it. Correct this: ${refusal}`,
+    `nginx refuses its own configuration, so it is not reloaded. Fix this error: ${refusal}`,
   )
 }
 

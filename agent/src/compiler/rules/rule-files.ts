@@ -116,7 +116,7 @@ export class RuleFiles {
     const json = (): CommonFields => {
       const kind = this.#rules.kinds.find(each => name.startsWith(`${each.name}/`))
       const id = name.slice(name.indexOf('/') + 1)
-      if (kind && parseId(kind, id) !== id) throw new Error('its id has another spelling')
+      if (kind && parseId(kind, id) !== id) throw new Error('its id is not in canonical form')
       return rule as CommonFields
     }
     const kindName = name.slice(0, name.indexOf('/'))

@@ -174,7 +174,7 @@ export class EdgeFeed implements EdgeFeedApi {
     if (this.#cancelTicks === null) return 'it is starting or stopping'
     if (childrenMax === 0 || this.#path.length >= DEPTH_MAX) return 'it feeds nobody'
     if (this.#isRemoved) return 'it was removed from the cluster'
-    if (this.#setbacks.stuck !== null) return 'it cannot follow the log itself'
+    if (this.#setbacks.stuck !== null) return 'it is not receiving the log itself'
     const above = this.#uplink?.advert
     return {
       path: [...this.#path, name],
@@ -319,7 +319,7 @@ export class EdgeFeed implements EdgeFeedApi {
     if (problem?.kind !== 'no-parent') this.#loggedRefusals.clear()
     if (problem !== null && this.#isNews(problem, before)) {
       const level = this.#setbacks.stuck === null ? 'warn' : 'error'
-      logger[level]({ problem: problem.kind }, `this edge does not follow: ${problem.message}`)
+      logger[level]({ problem: problem.kind }, `this edge does not follow the log: ${problem.message}`)
     }
     this.#feeder.announce()
     this.#reportRoom()
@@ -362,7 +362,7 @@ export class EdgeFeed implements EdgeFeedApi {
     const why = advert.isFresh ? 'sends nothing new' : 'has no contact with a leader'
     return {
       kind: 'old',
-      message: `its parent ${host.name} ${why}, and it has found no better one`,
+      message: `its parent ${host.name} ${why}, and the edge has found no better parent`,
     }
   }
 }

@@ -83,7 +83,7 @@ export class Intake {
     const isComparable = index === batch.last && head.stateHash.length > 0
     if (isComparable && Buffer.compare(chainHash, head.stateHash) !== 0) {
       const difference = `its state hash after entry ${index} differs from that of ${envelope.signer}`
-      throw new Stuck('diverged', `${difference}; it replaces its data by a snapshot`)
+      throw new Stuck('diverged', `${difference}; it replaces its data with a snapshot`)
     }
     this.voter = envelope.signer
     if (head.currentAt !== null) {

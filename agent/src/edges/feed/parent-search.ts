@@ -348,7 +348,7 @@ function isTroubleAtTop({ offers }: Round): boolean {
 }
 
 function refusalOf({ isFresh, stance }: Advertisement): CloseReason {
-  if (!isFresh) return { code: 'old', message: 'its own data are old' }
+  if (!isFresh) return { code: 'old', message: 'its own data is out of date' }
   const messages = { open: 'it has failed before', full: 'it is full', leader: 'it leads' }
   return { code: stance, message: messages[stance] }
 }

@@ -124,10 +124,10 @@ export class VoterFeed {
   #state(): Applied | string {
     if (this.#isStopped) return 'it stops feeding'
     const applied = this.#options.node.applied()
-    if (applied === null) return 'its own data are incomplete or quarantined'
+    if (applied === null) return 'its own data is incomplete or quarantined'
     this.#facts = coreFactsOf(applied.configuration, this.#facts)
     const isVoter = this.#facts.voters.some(({ key }) => key === this.#publicKey)
-    return isVoter ? applied : 'it is no voter, or the cluster has not recorded its feed key yet'
+    return isVoter ? applied : 'it is not a voter, or the cluster has not recorded its feed key yet'
   }
 
   #standing(): Standing | string {

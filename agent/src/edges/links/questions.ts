@@ -150,7 +150,7 @@ export class Questions {
     try {
       return ((reply ?? []) as readonly Part[]).map(({ names, value }) => {
         if (names.length === 0 || !names.every(name => typeof name === 'string' && isKnown(name))) {
-          throw new Error('it speaks for an edge that cannot be below it')
+          throw new Error('it reports for an edge that is not below it in the tree')
         }
         return { names, value: topic === undefined ? value : topic.parse(value, names) }
       })

@@ -58,7 +58,7 @@ export async function applyFile(
     refuseMistakes(context, source, mistakes)
     if (entries.length === 0 && !options.allowRemoval)
       throw failure(
-        `${label} has no sites, pools or rules. To remove all that it owns, add --allow-removal`,
+        `${label} has no sites, pools or rules. To remove all entries that it owns, add --allow-removal`,
       )
     if (options.check) {
       printNotes(context, notes)
@@ -182,7 +182,7 @@ function printNotes({ json, stderr }: Context, notes: readonly string[]): void {
 function placeNotes({ owner, label }: Source, { owned, changes }: Plan): string[] {
   if (owned > 0 || changes.length === 0 || owner.name !== owner.place) return []
   return owner.name === null
-    ? [`${label} has no "name:", so it owns nothing, and a later run removes nothing`]
+    ? [`${label} has no "name:", so it owns nothing: entries that you later delete from it stay in the cluster`]
     : [
         `the file is known as ${owner.name}. To apply it from another host or path too, give it a line "name: …" and apply it here once more`,
       ]

@@ -19,11 +19,11 @@ import { checkTls, NO_SITES, type Service } from './service.ts'
 const COMPARED_MAX = 50_000
 const THREADS_MAX = 3
 
-const BUSY = refuse(503, 'OVERLOADED', 'other files are being planned; try again')
+const BUSY = refuse(503, 'OVERLOADED', 'the leader is busy comparing other files; try again')
 const OUTDATED = refuse(
   409,
   'CONFLICT',
-  'nothing was changed: somebody else has changed these rules meanwhile, so the difference is another one',
+  'nothing was changed: somebody else has changed these rules meanwhile, so the planned changes are out of date',
 )
 
 let threads = 0

@@ -70,7 +70,7 @@ export async function report(
     ...firstLines(warnings).map(line => `warning: ${line}`),
     ...(plan.adopted > 0
       ? [
-          `note: the file ${owns} ${plan.adopted} that existed before, and removes those that you take out of it`,
+          `note: the file ${owns} ${plan.adopted} that existed before, and removes any that you later delete from it`,
         ]
       : []),
   ]

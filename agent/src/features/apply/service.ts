@@ -7,7 +7,7 @@ import type { SiteCertificates } from '../../model/sites/certificate.ts'
 import { namesOf } from '../../model/sites/parts.ts'
 import type { TlsFaults, TlsQuestion } from './api-types.ts'
 
-export const NO_SITES: Refusal = refuse(501, 'NO_KEYS', 'this agent stores no sites')
+export const NO_SITES: Refusal = refuse(501, 'NO_KEYS', 'sites need the key-value state machine')
 
 /** Each is null if this agent stores no sites. */
 export interface Service {

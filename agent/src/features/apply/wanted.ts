@@ -65,7 +65,7 @@ export function wantedOf(
       const name = `${each.kind}/${each.id}`
       const other = wanted.get(name)?.entry
       if (other) {
-        const text = `${titleOf(entry)}: the ${titleOf(other)} in line ${other.lineOf('')} defines the pool ${each.id} too; give the site "pool: ${each.id}" in place of its servers`
+        const text = `${titleOf(entry)}: the ${titleOf(other)} in line ${other.lineOf('')} defines the pool ${each.id} too; give the site "pool: ${each.id}" instead of its servers`
         findings.mistakes.push({ line: entry.lineOf(''), text })
       } else
         wanted.set(name, {
@@ -167,6 +167,6 @@ function withMaintenance(entry: Entry, stored: Stored, { notes }: Findings): Sit
     return isBare ? { maintenance, ...spec } : spec
   }
   if (old?.applied?.digest.endsWith(CLOSED_BY_FILE)) return spec
-  notes.push(`${titleOf(entry)} stays in maintenance, which an operator has begun`)
+  notes.push(`${titleOf(entry)} stays in maintenance, which an operator has turned on`)
   return { ...spec, maintenance: { ...maintenance, ...spec.maintenance, on: true } }
 }

@@ -172,7 +172,7 @@ async function* verifiedChunks({ body, bytes, sha256 }: BackupDownload): AsyncGe
   }
   if (received !== bytes) throw incomplete()
   if (hash.digest('hex') !== sha256)
-    throw failure('the backup was changed on its way: its SHA-256 digest differs; try again')
+    throw failure('the backup was corrupted in transit: its SHA-256 digest differs; try again')
 }
 
 const NOT_OPENED =
@@ -364,7 +364,7 @@ async function restore(context: Context, options: RestoreCommandOptions): Promis
       ? []
       : [`  run "raft-nginx secure": the backup has these insecure legacy permissions: ${open.join(', ')}`]),
     '  if you have turned tokens on or revoked some since the backup, do that again',
-    '  if you have run "raft-nginx rotate" since the backup, run it again: the old keys of sites are back',
+    '  if you have run "raft-nginx rotate" since the backup, run it again: the backup has restored the old keys of sites',
   ]
   const value = { raftDir: config.raftDir, ...identity, former: origin, position, open }
   reportChange(context, { summary: lines, json: { ...value, restored: data.report } })

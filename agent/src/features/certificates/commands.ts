@@ -106,7 +106,7 @@ export function addCertCommands(program: Command): void {
     .command('remove')
     .description('delete a certificate and its private key from all gateways')
     .argument('[name]', 'its first name')
-    .option('--from-key <key>', 'stop following this key; its certificates stay, unrenewed')
+    .option('--from-key <key>', 'stop following this key; its certificates stay, but are not renewed')
     .writes(remove)
 }
 
@@ -230,7 +230,7 @@ async function importFiles(
   const { certificates } = await fetchList(context)
   if (context.preview) {
     if (missingIssuer)
-      checks.warn([`${missingIssuer}. It is taken from a stored chain, if one has it`])
+      checks.warn([`${missingIssuer}. It is taken from a stored chain, if one contains it`])
     await checkScopes(context, certificates, pair.names)
     return previewImport(context, certificates, pair)
   }
@@ -294,7 +294,7 @@ async function remove(
     ? previewRemoval(before, { name, list })
     : await change(context, 'remove', { name, list })
   const line = list
-    ? `${did(context, 'stop')} following the key ${removed}; its certificates stay, unrenewed`
+    ? `${did(context, 'stop')} following the key ${removed}; its certificates stay, but are not renewed`
     : `${did(context, 'remove')} the certificate ${removed} and its private key`
   reportChange(context, { summary: [line], json: { removed } })
   if (site !== undefined)

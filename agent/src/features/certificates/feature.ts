@@ -63,7 +63,7 @@ export const CERTIFICATES: Feature<CertificateService, Needs> = {
     }
     return { certificates, sites, configPrefix: structure.enabled ? structure.prefix : null }
   },
-  off: refuse(501, 'NO_KEYS', 'this agent stores no certificates'),
+  off: refuse(501, 'NO_KEYS', 'certificates need the key-value state machine'),
   metrics: ({ certificates }, into) => addMetrics(into, certificates),
 }
 

@@ -244,7 +244,7 @@ function fetchStoreKey(
 ): Promise<StoreKey | null> {
   const parse = (json: unknown): StoreKey => {
     const key = new StoreKey(String(Object(json).key))
-    if (key.id !== id) throw new Error('it has another key')
+    if (key.id !== id) throw new Error('it has a different key')
     return key
   }
   const question = {

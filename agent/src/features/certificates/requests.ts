@@ -170,7 +170,7 @@ export const renew: Action<{ name: string }> = async ({ store }, write, { name }
   await store.change(write, state => {
     const certificate = existing(state, name)
     if (certificate.wanted !== null) return [put('certificates', name, dueNow(certificate))]
-    throw new Error(`${name} has no CA: import a newer certificate, or use "cert add"`)
+    throw new Error(`${name} has no CA that could renew it: import a newer certificate, or use "cert add"`)
   })
   return name
 }
@@ -208,7 +208,7 @@ function listRemoval({ lists }: State, key: string): Operation {
 
 function certificateRemoval(state: State, name: string): Operation {
   const key = existing(state, name).wanted?.list
-  if (key && state.lists.has(key)) throw new Error(`first take ${name} out of the key ${key}`)
+  if (key && state.lists.has(key)) throw new Error(`the key ${key} lists ${name}: first remove the name from that key`)
   return put('certificates', name, null)
 }
 
@@ -337,6 +337,6 @@ function existing({ certificates }: State, name: string): Certificate {
   const other = [...certificates.values()].find(({ issued, wanted }) =>
     (issued ?? wanted)?.names.includes(name),
   )
-  const advice = other ? `it is a further name of ${other.name}` : 'see "raft-nginx cert list"'
+  const advice = other ? `it is an additional name of ${other.name}` : 'see "raft-nginx cert list"'
   throw new Error(`there is no certificate ${name}: ${advice}`)
 }

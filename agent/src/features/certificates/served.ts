@@ -16,7 +16,7 @@ const NO_WAY =
   'nginx has no shared memory, and no compiler reports what it runs: start nginx and raft-nginx-compiler'
 const OLD_FILE = 'nginx has an older certificate as a file: start raft-nginx-compiler'
 const RELOADS = {
-  due: 'nginx gets the last change with a reload that is due: see "raft-nginx status"',
+  due: 'nginx gets the last change with a pending reload: see "raft-nginx status"',
   manual: 'nginx gets the last change with its next reload: run "raft-nginx rules compile"',
 } as const
 

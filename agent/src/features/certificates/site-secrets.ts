@@ -62,7 +62,7 @@ export class SiteSecrets {
   async receiveKey(id: string): Promise<string | null> {
     if (await this.#certificates.gateway.obtainKey(id)) return null
     return this.#certificates.options.sendToPeer === null
-      ? `agents without authentication send no keys: copy the leader's key file to ${this.#keyFile}`
+      ? `keys are not sent between agents without authentication: copy the leader's key file to ${this.#keyFile}`
       : 'no member that answers has the new key of the key file'
   }
 
@@ -165,7 +165,7 @@ export class SiteSecrets {
       .map(({ name, isLeftOver }) => ({
         what: `certificate ${name}`,
         why: isLeftOver
-          ? `a site has left it. Run "raft-nginx cert revoke ${name}", then "cert remove"`
+          ? `no site uses it any more. Run "raft-nginx cert revoke ${name}", then "cert remove"`
           : 'the cluster does not renew it. Import one with a new key, or use "cert add", and have its CA revoke the old one',
       }))
   }
@@ -175,7 +175,7 @@ export class SiteSecrets {
     const root = rootOf(await this.#read())
     if (root === null || (round !== null && root.round !== round)) return []
     const why =
-      'whoever has its key can pose as any server to the clients that trust it. Give them the output of "raft-nginx cert root" in its place'
+      'whoever has its key can pose as any server to the clients that trust it. Give them the output of "raft-nginx cert root" instead'
     return [{ what: "the former root of the cluster's CA for sites", why }]
   }
 

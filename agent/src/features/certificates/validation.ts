@@ -179,7 +179,7 @@ const REFUSERS: Readonly<Record<string, string>> = {
 export function httpAdvice(detail: string): string {
   const status = /(?:: |\b(?:returned|status|code) )(403|429|503)(?![\w.:-])/.exec(detail)?.[1]
   if (status === undefined) return TO_A_SERVER
-  return `The status ${status} comes from ${REFUSERS[status]}, your own lines, or a proxy before nginx. Challenges pass rules only in ${SERVER}, once "raft-nginx rules compile" has seen it`
+  return `The status ${status} comes from ${REFUSERS[status]}, your own lines, or a proxy before nginx. Rules let challenges through only in ${SERVER}, once "raft-nginx rules compile" has seen it`
 }
 
 function whyFailed({ identifier }: Authorization, { type, error }: RemoteChallenge): string {

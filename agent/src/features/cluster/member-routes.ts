@@ -275,7 +275,7 @@ async function join(request: Request<NewMember>): Promise<MemberList | Reply | R
     return refuse(
       403,
       'FORBIDDEN',
-      `${sender?.node} is no voter, and adds no other node: ask a voter`,
+      `${sender?.node} is not a voter, so it cannot add another node: ask a voter`,
     )
   }
   const refusal = isOwn ? checkSelfJoin(api, sender, body) : null

@@ -39,7 +39,7 @@ export const COMPILER: Feature<{ readonly gateways: Gateways }, Needs> = {
     const groupsOf = (id: string) => rules.groups.groupsOf(id)
     return { gateways: new Gateways({ gather, node, clock, local, groupsOf }) }
   },
-  off: refuse(501, 'NO_KEYS', 'this agent stores no rules'),
+  off: refuse(501, 'NO_KEYS', 'rules need the key-value state machine'),
   status: {
     field: 'rules',
     schema: gatewayReport,

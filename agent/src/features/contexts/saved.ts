@@ -143,7 +143,7 @@ export function show(context: Context, name: string | undefined, ...[, command]:
       ? chosenContext(context.env, command.optsWithGlobals<Options>())
       : findContext(saved, name)
   if (found === null)
-    throw failure('commands use no context now, but the given endpoints or the agent on this host')
+    throw failure('no context is in use: commands go to the given endpoints, or to the agent on this host')
   const { RAFT_NGINX_TOKEN } = context.env
   const own = found.token ? 'saved' : 'none'
   const rows = [
@@ -210,7 +210,7 @@ async function check(
   )
   const answering = saved.endpoints.filter((_, at) => problems[at] === null)
   if (answering.length === 0) {
-    const lines = [...notes, 'Nothing was saved; --no-check saves it all the same.']
+    const lines = [...notes, 'Nothing was saved; --no-check saves it anyway.']
     throw new CommandError(EXIT.unsettled, lines.join('\n'), null)
   }
   const ordered = [...new Set([...answering, ...saved.endpoints])]

@@ -45,10 +45,10 @@ async function list(context: Context): Promise<void> {
   const text = [
     formatTable([['EDGE', 'PARENT', 'FEEDS AT', 'LABELS', 'JOINED'], ...rows]),
     edges.some(({ parent }) => parent === undefined)
-      ? `who is connected is ${CUT_OFF}`
+      ? `which edges are connected is ${CUT_OFF}`
       : `${thousands(connected)} of ${thousands(edges.length)} connected`,
   ].join('\n')
-  const none = 'no edges; "sudo raft-nginx join-token --edge" on a voter prints the line for one'
+  const none = 'no edges; "sudo raft-nginx join-token --edge" on a voter prints the command that adds one'
   printResult(context, { edges }, edges.length === 0 ? none : text)
 }
 

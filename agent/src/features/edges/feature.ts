@@ -34,7 +34,7 @@ export const EDGES = {
     const state = ready && parent !== null ? `${FOLLOWS}, fed by ${parent}` : notReady
     return { name: 'tree', ready: true, detail: problem?.message ?? (state || 'it has no parent') }
   },
-  off: refuse(409, 'NO_EDGES', 'this agent knows no edges'),
+  off: refuse(409, 'NO_EDGES', 'edges are not available on this agent'),
   replyFor: error =>
     error instanceof EdgesRefused ? refuse(409, 'BAD_CHANGE', error.message) : null,
 } satisfies Feature<Edges, RuleBook | null>

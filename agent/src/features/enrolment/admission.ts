@@ -176,7 +176,7 @@ function checkNewToken(state: ClusterState, { role, expires }: TokenEntry): void
   if (role === 'any' && isClosed(ledger, WITHOUT_ROLE)) {
     throw new EnrolmentRefused(
       'ROLE_REQUIRED',
-      'this cluster takes no join tokens without a role: add --voter or --replica, or --edge',
+      'this cluster accepts no join tokens without a role: add --voter or --replica, or --edge',
     )
   }
   if (expires <= nowMs || expires > nowMs + TOKEN_TTL_MS_MAX + CLOCK_AHEAD_MS) {
@@ -188,7 +188,7 @@ function checkNewToken(state: ClusterState, { role, expires }: TokenEntry): void
   if (listTokens(state).tokens.length >= TOKENS_MAX) {
     throw new EnrolmentRefused(
       'BAD_CHANGE',
-      `the cluster has ${TOKENS_MAX} join tokens that have not expired. Wait for one to expire, and make one token for many hosts with --uses`,
+      `the cluster has ${TOKENS_MAX} join tokens that have not expired. Wait for one to expire; next time, make one token for many hosts with --uses`,
     )
   }
 }

@@ -128,7 +128,7 @@ export const JOIN_TOKENS: Feature<TokenKeeper, Needs> = {
     )
     return keeper
   },
-  off: refuse(409, 'NO_LEDGER', 'this agent keeps no join tokens'),
+  off: refuse(409, 'NO_LEDGER', 'join tokens are not available on this agent'),
   replyFor,
 }
 

@@ -149,7 +149,7 @@ export class TokenKeeper {
     }
     throw new EnrolmentRefused(
       'CHANGE_PENDING',
-      'other changes of the cluster came first. Try again',
+      'the cluster was busy with other changes. Try again',
     )
   }
 
@@ -171,7 +171,7 @@ export class TokenKeeper {
 }
 
 export const NO_LEDGER =
-  'join tokens have a role, and can be listed and revoked, once every member runs release 1.2.0 or later. Until then use a plain "join-token"'
+  'join tokens can have a role, or be listed and revoked, only when every member runs release 1.2.0 or later. Until then use a plain "join-token"'
 
 /** A cluster of one runs this release, so it has its ledger within a second. */
 export function noLedger({ members }: Pick<ClusterState, 'members'>): EnrolmentRefused {
@@ -181,7 +181,7 @@ export function noLedger({ members }: Pick<ClusterState, 'members'>): EnrolmentR
 }
 
 function noLabels(): EnrolmentRefused {
-  return new EnrolmentRefused('BAD_CHANGE', 'this cluster stores no rules: leave out --label')
+  return new EnrolmentRefused('BAD_CHANGE', 'labels need the key-value state machine: leave out --label')
 }
 
 function originOf({ hash }: TokenFacts): Origin {

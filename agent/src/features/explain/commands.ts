@@ -24,7 +24,7 @@ answers, and ? one that may. The exit status is 0 also for a refusal.`
 export function addExplainCommand(program: Command): void {
   program
     .command('explain')
-    .description('say which site, rules, pool and certificate a request would meet')
+    .description('show which site, rules, pool and certificate would handle a request')
     .argument('<url>', 'without a scheme: https')
     .option('--from <address>', 'the address that connects (default: one that is on no list)')
     .option('--gateway <edge>', 'ask this edge, through a voter (default: the agent that is asked)')

@@ -70,7 +70,7 @@ function noteGateway({ groups = [], rollout }: World, trail: Trail): void {
 function malformed({ scheme, path, method }: Visit, { isTls, number }: Port): Outcome | null {
   if (scheme === 'https' && !isTls) return refused('bad-request', null, `port ${number} has no TLS`)
   if (path === null)
-    return refused('bad-request', 400, 'the path has a broken escape, or leads above /')
+    return refused('bad-request', 400, 'the path has an invalid percent escape, or leads above /')
   if (method === 'TRACE' || method === 'CONNECT')
     return refused('bad-request', 405, `nginx refuses ${method}`)
   return scheme === 'http' && isTls ? refused('bad-request', 400, `port ${number} needs TLS`) : null

@@ -113,7 +113,7 @@ async function worldOf({ agent, rules, gateway, certificates, buckets }: Service
     .sort((a, b) => a.order - b.order)
     .map(({ name }) => name)
   const isBehind = !hasReached(report, { index: rules.index, reloadIndex: rules.index })
-  const cause = obstacleOf(report) || 'they are on their way'
+  const cause = obstacleOf(report) || 'they are being applied'
   return {
     gateway: nodeId,
     ports: agent.config.sites,
@@ -124,7 +124,7 @@ async function worldOf({ agent, rules, gateway, certificates, buckets }: Service
     groups: rules.groups.groupsOf(nodeId),
     rollout: staged && { id: staged.id, isHere: staged.gateways.includes(nodeId) },
     siteProblems: report.siteProblems ?? [],
-    lag: isBehind ? `this is by the stored rules, which nginx may not have yet: ${cause}` : null,
+    lag: isBehind ? `this result is based on the stored rules, which nginx may not have yet: ${cause}` : null,
     rule(name, id) {
       const kind = kindOf(name)
       const rule = kind && rules.here.all(kind).get(id)

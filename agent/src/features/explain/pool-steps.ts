@@ -52,7 +52,7 @@ export function explainPool(world: World, { home, pools }: Choice, trail: Trail)
   const isFailing = (pool: string) =>
     (JSON.parse(world.row(`pool ${pool}`) ?? '{}') as PoolRow).failing
   if (pools.every(isFailing)) {
-    const text = `every server of the pool ${first} fails its check. nginx tries them all the same, and answers 502 or 504 if none responds`
+    const text = `every server of the pool ${first} fails its check. nginx tries them anyway, and answers 502 or 504 if none responds`
     return trail.end('servers', refused('no-server', null, text), rule)
   }
   const taking = trail.facts.servers.filter(({ takesRequests }) => takesRequests)
@@ -62,7 +62,7 @@ export function explainPool(world: World, { home, pools }: Choice, trail: Trail)
 }
 
 function sideOf(home: string, pools: readonly string[]): string {
-  if (pools.length > 1) return 'chance decides for this request'
+  if (pools.length > 1) return 'this request is assigned at random'
   return pools[0] === undefined || pools[0] === home
     ? 'not this request'
     : 'this request goes there'

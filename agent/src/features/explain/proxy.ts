@@ -33,7 +33,7 @@ export function visitorOf(world: World, visit: Visit, trail: Trail): Visitor {
     if (headerValue(visit, rule.header) !== undefined)
       trail.note(
         'proxy',
-        `${from} is no trusted proxy, so its ${rule.header} does not count`,
+        `${from} is not a trusted proxy, so its ${rule.header} is ignored`,
         marks,
       )
     return direct

@@ -66,7 +66,7 @@ const TOKEN_PATH = /^\/\.well-known\/acme-challenge\/[\w-]{1,128}$/
 const ODD_SPELLING: Outcome = refused(
   'bad-request',
   400,
-  'the servers may read this spelling as a path with other access',
+  'the backends might read this spelling as another path, with different access rules',
 )
 
 const NO_SOURCE = 'the source of scripts is not served without --serve-scripts'
@@ -256,7 +256,7 @@ function ownAnswer(
   if (respond !== undefined) return trail.end('path', fixedOutcome(place, respond.status))
   if (redirect !== undefined)
     return redirected(status, locationOf(place, visit), `the site redirects ${pathKey(place)}`)
-  if (directory === undefined) return refused('no-path', 404, 'no path of the site covers it')
+  if (directory === undefined) return refused('no-path', 404, 'no path of the site matches it')
   const fault = rootFault(world, id, place)
   if (fault !== undefined) return trail.end('path', refused('no-path', 503, fault))
   if (needsLookup(place) && isHiddenName(String(visit.path))) return trail.end('path', DOT_NAME)

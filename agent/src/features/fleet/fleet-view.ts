@@ -157,7 +157,7 @@ export class FleetView {
       return { ...report, isOld: false }
     }
     const outcome = await this.#options.gather.ask(id, { ...reportRequest(before), token, own })
-    if (outcome === null) throw new Error('it is no member')
+    if (outcome === null) throw new Error('it is not a member')
     if (outcome.silence === null) return outcome.value
     const { status, detail } = outcome.silence
     throw new Error(status === null ? detail : `it answers ${status}: ${detail}`)

@@ -50,7 +50,7 @@ export function edgeStateOf({ status, conditions }: OwnState): EdgeState {
     found.delete('rules')
   }
   if (!found.has('cannot-follow') && (stalenessMs ?? Infinity) > BEHIND_MS)
-    found.set('behind', `its data are more than ${BEHIND_MS / 1000} s old`)
+    found.set('behind', `its data is more than ${BEHIND_MS / 1000} s old`)
   const findings = [...found].map(([trouble, detail]) => ({
     trouble,
     detail: detail.slice(0, DETAIL_CHARS_MAX),
@@ -61,7 +61,7 @@ export function edgeStateOf({ status, conditions }: OwnState): EdgeState {
 /** @param newest the version of the agent that asks */
 export function findingsOf({ version, findings }: EdgeState, newest: string): Finding[] {
   const isOld = version.localeCompare(newest, 'en', { numeric: true }) < 0
-  const detail = `it runs ${version}, and the core ${newest}`
+  const detail = `it runs ${version}, but the members run ${newest}`
   return [...findings, ...(isOld ? [{ trouble: 'old-version' as const, detail }] : [])]
 }
 

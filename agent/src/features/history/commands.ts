@@ -59,7 +59,7 @@ export function addHistoryCommands(program: Command): void {
     .option('-n, --limit <count>', 'at most this many changes', parseCount, 20)
     .option('--since <time>', 'only changes after this time, or this change', parsePoint)
     .option('--author <text>', 'only changes with this text in their verified or claimed author')
-    .option('--all', 'all automatic changes too, such as the bans of programs')
+    .option('--all', 'also all automatic changes, such as bans by programs')
     .examples('raft-nginx log', 'raft-nginx log site shop.example --since yesterday')
     .reads(log)
   program
@@ -67,13 +67,13 @@ export function addHistoryCommands(program: Command): void {
     .description('show what has changed since a time, or what one change has done')
     .argument('[when]', `the number of a change, or a time: ${MOMENT_EXAMPLES}`)
     .option('--since <when>', 'all that came after this time, or this change', parsePoint)
-    .option('--all', 'automatic changes too, such as the bans of programs')
+    .option('--all', 'also automatic changes, such as bans by programs')
     .option('--full', `list more than ${OBJECTS_SHOWN} objects`)
     .examples('raft-nginx diff 14:05', 'raft-nginx diff 412', 'raft-nginx diff --since 412')
     .reads(diff)
   program
     .command('undo')
-    .description('take one change back, unless later ones build on it')
+    .description('undo one change, unless later ones depend on it')
     .argument('<change>', 'its number in "raft-nginx log"', parseNumber)
     .examples('raft-nginx undo 412 -m "wrong file"')
     .writes(undo)
@@ -85,7 +85,7 @@ export function addHistoryCommands(program: Command): void {
       `the last change that stays, or a time: ${MOMENT_EXAMPLES}`,
       parsePoint,
     )
-    .option('--with-bans', 'also take back what programs have banned and unbanned since')
+    .option('--with-bans', 'also undo the bans and unbans that programs have made since')
     .examples('raft-nginx rollback --to 14:05 --preview', 'raft-nginx rollback --to 411')
     .writes(rollBack)
 }

@@ -45,7 +45,7 @@ export const HISTORY: Feature<Service, Needs> = {
     const reverter = new Reverter(rules, others, clock)
     return { kinds: rules.kinds, others, reverter, inTurn: oneAtATime() }
   },
-  off: refuse(501, 'NO_KEYS', 'this agent stores no history'),
+  off: refuse(501, 'NO_KEYS', 'the history needs the key-value state machine'),
   replyFor(error) {
     if (error instanceof Forbidden) return refuse(403, 'FORBIDDEN', error.message)
     return error instanceof NotInHistory ? refuse(404, 'NO_CHANGE', error.message) : null

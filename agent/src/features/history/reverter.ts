@@ -60,7 +60,7 @@ export class Reverter {
       const author = authorOf(sender)
       const rights = author.rights()
       if (rights && !objects.every(each => mayAccess(this.#book.kinds, rights, 'write', each)))
-        return refuse(403, 'FORBIDDEN', `change ${number} reaches beyond the scopes of this token`)
+        return refuse(403, 'FORBIDDEN', `change ${number} affects objects outside the scopes of this token`)
       return {
         ...(await undoTargets(scene, entry, objects)),
         marks: { undoes: number },
@@ -80,7 +80,7 @@ export class Reverter {
       const targets = await rollbackTargets(scene, number, request)
       const newest = await newestIn(scene.history)
       if (newest > (request.newest ?? newest))
-        throw new CannotRevert(`change ${newest} has come since the preview`)
+        throw new CannotRevert(`change ${newest} was made after the preview`)
       return { ...targets, marks: { rollsBackTo: number }, mayHaveSecrets: true }
     })
   }
@@ -173,7 +173,7 @@ export class Reverter {
     const id = this.#book.staged.current?.id
     if (id === undefined || marks.rollsBackTo === undefined) return []
     const unless = isPreview ? ', unless it has the same rules' : ''
-    return [`rollout ${id} goes on${unless}; "raft-nginx rollout abort ${id}" withdraws it`]
+    return [`rollout ${id} continues${unless}; "raft-nginx rollout abort ${id}" withdraws it`]
   }
 }
 

@@ -170,9 +170,9 @@ function conflictText(
   })
   const more = conflicts.length - lines.length
   return [
-    'later changes build on it:',
+    'later changes depend on it:',
     ...[...lines, ...(more > 0 ? [`and ${more} more`] : [])].map(line => `  ${line}`),
-    `Undo those first, or take all back with "raft-nginx rollback --to ${number - 1}"`,
+    `Undo those first, or undo them all with "raft-nginx rollback --to ${number - 1}"`,
   ].join('\n')
 }
 
@@ -180,13 +180,13 @@ async function programsNote(history: History, to: number, withBans: boolean): Pr
   const { next, forgotten } = history.head.programs
   if (withBans)
     return forgotten && isAfter(forgotten, to)
-      ? [`the bans of programs up to ${forgotten.time} stay: the history no longer has them`]
+      ? [`automatic bans up to ${forgotten.time} stay: the history no longer has them`]
       : []
   for await (const { change } of history.after(['programs'], to)) {
     if (!change.counts.some(({ kind }) => kind === 'deny')) continue
     const count = next - (await history.positionAfter('programs', to))
     return [
-      `the bans of programs stay (automatic changes since then: ${count}); --with-bans takes them back too`,
+      `automatic bans stay (changes since then: ${count}); --with-bans undoes them too`,
     ]
   }
   return []

@@ -69,7 +69,7 @@ function changeLines(change: Change): string[] {
 /** @param what was taken back, such as `change 412` */
 export function revertedLines({ preview }: Context, result: Reverted, what: string): string[] {
   const { change, total, counts, left } = result
-  if (total === 0) return [`unchanged: nothing is left to take back of ${what}`, ...left]
+  if (total === 0) return [`unchanged: nothing is left to undo of ${what}`, ...left]
   const objects = preview ? result.objects : result.objects.slice(0, OBJECTS_SHOWN)
   const end = change === undefined ? '' : `. This is change ${change}`
   return [

@@ -150,7 +150,7 @@ function momentOf(given: number | string): Moment | Refusal {
   if (typeof given === 'number') return { kind: 'index', value: given }
   const value = Math.max(0, Date.parse(given))
   if (value <= Date.now() + CLOCK_AHEAD_MS) return { kind: 'time', value }
-  return refuse(400, 'IN_FUTURE', `${given} lies in the future`)
+  return refuse(400, 'IN_FUTURE', `${given} is in the future`)
 }
 
 async function refusalFor(
@@ -162,7 +162,7 @@ async function refusalFor(
   const all = await listPrefixes(api.node)
   const own = all.find(({ prefix }) => name.startsWith(prefix))
   if (why === 'not-versioned' || own === undefined) {
-    const detail = `versions are not turned on for ${quote(name)} or a prefix of it. "raft-nginx kv versions list" shows where they are`
+    const detail = `versions are not turned on for ${quote(name)} or a prefix of it. "raft-nginx kv versions list" shows the prefixes that have versions`
     return refuse(409, 'NOT_VERSIONED', detail)
   }
   if (why === 'too-old') {

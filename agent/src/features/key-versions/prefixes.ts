@@ -25,7 +25,7 @@ import {
 const OLDER_MEMBERS = refuse(
   409,
   'CONFLICT',
-  'versions of keys need release 1.2.0 on all members: upgrade or remove the older ones, and try again some seconds after all are up',
+  'versions of keys need release 1.2.0 on all members: upgrade or remove the older ones, and try again a few seconds after all are up',
 )
 const TOO_MANY = refuse(
   409,

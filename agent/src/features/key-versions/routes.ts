@@ -35,7 +35,7 @@ const SETTING = {
   },
 } as const
 const NOT_VERSIONED = {
-  400: { description: 'A parameter is not valid, or the moment lies in the future.' },
+  400: { description: 'A parameter is not valid, or the moment is in the future.' },
   409: { description: 'Versions are not turned on for these keys.' },
 }
 const NO_PAST = {

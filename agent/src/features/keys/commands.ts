@@ -230,7 +230,7 @@ async function remove(
   let written: Written | null | undefined
   if (!context.preview)
     written = await context.client.withKeys(key, keys => keys.delete(key, { cas, recurse }))
-  else if (cas !== undefined && recurse) throw failure('--cas and --recurse exclude each other')
+  else if (cas !== undefined && recurse) throw failure('--cas cannot be combined with --recurse')
   else if (cas !== undefined && doomed?.some(({ modifyIndex }) => modifyIndex !== cas))
     written = null
   if (written === null) throw otherIndex(key)
@@ -244,7 +244,7 @@ async function remove(
 }
 
 function otherIndex(key: string): CommandError {
-  return failure(`${JSON.stringify(key)} has another modify index than --cas; nothing was changed`)
+  return failure(`${JSON.stringify(key)} has a modify index that differs from --cas; nothing was changed`)
 }
 
 /** `kv watch`: prints changes until Ctrl-C. */

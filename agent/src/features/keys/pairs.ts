@@ -150,7 +150,7 @@ class Scanner {
       if (code !== BACKSLASH) continue
       const rest = this.#text.slice(this.#at, this.#at + 6)
       const found = ESCAPE.exec(rest)?.[0]
-      if (found === undefined) return `${quote(rest.slice(0, 2))} begins no escape of JSON`
+      if (found === undefined) return `${quote(rest.slice(0, 2))} is not a valid JSON escape`
       this.#at += found.length - 1
     }
     this.#at = start

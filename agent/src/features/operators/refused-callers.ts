@@ -73,7 +73,7 @@ export class RefusedCallers {
     return {
       name: `refused/${node}/${user.name}`,
       risk: `${node} refused ${requests} of the local user ${user.name}, who is not an operator; the last was ${request} at ${time}`,
-      remedy: `This report ends ${REFUSAL_HOURS} hours after the last refusal. If that user runs a job of yours and no web application, run on ${node}: ${command}`,
+      remedy: `This problem clears ${REFUSAL_HOURS} hours after the last refusal. If that user runs one of your jobs, and no web application, run on ${node}: ${command}`,
       node,
       user: user.name,
       command,

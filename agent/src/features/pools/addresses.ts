@@ -76,7 +76,7 @@ export const REGISTERED_ADDRESS = SERVER_ADDRESS.refine(
   'must not be srv:NAME',
 )
 
-export const SERVER_WORDS = 'HOST:PORT, unix:/PATH or srv:NAME, each perhaps with *WEIGHT'
+export const SERVER_WORDS = 'HOST:PORT, unix:/PATH or srv:NAME, each optionally with *WEIGHT'
 
 /** A server as people type it. The default port is 80. Null: it is malformed; `SERVER_ADDRESS` checks the rest. */
 export function parseServerWord(word: string): { address: string; weight: number } | null {

@@ -86,7 +86,7 @@ function observationOf({ id, before }: PoolChange, { reason, list }: FailingBack
     return {
       reason,
       subjects,
-      message: `no server that stays in ${id} answers: ${list}`,
+      message: `none of the remaining servers of ${id} answers: ${list}`,
       override: '--yes',
     }
   const message = `new servers of the pool ${id} do not answer: ${list}`

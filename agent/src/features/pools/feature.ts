@@ -82,5 +82,5 @@ export const POOLS: Feature<Pools, Needs> = {
     if (fillSocket !== null) void withdrawTunnels(fillSocket)
     return { book, registry, requests, rounds, tree }
   },
-  off: refuse(501, 'NO_KEYS', 'this agent stores no pools'),
+  off: refuse(501, 'NO_KEYS', 'pools need the key-value state machine'),
 }

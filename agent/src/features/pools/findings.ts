@@ -60,7 +60,7 @@ function notRepeated(
     .flatMap(line =>
       findingAt(nginx, line, {
         topic,
-        problem: `pool.conf hides this line for ${line.args[0]} and no compiler has repeated it, so the application gets the client's`,
+        problem: `pool.conf hides this line for ${line.args[0]} and the compiler has not copied it yet, so the application gets the client's`,
         remedy: 'run "raft-nginx rules compile", or repeat it in each location with pool.conf',
       }),
     )
@@ -72,7 +72,7 @@ function tlsName(nginx: HostNginx, { pass, blocks }: PoolLocation): Finding[] {
   if (!isTls(pass) || (has('name') && has('server_name'))) return []
   return findingAt(nginx, pass, {
     topic,
-    problem: `with ${shown(pass)} the servers get no name for TLS, or that of an upstream block of ours`,
+    problem: `with ${shown(pass)} the servers get no name for TLS, or the name of a generated upstream block`,
     remedy: `add "${prefix}_name NAME;" and "${prefix}_server_name on;"`,
   })
 }
@@ -97,8 +97,8 @@ function replacedHeaders(nginx: HostNginx, { pass, blocks }: PoolLocation): Find
     if (USUAL[name.toLowerCase()]?.test?.(value) !== false) return []
     return findingAt(nginx, line, {
       topic,
-      problem: `pool.conf sends its own value in place of ${shown(line)}`,
-      remedy: 'include pool-choice.conf in its place, and write proxy_pass yourself',
+      problem: `pool.conf sends its own value instead of ${shown(line)}`,
+      remedy: 'include pool-choice.conf instead, and write proxy_pass yourself',
     })
   })
 }

@@ -46,7 +46,7 @@ const EXPIRY_GUARD: Guard = {
     changes.map(change => ({
       reason: POOL_EXPIRES,
       subjects: [subjectOf(change)],
-      message: `the whole pool ${change.id} will end at ${change.after?.expires}`,
+      message: `the whole pool ${change.id} will be removed at ${change.after?.expires}`,
       override: '--yes',
     })),
 }

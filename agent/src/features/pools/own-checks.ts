@@ -75,7 +75,7 @@ export class OwnChecks {
     else if (pool !== undefined && needsMonitor(pool, book.here.all(REGISTERED).get(name))) {
       logger.warn(
         { pool: name },
-        'requests fail without the core: this edge checks the pool itself',
+        'requests fail and no voter is reachable, so this edge checks the pool itself',
       )
       this.#watches.set(name, { pool, checkedAt: -Infinity, pauseMs: PAUSE_MS_MIN / 2 })
     }

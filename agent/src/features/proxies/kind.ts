@@ -10,7 +10,7 @@ const NETWORKS_SHOWN = 4
 
 export const PROXY: RuleKind<ProxyRule> = {
   name: 'proxy',
-  id: z.literal(PROXY_ID, `must be "${PROXY_ID}": the fleet has one such setting`),
+  id: z.literal(PROXY_ID, `must be "${PROXY_ID}": the fleet has only one list of trusted proxies`),
   schema: proxySchema.meta({
     id: 'ProxyRule',
     description:

@@ -122,7 +122,7 @@ export class Driver {
     if (first.length > 0) return moves.widen(rollout, { gateways: first, stages, stage: 1 })
     if (rollout.state === 'waiting' || clock.wallMs() < rollout.startedAt + SEARCH_MS) return false
     const causes = unfit.slice(0, 3).join('; ') || 'its group is empty'
-    return moves.hold(rollout, `no gateway can try it (${causes})`)
+    return moves.hold(rollout, `no gateway can take the first stage (${causes})`)
   }
 
   async #firstStage(rollout: StoredRollout, serving: readonly string[]): Promise<string[]> {
@@ -137,7 +137,7 @@ export class Driver {
     const { moves, observer } = this.#options
     const { id, stage, stages, replacements = 0 } = rollout
     if (replacements >= REPLACEMENTS_MAX) {
-      const why = `edges have gone silent ${replacements + 1} times after they got it, last ${namesText(gone)}`
+      const why = `edges stopped responding ${replacements + 1} times after they got the change, most recently ${namesText(gone)}`
       return moves.withdraw(rollout, why, null)
     }
     const others = this.#concerned(rollout).filter(node => !rollout.gateways.includes(node))

@@ -168,7 +168,7 @@ export class Rollouts {
     const own = await ownSample(this.#own, rollout, [span], askedAt)
     if (!own.rules?.hasNginx) return null
     if (!isServing(own)) return 'no nginx applies rules'
-    if (own.rules.state === 'behind') return 'it lacks earlier rules'
+    if (own.rules.state === 'behind') return 'it has not applied earlier changes'
     return scoreOf(candidateOf(own, rollout, false), rollout, true)
   }
 
@@ -202,7 +202,7 @@ export class Rollouts {
     const { id } = await this.#find(wanted, by)
     for (let attempt = 0; attempt < ATTEMPTS; attempt++)
       if (await move(await this.#find(id, by))) return this.#find(id, by)
-    throw new RolloutRefusal('CONFLICT', `rollout ${id} has moved meanwhile; try again`)
+    throw new RolloutRefusal('CONFLICT', `rollout ${id} has changed its stage meanwhile; try again`)
   }
 
   async #find(id: number | undefined, by: Operator): Promise<StoredRollout> {
@@ -222,7 +222,7 @@ export class Rollouts {
 function ended({ id, state }: StoredRollout): RolloutRefusal {
   const remedy =
     state === 'completed'
-      ? 'has reached all gateways; "raft-nginx undo" takes a change back'
+      ? 'has reached all gateways; "raft-nginx undo" reverts a change'
       : 'was withdrawn; make the change again'
   return new RolloutRefusal('CONFLICT', `rollout ${id} ${remedy}`)
 }

@@ -45,7 +45,7 @@ export class StageWatch {
   #stuckSince: number | null = null
   #failedProbes = 0
   #watchedMs = 0
-  #note = 'the gateways get the change'
+  #note = 'the gateways are applying the change'
 
   constructor(terms: Terms, comparison: Comparison, now: number) {
     this.#terms = terms
@@ -98,7 +98,7 @@ export class StageWatch {
     const { needs, hasProbes, passesInSilence } = this.#terms
     const doubt = this.comparison.doubt()
     if (doubt !== null)
-      return { kind: overMs < DOUBT_MS ? 'watch' : 'hold', why: `in doubt about ${doubt.text}` }
+      return { kind: overMs < DOUBT_MS ? 'watch' : 'hold', why: `possible harm: ${doubt.text}` }
     const lack = this.comparison.lack(needs, this.#watchedMs / 1000)
     if (lack === null) return { kind: 'pass', why: '' }
     const why = `too little traffic to judge: ${lack}`

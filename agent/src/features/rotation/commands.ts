@@ -31,7 +31,7 @@ const NAMES: Readonly<Record<Part, string>> = {
 }
 
 const AFTERWARDS: Readonly<Partial<Record<Part, string>>> = {
-  ca: 'Earlier join tokens have ended. Contexts need the new fingerprint: "sudo raft-nginx context invite" prints it.',
+  ca: 'Earlier join tokens are no longer valid. Contexts need the new fingerprint: "sudo raft-nginx context invite" prints it.',
   'key-file':
     'Save certificates.key again: new backups need its new key. It keeps the old keys, for old backups.',
 }
@@ -88,25 +88,25 @@ export function addRotateCommands(program: Command): void {
     .writes(context => revoke(context, rotate.opts<Options>()))
   rotate
     .command('confirm')
-    .description('say that secrets which a rotation has left are newer than the theft')
+    .description('confirm that secrets which a rotation did not replace were created after the theft')
     .addArgument(new Argument('<kind...>', 'as "rotate status" names it').choices(KINDS))
     .suggests(KINDS)
     .writes(confirm)
   rotate
     .command('cancel')
-    .description('stop the rotation under way; what is replaced stays so')
+    .description('stop the rotation under way; replaced secrets stay replaced')
     .writes(cancel)
 }
 
 async function begin(context: Context, parts: Part[], options: Options): Promise<void> {
   const { revoke = false, restart = false, confirm = [] } = options
   if (revoke && parts.length > 0 && !parts.includes('sites')) {
-    throw new CommandError(EXIT.usage, '--revoke needs the part sites', null)
+    throw new CommandError(EXIT.usage, '--revoke needs "sites" among the parts to rotate', null)
   }
   const request: RotationRequest = { ...(parts.length > 0 && { parts }), revoke, restart, confirm }
   if (context.preview) return preview(context, request)
   if (context.contextName !== null && (parts.length === 0 || parts.includes('ca'))) {
-    context.stderr.write('this context ends with the CA: watch the rest on a voter\n')
+    context.stderr.write('this context stops working when the CA is replaced: follow the rotation on a voter\n')
   }
   const post = jsonRequest('POST', ROTATION_PATH, request)
   const status = await ask(context, { ...post, repeatable: true })
@@ -200,15 +200,15 @@ function checkComplete({ state, left }: RotationStatus): void {
   const unsettled = (message: string) => new CommandError(EXIT.unsettled, message, null)
   if (state === 'running') {
     throw unsettled(
-      'not everything is replaced yet. The cluster goes on: see "raft-nginx rotate status"',
+      'not everything is replaced yet. The rotation continues: see "raft-nginx rotate status"',
     )
   }
   if (state === 'cancelled') throw unsettled('the rotation was cancelled')
-  if (left.length > 0) throw unsettled('the cluster has done its part; the rest is up to you')
+  if (left.length > 0) throw unsettled('the cluster has replaced all that it can; replace the remaining secrets yourself')
 }
 
 function resumedLine({ since }: RotationStatus): string {
-  return `the rotation that began at ${since} goes on; --restart begins a new one`
+  return `the rotation that began at ${since} is still running; --restart begins a new one`
 }
 
 /** A stolen host that is still a member, or is one again, must be noticed. */

@@ -93,7 +93,7 @@ export const ROTATION: Feature<Rotator, Needs> = {
     untilStopping(agent, rotator.run())
     return rotator
   },
-  off: refuse(409, 'BAD_CHANGE', 'this agent replaces no secrets'),
+  off: refuse(409, 'BAD_CHANGE', 'secrets cannot be rotated on this agent'),
   replyFor: error =>
     error instanceof LedgerRefused ? refuse(409, 'BAD_CHANGE', error.message) : null,
   status: {

@@ -28,7 +28,7 @@ export function foreignCredentials(config: Config): Item | null {
     const why = `stop all agents, and give each the same new peer_secret_file. ${THEN_AGAIN}`
     return { what: 'the shared secret', why }
   }
-  const why = `without peer_tls.ca_key they are yours to replace: see "Replace secrets" in the manual. ${THEN_AGAIN}`
+  const why = `without peer_tls.ca_key you must replace them yourself: see "Replace secrets" in the manual. ${THEN_AGAIN}`
   return { what: "the CA and the nodes' keys", why }
 }
 

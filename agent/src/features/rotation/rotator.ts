@@ -127,7 +127,7 @@ export class Rotator {
     const { parts = PARTS } = request
     if (!parts.some(part => possible.includes(part))) {
       const foreign = parts.includes('ca') ? foreignCredentials(config) : null
-      const none = `this cluster has nothing to replace for: ${parts.join(', ')}`
+      const none = `this cluster has no secrets of these kinds: ${parts.join(', ')}`
       throw new LedgerRefused(foreign ? `${foreign.what}: ${foreign.why}` : none)
     }
     const plan = (current: Rotation | null) =>
@@ -161,7 +161,7 @@ export class Rotator {
       if (!isRunning(current)) throw new LedgerRefused('no rotation is under way')
       if (!isPastReturn(current)) return { ...current, isCancelled: true }
       throw new LedgerRefused(
-        'the members are between two CAs, so the rotation has to go on: see "raft-nginx rotate status"',
+        'the members are switching to the new CA, so the rotation cannot be cancelled: see "raft-nginx rotate status"',
       )
     })
     return this.#describe(next)

@@ -168,6 +168,6 @@ export function parseHost(text: string): string {
   const host = /[/?#\\]/.test(text) ? '' : domainToASCII(text).replace(/\.$/, '')
   if (/^(?:[\w-]+(?:\.[\w-]+)*|\[[\da-f:]+\])$/.test(host)) return host
   throw new Error(
-    `"${text}" is no host name; write one without port or wildcard, such as shop.example`,
+    `"${text}" is not a host name; write one without port or wildcard, such as shop.example`,
   )
 }

@@ -74,5 +74,5 @@ export function patternPlaceholder(pattern: string): string | null {
   if (/^(?:https?:\/\/)?[^/]*~/i.test(pattern)) return null
   const [found] = IN_PATHS.exec(pattern.split('?', 1)[0] ?? '') ?? []
   if (found === undefined) return null
-  return `${found} in the pattern ${pattern.slice(0, 100)} is no placeholder, and matches only that text; write a /prefix* or a regular expression such as ~^/blog/([^/]+)$. ${asText(found)}`
+  return `${found} in the pattern ${pattern.slice(0, 100)} is not a placeholder, and matches only that text; write a /prefix* or a regular expression such as ~^/blog/([^/]+)$. ${asText(found)}`
 }

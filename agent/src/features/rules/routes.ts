@@ -40,7 +40,7 @@ const LEADER_WAIT_MS = 1_000
 const NO_ROOM = "the rules would not fit into nginx's memory"
 
 const IMPORT_LOST =
-  'the leader lacks an earlier part of this import, since it is new or has waited a minute; nothing was changed, begin again'
+  'the leader lacks an earlier part of this import, because the leader changed or the upload paused for a minute; nothing was changed, run it again'
 
 function ban(id: string): object {
   return { changes: [{ kind: 'deny', id, rule: { reason: 'scan' } }] }

@@ -80,7 +80,7 @@ async function list(context: Context): Promise<void> {
     const open = applies ? 'OPEN' : 'open, without effect'
     return [name, closed ? 'closed' : open, risk]
   })
-  const table = formatTable([['opening', 'state', 'while it is open'], ...rows])
+  const table = formatTable([['permission', 'state', 'while it is open'], ...rows])
   printResult(
     context,
     value,

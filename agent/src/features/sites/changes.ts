@@ -176,7 +176,7 @@ function siteFor(name: string, spec: SiteSpec, stored: Stored, pools: Map<string
         : [
             {
               field: location.php ? 'php' : 'to',
-              message: `the pool ${id} exists, and is not this site's own: name it as the site's pool, or remove it first`,
+              message: `the pool ${id} already exists and does not belong to this site: use it with --pool, or remove it first`,
             },
           ]
     if (Array.isArray(result)) {

@@ -37,14 +37,14 @@ export function addSiteCommands(program: Command): void {
     .reads(listSites)
   site
     .command('show')
-    .description('show one site, how it is doing, and the command that makes it')
+    .description('show one site, its health, and the command that creates it')
     .argument('<name>', 'one of its names')
     .option('--nginx', 'print it as a configuration of nginx, to take it over by hand')
     .examples('raft-nginx site show shop.example')
     .reads(showSite)
   site
     .command('remove')
-    .description('remove a site with its own pools, and print how to get it back')
+    .description('remove a site with its own pools, and print the command that restores it')
     .argument('<name>', 'its first name')
     .option('--keep', 'keep its pools and its certificate, for a server block of your own')
     .option(...YES_OPTION)
@@ -56,7 +56,7 @@ async function listSites(context: Context, text: string | undefined): Promise<vo
   const query = text === undefined ? '' : `?search=${encodeURIComponent(text)}`
   const { sites } = await context.client.get<SiteList>(SITES_PATH + query)
   const none =
-    text === undefined ? 'no sites; "raft-nginx site set" makes one' : `no site has ${text}`
+    text === undefined ? 'no sites; "raft-nginx site set" creates one' : `no site has ${text}`
   printResult(context, sites, sites.length === 0 ? none : siteTable(sites))
 }
 
@@ -94,7 +94,7 @@ async function removeSite(
   if (name !== parseName(given)) {
     const rest = names.slice(1).filter(other => other !== parseName(given))
     const command = commandLine(name, { aliases: rest }, { aliases: names.slice(1) })
-    throw failure(`${given} is only an alias of the site ${name}; this takes it away: ${command}`)
+    throw failure(`${given} is only an alias of the site ${name}; to remove the alias, run: ${command}`)
   }
   const { keep } = options
   // The operator should know before confirming that edges would lose the certificate.
@@ -106,7 +106,7 @@ async function removeSite(
   const undo = [commandLine(name, changed.before ?? site.spec), ...stateCommands(site)].join(' && ')
   const lines = [
     `${did(context, 'remove')} site ${name}: ${summary}`,
-    ...(context.preview ? [] : [`to get it back: ${undo}`]),
+    ...(context.preview ? [] : [`to undo this: ${undo}`]),
   ]
   if (!context.json && !isWarnedFirst) printWarnings(context, changed)
   reportChange(context, { summary: lines, json: changed })

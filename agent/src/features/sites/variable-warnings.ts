@@ -15,7 +15,7 @@ export function variableWarnings(site: Site | null): string[] {
       warningsFor(
         `the request header ${name}`,
         value,
-        'the forwarding headers need no line, and requestHeadersFrom (--request-header-from) has further values',
+        'the forwarding headers are set automatically, and requestHeadersFrom (--request-header-from) offers other values',
       ),
     ),
   ])

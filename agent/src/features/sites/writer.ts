@@ -146,7 +146,7 @@ function checkUse(name: string, spec: SiteSpec | null, stored: Stored): void {
   )
   const errors = namesOf(name, spec).flatMap((own, at) => {
     const other = others.find(id => namesOf(id, storedSite(id, stored) ?? {}).includes(own))
-    const message = `${own} is a name of the site ${other}; first take it away there`
+    const message = `${own} is a name of the site ${other}; first remove it from that site`
     return other === undefined ? [] : { field: at === 0 ? 'name' : `aliases.${at - 1}`, message }
   })
   for (const [prefix, { pool }] of locationsOf(spec)) {
@@ -218,7 +218,7 @@ function accessWarnings(before: SiteSpec | null, after: SiteSpec | null): string
       const own = Object.keys(path.access ?? {})
       const lost = Object.keys((outer ?? spec)?.access ?? {}).filter(field => !own.includes(field))
       if (own.length === 0 || lost.length === 0) return []
-      return `${pathKey(path)} has its own access, so that of ${outer?.path ?? 'the site'} (${lost.join(', ')}) does not apply there`
+      return `${pathKey(path)} has its own access settings, so the access of ${outer?.path ?? 'the site'} (${lost.join(', ')}) does not apply there`
     })
   return lines(after).filter(line => !lines(before).includes(line))
 }

@@ -35,7 +35,7 @@ function parseScope(kinds: readonly RuleKind[], text: string): string {
     if (HOST.test(host)) return `${kind}:${host}`
     throw fault('write one host name, such as shop.example, or *.shop.example for those below it')
   }
-  if (/[\s,]\w+:/.test(name)) throw fault('give each scope by itself')
+  if (/[\s,]\w+:/.test(name)) throw fault('give each scope separately')
   const id = kinds.find(each => each.name === kind)?.id.safeParse(name)
   if (id?.success) return `${kind}:${id.data}`
   if (/\*./.test(name)) throw fault('* may only end a name')

@@ -123,7 +123,7 @@ function parseEdgePart(json: unknown, names: ReadonlySet<string>): EdgePart {
     ...[...problems, ...lacks].map(({ nodes, others }) => nodes.length + others),
   )
   if (mostEdges > names.size || !named.every(each => names.has(each)))
-    throw new Error('the part speaks for other edges')
+    throw new Error('the report covers other edges than were asked')
   const isOf = (rows: readonly Row[], of: Row['of']) => rows.every(each => each.of === of)
   if (
     !isOf(gateways, 'gateway') ||

@@ -57,7 +57,7 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
   },
   serving: ({ monitor }, { closing }) => closing.addEventListener('abort', monitor.start()),
   close: ({ intake }) => intake.close(),
-  off: refuse(503, 'NOT_SERVING', 'this agent counts no traffic'),
+  off: refuse(503, 'NOT_SERVING', 'traffic is not counted on this agent'),
   status: {
     field: 'serving',
     schema: serving.describe('Through a gateway, only a token gets the problems.'),

@@ -53,5 +53,5 @@ export function gatewayRowOf({ node, curve, uncounted, age }: Part): Row | null 
 /** Why requests of the gateway may be missing; null if none are. */
 export function missingDataReason({ uncounted, lostSeconds }: Part): string | null {
   if (uncounted !== null) return `it counts no requests: ${uncounted}`
-  return lostSeconds > 0 ? `it may lack requests of ${lostSeconds} s` : null
+  return lostSeconds > 0 ? `${lostSeconds} s of its requests may be missing` : null
 }

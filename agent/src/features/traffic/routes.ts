@@ -152,6 +152,6 @@ async function reply(
   const text = await traffic.reply(query, request.head.token)
   if (text !== null)
     return noStore(contentReply({ type: 'application/json', text }, request.api.node.status()))
-  const detail = `this agent is answering ${QUESTIONS_MAX} other questions about traffic; try again`
+  const detail = `this agent is answering ${QUESTIONS_MAX} other queries about traffic; try again`
   return refuse(429, 'OVERLOADED', detail)
 }

@@ -13,7 +13,7 @@ export function addTakeoverCommands(program: Command): void {
     .description(
       'make this voter a cluster of its own after the others are lost, and say what may be lost',
     )
-    .option('--force', 'even though another voter has taken over, whose data are then given up')
+    .option('--force', 'even though another voter has taken over, whose data is then given up')
     .option(...YES_OPTION)
     .examples('sudo raft-nginx takeover --preview', 'sudo raft-nginx takeover')
     .writes(takeover)

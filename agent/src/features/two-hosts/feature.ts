@@ -117,7 +117,7 @@ export const TWO_HOSTS: Feature<TwoHosts> = {
       },
     }
   },
-  off: refuse(409, 'BAD_CHANGE', 'this node is no voter: run the command on one'),
+  off: refuse(409, 'BAD_CHANGE', 'this node is not a voter: run the command on one'),
   replyFor: error =>
     error instanceof TakeoverRefused ? refuse(409, 'BAD_CHANGE', error.message) : null,
   status: {

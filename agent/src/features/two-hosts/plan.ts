@@ -36,13 +36,13 @@ export function planRemovals({ self, remains, answers, isForced }: Situation): R
   const { configurations } = remains
   const newest = configurations.at(-1)
   if (newest === undefined || !isVoter(newest, self)) {
-    throw new TakeoverRefused(`${self} is no voter, so it cannot take over. Run this on a voter`)
+    throw new TakeoverRefused(`${self} is not a voter, so it cannot take over. Run this on a voter`)
   }
   const others = othersIn(remains, self)
   const voters = others.filter(({ id }) => isVoter(newest, id))
   if (voters.length === 0) {
     throw new TakeoverRefused(
-      `${self} is the only voter, and needs no other: see raft-nginx status`,
+      `${self} is the only voter, so it needs no takeover: see raft-nginx status`,
     )
   }
   const running = voters.find(({ id }) => answers.has(id))

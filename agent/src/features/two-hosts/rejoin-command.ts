@@ -38,7 +38,7 @@ export async function rejoin(context: Context, member: HostPort, options: Option
       : checkStep('check that the agent is stopped', () => checkEnded(config)),
     ...admission.before,
     actStep(
-      `move the data of ${node} to ${config.raftDir}/damaged: what only it has stays there`,
+      `move the data of ${node} to ${config.raftDir}/damaged: writes that only it has are kept there`,
       () => setDataAside(config, via),
       () => isSetAside(config),
     ),
@@ -64,7 +64,7 @@ export async function rejoin(context: Context, member: HostPort, options: Option
 }
 
 function installedConfig(host: Host): Config {
-  if (!existsSync(host.places.config)) throw failure('this host is no node: use "raft-nginx join"')
+  if (!existsSync(host.places.config)) throw failure('this host is not a node: use "raft-nginx join"')
   return parseConfig(host, readConfigText(host.places.config))
 }
 

@@ -50,7 +50,7 @@ export function returned(host: string, home: Home, isAhead: boolean): TakeoverPr
 export function secondCluster(host: string, home: Home): TakeoverProblem {
   return {
     name: `second-cluster ${host}`,
-    risk: `TWO CLUSTERS: ${host}, which a takeover removed, takes writes of its own`,
-    remedy: `Choose the data to keep; "raft-nginx log" on each shows what has changed. To keep those of ${home.node}, ${wayBack(host, home)}. To keep those of ${host}, swap the two`,
+    risk: `TWO CLUSTERS: ${host}, which a takeover removed, accepts writes as a separate cluster`,
+    remedy: `Choose the data to keep; "raft-nginx log" on each shows what has changed. To keep the data of ${home.node}, ${wayBack(host, home)}. To keep the data of ${host}, swap the two hosts in these commands`,
   }
 }

@@ -50,7 +50,7 @@ export function parseExpression(source: string): Group {
   let captures = 0
 
   function group(opening: Group['opening'], depth: number): Group {
-    if (depth > DEPTH_MAX) throw new Error(`has more than ${DEPTH_MAX} groups within each other`)
+    if (depth > DEPTH_MAX) throw new Error(`has more than ${DEPTH_MAX} nested groups`)
     const number = opening === '(' ? ++captures : 0
     const branches: Node[][] = [[]]
     for (let token = tokens[at++]; token !== undefined && token !== ')'; token = tokens[at++]) {
@@ -94,7 +94,7 @@ function countsOf(quantifier: string): Pick<Repeat, 'min' | 'max'> {
   const braces = { '*': '{0,}', '+': '{1,}', '?': '{0,1}' }[quantifier] ?? quantifier
   const [first, last = first] = braces.slice(1, -1).split(',')
   if (Math.max(Number(first), Number(last)) > COUNT_MAX) {
-    throw new Error(`${quantifier} is too much: nginx counts up to ${COUNT_MAX}`)
+    throw new Error(`${quantifier} is too large: nginx counts up to ${COUNT_MAX}`)
   }
   return { min: Number(first), max: last === '' ? Number.POSITIVE_INFINITY : Number(last) }
 }

@@ -72,7 +72,7 @@ export function notesOf(report: GatewayReport): string[] {
     state === 'stored' ? 'no site is known to use rules: they are only stored' : '',
     hasMemory ? '' : WITHOUT_MEMORY,
     crowdedLimits
-      ? `too many visitors for the memory of rate limits: some new ones are refused by ${crowdedLimits.join(', ')}`
+      ? `the memory for rate limits is full, so some new visitors are refused by ${crowdedLimits.join(', ')}`
       : '',
   ].filter(note => note !== '')
 }

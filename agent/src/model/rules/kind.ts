@@ -222,7 +222,7 @@ export const RULE_NAME = z
 
 export const GROUP_NAME = RULE_NAME.refine(
   name => name !== ALL_GATEWAYS,
-  `"${ALL_GATEWAYS}" is no group: a rule without a group is for all gateways`,
+  `"${ALL_GATEWAYS}" is not a group: a rule without a group is for all gateways`,
 )
 
 export const COMMON_FIELDS = {

@@ -109,7 +109,7 @@ function ofOptions(location: Fields): Candidate[] {
 function ofMissingTarget({ scope, targets }: Option, location: Fields): string | false {
   if (scope !== 'target' || targets === undefined) return false
   const isMissing = targets.every(target => location[target] === undefined)
-  return isMissing && `has no use without ${targets.join(' or ')}`
+  return isMissing && `has no effect without ${targets.join(' or ')}`
 }
 
 function ofEntries(option: Option, value: unknown): string | false {

@@ -20,7 +20,7 @@ export function listenerConflict(own: Entry, other: Entry): string | null {
   // Whether two groups share a gateway depends on labels. Each gateway finds that out for itself.
   if (site.group !== undefined && its.group !== undefined && site.group !== its.group) return null
   if (site.catchAll && its.catchAll)
-    return `the site ${otherId} already gets the unknown names: give it --no-catch-all first`
+    return `the site ${otherId} is already the catch-all site: give it --no-catch-all first`
   return addressConflict(own, other) ?? addressConflict(other, own)
 }
 

@@ -17,7 +17,7 @@ export const PASSWORD_HASH = z
     hash =>
       Number(/^\$2.\$(\d\d)/.exec(hash)?.[1] ?? 0) <= BCRYPT_COST_MAX &&
       Number(/^\$\w+\$rounds=(\d+)/.exec(hash)?.[1] ?? 0) <= ROUNDS_MAX,
-    `would hold up all sites, since nginx computes it for each request: the limit is the cost ${BCRYPT_COST_MAX}, or ${ROUNDS_MAX} rounds. Give the password, or a hash of "htpasswd -nm"`,
+    `would slow down all sites, because nginx computes it for each request: the limit is the cost ${BCRYPT_COST_MAX}, or ${ROUNDS_MAX} rounds. Give the password, or a hash of "htpasswd -nm"`,
   )
 
 /**

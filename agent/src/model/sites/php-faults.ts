@@ -56,7 +56,7 @@ function ofFrontControllers(site: SiteSpec, resolved: readonly ResolvedLocation[
 }
 
 function ofFiles(own: SpecLocation): FieldError[] {
-  const message = 'has no use with PHP: give it to a path with a directory of its own'
+  const message = 'has no effect with PHP: give it to a path with a directory of its own'
   return FOR_PLAIN_FILES.filter(field => own[field]).map(field => ({ field, message }))
 }
 

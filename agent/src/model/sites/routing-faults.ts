@@ -26,7 +26,7 @@ function sizeFault(site: SiteSpec): string | false {
   const locations = resolveLocations(site)
   const count = locations.filter(hasMatcher).length
   if (count > COMBINATIONS_MAX)
-    return `its suffixes and patterns meet its paths ${count} times, and the limit is ${COMBINATIONS_MAX}: give them a path, or begin patterns with ^/ and a name`
+    return `its suffixes and patterns form ${count} combinations with its paths, and the limit is ${COMBINATIONS_MAX}: give them a path, or begin patterns with ^/ and a name`
   return (
     pathLimitOf(locations) === 0 &&
     'its patterns can backtrack so far that one request could stall nginx: begin them with ^, and write [^/]+ in place of .*'
@@ -40,13 +40,13 @@ export function entryFaults(site: SiteSpec, entry: SpecPath): [string, string | 
   if (!hasMatcher(entry))
     return [
       rewrite,
-      ['ignoreCase', Boolean(ignoreCase) && 'has no use without suffixes or a pattern'],
+      ['ignoreCase', Boolean(ignoreCase) && 'has no effect without suffixes or a pattern'],
     ]
   const isIdle = !access && !strip && Object.values(rest).every(value => value === undefined)
   return [
     rewrite,
-    ['pattern', Boolean(suffixes && pattern) && 'an entry has either suffixes or a pattern'],
-    ['exact', Boolean(exact) && 'an exact path has no suffixes and no pattern'],
+    ['pattern', Boolean(suffixes && pattern) && 'an entry can have suffixes or a pattern, not both'],
+    ['exact', Boolean(exact) && 'an exact path cannot have suffixes or a pattern'],
     [
       'access',
       access !== undefined &&

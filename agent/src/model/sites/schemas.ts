@@ -17,9 +17,9 @@ export const siteName = parsedBy(text => {
   if (name !== null) return name
   if (/^[^:/]+:\d+$/.test(bare))
     throw new Error('must have no port: the settings sites.http and sites.https choose the ports')
-  if (/\S[\s,]+\S/.test(bare)) throw new Error('must be one name: further names are aliases')
+  if (/\S[\s,]+\S/.test(bare)) throw new Error('must be one name: give other names as aliases')
   if (/^[^:/]+\/./.test(bare))
-    throw new Error('must have no path: a site has its paths as settings')
+    throw new Error('must be a host name without a path: paths are settings of the site')
   throw new Error('must be a host name like shop.example or *.shop.example')
 })
 

@@ -84,7 +84,7 @@ t.test('tunnels, questions and notices in a tree of two tiers', async t => {
     t.ok((await ask(a, 'v2', long)) === `edge a to v2: ${long}`, 'through another voter')
     t.equal(await ask(v1, 'near'), 'voter v1 to near: ')
     t.equal(await ask(v2, 'a', 'down'), 'voter v2 to a: down')
-    t.match(await ask(a, 'b'), /an edge reaches only voters/)
+    t.match(await ask(a, 'b'), /an edge can reach only voters/)
     t.match(await ask(v1, 'nobody'), /nobody is not connected/)
     t.same(await Promise.all([a.links.readIndex(LONG_MS), a.links.readIndex(LONG_MS)]), [7, 7])
     t.equal(await far.links.readIndex(50), null, 'a voter that confirms nothing')

@@ -92,7 +92,7 @@ t.test('all mistakes are named at once, each with its line', async t => {
     ['  B.example: 10.0.0.8:80', 'is given twice, also in line 7'],
     ['  g.example, www.g.example: 3000', 'must be one name'],
     ['  h.example: {to: 3000, paths: {/api: 3001}}', 'write "- path: /api"'],
-    ['  i.example: {to: 3000, websockets: on}', 'works without a field'],
+    ['  i.example: {to: 3000, websockets: on}', 'works without any setting'],
     ['  f.example: {to: 10.0.0.8:80, redirect: https://n.example}', 'give only one target'],
     ['  d.example: {pool: elsewhere, aliases: e.example}', 'the site e.example has the name'],
     ['  e.example: 10.0.0.8:80', 'the site d.example has the name'],

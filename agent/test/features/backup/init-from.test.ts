@@ -171,7 +171,7 @@ t.test('what cannot be restored leaves the host as it was', async t => {
   await refused([save('notes.txt', 'no backup')], /notes.txt is damaged, or not a backup/)
 
   const { place, middle } = await series()
-  const advice = 'whole up to 2025-03-01T12:06:00.000Z.* --at 2025-03-01T12:06:00.000Z'
+  const advice = 'complete up to 2025-03-01T12:06:00.000Z.* --at 2025-03-01T12:06:00.000Z'
   truncateSync(middle, 300)
   await refused([place, ...KEY], new RegExp(`cannot read ${middle}.*\n.*${advice}`))
   const advised = await host.setUp('init', '--from', place, ...KEY, ...at(6), '--preview')
@@ -205,7 +205,7 @@ t.test('a file of "backup FILE" needs the key of its certificates', async t => {
   const file = save('old.sqlite.gz', gzipSync(await fileUpTo(6)))
   const init = (...args: string[]) => host.setUp('init', '--from', file, ...args)
   const key = (line: string) => ['--certificates-key', save('saved.key', line)]
-  t.match((await init(...at(3))).stderr, /no log, so --at does not work/)
+  t.match((await init(...at(3))).stderr, /without a log, so --at does not work/)
   t.match((await init()).stderr, /--certificates-key FILE, or go on with --no-certificates-key/)
   t.match((await init(...key(newKey.line()))).stderr, /does not have the key/)
   t.match((await init('--no-certificates-key')).stderr, /add --structure if/)

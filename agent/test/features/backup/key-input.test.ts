@@ -30,7 +30,7 @@ t.test('every whole key of a file counts', async t => {
 
 t.test('a wrong key is named, but not shown', async t => {
   await t.rejects(read(secret.slice(0, -1)), { message: /^[^A-Z]*incomplete or mistyped[^A-Z]*$/ })
-  await t.rejects(read(recipient), /only its public half/)
+  await t.rejects(read(recipient), /only the public key/)
   await t.rejects(read('', { file: secret }), { message: /^--recovery-key takes a file[^1]*$/ })
   await t.rejects(read('', { file: '/dev/zero' }), /at most 64 KiB/)
 })

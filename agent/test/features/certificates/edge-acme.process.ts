@@ -206,7 +206,7 @@ test('a key lists the names', async (t, node) => {
   await must('kv', 'put', 'names', 'one,test!\nbücher.test')
   await untilServed('xn--bcher-kva.test')
   t.match(await must('cert', 'list'), 'line 1: "test!" is not a host name')
-  t.match(await cert('remove', 'one.test'), { code: 1, stderr: /out of the key names/ })
+  t.match(await cert('remove', 'one.test'), { code: 1, stderr: /the key names lists one.test/ })
   await must('kv', 'put', 'names', '["bücher.test"]')
   await until('its renewal ends', async () => (await info('one.test'))?.nextOrder === null)
   t.ok(await visit(node, 'one.test'))
@@ -258,7 +258,7 @@ longTest('cert revoke replaces first', async t => {
     served = visits.map(each => each?.serial)
     return forward()
   }
-  const stderr = /is not revoked, because visitors would have no other: .*not today\n.*--now/
+  const stderr = /is not revoked, because it has no replacement yet: .*not today\n.*--now/
   t.match(await cert('revoke', 'shop.test'), { code: 1, stderr })
   t.match(await must('cert', 'list'), `shop.test: serial ${serial} is not revoked yet`)
   t.equal(count('/revoke-cert'), 0)

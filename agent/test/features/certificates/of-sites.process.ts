@@ -43,7 +43,7 @@ t.test("the cluster's CA", async t => {
   t.not(await untilServed('wiki.internal', 'wiki.internal', root), before)
   t.match(await cli(nodes, 'cert', 'revoke', 'wiki.internal'), {
     code: 1,
-    stderr: /revokes nothing/,
+    stderr: /cannot revoke certificates/,
   })
 
   const rotation = await cli(nodes, 'rotate', 'sites', '--revoke')

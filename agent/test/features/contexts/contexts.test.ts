@@ -100,7 +100,7 @@ t.test('only a voter of the cluster gets the token', async t => {
   const gateway = transportTo([parseEndpoint('https://gateway.example', 's')])
   await t.rejects(
     gateway(plain.name, { method: 'GET', path: '/' }, AbortSignal.timeout(9000)),
-    /never leaves TLS/,
+    /token is not sent over plain HTTP/,
   )
   t.strictSame(plain.seen, [])
   const { name, tokens } = await member(t, voter)
@@ -222,7 +222,7 @@ t.test('flags and variables come before the current context', async t => {
   await cli(`context set a --cluster-ca ${PIN}`)
   t.equal(await reached(''), 'a secret-a')
   await cli('context remove a')
-  t.match(await cli('context show'), { code: 1, stderr: /no context now/ })
+  t.match(await cli('context show'), { code: 1, stderr: /no context is in use/ })
 })
 
 t.test('an empty token file is refused', async t => {

@@ -138,7 +138,7 @@ t.test('a refused or failed join changes neither the host nor the cluster', asyn
   const before = second.files()
   const foreign = createJoinToken(await newCa('edge'), new Date(Date.now() + DAY_MS))
   const cases: readonly (readonly [readonly string[], number, RegExp])[] = [
-    [[token.slice(0, -1)], 2, /not a whole join token/],
+    [[token.slice(0, -1)], 2, /not a complete join token/],
     [[`${token.slice(0, -8)}AAAAAAAA`], 1, /is not valid/],
     [[token.replace('rn1.AA', 'rn1.AB')], 1, /is not valid/],
     [[foreign], 1, /for another cluster/],

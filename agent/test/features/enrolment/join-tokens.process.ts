@@ -145,7 +145,7 @@ t.test('bad input is refused, and no secret is repeated or logged', async t => {
     ['--voter --uses 0', 2, /1 to 1000/],
     ['--voter --uses 1001', 2, /1 to 1000/],
     ['lsit', 2, /lsit|too many/],
-    ['list --replica', 2, /for making a token/],
+    ['list --replica', 2, /applies only when a token is created/],
     ['revoke 0123456789ab', 1, /no join token has the id/],
     [`revoke ${token.slice(0, -1)}`, 2, /neither an id/],
   ]
@@ -234,7 +234,7 @@ t.test('plain tokens of both releases work before, during and after an upgrade',
   t.match(await tokenCommand(first, '--edge'), { code: 1, stderr: /edges need release 1.2.0/ })
   const forEdges = createJoinToken(requireCa(first.config), anHour(), 'edge')
   const atOld = await hostAt(7).setUp('join', second.address, '--token', forEdges)
-  t.match(atOld, { code: 1, stderr: /takes no edges .* release 1.2.0/ })
+  t.match(atOld, { code: 1, stderr: /does not accept edges .* release 1.2.0/ })
   const madeUp = createJoinToken(requireCa(first.config), anHour(), 'replica')
   t.match(await applyAt(first, madeUp, 7), /is not valid/)
   for (const host of [first, second]) {

@@ -40,7 +40,7 @@ t.test('a wrong import is one change, and one command undoes it', async t => {
   t.match(await does('diff 2'), /200 added, 100 changed, 2,900 removed.*and 3000 more/s)
   t.match(await does('undo 2'), 'took back change 2')
   t.strictSame(await stored(), morning, 'with their order')
-  t.match(await does('undo 2'), 'nothing is left to take back')
+  t.match(await does('undo 2'), 'nothing is left to undo')
   t.match(await does('diff --since 1'), 'nothing has changed')
   await does('redirect set /page/7 /other -m mine')
   t.match(await cli('undo 1'), { code: 1, stderr: /change 4 by \S+ \(mine\).*redirect \/page\/7/ })
@@ -63,7 +63,7 @@ t.test('a rollback is one change, and leaves the bans of programs', async t => {
   t.match(await cli('undo 3'), { code: 1, stderr: 'a canary uses it' })
   t.match(await does('log'), /^6 .*"zu früh".*^1 .*27 more automatic changes/ms)
   t.match(await does('diff 1h'), /\+ limit api: rate 1\/s.*left out: 30 automatic/s)
-  t.match(await does('rollback --to 2'), /rate 1\/s → 10\/s.*change 37\nthe bans of programs stay/s)
+  t.match(await does('rollback --to 2'), /rate 1\/s → 10\/s.*change 37\nautomatic bans stay/s)
   const now = await stored()
   t.strictSame([now.length, now.filter(({ kind }) => kind !== 'deny')], [32, before])
   await does('rollback --to 2 --with-bans')
@@ -111,7 +111,7 @@ t.test('secrets come back, and no reply has them', async t => {
     (await fetch(`${base}/v1/changes${path}`, init)).text()
   const undo = (change: number) => ask('/undo', { method: 'POST', body: `{"change":${change}}` })
   const replies = [await undo(4), await undo(2), await undo(3), await ask('/diff?since=0')]
-  t.match(replies[1], 'later changes build on it', 'though only secrets differ')
+  t.match(replies[1], 'later changes depend on it', 'though only secrets differ')
   t.strictSame(await stored(), before)
   t.match(await does('diff 3'), '~ site a.example: secrets (hidden) → (changed)')
   t.notMatch([...replies, await ask(''), await ask('/diff?change=4')].join(), /Secret|salt|digest/)
@@ -202,7 +202,7 @@ t.test('a token with scopes sees and undoes only what is its own', async t => {
   await does('strict set on')
   for (const [line, stderr] of [
     [`undo ${both + 1} --token ${own}`, 'the role admin for the server 127.0.0.1:1'],
-    [`undo ${both} --token ${own}`, 'beyond the scopes'],
+    [`undo ${both} --token ${own}`, 'outside the scopes'],
     [`rollback --to ${both} --token ${own}`, 'admin'],
     [`undo ${both + 1} --token ${monitor}`, 'admin'],
   ] as const)

@@ -27,8 +27,8 @@ t.test('times as people type them', async t => {
     t.equal(parseMoment(text, NOW), Date.parse(iso), text)
 })
 
-t.test('what is no time, or has not come yet, is refused', async t => {
+t.test('what is not a time, or has not come yet, is refused', async t => {
   for (const text of ['', '412', '25:00', '14:5', '2026-02-30', '2 moons ago', 'ago', 'utc'])
-    t.throws(() => parseMoment(text, NOW), /is no time/, text)
+    t.throws(() => parseMoment(text, NOW), /is not a time/, text)
   t.throws(() => parseMoment('14:05', NOW), /future.*00:30:00; did you mean "yesterday 14:05"/)
 })

@@ -79,7 +79,7 @@ t.test('an error names the place, the pair and the rule', async t => {
     ['{"a":"b" "c":""}', 'line 1, column 10: expected , or }, found "'],
     ['{"a":"b"}x', 'line 1, column 10: expected nothing after the last }, found x'],
     ['{"a":"b\n"}', 'line 1, column 8: the control character U+000A must be escaped in a string'],
-    ['{"a":"C:\\x"}', 'line 1, column 9: "\\\\x" begins no escape of JSON'],
+    ['{"a":"C:\\x"}', 'line 1, column 9: "\\\\x" is not a valid JSON escape'],
     ['{"a":"b', 'line 1, column 6: this string has no closing quotation mark'],
     ['{"a":"\\ud800"}', 'line 1, column 6: this string has \\ud800, half of a surrogate pair'],
     ['{"a/../b":""}', '"a/../b": the key contains the path segment "." or ".."'],

@@ -56,7 +56,7 @@ t.test('new servers replace working ones only once they answer', async t => {
     code: 0,
     stderr: 'waiting up to 10 s',
   })
-  const stdout = `to get it back: raft-nginx pool set api ${starting} --check /\n`
+  const stdout = `to undo this: raft-nginx pool set api ${starting} --check /\n`
   t.match(await cli(`pool set api ${DEAD} --force`), { code: 0, stdout })
   t.match(await cli('pool set api 127.0.0.1:2'), { code: 0 }, 'nothing that works is replaced')
 })
@@ -66,11 +66,11 @@ t.test('a terminal is asked in strict mode only, and a script never', async t =>
   const before = await stored()
   for (const [line, stderr] of [
     ['pool remove api', `Remove the whole pool api (${a}, ${DEAD})? [y/N]`],
-    [`pool remove api ${a}`, 'no server that stays in api answers'],
-    [`pool drain api ${a}`, 'no server that stays in api answers'],
-    [`pool set api ${DEAD}`, 'no server that stays in api answers'],
+    [`pool remove api ${a}`, 'none of the remaining servers of api answers'],
+    [`pool drain api ${a}`, 'none of the remaining servers of api answers'],
+    [`pool set api ${DEAD}`, 'none of the remaining servers of api answers'],
     [`pool down api ${a} ${DEAD}`, 'no server of api is up'],
-    ['pool set api --for 1h', 'the whole pool api will end'],
+    ['pool set api --for 1h', 'the whole pool api will be removed'],
   ] as const) {
     t.match(await cli(`${line} --strict`, answering('')), { code: 1, stderr }, line)
   }
@@ -93,7 +93,7 @@ t.test('the printed command brings a pool back', async t => {
   await cli(`pool set api ${a}*3 ${b} ${sick} ${check} --check-interval 2s --reason it's`)
   await cli(`pool down api ${sick}`)
   const before = await stored()
-  const [, undo = ''] = (await cli('pool remove api')).stdout.split('to get it back: ')
+  const [, undo = ''] = (await cli('pool remove api')).stdout.split('to undo this: ')
   const words = execFileSync('sh', ['-c', undo.replaceAll('raft-nginx', 'echo')], {
     encoding: 'utf8',
   })

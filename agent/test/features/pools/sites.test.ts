@@ -83,7 +83,7 @@ t.test('a saved dump shows whether a compiler has repeated the lines', async t =
   const compiled = (name: string): string =>
     `${dump}# configuration file /n/raft-compiled/pool-headers.conf:\nproxy_set_header ${name} $rn_v1;\n`
   const found = (text: string) => poolFindings(new HostNginx(text, { isFinal: true }))
-  t.match(found(dump), { length: 1, 0: { line: 2, problem: 'no compiler has repeated it' } })
+  t.match(found(dump), { length: 1, 0: { line: 2, problem: 'the compiler has not copied it' } })
   t.equal(found(compiled('X-Other')).length, 1)
   t.strictSame(found(compiled('x-user')), [])
 })

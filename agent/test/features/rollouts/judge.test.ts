@@ -107,7 +107,7 @@ t.test('harm is withdrawn', async t => {
     ['a limit that refuses a third', { change: giving(403, 33) }, /were refused/, 60],
     ['pages are missing', { change: giving(404) }, /4xx/, 15],
     ['slow', { change: visit => ({ ...visit, ms: visit.ms + 800 }) }, /took more than/, 30],
-    ['requests hang', { change: () => null }, /0 requests in \d+ s, where \d+ were due/, 45],
+    ['requests hang', { change: () => null }, /0 requests in \d+ s, where \d+ were expected/, 45],
     ['the only gateway', { gateways: 1, change: giving(502) }, /failed, and .* before/, 15],
   ]
   for (const [name, given, why, seconds] of cases) {

@@ -133,7 +133,7 @@ t.test('a rule is not hidden by another spelling of its pattern', async t => {
   )
   t.match(leader.rules.activeRule('redirect/https://shop.example/a'), { order: -1 })
   t.match(leader.rules.activeRule('redirect/http://intranet/b'), { httpOnly: true })
-  t.match(leader.write(['/p?s=%D0%BC /2']), 'another spelling')
+  t.match(leader.write(['/p?s=%D0%BC /2']), 'spelled differently')
 })
 
 t.test('expressions that begin alike are counted across writes', async t => {

@@ -27,7 +27,7 @@ t.test('what nginx cannot compile is refused, and so is a repeated repetition', 
     ['^/[\\B]', /not supported/],
     ['^/[[:^alpha:]]', /not supported/],
     ['^/(?=a)*', /quantifier/],
-    [`${'('.repeat(300)}a${')'.repeat(300)}`, /within each other/],
+    [`${'('.repeat(300)}a${')'.repeat(300)}`, /nested groups/],
     ['^/(a+)+$', /stall nginx/],
     ['^/(?=(a+)+b)', /stall nginx/],
   ] as const) {

@@ -47,7 +47,7 @@ t.test('a rule follows the labels, on both ways', async t => {
   t.strictSame(await statuses('http://all.example/a'), [200, 200, 301])
   t.match(await cli('redirect set /a /c'), { code: 1, stderr: '--group all' })
   for (const line of ['group remove europe', 'group remove europe --preview'])
-    t.match(await cli(line), { code: 1, stderr: 'the redirect /a is limited to it' })
+    t.match(await cli(line), { code: 1, stderr: 'the redirect /a is limited to this group' })
   t.match(await does('rules count-only redirect /a --preview'), 'would change redirect /a')
   await does('redirect set /a /c --group all')
   t.strictSame(await statuses('http://all.example/a'), [301, 301, 301])

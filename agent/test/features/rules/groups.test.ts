@@ -96,14 +96,14 @@ t.test('a gateway applies the rules of its groups, with those that derive from t
 t.test('no gateway gets a rule without what it requires', async t => {
   const { write } = await started()
   t.match(await write({ 'deny/192.0.2.7': { group: 'us' } }), 'there is no group us')
-  t.match(await write({ 'group/all': { select: { a: 'b' } } }), 'is no group')
+  t.match(await write({ 'group/all': { select: { a: 'b' } } }), 'is not a group')
   t.match(await write({ 'group/us': { select: {} } }), 'at least one label')
   await write({ 'pool/p': { ...pool(80), group: 'eu' }, 'pool/q': pool(81) })
   t.match(await write({ 'site/s.example': { pool: 'p' } }), 'only the group eu has the pool p')
   t.match(await write({ 'canary/q': { to: 'p', percent: 1 } }), 'only the group eu has')
   await write({ 'site/s.example': { pool: 'q' } })
   t.match(await write({ 'pool/q': { ...pool(81), group: 'eu' } }), 'the site s.example uses it')
-  t.match(await write({ 'group/eu': null }), 'the pool p is limited to it')
+  t.match(await write({ 'group/eu': null }), 'the pool p is limited to this group')
 })
 
 t.test('a purge for one group ends no earlier purge of other gateways', async t => {
@@ -166,8 +166,8 @@ t.test('other writes during a rollout', async t => {
   t.equal(await write({ 'deny/192.0.2.8': {}, 'purge/tag:a': {}, 'pool/r': pool(83) }), 'written')
   t.equal(await write({ 'purge/tag:b': {} }, STAGES), 'written', 'a purge is never staged')
   t.match(await write({ 'pool/p': pool(80) }), /^rollout 1 changes the pool p too.*rollout abort/)
-  t.match(await write({ 'pool/q': null }), /^rollout 1 does not fit.*the site s.example uses it/)
-  t.match(await write({ 'site/t.example': { pool: 'q', aliases: ['s.example'] } }), 'does not fit')
+  t.match(await write({ 'pool/q': null }), /^rollout 1 conflicts with this change.*the site s.example uses it/)
+  t.match(await write({ 'site/t.example': { pool: 'q', aliases: ['s.example'] } }), 'conflicts with this change')
   t.equal(await write({ 'deny/192.0.2.7': {} }), 'written')
   const stored = 'p q r 192.0.2.7 192.0.2.8'
   t.strictSame(await applied(), [stored, `s.example ${stored}`], 'the later ban has won')

@@ -40,7 +40,7 @@ export const SAMPLES: Readonly<Record<string, Sample>> = {
   'a row of two rules, one of them refused': {
     file: 'Redirect 301 /blog /blog/new\nRedirect 301 /a /b\nRedirect 301 /c /d\nRedirect 301 /d/ /c/',
     rules: '/a 301 /b\n/a/* 301 /b/$1\n/c 301 /d\n/c/* 301 /d/$1',
-    says: [/line 1: .*matches the rule again/, /circle/],
+    says: [/line 1: .*matches the rule again/, /redirect loop/],
   },
   'Apache, for one scheme of one host': {
     file: 'RewriteCond %{HTTPS} off\nRewriteRule ^(.*)$ https://%{HTTP_HOST}%{REQUEST_URI} [L,R=301]',
@@ -82,7 +82,7 @@ server { rewrite ^ https://new.example permanent; }`,
 /f 301 /g i
 /a 301 /b -q
 /c 302 https://new.example$0`,
-    says: [/line 7: .*no redirect/, /line 8: .*only in the form/, /line 9: "server"/],
+    says: [/line 7: .*not a redirect/, /line 8: .*only in the form/, /line 9: "server"/],
   },
   'ours, with flags': {
     file: 'from,to,enabled,permanent,keep query,case sensitive,order\n/a,/b,yes,no,no,no,2\n/c,/d,1,1,1,1,1\n/e,/f,0,,,,\n/g,/h,,,,,',
@@ -218,7 +218,7 @@ shop.example/a/ 307 /b -q
   Magento: {
     file: 'entity_type,request_path,target_path,redirect_type,store_id\ncustom,a.html,b.html,302,1\nproduct,c.html,catalog/product/view/id/1,0,1',
     rules: '/a.html 302 /b.html i\n/a.html/ 302 /b.html i',
-    says: [/line 3: .*no redirect/],
+    says: [/line 3: .*not a redirect/],
   },
   BigCommerce: {
     file: 'Domain,Old Path,Manual URL/Path,Dynamic Target Type,Dynamic Target ID\nshop.example,/a,/b,,\nshop.example,/c,,Product,7',
@@ -323,7 +323,7 @@ Redirect /i /j
 /f 303 /g?x=1 -q
 /f/* 303 /g?x=1/$1 -q
 ~^/p/(\d+)\.html$ 301 /q/$1`,
-    says: [/no redirects: options/, /line 7: status 410/, /line 9: it applies only within <if/],
+    says: [/not redirects: options/, /line 7: status 410/, /line 9: it applies only within <if/],
   },
   'Apache, mod_rewrite': {
     file: raw`Redirect 301 /z/ /y/
@@ -348,7 +348,7 @@ www.old.example/* 302 https://new.example/$1
     says: [
       /line 10: .*HTTP_USER_AGENT.* line 9/,
       /line 11: %\{HTTP_HOST\} .*add --host/,
-      /line 12: .*no redirect/,
+      /line 12: .*not a redirect/,
     ],
   },
   'an nginx map': {
@@ -359,7 +359,7 @@ www.old.example/* 302 https://new.example/$1
   'an nginx map with its return': {
     file: 'map $uri $to {\n /a /b;\n}\nserver {\n if ($to) { return 302 https://c.example$to; }\n rewrite ^/d /e permanent;\n}',
     rules: '/a 302 https://c.example/b i -q',
-    says: [/no part of the map: line 6/],
+    says: [/outside the map: line 6/],
   },
   'an nginx map whose capture has the query': {
     file: 'map $request_uri $to {\n ~^/a/(.*) /b/$1;\n ~^/c /d;\n}\nif ($to) { return 301 $to; }',

@@ -53,7 +53,7 @@ t.test('a mistake is refused with its cause', async t => {
     ['deny', '010.0.0.1', {}, /must be an address/],
     ['redirect', 'blog/old', { to }, /must begin with/],
     ['redirect', 'shop.example:70000/a', { to }, /no port/],
-    ['redirect', 'ftp://shop.example/a', { to }, /no host name|must begin/],
+    ['redirect', 'ftp://shop.example/a', { to }, /not a host name|must begin/],
     ['redirect', '/a/*/b', { to }, /only end a prefix/],
     ['redirect', '~^/(a', { to }, /Unterminated group/],
     ['redirect', '~^/(\\w+-?)*$', { to }, /stall nginx/],
@@ -66,10 +66,10 @@ t.test('a mistake is refused with its cause', async t => {
     ['redirect', '/a', { to: '/b\r\nX: 1' }, /control characters/],
     ['header', '/a', { headers: { 'Content-Length': '1' } }, /Content-Length.*only nginx/],
     ['header', '/a', { headers: { X: 'a\r\nY: 1' } }, /printable/],
-    ['purge', '/a', { off: true }, /pages back/],
+    ['purge', '/a', { off: true }, /pages would be served again/],
     ['limit', 'a', { rate: '1/s', by: 'var:raft_do_all' }, /applies the rules itself/],
     ['limit', 'a', { rate: '1/s', match: ['var:RAFT_DO_LIMIT=1'] }, /applies the rules itself/],
-    ['maintenance', '*.example', {}, /no host name/],
+    ['maintenance', '*.example', {}, /not a host name/],
   ] as const) {
     const kind = kindNamed(RULE_KINDS, name)
     t.throws(() => parseRule(kind, parseId(kind, id), rule), cause)

@@ -181,7 +181,7 @@ longTest('it reads what people type, and a second command changes only what it n
       '',
       'a: b\n',
     ),
-    /limit 10\/m burst 2 → 20\/m burst 2.*\/api: user:ann none → with a password.*:1 is drained.*to get it back: .* --to 127.0.0.1:1 127.0.0.1:2 127.0.0.1:3/s,
+    /limit 10\/m burst 2 → 20\/m burst 2.*\/api: user:ann none → with a password.*:1 is drained.*to undo this: .* --to 127.0.0.1:1 127.0.0.1:2 127.0.0.1:3/s,
   )
   t.match(JSON.parse((await cli(`rules show pool ${name} --json`)).stdout).rule.check, {
     path: '/up',
@@ -219,7 +219,7 @@ longTest('mistakes name their option or field, and change nothing', async t => {
     'two.example --no-tls': '--to: a site needs servers',
     'two.example www.one.example --to :1': 'www.one.example is a name of the site one.example',
     'www.one.example --to :1': 'is a name of the site one.example',
-    'taken.example --to :1': "is not this site's own",
+    'taken.example --to :1': "does not belong to this site",
     'one.example:8080 --to :1': 'must have no port',
     'one.example --pool nope': '--pool nope: there is no pool nope',
     'one.example --to :1 --redirect /a': 'give only one target',
@@ -231,7 +231,7 @@ longTest('mistakes name their option or field, and change nothing', async t => {
     'one.example --to http://127.0.0.1:1 --server-name a.test': 'needs the protocol https',
     'one.example --limit 5': '--limit 5: must be a whole number per',
     'one.example --user ann:secret': 'could read a password',
-    [`one.example --user ann:$2y$14$${'a'.repeat(53)}`]: '--user ann: would hold up all sites',
+    [`one.example --user ann:$2y$14$${'a'.repeat(53)}`]: '--user ann: would slow down all sites',
     'one.example --unset cahce': 'did you mean cache?',
   })) {
     const { code, stderr } = await cli(`site set ${line}`)
@@ -291,7 +291,7 @@ t.test('working servers and used pools are guarded', async t => {
     { code: 0, stderr: 'shop.example_api stays: the site twin.example uses it' },
   )
   t.equal((await cli('pool show shop.example')).code, 1)
-  await set(t, /get it back: raft-nginx site set (.*)/.exec(stdout)?.[1] ?? '')
+  await set(t, /to undo this: raft-nginx site set (.*)/.exec(stdout)?.[1] ?? '')
   t.strictSame(await specOf('shop.example'), before)
 })
 

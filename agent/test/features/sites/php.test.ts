@@ -43,10 +43,10 @@ t.test('the backends become a pool, and come back as they are read', async t => 
 
 t.test('mistakes', async t => {
   for (const [spec, error] of [
-    [{ php: SPEC.php, to: [] }, /php: has no use without directory/],
+    [{ php: SPEC.php, to: [] }, /php: has no effect without directory/],
     [{ to: ['fastcgi://10.0.0.8:9000'] }, /to: name the backends for FastCGI with php/],
     [{ pool: 'php', protocol: 'fastcgi' }, /protocol: fastcgi needs the directory/],
-    [{ to: ['10.0.0.8:80'], params: { A: 'b' } }, /params: has no use without/],
+    [{ to: ['10.0.0.8:80'], params: { A: 'b' } }, /params: has no effect without/],
     [{ ...SPEC, params: { CONTENT_LENGTH: '1' } }, /nginx sets it itself/],
     [{ ...SPEC, scripts: ['/app.php'] }, /^frontController: .index.php is not among the scripts/],
     [
@@ -57,7 +57,7 @@ t.test('mistakes', async t => {
     [{ ...SPEC, frontController: '/index.php?q=$host' }, /must be a script/],
     [{ ...SPEC, check: '/uploads/a.php' }, /check: .* reaches no script/],
     [{ ...SPEC, check: '/a.jpg%00.php' }, /check: .* reaches no script/],
-    [{ ...SPEC, paths: [{ path: '/a', serveScripts: true }] }, /serveScripts: has no use with PHP/],
+    [{ ...SPEC, paths: [{ path: '/a', serveScripts: true }] }, /serveScripts: has no effect with PHP/],
     [
       { ...SPEC, paths: [{ path: '/', pattern: '(', frontController: '/a.php?$1' }] },
       /^paths.0.pattern/,

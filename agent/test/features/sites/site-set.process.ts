@@ -67,7 +67,7 @@ t.test('a site that answers errors on one gateway is degraded', async t => {
   for (const node of [leader, follower]) {
     const list = async () => (await run(['-e', agentUrl(node), 'site', 'list'])).stdout
     await until('it is degraded', async () => /failing.example +degraded/.test(await list()))
-    t.match(await list(), `failing.example: ${leader.id}: it answers errors`)
+    t.match(await list(), `failing.example: ${leader.id}: it responds with errors`)
   }
   await does('site remove failing.example')
 })

@@ -36,7 +36,7 @@ const WARNINGS: readonly (readonly [string, string, string, string?])[] = [
   ['redirect import -', 'from,to,match score\n/q,/r,0.93', '"match score"'],
   ['redirect import -', 'from,to,match\n/s,/t,exact', '"match"'],
   ['redirect import -', 'from,to,agent\n/u,/v,ann', '"agent"'],
-  ['redirect import -', '/g,/h,301,2024-01-31', 'taken as a note'],
+  ['redirect import -', '/g,/h,301,2024-01-31', 'read as a comment'],
   ['header import -', '/i,X-Shape,{round}', '{round}'],
   [
     'deny import -',
@@ -45,7 +45,7 @@ const WARNINGS: readonly (readonly [string, string, string, string?])[] = [
     '--ignore-column approved_by',
   ],
   ['deny import -', 'ip,status\n203.0.113.2,confirmed', '"confirmed"', '--ignore-column status'],
-  ['deny import -', '203.0.113.4 30 failed logins', 'taken as a note'],
+  ['deny import -', '203.0.113.4 30 failed logins', 'read as a comment'],
   ['deny import -', '10.251.0.0/16 # guests', 'private addresses', '--allow-internal'],
   ['allow import -', '128.0.0.0/1', '50 % of all IPv4', '--everyone'],
   ['rules import -', NOTED, '"comment" is ignored'],
@@ -102,7 +102,7 @@ t.test('what 1.1.0 misread is refused in any mode', async t => {
     ['redirect import -', 'from,to,match\n/a,/b,exact\n/c,/d,prefix', '"match"'],
     ['redirect import -', 'from,to,User-Agent\n/a,/b,iPhone', '"User-Agent"'],
     ['header import - --name X-A', '/a $host;', '$host'],
-    ['deny import -', '198.51.100.0 24', 'length of a prefix'],
+    ['deny import -', '198.51.100.0 24', 'prefix length or a count'],
     ['deny import -', 'ip,mask_size\n198.51.100.0,24', '"mask_size"'],
   ] as const)
     t.match(await cli(`${line} --no-strict`, stdin), { code: 1, stderr }, `${line} ${stdin}`)
@@ -116,7 +116,7 @@ t.test('a rule that 1.1.0 has stored without its scheme is found by its URL', as
   const removal = { changes: [{ kind: 'redirect', id: url, rule: null }] }
   t.match(await post('/v1/rules', removal), { text: /"removed":0.*shop.example\/full stays/ })
   t.match(await cli(`redirect remove ${url} --strict`), { code: 1 })
-  const warned = { code: 0, stderr: /warning: .*taken to mean shop.example\/full/ }
+  const warned = { code: 0, stderr: /warning: .*the command uses shop.example\/full/ }
   t.match(await cli(`rules off redirect ${url}`), warned)
   t.match(await cli(`redirect remove ${url}`), warned)
   t.notOk((await ids('redirect')).includes('shop.example/full'))

@@ -101,7 +101,7 @@ async function deploying(t: Test): Promise<void> {
     ]) {
       const { code, stderr } = await cli(line)
       t.equal(code, 0, `${line}: ${stderr}`)
-      t.notMatch(stderr, /cannot be asked|40[13]/)
+      t.notMatch(stderr, /cannot be asked|state of the \w+ is unknown|40[13]/)
     }
     t.match(await cli('pool set bank 127.0.0.1:1'), { code: 1, stderr: 'lacks pool:bank' })
     t.match(await cli('members remove n1'), { code: 1, stderr: /token/ })

@@ -81,7 +81,7 @@ t.test('scopes are checked as they are typed, and can be changed', async t => {
     '--allow shop': 'write KIND:NAME',
     '--allow pool:': 'write KIND:NAME',
     '--allow pools:shop': 'the kinds are',
-    '--allow pool:a,pool:b': 'each scope by itself',
+    '--allow pool:a,pool:b': 'each scope separately',
     '--allow pool:*-next': 'may only end',
     '--allow site:shop*': 'one host name',
     '--allow site:https://shop.example/': 'one host name',
@@ -170,7 +170,7 @@ t.test('bans of one source', async t => {
   t.match(await user.run(`deny add 192.0.2.1 192.0.2.2 --for 10m ${own}`), {
     code: 1,
     stdout: 'added deny 192.0.2.2',
-    stderr: /192.0.2.1 has a ban of the source daily until .*ends sooner/s,
+    stderr: /192.0.2.1 has a ban of the source daily until .*expires before yours/s,
   })
   t.match(await user.does(t, `deny add 192.0.2.1 --for 1s ${own}`), 'lasts at least as long')
   await user.does(t, `deny remove 192.0.2.1 ${own}`)

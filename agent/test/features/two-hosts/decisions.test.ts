@@ -69,7 +69,7 @@ t.test('a member stays only if it cannot have applied what the survivor lacks', 
   t.strictSame(plan([two], { r: { applied: { index: 11, term: 1 } } }), [false], 'a disk set back')
   t.throws(() => plan([two], { b: {} }), /the voter b answers/)
   t.throws(() => plan([three], { r: { hasLeader: true } }), /a majority exists/)
-  t.throws(() => plan([two, configurationOf({ b: 'voter' })], {}), /a is no voter/)
+  t.throws(() => plan([two, configurationOf({ b: 'voter' })], {}), /a is not a voter/)
 })
 
 t.test('only a declaration of its own voter about its own data fences a node', async t => {

@@ -70,7 +70,7 @@ t.test('the survivor takes over, and its replica follows', async t => {
   await gw2.stop()
   cpSync(gw2.places.data, `${gw2.places.data}.old`, { recursive: true })
   await shows(gw1, 'status', /takes no writes.*takeover --preview/s)
-  t.match(await far.ask('takeover'), { code: 1, stderr: /far is no voter/ })
+  t.match(await far.ask('takeover'), { code: 1, stderr: /far is not a voter/ })
   t.match(await takeOver(gw1, '--preview'), /would remove gw2.*None of them was acknowledged/s)
   t.notOk(await gw1.isReady(), 'a preview changes nothing')
   t.match(await takeOver(gw1), /removed gw2.*following gw1: far.*raft-nginx rejoin/s)

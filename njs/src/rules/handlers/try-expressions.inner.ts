@@ -42,7 +42,7 @@ export default function tryExpressions<Action>(
     else if (isMatch === undefined) skipped = entry[1]
   }
   if (skipped)
-    r.error(`raft-nginx: the rule ${skipped} was skipped: this URL could take it too long`)
+    r.error(`raft-nginx: the rule ${skipped} was skipped: matching this URL could take too long`)
   return matches
 }
 

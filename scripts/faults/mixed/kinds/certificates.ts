@@ -13,7 +13,7 @@ import type { FaultTargets, StartFault } from '../fault-targets.ts'
 /** Time limit for an agent to start, and to answer SIGHUP, ms. */
 const REREAD_MS = 20_000
 const POLL_MS = 20
-const REREAD = 'SIGHUP: read again'
+const REREAD = 'SIGHUP: reloaded the credentials'
 
 export const rotate: StartFault = async targets => {
   const { certificates } = targets

@@ -131,7 +131,7 @@ function nginxLines([, directives = '', note = '']: readonly string[], list: Lis
     return [
       {
         cells: [],
-        fault: `${quoted(part.trim())} is no directive such as "${list} 203.0.113.0/24;"`,
+        fault: `${quoted(part.trim())} is not a directive such as "${list} 203.0.113.0/24;"`,
       },
     ]
   })

@@ -32,7 +32,7 @@ export function meaningOf(
   for (const cell of item.cells) {
     const role = roleOf(cell[0]) ?? 'describes'
     if (isRemark(role, cell))
-      warning ??= `${quoted(cell[1])} in the column ${quoted(cell[0])} is not understood, and so ignored`
+      warning ??= `${quoted(cell[1])} in the column ${quoted(cell[0])} is not understood and was ignored`
     else if (role !== 'describes') roles[role] = [...(roles[role] ?? []), cell]
   }
   if (!isMeant(roles, reading)) return null
@@ -139,7 +139,7 @@ function textsOf({ address = [], first = [], last = [], length = [] }: Roles): s
   const [one, other] = starts.length > 1 ? starts : lengths
   if (one !== undefined && other !== undefined && one[1] !== other[1]) {
     throw new Error(
-      `the columns ${quoted(one[0])} and ${quoted(other[0])} both say which addresses are meant; name one of them with --ignore-column`,
+      `the columns ${quoted(one[0])} and ${quoted(other[0])} both contain addresses; exclude one with --ignore-column`,
     )
   }
   const bits = lengths[0]?.[1].replace(/^\/|(?<=^\d+)\.0$/g, '')

@@ -69,7 +69,7 @@ export function mayBeLength(address: string, number: string): boolean {
 function lengthWarning(address: string, note: string): string | undefined {
   const [, number] = /^(\d+) /.exec(note) ?? []
   if (number === undefined || !mayBeLength(address, number)) return undefined
-  return `${quoted(note)} behind ${address} is taken as a note; for a network write ${address}/${number}, for a note put # before it`
+  return `${quoted(note)} after ${address} is read as a comment; for a network write ${address}/${number}, for a comment put # before it`
 }
 
 function switchOf(cell: string): Cell[] {
@@ -91,10 +91,10 @@ function faultOf(address: string, rest: readonly string[]): string | null {
   // In "192.0.2.2 17 failed logins", 17 is a count. After an address that ends in ".0" or "::", it may be a prefix length.
   const [, number] = (/(?:\.0|::)$/.test(address) ? /^(\d+)(?: |$)/ : /^(\d+)$/).exec(next) ?? []
   if (/^\/ ?\d/.test(next) || (number !== undefined && mayBeLength(address, number)))
-    return `${quoted(next)} behind ${address} may be the length of a prefix, or a count; write ${address}/LENGTH, ${titled('ip,prefix" or "ip,score')}`
+    return `${quoted(next)} after ${address} could be a prefix length or a count; write ${address}/LENGTH, ${titled('ip,prefix" or "ip,score')}`
   const flag = rest.find(cell => WORDS.no.test(cell.toLowerCase()) && !/^(?:NO|N)$/.test(cell))
   if (flag !== undefined && (flag !== '0' || rest.length === 1))
-    return `${quoted(flag)} behind ${address} may switch it off; remove the line, ${titled('ip,enabled')}`
+    return `${quoted(flag)} after ${address} could mean that the entry is disabled; remove the line, ${titled('ip,enabled')}`
   if (/^(?:0\.0\.0\.0|127\.0\.0\.1)$/.test(address) && /^[\w-]+\.[\w.-]+$/.test(next))
     return 'this line of a hosts file blocks a name, not an address'
   return null

@@ -81,7 +81,7 @@ export async function readAddresses(
   const hasAddresses = titles.some(title => ['address', 'first'].includes(roleOf(title) ?? ''))
   refuseUnknown(hasAddresses ? unknown.filter(mayDecide) : unknown)
   const warnings =
-    unknown.length > 0 ? [`columns that are not understood, and so ignored: ${named(unknown)}`] : []
+    unknown.length > 0 ? [`unknown columns were ignored: ${named(unknown)}`] : []
   const items = all.filter(item => item.fault || conditions.every(({ holds }) => holds(item)))
   const heeded = (item: Item): Item => ({
     ...item,
@@ -142,7 +142,7 @@ function named(names: readonly string[]): string {
 function refuseUnknown(titles: readonly string[]): void {
   if (titles.length === 0) return
   throw new Error(
-    `columns that are not understood: ${named(titles)}. If they do not change which addresses are meant, name them with --ignore-column. Addresses go into a column "ip"`,
+    `columns that are not understood: ${named(titles)}. If they do not affect the addresses, exclude them with --ignore-column. The addresses belong in a column named "ip"`,
   )
 }
 

@@ -52,7 +52,7 @@ function withoutPadding(text: string): string {
 
 function lengthOfMask(mask: string): string {
   const digits = numberOf(parseNetwork(mask)).toString(2).padStart(32, '0')
-  if (!/^1+0*$/.test(digits)) throw new Error(`${mask} is no netmask such as 255.255.255.0`)
+  if (!/^1+0*$/.test(digits)) throw new Error(`${mask} is not a netmask such as 255.255.255.0`)
   return String(digits.lastIndexOf('1') + 1)
 }
 

@@ -90,7 +90,7 @@ class FileReader {
     const advice = kind
       ? `; write ${kind}: below rules:`
       : key.includes('.')
-        ? '; a site stands below sites:'
+        ? '; sites belong below sites:'
         : didYouMean(key, ['name', ...this.#top.keys(), 'rules'])
     this.#refuse(line, `unknown section ${quoted(key)}${advice}`)
   }
@@ -104,7 +104,7 @@ class FileReader {
   }
 
   #kinds(tree: Tree): void {
-    const needs = 'rules needs the kinds below it, such as deny: or redirect:'
+    const needs = '"rules:" must contain kinds of rule, such as deny: or redirect:'
     for (const { key, line, value } of this.#fieldsOf(tree, needs)) {
       const section = this.#rules.get(key)
       const top = [key, `${key}s`].find(name => this.#top.has(name))

@@ -116,7 +116,7 @@ class TreeBuilder {
     const line = node.range ? this.#lineAt(node.range[0]) : near
     if (depth > DEPTH_MAX) return this.#refuse(line, `is nested more than ${DEPTH_MAX} levels deep`)
     if (this.#yaml.isAlias(node)) {
-      const advice = `no anchor &${node.source} stands above; if *${node.source} is text, put it in quotes`
+      const advice = `no anchor &${node.source} is defined above; if *${node.source} is text, put it in quotes`
       return this.#anchors.get(node.source) ?? this.#refuse(line, advice)
     }
     if (node.tag && !/^tag:yaml\.org,2002:(?:str|int|float|bool|null|map|seq)$/.test(node.tag))

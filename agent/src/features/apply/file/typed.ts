@@ -34,7 +34,7 @@ export function didYouMean(word: string, known: readonly string[]): string {
 
 function adviceFor(field: string, known: readonly string[]): string {
   const isBuiltIn = /^(?:web[-_]?sockets?|http2)$/i.test(field) && known.includes('to')
-  return isBuiltIn ? '; that works without a field' : didYouMean(field, known)
+  return isBuiltIn ? '; that works without any setting' : didYouMean(field, known)
 }
 
 export function shapeOf(shape: unknown): Shape | undefined {
@@ -144,7 +144,7 @@ export class TypedReader {
     if (words.includes(text.toLowerCase())) return text.toLowerCase()
     // Tools for YAML 1.1 write `off` back as `false`.
     if (truth === false && words.includes('off')) return 'off'
-    return refuse(`is no value of this field${didYouMean(text, words)}`)
+    return refuse(`is not a valid value of this field${didYouMean(text, words)}`)
   }
 }
 

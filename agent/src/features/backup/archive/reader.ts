@@ -123,7 +123,7 @@ export class Series {
     if (isWhole && entries.every(({ index }, at) => index === file.first + at)) {
       return { entries, label }
     }
-    throw new Error('it has other log entries than its name says')
+    throw new Error('its log entries do not match its file name')
   }
 
   async #unpack(
@@ -135,7 +135,7 @@ export class Series {
     const label = await unpack(storage.get(file.path, file.bytes), secrets, onData)
     if (label.manifest.kind !== kind) throw new Error(`it is not a ${kind} backup`)
     if (this.#folder === null || label.manifest.index === file.index) return label
-    throw new Error('it ends at another log entry than its name says')
+    throw new Error('its last log entry does not match its file name')
   }
 
   async #withRetries<Result>(file: FullBackup, read: () => Promise<Result>): Promise<Result> {

@@ -60,7 +60,7 @@ export async function contentsOf(machine: RecordReader): Promise<Contents> {
         await edgesInBackup(machine),
       ),
       ...listLine(
-        'a node serves the sites of a group only with --label, or with the name of an old one',
+        'a node serves the sites of a group only if it joins with --label, or under the name of an old node',
         gateways.map(([node, { labels }]) => `${node} (${labelText(labels)})`),
       ),
       ...listLine(

@@ -40,7 +40,7 @@ export async function readRecoveryKeys(
 
 function whyNoKey(text: string): string {
   if (/AGE\W*SECRET\W*KEY\W*1/i.test(text)) return 'the recovery key is incomplete or mistyped'
-  const hint = /\bage1[0-9a-z]{58}/.test(text) ? '; age1… is only its public half' : ''
+  const hint = /\bage1[0-9a-z]{58}/.test(text) ? '; age1… is only the public key' : ''
   return `a recovery key begins with AGE-SECRET-KEY-1${hint}`
 }
 
@@ -69,7 +69,7 @@ async function readText({ stdin }: Context, file: string): Promise<string> {
 
 async function askForKey({ stdin, stderr }: Context): Promise<string> {
   if (!stdin.isTTY) {
-    throw usageError('the backup is encrypted: name the file with its key by --recovery-key FILE')
+    throw usageError('the backup is encrypted: give its recovery key with --recovery-key FILE')
   }
   // The terminal's own echo is off while readline has it, and readline's goes nowhere.
   const output = new Writable({ write: (_chunk, _encoding, done) => done() })

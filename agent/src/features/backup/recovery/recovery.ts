@@ -223,7 +223,7 @@ function scheduleNotes(place: StorageLocation | undefined): string[] {
       ? ', where the user raft-nginx of each voter must be able to write'
       : ''
   return [
-    `the restored cluster makes its backups in a new folder of ${placeText(place)}${access}. See "raft-nginx backups status"; in a drill, run "raft-nginx backups off"`,
+    `the restored cluster makes its backups in a new folder of ${placeText(place)}${access}. See "raft-nginx backups status"; if this is only a test restore, run "raft-nginx backups off"`,
   ]
 }
 
@@ -247,7 +247,7 @@ async function keyFileOf(
   throw failure(
     file === undefined
       ? 'the backup has certificates, but not the key that decrypts them: name your copy of certificates.key with --certificates-key FILE, or go on with --no-certificates-key'
-      : `${file} does not have the key that decrypts the certificates in this backup: it is older, or of another cluster`,
+      : `${file} does not have the key that decrypts the certificates in this backup: it is older, or belongs to another cluster`,
   )
 }
 

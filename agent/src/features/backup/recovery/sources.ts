@@ -47,7 +47,7 @@ export function timeText(unixMs: number): string {
 export async function replayFile(file: string, wish: Wish): Promise<Replayed> {
   const { atMs, machine = DEFAULT_MACHINE, directory } = wish
   if (atMs !== null) {
-    throw usageError(`${file} has the data of one moment and no log, so --at does not work with it`)
+    throw usageError(`${file} is a single snapshot without a log, so --at does not work with it`)
   }
   const copy = join(directory, 'copy')
   await copyBackup(file, copy)
@@ -72,7 +72,7 @@ export async function replaySeries(series: Series, wish: Wish): Promise<Replayed
   let endMs = label.manifest.timeMs
   if (atMs !== null && atMs < endMs) {
     await replay.close()
-    throw failure(`${series.text} is of ${timeText(endMs)}, which is after --at ${timeText(atMs)}`)
+    throw failure(`${series.text} is from ${timeText(endMs)}, which is after --at ${timeText(atMs)}`)
   }
   try {
     for await (const part of series.logAfter(backup, atMs)) {
@@ -90,7 +90,7 @@ export async function replaySeries(series: Series, wish: Wish): Promise<Replayed
       await replay.close()
       // The rest of the log may be intact, and an operator who follows the advice would lose it.
       if (error instanceof StorageError) throw error
-      const advice = `The backup is whole up to ${timeText(endMs)}. To go without what came later, add: --at ${timeText(endMs)}`
+      const advice = `The backup is complete up to ${timeText(endMs)}. To restore only that much, add: --at ${timeText(endMs)}`
       throw failure([...damaged, messageOf(error), advice].join('\n'))
     }
   }
@@ -135,19 +135,19 @@ function machineOf({ machine = DEFAULT_MACHINE }: RawSettings, wish: Wish): stri
   const name = wish.machine ?? BUILT_IN_MACHINES.find(each => each === machine)
   if (name !== undefined) return name
   throw failure(
-    `the backup is of the state machine ${JSON.stringify(machine)}: put that module on this host, and name it with --machine`,
+    `the backup is from the state machine ${JSON.stringify(machine)}: put that module on this host, and name it with --machine`,
   )
 }
 
 function missingEntries(series: Series, afterIndex: number, next: FullBackup): Error {
   return new Error(
-    `${series.text} lacks the log after entry ${afterIndex}; it goes on with ${next.path}`,
+    `${series.text} lacks the log after entry ${afterIndex}; the next file is ${next.path}`,
   )
 }
 
 function endWarnings(backup: FullBackup, endMs: number, atMs: number | null): string[] {
   if (backup.index === 0)
-    return ['this is one file, without the log after it. For a later moment, name its directory']
+    return ['this is one file, without the log after it. To restore a later time, give the backup directory']
   if (atMs === null || atMs <= endMs) return []
   return [
     `the backup has no write between ${timeText(endMs)} and --at ${timeText(atMs)}: there was none, or it was not shipped`,

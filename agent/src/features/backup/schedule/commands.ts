@@ -85,7 +85,7 @@ function durationIn({ min, max }: { readonly min: number; readonly max: number }
 function parseRecipient(text: string): string {
   if (RECIPIENT.test(text)) return text
   // Commander's own message would repeat the text, which may be the secret half.
-  throw usageError('--recipient takes the public half of a key: age1 and 58 more characters')
+  throw usageError('--recipient takes a public key: age1 and 58 more characters')
 }
 
 async function fetchStatus({ client }: Context): Promise<BackupsStatus> {
@@ -180,7 +180,7 @@ async function setSchedule(
     data: key?.secret ?? '',
   })
   if (after.last !== null) return
-  context.stderr.write('waiting for the first full backup; it goes on if you interrupt this\n')
+  context.stderr.write('waiting for the first full backup; it continues if you interrupt this command\n')
   const verified = await awaitBackup(context, ({ last }) => last !== null)
   context.stderr.write(`${storedText(verified)}\n`)
 }
@@ -201,7 +201,7 @@ async function store(
       return { ...found, warnings: [] }
     if (error.exitCode !== EXIT.unsettled) throw error
     const advice =
-      'The schedule may be stored, with a recovery key that nobody has: run this again with --new-key'
+      'The schedule may have been stored, but its recovery key was not shown: run this again with --new-key'
     throw new CommandError(EXIT.unsettled, `${error.message}\n${advice}`, null)
   }
 }
@@ -218,8 +218,8 @@ function changeLines(before: BackupsStatus, after: ScheduleChanged, hasKey: bool
     ...(former ? [`the earlier backups stay in ${former} until you delete them`] : []),
     ...warnings.map(warning => `WARNING: ${warning}`),
     hasKey
-      ? 'This is the recovery key. It is shown only now, and no backup opens without it. Keep it away from these hosts:'
-      : `they open with the recovery key of ${schedule.recipient}, which is not shown again; if it is lost, add --new-key`,
+      ? 'This is the recovery key. It is shown only now, and no backup can be decrypted without it. Store it outside these hosts:'
+      : `decrypting them needs the recovery key of ${schedule.recipient}, which is not shown again; if it is lost, add --new-key`,
   ]
 }
 

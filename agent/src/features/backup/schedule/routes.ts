@@ -123,7 +123,7 @@ export const BACKUP_SCHEDULE: Feature<Scheduler, Needs> = {
     untilStopping(agent, scheduler.start())
     return scheduler
   },
-  off: refuse(409, 'BAD_CHANGE', 'this agent makes no backups'),
+  off: refuse(409, 'BAD_CHANGE', 'scheduled backups are not available on this agent'),
   replyFor: error =>
     error instanceof LedgerRefused ? refuse(409, 'BAD_CHANGE', error.message) : null,
   status: {

@@ -97,7 +97,7 @@ async function merged(
   // Stored credentials never go to another server.
   if (isDeepStrictEqual(before?.place, place))
     return { ...schedule, credentials: before?.credentials ?? null }
-  return refuse(400, 'BAD_BODY', 'another bucket needs credentials')
+  return refuse(400, 'BAD_BODY', 'to change the bucket, give its credentials too')
 }
 
 async function proveOnVoters(
@@ -141,7 +141,7 @@ async function proveOnVoters(
   const apart = others.filter(({ seesMarker }) => !seesMarker).map(({ id }) => id)
   if (apart.length > 0) {
     warnings.push(
-      `${place} on ${leader} is not the same as on ${apart.join(', ')}. Each leader fills its own, so a backup is lost with its host. Use a shared file system or S3`,
+      `${place} on ${leader} is not the same as on ${apart.join(', ')}. Each leader would write to its own directory, so a backup is lost with its host. Use a shared file system or S3`,
     )
   } else if (own.isOnDataDisk) {
     warnings.push(
@@ -169,7 +169,7 @@ async function probeWith(
     if (keyId !== undefined) await obtainKey(keyId)
     if (keyId !== undefined && readKeyFile(keyFile).every(({ id }) => id !== keyId)) {
       throw new Error(
-        `it lacks the key of the credentials. Add the lines of the leader's key file to ${keyFile}`,
+        `it lacks the key that decrypts the S3 credentials. Add the lines of the leader's key file to ${keyFile}`,
       )
     }
     const access = unseal(schedule, keyFile)

@@ -191,7 +191,7 @@ export async function putVerified(
   try {
     for await (const chunk of storage.get(path, bytes)) received.update(chunk)
     if (sent.digest().equals(received.digest())) return bytes
-    throw new Error('the storage returns other bytes than it was given')
+    throw new Error('the data read back from the storage differs from the data written')
   } catch (error) {
     await storage.remove(path).catch(() => null)
     throw error
@@ -202,13 +202,13 @@ export async function putVerified(
 async function prepare(directory: string, dataDirectory: string | null): Promise<boolean> {
   const isIn = (folder: string) => `${directory}/`.startsWith(`${folder}/`)
   if (dataDirectory !== null && (isIn(dataDirectory) || isIn(await realpath(dataDirectory)))) {
-    throw new Error(`${directory} lies in raft_dir, which a repair or a purge deletes`)
+    throw new Error(`${directory} is inside raft_dir, which a repair or a purge deletes`)
   }
   const mounts = await readFile('/proc/self/mountinfo', 'utf8').catch(() => '')
   const hidden = ['/tmp', '/var/tmp'].filter(path => mounts.includes(`/tmp ${path} `))
   if (mounts.includes('/systemd-private-') && hidden.some(isIn)) {
     throw new Error(
-      `the service has a ${directory} of its own, which systemd deletes when it stops`,
+      `the service has a private ${directory}, which systemd deletes when it stops`,
     )
   }
   await mkdir(directory, { recursive: true, mode: 0o700 })

@@ -60,7 +60,7 @@ export class UploaderProcess implements Uploader {
     if (this.#isClosed) throw new Error(CLOSED)
     if (this.#child === null) {
       this.#child = this.#start()
-      this.#started = this.#answerTo(STARTED, START_MS, 'the process that uploads does not start')
+      this.#started = this.#answerTo(STARTED, START_MS, 'the upload process does not start')
     }
     // On a busy host the start takes seconds, which are not the storage's fault.
     await this.#started
@@ -101,7 +101,7 @@ export class UploaderProcess implements Uploader {
     const { pid } = child
     if (!this.#isUrgent && pid !== undefined) parsedOrNull(() => setPriority(pid, NICE))
     const onEnd = (why: unknown) => {
-      if (child === this.#child) this.#end(`the process that uploads has ended (${why})`)
+      if (child === this.#child) this.#end(`the upload process has ended (${why})`)
     }
     child.on('message', (answer: Answer) => this.#waiting.get(answer.id)?.(answer))
     child.on('exit', (status, signal) => onEnd(signal ?? `exit status ${status}`))

@@ -34,7 +34,7 @@ export function statusText(status: BackupsStatus): string {
   const next = last === null ? 'as soon as possible' : timeText(last.timeMs + everyMs)
   const table = formatTable([
     [
-      'place',
+      'destination',
       placeText(place, series ?? '') + (place.kind === 's3' ? ` at ${place.endpoint}` : ''),
     ],
     ['schedule', scheduleText(schedule)],
@@ -61,6 +61,6 @@ export function statusText(status: BackupsStatus): string {
 function logText({ shippedIndex, unshippedMs }: BackupsStatus): string {
   if (shippedIndex === null) return 'this leader has not shipped any yet'
   const rest =
-    unshippedMs === 0 ? 'no change waits' : `changes of the last ${durationText(unshippedMs)} wait`
+    unshippedMs === 0 ? 'no change waits' : `changes of the last ${durationText(unshippedMs)} wait for upload`
   return `shipped up to entry ${shippedIndex}; ${rest}`
 }

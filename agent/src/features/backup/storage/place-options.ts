@@ -103,7 +103,7 @@ function variablesIn(file: string): Environment {
   const lines = [...text.matchAll(/^\s*(?:export\s+)?(aws_\w+)\s*=[ \t]*["']?([^\s"']*)/gim)]
   const pairs = lines.map(([, name = '', value]) => [name.toUpperCase(), value] as const)
   if (pairs.filter(([name]) => name === 'AWS_ACCESS_KEY_ID').length > 1) {
-    throw usageError(`${file} has several access keys; name a file with one`)
+    throw usageError(`${file} has several access keys; give a file with only one`)
   }
   return Object.fromEntries(pairs)
 }

@@ -89,6 +89,6 @@ export function nullIfUnsettled(error: unknown): null {
 }
 
 export function notShown(name: string): CommandError {
-  const message = `the change of ${name} is stored, but no node shows it now: see "raft-nginx cert list"`
+  const message = `the change of ${name} is stored, but no node reports it yet: see "raft-nginx cert list"`
   return new CommandError(EXIT.unsettled, message, null)
 }

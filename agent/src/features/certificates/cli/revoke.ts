@@ -82,7 +82,7 @@ function isRevoked(list: CertificateList, stored: RevokedName, now: boolean): bo
   }
   if (now || !isStored || !certificate.directory || certificate.ordering) return false
   throw failure(
-    `${notRevoked}, because visitors would have no other: ${certificate.error}\nThe cluster tries again at ${certificate.nextOrder}, and then revokes it. To revoke it at once, add --now.`,
+    `${notRevoked}, because it has no replacement yet: ${certificate.error}\nThe cluster tries again at ${certificate.nextOrder}, and then revokes it. To revoke it at once, add --now.`,
   )
 }
 

@@ -21,7 +21,7 @@ export const SITES_MAX = 2_000
 const NAMES_SHOWN = 5
 const REASONS_SHOWN = 8
 const RELOADS_SHOWN = 20
-const BEHIND = 'it is behind the core; see "raft-nginx status"'
+const BEHIND = 'it is behind the voters; see "raft-nginx status"'
 const NOT_YET = 'its nginx does not have it yet'
 
 const digests = z.array(z.string().max(16)).max(SITES_MAX)

@@ -40,7 +40,7 @@ export function openPkcs12(der: Buffer, passphrase: string | undefined): string[
     if (found !== null) return found
     if (/unsupported/i.test(messageOf(error))) {
       throw new Error(
-        'has a cipher that is not known here: convert it with "openssl pkcs12 -nodes -in FILE"',
+        'uses an unsupported cipher: convert it with "openssl pkcs12 -nodes -in FILE"',
       )
     }
     throw new Error(passphrase === undefined ? NO_PASSPHRASE : WRONG_PASSPHRASE)

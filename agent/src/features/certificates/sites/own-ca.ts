@@ -80,7 +80,7 @@ export async function usableRoot(context: CaContext): Promise<Root> {
     return store(context, root, { ...root, ...selfSigned(root.name, key) }, key)
   }
   if (root && issuedIn(state).some(({ directory }) => directory === OWN_CA))
-    throw new Error("the key file does not open the key of the cluster's CA for sites")
+    throw new Error("the key file does not decrypt the key of the cluster's CA for sites")
   const { made, key: newKey } = newRoot()
   return store(context, root, { ...made, bridges: [] }, newKey)
 }

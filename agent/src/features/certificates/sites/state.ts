@@ -123,7 +123,7 @@ function obstacleOf({ state }: Stock, { wanted, key }: Need): string | null {
   const { certificates } = state
   if (key === null) {
     const [name = ''] = wanted?.names ?? []
-    return `the certificate ${name} does not cover this site, and has the name of its own: remove it with "raft-nginx cert remove ${name}"`
+    return `the certificate ${name} does not cover this site, but has the name that the site's certificate needs: remove it with "raft-nginx cert remove ${name}"`
   }
   const hasRoom = certificates.has(key) || certificates.size < CERTIFICATES_MAX
   return hasRoom || [...certificates.values()].some(each => each.isLeftOver) ? null : FULL

@@ -25,7 +25,7 @@ export async function fetchEdges(
   if (!tree?.edges) return null
   return read<EdgeFleet>(client, local, EDGES_PATH).catch((error: unknown) => ({
     total: tree.edges,
-    failure: `they cannot be asked: ${messageOf(error)}`,
+    failure: `their state is unknown: ${messageOf(error)}`,
     off: 0,
     troubled: 0,
     versions: [],
@@ -87,7 +87,7 @@ export function problemsOfEdges(
   { me, tree }: Status,
   edges: EdgeFleet | null,
 ): Record<'name' | 'risk' | 'remedy', string>[] {
-  const remedy = 'See "raft-nginx status NAME" for one of them'
+  const remedy = '"raft-nginx status NAME" shows the details of one edge'
   const all = (edges ? edgeProblemsIn(edges) : []).map(({ alert, detail }) => ({
     name: alert,
     risk: `edges ${detail}`,

@@ -82,7 +82,7 @@ function checkNewMember(
 }
 
 const NEEDS_MAJORITY =
-  'a removal needs a majority. If that is lost for good, see: sudo raft-nginx takeover --preview'
+  'a removal needs a majority. If the majority is lost for good, see: sudo raft-nginx takeover --preview'
 
 export async function remove(context: Context, id: string): Promise<void> {
   // Asked before, because a removal that is repeated after a lost response finds no member any more.

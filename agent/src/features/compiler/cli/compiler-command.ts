@@ -41,7 +41,7 @@ raft-nginx-compiler.service.`
 export function addCompilerCommand(program: Command, renderers: Renderers): void {
   program
     .command('compiler')
-    .description('keep the rules in the files of the nginx on this host, until Ctrl-C')
+    .description('write the sites and rules into this host\'s nginx configuration, until Ctrl-C')
     .option(
       '-c, --config <file>',
       'configuration of the agent on this host',
@@ -70,7 +70,7 @@ async function runCompiler(
   if (result.kind === 'faults') throw failure(result.faults.join('\n'))
   const { file: configFile, server, raftDir, sites, traffic, transport, tree } = result.config
   if (server.socket === null) {
-    throw failure(`${configFile} has no server.socket, by which the compiler finds its agent`)
+    throw failure(`${configFile} has no server.socket, which the compiler needs to reach its agent`)
   }
   const signal = context.interrupt()
   checkLinkIsFree(paths)
@@ -132,7 +132,7 @@ function checkLinkIsFree({ mainFile, linkName, workDirectory }: LinkPaths): void
   const isOwn = existsSync(workDirectory) && realpathSync(workDirectory) === owner
   if (isOwn || !existsSync(join(owner, 'lock'))) return
   const lock = lockFile(join(owner, 'lock'))
-  if (lock === null) throw failure(`another compiler, with --dir ${owner}, keeps ${link}; stop it`)
+  if (lock === null) throw failure(`another compiler, with --dir ${owner}, already manages ${link}; stop it`)
   lock.release()
 }
 

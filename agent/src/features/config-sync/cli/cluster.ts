@@ -96,6 +96,6 @@ export function sendRollback(context: Context, request: RollbackRequest): Promis
 
 export function tooLarge(): Error {
   return failure(
-    'the files are too large for one transaction (limits.body_bytes_max); push a part of them first',
+    'the files are too large for one transaction (limits.body_bytes_max); push them in several parts',
   )
 }

@@ -71,7 +71,7 @@ export function writeBase(
     writeFileSync(join(directory, BASE_FILE), `${JSON.stringify(bases, null, 2)}\n`)
   } catch (error) {
     stderr.write(
-      `cannot note the index (${messageOf(error)}); give the next push --base ${base.index}\n`,
+      `cannot save the index (${messageOf(error)}); give the next push --base ${base.index}\n`,
     )
   }
 }

@@ -21,7 +21,7 @@ export async function writeKeys(
   if (edits.size === 0) return
   if (edits.size > OPERATIONS_MAX) {
     throw failure(
-      `${edits.size} changes: a transaction has at most ${OPERATIONS_MAX}. Push a part of the files first, such that nginx can run with it`,
+      `${edits.size} changes: a transaction has at most ${OPERATIONS_MAX}. Push the files in several parts, each of which nginx can run`,
     )
   }
   const operations = [...edits].map(([name, value]) => ({

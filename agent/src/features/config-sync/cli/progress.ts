@@ -92,7 +92,7 @@ export function trialText({ node, state, author, reason, healthyForMs }: TrialPu
 
 /** Returns the state after its promotion. @throws CommandError if it is withdrawn */
 export async function followTrial(context: Context, started: TrialPush): Promise<FleetStatus> {
-  context.stderr.write(`${trialText(started)}. It goes on if this command ends\n`)
+  context.stderr.write(`${trialText(started)}. It continues even if this command ends\n`)
   const read = () => requireRevisions<FleetStatus>(context, 'status')
   const last = await waitFor({
     first: await read(),

@@ -146,7 +146,7 @@ async function makePlan(context: Context, directory: string, options: PushOption
 async function send(context: Context, plan: Plan): Promise<PushResult> {
   const { options, stored, edits } = plan
   const unchecked = (reason: string): PushResult => {
-    context.stderr.write(`not checked against the changes of others: ${reason}\n`)
+    context.stderr.write(`conflicts with other people's changes were not checked: ${reason}\n`)
     return { history: plan.status?.history ?? null, revision: null, canary: null, replaced: [] }
   }
   try {
@@ -254,7 +254,7 @@ async function undoIfNameIsTaken(
       .map(line => `${id}: ${line}\n`)
   })
   if (objections.length === 0) return null
-  const message = "refused: takes a name of a host's own site"
+  const message = "refused: uses a name of a host's own site"
   await sendRollback(context, { to: number - 1, newest: number, author, message }).catch(
     (error: Error) => {
       throw failure(`${objections.join('')}The push could not be undone: ${error.message}`)

@@ -127,7 +127,7 @@ function certificateFile([name = '']: readonly string[], value: Buffer): Placed 
   if (name.endsWith('.key')) return { path, file: { bytes, mode: PRIVATE, hasPlaceholders: false } }
   if (!name.endsWith('.pem')) return { fault: 'names in certs must end in .pem or .key' }
   if (hasPrivateKey) {
-    return { fault: 'contains a private key; put it into a key of its own that ends in .key' }
+    return { fault: 'contains a private key; put it into a separate key that ends in .key' }
   }
   return { path, file: { bytes, mode: PUBLIC, hasPlaceholders: false } }
 }

@@ -30,7 +30,7 @@ export function takenNames(output: string, directory: string): string[] {
     return hostNames(server).flatMap(name => {
       const site = rivals.find(rival => hostNames(rival).some(ownName => takes(name, ownName)))
       if (site === undefined || allowed.includes(name.toLowerCase())) return []
-      return `${file}: ${name} ${TAKEN_NAME} in ${site.file}. If that is meant, add the line "# raft-nginx: takes ${name}" to the pushed file`
+      return `${file}: ${name} ${TAKEN_NAME} in ${site.file}. If that is intended, add the line "# raft-nginx: takes ${name}" to the pushed file`
     })
   })
   return [...new Set(messages)]

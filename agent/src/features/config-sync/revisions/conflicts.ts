@@ -75,11 +75,11 @@ async function conflictRefusal(
   const lastChanges = new Map(state.head.lastChanges)
   const lines = [
     base === undefined
-      ? 'this push names no index that it started from, and would delete these files of others:'
+      ? 'this push has no base index, and would delete these files that others have pushed:'
       : `this push started from index ${base.index}, and would undo these changes of others:`,
     ...names.map(name => printable(`  ${name}: ${describe(lastChanges.get(name))}`)),
     formatDiff(await diffFiles(before, only(state.files))),
-    'Nothing was written. Take these changes with "config-sync pull", or overwrite them with --force',
+    'Nothing was written. Fetch these changes with "config-sync pull", or overwrite them with --force',
   ]
   return new ConfigSyncRefusal('CONFLICT', lines.join('\n'))
 }

@@ -234,7 +234,7 @@ export class Revisions {
       const overtaken = lastChanges.find(
         ([name, last]) => edits.has(name) && last.number > canary.base,
       )
-      const reason = failure ?? (overtaken && `${overtaken[0]} was written as a key meanwhile`)
+      const reason = failure ?? (overtaken && `${overtaken[0]} was changed directly as a key meanwhile`)
       if (reason) await this.store.setTrial(state, { ...canary, state: 'withdrawn', reason })
       else await this.store.commit(state, canary.draft, edits, { ...canary, state: 'promoted' })
       this.trialSecret = null
@@ -333,7 +333,7 @@ function refuseDuringTrial({ head: { canary } }: State): void {
   if (canary?.state !== 'running') return
   throw new ConfigSyncRefusal(
     'CONFLICT',
-    `a trial push by ${canary.author} is running on ${canary.node}. Wait for its end, or withdraw it with "config-sync rollback"`,
+    `a trial push by ${canary.author} is running on ${canary.node}. Wait until it has finished, or withdraw it with "config-sync rollback"`,
   )
 }
 

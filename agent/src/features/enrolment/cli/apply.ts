@@ -50,7 +50,7 @@ export async function apply(
     const error = answerError(answer)
     if (!NO_ENROLMENT.includes(error.code)) throw error
     throw failure(
-      `${member} takes no join tokens (HTTP ${answer.status}): ${PORT_ADVICE}, and check that the agent is up to date`,
+      `${member} does not accept join tokens (HTTP ${answer.status}): ${PORT_ADVICE}, and check that the agent is up to date`,
     )
   }
   const reply = parsedOrNull(() => parseBody(answer))

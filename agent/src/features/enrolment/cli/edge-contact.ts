@@ -127,7 +127,7 @@ export class EdgeContact {
       }
       if (this.#ways.length === 1) {
         throw failure(
-          `${addressText(to)} takes no edges (${error.message}): name a voter that runs release 1.2.0 or later, as "join-token --edge" prints it`,
+          `${addressText(to)} does not accept edges (${error.message}): name a voter that runs release 1.2.0 or later, as "join-token --edge" prints it`,
         )
       }
       this.#ways.shift()

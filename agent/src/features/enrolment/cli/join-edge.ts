@@ -133,7 +133,7 @@ async function joinWithKey(
   return apply('join').catch(error => {
     if (error instanceof CommandError && error.exitCode === EXIT.unsettled) {
       const advice =
-        'The cluster may have added this edge. Run this command again; that costs no further use of the token'
+        'The cluster may have added this edge. Run this command again; that does not use the token up further'
       throw new CommandError(EXIT.unsettled, `${error.message}\n${advice}`, null)
     }
     if (isNew) forgetKey(file)
@@ -162,7 +162,7 @@ function nameNotes([wanted]: readonly string[], { node }: EdgeWelcome): string[]
 
 function feedNote(feed: FeedSettings | null, options: EdgeOptions): string {
   if (feed !== null) return `other edges can be fed at ${feed.address}`
-  const why = options.feed === 'off' ? '' : ', since the voter cannot connect to it'
+  const why = options.feed === 'off' ? '' : ', because the voter cannot connect to it'
   return `this edge feeds no others and opens no port for them${why}`
 }
 

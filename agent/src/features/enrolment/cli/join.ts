@@ -79,7 +79,7 @@ export function joinTokenOf({ joinToken, client }: Context): JoinToken {
   const token = parseJoinToken(joinToken ?? '')
   if (token !== null) return token
   const problem =
-    (joinToken ?? client.token) === null ? '--token is missing' : 'this is not a whole join token'
+    (joinToken ?? client.token) === null ? '--token is missing' : 'this is not a complete join token'
   throw usageError(
     `${problem}: copy the line that "raft-nginx init" or "raft-nginx join-token" prints`,
   )
@@ -90,7 +90,7 @@ function checkOnlyVotes(token: JoinToken, options: JoinOptions): void {
     throw usageError("--without-nginx is for a voter, and needs a voter's token")
   const other = (['gateway', 'label'] as const).find(name => options[name] !== undefined)
   const option = gatewayOptionIn(options) ?? (other && `--${other}`)
-  if (option) throw usageError(`${option} is for a gateway: leave it out, or --without-nginx`)
+  if (option) throw usageError(`${option} is for a gateway: leave out either that option or --without-nginx`)
 }
 
 /** The token may have expired: it only has to name the cluster. */
@@ -158,7 +158,7 @@ async function enrol(
   } catch (error) {
     if (host.dryRun || error instanceof FailedAfterStart) throw error
     await apply(contact, { ...application, step: 'withdraw' }).catch(() => {
-      const advice = `${node} is still listed as a member. Run on another one: raft-nginx members remove ${node}`
+      const advice = `${node} is still listed as a member. Run on another member: raft-nginx members remove ${node}`
       throw new CommandError(EXIT.unsettled, `${messageOf(error)}\n${advice}`, null)
     })
     throw error

@@ -52,7 +52,7 @@ export class LeaderLink {
         problem = typeof answer === 'string' ? answer : problemDetail(answer.body)
       }
       if (performance.now() < deadline) continue
-      const advice = `Check with "raft-nginx status" that the cluster has one, and that ${config.nodeId} is a voter`
+      const advice = `Check with "raft-nginx status" that the cluster has a leader, and that ${config.nodeId} is a voter`
       throw new CommandError(EXIT.unsettled, `no leader has answered (${problem}). ${advice}`, null)
     }
   }

@@ -49,5 +49,5 @@ export function onlyPrivateAddress(): HostPort {
   const [only, ...others] = own.map(({ address }) => address).filter(isPrivate)
   if (only !== undefined && others.length === 0) return { host: only, port: DEFAULT_PORT }
   const choices = own.length === 0 ? '' : `; it has ${own.map(each => each.address).join(', ')}`
-  throw usageError(`name with --address how the other hosts reach this one${choices}`)
+  throw usageError(`give --address, the address at which the other hosts reach this one${choices}`)
 }

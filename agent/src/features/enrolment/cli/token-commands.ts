@@ -75,7 +75,7 @@ export function addTokenCommands(program: Command): void {
     const misplaced = ['voter', 'replica', 'edge', 'label', 'uses', 'ttl'].find(
       name => group.getOptionValueSource(name) === 'cli',
     )
-    if (misplaced !== undefined) throw usageError(`--${misplaced} is for making a token`)
+    if (misplaced !== undefined) throw usageError(`--${misplaced} applies only when a token is created`)
     return configOf(group.opts<TokenOptions>())
   }
   group
@@ -181,7 +181,7 @@ function joinedText(role: string, joined: readonly string[]): string {
 function factsOfToken(config: Config, text: string): TokenFacts {
   const token = parseJoinToken(text)
   if (token === null) {
-    throw usageError('this is neither an id from "join-token list" nor a whole join token')
+    throw usageError('this is neither an id from "join-token list" nor a complete join token')
   }
   if (namesCa(token, requireCa(config).certificate)) return factsOf(token)
   throw failure('this join token is for another cluster, or for a CA that was replaced')

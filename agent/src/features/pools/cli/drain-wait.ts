@@ -72,9 +72,9 @@ export async function confirmEnded(
   const left = await awaitEnd(context, ask, AbortSignal.timeout(Math.ceil(wait)))
   const named = question.servers.join(', ')
   if (left.length > 0) {
-    const title = `${named} gets no new requests of the pool ${question.pool}, but after ${wait / 1000} s this is left:`
+    const title = `${named} gets no new requests of the pool ${question.pool}, but after ${wait / 1000} s these are still open:`
     const hint =
-      'WebSockets and downloads count, and so do requests of other pools to the same address'
+      'This includes WebSockets, downloads, and requests of other pools to the same address'
     throw new CommandError(EXIT.unsettled, [title, ...left, hint].join('\n'), null)
   }
   const seconds = ((performance.now() - startedAt) / 1000).toFixed(1)

@@ -24,7 +24,7 @@ export interface GuardOptions extends YesOption {
 }
 
 export function withGuardOptions(command: Command): Command {
-  const wait = 'how long working servers stay while the new ones do not answer'
+  const wait = 'how long to keep the working servers while the new ones do not answer'
   return command
     .addOption(secondsOption('--wait <seconds>', wait, WAIT_MS))
     .option('--force', 'replace the servers even if the new ones do not answer or have no address')

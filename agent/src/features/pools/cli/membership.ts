@@ -117,7 +117,7 @@ export class Membership {
     } catch (error) {
       // Later, no refusal may stop a server that works.
       if (!(error instanceof CommandError) || (!this.#hasJoined && isFinal(error))) throw error
-      this.#say('failed', `warning: cannot register, trying on: ${error.message.split('\n')[0]}`)
+      this.#say('failed', `warning: cannot register, retrying: ${error.message.split('\n')[0]}`)
       return false
     }
     if (performance.now() >= this.#learnAt) {

@@ -79,7 +79,7 @@ export async function remove(
   })
   if ((await readRegistered(context, name)).rule)
     context.stderr.write(
-      `warning: servers are registered in ${name}, and their next renewal makes the pool again\n`,
+      `warning: servers are registered in ${name}, and their next renewal creates the pool again\n`,
     )
 }
 

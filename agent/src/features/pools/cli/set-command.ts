@@ -42,10 +42,10 @@ export function withPoolOptions(command: Command): Command {
     .option('--balance <method>', BALANCE_WORDS, parseBalance)
     .option(
       '--slow-start <duration>',
-      'a server that is new or back reaches its weight in this time',
+      'raise a new or recovered server to its full weight over this time',
       parseSlowStart,
     )
-    .option('--no-slow-start', 'it has its weight at once')
+    .option('--no-slow-start', 'a server gets its full weight at once')
     .option('--check <path>', 'check each server by GET of this path; "tcp" only connects')
     .option('--no-check', 'stop checking')
     .option('--check-host <name>', 'Host header of the check')
@@ -56,7 +56,7 @@ export function withPoolOptions(command: Command): Command {
     .option('--fall <count>', 'failures in a row that take a server out (default: 3)', parseCount)
     .option('--rise <count>', 'passes in a row that bring it back (default: 2)', parseCount)
     .option('--relay', 'no longer needed: nginx always connects to the servers itself')
-    .option('--no-relay', 'no longer needed either')
+    .option('--no-relay', 'no longer needed; has no effect')
 }
 
 function parseMs(text: string): number {
@@ -121,7 +121,7 @@ function serversOf(
 ): PoolServer[] {
   const known = old?.servers ?? []
   const given = parseServers(words, backup, known)
-  if (empty && given.length > 0) throw usageError('--empty takes no servers')
+  if (empty && given.length > 0) throw usageError('--empty cannot be combined with servers')
   if (empty || words.length > 0) return given
   if (backup) {
     const isNamed = ({ address }: PoolServer) => given.some(other => other.address === address)
@@ -147,6 +147,6 @@ function checkOf(options: SetOptions, old: Pool | null): object | undefined {
   const { check: path } = options
   const base = path === undefined ? old?.check : path !== false && { path }
   if (base) return { ...base, ...Object.fromEntries(given) }
-  if (given.length > 0) throw usageError('the options of a check need --check PATH')
+  if (given.length > 0) throw usageError('the options --check-… need --check PATH')
   return undefined
 }

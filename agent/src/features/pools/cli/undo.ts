@@ -20,7 +20,7 @@ export function undoLines({ preview }: Context, change: Change): string[] {
   const lines = commandsFor(change.id, before, after).map(words =>
     ['raft-nginx', ...words].map(quoted).join(' '),
   )
-  return [`to get it back: ${lines.join(' && ')}`]
+  return [`to undo this: ${lines.join(' && ')}`]
 }
 
 function commandsFor(id: string, before: Pool, after: Pool | null): string[][] {

@@ -51,7 +51,7 @@ export function addStagingOptions(program: Command, groups: readonly Command[]):
   program.hook('preAction', (_, command) => {
     if (stageable.has(command) || !stagingOf(program.opts())?.staged) return
     const hint = command.parent?.name() === 'config-sync' ? '; nginx files have --canary' : ''
-    throw usageError(`this command cannot go out in stages${hint}`)
+    throw usageError(`this command does not support --staged${hint}`)
   })
 }
 
@@ -104,7 +104,7 @@ export function stagedWrites(
     const id = answer.status === 200 ? rolloutIn(answer.body) : null
     if (id === null || preview) return answer
     const say = (line: string) => output.json || output.stderr.write(`rollout ${id}: ${line}\n`)
-    say('the change goes out in stages, also if this command ends')
+    say('the change goes out in stages, even if this command ends')
     const ended = await follow(follower, id)
     await requireCompleted(follower, ended)
     await awaitCompleted(follower, ended, POLICIES.stagedWrite)

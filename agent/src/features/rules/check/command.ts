@@ -15,7 +15,7 @@ import { type Finding, findingText } from '../../../model/rules/findings.ts'
 import { filesOfDump } from '../../../nginx/config/dump.ts'
 
 const BY_HAND = 'check it with "nginx -T | raft-nginx rules check --nginx-dump -"'
-const INTENDED = 'If a line is meant as it is, end it with the comment "# raft-nginx: intended".'
+const INTENDED = 'If a line is intended, end it with the comment "# raft-nginx: intended".'
 
 export async function checkStored(context: Context): Promise<void> {
   const site = await settledFindings(context).catch((error: unknown) => {
@@ -33,7 +33,7 @@ export async function checkStored(context: Context): Promise<void> {
     context.ruleKinds.some(kind => kind.needsReload && counts[kind.name])
   const [behind] = gatewayLines(outcome?.failures ?? [])
   const cause = (behind ?? ownProblem(own, nginx)) || (needsReload && site?.lack)
-  if (cause) problems.unshift(`this agent's nginx lacks rules: ${cause}`)
+  if (cause) problems.unshift(`this agent's nginx does not have all rules: ${cause}`)
   const findings = site?.findings ?? []
   // The other findings concern lines that release 1.1.0 asked for or accepted.
   const defeatsRules = ({ topic }: Finding): boolean =>

@@ -90,7 +90,7 @@ export class CircleReviewer implements Reviewer<RedirectRule> {
     if (twin === undefined) return null
     return [
       id,
-      `the rule ${twin.pattern.id} has the same query in another spelling; change or remove that one`,
+      `the rule ${twin.pattern.id} has the same query, spelled differently; change or remove that one`,
     ]
   }
 }

@@ -71,7 +71,7 @@ export function addGroupCommands(program: Command): void {
     .writes(setGroup)
   group
     .command('remove')
-    .description('remove groups to which nothing is limited')
+    .description('remove groups that no site or rule uses')
     .argument('<name...>', 'as "list" shows it')
     .examples('raft-nginx group remove europe')
     .writes((context, names: string[]) => removeRules(context, GROUP_KIND, names))
@@ -139,7 +139,7 @@ async function label(
   const odd = remove.find(name => name.includes('=') || Object.hasOwn(given, name))
   if (odd !== undefined)
     throw usageError(
-      `--remove ${odd}: give only the name, of a label that this command does not set`,
+      `--remove ${odd}: give only the label's name, and do not also set that label`,
     )
   const fleet = await readFleet(context)
   const known = [...fleet.members, ...fleet.edges]

@@ -95,7 +95,7 @@ function addRedirectCommands(parent: Command): void {
     .writes((context, id: string, to: string, options: Options) =>
       setRule(context, 'redirect', { id, rule: { to } }, options),
     )
-  const format = new Option('--format <name>', 'for a file that does not tell it; csv is ours')
+  const format = new Option('--format <name>', 'for a file whose format is not detected; csv is raft-nginx\'s own')
   const load = withIgnoreColumn(addImportCommand(parent))
     .description(
       'add the redirects of a file: CSV, an nginx map, .htaccess, or the export of another tool',
@@ -258,7 +258,7 @@ async function purge(context: Context, patterns: string[], options: Options): Pr
   const ids = [...patterns, ...(options.tag ?? []).map(tag => `tag:${tag}`)]
   if (ids.length === 0)
     throw usageError("name what to purge: a host, a pattern, --tag, or '/*' for all")
-  if (ids[0] === 'all') throw usageError(`"all" is no host name; "purge '/*'" purges all pages`)
+  if (ids[0] === 'all') throw usageError(`"all" is not a host name; "purge '/*'" purges all pages`)
   if (['add', 'set', 'show'].includes(patterns[0] ?? '') && !context.json) {
     context.stderr.write(
       `note: "${patterns[0]}" is taken as a host name; "purge PATTERN" purges, and "purge list" shows purges\n`,

@@ -117,7 +117,7 @@ function addressList(name: string): Omit<AddressList, 'schema' | 'summary'> {
     // One stray line in a downloaded list must not close all sites, or lift all bans and limits.
     fault: ({ everyone }, id) =>
       id.endsWith('/0') && !everyone
-        ? `covers every address; if you mean that, run "raft-nginx ${name} add ${id} --everyone"`
+        ? `covers every address; if that is intended, run "raft-nginx ${name} add ${id} --everyone"`
         : null,
     covering,
     native: ({ rules }) => nativeAddresses(name, rules),

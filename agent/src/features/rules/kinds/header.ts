@@ -28,7 +28,7 @@ const HEADERS_MAX = 32
 
 const name = z
   .string()
-  .regex(/^[A-Za-z][\w-]{0,99}$/, 'is no header name')
+  .regex(/^[A-Za-z][\w-]{0,99}$/, 'is not a header name')
   .refine(text => !OWN_HEADERS.test(text), 'only nginx or the upstream may set this header')
 const value = z
   .string()

@@ -89,7 +89,7 @@ export const PURGE: RuleKind<Purge> = {
   },
   summary: ({ generation }) => (generation === 0 ? 'not purged' : `generation ${generation}`),
   fault({ off }, id) {
-    if (off) return 'switching a purge off would bring the purged pages back'
+    if (off) return 'a purge cannot be switched off, because the purged pages would be served again'
     return id.startsWith(TAG) ? null : expressionFault(parsePattern(id), {})
   },
   warnings: (_, id) => (id.startsWith(TAG) ? [] : expressionWarnings({}, id)),

@@ -35,7 +35,7 @@ const SHORT_FLAGS = new Map([
 
 /** The values by the short names. @throws Error */
 function flagsOf(text = '[]'): Map<string, string> {
-  if (!/^\[.*\]$/.test(text)) throw new Error(`${quoted(text)} are no flags such as [R=301,L]`)
+  if (!/^\[.*\]$/.test(text)) throw new Error(`${quoted(text)} are not flags such as [R=301,L]`)
   const flags = text.toLowerCase().match(/[^[\],\s]+/g) ?? []
   return new Map(
     flags.map(flag => {
@@ -109,7 +109,7 @@ function statusIn(flags: ReadonlyMap<string, string>, isLast: boolean): number |
   const code = flags.has('g') ? '410' : flags.has('f') ? '403' : flags.get('r')
   if (code === undefined)
     throw new Error(
-      'a RewriteRule without the flag R is no redirect; if it is meant as one, add R=301',
+      'a RewriteRule without the flag R is not a redirect; to make it one, add R=301',
     )
   const status = statusOf(code, 302)
   const unknown = [...flags.keys()].find(flag => !/^(?:r|l|nc|ne|qsa|qsd)$/.test(flag))

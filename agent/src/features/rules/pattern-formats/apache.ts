@@ -95,6 +95,6 @@ export function readApache(text: string, host?: string): Reading {
     }
   }
   const names = [...others].filter(name => !/^rewrite(?:engine|base)$/.test(name)).slice(0, 20)
-  const notes = names.length === 0 ? [] : [`directives that are no redirects: ${names.join(', ')}`]
+  const notes = names.length === 0 ? [] : [`directives that are not redirects: ${names.join(', ')}`]
   return { tool: 'Apache', firstWins: true, lines, notes }
 }

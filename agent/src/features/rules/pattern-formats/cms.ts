@@ -33,7 +33,7 @@ export const DRUPAL = tableFormat({
   },
   read(row) {
     if (!/^(?:und|zxx|)$/.test(row.text('language')))
-      throw row.refusal('language', 'is a language, whose paths the file does not tell')
+      throw row.refusal('language', 'is a language, and the file does not say which paths belong to it')
     const from = applicationPath(row.text('from'))
     const to = rooted(
       row
@@ -54,7 +54,7 @@ export const WAGTAIL = tableFormat({
   read(row) {
     const site = row.text('site').replace(/^None$|(?::\d+)?(?: \[default\])?$/, '')
     if (!/^$|^[\w-]+(?:\.[\w-]+)+$/.test(site))
-      throw row.refusal('site', 'is no host name: name the host with --host')
+      throw row.refusal('site', 'is not a host name: give the host with --host')
     const from = site + applicationPath(row.text('from'))
     const rank = [queryFirst(from), Number(site === '')]
     const status = statusOf(row.text('status'))
@@ -66,7 +66,7 @@ export const WAGTAIL = tableFormat({
 function typo3Target(row: Row<'to' | 'https'>, host: string): string {
   const to = row.text('to')
   if (/^t3:|^\d+$| /.test(to))
-    throw new Error(`only TYPO3 can resolve the link ${quoted(to)}; put its URL in its place`)
+    throw new Error(`only TYPO3 can resolve the link ${quoted(to)}; replace it with its URL`)
   if (!row.flag('https')) return to
   if (isUrl(to)) return to.replace(/^http:/, 'https:')
   if (host === '') throw row.refusal('https', 'needs a host')
@@ -199,7 +199,7 @@ export const MAGENTO = tableFormat({
   read(row) {
     if (/^(?:0|no)$/i.test(row.text('status')))
       throw new Error(
-        `its redirect_type ${row.text('status')} is a rewrite within Magento, and no redirect`,
+        `its redirect_type ${row.text('status')} is a rewrite within Magento, not a redirect`,
       )
     const from = applicationPath(row.text('from'))
     const to = rooted(row.text('to'))

@@ -57,7 +57,7 @@ export function netlifyRedirects(line: readonly string[]): Redirect[] {
     throw new Error('* may only end a path; for Cloudflare Pages, add --format cloudflare-pages')
   if (from === '/*' && targetAt === 0 && !code?.endsWith('!'))
     throw new Error(
-      `/* would redirect the pages that exist, too; write ${status ?? 301}! if that is meant`,
+      `/* would redirect the pages that exist, too; write ${status ?? 301}! if that is intended`,
     )
   const redirect = { from, to, status, ...ownQueryWins(to) }
   if (targetAt > 0 || /\/:[a-z_]/i.test(path))
@@ -105,7 +105,7 @@ export function readNetlify(text: string): Reading {
     firstWins: true,
     lines: eachLine(text, netlifyRedirects),
     notes: [
-      'without ! it redirects only where it has no file, while these rules always apply',
+      'without ! it redirects only paths without a file, but these rules always apply',
       'for Cloudflare Pages, whose default is 302 and which tells /a from /a/, add --format cloudflare-pages',
     ],
   }

@@ -58,7 +58,7 @@ function entryOf({ name, args }: Directive, hasHost: boolean): Redirect[] {
     throw new Error('a default is not imported; add a last rule for /* instead')
   if (args.length !== 1) throw new Error('must be a path, a value and a semicolon')
   if (!key.startsWith('~')) {
-    if (key.includes('*')) throw new Error('a * is no wildcard in a map')
+    if (key.includes('*')) throw new Error('a * is not a wildcard in a map')
     const from = key.includes('/') ? literal(key) : key
     return [{ from, to: numbered(value, []), ignoreCase: true, rank: [0] }]
   }
@@ -149,7 +149,7 @@ export function readRedirectMap(text: string): Reading {
       ? ['unlike in a map of $request_uri, a path without a query matches with any query']
       : []),
     ...(others.length > 0
-      ? [`left out, as no part of the map: ${others.slice(0, 10).join('; ')}`]
+      ? [`ignored, because they are outside the map: ${others.slice(0, 10).join('; ')}`]
       : []),
   ]
   return { lines, notes }

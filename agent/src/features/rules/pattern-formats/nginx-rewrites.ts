@@ -25,7 +25,7 @@ function targetOf(url: string, names: readonly string[], keepsQuery: boolean) {
 function rewriteRedirects([pattern = '', url = '', flag, more]: readonly string[]): Redirect[] {
   const isRedirect = flag === 'permanent' || flag === 'redirect' || /^https?:\/\//.test(url)
   if (!isRedirect || more !== undefined)
-    throw new Error('a rewrite without "permanent" or "redirect" at its end is no redirect')
+    throw new Error('a rewrite without "permanent" or "redirect" at its end is not a redirect')
   const [never] = /%[\da-f]{2}|\\\?/i.exec(pattern) ?? []
   if (never !== undefined)
     throw new Error(

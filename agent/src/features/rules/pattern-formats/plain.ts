@@ -53,7 +53,7 @@ export function isSwitchedOff(row: ScopeRow): boolean {
 export function scopeOf(row: ScopeRow, isRegex = row.flag('regex')) {
   const from = row.text('from')
   const host = row.text('host').replace(/^\*$|\/$/, '')
-  if (!/^$|\.|^\[|^localhost$|^https?:/i.test(host)) throw row.refusal('host', 'is no host name')
+  if (!/^$|\.|^\[|^localhost$|^https?:/i.test(host)) throw row.refusal('host', 'is not a host name')
   if (!isRegex && /^[^~]*[^/~]\/\.\*$/.test(from))
     throw new Error(
       `${quoted(from)} matches only names that begin with a dot; write /* for all, or /%2E* for those`,
@@ -89,7 +89,7 @@ function statusIn(row: Row<(typeof MIXED)[number] | 'permanent'>): number | unde
       row.ignore(role)
       continue
     }
-    if (codeIn(text) === undefined) throw row.refusal(role, 'is no status such as 301')
+    if (codeIn(text) === undefined) throw row.refusal(role, 'is not a status such as 301')
     status ??= statusOf(text)
     if (status !== codeIn(text)) throw row.refusal(role, `contradicts the status ${status}`)
   }
@@ -121,9 +121,9 @@ function plainFormat(hasTitles: boolean) {
     read(row) {
       const note = row.text('reason')
       if (!hasTitles && (NO_NOTE.test(note) || STATES.has(note.toLowerCase()) || codeIn(note)))
-        throw row.refusal('reason', 'is not understood without a line of titles')
+        throw row.refusal('reason', 'is not understood without a header row')
       if (!hasTitles && /^[\d\s.:/T+-]+Z?$/.test(note))
-        row.warning = `${quoted(note)} is taken as a note, since the file has no line of titles`
+        row.warning = `${quoted(note)} is read as a comment, because the file has no header row`
       const isRegex = row.flag('regex') || MIXED.some(role => /^regexp?$/i.test(row.text(role)))
       const status = statusIn(row)
       const dropQuery = row.flag('dropQuery') || !row.flag('keepQuery', true)

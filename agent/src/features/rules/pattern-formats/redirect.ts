@@ -78,10 +78,10 @@ export function codeIn(text: string): number | undefined {
 export function statusOf(text: string | undefined, otherwise?: number): number | undefined {
   if (!text) return otherwise
   const code = codeIn(text)
-  if (code === undefined) throw new Error(`${quoted(text)} is no status such as 301 or 302`)
+  if (code === undefined) throw new Error(`${quoted(text)} is not a status such as 301 or 302`)
   if ([301, 302, 303, 307, 308].includes(code)) return code
   const remedy = code < 400 ? 'rewrite or proxy_pass' : `return ${code}`
-  throw new Error(`status ${code} is no redirect; use ${remedy} in nginx's configuration`)
+  throw new Error(`status ${code} is not a redirect; use ${remedy} in nginx's configuration`)
 }
 
 export function isUrl(text: string): boolean {
@@ -103,7 +103,7 @@ export function partsOf(url: string): [site: string, path: string, query: string
 /** For a source in which the tool knows no wildcards. @throws Error */
 export function literal(from: string): string {
   if (from === '') throw new Error('the source is missing')
-  if (from.includes('*')) throw new Error(`the * in ${quoted(from)} is no wildcard in this format`)
+  if (from.includes('*')) throw new Error(`the * in ${quoted(from)} is not a wildcard in this format`)
   // What looks like a placeholder is text here.
   const [site, path, query] = partsOf(from)
   return site + path.replace(/(?<=\/)[:<]|[$[{(]/g, percentEncoded) + query
@@ -142,7 +142,7 @@ export function withEitherSlash(redirect: Redirect): Redirect[] {
 export function withSubpaths(redirect: Redirect, keepsRest: boolean): Redirect[] {
   const { from, to } = redirect
   const [capture] = /\$\d/.exec(to) ?? []
-  if (capture) throw new Error(`${capture} is no capture in this format; write %24 for its $`)
+  if (capture) throw new Error(`${capture} is not a capture in this format; write %24 for its $`)
   const [site, path] = partsOf(from)
   const isDirectory = path.endsWith('/')
   const slash = !isDirectory || /^https?:\/\/[^/?#]*$/i.test(to) ? '/' : ''

@@ -162,7 +162,7 @@ export class Row<Role extends string> {
   /** @throws Error */
   number(role: Role): number {
     if (Number.isInteger(Number(this.text(role)))) return Number(this.text(role))
-    throw this.refusal(role, 'is no whole number')
+    throw this.refusal(role, 'is not a whole number')
   }
 
   /** @param choices by the value in lower case, without spaces @throws Error */
@@ -175,7 +175,7 @@ export class Row<Role extends string> {
   /** Notes that the row is imported without this cell. */
   ignore(role: Role): void {
     const [, title = role] = this.#columns.get(role) ?? []
-    this.warning ??= `${quoted(this.text(role))} in the column ${quoted(title)} is not understood, and so ignored; ${ignoreAdvice([title])}`
+    this.warning ??= `${quoted(this.text(role))} in the column ${quoted(title)} is not understood and was ignored; ${ignoreAdvice([title])}`
   }
 
   titleOf(role: Role): string {
@@ -240,7 +240,7 @@ export function bind<Role extends string>(
   if (unknown.some(({ isNote }) => !isNote || lacking.length > 0)) {
     const advice = `nothing was imported; ${ignoreAdvice(unknown.map(({ title }) => title))}`
     const hints = lacking.map(
-      role => `no title names the column "${role}"; rename the one that is meant`,
+      role => `no column is named "${role}"; rename the right column in the header row`,
     )
     throw new Error([...unknown.map(({ example }) => example), ...hints, advice].join('\n'))
   }

@@ -30,7 +30,7 @@ export interface TableFormat {
 }
 
 export const ONLY_MISSING_PAGES =
-  'it redirects only where it has no page, while these rules always apply'
+  'it redirects only paths without a page, but these rules always apply'
 
 export function tableFormat<Role extends string>(format: Definition<Role>): TableFormat {
   return {
@@ -77,8 +77,8 @@ export function endOf<Role extends string>(
   end: Role,
 ): string | undefined {
   if (row.number(start) * 1000 > Date.now())
-    throw row.refusal(start, 'lies ahead, and a rule cannot wait for its start')
-  if (row.number(end) > 1e11) throw row.refusal(end, 'is no time in seconds')
+    throw row.refusal(start, 'is in the future, and a rule cannot have a start time')
+  if (row.number(end) > 1e11) throw row.refusal(end, 'is not a time in seconds')
   return row.number(end) > 0 ? new Date(row.number(end) * 1000).toISOString() : undefined
 }
 

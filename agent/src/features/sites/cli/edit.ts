@@ -233,7 +233,7 @@ class Edit {
     if (path === undefined) {
       const meant = meantBy(name, [...FLAGS.keys(), ...WHOLE_FIELDS.keys(), 'limit'])
       throw usageError(
-        `--unset: ${name} is no option of a site${meant ? `; did you mean ${meant}?` : ''}`,
+        `--unset: ${name} is not an option of a site${meant ? `; did you mean ${meant}?` : ''}`,
       )
     }
     const holder = this.#holderOf((field?.top ?? OPTIONS.get(path))?.scope)

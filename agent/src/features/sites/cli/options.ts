@@ -12,17 +12,17 @@ const SWITCH = '[on|off]'
 
 /** They choose or remove what other options set. */
 const STRUCTURE: readonly Flag[] = [
-  ['--path <path>', 'the options after it concern this path and all below it; / is the site again'],
-  ['--exact-path <path>', 'the same for only this very path'],
+  ['--path <path>', 'apply the following options to this path and all below it; / returns to the whole site'],
+  ['--exact-path <path>', 'like --path, but only for exactly this path'],
   [
     '--suffix <suffix...>',
-    'the options after it concern what ends like this, such as .js, within the last --path',
+    'apply the following options to paths with this suffix, such as .js, within the last --path',
   ],
-  ['--pattern <regex>', 'the same for what matches this regular expression'],
+  ['--pattern <regex>', 'like --suffix, for paths that match this regular expression'],
   ['--remove-path <path...>', 'remove paths, also such as "*.js,*.css" or "~REGEX in /api"'],
   [
     '--unset <option...>',
-    'back to the default, such as: cache limit aliases header:NAME user:NAME',
+    'reset options to their defaults, such as: cache limit aliases header:NAME user:NAME',
   ],
 ]
 

@@ -46,10 +46,10 @@ export function addSetCommand(parent: Command): void {
     .command('set')
     .alias('add')
     .description(
-      'create a site, or change what the options name; returns when every gateway serves it',
+      'create a site, or change the given options; returns when every gateway serves it',
     )
     .argument('<name>', 'its first name, such as shop.example or *.shop.example')
-    .argument('[alias...]', 'all its further names')
+    .argument('[alias...]', 'all its other names')
     .option(
       '--wait <seconds>',
       'longest wait for new servers that replace working ones (default: 10), and for the certificate (120)',
@@ -87,7 +87,7 @@ export function addSetCommand(parent: Command): void {
 function parseAlias(text: string): string {
   if (/^(?:\w+:\/\/)?[\w.-]*:\d+\/?$/.test(text))
     throw usageError(
-      `${text} has a port, so it is no name of a site; for a server write --to ${text}`,
+      `${text} has a port, so it cannot be a site's name; for a backend write --to ${text}`,
     )
   return parseName(text)
 }
@@ -98,7 +98,7 @@ async function bindingOf(
 ): Promise<AccountBinding | undefined> {
   if (eabKid === undefined && eabKeyFile === undefined) return undefined
   if (eabKid === undefined || eabKeyFile === undefined)
-    throw usageError('--eab-kid and --eab-key-file need each other')
+    throw usageError('--eab-kid and --eab-key-file must be given together')
   return { kid: eabKid, hmacKey: await readInput(context, eabKeyFile, text => text.trim()) }
 }
 
@@ -135,7 +135,7 @@ async function awaitServers(
     waitMs,
   }: { readonly isOver: boolean; readonly isFirst: boolean; readonly waitMs: number },
 ): Promise<void> {
-  const remedy = 'Correct them, wait longer with --wait, or add --force'
+  const remedy = 'Fix these servers, wait longer with --wait, or add --force'
   if (isOver) throw new CommandError(EXIT.failed, `${message}. ${remedy}`, { status: 409, code })
   if (isFirst && !context.json)
     context.stderr.write(
@@ -149,13 +149,13 @@ async function attempt(context: Context, wish: Wish, options: Options): Promise<
   const old = await readSite(context, name)
   if (old !== null && old.name !== name)
     throw failure(
-      `${name} is a name of the site ${old.name}: change that site, or first take the name away there`,
+      `${name} is a name of the site ${old.name}: change that site, or first remove the name from it`,
     )
   const spec = editSpec(old?.spec ?? {}, aliases, old ? steps : [...defaults, ...steps])
   if ('expires' in spec && old !== null && old.spec.expires === undefined)
     await askTerminal(
       context,
-      `The whole site ${name} will end at ${spec.expires}. Go on?`,
+      `The whole site ${name} will be removed at ${spec.expires}. Continue?`,
       options,
     )
   return writeSite(context, name, { spec, index: old?.index ?? 0, force: options.force, binding })
@@ -171,7 +171,7 @@ async function conclude(context: Context, changed: SiteChanged, { wait }: Option
   const warnings = [...changed.warnings, ...deadPoolWarnings(site)]
   const undo =
     !preview && before && losesServers(before, site.spec)
-      ? [`to get it back: ${commandLine(name, before, site.spec)}`]
+      ? [`to undo this: ${commandLine(name, before, site.spec)}`]
       : []
   const summary = [...headOf(context, changed), ...partLines(site, preview), ...undo]
   if (!context.json) for (const line of warnings) context.stderr.write(`warning: ${line}\n`)

@@ -133,7 +133,7 @@ export class Listeners {
   #planFurther(port: number, isTls: boolean): Endpoint {
     const user = this.#userOf(port)
     if (user === null) return this.#plan(port, isTls, OTHER_PORT)
-    return { port, isTls, sockets: [], problem: `port ${port} is that of ${user}: ${OTHER_PORT}` }
+    return { port, isTls, sockets: [], problem: `port ${port} is used by ${user}: ${OTHER_PORT}` }
   }
 
   /** Which part of raft-nginx has this port. */

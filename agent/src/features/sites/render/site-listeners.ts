@@ -98,14 +98,14 @@ function faultOf(
 
 function catchAllProblems(endpoints: readonly Endpoint[], { catchAll }: Rivals): Condition[] {
   if (catchAll !== null) {
-    const message = `the site ${catchAll} gets the unknown names here: give one of the two --no-catch-all`
+    const message = `the site ${catchAll} is the catch-all site here: give one of the two --no-catch-all`
     return [condition('catch-all-unavailable', message)]
   }
   return endpoints.flatMap(({ port, sockets }) => {
     const own = sockets.flatMap(({ shared }) => shared)
     const { position } = own.find(({ isDefault }) => isDefault) ?? own[0] ?? {}
     if (position === undefined) return []
-    const message = `your server in ${position} gets the unknown names on port ${port}: remove your servers from that port`
+    const message = `your server in ${position} is the default server on port ${port}: remove your servers from that port`
     return condition('catch-all-unavailable', message)
   })
 }

@@ -126,7 +126,7 @@ function siteErrors(facts: Facts, poolsDown: readonly Suspicion[]): Suspicion[] 
     const cause = pool === undefined ? '' : `, and its pool ${pool} has no healthy server`
     const remedy =
       pool === undefined
-        ? `"raft-nginx top ${site}" shows which servers fail. Look into their logs, and into nginx's error log`
+        ? `"raft-nginx top ${site}" shows which servers fail. Check their logs, and nginx's error log`
         : `Start the servers of pool ${pool}`
     const detail = `site ${site} answers errors: ${share}${cause}`
     return [{ alert: 'RaftNginxSiteErrors', site, detail, remedy }]
@@ -167,7 +167,7 @@ function siteRemedy(problem: SiteCondition, node: string, site: string): string 
     return `Create ${subject} on ${node}; no command is needed after that`
   if (isReason(problem, 'certificate-missing'))
     return `Run "raft-nginx cert list" to see why ${node} does not have the certificate`
-  return `Correct that on ${node}, or change the site with "raft-nginx site set ${site}"; ${node} then tries again by itself`
+  return `Fix this on ${node}, or change the site with "raft-nginx site set ${site}"; ${node} then tries again by itself`
 }
 
 function howItServes(problem: SiteCondition): string {

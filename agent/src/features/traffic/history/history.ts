@@ -53,7 +53,7 @@ export class History {
 
   async read(question: Question): Promise<Reading> {
     if (this.#waiters.length >= CALLS_MAX)
-      throw new Error('too many questions wait for its history')
+      throw new Error('too many queries are waiting for its traffic history')
     return this.#isUsed ? this.#call('read', question) : NOTHING
   }
 
@@ -89,7 +89,7 @@ export class History {
 
   #start(): Worker {
     const worker = startWorkerThread('features/traffic/history/history-worker', this.#file)
-    let cause = new Error('the thread of the history has ended')
+    let cause = new Error('the thread that keeps the traffic history has ended')
     worker.on('message', (message: Message) => {
       if ('warning' in message) this.warn(message.warning)
       else if ('error' in message) this.#waiters.shift()?.reject(new Error(message.error))

@@ -9,7 +9,7 @@ export const CACHE = {
       since: '1.2',
       type: orSwitch(DURATION),
       flag: '--cache [duration]',
-      help: 'cache what the servers allow; with a time, also where they say nothing',
+      help: 'cache responses as their headers allow; with a duration, also those without such headers',
       description: 'true: as the servers allow. A time: also that long where they say nothing.',
       negation: 'do not cache',
       form: {

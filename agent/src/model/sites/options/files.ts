@@ -38,8 +38,8 @@ export const FILES = {
       type: PATH,
       flag: '--fallback <path>',
       fault: (_, { to, pool }) =>
-        (to ?? pool) !== undefined && 'has no use: the servers get the requests without a file',
-      help: 'the file of the directory for paths without one, such as /index.html',
+        (to ?? pool) !== undefined && 'has no effect: the servers get the requests without a file',
+      help: 'the file to serve for paths that have no file, such as /index.html',
       form: {
         label: 'File for unknown paths',
         placeholder: '/index.html',

@@ -49,7 +49,7 @@ const FLAGS_OF_COOKIE: ValueType<CookieFlag[]> = {
 function needsHttp({ protocol, php, to }: Fields): string | false {
   const named = [protocol, to].flat().join(' ')
   const isOther = php !== undefined || /(?:^| )(?:grpcs?|fastcgi|uwsgi)(?: |:\/\/)/.test(named)
-  return isOther && 'works only with backends that speak HTTP: set it on a path that has such'
+  return isOther && 'works only with backends that speak HTTP: set it on a path with such backends'
 }
 
 function contradiction(cookies: Readonly<Record<string, readonly CookieFlag[]>>): string | false {

@@ -20,7 +20,7 @@ export const HEADER_OPTIONS = {
       merge: lists => merged(...lists),
       type: HEADERS,
       flag: '--header <line...>',
-      help: '"NAME: VALUE" for responses; "NAME:" removes that of the servers',
+      help: '"NAME: VALUE" for responses; "NAME:" removes the backends\' header',
       description: "For responses. They replace the servers'; empty removes.",
       form: {
         label: 'Headers of responses',
@@ -35,7 +35,7 @@ export const HEADER_OPTIONS = {
       merge: lists => merged(...lists),
       type: HEADERS,
       flag: '--request-header <line...>',
-      help: '"NAME: VALUE" for the requests to the servers; "NAME:" removes the header',
+      help: '"NAME: VALUE" for the requests to the backends; "NAME:" removes the header',
       description: 'For the servers; empty removes.',
       masked: headers => hideValues(headers, SECRET_HEADER),
       form: { label: 'Headers for the servers' },

@@ -58,11 +58,11 @@ export const LIMITS = {
       otherFlags: [
         [
           '--limit <rate>',
-          'such as 100/s or 10/m, for each address and over all gateways; repeat it for several',
+          'limit each address to a rate such as 100/s or 10/m, counted over all gateways; repeatable',
         ],
         [
           '--burst <count>',
-          "further requests at once (default: the rate's number may come at once)",
+          "extra requests allowed at once (default: the rate's whole number may come at once)",
         ],
         ['--by <field>', 'count by ip, all, header:NAME, cookie:NAME or query:NAME (default: ip)'],
         ['--no-limit', 'remove the limits'],

@@ -4,7 +4,7 @@ import { CERTIFICATES, EXAMPLE_CERTIFICATE, integer, list, SWITCH } from './valu
 
 const PORTS_MAX = 8
 const NO_PORT = 'must be a port from 1 to 65535'
-const NO_TLS = 'has no use with tls off'
+const NO_TLS = 'has no effect with tls off'
 
 function hasTls({ tls }: Fields): boolean {
   return tls !== 'off'
@@ -13,7 +13,7 @@ function hasTls({ tls }: Fields): boolean {
 function clientCertificatesFault({ optional }: Fields, site: Fields): string | false {
   if (!hasTls(site)) return NO_TLS
   const { keepHttp } = site
-  return keepHttp === true && !optional && 'HTTP has none: make them optional, or drop keepHttp'
+  return keepHttp === true && !optional && 'plain HTTP has no client certificates: make them optional, or remove keepHttp'
 }
 
 export const LISTENERS = {
@@ -39,7 +39,7 @@ export const LISTENERS = {
       since: '1.3',
       type: SWITCH,
       flag: '--catch-all [on|off]',
-      help: 'also serve the names that no site and no server of yours has',
+      help: 'also serve host names that match no other site or server block',
       admin: isOn => isOn && 'the unknown names',
       form: { label: 'Also serve the names that no other site has' },
       example: true,

@@ -24,7 +24,7 @@ function takesParams(location: Fields): boolean {
 }
 
 function withoutPhp(location: Fields): string | false {
-  return !runsPhp(location) && 'has no use without php, or the protocol fastcgi'
+  return !runsPhp(location) && 'has no effect without php, or the protocol fastcgi'
 }
 
 /** `php` becomes the site's own pool, with the protocol `fastcgi`. `features/sites/rights.ts` reserves all that for administrators. */
@@ -38,7 +38,7 @@ export const PHP = {
       isStored: false,
       type: list(SERVER, { max: ({ SERVERS_MAX }) => SERVERS_MAX, emptyWord: 'none' }),
       flag: '--php <backend...>',
-      help: "php-fpm for the directory's scripts: unix:/PATH or HOST:PORT, each perhaps with *WEIGHT",
+      help: "php-fpm for the directory's scripts: unix:/PATH or HOST:PORT, each optionally with *WEIGHT",
       clears: () => ['pool', 'protocol'],
       form: {
         label: 'PHP backends',
@@ -78,7 +78,7 @@ export const PHP = {
         ),
       ),
       flag: '--front-controller <script>',
-      help: 'the PHP script that gets the requests for which no file exists, perhaps with a query',
+      help: 'the PHP script that gets the requests for which no file exists, optionally with a query',
       default: '/index.php',
       negation: 'respond to them with 404',
       form: {
@@ -133,7 +133,7 @@ export const PHP = {
       help: '"NAME=VALUE", a further FastCGI or uwsgi parameter; "NAME=" removes a standard one',
       description: 'Further FastCGI or uwsgi parameters; empty removes a standard one.',
       fault: (_, location) =>
-        !takesParams(location) && 'has no use without php, or the protocol fastcgi or uwsgi',
+        !takesParams(location) && 'has no effect without php, or the protocol fastcgi or uwsgi',
       // PHP_VALUE and UWSGI_FILE make a backend run any code.
       admin: (params, digest) =>
         `the parameters ${Object.keys(params).join(', ')} (${digest(JSON.stringify(params))})`,

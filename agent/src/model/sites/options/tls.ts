@@ -53,7 +53,7 @@ export const TLS = {
     acme: objectOption({
       scope: 'site',
       since: '1.2',
-      fault: (_, { tls }) => !usesAcme({ tls }) && `has no use with tls ${tls}`,
+      fault: (_, { tls }) => !usesAcme({ tls }) && `has no effect with tls ${tls}`,
       when: usesAcme,
       fields: {
         directory: option({
@@ -86,7 +86,7 @@ export const TLS = {
           since: '1.2',
           type: scalar(({ z }) => z.email().max(254)),
           flag: '--email <address>',
-          help: 'contact for the CA',
+          help: 'contact address for the CA',
           admin: email => `the ACME account of ${email}`,
           form: { label: 'E-mail for the CA' },
           example: 'ops@shop.example',
@@ -95,7 +95,7 @@ export const TLS = {
           since: '1.2',
           type: SWITCH,
           flag: '--dns [on|off]',
-          help: 'prove the names by DNS, as wildcards always do',
+          help: 'validate the names with DNS challenges, as is always done for wildcards',
           form: { label: 'Prove the names by DNS, as for wildcards' },
           example: true,
         }),
@@ -106,7 +106,7 @@ export const TLS = {
       since: '1.2',
       type: SWITCH,
       flag: '--keep-http [on|off]',
-      help: 'serve HTTP too, in place of the redirect to HTTPS',
+      help: 'serve HTTP too, instead of redirecting to HTTPS',
       form: {
         label: 'Serve HTTP too, in place of the redirect to HTTPS',
         when: ({ tls }) => tls !== 'off',

@@ -29,7 +29,7 @@ export async function testPorts(t: Test, gateway: Served): Promise<void> {
   t.match((await explained(gateway, other)).outcome.text, 'does not listen on port')
   const problem = await gateway.problemOf('chat.example')
   t.match(problem, `partly: another program listens on port ${taken.port}`)
-  t.match(problem, `partly: port ${agentPort} is that of the agent`)
+  t.match(problem, `partly: port ${agentPort} is used by the agent`)
   const blocked = `https://chat.example:${taken.port}/`
   t.match((await explained(gateway, blocked)).outcome.text, 'another program')
   taken.server.close()
@@ -58,7 +58,7 @@ export async function testPorts(t: Test, gateway: Served): Promise<void> {
   t.equal((await explained(gateway, 'https://bare.example/')).site, null)
   await t.rejects(
     gateway.write({ 'site/usual.example': { pool, catchAll: true } }),
-    /the site parked.example already gets the unknown names/,
+    /the site parked.example is already the catch-all site/,
   )
   await t.rejects(gateway.write({ 'site/192.0.2.1': { pool } }), /certificate of the catch-all/)
   await gateway.write({ 'site/parked.example': null, 'site/chat.example': null })
