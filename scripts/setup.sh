@@ -108,7 +108,7 @@ install_node() {
   local offered
   offered=$(apt-cache policy nodejs | sed -n 's/^ *Candidate: \([0-9].*\)/\1/p')
   version_fits "${offered:-0.0}" ||
-    fail "this distribution's Node.js does not fit (${offered:-none}): install $NODE_WANTED from another source (Debian 13 has it), and run this again."
+    fail "this distribution's Node.js is not supported (${offered:-none}): install $NODE_WANTED from another source (Debian 13 has it), and run this again."
   apt_install nodejs npm ca-certificates
 }
 

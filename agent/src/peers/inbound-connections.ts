@@ -182,7 +182,7 @@ export class InboundConnections {
     else if (peer === null || (protocol !== 'http' && isStranger)) socket.destroy()
     else {
       if (this.#http.add(socket, peer, protocol, isStranger)) {
-        this.#log.rejectedConnection(peer, 'it has too many connections: this was the oldest')
+        this.#log.rejectedConnection(peer, 'it has too many connections, so the oldest was closed')
       }
       this.#handler.onHttp(socket, peer, protocol)
     }

@@ -189,7 +189,7 @@ export class OutboundConnection {
         this.refuse(versionMismatchReason(message.version, self))
         return
       case 'hello':
-        throw new DecodeError('a hello in answer to a hello; a welcome was expected')
+        throw new DecodeError('the peer sent a hello where a welcome was expected')
       default: {
         const reason =
           // The transport has decided to connect to this peer, so it is accepted even if it is a provisional member.

@@ -95,7 +95,7 @@ t.test(
       ],
       [greetingFrame('welcome', identity(node1, { clusterId: 'x' }), node0), /cluster x/],
       [greetingFrame('welcome', identity(node1), node2), /addressed node2/],
-      [greetingFrame('hello', identity(node1), node0), /hello in answer/],
+      [greetingFrame('hello', identity(node1), node0), /hello where a welcome/],
       [refusalFrame('no\x1b[31m room'), /refused: no\?\[31m room/],
       [otherVersion(BODY_TYPE.welcome), /protocol version 9/],
       [Buffer.from('HTTP/1.1 400 Bad Request\r\n\r\n'), /unexpected data from the peer/],

@@ -40,7 +40,7 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     manual: ['Troubleshooting', 'Different data'],
   },
   RaftNginxDataUndecided: {
-    title: 'The data of the voters differ, and none has a majority',
+    title: 'The voters have different data, and no version has a majority',
     tone: 'bad',
     remedy:
       'Stop writing, take a backup of each node, and compare them. All nodes go on, since nobody can tell which one is right. Then restore a new cluster from the right backup.',

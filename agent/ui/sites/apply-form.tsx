@@ -96,7 +96,7 @@ export function ApplyForm(): JSX.Element {
       preview={preview}
       save={save}
     >
-      <p class="muted">Sites, pools and rules become as the file has them, in one transaction.</p>
+      <p class="muted">Sites, pools and rules are changed to match the file, in one transaction.</p>
     </Form>
   )
 }
@@ -139,7 +139,7 @@ function Plan(answer: FileAnswer): JSX.Element {
       <strong>{totalsOf(answer)}</strong>
       {doubt && (
         <Notice tone="warn" title={capitalize(doubt)}>
-          If it is whole and the right one, accept that below “What the file owns”.
+          If it is complete and the right file, confirm that below “What the file owns”.
         </Notice>
       )}
       {lines.length > 0 && <DifferenceLines lines={lines} />}

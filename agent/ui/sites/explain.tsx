@@ -1,4 +1,4 @@
-/** What a request would meet. */
+/** What would handle a request. */
 import type { JSX } from 'preact'
 import type { ExplainStep, Explanation } from '../../src/model/explain.ts'
 import { fieldsOf, optionsOf, type Section, type Values } from '../forms/fields.ts'
@@ -76,7 +76,7 @@ export function Explain({ url }: { readonly url: string }): JSX.Element {
       preview={explain}
     >
       <p class="muted">
-        Which site, rules, pool and certificate a request would meet. No request is sent.
+        Which site, rules, pool and certificate would handle a request. No request is sent.
       </p>
     </Form>
   )

@@ -90,7 +90,7 @@ export async function mistakes(t: Test, { a, b, cli, answers }: PoolFleet): Prom
     [`pool drain shop ${b.address}`]: /has no server/,
     [`pool remove shop ${a.address}`]: /needs a server/,
     'canary set shop --to nxet --percent 5': /no pool nxet/,
-    'canary set shop --to guard': /give percent, header or cookie/,
+    'canary set shop --to guard': /needs percent, header or cookie/,
     'canary set shop --to guard --percent 101': /0 to 100/,
     'canary end shop': /no canary shop/,
   }

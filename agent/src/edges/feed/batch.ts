@@ -108,7 +108,7 @@ export function readHandover({ body }: Envelope): Handover {
   while (body.remaining > 0) {
     voters.push({ name: body.ascii(), key: Buffer.from(body.raw(32)).toString('base64url') })
   }
-  if (voters.length === 0) throw new DecodeError('a handover names no voter')
+  if (voters.length === 0) throw new DecodeError('a handover message does not name a voter')
   return { index, voters }
 }
 

@@ -83,7 +83,7 @@ export class ChildFeed {
   /** @throws DecodeError */
   readChunk(offset: number): void {
     if (offset >= (this.#snapshot?.header.bytes ?? 0) || this.#offsets.push(offset) > READS_MAX) {
-      throw new DecodeError('a child asks for a chunk that it was not offered')
+      throw new DecodeError('a child edge requested a snapshot chunk that it was not offered')
     }
     this.#idleTicks = 0
   }

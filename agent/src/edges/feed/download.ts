@@ -52,7 +52,7 @@ export class Download {
     }
     if (this.#received < header.bytes) return null
     if (await stored(this.#shelf.finish())) return header
-    throw new Rejected('a snapshot with another SHA-256 than the voter has signed')
+    throw new Rejected('a snapshot whose SHA-256 differs from the one that the voter signed')
   }
 }
 

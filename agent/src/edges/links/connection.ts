@@ -241,7 +241,7 @@ export class Connection {
       this.#cancelTimeout()
       this.#serveRequests(stream)
       this.#signal({ type: 'welcome', messageBytes: this.#options.limits.messageBytes })
-    } else this.close({ code: 'malformed', message: 'the first stream is not for requests' })
+    } else this.close({ code: 'malformed', message: 'the first stream of the connection is not a request stream' })
   }
 
   #track(stream: PeerStream): void {

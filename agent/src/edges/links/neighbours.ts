@@ -112,7 +112,7 @@ export class Neighbours {
     if (link !== null) this.#listenToParent(connection)
     admissions.watch(connection, { role: 'parent', name, key })
     await connection.welcomed()
-    if (link === null) throw new Error('a new connection has no room for a stream')
+    if (link === null) throw new Error('a new connection cannot open a stream')
     return link
   }
 

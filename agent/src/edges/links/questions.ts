@@ -181,7 +181,7 @@ export class Questions {
 function questionIn(body: unknown): Question {
   const { id, topic, question = null } = body as Partial<Record<keyof Question, unknown>>
   if (typeof id !== 'string' || id.length > 64 || typeof topic !== 'string') {
-    throw new TypeError('a question needs an id and a topic')
+    throw new TypeError('a query needs an id and a topic')
   }
   return { id, topic, question }
 }

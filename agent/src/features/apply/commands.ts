@@ -18,7 +18,7 @@ import { sectionsOf } from './file/sections.ts'
 export function addApplyCommands(program: Command): void {
   program
     .command('apply')
-    .description('make sites, pools and rules as a file has them, in one transaction')
+    .description('change sites, pools and rules to match a file, in one transaction')
     .argument('<file>', 'YAML or JSON; - is standard input')
     .option('--check', 'only check the file; needs no agent')
     .option(

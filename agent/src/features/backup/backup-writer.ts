@@ -127,7 +127,7 @@ export class BackupWriter {
     const [{ free }, data] = await Promise.all([freeSpace(directory), dataBytes(directory)])
     if (free - data < reserveBytes) {
       throw new InsufficientDiskSpace(
-        `${directory} has too little free space for a copy of the data`,
+        `${directory} has too little free space for a copy of the data; free some space there`,
       )
     }
   }

@@ -279,7 +279,7 @@ function singleVoter(
   ledger: LedgerLines,
 ): Configuration {
   const own = nodes.find(({ id }) => id === nodeId)
-  assert(own !== undefined, 'a configuration lists its own node')
+  assert(own !== undefined, 'a configuration must list its own node')
   return {
     members: [{ ...own, role: 'voter', incarnation }],
     outgoing: [],

@@ -169,7 +169,7 @@ async function requestOf(
 ): Promise<object> {
   const { fromKey, agreeTos, directoryCa, eabKid, eabKeyFile } = options
   const { email, directory, dns, keyType, profile } = options
-  if (names.length > 0 === (fromKey !== undefined)) throw usageError('give names or --from-key')
+  if (names.length > 0 === (fromKey !== undefined)) throw usageError('give either host names or --from-key')
   const file = names.find(name => /\.(pem|crt|cer|key)$/i.test(name) && existsSync(name))
   if (file !== undefined)
     throw failure(`${file} is a file, not a host name; "raft-nginx cert import" stores files`)
@@ -283,7 +283,7 @@ async function remove(
   name: string | undefined,
   { fromKey: list }: Pick<IssueOptions, 'fromKey'>,
 ): Promise<void> {
-  if (!name === !list) throw usageError('give a name or --from-key')
+  if (!name === !list) throw usageError('give either a certificate\'s name or --from-key')
   const before = context.preview ? await fetchList(context) : null
   if (before) await checkScopes(context, before.certificates, name ? [name] : [])
   const {

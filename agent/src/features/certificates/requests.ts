@@ -92,7 +92,7 @@ function roomForTrial({ trials }: State, name: string): Operation[] {
     each.result ? { ...each.result, ...each } : [],
   )
   const [oldest] = ended.sort((a, b) => a.at - b.at)
-  if (oldest === undefined) throw new Error(`at most ${TRIALS_MAX} trials can run at a time`)
+  if (oldest === undefined) throw new Error(`at most ${TRIALS_MAX} trial orders can run at a time; try again when one has finished`)
   return [put('trials', oldest.name, null)]
 }
 
@@ -138,7 +138,7 @@ export const importPair: Action<{ pem: string; isStrict?: boolean }, ImportedNam
   write,
   { pem, isStrict },
 ) => {
-  if (pem.length > PEM_BYTES_MAX) throw new Error('pem is larger than 256 KiB')
+  if (pem.length > PEM_BYTES_MAX) throw new Error('pem is larger than 256 KiB; import one certificate at a time')
   const { store } = certificates
   const { completed, readImport } = await import('./import/import.ts')
   const given = readImport([{ name: 'pem', bytes: Buffer.from(pem) }], Date.now())

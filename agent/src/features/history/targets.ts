@@ -39,7 +39,7 @@ export async function undoTargets(
 ): Promise<Targets> {
   const { rules, others, left } = await finishInTurns(sorted(scene, objects))
   if (objects.length === left.length)
-    throw new CannotRevert(left.slice(0, CONFLICTS_SHOWN).join('\n') || 'it has stored nothing')
+    throw new CannotRevert(left.slice(0, CONFLICTS_SHOWN).join('\n') || 'it changed no stored object')
   const edited = await finishInTurns(those(rules, rule => !scene.restorer.isAs(rule, 'after')))
   const later = await laterOnes(scene.history, change, [...edited, ...others])
   const stateOf = (object: RecordedObject) => (later.get(nameOf(object)) ?? object).after

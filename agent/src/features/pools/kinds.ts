@@ -57,11 +57,11 @@ export const POOL: RuleKind<Pool> = {
   },
   fault({ servers, check, site }, id) {
     if (site !== undefined && !isPoolNameOf(site, id))
-      return `it is not named like the site ${site}`
+      return `its name does not match its site ${site}`
     const repeated = repeatedOf(servers)
     if (repeated !== null) return repeated
     const isHttp = check?.host !== undefined || check?.status !== undefined || check?.tls
-    return check?.path === 'tcp' && isHttp ? 'a tcp check takes no host, status or tls' : null
+    return check?.path === 'tcp' && isHttp ? 'a tcp check cannot have host, status or tls' : null
   },
   conflict(id, pool, after) {
     if (pool !== null) return null
@@ -118,7 +118,7 @@ export const CANARY: RuleKind<Canary> = {
   },
   fault({ to, percent, header, cookie }, id) {
     if (to === id) return 'a canary must lead to another pool'
-    return (percent ?? header ?? cookie) === undefined ? 'give percent, header or cookie' : null
+    return (percent ?? header ?? cookie) === undefined ? 'a canary needs percent, header or cookie' : null
   },
   conflict(id, canary, after) {
     const missing = canary && [id, canary.to].find(name => !after.all(POOL).has(name))

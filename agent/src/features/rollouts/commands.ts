@@ -37,7 +37,7 @@ export type { RolloutProblem } from './problems.ts'
 const EPILOGUE = `
 With --staged, a change of sites, pools or rules goes to one gateway, then to a
 tenth, then to all. The leader watches each stage for ${STAGE_SECONDS} s, and withdraws the
-change if visitors fare worse there than at the other gateways.
+change if traffic there is worse than at the other gateways.
 
 Such a command, and "rollout status", end with the exit status
   0  the change is on all gateways

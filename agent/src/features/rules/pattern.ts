@@ -84,7 +84,7 @@ function scopeOf(scheme: string, host: string, port: string): string {
 function parseRest(rest: string): Pick<Pattern, 'type' | 'text'> & { ending: string } {
   if (rest.startsWith('~'))
     return { type: 'expression', text: rest.replace(/^~\*?/, ''), ending: rest }
-  if (rest.includes('#')) throw new Error('browsers do not send the part after #')
+  if (rest.includes('#')) throw new Error('browsers do not send the part after #; remove it')
   const [, path = '', query = ''] = /^([^?]*)(\?.+)?/s.exec(rest) ?? []
   if (query.endsWith('*')) throw new Error('a prefix cannot have a query; use a regular expression')
   if (query === '' && path.endsWith('*')) {

@@ -56,7 +56,7 @@ async function listSites(context: Context, text: string | undefined): Promise<vo
   const query = text === undefined ? '' : `?search=${encodeURIComponent(text)}`
   const { sites } = await context.client.get<SiteList>(SITES_PATH + query)
   const none =
-    text === undefined ? 'no sites; "raft-nginx site set" creates one' : `no site has ${text}`
+    text === undefined ? 'no sites; "raft-nginx site set" creates one' : `no site matches ${text}`
   printResult(context, sites, sites.length === 0 ? none : siteTable(sites))
 }
 

@@ -200,7 +200,7 @@ async function update(context: Context, accessor: string, options: TokenOptions)
   const before = stored ?? (tokens && accessor === ANONYMOUS ? emptyToken(accessor) : undefined)
   let after: Token
   if (context.preview) {
-    if (before === undefined) throw failure('no token has this accessor')
+    if (before === undefined) throw failure('no token has this accessor; see "raft-nginx acl list"')
     after = tokenAfter(context, before, options)
     await keepLastAdmin(
       context,

@@ -25,7 +25,7 @@ const TOKENS_MAX = 1_000
 /** Size of one token as it is stored. */
 const TOKEN_BYTES_MAX = 12 * 1024
 
-const NO_TOKEN = refuse(404, 'NOT_FOUND', 'no token has this accessor')
+const NO_TOKEN = refuse(404, 'NOT_FOUND', 'no token has this accessor; see "raft-nginx acl list"')
 const TOO_LARGE = refuse(
   413,
   'TOO_LARGE',

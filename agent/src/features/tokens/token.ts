@@ -113,7 +113,7 @@ const rule = z.strictObject({
   prefix: z
     .string()
     .max(512)
-    .regex(/^[^\0]*$/, 'a prefix has no NUL'),
+    .regex(/^[^\0]*$/, 'a prefix must not contain NUL'),
   access: z.enum(ACCESS),
 })
 
@@ -127,7 +127,7 @@ export const tokenFields = z.strictObject({
       z
         .string()
         .max(SCOPE_CHARS_MAX)
-        .regex(/^\P{Cc}*$/u, 'a scope has no control characters'),
+        .regex(/^\P{Cc}*$/u, 'a scope must not contain control characters'),
     )
     .max(SCOPES_MAX)
     .optional()

@@ -66,7 +66,7 @@ const MEMORY_FULL = condition(
   'memory-full',
   "nginx's memory is full: remove rules, or render with a larger --edge-reads",
 )
-const NOT_IN_MEMORY = condition('memory-behind', "not in nginx's memory")
+const NOT_IN_MEMORY = condition('memory-behind', "the change is not in nginx's memory yet")
 const NOT_RECEIVED = condition(
   'agent-behind',
   'it has not received the change; see "raft-nginx status"',

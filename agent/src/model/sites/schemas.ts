@@ -43,7 +43,7 @@ const HEADER_NAME = z
 const NETWORK = parsedBy(text => formatNetwork(parseNetwork(text)))
 const HEADER_VALUE = LINE.max(2000).refine(
   text => text !== HIDDEN,
-  'is only a placeholder for a secret',
+  'is only a placeholder for a secret; give the real value',
 )
 const PEM = z
   .string()

@@ -30,9 +30,9 @@ const POLL_MS = 250
 const STORAGE_TIMEOUT_MS = 30_000
 
 const SET_EPILOGUE = `
-Every voter first proves that it can write there. The first time, the command prints
+Every voter first tests that it can write there. The first time, the command prints
 the recovery key. It is shown only once, and no backup can be opened without it.
-Exit status 0 means that a full backup is in the place, and verified.`
+Exit status 0 means that a full backup is stored at the destination, and verified.`
 
 /** @returns the group */
 export function addScheduleCommands(program: Command): Command {

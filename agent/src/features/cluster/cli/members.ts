@@ -120,7 +120,7 @@ export async function transfer(context: Context, id: string | undefined): Promis
       .filter(({ role }) => role === 'voter')
       .map(voter => voter.id)
     if (id !== undefined && !voters.includes(id)) throw failure(`${id} is not a voter`)
-    if (voters.length < 2) throw failure('the cluster has no other voter')
+    if (voters.length < 2) throw failure('the cluster has no other voter that could lead')
     return reportChange(context, {
       summary: summaryOf(id ?? 'the voter with the most complete log'),
     })

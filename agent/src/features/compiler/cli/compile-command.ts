@@ -146,7 +146,7 @@ function conclude(
   { preview, isChoice }: { readonly preview: boolean; readonly isChoice: boolean },
 ): void {
   const gateways = outcomes.filter(({ result }) => isChoice || result !== 'skipped')
-  if (gateways.length === 0) throw failure('no member has an nginx')
+  if (gateways.length === 0) throw failure('no member has an nginx, so there is nothing to compile')
   const left = gateways.filter(({ result }) => result === 'failed' || result === 'skipped')
   if (left.length === 0) return
   const names = left.map(({ node }) => node).join(', ')

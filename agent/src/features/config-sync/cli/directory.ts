@@ -82,7 +82,7 @@ function readBases(directory: string): z.infer<typeof basesSchema> {
     return basesSchema.parse(JSON.parse(decodeText(readFileSync(file))))
   } catch (error) {
     if (codeOf(error) === 'ENOENT') return {}
-    const reason = error instanceof z.ZodError ? 'it has other fields' : messageOf(error)
+    const reason = error instanceof z.ZodError ? 'it has unexpected fields' : messageOf(error)
     throw failure(`cannot read ${file}: ${reason}. Delete it, then run "config-sync pull"`)
   }
 }

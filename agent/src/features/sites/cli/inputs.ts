@@ -59,7 +59,7 @@ function usersIn(text: string): Step[] {
     if (!user || !hash) throw new Error(`line ${at + 1} is not NAME:HASH`)
     return [['user', `${user}:${hash}`]]
   })
-  if (users.length === 0) throw new Error('it has no user')
+  if (users.length === 0) throw new Error('it contains no user')
   return [['unset', 'user'], ...users]
 }
 

@@ -38,9 +38,9 @@ export class NginxWatch {
   async look(): Promise<NginxVerdict> {
     const found = await this.#ask()
     const hasMaster = this.#signs.hasMaster()
-    if (found === 'ignored') return { state: 'stuck', cause: 'it runs, but takes no requests' }
+    if (found === 'ignored') return { state: 'stuck', cause: 'it runs, but accepts no requests' }
     if (hasMaster === false) {
-      const cause = found === 'answered' ? 'only workers without their master are left' : ''
+      const cause = found === 'answered' ? 'its master process is gone, and only workers are left' : ''
       return { state: 'down', cause: cause || 'it is not running' }
     }
     if (found === 'answered' || hasMaster) return UP
