@@ -328,7 +328,10 @@ export class RuleBook implements RuleView {
     await finishInTurns(this.#rules.expire(clock.wallMs()))
     const { kinds, rows } = await finishInTurns(this.#rules.compile())
     if (faults.size > faultsBefore) {
-      logger.warn({ count: faults.size }, 'invalid rules are ignored; `raft-nginx rules check` lists them')
+      logger.warn(
+        { count: faults.size },
+        'invalid rules are ignored; `raft-nginx rules check` lists them',
+      )
     }
     const isNewIndex = index !== this.index
     this.#compiled = { index, versions: this.#rules.versions }

@@ -108,7 +108,9 @@ export async function changeContexts(
   const named = contextFileOf(env)
   if (named === null) throw failure('contexts need HOME or XDG_CONFIG_HOME, as an absolute path')
   if (isSudoCallers(named, env))
-    throw failure(`${named} belongs to you, and with sudo it would belong to root: run this without sudo`)
+    throw failure(
+      `${named} belongs to you, and with sudo it would belong to root: run this without sudo`,
+    )
   try {
     await mkdir(dirname(named), { recursive: true, mode: 0o700 })
     const file = await realpath(named).catch(() => named)

@@ -80,7 +80,8 @@ export function parseTlsEndpoint(text: string, token: string | null, tls: TlsSet
   const port = tls.clusterCa.length > 0 && !/:\d+\/?$/.test(given) ? `:${AGENT_PORT}` : ''
   const host = isIPv6(given) ? `[${given}]:${AGENT_PORT}` : given + port
   const name = /^unix:|:\/\//.test(given) ? given : `https://${host}`
-  if (name.includes('@')) throw usageError('an endpoint cannot contain a user or password; use a token instead')
+  if (name.includes('@'))
+    throw usageError('an endpoint cannot contain a user or password; use a token instead')
   const endpoint = parseEndpoint(name, token)
   if (endpoint.secure) return { ...endpoint, tls }
   throw usageError(
@@ -176,7 +177,8 @@ export async function openDownload(
   }
 }
 
-const NO_TLS = 'it does not speak TLS; for that an agent needs version 1.2 or later, and the setting peer_tls'
+const NO_TLS =
+  'it does not speak TLS; for that an agent needs version 1.2 or later, and the setting peer_tls'
 const REASONS: Readonly<Record<string, string>> = {
   ECONNREFUSED: 'connection refused; is an agent or gateway running there?',
   ENOENT: 'there is no such socket',
@@ -222,7 +224,9 @@ function elsewhere(endpoints: readonly Endpoint[], name: string): Endpoint {
   if (endpoints.some(({ tls }) => tls !== undefined))
     throw new Error('the request was redirected there, but that address is not among the endpoints')
   if (next.token !== null && !next.secure && endpoints.some(({ secure }) => secure))
-    throw new Error('the request was redirected there from TLS, and the token is not sent over plain HTTP')
+    throw new Error(
+      'the request was redirected there from TLS, and the token is not sent over plain HTTP',
+    )
   return next
 }
 

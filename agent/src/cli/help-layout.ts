@@ -17,7 +17,9 @@ export function helpLayout(isFull: boolean): HelpConfiguration {
 
 export function examplesText({ exampleLines: lines }: Command): string {
   if (lines.length === 0) return ''
-  return [lines.length === 1 ? 'Example:' : 'Examples:', ...lines.map(line => `  ${line}`)].join('\n')
+  return [lines.length === 1 ? 'Example:' : 'Examples:', ...lines.map(line => `  ${line}`)].join(
+    '\n',
+  )
 }
 
 /** @param heading of the section that lists it */
@@ -33,19 +35,29 @@ function formatHelp(command: Command, help: Help, isFull: boolean): string {
       .map((each): Item => ['Arguments:', help.argumentTerm(each), help.argumentDescription(each)]),
     ...help
       .visibleCommands(command)
-      .map((each): Item => [each.helpGroup() || 'Commands:', help.subcommandTerm(each), help.subcommandDescription(each)]),
-    ...(everyday ?? all).map((each): Item => [
-      everyday ? 'Common options:' : (each.helpGroupHeading ?? 'Options:'),
-      help.optionTerm(each),
-      help.optionDescription(each),
-    ]),
+      .map(
+        (each): Item => [
+          each.helpGroup() || 'Commands:',
+          help.subcommandTerm(each),
+          help.subcommandDescription(each),
+        ],
+      ),
+    ...(everyday ?? all).map(
+      (each): Item => [
+        everyday ? 'Common options:' : (each.helpGroupHeading ?? 'Options:'),
+        help.optionTerm(each),
+        help.optionDescription(each),
+      ],
+    ),
   ]
   const sections = [
     `Usage: ${help.commandUsage(command)}`,
     help.boxWrap(help.commandDescription(command), help.helpWidth ?? 80),
     examplesText(command),
     ...itemSections(items, help),
-    everyday ? `"raft-nginx ${command.fullName} ${FULL_HELP}" lists all ${all.length - 1} options.` : '',
+    everyday
+      ? `"raft-nginx ${command.fullName} ${FULL_HELP}" lists all ${all.length - 1} options.`
+      : '',
   ]
   return `${sections.filter(section => section !== '').join('\n\n')}\n`
 }
@@ -60,6 +72,8 @@ function itemSections(items: readonly Item[], help: Help): string[] {
   return [...headings].map(heading => {
     const own = items.filter(([each]) => each === heading)
     const width = Math.max(...own.map(([, term]) => term.length))
-    return [heading, ...own.map(([, term, text]) => help.formatItem(term, width, text, help))].join('\n')
+    return [heading, ...own.map(([, term, text]) => help.formatItem(term, width, text, help))].join(
+      '\n',
+    )
   })
 }

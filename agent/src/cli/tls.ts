@@ -53,7 +53,8 @@ export function parseClusterCa(text: string, source: string): string[] {
     const pems =
       decodeAsciiText(readFileSync(text)).replace(/\r\n?/g, '\n').match(CERTIFICATE) ?? []
     const authorities = pems.map(pem => new X509Certificate(pem)).filter(({ ca }) => ca)
-    if (authorities.length === 0) throw new Error(`${text} contains no CA certificate in PEM format`)
+    if (authorities.length === 0)
+      throw new Error(`${text} contains no CA certificate in PEM format`)
     return authorities.map(pinOf)
   } catch (error) {
     throw usageError(

@@ -93,7 +93,9 @@ async function remove(context: Context, given: string[], options: Options): Prom
   }
   const unknown = given.find((name, at) => users[at] === null && !namesIn(text).includes(name))
   if (unknown !== undefined)
-    throw failure(`${JSON.stringify(unknown)} is neither a user nor a named operator; nothing was changed`)
+    throw failure(
+      `${JSON.stringify(unknown)} is neither a user nor a named operator; nothing was changed`,
+    )
   const note = users.some(user => user?.canLogIn) ? `\n${LOGIN_USERS}` : ''
   await write(context, options, kept.join('\n'), `not named any more: ${given.join(', ')}${note}`)
 }

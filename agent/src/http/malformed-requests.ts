@@ -33,7 +33,11 @@ export function answerMalformedRequests(server: Server, api: Api, connections: C
     discardInput(socket, socket)
   })
   server.on('connect', (_request: IncomingMessage, duplex: Duplex) => {
-    const refused = refuse(405, 'METHOD_NOT_ALLOWED', 'this server is not a proxy: CONNECT is not supported')
+    const refused = refuse(
+      405,
+      'METHOD_NOT_ALLOWED',
+      'this server is not a proxy: CONNECT is not supported',
+    )
     const refusal = { ...refused, allow: 'GET, HEAD, POST' }
     duplex.end(responseText(refusalReply(refusal, statusOrNull(api), true)), () => duplex.destroy())
   })

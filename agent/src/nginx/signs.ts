@@ -117,7 +117,10 @@ export class Signs {
     } catch (error) {
       this.#delete()
       if (this.#retryAt === null)
-        logger.warn({ err: error }, 'cannot write the heartbeat files for nginx, so each write runs njs')
+        logger.warn(
+          { err: error },
+          'cannot write the heartbeat files for nginx, so each write runs njs',
+        )
       this.#retryAt = clock.now() + RETRY_MS
     }
   }

@@ -94,8 +94,7 @@ t.test('--help of raft-nginx and all its commands', async t => {
   ) {
     const name = ['raft-nginx', ...command].join(' ')
     if (name === 'raft-nginx nginx render' || name === 'raft-nginx nginx check') continue
-    const flag = command.length === 0 ? '--help-all' : '--help'
-    const { code, stdout, stderr } = await run([...command, flag])
+    const { code, stdout, stderr } = await run([...command, '--help-all'])
     t.strictSame({ code, stderr }, { code: 0, stderr: '' }, name)
     t.match(stdout, `Usage: ${name}`)
     const wrong = await run([...command, '--sideways'])
@@ -114,13 +113,23 @@ t.test('--help fits a terminal of 80 by 24, and names only commands that exist',
   const { stdout } = await run(['--help'])
   const lines = stdout.trimEnd().split('\n')
   t.ok(lines.length <= 24, `${lines.length} lines`)
-  t.strictSame(lines.filter(line => line.length > 80), [])
-  const named = (stdout.match(/(?<=^ {2})[a-z, ]+?(?= {2})/gm) ?? []).flatMap(names => names.split(', '))
+  t.strictSame(
+    lines.filter(line => line.length > 80),
+    [],
+  )
+  const named = (stdout.match(/(?<=^ {2})[a-z, ]+?(?= {2})/gm) ?? []).flatMap(names =>
+    names.split(', '),
+  )
   const paths = helpOfCommands().map(({ path }) => path)
   t.ok(named.includes('status'))
-  t.strictSame(named.filter(name => !paths.includes(`raft-nginx ${name}`)), [])
+  t.strictSame(
+    named.filter(name => !paths.includes(`raft-nginx ${name}`)),
+    [],
+  )
   const full = (await run(['--help-all'])).stdout
-  const missing = paths.filter(path => path.split(' ').length === 2).filter(path => !new RegExp(`^  ${path.split(' ')[1]}[ |]`, 'm').test(full))
+  const missing = paths
+    .filter(path => path.split(' ').length === 2)
+    .filter(path => !new RegExp(`^  ${path.split(' ')[1]}[ |]`, 'm').test(full))
   t.strictSame(missing, [], '--help-all has the others')
 })
 

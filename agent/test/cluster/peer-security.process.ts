@@ -30,7 +30,8 @@ function command(...args: readonly string[]) {
 }
 
 const logOf = (node: NodePlace) => readFileSync(node.agentLog, 'utf8')
-const rereadings = (node: NodePlace) => logOf(node).split('SIGHUP: reloaded the credentials').length - 1
+const rereadings = (node: NodePlace) =>
+  logOf(node).split('SIGHUP: reloaded the credentials').length - 1
 
 /** Makes all agents read their certificates again. */
 async function hangUp({ nodes }: TestCluster): Promise<void> {

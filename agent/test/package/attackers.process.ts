@@ -235,7 +235,10 @@ function lineOf(pem: string): string {
 }
 
 async function tryLockOut(t: Test, [first, replica]: Three): Promise<void> {
-  t.match(await first.run('cd /; sudo -u nobody raft-nginx status'), /problem: the legacy permission login-users is open/)
+  t.match(
+    await first.run('cd /; sudo -u nobody raft-nginx status'),
+    /problem: the legacy permission login-users is open/,
+  )
   for (const option of ['', '--preview'])
     await t.rejects(
       first.run(`cd /; sudo -u alice raft-nginx secure ${option}`),

@@ -142,8 +142,8 @@ export function RollbackForm({ to }: { readonly to: string }): JSX.Element {
       save={save}
     >
       <p class="muted">
-        Sites, pools, rules and nginx files are restored, on all gateways at once. That is a
-        new change, so you can undo it.
+        Sites, pools, rules and nginx files are restored, on all gateways at once. That is a new
+        change, so you can undo it.
       </p>
     </Form>
   )

@@ -166,7 +166,7 @@ export const RULE_FORMS: readonly KindForm[] = [
   PURGE_FORM,
   {
     kind: 'proxy',
-    about: 'Names the load balancers or the CDN that are trusted to report the visitor\'s address.',
+    about: "Names the load balancers or the CDN that are trusted to report the visitor's address.",
     words: 'proxy set',
     id: 'trusted',
     isLasting: true,

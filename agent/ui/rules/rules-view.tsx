@@ -195,7 +195,9 @@ function Rules({
         <Empty title="No rule matches" />
       )}
       {rules.some(({ rule }) => 'order' in rule) && (
-        <p class="footnote">Redirects and headers are listed in the order in which they are tried.</p>
+        <p class="footnote">
+          Redirects and headers are listed in the order in which they are tried.
+        </p>
       )}
       <Pager
         onPrevious={offset > 0 ? () => show({ ...filter, offset: offset - PAGE_SIZE }) : null}

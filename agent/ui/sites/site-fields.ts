@@ -36,7 +36,7 @@ const BINDING: readonly FieldSpec[] = [
 
 const IS_OPEN: FieldSpec = {
   path: 'isOpen',
-  label: 'Admit everybody, despite the site\'s access settings',
+  label: "Admit everybody, despite the site's access settings",
   input: 'check',
   isLocal: true,
 }

@@ -120,15 +120,15 @@ function ownWarnings(
   const own = ownReport(fleet, versions)
   const isElsewhere = own === null ? versions.some(rule => rule?.group) : own.withoutNginx
   const problem = isElsewhere ? '' : ownProblem(own, nginx)
-  return problem === '' ? [] : [`stored, but this agent's nginx does not have all rules: ${problem}`]
+  return problem === ''
+    ? []
+    : [`stored, but this agent's nginx does not have all rules: ${problem}`]
 }
 
 /** Whoever applies an earlier file again, and reads "unchanged", must not think that this has ended the rollout. */
 function rolloutWarnings(fleet: FleetRules | undefined): string[] {
   if (fleet?.rollout === undefined) return []
-  return [
-    `rollout ${fleet.rollout} is still running; "raft-nginx rollout abort" ends it`,
-  ]
+  return [`rollout ${fleet.rollout} is still running; "raft-nginx rollout abort" ends it`]
 }
 
 /** Fails unless the members have reloaded for the sites that they have gained or lost. */

@@ -93,9 +93,7 @@ export async function showRule(context: Context, kind: string, id: string): Prom
     const wider = covers ? await listRules(context, { kind, search: id }) : []
     const ids = wider.map(other => other.id).filter(other => covers?.(other))
     if (ids.length === 0) throw noSuchRule(kind, [id])
-    throw failure(
-      `there is no ${kind} rule ${id}; related rules: ${firstLines(ids).join(', ')}`,
-    )
+    throw failure(`there is no ${kind} rule ${id}; related rules: ${firstLines(ids).join(', ')}`)
   }
   const { summary, rule, hits, index } = listed
   const rows = Object.entries({ ...fieldTexts(rule), hits: String(hits), index: String(index) })

@@ -60,7 +60,9 @@ export function gatewayLines(behind: readonly NodesBehind[]): string[] {
 export function unreachableWarnings({ behind }: Verdict): string[] {
   return behind
     .filter(({ obstacle }) => obstacle === 'unreachable')
-    .flatMap(({ nodes, why }) => nodes.map(node => `${node} has not applied the change yet: ${why}`))
+    .flatMap(({ nodes, why }) =>
+      nodes.map(node => `${node} has not applied the change yet: ${why}`),
+    )
 }
 
 export function printWarnings({ stderr }: Pick<Context, 'stderr'>, lines: readonly string[]): void {

@@ -20,7 +20,9 @@ export function groupConflict(
       return `only the group ${limit} has the ${of} ${other}; limit the ${kind.name} to that group too`
   }
   const user = group && widerUsers(kinds, after).get(`${kind.name}/${id}`)
-  return user ? `the ${user} uses it outside the group ${group}; first change the ${user}, or limit it to that group` : null
+  return user
+    ? `the ${user} uses it outside the group ${group}; first change the ${user}, or limit it to that group`
+    : null
 }
 
 function userOfGroup(kinds: readonly RuleKind[], group: string, after: RuleView): string | null {

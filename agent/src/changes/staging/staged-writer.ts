@@ -148,7 +148,10 @@ export class StagedWriter implements Stages {
     if (running?.digest === digest)
       return { kind: 'changed', counts: { ...running.counts, rollout: running.id } }
     if (running || this.#isStarting)
-      throw new RolloutRunning(running?.id, 'is running, and only one staged change can run at a time')
+      throw new RolloutRunning(
+        running?.id,
+        'is running, and only one staged change can run at a time',
+      )
     if (lastStep === null) return { kind: 'changed', counts }
     this.#isStarting = true
     const first = { ...start, operations: [...conditions, ...start.operations] }

@@ -293,7 +293,7 @@ export class SiteBuilder {
     const { sites: settings, siteRenderer } = this.#options
     const neighbours = this.#neighboursOf(survey)
     const host = this.#host
-    if (host === null) throw new Error('the compiler has not inspected this host\'s nginx yet')
+    if (host === null) throw new Error("the compiler has not inspected this host's nginx yet")
     const from = `${survey.digest} ${this.hostKey}`
     if (this.#renderer?.from !== from) {
       const cache = join(this.#options.paths.workDirectory, 'cache')

@@ -319,7 +319,10 @@ export class EdgeFeed implements EdgeFeedApi {
     if (problem?.kind !== 'no-parent') this.#loggedRefusals.clear()
     if (problem !== null && this.#isNews(problem, before)) {
       const level = this.#setbacks.stuck === null ? 'warn' : 'error'
-      logger[level]({ problem: problem.kind }, `this edge does not follow the log: ${problem.message}`)
+      logger[level](
+        { problem: problem.kind },
+        `this edge does not follow the log: ${problem.message}`,
+      )
     }
     this.#feeder.announce()
     this.#reportRoom()

@@ -306,7 +306,10 @@ export class Feeder {
   }
 }
 
-const LEADS: CloseReason = { code: 'leader', message: 'it is the leader, and leaves feeding edges to the followers' }
+const LEADS: CloseReason = {
+  code: 'leader',
+  message: 'it is the leader, and leaves feeding edges to the followers',
+}
 const NOT_JOINED: CloseReason = { code: 'unused', message: 'the edge did not join in time' }
 
 /** A child is told of a change in these. */

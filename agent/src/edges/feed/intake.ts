@@ -112,7 +112,8 @@ export class Intake {
     // An edge that is behind may not know the voter yet.
     if (!this.#isBelieved(envelope, handovers)) return
     const { nonce, time } = readClock(envelope)
-    if (!leadsTo(answer, nonce)) throw new Rejected('a timestamp that was signed for another request')
+    if (!leadsTo(answer, nonce))
+      throw new Rejected('a timestamp that was signed for another request')
     this.staleness.onClock({ ...time, voter: envelope.signer }, askedAt, this.#options.clock.now())
   }
 

@@ -34,7 +34,8 @@ export class Admissions {
   check(claim: Claim): TreeHost | CloseReason {
     const { name: self, logger } = this.#options
     const found = parsedOrNull(() => ({ host: this.#find(claim) }))
-    if (found === null) return { code: 'busy', message: `${self} cannot read the list of edges now` }
+    if (found === null)
+      return { code: 'busy', message: `${self} cannot read the list of edges now` }
     if (found.host !== null) return found.host
     const message =
       claim.role === 'edge'

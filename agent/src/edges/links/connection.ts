@@ -241,7 +241,11 @@ export class Connection {
       this.#cancelTimeout()
       this.#serveRequests(stream)
       this.#signal({ type: 'welcome', messageBytes: this.#options.limits.messageBytes })
-    } else this.close({ code: 'malformed', message: 'the first stream of the connection is not a request stream' })
+    } else
+      this.close({
+        code: 'malformed',
+        message: 'the first stream of the connection is not a request stream',
+      })
   }
 
   #track(stream: PeerStream): void {

@@ -114,7 +114,10 @@ export class Tunnels {
     const { handshakes, admissions, isEdge } = this.#context
     const whom = expected === NEAREST_VOTER ? 'a voter' : expected
     const { socket, name, key } = await handshakes.dial(stream).catch(({ message }: Error) => {
-      throw new LinkFailed({ code: 'lost', message: `the edge tree has no route to ${whom}: ${message}` })
+      throw new LinkFailed({
+        code: 'lost',
+        message: `the edge tree has no route to ${whom}: ${message}`,
+      })
     })
     const claim = { role: isEdge ? 'voter' : 'edge', name, key } as const
     if ((expected !== NEAREST_VOTER && name !== expected) || !admissions.knows(claim)) {

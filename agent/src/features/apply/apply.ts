@@ -182,7 +182,9 @@ function printNotes({ json, stderr }: Context, notes: readonly string[]): void {
 function placeNotes({ owner, label }: Source, { owned, changes }: Plan): string[] {
   if (owned > 0 || changes.length === 0 || owner.name !== owner.place) return []
   return owner.name === null
-    ? [`${label} has no "name:", so it owns nothing: entries that you later delete from it stay in the cluster`]
+    ? [
+        `${label} has no "name:", so it owns nothing: entries that you later delete from it stay in the cluster`,
+      ]
     : [
         `the file is known as ${owner.name}. To apply it from another host or path too, give it a line "name: …" and apply it here once more`,
       ]

@@ -37,7 +37,8 @@ export async function planInThread(kinds: readonly RuleKind[]): Promise<void> {
   const name = question.name ?? file.name
   const takesOver = question.takeOver === true
   const own = [...file.mistakes]
-  if (takesOver && name === null) own.push({ line: 1, text: 'to take over entries, the file needs a name' })
+  if (takesOver && name === null)
+    own.push({ line: 1, text: 'to take over entries, the file needs a name' })
   const plan = planFile({
     kinds,
     sections,

@@ -73,7 +73,10 @@ export function addBackupCommands(program: Command): void {
         .argParser(parseCount)
         .default(SKIP_INDEXES),
     )
-    .examples('raft-nginx restore --from today.sqlite --config /etc/raft-nginx/agent.json --cluster-name prod-2').addHelpText('after', RESTORE_EPILOGUE)
+    .examples(
+      'raft-nginx restore --from today.sqlite --config /etc/raft-nginx/agent.json --cluster-name prod-2',
+    )
+    .addHelpText('after', RESTORE_EPILOGUE)
     .writes(restore)
   addRecoveryOptions(restoreCommand)
 }
@@ -362,7 +365,9 @@ async function restore(context: Context, options: RestoreCommandOptions): Promis
     ...joinSteps(config, clusterId, open.includes('rejoin')),
     ...(open.length === 0
       ? []
-      : [`  run "raft-nginx secure": the backup has these insecure legacy permissions: ${open.join(', ')}`]),
+      : [
+          `  run "raft-nginx secure": the backup has these insecure legacy permissions: ${open.join(', ')}`,
+        ]),
     '  if you have turned tokens on or revoked some since the backup, do that again',
     '  if you have run "raft-nginx rotate" since the backup, run it again: the backup has restored the old keys of sites',
   ]

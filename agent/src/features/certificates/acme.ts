@@ -142,7 +142,9 @@ export class Acme extends HttpClient {
     const options = { data, ...limits, signal, httpsAgent: this.#agent }
     const response = await super.request(url, method, options).catch(error => {
       const reason = signal.aborted ? 'no response in time' : messageOf(error) || codeOf(error)
-      const advice = /certificate/.test(reason ?? '') ? '. Give its root certificate with --directory-ca' : ''
+      const advice = /certificate/.test(reason ?? '')
+        ? '. Give its root certificate with --directory-ca'
+        : ''
       throw new Error(`cannot reach ${url}: ${reason}${advice}`)
     })
     this.#nonce = response.headers['replay-nonce'] ?? this.#nonce

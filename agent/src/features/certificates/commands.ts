@@ -67,7 +67,11 @@ export function addCertCommands(program: Command): void {
   const cert = program
     .command('cert')
     .description('get, serve and renew the TLS certificates of your sites')
-    .examples('raft-nginx cert add shop.example www.shop.example --email me@shop.example --agree-tos', 'raft-nginx cert list').addHelpText('after', EPILOGUE)
+    .examples(
+      'raft-nginx cert add shop.example www.shop.example --email me@shop.example --agree-tos',
+      'raft-nginx cert list',
+    )
+    .addHelpText('after', EPILOGUE)
   addIssueCommand(cert).writes(issue)
   cert
     .command('import')
@@ -106,7 +110,10 @@ export function addCertCommands(program: Command): void {
     .command('remove')
     .description('delete a certificate and its private key from all gateways')
     .argument('[name]', 'its first name')
-    .option('--from-key <key>', 'stop following this key; its certificates stay, but are not renewed')
+    .option(
+      '--from-key <key>',
+      'stop following this key; its certificates stay, but are not renewed',
+    )
     .writes(remove)
 }
 
@@ -169,7 +176,8 @@ async function requestOf(
 ): Promise<object> {
   const { fromKey, agreeTos, directoryCa, eabKid, eabKeyFile } = options
   const { email, directory, dns, keyType, profile } = options
-  if (names.length > 0 === (fromKey !== undefined)) throw usageError('give either host names or --from-key')
+  if (names.length > 0 === (fromKey !== undefined))
+    throw usageError('give either host names or --from-key')
   const file = names.find(name => /\.(pem|crt|cer|key)$/i.test(name) && existsSync(name))
   if (file !== undefined)
     throw failure(`${file} is a file, not a host name; "raft-nginx cert import" stores files`)
@@ -283,7 +291,7 @@ async function remove(
   name: string | undefined,
   { fromKey: list }: Pick<IssueOptions, 'fromKey'>,
 ): Promise<void> {
-  if (!name === !list) throw usageError('give either a certificate\'s name or --from-key')
+  if (!name === !list) throw usageError("give either a certificate's name or --from-key")
   const before = context.preview ? await fetchList(context) : null
   if (before) await checkScopes(context, before.certificates, name ? [name] : [])
   const {

@@ -38,7 +38,8 @@ export async function completeOrder(
     const pair = readKeyPair(order.key + chain)
     const missing = context.wanted.names.find(name => !pair.names.includes(name))
     if (missing !== undefined) throw new Error(`it lacks the name ${missing}`)
-    if (pair.notAfter <= Date.now()) throw new Error("it has expired according to this host's clock")
+    if (pair.notAfter <= Date.now())
+      throw new Error("it has expired according to this host's clock")
     return pair
   } catch (error) {
     throw new OrderFailed(`the CA's certificate cannot be used: ${messageOf(error)}`)

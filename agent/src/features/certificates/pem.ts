@@ -27,7 +27,10 @@ export function readKeyPair(text: string, withAddresses = false): KeyPair {
   const all = certificatesIn(text)
   const key = privateKeyIn(text)
   const leaf = all.find(certificate => certificate.checkPrivateKey(key))
-  if (leaf === undefined) throw new Error('the private key does not belong to the certificate; check that both files are from the same order')
+  if (leaf === undefined)
+    throw new Error(
+      'the private key does not belong to the certificate; check that both files are from the same order',
+    )
   const chain = chainFrom(leaf, all).join('')
   checkUsable(chain, key)
   return pairOf(leaf, chain, key, namesIn(leaf, withAddresses))

@@ -87,7 +87,9 @@ export function revocationOf(
   const { fingerprint, serial, notAfter, encryptedKey, chain } = issued
   if (notAfter <= Date.now()) throw new Error(`${name} has expired: there is nothing to revoke`)
   if (issued.directory === OWN_CA)
-    throw new Error(`the cluster's own CA cannot revoke certificates: "cert renew ${name}" replaces the key`)
+    throw new Error(
+      `the cluster's own CA cannot revoke certificates: "cert renew ${name}" replaces the key`,
+    )
   const authorities = authority ? [authority] : possibleIssuers(state, certificate)
   if (authorities.length === 0) {
     throw new Error(`the CA of ${name} is not known: name it with --directory`)

@@ -92,7 +92,10 @@ function roomForTrial({ trials }: State, name: string): Operation[] {
     each.result ? { ...each.result, ...each } : [],
   )
   const [oldest] = ended.sort((a, b) => a.at - b.at)
-  if (oldest === undefined) throw new Error(`at most ${TRIALS_MAX} trial orders can run at a time; try again when one has finished`)
+  if (oldest === undefined)
+    throw new Error(
+      `at most ${TRIALS_MAX} trial orders can run at a time; try again when one has finished`,
+    )
   return [put('trials', oldest.name, null)]
 }
 
@@ -138,7 +141,8 @@ export const importPair: Action<{ pem: string; isStrict?: boolean }, ImportedNam
   write,
   { pem, isStrict },
 ) => {
-  if (pem.length > PEM_BYTES_MAX) throw new Error('pem is larger than 256 KiB; import one certificate at a time')
+  if (pem.length > PEM_BYTES_MAX)
+    throw new Error('pem is larger than 256 KiB; import one certificate at a time')
   const { store } = certificates
   const { completed, readImport } = await import('./import/import.ts')
   const given = readImport([{ name: 'pem', bytes: Buffer.from(pem) }], Date.now())
@@ -170,7 +174,9 @@ export const renew: Action<{ name: string }> = async ({ store }, write, { name }
   await store.change(write, state => {
     const certificate = existing(state, name)
     if (certificate.wanted !== null) return [put('certificates', name, dueNow(certificate))]
-    throw new Error(`${name} has no CA that could renew it: import a newer certificate, or use "cert add"`)
+    throw new Error(
+      `${name} has no CA that could renew it: import a newer certificate, or use "cert add"`,
+    )
   })
   return name
 }
@@ -208,7 +214,8 @@ function listRemoval({ lists }: State, key: string): Operation {
 
 function certificateRemoval(state: State, name: string): Operation {
   const key = existing(state, name).wanted?.list
-  if (key && state.lists.has(key)) throw new Error(`the key ${key} lists ${name}: first remove the name from that key`)
+  if (key && state.lists.has(key))
+    throw new Error(`the key ${key} lists ${name}: first remove the name from that key`)
   return put('certificates', name, null)
 }
 

@@ -212,7 +212,13 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
       const trial = (await store.read()).trials.get(
         normalName(target.query.get('name') ?? '') ?? '',
       )
-      return trial ? describeTrial(trial) : refuse(404, 'NOT_FOUND', 'there is no such trial order; run "raft-nginx cert add --trial" again')
+      return trial
+        ? describeTrial(trial)
+        : refuse(
+            404,
+            'NOT_FOUND',
+            'there is no such trial order; run "raft-nginx cert add --trial" again',
+          )
     },
   }),
   route(`GET ${GATEWAY_PATH}`, {

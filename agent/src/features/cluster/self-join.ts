@@ -47,7 +47,9 @@ export function selfJoinProblem(proof: Proof, wanted: HostRole, at: Moment): str
   if (wanted === 'voter' && (granted ?? proof).role === 'replica') {
     return `${proof.node} is a read replica, and cannot make itself a voter`
   }
-  return granted !== undefined || at.isOpen ? null : 'this cluster does not let nodes join by themselves'
+  return granted !== undefined || at.isOpen
+    ? null
+    : 'this cluster does not let nodes join by themselves'
 }
 
 /** Notes, together with a removal, whether the member may return. @param isRepair the member itself asks */

@@ -28,7 +28,13 @@ export function addConfigSyncCommands(program: Command): void {
     .command('config-sync')
     .alias('structure')
     .description('distribute server names, certificates and upstreams to the nginx of every node')
-    .examples('raft-nginx config-sync check ./site --main /etc/nginx/nginx.conf', 'raft-nginx config-sync push ./site --wait', 'raft-nginx config-sync status', 'raft-nginx config-sync rollback').addHelpText('after', EPILOGUE)
+    .examples(
+      'raft-nginx config-sync check ./site --main /etc/nginx/nginx.conf',
+      'raft-nginx config-sync push ./site --wait',
+      'raft-nginx config-sync status',
+      'raft-nginx config-sync rollback',
+    )
+    .addHelpText('after', EPILOGUE)
   configSync
     .command('status')
     .description(

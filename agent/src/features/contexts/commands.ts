@@ -24,7 +24,13 @@ export function addContextCommands(program: Command): void {
   const group = program
     .command('context')
     .description('save clusters under names, to manage them from another host over TLS')
-    .examples('sudo raft-nginx context invite     on a member: prints the "context add" line', 'raft-nginx context add prod --endpoint 10.0.0.1,10.0.0.2 --cluster-ca sha256:…', 'raft-nginx --context prod status', 'raft-nginx context use local       back to the agent on this host').addHelpText('after', EPILOGUE)
+    .examples(
+      'sudo raft-nginx context invite     on a member: prints the "context add" line',
+      'raft-nginx context add prod --endpoint 10.0.0.1,10.0.0.2 --cluster-ca sha256:…',
+      'raft-nginx --context prod status',
+      'raft-nginx context use local       back to the agent on this host',
+    )
+    .addHelpText('after', EPILOGUE)
   const command = (name: string, description: string): Command =>
     group.command(name).description(description).offline()
   command(

@@ -143,7 +143,9 @@ export function show(context: Context, name: string | undefined, ...[, command]:
       ? chosenContext(context.env, command.optsWithGlobals<Options>())
       : findContext(saved, name)
   if (found === null)
-    throw failure('no context is in use: commands go to the given endpoints, or to the agent on this host')
+    throw failure(
+      'no context is in use: commands go to the given endpoints, or to the agent on this host',
+    )
   const { RAFT_NGINX_TOKEN } = context.env
   const own = found.token ? 'saved' : 'none'
   const rows = [

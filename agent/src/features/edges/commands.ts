@@ -48,7 +48,8 @@ async function list(context: Context): Promise<void> {
       ? `which edges are connected is ${CUT_OFF}`
       : `${thousands(connected)} of ${thousands(edges.length)} connected`,
   ].join('\n')
-  const none = 'no edges; "sudo raft-nginx join-token --edge" on a voter prints the command that adds one'
+  const none =
+    'no edges; "sudo raft-nginx join-token --edge" on a voter prints the command that adds one'
   printResult(context, { edges }, edges.length === 0 ? none : text)
 }
 

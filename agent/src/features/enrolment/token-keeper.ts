@@ -181,7 +181,10 @@ export function noLedger({ members }: Pick<ClusterState, 'members'>): EnrolmentR
 }
 
 function noLabels(): EnrolmentRefused {
-  return new EnrolmentRefused('BAD_CHANGE', 'labels need the key-value state machine: leave out --label')
+  return new EnrolmentRefused(
+    'BAD_CHANGE',
+    'labels need the key-value state machine: leave out --label',
+  )
 }
 
 function originOf({ hash }: TokenFacts): Origin {

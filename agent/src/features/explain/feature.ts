@@ -124,7 +124,9 @@ async function worldOf({ agent, rules, gateway, certificates, buckets }: Service
     groups: rules.groups.groupsOf(nodeId),
     rollout: staged && { id: staged.id, isHere: staged.gateways.includes(nodeId) },
     siteProblems: report.siteProblems ?? [],
-    lag: isBehind ? `this result is based on the stored rules, which nginx may not have yet: ${cause}` : null,
+    lag: isBehind
+      ? `this result is based on the stored rules, which nginx may not have yet: ${cause}`
+      : null,
     rule(name, id) {
       const kind = kindOf(name)
       const rule = kind && rules.here.all(kind).get(id)

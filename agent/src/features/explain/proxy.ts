@@ -31,11 +31,7 @@ export function visitorOf(world: World, visit: Visit, trail: Trail): Visitor {
   const marks = { rule: { kind: 'proxy', id: PROXY_ID } }
   if (!isTrusted(from)) {
     if (headerValue(visit, rule.header) !== undefined)
-      trail.note(
-        'proxy',
-        `${from} is not a trusted proxy, so its ${rule.header} is ignored`,
-        marks,
-      )
+      trail.note('proxy', `${from} is not a trusted proxy, so its ${rule.header} is ignored`, marks)
     return direct
   }
   const told = rule.header === PROXY_PROTOCOL ? '' : (headerValue(visit, rule.header) ?? '')

@@ -60,7 +60,11 @@ export class Reverter {
       const author = authorOf(sender)
       const rights = author.rights()
       if (rights && !objects.every(each => mayAccess(this.#book.kinds, rights, 'write', each)))
-        return refuse(403, 'FORBIDDEN', `change ${number} affects objects outside the scopes of this token`)
+        return refuse(
+          403,
+          'FORBIDDEN',
+          `change ${number} affects objects outside the scopes of this token`,
+        )
       return {
         ...(await undoTargets(scene, entry, objects)),
         marks: { undoes: number },

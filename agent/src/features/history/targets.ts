@@ -39,7 +39,9 @@ export async function undoTargets(
 ): Promise<Targets> {
   const { rules, others, left } = await finishInTurns(sorted(scene, objects))
   if (objects.length === left.length)
-    throw new CannotRevert(left.slice(0, CONFLICTS_SHOWN).join('\n') || 'it changed no stored object')
+    throw new CannotRevert(
+      left.slice(0, CONFLICTS_SHOWN).join('\n') || 'it changed no stored object',
+    )
   const edited = await finishInTurns(those(rules, rule => !scene.restorer.isAs(rule, 'after')))
   const later = await laterOnes(scene.history, change, [...edited, ...others])
   const stateOf = (object: RecordedObject) => (later.get(nameOf(object)) ?? object).after
@@ -185,9 +187,7 @@ async function programsNote(history: History, to: number, withBans: boolean): Pr
   for await (const { change } of history.after(['programs'], to)) {
     if (!change.counts.some(({ kind }) => kind === 'deny')) continue
     const count = next - (await history.positionAfter('programs', to))
-    return [
-      `automatic bans stay (changes since then: ${count}); --with-bans undoes them too`,
-    ]
+    return [`automatic bans stay (changes since then: ${count}); --with-bans undoes them too`]
   }
   return []
 }

@@ -51,7 +51,9 @@ export function addVersionCommands(kv: Command): void {
       (options.recurse || key.endsWith('/') ? logPrefix : logKey)(context, key, options),
     )
   kv.command('rollback')
-    .description('restore all keys with a prefix to an earlier state, in one step; see "kv versions"')
+    .description(
+      'restore all keys with a prefix to an earlier state, in one step; see "kv versions"',
+    )
     .argument('<prefix>', 'what the keys begin with')
     .requiredOption('--to <when>', WHEN, parseWhen)
     .examples(

@@ -244,7 +244,9 @@ async function remove(
 }
 
 function otherIndex(key: string): CommandError {
-  return failure(`${JSON.stringify(key)} has a modify index that differs from --cas; nothing was changed`)
+  return failure(
+    `${JSON.stringify(key)} has a modify index that differs from --cas; nothing was changed`,
+  )
 }
 
 /** `kv watch`: prints changes until Ctrl-C. */

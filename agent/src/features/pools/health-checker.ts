@@ -116,7 +116,10 @@ async function runRound(
   )
   const isUnchecked = own === null || staged === null
   if (isUnchecked && !watch.isUnchecked)
-    logger.warn({ pool: name }, "no gateway of the pool's group answers, so the last health results are kept")
+    logger.warn(
+      { pool: name },
+      "no gateway of the pool's group answers, so the last health results are kept",
+    )
   watch.isUnchecked = isUnchecked
   const stored = book.all(HEALTH).get(name) ?? null
   const health = own === null ? stored : healthOf(own, staged, versions.staged !== undefined)

@@ -118,7 +118,9 @@ export const CANARY: RuleKind<Canary> = {
   },
   fault({ to, percent, header, cookie }, id) {
     if (to === id) return 'a canary must lead to another pool'
-    return (percent ?? header ?? cookie) === undefined ? 'a canary needs percent, header or cookie' : null
+    return (percent ?? header ?? cookie) === undefined
+      ? 'a canary needs percent, header or cookie'
+      : null
   },
   conflict(id, canary, after) {
     const missing = canary && [id, canary.to].find(name => !after.all(POOL).has(name))

@@ -118,7 +118,10 @@ export class RequestWatch {
         isStopped ? '' : 'its agent sees neither the processes nor the network of nginx',
       )
     if (report.isExpected && !hasApplied(report, index))
-      return { open, obstacle: `it has not applied the change: ${obstacleOf(report) || 'it is on its way'}` }
+      return {
+        open,
+        obstacle: `it has not applied the change: ${obstacleOf(report) || 'it is on its way'}`,
+      }
     return { open, obstacle: sent === undefined ? '' : `${sent} is up in the pool` }
   }
 

@@ -27,7 +27,7 @@ type Options = ListOptions & {
 export function addProxyCommands(program: Command): void {
   const parent = program
     .command(kind)
-    .description('trust load balancers or a CDN to report the visitor\'s address')
+    .description("trust load balancers or a CDN to report the visitor's address")
   const set = parent
     .command('set')
     .description('replace the trusted proxies, and wait until all gateways have reloaded')

@@ -14,7 +14,7 @@ export const PROXY: RuleKind<ProxyRule> = {
   schema: proxySchema.meta({
     id: 'ProxyRule',
     description:
-      'Load balancers or a CDN that are trusted to report the visitor\'s address. A change is active after a reload.',
+      "Load balancers or a CDN that are trusted to report the visitor's address. A change is active after a reload.",
   }),
   needsReload: true,
   newIn12: () => 'the setting of trusted proxies',

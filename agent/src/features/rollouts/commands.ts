@@ -49,7 +49,13 @@ export function addRolloutCommands(program: Command): void {
   const group = program
     .command('rollout')
     .description('watch, promote or abort a change that goes out in stages')
-    .examples('raft-nginx apply sites.yaml --staged', 'raft-nginx site set new.example --to 10.0.0.8:80 --staged --stage-probe http://new.example/', 'raft-nginx redirect set shop.example/old /new --staged --stage-expect redirects', 'raft-nginx rollout status').addHelpText('after', EPILOGUE)
+    .examples(
+      'raft-nginx apply sites.yaml --staged',
+      'raft-nginx site set new.example --to 10.0.0.8:80 --staged --stage-probe http://new.example/',
+      'raft-nginx redirect set shop.example/old /new --staged --stage-expect redirects',
+      'raft-nginx rollout status',
+    )
+    .addHelpText('after', EPILOGUE)
   const withId = (name: string, description: string, usual: string): Command =>
     group
       .command(name)

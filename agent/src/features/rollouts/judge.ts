@@ -103,7 +103,10 @@ export function harmIn(evidence: Evidence, intended: readonly Signal[]): Finding
     if (!isGross && !intended.includes('rate') && thirds.every(hasLostRequests)) {
       const got = countOf(whole.changed, 'requests')
       const due = Math.round(whole.due)
-      return { signal: 'rate', text: `${got} requests in ${3 * third} s, where ${due} were expected` }
+      return {
+        signal: 'rate',
+        text: `${got} requests in ${3 * third} s, where ${due} were expected`,
+      }
     }
   }
   return null

@@ -124,7 +124,7 @@ export class Observer {
     const serving = ranked(candidates, rollout, ofEdges.scored)
     const unfit = samples
       .filter(([node]) => !serving.includes(node))
-      .map(([node, own]) => `${node}: ${typeof own === 'string' ? own : 'no gateway's nginx applies rules, so there is nothing to stage'}`)
+      .map(([node, own]) => `${node}: ${typeof own === 'string' ? own : 'no nginx applies rules'}`)
     const gateways = samples.filter(([, own]) => typeof own === 'string' || own.rules?.hasNginx)
     return {
       serving,

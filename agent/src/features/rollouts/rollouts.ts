@@ -167,7 +167,7 @@ export class Rollouts {
     if (rollout === undefined || (stalenessMs ?? Infinity) > FRESH_MS) return 'it is behind'
     const own = await ownSample(this.#own, rollout, [span], askedAt)
     if (!own.rules?.hasNginx) return null
-    if (!isServing(own)) return 'no gateway\'s nginx applies rules, so there is nothing to stage'
+    if (!isServing(own)) return 'no nginx applies rules'
     if (own.rules.state === 'behind') return 'it has not applied earlier changes'
     return scoreOf(candidateOf(own, rollout, false), rollout, true)
   }

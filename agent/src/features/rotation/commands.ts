@@ -72,7 +72,11 @@ export function addRotateCommands(program: Command): void {
         WITHIN_MS,
       ),
     )
-    .examples('sudo raft-nginx remove gw3 && sudo raft-nginx rotate --revoke', 'sudo raft-nginx rotate key-file account --preview').addHelpText('after', EPILOGUE)
+    .examples(
+      'sudo raft-nginx remove gw3 && sudo raft-nginx rotate --revoke',
+      'sudo raft-nginx rotate key-file account --preview',
+    )
+    .addHelpText('after', EPILOGUE)
     .writes(begin)
   rotate
     .command('status')
@@ -88,7 +92,9 @@ export function addRotateCommands(program: Command): void {
     .writes(context => revoke(context, rotate.opts<Options>()))
   rotate
     .command('confirm')
-    .description('confirm that secrets which a rotation did not replace were created after the theft')
+    .description(
+      'confirm that secrets which a rotation did not replace were created after the theft',
+    )
     .addArgument(new Argument('<kind...>', 'as "rotate status" names it').choices(KINDS))
     .suggests(KINDS)
     .writes(confirm)
@@ -106,7 +112,9 @@ async function begin(context: Context, parts: Part[], options: Options): Promise
   const request: RotationRequest = { ...(parts.length > 0 && { parts }), revoke, restart, confirm }
   if (context.preview) return preview(context, request)
   if (context.contextName !== null && (parts.length === 0 || parts.includes('ca'))) {
-    context.stderr.write('this context stops working when the CA is replaced: follow the rotation on a voter\n')
+    context.stderr.write(
+      'this context stops working when the CA is replaced: follow the rotation on a voter\n',
+    )
   }
   const post = jsonRequest('POST', ROTATION_PATH, request)
   const status = await ask(context, { ...post, repeatable: true })
@@ -204,7 +212,10 @@ function checkComplete({ state, left }: RotationStatus): void {
     )
   }
   if (state === 'cancelled') throw unsettled('the rotation was cancelled')
-  if (left.length > 0) throw unsettled('the cluster has replaced all that it can; replace the remaining secrets yourself')
+  if (left.length > 0)
+    throw unsettled(
+      'the cluster has replaced all that it can; replace the remaining secrets yourself',
+    )
 }
 
 function resumedLine({ since }: RotationStatus): string {

@@ -44,7 +44,9 @@ export const openingsChange = z.strictObject({
 })
 
 export const changedOpenings = z.object({
-  changed: z.array(z.string()).describe('The legacy permissions that were in the other state before.'),
+  changed: z
+    .array(z.string())
+    .describe('The legacy permissions that were in the other state before.'),
 })
 
 export type OpeningProblem = Json<typeof problem>

@@ -32,9 +32,16 @@ export function addSecureCommands(program: Command): void {
   const secure = program
     .command('secure')
     .description('close all insecure legacy permissions, for the whole cluster')
-    .examples('sudo raft-nginx secure --preview     what would stop working', 'sudo raft-nginx secure').addHelpText('after', EPILOGUE)
+    .examples(
+      'sudo raft-nginx secure --preview     what would stop working',
+      'sudo raft-nginx secure',
+    )
+    .addHelpText('after', EPILOGUE)
     .writes(context => change(context, true, null))
-  secure.command('list').description('list the legacy permissions, and what each one allows').reads(list)
+  secure
+    .command('list')
+    .description('list the legacy permissions, and what each one allows')
+    .reads(list)
   secure
     .command('close')
     .description('close only these legacy permissions')
@@ -99,7 +106,9 @@ async function change(
   const names = given ?? known
   const unknown = names.find(name => !known.includes(name))
   if (unknown !== undefined)
-    throw failure(`there is no legacy permission ${JSON.stringify(unknown)}; the known ones are: ${known.join(', ')}`)
+    throw failure(
+      `there is no legacy permission ${JSON.stringify(unknown)}; the known ones are: ${known.join(', ')}`,
+    )
   if (before.obstacle !== null) throw failure(before.obstacle)
   const changing = before.openings.filter(one => names.includes(one.name) && one.closed !== closed)
   const lines = changing.map(({ name, applies, instead, risk }) => {
@@ -125,12 +134,17 @@ async function change(
     `active on: ${inForce.join(', ') || 'no member yet'}`,
     ...after.members
       .filter(({ id }) => silent.includes(id))
-      .map(({ id, failure }) => `${id} does not answer (${failure}); it gets the change when it is back`),
+      .map(
+        ({ id, failure }) =>
+          `${id} does not answer (${failure}); it gets the change when it is back`,
+      ),
     ...(closed ? notesOf(after) : []),
   ]
   reportChange(context, { summary, json: { changed, inForce, behind, silent } })
   const left = [
-    ...behind.map(id => `stored, but not active on ${id}, which is behind: see "raft-nginx status"`),
+    ...behind.map(
+      id => `stored, but not active on ${id}, which is behind: see "raft-nginx status"`,
+    ),
     ...problemsText(given === null ? unclosable(after) : []),
   ]
   if (left.length > 0) throw new CommandError(EXIT.unsettled, left.join('\n'), null)

@@ -69,7 +69,11 @@ export const OPENING_ROUTES: readonly RouteOf<Openings>[] = [
     async handle(openings, { head, body: { closed, names = OPENING_NAMES } }) {
       const known = OPENING_NAMES.filter(name => names.includes(name))
       if (known.length < new Set(names).size) {
-        return refuse(404, 'NOT_FOUND', `there is no such legacy permission; the known ones are: ${OPENING_NAMES.join(', ')}`)
+        return refuse(
+          404,
+          'NOT_FOUND',
+          `there is no such legacy permission; the known ones are: ${OPENING_NAMES.join(', ')}`,
+        )
       }
       const obstacle = await openings.obstacle(head.token)
       if (obstacle !== null) return refuse(409, 'BAD_CHANGE', obstacle)

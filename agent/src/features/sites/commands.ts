@@ -94,7 +94,9 @@ async function removeSite(
   if (name !== parseName(given)) {
     const rest = names.slice(1).filter(other => other !== parseName(given))
     const command = commandLine(name, { aliases: rest }, { aliases: names.slice(1) })
-    throw failure(`${given} is only an alias of the site ${name}; to remove the alias, run: ${command}`)
+    throw failure(
+      `${given} is only an alias of the site ${name}; to remove the alias, run: ${command}`,
+    )
   }
   const { keep } = options
   // The operator should know before confirming that edges would lose the certificate.

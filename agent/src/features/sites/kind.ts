@@ -40,7 +40,9 @@ export const SITE: RuleKind<Site> = {
     return [targetOf(site), ...own.slice(0, PATHS_SHOWN), more].filter(Boolean).join(', ')
   },
   fault: (site, id) =>
-    site.dryRun ? 'a site cannot be count-only; only rules can' : errorText(faultsOf(site, id)) || null,
+    site.dryRun
+      ? 'a site cannot be count-only; only rules can'
+      : errorText(faultsOf(site, id)) || null,
   conflict(id, site, after) {
     for (const name of site === null ? [] : namesOf(id, site)) {
       const other = ownersIn(after.all(SITE))

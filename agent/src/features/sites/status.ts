@@ -27,7 +27,9 @@ export function errorProblems(name: string, { gateways, edges }: Reports): strin
   const members = gateways.filter(hasErrors).map(({ node }) => node)
   const names = [...members, ...edges.filter(hasErrors).flatMap(({ nodes }) => nodes)]
   const nodes = namesText(names, 0, members.length + EDGES_LISTED)
-  return nodes === '' ? [] : [`${nodes}: it responds with errors; "raft-nginx top ${name}" shows them`]
+  return nodes === ''
+    ? []
+    : [`${nodes}: it responds with errors; "raft-nginx top ${name}" shows them`]
 }
 
 /** @param errors see `errorProblems` */

@@ -47,7 +47,13 @@ export function addAclCommands(program: Command): void {
     .command('acl')
     .alias('token')
     .description('manage access tokens')
-    .examples('raft-nginx acl bootstrap', 'export RAFT_NGINX_TOKEN=SECRET       the secret that bootstrap has printed', 'raft-nginx acl add --name app --rule app/=write', 'raft-nginx acl set anonymous --rule public/=read').addHelpText('after', EPILOGUE)
+    .examples(
+      'raft-nginx acl bootstrap',
+      'export RAFT_NGINX_TOKEN=SECRET       the secret that bootstrap has printed',
+      'raft-nginx acl add --name app --rule app/=write',
+      'raft-nginx acl set anonymous --rule public/=read',
+    )
+    .addHelpText('after', EPILOGUE)
   acl
     .command('bootstrap')
     .description('switch tokens on and print the first admin token; works only once')

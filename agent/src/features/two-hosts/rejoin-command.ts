@@ -64,7 +64,8 @@ export async function rejoin(context: Context, member: HostPort, options: Option
 }
 
 function installedConfig(host: Host): Config {
-  if (!existsSync(host.places.config)) throw failure('this host is not a node: use "raft-nginx join"')
+  if (!existsSync(host.places.config))
+    throw failure('this host is not a node: use "raft-nginx join"')
   return parseConfig(host, readConfigText(host.places.config))
 }
 

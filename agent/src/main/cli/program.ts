@@ -103,7 +103,11 @@ interface OutputMode {
 }
 
 /** All commands with their options. */
-export function createProgram(io: ProcessIo, options: ProgramOptions, { json = false, isFullHelp = false }: OutputMode = {}): Command {
+export function createProgram(
+  io: ProcessIo,
+  options: ProgramOptions,
+  { json = false, isFullHelp = false }: OutputMode = {},
+): Command {
   const program = new Command('raft-nginx', (given, access, isForHost) =>
     createContext(io, given as GlobalOptions, { access, isForHost }),
   )

@@ -45,7 +45,10 @@ export function entryFaults(site: SiteSpec, entry: SpecPath): [string, string | 
   const isIdle = !access && !strip && Object.values(rest).every(value => value === undefined)
   return [
     rewrite,
-    ['pattern', Boolean(suffixes && pattern) && 'an entry can have suffixes or a pattern, not both'],
+    [
+      'pattern',
+      Boolean(suffixes && pattern) && 'an entry can have suffixes or a pattern, not both',
+    ],
     ['exact', Boolean(exact) && 'an exact path cannot have suffixes or a pattern'],
     [
       'access',

@@ -35,11 +35,11 @@ export function parseFolded<Value>(
   const unused = new Set(names)
   const groups = (json as Folded<unknown>).map(group => {
     if (group.names.length === 0 || !group.names.every(name => unused.delete(name))) {
-      throw new Error('the response names an edge twice, or one outside the sender\'s subtree')
+      throw new Error("the response names an edge twice, or one outside the sender's subtree")
     }
     return { value: parseValue(group.value), names: group.names }
   })
-  if (unused.size > 0) throw new Error('the response omits an edge of the sender\'s subtree')
+  if (unused.size > 0) throw new Error("the response omits an edge of the sender's subtree")
   return groups
 }
 

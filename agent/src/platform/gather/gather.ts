@@ -169,7 +169,8 @@ export class Gather {
       return this.#send(send, to, { ...common, ...older })
     }
     const sender = request.senderOf?.(value) ?? to.id
-    if (sender !== to.id) return silent('agent-error', `another node, ${sender}, answers at its address`)
+    if (sender !== to.id)
+      return silent('agent-error', `another node, ${sender}, answers at its address`)
     return { value, silence: null }
   }
 

@@ -231,7 +231,10 @@ t.test('a file that reads back differently is removed', async t => {
   const path = t.testdir()
   const storage = new DirectoryStorage(path)
   storage.get = () => Readable.from([Buffer.from('other')])
-  await t.rejects(putVerified(storage, 'file', Readable.from([Buffer.from('data')])), /differs from the data written/)
+  await t.rejects(
+    putVerified(storage, 'file', Readable.from([Buffer.from('data')])),
+    /differs from the data written/,
+  )
   t.same(readdirSync(path), [])
 })
 

@@ -10,10 +10,30 @@ import type { Serving, ServingProblem } from '../../../src/model/traffic/problem
 
 const IDS = ['gw0', 'gw1', 'gw2']
 const SERVING: Serving = { nginx: 'up', hasSites: true, problems: [] }
-const EDGES: EdgeFleet = { total: 10, failure: '', off: 0, troubled: 0, versions: [], groups: [], outliers: [], serving: [] }
+const EDGES: EdgeFleet = {
+  total: 10,
+  failure: '',
+  off: 0,
+  troubled: 0,
+  versions: [],
+  groups: [],
+  outliers: [],
+  serving: [],
+}
 const RULES: GatewayReport = {
-  state: 'compiled', latest: 7, inForce: 7, compiled: 7, written: 7, isSettled: true, hasMemory: true, hasNginx: true,
-  isExpected: true, reload: 'auto', compiler: 'running', waiting: '', problem: '',
+  state: 'compiled',
+  latest: 7,
+  inForce: 7,
+  compiled: 7,
+  written: 7,
+  isSettled: true,
+  hasMemory: true,
+  hasNginx: true,
+  isExpected: true,
+  reload: 'auto',
+  compiler: 'running',
+  waiting: '',
+  problem: '',
 }
 
 function statusOf(id: string, given: Partial<Status> = {}): Status {
@@ -66,7 +86,10 @@ t.test('a healthy cluster says so before any Raft index', async t => {
 })
 
 t.test('problems and warnings come before the tables', async t => {
-  const nodes = nodesWith({ ready: false, notReady: 'catching up' }, { rules: { ...RULES, problem: 'disk full' } })
+  const nodes = nodesWith(
+    { ready: false, notReady: 'catching up' },
+    { rules: { ...RULES, problem: 'disk full' } },
+  )
   const lines = linesOf(nodes, ['problem: first', '  its remedy'])
   t.strictSame(lines.slice(2, lines.indexOf('')), [
     'problem: first',
@@ -87,14 +110,29 @@ t.test('the line about sites claims only what gateways report', async t => {
     [nodesWith({}, { serving: { nginx: 'up', problems: [] } }), null, 'served by all 3 gateways'],
     [nodesWith(null), null, 'served by 2 of 3 gateways; state unknown on gw2'],
     [nodesWith({}, { serving: null }), null, 'state unknown on gw0, gw1, gw2'],
-    [nodesWith({}, { rules: { ...RULES, hasNginx: false } }), null, 'not served, because no member has an nginx'],
+    [
+      nodesWith({}, { rules: { ...RULES, hasNginx: false } }),
+      null,
+      'not served, because no member has an nginx',
+    ],
     [nodesWith({}), EDGES, 'served by all 13 gateways'],
     [nodesWith({}), { ...EDGES, off: 1 }, 'served by 12 of 13 gateways; state unknown on 1 edge'],
-    [nodesWith({}), { ...EDGES, failure: 'timeout' }, 'served by 3 of 13 gateways; state unknown on 10 edges'],
-    [failing({ alert: 'RaftNginxNginxDown' }), null, 'nginx is down on gw2'],
-    [failing({ alert: 'RaftNginxSiteNotServed', ...shop }), null, 'shop.example not served as configured'],
     [
-      failing({ alert: 'RaftNginxPoolDown', pool: 'shop' }, { alert: 'RaftNginxSiteErrors', ...shop }),
+      nodesWith({}),
+      { ...EDGES, failure: 'timeout' },
+      'served by 3 of 13 gateways; state unknown on 10 edges',
+    ],
+    [failing({ alert: 'RaftNginxNginxDown' }), null, 'nginx is down on gw2'],
+    [
+      failing({ alert: 'RaftNginxSiteNotServed', ...shop }),
+      null,
+      'shop.example not served as configured',
+    ],
+    [
+      failing(
+        { alert: 'RaftNginxPoolDown', pool: 'shop' },
+        { alert: 'RaftNginxSiteErrors', ...shop },
+      ),
       null,
       '5xx errors on shop.example; no healthy server in pool shop',
     ],

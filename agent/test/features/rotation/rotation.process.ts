@@ -350,7 +350,10 @@ longTest('the CA of hosts that have joined, with another state machine', async t
   await replica.settled()
   const oldToken = await invite()
   const before = replica.certificate
-  t.match(await voter.ask('rotate', 'sites'), { code: 1, stderr: 'no secrets of these kinds: sites' })
+  t.match(await voter.ask('rotate', 'sites'), {
+    code: 1,
+    stderr: 'no secrets of these kinds: sites',
+  })
   const { code, stdout } = await voter.ask('rotate', '--json')
   const ended = { state: 'ended', parts: [{ name: 'ca', isReplaced: true }] }
   t.match([code, JSON.parse(stdout)], [0, ended])

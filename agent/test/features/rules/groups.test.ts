@@ -166,8 +166,14 @@ t.test('other writes during a rollout', async t => {
   t.equal(await write({ 'deny/192.0.2.8': {}, 'purge/tag:a': {}, 'pool/r': pool(83) }), 'written')
   t.equal(await write({ 'purge/tag:b': {} }, STAGES), 'written', 'a purge is never staged')
   t.match(await write({ 'pool/p': pool(80) }), /^rollout 1 changes the pool p too.*rollout abort/)
-  t.match(await write({ 'pool/q': null }), /^rollout 1 conflicts with this change.*the site s.example uses it/)
-  t.match(await write({ 'site/t.example': { pool: 'q', aliases: ['s.example'] } }), 'conflicts with this change')
+  t.match(
+    await write({ 'pool/q': null }),
+    /^rollout 1 conflicts with this change.*the site s.example uses it/,
+  )
+  t.match(
+    await write({ 'site/t.example': { pool: 'q', aliases: ['s.example'] } }),
+    'conflicts with this change',
+  )
   t.equal(await write({ 'deny/192.0.2.7': {} }), 'written')
   const stored = 'p q r 192.0.2.7 192.0.2.8'
   t.strictSame(await applied(), [stored, `s.example ${stored}`], 'the later ban has won')

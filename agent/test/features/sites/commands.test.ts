@@ -219,7 +219,7 @@ longTest('mistakes name their option or field, and change nothing', async t => {
     'two.example --no-tls': '--to: a site needs servers',
     'two.example www.one.example --to :1': 'www.one.example is a name of the site one.example',
     'www.one.example --to :1': 'is a name of the site one.example',
-    'taken.example --to :1': "does not belong to this site",
+    'taken.example --to :1': 'does not belong to this site',
     'one.example:8080 --to :1': 'must have no port',
     'one.example --pool nope': '--pool nope: there is no pool nope',
     'one.example --to :1 --redirect /a': 'give only one target',

@@ -57,7 +57,10 @@ t.test('mistakes', async t => {
     [{ ...SPEC, frontController: '/index.php?q=$host' }, /must be a script/],
     [{ ...SPEC, check: '/uploads/a.php' }, /check: .* reaches no script/],
     [{ ...SPEC, check: '/a.jpg%00.php' }, /check: .* reaches no script/],
-    [{ ...SPEC, paths: [{ path: '/a', serveScripts: true }] }, /serveScripts: has no effect with PHP/],
+    [
+      { ...SPEC, paths: [{ path: '/a', serveScripts: true }] },
+      /serveScripts: has no effect with PHP/,
+    ],
     [
       { ...SPEC, paths: [{ path: '/', pattern: '(', frontController: '/a.php?$1' }] },
       /^paths.0.pattern/,

@@ -77,7 +77,8 @@ function parseDocuments(text: string): unknown {
     if (parsedOrNull(() => JSON.parse(first)) === null) throw error
     return lines.flatMap((line, at) => {
       const value: unknown = line.trim() === '' ? [] : parsedOrNull(() => JSON.parse(line))
-      if (value === null) throw new Error(`line ${at + 1} is not valid JSON; is the file incomplete?`)
+      if (value === null)
+        throw new Error(`line ${at + 1} is not valid JSON; is the file incomplete?`)
       return value
     })
   }

@@ -80,8 +80,7 @@ export async function readAddresses(
   )
   const hasAddresses = titles.some(title => ['address', 'first'].includes(roleOf(title) ?? ''))
   refuseUnknown(hasAddresses ? unknown.filter(mayDecide) : unknown)
-  const warnings =
-    unknown.length > 0 ? [`unknown columns were ignored: ${named(unknown)}`] : []
+  const warnings = unknown.length > 0 ? [`unknown columns were ignored: ${named(unknown)}`] : []
   const items = all.filter(item => item.fault || conditions.every(({ holds }) => holds(item)))
   const heeded = (item: Item): Item => ({
     ...item,

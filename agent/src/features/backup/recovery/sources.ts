@@ -72,7 +72,9 @@ export async function replaySeries(series: Series, wish: Wish): Promise<Replayed
   let endMs = label.manifest.timeMs
   if (atMs !== null && atMs < endMs) {
     await replay.close()
-    throw failure(`${series.text} is from ${timeText(endMs)}, which is after --at ${timeText(atMs)}`)
+    throw failure(
+      `${series.text} is from ${timeText(endMs)}, which is after --at ${timeText(atMs)}`,
+    )
   }
   try {
     for await (const part of series.logAfter(backup, atMs)) {
@@ -147,7 +149,9 @@ function missingEntries(series: Series, afterIndex: number, next: FullBackup): E
 
 function endWarnings(backup: FullBackup, endMs: number, atMs: number | null): string[] {
   if (backup.index === 0)
-    return ['this is one file, without the log after it. To restore a later time, give the backup directory']
+    return [
+      'this is one file, without the log after it. To restore a later time, give the backup directory',
+    ]
   if (atMs === null || atMs <= endMs) return []
   return [
     `the backup has no write between ${timeText(endMs)} and --at ${timeText(atMs)}: there was none, or it was not shipped`,

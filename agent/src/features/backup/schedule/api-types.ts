@@ -83,7 +83,9 @@ export const backupsStatus = ownBackups
     last: fullBackup.nullable().describe('The newest full backup that was verified.'),
     isBusy: z.boolean().describe('A full backup is under way, or about to begin.'),
     shippedIndex: z.number().nullable().describe('The log is at the destination up to this entry.'),
-    unshippedMs: z.number().describe('Age of the oldest change that is not at the destination; 0: none.'),
+    unshippedMs: z
+      .number()
+      .describe('Age of the oldest change that is not at the destination; 0: none.'),
   })
   .meta({ id: 'Backups' })
 

@@ -57,9 +57,20 @@ export function addScheduleCommands(program: Command): Command {
     )
     .option('--new-key', 'replace the recovery key; the backups so far still need the old one')
     .option('--recipient <age1…>', 'encrypt for your own key of "age-keygen"', parseRecipient)
-  addPlaceOptions(set).examples('(umask 077; raft-nginx backups set /var/backups/raft-nginx/nas >> recovery.key)', 'raft-nginx backups set s3://backups/edge --s3-endpoint https://s3.example.com --s3-credentials s3.env', 'raft-nginx backups set --every 1h --keep 30d').addHelpText('after', SET_EPILOGUE).writes(setSchedule).refuseEmptyArguments()
+  addPlaceOptions(set)
+    .examples(
+      '(umask 077; raft-nginx backups set /var/backups/raft-nginx/nas >> recovery.key)',
+      'raft-nginx backups set s3://backups/edge --s3-endpoint https://s3.example.com --s3-credentials s3.env',
+      'raft-nginx backups set --every 1h --keep 30d',
+    )
+    .addHelpText('after', SET_EPILOGUE)
+    .writes(setSchedule)
+    .refuseEmptyArguments()
   group.command('status').description(STATUS).reads(status)
-  group.command('list').description("list this cluster's full backups at the destination").reads(list)
+  group
+    .command('list')
+    .description("list this cluster's full backups at the destination")
+    .reads(list)
   group
     .command('now')
     .description('make a full backup now, and wait until it is verified')
@@ -157,7 +168,8 @@ async function setSchedule(
   const request = requestOf(context, text, options)
   const before = await fetchStatus(context)
   const place = request.place ?? before.schedule?.place
-  if (place === undefined) throw usageError('give the destination: a directory, or s3://BUCKET/PREFIX')
+  if (place === undefined)
+    throw usageError('give the destination: a directory, or s3://BUCKET/PREFIX')
   const needsKey = !request.recipient && (before.schedule === null || request.newKey === true)
   if (context.preview) {
     const usual = { everyMs: EVERY_MS.usual, keepMs: KEEP_MS.usual, ...before.schedule }
@@ -180,7 +192,9 @@ async function setSchedule(
     data: key?.secret ?? '',
   })
   if (after.last !== null) return
-  context.stderr.write('waiting for the first full backup; it continues if you interrupt this command\n')
+  context.stderr.write(
+    'waiting for the first full backup; it continues if you interrupt this command\n',
+  )
   const verified = await awaitBackup(context, ({ last }) => last !== null)
   context.stderr.write(`${storedText(verified)}\n`)
 }

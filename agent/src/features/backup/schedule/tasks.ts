@@ -207,9 +207,7 @@ async function prepare(directory: string, dataDirectory: string | null): Promise
   const mounts = await readFile('/proc/self/mountinfo', 'utf8').catch(() => '')
   const hidden = ['/tmp', '/var/tmp'].filter(path => mounts.includes(`/tmp ${path} `))
   if (mounts.includes('/systemd-private-') && hidden.some(isIn)) {
-    throw new Error(
-      `the service has a private ${directory}, which systemd deletes when it stops`,
-    )
+    throw new Error(`the service has a private ${directory}, which systemd deletes when it stops`)
   }
   await mkdir(directory, { recursive: true, mode: 0o700 })
   return (await ownDiskOf(directory, dataDirectory)) !== null

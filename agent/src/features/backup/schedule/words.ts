@@ -61,6 +61,8 @@ export function statusText(status: BackupsStatus): string {
 function logText({ shippedIndex, unshippedMs }: BackupsStatus): string {
   if (shippedIndex === null) return 'this leader has not shipped any yet'
   const rest =
-    unshippedMs === 0 ? 'no change waits' : `changes of the last ${durationText(unshippedMs)} wait for upload`
+    unshippedMs === 0
+      ? 'no change waits'
+      : `changes of the last ${durationText(unshippedMs)} wait for upload`
   return `shipped up to entry ${shippedIndex}; ${rest}`
 }

@@ -70,7 +70,8 @@ export class DirectoryStorage implements Storage {
 
   async #requireRoot(): Promise<void> {
     const found = await stat(this.#root).catch(nullIfMissing)
-    if (found?.isDirectory() !== true) throw new Error(`there is no directory ${this.#root}; create or mount it`)
+    if (found?.isDirectory() !== true)
+      throw new Error(`there is no directory ${this.#root}; create or mount it`)
   }
 }
 

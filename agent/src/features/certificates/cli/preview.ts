@@ -91,7 +91,9 @@ export function previewImport(
 
 export function checkRenewal(list: CertificateList, name: string): void {
   if (certificateNamed(list, name).directory !== null) return
-  throw failure(`${name} has no CA that could renew it: import a newer certificate, or use "cert add"`)
+  throw failure(
+    `${name} has no CA that could renew it: import a newer certificate, or use "cert add"`,
+  )
 }
 
 /** @returns the name of the certificate or key */

@@ -127,7 +127,8 @@ function leafFor(key: KeyObject, all: readonly X509Certificate[], now: number): 
   const leaf = own.find(each => whyUnfit(each, now) === null)
   if (leaf !== undefined) return leaf
   throw new Error(
-    (own[0] && whyUnfit(own[0], now)) ?? 'the private key does not belong to the certificate; check that both files are from the same order',
+    (own[0] && whyUnfit(own[0], now)) ??
+      'the private key does not belong to the certificate; check that both files are from the same order',
   )
 }
 

@@ -21,7 +21,9 @@ export function rulesText(members: readonly Member[]): string[] {
   const hasLabels = members.some(({ status }) => status?.rules?.labels)
   if (!hasLabels && !members.some(({ status }) => isWorthShowing(status?.rules))) return []
   const header = hasLabels ? [...HEADER, 'groups', 'labels'] : HEADER
-  const notes = noteLines(members, (note, ids) => (note.startsWith(PROBLEM) ? [] : `${ids}: ${note}`))
+  const notes = noteLines(members, (note, ids) =>
+    note.startsWith(PROBLEM) ? [] : `${ids}: ${note}`,
+  )
   return [formatTable([header, ...members.map(rowOf)]), ...notes]
 }
 
@@ -48,7 +50,10 @@ export function blockedReloads(
 }
 
 /** Each note once, with the members that have it. */
-function noteLines(members: readonly Member[], lineOf: (note: string, ids: string) => string | []): string[] {
+function noteLines(
+  members: readonly Member[],
+  lineOf: (note: string, ids: string) => string | [],
+): string[] {
   const idsByNote = new Map<string, string[]>()
   for (const { id, status } of members) {
     for (const note of status?.rules ? notesOf(status.rules) : [])

@@ -28,7 +28,9 @@ export function sitesLine(members: readonly MemberStatus[], edges: EdgeFleet | n
   const gateways = members.filter(({ status }) => status?.rules?.hasNginx !== false)
   const total = gateways.length + (edges?.total ?? 0)
   if (total === 0) return 'sites: not served, because no member has an nginx'
-  const unknown = gateways.filter(({ status }) => (status?.serving?.nginx ?? 'unknown') === 'unknown')
+  const unknown = gateways.filter(
+    ({ status }) => (status?.serving?.nginx ?? 'unknown') === 'unknown',
+  )
   const unknownEdges = edges?.failure ? edges.total : (edges?.off ?? 0)
   const known = total - unknown.length - unknownEdges
   const failures = failuresOf(reported)
@@ -47,7 +49,11 @@ function servedText(serving: number, total: number): string {
 }
 
 function failuresOf(reported: readonly Reported[]): string[] {
-  const phrase = (alert: string, field: 'site' | 'pool' | 'node', text: (names: string) => string) => {
+  const phrase = (
+    alert: string,
+    field: 'site' | 'pool' | 'node',
+    text: (names: string) => string,
+  ) => {
     const problems = reported.filter(problem => problem.alert === alert)
     const names = [...new Set(problems.flatMap(problem => problem[field] ?? []))]
     if (names.length === 0) return []

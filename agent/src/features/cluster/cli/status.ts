@@ -8,18 +8,8 @@ import { type Tolerance, toleranceOf } from '../../../model/tolerance.ts'
 import { detailLines, type EdgeFleet } from '../../fleet/commands.ts'
 import { problemsOf, problemsText } from '../../secure/commands.ts'
 import { servingProblems } from '../../traffic/commands.ts'
-import {
-  asMembers,
-  fetchEdge,
-  fetchEdges,
-  problemsOfEdges,
-  withoutToken,
-} from './edge-status.ts'
-import {
-  fetchMemberStatuses,
-  type MemberStatus,
-  type Status,
-} from './member-statuses.ts'
+import { asMembers, fetchEdge, fetchEdges, problemsOfEdges, withoutToken } from './edge-status.ts'
+import { fetchMemberStatuses, type MemberStatus, type Status } from './member-statuses.ts'
 import { blockedReloads } from './rules-text.ts'
 import { statusText } from './status-text.ts'
 

@@ -41,7 +41,7 @@ raft-nginx-compiler.service.`
 export function addCompilerCommand(program: Command, renderers: Renderers): void {
   program
     .command('compiler')
-    .description('write the sites and rules into this host\'s nginx configuration, until Ctrl-C')
+    .description("write the sites and rules into this host's nginx configuration, until Ctrl-C")
     .option(
       '-c, --config <file>',
       'configuration of the agent on this host',
@@ -52,7 +52,8 @@ export function addCompilerCommand(program: Command, renderers: Renderers): void
     .option('--nginx <file>', 'the nginx binary', '/usr/sbin/nginx')
     .option('--prefix <directory>', "nginx's prefix, as for nginx -p")
     .option('--pid <file>', "nginx's pid file (default: as in its configuration)")
-    .examples('raft-nginx compiler --config /etc/raft-nginx/agent.json').addHelpText('after', EPILOGUE)
+    .examples('raft-nginx compiler --config /etc/raft-nginx/agent.json')
+    .addHelpText('after', EPILOGUE)
     .offline()
     .runs((context: Context, options: CompilerOptions) => runCompiler(context, options, renderers))
 }
@@ -132,7 +133,8 @@ function checkLinkIsFree({ mainFile, linkName, workDirectory }: LinkPaths): void
   const isOwn = existsSync(workDirectory) && realpathSync(workDirectory) === owner
   if (isOwn || !existsSync(join(owner, 'lock'))) return
   const lock = lockFile(join(owner, 'lock'))
-  if (lock === null) throw failure(`another compiler, with --dir ${owner}, already manages ${link}; stop it`)
+  if (lock === null)
+    throw failure(`another compiler, with --dir ${owner}, already manages ${link}; stop it`)
   lock.release()
 }
 

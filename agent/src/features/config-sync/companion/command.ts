@@ -87,7 +87,8 @@ export function addCompanionCommand(program: Command): void {
       '--accept-older',
       'apply keys that are older than the running configuration; needed once after a restore',
     )
-    .examples('raft-nginx companion --config /etc/raft-nginx/agent.json').addHelpText('after', EPILOGUE)
+    .examples('raft-nginx companion --config /etc/raft-nginx/agent.json')
+    .addHelpText('after', EPILOGUE)
     .runs(companion)
 }
 

@@ -234,7 +234,8 @@ export class Revisions {
       const overtaken = lastChanges.find(
         ([name, last]) => edits.has(name) && last.number > canary.base,
       )
-      const reason = failure ?? (overtaken && `${overtaken[0]} was changed directly as a key meanwhile`)
+      const reason =
+        failure ?? (overtaken && `${overtaken[0]} was changed directly as a key meanwhile`)
       if (reason) await this.store.setTrial(state, { ...canary, state: 'withdrawn', reason })
       else await this.store.commit(state, canary.draft, edits, { ...canary, state: 'promoted' })
       this.trialSecret = null

@@ -106,7 +106,10 @@ export async function reachVoters(
     found = await sleep(OPENING_MS).then(findAll)
   const problems = problemsOf()
   if (problems.length === voters.length) {
-    const lines = ['this host cannot reach the feed port of any voter', ...problems.map(it => `  ${it}`)]
+    const lines = [
+      'this host cannot reach the feed port of any voter',
+      ...problems.map(it => `  ${it}`),
+    ]
     const message = `${lines.join('\n')}\n${FEED_PORT_ADVICE}. Nothing was changed`
     throw new CommandError(EXIT.unsettled, message, null)
   }

@@ -79,7 +79,9 @@ export function joinTokenOf({ joinToken, client }: Context): JoinToken {
   const token = parseJoinToken(joinToken ?? '')
   if (token !== null) return token
   const problem =
-    (joinToken ?? client.token) === null ? '--token is missing' : 'this is not a complete join token'
+    (joinToken ?? client.token) === null
+      ? '--token is missing'
+      : 'this is not a complete join token'
   throw usageError(
     `${problem}: copy the line that "raft-nginx init" or "raft-nginx join-token" prints`,
   )
@@ -90,7 +92,8 @@ function checkOnlyVotes(token: JoinToken, options: JoinOptions): void {
     throw usageError("--without-nginx is for a voter, and needs a voter's token")
   const other = (['gateway', 'label'] as const).find(name => options[name] !== undefined)
   const option = gatewayOptionIn(options) ?? (other && `--${other}`)
-  if (option) throw usageError(`${option} is for a gateway: leave out either that option or --without-nginx`)
+  if (option)
+    throw usageError(`${option} is for a gateway: leave out either that option or --without-nginx`)
 }
 
 /** The token may have expired: it only has to name the cluster. */

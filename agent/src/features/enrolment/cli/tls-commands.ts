@@ -55,7 +55,11 @@ export function addTlsCommands(program: Command): void {
       `name of the cluster (default: as in --config, or ${DEFAULT_CLUSTER})`,
     )
     .option('--days <days>', 'how long the certificates of nodes are valid', parseCount, 365)
-    .examples('raft-nginx tls init --config agent.json', 'raft-nginx tls init --nodes node0,node1,node2 --cluster-name prod').addHelpText('after', INIT_EPILOGUE)
+    .examples(
+      'raft-nginx tls init --config agent.json',
+      'raft-nginx tls init --nodes node0,node1,node2 --cluster-name prod',
+    )
+    .addHelpText('after', INIT_EPILOGUE)
     .writes(init)
   const addCommand = tls
     .command('add')

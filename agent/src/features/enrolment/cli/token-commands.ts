@@ -75,7 +75,8 @@ export function addTokenCommands(program: Command): void {
     const misplaced = ['voter', 'replica', 'edge', 'label', 'uses', 'ttl'].find(
       name => group.getOptionValueSource(name) === 'cli',
     )
-    if (misplaced !== undefined) throw usageError(`--${misplaced} applies only when a token is created`)
+    if (misplaced !== undefined)
+      throw usageError(`--${misplaced} applies only when a token is created`)
     return configOf(group.opts<TokenOptions>())
   }
   group

@@ -39,14 +39,20 @@ interface Options {
 }
 
 export function addRegisterCommand(pool: Command): void {
-  const ttl = new Option('--ttl <duration>', 'remove the server from the pool this long after its last renewal')
+  const ttl = new Option(
+    '--ttl <duration>',
+    'remove the server from the pool this long after its last renewal',
+  )
   const wait = new Option('--wait <time>', 'after SIGTERM, how long its requests may go on')
   pool
     .command('register')
     .description('keep a server in a pool while it runs; creates the pool if it does not exist')
     .argument('<pool>', 'its name')
     .argument('<server>', 'HOST:PORT or unix:/PATH, optionally with *WEIGHT')
-    .argument('[command...]', 'after --: the command that starts the server; it is stopped after the server has left the pool')
+    .argument(
+      '[command...]',
+      'after --: the command that starts the server; it is stopped after the server has left the pool',
+    )
     .addOption(ttl.argParser(parseTtl).default(TTL_MS_DEFAULT, `${TTL_MS_DEFAULT / 1000}s`))
     .addOption(wait.argParser(parseWait).default(LEAVE_MS, `${LEAVE_MS / 1000}s`))
     .option('--backup', 'it gets requests only while the others cannot')
@@ -79,7 +85,8 @@ async function register(
   ...[pool, word, command, options]: [string, string, string[], Options]
 ): Promise<void> {
   const wish = wishOf(pool, word, options)
-  if (options.once && command.length > 0) throw usageError('--once cannot be combined with a command to start')
+  if (options.once && command.length > 0)
+    throw usageError('--once cannot be combined with a command to start')
   if (options.once || context.preview) return registerOnce(context, wish)
   const stop = context.interrupt()
   const server = command.length > 0 ? startServer(context, command) : null

@@ -61,7 +61,8 @@ async function readPatiently(follower: Follower, id: number): Promise<Listed> {
   const startedAt = performance.now()
   const read = (): Promise<Listed | string> =>
     readRollouts(follower).then(
-      ({ rollouts }) => rollouts.find(each => each.id === id) ?? 'the agent does not know this rollout',
+      ({ rollouts }) =>
+        rollouts.find(each => each.id === id) ?? 'the agent does not know this rollout',
       messageOf,
     )
   const found = await waitFor({
@@ -81,7 +82,9 @@ export async function requireCompleted(follower: Follower, rollout: Listed): Pro
   const text = `rollout ${id} is ${stateText(rollout)}`
   if (isUnderWay(rollout)) {
     const choice = `"raft-nginx rollout promote ${id}" continues it, "raft-nginx rollout abort ${id}" withdraws it`
-    throw unsettled(`${text}\nIt continues by itself once there is enough traffic to judge it. ${choice}`)
+    throw unsettled(
+      `${text}\nIt continues by itself once there is enough traffic to judge it. ${choice}`,
+    )
   }
   if (state === 'completed') return
   await requireGone(follower, rollout, text)

@@ -37,9 +37,10 @@ export function addStagingOptions(program: Command, groups: readonly Command[]):
     )
     .addOption(detail('--stage-first <gateway>', 'the gateway of the first stage'))
     .addOption(
-      detail('--stage-probe <url>', 'a URL that must respond with a status below 400; repeatable').argParser(
-        parseProbe,
-      ),
+      detail(
+        '--stage-probe <url>',
+        'a URL that must respond with a status below 400; repeatable',
+      ).argParser(parseProbe),
     )
     .addOption(
       detail('--stage-expect <list>', `intended differences: ${SIGNALS.join(', ')}`).argParser(

@@ -74,7 +74,7 @@ export async function checkDump(context: Context, file: string): Promise<void> {
     return findingsOf(dump, context.ruleKinds, null)
   })
   if (findings.length > 0) throw failure(findingLines(findings).join('\n'))
-  printResult(context, { findings }, 'nothing in nginx\'s configuration bypasses the rules')
+  printResult(context, { findings }, "nothing in nginx's configuration bypasses the rules")
 }
 
 function findingLines(findings: readonly Finding[]): string[] {

@@ -222,8 +222,5 @@ function refusalOf(searched: string, circle: readonly Hop[], changes: Changes): 
     others.length === 0
       ? 'its target matches the rule again'
       : `change or remove ${others.slice(0, HOPS_SHOWN).join(', ')} first`
-  return [
-    id,
-    `this would create a redirect loop, ${way}${isClosed ? '' : ' → …'}; ${advice}`,
-  ]
+  return [id, `this would create a redirect loop, ${way}${isClosed ? '' : ' → …'}; ${advice}`]
 }

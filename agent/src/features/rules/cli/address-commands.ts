@@ -37,7 +37,10 @@ export function addAddressCommands(program: Command): void {
     const add = withCommonOptions(parent.command('add').alias('set'))
       .description('add addresses to the list')
       .argument('<address...>', `${ADDRESSES}; - reads a list from standard input`)
-      .option('--source <name>', 'name of the program or list that adds them; longer-lasting entries of other sources are kept')
+      .option(
+        '--source <name>',
+        'name of the program or list that adds them; longer-lasting entries of other sources are kept',
+      )
       .option('--everyone', 'confirm that 0.0.0.0/0 or ::/0 is meant')
       .writes((context, ids: string[], options: AddressImportOptions) =>
         addAddresses(context, kind, ids, options),
@@ -101,7 +104,8 @@ async function addAddresses(
   if (isBan) warnOfInternal(context, ids)
   if (shorter.length < ids.length) await setRules(context, changes, { notes })
   if (shorter.length > 0) {
-    const advice = 'That ban expires before yours would: add yours again after it has expired, or ask an admin'
+    const advice =
+      'That ban expires before yours would: add yours again after it has expired, or ask an admin'
     throw failure([...firstLines(shorter), advice].join('\n'))
   }
   if (!isBan) return

@@ -95,7 +95,10 @@ function addRedirectCommands(parent: Command): void {
     .writes((context, id: string, to: string, options: Options) =>
       setRule(context, 'redirect', { id, rule: { to } }, options),
     )
-  const format = new Option('--format <name>', 'for a file whose format is not detected; csv is raft-nginx\'s own')
+  const format = new Option(
+    '--format <name>',
+    "for a file whose format is not detected; csv is raft-nginx's own",
+  )
   const load = withIgnoreColumn(addImportCommand(parent))
     .description(
       'add the redirects of a file: CSV, an nginx map, .htaccess, or the export of another tool',

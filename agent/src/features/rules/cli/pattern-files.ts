@@ -171,7 +171,8 @@ export async function readHeaders(
 }
 
 function readHeaderMap(text: string, name: string | undefined): PatternFile {
-  if (name === undefined) throw new Error('a map contains only values; give the header\'s name with --name')
+  if (name === undefined)
+    throw new Error("a map contains only values; give the header's name with --name")
   const file = fileOf(readMapValues(text), ({ to }) => ({ headers: { [name]: to } }))
   const entries = file.entries.map(entry => {
     // nginx would have replaced a variable.

@@ -108,9 +108,7 @@ interface Surroundings {
 function statusIn(flags: ReadonlyMap<string, string>, isLast: boolean): number | undefined {
   const code = flags.has('g') ? '410' : flags.has('f') ? '403' : flags.get('r')
   if (code === undefined)
-    throw new Error(
-      'a RewriteRule without the flag R is not a redirect; to make it one, add R=301',
-    )
+    throw new Error('a RewriteRule without the flag R is not a redirect; to make it one, add R=301')
   const status = statusOf(code, 302)
   const unknown = [...flags.keys()].find(flag => !/^(?:r|l|nc|ne|qsa|qsd)$/.test(flag))
   if (unknown !== undefined) throw new Error(`the flag ${unknown.toUpperCase()} is not supported`)

@@ -102,7 +102,9 @@ export const AKAMAI = tableFormat({
   isOff: row => row.flag('disabled') || hasEnded(row, 'end'),
   read(row) {
     if (row.text('regex') !== '')
-      throw new Error('its column regex is a regular expression for the full URL, which is not supported')
+      throw new Error(
+        'its column regex is a regular expression for the full URL, which is not supported',
+      )
     const isRelative =
       row.choice('relative', {
         '': false,

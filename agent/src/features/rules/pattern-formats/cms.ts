@@ -33,7 +33,10 @@ export const DRUPAL = tableFormat({
   },
   read(row) {
     if (!/^(?:und|zxx|)$/.test(row.text('language')))
-      throw row.refusal('language', 'is a language, and the file does not say which paths belong to it')
+      throw row.refusal(
+        'language',
+        'is a language, and the file does not say which paths belong to it',
+      )
     const from = applicationPath(row.text('from'))
     const to = rooted(
       row
@@ -153,7 +156,8 @@ export const RETOUR = tableFormat({
     const base = { status: statusOf(row.text('status')), ignoreCase: true, dropQuery: true, rank }
     if (!isRegex)
       return [{ ...base, from: literal(rooted(row.text('from'))), to: rooted(row.text('to')) }]
-    if (isWhole) throw new Error('a regular expression for the full URL is not supported; match the path')
+    if (isWhole)
+      throw new Error('a regular expression for the full URL is not supported; match the path')
     const { source, to } = replacing(fromPcre(row.text('from')), withOurCaptures(row.text('to')))
     // Its expressions see the query, so a last capture takes it along.
     return byExpression('', source, {

@@ -63,7 +63,9 @@ function entryOf({ name, args }: Directive, hasHost: boolean): Redirect[] {
     return [{ from, to: numbered(value, []), ignoreCase: true, rank: [0] }]
   }
   if (hasHost)
-    throw new Error('a regular expression cannot match the host; write it as shop.example~^/path in CSV')
+    throw new Error(
+      'a regular expression cannot match the host; write it as shop.example~^/path in CSV',
+    )
   const { source, names, ignoreCase } = fromPcre(key.replace(/^~\*?/, ''))
   const mark = ignoreCase || key.startsWith('~*') ? '~*' : '~'
   return [{ from: mark + source, to: numbered(value, names), rank: [1] }]

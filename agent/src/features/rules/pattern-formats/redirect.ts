@@ -103,7 +103,8 @@ export function partsOf(url: string): [site: string, path: string, query: string
 /** For a source in which the tool knows no wildcards. @throws Error */
 export function literal(from: string): string {
   if (from === '') throw new Error('the source is missing')
-  if (from.includes('*')) throw new Error(`the * in ${quoted(from)} is not a wildcard in this format`)
+  if (from.includes('*'))
+    throw new Error(`the * in ${quoted(from)} is not a wildcard in this format`)
   // What looks like a placeholder is text here.
   const [site, path, query] = partsOf(from)
   return site + path.replace(/(?<=\/)[:<]|[$[{(]/g, percentEncoded) + query

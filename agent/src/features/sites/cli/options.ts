@@ -12,7 +12,10 @@ const SWITCH = '[on|off]'
 
 /** They choose or remove what other options set. */
 const STRUCTURE: readonly Flag[] = [
-  ['--path <path>', 'apply the following options to this path and all below it; / returns to the whole site'],
+  [
+    '--path <path>',
+    'apply the following options to this path and all below it; / returns to the whole site',
+  ],
   ['--exact-path <path>', 'like --path, but only for exactly this path'],
   [
     '--suffix <suffix...>',

@@ -45,9 +45,7 @@ export function addSetCommand(parent: Command): void {
   const command = parent
     .command('set')
     .alias('add')
-    .description(
-      'create a site, or change the given options; returns when every gateway serves it',
-    )
+    .description('create a site, or change the given options; returns when every gateway serves it')
     .argument('<name>', 'its first name, such as shop.example or *.shop.example')
     .argument('[alias...]', 'all its other names')
     .option(

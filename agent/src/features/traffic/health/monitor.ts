@@ -153,7 +153,12 @@ export class Monitor {
       alert === 'RaftNginxSiteErrors' && site ? site : [],
     )
     const hasSites = this.catalog.sites.size > 0
-    return { nginx: this.nginx, hasSites, problems, ...(sitesWithErrors.length > 0 && { sitesWithErrors }) }
+    return {
+      nginx: this.nginx,
+      hasSites,
+      problems,
+      ...(sitesWithErrors.length > 0 && { sitesWithErrors }),
+    }
   }
 
   /** An edge leaves a server to the checks once they have taken it out. */

@@ -40,7 +40,8 @@ export class NginxWatch {
     const hasMaster = this.#signs.hasMaster()
     if (found === 'ignored') return { state: 'stuck', cause: 'it runs, but accepts no requests' }
     if (hasMaster === false) {
-      const cause = found === 'answered' ? 'its master process is gone, and only workers are left' : ''
+      const cause =
+        found === 'answered' ? 'its master process is gone, and only workers are left' : ''
       return { state: 'down', cause: cause || 'it is not running' }
     }
     if (found === 'answered' || hasMaster) return UP

@@ -57,7 +57,9 @@ export const ACCESS = {
       scope: 'inherited',
       since: '1.2',
       description: 'On a path, {} lets everybody in.',
-      otherFlags: [['--public', "after --path: admit everybody, despite the site's access settings"]],
+      otherFlags: [
+        ['--public', "after --path: admit everybody, despite the site's access settings"],
+      ],
       // The form's own field for an empty object.
       when: ({ isOpen }) => !isOpen,
       fields: {

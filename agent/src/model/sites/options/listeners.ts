@@ -13,7 +13,11 @@ function hasTls({ tls }: Fields): boolean {
 function clientCertificatesFault({ optional }: Fields, site: Fields): string | false {
   if (!hasTls(site)) return NO_TLS
   const { keepHttp } = site
-  return keepHttp === true && !optional && 'plain HTTP has no client certificates: make them optional, or remove keepHttp'
+  return (
+    keepHttp === true &&
+    !optional &&
+    'plain HTTP has no client certificates: make them optional, or remove keepHttp'
+  )
 }
 
 export const LISTENERS = {

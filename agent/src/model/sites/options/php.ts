@@ -125,7 +125,10 @@ export const PHP = {
             .string()
             .max(1_000)
             .regex(/^(?:\n|[^\p{Cc}\p{Cs}])*$/u, 'must not contain control characters')
-            .refine(text => text !== HIDDEN, 'is only a placeholder for a secret; give the real value'),
+            .refine(
+              text => text !== HIDDEN,
+              'is only a placeholder for a secret; give the real value',
+            ),
         ),
         { entriesMax: 32 },
       ),
