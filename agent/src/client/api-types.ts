@@ -503,7 +503,7 @@ type MaintenanceRule = {
   readonly except: ReadonlyArray<string>
 }
 
-/** Load balancers or a CDN whose word on the visitor counts. It is in force after a reload. */
+/** Load balancers or a CDN that are trusted to report the visitor's address. A change is active after a reload. */
 type ProxyRule = {
   readonly off?: boolean | undefined
   readonly dryRun?: boolean | undefined
@@ -543,11 +543,11 @@ type SiteRule = {
   /** Where the certificate comes from. off: only HTTP. Default: auto. */
   readonly tls?: 'auto' | 'acme' | 'imported' | 'internal' | 'off' | undefined
   readonly acme?: SiteRuleAcme | undefined
-  /** Serve HTTP too, in place of the redirect to HTTPS. */
+  /** Serve HTTP too, instead of redirecting to HTTPS. */
   readonly keepHttp?: boolean | undefined
   /** Further ports; with TLS unless the site has none. */
   readonly ports?: ReadonlyArray<number> | undefined
-  /** Also serve the names that no site and no server of yours has. */
+  /** Also serve host names that match no other site or server block. */
   readonly catchAll?: boolean | undefined
   /** Also serve HTTP/3, where nginx has it. */
   readonly http3?: boolean | undefined
@@ -566,7 +566,7 @@ type SiteRule = {
   readonly keepPath?: boolean | undefined
   /** Serve the files of this directory, which each gateway must have; together with --to or --pool, those get all other requests. */
   readonly directory?: string | undefined
-  /** The file of the directory for paths without one, such as /index.html. */
+  /** The file to serve for paths that have no file, such as /index.html. */
   readonly fallback?: string | undefined
   /** A directory also serves the source of scripts, such as .php files. Default: off. */
   readonly serveScripts?: boolean | undefined
@@ -583,11 +583,11 @@ type SiteRule = {
   readonly denyUserAgents?: ReadonlyArray<string> | undefined
   /** By status: the path of the site that is sent as its page. */
   readonly errorPages?: Readonly<Record<string, string>> | undefined
-  /** The error pages also replace the servers' own responses. Default: off. */
+  /** The error pages also replace the backends' own error responses. Default: off. */
   readonly interceptErrors?: boolean | undefined
   /** The scripts of the directory that may run; * is a part of a name, and /** all below a folder. Default: /*.php /wp-admin/**. */
   readonly scripts?: ReadonlyArray<string> | undefined
-  /** The PHP script that gets the requests for which no file exists, perhaps with a query. Default: /index.php. */
+  /** The PHP script that gets the requests for which no file exists, optionally with a query. Default: /index.php. */
   readonly frontController?: string | false | undefined
   /** The directory as php-fpm sees it, such as in a container. Default: the directory, with its links resolved. */
   readonly phpRoot?: string | undefined
@@ -617,9 +617,9 @@ type SiteRule = {
   readonly cookieFlags?: Readonly<Record<string, ReadonlyArray<'secure' | 'nosecure' | 'httponly' | 'nohttponly' | 'samesite=strict' | 'samesite=lax' | 'samesite=none' | 'nosamesite'>>> | undefined
   /** Largest body of a request; 0: any. Default: 100m. */
   readonly bodySize?: string | undefined
-  /** How long a server may be silent. Default: 1h. */
+  /** How long to wait for data from a backend. Default: 1h. */
   readonly timeout?: string | undefined
-  /** How long a connection may take. Default: 2s. */
+  /** How long to wait for a connection to a backend. Default: 2s. */
   readonly connectTimeout?: string | undefined
   /** Compress text with gzip. Default: on. */
   readonly compress?: boolean | undefined
@@ -651,9 +651,9 @@ type SiteRule = {
     readonly pattern?: string | undefined
     /** The servers get the rest of the path. */
     readonly strip?: boolean | undefined
-    /** With strip: the path is not put before the servers' redirects and cookie paths. */
+    /** With strip: the path is not put before the backends' redirects and cookie paths. */
     readonly keepRedirects?: boolean | undefined
-    /** Serve this path in its place; $1 is the pattern's first group, or the rest of the path. */
+    /** Serve this path instead; $1 is the pattern's first group, or the rest of the path. */
     readonly rewrite?: string | undefined
     /** The suffixes or the pattern ignore case. */
     readonly ignoreCase?: boolean | undefined
@@ -672,7 +672,7 @@ type SiteRule = {
     readonly keepPath?: boolean | undefined
     /** Serve the files of this directory, which each gateway must have; together with --to or --pool, those get all other requests. */
     readonly directory?: string | undefined
-    /** The file of the directory for paths without one, such as /index.html. */
+    /** The file to serve for paths that have no file, such as /index.html. */
     readonly fallback?: string | undefined
     /** A directory also serves the source of scripts, such as .php files. Default: off. */
     readonly serveScripts?: boolean | undefined
@@ -689,11 +689,11 @@ type SiteRule = {
     readonly denyUserAgents?: ReadonlyArray<string> | undefined
     /** By status: the path of the site that is sent as its page. */
     readonly errorPages?: Readonly<Record<string, string>> | undefined
-    /** The error pages also replace the servers' own responses. Default: off. */
+    /** The error pages also replace the backends' own error responses. Default: off. */
     readonly interceptErrors?: boolean | undefined
     /** The scripts of the directory that may run; * is a part of a name, and /** all below a folder. Default: /*.php /wp-admin/**. */
     readonly scripts?: ReadonlyArray<string> | undefined
-    /** The PHP script that gets the requests for which no file exists, perhaps with a query. Default: /index.php. */
+    /** The PHP script that gets the requests for which no file exists, optionally with a query. Default: /index.php. */
     readonly frontController?: string | false | undefined
     /** The directory as php-fpm sees it, such as in a container. Default: the directory, with its links resolved. */
     readonly phpRoot?: string | undefined
@@ -723,9 +723,9 @@ type SiteRule = {
     readonly cookieFlags?: Readonly<Record<string, ReadonlyArray<'secure' | 'nosecure' | 'httponly' | 'nohttponly' | 'samesite=strict' | 'samesite=lax' | 'samesite=none' | 'nosamesite'>>> | undefined
     /** Largest body of a request; 0: any. Default: 100m. */
     readonly bodySize?: string | undefined
-    /** How long a server may be silent. Default: 1h. */
+    /** How long to wait for data from a backend. Default: 1h. */
     readonly timeout?: string | undefined
-    /** How long a connection may take. Default: 2s. */
+    /** How long to wait for a connection to a backend. Default: 2s. */
     readonly connectTimeout?: string | undefined
     /** Compress text with gzip. Default: on. */
     readonly compress?: boolean | undefined
@@ -941,7 +941,7 @@ type MaintenanceRuleInput = {
   readonly except?: ReadonlyArray<string> | undefined
 }
 
-/** Load balancers or a CDN whose word on the visitor counts. It is in force after a reload. */
+/** Load balancers or a CDN that are trusted to report the visitor's address. A change is active after a reload. */
 type ProxyRuleInput = {
   readonly off?: boolean | undefined
   readonly dryRun?: boolean | undefined
@@ -981,11 +981,11 @@ type SiteRuleInput = {
   /** Where the certificate comes from. off: only HTTP. Default: auto. */
   readonly tls?: 'auto' | 'acme' | 'imported' | 'internal' | 'off' | undefined
   readonly acme?: SiteRuleAcme | undefined
-  /** Serve HTTP too, in place of the redirect to HTTPS. */
+  /** Serve HTTP too, instead of redirecting to HTTPS. */
   readonly keepHttp?: boolean | undefined
   /** Further ports; with TLS unless the site has none. */
   readonly ports?: ReadonlyArray<number> | undefined
-  /** Also serve the names that no site and no server of yours has. */
+  /** Also serve host names that match no other site or server block. */
   readonly catchAll?: boolean | undefined
   /** Also serve HTTP/3, where nginx has it. */
   readonly http3?: boolean | undefined
@@ -1004,7 +1004,7 @@ type SiteRuleInput = {
   readonly keepPath?: boolean | undefined
   /** Serve the files of this directory, which each gateway must have; together with --to or --pool, those get all other requests. */
   readonly directory?: string | undefined
-  /** The file of the directory for paths without one, such as /index.html. */
+  /** The file to serve for paths that have no file, such as /index.html. */
   readonly fallback?: string | undefined
   /** A directory also serves the source of scripts, such as .php files. Default: off. */
   readonly serveScripts?: boolean | undefined
@@ -1021,11 +1021,11 @@ type SiteRuleInput = {
   readonly denyUserAgents?: ReadonlyArray<string> | undefined
   /** By status: the path of the site that is sent as its page. */
   readonly errorPages?: Readonly<Record<string, string>> | undefined
-  /** The error pages also replace the servers' own responses. Default: off. */
+  /** The error pages also replace the backends' own error responses. Default: off. */
   readonly interceptErrors?: boolean | undefined
   /** The scripts of the directory that may run; * is a part of a name, and /** all below a folder. Default: /*.php /wp-admin/**. */
   readonly scripts?: ReadonlyArray<string> | undefined
-  /** The PHP script that gets the requests for which no file exists, perhaps with a query. Default: /index.php. */
+  /** The PHP script that gets the requests for which no file exists, optionally with a query. Default: /index.php. */
   readonly frontController?: string | false | undefined
   /** The directory as php-fpm sees it, such as in a container. Default: the directory, with its links resolved. */
   readonly phpRoot?: string | undefined
@@ -1055,9 +1055,9 @@ type SiteRuleInput = {
   readonly cookieFlags?: Readonly<Record<string, ReadonlyArray<'secure' | 'nosecure' | 'httponly' | 'nohttponly' | 'samesite=strict' | 'samesite=lax' | 'samesite=none' | 'nosamesite'>>> | undefined
   /** Largest body of a request; 0: any. Default: 100m. */
   readonly bodySize?: string | undefined
-  /** How long a server may be silent. Default: 1h. */
+  /** How long to wait for data from a backend. Default: 1h. */
   readonly timeout?: string | undefined
-  /** How long a connection may take. Default: 2s. */
+  /** How long to wait for a connection to a backend. Default: 2s. */
   readonly connectTimeout?: string | undefined
   /** Compress text with gzip. Default: on. */
   readonly compress?: boolean | undefined
@@ -1089,9 +1089,9 @@ type SiteRuleInput = {
     readonly pattern?: string | undefined
     /** The servers get the rest of the path. */
     readonly strip?: boolean | undefined
-    /** With strip: the path is not put before the servers' redirects and cookie paths. */
+    /** With strip: the path is not put before the backends' redirects and cookie paths. */
     readonly keepRedirects?: boolean | undefined
-    /** Serve this path in its place; $1 is the pattern's first group, or the rest of the path. */
+    /** Serve this path instead; $1 is the pattern's first group, or the rest of the path. */
     readonly rewrite?: string | undefined
     /** The suffixes or the pattern ignore case. */
     readonly ignoreCase?: boolean | undefined
@@ -1110,7 +1110,7 @@ type SiteRuleInput = {
     readonly keepPath?: boolean | undefined
     /** Serve the files of this directory, which each gateway must have; together with --to or --pool, those get all other requests. */
     readonly directory?: string | undefined
-    /** The file of the directory for paths without one, such as /index.html. */
+    /** The file to serve for paths that have no file, such as /index.html. */
     readonly fallback?: string | undefined
     /** A directory also serves the source of scripts, such as .php files. Default: off. */
     readonly serveScripts?: boolean | undefined
@@ -1127,11 +1127,11 @@ type SiteRuleInput = {
     readonly denyUserAgents?: ReadonlyArray<string> | undefined
     /** By status: the path of the site that is sent as its page. */
     readonly errorPages?: Readonly<Record<string, string>> | undefined
-    /** The error pages also replace the servers' own responses. Default: off. */
+    /** The error pages also replace the backends' own error responses. Default: off. */
     readonly interceptErrors?: boolean | undefined
     /** The scripts of the directory that may run; * is a part of a name, and /** all below a folder. Default: /*.php /wp-admin/**. */
     readonly scripts?: ReadonlyArray<string> | undefined
-    /** The PHP script that gets the requests for which no file exists, perhaps with a query. Default: /index.php. */
+    /** The PHP script that gets the requests for which no file exists, optionally with a query. Default: /index.php. */
     readonly frontController?: string | false | undefined
     /** The directory as php-fpm sees it, such as in a container. Default: the directory, with its links resolved. */
     readonly phpRoot?: string | undefined
@@ -1161,9 +1161,9 @@ type SiteRuleInput = {
     readonly cookieFlags?: Readonly<Record<string, ReadonlyArray<'secure' | 'nosecure' | 'httponly' | 'nohttponly' | 'samesite=strict' | 'samesite=lax' | 'samesite=none' | 'nosamesite'>>> | undefined
     /** Largest body of a request; 0: any. Default: 100m. */
     readonly bodySize?: string | undefined
-    /** How long a server may be silent. Default: 1h. */
+    /** How long to wait for data from a backend. Default: 1h. */
     readonly timeout?: string | undefined
-    /** How long a connection may take. Default: 2s. */
+    /** How long to wait for a connection to a backend. Default: 2s. */
     readonly connectTimeout?: string | undefined
     /** Compress text with gzip. Default: on. */
     readonly compress?: boolean | undefined
@@ -1329,11 +1329,11 @@ type SiteSpecInput = {
   /** Where the certificate comes from. off: only HTTP. Default: auto. */
   readonly tls?: 'auto' | 'acme' | 'imported' | 'internal' | 'off' | undefined
   readonly acme?: SiteRuleAcme | undefined
-  /** Serve HTTP too, in place of the redirect to HTTPS. */
+  /** Serve HTTP too, instead of redirecting to HTTPS. */
   readonly keepHttp?: boolean | undefined
   /** Further ports; with TLS unless the site has none. */
   readonly ports?: ReadonlyArray<number> | undefined
-  /** Also serve the names that no site and no server of yours has. */
+  /** Also serve host names that match no other site or server block. */
   readonly catchAll?: boolean | undefined
   /** Also serve HTTP/3, where nginx has it. */
   readonly http3?: boolean | undefined
@@ -1352,7 +1352,7 @@ type SiteSpecInput = {
   readonly keepPath?: boolean | undefined
   /** Serve the files of this directory, which each gateway must have; together with --to or --pool, those get all other requests. */
   readonly directory?: string | undefined
-  /** The file of the directory for paths without one, such as /index.html. */
+  /** The file to serve for paths that have no file, such as /index.html. */
   readonly fallback?: string | undefined
   /** A directory also serves the source of scripts, such as .php files. Default: off. */
   readonly serveScripts?: boolean | undefined
@@ -1369,11 +1369,11 @@ type SiteSpecInput = {
   readonly denyUserAgents?: ReadonlyArray<string> | undefined
   /** By status: the path of the site that is sent as its page. */
   readonly errorPages?: Readonly<Record<string, string>> | undefined
-  /** The error pages also replace the servers' own responses. Default: off. */
+  /** The error pages also replace the backends' own error responses. Default: off. */
   readonly interceptErrors?: boolean | undefined
   /** The scripts of the directory that may run; * is a part of a name, and /** all below a folder. Default: /*.php /wp-admin/**. */
   readonly scripts?: ReadonlyArray<string> | undefined
-  /** The PHP script that gets the requests for which no file exists, perhaps with a query. Default: /index.php. */
+  /** The PHP script that gets the requests for which no file exists, optionally with a query. Default: /index.php. */
   readonly frontController?: string | false | undefined
   /** The directory as php-fpm sees it, such as in a container. Default: the directory, with its links resolved. */
   readonly phpRoot?: string | undefined
@@ -1403,9 +1403,9 @@ type SiteSpecInput = {
   readonly cookieFlags?: Readonly<Record<string, ReadonlyArray<'secure' | 'nosecure' | 'httponly' | 'nohttponly' | 'samesite=strict' | 'samesite=lax' | 'samesite=none' | 'nosamesite'>>> | undefined
   /** Largest body of a request; 0: any. Default: 100m. */
   readonly bodySize?: string | undefined
-  /** How long a server may be silent. Default: 1h. */
+  /** How long to wait for data from a backend. Default: 1h. */
   readonly timeout?: string | undefined
-  /** How long a connection may take. Default: 2s. */
+  /** How long to wait for a connection to a backend. Default: 2s. */
   readonly connectTimeout?: string | undefined
   /** Compress text with gzip. Default: on. */
   readonly compress?: boolean | undefined
@@ -1426,17 +1426,17 @@ type SiteSpecInput = {
   /** Rate limits of the site or of a path, counted over all gateways. */
   readonly limits?: ReadonlyArray<SiteRuleLimits> | undefined
   readonly maintenance?: SiteRuleMaintenance | undefined
-  /** In place of a pool: servers as HOST:PORT or as a URL, perhaps with *WEIGHT. Empty: they register themselves. */
+  /** In place of a pool: servers as HOST:PORT or as a URL, optionally with *WEIGHT. Empty: they register themselves. */
   readonly to?: ReadonlyArray<string> | undefined
   /** Path of their health check, or tcp. false: none. Default: a connection every 5 s. */
   readonly check?: string | false | undefined
-  /** Servers that get requests only while the others cannot. */
+  /** Backends that get requests only while the others are unavailable. */
   readonly backup?: ReadonlyArray<string> | undefined
-  /** How a server is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Default: round-robin. */
+  /** How a backend is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Default: round-robin. */
   readonly balance?: string | undefined
   /** A server that is new or back reaches its weight in this time. */
   readonly slowStart?: string | undefined
-  /** Php-fpm for the directory's scripts: unix:/PATH or HOST:PORT, each perhaps with *WEIGHT. */
+  /** Php-fpm for the directory's scripts: unix:/PATH or HOST:PORT, each optionally with *WEIGHT. */
   readonly php?: ReadonlyArray<string> | undefined
   readonly paths?: ReadonlyArray<{
     /** /api covers /api and /api/…. The longest wins. With suffixes or a pattern: where they apply. */
@@ -1449,9 +1449,9 @@ type SiteSpecInput = {
     readonly pattern?: string | undefined
     /** The servers get the rest of the path. */
     readonly strip?: boolean | undefined
-    /** With strip: the path is not put before the servers' redirects and cookie paths. */
+    /** With strip: the path is not put before the backends' redirects and cookie paths. */
     readonly keepRedirects?: boolean | undefined
-    /** Serve this path in its place; $1 is the pattern's first group, or the rest of the path. */
+    /** Serve this path instead; $1 is the pattern's first group, or the rest of the path. */
     readonly rewrite?: string | undefined
     /** The suffixes or the pattern ignore case. */
     readonly ignoreCase?: boolean | undefined
@@ -1470,7 +1470,7 @@ type SiteSpecInput = {
     readonly keepPath?: boolean | undefined
     /** Serve the files of this directory, which each gateway must have; together with --to or --pool, those get all other requests. */
     readonly directory?: string | undefined
-    /** The file of the directory for paths without one, such as /index.html. */
+    /** The file to serve for paths that have no file, such as /index.html. */
     readonly fallback?: string | undefined
     /** A directory also serves the source of scripts, such as .php files. Default: off. */
     readonly serveScripts?: boolean | undefined
@@ -1487,11 +1487,11 @@ type SiteSpecInput = {
     readonly denyUserAgents?: ReadonlyArray<string> | undefined
     /** By status: the path of the site that is sent as its page. */
     readonly errorPages?: Readonly<Record<string, string>> | undefined
-    /** The error pages also replace the servers' own responses. Default: off. */
+    /** The error pages also replace the backends' own error responses. Default: off. */
     readonly interceptErrors?: boolean | undefined
     /** The scripts of the directory that may run; * is a part of a name, and /** all below a folder. Default: /*.php /wp-admin/**. */
     readonly scripts?: ReadonlyArray<string> | undefined
-    /** The PHP script that gets the requests for which no file exists, perhaps with a query. Default: /index.php. */
+    /** The PHP script that gets the requests for which no file exists, optionally with a query. Default: /index.php. */
     readonly frontController?: string | false | undefined
     /** The directory as php-fpm sees it, such as in a container. Default: the directory, with its links resolved. */
     readonly phpRoot?: string | undefined
@@ -1521,9 +1521,9 @@ type SiteSpecInput = {
     readonly cookieFlags?: Readonly<Record<string, ReadonlyArray<'secure' | 'nosecure' | 'httponly' | 'nohttponly' | 'samesite=strict' | 'samesite=lax' | 'samesite=none' | 'nosamesite'>>> | undefined
     /** Largest body of a request; 0: any. Default: 100m. */
     readonly bodySize?: string | undefined
-    /** How long a server may be silent. Default: 1h. */
+    /** How long to wait for data from a backend. Default: 1h. */
     readonly timeout?: string | undefined
-    /** How long a connection may take. Default: 2s. */
+    /** How long to wait for a connection to a backend. Default: 2s. */
     readonly connectTimeout?: string | undefined
     /** Compress text with gzip. Default: on. */
     readonly compress?: boolean | undefined
@@ -1541,17 +1541,17 @@ type SiteSpecInput = {
     readonly credentialHeaders?: ReadonlyArray<string> | undefined
     /** All visitors share the cache, whatever their cookies and credentials. Default: off. */
     readonly cacheShared?: boolean | undefined
-    /** In place of a pool: servers as HOST:PORT or as a URL, perhaps with *WEIGHT. Empty: they register themselves. */
+    /** In place of a pool: servers as HOST:PORT or as a URL, optionally with *WEIGHT. Empty: they register themselves. */
     readonly to?: ReadonlyArray<string> | undefined
     /** Path of their health check, or tcp. false: none. Default: a connection every 5 s. */
     readonly check?: string | false | undefined
-    /** Servers that get requests only while the others cannot. */
+    /** Backends that get requests only while the others are unavailable. */
     readonly backup?: ReadonlyArray<string> | undefined
-    /** How a server is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Default: round-robin. */
+    /** How a backend is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Default: round-robin. */
     readonly balance?: string | undefined
     /** A server that is new or back reaches its weight in this time. */
     readonly slowStart?: string | undefined
-    /** Php-fpm for the directory's scripts: unix:/PATH or HOST:PORT, each perhaps with *WEIGHT. */
+    /** Php-fpm for the directory's scripts: unix:/PATH or HOST:PORT, each optionally with *WEIGHT. */
     readonly php?: ReadonlyArray<string> | undefined
   }> | undefined
 }
@@ -1663,9 +1663,9 @@ type SiteRuleAcme = {
   readonly directory?: string | undefined
   /** Roots of that directory's own certificate, as PEM. */
   readonly ca?: string | undefined
-  /** Contact for the CA. */
+  /** Contact address for the CA. */
   readonly email?: string | undefined
-  /** Prove the names by DNS, as wildcards always do. */
+  /** Validate the names with DNS challenges, as is always done for wildcards. */
   readonly dns?: boolean | undefined
 }
 
@@ -1677,11 +1677,11 @@ type SiteRuleClientCertificates = {
 }
 
 type SiteRuleServerTls = {
-  /** The name in the servers' certificates. Default: their host name, or the site's. */
+  /** The name in the backends' certificates. Default: their host name, or the site's. */
   readonly name?: string | undefined
-  /** Roots of the servers' certificates, as PEM. Default: the host's. */
+  /** Roots of the backends' certificates, as PEM. Default: the host's. */
   readonly ca?: string | undefined
-  /** Verify the servers' certificates. Default: on. */
+  /** Verify the backends' certificates. Default: on. */
   readonly verify?: boolean | undefined
 }
 
@@ -1695,9 +1695,9 @@ type SiteRuleRespond = {
 }
 
 type SiteRuleAccess = {
-  /** Only these addresses and networks get in. */
+  /** Admit only these addresses and networks. */
   readonly allow?: ReadonlyArray<string> | undefined
-  /** These addresses and networks do not get in. */
+  /** Refuse these addresses and networks. */
   readonly deny?: ReadonlyArray<string> | undefined
   /** Basic authentication: the hash of each password, as in a htpasswd file. */
   readonly users?: Readonly<Record<string, string>> | undefined
@@ -1815,8 +1815,8 @@ type SiteInfoGateways = {
 type SiteRuleAccessService = {
   /** It answers 2xx to let a request in, else 401 or 403. */
   readonly url: string
-  /** Headers of its response that the servers get. */
+  /** Headers of its response to pass to the backends. */
   readonly headers?: ReadonlyArray<string> | undefined
-  /** Visitors whom it answers 401 are sent to this URL. */
+  /** Redirect visitors here if that service responds with 401. */
   readonly signIn?: string | undefined
 }

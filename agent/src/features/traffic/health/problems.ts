@@ -152,7 +152,7 @@ function notServed({ node, nginx, rules, catalog }: Facts): Suspicion[] {
       )
   }
   const running = reloadedIndex(rules)
-  const how = running === null ? 'may not serve' : NOT_THE_LAST
+  const how = running === null ? 'might not serve' : NOT_THE_LAST
   const cause = obstacleOf(rules) || 'nginx is not reloaded yet'
   const remedy = `Reload nginx on ${node}, or run "raft-nginx rules compile", which says why a reload fails`
   for (const [site, { index }] of catalog.sites)
