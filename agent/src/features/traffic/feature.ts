@@ -9,6 +9,7 @@ import { hasMaster } from '../../model/gateways/state.ts'
 import { serving } from '../../model/traffic/problems.ts'
 import type { Agent, Feature } from '../feature.ts'
 import { probeServers } from '../pools/feature.ts'
+import { ByPath } from './by-path.ts'
 import { type Catalog, catalogOf } from './catalog.ts'
 import { FleetTraffic, isVisible } from './fleet-traffic.ts'
 import { Monitor } from './health/monitor.ts'
@@ -41,6 +42,7 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
     const shared = {
       history: new History(file, logger),
       totals: new Totals(),
+      byPath: new ByPath(clock),
       monitor,
       catalog,
       clock,

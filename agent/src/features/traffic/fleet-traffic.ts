@@ -3,6 +3,7 @@
  *
  *     nginx ─► its log ─► collect/ ─► intake.ts ─┬► history/   a week, in SQLite in a thread         on every member
  *                                                ├► totals.ts  /metrics
+ *                                                ├► by-path.ts an hour by name and by path, in memory
  *                                                └► health/    problems in /status and /v1/fleet
  *                                     GET /v1/traffic/self     one member's part of a reply
  *                                     edge-part.ts             the edges' part, merged on its way up the tree
@@ -20,6 +21,7 @@ import type { Clock } from '../../os/clock.ts'
 import { finishInTurns } from '../../os/turns.ts'
 import type { Gather } from '../../platform/gather/gather.ts'
 import { type Query as AskGateways, byRole, type Silence } from '../../platform/gather/topic.ts'
+import type { ByPath } from './by-path.ts'
 import { type Catalog, groupsOf, withCanaries } from './catalog.ts'
 import { type EdgePart, edgePartOf, type TimedQuery, trafficOfEdges } from './edge-part.ts'
 import type { Monitor } from './health/monitor.ts'
@@ -39,6 +41,7 @@ export interface TrafficOptions {
   readonly history: Pick<History, 'read'>
   readonly monitor: Monitor
   readonly totals: Totals
+  readonly byPath: ByPath
   readonly intake: Pick<Intake, 'problem' | 'catchUp' | 'close'>
   catalog(): Promise<Catalog>
 }
@@ -65,6 +68,7 @@ const SKEW_MS_MIN = 2_000
 export class FleetTraffic {
   readonly monitor: Monitor
   readonly totals: Totals
+  readonly byPath: ByPath
   readonly intake: TrafficOptions['intake']
   readonly #options: TrafficOptions
   readonly #replies = new Map<string, Promise<string>>()
@@ -74,6 +78,7 @@ export class FleetTraffic {
     this.#options = options
     this.monitor = options.monitor
     this.totals = options.totals
+    this.byPath = options.byPath
     this.intake = options.intake
     this.#ask = options.gather.topic<TimedQuery, Part, EdgePart>({
       isForMembers: true,

@@ -2,6 +2,7 @@
 import { messageOf } from '../../lib/error-message.ts'
 import type { Logger } from '../../lib/logger.ts'
 import type { Clock } from '../../os/clock.ts'
+import type { ByPath } from './by-path.ts'
 import { type Catalog, NO_CATALOG } from './catalog.ts'
 import { Collector } from './collect/collector.ts'
 import type { Batch, Tally } from './collect/tally.ts'
@@ -17,6 +18,7 @@ export interface IntakeOptions {
   readonly history: History
   readonly monitor: Pick<Monitor, 'add'>
   readonly totals: Totals
+  readonly byPath: ByPath
   catalog(): Promise<Catalog>
   readonly clock: Clock
   readonly logger: Logger
@@ -73,11 +75,12 @@ export class Intake {
   }
 
   async #take({ tallies, gaps, position }: Batch): Promise<void> {
-    const { history, monitor, totals, clock } = this.#options
+    const { history, monitor, totals, byPath, clock } = this.#options
     if (tallies.length + gaps.length > 0) {
       const catalog = await this.#options.catalog()
       const entries = tallies.flatMap(tally => {
         const own = entriesOf(tally, catalog)
+        byPath.add(tally)
         monitor.add(tally, catalog)
         totals.add(tally, own)
         return own

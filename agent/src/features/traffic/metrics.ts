@@ -32,7 +32,8 @@ export function registerTraffic(into: Metrics, totals: Totals): void {
     const help = `${what}: the time until the response began.`
     into.many({ name: `${of}_response_seconds`, help, type: 'histogram' }, each(of, bucketsOf))
   }
-  counter('site', 'errors', 'errors', 'Responses with 5xx, except those of rules and maintenance.')
+  const errors = 'Responses that broke off, or with 5xx, except those of rules and maintenance.'
+  counter('site', 'errors', 'errors', errors)
   counter('site', 'received_bytes', 'bytesIn', 'Bytes of requests, with their headers.')
   counter('site', 'sent_bytes', 'bytesOut', 'Bytes of responses, with their headers.')
   counter('server', 'failures', 'failedAttempts', 'Attempts on which the server gave no response.')

@@ -29,7 +29,9 @@ const figures = z
       '4xx': z.number(),
       '5xx': z.number(),
     }),
-    errors: z.number().describe('Responses with 5xx, except those of rules and of maintenance.'),
+    errors: z
+      .number()
+      .describe('Responses that broke off, or with 5xx, except those of rules and of maintenance.'),
     refused: z.number().describe('Requests that a rule has refused.'),
     failedAttempts: z.number().describe('Of pools and servers: attempts without a response.'),
     bytesIn: z.number(),

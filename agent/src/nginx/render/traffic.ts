@@ -7,14 +7,44 @@ import type { TrafficOptions } from './input.ts'
 
 const LOG_BYTES_MIN = 2 ** 22
 const LOG_BYTES_MAX = 2 ** 26
+/** features/traffic/collect/details.ts reads them. nginx escapes quotes in values. */
+const DETAILS = [
+  '$body_bytes_sent',
+  '$sent_http_content_length',
+  '$gzip_ratio',
+  '$sent_http_content_encoding',
+  '$upstream_http_content_encoding',
+  '$upstream_http_transfer_encoding',
+  '$upstream_response_length',
+  '$request_completion',
+  '$upstream_connect_time',
+  '$limit_conn_status',
+  '$limit_req_status',
+  '$rn_tn',
+]
 /** features/traffic/collect/lines.ts reads them. nginx escapes tabs and line breaks in values. */
-const FIELDS =
-  '$rn_tp $remote_addr $request_length $bytes_sent $request_time $upstream_header_time $upstream_response_time $server_name $status $raft_rule $rn_id $raft_pool_name $upstream_addr $upstream_status'
+const FIELDS = [
+  '$rn_tp',
+  '$remote_addr',
+  '$request_length',
+  '$bytes_sent',
+  '$request_time',
+  '$upstream_header_time',
+  // An agent of 1.2 rejects a line with a further field, but ignores a further item of this list.
+  `$upstream_response_time, "${DETAILS.join('"')}`,
+  '$server_name',
+  '$status',
+  '$raft_rule',
+  '$rn_id',
+  '$raft_pool_name',
+  '$upstream_addr',
+  '$upstream_status',
+]
 
 export function trafficValues(traffic: TrafficOptions | undefined): [string, string][] {
   return [
     ['traffic', traffic?.directory ?? ''],
-    ['traffic_format', `'${FIELDS.replaceAll(' ', '\\t')}'`],
+    ['traffic_format', `'${FIELDS.join('\\t')}'`],
     ['traffic_bytes', String(traffic?.logBytesMax ?? 0)],
     [
       'traffic_logs',

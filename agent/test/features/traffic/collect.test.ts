@@ -8,29 +8,7 @@ import { Busiest } from '../../../src/features/traffic/collect/busiest.ts'
 import { bucketOf, latencyQuantile } from '../../../src/features/traffic/collect/latency.ts'
 import { mendTrafficFiles } from '../../../src/nginx/traffic-logs.ts'
 import { Counted } from './counted.ts'
-
-/** The turn of the first log begins. */
-const START = 1_800_000_000
-const FIELDS = {
-  path: '/',
-  address: '192.0.2.1',
-  bytesIn: '80',
-  bytesOut: '1000',
-  time: '0.004',
-  header: '-',
-  response: '-',
-  site: 'shop',
-  status: '200',
-  rule: '',
-  id: '',
-  pool: '',
-  server: '-',
-  upstreamStatus: '-',
-}
-
-function line(fields: Partial<typeof FIELDS> = {}, second = START): string {
-  return `${second}.123${Object.values({ ...FIELDS, ...fields }).join('\t')}\n`
-}
+import { line, START } from './lines.ts'
 
 function logsOf(t: Test) {
   const directory = mkdtempSync(join(tmpdir(), 'traffic-'))

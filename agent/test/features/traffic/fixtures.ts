@@ -1,4 +1,5 @@
 /** Gateways that count traffic, without nginx, threads or sockets. */
+import { ByPath } from '../../../src/features/traffic/by-path.ts'
 import type {
   Catalog,
   KnownPool,
@@ -52,6 +53,7 @@ export function tallyOf(second: number, counts: Counts, visit: Visit = {}): Tall
     refusals: new Map(refusal === undefined ? [] : [[refusal, counts.requests]]),
     paths: [[path, counts.requests] as const],
     addresses: [['203.0.113.9', counts.requests] as const],
+    outcomes: new Map(),
   }
   const attempts = new Map(servers.map(server => [server, counts]))
   const pools = refusal === undefined ? [{ pool, side: pool, counts, servers: attempts }] : []
@@ -135,6 +137,7 @@ export class FakeGateway {
       history: { read: async question => this.store.read(question) },
       monitor: this.monitor,
       totals: this.totals,
+      byPath: new ByPath(this.#clock),
       intake: { problem: null, catchUp: async () => {}, close: async () => {} },
       catalog: async () => this.catalog,
     })

@@ -1,4 +1,5 @@
-import type { Ranking } from './tally.ts'
+/** The most frequent texts, each with a count that is never too high. Add lists up with `Busiest`. */
+export type Ranking = readonly (readonly [text: string, count: number])[]
 
 /**
  * Finds the most frequent texts of a stream in bounded memory: Space-Saving (Metwally, Agrawal and El Abbadi, 2005), which here

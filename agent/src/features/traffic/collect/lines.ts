@@ -1,7 +1,8 @@
 /**
  * Reads the lines of `log_format raft_traffic` (traffic-http.conf). It runs for each request of a visitor, so it passes over a
- * line once, and looks up three texts: the path, the address, and the rest from `$server_name` on, which few requests differ in.
+ * line once, and looks up four texts: the name, the path, the address, and the rest from `$server_name` on, which few requests differ in.
  */
+import { isShort, SEPARATOR } from './details.ts'
 import { type Cell, Second } from './second.ts'
 import type { Gap, Tally } from './tally.ts'
 
@@ -68,7 +69,8 @@ export class LineCounter {
     const requestMs = this.#number()
     const timesAt = this.#at
     const headerMs = this.#number()
-    this.#number()
+    const detailsAt = this.#at
+    this.#at = (text.indexOf('\t', detailsAt) >>> 0) + 1
     if (this.#at > end || !(bytesIn >= 0 && bytesOut >= 0 && requestMs >= 0)) return NONE
     // With `log_subrequest on`.
     if (bytesIn === 0 && pathEnd > start + TIME_CHARS) return time
@@ -77,7 +79,7 @@ export class LineCounter {
     if (cell.attempts > 1) cell.addRetried(bytesIn, bytesOut, text.slice(timesAt, this.#at))
     else if (cell.attempts === 1) cell.addAttempted(bytesIn, bytesOut, headerMs, requestMs)
     else cell.add(bytesIn, bytesOut, bytesOut > SMALL_BYTES || cell.isMalformed ? 0 : requestMs)
-    if (pathEnd > start + TIME_CHARS) cell.site.paths.add(text.slice(start + TIME_CHARS, pathEnd))
+    addOutcome(cell, text.slice(start + TIME_CHARS, pathEnd), text.slice(detailsAt, this.#at - 1))
     cell.site.addresses.add(text.slice(pathEnd + 1, addressEnd))
     return time
   }
@@ -116,4 +118,14 @@ export class LineCounter {
     this.cells++
     return this.#current.addCell(kind)
   }
+}
+
+/** @param details they end with the name and the method, except in a line of 1.2 */
+function addOutcome(cell: Cell, path: string, details: string): void {
+  const isIncomplete = cell.hasBackendBody && isShort(details)
+  const { names, paths } = cell.addOutcome(details.endsWith(' GET'), isIncomplete)
+  if (path !== '') paths.add(path)
+  const nameAt = details.lastIndexOf(SEPARATOR) + 1
+  const nameEnd = details.indexOf(' ', nameAt)
+  if (nameAt > 0 && nameEnd > nameAt) names.add(details.slice(nameAt, nameEnd))
 }

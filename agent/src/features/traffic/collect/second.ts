@@ -1,19 +1,24 @@
 /** The requests of one second. Those that agree in site, status, rule, pool and attempts share a cell until the tally is made. */
 import { Busiest } from './busiest.ts'
+import {
+  type Outcome,
+  OutcomeCounter,
+  outcomeOf,
+  RANKING_LENGTH,
+  rankingOf,
+} from './by-path-tally.ts'
+import { ATTEMPTS, hasBackendBody } from './details.ts'
 import { bucketOf } from './latency.ts'
+import { plain } from './plain.ts'
 import {
   addCounts,
   type Counts,
   noCounts,
   type PoolTally,
-  type Ranking,
+  type SiteTally,
   type Tally,
 } from './tally.ts'
 
-/** A site keeps at least so many paths of a second, and as many addresses. */
-const RANKING_LENGTH = 50
-/** Between the attempts in `$upstream_addr` and its like. */
-const ATTEMPTS = /, | : /
 const FIELDS = /^([^\t]*)\t(\d{3})\t([^\t]*)\t([^\t]*)\t([^\t]*)\t([^\t]*)\t([-\d, :]*)$/
 /** Those of nginx's own modules, which a site's passwords, address lists and auth service use. They have no id. */
 const OWN_REFUSALS = new Map([
@@ -24,7 +29,7 @@ const OWN_REFUSALS = new Map([
 interface Site {
   readonly counts: Counts
   readonly refusals: Map<string, number>
-  readonly paths: Busiest
+  readonly outcomes: Map<Outcome, OutcomeCounter>
   readonly addresses: Busiest
 }
 
@@ -54,7 +59,7 @@ export class Second {
     const site = this.#sites.get(name) ?? {
       counts: noCounts(),
       refusals: new Map(),
-      paths: new Busiest(RANKING_LENGTH),
+      outcomes: new Map(),
       addresses: new Busiest(RANKING_LENGTH),
     }
     const cell = new Cell(site, fields)
@@ -74,12 +79,21 @@ export class Second {
         return found
       })
     }
-    const sites = Array.from(
-      this.#sites,
-      ([name, { paths, addresses, ...sums }]) =>
-        [name, { ...sums, paths: rankingOf(paths), addresses: rankingOf(addresses) }] as const,
-    )
+    const sites = Array.from(this.#sites, ([name, site]) => [name, tallyOf(site)] as const)
     return { second: this.second, sites: new Map(sites), pools: [...pools.values()] }
+  }
+}
+
+function tallyOf({ counts, refusals, addresses, outcomes: counters }: Site): SiteTally {
+  const outcomes = new Map(Array.from(counters, ([outcome, own]) => [outcome, own.tally()]))
+  const paths = new Busiest(RANKING_LENGTH * outcomes.size)
+  for (const own of outcomes.values()) for (const [path, count] of own.paths) paths.add(path, count)
+  return {
+    counts,
+    refusals,
+    paths: paths.top(RANKING_LENGTH),
+    addresses: rankingOf(addresses),
+    outcomes,
   }
 }
 
@@ -90,12 +104,15 @@ export class Cell {
   readonly attempts: number
   /** nginx has waited for the visitor's request, which is no latency of the site. */
   readonly isMalformed: boolean
+  readonly hasBackendBody: boolean
   readonly #counts = noCounts()
   readonly #status: number
   readonly #rule: string
   readonly #id: string
   readonly #pool: string
   readonly #attempts: readonly Attempt[]
+  readonly #isRefusal: boolean
+  #incomplete = 0
 
   constructor(
     site: Site,
@@ -114,6 +131,20 @@ export class Cell {
     }))
     this.attempts = this.#attempts.length
     this.isMalformed = this.#status === 400 || this.#status === 408
+    this.hasBackendBody = hasBackendBody(this.#status, this.attempts)
+    this.#isRefusal = this.#refusal() !== null
+  }
+
+  /** Call it once for each request. @returns where its name and its path count */
+  addOutcome(isGet: boolean, isIncomplete: boolean): OutcomeCounter {
+    if (isIncomplete) this.#incomplete++
+    const ofComplete = this.#isRefusal ? 'refused' : outcomeOf(this.#status, isGet)
+    const outcome = isIncomplete ? 'incomplete' : ofComplete
+    const known = this.site.outcomes.get(outcome)
+    if (known !== undefined) return known
+    const counter = new OutcomeCounter()
+    this.site.outcomes.set(outcome, counter)
+    return counter
   }
 
   add(bytesIn: number, bytesOut: number, ms: number): void {
@@ -144,7 +175,7 @@ export class Cell {
 
   addTo(poolOf: PoolOf): void {
     const counts = { ...withStatus(this.#counts, this.#status), failed: 0 }
-    if (this.#rule !== '') counts.errors = 0
+    counts.errors = this.#rule === '' ? counts.errors + this.#incomplete : 0
     addCounts(this.site.counts, counts)
     if (this.#rule === '') this.#addToPool(counts, poolOf)
     const { refusals } = this.site
@@ -156,6 +187,11 @@ export class Cell {
     if (this.#rule === '')
       return this.attempts > 0 ? null : (OWN_REFUSALS.get(this.#status) ?? null)
     return this.#rule === 'redirect' && this.#status < 400 ? null : `${this.#rule} ${this.#id}`
+  }
+
+  /** Only the last attempt has sent a body. With a 5xx it is an error already. */
+  #incompleteOf(attempt: number, status: number): number {
+    return attempt === this.attempts - 1 && status < 500 ? this.#incomplete : 0
   }
 
   /** A request that its canary has failed goes on to the stable side, and counts there. Its earlier attempts stay the canary's. */
@@ -173,6 +209,7 @@ export class Cell {
       const attempts = withStatus(this.attempts > 1 ? own : this.#counts, status)
       addCounts(sum, {
         ...attempts,
+        errors: attempts.errors + this.#incompleteOf(at, status),
         bytesIn: 0,
         bytesOut: 0,
         failed: status >= 500 ? attempts.failed : 0,
@@ -195,16 +232,4 @@ function withStatus(counts: Counts, status: number): Counts {
   const statuses: Counts['statuses'] = [0, 0, 0, 0, 0]
   statuses[status >= 100 ? Math.min(4, Math.floor(status / 100) - 1) : 3] = counts.requests
   return { ...counts, statuses, errors: statuses[4] }
-}
-
-function rankingOf(busiest: Busiest): Ranking {
-  return busiest.top().map(([text, count]) => [plain(text), count])
-}
-
-/** A field as text. It is a copy: a part of a string would keep the whole slice of the log in memory. */
-function plain(field: string): string {
-  const bytes = field.includes('\\')
-    ? field.replace(/\\x(\w\w)/g, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)))
-    : field
-  return field === '-' ? '' : Buffer.from(bytes, 'latin1').toString()
 }

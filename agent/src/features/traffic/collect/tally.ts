@@ -1,10 +1,12 @@
 /** What one gateway has counted in one second. All numbers can be added: across seconds, and across gateways. */
+import type { Ranking } from './busiest.ts'
+import type { Outcome, OutcomeTally } from './by-path-tally.ts'
 
 export interface Counts {
   requests: number
   /** Requests by the class of their status: 1xx to 5xx. */
   readonly statuses: [number, number, number, number, number]
-  /** The 5xx that no rule gave. */
+  /** The 5xx that no rule gave, and the responses that a backend has broken off. */
   errors: number
   /** Only of a server: attempts that it has not answered. A visitor who left is none. */
   failed: number
@@ -17,8 +19,7 @@ export interface Counts {
   latencyMs: number
 }
 
-/** The most frequent texts, each with a count that is never too high. Add lists up with `Busiest`. */
-export type Ranking = readonly (readonly [text: string, count: number])[]
+export type { Ranking }
 
 export interface SiteTally {
   readonly counts: Counts
@@ -27,6 +28,7 @@ export interface SiteTally {
   /** Without queries. */
   readonly paths: Ranking
   readonly addresses: Ranking
+  readonly outcomes: ReadonlyMap<Outcome, OutcomeTally>
 }
 
 export interface PoolTally {

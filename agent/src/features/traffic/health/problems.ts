@@ -122,7 +122,7 @@ function siteErrors(facts: Facts, poolsDown: readonly Suspicion[]): Suspicion[] 
     const known = facts.catalog.sites.get(site)
     if (known?.isOff || known?.isClosed) return []
     const pool = known?.pools.find(name => down.has(name))
-    const share = `${errors} of its last ${requests} requests on ${facts.node} got a 5xx status`
+    const share = `${errors} of its last ${requests} requests on ${facts.node} got a 5xx status or broke off`
     const cause = pool === undefined ? '' : `, and its pool ${pool} has no healthy server`
     const remedy =
       pool === undefined

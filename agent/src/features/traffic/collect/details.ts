@@ -1,0 +1,78 @@
+/**
+ * What a line of the traffic log says since 1.3: `DETAILS` in nginx/render/traffic.ts.
+ *
+ * nginx has no variable for a response that its backend breaks off. `$request_completion` is `OK` then, since nginx has sent all
+ * that it got; it is empty only if the visitor has left. So the break shows in what is missing:
+ *
+ *     with Content-Length      fewer bytes were sent
+ *     compressed by nginx      there is no `$gzip_ratio`, which the end of the body sets
+ *     chunked by the backend   not even a last chunk has come
+ *
+ * A response without a length that nginx does not compress, and that breaks off after its first bytes, looks complete.
+ */
+
+/** nginx escapes it in values. */
+export const SEPARATOR = '"'
+/** Between the attempts in `$upstream_addr` and its like. */
+export const ATTEMPTS = /, | : /
+const LAST_CHUNK = '0\r\n\r\n'
+
+export interface Details {
+  /** The host that the visitor has asked for. Empty in a line of 1.2. */
+  readonly name: string
+  /** Empty in a line of 1.2, and for a request that nginx could not read. */
+  readonly method: string
+  readonly hasVisitorLeft: boolean
+  /** Whether the body was cut short, if the response has one that comes from a backend. */
+  readonly isShort: boolean
+  /** Whether the last attempt got a connection to its backend; null in a line of 1.2. */
+  readonly wasConnected: boolean | null
+  /** The directive of nginx's own that has refused the request. */
+  readonly limitedBy: 'limit_conn' | 'limit_req' | null
+}
+
+const NO_DETAILS: Details = {
+  name: '',
+  method: '',
+  hasVisitorLeft: false,
+  isShort: false,
+  wasConnected: null,
+  limitedBy: null,
+}
+
+/** @param field the one that begins with `$upstream_response_time` */
+export function detailsOf(field: string): Details {
+  const values = field.split(SEPARATOR)
+  const [, , , , , , , , completion, connectTimes = '', connections, rate, request] = values
+  if (request === undefined) return NO_DETAILS
+  const [name = '', method = ''] = request.split(' ')
+  const ofRate = rate === 'REJECTED' ? 'limit_req' : null
+  return {
+    name,
+    method,
+    hasVisitorLeft: completion !== 'OK',
+    isShort: method !== 'HEAD' && completion === 'OK' && lacksEnd(values),
+    wasConnected: !connectTimes.endsWith('-'),
+    limitedBy: connections === 'REJECTED' ? 'limit_conn' : ofRate,
+  }
+}
+
+/** `detailsOf(field).isShort`, but fast for the usual response, which has a Content-Length and all its bytes. */
+export function isShort(field: string): boolean {
+  const sentAt = field.indexOf(SEPARATOR) + 1
+  const lengthAt = field.indexOf(SEPARATOR, sentAt) + 1
+  const isWhole = field.startsWith(field.slice(sentAt, lengthAt), lengthAt)
+  return !isWhole && detailsOf(field).isShort
+}
+
+/** Whether a break shows with this status. The others have no body, or one that nginx may have replaced. */
+export function hasBackendBody(status: number, attempts: number): boolean {
+  return attempts > 0 && status >= 200 && status < 300 && status !== 204 && status !== 205
+}
+
+function lacksEnd(values: readonly string[]): boolean {
+  const [, sent, length, ratio, encoding, backendEncoding, framing, received = ''] = values
+  if (length !== '-') return Number(sent) < Number(length)
+  if (encoding === 'gzip' && backendEncoding === '-') return ratio === '-'
+  return framing === 'chunked' && Number(received.split(ATTEMPTS).at(-1)) < LAST_CHUNK.length
+}

@@ -1,0 +1,7 @@
+/** A field of a line as text. It is a copy: a part of a string would keep the whole slice of the log in memory. */
+export function plain(field: string): string {
+  const bytes = field.includes('\\')
+    ? field.replace(/\\x(\w\w)/g, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)))
+    : field
+  return field === '-' ? '' : Buffer.from(bytes, 'latin1').toString()
+}

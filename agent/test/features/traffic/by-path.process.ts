@@ -1,0 +1,186 @@
+/** What a real nginx says about requests that end badly. Neither agent nor compiler runs; the collector runs in the test. */
+import { once } from 'node:events'
+import { readFileSync, writeFileSync } from 'node:fs'
+import http from 'node:http'
+import http2 from 'node:http2'
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
+import t, { type Test } from 'tap'
+import { until } from '../../../../scripts/lib/until.ts'
+import { ByPath } from '../../../src/features/traffic/by-path.ts'
+import { Collector } from '../../../src/features/traffic/collect/collector.ts'
+import { trafficLogs } from '../../../src/nginx/traffic-logs.ts'
+import { SystemClock } from '../../../src/os/clock.ts'
+import { type Gateway, renderedGateway } from '../compiler/gateway.ts'
+
+t.setTimeout(300_000)
+
+const SITE = 'shop.example'
+const PAGE = 'page '.repeat(400)
+const OK = 'HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Type: text/html\r\n'
+const SIZED = `${OK}Content-Length: ${PAGE.length}\r\n\r\n`
+const CHUNKED = `${OK}Transfer-Encoding: chunked\r\n\r\n`
+const CHUNK = `${PAGE.length.toString(16)}\r\n${PAGE}\r\n`
+
+/** By the last segment of the path: what the backend sends before it closes the connection. */
+const RESPONSES: Readonly<Record<string, string>> = {
+  sized: SIZED + PAGE,
+  'sized-none': SIZED,
+  'sized-half': SIZED + PAGE.slice(1_000),
+  chunked: `${CHUNKED}${CHUNK}0\r\n\r\n`,
+  'chunked-empty': `${CHUNKED}0\r\n\r\n`,
+  'chunked-none': CHUNKED,
+  'chunked-half': CHUNKED + CHUNK,
+  'until-close': `${OK}\r\n${PAGE}`,
+  'not-modified': 'HTTP/1.1 304 Not Modified\r\nContent-Length: 9\r\n\r\n',
+  accel: `${OK}X-Accel-Redirect: /own\r\nTransfer-Encoding: chunked\r\n\r\n`,
+  missing: 'HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n',
+  broken: 'HTTP/1.1 500 Error\r\nContent-Length: 0\r\n\r\n',
+}
+
+async function startBackend(t: Test): Promise<string> {
+  const sockets = new Set<Socket>()
+  const server = createServer(socket => {
+    sockets.add(socket.on('error', () => {}))
+    socket.once('data', head => {
+      const name = /^\S+ \S*\/([\w-]*)/.exec(`${head}`)?.[1] ?? ''
+      if (name === 'stalls') socket.write(SIZED + PAGE.slice(1_000))
+      else if (name !== 'hangs') socket.end(RESPONSES[name] ?? '')
+    })
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  t.teardown(() => {
+    server.close()
+    for (const socket of sockets) socket.destroy()
+  })
+  return `127.0.0.1:${(server.address() as AddressInfo).port}`
+}
+
+function writeSite(gateway: Gateway, backend: string): void {
+  const pass = `proxy_pass http://${backend};`
+  writeFileSync(
+    gateway.path('sites/shop.conf'),
+    `server {
+      listen unix:${gateway.path('h1')}; listen unix:${gateway.path('h2')} http2;
+      server_name ${SITE} *.${SITE};
+      include snippets/raft-nginx/traffic.conf;
+      proxy_http_version 1.1; gzip on;
+      location /buffered/ { ${pass} }
+      location /direct/ { ${pass} proxy_buffering off; }
+      location /hasty/ { ${pass} proxy_buffering off; proxy_read_timeout 300ms; }
+      location /paged/ { ${pass} proxy_intercept_errors on; error_page 500 /own; }
+      location = /own { return 200 own; }
+    }`,
+  )
+}
+
+interface Visit {
+  readonly path: string
+  readonly method?: string
+  readonly headers?: Readonly<Record<string, string>>
+  /** after the header of the response */
+  readonly leaves?: boolean
+}
+
+/** @returns whether the client has got a whole response */
+function visitByHttp1(gateway: Gateway, { leaves, headers, ...visit }: Visit): Promise<boolean> {
+  const options = { ...visit, socketPath: gateway.path('h1'), headers: { host: SITE, ...headers } }
+  return new Promise(resolve => {
+    const request = http.request({ ...options, agent: false }, response => {
+      response.on('error', () => {}).on('close', () => resolve(response.complete))
+      if (leaves) request.destroy()
+      else response.resume()
+    })
+    request.on('error', () => resolve(false)).end()
+  })
+}
+
+async function visitByHttp2(gateway: Gateway, { path, headers }: Visit): Promise<boolean> {
+  const createConnection = () => connect(gateway.path('h2'))
+  const session = http2.connect(`http://${SITE}`, { createConnection }).on('error', () => {})
+  const stream = session.request({ ':path': path, ...headers }).on('error', () => {})
+  await new Promise(resolve => stream.resume().on('close', resolve))
+  session.destroy()
+  return stream.rstCode === 0
+}
+
+/** @returns by path, whether the client has got a whole response */
+async function visitInAllWays(gateway: Gateway): Promise<Map<string, boolean>> {
+  const verdicts = new Map<string, boolean>()
+  const names = Object.keys(RESPONSES).filter(name => !['missing', 'broken'].includes(name))
+  for (const visit of [visitByHttp1, visitByHttp2])
+    for (const mode of ['buffered', 'direct'])
+      for (const encoding of ['gzip', 'identity'])
+        for (const name of names) {
+          const path = `/${mode}/${visit.name}/${encoding}/${name}`
+          verdicts.set(path, await visit(gateway, { path, headers: { 'accept-encoding': encoding } }))
+        }
+  return verdicts
+}
+
+t.test('requests through a real nginx', async t => {
+  const gateway = await renderedGateway(t)
+  writeSite(gateway, await startBackend(t))
+  await gateway.startNginx()
+  const clock = new SystemClock()
+  const byPath = new ByPath(clock)
+  const collector = new Collector({
+    directory: gateway.path('traffic'),
+    from: null,
+    onBatch: ({ tallies }) => {
+      for (const tally of tallies) byPath.add(tally)
+    },
+    clock,
+    logger: { info() {}, warn() {}, error() {} },
+  })
+  t.teardown(() => collector.close())
+  const counts = () => byPath.counts(SITE, 0, Number.POSITIVE_INFINITY)
+  const outcomeOf = async (path: string): Promise<string | undefined> => {
+    await until(`${path} is counted`, () => counts().paths.has(path))
+    const found = Object.entries(counts().paths.get(path) ?? {})
+    return found.find(([name, count]) => name !== 'requests' && count > 0)?.[0]
+  }
+
+  await t.test('a response is incomplete if the client finds it so', async t => {
+    const verdicts = await visitInAllWays(gateway)
+    t.equal([...verdicts.values()].filter(isWhole => !isWhole).length, 32)
+    for (const [path, isWhole] of verdicts) {
+      // No variable of nginx shows this one, and the manual says so.
+      const looksWhole = isWhole || path.endsWith('/identity/chunked-half')
+      t.equal(await outcomeOf(path), looksWhole ? 'succeededGet' : 'incomplete', path)
+    }
+  })
+
+  await t.test('other outcomes', async t => {
+    const cases: [Visit, string][] = [
+      [{ path: '/direct/stalls', leaves: true }, 'succeededGet'],
+      [{ path: '/hasty/stalls' }, 'incomplete'],
+      [{ path: '/direct/head/sized-none', method: 'HEAD' }, 'succeededOther'],
+      [{ path: '/direct/post/sized', method: 'POST' }, 'succeededOther'],
+      [{ path: '/direct/missing' }, 'notFound'],
+      [{ path: '/paged/broken', method: 'POST' }, 'serverErrors'],
+      [{ path: '/direct' }, 'redirects'],
+    ]
+    for (const [visit] of cases) await visitByHttp1(gateway, visit)
+    for (const [{ path }, outcome] of cases) t.equal(await outcomeOf(path), outcome, path)
+  })
+
+  await t.test('names, and the limits of a line', async t => {
+    const long = `${'x'.repeat(2_000)}.${SITE}`
+    await visitByHttp1(gateway, { path: '/own', method: 'X'.repeat(2_000) })
+    await visitByHttp1(gateway, { path: '/own', headers: { host: long } })
+    await visitByHttp1(gateway, { path: '/own?secret', headers: { host: `WWW.${SITE}:80` } })
+    await until('the name is counted', () => counts().names.has(`www.${SITE}`))
+    const { names } = byPath.working(SITE, 0, Number.POSITIVE_INFINITY)
+    t.strictSame(
+      names.map(([name]) => name),
+      [SITE, `www.${SITE}`],
+    )
+    const text = trafficLogs(gateway.path('traffic'))
+      .map(log => readFileSync(log, 'utf8'))
+      .join('')
+    const lines = text.split('\n').slice(0, -1)
+    t.notMatch(text, 'secret')
+    t.ok(lines.every(line => line.length < 500))
+    t.strictSame(new Set(lines.map(line => line.split('\t').length)), new Set([14]), 'as in 1.2')
+  })
+})
