@@ -112,7 +112,10 @@ async function visitInAllWays(gateway: Gateway): Promise<Map<string, boolean>> {
       for (const encoding of ['gzip', 'identity'])
         for (const name of names) {
           const path = `/${mode}/${visit.name}/${encoding}/${name}`
-          verdicts.set(path, await visit(gateway, { path, headers: { 'accept-encoding': encoding } }))
+          verdicts.set(
+            path,
+            await visit(gateway, { path, headers: { 'accept-encoding': encoding } }),
+          )
         }
   return verdicts
 }
