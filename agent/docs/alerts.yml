@@ -106,6 +106,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Backups of {{ $labels.job }} are late or fail ({{ $labels.name }}): see raft-nginx backups status"
+      - alert: RaftNginxWebhook
+        expr: raft_nginx_webhook_problem == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot post problems to the webhook: see raft-nginx status"
       - alert: RaftNginxNginxDown
         expr: raft_nginx_nginx_state{state=~"down|stuck"} == 1
         for: 30s

@@ -1,4 +1,4 @@
-/** A question before a change that a slip may have caused. Scripts are never asked. */
+/** Questions at the terminal: before a change that may be a mistake, and for a secret. Scripts are never asked. */
 import { createInterface } from 'node:readline'
 import { failure } from './command-error.ts'
 import type { Context } from './context.ts'
@@ -36,4 +36,16 @@ export async function askTerminal(
   const { value = '' } = await lines[Symbol.asyncIterator]().next()
   lines.close()
   if (!/^y(?:es)?$/i.test(value.trim())) throw failure('nothing was changed')
+}
+
+/** One line of standard input. A terminal gets the prompt, and does not show what is typed. Empty if there is none. */
+export async function readSecretLine({ stdin, stderr }: Context, prompt: string): Promise<string> {
+  const terminal = stdin.isTTY === true
+  // Without an output, readline does not echo.
+  const lines = createInterface({ input: stdin, terminal })
+  if (terminal) stderr.write(prompt)
+  const { value = '' } = await lines[Symbol.asyncIterator]().next()
+  lines.close()
+  if (terminal) stderr.write('\n')
+  return value.trim()
 }

@@ -4,6 +4,13 @@ import type { GatewayRules } from '../model/rules/compiled.ts'
 import type { Caller } from './permissions.ts'
 import { isRefusal } from './reply.ts'
 
+/** Whether the caller has a token that may not see the whole cluster. Agents ask each other without one. */
+export function isLimited(caller: Caller): boolean {
+  const rights = caller.rights()
+  if (isRefusal(rights)) return true
+  return !(rights.unrestricted || rights.role === 'monitor' || rights.accessor === null)
+}
+
 /** A limited token learns only of its own sites. */
 export function visibleReport<Report extends Pick<GatewayRules, 'siteProblems'>>(
   report: Report,
@@ -12,7 +19,7 @@ export function visibleReport<Report extends Pick<GatewayRules, 'siteProblems'>>
   if (report.siteProblems === undefined) return report
   const rights = caller.rights()
   if (isRefusal(rights)) return { ...report, siteProblems: [] }
-  if (rights.unrestricted || rights.role === 'monitor' || rights.accessor === null) return report
+  if (!isLimited(caller)) return report
   const siteProblems = report.siteProblems
     .map(each => ({
       ...each,

@@ -29,3 +29,16 @@ export function parseDuration(text: string): number | null {
 export function parseDays(text: string): number | null {
   return parseDuration(text.replace(/^(\d+)d/, (_, days: string) => `${24 * Number(days)}h`))
 }
+
+const UNITS_S = { d: 86_400, h: 3_600, m: 60, s: 1 }
+
+/** The two largest units, such as `1d12h`. */
+export function durationText(ms: number): string {
+  let left = Math.max(0, Math.round(ms / 1000))
+  const parts = Object.entries(UNITS_S).flatMap(([unit, seconds]) => {
+    const count = Math.floor(left / seconds)
+    left -= count * seconds
+    return count === 0 ? [] : [`${count}${unit}`]
+  })
+  return parts.slice(0, 2).join('') || '0s'
+}

@@ -35,6 +35,7 @@ import { TOKENS } from '../features/tokens/feature.ts'
 import { TRACING } from '../features/tracing/feature.ts'
 import { TRAFFIC } from '../features/traffic/feature.ts'
 import { TWO_HOSTS } from '../features/two-hosts/feature.ts'
+import { WEBHOOK } from '../features/webhook/feature.ts'
 import { OWN_ROUTES } from '../http/own-routes.ts'
 import { refuse } from '../http/reply.ts'
 import type { HttpOptions } from '../http/server.ts'
@@ -52,6 +53,7 @@ const FEATURES = {
   twoHosts: TWO_HOSTS,
   fleet: FLEET,
   traffic: TRAFFIC,
+  webhook: WEBHOOK,
   backup: BACKUP,
   backups: BACKUP_SCHEDULE,
   edgeReads: EDGE_READS,
@@ -82,6 +84,7 @@ const FOR_MEMBERS: ReadonlySet<object> = new Set([
   ENROLMENT,
   JOIN_TOKENS,
   ROTATION,
+  WEBHOOK,
 ])
 const ON_AN_EDGE = refuse(409, 'ON_AN_EDGE', 'this node is an edge: run the command on a voter')
 
@@ -114,7 +117,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
   const traffic = await start(TRAFFIC, { rules, gateway, edgeReads })
   const trials = configSync && trialsOf(configSync.revisions)
   const rollouts = await start(ROLLOUTS, { rules, traffic, gateway, trials })
-  return {
+  const services = {
     tokens,
     traffic,
     edgeReads,
@@ -151,20 +154,36 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     certificates,
     compiler,
     pools,
-    fleet: FLEET.start(agent, {
-      edgeCache: edgeReads,
-      configSync: configSync?.withoutNginx ? null : (configSync?.tracker ?? null),
-      rules: gateway,
-      groups: rules?.groups ?? null,
-      visitors: traffic?.monitor ?? null,
-      openings: upkeep.secure,
-      operators: upkeep.operators,
-      secrets: upkeep.rotation,
-      backups: upkeep.backups,
-      takeover: upkeep.twoHosts?.lookout ?? null,
-      rollouts,
-    }),
   }
+  return { ...services, ...(await startMonitoring(agent, services)) }
+}
+
+/** The features that show and post the problems of the others. */
+async function startMonitoring(
+  agent: Agent,
+  services: Omit<Required<Services>, 'fleet' | 'webhook'>,
+) {
+  const { configSync, certificates } = services
+  const fleet = FLEET.start(agent, {
+    edgeCache: services.edgeReads,
+    configSync: configSync?.withoutNginx ? null : (configSync?.tracker ?? null),
+    rules: services.compiler?.gateways.local ?? null,
+    groups: services.rules?.groups ?? null,
+    visitors: services.traffic?.monitor ?? null,
+    features: {
+      openings: services.secure,
+      operators: services.operators,
+      secrets: services.rotation,
+      backups: services.backups,
+      takeover: services.twoHosts?.lookout ?? null,
+      rollouts: services.rollouts,
+      certificates: certificates?.certificates ?? null,
+    },
+  })
+  const obtainKey = async (id: string) => certificates?.certificates.gateway.obtainKey(id)
+  const webhook = await starterOf(agent)(WEBHOOK, { fleet, obtainKey })
+  if (webhook !== null) fleet.recorder.addSource('webhook', webhook)
+  return { fleet, webhook }
 }
 
 function starterOf(agent: Agent) {

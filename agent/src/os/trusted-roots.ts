@@ -5,6 +5,7 @@
 import { existsSync, readFileSync, statSync } from 'node:fs'
 import { createSecureContext, type SecureContext } from 'node:tls'
 import { parsedOrNull } from '../lib/parsed-or-null.ts'
+import { codeOf } from './files.ts'
 
 /** Where distributions keep the system's root certificates. The first file that exists counts. */
 export const ROOT_FILES = [
@@ -13,6 +14,8 @@ export const ROOT_FILES = [
   '/etc/ssl/ca-bundle.pem',
   '/etc/ssl/cert.pem',
 ] as const
+
+const UNKNOWN_CA = /^UNABLE_TO_(?:GET_ISSUER|VERIFY_LEAF)|SELF_SIGNED_CERT/
 
 let cached: { readonly version: string; readonly context: SecureContext } | null = null
 
@@ -34,6 +37,11 @@ export function trustedRoots(candidates: readonly string[] = ROOT_FILES): Secure
   }
   cached = { version, context }
   return context
+}
+
+/** Whether a TLS client has refused a server because it does not trust its CA. */
+export function isUnknownCa(error: unknown): boolean {
+  return UNKNOWN_CA.test(codeOf(error) ?? '')
 }
 
 function versionOf(file: string): string {

@@ -150,6 +150,9 @@ const WITH_STAND_IN: Cases = {
   'rotate confirm': ['tokens', 'would record that these are newer than the theft: tokens'],
   'backups now': ['', 'would create a full backup in /backups/prod-0000000a'],
   'backups off': ['', 'would stop the backups'],
+  'webhook set': ['http://127.0.0.1:9/a', 'would set the webhook, with a delay of 15s'],
+  'webhook test': ['', 'would post a test message'],
+  'webhook remove': ['', 'would remove the webhook'],
   'rotate cancel': ['', 'would stop the rotation'],
 }
 
@@ -300,7 +303,12 @@ t.test('previews of changes to members and certificates only read', async t => {
   const rollouts = [
     { id: 4, state: 'running', summary: 'changed pool shop', stage: 1, stages: [1, 2, 5] },
   ]
-  const parts = { ...backups, ...rotation, edges: [{ name: 'e1', labels: { region: 'eu' } }] }
+  const parts = {
+    ...backups,
+    ...rotation,
+    isSet: true,
+    edges: [{ name: 'e1', labels: { region: 'eu' } }],
+  }
   const state = { leader: 'n1', members, certificates, index: 7, gateways, rollouts, ...parts }
   const { name, seen } = await speaker(t, (_seen, answer) => answer(200, JSON.stringify(state)))
   for (const [command, [args, says]] of Object.entries(WITH_STAND_IN)) {

@@ -373,6 +373,18 @@ const STAGES: Readonly<Record<string, string>> = {
   'rollouts that are kept': count(constantIn('features/rollouts', 'KEPT')),
 }
 
+const WEBHOOK: Readonly<Record<string, string>> = {
+  'URL of the [webhook](../topics/monitoring.md#webhook), in characters': count(
+    constantIn('features/webhook', 'URL_CHARS_MAX'),
+  ),
+  'a post to the webhook': time(constantIn('features/webhook', 'POST_MS')),
+  'attempts to post one message': count(constantIn('features/webhook', 'ATTEMPTS_MAX')),
+  'text of a message, in bytes': count(constantIn('features/webhook', 'LINES_BYTES_MAX')),
+  'problems of one kind that the webhook follows': count(
+    constantIn('features/webhook', 'TRACKED_MAX'),
+  ),
+}
+
 const keysZoneMiB = numberIn('nginx', "const DEFAULT_EDGE_SIZE = '")
 
 const ZONES: Readonly<Record<string, string>> = {
@@ -397,6 +409,7 @@ t.test('limits.md lists the limits of the source code, each once', async t => {
     ...CERTIFICATES_AND_FILES,
     ...HISTORY,
     ...STAGES,
+    ...WEBHOOK,
     ...ZONES,
     ...EDGES,
   }

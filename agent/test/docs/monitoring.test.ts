@@ -17,6 +17,7 @@ import { RefusedCallers } from '../../src/features/operators/refused-callers.ts'
 import type { Rollouts } from '../../src/features/rollouts/rollouts.ts'
 import type { Rotator } from '../../src/features/rotation/rotator.ts'
 import type { TwoHosts } from '../../src/features/two-hosts/feature.ts'
+import type { Webhook } from '../../src/features/webhook/webhook.ts'
 import { createPeerConnections } from '../../src/main/peer-connections.ts'
 import { withLowDiskGuard } from '../../src/main/storage.ts'
 import type { Clock } from '../../src/os/clock.ts'
@@ -76,6 +77,7 @@ async function scrapeAll(t: Test): Promise<Scrape> {
     traffic,
     secure: openingsOf(config),
     reports: {
+      webhook: { problems: () => [] } as unknown as Webhook,
       operators: new RefusedCallers({
         config,
         ledger: { get: () => null },

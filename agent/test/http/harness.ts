@@ -65,7 +65,7 @@ interface Settings {
   readonly gatewayAccess?: boolean
   readonly hostUsers?: HostUsers
   /** services that the fleet's view reads too */
-  readonly reports?: Pick<Services, 'operators'>
+  readonly reports?: Pick<Services, 'operators' | 'webhook'>
   readonly allowedPages?: AllowedPages
   /** Unix ms */
   readonly wallMs?: () => number
@@ -105,7 +105,7 @@ export async function serve(
   const fleet = new FleetView({
     ...parts,
     ...settings.edges,
-    ...settings.reports,
+    features: { ...settings.reports },
     cluster: '',
     machine: 'kv',
     node,

@@ -262,9 +262,9 @@ export async function deadServers(
   await open('')
   for (const backend of backends.slice(0, 2)) backend.stop()
   const problems = tab.page.getByRole('region', { name: 'Problems' })
-  await until('the page names both problems', async () => {
+  await until('the page names the cause, and the site that it affects', async () => {
     await visit(SHOP)
-    return /no healthy server.*answers errors/s.test((await problems.allInnerTexts()).join())
+    return /no healthy server.*this affects/s.test((await problems.allInnerTexts()).join())
   })
   await tab.sees('0 of 2 healthy', tab.row(SHOP))
   t.match((await namesInTable(tab))[0], SHOP, 'the worst stands first')

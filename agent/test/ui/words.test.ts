@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import fc from 'fast-check'
 import t from 'tap'
-import { ADVICE, SPECIAL_CAUSES } from '../../ui/fleet/advice.ts'
+import { ADVICE, SPECIAL_CAUSES } from '../../src/features/fleet/advice.ts'
 import { classify, indentJson, lineEndOf } from '../../ui/keys/values.ts'
 import { shellWord } from '../../ui/lib/format.ts'
 

@@ -1,17 +1,19 @@
 /** What is wrong, since when, and what to do. */
 import type { JSX } from 'preact'
+import { type Advice, adviceFor, isUrgent, rankOf } from '../../src/features/fleet/advice.ts'
 import { isCutOff } from '../../src/features/fleet/edge-words.ts'
 import type { Fleet, FleetProblem } from '../../src/features/fleet/fleet-types.ts'
+import { affectedText, rootCauses } from '../../src/model/problems.ts'
 import { formatNumber, formatSpan, formatTime, plural } from '../lib/format.ts'
 import { linkTo } from '../lib/location.ts'
 import { Notice } from '../parts/basics.tsx'
-import { ADVICE, type Advice, adviceFor } from './advice.ts'
 
 const SUBJECTS_SHOWN = 5
 
 /** One kind of problem, on one member or several, and perhaps of several sites or pools. */
 interface Finding {
   readonly advice: Advice
+  readonly tone: Advice['tone']
   readonly title: string
   readonly since: number
   readonly remedy: string
@@ -24,17 +26,22 @@ function distinct(texts: readonly (string | null | undefined)[]): string[] {
   return [...new Set(texts.flatMap(text => text || []))]
 }
 
+function textOf(problem: FleetProblem): string {
+  return problem.detail + affectedText(problem)
+}
+
 function findingsOf({ problems }: Fleet): Finding[] {
-  const causes = rootCauses(problems)
+  const causes = rootCauses(problems).sort((one, other) => rankOf(one) - rankOf(other))
   return [...new Set(causes.map(adviceFor))].map(advice => {
     const same = causes.filter(problem => adviceFor(problem) === advice)
     const bySubject = new Map(same.map(problem => [problem.pool ?? problem.site, problem]))
     bySubject.delete(undefined)
     const [own, other] = distinct(same.map(({ remedy }) => remedy))
-    const details = bySubject.size > 0 ? [] : same.map(({ detail }) => detail)
+    const details = bySubject.size > 0 ? [] : same.map(textOf)
     const title = advice.title.replace('…', distinct(same.map(({ node }) => node)).join(', '))
     return {
       advice,
+      tone: same.some(isUrgent) ? 'bad' : 'warn',
       title: bySubject.size > 1 ? `${title}: ${formatNumber(bySubject.size)} of them` : title,
       since: Math.min(...same.map(({ since }) => since)),
       remedy:
@@ -46,26 +53,11 @@ function findingsOf({ problems }: Fleet): Finding[] {
   })
 }
 
-/** The worst first. While nobody leads, it goes without saying that no member knows a leader; likewise that an nginx that is down has no rules. */
-function rootCauses(problems: readonly FleetProblem[]): FleetProblem[] {
-  const isLeaderless = problems.some(({ alert }) => alert === 'RaftNginxNoLeader')
-  const down = problems
-    .filter(({ alert }) => alert === 'RaftNginxNginxDown')
-    .map(({ node }) => node)
-  const order = Object.keys(ADVICE)
-  const rank = ({ alert }: FleetProblem): number =>
-    order.indexOf(alert) + (ADVICE[alert].tone === 'bad' ? 0 : order.length)
-  return problems
-    .filter(({ node, detail }) => !(isLeaderless && node !== null && detail === 'no leader known'))
-    .filter(({ alert, node }) => !(alert.startsWith('RaftNginxRules') && down.includes(node)))
-    .sort((one, other) => rank(one) - rank(other))
-}
-
 /** For the bar, where it moves nothing when it appears. */
 export function ProblemsLink({ fleet }: { readonly fleet: Fleet }): JSX.Element | null {
   const findings = findingsOf(fleet)
   if (findings.length === 0) return null
-  const tone = findings.some(({ advice }) => advice.tone === 'bad') ? 'bad' : 'warn'
+  const tone = findings.some(finding => finding.tone === 'bad') ? 'bad' : 'warn'
   return (
     <a
       class={`tag ${tone}`}
@@ -98,7 +90,7 @@ export function Problems({ fleet, isBrief }: ProblemsProps): JSX.Element | null 
         {findings.map(finding => (
           <Notice
             key={finding.advice.remedy}
-            tone={finding.advice.tone}
+            tone={finding.tone}
             title={finding.title}
             aside={sinceOf(finding)}
           >
@@ -111,7 +103,7 @@ export function Problems({ fleet, isBrief }: ProblemsProps): JSX.Element | null 
   return (
     <section class="briefs" aria-label="Problems">
       {findings.map(finding => (
-        <details key={finding.advice.remedy} class={`notice ${finding.advice.tone}`}>
+        <details key={finding.advice.remedy} class={`notice ${finding.tone}`}>
           <summary>
             <strong>{finding.title}</strong>{' '}
             <span class="muted">
@@ -134,12 +126,13 @@ function Help({ advice: { manual }, remedy, details, subjects }: Finding): JSX.E
   const more = subjects.length - SUBJECTS_SHOWN
   return (
     <>
-      {subjects.slice(0, SUBJECTS_SHOWN).map(({ pool, site = '', detail }) => (
-        <p key={pool ?? site}>
+      {subjects.slice(0, SUBJECTS_SHOWN).map(({ id, pool, site = '', detail, sites = [] }) => (
+        <p key={id}>
           <a href={pool ? linkTo('pools', { search: pool }) : linkTo('sites', { site })}>
             {pool ?? site}
           </a>
           : {detail}
+          {affectedText({ sites })}
         </p>
       ))}
       {more > 0 && <p>and {formatNumber(more)} more</p>}

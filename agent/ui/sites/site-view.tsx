@@ -5,6 +5,7 @@ import { withQuery } from '../../src/client/encoding.ts'
 import { namesText } from '../../src/model/gateways/progress-text.ts'
 import type { PoolList, PoolStatus } from '../../src/model/pools/api-types.ts'
 import type { SiteInfo } from '../../src/model/sites/api-types.ts'
+import { isCertificateProblem, siteProblems } from '../../src/model/sites/problems.ts'
 import type { TrafficDetail, TrafficRow } from '../../src/model/traffic/api-types.ts'
 import type { Subject } from '../history/marks.tsx'
 import { getJson, statusOf } from '../lib/api.ts'
@@ -64,10 +65,7 @@ export function SiteView({ name }: { readonly name: string }): JSX.Element {
         {site?.mayChange && <SiteActions site={site} />}
       </Heading>
       <Progress of={polled} />
-      <Causes
-        condition={condition}
-        causes={[...(site?.problems ?? []), ...byTraffic(row).map(({ cause }) => cause ?? '')]}
-      />
+      <Causes condition={condition} causes={siteProblems(site, row)} />
       {site && <Parts site={site} />}
       {traffic && <Missing {...traffic} />}
       <Card title="Traffic" tools={ranges}>
@@ -120,7 +118,7 @@ function Causes({
   readonly condition: Condition
   readonly causes: readonly string[]
 }): JSX.Element | null {
-  const [first, ...others] = new Set(causes.filter(Boolean))
+  const [first, ...others] = causes
   if (first === undefined) return null
   return (
     <Notice tone={condition.tone === 'bad' ? 'bad' : 'warn'} title={capitalize(first)}>
@@ -148,12 +146,8 @@ function Parts({ site }: { readonly site: SiteInfo }): JSX.Element {
         <small>Certificate</small>
         <div class="row">
           <Health of={certificateCondition(certificate)} />
-          {certificate.state !== 'off' && (
-            <small>
-              {certificate.state === 'valid' && !certificate.error
-                ? certificate.issuer
-                : certificate.summary}
-            </small>
+          {certificate.state !== 'off' && !isCertificateProblem(certificate) && (
+            <small>{certificate.issuer}</small>
           )}
           {certificate.source === 'internal' && <RootDownload />}
         </div>
@@ -236,11 +230,12 @@ function Gateways({
   const conditionOf = (node: string): Condition => {
     const lack = lacking.find(each => each.node === node)
     const own: Condition = lack
-      ? { tone: lack.state === 'waiting' ? 'warn' : 'bad', text: lack.state, cause: lack.detail }
+      ? { tone: lack.state === 'waiting' ? 'warn' : 'bad', text: lack.state }
       : site?.state === 'off'
         ? { tone: 'idle', text: 'off' }
         : { tone: 'good', text: 'serving' }
-    return worstOf(own, ...byTraffic(rowOf(node)))
+    // The site's problems, above, say why a gateway lacks it.
+    return lack ? own : worstOf(own, ...byTraffic(rowOf(node)))
   }
   const total = rows.reduce((sum, { requests }) => sum + requests, 0)
   const columns: Column<string>[] = [

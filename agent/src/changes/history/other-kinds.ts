@@ -75,5 +75,6 @@ const ADVICE: Readonly<Record<string, (id: string) => Advice>> = {
   'key-versions': () => forAll('"raft-nginx kv versions" turns versions on and off'),
   'rollout-default': () => forAll('"raft-nginx rollout default" sets it'),
   'strict-mode': () => forAll('"raft-nginx strict set" switches it'),
+  webhook: () => forAll('the history does not have its URL. Use "raft-nginx webhook"'),
   keys: id => forAll(`"raft-nginx kv rollback ${id} --to …" rolls keys back`),
 }

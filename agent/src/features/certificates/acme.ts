@@ -14,7 +14,7 @@ import HttpClient, { type Response } from 'acme-client/src/http.js'
 import { z } from 'zod'
 import { messageOf } from '../../lib/error-message.ts'
 import { codeOf } from '../../os/files.ts'
-import { trustedRoots } from '../../os/trusted-roots.ts'
+import { isUnknownCa, trustedRoots } from '../../os/trusted-roots.ts'
 import { AcmeProblem, nullIfFinal } from './acme-problem.ts'
 import type { CaAddress } from './store.ts'
 
@@ -142,9 +142,7 @@ export class Acme extends HttpClient {
     const options = { data, ...limits, signal, httpsAgent: this.#agent }
     const response = await super.request(url, method, options).catch(error => {
       const reason = signal.aborted ? 'no response in time' : messageOf(error) || codeOf(error)
-      const advice = /certificate/.test(reason ?? '')
-        ? '. Give its root certificate with --directory-ca'
-        : ''
+      const advice = isUnknownCa(error) ? '. Give its root certificate with --directory-ca' : ''
       throw new Error(`cannot reach ${url}: ${reason}${advice}`)
     })
     this.#nonce = response.headers['replay-nonce'] ?? this.#nonce

@@ -15,6 +15,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ChangeFeed } from '../../machine/kv/change-feed.ts'
+import type { FeatureProblem } from '../../model/problems.ts'
 import type { Cancel } from '../../os/clock.ts'
 import { oneAtATime } from '../../os/one-at-a-time.ts'
 import { type JobLease, startClusterJob } from '../../platform/cluster-job.ts'
@@ -42,6 +43,7 @@ import { LocalGateway, type LocalOptions, type LocalStore } from './local-gatewa
 import { GATEWAY_PATH, type GatewayReport, gatewayReport, type MemberReport } from './messages.ts'
 import { type KeyTrust, NameLists } from './name-lists.ts'
 import type { Orderer } from './order-context.ts'
+import { certificateProblems } from './problems.ts'
 import { OWN_WORK, recordingWrite } from './recording.ts'
 import { errorOf, nextOrderAt } from './schedule.ts'
 import { accountOf, type Certificate, CertificateStore, type State, type Write } from './store.ts'
@@ -112,6 +114,12 @@ export class Certificates {
         waitApplied: (index, timeoutMs) => node.waitApplied(asLogIndex(index), timeoutMs),
       }),
     })
+  }
+
+  /** The members report them for the edges. */
+  problems(): FeatureProblem[] {
+    if (this.options.edgeKey) return []
+    return certificateProblems(this.store.state.certificates.values(), Date.now())
   }
 
   start(): void {

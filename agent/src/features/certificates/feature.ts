@@ -1,8 +1,10 @@
 /** The certificates of sites. `certificates.ts` has the overview. */
 
 import type { RuleBook } from '../../changes/rule-book.ts'
+import { cameThroughGateway } from '../../http/access.ts'
 import type { Tokens } from '../../http/permissions.ts'
 import { refuse } from '../../http/reply.ts'
+import { isLimited } from '../../http/visible-report.ts'
 import type { Metrics } from '../../platform/metrics.ts'
 import { isClosed } from '../../platform/openings.ts'
 import { type Feature, untilStopping } from '../feature.ts'
@@ -10,6 +12,7 @@ import { Certificates } from './certificates.ts'
 import { placementIn } from './edges/placement.ts'
 import { KeySharer } from './edges/sharer.ts'
 import { CertificateFiller } from './filler.ts'
+import { ownCertificates } from './problems.ts'
 import { CERTIFICATE_ROUTES, type CertificateService } from './routes.ts'
 import { SiteFollower } from './sites/site-certificates.ts'
 import { storedSites } from './sites/stored-sites.ts'
@@ -64,6 +67,13 @@ export const CERTIFICATES: Feature<CertificateService, Needs> = {
     return { certificates, sites, configPrefix: structure.enabled ? structure.prefix : null }
   },
   off: refuse(501, 'NO_KEYS', 'certificates need the key-value state machine'),
+  status: {
+    field: 'certificates',
+    schema: ownCertificates,
+    of: ({ certificates }, { incoming, caller }) => ({
+      problems: cameThroughGateway(incoming) || isLimited(caller) ? [] : certificates.problems(),
+    }),
+  },
   metrics: ({ certificates }, into) => addMetrics(into, certificates),
 }
 

@@ -1,6 +1,15 @@
 /** The conditions of `agent/docs/alerts.yml` that a member can tell by itself. A test compares the limits. */
+
+import type { Reason } from '../../model/gateways/reasons.ts'
 import type { GatewayReport } from '../../model/gateways/report.ts'
-import { hasProblem, obstacleOf } from '../../model/gateways/state.ts'
+import { alertOf, obstacleOf } from '../../model/gateways/state.ts'
+import {
+  type FeatureProblem,
+  featureAlert,
+  PROBLEM_SOURCES,
+  type ProblemSource,
+} from '../../model/problems.ts'
+import type { NodeStatus } from '../../node/node-api.ts'
 import type { AlertName } from './fleet-types.ts'
 import type { Condition } from './report.ts'
 
@@ -26,31 +35,60 @@ export interface Facts {
   readonly leaderChanges?: number
   readonly persistP99?: number
   readonly certificateDays?: number
-  readonly openings?: readonly { readonly name: string; readonly risk: string }[]
-  readonly refusedCallers?: readonly { readonly risk: string; readonly remedy: string }[]
-  readonly rollouts?: readonly { readonly name: string; readonly risk: string }[]
-  readonly backups?: readonly { readonly risk: string }[]
-  readonly takeover?: readonly { readonly risk: string; readonly remedy: string }[]
-  readonly secrets?: readonly { readonly risk: string }[]
+  readonly notReadyReason?: Reason
+  readonly features?: Partial<Record<ProblemSource, readonly FeatureProblem[]>>
 }
 
 /** @param before a condition that held then keeps its `since` */
 export function conditionsOf(facts: Facts, before: readonly Condition[], now: number): Condition[] {
-  return detailsOf(facts).flatMap(([alert, holds, detail]) => {
-    const since = before.find(condition => condition.alert === alert)?.since ?? now
-    return holds ? [{ alert, since, detail }] : []
+  return detailsOf(facts).flatMap(([alert, holds, detail, rest]) => {
+    const earlier = before.find(each => each.alert === alert && each.subject === rest?.subject)
+    return holds ? [{ alert, since: earlier?.since ?? now, detail, ...rest }] : []
   })
 }
 
-type Detail = readonly [alert: AlertName, holds: boolean, detail: string]
+/** Follows the order in which `node-status.ts` chooses the text of `notReady`. */
+export function notReadyReason({
+  leader,
+  needsSnapshot,
+  edge,
+  links,
+  members,
+}: NodeStatus): Reason {
+  if (leader !== null || needsSnapshot || edge) return 'agent-behind'
+  const refusal = refusalReason(links.find(({ refused }) => refused))
+  return refusal ?? (members.length === 0 ? 'not-added' : 'leader-unknown')
+}
+
+/** Null unless the peer refuses the connection. */
+export function refusalReason(link: NodeStatus['links'][number] | undefined): Reason | null {
+  if (!link?.refused) return null
+  return link.stranger ? 'data-directory-replaced' : 'peer-refused'
+}
+
+type Detail = readonly [
+  alert: AlertName,
+  holds: boolean,
+  detail: string,
+  rest?: Pick<Condition, 'subject' | 'reason' | 'remedy'> | undefined,
+]
 
 function detailsOfRules(rules: GatewayReport): readonly Detail[] {
-  const isBehind = rules.state === 'behind'
+  const alert = alertOf(rules)
+  if (alert === null) return []
   const indexes = `index ${rules.inForce ?? 'none'} is active, but ${rules.latest} is the newest`
-  return [
-    ['RaftNginxRulesNotInForce', isBehind, obstacleOf(rules) || indexes],
-    ['RaftNginxRulesNotCompiled', !isBehind && hasProblem(rules), rules.problem],
-  ]
+  const detail = rules.state === 'behind' ? obstacleOf(rules) || indexes : rules.problem
+  return [[alert, true, detail]]
+}
+
+/** `detail` keeps the form of version 1.2, so that the reports of a mixed cluster can be joined. */
+function detailOfFeature(source: ProblemSource, problem: FeatureProblem): Detail {
+  const { name, subject = name, risk, remedy } = problem
+  const alert = featureAlert(source, name)
+  if (source === 'openings') return [alert, true, `${name}: ${risk}`, { subject }]
+  if (source === 'takeover' || source === 'operators')
+    return [alert, true, `${risk}. ${remedy}`, { subject }]
+  return [alert, true, risk, { subject, remedy }]
 }
 
 function detailsOfEdge({ edgeProblem }: Facts): readonly Detail[] {
@@ -73,7 +111,12 @@ function detailsOf(facts: Facts): readonly Detail[] {
     ['RaftNginxQuarantined', quarantine !== null, quarantine ?? ''],
     ['RaftNginxDataUndecided', check?.verdict === 'undecided', 'no majority has the same data'],
     ['RaftNginxDiskNearlyFull', isDiskShort, 'its disk is nearly full'],
-    ['RaftNginxNotReady', notReady !== '' && quarantine === null && !facts.edgeProblem, notReady],
+    [
+      'RaftNginxNotReady',
+      notReady !== '' && quarantine === null && !facts.edgeProblem,
+      notReady,
+      facts.notReadyReason && { reason: facts.notReadyReason },
+    ],
     [
       'RaftNginxLeaderChanges',
       leaderChanges > ALERT_LIMITS.leaderChanges,
@@ -96,23 +139,8 @@ function detailsOf(facts: Facts): readonly Detail[] {
     ],
     ...detailsOfEdge(facts),
     ...(facts.rules ? detailsOfRules(facts.rules) : []),
-    ...(facts.openings ?? []).map(
-      ({ name, risk }): Detail => ['RaftNginxOpening', true, `${name}: ${risk}`],
+    ...PROBLEM_SOURCES.flatMap(source =>
+      (facts.features?.[source] ?? []).map(problem => detailOfFeature(source, problem)),
     ),
-    ...(facts.refusedCallers ?? []).map(
-      ({ risk, remedy }): Detail => ['RaftNginxCallerRefused', true, `${risk}. ${remedy}`],
-    ),
-    ...(facts.rollouts ?? []).map(
-      ({ name, risk }): Detail => [
-        name === 'waiting' ? 'RaftNginxRolloutWaits' : 'RaftNginxRolloutWithdrawn',
-        true,
-        risk,
-      ],
-    ),
-    ...(facts.backups ?? []).map(({ risk }): Detail => ['RaftNginxBackups', true, risk]),
-    ...(facts.takeover ?? []).map(
-      ({ risk, remedy }): Detail => ['RaftNginxTakeover', true, `${risk}. ${remedy}`],
-    ),
-    ...(facts.secrets ?? []).map(({ risk }): Detail => ['RaftNginxSecrets', true, risk]),
   ]
 }

@@ -26,7 +26,7 @@ import { type MergedEdges, type Query, silentNames } from '../../platform/gather
 import type { Tree, TreePosition } from '../../platform/gather/tree.ts'
 import { type EdgeDetail, type EdgeFleet, finding } from './edge-types.ts'
 import { TROUBLE_NAMES } from './edge-words.ts'
-import type { FleetProblem } from './fleet-types.ts'
+import type { NodeProblem } from './fleet-types.ts'
 import {
   DETAIL_CHARS_MAX,
   type EdgeState,
@@ -93,7 +93,7 @@ export class EdgesView {
   readonly #askOne: Query<string, OwnState | null>
   /** when each edge last answered, Unix ms */
   #seenAt = new Map<string, number>()
-  #problems: readonly (FleetProblem & { readonly trouble: string })[] = []
+  #problems: readonly NodeProblem[] = []
 
   constructor(options: EdgesViewOptions) {
     const { gather, own } = options
@@ -119,10 +119,10 @@ export class EdgesView {
   }
 
   /** As of the last result. */
-  problems(): FleetProblem[] {
+  problems(): NodeProblem[] {
     if (this.total === 0) return []
     const serving = this.fleet.last?.value.serving ?? []
-    return [...this.#problems.map(({ trouble: _, ...problem }) => problem), ...serving]
+    return [...this.#problems, ...serving]
   }
 
   /** Null if there is no such edge. */
@@ -190,10 +190,11 @@ export class EdgesView {
     const isSilent = new Set(silent)
     this.#seenAt = new Map([...this.#seenAt].filter(([name]) => isSilent.has(name)))
     for (const name of answered) this.#seenAt.set(name, now)
-    this.#problems = edgeProblemsIn(fleet).map(problem => ({
+    this.#problems = edgeProblemsIn(fleet).map(({ trouble, ...problem }) => ({
       ...problem,
       node: null,
-      since: this.#problems.find(({ trouble }) => trouble === problem.trouble)?.since ?? now,
+      subject: trouble,
+      since: this.#problems.find(({ subject }) => subject === trouble)?.since ?? now,
     }))
   }
 }

@@ -8,6 +8,10 @@ import { treeStatus } from './edge-types.ts'
 import { type FleetOptions, FleetView } from './fleet-view.ts'
 import { FLEET_ROUTES } from './routes.ts'
 
+export { adviceFor, isUrgent, rankOf } from './advice.ts'
+export type { AlertName, Fleet, FleetProblem } from './fleet-types.ts'
+export type { FleetView }
+
 export const FLEET = {
   routes: FLEET_ROUTES,
   start(agent, parts): FleetView {
@@ -18,7 +22,7 @@ export const FLEET = {
       machine: machine.kind === 'keys' ? 'kv' : machine.name,
     }
     const fleet = new FleetView({ ...names, ...parts, node, version, gather, tree })
-    fleet.recorder.start({ hourFile: hourFileOf(config) })
+    fleet.recorder.start({ hourFile: fileBesideSocket(config, 'hour') })
     return fleet
   },
   close: ({ recorder }) => recorder.stop(),
@@ -35,28 +39,17 @@ export const FLEET = {
   },
 } satisfies Feature<
   FleetView,
-  Pick<
-    FleetOptions,
-    | 'edgeCache'
-    | 'configSync'
-    | 'rules'
-    | 'groups'
-    | 'openings'
-    | 'operators'
-    | 'secrets'
-    | 'visitors'
-    | 'rollouts'
-    | 'backups'
-    | 'takeover'
-  >
+  Pick<FleetOptions, 'edgeCache' | 'configSync' | 'rules' | 'groups' | 'features' | 'visitors'>
 >
 
 /**
- * Where the figures of the last hour outlive a restart: beside the socket, which on an installed host is in memory. Never among
- * the data, where an unknown file would keep a new node from starting.
+ * A file for what should outlive a restart of the agent: beside the socket, which on an installed host is in memory. Never among
+ * the data, where an unknown file would keep a new node from starting. Null: there is no such place.
  */
-function hourFileOf({ server: { socket }, raftDir, inMemory }: Config): string | null {
-  return socket === null || inMemory || socket.startsWith(`${raftDir}/`) ? null : `${socket}.hour`
+export function fileBesideSocket(config: Config, extension: string): string | null {
+  const { server, raftDir, inMemory } = config
+  const isUsable = server.socket !== null && !inMemory && !server.socket.startsWith(`${raftDir}/`)
+  return isUsable ? `${server.socket}.${extension}` : null
 }
 
 function registerRequests(into: Metrics, label: string, tallies: ReadonlyMap<string, Tally>): void {

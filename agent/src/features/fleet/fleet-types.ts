@@ -4,6 +4,7 @@
  */
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
+import { reasonCode } from '../../model/gateways/condition-schema.ts'
 import { gatewayReport } from '../../model/gateways/report.ts'
 
 /** The alerts of `agent/docs/alerts.yml`. */
@@ -25,6 +26,7 @@ export type AlertName =
   | 'RaftNginxCallerRefused'
   | 'RaftNginxSecrets'
   | 'RaftNginxBackups'
+  | 'RaftNginxWebhook'
   | 'RaftNginxNginxDown'
   | 'RaftNginxPoolDown'
   | 'RaftNginxSiteErrors'
@@ -34,6 +36,8 @@ export type AlertName =
   | 'RaftNginxEdgesOff'
   | 'RaftNginxEdgesInTrouble'
   | 'RaftNginxEdgeNotFollowing'
+  | 'RaftNginxSiteCertificateExpires'
+  | 'RaftNginxSiteCertificateFails'
 
 const part = z.object({ state: z.string(), index: z.number().nullable() }).nullable().default(null)
 
@@ -85,6 +89,9 @@ export const condition = z.object({
   remedy: z.string().optional().describe('What to do about it.'),
   site: z.string().optional().describe('The site that it concerns.'),
   pool: z.string().optional().describe('The pool that it concerns.'),
+  subject: z.string().optional().describe('What else it concerns, such as a certificate.'),
+  reason: reasonCode.optional(),
+  causedBy: z.string().optional().describe('The id of the problem that explains this one.'),
 })
 
 export const mark = z.union([
@@ -114,6 +121,8 @@ const member = z.object({
   status: memberState.nullable().describe('Null: its agent does not respond.'),
 })
 const problem = condition.extend({
+  id: z.string().describe('Stays the same while the problem lasts.'),
+  sites: z.array(z.string()).optional().describe('Those of the problems that this one causes.'),
   node: z.string().nullable().describe('Null: the whole cluster.'),
 })
 
@@ -180,6 +189,8 @@ export type FleetMember = Json<typeof member>
 export type MemberState = Json<typeof memberState>
 export type Disk = Json<typeof disk>
 export type FleetProblem = Json<typeof problem>
+/** As one gateway reports it. */
+export type NodeProblem = Omit<FleetProblem, 'id' | 'sites'>
 export type FleetHistory = Json<typeof fleetHistory>
 export type Curves = Json<typeof curves>
 export type NamedCurves = Json<typeof namedCurves>

@@ -7,21 +7,22 @@
  *                                                        │ ask-member.ts
  *                     FleetView, history.ts ─► GET /v1/fleet, /history, /events      on the member that is asked
  *
- * `edges-view.ts` does the same for the edges. Members are asked only while somebody looks, and all viewers share the responses. Nothing goes through the Raft log, so the view
+ * `edges-view.ts` does the same for the edges. Members are asked only while somebody looks, as a webhook's leader does, and all viewers share the responses. Nothing goes through the Raft log, so the view
  * works without a leader. The steps of a member that has died stay here.
  *
  * What must never happen: memory that grows with the names that clients invent, or a silent member that holds up the others.
  */
 import { messageOf } from '../../lib/error-message.ts'
-import { joinProblems } from '../../model/traffic/problems.ts'
+import { listProblems } from '../../model/problems.ts'
 import type { EdgeStatus, MemberStatus } from '../../node/node-api.ts'
 import { finishInTurns } from '../../os/turns.ts'
 import type { Gather } from '../../platform/gather/gather.ts'
 import { NO_TREE } from '../../platform/gather/tree.ts'
 import { type MemberAnswer, reportRequest } from './ask-member.ts'
+import { refusalReason } from './conditions.ts'
 import { isCutOff } from './edge-words.ts'
 import { EdgesView, type EdgesViewOptions } from './edges-view.ts'
-import type { AlertName, Fleet, FleetHistory, FleetMember, FleetProblem } from './fleet-types.ts'
+import type { Fleet, FleetHistory, FleetMember, NodeProblem } from './fleet-types.ts'
 import { historyOf, marksOf } from './history.ts'
 import { Recorder, type RecorderOptions } from './recorder.ts'
 import { type Condition, HOUR_MS, ofLastHour, STEP_MS } from './report.ts'
@@ -56,22 +57,6 @@ const EDGES_REUSE_MS = 5_000
 const SETTLE_MS = 1_000
 /** A smaller difference between two clocks cannot be told from the time that a response takes. */
 const SKEW_MS_MIN = 2_000
-/** Every member reports these; they are listed once. */
-const OF_CLUSTER: ReadonlySet<AlertName> = new Set([
-  'RaftNginxDataUndecided',
-  'RaftNginxLeaderChanges',
-  'RaftNginxOpening',
-  'RaftNginxRolloutWithdrawn',
-  'RaftNginxRolloutWaits',
-  'RaftNginxSecrets',
-  'RaftNginxBackups',
-])
-
-/** Each opening, each thing about secrets or backups, each site and each pool is a problem of its own. */
-function subjectOf({ alert, detail, site, pool }: FleetProblem): string {
-  if (['RaftNginxOpening', 'RaftNginxSecrets', 'RaftNginxBackups'].includes(alert)) return detail
-  return `${alert} ${site} ${pool}`
-}
 
 const WITHOUT_EDGES = { tree: NO_TREE, roster: { size: 0, get: () => null } }
 
@@ -106,7 +91,7 @@ export class FleetView {
   }
 
   /** Asks all members, and the edges. Resolves when each has answered or failed. */
-  async refresh(token: string | null): Promise<void> {
+  async refresh(token: string | null, edgesReuseMs = EDGES_REUSE_MS): Promise<void> {
     const now = performance.now()
     for (const [id, { askedAt }] of this.#known) if (now - askedAt > HOUR_MS) this.#known.delete(id)
     const answers = this.#options.node.status().members.map(member => {
@@ -125,7 +110,7 @@ export class FleetView {
       }
       return known.asking
     })
-    const edges = this.edges.total > 0 && this.edges.fleet.get(EDGES_REUSE_MS)
+    const edges = this.edges.total > 0 && this.edges.fleet.get(edgesReuseMs)
     const own = this.edgeStatus && this.recorder.report(Infinity)
     await Promise.all([...answers, edges])
     this.#ownConditions = (await own)?.conditions ?? []
@@ -198,21 +183,12 @@ export class FleetView {
       leader,
       ...lines,
       ...(edges > 0 && { edges }),
-      problems,
+      problems: listProblems(problems),
     }
   }
 
-  #problems(members: readonly MemberStatus[]): FleetProblem[] {
-    const ofEdges = this.edges.problems()
-    const reported = [
-      ...members.flatMap(member => this.#problemsOf(member.id)),
-      ...ofEdges.filter(({ node }) => node !== null),
-    ]
-    const distinct = joinProblems(reported).filter(
-      (one, at, all) =>
-        one.node !== null || at === all.findIndex(other => subjectOf(other) === subjectOf(one)),
-    )
-    return [...distinct, ...ofEdges.filter(({ node }) => node === null)]
+  #problems(members: readonly MemberStatus[]): NodeProblem[] {
+    return [...members.flatMap(member => this.#problemsOf(member.id)), ...this.edges.problems()]
   }
 
   /** `FleetHistory`. The same string until there is a new step or mark. */
@@ -279,13 +255,17 @@ export class FleetView {
     }
   }
 
-  #problemsOf(id: string): readonly FleetProblem[] {
+  #problemsOf(id: string): readonly NodeProblem[] {
     const { failure = null, last = null } = this.#known.get(id) ?? {}
-    if (failure !== null) return [{ alert: 'RaftNginxAgentDown', node: id, ...failure }]
+    if (failure !== null) {
+      const link = this.#options.node.status().links.find(({ peer }) => peer === id)
+      const reason = refusalReason(link) ?? 'agent-down'
+      return [{ alert: 'RaftNginxAgentDown', node: id, ...failure, reason }]
+    }
     if (last === null) return []
     return last.conditions.map(condition => ({
       ...condition,
-      node: OF_CLUSTER.has(condition.alert) ? null : id,
+      node: id,
       since: condition.since + last.offsetMs,
     }))
   }

@@ -1,10 +1,11 @@
 import { register } from 'prom-client'
 import { quantileOf } from '../../lib/histogram.ts'
+import { type FeatureProblem, PROBLEM_SOURCES, type ProblemSource } from '../../model/problems.ts'
 import type { Serving } from '../../model/traffic/problems.ts'
 import type { NodeApi, NodeStatus } from '../../node/node-api.ts'
 import { onBeat } from '../../os/beat.ts'
 import { ClientRequests, OTHER } from './client-requests.ts'
-import { ALERT_LIMITS, conditionsOf, type Facts } from './conditions.ts'
+import { ALERT_LIMITS, conditionsOf, notReadyReason } from './conditions.ts'
 import type { Disk, MemberState } from './fleet-types.ts'
 import { sharedState } from './fleet-types.ts'
 import { OwnHour } from './own-hour.ts'
@@ -16,13 +17,13 @@ export interface RecorderOptions {
   readonly edgeCache: PartOfAgent | null
   readonly configSync: PartOfAgent | null
   readonly rules?: { report(): NonNullable<MemberState['rules']> } | null
-  readonly openings?: { problems(): NonNullable<Facts['openings']> }
-  readonly operators?: { problems(): NonNullable<Facts['refusedCallers']> }
-  readonly backups?: { problems(): NonNullable<Facts['backups']> } | null
-  readonly takeover?: { problems(): NonNullable<Facts['takeover']> } | null
-  readonly secrets?: { problems(): NonNullable<Facts['secrets']> } | null
-  readonly rollouts?: { problems(): NonNullable<Facts['rollouts']> } | null
+  /** null: the feature is off */
+  readonly features?: Partial<Record<ProblemSource, Reporter | null>>
   readonly visitors?: { serving(): Serving } | null
+}
+
+interface Reporter {
+  problems(): readonly FeatureProblem[]
 }
 
 interface PartOfAgent {
@@ -55,6 +56,7 @@ export class Recorder {
   /** the members to which this one has no Raft connection */
   unlinkedSince: ReadonlyMap<string, number> = new Map()
   readonly #options: RecorderOptions
+  readonly #features: NonNullable<RecorderOptions['features']>
   #hour = new OwnHour(null)
   #stopObserving = (): void => {}
   #stepBeganAt = Date.now()
@@ -65,6 +67,12 @@ export class Recorder {
 
   constructor(options: RecorderOptions) {
     this.#options = options
+    this.#features = { ...options.features }
+  }
+
+  /** For a feature that starts after this one. */
+  addSource(source: ProblemSource, reporter: Reporter): void {
+    this.#features[source] = reporter
   }
 
   start({ hourFile = null }: Partial<Surroundings>): void {
@@ -137,12 +145,10 @@ export class Recorder {
       ...this.#trends(),
       structure: this.#options.configSync?.status() ?? null,
       rules: this.#options.rules?.report() ?? null,
-      openings: this.#options.openings?.problems() ?? [],
-      refusedCallers: this.#options.operators?.problems() ?? [],
-      backups: this.#options.backups?.problems() ?? [],
-      takeover: this.#options.takeover?.problems() ?? [],
-      secrets: this.#options.secrets?.problems() ?? [],
-      rollouts: this.#options.rollouts?.problems() ?? [],
+      features: Object.fromEntries(
+        PROBLEM_SOURCES.map(source => [source, this.#features[source]?.problems() ?? []]),
+      ),
+      notReadyReason: notReadyReason(status),
       // On an edge it is a getter, which the spread leaves out.
       notReady: status.notReady,
       edgeProblem: status.edge?.problem?.message,

@@ -8,7 +8,12 @@ export const PROBLEM_NAMES = ['withdrawn', 'waiting'] as const
 /** A withdrawal is a problem for so long, unless a later rollout completes. */
 const WITHDRAWN_MS = 3_600_000
 
-const problem = z.object({ name: z.enum(PROBLEM_NAMES), risk: z.string(), remedy: z.string() })
+const problem = z.object({
+  name: z.enum(PROBLEM_NAMES),
+  subject: z.string().optional().describe('The number of the rollout. Missing before 1.3.'),
+  risk: z.string(),
+  remedy: z.string(),
+})
 /** The field `rollouts` of `/status`. */
 export const ownRollouts = z.object({ problems: z.array(problem) })
 
@@ -25,11 +30,16 @@ export function problemsOf(all: readonly Rollout[], nowMs: number): RolloutProbl
     const risk = `rollout ${waiting.id} (${waiting.summary}) waits: ${waiting.reason}`
     const remedy =
       'Try the change, then run "raft-nginx rollout promote" or "raft-nginx rollout abort"'
-    problems.push({ name: 'waiting', risk, remedy })
+    problems.push({ name: 'waiting', subject: String(waiting.id), risk, remedy })
   }
   if (last?.state === 'withdrawn' && nowMs < (last.endedAt ?? 0) + WITHDRAWN_MS) {
     const remedy = 'The change is not active. Correct it, and submit it again'
-    problems.push({ name: 'withdrawn', risk: `the leader ${withdrawalText(last)}`, remedy })
+    problems.push({
+      name: 'withdrawn',
+      subject: String(last.id),
+      risk: `the leader ${withdrawalText(last)}`,
+      remedy,
+    })
   }
   return problems
 }

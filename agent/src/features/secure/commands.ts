@@ -57,7 +57,7 @@ export function addSecureCommands(program: Command): void {
 }
 
 /** What is open on any of these members, each once. */
-export function problemsOf(
+function problemsOf(
   members: readonly (Partial<OwnOpenings> | null | undefined)[],
 ): OpeningProblem[] {
   const all = members.flatMap(member => member?.problems ?? [])

@@ -77,7 +77,7 @@ async function showSite(
   const lines = [
     `site ${name}: ${state}`,
     ...settingLines(spec).map(line => `  ${line}`),
-    ...partLines(site),
+    ...partLines(site, { isBeforeProblems: true }),
     ...problems.map(problem => `problem: ${problem}`),
     ...(mayChange ? [`as a command: ${commandLine(name, spec)}`] : []),
   ]

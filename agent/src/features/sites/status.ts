@@ -3,6 +3,7 @@ import type { Obstacle } from '../../model/gateways/progress.ts'
 import { namesText } from '../../model/gateways/progress-text.ts'
 import type { SiteStatus } from '../../model/sites/api-types.ts'
 import { causeLines, EDGES_LISTED, siteVerdict } from '../../model/sites/gateways.ts'
+import { isCertificateProblem } from '../../model/sites/problems.ts'
 import type { Site } from '../../model/sites/site.ts'
 import type { Reports } from '../compiler/feature.ts'
 
@@ -39,11 +40,13 @@ export function stateOf(
   errors: readonly string[] = [],
 ): Pick<SiteStatus, 'state' | 'problems'> {
   if (site.off) return { state: 'off', problems: [] }
+  // A pool without a healthy backend is the cause of the errors, and is named below.
+  const unexplained = parts.pools.some(isDown) ? [] : errors
   const findings = [
     ...ofGateways(parts.gateways),
     ...ofCertificate(parts),
     ...ofPools(parts.pools),
-    ...errors.map((problem): Finding => ['degraded', problem]),
+    ...unexplained.map((problem): Finding => ['degraded', problem]),
   ]
   const worst = WORST_FIRST.find(state => findings.some(([own]) => own === state))
   const isClosed = site.maintenance?.on && siteVerdict(parts.gateways).result === 'active'
@@ -64,12 +67,17 @@ function ofGateways(gateways: Parts['gateways']): Finding[] {
   return causeLines(failures).map(line => [state, line])
 }
 
-function ofCertificate({ certificate: { state, error, summary } }: Parts): Finding[] {
-  if (state === 'off' || (state === 'valid' && error === null)) return []
+function ofCertificate({ certificate }: Parts): Finding[] {
+  if (!isCertificateProblem(certificate)) return []
+  const { state, summary } = certificate
   const isUnderWay = state === 'waiting' || state === 'ordering'
   return [
     [state === 'failed' ? 'down' : isUnderWay ? 'pending' : 'degraded', `certificate: ${summary}`],
   ]
+}
+
+function isDown({ servers }: Pick<Parts['pools'][number], 'servers'>): boolean {
+  return servers.every(({ state, healthy }) => state !== 'up' || healthy === false)
 }
 
 function ofPools(pools: Parts['pools']): Finding[] {
@@ -77,7 +85,7 @@ function ofPools(pools: Parts['pools']): Finding[] {
     const up = servers.filter(({ state }) => state === 'up')
     const dead = up.filter(({ healthy }) => healthy === false)
     const causes = dead.map(({ address, detail }) => `${address} (${detail})`).join(', ')
-    if (dead.length < up.length)
+    if (!isDown({ servers }))
       return dead.length === 0 ? [] : [['degraded', `pool ${name}: ${causes}`]]
     const problem =
       up.length === 0

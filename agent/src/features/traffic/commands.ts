@@ -1,4 +1,4 @@
-/** `top`, and the problems of sites in `status` */
+/** `top` */
 import { setTimeout as pause } from 'node:timers/promises'
 import { Option } from 'commander'
 import { parseBody } from '../../cli/client.ts'
@@ -15,7 +15,6 @@ import {
   type TrafficDetail,
   type TrafficOverview,
 } from '../../model/traffic/api-types.ts'
-import { joinProblems, type Serving } from '../../model/traffic/problems.ts'
 import { type Choice, type Layout, Screen, widthOf } from './cli/screen.ts'
 import { harmless } from './cli/table.ts'
 import { detailPage, overviewPage } from './cli/top-text.ts'
@@ -130,18 +129,6 @@ async function fetchTraffic(
     )
   }
   return { json, layout: width => detailPage(json, subject, width) }
-}
-
-/** What keeps visitors from a site, in the form of the other problems of `status`. */
-export function servingProblems(
-  members: readonly { id: string; status: { readonly serving?: Serving | null } | null }[],
-): { readonly name: string; readonly risk: string; readonly remedy: string }[] {
-  const reported = members.flatMap(({ id, status }) =>
-    (status?.serving?.problems ?? []).map(problem => ({ ...problem, node: id })),
-  )
-  return joinProblems(reported).map(({ alert, detail, remedy, ...rest }) => {
-    return { name: alert, risk: harmless(detail), remedy: harmless(remedy), ...rest }
-  })
 }
 
 export { harmless }

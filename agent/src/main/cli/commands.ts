@@ -31,6 +31,7 @@ import { addStrictCommands } from '../../features/strict/commands.ts'
 import { addAclCommands } from '../../features/tokens/commands.ts'
 import { addTopCommand } from '../../features/traffic/commands.ts'
 import { addTakeoverCommands } from '../../features/two-hosts/commands.ts'
+import { addWebhookCommands } from '../../features/webhook/commands.ts'
 import { addAgentCommands, type Services } from '../../host/agent-commands.ts'
 import { addHostCommands } from '../../host/commands.ts'
 import { addNginxCommands } from '../../host/nginx-commands.ts'
@@ -70,6 +71,7 @@ export function addCommands(program: Command, services: Services): void {
   addEdgeCommands(program)
   addTakeoverCommands(program)
   addTopCommand(program)
+  addWebhookCommands(program)
   addVerifyCommand(addScheduleCommands(program))
   addBackupCommands(program)
   addContextCommands(program)

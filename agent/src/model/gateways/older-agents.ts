@@ -47,6 +47,13 @@ const WAITING_PATTERNS: readonly (readonly [Reason, RegExp])[] = [
   ['nginx-upgrading', /^a binary upgrade of nginx/],
   ['agent-behind', /^the agent has not caught up/],
 ]
+/** Why a member of version 1.2 is not ready. */
+const NOT_READY_PATTERNS: readonly (readonly [Reason, RegExp])[] = [
+  ['leader-unknown', /^no leader known$/],
+  ['not-added', /^waits to be added/],
+  ['data-directory-replaced', /another data directory/],
+  ['peer-refused', /refused:/],
+]
 const FORBIDDEN_DIRECTORY = /^the directory (.*?) is not below /
 
 /** To send: the conditions, and the released fields that follow from them. */
@@ -117,6 +124,11 @@ export function isAliasRefused(siteProblem: SiteProblem, alias: string): boolean
   if (siteProblem.reason === undefined) return siteProblem.problem.split(' ').includes(alias)
   const found = siteConditionOf(siteProblem)
   return isReason(found, 'alias-refused') && found.subjects.includes(alias)
+}
+
+/** The code for `notReady` of an older member. */
+export function notReadyReasonOf(sentence: string): Reason {
+  return NOT_READY_PATTERNS.find(([, pattern]) => pattern.test(sentence))?.[0] ?? 'unknown'
 }
 
 /** The text of a condition in a released field. */

@@ -48,6 +48,11 @@ export const REASONS = {
   // Only an edge says these: of a gateway that it does not reach, and of the other edges while it lacks the core.
   'not-reachable': 'problem',
   'cut-off': 'problem',
+  // In `problems` of /v1/fleet: why a member is not ready, or does not respond.
+  'leader-unknown': 'problem',
+  'not-added': 'problem',
+  'peer-refused': 'problem',
+  'data-directory-replaced': 'problem',
   // An older agent has sent only a sentence.
   unknown: 'problem',
 } as const satisfies Record<string, Severity>

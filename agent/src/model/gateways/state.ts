@@ -62,12 +62,25 @@ export function hasProblem(report: GatewayReport): boolean {
   return report.state === 'none' ? hasReason(report, 'reload-blocked') : report.problem !== ''
 }
 
-/** What the indexes do not tell, for `status` and the page. */
+/** The alert that holds for a gateway's rules; null if none does. */
+export function alertOf(
+  report: GatewayReport,
+): 'RaftNginxRulesNotInForce' | 'RaftNginxRulesNotCompiled' | null {
+  if (report.state === 'behind') return 'RaftNginxRulesNotInForce'
+  return hasProblem(report) ? 'RaftNginxRulesNotCompiled' : null
+}
+
+/** What the indexes do not tell, for a view without the list of problems. */
 export function notesOf(report: GatewayReport): string[] {
-  const { hasNginx, hasMemory, state, problem, crowdedLimits } = report
+  const isProblem = report.hasNginx && hasProblem(report)
+  return [...(isProblem ? [`problem: ${report.problem}`] : []), ...remarksOf(report)]
+}
+
+/** The same without the gateway's problem. */
+export function remarksOf(report: GatewayReport): string[] {
+  const { hasNginx, hasMemory, state, crowdedLimits } = report
   if (!hasNginx) return ['no nginx: the rules are only stored']
   return [
-    hasProblem(report) ? `problem: ${problem}` : '',
     waitingNote(report),
     state === 'stored' ? 'no site is known to use rules: they are only stored' : '',
     hasMemory ? '' : WITHOUT_MEMORY,

@@ -2,6 +2,7 @@
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
 import { namesText } from '../gateways/progress-text.ts'
+import { problemId } from '../problems.ts'
 
 export const NGINX_STATES = ['up', 'down', 'stuck', 'unknown'] as const
 
@@ -16,6 +17,8 @@ const servingProblem = z.object({
   remedy: z.string(),
   site: z.string().optional(),
   pool: z.string().optional(),
+  subject: z.string().max(100).optional().describe('Tells apart problems of one alert.'),
+  causedBy: z.string().max(1_000).optional().describe('The id of the problem that explains it.'),
 })
 
 /** The field `serving` of `/status`. */
@@ -35,38 +38,7 @@ export type NginxState = (typeof NGINX_STATES)[number]
 export type ServingProblem = Json<typeof servingProblem>
 export type Serving = Json<typeof serving>
 
-interface Reported {
-  readonly alert: string
-  readonly since: number
-  readonly detail: string
-  readonly node: string | null
-  readonly site?: string | undefined
-  readonly pool?: string | undefined
-}
-
-const OF_FLEET: readonly string[] = ['RaftNginxPoolDown', 'RaftNginxSiteErrors']
 const NODES_NAMED_MAX = 5
-
-/** A pool that is down, or a site with errors, is one problem however many gateways report it. Others stay as they are. */
-export function joinProblems<Problem extends Reported>(problems: readonly Problem[]): Problem[] {
-  const groups = new Map<unknown, [Problem, ...Problem[]]>()
-  for (const problem of problems) {
-    const { alert, site, pool } = problem
-    const key = OF_FLEET.includes(alert) ? `${alert} ${site} ${pool}` : problem
-    const group = groups.get(key)
-    if (group === undefined) groups.set(key, [problem])
-    else group.push(problem)
-  }
-  return [...groups.values()].map(([first, ...rest]) => {
-    if (!OF_FLEET.includes(first.alert)) return first
-    const nodes = rest.filter(({ detail }) => detail !== first.detail).map(({ node }) => node)
-    const more = nodes.length > NODES_NAMED_MAX ? ` and ${nodes.length - NODES_NAMED_MAX} more` : ''
-    const also = nodes.length > 0 ? `; also on ${nodes.slice(0, NODES_NAMED_MAX).join(', ')}` : ''
-    const since = Math.min(first.since, ...rest.map(({ since }) => since))
-    return { ...first, node: null, since, detail: `${first.detail}${also}${more}` }
-  })
-}
-
 const EDGE_PROBLEMS_MAX = 500
 const words = z.string().max(2_000)
 
@@ -100,7 +72,7 @@ export function edgeProblemsOf(node: string, problems: readonly ServingProblem[]
 export function mergeEdgeProblems(lists: readonly (readonly EdgeProblem[])[]): EdgeProblem[] {
   const merged = new Map<string, EdgeProblem>()
   for (const problem of lists.flat()) {
-    const key = `${problem.alert} ${problem.site} ${problem.pool}`
+    const key = problemId({ ...problem, node: null })
     const known = merged.get(key)
     merged.set(key, known === undefined ? problem : joinTwo(known, problem))
   }

@@ -5,8 +5,8 @@ import { createServer, type IncomingMessage, type ServerResponse } from 'node:ht
 import { createServer as createTlsServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
 import { buffer } from 'node:stream/consumers'
-import { NETWORK_VARIABLES } from '../../../src/features/backup/storage/network-variables.ts'
 import type { Bucket } from '../../../src/features/backup/storage/storage.ts'
+import { NETWORK_VARIABLES } from '../../../src/os/network-variables.ts'
 import type { Owner } from '../../cluster/harness.ts'
 
 type Kind = 'LIST' | 'GET' | 'HEAD' | 'PUT' | 'DELETE' | 'BEGIN' | 'PART' | 'COMPLETE' | 'ABORT'

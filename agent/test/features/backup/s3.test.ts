@@ -11,10 +11,10 @@ import { buffer } from 'node:stream/consumers'
 import t, { type Test } from 'tap'
 import { createRecoveryKey } from '../../../src/features/backup/archive/archive.ts'
 import { removeAll, TASKS } from '../../../src/features/backup/schedule/tasks.ts'
-import { adoptNetworkVariables } from '../../../src/features/backup/storage/network-variables.ts'
-import { proxyFor } from '../../../src/features/backup/storage/proxy.ts'
 import { S3Storage } from '../../../src/features/backup/storage/s3.ts'
 import type { Bucket, Storage } from '../../../src/features/backup/storage/storage.ts'
+import { adoptNetworkVariables } from '../../../src/os/network-variables.ts'
+import { proxyFor } from '../../../src/os/proxy.ts'
 import { clearNetworkVariables, MOCK_CREDENTIALS, S3Mock, SLOW_DOWN } from './s3-mock.ts'
 
 const SMALL = randomBytes(100_000)

@@ -1,6 +1,7 @@
 /** The layout of `raft-nginx status`. */
 import t from 'tap'
 import type { MemberStatus, Status } from '../../../src/features/cluster/cli/member-statuses.ts'
+import { problemLines, statusProblems } from '../../../src/features/cluster/cli/problems.ts'
 import { sitesLine } from '../../../src/features/cluster/cli/sites-line.ts'
 import { statusText } from '../../../src/features/cluster/cli/status-text.ts'
 import type { EdgeFleet } from '../../../src/features/fleet/commands.ts'
@@ -62,9 +63,11 @@ function nodesWith(last: Partial<Status> | null, all: Partial<Status> = {}): Mem
   }))
 }
 
-function linesOf(nodes: readonly MemberStatus[], problems: readonly string[] = []): string[] {
+function linesOf(nodes: readonly MemberStatus[], before: readonly string[] = []): string[] {
   const tolerance = toleranceOf(nodes, true)
-  return statusText({ first: statusOf('gw0'), nodes, edges: null, tolerance, problems }).split('\n')
+  const first = statusOf('gw0')
+  const problems = [...before, ...problemLines(statusProblems(first, nodes, null))]
+  return statusText({ first, nodes, edges: null, tolerance, problems }).split('\n')
 }
 
 function failing(...problems: Pick<ServingProblem, 'alert' | 'site' | 'pool'>[]): MemberStatus[] {
@@ -101,6 +104,29 @@ t.test('problems and warnings come before the tables', async t => {
   ])
   t.equal(lines.filter(line => line.includes('disk full')).length, 1)
   t.ok(linesOf(nodesWith(null)).includes('warning: the agent of gw2 does not respond'))
+})
+
+t.test('a cause is shown once, with the sites that it affects', async t => {
+  const common = { since: 0, detail: 'a consequence', remedy: 'none' }
+  const problems: ServingProblem[] = [
+    { ...common, alert: 'RaftNginxPoolDown', pool: 'app', detail: 'app is dead', remedy: 'Start' },
+    { ...common, alert: 'RaftNginxSiteErrors', site: 'a.test', causedBy: 'RaftNginxPoolDown/app' },
+  ]
+  const causedBy = 'RaftNginxRulesNotCompiled/gw2'
+  const unserved = { ...common, alert: 'RaftNginxSiteNotServed', site: 'b.test', causedBy } as const
+  const nodes = nodesWith(
+    {
+      rules: { ...RULES, problem: 'disk full' },
+      serving: { ...SERVING, problems: [...problems, unserved] },
+    },
+    { serving: { ...SERVING, problems } },
+  )
+  const lines = linesOf(nodes)
+  t.strictSame(lines.slice(2, lines.indexOf('')), [
+    'problem: app is dead; this affects a.test',
+    '  Start',
+    'problem: gw2: disk full; this affects b.test',
+  ])
 })
 
 t.test('the line about sites claims only what gateways report', async t => {

@@ -8,7 +8,8 @@ import {
 } from '../../../src/compiler/process/blocked.ts'
 import { differingFile, meaningOf, presumedLoaded } from '../../../src/compiler/process/edits.ts'
 import { NO_PART } from '../../../src/compiler/process/generations.ts'
-import { blockedReloads } from '../../../src/features/cluster/cli/rules-text.ts'
+import type { MemberStatus, Status } from '../../../src/features/cluster/cli/member-statuses.ts'
+import { statusProblems } from '../../../src/features/cluster/cli/problems.ts'
 import { conditionsOf } from '../../../src/features/fleet/conditions.ts'
 import { statusFields } from '../../../src/model/gateways/older-agents.ts'
 import { condition, type Reason } from '../../../src/model/gateways/reasons.ts'
@@ -102,8 +103,16 @@ t.test('status shows it once, also in a cluster with certificates but no rules',
   const members = [
     { id: 'n0', status: { rules: SETTLED } },
     { id: 'n1', status: { rules } },
-  ]
-  t.strictSame(blockedReloads(members), [
-    { name: 'RaftNginxRulesNotCompiled', risk: 'n1 does not reload nginx', remedy: 'held: edit' },
+  ] as unknown as MemberStatus[]
+  t.strictSame(statusProblems({} as Status, members, null), [
+    {
+      id: 'RaftNginxRulesNotCompiled/n1',
+      name: 'RaftNginxRulesNotCompiled',
+      alert: 'RaftNginxRulesNotCompiled',
+      node: 'n1',
+      reason: 'reload-blocked',
+      risk: 'n1 does not run the newest rules and sites',
+      remedy: 'held: edit',
+    },
   ])
 })

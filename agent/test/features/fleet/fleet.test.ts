@@ -98,8 +98,22 @@ t.test('a member with a wrong clock that then dies, and a member of version 1.0'
     view.refresh(null).then(() => view.fleet().members[1]?.status === null),
   )
   t.strictSame(view.fleet().problems, [
-    { alert: 'RaftNginxAgentDown', node: 'node1', since: NOW, detail: 'gone' },
-    { alert: 'RaftNginxNotReady', node: 'node2', since: NOW, detail: 'no leader known' },
+    {
+      id: 'RaftNginxAgentDown/node1',
+      alert: 'RaftNginxAgentDown',
+      node: 'node1',
+      since: NOW,
+      detail: 'gone',
+      reason: 'agent-down',
+    },
+    {
+      id: 'RaftNginxNotReady/node2',
+      alert: 'RaftNginxNotReady',
+      node: 'node2',
+      since: NOW,
+      detail: 'no leader known',
+      reason: 'leader-unknown',
+    },
   ])
   const { total, hosts, marks, incomplete }: FleetHistory = JSON.parse(await view.historyJson())
   const last = [total.writes, total.errors, total.writeP50, total.writeP99, total.readP50].map(

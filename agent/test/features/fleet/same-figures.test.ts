@@ -18,11 +18,7 @@ const PANELS: readonly { title: string; targets: { expr: string }[] }[] = JSON.p
 ).panels
 
 /** Alerts whose subject has a view of its own on the page. */
-const NOT_OF_FLEET: readonly string[] = [
-  'RaftNginxNoSpareVoter',
-  'RaftNginxSiteCertificateExpires',
-  'RaftNginxSiteCertificateFails',
-]
+const NOT_OF_FLEET: readonly string[] = ['RaftNginxNoSpareVoter']
 
 /** What a panel shows for the series with this label, if all samples were counted within one step. */
 function panelValue({ samples }: Scrape, title: string, by = '', name = ''): number | null {

@@ -143,11 +143,13 @@ t.test('a site on three gateways', { timeout: TIMEOUT_MS }, async t => {
     for (const node of nodes) t.strictSame(new Set(await visit(node, '/', 10)), new Set([502]))
     t.match(await problems('PoolDown', 'SiteErrors'), [
       { node: null, pool: SITE, detail: servers[0], remedy: 'Start its servers' },
-      { node: null, site: SITE, detail: 'got a 5xx status' },
+      { node: null, site: SITE, detail: 'got a 5xx status', causedBy: `RaftNginxPoolDown/${SITE}` },
     ])
-    const both =
-      /^problem: pool shop.example has no healthy server.*^problem: site shop.example answers/ms
-    await until('status has them', async () => both.test((await cli('status')).stdout))
+    const cause = /^problem: pool shop.example has no healthy server.*this affects shop.example$/m
+    await until('status has the cause, and only that', async () => {
+      const { stdout } = await cli('status')
+      return cause.test(stdout) && !stdout.includes('problem: site shop.example')
+    })
     const status = await cli('status --json')
     t.equal(status.code, 0, 'scripts rely on the exit status')
     t.match(status.stdout, '"name":"RaftNginxPoolDown"')

@@ -7,7 +7,7 @@ import { jsonRequest, parseBody } from '../../../cli/client.ts'
 import type { Command } from '../../../cli/command.ts'
 import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
-import { parseDays } from '../../../lib/duration.ts'
+import { durationText, parseDays } from '../../../lib/duration.ts'
 import type { FullBackup } from '../archive/names.ts'
 import { accessOf, addPlaceOptions, type PlaceOptions } from '../storage/place-options.ts'
 import { placeText } from '../storage/storage.ts'
@@ -23,7 +23,7 @@ import {
   type ScheduleRequest,
 } from './api-types.ts'
 import { timeText } from './problems.ts'
-import { durationText, NO_SCHEDULE, scheduleText, statusText, storedText } from './words.ts'
+import { NO_SCHEDULE, scheduleText, statusText, storedText } from './words.ts'
 
 const POLL_MS = 250
 /** The members try the storage meanwhile. */

@@ -5,8 +5,8 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { setPriority } from 'node:os'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
+import { NETWORK_VARIABLES } from '../../../os/network-variables.ts'
 import { nodeArguments } from '../../../os/worker-files.ts'
-import { NETWORK_VARIABLES } from '../storage/network-variables.ts'
 import type { TASKS } from './tasks.ts'
 
 type Tasks = typeof TASKS

@@ -1,22 +1,11 @@
 /** What the commands say about scheduled backups. */
 import { formatTable } from '../../../cli/context.ts'
+import { durationText } from '../../../lib/duration.ts'
 import { placeText } from '../storage/storage.ts'
 import type { BackupsStatus, Schedule } from './api-types.ts'
 import { timeText } from './problems.ts'
 
 export const NO_SCHEDULE = 'no backups are scheduled: see "raft-nginx backups set --help"'
-const UNITS_S = { d: 86_400, h: 3_600, m: 60, s: 1 }
-
-/** The two largest units, such as `1d12h`. */
-export function durationText(ms: number): string {
-  let left = Math.max(0, Math.round(ms / 1000))
-  const parts = Object.entries(UNITS_S).flatMap(([unit, seconds]) => {
-    const count = Math.floor(left / seconds)
-    left -= count * seconds
-    return count === 0 ? [] : [`${count}${unit}`]
-  })
-  return parts.slice(0, 2).join('') || '0s'
-}
 
 export function scheduleText({ everyMs, keepMs }: Pick<Schedule, 'everyMs' | 'keepMs'>): string {
   return `a full backup every ${durationText(everyMs)} and the log in between, kept for ${durationText(keepMs)}`

@@ -11,9 +11,10 @@ import {
   type ListObjectsV2Output,
   type S3Client,
 } from '@aws-sdk/client-s3'
-import { proxyFor } from './proxy.ts'
+import { proxyFor } from '../../../os/proxy.ts'
+import { isUnknownCa } from '../../../os/trusted-roots.ts'
 import { clientFor, type Route } from './s3-client.ts'
-import { explain, ForeignResponse, isUnknownCa, needsVirtualHost, responseOf } from './s3-errors.ts'
+import { explain, ForeignResponse, needsVirtualHost, responseOf } from './s3-errors.ts'
 import type { Bucket, Credentials, StorageError } from './storage.ts'
 
 export type S3Request<Result> = (

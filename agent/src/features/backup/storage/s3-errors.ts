@@ -3,6 +3,7 @@ import { readFileSync } from 'node:fs'
 import { messageOf } from '../../../lib/error-message.ts'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import { codeOf } from '../../../os/files.ts'
+import { isUnknownCa } from '../../../os/trusted-roots.ts'
 import { StorageError } from './storage.ts'
 
 /** A response with a status of 300 or more. */
@@ -34,7 +35,6 @@ const TRANSIENT_CODES =
   /^(?:BadDigest|IncompleteBody|InternalError|OperationAborted|RequestTimeout|SlowDown)$/
 /** Not implemented, HTTP version not supported, insufficient storage. */
 const PERMANENT_SERVER_STATUSES = [501, 505, 507]
-const UNKNOWN_CA = /^UNABLE_TO_(?:GET_ISSUER|VERIFY_LEAF)|SELF_SIGNED_CERT/
 const TLS_CODES = /CERT|^UNABLE_TO_|^ERR_(?:SSL|TLS)_|^EPROTO$/
 /** The codes of Alibaba, Tencent, Huawei and Volcengine, and the messages of others. */
 const VIRTUAL_HOST_ONLY = /SecondLevelDomainForbidden|InvalidPathAccess|path.?style|virtual.?host/i
@@ -75,10 +75,6 @@ export function responseOf(error: unknown): ErrorResponse | null {
     region: String(Region ?? $response?.headers?.['x-amz-bucket-region'] ?? ''),
     isClockCorrected: $metadata?.clockSkewCorrected === true,
   }
-}
-
-export function isUnknownCa(error: unknown): boolean {
-  return UNKNOWN_CA.test(codeOf(error) ?? '')
 }
 
 export function needsVirtualHost(error: unknown): boolean {

@@ -4,12 +4,10 @@ import { CommandError } from '../../../cli/command-error.ts'
 import { fetchAnswer } from '../../../cli/endpoint.ts'
 import type { Config } from '../../../config/config.ts'
 import { messageOf } from '../../../lib/error-message.ts'
-import type { Serving, ServingProblem } from '../../../model/traffic/problems.ts'
 import {
   EDGES_PATH,
   type EdgeDetail,
   type EdgeFleet,
-  edgeProblemsIn,
 } from '../../fleet/commands.ts'
 import { fetchAsNode, type Status } from './member-statuses.ts'
 
@@ -72,28 +70,4 @@ export function ownEdgeLines({ me, tree, appliedIndex, stalenessMs }: Status): s
   const title = `${me.id} is an edge, ${place}; it serves index ${appliedIndex}, ${age}`
   if (!problem) return [title]
   return [title, `problem: since ${new Date(problem.since).toISOString()}: ${problem.message}`]
-}
-
-/** The problems of sites on edges, in the form in which members report theirs. */
-export function asMembers(edges: EdgeFleet | null): { id: string; status: { serving: Serving } }[] {
-  return (edges?.serving ?? []).map(({ node, ...problem }) => ({
-    id: node,
-    status: { serving: { nginx: 'unknown', problems: [problem as ServingProblem] } },
-  }))
-}
-
-/** For `problems` of `--json`. The text shows them elsewhere. */
-export function problemsOfEdges(
-  { me, tree }: Status,
-  edges: EdgeFleet | null,
-): Record<'name' | 'risk' | 'remedy', string>[] {
-  const remedy = '"raft-nginx status NAME" shows the details of one edge'
-  const all = (edges ? edgeProblemsIn(edges) : []).map(({ alert, detail }) => ({
-    name: alert,
-    risk: `edges ${detail}`,
-    remedy,
-  }))
-  if (!tree?.problem) return all
-  const risk = `${me.id} does not follow the log`
-  return [{ name: 'RaftNginxEdgeNotFollowing', risk, remedy: tree.problem.message }, ...all]
 }

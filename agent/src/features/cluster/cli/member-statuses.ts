@@ -3,6 +3,7 @@ import { fetchAnswer, parseEndpoint } from '../../../cli/endpoint.ts'
 import { localAddress, sendAsNode } from '../../../cli/local-agent.ts'
 import type { Config } from '../../../config/config.ts'
 import type { GatewayReport } from '../../../model/gateways/report.ts'
+import type { FeatureProblem } from '../../../model/problems.ts'
 import type { SecretsProblem } from '../../../model/rotation/api-types.ts'
 import type { Serving } from '../../../model/traffic/problems.ts'
 import type { AgentResponse } from '../../../platform/agent-client.ts'
@@ -59,6 +60,10 @@ export interface Status {
   readonly takeover?: { readonly problems: readonly SecretsProblem[] } | null
   /** missing before version 1.2 */
   readonly serving?: Serving | null
+  /** missing before version 1.3 */
+  readonly webhook?: { readonly problems: readonly FeatureProblem[] } | null
+  /** missing before version 1.3 */
+  readonly certificates?: { readonly problems: readonly FeatureProblem[] } | null
   /** missing before version 1.2 */
   readonly tree?: TreeStatus | null
 }

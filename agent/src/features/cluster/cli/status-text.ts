@@ -12,7 +12,7 @@ import type { Tolerance } from '../../../model/tolerance.ts'
 import { type EdgeFleet, edgeLines } from '../../fleet/commands.ts'
 import { ownEdgeLines } from './edge-status.ts'
 import type { ConfigSyncState, MemberStatus, Status } from './member-statuses.ts'
-import { ruleProblemLines, rulesText } from './rules-text.ts'
+import { rulesText } from './rules-text.ts'
 import { sitesLine } from './sites-line.ts'
 
 export interface ClusterView {
@@ -45,10 +45,9 @@ export function statusText(view: ClusterView): string {
 }
 
 function summaryLines(view: ClusterView, gateways: readonly MemberStatus[]): string[] {
-  const { first, nodes, edges, tolerance } = view
+  const { first, nodes, edges, tolerance, problems } = view
   const ofEdge = ownEdgeLines(first)
   const isEdge = ofEdge.length > 0
-  const problems = [...view.problems, ...ruleProblemLines(gateways)]
   // Such an edge cannot tell whether the members are down, so it speaks only of itself.
   if (isEdge && nodes.every(({ id, status }) => id === first.me.id || status === null)) {
     const own = gateways.filter(({ id }) => id === first.me.id)

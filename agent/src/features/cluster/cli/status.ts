@@ -6,11 +6,9 @@ import { localAddress, requireConfig } from '../../../cli/local-agent.ts'
 import { isEdge } from '../../../config/tree.ts'
 import { type Tolerance, toleranceOf } from '../../../model/tolerance.ts'
 import { detailLines, type EdgeFleet } from '../../fleet/commands.ts'
-import { problemsOf, problemsText } from '../../secure/commands.ts'
-import { servingProblems } from '../../traffic/commands.ts'
-import { asMembers, fetchEdge, fetchEdges, problemsOfEdges, withoutToken } from './edge-status.ts'
+import { fetchEdge, fetchEdges, withoutToken } from './edge-status.ts'
 import { fetchMemberStatuses, type MemberStatus, type Status } from './member-statuses.ts'
-import { blockedReloads } from './rules-text.ts'
+import { problemLines, statusProblems } from './problems.ts'
 import { statusText } from './status-text.ts'
 
 export async function status(
@@ -52,36 +50,12 @@ function printStatus(
   const nodes = isOnEdge ? [...members, { id: first.me.id, status: first }] : members
   const leader = first.leader.id === '' ? null : first.leader.id
   const tolerance = toleranceNow(first, nodes)
-  const openings = problemsOf(nodes.map(({ status }) => status?.openings))
-  const secrets = problemsOf(nodes.map(({ status }) => status?.secrets))
-  const backups = problemsOf(nodes.map(({ status }) => status?.backups))
-  const rollouts = problemsOf(nodes.map(({ status }) => status?.rollouts))
-  const takeover = problemsOf(nodes.map(({ status }) => status?.takeover))
-  const callers = problemsOf(nodes.map(({ status }) => status?.operators))
-  const serving = [...servingProblems([...nodes, ...asMembers(edges)]), ...rollouts, ...backups]
-  const problems = [
-    ...takeover,
-    ...openings,
-    ...secrets,
-    ...callers,
-    ...serving,
-    ...blockedReloads(nodes),
-    ...problemsOfEdges(first, edges),
-  ]
-  const lines = [
-    // First: nothing else matters as much as a second cluster.
-    ...[...takeover, ...serving, ...secrets, ...callers].flatMap(problemLines),
-    ...problemsText(openings),
-  ]
+  const problems = statusProblems(first, nodes, edges)
   printResult(
     context,
     { asked: first.me.id, leader, nodes, tolerance, problems, ...(edges && { edges }) },
-    statusText({ first, nodes, edges, tolerance, problems: lines }),
+    statusText({ first, nodes, edges, tolerance, problems: problemLines(problems) }),
   )
-}
-
-function problemLines({ risk, remedy }: Record<'risk' | 'remedy', string>): string[] {
-  return [`problem: ${risk}`, `  ${remedy}`]
 }
 
 function toleranceNow({ members, takeover }: Status, nodes: readonly MemberStatus[]): Tolerance {

@@ -7,10 +7,19 @@ import { isReason } from '../../../model/gateways/reasons.ts'
 import type { Behind } from '../../../model/gateways/verdict.ts'
 import type { SiteStatus } from '../../../model/sites/api-types.ts'
 import { namesBehind, siteVerdict } from '../../../model/sites/gateways.ts'
+import { isCertificateProblem } from '../../../model/sites/problems.ts'
+
+interface PartOptions {
+  readonly isPreview?: boolean
+  /** The site's problems follow, so the parts leave their causes out. */
+  readonly isBeforeProblems?: boolean
+}
 
 /** A line for each part: servers, certificate, gateways. */
-export function partLines(site: SiteStatus, isPreview = false): string[] {
+export function partLines(site: SiteStatus, options: PartOptions = {}): string[] {
   const { pools, certificate, gateways } = site
+  const { isPreview = false, isBeforeProblems = false } = options
+  const withCauses = !isBeforeProblems || site.problems.length === 0
   const verb = site.state === 'off' ? 'have switched it off' : 'serve it'
   const closed = site.state === 'maintenance' ? ', closed for maintenance' : ''
   const { behind } = siteVerdict(gateways)
@@ -23,10 +32,13 @@ export function partLines(site: SiteStatus, isPreview = false): string[] {
   const rows = [
     ...pools.map(pool => [
       'servers',
-      `${pools.length > 1 ? `${pool.paths.join(' ')}: ` : ''}${serversText(pool)}`,
+      `${pools.length > 1 ? `${pool.paths.join(' ')}: ` : ''}${serversText(pool, withCauses)}`,
     ]),
     ...(pools.length === 0 ? [['servers', 'none needed']] : []),
-    ['certificate', certificate.summary],
+    [
+      'certificate',
+      withCauses || !isCertificateProblem(certificate) ? certificate.summary : certificate.state,
+    ],
     ...(isPreview ? [] : [['gateways', `${share}${closed}${others.join('')}`]]),
   ]
   return formatTable(rows).split('\n')
@@ -44,12 +56,12 @@ function behindWords(gateway: Behind): string {
   return isReason(gateway, 'site-outdated') ? 'the earlier version:' : 'only in part:'
 }
 
-function serversText({ name, servers }: SiteStatus['pools'][number]): string {
+function serversText({ name, servers }: SiteStatus['pools'][number], withCauses: boolean): string {
   if (servers.length === 0) return `none has registered in the pool ${name}`
   const up = servers.filter(({ state }) => state === 'up')
   const notes = servers.flatMap(({ address, state, healthy, detail }) => {
     if (state !== 'up') return `${address} ${state === 'drain' ? 'is drained' : 'is down'}`
-    return healthy ? [] : `${address}: ${detail}`
+    return healthy || (healthy === false && !withCauses) ? [] : `${address}: ${detail}`
   })
   const isChecked = up.length === 0 || up.some(({ healthy }) => healthy !== null)
   const count = `${up.filter(({ healthy }) => healthy).length} of ${servers.length} healthy`

@@ -171,7 +171,7 @@ async function conclude(context: Context, changed: SiteChanged, { wait }: Option
     !preview && before && losesServers(before, site.spec)
       ? [`to undo this: ${commandLine(name, before, site.spec)}`]
       : []
-  const summary = [...headOf(context, changed), ...partLines(site, preview), ...undo]
+  const summary = [...headOf(context, changed), ...partLines(site, { isPreview: preview }), ...undo]
   if (!context.json) for (const line of warnings) context.stderr.write(`warning: ${line}\n`)
   reportChange(context, {
     summary,

@@ -1,6 +1,7 @@
 /** Watches whether this gateway serves its visitors. It asks no other member, so it works without a leader. */
 
 import type { GatewayReport } from '../../../model/gateways/report.ts'
+import { FURTHER, problemId } from '../../../model/problems.ts'
 import type { NginxState, Serving, ServingProblem } from '../../../model/traffic/problems.ts'
 import type { Cancel, Clock } from '../../../os/clock.ts'
 import { type Catalog, type KnownServer, NO_CATALOG } from '../catalog.ts'
@@ -147,7 +148,10 @@ export class Monitor {
       const [things, option] = next.pool === undefined ? ['sites', ''] : ['pools', ' --by pool']
       const detail = `${all.length - LISTED_MAX} more ${things} have this problem`
       const remedy = `"raft-nginx top${option}" lists them`
-      return [...all.slice(0, LISTED_MAX), { alert, since: next.since, detail, remedy }]
+      return [
+        ...all.slice(0, LISTED_MAX),
+        { alert, subject: FURTHER, since: next.since, detail, remedy },
+      ]
     })
     const sitesWithErrors = visible.flatMap(({ alert, site }) =>
       alert === 'RaftNginxSiteErrors' && site ? site : [],
@@ -170,7 +174,7 @@ export class Monitor {
     const before = this.#suspected
     this.#suspected = new Map()
     this.problems = suspicions.flatMap(({ waitMs = 0, ...problem }) => {
-      const subject = `${problem.alert} ${problem.site} ${problem.pool}`
+      const subject = problemId({ ...problem, node: null })
       const first = before.get(subject) ?? { at, since: this.#options.clock.wallMs() }
       this.#suspected.set(subject, first)
       return at - first.at < waitMs ? [] : { ...problem, since: first.since }

@@ -7,7 +7,8 @@ import {
 } from '../../../model/gateways/older-agents.ts'
 import { isReason } from '../../../model/gateways/reasons.ts'
 import type { GatewayReport } from '../../../model/gateways/report.ts'
-import { obstacleOf } from '../../../model/gateways/state.ts'
+import { alertOf, obstacleOf } from '../../../model/gateways/state.ts'
+import { problemId } from '../../../model/problems.ts'
 import type { ServingProblem } from '../../../model/traffic/problems.ts'
 import type { Catalog, KnownPool, KnownServer } from '../catalog.ts'
 import type { NginxVerdict } from './nginx-watch.ts'
@@ -129,35 +130,37 @@ function siteErrors(facts: Facts, poolsDown: readonly Suspicion[]): Suspicion[] 
         ? `"raft-nginx top ${site}" shows which servers fail. Check their logs, and nginx's error log`
         : `Start the servers of pool ${pool}`
     const detail = `site ${site} answers errors: ${share}${cause}`
-    return [{ alert: 'RaftNginxSiteErrors', site, detail, remedy }]
+    const causedBy = pool && problemId({ alert: 'RaftNginxPoolDown', node: null, pool })
+    return [{ alert: 'RaftNginxSiteErrors', site, detail, remedy, ...(causedBy && { causedBy }) }]
   })
 }
 
 function notServed({ node, nginx, rules, catalog }: Facts): Suspicion[] {
   if (!rules?.hasNginx || nginx.state !== 'up') return []
   const found = new Map<string, Suspicion>()
-  const add = (site: string, detail: string, remedy: string, waitMs: number): void => {
+  const add = (
+    site: string,
+    detail: string,
+    remedy: string,
+    rest: Pick<Suspicion, 'waitMs' | 'causedBy'> = {},
+  ): void => {
     const known = catalog.sites.get(site)
     if (known?.isOff !== false || known.isFor?.(node) === false || found.has(site)) return
-    found.set(site, { alert: 'RaftNginxSiteNotServed', site, detail, remedy, waitMs })
+    found.set(site, { alert: 'RaftNginxSiteNotServed', site, detail, remedy, ...rest })
   }
   for (const problem of (rules.siteProblems ?? []).map(siteConditionOf)) {
     const how = howItServes(problem)
     for (const site of problem.sites)
-      add(
-        site,
-        `${node} ${how} site ${site}: ${problem.message}`,
-        siteRemedy(problem, node, site),
-        0,
-      )
+      add(site, `${node} ${how} site ${site}: ${problem.message}`, siteRemedy(problem, node, site))
   }
   const running = reloadedIndex(rules)
   const how = running === null ? 'might not serve' : NOT_THE_LAST
   const cause = obstacleOf(rules) || 'nginx is not reloaded yet'
   const remedy = `Reload nginx on ${node}, or run "raft-nginx rules compile", which says why a reload fails`
+  const alert = alertOf(rules)
+  const rest = { waitMs: RELOAD_MS, ...(alert && { causedBy: problemId({ alert, node }) }) }
   for (const [site, { index }] of catalog.sites)
-    if (index > (running ?? 0))
-      add(site, `${node} ${how} site ${site}: ${cause}`, remedy, RELOAD_MS)
+    if (index > (running ?? 0)) add(site, `${node} ${how} site ${site}: ${cause}`, remedy, rest)
   return [...found.values()]
 }
 

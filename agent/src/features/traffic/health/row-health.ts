@@ -2,11 +2,11 @@
 
 import { thousands } from '../../../lib/thousands.ts'
 import { namesText } from '../../../model/gateways/progress-text.ts'
+import { joinProblems } from '../../../model/problems.ts'
 import type { Health } from '../../../model/traffic/api-types.ts'
 import {
   type EdgeProblem,
   edgesOf,
-  joinProblems,
   reportOfEdges,
   type ServingProblem,
 } from '../../../model/traffic/problems.ts'

@@ -1,7 +1,7 @@
-/** The environment variables that say how to reach S3: through which proxy, and which CAs to trust. */
+/** The environment variables that say how to reach S3 and a webhook: through which proxy, and which CAs to trust. */
 import { readFileSync } from 'node:fs'
 import { parseEnv } from 'node:util'
-import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
+import { parsedOrNull } from '../lib/parsed-or-null.ts'
 
 const PROXY_VARIABLES = ['HTTP_PROXY', 'HTTPS_PROXY', 'ALL_PROXY', 'NO_PROXY']
 

@@ -1,5 +1,6 @@
-/** What to do about each problem. A test checks that every sentence stands in the named section of the manual. */
-import type { AlertName, FleetProblem } from '../../src/features/fleet/fleet-types.ts'
+/** What to do about each problem, for the page and the webhook. A test checks that every sentence stands in the named section of the manual. */
+import type { Reason } from '../../model/gateways/reasons.ts'
+import type { AlertName, FleetProblem } from './fleet-types.ts'
 
 export interface Advice {
   /** `…` stands for the members */
@@ -154,11 +155,29 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
       '`raft-nginx backups status` names the cause. The leader tries again by itself once the storage works.',
     manual: ['Monitoring', 'Alerts'],
   },
+  RaftNginxWebhook: {
+    title: 'Problems cannot be posted by …',
+    tone: 'warn',
+    remedy: '`raft-nginx status` names the cause. Remove it, then run `raft-nginx webhook test`.',
+    manual: ['Monitoring', 'Alerts'],
+  },
   RaftNginxSecrets: {
     title: 'Secrets are not replaced yet',
     tone: 'warn',
     remedy:
       'After the removal of a voter, run `sudo raft-nginx rotate --revoke` if it was stolen, and `sudo raft-nginx rotate ca` if you have purged it. While a rotation runs, `raft-nginx rotate status` says what it waits for.',
+    manual: ['Monitoring', 'Alerts'],
+  },
+  RaftNginxSiteCertificateExpires: {
+    title: 'A certificate expires soon',
+    tone: 'bad',
+    remedy: 'Import a newer certificate, or see in `raft-nginx cert list` why it is not renewed.',
+    manual: ['Monitoring', 'Alerts'],
+  },
+  RaftNginxSiteCertificateFails: {
+    title: 'A certificate cannot be ordered or renewed',
+    tone: 'warn',
+    remedy: '`raft-nginx cert list` names the cause.',
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxNginxDown: {
@@ -191,39 +210,50 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
   },
 }
 
-/** Causes for which the advice of their alert would not help, by words of the problem's detail. */
-export const SPECIAL_CAUSES: Readonly<Record<string, Advice>> = {
-  'nginx is stuck': {
-    ...NOT_READY,
-    tone: 'bad',
-    remedy:
-      "Stop nginx's master with SIGTERM and its workers with SIGKILL, then start nginx. A worker was killed while it held the lock of the shared memory.",
-  },
-  'no leader known': {
+/** Causes for which the advice of their alert would not help, by reason code. */
+export const SPECIAL_CAUSES: Readonly<Partial<Record<Reason, Advice>>> = {
+  'leader-unknown': {
     ...NOT_READY,
     remedy: 'If all agents run and there is still no leader, they do not reach each other.',
     manual: ['Troubleshooting', 'No majority'],
   },
-  'waits to be added': {
+  'not-added': {
     ...NOT_READY,
     remedy:
       'The log says `not joined: …` with the responses of the agents in `join`. Start one of them, or correct `join`.',
   },
-  'another data directory': {
+  'data-directory-replaced': {
     ...NOT_READY,
     remedy:
       'The disk of that node was wiped or replaced, so it may not vote. Put its own `raft_dir` back, or replace the node.',
     manual: ['Troubleshooting', 'Agents refuse each other'],
   },
-  'refused:': {
+  'peer-refused': {
     ...NOT_READY,
     remedy: 'Each agent logs why it does not connect.',
     manual: ['Troubleshooting', 'Agents refuse each other'],
   },
 }
 
-export function adviceFor({ alert, detail }: FleetProblem): Advice {
-  const mayBeSpecial = alert === 'RaftNginxNotReady' || alert === 'RaftNginxAgentDown'
-  const special = Object.entries(SPECIAL_CAUSES).find(([words]) => detail.includes(words))
-  return mayBeSpecial && special !== undefined ? special[1] : ADVICE[alert]
+/** For an alert that only a later version knows. */
+const UNKNOWN: Advice = {
+  title: 'A newer agent reports a problem',
+  tone: 'warn',
+  remedy: 'See `raft-nginx status` on its host.',
+  manual: ['Monitoring', 'Alerts'],
+}
+
+export function adviceFor({ alert, reason }: Pick<FleetProblem, 'alert' | 'reason'>): Advice {
+  return SPECIAL_CAUSES[reason as Reason] ?? ADVICE[alert] ?? UNKNOWN
+}
+
+/** A problem that keeps visitors from a site is urgent, whatever its own alert is. */
+export function isUrgent(problem: Pick<FleetProblem, 'alert' | 'reason' | 'sites'>): boolean {
+  return adviceFor(problem).tone === 'bad' || problem.sites !== undefined
+}
+
+/** Sorts the worst first. */
+export function rankOf(problem: Pick<FleetProblem, 'alert' | 'reason' | 'sites'>): number {
+  const order = Object.keys(ADVICE)
+  return order.indexOf(problem.alert) + (isUrgent(problem) ? 0 : order.length + 1)
 }

@@ -1,8 +1,16 @@
 /// <reference path="./proxy-from-env.d.ts" />
-/** Chooses the HTTP proxy for an endpoint from `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and `NO_PROXY`. */
+/** Chooses the HTTP proxy for an endpoint from `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and `NO_PROXY`, and connects through it. */
+import { Agent as HttpAgent } from 'node:http'
+import { Agent as HttpsAgent } from 'node:https'
+import { HttpProxyAgent } from 'http-proxy-agent'
+import { HttpsProxyAgent } from 'https-proxy-agent'
 import { getProxyForUrl } from 'proxy-from-env'
-import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
+import { parsedOrNull } from '../lib/parsed-or-null.ts'
 import { NETWORK_VARIABLES } from './network-variables.ts'
+import { trustedRoots } from './trusted-roots.ts'
+
+/** An unused connection is closed before a firewall forgets it. */
+const IDLE_MS = 15_000
 
 /** A value that cannot be used is no error, because release 1.2.0 ignored these variables. @returns null: connect directly */
 export function proxyFor(endpoint: string, warn: (warning: string) => void): URL | null {
@@ -18,6 +26,22 @@ export function proxyFor(endpoint: string, warn: (warning: string) => void): URL
     `connecting to ${endpoint} without a proxy, because ${variable} or ALL_PROXY is not of the form http://[USER:PASSWORD@]HOST:PORT. Percent-encode special characters of the password`,
   )
   return null
+}
+
+/** For requests to `endpoint`. It trusts the CAs of `trusted-roots.ts`. @param proxy null: it connects directly */
+export function agentFor(endpoint: string, proxy: URL | null): HttpAgent {
+  const usesTls = endpoint.startsWith('https:') || proxy?.protocol === 'https:'
+  const tls = usesTls ? { secureContext: trustedRoots() } : {}
+  const options = { keepAlive: true, timeout: IDLE_MS, ...tls }
+  if (endpoint.startsWith('http:')) {
+    return proxy === null ? new HttpAgent(options) : new HttpProxyAgent(proxy, options)
+  }
+  if (proxy === null) return new HttpsAgent(options)
+  const agent = new HttpsProxyAgent(proxy, options)
+  // The constructor's options are for the connection to the proxy, and these for the connection through it.
+  // Without `secureEndpoint` the agent guesses from the call stack, and never reuses a tunnel.
+  Object.assign(agent.options, tls, { secureEndpoint: true })
+  return agent
 }
 
 function isUsable({ protocol, username, password, pathname, search, hash }: URL): boolean {

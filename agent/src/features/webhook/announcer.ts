@@ -1,0 +1,42 @@
+/** The leader's job: looks at the list of problems, posts the news, and stores what it has posted. */
+import { setTimeout as pause } from 'node:timers/promises'
+import type { JobLease } from '../../platform/cluster-job.ts'
+import type { FleetProblem } from '../fleet/feature.ts'
+import { newsMessage } from './message.ts'
+import { POSTED, type Setting } from './stored.ts'
+import { Tracker } from './tracker.ts'
+import type { Webhook } from './webhook.ts'
+
+const LOOK_MS_MAX = 5_000
+const LOOKS_PER_DELAY = 3
+
+/** Until the lease is lost or the setting changes. */
+export async function announce(webhook: Webhook, setting: Setting, lease: JobLease): Promise<void> {
+  const { agent, sender } = webhook
+  const { urlId, delayMs } = setting
+  const isCurrent = (): boolean =>
+    !lease.signal.aborted && webhook.setting?.urlId === urlId && webhook.setting.delayMs === delayMs
+  const tracker = new Tracker(webhook.posted(urlId), delayMs, agent.clock.wallMs())
+  let stored = tracker.posted
+  while (isCurrent()) {
+    const [fleet, voters] = await Promise.all([webhook.lookAtFleet(delayMs), webhook.askVoters()])
+    if (!isCurrent()) return
+    const now = agent.clock.wallMs()
+    tracker.observe(fleet.problems.filter(isPostable), now)
+    const outages = voters.flatMap(({ value }) => value?.outage ?? [])
+    for (const outage of outages.filter(each => each.urlId === urlId)) tracker.adopt(outage, now)
+    const news = sender.isPaused ? null : tracker.news(now)
+    if (news && (await sender.send(newsMessage(fleet.cluster, news), delayMs)))
+      tracker.markPosted(news, now)
+    const { posted } = tracker
+    // If the write fails, the tracker must stay: a new one would post the same again.
+    if (posted !== stored && (await lease.write([POSTED.set('', posted)]).catch(() => null)))
+      stored = posted
+    await pause(Math.min(LOOK_MS_MAX, delayMs / LOOKS_PER_DELAY), null, { signal: lease.signal })
+  }
+}
+
+/** A message that arrives disproves that none does. */
+function isPostable({ alert, subject }: FleetProblem): boolean {
+  return alert !== 'RaftNginxWebhook' || subject !== 'delivery'
+}

@@ -1,0 +1,74 @@
+/** The JSON of `/v1/webhook`. No reply has the URL, or a part of it. */
+import { z } from 'zod'
+import type { Json } from '../../lib/json-type.ts'
+
+export const WEBHOOK_PATH = '/v1/webhook'
+export const TEST_PATH = `${WEBHOOK_PATH}/test`
+export const SELF_PATH = `${WEBHOOK_PATH}/self`
+export const SELF_TEST_PATH = `${SELF_PATH}/test`
+
+export const DELAY_MS = { min: 1_000, usual: 15_000, max: 600_000 } as const
+
+export const webhookRequest = z.strictObject({
+  url: z.string().optional().describe('http or https. Default: the stored one.'),
+  delayMs: z
+    .int()
+    .min(DELAY_MS.min)
+    .max(DELAY_MS.max)
+    .optional()
+    .describe('How long an urgent problem must last. Default: the stored time, at first 15 s.'),
+})
+
+const problem = z.object({
+  name: z.enum(['delivery', 'key']),
+  risk: z.string(),
+  remedy: z.string(),
+})
+
+/** The field `webhook` of `/status`. */
+export const ownWebhook = z.object({
+  problems: z.array(problem).describe('Why this member cannot post. Empty through a gateway.'),
+})
+
+export const webhookStatus = z
+  .object({
+    isSet: z.boolean(),
+    delayMs: z.int().nullable(),
+    lastPostMs: z.number().nullable().describe('Unix ms of the last message about problems.'),
+    open: z.array(z.string()).describe('The ids of the posted problems that have not ended.'),
+    problems: z.array(problem),
+  })
+  .meta({ id: 'WebhookStatus' })
+
+export const webhookChanged = z.object({
+  result: z.enum(['added', 'changed', 'unchanged', 'removed']),
+  warnings: z.array(z.string()).describe('Voters that could not post.'),
+})
+
+export const testRequest = z.strictObject({
+  everyVoter: z.boolean().optional().describe('Each voter posts a message. Default: the leader.'),
+})
+
+export const testResult = z.object({
+  node: z.string(),
+  error: z.string().nullable().describe('Null: the receiver has accepted the message.'),
+})
+export const testResults = z.object({ results: z.array(testResult) })
+
+/** A loss of the leader that a voter has posted. */
+export const outage = z.object({ id: z.string().max(64), since: z.number(), urlId: z.string() })
+
+export const voterState = z.object({
+  urlId: z.string().nullable().describe('Random; of the URL that it can decrypt. Null: none.'),
+  isFailing: z.boolean().describe('Its last attempt to post has failed.'),
+  outage: outage.nullable().describe('Posted, and not yet taken over by a leader.'),
+})
+
+export type WebhookRequest = z.output<typeof webhookRequest>
+export type WebhookProblem = Json<typeof problem>
+export type WebhookStatus = Json<typeof webhookStatus>
+export type WebhookChanged = Json<typeof webhookChanged>
+export type TestResult = Json<typeof testResult>
+export type TestResults = Json<typeof testResults>
+export type Outage = Json<typeof outage>
+export type VoterState = Json<typeof voterState>

@@ -1,0 +1,33 @@
+/** Posts problems to a chat or to ntfy. `webhook.ts` has the overview. */
+import { cameThroughGateway } from '../../http/access.ts'
+import { refuse } from '../../http/reply.ts'
+import { type Feature, untilStopping } from '../feature.ts'
+import { ownWebhook } from './api-types.ts'
+import { WEBHOOK_ROUTES } from './routes.ts'
+import { type Needs, Webhook } from './webhook.ts'
+
+export const WEBHOOK: Feature<Webhook, Needs> = {
+  routes: WEBHOOK_ROUTES,
+  start(agent, needs) {
+    const { machine } = agent
+    if (machine.kind !== 'keys') return null
+    const store = { reader: machine.machine, feed: machine.changes }
+    const webhook = new Webhook(agent, store, needs)
+    untilStopping(agent, webhook.start())
+    return webhook
+  },
+  off: refuse(501, 'NO_KEYS', 'a webhook needs the key-value state machine'),
+  status: {
+    field: 'webhook',
+    schema: ownWebhook,
+    of: (webhook, { incoming }) => ({
+      problems: cameThroughGateway(incoming) ? [] : webhook.problems(),
+    }),
+  },
+  metrics: (webhook, into) =>
+    into.gauge(
+      'webhook_problem',
+      '1 while this member cannot post to the webhook.',
+      webhook.problems().length,
+    ),
+}

@@ -1,0 +1,96 @@
+/** The routes below `/v1/webhook`. See `webhook.ts`. */
+import { z } from 'zod'
+import { THROUGH_GATEWAY } from '../../http/operation.ts'
+import { originOf } from '../../http/origin.ts'
+import { refuse } from '../../http/reply.ts'
+import { FOR_ADMINS, FOR_MONITORS, type RouteOf, route } from '../../http/route.ts'
+import {
+  SELF_PATH,
+  SELF_TEST_PATH,
+  TEST_PATH,
+  testRequest,
+  testResult,
+  testResults,
+  voterState,
+  WEBHOOK_PATH,
+  webhookChanged,
+  webhookRequest,
+  webhookStatus,
+} from './api-types.ts'
+import { removeWebhook, setWebhook } from './setup.ts'
+import type { Webhook } from './webhook.ts'
+
+const COMMON = { ...FOR_ADMINS, name: 'webhook', needsKeys: true, tag: 'health' } as const
+const ON_LEADER = {
+  ...COMMON,
+  on: 'leader',
+  ifLeaderIsOlder: refuse(409, 'BAD_CHANGE', 'the leader runs a release before 1.3.0: upgrade it'),
+  responses: {
+    ...THROUGH_GATEWAY,
+    409: { description: 'Refused; `detail` says why.' },
+    503: { description: 'There is no leader.' },
+  },
+} as const
+const NOT_SET = refuse(409, 'BAD_CHANGE', 'there is no webhook: run "raft-nginx webhook set"')
+
+export const WEBHOOK_ROUTES: readonly RouteOf<Webhook>[] = [
+  route(`GET ${WEBHOOK_PATH}`, {
+    ...ON_LEADER,
+    ...FOR_MONITORS,
+    summary: 'Whether problems are posted to a webhook, and which. Never its URL.',
+    reply: { description: 'As the leader knows it, or else this member.', schema: webhookStatus },
+    examples: [{ name: 'a new cluster', status: 200 }],
+    handle: webhook => webhook.status(),
+  }),
+  route(`PUT ${WEBHOOK_PATH}`, {
+    ...ON_LEADER,
+    barrier: true,
+    summary: 'Set the URL to which problems are posted when they begin and end.',
+    body: { schema: webhookRequest },
+    reply: { description: 'Stored.', schema: webhookChanged },
+    examples: [{ name: 'not HTTP', body: { url: 'mailto:ops@example.com' }, status: 400 }],
+    handle: (webhook, request) => setWebhook(webhook, request.body, originOf(request)),
+  }),
+  route(`DELETE ${WEBHOOK_PATH}`, {
+    ...ON_LEADER,
+    barrier: true,
+    summary: 'Stop posting problems, and forget the URL.',
+    reply: { description: 'There is no webhook now.', schema: webhookChanged },
+    examples: [{ name: 'there is none', status: 200 }],
+    handle: (webhook, request) => removeWebhook(webhook, originOf(request)),
+  }),
+  route(`POST ${TEST_PATH}`, {
+    ...ON_LEADER,
+    name: 'webhook-test',
+    summary: 'Post a test message. Without a leader, this member posts it.',
+    body: { schema: testRequest, required: false },
+    reply: { description: 'Also if the receiver has not accepted it.', schema: testResults },
+    examples: [{ name: 'there is no webhook', body: {}, status: 409 }],
+    async handle(webhook, { body, head }) {
+      if (webhook.setting === null) return NOT_SET
+      if (body.everyVoter) return { results: await webhook.testEveryVoter(head.token) }
+      return { results: [await webhook.test()] }
+    },
+  }),
+  route(`GET ${SELF_PATH}`, {
+    ...COMMON,
+    ...FOR_MONITORS,
+    name: 'webhook-self',
+    forPeers: true,
+    summary: 'For other voters: whether this one can post, and has posted the loss of the leader.',
+    reply: { description: 'Needs no leader.', schema: voterState },
+    responses: THROUGH_GATEWAY,
+    examples: [{ name: 'a new cluster', status: 200 }],
+    handle: webhook => webhook.state(),
+  }),
+  route(`POST ${SELF_TEST_PATH}`, {
+    ...COMMON,
+    name: 'webhook-self-test',
+    summary: 'For the leader: post a test message from this member.',
+    body: { schema: z.strictObject({}), required: false },
+    reply: { description: 'Also if the receiver has not accepted it.', schema: testResult },
+    responses: { ...THROUGH_GATEWAY, 409: { description: 'There is no webhook.' } },
+    examples: [{ name: 'there is no webhook', body: {}, status: 409 }],
+    handle: webhook => (webhook.setting === null ? NOT_SET : webhook.test()),
+  }),
+]

@@ -1,0 +1,87 @@
+/** Changes the setting, on the leader. */
+import { randomBytes } from 'node:crypto'
+import { setTimeout as pause } from 'node:timers/promises'
+import { recordChange } from '../../changes/history/record.ts'
+import { type Refusal, refuse } from '../../http/reply.ts'
+import { durationText } from '../../lib/duration.ts'
+import { messageOf } from '../../lib/error-message.ts'
+import { isReason } from '../../model/gateways/reasons.ts'
+import type { Origin } from '../../model/history/api-types.ts'
+import type { GatewayResponse } from '../../platform/gather/topic.ts'
+import { ownKey } from '../../platform/key-file.ts'
+import { DELAY_MS, type VoterState, type WebhookChanged, type WebhookRequest } from './api-types.ts'
+import { POSTED, SETTING, type Setting } from './stored.ts'
+import { urlFault } from './url.ts'
+import type { Webhook } from './webhook.ts'
+
+/** For the voters to fetch the key. */
+const KEY_WAIT_MS = 5_000
+const POLL_MS = 200
+
+export async function setWebhook(
+  webhook: Webhook,
+  { url, delayMs }: WebhookRequest,
+  origin: Origin,
+): Promise<WebhookChanged | Refusal> {
+  const { node, config } = webhook.agent
+  const before = webhook.setting
+  const fault = url === undefined ? null : urlFault(url)
+  if (fault !== null) return refuse(400, 'BAD_BODY', `${fault}; nothing was changed`)
+  const isNewUrl = url !== undefined && new URL(url).href !== (await webhook.url())?.href
+  let sealed: Omit<Setting, 'delayMs'> | null = before
+  try {
+    if (isNewUrl) sealed = await seal(url, config.certificates.keyFile)
+  } catch (error) {
+    return refuse(409, 'BAD_CHANGE', `cannot encrypt the URL: ${messageOf(error)}`)
+  }
+  if (sealed === null) return refuse(400, 'BAD_BODY', 'there is no webhook yet, so give its URL')
+  const after = { ...sealed, delayMs: delayMs ?? before?.delayMs ?? DELAY_MS.usual }
+  const isSame = !isNewUrl && after.delayMs === before?.delayMs
+  if (!isSame) await recordChange(node, draftOf(origin, before, after), [SETTING.set('', after)])
+  const result = isSame ? 'unchanged' : before === null ? 'added' : 'changed'
+  return { result, warnings: await unableVoters(webhook, after.urlId) }
+}
+
+export async function removeWebhook(webhook: Webhook, origin: Origin): Promise<WebhookChanged> {
+  const before = webhook.setting
+  if (before === null) return { result: 'unchanged', warnings: [] }
+  const operations = [SETTING.delete(''), POSTED.delete('')]
+  await recordChange(webhook.agent.node, draftOf(origin, before, null), operations)
+  return { result: 'removed', warnings: [] }
+}
+
+async function seal(url: string, keyFile: string): Promise<Omit<Setting, 'delayMs'>> {
+  const key = await ownKey(keyFile)
+  return { urlId: randomBytes(4).toString('hex'), keyId: key.id, encryptedUrl: key.encrypt(url) }
+}
+
+function draftOf(
+  origin: Origin,
+  before: Setting | null,
+  after: Setting | null,
+): Parameters<typeof recordChange>[1] {
+  const shown = (setting: Setting | null) =>
+    setting && { url: `(secret ${setting.urlId})`, delay: durationText(setting.delayMs) }
+  const objects = [{ kind: 'webhook', id: 'cluster', before: shown(before), after: shown(after) }]
+  return { origin, objects, summary: `${after === null ? 'removed' : 'set'} the webhook` }
+}
+
+/** Each voter may have to post: as the next leader, or when there is none. */
+async function unableVoters(webhook: Webhook, urlId: string): Promise<string[]> {
+  const deadline = performance.now() + KEY_WAIT_MS
+  await webhook.url()
+  for (;;) {
+    const unable = (await webhook.askVoters()).filter(({ value }) => value?.urlId !== urlId)
+    const isFinal = unable.every(({ silence }) => silence !== null)
+    if (isFinal || performance.now() >= deadline) return unable.map(warningOf)
+    await pause(POLL_MS)
+  }
+}
+
+function warningOf({ nodes: [node], silence }: GatewayResponse<VoterState, never>): string {
+  if (silence === null)
+    return `${node} does not have the key for the URL yet, and cannot post; see "raft-nginx status"`
+  return isReason(silence, 'agent-too-old')
+    ? `${node} runs a release before 1.3.0: nothing is posted while it leads. Upgrade it`
+    : `${node} cannot be asked whether it can post: ${silence.detail}`
+}

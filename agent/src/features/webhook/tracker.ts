@@ -1,0 +1,241 @@
+/**
+ * Decides which problems are worth a message, and when. No I/O. All times are multiples of the setting's delay:
+ *
+ * - A problem begins once it has lasted long enough. Short gaps do not reset that time, so a flapping problem is posted, once.
+ * - It ends after a quiet time, which grows if it keeps coming back.
+ * - One message has all that is due, and messages keep a distance.
+ */
+import { FURTHER, problemId } from '../../model/problems.ts'
+import { type FleetProblem, isUrgent } from '../fleet/feature.ts'
+import type { Outage } from './api-types.ts'
+import type { OpenProblem, Posted } from './stored.ts'
+
+/** In delays. */
+const WAITS = {
+  urgent: 1,
+  other: 4,
+  /** The errors of a site stay in its figures for a minute after its pool has recovered. */
+  formerConsequence: 5,
+  /** by how often the problem has ended lately */
+  quiet: [2, 20, 120],
+  betweenMessages: 2,
+  /** once `BURST` messages were posted within `MEMORY` */
+  afterBurst: 20,
+} as const
+/** In delays: how long messages and ended problems count. */
+const MEMORY = 240
+const BURST = 10
+/** Further problems of one alert are tracked as one. */
+export const TRACKED_MAX = 50
+const ENDED_MAX = 200
+const OUTAGES_MAX = 16
+const NAME_CHARS_MAX = 100
+export const NO_LEADER_ID = problemId({ alert: 'RaftNginxNoLeader', node: null })
+
+export interface EndedProblem extends OpenProblem {
+  readonly until: number
+}
+
+/** The content of one message. */
+export interface News {
+  readonly begun: readonly FleetProblem[]
+  readonly ended: readonly EndedProblem[]
+}
+
+interface Entry {
+  open: OpenProblem
+  /** the last report; null if only an earlier leader has seen it */
+  problem: FleetProblem | null
+  state: 'waiting' | 'due' | 'posted'
+  /** how much longer it must last to be due */
+  leftMs: number
+  seenAt: number
+  /** The quiet time counts from here. */
+  quietFrom: number
+}
+
+export class Tracker {
+  readonly #delayMs: number
+  readonly #entries = new Map<string, Entry>()
+  #posted: Posted
+  #observedAt = Number.NEGATIVE_INFINITY
+  /** ids of the problems that had a cause at the last look */
+  #consequences: ReadonlySet<string> = new Set()
+
+  constructor(posted: Posted, delayMs: number, now: number) {
+    this.#posted = posted
+    this.#delayMs = delayMs
+    // A new leader needs a moment to find what only the leader knows, such as failing backups.
+    const quietFrom = now + WAITS.quiet[0] * delayMs
+    for (const open of posted.open) this.#addPosted(open, now, quietFrom)
+  }
+
+  /** To store. The same object until something changes. */
+  get posted(): Posted {
+    return this.#posted
+  }
+
+  observe(listed: readonly FleetProblem[], now: number): void {
+    for (const problem of this.#bounded(listed)) this.#see(problem, now)
+    const isHidden = hiddenIn(listed)
+    for (const [id, entry] of this.#entries) {
+      if (entry.state !== 'waiting' && isHidden(entry.open)) entry.quietFrom = now
+      if (entry.state === 'waiting' && this.#hasEnded(entry, now)) this.#entries.delete(id)
+    }
+    this.#consequences = new Set(listed.flatMap(({ id, causedBy }) => (causedBy ? id : [])))
+    this.#observedAt = now
+  }
+
+  /** A voter has posted that there was no leader. The leader posts the end. */
+  adopt({ id, since }: Outage, now: number): void {
+    if (this.#posted.outages.includes(id)) return
+    const open: OpenProblem = {
+      id: NO_LEADER_ID,
+      alert: 'RaftNginxNoLeader',
+      node: null,
+      name: '',
+      since,
+    }
+    const returns = this.#endsOf(NO_LEADER_ID, now)
+    if (!this.#entries.has(NO_LEADER_ID)) this.#addPosted({ ...open, returns }, now, now)
+    const outages = [...this.#posted.outages, id].slice(-OUTAGES_MAX)
+    this.#posted = { ...this.#posted, open: this.#open(), outages }
+  }
+
+  /** Null if no message is due. A problem that came and went while nothing could be posted is only among `ended`. */
+  news(now: number): News | null {
+    const times = this.#posted.times.filter(at => this.#isRecent(at, now))
+    const distance = times.length >= BURST ? WAITS.afterBurst : WAITS.betweenMessages
+    if (times.some(at => now - at < distance * this.#delayMs)) return null
+    const begun: FleetProblem[] = []
+    const ended: EndedProblem[] = []
+    for (const entry of this.#entries.values()) {
+      if (entry.state === 'waiting') continue
+      if (this.#hasEnded(entry, now)) ended.push({ ...entry.open, until: entry.seenAt })
+      else if (entry.state === 'due' && entry.problem) begun.push(entry.problem)
+    }
+    return begun.length + ended.length > 0 ? { begun, ended } : null
+  }
+
+  markPosted(news: News, now: number): void {
+    for (const { id } of news.ended) this.#entries.delete(id)
+    for (const { id } of news.begun) {
+      const entry = this.#entries.get(id)
+      if (entry) entry.state = 'posted'
+    }
+    const again = news.ended.map(({ id, returns = 0 }) => ({ id, at: now, count: returns + 1 }))
+    const earlier = this.#posted.ended.filter(
+      ({ id, at }) => this.#isRecent(at, now) && again.every(each => each.id !== id),
+    )
+    this.#posted = {
+      ...this.#posted,
+      open: this.#open(),
+      ended: [...earlier, ...again].slice(-ENDED_MAX),
+      times: [...this.#posted.times, now].slice(-BURST),
+    }
+  }
+
+  #see(problem: FleetProblem, now: number): void {
+    const known = this.#entries.get(problem.id)
+    if (problem.causedBy !== undefined && (known === undefined || known.state === 'waiting')) {
+      this.#entries.delete(problem.id)
+      return
+    }
+    if (known === undefined) {
+      const open = { ...openOf(problem), returns: this.#endsOf(problem.id, now) }
+      const leftMs = this.#firstWaitMs(problem, now)
+      const times = { leftMs, seenAt: now, quietFrom: now }
+      this.#entries.set(problem.id, { open, problem, state: 'waiting', ...times })
+      return
+    }
+    if (known.seenAt === this.#observedAt) known.leftMs -= now - known.seenAt
+    if (known.state === 'waiting' && known.leftMs <= 0) known.state = 'due'
+    known.problem = problem
+    known.seenAt = now
+    known.quietFrom = now
+  }
+
+  /** Its age counts, so that a new leader does not start again. But it takes a second look. */
+  #firstWaitMs(problem: FleetProblem, now: number): number {
+    if (this.#consequences.has(problem.id)) return WAITS.formerConsequence * this.#delayMs
+    // A restart of an agent is no news.
+    const isQuick = isUrgent(problem) && problem.alert !== 'RaftNginxAgentDown'
+    const waitMs = (isQuick ? WAITS.urgent : WAITS.other) * this.#delayMs
+    return waitMs - Math.max(0, now - problem.since)
+  }
+
+  #bounded(listed: readonly FleetProblem[]): FleetProblem[] {
+    const counts = new Map<string, number>()
+    for (const { open } of this.#entries.values())
+      counts.set(open.alert, (counts.get(open.alert) ?? 0) + 1)
+    const kept: FleetProblem[] = []
+    const further = new Map<string, FleetProblem[]>()
+    for (const problem of listed) {
+      const { id, alert, causedBy } = problem
+      const count = counts.get(alert) ?? 0
+      if (causedBy !== undefined || this.#entries.has(id)) kept.push(problem)
+      else if (count >= TRACKED_MAX) further.set(alert, [...(further.get(alert) ?? []), problem])
+      else {
+        counts.set(alert, count + 1)
+        kept.push(problem)
+      }
+    }
+    return [...kept, ...[...further.values()].flatMap(summaryOf)]
+  }
+
+  #addPosted(open: OpenProblem, seenAt: number, quietFrom: number): void {
+    const times = { leftMs: 0, seenAt, quietFrom }
+    this.#entries.set(open.id, { open, problem: null, state: 'posted', ...times })
+  }
+
+  #open(): OpenProblem[] {
+    return [...this.#entries.values()].flatMap(each => (each.state === 'posted' ? each.open : []))
+  }
+
+  #hasEnded({ open, quietFrom }: Entry, now: number): boolean {
+    const [, , longest] = WAITS.quiet
+    const quiet = WAITS.quiet[open.returns ?? 0] ?? longest
+    return now - quietFrom >= quiet * this.#delayMs
+  }
+
+  #endsOf(id: string, now: number): number {
+    const last = this.#posted.ended.find(each => each.id === id)
+    return last !== undefined && this.#isRecent(last.at, now) ? last.count : 0
+  }
+
+  /** A time in the future is from a clock that was wrong. */
+  #isRecent(at: number, now: number): boolean {
+    return Math.abs(now - at) < MEMORY * this.#delayMs && at - now < this.#delayMs
+  }
+}
+
+/** A problem may only seem to be gone: its member does not respond, or a list of its kind is cut short. */
+function hiddenIn(listed: readonly FleetProblem[]): (open: OpenProblem) => boolean {
+  const silent = new Set(
+    listed.flatMap(({ alert, node }) => (alert === 'RaftNginxAgentDown' && node) || []),
+  )
+  const cut = new Set(listed.flatMap(({ alert, subject }) => (subject === FURTHER ? alert : [])))
+  return ({ alert, node }) => cut.has(alert) || (node !== null && silent.has(node))
+}
+
+function openOf({
+  id,
+  alert,
+  node,
+  reason,
+  site,
+  pool,
+  subject,
+  since,
+}: FleetProblem): OpenProblem {
+  const name = (site ?? pool ?? subject ?? '').slice(0, NAME_CHARS_MAX)
+  return { id, alert, node, ...(reason && { reason }), name, since }
+}
+
+function summaryOf(problems: readonly FleetProblem[]): FleetProblem[] {
+  return problems.slice(0, 1).map(({ alert, since }) => {
+    const identity = { alert, node: null, subject: FURTHER }
+    const detail = `further problems of this kind: ${problems.length}`
+    return { ...identity, id: `${problemId(identity)}#all`, since, detail }
+  })
+}

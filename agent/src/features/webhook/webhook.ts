@@ -1,0 +1,232 @@
+/**
+ * Posts problems to one URL, when they begin and when they end.
+ *
+ *     the leader:       fleet's problems ─► tracker.ts ─► message.ts ─► sender.ts ─► delivery.ts       announcer.ts
+ *     without a leader: one voter ────────────────────────┘                                            outage-watch.ts
+ *
+ * The URL is stored encrypted with the key file. Each voter fetches the key at once, because it may have to post when it is alone.
+ * A message is recorded after it was posted, so a leader that fails in between causes one repetition, and no loss.
+ *
+ * What must never happen: the URL, or a part of it, in a reply, the log or the history; a message from each member; a queue that
+ * grows; users' text that notifies people or becomes a link.
+ */
+import { messageOf } from '../../lib/error-message.ts'
+import { parsedOrNull } from '../../lib/parsed-or-null.ts'
+import type { Cancel } from '../../os/clock.ts'
+import { startClusterJob } from '../../platform/cluster-job.ts'
+import type { GatewayResponse, Query } from '../../platform/gather/topic.ts'
+import { keyFromFile } from '../../platform/key-file.ts'
+import { cachedUntilChange, type RecordFeed, type RecordReader } from '../../platform/records.ts'
+import type { Agent } from '../feature.ts'
+import { type Fleet, type FleetView, fileBesideSocket } from '../fleet/feature.ts'
+import { announce } from './announcer.ts'
+import {
+  SELF_PATH,
+  SELF_TEST_PATH,
+  type TestResult,
+  testResult,
+  type VoterState,
+  voterState,
+  type WebhookProblem,
+  type WebhookStatus,
+} from './api-types.ts'
+import type { Failure } from './delivery.ts'
+import { type Message, testMessage } from './message.ts'
+import { OutageWatch } from './outage-watch.ts'
+import { Sender } from './sender.ts'
+import {
+  nothingPosted,
+  POSTED,
+  type Posted,
+  posted,
+  SETTING,
+  type Setting,
+  setting,
+} from './stored.ts'
+
+export interface Needs {
+  readonly fleet: Pick<FleetView, 'refresh' | 'fleet'>
+  /** Fetches a key of the key file from another member, unless this node has it. */
+  readonly obtainKey: (id: string) => Promise<boolean | undefined>
+}
+
+export type WebhookAgent = Pick<
+  Agent,
+  'config' | 'node' | 'gather' | 'clock' | 'logger' | 'stopping'
+>
+
+interface Store {
+  readonly reader: RecordReader
+  readonly feed: RecordFeed
+}
+
+const TICK_MS = 1_000
+const ASK_MS = 2_000
+/** Longer than a post, and shorter than a follower waits for the leader's reply. */
+const TEST_MS = 12_000
+const VOTERS = { members: ({ role }: { readonly role: string }) => role === 'voter' } as const
+
+export class Webhook {
+  readonly agent: WebhookAgent
+  readonly sender: Sender
+  readonly #needs: Needs
+  readonly #outages: OutageWatch
+  readonly #stored: () => { readonly setting: Setting | null; readonly posted: Posted | null }
+  readonly #askState: Query<null, VoterState, never>
+  readonly #askTest: Query<null, TestResult, never>
+  /** the last setting whose URL this member has tried to decrypt; null in `url`: it lacks the key */
+  #opened: { readonly urlId: string; readonly url: URL | null } | null = null
+
+  constructor(agent: WebhookAgent, { reader, feed }: Store, needs: Needs) {
+    const { clock, logger, gather, config } = agent
+    this.agent = agent
+    this.#needs = needs
+    this.sender = new Sender({ clock, logger, deliver: message => this.#deliver(message) })
+    this.#outages = new OutageWatch(this, fileBesideSocket(config, 'outage'))
+    this.#stored = cachedUntilChange(feed, () => ({
+      setting: SETTING.getNow(reader)?.checked(setting) ?? null,
+      posted: POSTED.getNow(reader)?.checked(posted) ?? null,
+    }))
+    this.#askState = gather.topic<null, VoterState, never>({
+      own: () => this.state(),
+      members: { request: () => ({ path: SELF_PATH, timeoutMs: ASK_MS, parse: voterState.parse }) },
+    })
+    const test = { method: 'POST', path: SELF_TEST_PATH, timeoutMs: TEST_MS } as const
+    this.#askTest = gather.topic<null, TestResult, never>({
+      own: () => this.test(),
+      members: { request: () => ({ ...test, body: {}, parse: testResult.parse }) },
+    })
+  }
+
+  /** @returns stops it */
+  start(): Cancel {
+    const { node, clock, logger } = this.agent
+    const stopJob = startClusterJob({
+      name: 'webhook',
+      node,
+      clock,
+      logger,
+      isWanted: () => this.setting !== null,
+      run: async lease => {
+        if (this.setting !== null) await announce(this, this.setting, lease)
+      },
+    })
+    let isBusy = false
+    const stopTicking = clock.every(TICK_MS, () => {
+      if (isBusy) return
+      isBusy = true
+      void this.#tick()
+        .catch(error => logger.warn({}, `the webhook's watch has failed: ${messageOf(error)}`))
+        .finally(() => {
+          isBusy = false
+        })
+    })
+    return () => {
+      stopJob()
+      stopTicking()
+    }
+  }
+
+  /** From this member's own data. Null also while a snapshot replaces them. */
+  get setting(): Setting | null {
+    return parsedOrNull(() => this.#stored().setting)
+  }
+
+  posted(urlId: string): Posted {
+    const { posted } = this.#stored()
+    return posted?.urlId === urlId ? posted : nothingPosted(urlId)
+  }
+
+  /** Null if there is none, or this member lacks its key. */
+  async url(): Promise<URL | null> {
+    const { setting } = this
+    if (setting === null) return null
+    const { urlId, keyId, encryptedUrl } = setting
+    if (this.#opened?.urlId === urlId && this.#opened.url !== null) return this.#opened.url
+    await this.#needs.obtainKey(keyId).catch(() => false)
+    const { keyFile } = this.agent.config.certificates
+    const url = parsedOrNull(() => new URL(keyFromFile(keyFile, keyId).decrypt(encryptedUrl)))
+    if (this.#opened?.urlId !== urlId) this.sender.reset()
+    this.#opened = { urlId, url }
+    return url
+  }
+
+  /** @param delayMs the edges are asked only once in this time */
+  async lookAtFleet(delayMs: number): Promise<Fleet> {
+    await this.#needs.fleet.refresh(null, delayMs)
+    return this.#needs.fleet.fleet()
+  }
+
+  /** Including this member. */
+  async askVoters(): Promise<readonly GatewayResponse<VoterState, never>[]> {
+    return (await this.#askState(null, VOTERS)).responses
+  }
+
+  state(): VoterState {
+    const urlId = this.#opened?.url ? this.#opened.urlId : null
+    return { urlId, isFailing: this.sender.failure !== null, outage: this.#outages.note }
+  }
+
+  status(): WebhookStatus {
+    const { setting } = this
+    const { open = [], times = [] } = setting ? this.posted(setting.urlId) : {}
+    return {
+      isSet: setting !== null,
+      delayMs: setting?.delayMs ?? null,
+      lastPostMs: times.at(-1) ?? null,
+      open: open.map(({ id }) => id),
+      problems: this.problems(),
+    }
+  }
+
+  problems(): WebhookProblem[] {
+    if (this.#opened === null || this.#opened.urlId !== this.setting?.urlId) return []
+    const { nodeId, certificates } = this.agent.config
+    if (this.#opened.url === null) {
+      const risk = `${nodeId} cannot post problems: it lacks the key that encrypts the webhook's URL`
+      const remedy = `Add the lines of the leader's key file to ${certificates.keyFile} on ${nodeId}, or run "raft-nginx webhook set" again`
+      return [{ name: 'key', risk, remedy }]
+    }
+    if (this.sender.failure === null) return []
+    const risk = `${nodeId} cannot post to the webhook: ${this.sender.failure}`
+    const remedy =
+      'Repair the receiver, or name another with "raft-nginx webhook set". Then run "raft-nginx webhook test"'
+    return [{ name: 'delivery', risk, remedy }]
+  }
+
+  /** Posts a test from this member. */
+  async test(): Promise<TestResult> {
+    const { nodeId: node, clusterName } = this.agent.config
+    await this.url()
+    const failure = await this.sender.sendOnce(testMessage(clusterName, node))
+    return { node, error: failure?.cause ?? null }
+  }
+
+  /** @param token of the caller, for agents that do not authenticate each other */
+  async testEveryVoter(token: string | null): Promise<TestResult[]> {
+    const { responses } = await this.#askTest(null, { ...VOTERS, token })
+    return responses.map(({ nodes: [node = ''], value, silence }) =>
+      silence === null ? value : { node, error: `it cannot be asked: ${silence.detail}` },
+    )
+  }
+
+  async #tick(): Promise<void> {
+    const { setting } = this
+    const { node, clock } = this.agent
+    if (setting === null) return
+    const { id, leader, members } = node.status()
+    if (!members.some(member => member.id === id && member.role === 'voter')) return
+    await this.url()
+    // Another member posts now, and reports its own failures.
+    if (leader !== null && leader !== id) this.sender.reset()
+    await this.#outages.look({ self: id, setting, hasLeader: leader !== null, now: clock.wallMs() })
+  }
+
+  async #deliver(message: Message): Promise<Failure | null> {
+    const url = await this.url()
+    if (url === null) return { cause: 'it lacks the URL, or the key for it', retryAfterMs: 0 }
+    // Most agents never need the libraries for proxies.
+    const { deliver } = await import('./delivery.ts')
+    return deliver(url, message, { signal: this.agent.stopping })
+  }
+}

@@ -1,0 +1,21 @@
+/** What the `problems` of a site's status already say, so that `site show` and the page do not repeat it. */
+import type { TrafficRow } from '../traffic/api-types.ts'
+import type { SiteStatus } from './api-types.ts'
+
+/** Then its `summary` is one of the site's problems. */
+export function isCertificateProblem({ state, error }: SiteStatus['certificate']): boolean {
+  return state !== 'off' && (state !== 'valid' || error !== null)
+}
+
+/**
+ * A site's status and the row of its traffic judge the same facts in different words, so only one of them speaks.
+ * @param site undefined for a `server` block of the operator's
+ */
+export function siteProblems(
+  site: Pick<SiteStatus, 'problems'> | undefined,
+  row: Pick<TrafficRow, 'health' | 'cause'> | undefined,
+): readonly string[] {
+  if (site !== undefined && site.problems.length > 0) return site.problems
+  const isUnwell = row?.health === 'failing' || row?.health === 'degraded'
+  return isUnwell && row.cause ? [row.cause] : []
+}
