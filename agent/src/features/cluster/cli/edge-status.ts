@@ -4,11 +4,7 @@ import { CommandError } from '../../../cli/command-error.ts'
 import { fetchAnswer } from '../../../cli/endpoint.ts'
 import type { Config } from '../../../config/config.ts'
 import { messageOf } from '../../../lib/error-message.ts'
-import {
-  EDGES_PATH,
-  type EdgeDetail,
-  type EdgeFleet,
-} from '../../fleet/commands.ts'
+import { EDGES_PATH, type EdgeDetail, type EdgeFleet } from '../../fleet/commands.ts'
 import { fetchAsNode, type Status } from './member-statuses.ts'
 
 /** Longer than the agent waits for the tree. */

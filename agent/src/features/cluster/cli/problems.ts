@@ -106,7 +106,9 @@ function ofRules({ id, status }: MemberStatus): Reported[] {
   const alert = rules?.hasNginx && hasProblem(rules) ? alertOf(rules) : null
   if (!rules || alert === null) return []
   const detail = `${id} does not run the newest rules and sites`
-  const reason = hasReason(rules, 'reload-blocked') ? 'reload-blocked' : mainCondition(rules)?.reason
+  const reason = hasReason(rules, 'reload-blocked')
+    ? 'reload-blocked'
+    : mainCondition(rules)?.reason
   const remedy = rules.problem.replaceAll('\n', '; ')
   return [{ name: alert, alert, node: id, reason, detail, remedy }]
 }
