@@ -11,6 +11,8 @@ export function helpLayout(isFull: boolean): HelpConfiguration {
       new Help()
         .subcommandTerm(command)
         .replace(/^\S+/, [command.name(), ...command.aliases()].join('|')),
+    // Wraps descriptions also beside long terms.
+    minWidthToWrap: 24,
     formatHelp: (command, help) => formatHelp(command as Command, help, isFull),
   }
 }

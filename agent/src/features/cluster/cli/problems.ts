@@ -120,7 +120,7 @@ function ofEdges({ me, tree }: Status, edges: EdgeFleet | null): Reported[] {
     node: null,
     subject: trouble,
     detail: `edges ${detail}`,
-    remedy: 'See "raft-nginx status NAME" for one of them',
+    remedy: '"raft-nginx status NAME" shows the details of one edge',
   }))
   if (!tree?.problem) return all
   const alert = 'RaftNginxEdgeNotFollowing'
