@@ -128,7 +128,7 @@ t.test('a staged change is widened, and committed as it was tried', async t => {
   const change = { 'deny/192.0.2.7': null, 'pool/p': { ...pool(80), balance: 'sticky' } }
   t.equal(await write(change, STAGES), 'rollout 1')
   t.equal(await write(change, STAGES), 'rollout 1', 'sent again')
-  t.match(await write({ 'pool/q': pool(81) }, STAGES), 'rollout 1 is under way')
+  t.match(await write({ 'pool/q': pool(81) }, STAGES), 'rollout 1 is running')
   t.strictSame(await applied(), ['192.0.2.7', 'p'])
   await a.staged.widen(1, ['a', 'b'], [])
   t.strictSame([await applied(), a.all(POOL).size], [['p', 'p'], 0])
