@@ -145,7 +145,7 @@ t.test('expressions that begin alike are counted across writes', async t => {
   t.equal(leader.write(['~/more$ /n', '~/p0$', '~/p1$ /n', '~^/other/ /n']), '')
   t.strictSame(leader.warnings, [])
   t.equal(leader.write(['~/further$ /n']), '')
-  t.match(leader.warnings, ['over 500 expressions'])
+  t.match(leader.warnings, ['over 500 regular expressions'])
 })
 
 t.test('an expression for the bounded matcher is followed too', async t => {
