@@ -171,7 +171,7 @@ export function configNotes({ places }: Host, config: Config, text: string): str
       .filter(file => !dirname(file).startsWith(`${folder}/`))
       .map(
         file =>
-          `WARNING: the agent cannot write ${file}, so it cannot renew its certificate: use ${folder}/tls`,
+          `WARNING: the agent cannot write ${file}, so it cannot renew its certificate: move the file to ${folder}/tls`,
       ),
   ]
 }
