@@ -197,7 +197,10 @@ t.test('every command declares its effect, and each that writes has a case here'
 t.test('a client that may not write sends no write', async t => {
   const { name, seen } = await speaker(t, (_seen, answer) => answer(200, 'true'))
   const client = new Client({ endpoints: [parseEndpoint(name)], timeoutMs: 1000, mayWrite: false })
-  await t.rejects(client.send({ method: 'POST', path: '/v1/rules', repeatable: true }), /must not send a write/)
+  await t.rejects(
+    client.send({ method: 'POST', path: '/v1/rules', repeatable: true }),
+    /must not send a write/,
+  )
   await t.rejects(
     client.with({ timeoutMs: 500 }).withKeys('a', keys => keys.put('a', '')),
     /must not send a write/,

@@ -139,7 +139,10 @@ t.test('one gateway is asked by name, and an edge gets no token', async t => {
     null,
   ])
   t.equal(await ask('node2', { older: { path: '/status', parse: text.parse } }), 'its status')
-  t.equal(await ask('node1', { senderOf: () => 'node7' }), 'another node, node7, answers at its address')
+  t.equal(
+    await ask('node1', { senderOf: () => 'node7' }),
+    'another node, node7, answers at its address',
+  )
   t.equal(await ask('e1', { parseOfEdge: () => 'bounded' }), 'bounded')
 })
 

@@ -57,7 +57,7 @@ export function askToRemove(
         It gets no more changes and does not vote. Its agent keeps running and its data stay: stop
         it yourself, and take its gateway out of your load balancer.
         {id === leader?.id && ' Another member takes over the leadership.'}
-        {id === node && ' It serves this page, so open another member\'s page afterwards.'}
+        {id === node && " It serves this page, so open another member's page afterwards."}
         {spare > 0 && ` The cluster then survives the loss of ${plural(spare, 'voter')}.`}
       </p>
       {membership === 'voter' && spare === 0 && (

@@ -111,7 +111,10 @@ longTest('redirects follow the order of the file, and pools go with their site',
   const next = SHOP.replace('    /z: /1\n', '    /w: /0\n')
     .replace(/ +- \{path: \/old.*\n/, '')
     .concat('    /z: /1\n')
-  t.match(await apply('shop.yaml', next), { code: STORED, stdout: '~ redirect /z: moved in the order' })
+  t.match(await apply('shop.yaml', next), {
+    code: STORED,
+    stdout: '~ redirect /z: moved in the order',
+  })
   const redirects = await rules.list({ kind: 'redirect' })
   t.strictSame(
     redirects.sort((a, b) => Number(a.rule.order) - Number(b.rule.order)).map(({ id }) => id),

@@ -165,7 +165,8 @@ export class PageVerifier {
     const bytes = await readIfExists(checksumPath(file))
     if (bytes === null) return null
     const stored = decodeChecksumFile(Buffer.from(bytes))
-    if (stored === null) throw new MachineDamaged(checksumPath(file), 'this checksum file is damaged')
+    if (stored === null)
+      throw new MachineDamaged(checksumPath(file), 'this checksum file is damaged')
     const { pageBytes } = stored
     await restoreMergedWal(file, pageBytes)
     const walReader = new WalReader(walOf(file), pageBytes)
