@@ -1,6 +1,7 @@
 /** How the compiler gets the configuration of sites. features/sites/render has the renderer, and main/ hands it over. */
 import type { Config } from '../config/config.ts'
 import type { PoolUse, SiteProblem } from '../model/rules/compiled.ts'
+import type { Finding } from '../model/rules/findings.ts'
 import type { Site } from '../model/sites/site.ts'
 import type { Http2Way } from '../nginx/http2-file.ts'
 import type { Neighbours } from './operator/neighbours.ts'
@@ -80,6 +81,8 @@ export interface RenderedSites {
   /** by id, the version that `config` has */
   readonly served: ReadonlyMap<string, Site>
   readonly problems: readonly SiteProblem[]
+  /** about lines of the operator's */
+  readonly findings: readonly Finding[]
   /** of each served site with TLS */
   readonly names: readonly (readonly string[])[]
   readonly sockets: readonly BoundAddress[]

@@ -1,21 +1,17 @@
 /** What sites must know of the operator's own configuration: its sockets, its names, and what `http {}` hands down. Pure. */
 
 import type { PoolUse } from '../../model/rules/compiled.ts'
+import { type Finding, findingAt } from '../../model/rules/findings.ts'
 import type { HostNginx } from '../../nginx/config/host-nginx.ts'
 import { snippetOf } from '../../nginx/config/includes.ts'
 import type { Listen } from '../../nginx/config/listen.ts'
-import {
-  expandName,
-  isRegexName,
-  matchesHost,
-  regexOfName,
-  type ServerName,
-} from '../../nginx/config/server-name.ts'
+import { expandName, type ServerName } from '../../nginx/config/server-name.ts'
 import { childrenOf, type Directive, flatten, named, unescaped } from '../../nginx/config/syntax.ts'
 import { SITES_INCLUDE } from '../../nginx/sites-line.ts'
 import { directive, type Statements } from '../output/directives.ts'
 import { verbatim } from '../output/values.ts'
 import { type OperatorLogs, operatorLogs } from './access-logs.ts'
+import { overlapWith } from './name-overlap.ts'
 import { poolLocations, usesOfAll } from './pool-locations.ts'
 
 /** One of the operator's sockets. */
@@ -29,9 +25,6 @@ export interface OperatorListen extends Listen {
 interface Name extends ServerName {
   readonly ports: readonly number[]
 }
-
-/** An expression that matches these is a default server by other means. */
-const ANY_NAMES = ['x7.unlikely-name.invalid', 'q.z']
 
 /** The operator's sockets of one transport. */
 export interface OperatorSockets {
@@ -132,6 +125,11 @@ export class Neighbours {
     return `your own server in ${this.#nginx.positionOf(wide.directive)} has the name ${name} through ${wide.text.slice(0, 100)}. To let sites take such names, end that line with "# raft-nginx: intended"`
   }
 
+  /** For `rules check`. None if the line is marked as intended. */
+  findingAt(line: Directive, problem: string, remedy: string): Finding[] {
+    return findingAt(this.#nginx, line, { topic: 'listen', problem, remedy })
+  }
+
   /** @param earlyServers how many come before the sites */
   #socketsOf(transport: Listen['transport'], earlyServers: number): OperatorSockets {
     const { servers, otherListens } = this.#nginx.expanded
@@ -155,25 +153,6 @@ export class Neighbours {
 
 function isTcp({ transport }: Listen): boolean {
   return transport === 'tcp'
-}
-
-/** Whether a name of a site would take requests from this wildcard or expression. Null: it is neither. */
-function overlapWith(text: string): ((name: string) => boolean) | null {
-  if (isRegexName(text)) return overlapWithRegex(text)
-  if (text.startsWith('*.')) return name => matchesHost(text, name)
-  return text.endsWith('.*') ? name => name.startsWith('*') || matchesHost(text, name) : null
-}
-
-/** For a site with a wildcard, it tries some labels in place of the `*`. */
-function overlapWithRegex(text: string): ((name: string) => boolean) | null {
-  const regex = regexOfName(text)
-  if (regex === null || ANY_NAMES.every(name => regex.test(name))) return null
-  const plain = regex.source.replaceAll('\\', '').toLowerCase()
-  const labels = ['a', '1', 'www', 'a.a', ...(plain.match(/[a-z0-9-]+/g) ?? [])]
-  return name =>
-    name.startsWith('*')
-      ? plain.includes(name.slice(1)) || labels.some(each => regex.test(each + name.slice(1)))
-      : regex.test(name)
 }
 
 function lastFolderOf({ httpIncludes }: HostNginx): string | undefined {

@@ -2,7 +2,7 @@
 import { basename } from 'node:path'
 import { messageOf } from '../../lib/error-message.ts'
 import type { SiteProblem, Surroundings } from '../../model/rules/compiled.ts'
-import type { Finding } from '../../model/rules/findings.ts'
+import { FINDINGS_MAX, type Finding } from '../../model/rules/findings.ts'
 import { type LinkPaths, refusalOf, testMirrored } from '../../nginx/mirrored-test.ts'
 import { VERSION } from '../../os/package-files.ts'
 import { agentUidOf } from '../../platform/agent-user.ts'
@@ -124,9 +124,9 @@ export class Builder {
 
   /** Null: nginx refuses the files that are on disk. */
   findings(): Finding[] | null {
-    const { rules, configuration } = this.#options
-    if (configuration.refusal !== null) return null
-    return configuration.survey && rules.findings(configuration.survey.dump)
+    const { rules, configuration, sites } = this.#options
+    if (configuration.refusal !== null || configuration.survey === null) return null
+    return [...rules.findings(configuration.survey.dump), ...sites.findings].slice(0, FINDINGS_MAX)
   }
 
   /** The next generation is tested, even if only addresses have changed. */

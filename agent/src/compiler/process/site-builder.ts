@@ -4,6 +4,7 @@ import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import type { Config } from '../../config/config.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
+import type { Finding } from '../../model/rules/findings.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { type LinkPaths, refusalOf, testMirrored } from '../../nginx/mirrored-test.ts'
 import { defaultAccessLog } from '../../nginx/nginx-binary.ts'
@@ -108,6 +109,11 @@ export class SiteBuilder {
     return !this.#neighboursOf(survey).includesSites
   }
 
+  /** Those of the last rendering. */
+  get findings(): readonly Finding[] {
+    return this.#isEmpty ? [] : (this.#last?.rendered.findings ?? [])
+  }
+
   get #sites(): ReadonlyMap<string, Site> {
     return this.#options.rules.all<Site>(KIND)
   }
@@ -156,7 +162,7 @@ export class SiteBuilder {
     this.#lookedAt = this.changes
   }
 
-  /** The sockets of the newest generation count as nginx's own while it is stopped or starts. */
+  /** The sockets of the newest generation count as nginx's own while it stops, is stopped or starts. */
   async #listeners(): Promise<NginxFacts['listeners']> {
     const { generations } = this.#options
     const found = await listenersOfHost(this.#master)
@@ -166,7 +172,7 @@ export class SiteBuilder {
     const hasStranger = found.some(each => !each.isOfNginx && isUsed(each))
     this.#strangerAt = hasStranger ? (this.#strangerAt ?? performance.now()) : null
     const isSure = performance.now() > (this.#strangerAt ?? Number.NaN) + STRANGER_MS
-    if (isSure || (this.#master !== null && !hasStranger)) return found
+    if (isSure || (found.some(each => each.isOfNginx) && !hasStranger)) return found
     return [
       ...found.filter(each => !isUsed(each)),
       ...used.map(each => ({ ...each, isOfNginx: true })),
@@ -325,7 +331,7 @@ export class SiteBuilder {
   }
 }
 
-function printSites({ config, files, served, ...rest }: RenderedSites): GenerationSites {
+function printSites({ config, files, served, findings, ...rest }: RenderedSites): GenerationSites {
   const gateway = config && printGateway(config)
   const printed = gateway === null ? '' : JSON.stringify(gateway)
   const part = { ...rest, key: printed && digestOf(printed), files: [...files.keys()] }

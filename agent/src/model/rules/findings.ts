@@ -18,7 +18,7 @@ export const finding = z
     topic: z
       .string()
       .max(20)
-      .describe('placement, pool, traffic, or proxy for the address of visitors.'),
+      .describe('placement, pool, traffic, listen, or proxy for the address of visitors.'),
     file: text,
     line: z.int().min(1),
     problem: text,

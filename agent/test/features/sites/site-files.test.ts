@@ -49,7 +49,7 @@ function render(http: string, given: Case = {}) {
     neighbours: neighboursOf(`${http}\n${OURS} ${after}`, given.top),
     paths: { files: '/files', cache: '/cache', http2: '/http2.conf' },
   })
-  const { config, problems } = renderSites({
+  const { config, problems, findings } = renderSites({
     sites: new Map([[name, site]]),
     refused: new Map(),
     earlier: given.earlier ?? new Map(),
@@ -57,7 +57,7 @@ function render(http: string, given: Case = {}) {
   const text = config ? gatewayText(printGateway(config), new Map()) : ''
   const listens = [...new Set(text.match(/(?<=listen )[^;]+/g))].join(', ')
   const problem = problems.map(each => `${each.isServed ? 'partly' : 'left out'}: ${each.problem}`)
-  return { text, listens, problem: problem.join('\n') }
+  return { text, listens, findings, problem: problem.join('\n') }
 }
 
 const server = (...listens: string[]) =>
@@ -74,11 +74,17 @@ t.test('sockets', async t => {
       ['', {}, '80, [::]:80, 443 ssl, [::]:443 ssl'],
       ['', { host: { hasIpv6: false, http2: 'socket' } }, '80, 443 ssl http2'],
       [server('443 ssl'), { host: { hasIpv6: false, http2: 'socket' } }, '80, 443 ssl'],
-      [server('80 default_server proxy_protocol reuseport'), plain, '80, [::]:80'],
-      [server('80', '10.0.0.1', '10.0.0.2:8080', 'unix:/a'), plain, '80, 10.0.0.1:80, [::]:80'],
-      [server('10.0.0.1:80'), plain, '10.0.0.1:80, [::]:80'],
-      [server('127.0.0.1:80'), open('0.0.0.0', true), '80, 127.0.0.1:80, [::]:80'],
-      [server('localhost'), plain, '127.0.0.1:80, [::]:80', /^partly: .* only at 127.0.0.1/],
+      [server('80 default_server proxy_protocol reuseport'), plain, '80'],
+      [server('80', '10.0.0.1', '10.0.0.2:8080', 'unix:/a'), plain, '80, 10.0.0.1:80'],
+      [server('10.0.0.1:80'), plain, '10.0.0.1:80'],
+      [server('80', '[::]:80'), plain, '80, [::]:80'],
+      [server('443 ssl'), {}, '80, [::]:80, 443 ssl'],
+      [server('[::]:80'), plain, '[::]:80', /^partly: .* only for IPv6 .*add "listen 80;"/],
+      [server('80'), open('::', true), '80, [::]:80'],
+      [server('[::]:80'), { ...open('0.0.0.0', true), top: `stream { ${server('80')} }` }, '[::]:80', /only for IPv6/],
+      [server('[::]:80 ipv6only=off'), { ...plain, settings: { address: '10.0.0.1' } }, '', /^left out: .*"ipv6only=off"/],
+      [server('127.0.0.1:80'), open('0.0.0.0', true), '80, 127.0.0.1:80'],
+      [server('localhost'), plain, '127.0.0.1:80', /^partly: .* only at 127.0.0.1/],
       [server('[::0]:80 ipv6only=off'), plain, '[::]:80'],
       [server('80'), { ...plain, settings: { address: '10.0.0.1' } }, '80'],
       ['', open('127.0.0.1', false), '', /^left out: another program listens on port 80/],
@@ -88,7 +94,7 @@ t.test('sockets', async t => {
       [server('8000-8002 ssl'), plain, '80, [::]:80'],
       [server('443 quic'), { top: `stream { ${server('80 udp')} }` }, render('').listens],
       [server('80 ssl', '[::]:80 ssl'), plain, '', /uses port 80 with TLS/],
-      ['', { ...plain, after: server('80 default_server') }, '80, [::]:80'],
+      ['', { ...plain, after: server('80 default_server') }, '80'],
       ['', { ...plain, after: server('80', '[::]:80') }, '', /^left out: .*add "default_server"/],
     ]
   for (const [own, given, listens, problem = /^$/] of cases) {
@@ -99,13 +105,28 @@ t.test('sockets', async t => {
   }
 })
 
+t.test('the line that keeps sites from IPv6 is a finding', async t => {
+  t.strictSame(render(server('80', '[::]:80', '443 ssl')).findings, [
+    {
+      topic: 'listen',
+      file: '/etc/nginx/nginx.conf',
+      line: 1,
+      problem: 'your servers have no IPv6 on port 443, so sites have none there either',
+      remedy: 'add "listen [::]:443 ssl;" to each of your servers on that port',
+    },
+  ])
+  t.strictSame(render(`${server('80')} # raft-nginx: intended`).findings, [])
+  t.strictSame(render(server('80'), { host: { hasIpv6: false } }).findings, [])
+  t.strictSame(render(server('443 ssl'), plain).findings, [])
+})
+
 t.test('sockets for HTTP/3', async t => {
   const site: Site = { pool: 'shop', http3: true }
   const stranger = { address: '0.0.0.0', port: 443, isUdp: true, isOfNginx: false } as const
   const cases: readonly (readonly [own: string, given: Case, options: string, problem?: RegExp])[] =
     [
       ['', {}, '443 quic reuseport, [::]:443 quic reuseport'],
-      [server('443 quic'), {}, '443 quic reuseport, [::]:443 quic reuseport'],
+      [server('443 quic'), {}, '443 quic reuseport'],
       [server('443 quic reuseport', '[::]:443 quic rcvbuf=1m'), {}, ''],
       [server('10.0.0.1:443 ssl'), { host: { hasIpv6: false } }, '10.0.0.1:443 quic reuseport'],
       ['', { host: { hasHttp3: false } }, '', /^partly: this nginx lacks HTTP\/3/],
@@ -143,6 +164,13 @@ t.test('names', async t => {
     [String.raw`"~^app\d{2}\.shop\.example$";`, '*.shop.example', true],
     [String.raw`~^app\d\.other\.example$;`, '*.shop.example', false],
     [String.raw`~\A[[:alpha:]]+\.example\z;`, 'shop.example', true],
+    [String.raw`"~^[a-z]{3}-\d+\.(shop|blog)\.example$";`, '*.shop.example', true],
+    [String.raw`"~^[a-z]{3}-\d+\.(shop|blog)\.example$";`, '*.wiki.example', false],
+    [String.raw`~^pr-\d+\.\w+\.example$;`, '*.shop.example', true],
+    [String.raw`~^pr-\d+\.\w+\.example$;`, '*.a.shop.example', false],
+    [String.raw`~^pr-\d+\.;`, '*.shop.example', true],
+    [String.raw`~^(www\.)?blog\.example$;`, '*.shop.example', false],
+    [String.raw`~^(?!.*shop)pr-\d+\..+$;`, '*.shop.example', false],
     ['_ ~^.*$;', 'shop.example', false],
   ] as const
   for (const [own, name, isTaken] of cases) {

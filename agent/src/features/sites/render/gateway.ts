@@ -81,6 +81,7 @@ class Rendering {
       files: new Map(served.flatMap(({ files }) => [...files])),
       served: new Map([...this.#served].map(([id, { site }]) => [id, site])),
       problems: [...this.#problems.values()],
+      findings: this.#sites.listeners.findings(endpointsOf(served)),
       names: secure.map(({ names: [id = ''], site }) => namesOf(id, site)),
       sockets,
       poolUses: [...this.#sites.gateway.neighbours.poolUses, ...distinctUses.values()],

@@ -9,6 +9,7 @@ import {
 } from '../../../compiler/output/directives.ts'
 import { verbatim } from '../../../compiler/output/values.ts'
 import type { Gateway } from '../../../compiler/site-renderer.ts'
+import type { Finding } from '../../../model/rules/findings.ts'
 import { normalAddress } from '../../../nginx/config/listen.ts'
 import type { SiteContext } from './context.ts'
 import {
@@ -143,6 +144,18 @@ export class Listeners {
     if (port === this.https.port) return 'sites with TLS'
     if (host.agentPorts.includes(port)) return 'the agent of raft-nginx'
     return neighbours.storePorts.includes(port) ? 'the store of raft-nginx' : null
+  }
+
+  /** What sites lack on these ports for the sake of the operator's servers. They are healthy all the same. */
+  findings(endpoints: readonly Endpoint[]): Finding[] {
+    return endpoints.flatMap(({ ipv4Only, port, isTls, isUdp }) => {
+      if (ipv4Only === undefined || isUdp) return []
+      return this.#gateway.neighbours.findingAt(
+        ipv4Only,
+        `your servers have no IPv6 on port ${port}, so sites have none there either`,
+        `add "listen [::]:${port}${isTls ? ' ssl' : ''};" to each of your servers on that port`,
+      )
+    })
   }
 
   /** Why a site cannot have gRPC here; null: it can. */

@@ -3,6 +3,9 @@
  *
  * nginx gives a connection to the servers of its most exact address, and makes the first server of a socket its default.
  * Options such as `proxy_protocol` hold for all servers of a socket, so our lines have none of the operator's.
+ *
+ * A client whose connection is refused tries the next address of the name. So where the operator's servers use a port with only
+ * one of IPv4 and IPv6, sites do not open the other: it would end the requests of those clients at our default server.
  */
 
 import { isIPv6 } from 'node:net'
@@ -21,6 +24,8 @@ export interface PortPlan {
   readonly sockets: readonly Socket[]
   /** why some or all are missing; empty: none is */
   readonly problem: string
+  /** the operator's line that keeps sites from IPv6 */
+  readonly ipv4Only?: OperatorListen | undefined
 }
 
 interface PortWish {
@@ -54,18 +59,34 @@ export function planPort(
       sockets: [],
       problem: `${other.position} uses port ${port}: ${remedy}`,
     }
-  const wanted = (addresses ?? addressesFor(wish, own)).map(address => {
+  const wanted = (addresses ?? addressesFor(wish, own, other)).map(address => {
     return { address, port, shared: own.filter(each => each.address === address) }
   })
+  const dualStack = own.find(isDualStack)
+  if (dualStack && wish.address !== null && wanted.some(({ shared }) => shared.length === 0))
+    return {
+      sockets: [],
+      problem: `${dualStack.position} has "ipv6only=off", so sites cannot listen on ${wish.address}: remove that parameter, or the setting sites.address`,
+    }
   const judged = wanted.map(socket => ({ socket, fault: faultOf(socket, wish) }))
   const sockets = judged.flatMap(({ socket, fault }) => (fault === '' ? socket : []))
-  const isLocal = ({ address }: Socket) => isIPv6(address) || address.startsWith('127.')
-  const local = wish.address === null && sockets.every(isLocal) && sockets[0]?.shared[0]
-  const narrow = local
-    ? `nginx listens on port ${port} only at ${local.address} for IPv4 (${local.position}): add "listen ${port};" there, and restart nginx`
-    : ''
-  const problem = judged.find(({ fault }) => fault !== '')?.fault ?? narrow
-  return { sockets, problem: own.some(isDualStack) && problem === narrow ? '' : problem }
+  const fault = judged.find(({ fault }) => fault !== '')?.fault
+  if (fault !== undefined || dualStack || wish.address !== null)
+    return { sockets, problem: fault ?? '' }
+  const lacksIpv6 = wish.hasIpv6 && !sockets.some(({ address }) => isIPv6(address))
+  return { sockets, problem: ipv4Problem(sockets), ipv4Only: lacksIpv6 ? own[0] : undefined }
+}
+
+/** Empty unless visitors with IPv4 can reach none of these sockets. */
+function ipv4Problem(sockets: readonly Socket[]): string {
+  const [line] = sockets.flatMap(({ shared }) => shared)
+  const isClosed = ({ address }: Socket) => isIPv6(address) || address.startsWith('127.')
+  if (line === undefined || !sockets.every(isClosed)) return ''
+  const { address, port, position, isTls } = line
+  const remedy = `add "listen ${port}${isTls ? ' ssl' : ''};" there`
+  return isIPv6(address)
+    ? `nginx listens on port ${port} only for IPv6 (${position}): ${remedy}`
+    : `nginx listens on port ${port} only at ${address} for IPv4 (${position}): ${remedy}, and restart nginx`
 }
 
 /** Unless the operator has HTTP/3 on the port, it is offered where HTTPS is. */
@@ -100,7 +121,12 @@ function allOf(address: string): string {
   return isIPv6(address) ? ANY_IPV6 : ANY_IPV4
 }
 
-function addressesFor(wish: PortWish, own: readonly OperatorListen[]): string[] {
+/** @param other a line of `stream {}` or `mail {}` for the port */
+function addressesFor(
+  wish: PortWish,
+  own: readonly OperatorListen[],
+  other: OperatorListen | undefined,
+): string[] {
   const has = (address: string) => own.some(each => each.address === address)
   if (wish.address !== null) {
     // A socket of its own would take that address from the operator's servers.
@@ -108,17 +134,19 @@ function addressesFor(wish: PortWish, own: readonly OperatorListen[]): string[] 
     return [!has(address) && has(allOf(address)) ? allOf(address) : address]
   }
   const families = [ANY_IPV4, ...(wish.hasIpv6 ? [ANY_IPV6] : [])]
+  if (own.length === 0) return families
   return families.flatMap(all => {
     const lines = own.filter(({ address }) => allOf(address) === all)
+    // Sites keep a socket that they had before the operator's servers came. A reload cannot go from all addresses to one.
     const isOpen = wish.listeners.some(
       each => each.isOfNginx && each.port === wish.port && each.address === all,
     )
-    // A reload cannot go from one address to all, or back.
-    const mayAdd =
-      lines.length === 0
-        ? !own.some(isDualStack)
-        : isOpen && !lines.some(({ parameters }) => parameters.some(each => BINDS.test(each)))
-    return [...new Set([...(mayAdd ? [all] : []), ...lines.map(({ address }) => address)])]
+    const mayKeep =
+      isOpen &&
+      other === undefined &&
+      !own.some(isDualStack) &&
+      !lines.some(({ parameters }) => parameters.some(each => BINDS.test(each)))
+    return [...new Set([...(mayKeep ? [all] : []), ...lines.map(({ address }) => address)])]
   })
 }
 
