@@ -4,4 +4,14 @@ import { COMPILED_LINK } from '../model/rules/compiled.ts'
 export const SITES_INCLUDE = `${COMPILED_LINK}/sites*.conf`
 /** The compiler writes it into the last folder that `http {}` includes, unless the configuration has the line. */
 export const SITES_LINE_FILE = 'zzz-raft-nginx-sites.conf'
-export const SITES_LINE_TEXT = `# Written by raft-nginx: its sites come after your own servers.\ninclude ${SITES_INCLUDE};\n`
+/** For the quotes, see `quotedInclude` in compiler/output/directives.ts. */
+export const SITES_LINE = `include "${SITES_INCLUDE}";`
+const HEADING = '# Written by raft-nginx: its sites come after your own servers.'
+export const SITES_LINE_TEXT = `${HEADING}\n${SITES_LINE}\n`
+/** What 1.2.0 has written. */
+export const UNQUOTED_SITES_LINE_TEXT = `${HEADING}\ninclude ${SITES_INCLUDE};\n`
+
+/** Whether this is the text of that file, as any version writes it. */
+export function isSitesLineText(text: string): boolean {
+  return [SITES_LINE_TEXT, UNQUOTED_SITES_LINE_TEXT].some(ours => ours.trim() === text.trim())
+}

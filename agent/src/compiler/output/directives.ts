@@ -85,6 +85,14 @@ export function include(path: string): Directive {
   return build('include', [path])
 }
 
+/**
+ * For a file that may be large. certbot parses each file that it finds, at some 100 kB a second, and may rewrite it. It takes the
+ * quotes for a part of the path, and so finds none.
+ */
+export function quotedInclude(path: string): Directive {
+  return { ...include(path), isQuoted: true }
+}
+
 /** Lines of a `geo` or a `split_clients`, in which nginx expands no variables, or of a `map` without users' text. */
 export function rows(pairs: Rows['pairs'], perLine = 1): Rows {
   return { type: 'rows', pairs, perLine }

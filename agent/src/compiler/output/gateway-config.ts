@@ -1,12 +1,14 @@
 /** `sites.conf` before it is a file. nginx reads it after the operator's own servers. */
 import { block, contains, type Statements } from './directives.ts'
-import { fill, type Printed, printWithSlots, type SlotContents } from './print.ts'
+import { fill, type Printed, print, printWithSlots, type SlotContents } from './print.ts'
 
 /** A second such line would stop nginx. */
 export const VARIABLES_SIZE = { name: 'variables_hash_max_size', value: 4_096 } as const
 
 export interface GatewayConfig {
-  /** sizes, caches, maps and upstream blocks */
+  /** The sizes of the tables of server names. They go into `http.conf`: certbot adds such a line unless it finds one. */
+  readonly nameSizes: Statements
+  /** caches, maps and upstream blocks */
   readonly http: Statements
   /** The default server is the first, or the second after a catch-all site. */
   readonly servers: readonly PrintedServer[]
@@ -21,6 +23,8 @@ export interface PrintedServer {
 
 /** It is JSON, and each generation stores it: the next one may need the same sites with other contents of their slots. */
 export interface PrintedGateway {
+  /** missing: they are in `http`, as before 1.3.0 */
+  readonly nameSizes?: string
   readonly http: Printed
   readonly servers: readonly PrintedServer[]
   /** whether it has the line of `VARIABLES_SIZE` */
@@ -32,9 +36,9 @@ export function printServer(statements: Statements, certificates?: string): Prin
   return { text: printWithSlots([block('server', [], statements)]), certificates }
 }
 
-export function printGateway({ http, servers }: GatewayConfig): PrintedGateway {
+export function printGateway({ nameSizes, http, servers }: GatewayConfig): PrintedGateway {
   const sizesVariables = contains(http, VARIABLES_SIZE.name)
-  return { http: printWithSlots(http), servers, sizesVariables }
+  return { nameSizes: print(nameSizes), http: printWithSlots(http), servers, sizesVariables }
 }
 
 /** The text of `sites.conf`. */

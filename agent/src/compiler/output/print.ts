@@ -53,8 +53,8 @@ export function fill(printed: Printed, slots: SlotContents): string {
 }
 
 /** One word of nginx's configuration. `$` keeps its meaning where nginx expands variables. */
-function word(text: string): string {
-  const result = BARE.test(text) ? text : `"${escaped(text)}"`
+function word(text: string, isQuoted = false): string {
+  const result = !isQuoted && BARE.test(text) ? text : `"${escaped(text)}"`
   // A UTF-16 unit takes at most three bytes.
   if (3 * result.length <= WORD_BYTES_MAX || Buffer.byteLength(result) <= WORD_BYTES_MAX)
     return result
@@ -88,10 +88,10 @@ class Printer {
     return this.#parts
   }
 
-  #addDirective({ name, args, block }: Directive, indent: string): void {
+  #addDirective({ name, args, block, isQuoted }: Directive, indent: string): void {
     let head = indent + word(name)
-    if (name === 'if' && block !== undefined) head += ` (${args.map(word).join(' ')})`
-    else for (const argument of args) head += ` ${word(argument)}`
+    if (name === 'if' && block !== undefined) head += ` (${args.map(each => word(each)).join(' ')})`
+    else for (const argument of args) head += ` ${word(argument, isQuoted)}`
     if (block === undefined) this.#lines.push(`${head};`)
     else if (block.length === 0) this.#lines.push(`${head} { }`)
     else {

@@ -153,7 +153,7 @@ export class Builder {
       configuration.survey?.surroundings ?? active?.surroundings ?? PLAIN_SURROUNDINGS
     const logs = configuration.survey?.accessLogs ?? { files: [], needsSite: false }
     const reloaded = sites?.key ?? ''
-    const sizes = variablesLine(configuration.survey, gateway)
+    const sizes = variablesLine(configuration.survey, gateway) + (gateway?.nameSizes ?? '')
     const {
       files: own,
       slots,

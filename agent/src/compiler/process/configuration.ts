@@ -11,7 +11,7 @@ import { flatten, named, parseDirectives } from '../../nginx/config/syntax.ts'
 import { http2FileIn } from '../../nginx/http2-file.ts'
 import { type LinkPaths, refusalOf, testInPlace, testMirrored } from '../../nginx/mirrored-test.ts'
 import { defaultAccessLog, type NginxOutput } from '../../nginx/nginx-binary.ts'
-import { SITES_LINE_TEXT } from '../../nginx/sites-line.ts'
+import { isSitesLineText } from '../../nginx/sites-line.ts'
 import { TRAFFIC_LINES } from '../../nginx/traffic-logs.ts'
 import { type RepeatedLogs, repeatedLogs } from '../operator/access-logs.ts'
 import { surroundingsOf } from '../operator/surroundings.ts'
@@ -163,7 +163,7 @@ function surveyOf(output: NginxOutput, paths: LinkPaths, last: Survey | null): S
     .map(({ args }) => resolve(root, args[0] ?? ''))
   const globs = patterns.filter(pattern => /[*?[]/.test(pattern) && !isOurs(pattern))
   const wide = globs.filter(glob => !OPTIONAL_FILE.test(glob))
-  const edited = files.filter(([, text]) => text.trim() !== SITES_LINE_TEXT.trim())
+  const edited = files.filter(([, text]) => !isSitesLineText(text))
   const nginx = new HostNginx(dump)
   const listens = nginx.servers.flatMap(server => server.listens)
   return {

@@ -1,6 +1,6 @@
 /** The sites of a generation: looks at the host, has them rendered, and finds those that nginx refuses. */
 
-import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import type { Config } from '../../config/config.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
@@ -8,7 +8,7 @@ import type { Finding } from '../../model/rules/findings.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { type LinkPaths, refusalOf, testMirrored } from '../../nginx/mirrored-test.ts'
 import { defaultAccessLog } from '../../nginx/nginx-binary.ts'
-import { SITES_LINE_FILE, SITES_LINE_TEXT } from '../../nginx/sites-line.ts'
+import { SITES_LINE_FILE, SITES_LINE_TEXT, UNQUOTED_SITES_LINE_TEXT } from '../../nginx/sites-line.ts'
 import { certificateFolderOf } from '../generation-part.ts'
 import { Neighbours } from '../operator/neighbours.ts'
 import { gatewayText, type PrintedGateway, printGateway } from '../output/gateway-config.ts'
@@ -185,8 +185,9 @@ export class SiteBuilder {
     const { configuration, paths } = this.#options
     if (this.#sites.size === 0 || configuration.survey?.includesLink !== true) return
     const { includesSites, lastFolder } = this.#neighboursOf(configuration.survey)
-    if (includesSites || lastFolder === undefined || configuration.refusal !== null) return
+    if (lastFolder === undefined || configuration.refusal !== null) return
     const path = resolve(dirname(paths.mainFile), lastFolder, SITES_LINE_FILE)
+    if (includesSites) return quoteSitesLine(path)
     // If that fails, each site's problem names the line.
     parsedOrNull(() => {
       if (!existsSync(dirname(path))) mkdirSync(dirname(path))
@@ -275,11 +276,11 @@ export class SiteBuilder {
     for (const [id] of sites) refused.delete(id)
     const own = { sites: new Map(sites), refused, earlier: new Map() }
     const { config } = this.#render(survey, { ...own, certificates: new Set() })
-    const text = config === null ? '' : gatewayText(printGateway(config), new Map())
+    const gateway = config && printGateway(config)
     try {
       mkdirSync(directory, { recursive: true, mode: 0o700 })
-      writeFileSync(join(directory, MAIN), '')
-      writeFileSync(join(directory, SITES), text)
+      writeFileSync(join(directory, MAIN), gateway?.nameSizes ?? '')
+      writeFileSync(join(directory, SITES), gateway ? gatewayText(gateway, new Map()) : '')
       const output = await testMirrored(paths, {
         directory,
         flag: '-t',
@@ -329,6 +330,14 @@ export class SiteBuilder {
     this.#verdicts = new WeakMap()
     return this.#neighbours.value
   }
+}
+
+/** The new text is longer, and is written over the old one: nginx never reads an empty file, and the folder shows no edit. */
+function quoteSitesLine(path: string): void {
+  parsedOrNull(() => {
+    if (readFileSync(path, 'utf8') === UNQUOTED_SITES_LINE_TEXT)
+      writeFileSync(path, SITES_LINE_TEXT, { flag: 'r+' })
+  })
 }
 
 function printSites({ config, files, served, findings, ...rest }: RenderedSites): GenerationSites {

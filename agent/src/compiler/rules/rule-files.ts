@@ -25,9 +25,9 @@ import {
   definitionsOf,
   directive,
   entry,
-  include,
   jsVar,
   map,
+  quotedInclude,
   statementsOf,
   VOLATILE,
   when,
@@ -191,7 +191,7 @@ export class RuleFiles {
       jsVar('rn_n0', verbatim(lookOfMost + triggers.look)),
       ...NEWER_VARIABLES,
       ...when(surroundings.needsCaptures, FILTER_WITHOUT_EXPRESSIONS),
-      ...[...files.keys()].map(name => include(`{{dir}}/${name}`)),
+      ...[...files.keys()].map(name => quotedInclude(`{{dir}}/${name}`)),
     ]
     const reloaded = [
       request.reloaded ?? '',

@@ -9,6 +9,8 @@ export interface Directive {
   readonly name: string
   /** as nginx is to read them: without quotes or escapes */
   readonly args: readonly string[]
+  /** its arguments get quotes even if they need none */
+  readonly isQuoted?: true
   /** missing: it ends with `;` */
   readonly block?: Statements | undefined
   /** what its arguments need */

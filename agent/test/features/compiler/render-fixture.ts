@@ -6,6 +6,7 @@ import { repeatedLogs } from '../../../src/compiler/operator/access-logs.ts'
 import { Neighbours } from '../../../src/compiler/operator/neighbours.ts'
 import { surroundingsOf } from '../../../src/compiler/operator/surroundings.ts'
 import { gatewayText, printGateway } from '../../../src/compiler/output/gateway-config.ts'
+import { print } from '../../../src/compiler/output/print.ts'
 import { withSites } from '../../../src/compiler/process/builder.ts'
 import { RuleFiles } from '../../../src/compiler/rules/rule-files.ts'
 import type { Gateway, HostFacts } from '../../../src/compiler/site-renderer.ts'
@@ -97,6 +98,7 @@ function generate(fixture: Fixture): Map<string, string> {
   )
   return new Map([
     ['problems', problems.join('\n')],
+    ['end of http.conf', print(sites.config?.nameSizes ?? [])],
     ['sites.conf', sites.config ? gatewayText(printGateway(sites.config), slots) : ''],
     ...[...sites.files].map(([name, text]) => [`${PATHS.files}/${name}`, text] as const),
     ...[...files].map(([name, text]) => [name, text.replace(VERSION_LINES, '$1 "…";')] as const),

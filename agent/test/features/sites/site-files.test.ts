@@ -54,7 +54,8 @@ function render(http: string, given: Case = {}) {
     refused: new Map(),
     earlier: given.earlier ?? new Map(),
   })
-  const text = config ? gatewayText(printGateway(config), new Map()) : ''
+  const gateway = config && printGateway(config)
+  const text = gateway ? `${gateway.nameSizes}${gatewayText(gateway, new Map())}` : ''
   const listens = [...new Set(text.match(/(?<=listen )[^;]+/g))].join(', ')
   const problem = problems.map(each => `${each.isServed ? 'partly' : 'left out'}: ${each.problem}`)
   return { text, listens, findings, problem: problem.join('\n') }

@@ -14,7 +14,7 @@ import {
   type PartContext,
   type PartRenderer,
 } from '../../../compiler/generation-part.ts'
-import { type Directive, directive, include } from '../../../compiler/output/directives.ts'
+import { type Directive, directive, include, quotedInclude } from '../../../compiler/output/directives.ts'
 import { print } from '../../../compiler/output/print.ts'
 import { rowTable } from '../../../compiler/output/tables.ts'
 import { verbatim } from '../../../compiler/output/values.ts'
@@ -43,7 +43,7 @@ export const renderCertificateFiles: PartRenderer = (json, context) => {
   const http: Directive[] = []
   if (rows.size > 0) {
     files.set(TABLE, print(rowTable('rn_certs', 'rn_x', rows)))
-    http.push(include(`{{dir}}/${TABLE}`))
+    http.push(quotedInclude(`{{dir}}/${TABLE}`))
   }
   if (pairs.length > 0) {
     files.set(KEYS, keysScript(pairs)).set(PAIRS, JSON.stringify(pairs))

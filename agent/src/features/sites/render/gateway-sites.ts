@@ -11,7 +11,7 @@ import type { Definition } from '../../../model/rules/directives.ts'
 import { type ResolvedLocation, resolveLocations } from '../../../model/sites/locations.ts'
 import { namesOf } from '../../../model/sites/parts.ts'
 import type { Site } from '../../../model/sites/site.ts'
-import { SITES_INCLUDE } from '../../../nginx/sites-line.ts'
+import { SITES_LINE } from '../../../nginx/sites-line.ts'
 import { cachingModules } from './cache.ts'
 import type { SiteContext } from './context.ts'
 import { lengthFault } from './hash-sizes.ts'
@@ -154,7 +154,7 @@ export class GatewaySites {
   #requireSockets(hasTls: boolean, redirects: boolean): void {
     const { http, https } = this.listeners
     if (!this.gateway.neighbours.includesSites)
-      throw new Error(`add "include ${SITES_INCLUDE};" at the end of nginx's http block`)
+      throw new Error(`add this line at the end of nginx's http block: ${SITES_LINE}`)
     const usable = [...when(hasTls, https), ...when(!redirects, http)]
     if (usable.every(({ sockets }) => sockets.length === 0)) throw new Error(usable[0]?.problem)
   }

@@ -29,7 +29,7 @@ import type { Site } from '../../../model/sites/site.ts'
 import { versionOf } from '../kind.ts'
 import { cachePaths } from './cache.ts'
 import { CACHE_ZONE, GatewaySites, type ServedSite } from './gateway-sites.ts'
-import { hashSizes } from './hash-sizes.ts'
+import { nameSizes, variableSizes } from './hash-sizes.ts'
 import { Claims } from './site-listeners.ts'
 import { defaultServer, endpointsOf, reserveNames } from './unknown-names.ts'
 
@@ -98,9 +98,10 @@ class Rendering {
     const hasVariables = served.some(each => each.hasOwnVariables)
     const caching = served.flatMap(each => each.cachingModules)
     return {
+      nameSizes: nameSizes(names, neighbours),
       http: [
         comment('The sites of raft-nginx. Do not edit: change them with "raft-nginx site set".'),
-        ...hashSizes(names, hasVariables, neighbours),
+        ...variableSizes(hasVariables, neighbours),
         ...cachePaths(caching, paths.cache, CACHE_ZONE, settings.cacheMb),
         ...statementsOf(new Map(definitions.map(each => [each.name, each]))),
       ],

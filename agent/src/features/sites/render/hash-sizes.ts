@@ -12,22 +12,24 @@ export const NAME_CHARS_USUAL = BUCKET_BYTES.usual - BUCKET_BYTES.overhead
 /** With more names, nginx may warn that its buckets are too small, or too few. */
 const NAMES_MAX = { bucket: 40, hash: 200 }
 
-/** A second line of these would stop nginx, and the operator may write one. So they are there only if they are needed. */
-export function hashSizes(
-  ours: readonly string[],
-  hasVariables: boolean,
-  neighbours: Neighbours,
-): Statements {
+export function variableSizes(hasVariables: boolean, neighbours: Neighbours): Statements {
+  return when(hasVariables, ...sizeLine(VARIABLES_SIZE.name, VARIABLES_SIZE.value, neighbours))
+}
+
+export function nameSizes(ours: readonly string[], neighbours: Neighbours): Statements {
   const names = [...ours, ...neighbours.names]
-  const line = (isNeeded: boolean, name: string, value: number) =>
-    when(isNeeded && named(neighbours.http, name).length === 0, directive(name, value))
   const { length } = names
   const isCrowded = length > NAMES_MAX.bucket || names.some(name => keyOf(name) > NAME_CHARS_USUAL)
+  const maxSize = length > 8_192 ? 65_536 : 8_192
   return [
-    ...line(hasVariables, VARIABLES_SIZE.name, VARIABLES_SIZE.value),
-    ...line(isCrowded, BUCKET_SIZE, BUCKET_BYTES.ours),
-    ...line(length > NAMES_MAX.hash, 'server_names_hash_max_size', length > 8_192 ? 65_536 : 8_192),
+    ...when(isCrowded, ...sizeLine(BUCKET_SIZE, BUCKET_BYTES.ours, neighbours)),
+    ...when(length > NAMES_MAX.hash, ...sizeLine('server_names_hash_max_size', maxSize, neighbours)),
   ]
+}
+
+/** A second such line would stop nginx, and the operator may write one. So ours are there only if they are needed. */
+function sizeLine(name: string, value: number, { http }: Neighbours): Statements {
+  return when(named(http, name).length === 0, directive(name, value))
 }
 
 /** Null: the name fits into the operator's buckets. */

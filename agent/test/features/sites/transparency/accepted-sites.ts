@@ -82,7 +82,8 @@ async function complaintAbout(
   const { config, files, problems } = render({ sites, refused: new Map(), certificates: new Set() })
   const leftOut = problems.filter(({ isServed }) => !isServed)
   if (config === null || leftOut.length > 0) return JSON.stringify(leftOut)
-  const text = gatewayText(printGateway(config), new Map())
+  const printed = printGateway(config)
+  const text = `${printed.nameSizes}${gatewayText(printed, new Map())}`
   for (const [name, content] of files) writeFileSync(join(folder, name), content)
   writeFileSync(sitesFile, text)
   writeFileSync(main, own.replace(include, `include ${sitesFile};`))
