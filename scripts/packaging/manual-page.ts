@@ -9,6 +9,7 @@ const FILES = {
   '/var/lib/raft-nginx-compiled/':
     'the rules as configuration of nginx, written by raft-nginx-compiler.service',
   '/etc/nginx/raft-compiled': 'link to the newest generation of these files',
+  '/var/log/raft-nginx/': 'the access logs of sites with --access-log',
   '/usr/share/raft-nginx/': 'scripts and examples for your own nginx configuration',
   '/usr/share/doc/raft-nginx/manual/': 'the manual; begin with README.md',
 }

@@ -4,6 +4,7 @@ import type { PoolUse, SiteProblem } from '../model/rules/compiled.ts'
 import type { Finding } from '../model/rules/findings.ts'
 import type { Site } from '../model/sites/site.ts'
 import type { Http2Way } from '../nginx/http2-file.ts'
+import type { SiteLog } from '../nginx/site-logs.ts'
 import type { Neighbours } from './operator/neighbours.ts'
 import type { GatewayConfig } from './output/gateway-config.ts'
 
@@ -59,8 +60,15 @@ export interface Gateway {
   readonly settings: Config['sites']
   readonly neighbours: Neighbours
   readonly host: HostFacts
-  /** the directories for files that nginx's workers read and for their cache, and the file of nginx/http2-file.ts */
-  readonly paths: { readonly files: string; readonly cache: string; readonly http2: string }
+  readonly paths: {
+    /** the directory for files that nginx's workers read */
+    readonly files: string
+    readonly cache: string
+    /** the file of nginx/http2-file.ts */
+    readonly http2: string
+    /** the directory of nginx/site-logs.ts */
+    readonly logs: string
+  }
 }
 
 export interface SiteSelection {
@@ -78,6 +86,7 @@ export interface RenderedSites {
   readonly config: GatewayConfig | null
   /** by name in `paths.files` */
   readonly files: ReadonlyMap<string, string>
+  readonly logs: readonly SiteLog[]
   /** by id, the version that `config` has */
   readonly served: ReadonlyMap<string, Site>
   readonly problems: readonly SiteProblem[]

@@ -135,6 +135,8 @@ export interface Config {
     readonly roots: readonly string[]
     readonly cacheMb: number
   }
+  /** `sites.log_mb` */
+  readonly siteLogsMb: number
   /** missing: tracing is off */
   readonly tracing?: { readonly endpoint: string; readonly perSecondMax: number }
   readonly structure: {
@@ -316,6 +318,7 @@ function toConfig(valid: Settings, file: string): Config {
     edge: { socket: pathOrNull(edge.socket), prefixes: edge.prefixes },
     rules: ruleSettings(valid),
     sites: siteSettings(valid, directory),
+    siteLogsMb: valid.sites.log_mb,
     ...(tracing.endpoint !== undefined && {
       tracing: { endpoint: tracing.endpoint, perSecondMax: tracing.per_second_max },
     }),

@@ -46,6 +46,8 @@ export interface InstallationPaths {
   readonly compiled: string
   /** link to the newest generation */
   readonly compiledLink: string
+  /** directory of the access logs that sites write for themselves */
+  readonly siteLogs: string
   /** the scripts that nginx uses between the unpacking of a package and its `host refresh`; see its preinst */
   readonly keptScripts: string
   readonly tmpfiles: string
@@ -84,6 +86,7 @@ export function installationPaths(root: string): InstallationPaths {
     configSyncLink: at('/etc/nginx/raft-structure'),
     compiled: at('/var/lib/raft-nginx-compiled'),
     compiledLink: at('/etc/nginx/raft-compiled'),
+    siteLogs: at('/var/log/raft-nginx'),
     keptScripts: at('/var/lib/raft-nginx-scripts'),
     tmpfiles: at('/etc/tmpfiles.d/raft-nginx.conf'),
     nginxUnit: at('/etc/systemd/system/nginx.service.d/raft-nginx.conf'),

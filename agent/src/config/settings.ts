@@ -198,6 +198,7 @@ const sites = z.strictObject({
     .default(['/var/www', '/srv'])
     .describe('Sites may serve only directories below these.'),
   cache_mb: whole(1, 1e7).default(1024).describe('Disk space of the cache that sites share, MiB.'),
+  log_mb: whole(1, 1e7).default(1024).describe('Disk space of the access logs of all sites, MiB.'),
 })
 
 const structure = z.strictObject({

@@ -215,6 +215,7 @@ function cleaning(host: Host, { purge, copy = [] }: Removal): Step[] {
     systemd.reload(),
     ...copy,
     ...(purge ? stateOf(host).map(removeStep) : []),
+    ...(purge && isThere(places.siteLogs) ? [removeStep(places.siteLogs)] : []),
     ...(purge && host.root === '' ? [removeUserStep()] : []),
   ]
 }

@@ -69,6 +69,7 @@ t.test('the smallest configuration has every default, and absolute paths', async
       edge: { socket: null, prefixes: [] },
       rules: { reload: 'manual', exactHitsBelow: 500 },
       sites: { http: 80, https: 443, address: null, roots: ['/var/www', '/srv'], cacheMb: 1024 },
+      siteLogsMb: 1024,
       structure: { enabled: false, prefix: 'nginx/', gatewayAccess: false },
       certificates: {
         keyFile: '/etc/raft/raft-data/certificates.key',

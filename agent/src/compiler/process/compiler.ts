@@ -10,7 +10,7 @@
  *     running-nginx.ts     finds out what the workers run, whoever has started them
  *     blocked.ts           reports a reload that stays held
  *     configuration.ts     knows the operator's own files, and edits.ts compares them
- *     traffic-keeper.ts    brings deleted traffic logs back
+ *     log-keeper.ts        brings deleted logs back, and rotates those of sites
  *
  * One loop does one thing at a time. Neither nginx nor the agent needs it to serve.
  *
@@ -33,6 +33,7 @@ import { Builder, type BuilderOptions, type Built } from './builder.ts'
 import { Configuration } from './configuration.ts'
 import { CpuBudget } from './cpu-budget.ts'
 import { type CrashPoint, Generations } from './generations.ts'
+import { LogKeeper, type LogKeeperOptions } from './log-keeper.ts'
 import * as say from './messages.ts'
 import { ReloadCauseTimes, reloadCauseOf } from './reload-causes.ts'
 import { decide, type ReloadCause, type Situation } from './reload-policy.ts'
@@ -40,11 +41,10 @@ import { Reloader } from './reloader.ts'
 import { reportOf } from './report-of.ts'
 import { RunningNginx } from './running-nginx.ts'
 import { SiteBuilder, type SiteBuilderOptions } from './site-builder.ts'
-import { TrafficKeeper, type TrafficKeeperOptions } from './traffic-keeper.ts'
 
 export interface CompilerOptions
   extends Pick<BuilderOptions, 'paths' | 'agentSocket' | 'raftDir' | 'renderPart'>,
-    TrafficKeeperOptions {
+    LogKeeperOptions {
   readonly kinds: readonly RuleKind[]
   readonly sites: SiteBuilderOptions['sites']
   readonly agentPorts: SiteBuilderOptions['agentPorts']
@@ -80,7 +80,7 @@ export class Compiler {
   readonly #sites: SiteBuilder
   readonly #nginx: RunningNginx
   readonly #reloader: Reloader
-  readonly #traffic: TrafficKeeper
+  readonly #logs: LogKeeper
   readonly #budget = new CpuBudget()
   readonly #blocked = new BlockedReload()
   readonly #lacks = new ReloadCauseTimes()
@@ -117,7 +117,7 @@ export class Compiler {
     this.#builder = new Builder({ ...parts, sites: this.#sites })
     this.#nginx = new RunningNginx({ control, configuration, generations, directory })
     this.#reloader = new Reloader(paths, control)
-    this.#traffic = new TrafficKeeper(options)
+    this.#logs = new LogKeeper(options)
     const onNews = (what: 'changed' | 'other' | 'gone'): void => {
       if (what === 'changed') this.#dirtyAt ??= performance.now()
       if (what === 'gone') this.#isFlushDue = true
@@ -191,7 +191,7 @@ export class Compiler {
     const configuration = this.#configuration
     const intervalMs = Math.max(FILES_MS, FILES_MS_EACH * configuration.fileCount)
     if (isAsked || performance.now() > this.#filesAt + intervalMs) {
-      this.#traffic.look(this.#control.masterPid())
+      this.#logs.look(this.#control.masterPid(), this.#sites.logs)
       if (!isAsked) await configuration.afterEdits()
       await configuration.refresh(isOrdered)
       this.#filesAt = performance.now()
@@ -319,7 +319,7 @@ export class Compiler {
     // An order also loads an edit, which would otherwise hold up the next change.
     const isDoubtful =
       !isSure ||
-      this.#traffic.isMissedBy(this.#nginx.loadedAt) ||
+      this.#logs.isMissedBy(this.#nginx.loadedAt) ||
       (isOrdered && (workers.verified.length === 0 || changedFile !== null))
     return reloadCauseOf(generation, active) ?? (isDoubtful ? 'urgent' : null)
   }

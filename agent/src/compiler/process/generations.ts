@@ -20,6 +20,7 @@ import type { PoolUse, SiteProblem, Surroundings } from '../../model/rules/compi
 import { LinkedDirectories, writeDurable } from '../../nginx/linked-directories.ts'
 import type { LinkPaths } from '../../nginx/mirrored-test.ts'
 import { bootId, uptimeMs } from '../../nginx/nginx-processes.ts'
+import type { SiteLog } from '../../nginx/site-logs.ts'
 import type { BoundAddress } from '../site-renderer.ts'
 
 /** Steps after which a crash must do no harm. Tests end the process there. */
@@ -48,6 +49,8 @@ export interface SitesPart {
   readonly problems: readonly SiteProblem[]
   /** names of its `WorkerFiles` */
   readonly files: readonly string[]
+  /** missing before 1.3.0 */
+  readonly logs?: readonly SiteLog[]
 }
 
 /** `id`, `testKey`, `reloadKey` and `servers` are those of `RenderedRules`. */

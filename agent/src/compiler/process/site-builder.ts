@@ -8,6 +8,7 @@ import type { Finding } from '../../model/rules/findings.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { type LinkPaths, refusalOf, testMirrored } from '../../nginx/mirrored-test.ts'
 import { defaultAccessLog } from '../../nginx/nginx-binary.ts'
+import { mendSiteLog, type SiteLog } from '../../nginx/site-logs.ts'
 import { SITES_LINE_FILE, SITES_LINE_TEXT, UNQUOTED_SITES_LINE_TEXT } from '../../nginx/sites-line.ts'
 import { certificateFolderOf } from '../generation-part.ts'
 import { Neighbours } from '../operator/neighbours.ts'
@@ -38,6 +39,7 @@ import { WorkerFiles } from './worker-files.ts'
 export interface SiteBuilderOptions {
   readonly paths: LinkPaths
   readonly sites: Config['sites']
+  readonly siteLogs: { readonly directory: string }
   readonly agentPorts: HostFacts['agentPorts']
   readonly siteRenderer: SiteRenderer
   readonly rules: RuleFiles
@@ -107,6 +109,11 @@ export class SiteBuilder {
     const { survey } = configuration
     if (survey === null || !generations.active?.sites?.key) return false
     return !this.#neighboursOf(survey).includesSites
+  }
+
+  /** Those of all generations that nginx may run. */
+  get logs(): SiteLog[] {
+    return this.#options.generations.all.flatMap(({ sites }) => sites?.logs ?? [])
   }
 
   /** Those of the last rendering. */
@@ -226,6 +233,9 @@ export class SiteBuilder {
       ? this.#render(survey, { certificates: present })
       : this.#last.rendered
     if (rendered.config !== null) this.#files.write(rendered.files)
+    // The site is served without its log, and log-keeper.ts reports the failure.
+    for (const log of rendered.logs)
+      parsedOrNull(() => mendSiteLog(this.#options.siteLogs.directory, log))
     const sites = this.#printed.get(rendered) ?? printSites(rendered)
     this.#printed.set(rendered, sites)
     return sites
@@ -297,14 +307,14 @@ export class SiteBuilder {
   }
 
   #render(survey: Survey, own: Partial<SiteSelection>): RenderedSites {
-    const { sites: settings, siteRenderer } = this.#options
+    const { sites: settings, siteRenderer, siteLogs } = this.#options
     const neighbours = this.#neighboursOf(survey)
     const host = this.#host
     if (host === null) throw new Error("the compiler has not inspected this host's nginx yet")
     const from = `${survey.digest} ${this.hostKey}`
     if (this.#renderer?.from !== from) {
       const cache = join(this.#options.paths.workDirectory, 'cache')
-      const paths = { files: this.#files.folder, cache, http2: this.#http2.file }
+      const paths = { files: this.#files.folder, cache, http2: this.#http2.file, logs: siteLogs.directory }
       this.#renderer = {
         from,
         render: siteRenderer.forGateway({ settings, neighbours, host, paths }),

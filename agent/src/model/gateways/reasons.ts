@@ -35,6 +35,7 @@ export const REASONS = {
   'catch-all-unavailable': 'problem',
   'http3-unavailable': 'problem',
   'grpc-unavailable': 'problem',
+  'log-unavailable': 'problem',
   'certificate-missing': 'problem',
   // Concluded from the indexes of a report, by progress.ts.
   'change-pending': 'waiting',

@@ -37,6 +37,7 @@ const PATHS = {
   files: '/var/lib/raft-nginx/files',
   cache: '/var/lib/raft-nginx/cache',
   http2: '/var/lib/raft-nginx/http2.conf',
+  logs: '/var/log/raft-nginx',
 }
 const SETTINGS: Gateway['settings'] = {
   http: 80,

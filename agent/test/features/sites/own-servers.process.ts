@@ -99,7 +99,7 @@ class BareNginx {
       settings,
       neighbours: new Neighbours(new HostNginx(dump)),
       host: { ...facts, ...PROTOCOLS, listeners: await listenersOfHost(this.#pid), agentPorts: [] },
-      paths: { files: folder, cache: folder, http2: join(folder, 'http2.conf') },
+      paths: { files: folder, cache: folder, http2: join(folder, 'http2.conf'), logs: folder },
     })
     const { config, problems } = render({ sites: SITES, refused: new Map(), certificates: new Set() })
     this.#save('raft-compiled/sites.conf', config ? gatewayText(printGateway(config), new Map()) : '')

@@ -18,6 +18,7 @@ import {
   unrelatedChange,
 } from './beside.ts'
 import { PHP_FPM, UWSGI } from './cgi-backends.ts'
+import { deletedLogs, logFormats, logRotation } from './own-logs.ts'
 import { testPhp, testUwsgi } from './php.ts'
 import { Served, startServers } from './served.ts'
 
@@ -449,6 +450,9 @@ t.test('the direct way to a pool retries, and follows a change at once', async t
 
 t.test('a site changes beside one with a cache', t => unrelatedChange(t, gateway))
 t.test("the operator's cache lines store nothing personal", t => inheritedCacheLines(t, gateway))
+t.test("a site's own access log", t => logFormats(t, gateway))
+t.test('its rotation loses no line', t => logRotation(t, gateway))
+t.test('it comes back after it was deleted', t => deletedLogs(t, gateway))
 t.test('a site can be taken over', t => takingOver(t, gateway))
 t.test('PHP', { skip: !PHP_FPM && 'php-fpm is not installed' }, t => testPhp(t, gateway))
 t.test('uwsgi', { skip: !UWSGI && 'uWSGI is not installed' }, t => testUwsgi(t, gateway))

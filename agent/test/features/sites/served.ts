@@ -48,7 +48,7 @@ export class Served {
   }
 
   static async start(owner: Owner): Promise<Served> {
-    const settings = () => ({ rules: { exact_hits_below: 0 } })
+    const settings = () => ({ rules: { exact_hits_below: 0 }, sites: { log_mb: 1 } })
     const { nodes } = await startCluster(owner, { nodes: 1, compiler: 'auto' }, settings)
     return new Served(nodes[0] as NodePlace)
   }

@@ -7,6 +7,7 @@ import type { Gateway, HostFacts } from '../../../src/compiler/site-renderer.ts'
 import { SITE_RENDERER } from '../../../src/features/sites/render/gateway.ts'
 import type { Site } from '../../../src/model/sites/site.ts'
 import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
+import { SITE_LOGS_MAX } from '../../../src/nginx/site-logs.ts'
 
 const OURS = 'include raft-compiled/sites*.conf;'
 const SETTINGS = { http: 80, https: 443, address: null, roots: ['/srv'], cacheMb: 100 }
@@ -32,6 +33,7 @@ interface Case {
   /** lines after those of the sites */
   readonly after?: string
   readonly top?: string
+  readonly others?: readonly (readonly [string, Site])[]
   readonly earlier?: ReadonlyMap<string, Site>
 }
 
@@ -47,10 +49,10 @@ function render(http: string, given: Case = {}) {
     settings: { ...SETTINGS, ...given.settings },
     host: { ...HOST, ...given.host },
     neighbours: neighboursOf(`${http}\n${OURS} ${after}`, given.top),
-    paths: { files: '/files', cache: '/cache', http2: '/http2.conf' },
+    paths: { files: '/files', cache: '/cache', http2: '/http2.conf', logs: '/logs' },
   })
   const { config, problems, findings } = renderSites({
-    sites: new Map([[name, site]]),
+    sites: new Map([[name, site], ...(given.others ?? [])]),
     refused: new Map(),
     earlier: given.earlier ?? new Map(),
   })
@@ -201,6 +203,15 @@ t.test('behind forwarded ports, the redirect names a port only if the visitor ha
   const { text } = render('', { settings: { http: 8180, https: 8143 } })
   t.match(text, 'map $http_host $rn_sp {\n    ~:[0-9]+$ :8143;\n}')
   t.match(text, 'return 308 https://$host$rn_sp$request_uri;')
+})
+
+t.test('a gateway writes a limited number of access logs', async t => {
+  const site: Site = { ...plain.site, accessLog: 'combined' }
+  const others = Array.from({ length: SITE_LOGS_MAX }, (_, at) => [`a${at}.example`, site] as const)
+  const { text, problem } = render('', { site, others })
+  t.equal(text.match(/include \/logs\//g)?.length, SITE_LOGS_MAX)
+  t.notMatch(text, '/logs/shop.example/')
+  t.match(problem, /^partly: only 200 sites of a gateway can have an access log/)
 })
 
 t.test('the earlier version of a faulty site', async t => {

@@ -9,6 +9,7 @@ import {
 } from '../../../compiler/process/compiler.ts'
 import { CRASH_POINTS } from '../../../compiler/process/generations.ts'
 import { readConfig } from '../../../config/config.ts'
+import { installationPaths } from '../../../config/installation-paths.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { COMPILED_LINK } from '../../../model/rules/compiled.ts'
 import { PLAIN_PATH } from '../../../nginx/linked-directories.ts'
@@ -85,6 +86,7 @@ async function runCompiler(
       agentPorts: portsOf([server.listen, transport.listen, tree.feed?.listen]),
       onCrashPoint,
       agentSocket: server.socket,
+      siteLogs: { directory: logDirectoryFor(paths), bytesMax: result.config.siteLogsMb * 2 ** 20 },
       trafficDirectory: traffic.directory,
       kinds: context.ruleKinds,
       log(text, level) {
@@ -98,6 +100,12 @@ async function runCompiler(
   } finally {
     lock.release()
   }
+}
+
+/** Only an installed host has them among the system's logs. In a container, the compiler's directory is a volume. */
+function logDirectoryFor({ workDirectory }: LinkPaths): string {
+  const { compiled, siteLogs } = installationPaths('')
+  return workDirectory === compiled ? siteLogs : join(workDirectory, 'logs')
 }
 
 /** @param addresses each `host:port` */

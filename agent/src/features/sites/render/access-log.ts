@@ -1,6 +1,8 @@
 /**
- * Keeps query strings out of the operator's access logs. The site writes to the same files in the same formats, but with other
- * variables. Those show a query only if all locations that had the request allow it, and so not if it has ended before any.
+ * The `access_log` lines of a site: those of the operator's `http {}`, the traffic logs, and its own log.
+ *
+ * To keep query strings out, the site writes to the same files in the same formats, but with other variables. Those show a query
+ * only if all locations that had the request allow it, and so not if it has ended before any.
  */
 import {
   directive,
@@ -13,6 +15,7 @@ import {
 import { template, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
 import { type SiteScope, snippet } from './context.ts'
+import { COMBINED, jsonFormat, type Lookup } from './log-formats.ts'
 import { mapped, settable } from './variables.ts'
 
 /** A digit for each location that had the request; 0: it hides the query. */
@@ -21,20 +24,36 @@ const NEVER = settable('rn_ln')
 const VARIABLE = /\$(?:\{(\w+)\}|(\w+))/g
 const HAS_URL = /^(?:request|request_uri|http_referer|(?:sent|upstream)_http_location)$/
 const HAS_QUERY = /^(?:args|query_string|is_args|arg_\w+)$/
-/** nginx's own format of that name. */
-const COMBINED = [
-  '$remote_addr - $remote_user [$time_local] "$request" $status $body_bytes_sent "$http_referer" "$http_user_agent"',
-]
 
 /** For the server. It also counts the traffic. */
 export function accessLogs(scope: SiteScope): Statements {
+  const own = ownLog(scope)
+  return [...inheritedLogs(scope, own.length > 0), ...own]
+}
+
+function ownLog(scope: SiteScope): Statements {
+  const { site, cacheZone, accessLog } = scope
+  if (!site.accessLog || accessLog === null) return []
+  const isHiding = hidesQueries(scope)
+  const name = `${cacheZone}_${site.accessLog}${isHiding ? '_without_query' : ''}`
+  const lookup: Lookup = each => (isHiding && replacementOf(each, '')) || variable(each)
+  const combined = isHiding ? withoutQuery(COMBINED) : verbatim(COMBINED)
+  return [accessLog(logFormat(name, site.accessLog === 'json' ? jsonFormat(lookup) : [combined]))]
+}
+
+/** Any line in the server hides those of `http {}`. traffic.conf repeats them as they are. */
+function inheritedLogs(scope: SiteScope, hasOwnLog: boolean): Statements {
   const { hasTraffic, cacheZone, operatorLogs } = scope
-  if (!hidesQueries(scope)) return when(hasTraffic, snippet('traffic'))
+  const isHiding = hidesQueries(scope)
+  if (!isHiding && (hasTraffic || !hasOwnLog)) return when(hasTraffic, snippet('traffic'))
   const lines = operatorLogs.logs.map(({ target, format, condition }, at) =>
     directive(
       'access_log',
       verbatim(target),
-      formatWithoutQuery(`${cacheZone}_log${at}`, format ?? COMBINED),
+      logFormat(
+        `${cacheZone}_${isHiding ? 'log' : 'copy'}${at}`,
+        (format ?? [COMBINED]).map(isHiding ? withoutQuery : verbatim),
+      ),
       ...when(condition, verbatim(`if=${condition}`)),
     ),
   )
@@ -44,7 +63,7 @@ export function accessLogs(scope: SiteScope): Statements {
     ...lines,
     ...when(declarations.length > 0, ifBlock([NEVER], declarations)),
     ...when(hasTraffic, snippet('traffic-only')),
-    ...when(!hasTraffic && lines.length === 0, directive('access_log', 'off')),
+    ...when(!hasTraffic && !hasOwnLog && lines.length === 0, directive('access_log', 'off')),
   ]
 }
 
@@ -60,16 +79,15 @@ function hidesQueries({ locations }: SiteScope): boolean {
 }
 
 /** @returns its name */
-function formatWithoutQuery(name: string, words: readonly string[]): Value {
-  const replaced = words.map(withoutQuery)
-  const statements = [directive('log_format', verbatim(name), ...replaced)]
+function logFormat(name: string, words: readonly Value[]): Value {
+  const statements = [directive('log_format', verbatim(name), ...words)]
   return { source: name, definitions: [{ name, statements }] }
 }
 
 function withoutQuery(word: string): Value {
   const used: Value[] = []
   const source = word.replace(VARIABLE, (whole, braced?: string, bare?: string) => {
-    const other = replacementOf((braced ?? bare ?? '').toLowerCase())
+    const other = replacementOf((braced ?? bare ?? '').toLowerCase(), '-')
     if (other === null) return whole
     used.push(other)
     return `\${${other.source.slice(1)}}`
@@ -77,14 +95,14 @@ function withoutQuery(word: string): Value {
   return { source, definitions: used.flatMap(({ definitions = [] }) => definitions) }
 }
 
-function replacementOf(name: string): Value | null {
+/** @param missing what the format has for a missing value */
+function replacementOf(name: string, missing: '-' | ''): Value | null {
   const isUrl = HAS_URL.test(name)
   if (!isUrl && !HAS_QUERY.test(name)) return null
   const whole = variable(name)
   const mayBeMissing = /(?:^|_)(?:http|arg)_/.test(name)
   return mapped(template`${CHOICES}:${whole}`, [
-    // nginx logs a missing value in this way.
-    ...when(mayBeMissing, entry(String.raw`~^\d*:\z`, '-')),
+    ...when(mayBeMissing, entry(String.raw`~^\d*:\z`, missing)),
     entry('~^1+:', whole),
     ...when(
       isUrl,

@@ -33,6 +33,8 @@ export interface SiteContext {
   readonly hasSiteSnippets: boolean
   /** The names of other zones and of log formats begin with it too. */
   readonly cacheZone: string
+  /** Gives the line for the site's own log, in the format of this name. Null: the gateway has too many such logs. */
+  readonly accessLog: ((format: Value) => Directive) | null
   /** file with the host's trusted roots */
   readonly roots: string
   /** addresses for nginx's `resolver` */

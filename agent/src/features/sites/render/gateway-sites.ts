@@ -1,9 +1,11 @@
 /** One site on one gateway: whether it can be served there, what it lacks, and its printed server. */
 import { hash } from 'node:crypto'
 import { join } from 'node:path'
+import { certificateFolderOf } from '../../../compiler/generation-part.ts'
 import type { Neighbours } from '../../../compiler/operator/neighbours.ts'
 import { contains, definitionsOf, include, when } from '../../../compiler/output/directives.ts'
 import { type PrintedServer, printServer } from '../../../compiler/output/gateway-config.ts'
+import type { Value } from '../../../compiler/output/values.ts'
 import type { Gateway } from '../../../compiler/site-renderer.ts'
 import { type Condition, condition } from '../../../model/gateways/reasons.ts'
 import { COMPILED_LINK, type PoolUse } from '../../../model/rules/compiled.ts'
@@ -11,6 +13,7 @@ import type { Definition } from '../../../model/rules/directives.ts'
 import { type ResolvedLocation, resolveLocations } from '../../../model/sites/locations.ts'
 import { namesOf } from '../../../model/sites/parts.ts'
 import type { Site } from '../../../model/sites/site.ts'
+import { lineFileOf, SITE_LOGS_MAX, type SiteLog } from '../../../nginx/site-logs.ts'
 import { SITES_LINE } from '../../../nginx/sites-line.ts'
 import { cachingModules } from './cache.ts'
 import type { SiteContext } from './context.ts'
@@ -31,6 +34,7 @@ export interface ServedSite {
   /** what it needs at http level */
   readonly definitions: readonly Definition[]
   readonly files: ReadonlyMap<string, string>
+  readonly logs: readonly SiteLog[]
   readonly poolUses: readonly PoolUse[]
   readonly cachingModules: readonly Module[]
   readonly hasOwnVariables: boolean
@@ -42,10 +46,15 @@ export const CACHE_ZONE = 'raft_sites'
 /** The fleet's header rules: see features/rules/compiled/native-headers.ts. */
 const FLEET_HEADERS = [include(`${COMPILED_LINK}/plain-headers*.conf`)]
 
+const TOO_MANY_LOGS = condition(
+  'log-unavailable',
+  `only ${SITE_LOGS_MAX} sites of a gateway can have an access log of their own: give some --unset access-log`,
+)
+
 export class GatewaySites {
   readonly gateway: Gateway
   readonly listeners: Listeners
-  readonly shared: Omit<SiteContext, 'names' | 'listen' | 'httpsPort' | 'http3' | 'file'>
+  readonly shared: Omit<SiteContext, 'names' | 'listen' | 'httpsPort' | 'http3' | 'file' | 'accessLog'>
   readonly #rendered = new WeakMap<Site, { readonly from: string; readonly served: ServedSite }>()
 
   constructor(gateway: Gateway) {
@@ -112,9 +121,16 @@ export class GatewaySites {
     const names = namesOf(id, site).filter((_, at) => !faults[at])
     const listeners = siteListeners(site, names, { listeners: this.listeners, neighbours, rivals })
     const files = new Map<string, string>()
+    const logs: SiteLog[] = []
+    const accessLog = ({ source: format, definitions }: Value) => {
+      const log = { folder: certificateFolderOf(id), format }
+      logs.push(log)
+      return { ...include(`${lineFileOf(paths.logs, log)}*`), definitions }
+    }
     const context: SiteContext = {
       ...this.shared,
       names,
+      accessLog: rivals.hasAllLogs ? null : accessLog,
       sharesTlsWithProxy: this.sharesTlsWithProxy(listeners.endpoints),
       listen: [
         ...this.listeners.directives(listeners.endpoints),
@@ -143,10 +159,11 @@ export class GatewaySites {
       server: printServer(statements, certificates),
       definitions,
       files,
+      logs,
       poolUses: locations.flatMap(each => (each.pool ? poolUseOf(each, context) : [])),
       cachingModules: cachingModules(locations),
       hasOwnVariables: definitions.length > 0 || contains(statements, 'auth_request'),
-      problems: [...refusedAliases, ...listeners.problems, ...this.#problemsOf(locations, hasTls)],
+      problems: [...refusedAliases, ...listeners.problems, ...this.#problemsOf(locations, hasTls), ...when(rivals.hasAllLogs, TOO_MANY_LOGS)],
     }
   }
 

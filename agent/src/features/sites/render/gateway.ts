@@ -79,6 +79,7 @@ class Rendering {
     return {
       config: served.length === 0 ? null : this.#config(served),
       files: new Map(served.flatMap(({ files }) => [...files])),
+      logs: served.flatMap(({ logs }) => logs),
       served: new Map([...this.#served].map(([id, { site }]) => [id, site])),
       problems: [...this.#problems.values()],
       findings: this.#sites.listeners.findings(endpointsOf(served)),
@@ -123,7 +124,7 @@ class Rendering {
       const rivals = this.#claims.rivalsOf(site)
       const served = this.#sites.serve(id, site, hasFolder ? folder : undefined, rivals)
       this.#served.set(id, served)
-      this.#claims.add(id, served.listeners)
+      this.#claims.add(id, served.listeners, served.logs.length)
       for (const problem of served.problems) this.#note(id, true, problem)
       return null
     } catch (error) {

@@ -3,6 +3,7 @@ import type { Neighbours } from '../../../compiler/operator/neighbours.ts'
 import { when } from '../../../compiler/output/directives.ts'
 import { type Condition, condition } from '../../../model/gateways/reasons.ts'
 import type { Site } from '../../../model/sites/site.ts'
+import { SITE_LOGS_MAX } from '../../../nginx/site-logs.ts'
 import { type Endpoint, type Listeners, OTHER_PORT } from './listeners.ts'
 
 /**
@@ -13,6 +14,8 @@ export interface Rivals {
   /** each further port that has the other protocol, with the site that uses it */
   readonly ports: readonly (readonly [port: number, id: string])[]
   readonly catchAll: string | null
+  /** as many access logs as a gateway can write */
+  readonly hasAllLogs: boolean
 }
 
 export interface SiteListeners {
@@ -26,18 +29,21 @@ export interface SiteListeners {
 export class Claims {
   readonly #ports = new Map<number, { readonly id: string; readonly isTls: boolean }>()
   #catchAll: string | null = null
+  #logs = 0
 
-  rivalsOf({ ports = [], catchAll, tls }: Site): Rivals {
+  rivalsOf({ ports = [], catchAll, tls, accessLog }: Site): Rivals {
     return {
       ports: ports.flatMap(port => {
         const user = this.#ports.get(port)
         return user && user.isTls !== (tls !== 'off') ? [[port, user.id] as const] : []
       }),
       catchAll: catchAll ? this.#catchAll : null,
+      hasAllLogs: Boolean(accessLog) && this.#logs >= SITE_LOGS_MAX,
     }
   }
 
-  add(id: string, { endpoints, isCatchAll }: SiteListeners): void {
+  add(id: string, { endpoints, isCatchAll }: SiteListeners, logs: number): void {
+    this.#logs += logs
     for (const { port, isTls, sockets } of endpoints)
       if (sockets.length > 0 && !this.#ports.has(port)) this.#ports.set(port, { id, isTls })
     if (isCatchAll) this.#catchAll = id

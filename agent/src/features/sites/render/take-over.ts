@@ -7,12 +7,14 @@ import {
   comment,
   contains,
   definitionsOf,
+  directive,
   type Statements,
   set,
   statementsOf,
   when,
 } from '../../../compiler/output/directives.ts'
 import { print, WordTooLong } from '../../../compiler/output/print.ts'
+import { verbatim } from '../../../compiler/output/values.ts'
 import type { Config } from '../../../config/config.ts'
 import { resolveLocations } from '../../../model/sites/locations.ts'
 import { SITE_LIMIT_VARIABLE } from '../../../model/sites/own-rules.ts'
@@ -31,7 +33,8 @@ const CERTIFICATE_NOTE: readonly string[] = [
   'the label for that: raft-nginx gateway label EDGE certificates=without-site',
 ]
 
-const USUAL_LOG = '/var/log/nginx/access.log'
+const LOG_FOLDER = '/var/log/nginx'
+const USUAL_LOG = `${LOG_FOLDER}/access.log`
 
 /** Escapes make a text up to nine times as long, so no word of a shorter site can be too long for nginx. */
 const SAFE_CHARS_MAX = 400
@@ -69,6 +72,7 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
     hasTraffic: true,
     hasSiteSnippets: true,
     cacheZone: name,
+    accessLog: format => directive('access_log', verbatim(`${LOG_FOLDER}/${name}.access.log`), format),
     roots: ROOT_FILES[0],
     resolvers: ['127.0.0.53'],
     addressOf: host => (host === 'localhost' ? '127.0.0.1' : undefined),

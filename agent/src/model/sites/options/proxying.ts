@@ -1,5 +1,5 @@
 import { type OptionGroup, option } from './option.ts'
-import { DURATION, integer, orOff, SIZE, SWITCH } from './value-types.ts'
+import { choice, DURATION, integer, orOff, SIZE, SWITCH } from './value-types.ts'
 
 export const PROXYING = {
   title: 'Sizes, timeouts, buffers and logs',
@@ -85,6 +85,15 @@ export const PROXYING = {
       default: 'on',
       form: { label: 'Log query strings', isHalf: true },
       example: false,
+    }),
+    accessLog: option({
+      scope: 'site',
+      since: '1.3',
+      type: choice('combined', 'json'),
+      flag: '--access-log <format>',
+      help: 'also write its requests to a rotated file of its own on each gateway: combined or json',
+      form: { label: 'Access log of its own', isHalf: true },
+      example: 'json',
     }),
   },
 } satisfies OptionGroup

@@ -9,7 +9,7 @@ export interface Exchange {
   readonly addresses: readonly string[]
   readonly port: number
   /** empty: the client only shakes hands */
-  readonly request: string
+  readonly request: string | Buffer
   /** Without a name, the client sends no SNI. */
   readonly tls?: { readonly name?: string; readonly offersHttp2?: true } | undefined
   readonly hasProxyProtocol?: true | undefined
@@ -55,7 +55,7 @@ async function firstConnection({ addresses, port }: Exchange): Promise<Socket | 
 }
 
 /** nginx may reset the connection after its response. */
-function responseTo(socket: Socket, request: string): Promise<string> {
+function responseTo(socket: Socket, request: string | Buffer): Promise<string> {
   let response = ''
   socket.on('data', chunk => (response += chunk)).on('error', () => {})
   socket.write(request)

@@ -1,0 +1,61 @@
+/** The formats of a site's own access log, as the words of `log_format`. */
+import { entry } from '../../../compiler/output/directives.ts'
+import { concat, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
+import { mapped } from './variables.ts'
+
+/** Gives what is to be logged in place of one of nginx's variables. */
+export type Lookup = (name: string) => Value
+
+/** nginx's own format of that name. */
+export const COMBINED =
+  '$remote_addr - $remote_user [$time_local] "$request" $status $body_bytes_sent "$http_referer" "$http_user_agent"'
+
+/** `bytes`: a visitor chooses them. */
+const JSON_FIELDS: readonly (readonly [key: string, name: string, type?: 'number' | 'bytes'])[] = [
+  ['time', 'time_iso8601'],
+  ['client', 'remote_addr'],
+  ['user', 'remote_user', 'bytes'],
+  ['scheme', 'raft_scheme'],
+  ['host', 'host', 'bytes'],
+  ['method', 'request_method'],
+  ['uri', 'request_uri', 'bytes'],
+  ['protocol', 'server_protocol'],
+  ['status', 'status', 'number'],
+  ['bytes', 'body_bytes_sent', 'number'],
+  ['duration', 'request_time', 'number'],
+  ['referer', 'http_referer', 'bytes'],
+  ['user_agent', 'http_user_agent', 'bytes'],
+  ['request_id', 'request_id'],
+  ['backend', 'upstream_addr'],
+  ['backend_status', 'upstream_status'],
+  ['backend_duration', 'upstream_response_time'],
+  ['cache', 'upstream_cache_status'],
+]
+
+/** RFC 3629, section 4. */
+const UTF8_CHARACTER = [
+  String.raw`[\x00-\x7f]++`,
+  String.raw`[\xc2-\xdf][\x80-\xbf]`,
+  String.raw`(?:\xe0[\xa0-\xbf]|[\xe1-\xec\xee\xef][\x80-\xbf]|\xed[\x80-\x9f])[\x80-\xbf]`,
+  String.raw`(?:\xf0[\x90-\xbf]|[\xf1-\xf3][\x80-\xbf]|\xf4[\x80-\x8f])[\x80-\xbf]{2}`,
+].join('|')
+/** From the first byte that is not UTF-8 to the last one that is not ASCII. */
+const INVALID_PART = String.raw`~(?s)^((?:${UTF8_CHARACTER})*+).*[\x80-\xff](.*)`
+
+/** nginx writes `000` if it has sent no response, which is no number in JSON. */
+const STATUS = mapped(variable('status'), [entry('~^0*(.+)', '$1')])
+
+export function jsonFormat(lookup: Lookup): Value[] {
+  const fields = JSON_FIELDS.map(([key, name, type], at) => {
+    const start = verbatim(`${at === 0 ? '{' : ','}"${key}":`)
+    if (type === 'number') return concat([start, name === 'status' ? STATUS : variable(name)])
+    const value = type === 'bytes' ? asUtf8(lookup(name)) : lookup(name)
+    return concat([start, verbatim('"'), value, verbatim('"')])
+  })
+  return [verbatim('escape=json'), concat([...fields, verbatim('}')])]
+}
+
+/** nginx escapes quotes and control characters, but passes other bytes on, and one that is not UTF-8 stops a strict parser. */
+function asUtf8(value: Value): Value {
+  return mapped(value, [entry(INVALID_PART, '$1\uFFFD$2'), entry('default', value)])
+}
