@@ -35,6 +35,13 @@ export function applyRules(
   return null
 }
 
+/** For the new path of a rewrite. @returns null if it is open */
+export function applyMaintenance(world: World, scene: Scene, trail: Trail): Outcome | null {
+  const effects = runStep(scene, 'maintenance')
+  const { raft_verdict: verdict } = effects.variables
+  return verdict ? verdictOf(world, effects, trail) : null
+}
+
 /** With the hits of this kind, each once. */
 function runStep(scene: Scene, kind: string): Effects {
   const effects = runScript(scene, ({ steps }) => steps.only[kind])

@@ -21,7 +21,7 @@ import { maskSecrets } from '../../model/sites/options/values.ts'
 import { pathKey } from '../../model/sites/parts.ts'
 import { runsPhp } from '../../model/sites/php.ts'
 import { isForwarded } from '../../model/sites/ports.ts'
-import { rewrittenPath } from '../../model/sites/rewrites.ts'
+import { highestCapture, rewrittenPath } from '../../model/sites/rewrites.ts'
 import { fallbackOf, isHiddenName, isHiddenScript } from '../../model/sites/scripts.ts'
 import type { Site } from '../../model/sites/site.ts'
 import {
@@ -47,7 +47,7 @@ import {
   rewriteRefusal,
   userAgentRefusal,
 } from './routing-steps.ts'
-import { noteHit } from './rule-steps.ts'
+import { applyMaintenance, noteHit } from './rule-steps.ts'
 import { runScript, type Scene } from './script.ts'
 import { problemsOf } from './servers.ts'
 import { headerValue, type Visit } from './visit.ts'
@@ -143,8 +143,10 @@ function explainPath(arrival: Arrival, id: string, site: Site, isRewritten: bool
   const refusal = rewriteRefusal(locations, location.rewrite ?? '', next)
   if (refusal !== null) return trail.end('path', refusal)
   if (isOddSpelling(site, '', String(next))) return trail.end('path', ODD_SPELLING)
-  const visit = { ...scene.visit, path: next }
-  return explainPath({ ...arrival, scene: { ...scene, visit } }, id, site, true)
+  const rewritten = { ...scene, visit: { ...scene.visit, path: next } }
+  const hasCapture = highestCapture(location.rewrite ?? '') > 0
+  const closed = hasCapture ? applyMaintenance(arrival.world, rewritten, trail) : null
+  return closed ?? explainPath({ ...arrival, scene: rewritten }, id, site, true)
 }
 
 /** Null: the request gets in, and is rewritten. */

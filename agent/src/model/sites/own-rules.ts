@@ -6,6 +6,7 @@
  */
 import type { DerivedRule } from '../rules/kind.ts'
 import { BURST_MAX, parseRate } from '../rules/limit-fields.ts'
+import { rewritesTo } from './rewritten-limits.ts'
 import type { Site } from './site.ts'
 
 /** The nginx variable that the servers of a site set to its name, before they apply rules. */
@@ -20,10 +21,12 @@ export function siteOfOwnRule(id: string): string | null {
   return /^site:([^/#]+)/.exec(id)?.[1] ?? null
 }
 
-export function ownRules({ limits = [], maintenance }: Site, name: string): DerivedRule[] {
+export function ownRules({ limits = [], paths = [], maintenance }: Site, name: string): DerivedRule[] {
   const rules = limits.map(({ rate, burst, by = 'ip', path = '' }, at): DerivedRule => {
     const earlier = limits.slice(0, at).filter(other => (other.path ?? '') === path).length
-    const match = patternsOf(path).map(pattern => `path:${pattern}`)
+    const sources = path === '' ? [] : rewritesTo(path, paths).sources
+    const rewritten = sources.flatMap(each => (each.exact ? each.path : patternsOf(each.path)))
+    const match = [...patternsOf(path), ...rewritten].map(pattern => `path:${pattern}`)
     // A page with its pictures comes at once: 100/s lets 100 requests pass together.
     const fields = {
       rate,

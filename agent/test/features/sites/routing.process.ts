@@ -19,6 +19,8 @@ const www = dirname(gateway.save('www/$a b/index.html', ''))
 for (const name of FILES.split(/\s+/)) gateway.save(`www/$a b/${name}`, name)
 for (const name of ['app.js', 'config.php', '.env'])
   writeFileSync(join(www, `${name}.gz`), gzipSync(name))
+// nginx's default root is `html` in its prefix.
+gateway.save(`${gateway.node.id}/nginx/html-old/leak.txt`, 'leak')
 
 const CLOSED = { allow: ['10.0.0.0/8'] }
 const POST = { method: 'POST', body: 'text' }
@@ -119,8 +121,17 @@ const SITES: Readonly<Record<string, Site>> = {
   closed: {
     directory: www,
     errorPages,
-    maintenance: { on: true, page: 'back soon', except: ['/busy', '/down.html'] },
-    paths: [{ path: '/busy', respond: { status: 503 } }],
+    maintenance: { on: true, page: 'back soon', except: ['/busy', '/down.html', '/en', '/up'] },
+    paths: [
+      { path: '/busy', respond: { status: 503 } },
+      { path: '/en', rewrite: '/$1' },
+      { path: '/up', rewrite: '/other.html' },
+    ],
+  },
+  limited: {
+    directory: www,
+    limits: [{ rate: '1/h', path: '/other.html' }],
+    paths: [{ path: '/en', rewrite: '/$1' }],
   },
   paused: { directory: www, errorPages, maintenance: { on: true } },
 }
@@ -232,6 +243,7 @@ t.test('a file, or else the backend', async t => {
     ['/buy', '200 private/report.pdf', accel('/download/report.pdf')],
     ['/buy', '200 private/report.pdf', { ...accel('/private/report.pdf'), ...POST }],
     ['/member/app.js', '403', { headers: { Cookie: 'user=bob' } }],
+    ['/buy', '404', accel('-old/leak.txt')],
     ['/member/none', '403', { headers: { Cookie: 'user=bob' } }],
     ['/member/app.js', '200 app.js', ann],
   ])
@@ -320,6 +332,16 @@ t.test('error pages', async t => {
   await check(t, 'closed', [
     ['/', '503 back soon'],
     ['/busy', '503 down.html'],
+    ['/en/other.html', '503 back soon'],
+    ['/en/down.html', '200 down.html'],
+    ['/up', '200 other.html'],
   ])
   await check(t, 'paused', [['/', '503 down.html']])
+})
+
+t.test('a rewrite counts in the limit of its new path', async t => {
+  const statuses: number[] = []
+  for (const path of ['/en/other.html', '/en/other.html', '/other.html', '/en/down.html'])
+    statuses.push(await gateway.status(`http://limited.test${path}`))
+  t.strictSame(statuses, [200, 429, 429, 200])
 })

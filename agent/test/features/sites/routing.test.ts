@@ -4,7 +4,8 @@ import { BadSite, parseSpec, planSite } from '../../../src/features/sites/change
 import { newIn13 } from '../../../src/features/sites/kind.ts'
 import { changeLines, commandWords } from '../../../src/model/sites/command-words.ts'
 import { locationFor, pathLimitOf, resolveLocations } from '../../../src/model/sites/locations.ts'
-import { pathKey } from '../../../src/model/sites/parts.ts'
+import { ownRules } from '../../../src/model/sites/own-rules.ts'
+import { pathKey, type SitePath } from '../../../src/model/sites/parts.ts'
 import type { SiteSpec } from '../../../src/model/sites/site.ts'
 import { specOf, valuesOf } from '../../../ui/sites/site-fields.ts'
 import { afterEqualCommand, afterFlags } from './flags.ts'
@@ -96,20 +97,42 @@ t.test('an entry has the target and the access of the path that covers the reque
   t.equal(pathKey(at('/a.js')), '=/a.js')
 })
 
+t.test("a path's limit also counts the paths that are rewritten to it", async t => {
+  const cases: readonly (readonly [paths: SitePath[], further: string])[] = [
+    [[{ path: '/en', rewrite: '/$1' }], '/en/login /en/login/*'],
+    [[{ path: '/in', rewrite: '/login' }], '/in /in/*'],
+    [[{ path: '/in', rewrite: '/login/form/$1' }], '/in /in/*'],
+    [[{ path: '/in', exact: true, rewrite: '/login' }], '/in'],
+    [[{ path: '/in', rewrite: '/logins/$1' }], ''],
+    [[{ path: '/en', rewrite: '/$1.html' }], ''],
+    [[{ path: '/', exact: true, rewrite: '/login' }], ''],
+    [[{ path: '/in', rewrite: '/login' }, { path: '/in/help', pool: 'help' }], ''],
+    [[{ path: '/en', rewrite: '/$1' }, { path: '/en/help', pool: 'help' }], '/en/login /en/login/*'],
+  ]
+  for (const [paths, further] of cases) {
+    const site = { pool: 'app', paths, limits: [{ rate: '5/m', path: '/login' }] }
+    const match = `/login /login/* ${further}`.trim().split(' ').map(each => `path:${each}`)
+    const fields = { rate: '5/m', burst: 4, by: 'ip', match }
+    t.strictSame(ownRules(site, 'a.test'), [['limit', 'site:a.test/login', fields]], JSON.stringify(paths))
+  }
+})
+
 t.test('a rewrite around a limit, and a fallback with a dot, get a warning', async t => {
   const warningsOf = (spec: object) =>
     planSite('shop.example', parseSpec(spec), () => new Map()).warnings.join('\n')
   const withLimits = (rewrite: string, ...paths: string[]) =>
     warningsOf({
       to,
-      paths: [{ path: '/en', rewrite }],
+      paths: [{ path: '/en', pattern: '^/en/(.*)', rewrite }],
       limits: paths.map(path => ({ rate: '5/m', path })),
     })
   for (const rewrite of ['/$1', '/login', '/login/$1'])
-    t.match(withLimits(rewrite, '/login'), /^\/en can be rewritten to \/login, whose limit/)
+    t.match(withLimits(rewrite, '/login'), /^~\S+ in \/en can be rewritten to \/login, whose limit/)
   t.equal(withLimits('/docs/$1', '/login'), '')
   t.equal(withLimits('/$1', '/login', '/en'), '')
   t.equal(withLimits('/$1', '/login', '/en/login'), '')
+  const limits = [{ rate: '5/m', path: '/login' }]
+  t.equal(warningsOf({ to, paths: [{ path: '/en', rewrite: '/$1' }], limits }), '', 'it counts')
   t.match(warningsOf({ directory, fallback: '/.env' }), /the fallback \/.env is not used/)
 })
 

@@ -1,6 +1,7 @@
 /** Routing: which `location` blocks a site has, and which target serves each. */
 
 import {
+  block,
   type Directive,
   directive,
   ifBlock,
@@ -31,6 +32,12 @@ import type { Settings } from './settings.ts'
 import { finalSlashRedirect } from './strip.ts'
 import { allowedUpgrade } from './upgrades.ts'
 
+/**
+ * A backend's X-Accel-Redirect may lack the first slash. nginx would append it to a `root`, and so reach the siblings of that
+ * directory. Any path with the slash finds a longer prefix.
+ */
+const WITHOUT_SLASH = block('location', ['^~', ''], [directive('return', 404)])
+
 export function locationBlocks(scope: SiteScope, settings: Settings): Statements {
   return new Locations(scope, settings).all()
 }
@@ -49,7 +56,8 @@ class Locations {
     const blocks = this.#scope.locations.flatMap(location =>
       this.#matchesOf(location).map(match => locationBlock(match, this.#content(location, match))),
     )
-    return [...blocks, ...this.#named.values()]
+    const hasBackends = this.#scope.locations.some(({ pool }) => pool !== undefined)
+    return [...blocks, ...when(hasBackends, WITHOUT_SLASH), ...this.#named.values()]
   }
 
   /** `/api` covers `/api` and `/api/…`, but not `/apis`. That takes two blocks. */

@@ -1,10 +1,10 @@
 /** Internal rewrites. nginx chooses a location for the new path, but runs none of the server's checks again. */
-import { directive, ifBlock, type Statements } from '../../../compiler/output/directives.ts'
+import { directive, ifBlock, type Statements, when } from '../../../compiler/output/directives.ts'
 import { verbatim } from '../../../compiler/output/values.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
-import { closedPaths, UNSAFE_PATH } from '../../../model/sites/rewrites.ts'
+import { closedPaths, highestCapture, UNSAFE_PATH } from '../../../model/sites/rewrites.ts'
 import { markRewritten, rewriteCause } from './changed-path.ts'
-import type { SiteScope } from './context.ts'
+import { type SiteScope, snippet } from './context.ts'
 import { pathLengthGuard, regexOf } from './matchers.ts'
 import { pathSpellingGuards, strictOf } from './spellings.ts'
 
@@ -22,5 +22,7 @@ export function rewriteDirectives(location: ResolvedLocation, scope: SiteScope):
     ...closedPaths(rewrite, scope.locations).map(closed =>
       ifBlock(['$uri', '~', verbatim(`^${strictOf(closed)}`)], notFound),
     ),
+    // By a capture, the visitor could get from a path that stays open to any other.
+    ...when(highestCapture(rewrite) > 0, snippet('rules-maintenance')),
   ]
 }
