@@ -1,5 +1,13 @@
 /** The files of the access logs of sites, without nginx. */
-import { appendFileSync, readdirSync, readFileSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs'
+import {
+  appendFileSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  utimesSync,
+  writeFileSync,
+} from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { lineFileOf, mendSiteLog, SiteLogRotation } from '../../src/nginx/site-logs.ts'

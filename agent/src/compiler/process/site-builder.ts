@@ -9,7 +9,11 @@ import type { Site } from '../../model/sites/site.ts'
 import { type LinkPaths, refusalOf, testMirrored } from '../../nginx/mirrored-test.ts'
 import { defaultAccessLog } from '../../nginx/nginx-binary.ts'
 import { mendSiteLog, type SiteLog } from '../../nginx/site-logs.ts'
-import { SITES_LINE_FILE, SITES_LINE_TEXT, UNQUOTED_SITES_LINE_TEXT } from '../../nginx/sites-line.ts'
+import {
+  SITES_LINE_FILE,
+  SITES_LINE_TEXT,
+  UNQUOTED_SITES_LINE_TEXT,
+} from '../../nginx/sites-line.ts'
 import { certificateFolderOf } from '../generation-part.ts'
 import { Neighbours } from '../operator/neighbours.ts'
 import { gatewayText, type PrintedGateway, printGateway } from '../output/gateway-config.ts'
@@ -314,7 +318,12 @@ export class SiteBuilder {
     const from = `${survey.digest} ${this.hostKey}`
     if (this.#renderer?.from !== from) {
       const cache = join(this.#options.paths.workDirectory, 'cache')
-      const paths = { files: this.#files.folder, cache, http2: this.#http2.file, logs: siteLogs.directory }
+      const paths = {
+        files: this.#files.folder,
+        cache,
+        http2: this.#http2.file,
+        logs: siteLogs.directory,
+      }
       this.#renderer = {
         from,
         render: siteRenderer.forGateway({ settings, neighbours, host, paths }),

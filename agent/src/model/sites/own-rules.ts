@@ -21,7 +21,10 @@ export function siteOfOwnRule(id: string): string | null {
   return /^site:([^/#]+)/.exec(id)?.[1] ?? null
 }
 
-export function ownRules({ limits = [], paths = [], maintenance }: Site, name: string): DerivedRule[] {
+export function ownRules(
+  { limits = [], paths = [], maintenance }: Site,
+  name: string,
+): DerivedRule[] {
   const rules = limits.map(({ rate, burst, by = 'ip', path = '' }, at): DerivedRule => {
     const earlier = limits.slice(0, at).filter(other => (other.path ?? '') === path).length
     const sources = path === '' ? [] : rewritesTo(path, paths).sources

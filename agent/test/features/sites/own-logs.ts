@@ -50,7 +50,10 @@ export async function logFormats(t: Test, gateway: Served): Promise<void> {
     user_agent: ODD,
     referer: 'é\uFFFD/end',
   })
-  t.match(await lineWith(combined, '/page'), /^[\d.]+ - - \[.+\] "GET \/page HTTP\/1.1" 200 \d+ "-" "-"$/)
+  t.match(
+    await lineWith(combined, '/page'),
+    /^[\d.]+ - - \[.+\] "GET \/page HTTP\/1.1" 200 \d+ "-" "-"$/,
+  )
 }
 
 export async function logRotation(t: Test, gateway: Served): Promise<void> {
@@ -72,7 +75,10 @@ export async function logRotation(t: Test, gateway: Served): Promise<void> {
     await visit()
     return readFileSync(join(folder, 'access.log')).length > 0
   })
-  const logged = () => linesOf(folder).map(line => JSON.parse(line).uri).filter(uri => uri.startsWith('/turn/'))
+  const logged = () =>
+    linesOf(folder)
+      .map(line => JSON.parse(line).uri)
+      .filter(uri => uri.startsWith('/turn/'))
   await until('the last request is logged', () => logged().includes(sent.at(-1)))
   t.strictSame(logged().sort(), sent.sort())
 }
@@ -81,7 +87,10 @@ export async function deletedLogs(t: Test, gateway: Served): Promise<void> {
   const { prefix } = gateway.node
   const folder = folderOf(gateway, 'json.example')
   rmSync(join(folder, '..'), { recursive: true })
-  t.ok(runNginx(NGINX, ['-t', '-p', prefix, '-c', join(prefix, 'nginx.conf')]).ok, 'nginx would start')
+  t.ok(
+    runNginx(NGINX, ['-t', '-p', prefix, '-c', join(prefix, 'nginx.conf')]).ok,
+    'nginx would start',
+  )
   await until('the log is back', async () => {
     await gateway.visit('http://json.example/again')
     return existsSync(folder) && linesOf(folder).some(line => line.includes('/again'))

@@ -32,7 +32,8 @@ const SITES = new Map([
 ])
 const TEMP_PATHS = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi']
 const PROTOCOLS = protocolsOf(NGINX)
-const hasIpv6 = existsSync('/proc/net/if_inet6') && /lo$/m.test(readFileSync('/proc/net/if_inet6', 'utf8'))
+const hasIpv6 =
+  existsSync('/proc/net/if_inet6') && /lo$/m.test(readFileSync('/proc/net/if_inet6', 'utf8'))
 const pem = async (name: string) => {
   const { certificate, key } = await siteCertificate([name])
   return certificate + key
@@ -45,7 +46,8 @@ const FILES = {
   'http2.conf': HTTP2_TEXT,
   'snippets/raft-nginx/rules.conf': '',
   'snippets/raft-nginx/acme-challenge.conf': '',
-  'snippets/raft-nginx/certificates.conf': 'ssl_certificate site.pem; ssl_certificate_key site.pem;',
+  'snippets/raft-nginx/certificates.conf':
+    'ssl_certificate site.pem; ssl_certificate_key site.pem;',
 }
 
 async function freePorts(): Promise<Ports> {
@@ -77,7 +79,10 @@ class BareNginx {
       .replaceAll('HTTPS', `${this.#ports.https}`)
       .replaceAll('HTTP', `${this.#ports.http}`)
     for (const [name, text] of Object.entries(FILES)) this.#save(name, text)
-    this.#save('nginx.conf', `pid pid; daemon off; events { } http { access_log off; ${temp}\n${servers} }`)
+    this.#save(
+      'nginx.conf',
+      `pid pid; daemon off; events { } http { access_log off; ${temp}\n${servers} }`,
+    )
     const nginx = spawn(NGINX, this.#args, { stdio: 'ignore' })
     const exit = once(nginx, 'exit')
     t.teardown(async () => {
@@ -101,8 +106,15 @@ class BareNginx {
       host: { ...facts, ...PROTOCOLS, listeners: await listenersOfHost(this.#pid), agentPorts: [] },
       paths: { files: folder, cache: folder, http2: join(folder, 'http2.conf'), logs: folder },
     })
-    const { config, problems } = render({ sites: SITES, refused: new Map(), certificates: new Set() })
-    this.#save('raft-compiled/sites.conf', config ? gatewayText(printGateway(config), new Map()) : '')
+    const { config, problems } = render({
+      sites: SITES,
+      refused: new Map(),
+      certificates: new Set(),
+    })
+    this.#save(
+      'raft-compiled/sites.conf',
+      config ? gatewayText(printGateway(config), new Map()) : '',
+    )
     const [worker] = workersOf(this.#pid)
     process.kill(this.#pid, 'SIGHUP')
     await this.#awaitWorkerOtherThan(worker?.pid)
@@ -126,7 +138,10 @@ class BareNginx {
 }
 
 /** By a description. */
-function exchangesWith(ports: Ports, { before, hasProxyProtocol }: Neighbour): Map<string, Exchange> {
+function exchangesWith(
+  ports: Ports,
+  { before, hasProxyProtocol }: Neighbour,
+): Map<string, Exchange> {
   const hosts = [...HOSTS, ...(before.includes('pr-') ? ['pr-7.apps.example'] : [])]
   const get = (headers: string) => `GET / HTTP/1.1\r\n${headers}Connection: close\r\n\r\n`
   const host = (name: string) => `Host: ${name}\r\n`
@@ -135,7 +150,13 @@ function exchangesWith(ports: Ports, { before, hasProxyProtocol }: Neighbour): M
   for (const addresses of ADDRESSES) {
     const add = (label: string, request: string, tls?: Exchange['tls']) => {
       const port = tls ? ports.https : ports.http
-      all.set(`${addresses} ${label} ${JSON.stringify(tls ?? 'plain')}`, { addresses, port, request, tls, hasProxyProtocol })
+      all.set(`${addresses} ${label} ${JSON.stringify(tls ?? 'plain')}`, {
+        addresses,
+        port,
+        request,
+        tls,
+        hasProxyProtocol,
+      })
     }
     for (const name of hosts) {
       add(name, get(host(name)))
@@ -176,7 +197,12 @@ for (const [title, neighbour] of Object.entries(NEIGHBOURS)) {
     t.strictSame(await responsesTo(answered), before)
     for (const address of servedAt) {
       const request = 'GET / HTTP/1.0\r\nHost: shop.example\r\n\r\n'
-      const response = await exchange({ addresses: [address], port: ports.http, request, hasProxyProtocol })
+      const response = await exchange({
+        addresses: [address],
+        port: ports.http,
+        request,
+        hasProxyProtocol,
+      })
       t.match(response, 'Location: https://site.example/', `the site is served at ${address}`)
     }
   })

@@ -106,14 +106,33 @@ t.test("a path's limit also counts the paths that are rewritten to it", async t 
     [[{ path: '/in', rewrite: '/logins/$1' }], ''],
     [[{ path: '/en', rewrite: '/$1.html' }], ''],
     [[{ path: '/', exact: true, rewrite: '/login' }], ''],
-    [[{ path: '/in', rewrite: '/login' }, { path: '/in/help', pool: 'help' }], ''],
-    [[{ path: '/en', rewrite: '/$1' }, { path: '/en/help', pool: 'help' }], '/en/login /en/login/*'],
+    [
+      [
+        { path: '/in', rewrite: '/login' },
+        { path: '/in/help', pool: 'help' },
+      ],
+      '',
+    ],
+    [
+      [
+        { path: '/en', rewrite: '/$1' },
+        { path: '/en/help', pool: 'help' },
+      ],
+      '/en/login /en/login/*',
+    ],
   ]
   for (const [paths, further] of cases) {
     const site = { pool: 'app', paths, limits: [{ rate: '5/m', path: '/login' }] }
-    const match = `/login /login/* ${further}`.trim().split(' ').map(each => `path:${each}`)
+    const match = `/login /login/* ${further}`
+      .trim()
+      .split(' ')
+      .map(each => `path:${each}`)
     const fields = { rate: '5/m', burst: 4, by: 'ip', match }
-    t.strictSame(ownRules(site, 'a.test'), [['limit', 'site:a.test/login', fields]], JSON.stringify(paths))
+    t.strictSame(
+      ownRules(site, 'a.test'),
+      [['limit', 'site:a.test/login', fields]],
+      JSON.stringify(paths),
+    )
   }
 })
 

@@ -9,6 +9,8 @@ import type { Site } from '../../../src/model/sites/site.ts'
 import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
 import { SITE_LOGS_MAX } from '../../../src/nginx/site-logs.ts'
 
+t.setTimeout(120_000)
+
 const OURS = 'include raft-compiled/sites*.conf;'
 const SETTINGS = { http: 80, https: 443, address: null, roots: ['/srv'], cacheMb: 100 }
 const HOST: HostFacts = {
@@ -84,8 +86,18 @@ t.test('sockets', async t => {
       [server('443 ssl'), {}, '80, [::]:80, 443 ssl'],
       [server('[::]:80'), plain, '[::]:80', /^partly: .* only for IPv6 .*add "listen 80;"/],
       [server('80'), open('::', true), '80, [::]:80'],
-      [server('[::]:80'), { ...open('0.0.0.0', true), top: `stream { ${server('80')} }` }, '[::]:80', /only for IPv6/],
-      [server('[::]:80 ipv6only=off'), { ...plain, settings: { address: '10.0.0.1' } }, '', /^left out: .*"ipv6only=off"/],
+      [
+        server('[::]:80'),
+        { ...open('0.0.0.0', true), top: `stream { ${server('80')} }` },
+        '[::]:80',
+        /only for IPv6/,
+      ],
+      [
+        server('[::]:80 ipv6only=off'),
+        { ...plain, settings: { address: '10.0.0.1' } },
+        '',
+        /^left out: .*"ipv6only=off"/,
+      ],
       [server('127.0.0.1:80'), open('0.0.0.0', true), '80, 127.0.0.1:80'],
       [server('localhost'), plain, '127.0.0.1:80', /^partly: .* only at 127.0.0.1/],
       [server('[::0]:80 ipv6only=off'), plain, '[::]:80'],

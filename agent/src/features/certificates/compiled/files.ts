@@ -14,7 +14,12 @@ import {
   type PartContext,
   type PartRenderer,
 } from '../../../compiler/generation-part.ts'
-import { type Directive, directive, include, quotedInclude } from '../../../compiler/output/directives.ts'
+import {
+  type Directive,
+  directive,
+  include,
+  quotedInclude,
+} from '../../../compiler/output/directives.ts'
 import { print } from '../../../compiler/output/print.ts'
 import { rowTable } from '../../../compiler/output/tables.ts'
 import { verbatim } from '../../../compiler/output/values.ts'

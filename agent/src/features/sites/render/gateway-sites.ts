@@ -54,7 +54,10 @@ const TOO_MANY_LOGS = condition(
 export class GatewaySites {
   readonly gateway: Gateway
   readonly listeners: Listeners
-  readonly shared: Omit<SiteContext, 'names' | 'listen' | 'httpsPort' | 'http3' | 'file' | 'accessLog'>
+  readonly shared: Omit<
+    SiteContext,
+    'names' | 'listen' | 'httpsPort' | 'http3' | 'file' | 'accessLog'
+  >
   readonly #rendered = new WeakMap<Site, { readonly from: string; readonly served: ServedSite }>()
 
   constructor(gateway: Gateway) {
@@ -163,7 +166,12 @@ export class GatewaySites {
       poolUses: locations.flatMap(each => (each.pool ? poolUseOf(each, context) : [])),
       cachingModules: cachingModules(locations),
       hasOwnVariables: definitions.length > 0 || contains(statements, 'auth_request'),
-      problems: [...refusedAliases, ...listeners.problems, ...this.#problemsOf(locations, hasTls), ...when(rivals.hasAllLogs, TOO_MANY_LOGS)],
+      problems: [
+        ...refusedAliases,
+        ...listeners.problems,
+        ...this.#problemsOf(locations, hasTls),
+        ...when(rivals.hasAllLogs, TOO_MANY_LOGS),
+      ],
     }
   }
 

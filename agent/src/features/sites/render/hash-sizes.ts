@@ -23,7 +23,10 @@ export function nameSizes(ours: readonly string[], neighbours: Neighbours): Stat
   const maxSize = length > 8_192 ? 65_536 : 8_192
   return [
     ...when(isCrowded, ...sizeLine(BUCKET_SIZE, BUCKET_BYTES.ours, neighbours)),
-    ...when(length > NAMES_MAX.hash, ...sizeLine('server_names_hash_max_size', maxSize, neighbours)),
+    ...when(
+      length > NAMES_MAX.hash,
+      ...sizeLine('server_names_hash_max_size', maxSize, neighbours),
+    ),
   ]
 }
 

@@ -72,7 +72,8 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
     hasTraffic: true,
     hasSiteSnippets: true,
     cacheZone: name,
-    accessLog: format => directive('access_log', verbatim(`${LOG_FOLDER}/${name}.access.log`), format),
+    accessLog: format =>
+      directive('access_log', verbatim(`${LOG_FOLDER}/${name}.access.log`), format),
     roots: ROOT_FILES[0],
     resolvers: ['127.0.0.53'],
     addressOf: host => (host === 'localhost' ? '127.0.0.1' : undefined),

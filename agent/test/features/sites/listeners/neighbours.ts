@@ -32,7 +32,10 @@ export const NEIGHBOURS: Readonly<Record<string, Neighbour>> = {
   'only IPv4': { before: own(IPV4) },
   'only IPv6': { before: own(IPV6), problem: /only for IPv6/, servedAt: ['::1'] },
   'IPv6 only without TLS': { before: server(DEFAULT, '_') + own(IPV4), servedAt: EVERYWHERE },
-  'both families, and one server with one': { before: own(IPV4) + other(BOTH), servedAt: EVERYWHERE },
+  'both families, and one server with one': {
+    before: own(IPV4) + other(BOTH),
+    servedAt: EVERYWHERE,
+  },
   'one socket for both families': {
     before: own('[::]:HTTP ipv6only=off, [::]:HTTPS ssl ipv6only=off'),
     servedAt: EVERYWHERE,

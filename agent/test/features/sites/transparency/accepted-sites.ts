@@ -77,7 +77,12 @@ async function complaintAbout(
     settings,
     neighbours: new Neighbours(new HostNginx((await nginx('-T')).stdout)),
     host: { ...facts, listeners: [], agentPorts: [], ...protocolsOf(NGINX) },
-    paths: { files: folder, cache: join(folder, 'cache'), http2: join(folder, 'http2.conf'), logs: folder },
+    paths: {
+      files: folder,
+      cache: join(folder, 'cache'),
+      http2: join(folder, 'http2.conf'),
+      logs: folder,
+    },
   })
   const { config, files, problems } = render({ sites, refused: new Map(), certificates: new Set() })
   const leftOut = problems.filter(({ isServed }) => !isServed)
