@@ -631,6 +631,8 @@ type SiteRule = {
   readonly connectionsPerClient?: number | false | undefined
   /** Write query strings to the access log, also that of Referer. Default: on. */
   readonly logQuery?: boolean | undefined
+  /** Also write its requests to a rotated file of its own on each gateway: combined or json. */
+  readonly accessLog?: 'combined' | 'json' | undefined
   /** true: as the servers allow. A time: also that long where they say nothing. */
   readonly cache?: boolean | string | undefined
   /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
@@ -1069,6 +1071,8 @@ type SiteRuleInput = {
   readonly connectionsPerClient?: number | false | undefined
   /** Write query strings to the access log, also that of Referer. Default: on. */
   readonly logQuery?: boolean | undefined
+  /** Also write its requests to a rotated file of its own on each gateway: combined or json. */
+  readonly accessLog?: 'combined' | 'json' | undefined
   /** true: as the servers allow. A time: also that long where they say nothing. */
   readonly cache?: boolean | string | undefined
   /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
@@ -1417,6 +1421,8 @@ type SiteSpecInput = {
   readonly connectionsPerClient?: number | false | undefined
   /** Write query strings to the access log, also that of Referer. Default: on. */
   readonly logQuery?: boolean | undefined
+  /** Also write its requests to a rotated file of its own on each gateway: combined or json. */
+  readonly accessLog?: 'combined' | 'json' | undefined
   /** true: as the servers allow. A time: also that long where they say nothing. */
   readonly cache?: boolean | string | undefined
   /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */

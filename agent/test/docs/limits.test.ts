@@ -281,6 +281,9 @@ const SITES: Readonly<Record<string, string>> = {
   '[further ports](../topics/listeners.md#further-ports) of one site': count(
     constantIn('model/sites/options/listeners.ts', 'PORTS_MAX'),
   ),
+  'sites of one gateway with their own access log': count(
+    constantIn('nginx/site-logs.ts', 'SITE_LOGS_MAX'),
+  ),
   'paths of one site': count(constantIn('model/sites/site.ts', 'PATHS_MAX')),
   'characters of a path': count(numberIn(SCHEMAS, 'such as /api, of at most ')),
   'limits of one site': count(numberIn('model/sites/options/limits.ts', '\\.max\\(')),
