@@ -100,7 +100,9 @@ t.test('the slots of stored sites get the contents of each generation', async t 
     slot('site a'),
     location({ exact: '/a b' }, [slot('pool p'), slot('pool q')]),
   ])
-  const stored = JSON.stringify(printGateway({ nameSizes: [], http: [block('types', [], [])], servers: [server] }))
+  const stored = JSON.stringify(
+    printGateway({ nameSizes: [], http: [block('types', [], [])], servers: [server] }),
+  )
   const expected = `types { }
 
 server {
