@@ -136,6 +136,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "nginx beside {{ $labels.instance }} does not serve {{ $labels.site }} as it is stored"
+      - alert: RaftNginxCapacity
+        expr: raft_nginx_capacity_low == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "nginx beside {{ $labels.instance }} is running out of connections: see raft-nginx status"
       - alert: RaftNginxRolloutWithdrawn
         expr: max by (job) (raft_nginx_rollout_problem{name="withdrawn"}) == 1
         labels: { severity: warning }

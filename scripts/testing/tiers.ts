@@ -49,6 +49,7 @@ export const LONG_ONLY: readonly string[] = [
   'limits/evasion.process.ts',
   'sites/http3.process.ts',
   'sites/site-set.process.ts',
+  'sites/small-disk.process.ts',
   'rules/answer.process.ts',
   'links/links.test.ts',
   'links/rights.test.ts',

@@ -641,6 +641,12 @@ type SiteRule = {
   readonly cacheShared?: boolean | undefined
   /** Rate limits of the site or of a path, counted over all gateways. */
   readonly limits?: ReadonlyArray<SiteRuleLimits> | undefined
+  /** Of the requests that a gateway processes at a time; further ones get 503. Default: 75; 100 for the only site. */
+  readonly connectionShare?: number | false | undefined
+  /** Of a gateway's free disk space, for buffered uploads and responses. Default: 50. */
+  readonly diskShare?: number | false | undefined
+  /** Disk space of this site's cache on each gateway. Default: an equal part of the setting sites.cache_mb. */
+  readonly cacheSize?: string | undefined
   readonly maintenance?: SiteRuleMaintenance | undefined
   readonly paths?: ReadonlyArray<{
     /** /api covers /api and /api/…. The longest wins. With suffixes or a pattern: where they apply. */
@@ -1081,6 +1087,12 @@ type SiteRuleInput = {
   readonly cacheShared?: boolean | undefined
   /** Rate limits of the site or of a path, counted over all gateways. */
   readonly limits?: ReadonlyArray<SiteRuleLimits> | undefined
+  /** Of the requests that a gateway processes at a time; further ones get 503. Default: 75; 100 for the only site. */
+  readonly connectionShare?: number | false | undefined
+  /** Of a gateway's free disk space, for buffered uploads and responses. Default: 50. */
+  readonly diskShare?: number | false | undefined
+  /** Disk space of this site's cache on each gateway. Default: an equal part of the setting sites.cache_mb. */
+  readonly cacheSize?: string | undefined
   readonly maintenance?: SiteRuleMaintenance | undefined
   readonly paths?: ReadonlyArray<{
     /** /api covers /api and /api/…. The longest wins. With suffixes or a pattern: where they apply. */
@@ -1431,6 +1443,12 @@ type SiteSpecInput = {
   readonly cacheShared?: boolean | undefined
   /** Rate limits of the site or of a path, counted over all gateways. */
   readonly limits?: ReadonlyArray<SiteRuleLimits> | undefined
+  /** Of the requests that a gateway processes at a time; further ones get 503. Default: 75; 100 for the only site. */
+  readonly connectionShare?: number | false | undefined
+  /** Of a gateway's free disk space, for buffered uploads and responses. Default: 50. */
+  readonly diskShare?: number | false | undefined
+  /** Disk space of this site's cache on each gateway. Default: an equal part of the setting sites.cache_mb. */
+  readonly cacheSize?: string | undefined
   readonly maintenance?: SiteRuleMaintenance | undefined
   /** In place of a pool: servers as HOST:PORT or as a URL, optionally with *WEIGHT. Empty: they register themselves. */
   readonly to?: ReadonlyArray<string> | undefined

@@ -3,6 +3,7 @@
  * no response beyond these schemas. Unknown fields are ignored, because an upgrade restarts one before the other.
  */
 import { z } from 'zod'
+import { siteBudgetSchema, workerUsage } from '../model/gateways/capacity-schema.ts'
 import { conditionList } from '../model/gateways/condition-schema.ts'
 import { siteProblem } from '../model/rules/compiled.ts'
 import { FINDINGS_MAX, finding } from '../model/rules/findings.ts'
@@ -83,6 +84,9 @@ export const report = z.object({
   loadedAt: z.number().nullish(),
   /** whether a file of the operator's has changed since then */
   hasEdit: z.boolean().optional(),
+  /** Both are missing while nginx runs no sites. */
+  capacity: siteBudgetSchema.optional(),
+  usage: workerUsage.optional(),
   /** missing: the compiler is of version 1.2. Its agent reads only the next two. */
   conditions: conditionList.optional(),
   waiting: z.string().max(MESSAGE_CHARS_MAX),

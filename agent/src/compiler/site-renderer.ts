@@ -1,5 +1,6 @@
 /** How the compiler gets the configuration of sites. features/sites/render has the renderer, and main/ hands it over. */
 import type { Config } from '../config/config.ts'
+import type { HostCapacity, SiteBudget } from '../model/gateways/capacity.ts'
 import type { PoolUse, SiteProblem } from '../model/rules/compiled.ts'
 import type { Finding } from '../model/rules/findings.ts'
 import type { Site } from '../model/sites/site.ts'
@@ -40,6 +41,7 @@ export interface HostFacts {
   readonly listeners: readonly Listener[]
   /** The agent's, also while it is stopped. */
   readonly agentPorts: readonly number[]
+  readonly capacity: HostCapacity
   readonly hasIpv6: boolean
   readonly http2: Http2Way
   readonly hasHttp3: boolean
@@ -63,6 +65,7 @@ export interface Gateway {
   readonly paths: {
     /** the directory for files that nginx's workers read */
     readonly files: string
+    /** the path of each cache begins with it */
     readonly cache: string
     /** the file of nginx/http2-file.ts */
     readonly http2: string
@@ -97,4 +100,7 @@ export interface RenderedSites {
   readonly sockets: readonly BoundAddress[]
   /** those of the operator too */
   readonly poolUses: readonly PoolUse[]
+  readonly budget: SiteBudget
+  /** the names of the caches' directories */
+  readonly caches: readonly string[]
 }

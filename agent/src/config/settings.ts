@@ -197,7 +197,9 @@ const sites = z.strictObject({
     .max(100)
     .default(['/var/www', '/srv'])
     .describe('Sites may serve only directories below these.'),
-  cache_mb: whole(1, 1e7).default(1024).describe('Disk space of the cache that sites share, MiB.'),
+  cache_mb: whole(1, 1e7)
+    .default(1024)
+    .describe('Disk space that the caches of sites divide, MiB.'),
   log_mb: whole(1, 1e7).default(1024).describe('Disk space of the access logs of all sites, MiB.'),
 })
 

@@ -3,7 +3,15 @@
 import { existsSync, realpathSync } from 'node:fs'
 import { join } from 'node:path'
 import { isWithin } from '../config/installation-paths.ts'
+import { capacityWarnings } from '../model/gateways/capacity.ts'
 import { named, parseDirectives } from '../nginx/config/syntax.ts'
+import {
+  freeMbIn,
+  openFilesLimitOf,
+  temporaryDirectory,
+  USUAL_OPEN_FILES,
+  workerLimits,
+} from '../nginx/host-capacity.ts'
 import { findJsModule, runNginx, runNginxAsync } from '../nginx/nginx-binary.ts'
 import { NginxControl } from '../nginx/nginx-control.ts'
 import { bytesAsText } from './file-steps.ts'
@@ -59,6 +67,15 @@ export function isAmong(file: string, files: readonly string[]): boolean {
 /** Workers belong to group www-data in Debian's nginx, and to nginx in nginx.org's. */
 export function workerGroup(host: Host): string {
   return mainDirective(host, 'user').at(-1) ?? 'www-data'
+}
+
+/** The limits in the operator's nginx.conf that are too low for sites. */
+export async function capacityNotes(host: Host): Promise<string[]> {
+  const main = parseDirectives(bytesAsText(mainFileOf(host)))
+  const inheritedFiles = openFilesLimitOf(runningNginx(host)?.masterPid() ?? null)
+  const limits = workerLimits(main, inheritedFiles ?? USUAL_OPEN_FILES)
+  const temporaryMb = await freeMbIn(temporaryDirectory(main, host.nginx, null))
+  return capacityWarnings({ ...limits, temporaryMb })
 }
 
 function mainDirective(host: Host, name: string): readonly string[] {

@@ -37,7 +37,7 @@ import {
   siteStep,
 } from './gateway.ts'
 import type { Host } from './host.ts'
-import { checkNginx, isAmong, testNginx, workerGroup } from './nginx.ts'
+import { capacityNotes, checkNginx, isAmong, testNginx, workerGroup } from './nginx.ts'
 import { firstOperatorSteps } from './operators.ts'
 import { checkPortIsFree, defaultListen, parseListen } from './own-server.ts'
 import { checkProgram, fingerprint, type Program, runningProgram } from './program.ts'
@@ -222,6 +222,8 @@ async function prepare(host: Host, request: SetUp): Promise<Plan> {
     ...movedGatewayNotes(host, settings, own?.gateway ?? null),
     ...(gateway.hasEdgeReads || settings.edgeReads === 'off' ? [] : [LEFT_OUT]),
     ...reloadNotes(host, config),
+    // Later, `status` tells it.
+    ...(host.installed === null ? await capacityNotes(host) : []),
   ]
   return { settings, files, gateway, services, notes }
 }

@@ -12,6 +12,7 @@ import {
   DELETE_TREE_KEYS_MAX,
   KEY_LIST_BYTES_MAX,
 } from '../../src/machine/kv/row.ts'
+import { DEFAULT_SHARES } from '../../src/model/gateways/capacity.ts'
 import { SERVERS_MAX, SLOW_START_MS, TTL_MS, WEIGHT } from '../../src/model/pools/api-types.ts'
 import { DEFAULTS } from '../../src/nginx/render/render.ts'
 import { DEFAULT_LIMITS } from '../../src/raft/state.ts'
@@ -301,6 +302,8 @@ const SITES: Readonly<Record<string, string>> = {
   'characters of a maintenance page, or of a file of roots': count(
     numberIn('model/sites/options/value-types.ts', 'const HTML\\b[^]*?\\.max\\('),
   ),
+  '[requests of one site](../topics/capacity.md#connections) at a time, of what all sites may have': `${DEFAULT_SHARES.connections} %`,
+  '[temporary files of one site](../topics/capacity.md#temporary-files), of the free disk space': `${DEFAULT_SHARES.disk} %`,
   'sites in one `GET /v1/sites`': count(constantIn('features/sites', 'PAGE_SITES_MAX')),
 }
 

@@ -49,7 +49,8 @@ export interface RepeatedLogs {
 /** @param defaultLog the file that nginx writes without any `access_log` line; null: it cannot */
 export function operatorLogs(nginx: HostNginx, defaultLog: () => string | null): OperatorLogs {
   const logs = logsOf(childrenOf(nginx.http), defaultLog)
-  return { logs, variables: ownVariables(logs, flatten(nginx.http.block)) }
+  const texts = logs.flatMap(({ target, format, condition }) => [target, condition, format].flat())
+  return { logs, variables: ownVariablesIn(texts, flatten(nginx.http.block)) }
 }
 
 /** @param defaultLog as for `operatorLogs` */
@@ -111,15 +112,17 @@ function formatLines(logs: readonly AccessLog[], name: string): Statements {
   )
 }
 
-/** Those of the logs' variables that the operator defines. */
-function ownVariables(logs: readonly AccessLog[], all: readonly Directive[]): string[] {
+/** The variables in these texts that the operator defines. */
+export function ownVariablesIn(
+  texts: readonly (string | null)[],
+  all: readonly Directive[],
+): string[] {
   const defined = all.flatMap(({ name, args }) => {
     if (/^(?:map|geo|split_clients)$/.test(name)) return args.slice(-1)
     if (/(?:^|_)(?:set|var)$/.test(name)) return args.slice(0, 1)
     return [name, ...args].flatMap(word => word.match(/(?<=\(\?P?<)\w+(?=>)/g) ?? [])
   })
   const own = new Set(defined.map(name => name.replace('$', '').toLowerCase()))
-  const texts = logs.flatMap(({ target, format, condition }) => [target, condition, format].flat())
   const used = new Set(
     texts
       .join(' ')

@@ -41,6 +41,7 @@ import { Reloader } from './reloader.ts'
 import { reportOf } from './report-of.ts'
 import { RunningNginx } from './running-nginx.ts'
 import { SiteBuilder, type SiteBuilderOptions } from './site-builder.ts'
+import { UsageWatch } from './usage-watch.ts'
 
 export interface CompilerOptions
   extends Pick<BuilderOptions, 'paths' | 'agentSocket' | 'raftDir' | 'renderPart'>,
@@ -81,6 +82,7 @@ export class Compiler {
   readonly #nginx: RunningNginx
   readonly #reloader: Reloader
   readonly #logs: LogKeeper
+  readonly #usage = new UsageWatch()
   readonly #budget = new CpuBudget()
   readonly #blocked = new BlockedReload()
   readonly #lacks = new ReloadCauseTimes()
@@ -378,6 +380,8 @@ export class Compiler {
       newest: active,
       hasLiveWay: this.#hasLiveWay(),
     }
+    const hasSites = this.#nginx.generation?.sites !== undefined
+    this.#usage.look(hasSites ? this.#control.masterPid() : null, this.#nginx.loadedAt)
     const { report, part } = reportOf({
       built,
       active,
@@ -390,6 +394,7 @@ export class Compiler {
       blocked: this.#blocked.problem(held, performance.now()),
       failure: this.#build.failure,
       reloadRefusal: this.#reload.refusal,
+      usage: this.#usage.usage,
     })
     const { problem } = report
     const order = { done: this.#done, ...(this.#audit && { audit: this.#audit }) }

@@ -16,6 +16,7 @@
 
 import { linkSync, mkdirSync, readdirSync, readFileSync, symlinkSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import type { SiteBudget } from '../../model/gateways/capacity.ts'
 import type { PoolUse, SiteProblem, Surroundings } from '../../model/rules/compiled.ts'
 import { LinkedDirectories, writeDurable } from '../../nginx/linked-directories.ts'
 import type { LinkPaths } from '../../nginx/mirrored-test.ts'
@@ -51,6 +52,9 @@ export interface SitesPart {
   readonly files: readonly string[]
   /** missing before 1.3.0 */
   readonly logs?: readonly SiteLog[]
+  /** Version 1.2 has written neither of these. */
+  readonly budget?: SiteBudget
+  readonly caches?: readonly string[]
 }
 
 /** `id`, `testKey`, `reloadKey` and `servers` are those of `RenderedRules`. */

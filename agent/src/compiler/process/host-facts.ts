@@ -2,16 +2,14 @@
 
 import { closeSync, existsSync, openSync, readFileSync, readSync, realpathSync } from 'node:fs'
 import { isIP, isIPv6 } from 'node:net'
-import { endianness } from 'node:os'
 import { basename, dirname, join } from 'node:path'
 import type { Config } from '../../config/config.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
-import { normalAddress } from '../../nginx/config/listen.ts'
 import { socketsOf } from '../../nginx/nginx-processes.ts'
+import { endpointIn, TCP_STATES } from '../../os/socket-tables.ts'
 import { ROOT_FILES } from '../../os/trusted-roots.ts'
 import type { HostFacts, HostQuestions, Listener } from '../site-renderer.ts'
 
-const LISTEN_STATE = '0A'
 const UNCONNECTED_STATE = '07'
 const CHUNK_BYTES = 16_384
 
@@ -20,7 +18,7 @@ export function hostFacts(
   { directories, hostNames }: HostQuestions,
   { roots }: Config['sites'],
   folder: string,
-): Omit<HostFacts, 'listeners' | 'agentPorts' | 'http2' | 'hasHttp3'> {
+): Omit<HostFacts, 'listeners' | 'agentPorts' | 'http2' | 'hasHttp3' | 'capacity'> {
   return {
     hasIpv6: existsSync('/proc/net/tcp6'),
     hasTraffic: existsSync(join(folder, 'snippets/raft-nginx/traffic.conf')),
@@ -37,11 +35,9 @@ export async function listenersOfHost(master: number | null): Promise<Listener[]
   const rows = [...['tcp', 'tcp6'].flatMap(listeningRows), ...['udp', 'udp6'].flatMap(boundRows)]
   const inodes = master === null ? new Set() : await socketsOf(master)
   const all = rows.map(row => {
-    const [hex = '', portHex = ''] = row[1]?.split(':') ?? []
-    const port = Number.parseInt(portHex, 16)
     const isOfNginx = inodes?.has(Number(row[9])) ?? true
     const transport = row[3] === UNCONNECTED_STATE && { isUdp: true }
-    return JSON.stringify({ address: addressIn(hex), port, ...transport, isOfNginx })
+    return JSON.stringify({ ...endpointIn(row[1] ?? ''), ...transport, isOfNginx })
   })
   return [...new Set(all)].sort().map(text => JSON.parse(text))
 }
@@ -59,7 +55,7 @@ function listeningRows(table: string): string[][] {
         .split('\n')
         .slice(1, -1)
         .map(line => line.trim().split(/\s+/))
-      const listening = rows.filter(row => row[3] === LISTEN_STATE)
+      const listening = rows.filter(row => row[3] === TCP_STATES.listen)
       if (length === 0 || listening.length < rows.length) return listening
     }
   } finally {
@@ -69,13 +65,6 @@ function listeningRows(table: string): string[][] {
 
 function boundRows(table: string): string[][] {
   return wordsOfLines(`/proc/net/${table}`).filter(row => row[3] === UNCONNECTED_STATE)
-}
-
-function addressIn(hex: string): string {
-  const bytes = Buffer.from(hex, 'hex')
-  if (endianness() === 'LE') bytes.swap32()
-  if (bytes.length === 4) return bytes.join('.')
-  return normalAddress(bytes.toString('hex').replace(/.{4}(?!$)/g, '$&:'))
 }
 
 function wordsOfLines(file: string): string[][] {

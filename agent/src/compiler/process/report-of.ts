@@ -9,7 +9,7 @@ import type { Generation } from './generations.ts'
 import * as say from './messages.ts'
 import type { RunningNginx } from './running-nginx.ts'
 
-interface Facts extends Pick<Report, 'written' | 'compiled'> {
+interface Facts extends Pick<Report, 'written' | 'compiled' | 'usage'> {
   /** why nginx is not reloaded yet */
   readonly waiting: Condition | null
   /** if that has lasted too long */
@@ -43,6 +43,8 @@ export function reportOf(facts: Facts): { report: Omit<Report, 'done'>; part: Ru
     hasSites: survey === null ? null : survey.hasSites || active?.sites !== undefined,
     workers,
     loadedAt: nginx.loadedAt,
+    capacity: generation?.sites?.budget,
+    usage: facts.usage,
     hasEdit: nginx.changedFile !== null,
     ...status,
     problem: status.problem.slice(0, MESSAGE_CHARS_MAX),

@@ -25,6 +25,8 @@ import type {
   SiteRenderer,
   SiteSelection,
 } from '../site-renderer.ts'
+import { CACHE_PREFIX, CacheDirectories } from './cache-directories.ts'
+import { CapacityKeeper } from './capacity-keeper.ts'
 import { type Configuration, digestOf, type Survey } from './configuration.ts'
 import {
   type Generations,
@@ -64,7 +66,7 @@ export interface GenerationSites {
 
 const NO_SITES: GenerationSites = { part: undefined, gateway: null, printed: '', served: '[]' }
 
-type NginxFacts = Pick<HostFacts, 'http2' | 'hasHttp3' | 'listeners'>
+type NginxFacts = Pick<HostFacts, 'http2' | 'hasHttp3' | 'listeners' | 'capacity'>
 
 const KIND = 'site'
 /** An nginx that starts has its ports before it has a pid file. */
@@ -76,6 +78,8 @@ export class SiteBuilder {
   readonly #options: SiteBuilderOptions
   readonly #files: WorkerFiles
   readonly #http2: Http2Keeper
+  readonly #capacity: CapacityKeeper
+  readonly #caches: CacheDirectories
   #nginx: NginxFacts | null = null
   #host: HostFacts | null = null
   #master: number | null = null
@@ -100,6 +104,8 @@ export class SiteBuilder {
     this.#options = options
     this.#files = new WorkerFiles(options.paths.workDirectory)
     this.#http2 = new Http2Keeper(options.paths)
+    this.#capacity = new CapacityKeeper(options.paths)
+    this.#caches = new CacheDirectories(options.paths.workDirectory)
   }
 
   /** Changes with each write of a site. */
@@ -142,15 +148,19 @@ export class SiteBuilder {
 
   /** @param master process id; null: nginx does not run */
   async look(master: number | null): Promise<void> {
-    const { generations } = this.#options
+    const { generations, configuration } = this.#options
     const isSameNginx = master === this.#master
     this.#master = master
     this.#files.keepOnly(new Set(generations.all.flatMap(({ sites }) => sites?.files ?? [])))
+    this.#caches.prune(generations.all)
     if (!isSameNginx) this.#nginx = null
     // Until the agent has answered, the compiler knows no sites, but the active generation may have some.
     if (this.#isEmpty && !generations.active?.sites) return
     const protocols = this.#http2.look(master)
-    this.#nginx = { ...protocols, listeners: await this.#listeners() }
+    const { survey } = configuration
+    if (survey === null) return
+    const capacity = await this.#capacity.look(survey, master, generations.active?.sites?.budget)
+    this.#nginx = { ...protocols, capacity, listeners: await this.#listeners() }
     this.#lookAtFiles(this.#nginx)
   }
 
@@ -317,7 +327,7 @@ export class SiteBuilder {
     if (host === null) throw new Error("the compiler has not inspected this host's nginx yet")
     const from = `${survey.digest} ${this.hostKey}`
     if (this.#renderer?.from !== from) {
-      const cache = join(this.#options.paths.workDirectory, 'cache')
+      const cache = join(this.#options.paths.workDirectory, CACHE_PREFIX)
       const paths = {
         files: this.#files.folder,
         cache,

@@ -47,7 +47,7 @@ export const COMPILER: Feature<{ readonly gateways: Gateways }, Needs> = {
       const report = gateways.local.report()
       if (!cameThroughGateway(incoming)) return visibleReport(report, caller)
       // These name files of nginx's configuration, and quote them.
-      const { siteProblems, labels, groups, ...open } = report
+      const { siteProblems, labels, groups, capacity, ...open } = report
       return {
         ...open,
         conditions: report.conditions?.map(each => ({ ...each, subjects: [], message: HIDDEN })),

@@ -1,5 +1,6 @@
 /** Asks the gateways about their rules, and passes on the order to compile. */
 import type { OwnServer } from '../../compiler/operator/own-servers.ts'
+import type { WorkerUsage } from '../../model/gateways/capacity-schema.ts'
 import { failureFields } from '../../model/gateways/older-agents.ts'
 import { condition } from '../../model/gateways/reasons.ts'
 import {
@@ -28,6 +29,8 @@ export interface LocalGateway {
   report(): GatewayReport
   /** Log index of the last write of rules that this node has applied. */
   latestIndex(): Promise<number>
+  /** What nginx's workers have open; undefined: unknown. */
+  usage?(): WorkerUsage | undefined
   /** The id of the staged change, if there is one. */
   rollout?(): number | undefined
   /** Resolves when nginx runs that index, when it cannot, or when the signal aborts. */

@@ -39,6 +39,7 @@ export function localGateway(
       return memory.fitted === undefined ? report : { ...report, fitted: memory.fitted }
     },
     latestIndex: () => rules.current().then(() => rules.index),
+    usage: () => service.usage(),
     rollout: () => rules.staged.current?.id,
     compile: (index, signal) => service.compileNow(index, signal),
     async ownServers(signal) {

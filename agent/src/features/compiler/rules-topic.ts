@@ -19,7 +19,13 @@ const ofMember = z.object({
 
 /** Without the fields in which edges always differ, so that their responses fold. */
 const ofEdge = z.object({
-  rules: gatewayReport.omit({ loadedAt: true, labels: true, groups: true, crowdedLimits: true }),
+  rules: gatewayReport.omit({
+    loadedAt: true,
+    labels: true,
+    groups: true,
+    crowdedLimits: true,
+    capacity: true,
+  }),
   sitesWithErrors: z.array(z.string()),
 })
 

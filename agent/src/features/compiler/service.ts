@@ -105,8 +105,13 @@ export class CompilerService {
       compiler: report === null ? 'absent' : 'running',
       ...(typeof report?.loadedAt === 'number' && { loadedAt: report.loadedAt }),
       ...(report?.hasEdit && { hasEdit: true }),
+      ...(report?.capacity && { capacity: report.capacity }),
       conditions: this.#conditions(report),
     }
+  }
+
+  usage(): Report['usage'] {
+    return this.#freshReport()?.usage
   }
 
   #conditions(report: Report | null): readonly Condition[] {

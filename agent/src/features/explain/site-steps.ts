@@ -24,6 +24,7 @@ import { isForwarded } from '../../model/sites/ports.ts'
 import { highestCapture, rewrittenPath } from '../../model/sites/rewrites.ts'
 import { fallbackOf, isHiddenName, isHiddenScript } from '../../model/sites/scripts.ts'
 import type { Site } from '../../model/sites/site.ts'
+import { bytesOfSize } from '../../model/sites/sizes.ts'
 import {
   asUrl,
   bodySizeOf,
@@ -212,7 +213,7 @@ function beforeAccess(
   place: ResolvedLocation,
 ): Outcome | null {
   const size = bodySizeOf(place)
-  const bytes = Number.parseInt(size, 10) * 1024 ** ('kmg'.indexOf(size.slice(-1)) + 1)
+  const bytes = bytesOfSize(size)
   if (bytes > 0 && Number(headerValue(visit, 'content-length')) > bytes)
     return refused('bad-request', 413, `the body may have at most ${size}`)
   const refusal =

@@ -201,6 +201,13 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
       '`raft-nginx top SITE` shows which servers and gateways fail. Check the logs of those servers.',
     manual: ['Monitoring', 'Alerts'],
   },
+  RaftNginxCapacity: {
+    title: 'Connections are running out on …',
+    tone: 'warn',
+    remedy:
+      '`raft-nginx status` names the sites that hold them. Check whether their backends are slow. If they need so many, raise `worker_connections` and `worker_rlimit_nofile`.',
+    manual: ['Monitoring', 'Alerts'],
+  },
   RaftNginxSiteNotServed: {
     title: 'A site is not served on …',
     tone: 'bad',

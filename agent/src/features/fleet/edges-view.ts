@@ -60,6 +60,7 @@ const OF_SITES: readonly string[] = [
   'RaftNginxPoolDown',
   'RaftNginxSiteErrors',
   'RaftNginxSiteNotServed',
+  'RaftNginxCapacity',
 ]
 
 const edgeState = z.object({

@@ -31,6 +31,7 @@ export type AlertName =
   | 'RaftNginxPoolDown'
   | 'RaftNginxSiteErrors'
   | 'RaftNginxSiteNotServed'
+  | 'RaftNginxCapacity'
   | 'RaftNginxRolloutWithdrawn'
   | 'RaftNginxRolloutWaits'
   | 'RaftNginxEdgesOff'

@@ -16,7 +16,7 @@ import { Sites } from './sites.ts'
 
 export { planSite, specOf } from './changes.ts'
 export { asUrl } from './render/escapes.ts'
-export { bodySizeOf } from './render/settings.ts'
+export { bodySizeOf } from './render/temporary-files.ts'
 export { SITE }
 
 export interface Needs {

@@ -1,6 +1,7 @@
 /** The stored sites and pools, as far as their traffic and their health need them. */
 
 import type { RuleBook } from '../../changes/rule-book.ts'
+import { demandOf, type SiteDemand } from '../../model/gateways/capacity.ts'
 import type { ServerStatus } from '../../model/pools/api-types.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'
 import { namesOf, poolsOf } from '../../model/sites/parts.ts'
@@ -13,6 +14,7 @@ export interface KnownSite {
   readonly isOff: boolean
   readonly isClosed: boolean
   readonly pools: readonly string[]
+  readonly demand?: SiteDemand
   /** For a site that is limited to a group: whether a member is in it. */
   isFor?(node: string): boolean
 }
@@ -93,6 +95,7 @@ function read(
       isOff: !acts(site),
       isClosed: site.maintenance?.on || isClosed('*') || namesOf(name, site).every(isClosed),
       pools: own,
+      demand: demandOf(site),
       ...(site.group && { isFor: (node: string) => book.groups.isIn(node, site.group) }),
     })
     for (const pool of withCanaries(own, pools)) pools.get(pool)?.sites.push(name)

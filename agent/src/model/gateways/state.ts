@@ -1,4 +1,5 @@
 /** What a gateway's report means. Imports no schema, so that the page can use it. */
+import { capacityWarnings } from './capacity.ts'
 import { conditionsOf, type StatusFields } from './older-agents.ts'
 import { type Condition, isReason, messagesOf, type Reason } from './reasons.ts'
 import type { EdgeRules, FleetRules, GatewayReport } from './report.ts'
@@ -87,6 +88,7 @@ export function remarksOf(report: GatewayReport): string[] {
     crowdedLimits
       ? `the memory for rate limits is full, so some new visitors are refused by ${crowdedLimits.join(', ')}`
       : '',
+    ...(report.capacity ? capacityWarnings(report.capacity) : []),
   ].filter(note => note !== '')
 }
 

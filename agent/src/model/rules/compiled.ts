@@ -1,6 +1,7 @@
 /** What the agent, the compiler and the kinds of rules know of each other. compiler/rules/rule-files.ts has the overview. */
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
+import { siteBudgetSchema } from '../gateways/capacity-schema.ts'
 import { conditionList, reasonCode, subjectList } from '../gateways/condition-schema.ts'
 import type { CommonFields } from './api-types.ts'
 import type { SlotKey, Statements } from './directives.ts'
@@ -176,6 +177,9 @@ export const gatewayRules = z
       .literal(true)
       .optional()
       .describe("A file of nginx's configuration was changed since then."),
+    capacity: siteBudgetSchema
+      .optional()
+      .describe('What nginx can hold. Missing without sites, and for edges in the list of all.'),
     conditions: conditionList
       .optional()
       .describe('`waiting` and `problem` with reason codes. Missing before version 1.3.'),

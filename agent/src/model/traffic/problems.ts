@@ -7,7 +7,11 @@ import { problemId } from '../problems.ts'
 export const NGINX_STATES = ['up', 'down', 'stuck', 'unknown'] as const
 
 export type ServingAlert =
-  'RaftNginxNginxDown' | 'RaftNginxPoolDown' | 'RaftNginxSiteErrors' | 'RaftNginxSiteNotServed'
+  | 'RaftNginxNginxDown'
+  | 'RaftNginxPoolDown'
+  | 'RaftNginxSiteErrors'
+  | 'RaftNginxSiteNotServed'
+  | 'RaftNginxCapacity'
 
 const servingProblem = z.object({
   /** Any name is accepted: a newer member may know more alerts. */

@@ -38,6 +38,7 @@ export class HostNginx implements ConfigTree {
   /** False: a compiler is going to replace the compiled files. */
   readonly isFinal: boolean
   #expanded: ConfigTree | null = null
+  #main: readonly Directive[] | null = null
   /** by file, the offsets of its line breaks */
   readonly #lineBreaks = new Map<string, readonly number[]>()
 
@@ -56,6 +57,12 @@ export class HostNginx implements ConfigTree {
   get expanded(): ConfigTree {
     this.#expanded ??= readTree(this.files, isCompiledPattern)
     return this.#expanded
+  }
+
+  /** The directives of the main file, with the included ones. */
+  get main(): readonly Directive[] {
+    this.#main ??= expandIncludes(this.files, isSnippetPattern)
+    return this.#main
   }
 
   /** The arguments of the `include` directives that the main file has directly in `http {}`. */

@@ -49,6 +49,7 @@ const SETTINGS: Gateway['settings'] = {
 const HOST: HostFacts = {
   listeners: [],
   agentPorts: [8200, 8300],
+  capacity: { workers: 2, connections: 768, openFiles: 1_024, temporaryMb: 20_000 },
   hasIpv6: true,
   http2: 'server',
   hasHttp3: true,

@@ -31,6 +31,7 @@ const SITES = new Map([
   ['*.apps.example', SITE],
 ])
 const TEMP_PATHS = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi']
+const CAPACITY = { workers: 1, connections: 512, openFiles: 1_024, temporaryMb: 20_000 }
 const PROTOCOLS = protocolsOf(NGINX)
 const hasIpv6 =
   existsSync('/proc/net/if_inet6') && /lo$/m.test(readFileSync('/proc/net/if_inet6', 'utf8'))
@@ -100,10 +101,11 @@ class BareNginx {
     const address = this.#neighbour.siteAddress ?? null
     const settings = { ...this.#ports, address, roots: [], cacheMb: 1 }
     const facts = hostFacts(SITE_RENDERER.hostQuestions([SITE]), settings, folder)
+    const listeners = await listenersOfHost(this.#pid)
     const render = SITE_RENDERER.forGateway({
       settings,
       neighbours: new Neighbours(new HostNginx(dump)),
-      host: { ...facts, ...PROTOCOLS, listeners: await listenersOfHost(this.#pid), agentPorts: [] },
+      host: { ...facts, ...PROTOCOLS, listeners, agentPorts: [], capacity: CAPACITY },
       paths: { files: folder, cache: folder, http2: join(folder, 'http2.conf'), logs: folder },
     })
     const { config, problems } = render({

@@ -21,6 +21,7 @@ const HOST: HostFacts = {
   hasHttp3: true,
   hasTraffic: true,
   hasSiteSnippets: true,
+  capacity: { workers: 2, connections: 768, openFiles: 1_024, temporaryMb: 20_000 },
   roots: '/roots.pem',
   resolvers: ['10.0.0.53'],
   addresses: {},

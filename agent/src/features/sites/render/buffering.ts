@@ -13,7 +13,7 @@ import { moduleOf } from './protocols.ts'
 import { mapped } from './variables.ts'
 
 /** In HTTP/2 and 3, no header announces such a body. */
-const HAS_UNKNOWN_LENGTH = mapped(
+export const HAS_UNKNOWN_LENGTH = mapped(
   template`$http_content_length:$http_transfer_encoding:$server_protocol:$request_method`,
   [entry('~^:(?:[^:]|:HTTP/[23][^:]*:(?:POST|PUT|PATCH)$)', 1)],
 )

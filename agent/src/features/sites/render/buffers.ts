@@ -1,5 +1,6 @@
 /** The buffers for a backend's response. Its headers must fit into the first one. */
 import { directive, type Statements, when } from '../../../compiler/output/directives.ts'
+import { bytesOfSize } from '../../../model/sites/sizes.ts'
 import type { SiteContext } from './context.ts'
 
 /** Logins set several large cookies, and Authentik responds with a whole token in a header. */
@@ -33,5 +34,5 @@ export function grpcBuffer({ inherited }: SiteContext): Statements {
 }
 
 function kilobytesOf(size = '0'): number {
-  return Number.parseInt(size, 10) * 1024 ** 'kmg'.indexOf(size.slice(-1).toLowerCase())
+  return bytesOfSize(size) / 1_024
 }

@@ -9,7 +9,6 @@
  */
 import { hash } from 'node:crypto'
 import {
-  type Directive,
   directive,
   entry,
   map,
@@ -32,13 +31,18 @@ import {
   UNCACHED_HEADERS,
 } from '../../../model/sites/credentials.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
+import { cacheBytesOf } from './cache-zones.ts'
 import { errorPageFlags } from './changed-path.ts'
 import { certificateCredentials } from './client-certificates.ts'
 import type { SiteContext, SiteScope } from './context.ts'
 import { type Module, moduleOf } from './protocols.ts'
 import { hindersStreams } from './proxy.ts'
 import { identityVariable } from './request-headers.ts'
-import { settable } from './variables.ts'
+import { shareBytesOf } from './temporary-files.ts'
+import { mapped, settable } from './variables.ts'
+
+/** So many of the largest stored responses fit into a site's share of the disk. */
+const FILES_MIN = 8
 
 /** The values of all credential headers. */
 const CREDENTIALS = 'rn_cw'
@@ -90,39 +94,12 @@ export function cachingModules(locations: readonly SiteLocation[]): Module[] {
   return [...new Set(locations.filter(usesCache).map(moduleOf))]
 }
 
-/** For the http level. nginx's modules cannot share a cache, so they share its size. */
-export function cachePaths(
-  modules: readonly Module[],
-  directory: string,
-  zone: string,
-  sizeMb: number,
-): Directive[] {
-  const keysMb = Math.min(256, Math.ceil(sizeMb / 100))
-  const used = [...new Set(modules)].sort()
-  return used.map(module =>
-    directive(
-      `${module}_cache_path`,
-      verbatim(nameFor(module, directory)),
-      'levels=1:2',
-      verbatim(`keys_zone=${nameFor(module, zone)}:${keysMb}m`),
-      verbatim(`max_size=${Math.ceil(sizeMb / used.length)}m`),
-      'min_free=256m',
-      'inactive=1d',
-      'use_temp_path=off',
-    ),
-  )
-}
-
-function nameFor(module: Module, name: string): string {
-  return module === 'proxy' ? name : `${name}-${module}`
-}
-
 export function cacheDirectives(location: SiteLocation, scope: SiteScope): Statements {
   if (!usesCache(location)) return []
-  const { cacheZone, inherited } = scope
+  const { inherited } = scope
   const { access, cacheShared } = location
   const module = moduleOf(location)
-  const zone = nameFor(module, cacheZone)
+  const zone = scope.cacheZoneOf(module)
   const time = defaultCacheTime(location)
   const credentials = hasUnnamedVisitors(location)
     ? '1'
@@ -140,6 +117,7 @@ export function cacheDirectives(location: SiteLocation, scope: SiteScope): State
   const method = module === 'proxy' ? '' : template` $request_method`
   const key = template`${concat(detours)}${policy}:${HAS_CREDENTIALS}:$raft_cache_generation:$raft_pool_name:${url}${identity}${method}`
   const never = when(!cacheShared, variable('http_authorization'))
+  const unstored = [...never, ...detours, NOT_STORED, tooLarge(scope)]
   return [
     set(CREDENTIALS, verbatim(credentials)),
     directive('set', REDIRECTED, template`${REDIRECTED}$upstream_http_x_accel_redirect`),
@@ -149,8 +127,17 @@ export function cacheDirectives(location: SiteLocation, scope: SiteScope): State
     ...(time === null ? [] : [directive(`${module}_cache_valid`, verbatim(time))]),
     ...overrides(module, inherited, time !== null),
     ...ageDirectives(module, inherited),
-    directive(`${module}_no_cache`, ...never, ...detours, NOT_STORED, '$raft_cache_tags'),
+    directive(`${module}_no_cache`, ...unstored, '$raft_cache_tags'),
   ]
+}
+
+/** nginx writes a whole response to disk if it is to store it, however large it is. The limit is rounded up to one digit. */
+function tooLarge(scope: SiteScope): Value {
+  const bytes = Math.min(cacheBytesOf(scope.site, scope.cacheMb), shareBytesOf(scope) / FILES_MIN)
+  const [first, ...zeros] = String(Math.ceil(bytes))
+  const sameLength = first === '9' ? '' : String.raw`[${Number(first) + 1}-9]\d{${zeros.length}}|`
+  const regex = String.raw`~^0*(?:${sameLength}[1-9]\d{${zeros.length + 1},})$`
+  return mapped(variable('upstream_http_content_length'), [VOLATILE, entry(regex, 1)])
 }
 
 /** The value of the header X-Cache. */

@@ -1,33 +1,92 @@
-/** How many requests of one address a gateway processes at a time. */
+/**
+ * How many requests a gateway processes at a time: of all sites, of one site, of one address, and with a large body.
+ *
+ * nginx applies the `limit_conn` lines of only one location to a request, and holds the count until the request ends. That
+ * includes the time in which it fills a cache for a visitor who has left. A refusal has `$limit_conn_status` REJECTED.
+ */
 import { hash } from 'node:crypto'
-import { directive, type Statements, when } from '../../../compiler/output/directives.ts'
+import {
+  directive,
+  ifBlock,
+  type Statements,
+  set,
+  when,
+} from '../../../compiler/output/directives.ts'
 import { template, type Value, verbatim } from '../../../compiler/output/values.ts'
-import type { SiteLocation } from '../../../model/sites/parts.ts'
-import type { SiteContext } from './context.ts'
-import { settable } from './variables.ts'
+import { demandOf, holdsConnections, requestLimitOf } from '../../../model/gateways/capacity.ts'
+import type { ResolvedLocation } from '../../../model/sites/locations.ts'
+import type { SiteScope } from './context.ts'
+import { uploadLimits } from './temporary-files.ts'
+import { limitZone, settable } from './variables.ts'
 
 /** Tells the counts of sites and paths apart. */
 const COUNT = settable('rn_nk')
-/** For some 60,000 addresses that have a request running. */
+const NEVER = settable('rn_ln')
+/** For some 60,000 keys that have a request running. Only the pages in use take memory. */
 const ZONE_SIZE = '8m'
 
-/** The locations of a site that have the same limit share a count. */
-export function connectionLimit(
-  { connectionsPerClient: limit }: SiteLocation,
-  { names: [id = ''], inherited, cacheZone }: SiteContext,
-): Statements {
-  if (!limit) return []
+/** `worker_connections` is a limit of each worker, so each counts by itself. The counts of a killed worker then do no harm. */
+const OF_SITE = limitZone('raft_site_requests', template`$pid:$server_name`, ZONE_SIZE)
+const OF_ALL_SITES = limitZone('raft_all_requests', template`$pid`, '1m')
+
+/** A location that gets no line inherits those of the operator's `http {}`. */
+export function connectionLimits(location: ResolvedLocation, scope: SiteScope): Statements {
+  const { inherited, operatorLimits } = scope
+  const shares = [...requestLimits(location, scope), ...uploadLimits(location, scope)]
+  const enforced = when(inherited.has('limit_conn_dry_run'), directive('limit_conn_dry_run', 'off'))
+  // One location has one status for all its limits.
+  if (location.connectionsPerClient)
+    return [...clientLimit(location.connectionsPerClient, scope), ...shares, ...enforced]
+  if (shares.length === 0) return []
+  const hasOtherStatus = inherited.has('limit_conn_status') && operatorLimits.limits.length === 0
   return [
-    directive('set', COUNT, verbatim(hash('sha256', `${id} ${limit}`).slice(0, 16))),
-    // A file from `site show --nginx` has a zone of its own, since nginx refuses a second definition.
-    directive('limit_conn', zone(`${cacheZone}_connections`), limit),
-    directive('limit_conn_status', 429),
-    ...when(inherited.has('limit_conn_dry_run'), directive('limit_conn_dry_run', 'off')),
+    ...repeatedLimits(scope),
+    ...shares,
+    ...when(hasOtherStatus, directive('limit_conn_status', 503)),
+    ...enforced,
   ]
 }
 
-function zone(name: string): Value {
-  const key = template`${COUNT}$binary_remote_addr`
-  const statements = [directive('limit_conn_zone', key, verbatim(`zone=${name}:${ZONE_SIZE}`))]
-  return { source: name, definitions: [{ name, statements }] }
+/** For the server. With these, nginx still starts after the operator has deleted the variable in a key. */
+export function limitVariables({ operatorLimits: { variables } }: SiteScope): Statements {
+  const declarations = variables.map(name => set(name, ''))
+  return when(declarations.length > 0, ifBlock([NEVER], declarations))
+}
+
+function requestLimits(location: ResolvedLocation, { site, budget }: SiteScope): Statements {
+  if (budget === null || !holdsConnections(location)) return []
+  const limit = requestLimitOf(demandOf(site), budget)
+  if (limit === null) return []
+  return [
+    ...when(limit < budget.requests, directive('limit_conn', OF_SITE, limit)),
+    directive('limit_conn', OF_ALL_SITES, budget.requests),
+  ]
+}
+
+/** The locations of a site that have the same limit share a count. */
+function clientLimit(limit: number, { names: [id = ''], cacheZone }: SiteScope): Statements {
+  // A file from `site show --nginx` has a zone of its own, since nginx refuses a second definition.
+  const zone = limitZone(
+    `${cacheZone}_connections`,
+    template`${COUNT}$binary_remote_addr`,
+    ZONE_SIZE,
+  )
+  return [
+    directive('set', COUNT, verbatim(hash('sha256', `${id} ${limit}`).slice(0, 16))),
+    directive('limit_conn', zone, limit),
+    directive('limit_conn_status', 429),
+  ]
+}
+
+/** In copies of the operator's zones, so that nginx still starts after the operator has deleted one. */
+function repeatedLimits({ operatorLimits: { limits } }: SiteScope): Statements {
+  return limits.map(({ key, size, count }, at) =>
+    directive('limit_conn', copiedZone(key, size, at), verbatim(count)),
+  )
+}
+
+/** nginx refuses a reload that gives a zone another key. */
+function copiedZone(key: string, size: string, position: number): Value {
+  const name = `raft_inherited_${position}_${hash('sha256', key).slice(0, 8)}`
+  return limitZone(name, verbatim(key), size)
 }

@@ -1,10 +1,13 @@
 /** What a site's server depends on besides the site. */
 import type { OperatorLogs } from '../../../compiler/operator/access-logs.ts'
+import type { OperatorLimits } from '../../../compiler/operator/connection-limits.ts'
 import { type Directive, include, type Statements } from '../../../compiler/output/directives.ts'
 import type { Value } from '../../../compiler/output/values.ts'
+import type { SiteBudget } from '../../../model/gateways/capacity.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import type { Ports } from '../../../model/sites/ports.ts'
 import type { Site } from '../../../model/sites/site.ts'
+import type { Module } from './protocols.ts'
 
 export interface SiteContext {
   /** those that the gateway leaves to it; the first one is its id */
@@ -28,10 +31,15 @@ export interface SiteContext {
   /** by extension, the media types in the operator's `http {}` */
   readonly operatorTypes: ReadonlyMap<string, string>
   readonly operatorLogs: OperatorLogs
+  readonly operatorLimits: OperatorLimits
+  /** null: the site has no shares, because it is rendered for the operator's own configuration */
+  readonly budget: SiteBudget | null
+  /** the setting `sites.cache_mb` */
+  readonly cacheMb: number
   readonly hasTraffic: boolean
   /** false: the host still has the snippets of 1.2.0 or earlier */
   readonly hasSiteSnippets: boolean
-  /** The names of other zones and of log formats begin with it too. */
+  /** The names of log formats, and of the zone for limits by address, begin with it. */
   readonly cacheZone: string
   /** Gives the line for the site's own log, in the format of this name. Null: the gateway has too many such logs. */
   readonly accessLog: ((format: Value) => Directive) | null
@@ -39,6 +47,8 @@ export interface SiteContext {
   readonly roots: string
   /** addresses for nginx's `resolver` */
   readonly resolvers: readonly string[]
+  /** The name of the site's cache. */
+  cacheZoneOf(module: Module): string
   /** The address of a name in /etc/hosts, which nginx's resolver does not read. */
   addressOf(name: string): string | undefined
   /** Whether the gateway's settings let it serve this directory. */

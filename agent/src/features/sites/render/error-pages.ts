@@ -13,7 +13,7 @@ import {
   when,
 } from '../../../compiler/output/directives.ts'
 import { text, variable, verbatim } from '../../../compiler/output/values.ts'
-import type { ResolvedLocation } from '../../../model/sites/locations.ts'
+import { locationFor, type ResolvedLocation } from '../../../model/sites/locations.ts'
 import { markRewritten } from './changed-path.ts'
 import type { SiteScope } from './context.ts'
 import { maintenanceErrorPage } from './maintenance.ts'
@@ -25,6 +25,8 @@ type Pages = Readonly<Record<string, string>>
 const PAGE_SET = variable('rn_ep', [map('', 'rn_ep', [])])
 /** pool-choice.conf takes these for another attempt. */
 const RETRIED = ['502', '504']
+/** Those of connection-limit.ts. */
+const REFUSALS = ['429', '503']
 
 export function serverErrorPages(scope: SiteScope): Statements {
   const statuses = statusesOf(scope)
@@ -66,6 +68,10 @@ export function errorLocations(scope: SiteScope): Statements {
         maintenance.length > 0,
         ifBlock(['$raft_rule', '=', 'maintenance'], [...maintenance, fail]),
       ),
+      ...when(
+        mayPassLimit(status, scope),
+        ifBlock(['$limit_conn_status', '=', 'REJECTED'], sendPage(undefined)),
+      ),
       ...others.flatMap((pages, at) =>
         when(
           pages[status] !== ofSite[status],
@@ -75,6 +81,16 @@ export function errorLocations(scope: SiteScope): Statements {
       ...sendPage(ofSite[status]),
     ])
   })
+}
+
+/** nginx checks `limit_conn` once for each request. A refused one would reach the backends by its error page, uncounted. */
+function mayPassLimit(status: string, scope: SiteScope): boolean {
+  const pages = pageSetsOf(scope).flatMap(each => each[status] ?? [])
+  const mayReachBackend = (page: string): boolean => {
+    const { pool, rewrite, access } = locationFor(scope.locations, Buffer.from(page))
+    return pool !== undefined || rewrite !== undefined || access?.service !== undefined
+  }
+  return REFUSALS.includes(status) && pages.some(mayReachBackend)
 }
 
 /** The different ones; that of the site itself first. */

@@ -2,11 +2,13 @@
 import { hash } from 'node:crypto'
 import { join } from 'node:path'
 import { certificateFolderOf } from '../../../compiler/generation-part.ts'
+import { operatorLimits } from '../../../compiler/operator/connection-limits.ts'
 import type { Neighbours } from '../../../compiler/operator/neighbours.ts'
 import { contains, definitionsOf, include, when } from '../../../compiler/output/directives.ts'
 import { type PrintedServer, printServer } from '../../../compiler/output/gateway-config.ts'
 import type { Value } from '../../../compiler/output/values.ts'
 import type { Gateway } from '../../../compiler/site-renderer.ts'
+import type { SiteBudget } from '../../../model/gateways/capacity.ts'
 import { type Condition, condition } from '../../../model/gateways/reasons.ts'
 import { COMPILED_LINK, type PoolUse } from '../../../model/rules/compiled.ts'
 import type { Definition } from '../../../model/rules/directives.ts'
@@ -16,6 +18,7 @@ import type { Site } from '../../../model/sites/site.ts'
 import { lineFileOf, SITE_LOGS_MAX, type SiteLog } from '../../../nginx/site-logs.ts'
 import { SITES_LINE } from '../../../nginx/sites-line.ts'
 import { cachingModules } from './cache.ts'
+import { zoneNameOf } from './cache-zones.ts'
 import type { SiteContext } from './context.ts'
 import { lengthFault } from './hash-sizes.ts'
 import { type Endpoint, Listeners } from './listeners.ts'
@@ -42,7 +45,7 @@ export interface ServedSite {
   readonly problems: readonly Condition[]
 }
 
-export const CACHE_ZONE = 'raft_sites'
+const CACHE_ZONE = 'raft_sites'
 /** The fleet's header rules: see features/rules/compiled/native-headers.ts. */
 const FLEET_HEADERS = [include(`${COMPILED_LINK}/plain-headers*.conf`)]
 
@@ -56,11 +59,11 @@ export class GatewaySites {
   readonly listeners: Listeners
   readonly shared: Omit<
     SiteContext,
-    'names' | 'listen' | 'httpsPort' | 'http3' | 'file' | 'accessLog'
+    'names' | 'listen' | 'httpsPort' | 'http3' | 'file' | 'accessLog' | 'cacheZoneOf'
   >
   readonly #rendered = new WeakMap<Site, { readonly from: string; readonly served: ServedSite }>()
 
-  constructor(gateway: Gateway) {
+  constructor(gateway: Gateway, budget: SiteBudget) {
     const { neighbours, host } = gateway
     const inherited = argumentsByName(neighbours.http)
     this.gateway = gateway
@@ -73,6 +76,9 @@ export class GatewaySites {
       hasSessionCache: neighbours.hasSessionCache,
       operatorTypes: neighbours.types,
       operatorLogs: neighbours.accessLogs,
+      operatorLimits: operatorLimits(neighbours.http),
+      budget,
+      cacheMb: gateway.settings.cacheMb,
       roots: host.roots,
       resolvers: host.resolvers,
       hiddenHeaders: neighbours.plainHeaders.set('', FLEET_HEADERS),
@@ -142,6 +148,7 @@ export class GatewaySites {
       ],
       httpsPort: redirects ? httpsPortOf(settings) : null,
       http3: listeners.endpoints.includes(this.listeners.quic) ? settings : null,
+      cacheZoneOf: module => zoneNameOf(id, module),
       file(extension, text) {
         const name = `${hash('sha256', text).slice(0, 32)}.${extension}`
         files.set(name, text)

@@ -7,10 +7,14 @@
  *     locations.ts        its `location` blocks, and their targets (proxy.ts, cgi.ts, cache.ts, files.ts, php.ts, redirect.ts)
  *     settings.ts         what they inherit (access.ts, compression.ts, request-headers.ts, response-headers.ts, backend-tls.ts)
  *
+ * Each site has a share of the gateway: see model/gateways/capacity.ts.
+ *
  * What must never happen: a site takes a name or the default from the operator's servers; a request for an unknown name
  * reaches a site without `catchAll`; users' text becomes nginx's syntax; nginx needs more to start than its own files.
  */
 
+import { basename } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
 import { certificateFolderOf } from '../../../compiler/generation-part.ts'
 import { comment, statementsOf, when } from '../../../compiler/output/directives.ts'
 import type { GatewayConfig } from '../../../compiler/output/gateway-config.ts'
@@ -21,14 +25,15 @@ import type {
   SiteSelection,
 } from '../../../compiler/site-renderer.ts'
 import { messageOf } from '../../../lib/error-message.ts'
+import { type SiteBudget, siteBudget } from '../../../model/gateways/capacity.ts'
 import { siteProblemFields } from '../../../model/gateways/older-agents.ts'
 import { type Condition, condition } from '../../../model/gateways/reasons.ts'
 import type { SiteProblem } from '../../../model/rules/compiled.ts'
 import { namesOf } from '../../../model/sites/parts.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import { versionOf } from '../kind.ts'
-import { cachePaths } from './cache.ts'
-import { CACHE_ZONE, GatewaySites, type ServedSite } from './gateway-sites.ts'
+import { type CacheZone, cachePath, cacheZonesOf } from './cache-zones.ts'
+import { GatewaySites, type ServedSite } from './gateway-sites.ts'
 import { nameSizes, variableSizes } from './hash-sizes.ts'
 import { Claims } from './site-listeners.ts'
 import { defaultServer, endpointsOf, reserveNames } from './unknown-names.ts'
@@ -36,8 +41,13 @@ import { defaultServer, endpointsOf, reserveNames } from './unknown-names.ts'
 export const SITE_RENDERER: SiteRenderer = {
   hostQuestions,
   forGateway(gateway) {
-    const sites = new GatewaySites(gateway)
-    return selection => new Rendering(sites, selection).result()
+    let sites: GatewaySites | undefined
+    return selection => {
+      const budget = siteBudget(gateway.host.capacity, [...selection.sites.values()])
+      if (sites === undefined || !isDeepStrictEqual(budget, sites.shared.budget))
+        sites = new GatewaySites(gateway, budget)
+      return new Rendering(sites, selection, budget).result()
+    }
   },
 }
 
@@ -54,12 +64,14 @@ function hostQuestions(sites: readonly Site[]): HostQuestions {
 class Rendering {
   readonly #sites: GatewaySites
   readonly #selection: SiteSelection
+  readonly #budget: SiteBudget
   readonly #problems = new Map<string, SiteProblem & { sites: string[] }>()
   readonly #served = new Map<string, ServedSite>()
   readonly #claims = new Claims()
 
-  constructor(sites: GatewaySites, selection: SiteSelection) {
+  constructor(sites: GatewaySites, selection: SiteSelection, budget: SiteBudget) {
     this.#sites = sites
+    this.#budget = budget
     this.#selection = selection
   }
 
@@ -76,8 +88,9 @@ class Rendering {
     )
     const uses = served.flatMap(({ poolUses }) => poolUses)
     const distinctUses = new Map(uses.map(use => [JSON.stringify(use), use]))
+    const caches = this.#caches()
     return {
-      config: served.length === 0 ? null : this.#config(served),
+      config: served.length === 0 ? null : this.#config(served, caches),
       files: new Map(served.flatMap(({ files }) => [...files])),
       logs: served.flatMap(({ logs }) => logs),
       served: new Map([...this.#served].map(([id, { site }]) => [id, site])),
@@ -86,24 +99,35 @@ class Rendering {
       names: secure.map(({ names: [id = ''], site }) => namesOf(id, site)),
       sockets,
       poolUses: [...this.#sites.gateway.neighbours.poolUses, ...distinctUses.values()],
+      budget: this.#budget,
+      caches: caches.map(({ directory }) => basename(directory)),
     }
   }
 
-  #config(served: readonly ServedSite[]): GatewayConfig {
+  #caches(): CacheZone[] {
+    const { settings, paths } = this.#sites.gateway
+    const sites = Array.from(this.#served, ([id, { site, cachingModules }]) => ({
+      id,
+      site,
+      modules: cachingModules,
+    }))
+    return cacheZonesOf(sites, paths.cache, settings.cacheMb)
+  }
+
+  #config(served: readonly ServedSite[], caches: readonly CacheZone[]): GatewayConfig {
     const { sites, refused } = this.#selection
-    const { neighbours, settings, paths } = this.#sites.gateway
+    const { neighbours } = this.#sites.gateway
     const stored = [...refused.keys(), ...[...sites].flatMap(([id, site]) => namesOf(id, site))]
     const reserved = reserveNames(this.#sites, new Set(stored), served)
     const names = [...served.flatMap(each => each.names), ...reserved.names]
     const definitions = served.flatMap(each => each.definitions)
     const hasVariables = served.some(each => each.hasOwnVariables)
-    const caching = served.flatMap(each => each.cachingModules)
     return {
       nameSizes: nameSizes(names, neighbours),
       http: [
         comment('The sites of raft-nginx. Do not edit: change them with "raft-nginx site set".'),
         ...variableSizes(hasVariables, neighbours),
-        ...cachePaths(caching, paths.cache, CACHE_ZONE, settings.cacheMb),
+        ...caches.map(cachePath),
         ...statementsOf(new Map(definitions.map(each => [each.name, each]))),
       ],
       servers: [

@@ -30,6 +30,7 @@ import { ALLOWED_METHODS } from './response-headers.ts'
 import { rewriteDirectives } from './rewrites.ts'
 import type { Settings } from './settings.ts'
 import { finalSlashRedirect } from './strip.ts'
+import { responseFileSize } from './temporary-files.ts'
 import { allowedUpgrade } from './upgrades.ts'
 
 /**
@@ -139,6 +140,7 @@ class Locations {
       ifBlock(['$http_accept', '~', 'text/event-stream'], [directive('return', 418)]),
       ...cacheDirectives(location, this.#scope),
       ...responseBuffering(location),
+      ...responseFileSize(location, this.#scope),
       ...pass,
     ]
   }

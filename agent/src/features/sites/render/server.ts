@@ -19,6 +19,7 @@ import {
   missingCertificateGuard,
   verifyClients,
 } from './client-certificates.ts'
+import { limitVariables } from './connection-limit.ts'
 import { type SiteContext, type SiteScope, snippet } from './context.ts'
 import { siteCors } from './cors.ts'
 import { errorLocations, serverErrorPages } from './error-pages.ts'
@@ -66,6 +67,7 @@ function beforeLocations(scope: SiteScope): Statements {
     ...siteCors(scope),
     snippet('rules'),
     ...accessLogs(scope),
+    ...limitVariables(scope),
     ...longNameGuards(scope),
     ...pathLengthGuard(scope),
     ...foreignCertificateGuard(scope),

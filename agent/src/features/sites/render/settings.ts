@@ -1,8 +1,7 @@
 /** The directives that a location inherits from its server. A location repeats a group of them only if its own differ. */
 
 import { isDeepStrictEqual } from 'node:util'
-import { directive, type Statements } from '../../../compiler/output/directives.ts'
-import { verbatim } from '../../../compiler/output/values.ts'
+import type { Statements } from '../../../compiler/output/directives.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import { accessDirectives } from './access.ts'
 import { queryLogging } from './access-log.ts'
@@ -10,13 +9,13 @@ import { signInErrorPage } from './access-service.ts'
 import { backendTls } from './backend-tls.ts'
 import { requestBuffering } from './buffering.ts'
 import { compression } from './compression.ts'
-import { connectionLimit } from './connection-limit.ts'
+import { connectionLimits } from './connection-limit.ts'
 import type { SiteScope } from './context.ts'
 import { locationErrorPages } from './error-pages.ts'
-import { moduleOf } from './protocols.ts'
 import { timeouts } from './proxy.ts'
 import { requestHeaders } from './request-headers.ts'
 import { hiddenResponseHeaders, responseHeaders } from './response-headers.ts'
+import { bodySize } from './temporary-files.ts'
 
 /** A location for which `render` gives nothing inherits the server's directives. So a default must be written out. */
 interface Group {
@@ -66,7 +65,7 @@ export class Settings {
       ...locationErrorPages(location, this.#scope),
       ...differing,
       ...queryLogging(location, this.#scope),
-      ...connectionLimit(location, this.#scope),
+      ...connectionLimits(location, this.#scope),
     ]
   }
 
@@ -82,12 +81,4 @@ export class Settings {
   #render({ render, needsPool }: Group, location: ResolvedLocation): Statements {
     return needsPool && location.pool === undefined ? [] : render(location, this.#scope)
   }
-}
-
-export function bodySizeOf(location: ResolvedLocation): string {
-  return location.bodySize ?? (moduleOf(location) === 'grpc' ? '0' : '100m')
-}
-
-function bodySize(location: ResolvedLocation): Statements {
-  return [directive('client_max_body_size', verbatim(bodySizeOf(location)))]
 }

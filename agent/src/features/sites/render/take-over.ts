@@ -1,6 +1,7 @@
 /** A site as a file for the operator's own configuration. Pure. */
 
 import { certificateFolderOf } from '../../../compiler/generation-part.ts'
+import { NO_OPERATOR_LIMITS } from '../../../compiler/operator/connection-limits.ts'
 import {
   BLANK_LINE,
   block,
@@ -21,7 +22,8 @@ import { SITE_LIMIT_VARIABLE } from '../../../model/sites/own-rules.ts'
 import { namesOf, poolsOf } from '../../../model/sites/parts.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import { ROOT_FILES } from '../../../os/trusted-roots.ts'
-import { cachePaths, cachingModules } from './cache.ts'
+import { cachingModules } from './cache.ts'
+import { cacheBytesOf, cachePath } from './cache-zones.ts'
 import type { SiteContext } from './context.ts'
 import { NAME_CHARS_USUAL } from './hash-sizes.ts'
 import { listen } from './listeners.ts'
@@ -69,11 +71,15 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
     sharesTlsWithProxy: false,
     operatorTypes: new Map(),
     operatorLogs: { logs: [{ target: USUAL_LOG, format: null, condition: null }], variables: [] },
+    operatorLimits: NO_OPERATOR_LIMITS,
+    budget: null,
+    cacheMb: settings.cacheMb,
     hasTraffic: true,
     hasSiteSnippets: true,
     cacheZone: name,
     accessLog: format =>
       directive('access_log', verbatim(`${LOG_FOLDER}/${name}.access.log`), format),
+    cacheZoneOf: module => (module === 'proxy' ? name : `${name}-${module}`),
     roots: ROOT_FILES[0],
     resolvers: ['127.0.0.53'],
     addressOf: host => (host === 'localhost' ? '127.0.0.1' : undefined),
@@ -88,7 +94,11 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
   const caching = cachingModules(resolveLocations(site))
   const http = [
     ...statementsOf(definitionsOf(server)),
-    ...cachePaths(caching, `cache-${name}`, name, settings.cacheMb),
+    ...caching.map(module => {
+      const zone = context.cacheZoneOf(module)
+      const bytes = cacheBytesOf(site, settings.cacheMb) / caching.length
+      return cachePath({ module, name: zone, directory: `cache-${zone}`, bytes })
+    }),
   ]
   const notes = [...steps(id, site), ...[...files].flatMap(fileNote)]
   if (contains(server, 'resolver')) notes.push('', 'Give the line "resolver" your name server.')

@@ -1,7 +1,7 @@
 /** Variables that depend on the options of a site. */
 import { hash } from 'node:crypto'
-import { map, type Statements } from '../../../compiler/output/directives.ts'
-import { type Value, variable } from '../../../compiler/output/values.ts'
+import { directive, map, type Statements } from '../../../compiler/output/directives.ts'
+import { type Value, variable, verbatim } from '../../../compiler/output/values.ts'
 
 /** Enough that no site can choose options whose variable has the name of another site's. */
 const NAME_DIGITS = 24
@@ -16,4 +16,10 @@ export function mapped(subject: Value, entries: Statements): Value {
 /** One for `set`. It is empty until then, and keeps its value in internal redirects and subrequests. */
 export function settable(name: string): Value {
   return variable(name, [map('', name, [])])
+}
+
+/** The name of a zone for `limit_conn`. A request whose key is empty is not counted. */
+export function limitZone(name: string, key: Value, size: string): Value {
+  const statements = [directive('limit_conn_zone', key, verbatim(`zone=${name}:${size}`))]
+  return { source: name, definitions: [{ name, statements }] }
 }

@@ -23,6 +23,7 @@ import { PHP } from './php.ts'
 import { PROXYING } from './proxying.ts'
 import { REDIRECTS } from './redirects.ts'
 import { ROUTING } from './routing.ts'
+import { SHARES } from './shares.ts'
 import { TLS } from './tls.ts'
 
 /** A new group may stand anywhere. Released options keep their order, because it is that of the stored JSON. */
@@ -41,6 +42,7 @@ const GROUP_LIST = [
   PROXYING,
   CACHE,
   LIMITS,
+  SHARES,
   LIFECYCLE,
   GATEWAYS,
 ] as const

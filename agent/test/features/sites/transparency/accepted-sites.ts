@@ -19,6 +19,7 @@ import { SiteGenerator } from './site-generator.ts'
 
 const SITES_PER_RUN = sized(8, 25)
 const NGINX_MS_MAX = 120_000
+const CAPACITY = { workers: 2, connections: 768, openFiles: 1_024, temporaryMb: 20_000 }
 /** The operator's lines in `http {}`, for one run each. */
 const HTTP_LINES = [
   '',
@@ -76,7 +77,7 @@ async function complaintAbout(
   const render = SITE_RENDERER.forGateway({
     settings,
     neighbours: new Neighbours(new HostNginx((await nginx('-T')).stdout)),
-    host: { ...facts, listeners: [], agentPorts: [], ...protocolsOf(NGINX) },
+    host: { ...facts, listeners: [], agentPorts: [], capacity: CAPACITY, ...protocolsOf(NGINX) },
     paths: {
       files: folder,
       cache: join(folder, 'cache'),

@@ -1,0 +1,48 @@
+/** nginx creates the directory of a cache, and never deletes it. */
+import { execFile } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
+import { readdirSync, renameSync } from 'node:fs'
+import { join } from 'node:path'
+import { parsedOrNull } from '../../lib/parsed-or-null.ts'
+import type { Generation } from './generations.ts'
+
+/** The names of all caches begin with it. In version 1.2 it is the one cache of all sites. */
+export const CACHE_PREFIX = 'cache'
+const UNUSED_PREFIX = 'unused-'
+
+export class CacheDirectories {
+  readonly #directory: string
+  #isDeleting = false
+
+  constructor(directory: string) {
+    this.#directory = directory
+  }
+
+  /** Deletes one cache that none of these generations has, in the background. */
+  prune(generations: readonly Generation[]): void {
+    if (this.#isDeleting || generations.length === 0) return
+    const lists = generations.map(({ sites }) => (sites === undefined ? [] : sites.caches))
+    // A generation of version 1.2 does not name its cache.
+    if (lists.includes(undefined)) return
+    const used = new Set(lists.flat())
+    const names = parsedOrNull(() => readdirSync(this.#directory)) ?? []
+    for (const name of names.filter(each => each.startsWith(CACHE_PREFIX) && !used.has(each)))
+      this.#setAside(name)
+    const unused = names.find(name => name.startsWith(UNUSED_PREFIX))
+    if (unused !== undefined) this.#delete(unused)
+  }
+
+  /** The site may come back before its old files are gone. A mount point cannot be renamed, and stays. */
+  #setAside(name: string): void {
+    const unused = `${UNUSED_PREFIX}${randomBytes(8).toString('hex')}`
+    parsedOrNull(() => renameSync(join(this.#directory, name), join(this.#directory, unused)))
+  }
+
+  /** The workers own these files. Unlike Node, `rm` does not follow a link that replaces a directory while it works. */
+  #delete(name: string): void {
+    this.#isDeleting = true
+    execFile('rm', ['-rf', '--', join(this.#directory, name)], () => {
+      this.#isDeleting = false
+    })
+  }
+}

@@ -1,0 +1,76 @@
+/** Each site has a cache of its own, so that it evicts only its own responses. */
+import { hash } from 'node:crypto'
+import { certificateFolderOf } from '../../../compiler/generation-part.ts'
+import { type Directive, directive } from '../../../compiler/output/directives.ts'
+import { verbatim } from '../../../compiler/output/values.ts'
+import type { Site } from '../../../model/sites/site.ts'
+import { bytesOfSize, MIB } from '../../../model/sites/sizes.ts'
+import type { Module } from './protocols.ts'
+
+export interface CacheZone {
+  readonly module: Module
+  readonly name: string
+  readonly directory: string
+  readonly bytes: number
+}
+
+export interface CachingSite {
+  readonly id: string
+  readonly site: Site
+  /** those whose cache its locations use */
+  readonly modules: readonly Module[]
+}
+
+/** A longer name may not fit into that of a directory. */
+const NAME_CHARS_MAX = 200
+/** A megabyte holds 8,000 keys, so the keys suffice for responses of 12 kB. */
+const KEYS = { partOfSize: 1 / 100, kbMin: 128, kbMax: 256 * 1_024 } as const
+
+export function zoneNameOf(id: string, module: Module): string {
+  return `raft-${nameOf(id, module)}`
+}
+
+/**
+ * The sites without `cacheSize` get equal parts of `sharedMb`. nginx's modules cannot share a cache, so they divide a site's part.
+ * @param pathPrefix each directory's path begins with it
+ */
+export function cacheZonesOf(
+  sites: readonly CachingSite[],
+  pathPrefix: string,
+  sharedMb: number,
+): CacheZone[] {
+  const sharing = sites.filter(({ site, modules }) => modules.length > 0 && !site.cacheSize)
+  return sites.flatMap(({ id, site, modules }) =>
+    modules.map(module => ({
+      module,
+      name: zoneNameOf(id, module),
+      directory: `${pathPrefix}-${nameOf(id, module)}`,
+      bytes: cacheBytesOf(site, sharedMb / sharing.length) / modules.length,
+    })),
+  )
+}
+
+export function cacheBytesOf({ cacheSize }: Site, defaultMb: number): number {
+  return cacheSize === undefined ? defaultMb * MIB : bytesOfSize(cacheSize)
+}
+
+/** For the http level. */
+export function cachePath({ module, name, directory, bytes }: CacheZone): Directive {
+  const kilobytes = Math.ceil(bytes / 1_024)
+  // nginx reads the whole cache again if this size changes, so it has few steps.
+  const keysKb = 2 ** Math.ceil(Math.log2(kilobytes * KEYS.partOfSize))
+  return directive(
+    `${module}_cache_path`,
+    verbatim(directory),
+    'levels=1:2',
+    verbatim(`keys_zone=${name}:${Math.min(KEYS.kbMax, Math.max(KEYS.kbMin, keysKb))}k`),
+    verbatim(`max_size=${kilobytes}k`),
+    'min_free=256m',
+    'inactive=1d',
+    'use_temp_path=off',
+  )
+}
+
+function nameOf(id: string, module: Module): string {
+  return `${module}-${id.length > NAME_CHARS_MAX ? hash('sha256', id) : certificateFolderOf(id)}`
+}

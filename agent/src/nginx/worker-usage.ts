@@ -1,0 +1,80 @@
+/** What nginx's workers have open, from /proc. model/gateways/capacity.ts has the overview. */
+import { readdir, stat } from 'node:fs/promises'
+import { isIPv6 } from 'node:net'
+import { BACKENDS_REPORTED_MAX, type WorkerUsage } from '../model/gateways/capacity-schema.ts'
+import { endpointIn, TCP_STATES, tcpSockets, unixConnections } from '../os/socket-tables.ts'
+import { socketsOf, workersOf } from './nginx-processes.ts'
+
+type Backend = WorkerUsage['backends'][number]
+
+/** Old workers are left out: they have connections of their own. Null: the workers are not ours to look at. */
+export async function usageOf(master: number): Promise<WorkerUsage | null> {
+  const workers = workersOf(master).filter(({ isDraining }) => !isDraining)
+  const table = await tcpSockets()
+  const listening = table.filter(({ state }) => state === TCP_STATES.listen)
+  const ownPorts = new Set(listening.map(({ local }) => portOf(local)))
+  const byInode = new Map(table.map(socket => [socket.inode, socket]))
+  const backends = new Map<string, Backend>()
+  const usage = { sockets: 0, descriptors: 0, abandoned: 0 }
+  for (const { pid } of workers) {
+    const inodes = await socketsOf(pid)
+    if (inodes === null) return null
+    const sockets = [...inodes].flatMap(inode => byInode.get(inode) ?? [])
+    const incoming = sockets.filter(({ local }) => ownPorts.has(portOf(local)))
+    const outgoing = sockets.filter(({ local }) => !ownPorts.has(portOf(local)))
+    usage.sockets = Math.max(usage.sockets, inodes.size)
+    usage.descriptors = Math.max(usage.descriptors, (await descriptorsOf(pid)).length)
+    usage.abandoned += incoming.filter(({ state }) => state === TCP_STATES.closeWait).length
+    for (const [remote, count] of countsOf(outgoing.map(each => each.remote))) {
+      const { total = 0, most = 0, address = addressOf(remote) } = backends.get(remote) ?? {}
+      backends.set(remote, { address, total: total + count, most: Math.max(most, count) })
+    }
+  }
+  const all = [...backends.values(), ...(await unixBackends(workers.length))]
+  return {
+    ...usage,
+    backends: all.sort((a, b) => b.total - a.total).slice(0, BACKENDS_REPORTED_MAX),
+  }
+}
+
+/** Only the server's end of such a connection has the path. So this counts those of all processes. */
+async function unixBackends(workers: number): Promise<Backend[]> {
+  return Array.from(countsOf(await unixConnections()), ([path, total]) => ({
+    address: `unix:${path}`,
+    total,
+    most: Math.ceil(total / Math.max(1, workers)),
+  }))
+}
+
+/** nginx unlinks a temporary file as soon as it has opened it. */
+export async function temporaryBytesOf(master: number): Promise<number> {
+  let bytes = 0
+  for (const { pid } of workersOf(master)) {
+    for (const descriptor of await descriptorsOf(pid)) {
+      const file = await stat(`/proc/${pid}/fd/${descriptor}`).catch(() => null)
+      if (file?.isFile() && file.nlink === 0) bytes += file.size
+    }
+  }
+  return bytes
+}
+
+/** None if the process has ended, or is not ours to look at. */
+function descriptorsOf(pid: number): Promise<string[]> {
+  return readdir(`/proc/${pid}/fd`).catch(() => [])
+}
+
+function portOf(endpoint: string): string {
+  return endpoint.slice(endpoint.indexOf(':'))
+}
+
+/** As pools write it. */
+function addressOf(endpoint: string): string {
+  const { address, port } = endpointIn(endpoint)
+  return isIPv6(address) ? `[${address}]:${port}` : `${address}:${port}`
+}
+
+function countsOf(texts: readonly string[]): Map<string, number> {
+  const counts = new Map<string, number>()
+  for (const text of texts) counts.set(text, (counts.get(text) ?? 0) + 1)
+  return counts
+}

@@ -1,0 +1,177 @@
+/** One site's trouble stays its own. In each case a healthy site and the store are asked all the time. */
+import { existsSync, readdirSync, statSync } from 'node:fs'
+import { connect } from 'node:http2'
+import { dirname, join } from 'node:path'
+import t, { type Test } from 'tap'
+import { until } from '../../../../scripts/lib/until.ts'
+import type { Site } from '../../../src/model/sites/site.ts'
+import { longTest, sized } from '../../tier.ts'
+import { succeed } from '../certificates/sites.ts'
+import { countWith, HEALTHY, Host, type Visitor } from './isolation/host.ts'
+
+t.setTimeout(900_000)
+
+const limits = sized({ workers: 1, connections: 256 }, { workers: 2, connections: 768 })
+/** Three quarters of what all sites get, in all workers. */
+const SHARE = sized(84, 2 * 252)
+/** They would take all connections, also if each took only one. */
+const VISITORS = limits.workers * limits.connections
+const BATCH = 16
+const host = await Host.start(t, limits)
+const { gateway } = host
+const LARGE_CACHE = join(gateway.node.directory, 'compiled/cache-proxy-large.example')
+
+/** In batches, so that the refused visitors are gone before the next ones come. @param admitted how many nginx has taken */
+async function crowd(
+  visit: (at: number) => Promise<Visitor>,
+  admitted: (visitors: readonly Visitor[]) => number,
+): Promise<Visitor[]> {
+  const visitors: Visitor[] = []
+  while (visitors.length < VISITORS) {
+    for (let at = 0; at < BATCH; at++) visitors.push(await visit(visitors.length))
+    const decided = () => admitted(visitors) + countWith(visitors, 503)
+    await until('nginx has taken or refused each', () => decided() >= visitors.length)
+  }
+  return visitors
+}
+
+async function hang(t: Test, name: string, site: Site, most = SHARE): Promise<Visitor[]> {
+  await host.add(t, name, site)
+  let visitors: Visitor[] = []
+  await host.beside(t, async () => {
+    visitors = await crowd(
+      at => host.visit(name, `GET /${at}`),
+      () => host.waiting.size,
+    )
+  })
+  t.equal(host.waiting.size, most, 'the site has its whole share, and no more')
+  return visitors
+}
+
+t.test('a hung backend of a cached site, whose visitors have left', async t => {
+  const errorPages = { 503: '/busy' }
+  const site = { pool: 'hung', cache: true, errorPages }
+  const visitors = await hang(t, 'shop.example', site, sized(84, 2 * 224))
+  await host.beside(t, async () => {
+    for (const { socket } of visitors) socket.destroy()
+    // STATUS
+  })
+  host.release()
+  const again = () => host.visit('shop.example', 'GET /')
+  await until('the site gets requests again', async () => (await again()) && host.waiting.size > 0)
+})
+
+longTest("the same with the operator's cache lock and background updates", async t => {
+  const lines = `proxy_cache_lock on; proxy_cache_lock_timeout 100ms; proxy_cache_background_update on;
+    proxy_cache_use_stale updating; proxy_ignore_client_abort on; limit_conn_status 444; limit_conn_dry_run on;`
+  await host.configure(text => text.replace('server_tokens off;', `$& ${lines}`))
+  t.teardown(() => host.configure(text => text.replace(lines, '')))
+  await host.add(t, 'lock.example', { pool: 'hung', cache: true })
+  await host.beside(t, async () => {
+    await crowd(
+      () => host.visit('lock.example', 'GET /same'),
+      () => host.waiting.size,
+    )
+  })
+  t.equal(host.waiting.size, 2 * 224)
+})
+
+for (const protocol of ['http', 'fastcgi', 'uwsgi', 'grpc'] as const) {
+  longTest(`a hung backend that speaks ${protocol}`, async t => {
+    await hang(t, `${protocol}.example`, { pool: 'hung', protocol })
+  })
+}
+
+longTest('a hung access service', async t => {
+  const access = { service: { url: host.hungUrl } }
+  await hang(t, 'guarded.example', { redirect: 'https://there.example/', access })
+})
+
+longTest('a smaller share', async t => {
+  await hang(t, 'small.example', { pool: 'hung', connectionShare: 25 }, 2 * 84)
+})
+
+t.test('the streams of a few HTTP/2 connections', async t => {
+  await host.add(t, 'streams.example', { pool: 'hung', tls: undefined })
+  await gateway.awaitCertificates(['streams.example'])
+  const url = `https://${gateway.node.host}:${gateway.ports.https}`
+  let refused = 0
+  await host.beside(t, async () => {
+    for (let sent = 0; sent < VISITORS; sent += 64) {
+      const session = connect(url, { servername: 'streams.example', rejectUnauthorized: false })
+      t.teardown(() => session.destroy())
+      for (let at = 0; at < 64; at++) {
+        const stream = session.request({ ':authority': 'streams.example' }).on('error', () => {})
+        stream.resume().on('response', headers => {
+          refused += Number(headers[':status'] === 503)
+        })
+      }
+      await until('each is taken or refused', () => host.waiting.size + refused === sent + 64)
+    }
+  })
+  t.ok(host.waiting.size <= SHARE, `${host.waiting.size} reach the backend`)
+})
+
+longTest('clients that stop reading', async t => {
+  const directory = dirname(gateway.save('www/large', 'x'.repeat(2 ** 25)))
+  await host.add(t, 'slow.example', { pool: 'app', paths: [{ path: '/files', directory }] })
+  await host.beside(t, async () => {
+    const visitors = await crowd(
+      at => host.visit('slow.example', at % 8 ? 'GET /files/large' : `GET /?bytes=${2 ** 25}`),
+      each => countWith(each, 200),
+    )
+    t.equal(countWith(visitors, 200), SHARE)
+  })
+})
+
+t.test('clients that stop sending', async t => {
+  await host.add(t, 'forms.example', { pool: 'app' })
+  await host.beside(t, async () => {
+    const visitors = await crowd(
+      () => host.visit('forms.example', 'POST /', 'Content-Length: 9\r\nExpect: 100-continue\r\n'),
+      each => countWith(each, 100),
+    )
+    t.equal(countWith(visitors, 100), SHARE)
+  })
+})
+
+t.test('a site that fills its cache evicts only its own responses', async t => {
+  await host.add(t, 'large.example', { pool: 'app', cache: '1h', cacheSize: '2m' })
+  const cacheOf = async (name: string, query: string) =>
+    (await gateway.visit(`http://${name}/?${query}`)).headers['x-cache']
+  t.equal(await cacheOf(HEALTHY, 'kept'), 'MISS')
+  await host.beside(t, async () => {
+    for (let at = 0; at < sized(12, 2_500); at++)
+      await cacheOf('large.example', `bytes=500000&${at}`)
+    await until('nginx has evicted responses', () => bytesIn(LARGE_CACHE) <= 2 ** 21, 180_000)
+  })
+  t.equal(await cacheOf(HEALTHY, 'kept'), 'HIT')
+  const twice = async (bytes: number) => [
+    await cacheOf('large.example', `bytes=${bytes}`),
+    await cacheOf('large.example', `bytes=${bytes}`),
+  ]
+  t.strictSame(await twice(1_000), ['MISS', 'HIT'])
+  t.strictSame(await twice(3_000_000), ['MISS', 'MISS'], 'larger than the cache')
+})
+
+longTest('the cache of a removed site is deleted', async () => {
+  await until('it is gone', () => !existsSync(LARGE_CACHE), 120_000)
+})
+
+longTest("the operator's own limit_conn still applies to sites", async t => {
+  const lines = `map $http_x_user $user { default $http_x_user; }
+    limit_conn_zone $user zone=users:1m; limit_conn users 1; limit_conn_status 429;`
+  await host.configure(text => text.replace('server_tokens off;', `$& ${lines}`))
+  await host.add(t, 'limited.example', { pool: 'hung' })
+  await host.visit('limited.example', 'GET /', 'X-User: ann\r\n')
+  await until('the first one waits', () => host.waiting.size === 1)
+  t.equal(await gateway.status('http://limited.example/', { headers: { 'X-User': 'ann' } }), 429)
+  await host.configure(text => text.replace(lines, ''))
+  await succeed([gateway.node], 'rules', 'check')
+})
+
+function bytesIn(directory: string): number {
+  const names = readdirSync(directory, { recursive: true, encoding: 'utf8' })
+  const files = names.map(name => statSync(join(directory, name), { throwIfNoEntry: false }))
+  return files.reduce((sum, file) => sum + (file?.isFile() ? file.size : 0), 0)
+}
