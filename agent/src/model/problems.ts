@@ -37,6 +37,8 @@ export interface Listing {
   readonly id: string
   /** Those of the problems that this one causes. */
   readonly sites?: readonly string[] | undefined
+  /** It affects more sites than are listed. */
+  readonly hasFurtherSites?: true | undefined
 }
 
 /** An element of `problems` in a feature's field of `/status`. */
@@ -71,6 +73,8 @@ export const PROBLEM_SOURCES = Object.keys(FEATURE_ALERTS) as ProblemSource[]
 
 /** The `subject` of the entry that stands for the rest of a long list. */
 export const FURTHER = 'further'
+
+const SITES_NAMED_MAX = 5
 
 /** Several gateways report these about the same thing, which is one problem of the cluster. */
 const OF_CLUSTER: ReadonlySet<string> = new Set([
@@ -129,8 +133,10 @@ export function rootCauses<Problem extends Pick<ReportedProblem, 'causedBy'>>(
 }
 
 /** Such as `; this affects a.example, b.example`. Empty if it affects no site. */
-export function affectedText({ sites = [] }: Pick<Listing, 'sites'>): string {
-  return sites.length === 0 ? '' : `; this affects ${namesText(sites)}`
+export function affectedText({ sites = [], hasFurtherSites }: Omit<Listing, 'id'>): string {
+  if (!hasFurtherSites) return sites.length === 0 ? '' : `; this affects ${namesText(sites)}`
+  const named = sites.slice(0, SITES_NAMED_MAX).join(', ')
+  return `; this affects ${named === '' ? 'many sites' : `${named} and many more`}`
 }
 
 /** Makes one problem of those that several gateways report about the same thing. Others stay as they are. */
@@ -206,7 +212,11 @@ function withCauses<Problem extends ReportedProblem & Listing>(
   problems: readonly Problem[],
 ): Problem[] {
   const byId = new Map(problems.map(problem => [problem.id, problem]))
-  const causeOf = (problem: Problem): Problem | undefined => byId.get(causeIdOf(problem) ?? '')
+  const causeOf = (problem: Problem): Problem | undefined => {
+    const id = causeIdOf(problem)
+    // A cause that a long list leaves out is part of its summary entry.
+    return id === undefined ? id : (byId.get(id) ?? byId.get(`${id.split('/')[0]}/${FURTHER}`))
+  }
   const roots = new Map<Problem, Problem>()
   const sites = new Map<Problem, Set<string>>()
   for (const problem of problems) {
@@ -217,6 +227,7 @@ function withCauses<Problem extends ReportedProblem & Listing>(
     roots.set(problem, root)
     if (problem.site) sites.set(root, (sites.get(root) ?? new Set<string>()).add(problem.site))
   }
+  const cut = new Set([...roots].flatMap(([{ subject }, root]) => (subject === FURTHER ? root : [])))
   return problems.map(problem => {
     const root = roots.get(problem)
     const affected = sites.get(problem)
@@ -224,6 +235,7 @@ function withCauses<Problem extends ReportedProblem & Listing>(
       ...problem,
       ...((root || problem.causedBy) && { causedBy: root?.id }),
       ...(affected && { sites: [...affected].sort() }),
+      ...(cut.has(problem) && { hasFurtherSites: true }),
     }
   })
 }

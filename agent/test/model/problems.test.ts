@@ -3,7 +3,7 @@ import { certificateProblems } from '../../src/features/certificates/problems.ts
 import { emptyCertificate } from '../../src/features/certificates/schedule.ts'
 import type { Certificate } from '../../src/features/certificates/store.ts'
 import { ADVICE, adviceFor, SPECIAL_CAUSES } from '../../src/features/fleet/advice.ts'
-import { listProblems, type ReportedProblem, rootCauses } from '../../src/model/problems.ts'
+import { affectedText, listProblems, type ReportedProblem, rootCauses } from '../../src/model/problems.ts'
 import { siteProblems } from '../../src/model/sites/problems.ts'
 
 const DAY_MS = 86_400_000
@@ -49,6 +49,23 @@ t.test('consequences are folded into a cause that is listed', async t => {
   t.strictSame(idsOf([loop]), ['SiteNotServed/a/a.example'])
   const unready = problem('NotReady', 'a', { reason: 'leader-unknown', detail: 'reworded' })
   t.strictSame(idsOf([problem('NoLeader', null), unready]), ['NoLeader'])
+})
+
+t.test('the summary of a long list can be a cause, and a consequence', async t => {
+  const errors = (rest: object) => problem('SiteErrors', 'a', rest)
+  const shown = rootCauses(
+    listProblems([
+      problem('PoolDown', 'a', { pool: 'p1' }),
+      problem('PoolDown', 'a', { subject: 'further' }),
+      errors({ site: 'a.example', causedBy: 'RaftNginxPoolDown/p1' }),
+      errors({ site: 'b.example', causedBy: 'RaftNginxPoolDown/p400' }),
+      errors({ subject: 'further', causedBy: 'RaftNginxPoolDown/p1' }),
+    ]),
+  )
+  t.strictSame(shown.map(affectedText), [
+    '; this affects a.example and many more',
+    '; this affects b.example',
+  ])
 })
 
 t.test('advice goes by the reason code, which is derived for an older member', async t => {

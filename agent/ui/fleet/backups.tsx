@@ -18,8 +18,7 @@ function conditionOf(status: BackupsStatus | null): Condition {
       text: 'No backups are scheduled',
       cause: 'See raft-nginx backups set --help',
     }
-  const risk = problems[0]?.risk
-  if (last === null) return { tone: 'warn', text: 'No backup yet', cause: risk ?? '' }
+  if (last === null) return { tone: 'warn', text: 'No backup yet' }
   const facts = [
     formatTime(last.timeMs),
     formatBytes(last.bytes),
@@ -28,10 +27,10 @@ function conditionOf(status: BackupsStatus | null): Condition {
         ? `the changes of the last ${formatSpan(unshippedMs)} are not shipped yet`
         : 'all later changes are shipped'),
     schedule.isLocal && 'on the hosts themselves, and lost with them',
-    risk,
   ]
   return {
-    tone: risk !== undefined || schedule.isLocal ? 'warn' : 'good',
+    // The list of problems, above, has the cause.
+    tone: problems.length > 0 || schedule.isLocal ? 'warn' : 'good',
     text: `Last backup ${formatSpan(nowMs - last.timeMs)} ago`,
     cause: facts.filter(Boolean).join(' · '),
   }

@@ -126,13 +126,13 @@ function Help({ advice: { manual }, remedy, details, subjects }: Finding): JSX.E
   const more = subjects.length - SUBJECTS_SHOWN
   return (
     <>
-      {subjects.slice(0, SUBJECTS_SHOWN).map(({ id, pool, site = '', detail, sites = [] }) => (
+      {subjects.slice(0, SUBJECTS_SHOWN).map(({ id, pool, site = '', detail, ...affected }) => (
         <p key={id}>
           <a href={pool ? linkTo('pools', { search: pool }) : linkTo('sites', { site })}>
             {pool ?? site}
           </a>
           : {detail}
-          {affectedText({ sites })}
+          {affectedText(affected)}
         </p>
       ))}
       {more > 0 && <p>and {formatNumber(more)} more</p>}

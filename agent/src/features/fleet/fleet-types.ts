@@ -124,6 +124,7 @@ const member = z.object({
 const problem = condition.extend({
   id: z.string().describe('Stays the same while the problem lasts.'),
   sites: z.array(z.string()).optional().describe('Those of the problems that this one causes.'),
+  hasFurtherSites: z.literal(true).optional().describe('It affects more sites than are listed.'),
   node: z.string().nullable().describe('Null: the whole cluster.'),
 })
 
@@ -191,7 +192,7 @@ export type MemberState = Json<typeof memberState>
 export type Disk = Json<typeof disk>
 export type FleetProblem = Json<typeof problem>
 /** As one gateway reports it. */
-export type NodeProblem = Omit<FleetProblem, 'id' | 'sites'>
+export type NodeProblem = Omit<FleetProblem, 'id' | 'sites' | 'hasFurtherSites'>
 export type FleetHistory = Json<typeof fleetHistory>
 export type Curves = Json<typeof curves>
 export type NamedCurves = Json<typeof namedCurves>

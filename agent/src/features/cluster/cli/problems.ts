@@ -83,8 +83,9 @@ function ruleLines(problem: StatusProblem, all: readonly StatusProblem[]): strin
   const same = all.filter(({ alert, remedy }) => OF_RULES.has(alert) && remedy === problem.remedy)
   if (same[0] !== problem) return []
   const sites = [...new Set(same.flatMap(each => each.sites ?? []))]
+  const { hasFurtherSites } = same.find(each => each.hasFurtherSites) ?? problem
   const nodes = same.map(({ node }) => node).join(', ')
-  return [`problem: ${nodes}: ${problem.remedy}${affectedText({ sites })}`]
+  return [`problem: ${nodes}: ${problem.remedy}${affectedText({ sites, hasFurtherSites })}`]
 }
 
 function ofServing(nodes: readonly MemberStatus[], edges: EdgeFleet | null): Reported[] {

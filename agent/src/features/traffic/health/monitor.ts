@@ -148,10 +148,10 @@ export class Monitor {
       const [things, option] = next.pool === undefined ? ['sites', ''] : ['pools', ' --by pool']
       const detail = `${all.length - LISTED_MAX} more ${things} have this problem`
       const remedy = `"raft-nginx top${option}" lists them`
-      return [
-        ...all.slice(0, LISTED_MAX),
-        { alert, subject: FURTHER, since: next.since, detail, remedy },
-      ]
+      const summary = { alert, subject: FURTHER, since: next.since, detail, remedy }
+      const isExplained = all.slice(LISTED_MAX).every(({ causedBy }) => causedBy !== undefined)
+      const cause = isExplained && { causedBy: next.causedBy }
+      return [...all.slice(0, LISTED_MAX), { ...summary, ...cause }]
     })
     const sitesWithErrors = visible.flatMap(({ alert, site }) =>
       alert === 'RaftNginxSiteErrors' && site ? site : [],
