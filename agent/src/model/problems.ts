@@ -185,7 +185,10 @@ function withoutOlderCopies<Problem extends ReportedProblem>(
   const keyOf = ({ alert, detail }: Problem): string => `${alert} ${detail}`
   const named = new Set(problems.filter(({ subject }) => subject !== undefined).map(keyOf))
   return problems.filter(
-    each => each.subject !== undefined || !isOfCluster(each.alert) || !named.has(keyOf(each)),
+    each =>
+      (each.subject ?? each.site ?? each.pool) !== undefined ||
+      !isOfCluster(each.alert) ||
+      !named.has(keyOf(each)),
   )
 }
 
@@ -227,7 +230,9 @@ function withCauses<Problem extends ReportedProblem & Listing>(
     roots.set(problem, root)
     if (problem.site) sites.set(root, (sites.get(root) ?? new Set<string>()).add(problem.site))
   }
-  const cut = new Set([...roots].flatMap(([{ subject }, root]) => (subject === FURTHER ? root : [])))
+  const cut = new Set(
+    [...roots].flatMap(([{ subject }, root]) => (subject === FURTHER ? root : [])),
+  )
   return problems.map(problem => {
     const root = roots.get(problem)
     const affected = sites.get(problem)

@@ -3,7 +3,12 @@ import { certificateProblems } from '../../src/features/certificates/problems.ts
 import { emptyCertificate } from '../../src/features/certificates/schedule.ts'
 import type { Certificate } from '../../src/features/certificates/store.ts'
 import { ADVICE, adviceFor, SPECIAL_CAUSES } from '../../src/features/fleet/advice.ts'
-import { affectedText, listProblems, type ReportedProblem, rootCauses } from '../../src/model/problems.ts'
+import {
+  affectedText,
+  listProblems,
+  type ReportedProblem,
+  rootCauses,
+} from '../../src/model/problems.ts'
 import { siteProblems } from '../../src/model/sites/problems.ts'
 
 const DAY_MS = 86_400_000

@@ -1,17 +1,23 @@
 /** The leader's job: looks at the list of problems, posts the news, and stores what it has posted. */
 import { setTimeout as pause } from 'node:timers/promises'
+import type { Clock } from '../../os/clock.ts'
 import type { JobLease } from '../../platform/cluster-job.ts'
 import type { FleetProblem } from '../fleet/feature.ts'
 import { newsMessage } from './message.ts'
+import type { Poster } from './poster.ts'
 import { POSTED, type Setting } from './stored.ts'
 import { Tracker } from './tracker.ts'
-import type { Webhook } from './webhook.ts'
+
+interface Leader extends Poster {
+  readonly agent: { readonly clock: Clock }
+  readonly setting: Setting | null
+}
 
 const LOOK_MS_MAX = 5_000
 const LOOKS_PER_DELAY = 3
 
 /** Until the lease is lost or the setting changes. */
-export async function announce(webhook: Webhook, setting: Setting, lease: JobLease): Promise<void> {
+export async function announce(webhook: Leader, setting: Setting, lease: JobLease): Promise<void> {
   const { agent, sender } = webhook
   const { urlId, delayMs } = setting
   const isCurrent = (): boolean =>

@@ -11,11 +11,9 @@ import { namesText } from '../../model/gateways/progress-text.ts'
 import type { Fleet, FleetProblem } from '../fleet/feature.ts'
 import { type Outage, outage } from './api-types.ts'
 import { newsMessage } from './message.ts'
+import type { Poster } from './poster.ts'
 import type { Setting } from './stored.ts'
 import { NO_LEADER_ID } from './tracker.ts'
-import type { Webhook } from './webhook.ts'
-
-export type OutageHost = Pick<Webhook, 'sender' | 'posted' | 'lookAtFleet' | 'askVoters'>
 
 export interface OutageFacts {
   readonly self: string
@@ -26,13 +24,13 @@ export interface OutageFacts {
 }
 
 export class OutageWatch {
-  readonly #host: OutageHost
+  readonly #host: Poster
   readonly #file: string | null
   #note: Outage | null
   #leaderlessSince: number | null = null
 
   /** @param file carries the note over a restart; null: none */
-  constructor(host: OutageHost, file: string | null) {
+  constructor(host: Poster, file: string | null) {
     this.#host = host
     this.#file = file
     this.#note =

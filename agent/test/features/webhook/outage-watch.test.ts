@@ -2,7 +2,8 @@ import { join } from 'node:path'
 import { pino } from 'pino'
 import t from 'tap'
 import type { Fleet } from '../../../src/features/fleet/fleet-types.ts'
-import { type OutageHost, OutageWatch } from '../../../src/features/webhook/outage-watch.ts'
+import { OutageWatch } from '../../../src/features/webhook/outage-watch.ts'
+import type { Poster } from '../../../src/features/webhook/poster.ts'
 import { Sender } from '../../../src/features/webhook/sender.ts'
 import { nothingPosted } from '../../../src/features/webhook/stored.ts'
 
@@ -52,7 +53,7 @@ class Voters {
     return this.posts
   }
 
-  #hostOf(node: string, sender: Sender): OutageHost {
+  #hostOf(node: string, sender: Sender): Poster {
     const members = NAMES.map(id => ({ id, membership: 'voter', status: null }))
     return {
       sender,
