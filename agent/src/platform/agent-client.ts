@@ -263,7 +263,8 @@ export async function leaveCluster(options: LeaveOptions): Promise<void> {
     for (const address of agents) {
       const failure = await requestRemoval(options, address)
       if (failure === null) return
-      if (failure !== lastFailure) log.warn({}, `not removed yet: ${failure}`)
+      // The manuals of 1.1 and 1.2 search the journal for "let go".
+      if (failure !== lastFailure) log.warn({}, `not let go yet: ${failure}`)
       lastFailure = failure
     }
     await new Promise<void>(resolve => clock.after(retryMs, resolve))

@@ -217,7 +217,7 @@ t.test('who may add itself', async t => {
   const running = await after(true, false)
   t.match(selfJoinProblem(proof(r), 'replica', running.moment()), /revoked/)
   t.equal(selfJoinProblem(proof(x), 'voter', running.moment()), null, 'a new certificate')
-  t.match(selfJoinProblem(proof(x), 'voter', running.moment(false)), /by itself/)
+  t.match(selfJoinProblem(proof(x), 'voter', running.moment(false)), /join by themselves/)
   t.match(selfJoinProblem(proof(x, { role: 'replica' }), 'voter', running.moment()), /replica/)
   const down = await after(false, false)
   t.equal(selfJoinProblem(proof(r), 'replica', down.moment()), null)

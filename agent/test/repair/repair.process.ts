@@ -200,7 +200,7 @@ longTest(
         `${node.id} reports that it waits`,
         () =>
           /is damaged: .*0000\d+\.log, offset/.test(logOf(node)) &&
-          /not removed yet: .*(no-leader|503|does not answer)/i.test(logOf(node)),
+          /not let go yet: .*(no-leader|503|does not answer)/i.test(logOf(node)),
       )
     }
     // Longer than an election takes.
@@ -232,7 +232,7 @@ longTest(
     await stop(other)
     t.comment(damageLog(node))
     await startAgent(node)
-    await until('the node reports that it waits', () => /not removed yet: /.test(logOf(node)))
+    await until('the node reports that it waits', () => /not let go yet: /.test(logOf(node)))
     await kill(node)
     t.strictSame(damagedOf(node), [])
     await up(cluster.place)

@@ -61,7 +61,7 @@ const schedule = z.object({
 
 export const fullBackup = z
   .object({
-    path: z.string().describe('Withat the destination.'),
+    path: z.string().describe('Relative to the destination.'),
     bytes: z.number(),
     timeMs: z.number(),
     index: z.number().describe('The last log entry in it.'),
