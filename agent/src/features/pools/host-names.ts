@@ -1,6 +1,8 @@
 /** Keeps the addresses of a pool's host names up to date, without letting a slow DNS server hold up the checks. */
-import { lookup } from 'node:dns/promises'
+import type { LookupAddress, SrvRecord } from 'node:dns'
+import { lookup, Resolver } from 'node:dns/promises'
 import { setTimeout as pause } from 'node:timers/promises'
+import { DnsRecords } from '../../os/dns-records.ts'
 import { type HostPort, parseHostPort } from '../../os/sockets.ts'
 import { serviceOf } from './addresses.ts'
 import type { Health } from './schema.ts'
@@ -9,6 +11,19 @@ import { type ServiceRecords, serviceRecords } from './srv.ts'
 const REFRESH_MS = 4_500
 /** A later response for a known name is used in the next round. */
 const WAIT_MS = 500
+const SRV_QUERY = { timeout: 1_500, tries: 2 }
+
+/** Each call is one query. */
+export interface Dns {
+  addresses(host: string): Promise<readonly LookupAddress[]>
+  services(name: string): Promise<readonly SrvRecord[]>
+}
+
+const SYSTEM_DNS: Dns = {
+  addresses: host => lookup(host, { all: true }),
+  // A new resolver follows /etc/resolv.conf, and has no cached answers.
+  services: name => new Resolver(SRV_QUERY).resolveSrv(name),
+}
 
 type Found = Pick<Health, 'names' | 'services'>
 
@@ -19,32 +34,35 @@ interface Answer {
 }
 
 interface Entry {
+  readonly lookUp: () => Promise<Answer>
   answer: Answer
   /** infinite while a lookup runs */
   dueAt: number
 }
 
 export class HostNames {
+  readonly #dns: Dns
   #entries: Map<string, Entry>
 
-  constructor({ names, services }: Found) {
+  constructor({ names, services }: Found, dns = SYSTEM_DNS) {
     const entries = Object.entries(names).map(([name, addresses]): [string, Entry] => [
       name,
-      { answer: { addresses, records: services?.[name] }, dueAt: 0 },
+      newEntry(name, { addresses, records: services?.[name] }, dns),
     ])
+    this.#dns = dns
     this.#entries = new Map(entries)
   }
 
   /** @param names each with its port, or `srv:NAME` */
   async resolve(names: readonly string[]): Promise<Found> {
     const hasNewName = names.some(name => !this.#entries.has(name))
-    this.#entries = new Map(
-      names.map(name => [name, this.#entries.get(name) ?? { answer: { addresses: [] }, dueAt: 0 }]),
-    )
+    const entryOf = (name: string): Entry =>
+      this.#entries.get(name) ?? newEntry(name, { addresses: [] }, this.#dns)
+    this.#entries = new Map(names.map(name => [name, entryOf(name)]))
     const entries = [...this.#entries]
     const lookups = entries
       .filter(([, { dueAt }]) => dueAt <= performance.now())
-      .map(([name, entry]) => refresh(name, entry))
+      .map(([, entry]) => refresh(entry))
     if (hasNewName) await Promise.all(lookups)
     else if (lookups.length > 0) await Promise.race([Promise.all(lookups), pause(WAIT_MS)])
     const services = entries.flatMap(([name, { answer }]) =>
@@ -57,29 +75,56 @@ export class HostNames {
   }
 }
 
+function newEntry(name: string, answer: Answer, dns: Dns): Entry {
+  const service = serviceOf(name)
+  const lookUp =
+    service === null ? hostLookup(name, answer.addresses, dns) : serviceLookup(service, dns)
+  return { lookUp, answer, dueAt: 0 }
+}
+
 /** A name that is gone keeps its addresses: DNS may be what has failed. */
-async function refresh(name: string, entry: Entry): Promise<void> {
+async function refresh(entry: Entry): Promise<void> {
   entry.dueAt = Number.POSITIVE_INFINITY
-  entry.answer = await answerFor(name).catch(() => entry.answer)
+  entry.answer = await entry.lookUp().catch(() => entry.answer)
   entry.dueAt = performance.now() + REFRESH_MS
 }
 
-async function answerFor(name: string): Promise<Answer> {
-  const service = serviceOf(name)
-  if (service === null) return { addresses: await addressesOfHost(name) }
-  const records = await serviceRecords(service, addressesOfHost)
-  return { addresses: Object.keys(records), records }
+function hostLookup(name: string, known: readonly string[], dns: Dns): Entry['lookUp'] {
+  const records = new DnsRecords<string>(address => address, known)
+  return async () => {
+    const addresses = await records.lookUp(() => addressesOfHost(name, dns))
+    return { addresses: addresses.sort(byHost) }
+  }
 }
 
+function serviceLookup(service: string, dns: Dns): Entry['lookUp'] {
+  const listed = new DnsRecords<SrvRecord>(({ name, port }) => `${name}:${port}`)
+  return async () => {
+    const found = await listed.lookUp(() => dns.services(service))
+    const records = await serviceRecords(found, target => addressesOfHost(target, dns))
+    return { addresses: Object.keys(records), records }
+  }
+}
+
+/** By one query, so perhaps only some of them. */
 export async function addressesOf(name: string): Promise<string[]> {
-  return (await answerFor(name)).addresses
+  const ofHost = (host: string): Promise<string[]> => addressesOfHost(host, SYSTEM_DNS)
+  const service = serviceOf(name)
+  if (service === null) return ofHost(name)
+  return Object.keys(await serviceRecords(await SYSTEM_DNS.services(service), ofHost))
 }
 
 /** IPv6 only for a name without IPv4: many servers, such as those on `localhost`, listen on IPv4 alone. */
-async function addressesOfHost(name: string): Promise<string[]> {
+async function addressesOfHost(name: string, dns: Dns): Promise<string[]> {
   const { host, port } = parseHostPort(name) as HostPort
-  const found = await lookup(host, { all: true })
+  const found = await dns.addresses(host)
   const ipv4 = found.filter(({ family }) => family === 4).map(({ address }) => address)
   const hosts = ipv4.length > 0 ? ipv4 : found.map(({ address }) => `[${address}]`)
-  return [...new Set(hosts)].sort().map(address => `${address}:${port}`)
+  return [...new Set(hosts)].map(address => `${address}:${port}`).sort(byHost)
+}
+
+/** Without the port, as in version 1.2: another order would reload nginx, and could move clients to other backends. */
+function byHost(one: string, other: string): number {
+  const hostOf = (address: string): string => address.slice(0, address.lastIndexOf(':'))
+  return hostOf(one) < hostOf(other) ? -1 : 1
 }

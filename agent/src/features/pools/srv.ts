@@ -1,6 +1,5 @@
 /** The servers that the SRV records of a name list (RFC 2782). */
 import type { SrvRecord } from 'node:dns'
-import { Resolver } from 'node:dns/promises'
 import { SERVERS_MAX } from '../../model/pools/api-types.ts'
 import { codeOf } from '../../os/files.ts'
 import { IP_AND_PORT } from './addresses.ts'
@@ -10,21 +9,18 @@ import type { Health } from './schema.ts'
 export type ServiceRecords = NonNullable<Health['services']>[string]
 
 const WEIGHT_MAX = 1000
-const QUERY = { timeout: 1_500, tries: 2 }
 /** The name does not exist, or has no address. */
 const GONE = ['ENOTFOUND', 'ENODATA']
 
 /**
  * @param addressesOf resolves `HOST:PORT`
- * @param dns the default is new each time, so that it follows /etc/resolv.conf and keeps no answers
- * @throws if DNS fails, also for one of the targets
+ * @throws if DNS fails for one of the targets
  */
 export async function serviceRecords(
-  service: string,
+  listed: readonly SrvRecord[],
   addressesOf: (server: string) => Promise<string[]>,
-  dns: Pick<Resolver, 'resolveSrv'> = new Resolver(QUERY),
 ): Promise<ServiceRecords> {
-  const records = (await dns.resolveSrv(service))
+  const records = listed
     // The target `.` says that there is no such service.
     .filter(({ name, port }) => /^\w[\w.-]*$/.test(name) && port > 0)
     .sort((a, b) => a.priority - b.priority || a.name.localeCompare(b.name) || a.port - b.port)

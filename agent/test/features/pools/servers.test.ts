@@ -1,9 +1,6 @@
 /** Addresses, SRV records and lifetimes. njs/test/pools/applications.process.ts has what nginx does with them. */
-import { createSocket } from 'node:dgram'
-import { Resolver } from 'node:dns/promises'
-import { once } from 'node:events'
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import t, { type Test } from 'tap'
+import t from 'tap'
 import { refuseOwnSockets } from '../../../src/changes/plan/own-sockets.ts'
 import { SERVER_ADDRESS } from '../../../src/features/pools/addresses.ts'
 import { POOL, REGISTERED } from '../../../src/features/pools/kinds.ts'
@@ -13,6 +10,7 @@ import { serverGroups } from '../../../src/features/pools/servers.ts'
 import { serviceRecords } from '../../../src/features/pools/srv.ts'
 import { run } from '../../cli/harness.ts'
 import { realAgent } from '../../http/real-agent.ts'
+import { NameServer, type Srv } from './name-server.ts'
 
 t.test('addresses', async t => {
   for (const good of ['unix:/run/App-1.sock', 'srv:_http._tcp.shop.internal', 'srv:80', 'unix:80'])
@@ -31,39 +29,17 @@ t.test('addresses', async t => {
   await t.rejects(refuseOwnSockets(named, ['/srv/a']), /raft-nginx itself/, 'whatever its name')
 })
 
-type Srv = readonly [priority: number, weight: number, port: number, target: string]
-
-/** Answers every question with these records (RFC 1035, section 4.1). */
-async function dnsWith(t: Test, records: readonly Srv[]): Promise<Resolver> {
-  const words = (...numbers: number[]) => Buffer.from(numbers.flatMap(n => [n >> 8, n & 255]))
-  const answers = records.map(([priority, weight, port, target]) => {
-    const labels = target.split('.').filter(Boolean)
-    const name = Buffer.from(`${labels.map(l => String.fromCharCode(l.length) + l).join('')}\0`)
-    return Buffer.concat([
-      words(0xc00c, 33, 1, 0, 0, 6 + name.length, priority, weight, port),
-      name,
-    ])
-  })
-  const socket = createSocket('udp4').on('message', (query, { port, address }) => {
-    const question = query.subarray(12, query.indexOf(0, 12) + 5)
-    const head = words(query.readUInt16BE(0), 0x8180, 1, records.length, 0, 0)
-    socket.send(Buffer.concat([head, question, ...answers]), port, address)
-  })
-  await once(socket.bind(0, '127.0.0.1'), 'listening')
-  t.teardown(() => void socket.close())
-  const resolver = new Resolver()
-  resolver.setServers([`127.0.0.1:${socket.address().port}`])
-  return resolver
-}
-
 t.test('SRV records give port, weight and priority', async t => {
   const addressesOf = async (server: string): Promise<string[]> => {
     const code = /^(enotfound|eai_again)/.exec(server)?.[1]?.toUpperCase()
     if (code) throw Object.assign(new Error(code), { code })
     return [server.replace(/^h(\d)\.test/, '10.0.0.$1')]
   }
-  const resolve = async (...records: Srv[]) =>
-    serviceRecords('_http._tcp.shop.test', addressesOf, await dnsWith(t, records))
+  const server = await NameServer.start(t)
+  const resolve = async (...records: Srv[]) => {
+    server.records.set('_http._tcp.shop.test', records)
+    return serviceRecords(await server.dns.services('_http._tcp.shop.test'), addressesOf)
+  }
   const records = await resolve(
     [20, 0, 82, 'h3.test'],
     [10, 60_000, 80, 'h1.test'],

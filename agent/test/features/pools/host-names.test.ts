@@ -1,0 +1,128 @@
+/** Name servers that answer with a part of the records. */
+import t, { type Test } from 'tap'
+import { HostNames } from '../../../src/features/pools/host-names.ts'
+import { DnsRecords } from '../../../src/os/dns-records.ts'
+import { NameServer, type Srv } from './name-server.ts'
+
+const HOST = 'web.service.consul'
+const ROUND_MS = 5_000
+
+const addresses = (count: number): string[] =>
+  Array.from({ length: count }, (_, at) => `10.0.0.${at + 1}`)
+const backends = (count: number): string[] => addresses(count).map(address => `${address}:80`)
+
+/** Time passes only when the test says so. */
+function stoppedClock(t: Test): { now: number } {
+  const clock = { now: 0 }
+  t.capture(performance, 'now', () => clock.now)
+  return clock
+}
+
+/** One round of a pool's checker. The further, unknown name makes it await all lookups. */
+function roundsOf(t: Test, names: HostNames, name: string): () => Promise<string[] | undefined> {
+  const clock = stoppedClock(t)
+  return async () => {
+    clock.now += ROUND_MS
+    return (await names.resolve([name, `new${clock.now}.test:80`])).names[name]
+  }
+}
+
+t.test('3 of 8 addresses in each answer give a steady pool of 8', async t => {
+  const server = await NameServer.start(t)
+  server.recordsPerAnswer = 3
+  server.records.set(HOST, addresses(8))
+  const round = roundsOf(t, new HostNames({ names: {} }, server.dns), `${HOST}:80`)
+  const results = new Set<string>()
+  for (let count = 0; count < 60; count++) results.add(`${await round()}`)
+  t.strictSame([...results], [`${backends(8)}`], 'from the first lookup on, for five minutes')
+  t.ok(server.queries < 60 * 15, `${server.queries} queries`)
+  server.records.set(HOST, addresses(7))
+  t.strictSame(await round(), backends(7), 'an address leaves with the next lookup')
+  server.records.delete(HOST)
+  t.strictSame(await round(), backends(7), 'they stay while the name is unknown')
+  server.records.set(HOST, addresses(2))
+  t.strictSame(await round(), backends(2))
+})
+
+t.test('the next checker goes on from the stored addresses', async t => {
+  const server = await NameServer.start(t)
+  server.recordsPerAnswer = 3
+  server.records.set(HOST, addresses(8))
+  const name = `${HOST}:80`
+  const names = new HostNames({ names: { [name]: backends(9) } }, server.dns)
+  t.strictSame(await roundsOf(t, names, name)(), backends(8))
+})
+
+t.test('the same for SRV records', async t => {
+  const server = await NameServer.start(t)
+  server.recordsPerAnswer = 3
+  const records = addresses(8).map((address, at): Srv => {
+    server.records.set(`node${at}.consul`, [address])
+    return [1, 1, 80, `node${at}.consul`]
+  })
+  server.records.set(HOST, records)
+  const round = roundsOf(t, new HostNames({ names: {} }, server.dns), `srv:${HOST}`)
+  for (let count = 0; count < 5; count++) t.strictSame(await round(), backends(8))
+  server.records.set(HOST, records.slice(0, 7))
+  t.strictSame(await round(), backends(7))
+})
+
+t.test('a name server that sends all records gets one query, and counts at once', async t => {
+  const server = await NameServer.start(t)
+  stoppedClock(t)
+  const records = new DnsRecords<string>(address => address)
+  const lookUp = async (...given: string[]): Promise<[string[], number]> => {
+    server.records.set(HOST, given)
+    server.queries = 0
+    const query = async () => (await server.dns.addresses(HOST)).map(({ address }) => address)
+    return [(await records.lookUp(query)).sort(), server.queries]
+  }
+  t.strictSame(await lookUp(...addresses(8)), [addresses(8), 8])
+  t.strictSame(await lookUp(...addresses(8)), [addresses(8), 1])
+  t.strictSame(await lookUp(...addresses(3)), [addresses(3), 8])
+  t.strictSame(await lookUp('10.0.0.9'), [['10.0.0.9'], 8])
+})
+
+/** Answers with the next three of `count()` numbers. */
+function rotating(count: () => number, onQuery = (): void => {}): () => Promise<number[]> {
+  let next = 0
+  return async () => {
+    onQuery()
+    return [0, 1, 2].map(() => next++ % count())
+  }
+}
+
+t.test('a record leaves a large set, or that of a slow server, within 30 lookups', async t => {
+  const clock = stoppedClock(t)
+  const cases = [
+    { size: 18, queryMs: 0, lookups: 1 },
+    { size: 256, queryMs: 0, lookups: 14 },
+    { size: 64, queryMs: 2_000, lookups: 30 },
+  ]
+  for (const { size, queryMs, lookups } of cases) {
+    let count = size
+    const query = rotating(
+      () => count,
+      () => {
+        clock.now += queryMs
+      },
+    )
+    const records = new DnsRecords<number>(String)
+    for (let round = 0; round < 11; round++) await records.lookUp(query)
+    t.equal((await records.lookUp(query)).length, size)
+    count--
+    for (let round = 1; round < lookups; round++) await records.lookUp(query)
+    t.equal((await records.lookUp(query)).length, size - 1, `${size} records`)
+  }
+})
+
+t.test('the records are bounded, and a failed query removes none', async t => {
+  stoppedClock(t)
+  const endless = rotating(() => Number.POSITIVE_INFINITY)
+  t.equal((await new DnsRecords<number>(String).lookUp(endless)).length, 256)
+  const answers = [[1]]
+  const failsLater = async () => answers.pop() ?? Promise.reject(new Error('timeout'))
+  const records = new DnsRecords<number>(String, [1, 2])
+  t.strictSame(await records.lookUp(failsLater), [1, 2])
+  await t.rejects(records.lookUp(failsLater), /timeout/)
+})
