@@ -22,6 +22,7 @@ export const LONG_ONLY: readonly string[] = [
   'command-line.process.ts',
   'compiler/operators.process.ts',
   'compiler/crashes.process.ts',
+  'compiler/old-workers.process.ts',
   'compiled-pools.process.ts',
   'pools/like-upstream.process.ts',
   'pools/applications.process.ts',

@@ -17,6 +17,8 @@ export interface PartSource {
   content(): PartContent | Promise<PartContent>
   /** True for a moment while content is on its way that new rules need: the compiler gets both together, and reloads once. */
   isComing?(): boolean
+  /** True while nginx serves from these files, and runs older ones. */
+  isMissed?(): boolean
   /** The listener is called when the digest may have changed. */
   onChange(listener: () => void): Cancel
   /**

@@ -40,6 +40,9 @@ export type Poll = z.infer<typeof poll>
 
 export const news = z.object({
   reload: z.enum(['auto', 'manual']),
+  /** The settings `rules.old_workers` and `rules.old_workers_mb`. An agent of version 1.2 sends neither. */
+  oldWorkers: z.enum(['retire', 'wait']).default('retire'),
+  oldWorkersMb: z.int().min(1).optional(),
   /** whether the agent keeps the rules in nginx's memory */
   fillsMemory: z.boolean(),
   /** this member's place among all */

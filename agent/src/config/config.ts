@@ -123,6 +123,9 @@ export interface Config {
   }
   readonly rules: {
     readonly reload: Settings['rules']['reload']
+    readonly oldWorkers: Settings['rules']['old_workers']
+    /** missing: the compiler chooses by the host's memory */
+    readonly oldWorkersMb?: number
     /** requests per second; 0: hits of headers and pools are always estimated */
     readonly exactHitsBelow: number
     readonly firstLabels?: Readonly<Record<string, string>>
@@ -351,7 +354,14 @@ function connections(
 
 function ruleSettings({ rules }: Settings): Config['rules'] {
   const { reload, exact_hits_below: exactHitsBelow, first_labels: firstLabels } = rules
-  return { reload, exactHitsBelow, ...(firstLabels && { firstLabels }) }
+  const { old_workers: oldWorkers, old_workers_mb: oldWorkersMb } = rules
+  return {
+    reload,
+    oldWorkers,
+    ...(oldWorkersMb && { oldWorkersMb }),
+    exactHitsBelow,
+    ...(firstLabels && { firstLabels }),
+  }
 }
 
 function siteSettings({ sites }: Settings, directory: string): Config['sites'] {

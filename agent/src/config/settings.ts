@@ -174,6 +174,17 @@ const rules = z.strictObject({
     .describe(
       'Who reloads the nginx of this node after rules were compiled. auto: the compiler. manual: you, or `raft-nginx rules compile`, except for sites; the files are written all the same.',
     ),
+  old_workers: z
+    .enum(['retire', 'wait'])
+    .default('retire')
+    .describe(
+      'What the compiler does if visitors need a reload while old workers of nginx exceed old_workers_mb. retire: it ends the oldest, which closes their WebSockets and downloads. wait: the change waits, also at 16 generations of old workers.',
+    ),
+  old_workers_mb: whole(1, 1e7)
+    .optional()
+    .describe(
+      'Memory for the old workers of nginx, MiB. Default: a quarter of the memory of this host or container.',
+    ),
   exact_hits_below: whole(0, 1e9)
     .default(500)
     .describe(

@@ -1,4 +1,4 @@
-/** What /proc says about nginx's processes. A process that has ended has no children, files or command line. */
+/** What /proc says about nginx's processes, and the end of an old worker. A process that has ended has no children, files or command line. */
 
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
@@ -50,6 +50,30 @@ export function lingeringGenerations(workers: readonly Worker[]): number {
   const isFirst = (start: number, at: number) =>
     at === 0 || start - (starts[at - 1] ?? 0) > SAME_START_MS
   return starts.filter(isFirst).length
+}
+
+/** Bytes that are in no file and no shared zone, with its share of the pages that it has in common with other workers. */
+export function memoryOf(pid: number): number {
+  const rollup = readOrEmpty(`/proc/${pid}/smaps_rollup`)
+  // That file needs Linux 5.3, and a right that root lacks in most containers. `status` counts common pages in full.
+  const text = rollup.includes('Pss_Anon:') ? rollup : readOrEmpty(`/proc/${pid}/status`)
+  const sizes = [...text.matchAll(/^(?:Pss_Anon|SwapPss|RssAnon|VmSwap):\s+(\d+) kB/gm)]
+  return sizes.reduce((sum, [, kibibytes]) => sum + Number(kibibytes) * 1024, 0)
+}
+
+/**
+ * Makes an old worker exit between two events, when it holds no lock. The master does not replace it.
+ * @returns false if the process is not, or no longer, an old worker of this master that has started at that time
+ */
+export function endOldWorker(master: number, pid: number, startedAt: number): boolean {
+  const isOld = commandLineOf(pid).includes('nginx: worker process is shutting down')
+  if (!isOld || parentOf(pid) !== master || timesOf(pid)?.startedAt !== startedAt) return false
+  try {
+    return process.kill(pid, 'SIGTERM')
+  } catch {
+    // It has just exited.
+    return false
+  }
 }
 
 export function childrenOf(pid: number): number[] {

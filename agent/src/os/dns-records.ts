@@ -49,14 +49,13 @@ export class DnsRecords<Value> {
       const isLast = queries >= QUERIES_MAX || (queries > 1 && performance.now() > deadline)
       const isNew = this.#add(answer)
       quietQueries = isNew ? this.#queriesToMiss(answer) : quietQueries - 1
-      if (this.#textOf(answer) !== first) this.#isPartial = true
+      this.#isPartial ||= this.#textOf(answer) !== first
       if (!this.#isPartial && (isLast || queries >= EQUAL_ANSWERS)) return this.#replaceBy(answer)
       this.#dropMissing(answer)
       if (isLast || (quietQueries <= 0 && this.#hasSeenAll())) break
       answer = await query().catch(() => null)
     }
-    if ([...this.#entries.values()].every(entry => entry.missedQueries === 0))
-      this.#isPartial = false
+    this.#isPartial &&= [...this.#entries.values()].some(entry => entry.missedQueries > 0)
     return this.#values()
   }
 

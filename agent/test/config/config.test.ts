@@ -67,7 +67,7 @@ t.test('the smallest configuration has every default, and absolute paths', async
       allowedPages: { origins: [], hosts: [] },
       traffic: { directory: null },
       edge: { socket: null, prefixes: [] },
-      rules: { reload: 'manual', exactHitsBelow: 500 },
+      rules: { reload: 'manual', oldWorkers: 'retire', exactHitsBelow: 500 },
       sites: { http: 80, https: 443, address: null, roots: ['/var/www', '/srv'], cacheMb: 1024 },
       siteLogsMb: 1024,
       structure: { enabled: false, prefix: 'nginx/', gatewayAccess: false },

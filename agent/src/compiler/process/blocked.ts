@@ -1,45 +1,58 @@
-/** Turns a reload that stays held into a problem. Pure; all times are in ms. */
+/** Turns a reload that stays held, for whatever reason, into a problem. Pure; all times are in ms. */
 import { type Condition, isReason } from '../../model/gateways/reasons.ts'
 import type { Description } from './generations.ts'
-import { reloadBlocked } from './messages.ts'
+import { reloadBlocked, WORKERS_UNSTEADY } from './messages.ts'
 
 /** Time for an operator to finish an edit, and to reload. */
 export const BLOCKED_MS = 60_000
 
-type Content = Pick<Description, 'part' | 'sites' | 'reloadKey'>
+type Content = Pick<Description, 'id' | 'part' | 'sites' | 'reloadKey'>
 
-export interface HeldReload {
-  /** why nginx is not reloaded; null: nothing waits */
-  readonly waiting: Condition | null
+export interface Loaded {
   /** null: nginx runs no generation, or an unknown one */
   readonly running: Content | null
   readonly newest: Content | null
   readonly hasLiveWay: boolean
+  readonly reload: 'auto' | 'manual'
+}
+
+export interface HeldReload extends Loaded {
+  /** why nginx is not reloaded; null: no reason is known */
+  readonly waiting: Condition | null
+  /** another problem of the compiler explains it */
+  readonly hasProblem: boolean
 }
 
 export class BlockedReload {
-  #since: number | null = null
+  #held: { readonly since: number; readonly running: string | undefined } | null = null
 
   /** Call it with each report. */
   problem(held: HeldReload, now: number): Condition | null {
     const { waiting } = held
-    const missing = missingWithoutReload(held)
-    // Changes that shared memory applies may wait for these for good.
-    const matters = missing.length > 0 && isReason(waiting, 'reload-manual', 'old-workers')
-    const isBlocked = matters || isReason(waiting, 'config-edited', 'nginx-upgrading')
-    this.#since = isBlocked ? (this.#since ?? now) : null
-    if (waiting === null || this.#since === null || now - this.#since < BLOCKED_MS) return null
-    return reloadBlocked(waiting, missing)
+    // Nobody knows what nginx runs during a binary upgrade, and a stopped one starts with the newest files.
+    const isUnknown = isReason(waiting, 'nginx-upgrading', 'nginx-stopped')
+    const missing = isUnknown ? [] : missingWithoutReload(held)
+    const isHeld = isReason(waiting, 'reload-manual', 'old-workers')
+    const isBlocked =
+      isReason(waiting, 'config-edited', 'nginx-upgrading') ||
+      (missing.length > 0 && (isHeld || !held.hasProblem))
+    // Under a stream of changes nginx always lacks some, but it advances.
+    const running = held.running?.id
+    if (!isBlocked) this.#held = null
+    else if (this.#held === null || this.#held.running !== running)
+      this.#held = { since: now, running }
+    if (this.#held === null || now - this.#held.since < BLOCKED_MS) return null
+    const hasCause = waiting !== null && !isReason(waiting, 'reload-pending', 'reload-deferred')
+    return reloadBlocked(hasCause ? waiting : WORKERS_UNSTEADY, missing)
   }
 }
 
 /** The changes that visitors get only by a reload. */
-function missingWithoutReload({ waiting, running, newest, hasLiveWay }: HeldReload): string[] {
-  // During a binary upgrade, nobody knows what nginx runs.
-  if (newest === null || isReason(waiting, 'nginx-upgrading')) return []
+export function missingWithoutReload({ running, newest, hasLiveWay, reload }: Loaded): string[] {
+  if (newest === null) return []
   const certificates = running?.part.key ?? ''
   // With manual reloads, certificates come from shared memory if there is any. An nginx that runs none may need none.
-  const needsFiles = !isReason(waiting, 'reload-manual') || (!hasLiveWay && certificates !== '')
+  const needsFiles = reload === 'auto' || (!hasLiveWay && certificates !== '')
   const missing: string[] = []
   if (needsFiles && certificates !== newest.part.key) missing.push('certificates')
   if ((running?.sites?.key ?? '') !== (newest.sites?.key ?? '')) missing.push('sites')

@@ -9,7 +9,12 @@ import { agentUidOf } from '../../platform/agent-user.ts'
 import type { PartRenderer } from '../generation-part.ts'
 import { PLAIN_SURROUNDINGS } from '../operator/surroundings.ts'
 import { directive, include, when } from '../output/directives.ts'
-import { gatewayText, type PrintedGateway, VARIABLES_SIZE } from '../output/gateway-config.ts'
+import {
+  gatewayText,
+  type PrintedGateway,
+  VARIABLES_SIZE,
+  withResizedCounters,
+} from '../output/gateway-config.ts'
 import { print, type SlotContents } from '../output/print.ts'
 import type { RuleFiles } from '../rules/rule-files.ts'
 import type { Known } from './agent-link.ts'
@@ -80,6 +85,8 @@ export class Builder {
   #part: { readonly from: string; readonly result: RenderedPart | string } | null = null
   readonly #tested: TestedSites
   #passedKey = ''
+  /** null: as in the active generation */
+  #hasResizedCounters: boolean | null = null
   /** as of the last build that had the newest sites */
   #sites = { changes: -1, index: 0 }
   readonly #refusals = new Map<string, { readonly message: string; readonly at: number }>()
@@ -129,6 +136,19 @@ export class Builder {
     return [...rules.findings(configuration.survey.dump), ...sites.findings].slice(0, FINDINGS_MAX)
   }
 
+  /**
+   * A retired worker does not give back its connections in a `limit_conn` zone, so they would count for good. With the next
+   * generation, the zones of the sites start empty.
+   * @returns whether that needs a build
+   */
+  resetCounters(running: Description | null): boolean {
+    const { active, activeFiles } = this.#options.generations
+    const isResized = !(running ?? active)?.hasResizedCounters
+    this.#hasResizedCounters = isResized
+    const hasCounters = activeFiles.get(SITES)?.includes('limit_conn_zone') === true
+    return hasCounters && isResized !== (active?.hasResizedCounters ?? false)
+  }
+
   /** The next generation is tested, even if only addresses have changed. */
   forgetTests(): void {
     this.#passedKey = ''
@@ -170,7 +190,8 @@ export class Builder {
     const main = `${own.get(MAIN)}${sizes}${part.http}${print([include(optional)])}`
     const hasLogs = !logs.needsSite || gateway !== null
     const files = new Map([...own, ...(hasLogs ? logs.files : []), [MAIN, main]])
-    if (gateway !== null) files.set(SITES, gatewayText(gateway, slots)).set(SERVED_SITES, served)
+    const hasResizedCounters = this.#resizesCounters()
+    if (gateway !== null) files.set(SITES, this.#sitesText(gateway, slots)).set(SERVED_SITES, served)
     const { length: count, 0: first } = rules.faults
     if (first)
       omissions.push(`${count} rules are left out: ${first.kind} ${first.id}: ${first.fault}`)
@@ -179,7 +200,15 @@ export class Builder {
       [...files].every(([name, text]) => name === MAIN || activeFiles.get(name) === text)
     if (!isSame) {
       const bytes = [...files.values()].reduce((sum, text) => sum + text.length, 0)
-      const description = { ...rendered, index, surroundings, part: partDescription, sites, bytes }
+      const description = {
+        ...rendered,
+        index,
+        surroundings,
+        part: partDescription,
+        sites,
+        hasResizedCounters,
+        bytes,
+      }
       if (gateway !== null) files.set(PRINTED_SITES, printed)
       await this.#install({ description, files, partFiles, gateway, slots })
     }
@@ -192,6 +221,14 @@ export class Builder {
       sitesIndex,
       omissions: omissions.join('\n'),
     }
+  }
+
+  #resizesCounters(): boolean {
+    return this.#hasResizedCounters ?? this.#options.generations.active?.hasResizedCounters ?? false
+  }
+
+  #sitesText(gateway: PrintedGateway, slots: SlotContents): string {
+    return gatewayText(this.#resizesCounters() ? withResizedCounters(gateway) : gateway, slots)
   }
 
   #sitesIndex(index: number, changes: number, isNew: boolean): number {

@@ -8,6 +8,7 @@
  *     cpu-budget.ts        spaces that out under a stream of changes
  *     reload-policy.ts     decides when nginx is reloaded (reloader.ts), by what its workers lack (reload-causes.ts)
  *     running-nginx.ts     finds out what the workers run, whoever has started them
+ *     old-workers.ts       retires the oldest workers when a reload is needed, and they exceed their memory
  *     blocked.ts           reports a reload that stays held
  *     configuration.ts     knows the operator's own files, and edits.ts compares them
  *     log-keeper.ts        brings deleted logs back, and rotates those of sites
@@ -28,13 +29,14 @@ import { ownServersOf } from '../operator/own-servers.ts'
 import { compilerSocketPath, ONLY_LOOK, type Report } from '../protocol.ts'
 import { RuleFiles } from '../rules/rule-files.ts'
 import { AgentLink, type Known } from './agent-link.ts'
-import { BlockedReload } from './blocked.ts'
+import { BlockedReload, type Loaded, missingWithoutReload } from './blocked.ts'
 import { Builder, type BuilderOptions, type Built } from './builder.ts'
 import { Configuration } from './configuration.ts'
 import { CpuBudget } from './cpu-budget.ts'
 import { type CrashPoint, Generations } from './generations.ts'
 import { LogKeeper, type LogKeeperOptions } from './log-keeper.ts'
 import * as say from './messages.ts'
+import { OldWorkers, type Surplus } from './old-workers.ts'
 import { ReloadCauseTimes, reloadCauseOf } from './reload-causes.ts'
 import { decide, type ReloadCause, type Situation } from './reload-policy.ts'
 import { Reloader } from './reloader.ts'
@@ -85,6 +87,7 @@ export class Compiler {
   readonly #usage = new UsageWatch()
   readonly #budget = new CpuBudget()
   readonly #blocked = new BlockedReload()
+  readonly #oldWorkers = new OldWorkers()
   readonly #lacks = new ReloadCauseTimes()
   #built: Built | null = null
   /** Since when the files lack a change; null: they do not. */
@@ -157,6 +160,7 @@ export class Compiler {
     // They are large, and only whoever has given the order reads them.
     if (order === null && this.#audit?.servers) this.#audit = { ...this.#audit, servers: undefined }
     await this.#nginx.look()
+    this.#oldWorkers.update(this.#nginx.oldWorkerPids, performance.now())
     this.#report()
     await this.#lookAtFiles(isOrdered, isAsked)
     const isDue =
@@ -262,7 +266,10 @@ export class Compiler {
     if (state === 'changing') return performance.now() + LOOK_AGAIN_MS
     const first = this.#dueAt(isOrdered)
     if (first > performance.now()) return first
-    if (!isCompiled && this.#dirtyAt !== null && this.#hasLiveWay()) await this.#compile()
+    const mayRetire = this.#surplus() !== null
+    const hasReset = mayRetire && this.#builder.resetCounters(this.#nginx.generation)
+    const isOutdated = !isCompiled && this.#dirtyAt !== null && this.#hasLiveWay()
+    if (hasReset || isOutdated) await this.#compile()
     this.#report()
     return this.#control.exclusively(async () => {
       // Somebody may have edited a file, or reloaded nginx, in the meantime.
@@ -270,8 +277,21 @@ export class Compiler {
       await this.#nginx.look()
       const isUnchanged = this.#nginx.state === 'running' && this.#isCompiledForFiles()
       const at = isUnchanged ? this.#dueAt(isOrdered) : performance.now() + LOOK_AGAIN_MS
-      return at > performance.now() ? at : this.#reloadNow()
+      return at > performance.now() ? at : this.#reloadNow(mayRetire ? this.#surplus() : null)
     })
+  }
+
+  #surplus(): Surplus | null {
+    return this.#oldWorkers.surplus(this.#agent.settings.oldWorkersMb, performance.now())
+  }
+
+  #loaded(): Loaded {
+    return {
+      running: this.#nginx.generation,
+      newest: this.#generations.active,
+      hasLiveWay: this.#hasLiveWay(),
+      reload: this.#agent.settings.reload,
+    }
   }
 
   #isCompiledForFiles(): boolean {
@@ -292,7 +312,7 @@ export class Compiler {
     }
     if (lack === null || this.#isHeld || this.#built === null) return NEVER
     const now = performance.now()
-    const { reload, turn } = this.#agent.settings
+    const { reload, turn, oldWorkers } = this.#agent.settings
     const { at: reloadedAt, refusals } = this.#reload
     const situation: Situation = {
       now,
@@ -305,6 +325,9 @@ export class Compiler {
       isOrdered,
       hasLiveWay: this.#hasLiveWay(),
       lingering,
+      retirableAt: this.#surplus()?.retirableAt ?? null,
+      oldWorkers,
+      isAwaited: missingWithoutReload(this.#loaded()).length > 0,
       editedFile,
     }
     const decision = decide(situation)
@@ -326,7 +349,8 @@ export class Compiler {
     return reloadCauseOf(generation, active) ?? (isDoubtful ? 'urgent' : null)
   }
 
-  async #reloadNow(): Promise<number> {
+  /** @param surplus is retired afterwards: a refused reload then closes nothing, and clients reconnect to the new workers */
+  async #reloadNow(surplus: Surplus | null): Promise<number> {
     const { active } = this.#generations
     const { masterPid } = this.#nginx
     if (active === null || masterPid === null) return NEVER
@@ -346,7 +370,11 @@ export class Compiler {
     }
     this.#reload = { at: begin, refusals: 0, refusal: '' }
     await this.#nginx.look(result.kind === 'reloaded' ? active : undefined)
-    if (result.kind === 'reloaded') this.#options.log(`reloaded nginx with index ${active.index}`)
+    if (result.kind === 'reloaded') {
+      this.#options.log(`reloaded nginx with index ${active.index}`)
+      const retired = surplus && this.#oldWorkers.retire(masterPid, surplus, performance.now())
+      if (retired) this.#options.log(retired, 'warning')
+    }
     this.#dueAt(false)
     return NEVER
   }
@@ -374,12 +402,9 @@ export class Compiler {
     const { active } = this.#generations
     const built = active === null ? null : this.#built
     const written = built?.known.index ?? active?.index ?? null
-    const held = {
-      waiting: this.#waiting,
-      running: this.#nginx.generation,
-      newest: active,
-      hasLiveWay: this.#hasLiveWay(),
-    }
+    const { survey, refusal } = this.#configuration
+    const hasProblem = refusal !== null || !survey?.includesLink || this.#reload.refusal !== ''
+    const held = { ...this.#loaded(), waiting: this.#waiting, hasProblem }
     const hasSites = this.#nginx.generation?.sites !== undefined
     this.#usage.look(hasSites ? this.#control.masterPid() : null, this.#nginx.loadedAt)
     const { report, part } = reportOf({
@@ -392,6 +417,7 @@ export class Compiler {
       paths: this.#options.paths,
       waiting: this.#waiting,
       blocked: this.#blocked.problem(held, performance.now()),
+      notice: this.#oldWorkers.notice(performance.now()),
       failure: this.#build.failure,
       reloadRefusal: this.#reload.refusal,
       usage: this.#usage.usage,

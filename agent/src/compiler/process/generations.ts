@@ -68,6 +68,8 @@ export interface Description {
   readonly surroundings: Surroundings
   readonly part: Part
   readonly sites?: SitesPart | undefined
+  /** see `Builder.resetCounters` */
+  readonly hasResizedCounters?: boolean
   /** of its files, about */
   readonly bytes: number
 }

@@ -2,7 +2,7 @@
 
 import { type Condition, condition, RELOAD_MANUAL } from '../../model/gateways/reasons.ts'
 import { COMPILED_LINK } from '../../model/rules/compiled.ts'
-import type { Decision, Situation } from './reload-policy.ts'
+import { type Decision, isNeeded, type Situation } from './reload-policy.ts'
 
 export const NGINX_UPGRADING = condition(
   'nginx-upgrading',
@@ -73,10 +73,29 @@ export function waitingFor(decision: Decision, situation: Situation): Condition 
         )
   }
   if (decision.by === 'edit') return configEdited(situation.editedFile ?? '')
-  return decision.by === 'manual'
-    ? RELOAD_MANUAL
-    : condition(
-        'old-workers',
-        `${situation.lingering} generations of old workers still have clients, such as WebSockets or downloads: wait until one has ended, or reload nginx yourself`,
-      )
+  return decision.by === 'manual' ? RELOAD_MANUAL : oldWorkers(situation)
 }
+
+function oldWorkers(situation: Situation): Condition {
+  const remedy = isNeeded(situation)
+    ? 'wait until one has ended, reload nginx yourself, or set rules.old_workers to "retire"'
+    : 'the changes are active without a reload; you need not act'
+  return condition(
+    'old-workers',
+    `${situation.lingering} generations of old workers still have clients, such as WebSockets or downloads: ${remedy}`,
+  )
+}
+
+export function workersRetired(count: number, bound: string, last: Date): Condition {
+  const workers = count === 1 ? '1 old worker of nginx was' : `${count} old workers of nginx were`
+  const time = `${last.toISOString().slice(0, 19)}Z`
+  return condition(
+    'workers-retired',
+    `${workers} retired, last at ${time}, because old workers had exceeded ${bound}. That closed their WebSockets and downloads. To keep these, raise rules.old_workers_mb, or set rules.old_workers to "wait"`,
+  )
+}
+
+export const WORKERS_UNSTEADY = condition(
+  'reload-pending',
+  "nginx keeps replacing its workers, or its files keep changing: look into nginx's error log for crashes, and for programs that reload nginx or write its files",
+)

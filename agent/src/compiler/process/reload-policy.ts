@@ -33,6 +33,12 @@ export interface Situation {
   readonly turn: number
   /** generations of old workers that still have clients */
   readonly lingering: number
+  /** null: old workers are within their bound of memory; else from when the oldest may be retired */
+  readonly retirableAt: number | null
+  /** the setting `rules.old_workers` */
+  readonly oldWorkers: 'retire' | 'wait'
+  /** visitors get a certificate or a setting only by this reload */
+  readonly isAwaited: boolean
   /** a file of nginx's configuration that has changed since the workers started */
   readonly editedFile: string | null
 }
@@ -52,7 +58,7 @@ interface Pace {
   readonly gap: number
   /** the gateways' reloads are spread over this time */
   readonly spread: number
-  /** no reload while this many generations of old workers linger */
+  /** no reload while this many generations of old workers linger, unless it may retire them */
   readonly lingeringMax: number
 }
 
@@ -75,13 +81,24 @@ function paceOf({ lack, isOrdered, hasLiveWay }: Situation): Pace {
   return PACES[isOrdered ? 'ordered' : hasLiveWay ? lack : 'onlyWay']
 }
 
+/** False: the changes are active already, and the reload only makes requests cheaper. */
+export function isNeeded({ lack, isOrdered, hasLiveWay, isAwaited }: Situation): boolean {
+  return lack === 'sites' || isOrdered || !hasLiveWay || isAwaited
+}
+
+function waitsForWorkers(situation: Situation): boolean {
+  const { oldWorkers, retirableAt, lingering } = situation
+  if (isNeeded(situation) && oldWorkers === 'retire') return false
+  return retirableAt !== null || lingering >= paceOf(situation).lingeringMax
+}
+
 export function decide(situation: Situation): Decision {
   const { now, since, changedAt, reloadedAt, refusals, isOrdered } = situation
   const pace = paceOf(situation)
   const isAsked = isOrdered || situation.lack === 'sites'
   if (!isAsked && situation.reload === 'manual') return { kind: 'held', by: 'manual' }
   if (!isOrdered && situation.editedFile !== null) return { kind: 'held', by: 'edit' }
-  if (situation.lingering >= pace.lingeringMax) return { kind: 'held', by: 'workers' }
+  if (waitsForWorkers(situation)) return { kind: 'held', by: 'workers' }
   const settledAt = Math.min(changedAt + pace.quiet, since + pace.longest)
   const retryMs =
     refusals === 0 || isOrdered ? 0 : Math.min(RETRY_MS * 2 ** (refusals - 1), RETRY_MS_MAX)
@@ -89,6 +106,7 @@ export function decide(situation: Situation): Decision {
   const at = Math.max(
     settledAt + situation.turn * pace.spread,
     reloadedAt + Math.max(pace.gap, retryMs),
+    situation.retirableAt ?? Number.NEGATIVE_INFINITY,
   )
   return now >= at ? { kind: 'reload' } : { kind: 'later', at }
 }

@@ -14,6 +14,8 @@ interface Facts extends Pick<Report, 'written' | 'compiled' | 'usage'> {
   readonly waiting: Condition | null
   /** if that has lasted too long */
   readonly blocked: Condition | null
+  /** of old workers that were retired lately */
+  readonly notice: Condition | null
   readonly built: Built | null
   readonly active: Generation | null
   readonly nginx: RunningNginx
@@ -62,7 +64,7 @@ function ofSites(facts: Facts): Pick<Report, 'reloaded' | 'siteProblems'> {
 }
 
 function conditionsFrom(facts: Facts): Condition[] {
-  const { failure, reloadRefusal, built, blocked, waiting, paths } = facts
+  const { failure, reloadRefusal, built, blocked, waiting, notice, paths } = facts
   const { survey, refusal } = facts.configuration
   const conditions: Condition[] = []
   if (failure) conditions.push(say.buildFailed(failure))
@@ -72,5 +74,6 @@ function conditionsFrom(facts: Facts): Condition[] {
   if (built?.omissions) conditions.push(condition('build-incomplete', built.omissions))
   if (blocked !== null) conditions.push(blocked)
   if (waiting !== null) conditions.push(waiting)
+  if (notice !== null) conditions.push(notice)
   return conditions
 }

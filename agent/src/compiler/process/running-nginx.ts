@@ -163,6 +163,10 @@ export class RunningNginx {
     return lingeringGenerations(this.#workers)
   }
 
+  get oldWorkerPids(): number[] {
+    return this.#workers.filter(({ isDraining }) => isDraining).map(({ pid }) => pid)
+  }
+
   /**
    * Costs a few reads of /proc while nothing happens.
    * @param loaded the compiler itself has just made nginx load this

@@ -66,9 +66,10 @@ async function startService(
 ): Promise<CompilerService> {
   const { config, node, clock, logger } = agent
   const { socket } = config.server
-  const { reload } = config.rules
+  const { reload, oldWorkers, oldWorkersMb } = config.rules
+  const settings = { reload, oldWorkers, oldWorkersMb }
   let fault = socket === null ? 'the compiler needs the setting server.socket in agent.json' : null
-  const service = new CompilerService({ rules, part, node, reload, noSocket: () => fault, clock })
+  const service = new CompilerService({ rules, part, node, settings, noSocket: () => fault, clock })
   if (socket === null) return service
   const wake = () => service.wake()
   try {

@@ -25,6 +25,7 @@ export function localGateway(
         state: service.state(),
         hasRules: rules.kinds.some(kind => rules.here.all(kind).size > 0),
         hasSites: service.hasSites(),
+        lacksCertificates: service.lacksCertificates(),
         hasNginx,
         memoryProblem: memory.state === 'off' ? '' : memory.detail,
       }

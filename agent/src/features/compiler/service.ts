@@ -36,7 +36,7 @@ export interface CompilerServiceOptions {
   >
   readonly part: PartSource | null
   readonly node: Pick<NodeApi<never, unknown>, 'status'>
-  readonly reload: 'auto' | 'manual'
+  readonly settings: Pick<News, 'reload' | 'oldWorkers' | 'oldWorkersMb'>
   /** Why no compiler can connect; null if one can. */
   readonly noSocket: () => string | null
   readonly clock: Clock
@@ -86,7 +86,8 @@ export class CompilerService {
   }
 
   state(): GatewayState {
-    const { rules, reload } = this.#options
+    const { rules } = this.#options
+    const { reload } = this.#options.settings
     const report = this.#freshReport()
     const hasMemory = rules.inNginx().state !== 'off' && report?.hasMemory !== false
     const compiled = report?.compiled ?? null
@@ -122,6 +123,11 @@ export class CompilerService {
     if (!this.#isTrusted)
       conditions = [...conditions.filter(({ severity }) => severity !== 'waiting'), BEHIND]
     return conditions
+  }
+
+  /** Whether visitors get older certificates than the stored ones until nginx is reloaded. */
+  lacksCertificates(): boolean {
+    return this.#options.part?.isMissed?.() ?? false
   }
 
   /** Whether a site of this nginx includes a snippet for rules or pools. Null: no compiler has said so far. */
@@ -225,10 +231,10 @@ export class CompilerService {
     for (const wake of [...this.#sleepers]) wake()
   }
 
-  #settings(): Pick<News, 'reload' | 'fillsMemory' | 'turn' | 'hasReport'> {
-    const { rules, node, reload } = this.#options
+  #settings(): Omit<News, 'page' | 'edition' | 'part' | 'order'> {
+    const { rules, node, settings } = this.#options
     return {
-      reload,
+      ...settings,
       fillsMemory: !['off', 'full'].includes(rules.inNginx().state),
       turn: turnOf(node.status()),
       hasReport: this.#report !== null,

@@ -18,7 +18,7 @@ const gatewayCondition = z
   .object({
     reason: reasonCode,
     severity: word.describe(
-      'waiting: a reload is due later, or is held. problem: somebody has to act. Ignore other words.',
+      'waiting: a reload is due later, or is held. problem: somebody has to act. notice: something has happened lately. Ignore other words.',
     ),
     subjects: subjectList,
     message: z

@@ -3,8 +3,8 @@
  * reworded. docs/internals/compiled-rules.md lists the codes. Read the conditions of a report with older-agents.ts.
  */
 
-/** `waiting`: a reload is due later, or is held. `problem`: somebody has to act. */
-export type Severity = 'waiting' | 'problem'
+/** `waiting`: a reload is due later, or is held. `problem`: somebody has to act. `notice`: something has happened lately. */
+export type Severity = 'waiting' | 'problem' | 'notice'
 
 export const REASONS = {
   // In `conditions` of a gateway's report.
@@ -25,6 +25,7 @@ export const REASONS = {
   'reload-failed': 'problem',
   'reload-blocked': 'problem',
   'memory-behind': 'problem',
+  'workers-retired': 'notice',
   // In `siteProblems` of a report.
   'site-refused': 'problem',
   'site-outdated': 'problem',

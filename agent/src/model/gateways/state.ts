@@ -49,7 +49,8 @@ export function hasMaster(report: GatewayReport | null): boolean | null {
 
 /** Whether there is anything to tell about this gateway's rules. */
 export function isWorthShowing(report: GatewayReport | null | undefined): report is GatewayReport {
-  return report !== null && report !== undefined && (report.state !== 'none' || hasProblem(report))
+  if (report === null || report === undefined) return false
+  return report.state !== 'none' || hasProblem(report) || hasReason(report, 'workers-retired')
 }
 
 /** Why a gateway does not run the newest rules as compiled files; empty if nothing is known. */
@@ -83,6 +84,7 @@ export function remarksOf(report: GatewayReport): string[] {
   if (!hasNginx) return ['no nginx: the rules are only stored']
   return [
     waitingNote(report),
+    messagesOf(conditionsOf(report), 'notice'),
     state === 'stored' ? 'no site is known to use rules: they are only stored' : '',
     hasMemory ? '' : WITHOUT_MEMORY,
     crowdedLimits

@@ -16,10 +16,13 @@ import { condition, type Reason } from '../../../src/model/gateways/reasons.ts'
 import { notesOf } from '../../../src/model/gateways/state.ts'
 import { SETTLED } from './reports.ts'
 
-t.test('comments and layout have no meaning', async t => {
+t.test('comments, layout and quoting have no meaning', async t => {
   const cases: readonly (readonly [string, string, boolean])[] = [
     ['server { listen 80; }', '# a; b {\nserver{\r\n\tlisten   80 ; # "x\n}\n', true],
     ['', '# nothing yet\n\n', true],
+    ['root /srv; gzip on;', `root "/srv"; gzip 'on';`, true],
+    ['return 200 "a\\tb";', 'return 200 "a\tb";', true],
+    ['a ";" b;', 'a ; b;', false],
     ['gzip on;', '# gzip on;', false],
     ['return 200 "a # b";', 'return 200 "a # c";', false],
     ['return 200 "a b";', 'return 200 "a  b";', false],
@@ -44,12 +47,14 @@ t.test('files that were written just after a load count as they were before it',
   t.equal(edited({ ...earlier, '/n/s/c': '1' }, '/n/s/c', '/n/s'), '/n/s/c')
 })
 
-const OLD = { part: { ...NO_PART, key: 'old' } }
-const RENEWED = { part: { ...NO_PART, key: 'new' } }
+const OLD = { id: 'a', part: { ...NO_PART, key: 'old' } }
+const RENEWED = { id: 'b', part: { ...NO_PART, key: 'new' } }
 
 function heldBy(reason: Reason, rest: Partial<HeldReload> = {}): HeldReload {
   const waiting = condition(reason, 'cause and remedy')
-  return { waiting, running: OLD, newest: OLD, hasLiveWay: true, ...rest }
+  const reload = reason === 'reload-manual' ? 'manual' : 'auto'
+  const loaded = { running: OLD, newest: OLD, hasLiveWay: true, reload } as const
+  return { waiting, ...loaded, hasProblem: false, ...rest }
 }
 
 function problemAfter(ms: number, held: HeldReload): string | undefined {
@@ -71,7 +76,10 @@ t.test('a reload that stays held is a problem, unless shared memory makes up for
     [heldBy('reload-manual', { ...renewal, hasLiveWay: false }), /newest certificates/],
     [heldBy('reload-manual', { running: null, hasLiveWay: false }), undefined],
     [heldBy('reload-manual', { newest: { ...OLD, reloadKey: 'proxies' } }), /newest settings/],
-    [heldBy('reload-pending', renewal), undefined],
+    [heldBy('reload-pending'), undefined],
+    [heldBy('reload-pending', renewal), /newest certificates, .*keeps replacing its workers/],
+    [heldBy('reload-pending', { ...renewal, waiting: null }), /keeps replacing its workers/],
+    [heldBy('reload-pending', { ...renewal, hasProblem: true }), undefined],
     [heldBy('nginx-stopped', { running: null }), undefined],
   ]
   for (const [held, expected] of cases) {
@@ -87,6 +95,13 @@ t.test('the minute begins anew after a reload', async t => {
   blocked.problem(held, 0)
   t.equal(blocked.problem({ ...held, waiting: null }, BLOCKED_MS), null)
   t.equal(blocked.problem(held, BLOCKED_MS + 1), null)
+})
+
+t.test('a stream of changes is no problem while nginx advances', async t => {
+  const blocked = new BlockedReload()
+  blocked.problem(heldBy('reload-pending', { newest: RENEWED }), 0)
+  const later = heldBy('reload-pending', { running: RENEWED, newest: { ...OLD, id: 'c' } })
+  t.equal(blocked.problem(later, BLOCKED_MS), null)
 })
 
 t.test('status shows it once, also in a cluster with certificates but no rules', async t => {

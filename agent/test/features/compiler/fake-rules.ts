@@ -28,7 +28,7 @@ export class FakeRules {
     const fake = this
     const status = () => ({ id: 'a', members: [], appliedIndex: this.index }) as never
     this.service = new CompilerService({
-      reload,
+      settings: { reload, oldWorkers: 'retire' },
       clock,
       part: part ?? null,
       node: { status },

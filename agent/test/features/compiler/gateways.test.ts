@@ -1,6 +1,8 @@
 /** The word for a gateway's rules, its problems, and whom an agent asks. */
 
 import t, { type Test } from 'tap'
+import { BLOCKED_MS } from '../../../src/compiler/process/blocked.ts'
+import { blockedReloads } from '../../../src/features/cluster/cli/rules-text.ts'
 import { Gateways } from '../../../src/features/compiler/gateways.ts'
 import { BEHIND_MS, type Facts, Reporter } from '../../../src/features/compiler/report.ts'
 import { conditionsOf } from '../../../src/features/fleet/conditions.ts'
@@ -28,7 +30,8 @@ const ABSENT = {
 
 function factsOf(rules: GatewayRules, rest: Partial<Facts> = {}): Facts {
   const state = { ...rules, conditions: conditionsOfReport(rules) }
-  return { state, hasRules: true, hasSites: true, hasNginx: true, memoryProblem: '', ...rest }
+  const flags = { hasRules: true, hasSites: true, hasNginx: true, lacksCertificates: false }
+  return { state, ...flags, memoryProblem: '', ...rest }
 }
 
 /** The state and the alerts after these facts have held for a while. */
@@ -84,6 +87,22 @@ t.test('the files stay active when the compiler stops', async t => {
     verdictOn(factsOf({ ...LATE, ...ABSENT, inForce: null }), reporter),
     'compiled, RaftNginxRulesNotCompiled: no compiler',
   )
+})
+
+t.test('any problem that holds up a certificate shows in a cluster without rules', async t => {
+  const remediesAfter = (ms: number, lacksCertificates: boolean): string[] => {
+    const reporter = new Reporter()
+    const conditions = [condition('build-failed', 'the disk is full')]
+    const facts = factsOf({ ...SETTLED, conditions }, { hasRules: false, lacksCertificates })
+    reporter.report(facts, 0)
+    const status = { rules: reporter.report(facts, ms) }
+    return blockedReloads([{ id: 'n0', status }]).map(({ remedy }) => remedy)
+  }
+  t.strictSame(remediesAfter(BLOCKED_MS, false), [])
+  t.strictSame(remediesAfter(BLOCKED_MS - 1, true), [])
+  t.strictSame(remediesAfter(BLOCKED_MS, true), [
+    'the disk is full\nbecause of that, visitors have not got the newest certificates for over a minute',
+  ])
 })
 
 /** @param members by id: its report; null: it runs version 1.1; missing: it is down */

@@ -21,6 +21,9 @@ const USUAL: Situation = {
   hasLiveWay: true,
   turn: 0,
   lingering: 0,
+  retirableAt: null,
+  oldWorkers: 'retire',
+  isAwaited: false,
   editedFile: null,
 }
 const URGENCY: readonly ReloadCause[] = ['addresses', 'rules', 'urgent']
@@ -104,13 +107,34 @@ t.test('what holds a reload', async t => {
     [{ lack: 'addresses' }, 2],
     [{ lack: 'rules' }, 3],
     [{ lack: 'urgent' }, 4],
-    [{ hasLiveWay: false }, 16],
-    [{ isOrdered: true }, 16],
+    [{ lack: 'urgent', isAwaited: true, oldWorkers: 'wait' }, 4],
+    [{ lack: 'sites', oldWorkers: 'wait' }, 16],
+    [{ hasLiveWay: false, oldWorkers: 'wait' }, 16],
+    [{ isOrdered: true, oldWorkers: 'wait' }, 16],
   ] as const
   for (const [situation, lingering] of bounds) {
     t.equal(heldBy({ ...situation, lingering: lingering - 1 }), 'reload')
     t.equal(heldBy({ ...situation, lingering }), 'workers')
   }
+})
+
+t.test('only a reload that visitors need goes beyond the bound of old workers', async t => {
+  const full: Situation = { ...USUAL, now: 1e6, lingering: 200, retirableAt: 1e6 }
+  const held = { kind: 'held', by: 'workers' }
+  const needed: readonly Partial<Situation>[] = [
+    { lack: 'sites' },
+    { lack: 'sites', reload: 'manual' },
+    { lack: 'urgent', isAwaited: true },
+    { lack: 'addresses', hasLiveWay: false },
+    { isOrdered: true },
+  ]
+  for (const situation of needed) {
+    t.strictSame(decide({ ...full, ...situation }), { kind: 'reload' })
+    t.strictSame(decide({ ...full, ...situation, retirableAt: 2e6 }), { kind: 'later', at: 2e6 })
+    t.strictSame(decide({ ...full, ...situation, lingering: 1, oldWorkers: 'wait' }), held)
+  }
+  for (const lack of ['addresses', 'rules', 'urgent', 'grpc'] as const)
+    t.strictSame(decide({ ...full, lack, lingering: 1 }), held, lack)
 })
 
 t.test('a refused reload is tried again ever more seldom, and at once on request', async t => {

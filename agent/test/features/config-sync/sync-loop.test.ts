@@ -45,7 +45,7 @@ class FakeAgent implements SyncAgent {
   }
 }
 
-async function started(t: Test, draining = () => 0) {
+async function started(t: Test, draining = () => 0, blockedMs = DEFAULT_INTERVALS.blockedMs) {
   const directory = mkdtempSync(join(tmpdir(), 'follow-'))
   t.teardown(() => rmSync(directory, { recursive: true, force: true }))
   const state = join(directory, 'state')
@@ -78,6 +78,7 @@ async function started(t: Test, draining = () => 0) {
     reloadGapMs: 20,
     retryMs: 20,
     reportMs: 20,
+    blockedMs,
   }
   const logged: string[] = []
   const options = {
@@ -130,6 +131,15 @@ t.test('an error of the disk is reported, and the release is written again', asy
   renameSync(join(state, 'elsewhere'), join(state, 'releases'))
   await until('the second', () => configSync.report().index === 2)
   t.equal(reloads(), 2)
+})
+
+t.test('a long wait for old workers is reported as blocked, and ends with them', async t => {
+  let old = DEFAULT_INTERVALS.drainingWorkersMax
+  const { configSync } = await started(t, () => old, 50)
+  await until('it is blocked', () => configSync.report().state === 'blocked')
+  t.match(configSync.report().error, /16 old workers still have clients; restart nginx/)
+  old = 0
+  await until('it is applied', () => configSync.report().state === 'ok')
 })
 
 t.test('nginx is not reloaded while too many old workers have clients', async t => {

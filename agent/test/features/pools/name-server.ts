@@ -4,6 +4,7 @@ import { Resolver } from 'node:dns/promises'
 import { once } from 'node:events'
 import type { Test } from 'tap'
 import type { Dns } from '../../../src/features/pools/host-names.ts'
+import { Prng } from '../../../src/lib/prng.ts'
 
 export type Srv = readonly [priority: number, weight: number, port: number, target: string]
 
@@ -19,6 +20,7 @@ export class NameServer {
   /** With fewer than a name has, it answers as Consul does: a random part, without the truncation bit. */
   recordsPerAnswer = Number.POSITIVE_INFINITY
   queries = 0
+  readonly #chance = new Prng(1)
   readonly #resolver = new Resolver()
   readonly dns: Dns = {
     addresses: async host =>
@@ -42,7 +44,7 @@ export class NameServer {
     const nameEnd = query.indexOf(0, HEADER_BYTES) + 1
     const name = query.subarray(HEADER_BYTES, nameEnd)
     const [, records] = [...this.records].find(([each]) => encoded(each).equals(name)) ?? []
-    const answers = shuffled(records ?? [])
+    const answers = shuffled(records ?? [], this.#chance)
       .filter(record => typeOf(record) === query.readUInt16BE(nameEnd))
       .slice(0, this.recordsPerAnswer)
     const flags = records === undefined ? RESPONSE | NO_SUCH_NAME : RESPONSE
@@ -74,9 +76,9 @@ function words(...numbers: number[]): Buffer {
   return Buffer.from(numbers.flatMap(number => [number >> 8, number & 255]))
 }
 
-function shuffled<Item>(items: readonly Item[]): Item[] {
+function shuffled<Item>(items: readonly Item[], chance: Prng): Item[] {
   return items
-    .map(item => ({ item, order: Math.random() }))
+    .map(item => ({ item, order: chance.next() }))
     .sort((a, b) => a.order - b.order)
     .map(({ item }) => item)
 }

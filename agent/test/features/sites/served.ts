@@ -47,8 +47,9 @@ export class Served {
     this.ports = node.sitePorts ?? { http: 0, https: 0 }
   }
 
-  static async start(owner: Owner): Promise<Served> {
-    const settings = () => ({ rules: { exact_hits_below: 0 }, sites: { log_mb: 1 } })
+  /** @param rules further settings of that section */
+  static async start(owner: Owner, rules: object = {}): Promise<Served> {
+    const settings = () => ({ rules: { exact_hits_below: 0, ...rules }, sites: { log_mb: 1 } })
     const { nodes } = await startCluster(owner, { nodes: 1, compiler: 'auto' }, settings)
     return new Served(nodes[0] as NodePlace)
   }

@@ -74,6 +74,11 @@ export class CertificateSource implements PartSource {
     if (digest !== null && report !== undefined) this.#running = { digest, report }
   }
 
+  isMissed(): boolean {
+    const running = this.#running
+    return running?.report.isUsed === true && running.digest !== (this.digest() ?? running.digest)
+  }
+
   /** Null: no compiler has reported since this agent has started. */
   running(): RunningGeneration | null {
     if (this.#running === null) return null

@@ -28,6 +28,8 @@ export interface SyncIntervals {
   readonly reportMs: number
   /** no reload while at least this many old workers still have clients */
   readonly drainingWorkersMax: number
+  /** after this time, that wait is reported as blocked */
+  readonly blockedMs: number
 }
 
 export const DEFAULT_INTERVALS: SyncIntervals = {
@@ -36,6 +38,7 @@ export const DEFAULT_INTERVALS: SyncIntervals = {
   retryMs: 30_000,
   reportMs: 5_000,
   drainingWorkersMax: 16,
+  blockedMs: 60_000,
 }
 
 /** Longest time to wait for a change in one request. */
@@ -124,11 +127,13 @@ async function untilReloadAllowed(
 ): Promise<void> {
   await rest(intervals.batchMs, signal)
   await rest(lastReloadAt + intervals.reloadGapMs - performance.now(), signal)
+  const blockedAt = performance.now() + intervals.blockedMs
   while (!signal.aborted) {
     const draining = drainingWorkers()
     if (draining < intervals.drainingWorkersMax) return
-    const why = `${draining} old workers still have clients; set worker_shutdown_timeout in nginx.conf to limit how long they stay`
-    configSync.reportPending(index, why)
+    const why = `${draining} old workers still have clients; restart nginx to end them now, and set worker_shutdown_timeout in nginx.conf to limit how long they stay`
+    if (performance.now() < blockedAt) configSync.reportPending(index, why)
+    else configSync.reportBlocked(`index ${index} is not applied: ${why}`)
     await rest(intervals.reloadGapMs, signal)
   }
 }

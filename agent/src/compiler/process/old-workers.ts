@@ -1,0 +1,126 @@
+/**
+ * Bounds the memory of old workers: those that a reload has replaced, and that stay for WebSockets or downloads.
+ * nginx can only give all of them one time limit, in advance. So the compiler ends the oldest itself.
+ */
+import { totalmem } from 'node:os'
+import type { Condition } from '../../model/gateways/reasons.ts'
+import { endOldWorker, memoryOf, timesOf } from '../../nginx/nginx-processes.ts'
+import { workersRetired } from './messages.ts'
+
+/** nginx has at most 1,024 processes, and its master needs two descriptors for each. */
+const OLD_WORKERS_MAX = 256
+/** An old worker has this time to finish its ordinary requests. */
+export const FINISH_MS = 5_000
+/** For so long, the gateway's report tells of a retirement. */
+export const NOTICE_MS = 3_600_000
+/** Measuring walks all pages of a process. */
+const MEASURE_MS = 10_000
+const MIB = 1024 * 1024
+
+export interface OldWorker {
+  readonly pid: number
+  /** ms since boot; tells it from a later process with its id */
+  readonly startedAt: number
+}
+
+export interface Processes {
+  /** Null: there is no such process. */
+  startOf(pid: number): number | null
+  bytesOf(pid: number): number
+  /** @returns whether it was still an old worker of this master, and has got the signal */
+  end(master: number, worker: OldWorker): boolean
+}
+
+const HOST_PROCESSES: Processes = {
+  startOf: pid => timesOf(pid)?.startedAt ?? null,
+  bytesOf: memoryOf,
+  end: (master, { pid, startedAt }) => endOldWorker(master, pid, startedAt),
+}
+
+/** The oldest workers, without which the others are within the bound. */
+export interface Surplus {
+  readonly workers: readonly OldWorker[]
+  /** when all of them have had time to finish */
+  readonly retirableAt: number
+  readonly limitMb: number
+}
+
+interface Entry extends OldWorker {
+  readonly oldSince: number
+  bytes: number
+  measuredAt: number
+  isRetired: boolean
+}
+
+/** All times are monotonic, in ms. */
+export class OldWorkers {
+  readonly #processes: Processes
+  #entries = new Map<number, Entry>()
+  #retired: { readonly count: number; readonly at: number; readonly notice: Condition } | null =
+    null
+
+  constructor(processes = HOST_PROCESSES) {
+    this.#processes = processes
+  }
+
+  /** @param pids all old workers of nginx's master */
+  update(pids: readonly number[], now: number): void {
+    const entries = pids.flatMap(pid => this.#entries.get(pid) ?? this.#newEntry(pid, now) ?? [])
+    this.#entries = new Map(entries.map(entry => [entry.pid, entry]))
+  }
+
+  /** Null: they are within the bound. @param limitMb missing: a quarter of the memory of this host or container */
+  surplus(limitMb: number | undefined, now: number): Surplus | null {
+    const limit = limitMb ?? defaultLimitMb()
+    const newestFirst = [...this.#entries.values()]
+      .filter(({ isRetired }) => !isRetired)
+      .sort((a, b) => b.startedAt - a.startedAt)
+    let bytes = 0
+    const workers = newestFirst.filter((entry, at) => {
+      bytes += this.#bytesOf(entry, now)
+      return bytes > limit * MIB || at >= OLD_WORKERS_MAX
+    })
+    if (workers.length === 0) return null
+    const retirableAt = Math.max(...workers.map(({ oldSince }) => oldSince)) + FINISH_MS
+    return { workers, retirableAt, limitMb: limit }
+  }
+
+  /** Ends them, which closes their connections. @returns a line for the log; null: all had exited */
+  retire(master: number, { workers, limitMb }: Surplus, now: number): string | null {
+    const ended = workers.filter(worker => this.#processes.end(master, worker))
+    if (ended.length === 0) return null
+    for (const entry of ended.flatMap(({ pid }) => this.#entries.get(pid) ?? []))
+      entry.isRetired = true
+    const earlier = this.notice(now) === null ? 0 : (this.#retired?.count ?? 0)
+    const count = earlier + ended.length
+    const bound = `${limitMb} MiB or ${OLD_WORKERS_MAX} processes`
+    this.#retired = { count, at: now, notice: workersRetired(count, bound, new Date()) }
+    const pids = ended.map(({ pid }) => pid).join(', ')
+    return `retired old workers of nginx (${pids}) and closed their connections: old workers had exceeded ${bound}. See the setting rules.old_workers_mb`
+  }
+
+  /** For the gateway's report. */
+  notice(now: number): Condition | null {
+    return this.#retired && now - this.#retired.at < NOTICE_MS ? this.#retired.notice : null
+  }
+
+  #newEntry(pid: number, now: number): Entry | null {
+    const startedAt = this.#processes.startOf(pid)
+    if (startedAt === null) return null
+    const measuredAt = Number.NEGATIVE_INFINITY
+    return { pid, startedAt, oldSince: now, bytes: 0, measuredAt, isRetired: false }
+  }
+
+  #bytesOf(entry: Entry, now: number): number {
+    if (now - entry.measuredAt >= MEASURE_MS) {
+      entry.bytes = this.#processes.bytesOf(entry.pid)
+      entry.measuredAt = now
+    }
+    return entry.bytes
+  }
+}
+
+function defaultLimitMb(): number {
+  const bytes = Math.min(totalmem(), process.constrainedMemory() || Number.POSITIVE_INFINITY)
+  return Math.floor(bytes / 4 / MIB)
+}

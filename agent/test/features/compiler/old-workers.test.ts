@@ -1,0 +1,105 @@
+/** Which old workers are retired. old-workers.process.ts has a real nginx. */
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { readdirSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t, { type Test } from 'tap'
+import { gatewayText, withResizedCounters } from '../../../src/compiler/output/gateway-config.ts'
+import { FINISH_MS, NOTICE_MS, OldWorkers } from '../../../src/compiler/process/old-workers.ts'
+import { statusFields } from '../../../src/model/gateways/older-agents.ts'
+import { isWorthShowing, notesOf } from '../../../src/model/gateways/state.ts'
+import { endOldWorker, memoryOf, timesOf } from '../../../src/nginx/nginx-processes.ts'
+import { SETTLED } from './reports.ts'
+
+const MIB = 1024 * 1024
+const MASTER = 1
+
+/** Each has 30 MiB, and the lower id is the older one. */
+function fakeWorkers(): { workers: OldWorkers; ended: number[] } {
+  const ended: number[] = []
+  const workers = new OldWorkers({
+    startOf: pid => pid,
+    bytesOf: () => 30 * MIB,
+    end: (_, { pid }) => ended.push(pid) > 0,
+  })
+  return { workers, ended }
+}
+
+function retire(workers: OldWorkers, limitMb: number, now: number): string | null {
+  const surplus = workers.surplus(limitMb, now)
+  return surplus && workers.retire(MASTER, surplus, now)
+}
+
+t.test('only the oldest beyond the bound are retired, each once', async t => {
+  const { workers, ended } = fakeWorkers()
+  workers.update([12, 11], 0)
+  workers.update([14, 12, 11, 13], 1_000)
+  t.equal(workers.surplus(120, 1_000), null)
+  t.equal(workers.surplus(60, 1_000)?.retirableAt, FINISH_MS)
+  t.equal(workers.surplus(59, 1_000)?.retirableAt, 1_000 + FINISH_MS, 'may finish its requests')
+  t.match(retire(workers, 60, 9_000), /^retired old workers of nginx \(12, 11\).* 60 MiB/)
+  t.strictSame(ended, [12, 11])
+  workers.update([11, 13, 14], 9_100)
+  t.equal(workers.surplus(60, 9_100), null, 'one that is slow to exit costs no other its clients')
+})
+
+t.test('their number is bounded too', async t => {
+  const { workers, ended } = fakeWorkers()
+  workers.update([...Array(258).keys()], 0)
+  retire(workers, 1e7, FINISH_MS)
+  t.strictSame(ended, [1, 0])
+})
+
+t.test('status tells of it for an hour, and not as a problem', async t => {
+  const { workers } = fakeWorkers()
+  workers.update([11, 12, 13], 0)
+  t.equal(workers.notice(0), null)
+  retire(workers, 60, 10_000)
+  retire(workers, 30, 20_000)
+  const status = statusFields([workers.notice(20_000) ?? []].flat())
+  t.hasStrict(status, { waiting: '', problem: '' })
+  const report = { ...SETTLED, ...status, state: 'none' }
+  t.ok(isWorthShowing(report))
+  t.match(notesOf(report).join(), /^2 old workers of nginx were retired.*rules\.old_workers_mb/)
+  t.equal(workers.notice(20_000 + NOTICE_MS), null)
+})
+
+async function childNamed(t: Test, argv0: string) {
+  const child = spawn('cat', { argv0 })
+  t.teardown(() => void child.kill())
+  child.stdin.write('running')
+  await once(child.stdout, 'data')
+  const pid = child.pid as number
+  return { child, pid, startedAt: timesOf(pid)?.startedAt ?? 0 }
+}
+
+t.test('no process gets the signal but an old worker of this master', async t => {
+  const accepting = await childNamed(t, 'nginx: worker process')
+  t.equal(endOldWorker(process.pid, accepting.pid, accepting.startedAt), false)
+  const { child, pid, startedAt } = await childNamed(t, 'nginx: worker process is shutting down')
+  t.ok(memoryOf(pid) > 0)
+  t.equal(endOldWorker(accepting.pid, pid, startedAt), false, 'of another master')
+  t.equal(endOldWorker(process.pid, pid, startedAt - 10), false, 'with the id of an earlier one')
+  t.equal(endOldWorker(process.pid, pid, startedAt), true)
+  t.strictSame(await once(child, 'exit'), [null, 'SIGTERM'])
+  t.equal(memoryOf(pid), 0)
+})
+
+t.test('every limit_conn zone of the sites can be reset', async t => {
+  const resized = (line: string): string =>
+    gatewayText(
+      withResizedCounters({ http: [line], servers: [], sizesVariables: false }),
+      new Map(),
+    )
+  t.equal(resized('limit_conn_zone $a zone=b:8m;\n'), 'limit_conn_zone $a zone=b:8196k;\n')
+  const folder = join(import.meta.dirname, 'fixtures')
+  const zones = readdirSync(folder)
+    .filter(name => name.endsWith('.conf'))
+    .flatMap(name => readFileSync(join(folder, name), 'utf8').split('\n'))
+    .filter(line => line.trimStart().startsWith('limit_conn_zone'))
+  t.ok(zones.length > 0)
+  t.strictSame(
+    zones.filter(line => resized(line) === line),
+    [],
+  )
+})
