@@ -162,7 +162,17 @@ const RULES: Readonly<Record<string, string>> = {
   '`rules compile` waits for one gateway': time(constantIn('model/gateways', 'COMPILE_MS_MAX')),
   'time for which the [compiled files](../internals/compiled-rules.md#files) lag under a stream of changes':
     time(constantIn('compiler/process', 'PAUSE_MS_MAX')),
-  "generations of old workers that the compiler's reloads leave": count(
+  '[old workers](../internals/compiled-rules.md#old-workers) of nginx': count(
+    constantIn('compiler/process', 'OLD_WORKERS_MAX'),
+  ),
+  'records that are collected from [partial DNS answers](../topics/pools.md#host-names)': count(
+    constantIn('os/dns-records.ts', 'COLLECTED_MAX'),
+  ),
+  'DNS queries in one lookup of a name': count(constantIn('os/dns-records.ts', 'QUERIES_MAX')),
+  'lookups that may miss a record before it leaves the pool': count(
+    constantIn('os/dns-records.ts', 'MISSED_LOOKUPS_MAX'),
+  ),
+  'generations of old workers that reloads for active changes leave': count(
     numberIn('nginx', 'export const LINGERING_MAX = '),
   ),
   'header names that nginx sets [without a script](../internals/compiled-rules.md#which-requests-run-njs)':

@@ -191,7 +191,8 @@ export class Builder {
     const hasLogs = !logs.needsSite || gateway !== null
     const files = new Map([...own, ...(hasLogs ? logs.files : []), [MAIN, main]])
     const hasResizedCounters = this.#resizesCounters()
-    if (gateway !== null) files.set(SITES, this.#sitesText(gateway, slots)).set(SERVED_SITES, served)
+    if (gateway !== null)
+      files.set(SITES, this.#sitesText(gateway, slots)).set(SERVED_SITES, served)
     const { length: count, 0: first } = rules.faults
     if (first)
       omissions.push(`${count} rules are left out: ${first.kind} ${first.id}: ${first.fault}`)

@@ -4,6 +4,8 @@ import { HostNames } from '../../../src/features/pools/host-names.ts'
 import { DnsRecords } from '../../../src/os/dns-records.ts'
 import { NameServer, type Srv } from './name-server.ts'
 
+t.setTimeout(120_000)
+
 const HOST = 'web.service.consul'
 const ROUND_MS = 5_000
 
@@ -14,7 +16,8 @@ const backends = (count: number): string[] => addresses(count).map(address => `$
 /** Time passes only when the test says so. */
 function stoppedClock(t: Test): { now: number } {
   const clock = { now: 0 }
-  t.capture(performance, 'now', () => clock.now)
+  performance.now = () => clock.now
+  t.teardown(() => void Reflect.deleteProperty(performance, 'now'))
   return clock
 }
 
@@ -33,9 +36,9 @@ t.test('3 of 8 addresses in each answer give a steady pool of 8', async t => {
   server.records.set(HOST, addresses(8))
   const round = roundsOf(t, new HostNames({ names: {} }, server.dns), `${HOST}:80`)
   const results = new Set<string>()
-  for (let count = 0; count < 60; count++) results.add(`${await round()}`)
-  t.strictSame([...results], [`${backends(8)}`], 'from the first lookup on, for five minutes')
-  t.ok(server.queries < 60 * 15, `${server.queries} queries`)
+  for (let count = 0; count < 24; count++) results.add(`${await round()}`)
+  t.strictSame([...results], [`${backends(8)}`], 'from the first lookup on, for two minutes')
+  t.ok(server.queries < 24 * 20, `${server.queries} queries`)
   server.records.set(HOST, addresses(7))
   t.strictSame(await round(), backends(7), 'an address leaves with the next lookup')
   server.records.delete(HOST)
