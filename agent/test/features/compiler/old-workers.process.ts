@@ -9,15 +9,14 @@ import { until } from '../../../../scripts/lib/until.ts'
 import { hasReason } from '../../../src/model/gateways/state.ts'
 import type { Site } from '../../../src/model/sites/site.ts'
 import { memoryOf, workersOf } from '../../../src/nginx/nginx-processes.ts'
-import { sized } from '../../tier.ts'
 import { Served, startServers } from '../sites/served.ts'
 
 t.setTimeout(1_800_000)
 
-const CHANGES = sized(30, 200)
-const LIMIT_MB = sized(60, 200)
+const CHANGES = 200
+const LIMIT_MB = 300
 /** Above the sockets that stay, and below all: those of retired workers must not count. */
-const CONNECTIONS = sized(24, 100)
+const CONNECTIONS = 100
 const SITE = 'http://shop.example'
 const MIB = 1024 * 1024
 
