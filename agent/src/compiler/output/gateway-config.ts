@@ -5,7 +5,8 @@ import { fill, type Printed, print, printWithSlots, type SlotContents } from './
 /** A second such line would stop nginx. */
 export const VARIABLES_SIZE = { name: 'variables_hash_max_size', value: 4_096 } as const
 
-const COUNTER_ZONE = /^(limit_conn_zone .* zone=\w+:)(\d+)([km]);$/gm
+const COUNTER_ZONE = /^(limit_conn_zone .* zone=[\w.-]+:)(\d+)([km]?);$/gim
+const KIB_PER_UNIT: Readonly<Record<string, number>> = { k: 1, m: 1024 }
 
 export interface GatewayConfig {
   /** The sizes of the tables of server names. They go into `http.conf`: certbot adds such a line unless it finds one. */
@@ -50,8 +51,10 @@ export function gatewayText({ http, servers }: PrintedGateway, slots: SlotConten
 
 /** The same with each `limit_conn_zone` one page larger. On a reload, nginx empties a zone whose size has changed. */
 export function withResizedCounters(gateway: PrintedGateway): PrintedGateway {
-  const resize = (_: string, start: string, size: string, unit: string): string =>
-    `${start}${Number(size) * (unit === 'm' ? 1024 : 1) + 4}k;`
+  const resize = (_: string, start: string, size: string, unit: string): string => {
+    const kibibytes = Number(size) * (KIB_PER_UNIT[unit.toLowerCase()] ?? 1 / 1024)
+    return `${start}${Math.ceil(kibibytes) + 4}k;`
+  }
   const http = gateway.http.map(part =>
     typeof part === 'string' ? part.replace(COUNTER_ZONE, resize) : part,
   )

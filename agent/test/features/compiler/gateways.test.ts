@@ -2,7 +2,6 @@
 
 import t, { type Test } from 'tap'
 import { BLOCKED_MS } from '../../../src/compiler/process/blocked.ts'
-import { blockedReloads } from '../../../src/features/cluster/cli/rules-text.ts'
 import { Gateways } from '../../../src/features/compiler/gateways.ts'
 import { BEHIND_MS, type Facts, Reporter } from '../../../src/features/compiler/report.ts'
 import { conditionsOf } from '../../../src/features/fleet/conditions.ts'
@@ -12,6 +11,7 @@ import {
 } from '../../../src/model/gateways/older-agents.ts'
 import { condition, NGINX_STOPPED } from '../../../src/model/gateways/reasons.ts'
 import type { GatewayReport } from '../../../src/model/gateways/report.ts'
+import { notesOf } from '../../../src/model/gateways/state.ts'
 import type { GatewayRules } from '../../../src/model/rules/compiled.ts'
 import type { SendToAgent } from '../../../src/platform/agent-client.ts'
 import { serve } from '../../http/harness.ts'
@@ -90,18 +90,17 @@ t.test('the files stay active when the compiler stops', async t => {
 })
 
 t.test('any problem that holds up a certificate shows in a cluster without rules', async t => {
-  const remediesAfter = (ms: number, lacksCertificates: boolean): string[] => {
+  const notesAfter = (ms: number, lacksCertificates: boolean): string[] => {
     const reporter = new Reporter()
     const conditions = [condition('build-failed', 'the disk is full')]
     const facts = factsOf({ ...SETTLED, conditions }, { hasRules: false, lacksCertificates })
     reporter.report(facts, 0)
-    const status = { rules: reporter.report(facts, ms) }
-    return blockedReloads([{ id: 'n0', status }]).map(({ remedy }) => remedy)
+    return notesOf(reporter.report(facts, ms))
   }
-  t.strictSame(remediesAfter(BLOCKED_MS, false), [])
-  t.strictSame(remediesAfter(BLOCKED_MS - 1, true), [])
-  t.strictSame(remediesAfter(BLOCKED_MS, true), [
-    'the disk is full\nbecause of that, visitors have not got the newest certificates for over a minute',
+  t.strictSame(notesAfter(BLOCKED_MS, false), [])
+  t.strictSame(notesAfter(BLOCKED_MS - 1, true), [])
+  t.strictSame(notesAfter(BLOCKED_MS, true), [
+    'problem: the disk is full\nbecause of that, visitors have not got the newest certificates for over a minute',
   ])
 })
 
