@@ -54,6 +54,7 @@ const EDGE_READS: ReadonlySet<string> = new Set([
   'fleet-self',
   'traffic',
   'traffic-detail',
+  'traffic-requests',
   'rules',
   'rules-gateways',
   'rules-findings',

@@ -369,6 +369,17 @@ const HISTORY: Readonly<Record<string, string>> = {
   ),
   'rules in the refusals of a site': count(constantIn(TRAFFIC_CODE, 'REFUSALS_MAX')),
   "sites, pools or servers in a member's traffic": count(constantIn(TRAFFIC_CODE, 'ROWS_MAX')),
+  '[recent requests](../topics/traffic.md#recent-requests) of a site on one gateway: those with 5xx, and those that broke off, each':
+    count(constantIn(`${TRAFFIC_CODE}/requests`, 'ERRORS_MAX')),
+  'the same for each other outcome, such as 404, redirect or refusal': count(
+    constantIn(`${TRAFFIC_CODE}/requests`, 'OTHERS_MAX'),
+  ),
+  'recent requests of all sites on one gateway': bytes(constantIn(TRAFFIC_CODE, 'RECENT_BYTES_MAX')),
+  'requests in one response of `site logs`': count(constantIn('model/traffic', 'REQUESTS_MAX')),
+  'questions about recent requests at a time': count(constantIn(TRAFFIC_CODE, 'REQUEST_QUESTIONS_MAX')),
+  "counts by name and by path of one gateway's last hour": count(
+    constantIn(`${TRAFFIC_CODE}/by-path.ts`, 'ENTRIES_MAX'),
+  ),
   'different questions about traffic at a time': count(constantIn(TRAFFIC_CODE, 'QUESTIONS_MAX')),
   'sites, pools or servers in `/metrics`, each': count(
     constantIn(`${TRAFFIC_CODE}/totals.ts`, 'NAMES_MAX'),

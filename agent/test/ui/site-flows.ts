@@ -73,6 +73,11 @@ export async function traffic(t: Test, scene: SiteScene): Promise<void> {
   await tab.sees('/cart20', tab.page.getByRole('region', { name: 'Busiest paths' }))
   await tab.sees('limit login', tab.page.getByRole('region', { name: 'Refusals by rule' }))
   await tab.sees('serving', tab.row('node2'))
+  await tab.button('Refused').press('Enter')
+  await tab.sees(
+    'over the rate limit (rule limit login)',
+    tab.page.getByRole('region', { name: 'Recent requests' }),
+  )
   await tab.inspect(t, 'site')
   await tab.button('Week').press('Enter')
   await tab.page.waitForResponse(/range=7d/)

@@ -29,6 +29,7 @@ import { type Column, columnsFor, Table } from '../parts/table.tsx'
 import { byTraffic } from '../pools/health.ts'
 import { PoolCard } from '../pools/pool-card.tsx'
 import { figureColumns, Missing, useRange } from '../traffic/figures.tsx'
+import { RecentRequests } from '../traffic/requests.tsx'
 import { Busiest, Curves } from '../traffic/site-traffic.tsx'
 import { Explain } from './explain.tsx'
 import { certificateCondition, gatewaysCondition, poolsCondition, siteCondition } from './health.ts'
@@ -86,6 +87,7 @@ export function SiteView({ name }: { readonly name: string }): JSX.Element {
           <Gateways site={site} rows={traffic?.gateways ?? []} />
           <Groups rows={traffic?.groups} />
           {traffic && <Busiest traffic={traffic} />}
+          <RecentRequests site={name} />
         </>
       )}
     </>

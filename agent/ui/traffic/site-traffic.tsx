@@ -1,5 +1,6 @@
 /** The requests of one site: curves, gateways, and who asks for what. */
 import type { ComponentChildren, JSX } from 'preact'
+import { harmless } from '../../src/lib/harmless.ts'
 import type { TrafficDetail } from '../../src/model/traffic/api-types.ts'
 import { Chart, type Curve } from '../fleet/chart.tsx'
 import { type Subject, useChangeMarks } from '../history/marks.tsx'
@@ -126,7 +127,7 @@ interface RankingProps {
   readonly action?: ((name: string) => JSX.Element) | undefined
 }
 
-function Ranking({ title, entries, label, action }: RankingProps): JSX.Element {
+export function Ranking({ title, entries, label, action }: RankingProps): JSX.Element {
   const most = Math.max(1, ...entries.map(({ requests }) => requests))
   return (
     <Card title={title}>
@@ -134,8 +135,8 @@ function Ranking({ title, entries, label, action }: RankingProps): JSX.Element {
       <ol class="ranking">
         {entries.slice(0, BUSIEST_SHOWN).map(({ name, requests }) => (
           <li key={name}>
-            <span title={name} style={{ '--share': `${(100 * requests) / most}%` }}>
-              {label?.(name) ?? name}
+            <span title={harmless(name)} style={{ '--share': `${(100 * requests) / most}%` }}>
+              {label?.(name) ?? harmless(name)}
             </span>
             {formatNumber(requests)}
             {action?.(name)}

@@ -1,8 +1,8 @@
 import { jsonRequest, parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
 import { type Context, formatTable, printResult } from '../../cli/context.ts'
+import { harmless } from '../../lib/harmless.ts'
 import { EXPLAIN_PATH, type ExplainStep, type Explanation } from '../../model/explain.ts'
-import { harmless } from '../traffic/commands.ts'
 
 interface Options {
   readonly gateway?: string

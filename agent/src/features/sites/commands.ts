@@ -25,7 +25,7 @@ export { limitWarnings } from './limit-warnings.ts'
 export { scriptWarnings } from './script-warnings.ts'
 export { variableWarnings } from './variable-warnings.ts'
 
-export function addSiteCommands(program: Command): void {
+export function addSiteCommands(program: Command): Command {
   const site = program.command('site').description('serve host names on all gateways')
   site.examples('raft-nginx site set shop.example --to 10.0.0.8:80 10.0.0.9:80')
   addSetCommand(site)
@@ -50,6 +50,7 @@ export function addSiteCommands(program: Command): void {
     .option(...YES_OPTION)
     .examples('raft-nginx site remove shop.example')
     .writes(removeSite)
+  return site
 }
 
 async function listSites(context: Context, text: string | undefined): Promise<void> {

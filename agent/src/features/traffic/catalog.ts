@@ -11,6 +11,8 @@ import { CANARY, POOL, type Pool, serversOfPool } from '../pools/feature.ts'
 export interface KnownSite {
   /** log index of its last change */
   readonly index: number
+  /** the first name, and the aliases */
+  readonly names: readonly string[]
   readonly isOff: boolean
   readonly isClosed: boolean
   readonly pools: readonly string[]
@@ -92,6 +94,7 @@ function read(
     const own = poolsOf(site)
     sites.set(name, {
       index,
+      names: namesOf(name, site),
       isOff: !acts(site),
       isClosed: site.maintenance?.on || isClosed('*') || namesOf(name, site).every(isClosed),
       pools: own,

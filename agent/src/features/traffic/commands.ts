@@ -1,10 +1,11 @@
-/** `top` */
+/** `top` and `site logs` */
 import { setTimeout as pause } from 'node:timers/promises'
 import { Option } from 'commander'
 import { parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
 import { CommandError, failure, usageError } from '../../cli/command-error.ts'
 import { type Context, parseSeconds } from '../../cli/context.ts'
+import { harmless } from '../../lib/harmless.ts'
 import {
   BREAKDOWNS,
   type Breakdown,
@@ -16,7 +17,6 @@ import {
   type TrafficOverview,
 } from '../../model/traffic/api-types.ts'
 import { type Choice, type Layout, Screen, widthOf } from './cli/screen.ts'
-import { harmless } from './cli/table.ts'
 import { detailPage, overviewPage } from './cli/top-text.ts'
 import type { Subject } from './view.ts'
 
@@ -131,4 +131,4 @@ async function fetchTraffic(
   return { json, layout: width => detailPage(json, subject, width) }
 }
 
-export { harmless }
+export { addLogsCommand } from './cli/logs.ts'

@@ -17,6 +17,7 @@ import { NginxWatch } from './health/nginx-watch.ts'
 import { History } from './history/history.ts'
 import { Intake } from './intake.ts'
 import { registerHealth, registerTraffic } from './metrics.ts'
+import { RecentLines } from './requests/recent.ts'
 import { TRAFFIC_ROUTES } from './routes.ts'
 import { Totals } from './totals.ts'
 import { scopesOf, View } from './view.ts'
@@ -43,6 +44,7 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
       history: new History(file, logger),
       totals: new Totals(),
       byPath: new ByPath(clock),
+      recent: new RecentLines(clock),
       monitor,
       catalog,
       clock,

@@ -4,6 +4,7 @@
  *     nginx ─► its log ─► collect/ ─► intake.ts ─┬► history/   a week, in SQLite in a thread         on every member
  *                                                ├► totals.ts  /metrics
  *                                                ├► by-path.ts an hour by name and by path, in memory
+ *                                                ├► requests/  the latest requests, for `site logs`
  *                                                └► health/    problems in /status and /v1/fleet
  *                                     GET /v1/traffic/self     one member's part of a reply
  *                                     edge-part.ts             the edges' part, merged on its way up the tree
@@ -20,7 +21,7 @@ import type { ServingProblem } from '../../model/traffic/problems.ts'
 import type { Clock } from '../../os/clock.ts'
 import { finishInTurns } from '../../os/turns.ts'
 import type { Gather } from '../../platform/gather/gather.ts'
-import { type Query as AskGateways, byRole, type Silence } from '../../platform/gather/topic.ts'
+import { type Query as AskGateways, byRole } from '../../platform/gather/topic.ts'
 import type { ByPath } from './by-path.ts'
 import { type Catalog, groupsOf, withCanaries } from './catalog.ts'
 import { type EdgePart, edgePartOf, type TimedQuery, trafficOfEdges } from './edge-part.ts'
@@ -29,9 +30,12 @@ import type { History } from './history/history.ts'
 import type { Reading } from './history/types.ts'
 import type { Intake } from './intake.ts'
 import { PART_PATH, type Part, part } from './part.ts'
+import { parametersOf, silenceText } from './peers.ts'
 import { detailOf, overviewOf, type Survey } from './replies.ts'
+import { FleetRequests } from './requests/fleet-requests.ts'
+import type { RecentLines } from './requests/recent.ts'
 import type { Totals } from './totals.ts'
-import { type Query, View } from './view.ts'
+import { type Query, type Subject, View } from './view.ts'
 import { spanWindow, windowOf } from './window.ts'
 
 export interface TrafficOptions {
@@ -42,6 +46,7 @@ export interface TrafficOptions {
   readonly monitor: Monitor
   readonly totals: Totals
   readonly byPath: ByPath
+  readonly recent: RecentLines
   readonly intake: Pick<Intake, 'problem' | 'catchUp' | 'close'>
   catalog(): Promise<Catalog>
 }
@@ -69,6 +74,7 @@ export class FleetTraffic {
   readonly monitor: Monitor
   readonly totals: Totals
   readonly byPath: ByPath
+  readonly requests: FleetRequests
   readonly intake: TrafficOptions['intake']
   readonly #options: TrafficOptions
   readonly #replies = new Map<string, Promise<string>>()
@@ -80,6 +86,7 @@ export class FleetTraffic {
     this.totals = options.totals
     this.byPath = options.byPath
     this.intake = options.intake
+    this.requests = new FleetRequests({ ...options, uncounted: () => this.#uncounted() })
     this.#ask = options.gather.topic<TimedQuery, Part, EdgePart>({
       isForMembers: true,
       own: ({ now, ...query }) => this.ownPart(query, now),
@@ -101,7 +108,7 @@ export class FleetTraffic {
   }
 
   /** Null unless the query names a gateway or a group that does not exist. */
-  async faultOf({ gateway, group }: Query): Promise<string | null> {
+  async faultOf({ gateway, group }: Subject): Promise<string | null> {
     const { gather, catalog } = this.#options
     if (group !== undefined && !(await catalog()).groups?.names.includes(group))
       return 'group: must name a group; see "raft-nginx group list"'
@@ -133,8 +140,7 @@ export class FleetTraffic {
 
   /** @param askedAt Unix ms by the clock of the member that asks */
   async ownPart(query: Query, askedAt: number): Promise<Part> {
-    const { gather, clock, history, monitor, totals, intake } = this.#options
-    const hasNginx = this.#options.hasNginx || monitor.nginx !== 'unknown'
+    const { gather, clock, history, monitor, totals } = this.#options
     const now = Math.abs(clock.wallMs() - askedAt) < SKEW_MS_MIN ? askedAt : clock.wallMs()
     const view = await this.viewOf(query.scopes)
     const window = windowOf(query.range, now, query.by === undefined)
@@ -142,8 +148,8 @@ export class FleetTraffic {
       ...(await history.read({ ...view.selectionOf(query, totals.siteNames()), window })),
       node: gather.self,
       nginx: monitor.nginx,
-      hasNginx,
-      uncounted: hasNginx ? intake.problem : null,
+      hasNginx: this.#hasNginx(),
+      uncounted: this.#uncounted(),
       problems: monitor.problems.filter(
         problem => isVisible(view, problem) && isAbout(query, problem),
       ),
@@ -184,13 +190,21 @@ export class FleetTraffic {
     return readings
   }
 
+  #hasNginx(): boolean {
+    return this.#options.hasNginx || this.monitor.nginx !== 'unknown'
+  }
+
+  #uncounted(): string | null {
+    return this.#hasNginx() ? this.intake.problem : null
+  }
+
   async #survey(query: Query, token: string | null): Promise<Survey> {
     const now = this.#options.clock.wallMs()
     const catalog = await this.#options.catalog()
     const among = (id: string): boolean => isAmong(query, id, catalog)
     const gathered = await this.#ask({ ...query, now }, { token, among })
     const silent = gathered.responses.flatMap(({ nodes, silence }) =>
-      silence === null ? [] : { node: namesText(nodes), reason: reasonOf(silence) },
+      silence === null ? [] : { node: namesText(nodes), reason: silenceText(silence) },
     )
     if (gathered.isCutOff)
       silent.push({ node: 'all other gateways', reason: 'this edge does not reach a leader' })
@@ -221,18 +235,4 @@ function isAmong({ gateway, group }: Query, id: string, catalog: Catalog): boole
 /** In the detail of a site, a gateway is not the worse for another site. */
 function isAbout({ site }: Query, problem: ServingProblem): boolean {
   return site === undefined || (problem.site ?? site) === site
-}
-
-function parametersOf({ scopes, ...rest }: Query): string {
-  const given = Object.entries({ ...rest, scopes: scopes?.join(' ') })
-  return given
-    .flatMap(([name, value]) => (value === undefined ? [] : `${name}=${encodeURIComponent(value)}`))
-    .join('&')
-}
-
-function reasonOf({ reason, status, detail }: Silence): string {
-  if (reason === 'edge-offline') return 'off, cut off from the core, or too slow'
-  if (reason === 'agent-too-old') return 'it runs a version before 1.2, which counts no traffic'
-  if (reason !== 'agent-error') return `its agent does not answer: ${detail}`
-  return status === null ? detail : `it answers ${status}: ${detail}`
 }

@@ -9,6 +9,7 @@ import type { Batch, Tally } from './collect/tally.ts'
 import type { Monitor } from './health/monitor.ts'
 import type { History } from './history/history.ts'
 import { type Entry, type NoteEntry, OTHER } from './history/types.ts'
+import type { RecentLines } from './requests/recent.ts'
 import { sumsOf, totalOf } from './sums.ts'
 import type { Totals } from './totals.ts'
 
@@ -19,6 +20,7 @@ export interface IntakeOptions {
   readonly monitor: Pick<Monitor, 'add'>
   readonly totals: Totals
   readonly byPath: ByPath
+  readonly recent: RecentLines
   catalog(): Promise<Catalog>
   readonly clock: Clock
   readonly logger: Logger
@@ -75,12 +77,13 @@ export class Intake {
   }
 
   async #take({ tallies, gaps, position }: Batch): Promise<void> {
-    const { history, monitor, totals, byPath, clock } = this.#options
+    const { history, monitor, totals, byPath, recent, clock } = this.#options
     if (tallies.length + gaps.length > 0) {
       const catalog = await this.#options.catalog()
       const entries = tallies.flatMap(tally => {
         const own = entriesOf(tally, catalog)
         byPath.add(tally)
+        recent.add(tally)
         monitor.add(tally, catalog)
         totals.add(tally, own)
         return own

@@ -20,9 +20,18 @@ import {
   trafficDetail,
   trafficOverview,
 } from '../../model/traffic/api-types.ts'
+import {
+  REQUESTS_DEFAULT,
+  REQUESTS_MAX,
+  REQUESTS_PATH,
+  requestsPart,
+  siteRequests,
+} from '../../model/traffic/requests.ts'
 import { type FleetTraffic, QUESTIONS_MAX } from './fleet-traffic.ts'
 import { PART_PATH, part } from './part.ts'
-import { type Query, scopesOf } from './view.ts'
+import { OWN_REQUESTS_PATH, REQUEST_QUESTIONS_MAX } from './requests/fleet-requests.ts'
+import { filters, type Question } from './requests/question.ts'
+import { type Query, type Subject, scopesOf } from './view.ts'
 
 const oneOf = <const Words extends readonly string[]>(words: Words) =>
   z.enum(words, `must be one of ${words.join(', ')}`)
@@ -42,6 +51,7 @@ const partQuery = detailQuery.extend({
   scopes: z.string().optional(),
   now: z.coerce.number().default(0),
 })
+const ownRequestsQuery = filters.extend({ scopes: z.string().optional() })
 
 const RANGE = parameter('range', 'The time until now. Default: 1h.', z.enum(RANGES))
 const BY = parameter('by', 'What gets a row. Default: site.', z.enum(BREAKDOWNS))
@@ -52,6 +62,20 @@ const SUBJECT = [
   parameter('gateway', 'Only the requests of this member or edge.'),
   parameter('group', 'Only the requests of the gateways in this group.'),
 ]
+const FILTERS = [
+  parameter(
+    'site',
+    'Required. One of its names, or the first name of a server block with traffic.conf.',
+  ),
+  parameter('status', 'A list of statuses, of classes such as 5xx, and of `errors` and `refused`.'),
+  parameter('path', 'Only paths that begin so.'),
+  parameter('client', 'Only the requests from this address.'),
+  parameter('backend', 'Only those whose last attempt went to this IP:PORT or unix:/PATH.'),
+  parameter('gateway', 'Only the requests of this member or edge.'),
+  parameter('seconds', 'Only those that their gateway has read in this time. For following.'),
+  parameter('limit', `The newest so many, up to ${REQUESTS_MAX}. Default: ${REQUESTS_DEFAULT}.`),
+]
+const SCOPES = parameter('scopes', 'Only what a token with these scopes may see.')
 const COMMON = { permission: 'viewer', operatorsOnly: true, tag: 'health' } as const
 const BAD_QUERY = { 400: { description: 'A parameter is not valid.' } }
 const BUSY = { 429: { description: 'This agent answers too many different questions.' } }
@@ -101,7 +125,7 @@ export const TRAFFIC_ROUTES: readonly RouteOf<FleetTraffic>[] = [
     summary: "This member's own part of the traffic. Agents ask each other for it.",
     parameters: [
       ...[BY, ...SUBJECT, RANGE],
-      parameter('scopes', 'Only what a token with these scopes may see.'),
+      SCOPES,
       parameter('now', 'Unix ms by the clock of the agent that asks.'),
     ],
     reply: { description: 'Sums, as features/traffic/sums.ts lists them.', schema: part },
@@ -113,6 +137,44 @@ export const TRAFFIC_ROUTES: readonly RouteOf<FleetTraffic>[] = [
       return traffic
         .ownPart(query, query.now)
         .catch((error: unknown) => refuse(409, 'NOT_SERVING', messageOf(error)))
+    },
+  }),
+  route(`GET ${REQUESTS_PATH}`, {
+    ...COMMON,
+    name: 'traffic-requests',
+    forPage: true,
+    summary: 'Recent requests of one site on all gateways, and why they failed. Needs no leader.',
+    parameters: FILTERS,
+    reply: { description: 'A sample in which errors stay longest.', schema: siteRequests },
+    responses: { ...BAD_QUERY, ...BUSY },
+    examples: [
+      { name: 'errors', target: `${REQUESTS_PATH}?site=shop.example&status=5xx`, status: 200 },
+      { name: 'no site', target: REQUESTS_PATH, status: 400 },
+    ],
+    async handle(traffic, request) {
+      const question = await questionOf(traffic, request, filters)
+      if (isRefusal(question)) return question
+      // A 404 means an older agent.
+      const fault = await traffic.faultOf({ gateway: question.gateway })
+      if (fault !== null) return refuse(400, 'BAD_QUERY', fault)
+      const forwarded = await fromCore(request)
+      if (forwarded !== null) return forwarded
+      const found = await traffic.requests.reply(question, request.head.token)
+      return found === null ? busy(REQUEST_QUESTIONS_MAX) : jsonOf(JSON.stringify(found), request)
+    },
+  }),
+  route(`GET ${OWN_REQUESTS_PATH}`, {
+    ...COMMON,
+    name: 'traffic-requests-self',
+    forPeers: true,
+    summary: "This member's own recent requests of one site. Agents ask each other for them.",
+    parameters: [...FILTERS, SCOPES],
+    reply: { description: 'Those of this gateway.', schema: requestsPart },
+    responses: BAD_QUERY,
+    examples: [{ name: 'a site', target: `${OWN_REQUESTS_PATH}?site=shop.example`, status: 200 }],
+    async handle(traffic, request) {
+      const question = await questionOf(traffic, request, ownRequestsQuery)
+      return isRefusal(question) ? question : traffic.requests.ownPart(question)
     },
   }),
 ]
@@ -127,11 +189,31 @@ async function queryOf<Fields extends Given>(
 ): Promise<(Omit<Fields, 'scopes'> & Query) | Refusal> {
   const parsed = parseQuery(schema, target.query)
   if (!parsed.success) return refuse(400, 'BAD_QUERY', firstFault(parsed.error))
+  return withScopes(traffic, caller, parsed.data)
+}
+
+async function questionOf(
+  traffic: FleetTraffic,
+  { target, caller }: Request,
+  schema: QuerySchema<z.output<typeof ownRequestsQuery>>,
+): Promise<Question | Refusal> {
+  const parsed = parseQuery(schema, target.query)
+  if (!parsed.success) return refuse(400, 'BAD_QUERY', firstFault(parsed.error))
+  const site = await traffic.requests.siteOf(parsed.data.site)
+  return withScopes(traffic, caller, { ...parsed.data, site })
+}
+
+/** Adds what the caller may see, or refuses a subject that it may not. */
+async function withScopes<Fields extends Subject & Pick<Given, 'scopes'>>(
+  traffic: FleetTraffic,
+  caller: Request['caller'],
+  fields: Fields,
+): Promise<(Omit<Fields, 'scopes'> & Pick<Query, 'scopes'>) | Refusal> {
   const rights = caller.rights()
   const own = isRefusal(rights) ? [] : scopesOf(rights)
-  const query = { ...parsed.data, scopes: own ?? parsed.data.scopes?.split(' ') ?? null }
+  const query = { ...fields, scopes: own ?? fields.scopes?.split(' ') ?? null }
   const view = await traffic.viewOf(query.scopes)
-  const lack = own?.length === 0 ? 'the scope of a site or of a pool' : view.lackFor(query)
+  const lack = own?.length === 0 ? 'the scope of a site or of a pool' : view.lackFor(fields)
   if (lack === null) return query
   return isRefusal(rights) ? rights : refuse(403, 'FORBIDDEN', rights.scopes.lacking(lack))
 }
@@ -145,13 +227,24 @@ async function reply(
   if (isRefusal(query)) return query
   const fault = await traffic.faultOf(query)
   if (fault !== null) return refuse(404, 'NOT_FOUND', fault)
-  // Only a member may ask all gateways. Without the core, an edge shows its own requests.
-  const isFed = Boolean(request.api.node.status().edge?.parent)
-  const fromCore = isFed ? await forwardToLeader(request.api, request, '') : null
-  if (fromCore !== null && fromCore.status < 500) return fromCore
+  const forwarded = await fromCore(request)
+  if (forwarded !== null) return forwarded
   const text = await traffic.reply(query, request.head.token)
-  if (text !== null)
-    return noStore(contentReply({ type: 'application/json', text }, request.api.node.status()))
-  const detail = `this agent is answering ${QUESTIONS_MAX} other queries about traffic; try again`
+  return text === null ? busy(QUESTIONS_MAX) : jsonOf(text, request)
+}
+
+/** Only a member may ask all gateways. Null: this is one, or an edge without the core, which shows its own requests. */
+async function fromCore(request: Request): Promise<Reply | Refusal | null> {
+  const isFed = Boolean(request.api.node.status().edge?.parent)
+  const forwarded = isFed ? await forwardToLeader(request.api, request, '') : null
+  return forwarded !== null && forwarded.status < 500 ? forwarded : null
+}
+
+function jsonOf(text: string, { api }: Request): Reply {
+  return noStore(contentReply({ type: 'application/json', text }, api.node.status()))
+}
+
+function busy(questions: number): Refusal {
+  const detail = `this agent is answering ${questions} other questions about traffic; try again`
   return refuse(429, 'OVERLOADED', detail)
 }

@@ -29,7 +29,7 @@ import { addSiteCommands } from '../../features/sites/commands.ts'
 import { SITE_RENDERER } from '../../features/sites/render/gateway.ts'
 import { addStrictCommands } from '../../features/strict/commands.ts'
 import { addAclCommands } from '../../features/tokens/commands.ts'
-import { addTopCommand } from '../../features/traffic/commands.ts'
+import { addLogsCommand, addTopCommand } from '../../features/traffic/commands.ts'
 import { addTakeoverCommands } from '../../features/two-hosts/commands.ts'
 import { addWebhookCommands } from '../../features/webhook/commands.ts'
 import { addAgentCommands, type Services } from '../../host/agent-commands.ts'
@@ -50,7 +50,7 @@ export function addCommands(program: Command, services: Services): void {
   program.commandsGroup('Keys:')
   addKvCommands(program)
   program.commandsGroup(RULES)
-  addSiteCommands(program)
+  addLogsCommand(addSiteCommands(program))
   addCompileCommand(addRuleCommands(program, RULE_KINDS))
   addPoolCommands(program)
   addLimitCommands(program)

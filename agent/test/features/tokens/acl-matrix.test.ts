@@ -92,6 +92,8 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'GET traffic': 'sma',
   'GET traffic-detail': 'sma',
   'GET traffic-self': 'sma',
+  'GET traffic-requests': 'sma',
+  'GET traffic-requests-self': 'sma',
   'GET rollouts': 'sma',
   'GET rollouts-self': 'ma',
   'POST rollouts-promote': 'sa',

@@ -8,6 +8,9 @@ import t, { type Test } from 'tap'
 import { until } from '../../../../scripts/lib/until.ts'
 import { ByPath } from '../../../src/features/traffic/by-path.ts'
 import { Collector } from '../../../src/features/traffic/collect/collector.ts'
+import { causeOf } from '../../../src/features/traffic/requests/cause.ts'
+import { parseLine } from '../../../src/features/traffic/requests/parse.ts'
+import { RecentLines } from '../../../src/features/traffic/requests/recent.ts'
 import { trafficLogs } from '../../../src/nginx/traffic-logs.ts'
 import { SystemClock } from '../../../src/os/clock.ts'
 import { type Gateway, renderedGateway } from '../compiler/gateway.ts'
@@ -59,7 +62,10 @@ function writeSite(gateway: Gateway, backend: string): void {
   const pass = `proxy_pass http://${backend};`
   writeFileSync(
     gateway.path('sites/shop.conf'),
-    `server {
+    `limit_conn_zone $server_name zone=of_site:64k;
+    upstream none { server ${backend} down; }
+    upstream half { server unix:${gateway.path('dead')}; server ${backend} backup; }
+    server {
       listen unix:${gateway.path('h1')}; listen unix:${gateway.path('h2')} http2;
       server_name ${SITE} *.${SITE};
       include snippets/raft-nginx/traffic.conf;
@@ -68,6 +74,12 @@ function writeSite(gateway: Gateway, backend: string): void {
       location /direct/ { ${pass} proxy_buffering off; }
       location /hasty/ { ${pass} proxy_buffering off; proxy_read_timeout 300ms; }
       location /paged/ { ${pass} proxy_intercept_errors on; error_page 500 /own; }
+      location /dead/ { proxy_pass http://unix:${gateway.path('dead')}; }
+      location /none/ { proxy_pass http://none; }
+      location /half/ { proxy_pass http://half; }
+      location /small/ { ${pass} client_max_body_size 1; }
+      location /private/ { ${pass} auth_basic staff; auth_basic_user_file /dev/null; }
+      location /narrow/ { ${pass} proxy_buffering off; limit_conn of_site 1; }
       location = /own { return 200 own; }
     }`,
   )
@@ -126,11 +138,15 @@ t.test('requests through a real nginx', async t => {
   await gateway.startNginx()
   const clock = new SystemClock()
   const byPath = new ByPath(clock)
+  const recent = new RecentLines(clock)
   const collector = new Collector({
     directory: gateway.path('traffic'),
     from: null,
     onBatch: ({ tallies }) => {
-      for (const tally of tallies) byPath.add(tally)
+      for (const tally of tallies) {
+        byPath.add(tally)
+        recent.add(tally)
+      }
     },
     clock,
     logger: { info() {}, warn() {}, error() {} },
@@ -165,6 +181,42 @@ t.test('requests through a real nginx', async t => {
     ]
     for (const [visit] of cases) await visitByHttp1(gateway, visit)
     for (const [{ path }, outcome] of cases) t.equal(await outcomeOf(path), outcome, path)
+  })
+
+  await t.test('each failure has its cause', async t => {
+    const stalled = connect(gateway.path('h1'))
+    t.teardown(() => stalled.destroy())
+    stalled.write(`GET /narrow/stalls HTTP/1.1\r\nHost: ${SITE}\r\n\r\n`)
+    await once(stalled, 'data')
+    const large = { 'content-length': '2' }
+    const cases: [Visit, string][] = [
+      [{ path: '/dead/' }, 'GET 502 connection refused (or no route, or TLS failed)'],
+      [{ path: '/hasty/hangs' }, 'GET 504 timeout: the backend did not answer'],
+      [
+        { path: '/direct/shut' },
+        'GET 502 the backend closed the connection, or its header is invalid',
+      ],
+      [{ path: '/none/' }, 'GET 502 no healthy backend'],
+      [
+        { path: '/half/sized' },
+        'GET 200 served after a failed attempt: connection refused (or no route, or TLS failed)',
+      ],
+      [{ path: '/direct/sized-half' }, 'GET 200 the backend broke off its response'],
+      [{ path: '/paged/put/broken', method: 'PUT' }, 'PUT 500 the backend answered 500'],
+      [{ path: '/small/', method: 'POST', headers: large }, 'POST 413 body too large'],
+      [{ path: '/private/' }, 'GET 401 password missing or wrong, or not signed in'],
+      [{ path: '/narrow/sized' }, 'GET 503 over the connection limit of the site'],
+      [{ path: '/direct/2/stalls', leaves: true }, 'GET 200 the visitor left during the response'],
+      [{ path: '/direct/sized' }, 'GET 200 '],
+    ]
+    for (const [visit] of cases) await visitByHttp1(gateway, visit)
+    for (const [{ path }, expected] of cases) {
+      const { line, outcome } = await until(`${path} is kept`, () =>
+        recent.of(SITE, Number.POSITIVE_INFINITY).find(kept => parseLine(kept.line).path === path),
+      )
+      const parsed = parseLine(line)
+      t.equal(`${parsed.method} ${parsed.status} ${causeOf(parsed, outcome)}`, expected)
+    }
   })
 
   await t.test('names, and the limits of a line', async t => {

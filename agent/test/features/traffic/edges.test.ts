@@ -26,6 +26,7 @@ async function fleet() {
     gateway.count(countsOf(Number(id.slice(4)) || 1))
     if (id > 'edge57' && id !== 'node0') gateway.count(countsOf(6, 500), { site: 'blog.example' })
     if (id === 'edge10') gateway.nginx = { state: 'down', cause: 'its master is gone' }
+    gateway.log({ path: `/${id}` }, { path: '/checkout', status: '500' })
     await gateway.after(4)
     const status = () => ({ id, members: [{ id: 'node0' }], links: [] }) as unknown as NodeStatus
     const own = tree.add(id, id === 'node0' ? null : 'node0')
@@ -34,7 +35,7 @@ async function fleet() {
   tree.off.add('edge11').add('edge20')
   const ask = async (query: Partial<Query>, on = 'node0'): Promise<unknown> =>
     JSON.parse((await services.get(on)?.reply({ range: '1m', scopes: null, ...query }, null)) ?? '')
-  return { ask, tree }
+  return { ask, tree, services }
 }
 
 t.test('edges count in every figure, with a bounded number of rows', async t => {
@@ -82,4 +83,20 @@ t.test('edges count in every figure, with a bounded number of rows', async t => 
   t.ok(parse(sound.value, ['edge10']))
   t.throws(() => parse(sound.value, ['edge12']), { message: /other edges/ })
   t.throws(() => parse({ ...sound.value, curve: [[-1]] }, ['edge10']), { message: /curve/ })
+})
+
+t.test('the recent requests of edges are merged, up to the limit', async t => {
+  const { services } = await fleet()
+  const question = { site: 'shop.example', limit: 20, scopes: null }
+  const ask = (more: object, on = 'node0') =>
+    services.get(on)?.requests.reply({ ...question, ...more }, null)
+  const all = await ask({ status: '5xx' })
+  t.hasStrict(all, { hasMore: true, failingPaths: [{ path: '/checkout', errors: 55 }] })
+  t.equal(all?.requests.length, 20)
+  t.match(all?.missing, [{ node: 'edge11, edge20', reason: 'version before 1.3' }])
+  const gatewaysOf = async (more: object, on?: string) =>
+    (await ask(more, on))?.requests.map(({ gateway }) => gateway)
+  t.strictSame(await gatewaysOf({ path: '/edge33' }), ['edge33'])
+  t.strictSame(await gatewaysOf({ gateway: 'edge40' }), ['edge40', 'edge40'])
+  t.strictSame(await gatewaysOf({}, 'edge33'), ['edge33', 'edge33'], 'without the core')
 })

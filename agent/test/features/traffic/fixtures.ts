@@ -13,9 +13,11 @@ import { Monitor } from '../../../src/features/traffic/health/monitor.ts'
 import type { NginxVerdict } from '../../../src/features/traffic/health/nginx-watch.ts'
 import { Store } from '../../../src/features/traffic/history/store.ts'
 import { entriesOf, notesOf } from '../../../src/features/traffic/intake.ts'
+import { RecentLines } from '../../../src/features/traffic/requests/recent.ts'
 import { Totals } from '../../../src/features/traffic/totals.ts'
 import type { GatewayReport } from '../../../src/model/gateways/report.ts'
 import type { Gather } from '../../../src/platform/gather/gather.ts'
+import { type Fields, line, talliesOf } from './lines.ts'
 
 export const A = '127.0.0.1:81'
 export const B = '127.0.0.1:82'
@@ -71,7 +73,14 @@ export function catalogWith(
   changes: { readonly site?: Partial<KnownSite>; readonly pool?: Partial<KnownPool> } = {},
 ): Catalog {
   const site = (name: string): KnownSite => {
-    return { index: 1, isOff: false, isClosed: false, pools: [name], ...changes.site }
+    return {
+      index: 1,
+      names: [name, `www.${name}`],
+      isOff: false,
+      isClosed: false,
+      pools: [name],
+      ...changes.site,
+    }
   }
   const pool = (name: string): KnownPool => {
     const servers = [serverOf(A), serverOf(B)]
@@ -97,6 +106,8 @@ export class FakeGateway {
     wallMs: () => this.second * 1000,
     every: () => () => {},
   }
+  readonly byPath = new ByPath(this.#clock)
+  readonly recent = new RecentLines(this.#clock)
 
   constructor(id = 'node0') {
     this.monitor = new Monitor({
@@ -118,6 +129,15 @@ export class FakeGateway {
     this.store.add({ entries, notes: notesOf(tally), gaps: [] })
   }
 
+  /** Requests for shop.example, unless they name another site. */
+  log(...requests: Fields[]): void {
+    const lines = requests.map(fields => line({ site: 'shop.example', ...fields }, this.second))
+    for (const tally of talliesOf(lines)) {
+      this.byPath.add(tally)
+      this.recent.add(tally)
+    }
+  }
+
   /** Lets time pass. @returns the problems then, each as `ALERT: DETAIL` */
   async after(seconds: number): Promise<string[]> {
     for (const step of [0, seconds]) {
@@ -137,7 +157,8 @@ export class FakeGateway {
       history: { read: async question => this.store.read(question) },
       monitor: this.monitor,
       totals: this.totals,
-      byPath: new ByPath(this.#clock),
+      byPath: this.byPath,
+      recent: this.recent,
       intake: { problem: null, catchUp: async () => {}, close: async () => {} },
       catalog: async () => this.catalog,
     })

@@ -118,6 +118,15 @@ t.test('a site on three gateways', { timeout: TIMEOUT_MS }, async t => {
     t.notMatch(stdout, /[^\P{Cc}\n]/u)
     const { samples } = parseMetrics(await (await fetch(`${url}/metrics`)).text())
     t.equal(samples.get(`raft_nginx_site_requests_total{site="${SITE}",code="4xx"}`), 30)
+    const logs = await cli(`site logs ${SITE} --status 5xx`)
+    t.match(
+      logs.stdout,
+      /^time .*\n\S+ +node0 +127\S+ +500 .* GET \/500 +the backend answered 500\n$/,
+    )
+    t.match(
+      (await cli(`site logs ${SITE} --path /other`)).stdout,
+      /(?: node2 .* GET \/other\n.*){2}/,
+    )
     t.notMatch((await cli('status')).stdout, /problem: (?:site|pool|nginx)/, 'a stray 500 is none')
   })
 
@@ -141,6 +150,9 @@ t.test('a site on three gateways', { timeout: TIMEOUT_MS }, async t => {
   await t.test('every backend is dead, and all visitors get 502', async t => {
     for (const backend of backends) backend.stop()
     for (const node of nodes) t.strictSame(new Set(await visit(node, '/', 10)), new Set([502]))
+    await until('the cause is shown', async () =>
+      (await cli(`site logs ${SITE} --status 502`)).stdout.includes('connection refused'),
+    )
     t.match(await problems('PoolDown', 'SiteErrors'), [
       { node: null, pool: SITE, detail: servers[0], remedy: 'Start its servers' },
       { node: null, site: SITE, detail: 'got a 5xx status', causedBy: `RaftNginxPoolDown/${SITE}` },

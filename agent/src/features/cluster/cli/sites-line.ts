@@ -1,8 +1,9 @@
 /** The first line of `status`: whether visitors get the sites. */
+
+import { harmless } from '../../../lib/harmless.ts'
 import { namesText } from '../../../model/gateways/progress-text.ts'
 import type { ServingProblem } from '../../../model/traffic/problems.ts'
 import type { EdgeFleet } from '../../fleet/commands.ts'
-import { harmless } from '../../traffic/commands.ts'
 import type { MemberStatus } from './member-statuses.ts'
 
 type Reported = Pick<ServingProblem, 'site' | 'pool'> & {

@@ -1,10 +1,10 @@
 /** The part of `status` about edges. */
 import { firstLines } from '../../../cli/changes.ts'
 import { formatTable } from '../../../cli/context.ts'
+import { harmless } from '../../../lib/harmless.ts'
 import { thousands } from '../../../lib/thousands.ts'
 import { namesText } from '../../../model/gateways/progress-text.ts'
 import { labelText } from '../../../model/rules/groups.ts'
-import { harmless } from '../../traffic/commands.ts'
 import type { EdgeDetail, EdgeFleet } from '../edge-types.ts'
 import { edgesSummary, TROUBLES } from '../edge-words.ts'
 

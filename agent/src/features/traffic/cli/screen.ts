@@ -2,9 +2,10 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Context } from '../../../cli/context.ts'
 import { messageOf } from '../../../lib/error-message.ts'
+import { harmless } from '../../../lib/harmless.ts'
 import { type Breakdown, RANGES, type Range } from '../../../model/traffic/api-types.ts'
 import type { Subject } from '../view.ts'
-import { cut, harmless, type Line } from './table.ts'
+import { cut, type Line } from './table.ts'
 import type { Page } from './top-text.ts'
 
 export interface Choice {

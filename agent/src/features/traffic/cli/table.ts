@@ -1,4 +1,5 @@
 /** Text for a terminal of any width. Visitors choose some of it, so nothing in it may control the terminal. */
+import { harmless } from '../../../lib/harmless.ts'
 
 export interface Line {
   readonly text: string
@@ -18,16 +19,6 @@ const GAP = '  '
 const NAME_CHARS = 28
 const NAME_CHARS_MIN = 8
 const BARS = '▁▂▃▄▅▆▇█'
-
-/** Shows control characters, marks of direction and line separators as escapes, in the form of JSON. */
-export function harmless(text: string): string {
-  return text.replace(/[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/gu, found =>
-    found
-      .split('')
-      .map(unit => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`)
-      .join(''),
-  )
-}
 
 export function cut(text: string, width: number): string {
   const characters = text.length <= width ? [] : [...text]

@@ -1,6 +1,6 @@
 /** A site's requests of one second, by how they ended, and then by name and by path. ../by-path.ts keeps them. */
 import { Busiest, type Ranking } from './busiest.ts'
-import { plain } from './plain.ts'
+import { copyOf, plain } from './plain.ts'
 
 /** Each request has exactly one. */
 export const OUTCOMES = [
@@ -28,19 +28,35 @@ export interface OutcomeTally {
   readonly names: Ranking
   /** Without queries, not decoded, and cut to 128 bytes. */
   readonly paths: Ranking
+  /** The last lines, for ../requests/recent.ts. */
+  readonly lines: readonly string[]
 }
 
 /** A ranking keeps at least so many texts of a second. */
 export const RANKING_LENGTH = 50
+const LINES_MAX = 100
 
 /** Each outcome has its own rankings, so a scanner's 404s cannot displace the paths that work, or those that fail. */
 export class OutcomeCounter {
   readonly names = new Busiest(RANKING_LENGTH)
   readonly paths = new Busiest(RANKING_LENGTH)
+  /** a ring */
+  readonly #lines: string[] = []
+  #count = 0
+
+  keep(line: string): void {
+    this.#lines[this.#count++ % LINES_MAX] = line
+  }
 
   tally(): OutcomeTally {
-    return { names: rankingOf(this.names), paths: rankingOf(this.paths) }
+    const oldest = this.#count % LINES_MAX
+    const lines = [...this.#lines.slice(oldest), ...this.#lines.slice(0, oldest)].map(copyOf)
+    return { names: rankingOf(this.names), paths: rankingOf(this.paths), lines }
   }
+}
+
+export function isError(outcome: Outcome): boolean {
+  return outcome === 'serverErrors' || outcome === 'incomplete'
 }
 
 /** For a complete response that is no refusal. */

@@ -25,8 +25,8 @@ export interface Details {
   readonly hasVisitorLeft: boolean
   /** Whether the body was cut short, if the response has one that comes from a backend. */
   readonly isShort: boolean
-  /** Whether the last attempt got a connection to its backend; null in a line of 1.2. */
-  readonly wasConnected: boolean | null
+  /** `$upstream_connect_time`; null in a line of 1.2. */
+  readonly connectTimes: string | null
   /** The directive of nginx's own that has refused the request. */
   readonly limitedBy: 'limit_conn' | 'limit_req' | null
 }
@@ -36,7 +36,7 @@ const NO_DETAILS: Details = {
   method: '',
   hasVisitorLeft: false,
   isShort: false,
-  wasConnected: null,
+  connectTimes: null,
   limitedBy: null,
 }
 
@@ -52,7 +52,7 @@ export function detailsOf(field: string): Details {
     method,
     hasVisitorLeft: completion !== 'OK',
     isShort: method !== 'HEAD' && completion === 'OK' && lacksEnd(values),
-    wasConnected: !connectTimes.endsWith('-'),
+    connectTimes,
     limitedBy: connections === 'REJECTED' ? 'limit_conn' : ofRate,
   }
 }

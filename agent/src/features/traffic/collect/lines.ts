@@ -2,6 +2,7 @@
  * Reads the lines of `log_format raft_traffic` (traffic-http.conf). It runs for each request of a visitor, so it passes over a
  * line once, and looks up four texts: the name, the path, the address, and the rest from `$server_name` on, which few requests differ in.
  */
+import type { OutcomeCounter } from './by-path-tally.ts'
 import { isShort, SEPARATOR } from './details.ts'
 import { type Cell, Second } from './second.ts'
 import type { Gap, Tally } from './tally.ts'
@@ -10,7 +11,7 @@ const TAB = 9
 const DOT = 46
 const ZERO = 48
 /** Unix time with milliseconds. The path follows at once. */
-const TIME_CHARS = 14
+export const TIME_CHARS = 14
 /** A response of nginx's own that is larger may have waited for the visitor, but has begun at once. */
 const SMALL_BYTES = 2 ** 16
 const NONE = -1
@@ -79,7 +80,9 @@ export class LineCounter {
     if (cell.attempts > 1) cell.addRetried(bytesIn, bytesOut, text.slice(timesAt, this.#at))
     else if (cell.attempts === 1) cell.addAttempted(bytesIn, bytesOut, headerMs, requestMs)
     else cell.add(bytesIn, bytesOut, bytesOut > SMALL_BYTES || cell.isMalformed ? 0 : requestMs)
-    addOutcome(cell, text.slice(start + TIME_CHARS, pathEnd), text.slice(detailsAt, this.#at - 1))
+    const details = text.slice(detailsAt, this.#at - 1)
+    const counter = addOutcome(cell, text.slice(start + TIME_CHARS, pathEnd), details)
+    counter.keep(text.slice(start, end))
     cell.site.addresses.add(text.slice(pathEnd + 1, addressEnd))
     return time
   }
@@ -121,11 +124,12 @@ export class LineCounter {
 }
 
 /** @param details they end with the name and the method, except in a line of 1.2 */
-function addOutcome(cell: Cell, path: string, details: string): void {
+function addOutcome(cell: Cell, path: string, details: string): OutcomeCounter {
   const isIncomplete = cell.hasBackendBody && isShort(details)
-  const { names, paths } = cell.addOutcome(details.endsWith(' GET'), isIncomplete)
-  if (path !== '') paths.add(path)
+  const counter = cell.addOutcome(details.endsWith(' GET'), isIncomplete)
+  if (path !== '') counter.paths.add(path)
   const nameAt = details.lastIndexOf(SEPARATOR) + 1
   const nameEnd = details.indexOf(' ', nameAt)
-  if (nameAt > 0 && nameEnd > nameAt) names.add(details.slice(nameAt, nameEnd))
+  if (nameAt > 0 && nameEnd > nameAt) counter.names.add(details.slice(nameAt, nameEnd))
+  return counter
 }

@@ -5,3 +5,8 @@ export function plain(field: string): string {
     : field
   return field === '-' ? '' : Buffer.from(bytes, 'latin1').toString()
 }
+
+/** A part of the log as it is, but as a copy. */
+export function copyOf(text: string): string {
+  return Buffer.from(text, 'latin1').toString('latin1')
+}

@@ -127,7 +127,7 @@ function siteErrors(facts: Facts, poolsDown: readonly Suspicion[]): Suspicion[] 
     const cause = pool === undefined ? '' : `, and its pool ${pool} has no healthy server`
     const remedy =
       pool === undefined
-        ? `"raft-nginx top ${site}" shows which servers fail. Check their logs, and nginx's error log`
+        ? `"raft-nginx top ${site}" shows which servers fail, and "raft-nginx site logs ${site} --status errors" which requests and why`
         : `Start the servers of pool ${pool}`
     const detail = `site ${site} answers errors: ${share}${cause}`
     const causedBy = pool && problemId({ alert: 'RaftNginxPoolDown', node: null, pool })

@@ -1,0 +1,222 @@
+/** `raft-nginx site logs` */
+import { setTimeout as pause } from 'node:timers/promises'
+import { InvalidArgumentError } from 'commander'
+import { parseBody } from '../../../cli/client.ts'
+import type { Command } from '../../../cli/command.ts'
+import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
+import type { Context } from '../../../cli/context.ts'
+import { withQuery } from '../../../client/encoding.ts'
+import { parseDuration } from '../../../lib/duration.ts'
+import { harmless } from '../../../lib/harmless.ts'
+import {
+  type LoggedRequest,
+  REQUESTS_DEFAULT,
+  REQUESTS_MAX,
+  REQUESTS_PATH,
+  type SiteRequests,
+  STATUS_FILTER,
+  STATUS_FILTER_HINT,
+} from '../../../model/traffic/requests.ts'
+import { timeText } from './table.ts'
+
+interface LogsOptions {
+  readonly status?: string
+  readonly path?: string
+  readonly client?: string
+  readonly backend?: string
+  readonly gateway?: string
+  /** seconds */
+  readonly since?: number
+  readonly lines: number
+  readonly follow?: boolean
+}
+
+const POLL_MS = 1_000
+/** Each question of `--follow` overlaps the last one by this time, which a question may take to reach a gateway. */
+const OVERLAP_SECONDS = 10
+const SEEN_MAX = 20 * REQUESTS_MAX
+const TITLES = ['time', 'gateway', 'client', 'status', 'duration', 'backend', 'request', 'cause']
+/** A longer cell shifts its own line only. */
+const COLUMN_CHARS_MAX = 48
+
+const EPILOGUE = `
+Each gateway keeps a site's latest requests in memory, errors longest. So a busy site
+shows a sample; this is no access log. Paths have no query. With --follow, --json
+prints one request on each line.`
+
+export function addLogsCommand(site: Command): void {
+  site
+    .command('logs')
+    .description('show recent requests from all gateways, and why they failed')
+    .argument('<name>', 'one of its names')
+    .option('--status <list>', 'only these: such as 5xx,404, or errors, or refused', parseStatus)
+    .option('--path <prefix>', 'only paths that begin so')
+    .option('--client <address>', 'only the requests of this visitor')
+    .option('--backend <address>', 'only those that went to this IP:PORT last')
+    .option('--gateway <id>', 'only those of this gateway')
+    .option('--since <duration>', 'only those of this time until now, such as 10m', parseSince)
+    .option('-n, --lines <count>', 'how many of the newest', parseLines, REQUESTS_DEFAULT)
+    .option('-f, --follow', 'go on with new requests, until Ctrl-C')
+    .addHelpText('after', EPILOGUE)
+    .examples(
+      'raft-nginx site logs shop.example --status 5xx --follow',
+      'raft-nginx site logs shop.example --path /checkout --since 10m',
+    )
+    .reads(logs)
+}
+
+function parseStatus(text: string): string {
+  if (STATUS_FILTER.test(text.toLowerCase())) return text.toLowerCase()
+  throw new InvalidArgumentError(`It ${STATUS_FILTER_HINT}.`)
+}
+
+function parseSince(text: string): number {
+  const ms = parseDuration(text)
+  if (ms !== null && ms > 0) return ms / 1000
+  throw new InvalidArgumentError('It must be a duration, such as 30s, 10m or 2h.')
+}
+
+function parseLines(text: string): number {
+  if (/^\d{1,9}$/.test(text) && Number(text) <= REQUESTS_MAX) return Number(text)
+  throw new InvalidArgumentError(`It must be a whole number up to ${REQUESTS_MAX}.`)
+}
+
+async function logs(context: Context, name: string, options: LogsOptions): Promise<void> {
+  const { status, path, client, backend, gateway, since, lines } = options
+  const filters = { site: name.toLowerCase(), status, path, client, backend, gateway }
+  const askedAt = performance.now()
+  // A follower must also know those that it does not print, or it would take them for new.
+  const limit = options.follow ? REQUESTS_MAX : lines
+  const first = await fetchRequests(context, { ...filters, seconds: since, limit })
+  if (!first.isKnown && first.missing.length === 0)
+    throw failure(`there is no site ${name}, and no requests for it; see "raft-nginx site list"`)
+  const printer = new Printer(context)
+  printer.missing(first.missing)
+  if (options.follow) {
+    printer.requests(first.requests.slice(Math.max(0, first.requests.length - lines)))
+    return follow(context, printer, { filters, first, askedAt, since })
+  }
+  if (context.json) context.stdout.write(`${harmless(JSON.stringify(first))}\n`)
+  else if (first.requests.length > 0) printer.requests(first.requests)
+  else printer.note(`no recent request of ${first.site} matches`)
+}
+
+type Filters = Readonly<Record<string, string | number | undefined>>
+
+/** The first question, and its response. */
+interface Start {
+  readonly filters: Filters
+  readonly since: number | undefined
+  readonly askedAt: number
+  readonly first: SiteRequests
+}
+
+async function follow(context: Context, printer: Printer, start: Start): Promise<void> {
+  const signal = context.interrupt()
+  const keyOf = ({ gateway, id }: LoggedRequest): string => `${gateway} ${id}`
+  let seen = new Set(start.first.requests.map(keyOf))
+  let { askedAt } = start
+  while (await pause(POLL_MS, true, { signal }).catch(() => false)) {
+    const now = performance.now()
+    // What --since has left out must not come now.
+    const covered = (askedAt - start.askedAt) / 1000 + (start.since ?? OVERLAP_SECONDS)
+    const overlap = Math.min(OVERLAP_SECONDS, covered)
+    const seconds = ((now - askedAt) / 1000 + overlap).toFixed(3)
+    try {
+      const parameters = { ...start.filters, seconds, limit: REQUESTS_MAX }
+      const { requests, hasMore, missing } = await fetchRequests(context, parameters, signal)
+      const fresh = requests.filter(request => !seen.has(keyOf(request)))
+      printer.missing(missing)
+      if (hasMore && fresh.length === requests.length) printer.note('some requests are left out')
+      printer.requests(fresh)
+      seen = new Set([...seen, ...fresh.map(keyOf)].slice(-SEEN_MAX))
+      askedAt = now
+    } catch (error) {
+      if (signal.aborted) return
+      const isPassing =
+        error instanceof CommandError && (error.exitCode === EXIT.unsettled || error.status === 429)
+      if (!isPassing) throw error
+      printer.missing([{ node: 'all gateways', reason: `${error.message}; trying again` }])
+    }
+  }
+}
+
+async function fetchRequests(
+  { client }: Context,
+  filters: Filters,
+  signal?: AbortSignal,
+): Promise<SiteRequests> {
+  const path = withQuery(REQUESTS_PATH, filters)
+  const answer = await client
+    .expect({ method: 'GET', path, repeatable: true, ...(signal && { signal }) })
+    .catch((error: unknown) => {
+      if (!(error instanceof CommandError) || error.status !== 404) throw error
+      throw failure(
+        'this agent or its leader runs a version before 1.3: upgrade it, or ask another with --endpoint',
+      )
+    })
+  return parseBody<SiteRequests>(answer)
+}
+
+/** Requests go to stdout, and all else to stderr. */
+class Printer {
+  readonly #context: Context
+  /** Of the columns. They only grow; empty before the titles are printed. */
+  readonly #widths: number[] = []
+  #missing: ReadonlySet<string> = new Set()
+
+  constructor(context: Context) {
+    this.#context = context
+  }
+
+  note(text: string): void {
+    this.#context.stderr.write(`${harmless(text)}\n`)
+  }
+
+  /** Names a gateway once, as long as it stays missing. */
+  missing(all: SiteRequests['missing']): void {
+    for (const { node, reason } of all)
+      if (!this.#missing.has(node)) this.note(`missing: ${node}: ${reason}`)
+    this.#missing = new Set(all.map(({ node }) => node))
+  }
+
+  requests(requests: readonly LoggedRequest[]): void {
+    if (requests.length === 0) return
+    const { json, stdout } = this.#context
+    const lines = json
+      ? requests.map(each => harmless(JSON.stringify(each)))
+      : this.#table(requests)
+    stdout.write(`${lines.join('\n')}\n`)
+  }
+
+  #table(requests: readonly LoggedRequest[]): string[] {
+    const widths = this.#widths
+    const rows = [...(widths.length === 0 ? [TITLES] : []), ...requests.map(cellsOf)]
+    for (const row of rows) {
+      for (const [at, { length }] of row.entries())
+        widths[at] = Math.max(widths[at] ?? 0, Math.min(COLUMN_CHARS_MAX, length))
+    }
+    return rows.map(row =>
+      row
+        .map((cell, at) => cell.padEnd(widths[at] ?? 0))
+        .join('  ')
+        .trimEnd(),
+    )
+  }
+}
+
+function cellsOf(request: LoggedRequest): string[] {
+  const { time, gateway, client, status, duration, backend, method, path, cause } = request
+  const target = `${method} ${path}`.trim() || '-'
+  const when = `${new Date(time).toISOString().slice(0, 19)}Z`
+  return [
+    when,
+    gateway,
+    client,
+    `${status}`,
+    timeText(duration),
+    backend ?? '-',
+    target,
+    cause,
+  ].map(harmless)
+}

@@ -1,0 +1,22 @@
+/** What the questions about traffic to other gateways share. */
+import type { Silence } from '../../platform/gather/topic.ts'
+
+/** The query of a URL. */
+export function parametersOf({
+  scopes,
+  ...rest
+}: {
+  readonly scopes: readonly string[] | null
+}): string {
+  const given = Object.entries({ ...rest, scopes: scopes?.join(' ') })
+  return given
+    .flatMap(([name, value]) => (value === undefined ? [] : `${name}=${encodeURIComponent(value)}`))
+    .join('&')
+}
+
+export function silenceText({ reason, status, detail }: Silence): string {
+  if (reason === 'edge-offline') return 'off, cut off from the core, or too slow'
+  if (reason === 'agent-too-old') return 'it runs a version before 1.2, which counts no traffic'
+  if (reason !== 'agent-error') return `its agent does not answer: ${detail}`
+  return status === null ? detail : `it answers ${status}: ${detail}`
+}

@@ -1,0 +1,194 @@
+/**
+ * The recent requests of one site on all gateways: `site logs`, and the site's page.
+ *
+ *     intake.ts ─► recent.ts ─► parse.ts ─► cause.ts ─► ownPart ─► merged, for edges on the way up their tree
+ *
+ * No gateway remembers who follows. A follower asks for what was read in the last few seconds, and skips the ids that it has seen.
+ */
+import { namesText } from '../../../model/gateways/progress-text.ts'
+import {
+  FAILING_PATHS_MAX,
+  type LoggedRequest,
+  REQUESTS_PATH,
+  type RequestsPart,
+  requestsPart,
+  type SiteRequests,
+  TEXT_CHARS_MAX,
+} from '../../../model/traffic/requests.ts'
+import type { Gather } from '../../../platform/gather/gather.ts'
+import type { Query as AskGateways, Silence } from '../../../platform/gather/topic.ts'
+import { type ByPath, rankedBy } from '../by-path.ts'
+import type { Catalog } from '../catalog.ts'
+import { isError } from '../collect/by-path-tally.ts'
+import { parametersOf, silenceText } from '../peers.ts'
+import { View } from '../view.ts'
+import { causeOf } from './cause.ts'
+import { parseLine, shownPath } from './parse.ts'
+import { matches, type Question, question as questionSchema } from './question.ts'
+import type { KeptLine, RecentLines } from './recent.ts'
+
+export const OWN_REQUESTS_PATH = `${REQUESTS_PATH}/self`
+/** That are being answered. */
+export const REQUEST_QUESTIONS_MAX = 32
+
+export interface FleetRequestsOptions {
+  readonly clock: { wallMs(): number }
+  readonly gather: Gather
+  readonly recent: RecentLines
+  readonly byPath: ByPath
+  /** Why this gateway's requests are not counted; null if they are, or if it has no nginx. */
+  uncounted(): string | null
+  catalog(): Promise<Catalog>
+}
+
+const TIMEOUT_MS = 3_000
+/** For a member that gave no response the last time. */
+const PATIENCE_MS = 300
+const FAILING_SECONDS = 3_600
+/** Edges that are named because they count nothing. */
+const MISSING_MAX = 10
+
+export class FleetRequests {
+  readonly #options: FleetRequestsOptions
+  readonly #ask: AskGateways<Question, RequestsPart>
+  #running = 0
+
+  constructor(options: FleetRequestsOptions) {
+    this.#options = options
+    this.#ask = options.gather.topic<Question, RequestsPart>({
+      isForMembers: true,
+      own: question => this.ownPart(question),
+      members: {
+        request: question => ({
+          path: `${OWN_REQUESTS_PATH}?${parametersOf(question)}`,
+          timeoutMs: 2 * TIMEOUT_MS,
+          parse: requestsPart.parse,
+        }),
+        patience: { firstMs: TIMEOUT_MS, againMs: PATIENCE_MS },
+      },
+      edges: {
+        name: 'requests',
+        timeoutMs: TIMEOUT_MS,
+        question: json => questionSchema.parse(json),
+        parse: parseOfEdges,
+        merge(parts: readonly RequestsPart[], { limit }: Question): RequestsPart {
+          const merged = merge(parts, limit)
+          return { ...merged, missing: merged.missing.slice(0, MISSING_MAX) }
+        },
+        unpack: (value: RequestsPart, names) => [{ value, names }],
+      },
+    })
+  }
+
+  /** The first name of the site that has this name; else the name itself. */
+  async siteOf(name: string): Promise<string> {
+    const { sites } = await this.#options.catalog()
+    if (sites.has(name)) return name
+    return [...sites].find(([, { names }]) => names.includes(name))?.[0] ?? name
+  }
+
+  /** Null: too many questions. @param token the caller's, for agents that do not authenticate each other */
+  async reply(question: Question, token: string | null): Promise<SiteRequests | null> {
+    if (this.#running >= REQUEST_QUESTIONS_MAX) return null
+    this.#running++
+    const among = (name: string): boolean => name === (question.gateway ?? name)
+    const gathered = await this.#ask(question, { token, among }).finally(() => this.#running--)
+    const parts = gathered.responses.flatMap(({ value }) => value ?? [])
+    const merged = merge(parts, question.limit)
+    const silent = gathered.responses.flatMap(({ nodes, silence }) =>
+      silence === null ? [] : { node: cut(namesText(nodes)), reason: cut(reasonOf(silence)) },
+    )
+    if (gathered.isCutOff)
+      silent.push({ node: 'all other gateways', reason: 'this edge does not reach a leader' })
+    return { site: question.site, ...merged, missing: [...silent, ...merged.missing] }
+  }
+
+  async ownPart(question: Question): Promise<RequestsPart> {
+    const { gather, recent, byPath, clock, uncounted } = this.#options
+    const { site, seconds = Number.POSITIVE_INFINITY, gateway = gather.self } = question
+    if (gateway !== gather.self) return merge([], 0)
+    const catalog = await this.#options.catalog()
+    const view = new View(question.scopes, catalog)
+    const now = Math.floor(clock.wallMs() / 1000)
+    const { paths } = byPath.counts(site, now - FAILING_SECONDS, now + 1)
+    const failing = rankedBy(paths, counts => counts.serverErrors + counts.incomplete)
+    const reason = uncounted()
+    const all = {
+      isKnown: catalog.sites.has(site) || recent.has(site),
+      requests: recent
+        .of(site, 1000 * seconds)
+        .map(kept => this.#requestOf(kept, view))
+        .filter(request => matches(question, request)),
+      hasMore: false,
+      failingPaths: failing.map(([path, errors]) => ({ path: shownPath(path), errors })),
+      missing:
+        reason === null
+          ? []
+          : [{ node: gather.self, reason: cut(`it logs no requests: ${reason}`) }],
+    }
+    return merge([all], question.limit)
+  }
+
+  #requestOf({ line: text, outcome, number }: KeptLine, view: View): LoggedRequest {
+    const { gather, recent } = this.#options
+    const line = parseLine(text)
+    const { time, client, method, name, path, status, duration, bytes } = line
+    const last = line.attempts.at(-1)
+    return {
+      id: `${recent.run}-${number}`,
+      time,
+      gateway: gather.self,
+      client: cut(client),
+      method: cut(method),
+      name: cut(name),
+      path: cut(path),
+      status,
+      isError: isError(outcome),
+      isRefused: outcome === 'refused',
+      duration,
+      bytes,
+      backend: last && view.hasPool(line.pool) ? cut(last.backend) : null,
+      backendStatus: last?.hasHeader && last.status <= 999 ? last.status : null,
+      cause: cut(causeOf(line, outcome)),
+    }
+  }
+}
+
+function merge(parts: readonly RequestsPart[], limit: number): RequestsPart {
+  const requests = parts.flatMap(part => part.requests).sort((one, other) => one.time - other.time)
+  const byPath = new Map<string, number>()
+  for (const { path, errors } of parts.flatMap(part => part.failingPaths))
+    byPath.set(path, Math.min(Number.MAX_SAFE_INTEGER, (byPath.get(path) ?? 0) + errors))
+  return {
+    isKnown: parts.some(part => part.isKnown),
+    requests: requests.slice(Math.max(0, requests.length - limit)),
+    hasMore: requests.length > limit || parts.some(part => part.hasMore),
+    failingPaths: Array.from(byPath, ([path, errors]) => ({ path, errors }))
+      .sort((one, other) => other.errors - one.errors)
+      .slice(0, FAILING_PATHS_MAX),
+    missing: parts.flatMap(part => part.missing),
+  }
+}
+
+/** A stolen edge must not speak for others. */
+function parseOfEdges(json: unknown, names: readonly string[]): RequestsPart {
+  const part = requestsPart.parse(json)
+  const own = new Set(names)
+  const isOwn =
+    part.requests.every(({ gateway }) => own.has(gateway)) &&
+    part.missing.every(({ node }) => own.has(node))
+  if (!isOwn) throw new Error('it names other gateways')
+  return { ...part, missing: part.missing.slice(0, MISSING_MAX) }
+}
+
+function reasonOf(silence: Silence): string {
+  if (silence.reason === 'agent-too-old')
+    return 'it runs a version before 1.3, which keeps no requests'
+  // An edge that does not know the topic stays silent.
+  const ofEdge = silence.reason === 'edge-offline' ? '; or it runs a version before 1.3' : ''
+  return silenceText(silence) + ofEdge
+}
+
+function cut(text: string): string {
+  return text.slice(0, TEXT_CHARS_MAX)
+}

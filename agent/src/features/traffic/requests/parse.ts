@@ -1,0 +1,71 @@
+/** All that one line of the traffic log says. Slower than collect/lines.ts, which has accepted the line before. */
+import { ATTEMPTS, type Details, detailsOf } from '../collect/details.ts'
+import { TIME_CHARS } from '../collect/lines.ts'
+import { plain } from '../collect/plain.ts'
+
+export interface Attempt {
+  readonly backend: string
+  /** nginx's own, 502 or 504, if no header has come. NaN: the visitor has left. */
+  readonly status: number
+  /** Null in a line of 1.2. */
+  readonly wasConnected: boolean | null
+  readonly hasHeader: boolean
+}
+
+export interface ParsedLine extends Details {
+  /** Unix ms */
+  readonly time: number
+  readonly path: string
+  readonly client: string
+  readonly status: number
+  /** seconds */
+  readonly duration: number
+  readonly bytes: number
+  /** The kind of the rule that has answered, and its id. */
+  readonly rule: { readonly kind: string; readonly id: string } | null
+  /** The pool of the last attempt; empty for an operator's own upstream. */
+  readonly pool: string
+  readonly attempts: readonly Attempt[]
+  /** nginx has looked for a further backend, and found none. */
+  readonly ranOutOfBackends: boolean
+}
+
+export function parseLine(line: string): ParsedLine {
+  const [start = '', client = '', , bytes, duration, headerTimes = '', more = '', ...rest] =
+    line.split('\t')
+  const [, status, kind = '', id = '', pool = '', addresses = '', statuses = ''] = rest.map(plain)
+  const details = detailsOf(more)
+  const tried = (addresses === '' ? [] : addresses.split(ATTEMPTS)).map(
+    (backend, at): Attempt => ({
+      backend,
+      status: Number(statuses.split(ATTEMPTS)[at]),
+      wasConnected: details.connectTimes === null ? null : hasTime(details.connectTimes, at),
+      hasHeader: hasTime(headerTimes, at),
+    }),
+  )
+  // Without a colon it is the name of an upstream block.
+  const attempts = tried.filter(({ backend }) => backend.includes(':'))
+  return {
+    ...details,
+    name: plain(details.name),
+    time: Math.round(1000 * Number(start.slice(0, TIME_CHARS))) || 0,
+    path: shownPath(plain(start.slice(TIME_CHARS))),
+    client,
+    status: Number(status),
+    duration: Number(duration) || 0,
+    bytes: Number(bytes) || 0,
+    rule: kind === '' ? null : { kind, id },
+    pool: pool || (id.split(' ').at(-1) ?? ''),
+    attempts,
+    ranOutOfBackends: attempts.length < tried.length,
+  }
+}
+
+/** Without a fragment and parameters such as `;jsessionid=…`, which may be credentials. */
+export function shownPath(path: string): string {
+  return path.replace(/(?:#|;[^/]*=).*/s, '')
+}
+
+function hasTime(times: string, at: number): boolean {
+  return Number(times.split(ATTEMPTS)[at]) >= 0
+}

@@ -1,0 +1,46 @@
+/** Which requests somebody wants to see. */
+import { z } from 'zod'
+import {
+  type LoggedRequest,
+  REQUESTS_DEFAULT,
+  REQUESTS_MAX,
+  STATUS_FILTER,
+  STATUS_FILTER_HINT,
+  TEXT_CHARS_MAX,
+} from '../../../model/traffic/requests.ts'
+
+const text = z.string().min(1, 'must not be empty').max(TEXT_CHARS_MAX)
+
+export const filters = z.object({
+  site: text,
+  status: z.string().regex(STATUS_FILTER, STATUS_FILTER_HINT).optional(),
+  path: text.optional(),
+  client: text.optional(),
+  backend: text.optional(),
+  gateway: text.optional(),
+  seconds: z.coerce.number().positive().optional(),
+  limit: z.coerce.number().int().min(0).max(REQUESTS_MAX).default(REQUESTS_DEFAULT),
+})
+
+/** `scopes`: of a limited token; null: the caller sees everything. */
+export const question = filters.extend({ scopes: z.array(z.string()).readonly().nullable() })
+
+export type Question = Readonly<z.output<typeof question>>
+
+export function matches(
+  { status, path, client, backend }: Question,
+  request: LoggedRequest,
+): boolean {
+  return (
+    (status?.split(',').some(word => hasStatus(request, word)) ?? true) &&
+    request.path.startsWith(path ?? '') &&
+    request.client === (client ?? request.client) &&
+    request.backend === (backend ?? request.backend)
+  )
+}
+
+function hasStatus({ status, isError, isRefused }: LoggedRequest, word: string): boolean {
+  if (word === 'errors') return isError
+  if (word === 'refused') return isRefused
+  return String(status).startsWith(word.replace('xx', ''))
+}

@@ -1,0 +1,100 @@
+/** The latest lines of this gateway's traffic log, for each site. They are parsed only when somebody asks. */
+import { randomBytes } from 'node:crypto'
+import { fairShare } from '../../../lib/fair-share.ts'
+import { isError, type Outcome } from '../collect/by-path-tally.ts'
+import type { Tally } from '../collect/tally.ts'
+
+/** Of one site and one outcome, so that no flood of other requests displaces an error. */
+const ERRORS_MAX = 250
+const OTHERS_MAX = 100
+/** Of all sites together. */
+export const RECENT_BYTES_MAX = 4 * 1024 * 1024
+/** What a line takes besides its text. */
+const OVERHEAD_BYTES = 80
+
+export interface KeptLine {
+  readonly line: string
+  readonly outcome: Outcome
+  readonly number: number
+  /** When the collector has read it, by the monotonic clock. */
+  readonly readAt: number
+}
+
+interface Site {
+  /** The oldest first. */
+  readonly queues: Map<Outcome, KeptLine[]>
+  bytes: number
+}
+
+export class RecentLines {
+  /** Tells the numbers of this process from those of an earlier one. */
+  readonly run = randomBytes(4).toString('hex')
+  readonly #clock: { now(): number }
+  readonly #sites = new Map<string, Site>()
+  #bytes = 0
+  #count = 0
+
+  constructor(clock: { now(): number }) {
+    this.#clock = clock
+  }
+
+  get bytes(): number {
+    return this.#bytes
+  }
+
+  has(site: string): boolean {
+    return this.#sites.has(site)
+  }
+
+  add({ sites }: Tally): void {
+    const readAt = this.#clock.now()
+    for (const [name, { outcomes }] of sites) {
+      const site = this.#sites.get(name) ?? { queues: new Map<Outcome, KeptLine[]>(), bytes: 0 }
+      this.#sites.set(name, site)
+      for (const [outcome, { lines }] of outcomes) {
+        const queue = site.queues.get(outcome) ?? []
+        const added = lines.map(line => ({ line, outcome, number: ++this.#count, readAt }))
+        site.queues.set(outcome, queue)
+        queue.push(...added)
+        this.#charge(site, bytesOf(added))
+        this.#drop(site, queue, queue.length - (isError(outcome) ? ERRORS_MAX : OTHERS_MAX))
+      }
+    }
+    if (this.#bytes > RECENT_BYTES_MAX) this.#makeRoom()
+  }
+
+  /** Those that were read in the last `ms`, in no order. */
+  of(site: string, ms: number): KeptLine[] {
+    const since = this.#clock.now() - ms
+    const queues = [...(this.#sites.get(site)?.queues.values() ?? [])]
+    return queues.flatMap(queue => queue.filter(({ readAt }) => readAt >= since))
+  }
+
+  /** The sites that hold most give way. A site's errors go last. */
+  #makeRoom(): void {
+    const sizes = Array.from(this.#sites.values(), ({ bytes }) => bytes)
+    const share = fairShare(sizes, 0.75 * RECENT_BYTES_MAX)
+    for (const [name, site] of this.#sites) {
+      while (site.bytes > share) {
+        const queues = [...site.queues].filter(([, queue]) => queue.length > 0)
+        const others = queues.filter(([outcome]) => !isError(outcome))
+        for (const [, queue] of others.length > 0 ? others : queues)
+          this.#drop(site, queue, Math.ceil(queue.length / 4))
+      }
+      if (site.bytes === 0) this.#sites.delete(name)
+    }
+  }
+
+  #drop(site: Site, queue: KeptLine[], count: number): void {
+    if (count > 0) this.#charge(site, -bytesOf(queue.splice(0, count)))
+  }
+
+  #charge(site: Site, bytes: number): void {
+    site.bytes += bytes
+    this.#bytes += bytes
+  }
+}
+
+function bytesOf(lines: readonly KeptLine[]): number {
+  return lines.reduce((sum, { line }) => sum + line.length + OVERHEAD_BYTES, 0)
+}

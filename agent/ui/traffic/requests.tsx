@@ -1,0 +1,71 @@
+/** A site's recent requests, and the paths that fail most. */
+import type { JSX } from 'preact'
+import { useState } from 'preact/hooks'
+import { withQuery } from '../../src/client/encoding.ts'
+import { harmless } from '../../src/lib/harmless.ts'
+import {
+  type LoggedRequest,
+  REQUESTS_PATH,
+  type SiteRequests,
+} from '../../src/model/traffic/requests.ts'
+import { formatSeconds, formatTime, NONE } from '../lib/format.ts'
+import { useJson } from '../lib/polling.ts'
+import { Button, Card, Failure, State } from '../parts/basics.tsx'
+import { type Column, Table } from '../parts/table.tsx'
+import { Ranking } from './site-traffic.tsx'
+
+/** By the value of `status`. */
+const FILTERS = { errors: 'Errors', '4xx': '4xx', refused: 'Refused', '': 'All' } as const
+const REQUESTS_SHOWN = 20
+
+const COLUMNS: readonly Column<LoggedRequest>[] = [
+  { title: 'Time', cell: ({ time }) => formatTime(time) },
+  { title: 'Request', kind: 'text', cell: ({ method, path }) => harmless(`${method} ${path}`) },
+  { title: 'Status', cell: request => <State tone={toneOf(request)}>{request.status}</State> },
+  { title: 'Cause', kind: 'text', cell: ({ cause }) => harmless(cause) || NONE },
+  { title: 'Client', kind: 'text', cell: ({ client }) => harmless(client) },
+  { title: 'Backend', kind: 'text', cell: ({ backend }) => harmless(backend ?? NONE) },
+  { title: 'Gateway', kind: 'text', cell: ({ gateway }) => gateway },
+  { title: 'Duration', kind: 'number', cell: ({ duration }) => formatSeconds(duration) },
+]
+
+export function RecentRequests({ site }: { readonly site: string }): JSX.Element {
+  const [status, setStatus] = useState('errors')
+  const { data, error } = useJson<SiteRequests>(
+    withQuery(REQUESTS_PATH, { site, status: status || undefined, limit: REQUESTS_SHOWN }),
+  )
+  const buttons = Object.entries(FILTERS).map(([value, name]) => (
+    <Button key={name} kind="quiet" pressed={value === status} onClick={() => setStatus(value)}>
+      {name}
+    </Button>
+  ))
+  const failing = data?.failingPaths.map(({ path, errors }) => ({ name: path, requests: errors }))
+  return (
+    <>
+      {failing && failing.length > 0 && (
+        <Ranking title="Paths with the most errors in the last hour" entries={failing} />
+      )}
+      <Card title="Recent requests" tools={<div class="row tight">{buttons}</div>}>
+        <Failure error={error} />
+        {data?.requests.length === 0 && <p class="footnote">None of these.</p>}
+        {data && data.requests.length > 0 && (
+          <Table
+            columns={COLUMNS}
+            rows={data.requests.toReversed()}
+            keyOf={({ gateway, id }) => `${gateway} ${id}`}
+          />
+        )}
+        {data?.missing.map(({ node, reason }) => (
+          <p key={node} class="footnote">
+            {harmless(`Without ${node}: ${reason}`)}
+          </p>
+        ))}
+      </Card>
+    </>
+  )
+}
+
+function toneOf({ isError, status }: LoggedRequest): 'bad' | 'warn' | 'good' {
+  if (isError) return 'bad'
+  return status >= 400 ? 'warn' : 'good'
+}
