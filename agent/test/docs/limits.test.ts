@@ -374,9 +374,13 @@ const HISTORY: Readonly<Record<string, string>> = {
   'the same for each other outcome, such as 404, redirect or refusal': count(
     constantIn(`${TRAFFIC_CODE}/requests`, 'OTHERS_MAX'),
   ),
-  'recent requests of all sites on one gateway': bytes(constantIn(TRAFFIC_CODE, 'RECENT_BYTES_MAX')),
+  'recent requests of all sites on one gateway': bytes(
+    constantIn(TRAFFIC_CODE, 'RECENT_BYTES_MAX'),
+  ),
   'requests in one response of `site logs`': count(constantIn('model/traffic', 'REQUESTS_MAX')),
-  'questions about recent requests at a time': count(constantIn(TRAFFIC_CODE, 'REQUEST_QUESTIONS_MAX')),
+  'questions about recent requests at a time': count(
+    constantIn(TRAFFIC_CODE, 'REQUEST_QUESTIONS_MAX'),
+  ),
   "counts by name and by path of one gateway's last hour": count(
     constantIn(`${TRAFFIC_CODE}/by-path.ts`, 'ENTRIES_MAX'),
   ),

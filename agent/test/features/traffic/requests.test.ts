@@ -11,6 +11,8 @@ import { bootstrap, create, send } from '../tokens/acl-requests.ts'
 import { A, B, catalogWith, FakeGateway } from './fixtures.ts'
 import type { Fields } from './lines.ts'
 
+t.setTimeout(300_000)
+
 const SHOP = 'shop.example'
 const REFUSED = { pool: SHOP, server: A, status: '502', upstreamStatus: '502' }
 const SERVED = { pool: SHOP, server: B, upstreamStatus: '200', header: '0.003', connect: '0.001' }

@@ -1,4 +1,6 @@
 /** The problems that `status` lists. `model/problems.ts` has the overview. */
+
+import { harmless } from '../../../lib/harmless.ts'
 import { alertOf, hasProblem, hasReason, mainCondition } from '../../../model/gateways/state.ts'
 import {
   affectedText,
@@ -12,7 +14,6 @@ import {
 } from '../../../model/problems.ts'
 import { type EdgeFleet, edgeProblemsIn } from '../../fleet/commands.ts'
 import { problemsText } from '../../secure/commands.ts'
-import { harmless } from '../../traffic/commands.ts'
 import type { MemberStatus, Status } from './member-statuses.ts'
 
 type Reported = ReportedProblem & Pick<FeatureProblem, 'name' | 'remedy'>
