@@ -3,11 +3,7 @@ import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
 import { withQuery } from '../../src/client/encoding.ts'
 import { harmless } from '../../src/lib/harmless.ts'
-import {
-  type LoggedRequest,
-  REQUESTS_PATH,
-  type SiteRequests,
-} from '../../src/model/traffic/requests.ts'
+import type { LoggedRequest, SiteRequests } from '../../src/model/traffic/requests.ts'
 import { formatSeconds, formatTime, NONE } from '../lib/format.ts'
 import { useJson } from '../lib/polling.ts'
 import { Button, Card, Failure, State } from '../parts/basics.tsx'
@@ -32,7 +28,7 @@ const COLUMNS: readonly Column<LoggedRequest>[] = [
 export function RecentRequests({ site }: { readonly site: string }): JSX.Element {
   const [status, setStatus] = useState('errors')
   const { data, error } = useJson<SiteRequests>(
-    withQuery(REQUESTS_PATH, { site, status: status || undefined, limit: REQUESTS_SHOWN }),
+    withQuery('/v1/traffic/requests', { site, status: status || undefined, limit: REQUESTS_SHOWN }),
   )
   const buttons = Object.entries(FILTERS).map(([value, name]) => (
     <Button key={name} kind="quiet" pressed={value === status} onClick={() => setStatus(value)}>

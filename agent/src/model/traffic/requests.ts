@@ -1,4 +1,4 @@
-/** The JSON of `/v1/traffic/requests`: the recent requests of one site. Imports nothing of Node, so that the page can use it. */
+/** The JSON of `/v1/traffic/requests`: the recent requests of one site. The page imports only its types. */
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
 
