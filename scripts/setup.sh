@@ -149,6 +149,13 @@ ensure_nginx() {
   has_njs || need 'the njs module of nginx' libnginx-mod-http-js
 }
 
+# Only the examples of the README and the guide need it, so the setup goes on without it.
+ensure_curl() {
+  if has curl; then return; fi
+  if may_install && (apt_install curl); then return; fi
+  say 'the examples need curl: install it (Debian: apt-get install curl)'
+}
+
 # Debian has the headers of its Node.js in a separate package.
 ensure_headers() {
   [ "$(dirname "$(readlink -f "$(command -v node)")")" = /usr/bin ] || return 0
@@ -274,6 +281,7 @@ if [ "${1-}" = --for-package ]; then
   has dpkg-shlibdeps || need dpkg-shlibdeps dpkg-dev
 else
   ensure_nginx
+  ensure_curl
 fi
 if [ "${1-}" = --with-tests ]; then has git || need git git; fi
 ensure_packages

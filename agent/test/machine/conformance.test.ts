@@ -51,8 +51,8 @@ for (const [file, checks] of [
   })
 }
 
-t.test('the state machine in docs/topics/state-machine.md follows all rules', async t => {
-  const text = readFileSync(new URL('../../docs/topics/state-machine.md', import.meta.url), 'utf8')
+t.test('the state machine in docs/guide/keys.md follows all rules', async t => {
+  const text = readFileSync(new URL('../../docs/guide/keys.md', import.meta.url), 'utf8')
   const code = text.split('```js\n')[1]?.split('```')[0] ?? ''
   const file = join(t.testdir({ 'counter.mjs': code }), 'counter.mjs')
   t.strictSame(await broken(t, file, { checks: CHECKS, seed: drawSeed(t) }), [])

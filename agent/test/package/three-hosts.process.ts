@@ -1,17 +1,16 @@
 /**
- * The life of the Debian package on three hosts with systemd: the commands of deploy.md as they stand there, a site, an
+ * The life of the Debian package on three hosts with systemd: the commands of install.md as they stand there, a site, an
  * upgrade under load, removal and purge. Needs root.
  */
 
-import { readFileSync } from 'node:fs'
-import { basename, join } from 'node:path'
+import { basename } from 'node:path'
 import t, { type Test } from 'tap'
-import { ROOT } from '../../../scripts/lib/layout.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import type { SystemdHost } from '../../../scripts/net/systemd-host.ts'
 import { VERSION } from '../../src/os/package-files.ts'
 import { Client } from '../cluster/client.ts'
 import { temporaryDirectory } from '../cluster/harness.ts'
+import { fromPage } from '../docs/page-commands.ts'
 import { tryRefresh } from '../host/services.ts'
 import { buildPackage } from './build.ts'
 import { onThreeHosts, type Steps, type Three } from './machines.ts'
@@ -19,6 +18,8 @@ import { tryPolicy } from './policy.ts'
 import { openShop, reopenShop } from './shop.ts'
 import { startTraffic } from './traffic.ts'
 
+const INSTALL = 'agent/docs/guide/install.md'
+const EDGES = 'agent/docs/topics/edges.md'
 const NEWER = `${VERSION}+next`
 const GATEWAYS = [1, 2, 3].map(number => `http://10.0.0.${number}:8100`)
 const NGINX_FILES = `find /etc/nginx -printf '%p %y %u:%g %m %l\\n' -type f -exec sha256sum {} + | sort`
@@ -52,32 +53,24 @@ async function stepsOf(t: Test, hosts: Three): Promise<Steps> {
   }
 }
 
-/** The first command on the page that begins so. */
-function fromPage(beginning: string, page = 'deploy.md'): string {
-  const lines = readFileSync(join(ROOT, 'agent/docs/topics', page), 'utf8').split('\n')
-  const command = lines
-    .map(line => line.replace(/^\$ /, ''))
-    .find(line => line.startsWith(beginning))
-  if (command === undefined) throw new Error(`${page} has no command "${beginning} …"`)
-  return command
-}
-
 async function deploy(t: Test, hosts: Three): Promise<void> {
   const [first, ...others] = hosts
-  const install = fromPage('sudo apt install ./').replace('amd64', '$(dpkg --print-architecture)')
+  const install = fromPage(INSTALL, 'sudo apt install ./').replace(
+    'amd64',
+    '$(dpkg --print-architecture)',
+  )
   await Promise.all(hosts.map(host => host.run(install)))
-  const printed = await first.run(fromPage('sudo raft-nginx init'))
-  const [token = ''] = /--token \S+/.exec(printed) ?? []
-  const joining = fromPage('sudo raft-nginx join').replace(/--token \S+.*/, token)
+  const printed = await first.run(fromPage(INSTALL, 'sudo raft-nginx init'))
+  const joining = fromPage(INSTALL, 'sudo raft-nginx join', printed)
   t.match(printed, joining, 'init prints the next line')
   for (const host of others) await host.run(joining)
   for (const host of hosts) {
-    const status = await host.run(fromPage('raft-nginx status'))
+    const status = await host.run(fromPage(INSTALL, 'raft-nginx status'))
     t.match(status, '3 voters, 3 ready', `status on ${host.name}`)
     t.equal(await readiness(host), '200')
   }
-  await first.run(fromPage('curl 10.0.0.2'))
-  const read = (): Promise<string> => first.run(fromPage('curl 10.0.0.3'))
+  await first.run(fromPage(INSTALL, 'curl 10.0.0.2'))
+  const read = (): Promise<string> => first.run(fromPage(INSTALL, 'curl 10.0.0.3'))
   await until('the value is read', async () => (await read()).includes('batman'))
 }
 
@@ -169,9 +162,8 @@ async function removeAndReturn(
 async function becomeEdge(t: Test, voter: SystemdHost, host: SystemdHost): Promise<void> {
   await voter.run(`raft-nginx remove ${host.name}`)
   await host.run('sudo raft-nginx host remove --purge; echo 10.0.0.1 core.example >>/etc/hosts')
-  const printed = await voter.run(fromPage('sudo raft-nginx join-token', 'edges.md'))
-  const [token = ''] = /--token \S+/.exec(printed) ?? []
-  const joining = fromPage('sudo raft-nginx join ', 'edges.md').replace(/--token \S+.*/, token)
+  const printed = await voter.run(fromPage(EDGES, 'sudo raft-nginx join-token'))
+  const joining = fromPage(EDGES, 'sudo raft-nginx join ', printed)
   t.match(await host.run(joining), /fed at 10\.0\.0\.3:8187.*follows the cluster/s)
   t.match(await host.run(joining), /follows the cluster.*unchanged/s)
   t.match(await voter.run('raft-nginx edges'), /gw3 +gw\d +10\.0\.0\.3:8187 +region=eu/)

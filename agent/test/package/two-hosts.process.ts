@@ -1,18 +1,16 @@
 /** two-hosts.md on hosts with systemd: its commands and its configuration of keepalived, as they stand there. Needs root. */
 
-import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
 import t, { type Test } from 'tap'
-import { ROOT } from '../../../scripts/lib/layout.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import type { SystemdHost } from '../../../scripts/net/systemd-host.ts'
 import { ip } from '../../../scripts/net/tools.ts'
 import { sendRequest } from '../../src/os/http-request.ts'
 import { temporaryDirectory } from '../cluster/harness.ts'
+import { fromPage, readPage } from '../docs/page-commands.ts'
 import { buildPackage } from './build.ts'
 import { addressOf, onThreeHosts, type Steps, type Three } from './machines.ts'
 
-const PAGE = readFileSync(join(ROOT, 'agent/docs/topics/two-hosts.md'), 'utf8')
+const PAGE = 'agent/docs/topics/two-hosts.md'
 const SHARED = '10.0.0.100'
 const WAIT_MS = 120_000
 
@@ -25,7 +23,10 @@ async function stepsOf(t: Test, hosts: Three): Promise<Steps> {
     small.run("apt-get purge -qy 'nginx*' 'libnginx*'; rm -rf /etc/nginx"),
   ])
   for (const host of hosts) host.upload(file)
-  const install = fromPage('sudo apt install --no').replace('amd64', '$(dpkg --print-architecture)')
+  const install = fromPage(PAGE, 'sudo apt install --no').replace(
+    'amd64',
+    '$(dpkg --print-architecture)',
+  )
   await Promise.all(hosts.map(host => host.run(install)))
   return {
     'two gateways share an address': t => deploy(t, gw1, gw2),
@@ -34,14 +35,6 @@ async function stepsOf(t: Test, hosts: Three): Promise<Steps> {
     'the survivor of a dead host takes over, and that host joins again': t => loseHost(t, gw2, gw1),
     'with a third voter, the address leaves a dead agent': t => addVoter(t, hosts),
   }
-}
-
-/** The first command on the page that begins so. */
-function fromPage(beginning: string, printed = ''): string {
-  const lines = PAGE.split('\n').map(line => line.replace(/^\$ | +#.*/g, ''))
-  const command = lines.find(line => line.startsWith(beginning))
-  if (command === undefined) throw new Error(`two-hosts.md has no command "${beginning} …"`)
-  return command.replace('--token …', /--token \S+/.exec(printed)?.[0] ?? '')
 }
 
 /** The status of the site. */
@@ -72,9 +65,9 @@ function shows(host: SystemdHost, command: string, expected: RegExp): Promise<un
 }
 
 async function deploy(t: Test, gw1: SystemdHost, gw2: SystemdHost): Promise<void> {
-  const printed = await gw1.run(fromPage('sudo raft-nginx init'))
-  t.match(await gw2.run(fromPage('sudo raft-nginx join 1', printed)), 'survives no failure')
-  const [configuration] = /^global_defs .*?(?=^```)/ms.exec(PAGE) ?? []
+  const printed = await gw1.run(fromPage(PAGE, 'sudo raft-nginx init'))
+  t.match(await gw2.run(fromPage(PAGE, 'sudo raft-nginx join 1', printed)), 'survives no failure')
+  const [configuration] = /^global_defs .*?(?=^```)/ms.exec(readPage(PAGE)) ?? []
   const start = `cat >/etc/keepalived/keepalived.conf <<'END'\n${configuration}END
     keepalived --config-test; systemctl restart keepalived`
   await gw1.run(start)
@@ -105,13 +98,13 @@ async function loseHost(t: Test, lost: SystemdHost, survivor: SystemdHost): Prom
     const isDone = async () => statuses.add(await visit(host, WAIT_MS)) && isOver
     return (await Promise.all([ended, until('the command has ended', isDone, WAIT_MS)]))[0]
   }
-  const takeover = survivor.run(fromPage('sudo raft-nginx takeover'))
+  const takeover = survivor.run(fromPage(PAGE, 'sudo raft-nginx takeover'))
   const printed = await visitDuring(addressOf(survivor), takeover)
-  t.match(PAGE, printed, 'it prints what the page shows')
+  t.match(readPage(PAGE), printed, 'it prints what the page shows')
   await ip(`link set to-${lost.name} up`)
   await shows(lost, 'raft-nginx status', /gw1 took over/)
-  const token = await survivor.run(fromPage('sudo raft-nginx join-token'))
-  await visitDuring(addressOf(lost), lost.run(fromPage('sudo raft-nginx rejoin', token)))
+  const token = await survivor.run(fromPage(PAGE, 'sudo raft-nginx join-token'))
+  await visitDuring(addressOf(lost), lost.run(fromPage(PAGE, 'sudo raft-nginx rejoin', token)))
   t.strictSame([...statuses], [200], 'the site was served all the time')
   await survivor.run('raft-nginx deny add 10.0.0.250')
   await until('the ban is active there', async () => (await visit(addressOf(lost))) === 403)
@@ -119,8 +112,8 @@ async function loseHost(t: Test, lost: SystemdHost, survivor: SystemdHost): Prom
 }
 
 async function addVoter(t: Test, [gw1, gw2, small]: Three): Promise<void> {
-  const token = await gw1.run(fromPage('sudo raft-nginx join-token'))
-  await small.run(fromPage('sudo raft-nginx join 10.0.0.1 --token … --without-nginx', token))
+  const token = await gw1.run(fromPage(PAGE, 'sudo raft-nginx join-token'))
+  await small.run(fromPage(PAGE, 'sudo raft-nginx join 10.0.0.1 --token … --without-nginx', token))
   t.match(await small.run('raft-nginx status'), '3 ready; survives 1 failure')
   t.match(await small.run('raft-nginx host refresh'), 'done: unchanged')
   const [first, second] = (await hasAddress(gw1)) ? [gw1, gw2] : [gw2, gw1]

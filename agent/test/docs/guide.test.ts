@@ -1,0 +1,53 @@
+/** The form of the guide and the README. guide-demo.process.ts and guide-hosts.process.ts run their commands. */
+
+import { readdirSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import { ROOT } from '../../../scripts/lib/layout.ts'
+import { commandsIn, readPage } from './page-commands.ts'
+import { differenceOf, GUIDE } from './reader.ts'
+
+const NAMES = Object.keys(GUIDE)
+const read = (name: string): string => readPage(`agent/docs/guide/${name}`)
+
+t.test('a test runs every page, and each page leads to the next', async t => {
+  const files = readdirSync(join(ROOT, 'agent/docs/guide'))
+  t.strictSame(files.filter(name => !name.includes('.zh-CN')).sort(), [...NAMES].sort())
+  const next = NAMES.map(name => /^Next: \[.*?\]\((.*?)\)/m.exec(read(name))?.[1])
+  t.strictSame(next, [...NAMES.slice(1), undefined])
+})
+
+t.test('the guide and the README stay short, and begin with commands', async t => {
+  const words = NAMES.map(read).join().split(/\s+/).length
+  t.ok(words <= 10_000, `${words} words`)
+  const lines = readPage('README.md').trimEnd().split('\n').length
+  t.ok(lines <= 120, `${lines} lines`)
+  for (const name of NAMES) t.match(read(name), /^(?:.*\n){1,10}```(?:sh|console)\n/, name)
+})
+
+t.test('commands are read with their comments and their output', async t => {
+  const page = [
+    "```sh\n# on each host\ncat > a <<'END'\nb\n\nEND\nls \\\n  -l\npwd   # on gw1\n```",
+    '```console\n$ echo 1\n1\n$ true\n```',
+    '```js\n// a.mjs\nb()\n```',
+    '```yaml\na: b\n```',
+  ]
+  t.strictSame(commandsIn(page.join('\n\n')), [
+    { text: "cat > a <<'END'\nb\n\nEND", comment: 'on each host', shown: [] },
+    { text: 'ls \\\n  -l', comment: 'on each host', shown: [] },
+    { text: 'pwd', comment: 'on gw1', shown: [] },
+    { text: 'echo 1', comment: '', shown: ['1'] },
+    { text: 'true', comment: '', shown: [] },
+    { text: "cat > a.mjs <<'END'\n// a.mjs\nb()\nEND", comment: '', shown: [] },
+  ])
+})
+
+t.test('a result that differs from the page is detected', async t => {
+  const compare = (shown: string[], output: string, isSuccess = true) =>
+    differenceOf({ text: 'curl', comment: '', shown }, { output, isSuccess })
+  t.equal(compare(['on gw…', '429'], 'on  gw2\r\n200\n429\n'), null)
+  t.equal(compare(['429'], '200\n4290\n'), 'it has not printed: 429')
+  t.equal(compare(['a', 'b'], 'b\na\n'), 'it has not printed: b')
+  t.equal(compare([], '', false), 'it has failed')
+  t.equal(compare(['raft-nginx: no'], 'raft-nginx: no'), 'it has not failed')
+})

@@ -1,0 +1,68 @@
+/** Reads the shell commands of a page, so that tests can run them as they stand there. */
+
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { ROOT } from '../../../scripts/lib/layout.ts'
+
+export interface PageCommand {
+  /** without its comment; may have several lines */
+  readonly text: string
+  /** its own comment, or else the one that opens its block, such as `on each host` */
+  readonly comment: string
+  /** the lines of output that a `console` block shows */
+  readonly shown: readonly string[]
+}
+
+const BLOCK = /^```(\w+)\n([\s\S]*?)^```$/gm
+/** A line with its continuations, and with its here-document. */
+const COMMAND = /^.*<<'END'\n[\s\S]*?^END$|^(?:.*\\\n)*.+$/gm
+const COMMENT = / +# (.*)$/
+
+/** @param page from the top of the checkout */
+export function readPage(page: string): string {
+  return readFileSync(join(ROOT, page), 'utf8')
+}
+
+/** Those of `sh` and `console` blocks. A `js` block that begins with `// NAME.mjs` counts as the command that saves it. */
+export function commandsIn(markdown: string): readonly PageCommand[] {
+  return [...markdown.matchAll(BLOCK)].flatMap(([, language, code = '']) => {
+    if (language === 'sh') return scriptOf(code)
+    if (language === 'console') return sessionOf(code)
+    const [, file] = /^\/\/ (\S+\.mjs)\n/.exec(code) ?? []
+    return file === undefined ? [] : [commandOf(`cat > ${file} <<'END'\n${code}END`)]
+  })
+}
+
+/**
+ * The first command of the page that begins so.
+ * @param printed output that has the join token
+ */
+export function fromPage(page: string, beginning: string, printed = ''): string {
+  const command = commandsIn(readPage(page)).find(({ text }) => text.startsWith(beginning))
+  if (command === undefined) throw new Error(`${page} has no command "${beginning} …"`)
+  return withJoinToken(command.text, printed)
+}
+
+/** Replaces `--token …` with the last token in this output. */
+export function withJoinToken(command: string, printed: string): string {
+  return command.replace('--token …', printed.match(/--token rn\S+/g)?.at(-1) ?? '')
+}
+
+function scriptOf(code: string): readonly PageCommand[] {
+  const [, opening = ''] = /^# (.*)/.exec(code) ?? []
+  return (code.match(COMMAND) ?? [])
+    .filter(line => !line.startsWith('#'))
+    .map(line => commandOf(line, opening))
+}
+
+function sessionOf(code: string): readonly PageCommand[] {
+  const [, ...exchanges] = code.split(/^\$ /m)
+  return exchanges.map(exchange => {
+    const [line = '', ...shown] = exchange.split('\n').filter(one => one !== '')
+    return { ...commandOf(line), shown }
+  })
+}
+
+function commandOf(line: string, opening = ''): PageCommand {
+  return { text: line.replace(COMMENT, ''), comment: COMMENT.exec(line)?.[1] ?? opening, shown: [] }
+}

@@ -1,0 +1,69 @@
+/** Every command of the guide's pages for three hosts, from the installation to a restore. Needs root. */
+
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t, { type Test } from 'tap'
+import type { SystemdHost } from '../../../scripts/net/systemd-host.ts'
+import { messageOf } from '../../src/lib/error-message.ts'
+import { temporaryDirectory } from '../cluster/harness.ts'
+import { withJoinToken } from '../docs/page-commands.ts'
+import { followPage, guidePages, type Ran, type Shell } from '../docs/reader.ts'
+import { buildPackage } from './build.ts'
+import { onThreeHosts, type Steps, type Three } from './machines.ts'
+
+const SHARE = '/var/backups/raft-nginx'
+/** The number of a change in changes.md, which the reader replaces with the newest one of `log`. */
+const CHANGE = / 412$/
+
+await onThreeHosts(t, ['trixie', 'trixie', 'trixie'], stepsOf, ['php-fpm'])
+
+async function stepsOf(t: Test, hosts: Three): Promise<Steps> {
+  const directory = temporaryDirectory(t)
+  const file = await buildPackage(directory, '--uncompressed')
+  for (const host of hosts) host.upload(file)
+  // As at a terminal.
+  await hosts[0].run('echo no-progress-meter >.curlrc')
+  const shell = shellOf(hosts, directory)
+  return Object.fromEntries(
+    guidePages('hosts').map(page => [page, (t: Test) => followPage(t, page, shell)]),
+  )
+}
+
+function shellOf(hosts: Three, directory: string): Shell {
+  let printed = ''
+  return async ({ text, comment }) => {
+    if (text.includes('--recovery-key')) await gatherBackups(hosts, directory)
+    const newest = printed.match(/(?<=^CHANGE .*\n)\d+/gm)?.at(-1)
+    const command = withJoinToken(text, printed)
+      .replace(CHANGE, ` ${newest}`)
+      .replace('amd64', '$(dpkg --print-architecture)')
+    const results: Ran[] = []
+    for (const host of hostsOf(comment, hosts)) results.push(await runOn(host, command))
+    printed += results.map(({ output }) => output).join('')
+    return results
+  }
+}
+
+function hostsOf(comment: string, hosts: Three): readonly SystemdHost[] {
+  if (comment.startsWith('on each host')) return hosts
+  const named = hosts.filter(({ name }) => comment.includes(name))
+  return named.length > 0 ? named : [hosts[0]]
+}
+
+function runOn(host: SystemdHost, command: string): Promise<Ran> {
+  return host.run(`exec 2>&1; set -o pipefail\n${command}`).then(
+    output => ({ isSuccess: true, output }),
+    error => ({ isSuccess: false, output: messageOf(error) }),
+  )
+}
+
+/** Stands in for the network share: the hosts have no common directory, and any of them may have been the leader. */
+async function gatherBackups([first, ...others]: Three, directory: string): Promise<void> {
+  const archive = join(directory, 'backups.tar')
+  for (const host of others) {
+    const pack = `mkdir -p ${SHARE}; tar c --exclude '*.part' -C ${SHARE} . | base64`
+    writeFileSync(archive, Buffer.from(await host.run(pack), 'base64'))
+    first.upload(archive)
+    await first.run(`tar x --skip-old-files -f backups.tar -C ${SHARE}`)
+  }
+}
