@@ -51,7 +51,7 @@ export async function followPage(t: Test, page: string, shell: Shell): Promise<v
     }
     await (READS.test(command.text) ? poll(isAsShown, READ_MS) : isAsShown())
     for (const ran of results) {
-      t.equal(differenceOf(command, ran), null, command.text.split('\n')[0], { output: ran.output })
+      t.equal(differenceOf(command, ran), null, command.text, { output: ran.output })
     }
     if (results.some(ran => differenceOf(command, ran) === FAILED)) return
   }
