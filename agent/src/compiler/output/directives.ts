@@ -86,7 +86,7 @@ export function include(path: string): Directive {
 }
 
 /**
- * For a file that may be large. certbot parses each file that it finds, at some 100 kB a second, and may rewrite it. It takes the
+ * For a file that may be large. certbot parses each file that it finds, which is slow, and may rewrite it. It takes the
  * quotes for a part of the path, and so finds none.
  */
 export function quotedInclude(path: string): Directive {

@@ -8,7 +8,7 @@ import type { Finding } from '../../model/rules/findings.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { type LinkPaths, refusalOf, testMirrored } from '../../nginx/mirrored-test.ts'
 import { defaultAccessLog } from '../../nginx/nginx-binary.ts'
-import { mendSiteLog, type SiteLog } from '../../nginx/site-logs.ts'
+import { lineFileOf, mendSiteLog, type SiteLog } from '../../nginx/site-logs.ts'
 import {
   SITES_LINE_FILE,
   SITES_LINE_TEXT,
@@ -247,12 +247,19 @@ export class SiteBuilder {
       ? this.#render(survey, { certificates: present })
       : this.#last.rendered
     if (rendered.config !== null) this.#files.write(rendered.files)
-    // The site is served without its log, and log-keeper.ts reports the failure.
-    for (const log of rendered.logs)
-      parsedOrNull(() => mendSiteLog(this.#options.siteLogs.directory, log))
+    this.#createLogs(rendered.logs)
     const sites = this.#printed.get(rendered) ?? printSites(rendered)
     this.#printed.set(rendered, sites)
     return sites
+  }
+
+  /** Only the new ones: log-keeper.ts must notice that one of the others is missing, because nginx then has to reopen it. */
+  #createLogs(logs: readonly SiteLog[]): void {
+    const { directory } = this.#options.siteLogs
+    const known = new Set(this.logs.map(log => lineFileOf(directory, log)))
+    // After a failure the site is served without its log, and log-keeper.ts reports that.
+    for (const log of logs)
+      if (!known.has(lineFileOf(directory, log))) parsedOrNull(() => mendSiteLog(directory, log))
   }
 
   /** After nginx has refused a generation. @returns whether it has found further versions of sites that nginx refuses */

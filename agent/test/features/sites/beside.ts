@@ -8,6 +8,7 @@ import { gatewayServer, startGateway } from '../../../../scripts/lib/gateway-ser
 import { endServer, killServer } from '../../../../scripts/lib/processes.ts'
 import { until } from '../../../../scripts/lib/until.ts'
 import { hashPassword } from '../../../src/model/sites/passwords.ts'
+import { SITES_LINE_FILE, UNQUOTED_SITES_LINE_TEXT } from '../../../src/nginx/sites-line.ts'
 import { listen } from '../../../src/os/sockets.ts'
 import { succeed } from '../certificates/sites.ts'
 import type { Served, Visit } from './served.ts'
@@ -128,6 +129,13 @@ export async function besideOwnServers(t: Test, gateway: Served): Promise<void> 
     return pages.map(({ status, body }) => (status === 200 ? body : status))
   }
   t.strictSame(await answers(), ['first', 'first', 'second', 'second', 301])
+
+  const line = join(node.prefix, 'sites', SITES_LINE_FILE)
+  writeFileSync(line, UNQUOTED_SITES_LINE_TEXT)
+  await gateway.write({ 'site/later.example': { tls: 'off', redirect: 'https://there.example/' } })
+  t.match(readFileSync(line, 'utf8'), 'include "raft-compiled/sites*.conf";', 'hidden from certbot')
+  const compiled = (name: string) => readFileSync(join(node.prefix, 'raft-compiled', name), 'utf8')
+  t.match(compiled('http.conf'), /^server_names_hash_bucket_size 512;$/m, 'certbot finds this line')
 
   await killServer(compilerServer(node))
   await endServer(gatewayServer(node), 5_000)
