@@ -35,8 +35,6 @@ const { outputFiles, metafile } = await build({
   format: 'esm',
   external: [...DRIVERS],
   alias: {
-    // acme-client uses our version, in place of an older copy of its own.
-    '@peculiar/x509': '@peculiar/x509',
     // Of the ES modules, only the commands that backups use are kept.
     '@aws-sdk/client-s3': '@aws-sdk/client-s3/dist-es/index.js',
   },
