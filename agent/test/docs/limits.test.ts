@@ -165,7 +165,7 @@ const RULES: Readonly<Record<string, string>> = {
   '[old workers](../internals/compiled-rules.md#old-workers) of nginx': count(
     constantIn('compiler/process', 'OLD_WORKERS_MAX'),
   ),
-  'records that are collected from [partial DNS answers](../topics/pools.md#host-names)': count(
+  'records that are collected from [partial DNS responses](../topics/pools.md#host-names)': count(
     constantIn('os/dns-records.ts', 'COLLECTED_MAX'),
   ),
   'DNS queries in one lookup of a name': count(constantIn('os/dns-records.ts', 'QUERIES_MAX')),
