@@ -365,3 +365,19 @@ t.test('hashes are those of htpasswd, and names of pools are valid and distinct'
     [],
   )
 })
+
+t.test('an election while the first certificate is prepared is no fault of the site', async t => {
+  const agent = await realAgent(t)
+  const setSite = () =>
+    fetch(`${agent.base}/v1/sites/first.localhost`, {
+      method: 'PUT',
+      headers: { 'Content-Type': 'application/json' },
+      body: JSON.stringify({ spec: { redirect: 'https://a.example' } }),
+    })
+  Object.assign(agent.node, { propose: async () => ({ kind: 'no-leader' }) })
+  const refused = await setSite()
+  t.equal(refused.status, 503)
+  t.match(await refused.json(), { code: 'NO_LEADER' })
+  Reflect.deleteProperty(agent.node, 'propose')
+  t.equal((await setSite()).status, 200)
+})

@@ -20,6 +20,7 @@ import type {
   SiteTls,
 } from '../../../model/sites/certificate.ts'
 import type { Cancel } from '../../../os/clock.ts'
+import { WriteFailed } from '../../../platform/records.ts'
 import type { Certificates } from '../certificates.ts'
 import { OWN_WORK, recordingWrite } from '../recording.ts'
 import { register, sharedKey } from '../requests.ts'
@@ -171,6 +172,8 @@ export class SiteFollower implements SiteCertificates {
       })
       return null
     } catch (error) {
+      // An election is no fault of the site. The route's reply lets the client try again.
+      if (error instanceof WriteFailed) throw error
       return `tls: ${messageOf(error)}`
     }
   }
