@@ -8,6 +8,7 @@ import { conditionList } from '../model/gateways/condition-schema.ts'
 import { siteProblem } from '../model/rules/compiled.ts'
 import { FINDINGS_MAX, finding } from '../model/rules/findings.ts'
 import { ownServer } from './operator/own-servers.ts'
+import { probeSocket } from './site-probe.ts'
 
 export const POLL_PATH = '/poll'
 export const REPORT_PATH = '/report'
@@ -72,6 +73,8 @@ export const report = z.object({
   compiled: index.nullable(),
   reloaded: index.nullish(),
   siteProblems: z.array(siteProblem).readonly().optional(),
+  /** of the generation that nginx runs; missing: unknown */
+  probeSockets: z.array(probeSocket).readonly().optional(),
   /** the edition that nginx is up to date with; null: it is behind */
   settled: word,
   isNginxRunning: z.boolean(),

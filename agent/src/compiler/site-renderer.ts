@@ -8,6 +8,7 @@ import type { Http2Way } from '../nginx/http2-file.ts'
 import type { SiteLog } from '../nginx/site-logs.ts'
 import type { Neighbours } from './operator/neighbours.ts'
 import type { GatewayConfig } from './output/gateway-config.ts'
+import type { ProbeSocket } from './site-probe.ts'
 
 /** Pure. It runs as root. */
 export interface SiteRenderer {
@@ -98,6 +99,7 @@ export interface RenderedSites {
   /** of each served site with TLS */
   readonly names: readonly (readonly string[])[]
   readonly sockets: readonly BoundAddress[]
+  readonly probeSockets: readonly ProbeSocket[]
   /** those of the operator too */
   readonly poolUses: readonly PoolUse[]
   readonly budget: SiteBudget

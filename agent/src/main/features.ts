@@ -114,7 +114,12 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
   const upkeep = await startUpkeep(agent, { tokens, certificates })
   const gateway = compiler?.gateways.local ?? null
   const pools = await start(POOLS, { book: rules, gateway })
-  const traffic = await start(TRAFFIC, { rules, gateway, edgeReads })
+  const traffic = await start(TRAFFIC, {
+    rules,
+    gateway,
+    edgeReads,
+    certificates: certificates?.sites ?? null,
+  })
   const trials = configSync && trialsOf(configSync.revisions)
   const rollouts = await start(ROLLOUTS, { rules, traffic, gateway, trials })
   const services = {

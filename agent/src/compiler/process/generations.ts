@@ -22,6 +22,7 @@ import { LinkedDirectories, writeDurable } from '../../nginx/linked-directories.
 import type { LinkPaths } from '../../nginx/mirrored-test.ts'
 import { bootId, uptimeMs } from '../../nginx/nginx-processes.ts'
 import type { SiteLog } from '../../nginx/site-logs.ts'
+import type { ProbeSocket } from '../site-probe.ts'
 import type { BoundAddress } from '../site-renderer.ts'
 
 /** Steps after which a crash must do no harm. Tests end the process there. */
@@ -46,6 +47,8 @@ export interface SitesPart {
   readonly key: string
   readonly names: readonly (readonly string[])[]
   readonly sockets: readonly BoundAddress[]
+  /** missing: version 1.2 has written it */
+  readonly probeSockets?: readonly ProbeSocket[]
   readonly poolUses: readonly PoolUse[]
   readonly problems: readonly SiteProblem[]
   /** names of its `WorkerFiles` */

@@ -39,6 +39,7 @@ export function reportOf(facts: Facts): { report: Omit<Report, 'done'>; part: Ru
     written,
     compiled,
     ...ofSites(facts),
+    probeSockets: generation && !generation.sites ? [] : generation?.sites?.probeSockets,
     settled: isCurrent && isWhole && !workers.isMismatch ? built.known.edition : null,
     isNginxRunning: nginx.state !== 'stopped',
     hasMemory: survey === null ? null : survey.fillSocket !== null,

@@ -1,6 +1,9 @@
 /** Asks the gateways about their rules, and passes on the order to compile. */
+
+import type { SiteHealth } from '../../model/traffic/problems.ts'
 import type { OwnServer } from '../../compiler/operator/own-servers.ts'
 import type { WorkerUsage } from '../../model/gateways/capacity-schema.ts'
+import type { ProbeSocket } from '../../compiler/site-probe.ts'
 import { failureFields } from '../../model/gateways/older-agents.ts'
 import { condition } from '../../model/gateways/reasons.ts'
 import {
@@ -27,6 +30,8 @@ import { REPORT_MS, RULES_REQUEST, type RulesReport, rulesTopic } from './rules-
 
 export interface LocalGateway {
   report(): GatewayReport
+  /** Where this host reaches the sites that nginx runs; null: unknown. */
+  probeSockets?(): readonly ProbeSocket[] | null
   /** Log index of the last write of rules that this node has applied. */
   latestIndex(): Promise<number>
   /** What nginx's workers have open; undefined: unknown. */
@@ -56,8 +61,8 @@ export interface Order {
   readonly signal: AbortSignal
 }
 
-type MemberSites = MemberRules & Pick<RulesReport, 'sitesWithErrors'>
-type EdgeSites = EdgeRules & Pick<RulesReport, 'sitesWithErrors'>
+type MemberSites = MemberRules & SiteHealth
+type EdgeSites = EdgeRules & SiteHealth
 
 /** In the released form of `/v1/rules/gateways`. Edges with the same report and the same groups share an element. */
 export interface Reports {
@@ -77,8 +82,8 @@ const NOT_REACHED = 'not known here, because this edge does not reach it'
 /** `token` is a client's. Only agents that do not authenticate each other ask for it. */
 export class Gateways {
   readonly local: LocalGateway
-  /** The sites that answer errors on this gateway. The feature that knows them sets this. */
-  ownErrors: () => readonly string[] = () => []
+  /** Of the sites on this gateway. The feature that knows it sets this. */
+  ownHealth: () => SiteHealth = () => ({})
   readonly #options: GatewaysOptions
   readonly #query: Query<null, RulesReport>
   /** By member: whether a change reaches its nginx by a reload only. */
@@ -88,7 +93,7 @@ export class Gateways {
     this.#options = options
     this.local = options.local
     this.#query = options.gather.topic(
-      rulesTopic(() => ({ rules: this.local.report(), sitesWithErrors: this.ownErrors() })),
+      rulesTopic(() => ({ rules: this.local.report(), sitesWithErrors: [], ...this.ownHealth() })),
     )
   }
 
@@ -241,8 +246,8 @@ export class Gateways {
 }
 
 /** Routes must not show which sites of others answer errors. */
-function withoutSites<Each extends Result>(report: Each): Omit<Each, 'sitesWithErrors'> {
-  const { sitesWithErrors: _, ...rest } = report
+function withoutSites<Each extends Result>(report: Each): Omit<Each, keyof SiteHealth> {
+  const { sitesWithErrors: _, siteFaults: _f, ...rest } = report
   return rest
 }
 

@@ -39,6 +39,7 @@ export function localGateway(
       }
       return memory.fitted === undefined ? report : { ...report, fitted: memory.fitted }
     },
+    probeSockets: () => service.probeSockets() ?? null,
     latestIndex: () => rules.current().then(() => rules.index),
     usage: () => service.usage(),
     rollout: () => rules.staged.current?.id,

@@ -1,20 +1,19 @@
 /** The topic `rules`: what each gateway reports about its rules and sites. */
 import { z } from 'zod'
 import { type GatewayReport, gatewayReport } from '../../model/gateways/report.ts'
-import { serving } from '../../model/traffic/problems.ts'
+import { type SiteHealth, serving, siteFaults } from '../../model/traffic/problems.ts'
 import type { GatewayRequest, Topic } from '../../platform/gather/topic.ts'
 
-export interface RulesReport {
+export interface RulesReport extends SiteHealth {
   /** Null: the agent runs a version before 1.2. */
   readonly rules: GatewayReport | null
-  readonly sitesWithErrors?: readonly string[] | undefined
 }
 
 export const REPORT_MS = 1_500
 
 const ofMember = z.object({
   rules: gatewayReport.nullish(),
-  serving: serving.pick({ sitesWithErrors: true }).nullish(),
+  serving: serving.pick({ sitesWithErrors: true, siteFaults: true }).nullish(),
 })
 
 /** Without the fields in which edges always differ, so that their responses fold. */
@@ -27,6 +26,7 @@ const ofEdge = z.object({
     capacity: true,
   }),
   sitesWithErrors: z.array(z.string()),
+  siteFaults: siteFaults.optional(),
 })
 
 export const RULES_REQUEST: GatewayRequest<RulesReport> = {

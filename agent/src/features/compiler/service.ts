@@ -130,6 +130,10 @@ export class CompilerService {
     return this.#options.part?.isMissed?.() ?? false
   }
 
+  probeSockets(): Report['probeSockets'] {
+    return this.#freshReport()?.probeSockets
+  }
+
   /** Whether a site of this nginx includes a snippet for rules or pools. Null: no compiler has said so far. */
   hasSites(): boolean | null {
     return this.#hasSites

@@ -5,6 +5,7 @@
  *     a trial push of config sync ─────────────► a rollout of one stage
  *
  *     the leader, each second:  driver.ts ─► observer.ts ─► sample.ts of some gateways (attendance.ts); probes.ts; edge-ranks.ts
+ *                                                         each of them probes its own nginx: name-probes.ts
  *                                            stage-watch.ts ─► comparison.ts ─► judge.ts          pure
  *                                         ─► moves.ts: the next stage (stages.ts), all, or withdrawn
  *
@@ -29,6 +30,7 @@ import type { Agent } from '../feature.ts'
 import { Driver } from './driver.ts'
 import type { RankQuestion, Standing } from './edge-ranks.ts'
 import { Moves } from './moves.ts'
+import { NameProbes } from './name-probes.ts'
 import { candidateOf, Observer } from './observer.ts'
 import { probedAt } from './probes.ts'
 import { problemsOf, type RolloutProblem } from './problems.ts'
@@ -75,6 +77,7 @@ export class Rollouts {
   readonly #agent: Agent
   readonly #own: OwnGateway
   readonly #moves: Moves
+  readonly #names: NameProbes | null
   readonly #read: () => Promise<{ all: readonly StoredRollout[]; trial: Trial | null }>
 
   constructor(agent: Agent, { book, trials, feed, ...own }: RolloutsOptions) {
@@ -83,6 +86,8 @@ export class Rollouts {
       gather.names().filter(name => book.groups.isIn(name, group))
     this.#agent = agent
     this.#own = { ...own, config }
+    const { siteProbes } = own.traffic.monitor
+    this.#names = siteProbes ? new NameProbes({ book, node: config.nodeId, siteProbes }) : null
     this.#read = cachedUntilChange(feed, async () => {
       const trial = (await trials?.current()) ?? null
       this.known = await readRollouts(node)
@@ -147,7 +152,9 @@ export class Rollouts {
     const find = async () => (await this.all()).find(each => each.id === id)
     const rollout = (await find()) ?? (await catchUp(this.#agent.node).then(find))
     if (rollout === undefined) throw new RolloutRefusal('NOT_FOUND', `there is no rollout ${id}`)
-    const own = await ownSample(this.#own, rollout, spans, askedAt)
+    const counted = await ownSample(this.#own, rollout, spans, askedAt)
+    const failingNames = this.#names?.look(id, this.#agent.clock.now())
+    const own = { ...counted, ...(failingNames && { failingNames }) }
     if (!withProbes || !this.#agent.tree.isEdge || !isUnderWay(rollout)) return own
     const { node, sites } = own
     const ports = rollout.of === 'rules' ? sites : null

@@ -13,6 +13,7 @@ import type { Condition } from '../../model/rollouts/trials.ts'
 import { NGINX_STATES } from '../../model/traffic/problems.ts'
 import { countOf, type FleetTraffic, type Sums, totalOf } from '../traffic/feature.ts'
 import { ALL, type Reading, SUBJECTS_MAX } from './comparison.ts'
+import { FAILURES_MAX } from './name-probes.ts'
 
 export const SAMPLE_PATH = '/v1/rollouts/self'
 
@@ -27,6 +28,13 @@ export const sample = z.object({
   readings: z
     .array(z.record(z.string(), z.array(z.number()).max(400)).nullable())
     .describe('For each span the sums by site and pool; null if requests may be missing.'),
+  failingNames: z
+    .array(z.object({ url: z.string().max(300), cause: z.string().max(300), count: z.int() }))
+    .max(FAILURES_MAX)
+    .optional()
+    .describe(
+      'Of the changed sites as they are stored: what fails its probes, how often in a row.',
+    ),
   probes: z
     .array(z.union([z.int(), z.string().max(500)]))
     .max(PROBES_MAX)

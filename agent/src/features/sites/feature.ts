@@ -3,7 +3,7 @@
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { refuse } from '../../http/reply.ts'
 import type { SiteCertificates } from '../../model/sites/certificate.ts'
-import type { Serving } from '../../model/traffic/problems.ts'
+import type { SiteHealth } from '../../model/traffic/problems.ts'
 import type { Gateways } from '../compiler/feature.ts'
 import { type Feature, untilStopping } from '../feature.ts'
 import { POOL, type Prober } from '../pools/feature.ts'
@@ -25,7 +25,7 @@ export interface Needs {
   readonly gateways: Gateways | null
   readonly certificates: SiteCertificates | null
   readonly prober: Prober | null
-  readonly traffic: { serving(): Serving } | null
+  readonly traffic: { siteHealth(): SiteHealth } | null
 }
 
 export const SITES: Feature<Sites, Needs> = {
@@ -38,7 +38,7 @@ export const SITES: Feature<Sites, Needs> = {
       certificates,
       prober,
       settings: agent.config.sites,
-      ownErrors: () => traffic?.serving().sitesWithErrors ?? [],
+      ownHealth: () => traffic?.siteHealth() ?? {},
     })
     rules.addGuards([movedLocationGuard(prober)])
     tokens.siteOfPool = name => rules.all(POOL).get(name)?.site

@@ -20,6 +20,7 @@ import { siteGateways } from '../../model/sites/gateways.ts'
 import { maskSecrets } from '../../model/sites/options/values.ts'
 import { locationsOf, namesOf, pathKey, poolsOf } from '../../model/sites/parts.ts'
 import type { Site } from '../../model/sites/site.ts'
+import type { SiteHealth } from '../../model/traffic/problems.ts'
 import type { Gateways, Reports } from '../compiler/feature.ts'
 import {
   HEALTH,
@@ -31,7 +32,7 @@ import {
 import { BadSite, indexOf, type Stored, specOf, storedPool, storedSite } from './changes.ts'
 import { SITE, versionOf } from './kind.ts'
 import { takeOverText } from './render/take-over.ts'
-import { errorProblems, stateOf } from './status.ts'
+import { stateOf, visitorFindings } from './status.ts'
 
 /** What is known at one moment. */
 export interface Survey {
@@ -45,12 +46,12 @@ type Order = Parameters<Gateways['compile']>[1]
 
 interface SitesOptions {
   readonly book: RuleBook
-  readonly gateways: Pick<Gateways, 'promptly' | 'compile' | 'ownErrors'>
+  readonly gateways: Pick<Gateways, 'promptly' | 'compile' | 'ownHealth'>
   readonly certificates: SiteCertificates
   readonly prober: Prober
   readonly settings: Config['sites']
-  /** the sites that answer errors on this gateway */
-  ownErrors(): readonly string[]
+  /** of the sites on this gateway */
+  ownHealth(): SiteHealth
 }
 
 export class Sites {
@@ -62,8 +63,8 @@ export class Sites {
   /** By site: since which log index it has needed no reload, as far as this agent has seen. */
   readonly #reloads = new Map<string, { site: Site; version: string; index: number }>()
 
-  constructor({ book, gateways, certificates, prober, settings, ownErrors }: SitesOptions) {
-    gateways.ownErrors = ownErrors
+  constructor({ book, gateways, certificates, prober, settings, ownHealth }: SitesOptions) {
+    gateways.ownHealth = ownHealth
     this.prober = prober
     this.book = book
     this.#gateways = gateways
@@ -146,7 +147,7 @@ export class Sites {
     }
     const names = namesOf(name, site)
     const summary = SITE.summary(site, name)
-    const state = stateOf(site, parts, errorProblems(name, reports))
+    const state = stateOf(site, parts, visitorFindings(name, reports, parts.gateways.serving))
     return { name, names, summary, index: indexOf(name, stored), ...state, ...parts }
   }
 

@@ -20,33 +20,43 @@ export function noGatewayText({ group }: Parts['gateways']): string {
     : `no gateway is in the group ${group}; see "raft-nginx group list"`
 }
 
-/** For the gateways on which the site answers errors. */
-export function errorProblems(name: string, { gateways, edges }: Reports): string[] {
-  const hasErrors = ({ sitesWithErrors }: Reports['gateways' | 'edges'][number]) =>
-    sitesWithErrors?.includes(name)
-  // Members are few, so all are named.
-  const members = gateways.filter(hasErrors).map(({ node }) => node)
-  const names = [...members, ...edges.filter(hasErrors).flatMap(({ nodes }) => nodes)]
-  const nodes = namesText(names, 0, members.length + EDGES_LISTED)
-  return nodes === ''
-    ? []
-    : [`${nodes}: it responds with errors; "raft-nginx top ${name}" shows them`]
+/**
+ * What the gateways see of the site's visitors, and their probes.
+ * @param serving how many gateways serve it; if it is down on so many, it is down
+ */
+export function visitorFindings(name: string, reports: Reports, serving: number): Finding[] {
+  const members = reports.gateways.map(({ node, ...health }) => ({ ...health, nodes: [node] }))
+  const byProblem = new Map<string, string[]>()
+  let down = 0
+  for (const { nodes, siteFaults, sitesWithErrors } of [...members, ...reports.edges]) {
+    const fault = siteFaults?.find(({ site }) => site === name)
+    if (fault === undefined && !sitesWithErrors?.includes(name)) continue
+    const problem = fault?.problem ?? `it responds with errors; "raft-nginx top ${name}" shows them`
+    byProblem.set(problem, [...(byProblem.get(problem) ?? []), ...nodes])
+    if (fault?.isDown) down += nodes.length
+  }
+  const state = down > 0 && down >= serving ? 'down' : 'degraded'
+  return [...byProblem].slice(0, members.length + EDGES_LISTED).map(([problem, nodes]) => {
+    // Members are few, so all are named.
+    const named = members.filter(each => nodes.includes(each.nodes[0] ?? '')).length + EDGES_LISTED
+    return [state, `${namesText(nodes, 0, named)}: ${problem}`]
+  })
 }
 
-/** @param errors see `errorProblems` */
+/** @param ofVisitors see `visitorFindings` */
 export function stateOf(
   site: Site,
   parts: Parts,
-  errors: readonly string[] = [],
+  ofVisitors: readonly Finding[] = [],
 ): Pick<SiteStatus, 'state' | 'problems'> {
   if (site.off) return { state: 'off', problems: [] }
   // A pool without a healthy backend is the cause of the errors, and is named below.
-  const unexplained = parts.pools.some(isDown) ? [] : errors
+  const unexplained = parts.pools.some(isDown) ? ofVisitors.filter(([state]) => state === 'down') : ofVisitors
   const findings = [
     ...ofGateways(parts.gateways),
     ...ofCertificate(parts),
     ...ofPools(parts.pools),
-    ...unexplained.map((problem): Finding => ['degraded', problem]),
+    ...unexplained,
   ]
   const worst = WORST_FIRST.find(state => findings.some(([own]) => own === state))
   const isClosed = site.maintenance?.on && siteVerdict(parts.gateways).result === 'active'

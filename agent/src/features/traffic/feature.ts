@@ -4,7 +4,6 @@ import type { RuleBook } from '../../changes/rule-book.ts'
 import { cameThroughGateway } from '../../http/access.ts'
 import { isRefusal, refuse } from '../../http/reply.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
-import type { GatewayReport } from '../../model/gateways/report.ts'
 import { hasMaster } from '../../model/gateways/state.ts'
 import { serving } from '../../model/traffic/problems.ts'
 import type { Agent, Feature } from '../feature.ts'
@@ -17,18 +16,24 @@ import { NginxWatch } from './health/nginx-watch.ts'
 import { History } from './history/history.ts'
 import { Intake } from './intake.ts'
 import { registerHealth, registerTraffic } from './metrics.ts'
+import { gatewayFacts, type ProbedGateway } from './probes/gateway-facts.ts'
+import { OwnListeners } from './probes/own-listeners.ts'
+import { SiteProbes } from './probes/site-probes.ts'
 import { RecentLines } from './requests/recent.ts'
 import { TRAFFIC_ROUTES } from './routes.ts'
 import { Totals } from './totals.ts'
 import { scopesOf, View } from './view.ts'
 
+export { ProbeSchedule } from './probes/schedule.ts'
+export type { Target } from './probes/targets.ts'
 export { countOf, percentileOf, type Sums, slowerThan, totalOf } from './sums.ts'
 export { SETTLE_SECONDS } from './window.ts'
-export type { FleetTraffic }
+export type { FleetTraffic, SiteProbes }
 
 export interface Needs {
   readonly rules: RuleBook | null
-  readonly gateway: { report(): GatewayReport } | null
+  readonly gateway: ProbedGateway | null
+  readonly certificates: { servedFor(host: string): object | undefined } | null
   readonly edgeReads: { status(): { readonly state: string } } | null
 }
 
@@ -79,6 +84,16 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
   },
 }
 
+function siteProbesOf(
+  ports: Agent['config']['sites'],
+  { rules, gateway, certificates }: Needs,
+): SiteProbes | undefined {
+  if (rules === null || gateway === null) return undefined
+  const hasCertificate = (name: string): boolean =>
+    parsedOrNull(() => certificates?.servedFor(name) !== undefined) ?? false
+  return new SiteProbes(new OwnListeners(gatewayFacts(rules, gateway, { ports, hasCertificate })))
+}
+
 function monitorOf(
   { config, node, tree, clock }: Agent,
   needs: Needs,
@@ -94,6 +109,7 @@ function monitorOf(
   return new Monitor({
     id: config.nodeId,
     isEdge: tree.isEdge,
+    siteProbes: siteProbesOf(config.sites, needs),
     clock,
     catalog,
     rules,

@@ -25,6 +25,20 @@ const servingProblem = z.object({
   causedBy: z.string().max(1_000).optional().describe('The id of the problem that explains it.'),
 })
 
+export const SITE_FAULTS_MAX = 1_000
+export const FAULT_CHARS_MAX = 600
+
+/** Without the gateway's name and without counts, so that the responses of edges fold. */
+export const siteFaults = z
+  .array(
+    z.object({
+      site: z.string().max(253),
+      problem: z.string().max(FAULT_CHARS_MAX),
+      isDown: z.boolean().describe('No visitor of the site is served here.'),
+    }),
+  )
+  .max(SITE_FAULTS_MAX)
+
 /** The field `serving` of `/status`. */
 export const serving = z
   .object({
@@ -35,12 +49,17 @@ export const serving = z
       .array(z.string())
       .optional()
       .describe('All that answer errors; `problems` names only the first.'),
+    siteFaults: siteFaults
+      .optional()
+      .describe('What fails for visitors besides that: names, responses, paths.'),
   })
   .meta({ id: 'Serving' })
 
 export type NginxState = (typeof NGINX_STATES)[number]
 export type ServingProblem = Json<typeof servingProblem>
 export type Serving = Json<typeof serving>
+export type SiteFault = Json<typeof siteFaults>[number]
+export type SiteHealth = Pick<Serving, 'sitesWithErrors' | 'siteFaults'>
 
 const NODES_NAMED_MAX = 5
 const EDGE_PROBLEMS_MAX = 500

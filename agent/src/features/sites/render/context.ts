@@ -37,6 +37,8 @@ export interface SiteContext {
   /** the setting `sites.cache_mb` */
   readonly cacheMb: number
   readonly hasTraffic: boolean
+  /** false: it is for a file of the operator's */
+  readonly isGenerated: boolean
   /** false: the host still has the snippets of 1.2.0 or earlier */
   readonly hasSiteSnippets: boolean
   /** The names of log formats, and of the zone for limits by address, begin with it. */

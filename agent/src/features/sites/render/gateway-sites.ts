@@ -72,6 +72,7 @@ export class GatewaySites {
       inherited,
       hasTraffic: host.hasTraffic,
       hasSiteSnippets: host.hasSiteSnippets,
+      isGenerated: true,
       sharesTlsWithProxy: neighbours.setsHeadersOn(gateway.settings.https),
       hasSessionCache: neighbours.hasSessionCache,
       operatorTypes: neighbours.types,

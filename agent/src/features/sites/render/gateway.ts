@@ -35,6 +35,7 @@ import { versionOf } from '../kind.ts'
 import { type CacheZone, cachePath, cacheZonesOf } from './cache-zones.ts'
 import { GatewaySites, type ServedSite } from './gateway-sites.ts'
 import { nameSizes, variableSizes } from './hash-sizes.ts'
+import { probeSocketsOf } from './probe.ts'
 import { Claims } from './site-listeners.ts'
 import { defaultServer, endpointsOf, reserveNames } from './unknown-names.ts'
 
@@ -98,6 +99,7 @@ class Rendering {
       findings: this.#sites.listeners.findings(endpointsOf(served)),
       names: secure.map(({ names: [id = ''], site }) => namesOf(id, site)),
       sockets,
+      probeSockets: probeSocketsOf(endpointsOf(served), this.#sites.gateway.settings.address),
       poolUses: [...this.#sites.gateway.neighbours.poolUses, ...distinctUses.values()],
       budget: this.#budget,
       caches: caches.map(({ directory }) => basename(directory)),

@@ -28,6 +28,7 @@ import { acceptedHeaders, longNameGuards } from './header-names.ts'
 import { locationBlocks } from './locations.ts'
 import { maintenanceLocation } from './maintenance.ts'
 import { pathLengthGuard } from './matchers.ts'
+import { probeLocation, probeRewrite } from './probe.ts'
 import { proxyDefaults } from './proxy.ts'
 import { Settings } from './settings.ts'
 import { spellingGuards } from './spellings.ts'
@@ -55,6 +56,7 @@ export function serverDirectives(site: Site, context: SiteContext): Statements {
     ...serviceLocations(scope),
     ...errorLocations(scope),
     ...maintenanceLocation(scope),
+    ...probeLocation(scope),
   ]
 }
 
@@ -62,6 +64,7 @@ export function serverDirectives(site: Site, context: SiteContext): Statements {
 function beforeLocations(scope: SiteScope): Statements {
   const [id = ''] = scope.names
   return [
+    ...probeRewrite(scope),
     set(SITE_VARIABLE, verbatim(id)),
     slot(`site ${id}`),
     ...siteCors(scope),

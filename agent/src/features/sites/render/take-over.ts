@@ -76,6 +76,7 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
     cacheMb: settings.cacheMb,
     hasTraffic: true,
     hasSiteSnippets: true,
+    isGenerated: false,
     cacheZone: name,
     accessLog: format =>
       directive('access_log', verbatim(`${LOG_FOLDER}/${name}.access.log`), format),

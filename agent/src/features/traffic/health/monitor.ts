@@ -2,10 +2,19 @@
 
 import type { GatewayReport } from '../../../model/gateways/report.ts'
 import { FURTHER, problemId } from '../../../model/problems.ts'
-import type { NginxState, Serving, ServingProblem } from '../../../model/traffic/problems.ts'
+import {
+  FAULT_CHARS_MAX,
+  type NginxState,
+  type Serving,
+  type ServingProblem,
+  SITE_FAULTS_MAX,
+  type SiteFault,
+  type SiteHealth,
+} from '../../../model/traffic/problems.ts'
 import type { Cancel, Clock } from '../../../os/clock.ts'
 import { type Catalog, type KnownServer, NO_CATALOG } from '../catalog.ts'
 import type { Tally } from '../collect/tally.ts'
+import type { SiteProbes } from '../probes/site-probes.ts'
 import { type NginxVerdict, UNKNOWN } from './nginx-watch.ts'
 import { type Suspicion, suspicionsOf } from './problems.ts'
 import { type Probe, ServerFailures } from './server-failures.ts'
@@ -22,6 +31,8 @@ export interface MonitorOptions {
   rules(): GatewayReport | null
   lookAtNginx(): Promise<NginxVerdict>
   readonly probe: Probe
+  /** missing: this node has no sites */
+  readonly siteProbes?: SiteProbes | undefined
 }
 
 export interface FailingServer {
@@ -48,6 +59,7 @@ export class Monitor {
   /** by pool, the last second with a request */
   readonly #askedFor = new Map<string, number>()
   #nginx = UNKNOWN
+  #faults = new Map<ServingProblem, SiteFault>()
   /** by subject, since when it is suspected: monotonic and Unix ms */
   #suspected = new Map<string, { readonly at: number; readonly since: number }>()
   #currentAt = Number.NEGATIVE_INFINITY
@@ -58,6 +70,10 @@ export class Monitor {
 
   get nginx(): NginxState {
     return this.#nginx.state
+  }
+
+  get siteProbes(): SiteProbes | undefined {
+    return this.#options.siteProbes
   }
 
   start(): Cancel {
@@ -77,6 +93,7 @@ export class Monitor {
     const stops = [
       repeat(JUDGE_MS, () => this.judge()),
       repeat(PROBE_MS, () => this.lookAtNginx()),
+      repeat(PROBE_MS, () => this.probeSites()),
       repeat(isEdge ? EDGE_PROBE_MS : PROBE_MS, () => this.probeServers()),
     ]
     return () => {
@@ -86,7 +103,10 @@ export class Monitor {
 
   add({ second, sites, pools }: Tally, catalog: Catalog): void {
     if (second < this.#second() - ERROR_LIMITS.secondsMax) return
-    for (const [site, { counts }] of sites) this.#siteErrors.add(site, second, counts)
+    for (const [site, { counts }] of sites) {
+      this.#siteErrors.add(site, second, counts)
+      this.siteProbes?.noteVisit(site, this.#options.clock.now())
+    }
     for (const { side: pool, servers } of pools) {
       if (!catalog.pools.has(pool)) continue
       this.#askedFor.set(pool, second)
@@ -100,6 +120,10 @@ export class Monitor {
 
   probeServers(): Promise<void> {
     return this.#failures.probe(this.#options.probe, this.#second())
+  }
+
+  async probeSites(): Promise<void> {
+    if (this.nginx === 'up') await this.siteProbes?.round(this.#options.clock.now())
   }
 
   async judge(): Promise<void> {
@@ -123,6 +147,7 @@ export class Monitor {
       nginx: this.#nginx,
       rules: catalog.sites.size > 0 ? this.#options.rules() : null,
       siteErrors: this.#siteErrors.failing(second),
+      unreachable: this.siteProbes?.unreachable(at) ?? new Map(),
       failures: this.#failures,
       isAskedFor: pool => this.#askedFor.has(pool),
     })
@@ -153,15 +178,21 @@ export class Monitor {
       const cause = isExplained && { causedBy: next.causedBy }
       return [...all.slice(0, LISTED_MAX), { ...summary, ...cause }]
     })
-    const sitesWithErrors = visible.flatMap(({ alert, site }) =>
+    const hasSites = this.catalog.sites.size > 0
+    return { nginx: this.nginx, hasSites, problems, ...this.siteHealth(visible) }
+  }
+
+  siteHealth(problems = this.problems): SiteHealth {
+    const sitesWithErrors = problems.flatMap(({ alert, site }) =>
       alert === 'RaftNginxSiteErrors' && site ? site : [],
     )
-    const hasSites = this.catalog.sites.size > 0
+    const siteFaults = problems
+      .flatMap(problem => this.#faults.get(problem) ?? [])
+      .sort((a, b) => Number(b.isDown) - Number(a.isDown))
+      .slice(0, SITE_FAULTS_MAX)
     return {
-      nginx: this.nginx,
-      hasSites,
-      problems,
       ...(sitesWithErrors.length > 0 && { sitesWithErrors }),
+      ...(siteFaults.length > 0 && { siteFaults }),
     }
   }
 
@@ -173,11 +204,18 @@ export class Monitor {
   #keepLasting(suspicions: readonly Suspicion[], at: number): void {
     const before = this.#suspected
     this.#suspected = new Map()
-    this.problems = suspicions.flatMap(({ waitMs = 0, ...problem }) => {
+    this.#faults = new Map()
+    this.problems = suspicions.flatMap(({ waitMs = 0, fault, ...problem }) => {
       const subject = problemId({ ...problem, node: null })
       const first = before.get(subject) ?? { at, since: this.#options.clock.wallMs() }
       this.#suspected.set(subject, first)
-      return at - first.at < waitMs ? [] : { ...problem, since: first.since }
+      if (at - first.at < waitMs) return []
+      const lasting = { ...problem, since: first.since }
+      if (fault && problem.site) {
+        const text = fault.problem.slice(0, FAULT_CHARS_MAX)
+        this.#faults.set(lasting, { ...fault, site: problem.site, problem: text })
+      }
+      return lasting
     })
   }
 

@@ -9,8 +9,9 @@ import { isReason } from '../../../model/gateways/reasons.ts'
 import type { GatewayReport } from '../../../model/gateways/report.ts'
 import { alertOf, obstacleOf } from '../../../model/gateways/state.ts'
 import { problemId } from '../../../model/problems.ts'
-import type { ServingProblem } from '../../../model/traffic/problems.ts'
+import type { ServingProblem, SiteFault } from '../../../model/traffic/problems.ts'
 import type { Catalog, KnownPool, KnownServer } from '../catalog.ts'
+import type { Unreachable } from '../probes/site-probes.ts'
 import type { NginxVerdict } from './nginx-watch.ts'
 import type { ServerFailures } from './server-failures.ts'
 import type { Errors } from './site-errors.ts'
@@ -23,13 +24,19 @@ export interface Facts {
   readonly nginx: NginxVerdict
   readonly rules: GatewayReport | null
   readonly siteErrors: ReadonlyMap<string, Errors>
+  /** by site, what its probes have found */
+  readonly unreachable: ReadonlyMap<string, Unreachable>
   readonly failures: Pick<ServerFailures, 'of'>
   /** whether visitors have lately asked for this pool */
   isAskedFor(pool: string): boolean
 }
 
-/** `waitMs`: it is a problem only when it has lasted so long. */
-export type Suspicion = Omit<ServingProblem, 'since'> & { readonly waitMs?: number }
+export interface Suspicion extends Omit<ServingProblem, 'since'> {
+  /** It is a problem only when it has lasted so long. */
+  readonly waitMs?: number
+  /** for the state of its site, if neither the gateway's report nor `sitesWithErrors` tells it */
+  readonly fault?: Omit<SiteFault, 'site'>
+}
 
 /** A restart of nginx takes less. */
 const NGINX_MS = 3_000
@@ -135,23 +142,21 @@ function siteErrors(facts: Facts, poolsDown: readonly Suspicion[]): Suspicion[] 
   })
 }
 
-function notServed({ node, nginx, rules, catalog }: Facts): Suspicion[] {
+function notServed({ node, nginx, rules, catalog, unreachable }: Facts): Suspicion[] {
   if (!rules?.hasNginx || nginx.state !== 'up') return []
   const found = new Map<string, Suspicion>()
-  const add = (
-    site: string,
-    detail: string,
-    remedy: string,
-    rest: Pick<Suspicion, 'waitMs' | 'causedBy'> = {},
-  ): void => {
+  const add = (site: string, what: Omit<Suspicion, 'alert'>): void => {
     const known = catalog.sites.get(site)
     if (known?.isOff !== false || known.isFor?.(node) === false || found.has(site)) return
-    found.set(site, { alert: 'RaftNginxSiteNotServed', site, detail, remedy, ...rest })
+    found.set(site, { alert: 'RaftNginxSiteNotServed', site, ...what })
   }
   for (const problem of (rules.siteProblems ?? []).map(siteConditionOf)) {
     const how = howItServes(problem)
     for (const site of problem.sites)
-      add(site, `${node} ${how} site ${site}: ${problem.message}`, siteRemedy(problem, node, site))
+      add(site, {
+        detail: `${node} ${how} site ${site}: ${problem.message}`,
+        remedy: siteRemedy(problem, node, site),
+      })
   }
   const running = reloadedIndex(rules)
   const how = running === null ? 'might not serve' : NOT_THE_LAST
@@ -160,8 +165,25 @@ function notServed({ node, nginx, rules, catalog }: Facts): Suspicion[] {
   const alert = alertOf(rules)
   const rest = { waitMs: RELOAD_MS, ...(alert && { causedBy: problemId({ alert, node }) }) }
   for (const [site, { index }] of catalog.sites)
-    if (index > (running ?? 0)) add(site, `${node} ${how} site ${site}: ${cause}`, remedy, rest)
+    if (index > (running ?? 0))
+      add(site, { detail: `${node} ${how} site ${site}: ${cause}`, remedy, ...rest })
+  for (const [site, probes] of unreachable) add(site, failedProbes(node, site, probes))
   return [...found.values()]
+}
+
+function failedProbes(
+  node: string,
+  site: string,
+  { first, failing, targets }: Unreachable,
+): Omit<Suspicion, 'alert'> {
+  const isDown = failing >= targets
+  const more = failing > 1 ? ` (and ${failing - 1} more)` : ''
+  const problem = `${first.target.url}${more} fails: ${first.cause}`
+  return {
+    detail: `${node} ${isDown ? 'does not serve' : 'serves only a part of'} site ${site}: ${problem}`,
+    remedy: `On ${node}, look into nginx's error log, and run "raft-nginx explain ${first.target.url.replace('*', 'any')}"`,
+    fault: { problem, isDown },
+  }
 }
 
 function siteRemedy(problem: SiteCondition, node: string, site: string): string {

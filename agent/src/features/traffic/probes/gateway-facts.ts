@@ -1,0 +1,57 @@
+/** What the probes need to know of this gateway's rules, compiler and certificates. */
+import type { RuleBook } from '../../../changes/rule-book.ts'
+import type { ProbeSocket } from '../../../compiler/site-probe.ts'
+import { reloadedIndex } from '../../../model/gateways/older-agents.ts'
+import type { GatewayReport } from '../../../model/gateways/report.ts'
+import type { Ports } from '../../../model/sites/ports.ts'
+import type { Site } from '../../../model/sites/site.ts'
+
+export interface GatewayFacts {
+  readonly ports: Ports
+  /** The sites of this gateway, also staged ones. The result is the same object until one changes. */
+  sites(): ReadonlyMap<string, Site>
+  /** Whether nginx runs those. */
+  hasLoadedSites(): boolean
+  /** By site: what the compiler has against it. */
+  siteProblems(): ReadonlyMap<string, string>
+  /** Of the configuration that nginx runs; null: no compiler of this version tells. */
+  sockets(): readonly ProbeSocket[] | null
+  /** Whether the cluster has a valid certificate for the name. */
+  hasCertificate(name: string): boolean
+}
+
+export interface ProbedGateway {
+  report(): GatewayReport
+  probeSockets?(): readonly ProbeSocket[] | null
+}
+
+const KIND = 'site'
+
+export function gatewayFacts(
+  book: RuleBook,
+  gateway: ProbedGateway,
+  rest: Pick<GatewayFacts, 'ports' | 'hasCertificate'>,
+): GatewayFacts {
+  const kind = book.kinds.find(({ name }) => name === KIND)
+  let known: { readonly sites: ReadonlyMap<string, Site>; readonly index: number } | null = null
+  book.onChange(kinds => {
+    if (kinds.has(KIND)) known = null
+  })
+  const current = () => {
+    known ??= { sites: new Map(kind ? book.here.all(kind) : []), index: book.index }
+    return known
+  }
+  return {
+    ...rest,
+    sites: () => current().sites,
+    hasLoadedSites() {
+      const report = gateway.report()
+      return report.isExpected && (reloadedIndex(report) ?? -1) >= current().index
+    },
+    siteProblems() {
+      const { siteProblems = [] } = gateway.report()
+      return new Map(siteProblems.flatMap(({ sites, problem }) => sites.map(id => [id, problem])))
+    },
+    sockets: () => gateway.probeSockets?.() ?? null,
+  }
+}

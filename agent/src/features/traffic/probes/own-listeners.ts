@@ -1,0 +1,55 @@
+/** Probes a target at this gateway's own nginx, as far as its rules and its compiler say that this can be done. */
+import type { Site } from '../../../model/sites/site.ts'
+import type { GatewayFacts } from './gateway-facts.ts'
+import type { ProbeResult } from './schedule.ts'
+import { isOnThisHost, sendProbe } from './send.ts'
+import { hostOf, SiteNames, type Target, targetsOf } from './targets.ts'
+
+export class OwnListeners {
+  readonly facts: GatewayFacts
+  #names: { readonly of: ReadonlyMap<string, Site>; readonly names: SiteNames } | null = null
+
+  constructor(facts: GatewayFacts) {
+    this.facts = facts
+  }
+
+  targetsOf(id: string, site: Site): Target[] {
+    return targetsOf(id, site, this.facts.ports)
+  }
+
+  /** The site that has the name now. A catch-all site keeps a name that it has given up. */
+  siteOf(target: Target): string | undefined {
+    const sites = this.facts.sites()
+    if (this.#names?.of !== sites) this.#names = { of: sites, names: new SiteNames(sites) }
+    const own = sites.get(target.site)?.catchAll ? target.site : undefined
+    return this.#names.names.siteOf(hostOf(target)) ?? own
+  }
+
+  /** Whether no site has this name with this scheme and port any more. */
+  isDropped(target: Target): boolean {
+    const id = this.siteOf(target) ?? ''
+    const site = this.facts.sites().get(id)
+    const isSame = ({ port, isTls }: Target) => port === target.port && isTls === target.isTls
+    return site === undefined || !this.targetsOf(id, site).some(isSame)
+  }
+
+  /** Never rejects. */
+  async probe(target: Target): Promise<ProbeResult> {
+    const { isTls, port, name } = target
+    const sockets = this.facts.sockets()
+    // The state of the site's certificate tells of a missing one.
+    if (sockets === null || (isTls && !this.facts.hasCertificate(name))) return undefined
+    // A request that no site answers by itself might reach an application.
+    if (!isTls && this.isDropped(target)) return this.#withoutRequest(target)
+    const socket = sockets.find(each => each.port === port && each.isTls === isTls)
+    if (socket === undefined) return this.isDropped(target) ? `no site has port ${port}` : undefined
+    if (!isOnThisHost(socket)) return undefined
+    return sendProbe(socket, hostOf(target), this.siteOf(target) ?? '')
+  }
+
+  /** For plain HTTP that is dropped. The log shows the redirects to HTTPS. */
+  #withoutRequest(target: Target): ProbeResult {
+    if (this.siteOf(target) === undefined) return 'no site has this name'
+    return target.port === this.facts.ports.http ? undefined : 'the site does not serve this port'
+  }
+}

@@ -1,0 +1,109 @@
+/** Which targets are probed when, and which of them fail. No I/O of its own; times are monotonic ms. */
+import type { Target } from './targets.ts'
+
+/** Null: it passes. Undefined: it cannot be told now. */
+export type ProbeResult = string | null | undefined
+
+export interface Budget {
+  /** Probes in one round: of targets that are new or hurried, of those that fail, and of all others. */
+  readonly urgent: number
+  readonly failing: number
+  readonly routine: number
+  /** A target that passes is left alone for so long. */
+  readonly restMs: number
+}
+
+export interface ProbeFailure {
+  readonly target: Target
+  readonly cause: string
+  /** probes in a row */
+  readonly count: number
+  readonly since: number
+}
+
+interface Entry {
+  readonly target: Target
+  probedAt: number
+}
+
+export class ProbeSchedule {
+  readonly #budget: Budget
+  readonly #probe: (target: Target) => Promise<ProbeResult>
+  /** These three are queues by URL. */
+  #entries = new Map<string, Entry>()
+  readonly #urgent = new Set<string>()
+  readonly #failures = new Map<string, ProbeFailure>()
+  #isRunning = false
+
+  constructor(budget: Budget, probe: (target: Target) => Promise<ProbeResult>) {
+    this.#budget = budget
+    this.#probe = probe
+  }
+
+  get failures(): ProbeFailure[] {
+    return [...this.#failures.values()]
+  }
+
+  /** Those that it has not had come first. */
+  setTargets(targets: readonly Target[]): void {
+    const wanted = new Map(targets.map(target => [target.url, target]))
+    const kept = [...this.#entries].filter(
+      ([url, { target }]) => wanted.get(url)?.site === target.site,
+    )
+    this.#entries = new Map(kept)
+    for (const queue of [this.#urgent, this.#failures])
+      for (const url of queue.keys()) if (!this.#entries.has(url)) queue.delete(url)
+    for (const [url, target] of wanted) {
+      if (this.#entries.has(url)) continue
+      this.#entries.set(url, { target, probedAt: Number.NEGATIVE_INFINITY })
+      this.#urgent.add(url)
+    }
+  }
+
+  /** Puts these before all others. */
+  hurry(targets: readonly Target[]): void {
+    const urls = targets.map(({ url }) => url).filter(url => this.#entries.has(url))
+    const waiting = urls.length === 0 ? [] : [...this.#urgent]
+    for (const url of waiting) this.#urgent.delete(url)
+    for (const url of [...urls, ...waiting]) this.#urgent.add(url)
+  }
+
+  /** Does nothing while the last round runs. */
+  async round(now: number): Promise<void> {
+    if (this.#isRunning) return
+    const { urgent, failing, routine, restMs } = this.#budget
+    const rested = firstOf(this.#entries.values(), routine).filter(
+      ({ probedAt }) => now - probedAt >= restMs,
+    )
+    const urls = new Set([
+      ...firstOf(this.#urgent, urgent),
+      ...firstOf(this.#failures.keys(), failing),
+      ...rested.map(({ target }) => target.url),
+    ])
+    this.#isRunning = true
+    await Promise.all(Array.from(urls, url => this.#run(url, now))).finally(() => {
+      this.#isRunning = false
+    })
+  }
+
+  async #run(url: string, now: number): Promise<void> {
+    const entry = this.#entries.get(url)
+    if (entry === undefined) return
+    const { target } = entry
+    entry.probedAt = now
+    this.#urgent.delete(url)
+    this.#entries.delete(url)
+    this.#entries.set(url, entry)
+    const cause = await this.#probe(target)
+    if (this.#entries.get(url) !== entry) return
+    const { count = 0, since = now } = this.#failures.get(url) ?? {}
+    this.#failures.delete(url)
+    if (cause) this.#failures.set(url, { target, cause, count: count + 1, since })
+  }
+}
+
+function firstOf<Item>(items: Iterable<Item>, count: number): Item[] {
+  const first: Item[] = []
+  for (const item of items) if (first.push(item) >= count) break
+  return first
+}

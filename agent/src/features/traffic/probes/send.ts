@@ -1,0 +1,103 @@
+/** One probe of this gateway's nginx. Neither kind reaches a rule, a log or a backend. */
+import { once } from 'node:events'
+import { connect, isIPv6, type Socket } from 'node:net'
+import { networkInterfaces } from 'node:os'
+import * as tls from 'node:tls'
+import { PROBE_PATH, type ProbeSocket, probeResponse } from '../../../compiler/site-probe.ts'
+import { messageOf } from '../../../lib/error-message.ts'
+import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
+import { codeOf } from '../../../os/files.ts'
+import { openRequest, readResponse } from '../../../os/http-request.ts'
+
+const PROBE_MS = 3_000
+const RESPONSE_BYTES_MAX = 200
+const CAUSE_CHARS_MAX = 200
+
+const CAUSES: Readonly<Record<string, string>> = {
+  ECONNREFUSED: 'nginx refuses the connection',
+  ECONNRESET: 'nginx closes the connection',
+  ERR_SSL_TLSV1_UNRECOGNIZED_NAME: 'nginx refuses the TLS handshake for this name',
+  ERR_SSL_TLSV1_ALERT_INTERNAL_ERROR: 'nginx has no certificate for this name',
+}
+
+/** Without roots: which CAs visitors trust is unknown here, and loading them takes time. */
+let secureContext: tls.SecureContext | undefined
+
+/** A floating address that another host holds would lead to that host's nginx. */
+export function isOnThisHost({ address }: ProbeSocket): boolean {
+  if (address.startsWith('127.') || address === '::1') return true
+  const interfaces = Object.values(parsedOrNull(networkInterfaces) ?? {})
+  return interfaces.flat().some(each => each?.address === address)
+}
+
+/**
+ * Resolves to why a visitor would not get through; null if one would.
+ * @param site the one that must respond to plain HTTP
+ */
+export async function sendProbe(
+  socket: ProbeSocket,
+  host: string,
+  site: string,
+): Promise<string | null> {
+  const connection = connect({ host: socket.address, port: socket.port }).unref()
+  const signal = AbortSignal.timeout(PROBE_MS)
+  connection.on('error', () => {})
+  try {
+    await once(connection, 'connect', { signal })
+    if (socket.hasProxyProtocol)
+      await new Promise(written => connection.write('PROXY UNKNOWN\r\n', written))
+    return await (socket.isTls
+      ? handshakeFailure(connection, host, signal)
+      : requestFailure(connection, host, site, signal))
+  } catch (error) {
+    if (signal.aborted) return `nginx does not respond in ${PROBE_MS / 1000} s`
+    return CAUSES[codeOf(error) ?? ''] ?? messageOf(error).trim().slice(0, CAUSE_CHARS_MAX)
+  } finally {
+    connection.destroy()
+  }
+}
+
+/** nginx asks for a client's certificate here, but refuses only the request that would follow. */
+async function handshakeFailure(
+  socket: Socket,
+  servername: string,
+  signal: AbortSignal,
+): Promise<string | null> {
+  secureContext ??= tls.createSecureContext({ ca: [] })
+  const secure = tls.connect({ socket, servername, secureContext, rejectUnauthorized: false })
+  secure.on('error', () => {})
+  try {
+    await once(secure, 'secureConnect', { signal })
+    return certificateFailure(secure.getPeerCertificate(), servername)
+  } finally {
+    secure.destroy()
+  }
+}
+
+function certificateFailure(certificate: tls.PeerCertificate, host: string): string | null {
+  if (tls.checkServerIdentity(host, certificate)) return 'its certificate is for other names'
+  const { valid_from: from, valid_to: to } = certificate
+  if (Date.parse(to) < Date.now()) return `its certificate has expired on ${to}`
+  return Date.parse(from) > Date.now() ? `its certificate is not valid before ${from}` : null
+}
+
+async function requestFailure(
+  socket: Socket,
+  host: string,
+  site: string,
+  signal: AbortSignal,
+): Promise<string | null> {
+  const incoming = await openRequest({
+    path: PROBE_PATH,
+    headers: { Host: isIPv6(host) ? `[${host}]` : host, 'User-Agent': 'raft-nginx probe' },
+    timeoutMs: null,
+    signal,
+    connect(onOpen) {
+      queueMicrotask(() => onOpen(socket))
+      return socket
+    },
+  })
+  const response = await readResponse(incoming, RESPONSE_BYTES_MAX).catch(() => null)
+  if (response?.body.toString() === probeResponse(site)) return null
+  return `another server of nginx responds, with the status ${incoming.statusCode}`
+}

@@ -1,0 +1,104 @@
+/**
+ * Probes show what no log does: whether a visitor gets as far as the site.
+ *
+ *     targets.ts ─► schedule.ts ─► own-listeners.ts ─► send.ts ─► this gateway's nginx
+ *     this file: all sites, slowly, for their health        features/rollouts/name-probes.ts: a staged change's, each second
+ *
+ * By HTTPS a probe is a handshake and a look at the certificate. By HTTP it is a request that the site's server answers itself.
+ *
+ * What must never happen: a probe leaves this host, reaches an application, or counts as a visitor; a password, an address list,
+ * maintenance or a private CA makes one fail; their number grows with that of the sites.
+ */
+import type { Site } from '../../../model/sites/site.ts'
+import type { OwnListeners } from './own-listeners.ts'
+import { type ProbeFailure, ProbeSchedule } from './schedule.ts'
+import type { Target } from './targets.ts'
+
+/** For a round every 2 s. */
+export const HEALTH_BUDGET = { urgent: 10, failing: 5, routine: 2, restMs: 60_000 } as const
+/** A reload or a new certificate takes less. */
+const LASTING = { count: 3, ms: 10_000 }
+/** Visitors who fail in the handshake are in no log. So a site is probed when it has had none for so long. */
+const SILENCE_MS = 10_000
+
+/** Of one site. */
+export interface Unreachable {
+  readonly first: ProbeFailure
+  readonly failing: number
+  readonly targets: number
+}
+
+export class SiteProbes {
+  readonly listeners: OwnListeners
+  readonly #schedule: ProbeSchedule
+  #sites: ReadonlyMap<string, Site> = new Map()
+  #targets = new Map<string, readonly Target[]>()
+  /** those of which the compiler reports a problem */
+  #faulty: ReadonlyMap<string, string> = new Map()
+  /** by site, the oldest first */
+  readonly #visitedAt = new Map<string, number>()
+
+  constructor(listeners: OwnListeners) {
+    this.listeners = listeners
+    this.#schedule = new ProbeSchedule(HEALTH_BUDGET, async target =>
+      this.#faulty.has(target.site) ? undefined : listeners.probe(target),
+    )
+  }
+
+  get failures(): ProbeFailure[] {
+    return this.#schedule.failures
+  }
+
+  noteVisit(site: string, now: number): void {
+    if (!this.#targets.has(site)) return
+    this.#visitedAt.delete(site)
+    this.#visitedAt.set(site, now)
+  }
+
+  /** @param now monotonic ms */
+  async round(now: number): Promise<void> {
+    const { facts } = this.listeners
+    if (facts.sites().size + this.#sites.size === 0 || !facts.hasLoadedSites()) return
+    this.#faulty = facts.siteProblems()
+    this.#schedule.hurry([...this.#followSites(), ...this.#fallenSilent(now)])
+    await this.#schedule.round(now)
+  }
+
+  /** By site. */
+  unreachable(now: number): Map<string, Unreachable> {
+    const found = new Map<string, Unreachable>()
+    const lasting = this.failures
+      .filter(({ count, since }) => count >= LASTING.count && now - since >= LASTING.ms)
+      .sort((a, b) => a.target.url.localeCompare(b.target.url))
+    for (const failure of lasting) {
+      const { site } = failure.target
+      const { first = failure, failing = 0 } = found.get(site) ?? {}
+      const targets = this.#targets.get(site)?.length ?? 0
+      found.set(site, { first, failing: failing + 1, targets })
+    }
+    return found
+  }
+
+  /** @returns the targets of the sites that have changed */
+  #followSites(): Target[] {
+    const sites = this.listeners.facts.sites()
+    if (sites === this.#sites) return []
+    const changed = new Set([...sites.keys()].filter(id => sites.get(id) !== this.#sites.get(id)))
+    const targetsOf = (id: string, site: Site): readonly Target[] =>
+      changed.has(id) ? this.listeners.targetsOf(id, site) : (this.#targets.get(id) ?? [])
+    this.#targets = new Map(Array.from(sites, ([id, site]) => [id, targetsOf(id, site)]))
+    this.#sites = sites
+    this.#schedule.setTargets([...this.#targets.values()].flat())
+    return [...changed].flatMap(id => this.#targets.get(id) ?? [])
+  }
+
+  #fallenSilent(now: number): Target[] {
+    const targets: Target[] = []
+    for (const [site, at] of this.#visitedAt) {
+      if (now - at < SILENCE_MS) break
+      this.#visitedAt.delete(site)
+      targets.push(...(this.#targets.get(site)?.slice(0, 1) ?? []))
+    }
+    return targets
+  }
+}

@@ -1,0 +1,54 @@
+/** The names, schemes and ports at which visitors reach a site. Pure. */
+import { isIP } from 'node:net'
+import { servesPlainHttp } from '../../../compiler/site-probe.ts'
+import { isWildcard } from '../../../model/host-names.ts'
+import { namesOf } from '../../../model/sites/parts.ts'
+import type { Ports } from '../../../model/sites/ports.ts'
+import type { Site } from '../../../model/sites/site.ts'
+
+export interface Target {
+  readonly site: string
+  /** as the site has it, so perhaps a wildcard */
+  readonly name: string
+  readonly isTls: boolean
+  readonly port: number
+  /** Such as `https://shop.example`. It names only a further port, so it is the same on all gateways. */
+  readonly url: string
+}
+
+/** Without the port that only redirects to HTTPS, and without addresses by HTTPS, for which a client sends no name. */
+export function targetsOf(id: string, site: Site, { http, https }: Ports): Target[] {
+  const hasTls = site.tls !== 'off'
+  const further = (site.ports ?? []).filter(port => port !== http && port !== https)
+  const endpoints = further.map(port => ({ isTls: hasTls, port, suffix: `:${port}` }))
+  if (servesPlainHttp(site)) endpoints.unshift({ isTls: false, port: http, suffix: '' })
+  if (hasTls) endpoints.unshift({ isTls: true, port: https, suffix: '' })
+  return endpoints.flatMap(({ isTls, port, suffix }) =>
+    namesOf(id, site)
+      .filter(name => !isTls || isIP(name) === 0)
+      .map(name => {
+        const url = `${isTls ? 'https' : 'http'}://${name}${suffix}`
+        return { site: id, name, isTls, port, url }
+      }),
+  )
+}
+
+/** The name that a probe sends. */
+export function hostOf({ name }: Pick<Target, 'name'>): string {
+  return isWildcard(name) ? `raft-nginx-probe${name.slice(1)}` : name
+}
+
+/** Which site gets the requests for a name, as in nginx: the exact name, else the longest wildcard. */
+export class SiteNames {
+  readonly #sites = new Map<string, string>()
+
+  constructor(sites: Iterable<readonly [string, Site]>) {
+    for (const [id, site] of sites) for (const name of namesOf(id, site)) this.#sites.set(name, id)
+  }
+
+  siteOf(host: string): string | undefined {
+    const labels = host.split('.')
+    const wildcards = labels.map((_, at) => ['*', ...labels.slice(at + 1)].join('.'))
+    return [host, ...wildcards].map(name => this.#sites.get(name)).find(Boolean)
+  }
+}
