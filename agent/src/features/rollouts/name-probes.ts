@@ -3,20 +3,24 @@
  * had before. Visitors who fail there are in no log. features/traffic/probes has the probes.
  */
 import type { RuleBook } from '../../changes/rule-book.ts'
+import { SiteNames } from '../../model/sites/names.ts'
 import type { Site } from '../../model/sites/site.ts'
-import { ProbeSchedule, type SiteProbes, type Target } from '../traffic/feature.ts'
-
-export interface FailingName {
-  readonly url: string
-  readonly cause: string
-  /** probes in a row; 0: it has failed before the change too */
-  readonly count: number
-}
+import type { Clock } from '../../os/clock.ts'
+import {
+  type FleetTraffic,
+  ProbeSchedule,
+  type SiteProbes,
+  type Target,
+  USAGE_SECONDS,
+} from '../traffic/feature.ts'
+import { CAUSE_CHARS_MAX, FAILING_NAMES_MAX, type FailingName } from './name-verdict.ts'
 
 interface Options {
   readonly book: Pick<RuleBook, 'staged' | 'groups'>
   readonly node: string
   readonly siteProbes: Pick<SiteProbes, 'listeners' | 'failures'>
+  readonly byPath: Pick<FleetTraffic['byPath'], 'working'>
+  readonly clock: Pick<Clock, 'now' | 'wallMs'>
 }
 
 interface Run {
@@ -29,10 +33,11 @@ interface Run {
   sites: ReadonlyMap<string, Site> | null
 }
 
-export const FAILURES_MAX = 100
 /** For a round each second. */
 const BUDGET = { urgent: 20, failing: 10, routine: 2, restMs: 5_000 }
 const ROUND_MS_MIN = 500
+/** Successful requests of the last hour at this gateway. */
+const USED_MIN = 3
 const KIND = 'site'
 
 export class NameProbes {
@@ -45,26 +50,32 @@ export class NameProbes {
     this.#options = options
   }
 
-  /**
-   * Starts a round, and returns what the earlier ones have found. Null: the rollout has no staged change here.
-   * @param now monotonic ms
-   */
-  look(id: number, now: number): FailingName[] | null {
-    if (this.#options.book.staged.current?.id !== id) return null
+  /** Starts a round, and returns what the earlier ones have found. Null: the rollout has no staged change here. */
+  look(id: number): FailingName[] | null {
+    const { book, siteProbes } = this.#options
+    if (book.staged.current?.id !== id) return null
     const run = this.#run?.id === id ? this.#run : this.#begin(id)
     this.#run = run
-    this.#round(run, now)
-    return run.schedule.failures.slice(0, FAILURES_MAX).map(({ target: { url }, cause, count }) => {
-      return { url, cause: cause.slice(0, 300), count: run.failedBefore.has(url) ? 0 : count }
+    this.#round(run)
+    return run.schedule.failures.slice(0, FAILING_NAMES_MAX).map(({ target, cause, count }) => {
+      const { site, url } = target
+      const isDropped = siteProbes.listeners.isDropped(target)
+      const isNew = !run.failedBefore.has(url)
+      return { site, url, cause: cause.slice(0, CAUSE_CHARS_MAX), count, isDropped, isNew }
     })
   }
 
-  #round(run: Run, now: number): void {
-    const { facts } = this.#options.siteProbes.listeners
+  #round(run: Run): void {
+    const { listeners } = this.#options.siteProbes
+    const { facts } = listeners
+    const now = this.#options.clock.now()
     if (now - this.#roundAt < ROUND_MS_MIN || !facts.hasLoadedSites()) return
     this.#roundAt = now
     this.#faulty = facts.siteProblems()
-    if (run.sites !== facts.sites()) run.schedule.hurry(run.targets)
+    if (run.sites !== facts.sites()) {
+      run.schedule.hurry(run.targets)
+      run.schedule.hurry(run.targets.filter(target => listeners.isDropped(target)))
+    }
     run.sites = facts.sites()
     void run.schedule.round(now)
   }
@@ -72,20 +83,36 @@ export class NameProbes {
   #begin(id: number): Run {
     const { book, node, siteProbes } = this.#options
     const { listeners, failures } = siteProbes
-    const stored = book.staged.idsOf(KIND).flatMap(name => {
-      const site = book.staged.before(`${KIND}/${name}`) as Site | null
+    const targets = book.staged.idsOf(KIND).flatMap(name => {
+      const site = this.#stored(name)
       const wasServed = site !== null && !site.off && book.groups.isIn(node, site.group)
       return wasServed ? listeners.targetsOf(name, site) : []
     })
-    // What the change drops is the most likely to fail.
-    const isKept = (target: Target): boolean => listeners.siteOf(target) === target.site
-    const targets = stored.toSorted((a, b) => Number(isKept(a)) - Number(isKept(b)))
-    const schedule = new ProbeSchedule(
-      BUDGET,
-      async target => this.#faulty.get(target.site) ?? listeners.probe(target),
-    )
+    // A name may be dropped if nobody uses it.
+    const isUsed = new Map<string, boolean>()
+    const schedule = new ProbeSchedule(BUDGET, async target => {
+      if (!listeners.isDropped(target)) return this.#faulty.get(target.site) ?? listeners.probe(target)
+      if (!isUsed.has(target.url)) isUsed.set(target.url, this.#hasVisitors(target))
+      return isUsed.get(target.url) ? listeners.probe(target) : undefined
+    })
     schedule.setTargets(targets)
     const failedBefore = new Set(failures.map(({ target }) => target.url))
     return { id, targets, schedule, failedBefore, sites: null }
+  }
+
+  #stored(id: string): Site | null {
+    return this.#options.book.staged.before(`${KIND}/${id}`) as Site | null
+  }
+
+  /** The log has neither scheme nor port, so all those of a name count as used. */
+  #hasVisitors({ site, name }: Target): boolean {
+    const { byPath, clock } = this.#options
+    const now = Math.floor(clock.wallMs() / 1000)
+    const all = [site, ...(this.#stored(site)?.aliases ?? [])]
+    const names = new SiteNames(all.map(each => [each, {}]))
+    const requests = byPath
+      .working(site, now - USAGE_SECONDS, now + 1)
+      .names.reduce((sum, [host, count]) => sum + (names.siteOf(host) === name ? count : 0), 0)
+    return requests >= USED_MIN
   }
 }

@@ -1,0 +1,91 @@
+/** The names and paths that have worked for visitors in the last hour, summed over the gateways. */
+import { z } from 'zod'
+import type { Json } from '../../lib/json-type.ts'
+import type { Topic } from '../../platform/gather/topic.ts'
+import { type ByPath, rankedBy } from './by-path.ts'
+
+export const USAGE_PATH = '/v1/traffic/usage'
+export const USAGE_SECONDS = 3_600
+/** In one question. */
+export const USAGE_SITES_MAX = 20
+/** Of one site: names, and as many paths. */
+const TEXTS_MAX = 100
+/** They are shown to operators. */
+const PRINTABLE = /^[!-~]{1,253}$/
+
+const ranking = z
+  .array(z.strictObject({ text: z.string().regex(PRINTABLE), requests: z.number().min(0) }))
+  .max(TEXTS_MAX)
+
+export const usageSites = z.array(z.string().max(253)).max(USAGE_SITES_MAX)
+export const usage = z.object({
+  sites: z
+    .array(z.object({ site: z.string().max(253), names: ranking, paths: ranking }))
+    .max(USAGE_SITES_MAX),
+})
+
+export type Usage = Json<typeof usage>
+export type SiteUsage = Usage['sites'][number]
+type Ranking = SiteUsage['names']
+
+/** @param now Unix seconds */
+export function usageOf(
+  byPath: Pick<ByPath, 'counts'>,
+  sites: readonly string[],
+  now: number,
+): Usage {
+  const ofSite = (site: string): SiteUsage => {
+    const { names, paths } = byPath.counts(site, now - USAGE_SECONDS, now + 1)
+    // All responses of a site that redirects are redirects.
+    const top = (counts: typeof names): Ranking =>
+      rankedBy(counts, each => each.succeededGet + each.succeededOther + each.redirects)
+        .filter(([text]) => PRINTABLE.test(text))
+        .slice(0, TEXTS_MAX)
+        .map(([text, requests]) => ({ text, requests }))
+    return { site, names: top(names), paths: top(paths) }
+  }
+  return { sites: sites.map(ofSite) }
+}
+
+export function mergeUsage(all: readonly Usage[], sites: readonly string[]): Usage {
+  const ofSite = (site: string): SiteUsage => {
+    const own = all.flatMap(each => each.sites.filter(one => one.site === site))
+    const names = sumOf(own.flatMap(each => each.names))
+    return { site, names, paths: sumOf(own.flatMap(each => each.paths)) }
+  }
+  return { sites: sites.map(ofSite) }
+}
+
+function sumOf(entries: Ranking): Ranking {
+  const sums = new Map<string, number>()
+  for (const { text, requests } of entries) sums.set(text, (sums.get(text) ?? 0) + requests)
+  return Array.from(sums, ([text, requests]) => ({ text, requests }))
+    .sort((a, b) => b.requests - a.requests)
+    .slice(0, TEXTS_MAX)
+}
+
+/** The question is the sites. A write waits for the response, so a member gets little time. */
+export function usageTopic(
+  own: (sites: readonly string[]) => Promise<Usage>,
+): Topic<readonly string[], Usage> {
+  return {
+    isForMembers: true,
+    own,
+    members: {
+      request: sites => ({
+        path: `${USAGE_PATH}?sites=${encodeURIComponent(sites.join())}`,
+        timeoutMs: 2_000,
+        parse: json => usage.parse(json),
+      }),
+      patience: { firstMs: 1_000, againMs: 200 },
+    },
+    edges: {
+      name: 'usage',
+      timeoutMs: 2_000,
+      question: json => usageSites.parse(json),
+      parse: json => usage.parse(json),
+      merge: (answers, sites) => mergeUsage(answers as Usage[], sites),
+      unpack: (value, names) => [{ value: value as Usage, names }],
+    },
+  }
+}

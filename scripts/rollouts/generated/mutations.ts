@@ -1,0 +1,129 @@
+/** Changes of a site, made from the table of options and from the behaviours of a backend. Nothing here says which do harm. */
+import { isDeepStrictEqual } from 'node:util'
+import { valueAt } from '../../../agent/src/model/sites/options/option.ts'
+import { VALUE_FIELDS } from '../../../agent/src/model/sites/options/table.ts'
+import type { SiteSpec } from '../../../agent/src/model/sites/site.ts'
+import { examplesOf } from '../../../agent/test/features/sites/option-examples.ts'
+import { withValue } from '../../../agent/ui/forms/fields.ts'
+import { BEHAVIOURS, type Behaviour, EXTENTS, type Extent, wrongPage } from './application.ts'
+
+/** In the words of the examples: `localSpec` puts a site's own name and servers in. */
+export interface Mutation {
+  readonly label: string
+  readonly before: SiteSpec
+  /** null: the site is removed */
+  readonly after: SiteSpec | null
+  /** of the server `NEXT` */
+  readonly release?: Release
+}
+
+export interface Release {
+  readonly behaviour: Behaviour
+  readonly extent: Extent
+}
+
+/** What stands in for the hosts and directories of the examples. Servers are `127.0.0.1:PORT`. */
+export interface Surroundings {
+  readonly stable: readonly [string, string]
+  readonly next: string
+  readonly closed: string
+  readonly directory: string
+}
+
+const NAME = 'shop.example'
+const NEXT = 'next-release'
+const CLOSED = 'closed-port'
+const BASE = { aliases: [`www.${NAME}`], to: ['10.0.3.8:80', '10.0.3.9:80'] }
+
+export function allMutations(): Mutation[] {
+  return [...ofOptions(), ...ofReleases(), ...ofNames()]
+}
+
+/** Each option is added with its example and with variants of that, and removed again; on the site and on a path. */
+function ofOptions(): Mutation[] {
+  return VALUE_FIELDS.flatMap(field =>
+    examplesOf(field).flatMap(({ level, spec, without }) => {
+      const label = `${field.path} on a ${level}`
+      const withAlias = (own: SiteSpec): SiteSpec => ({ aliases: BASE.aliases, ...own })
+      // The example of a target is compared with a site that has none, which would serve nobody.
+      const isBare = field.option.target !== undefined && level === 'site'
+      const before = withAlias(isBare ? { ...without, to: BASE.to } : without)
+      const variants = variantsOf(field.option.example).map(value => {
+        const [path] = spec.paths ?? []
+        const isOnPath = level === 'path' && path && valueAt(path, field.path) !== undefined
+        const after = isOnPath
+          ? { ...spec, paths: [withValue(path, field.path, value) as typeof path] }
+          : withValue(spec, field.path, value)
+        return { label: `set ${label} to ${JSON.stringify(value)}`, before, after: withAlias(after) }
+      })
+      return [
+        { label: `set ${label}`, before, after: withAlias(spec) },
+        { label: `unset ${label}`, before: withAlias(spec), after: before },
+        ...variants,
+      ]
+    }),
+  ).filter(({ before, after }) => !isDeepStrictEqual(before, after))
+}
+
+/** The smallest value of its kind, and parts of a list. */
+function variantsOf(example: unknown): unknown[] {
+  if (Array.isArray(example) && example.length > 1) return [example.slice(0, 1), example.slice(-1)]
+  if (typeof example === 'number') return [1]
+  // One of the two is valid: minutes and megabytes look alike.
+  return typeof example === 'string' && /^\d+[smhk]$/.test(example) ? ['1s', '1k'] : []
+}
+
+function ofReleases(): Mutation[] {
+  const release = (label: string, behaviour: Behaviour, extent: Extent): Mutation => ({
+    label: `a release that ${label}`,
+    before: BASE,
+    after: { ...BASE, to: [NEXT] },
+    release: { behaviour, extent },
+  })
+  return [
+    ...Object.entries(BEHAVIOURS).flatMap(([what, behaviour]) =>
+      Object.entries(EXTENTS).map(([when, extent]) => release(`${what} ${when}`, behaviour, extent)),
+    ),
+    release('shows a wrong page', wrongPage, () => true),
+    { label: 'a closed port', before: BASE, after: { ...BASE, to: [CLOSED] } },
+  ]
+}
+
+function ofNames(): Mutation[] {
+  const withAliases = (...names: string[]): SiteSpec => ({
+    ...BASE,
+    aliases: names.map(name => `${name}.${NAME}`),
+  })
+  return [{}, { tls: 'off' } as const].flatMap(scheme => {
+    const change = (label: string, before: SiteSpec, after: SiteSpec | null): Mutation => ({
+      label: `${label} by ${'tls' in scheme ? 'HTTP' : 'HTTPS'}`,
+      before: { ...before, ...scheme },
+      after: after && { ...after, ...scheme },
+    })
+    return [
+      change('remove a site', BASE, null),
+      change('replace the alias', BASE, withAliases('new')),
+      change('add an alias', BASE, withAliases('www', 'new')),
+      change('remove an unused alias', withAliases('www', 'old'), BASE),
+    ]
+  })
+}
+
+/** Every server, URL and directory becomes one of ours, so no example leads away from this host. */
+export function localSpec(spec: SiteSpec, name: string, around: Surroundings): SiteSpec {
+  const { stable, next, closed, directory } = around
+  const text = JSON.stringify(spec)
+    .replace(/\b\d+\.\d+\.\d+\.(\d+):\d+/g, (_, last) => stable[Number(last) % 2] ?? '')
+    .replace(/(https?:\/\/)[\w.-]+(?::\d+)?/g, (url, scheme) =>
+      stable.some(own => url.endsWith(own)) ? url : scheme + closed,
+    )
+    .replace(/"unix:[^"]+"/g, `"${closed}"`)
+    .replace(/\/var\/www\/\w+/g, directory)
+    .replaceAll(NEXT, next)
+    .replaceAll(CLOSED, closed)
+    .replaceAll(NAME, name)
+  const local: SiteSpec = JSON.parse(text)
+  if (local.tls === 'acme' && local.acme?.directory === undefined)
+    throw new Error(`${name} would order from a public CA: give the example a directory`)
+  return local
+}
