@@ -79,7 +79,11 @@ async function harmless(scene: Scene, changes: number, seconds: number): Promise
 async function generated(
   owner: Owner,
   options: TrialOptions,
-  { match, skip, changes }: { readonly match: string; readonly skip: number; readonly changes: number },
+  {
+    match,
+    skip,
+    changes,
+  }: { readonly match: string; readonly skip: number; readonly changes: number },
 ): Promise<boolean> {
   const all = shuffledMutations(options.seed).filter(({ label }) => new RegExp(match).test(label))
   const chosen = all.slice(skip, skip + changes)
@@ -96,7 +100,16 @@ async function generated(
 
 async function main(): Promise<number> {
   const text = { type: 'string' } as const
-  const options = { only: text, gateways: text, rate: text, changes: text, seed: text, skip: text, match: text, batch: text }
+  const options = {
+    only: text,
+    gateways: text,
+    rate: text,
+    changes: text,
+    seed: text,
+    skip: text,
+    match: text,
+    batch: text,
+  }
   const { values } = parseLine({
     options: { ...options, 'stage-time': text, help: { type: 'boolean', short: 'h' } },
   })
@@ -125,7 +138,13 @@ async function main(): Promise<number> {
   try {
     const owner = { teardown: (each: () => unknown) => ends.push(each) }
     if (isGenerated) {
-      const trial = { seed, gateways, rate, batch: number('batch', 20, 1, 50), stageSeconds: seconds }
+      const trial = {
+        seed,
+        gateways,
+        rate,
+        batch: number('batch', 20, 1, 50),
+        stageSeconds: seconds,
+      }
       const choice = { match: values.match ?? '', skip: number('skip', 0, 0, 10_000), changes }
       return (await generated(owner, trial, choice)) ? 0 : 1
     }

@@ -142,7 +142,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
       tokens,
       gateways: compiler?.gateways ?? null,
       certificates: certificates?.sites ?? null,
-      traffic: traffic?.monitor ?? null,
+      traffic,
     }),
     keys: await start(KEYS, undefined),
     keyVersions: await start(KEY_VERSIONS, undefined),

@@ -43,7 +43,11 @@ export const healthy: Behaviour = ({ url = '' }, response) => {
   const { status = 200, ms = 0 } = page ?? { status: url === '/health' ? 200 : 404 }
   const respond = () =>
     response
-      .writeHead(status, { ...HTML, 'Content-Length': bodyOf(url).length, ...(status === 302 && { Location: '/' }) })
+      .writeHead(status, {
+        ...HTML,
+        'Content-Length': bodyOf(url).length,
+        ...(status === 302 && { Location: '/' }),
+      })
       .end(bodyOf(url))
   if (ms === 0) respond()
   else setTimeout(respond, ms)

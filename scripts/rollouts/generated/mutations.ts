@@ -54,7 +54,11 @@ function ofOptions(): Mutation[] {
         const after = isOnPath
           ? { ...spec, paths: [withValue(path, field.path, value) as typeof path] }
           : withValue(spec, field.path, value)
-        return { label: `set ${label} to ${JSON.stringify(value)}`, before, after: withAlias(after) }
+        return {
+          label: `set ${label} to ${JSON.stringify(value)}`,
+          before,
+          after: withAlias(after),
+        }
       })
       return [
         { label: `set ${label}`, before, after: withAlias(spec) },
@@ -82,7 +86,9 @@ function ofReleases(): Mutation[] {
   })
   return [
     ...Object.entries(BEHAVIOURS).flatMap(([what, behaviour]) =>
-      Object.entries(EXTENTS).map(([when, extent]) => release(`${what} ${when}`, behaviour, extent)),
+      Object.entries(EXTENTS).map(([when, extent]) =>
+        release(`${what} ${when}`, behaviour, extent),
+      ),
     ),
     release('shows a wrong page', wrongPage, () => true),
     { label: 'a closed port', before: BASE, after: { ...BASE, to: [CLOSED] } },

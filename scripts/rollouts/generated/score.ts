@@ -28,7 +28,9 @@ export function resultText(result: Result): string {
   const { label, harm, reason } = result
   const extent = harm?.isTotal ? 'total outage' : 'harm'
   const seen = harm && `${extent} for ${harm.seconds.toFixed(1)} s, such as ${harm.example}`
-  return [`${kindOf(result).padEnd(10)} ${label}`, seen, reason].filter(Boolean).join('\n           ')
+  return [`${kindOf(result).padEnd(10)} ${label}`, seen, reason]
+    .filter(Boolean)
+    .join('\n           ')
 }
 
 export function scoreOf(results: readonly Result[]): { holds: boolean; lines: string[] } {

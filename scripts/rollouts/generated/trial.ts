@@ -147,7 +147,10 @@ export class Trial {
     for (const { name: site, mutation } of batch) {
       const random = new Prng(this.#random.next())
       const isTls = mutation.before.tls !== 'off'
-      this.#visitors.set(site, new Visitors({ site, isTls, nodes: this.#nodes, rate, random, roots }))
+      this.#visitors.set(
+        site,
+        new Visitors({ site, isTls, nodes: this.#nodes, rate, random, roots }),
+      )
     }
     await pause(WARM_UP_MS)
   }

@@ -8,7 +8,7 @@ import { createSecureContext } from 'node:tls'
 import { gunzipSync } from 'node:zlib'
 import { parsedOrNull } from '../../../agent/src/lib/parsed-or-null.ts'
 import type { Prng } from '../../../agent/src/lib/prng.ts'
-import { RequestFailed, sendRequest } from '../../../agent/src/os/http-request.ts'
+import { type HttpResponse, RequestFailed, sendRequest } from '../../../agent/src/os/http-request.ts'
 import type { NodePlace } from '../../lib/layout.ts'
 import { bodyOf, PAGES, type Page } from './application.ts'
 
@@ -84,12 +84,17 @@ export class Visitors {
       this.visits.push({ at, node: node.id, kind: name + page.path, failure })
   }
 
-  async #failureOf(node: NodePlace, name: string, page: Page, path: string): Promise<string | null> {
+  async #failureOf(
+    node: NodePlace,
+    name: string,
+    page: Page,
+    path: string,
+  ): Promise<string | null> {
     const { isTls, roots } = this.#options
     const startedAt = performance.now()
     let isReused = false
     try {
-      const { status, headers, body } = await sendRequest({
+      const response = await sendRequest({
         tls: isTls,
         host: node.host,
         port: node.sitePorts?.[isTls ? 'https' : 'http'] ?? 0,
@@ -105,11 +110,7 @@ export class Visitors {
           isReused = socket.bytesRead > 0
         },
       })
-      if (status !== 200) return `status ${status}`
-      const isZipped = headers['content-encoding'] === 'gzip'
-      const text = `${isZipped ? parsedOrNull(() => gunzipSync(body)) : body}`
-      if (text !== bodyOf(path)) return 'a wrong page'
-      return performance.now() - startedAt > SLOW_MS + (page.ms ?? 0) ? 'slow' : null
+      return faultOf(response, path, performance.now() - startedAt - (page.ms ?? 0))
     } catch (error) {
       if (!(error instanceof RequestFailed)) throw error
       // A reload closes idle connections, and clients then try again.
@@ -118,6 +119,14 @@ export class Visitors {
       return error.isLate ? 'no response' : (error.code ?? error.message)
     }
   }
+}
+
+function faultOf({ status, headers, body }: HttpResponse, path: string, lateMs: number): string | null {
+  if (status !== 200) return `status ${status}`
+  const isZipped = headers['content-encoding'] === 'gzip'
+  const text = `${isZipped ? parsedOrNull(() => gunzipSync(body)) : body}`
+  if (text !== bodyOf(path)) return 'a wrong page'
+  return lateMs > SLOW_MS ? 'slow' : null
 }
 
 /** A time in which some gateways had a change. Unix ms. */
@@ -153,7 +162,8 @@ export function harmIn(visits: readonly Visit[], exposures: readonly Exposure[])
   const last = exposures.at(-1)
   if (!example || !last || failed.length < FAILURES_MIN + 3 * failedAt(false).length) return null
   const times = failed.flatMap(({ at }) => (at >= last.from ? at : [])).sort((a, b) => a - b)
-  const [from = 0, to = 0] = [times[0], times.at(-1)]
+  const from = times[0] ?? 0
+  const to = times.at(-1) ?? 0
   return {
     failures: failed.length,
     example: `${example.kind}: ${example.failure}`,

@@ -1,6 +1,5 @@
 /** Asks the gateways about their rules, and passes on the order to compile. */
 
-import type { SiteHealth } from '../../model/traffic/problems.ts'
 import type { OwnServer } from '../../compiler/operator/own-servers.ts'
 import type { WorkerUsage } from '../../model/gateways/capacity-schema.ts'
 import type { ProbeSocket } from '../../compiler/site-probe.ts'
@@ -15,6 +14,7 @@ import {
   memberRules,
 } from '../../model/gateways/report.ts'
 import { FINDINGS_PATH, type MemberFindings, memberFindings } from '../../model/rules/findings.ts'
+import type { SiteHealth } from '../../model/traffic/problems.ts'
 import type { MemberStatus, NodeApi } from '../../node/node-api.ts'
 import type { Clock } from '../../os/clock.ts'
 import { type Gather, isGateway } from '../../platform/gather/gather.ts'

@@ -141,6 +141,13 @@ export class Comparison {
         before: { changed: beforeAt('changed'), unchanged: beforeAt('unchanged') },
         stretch: (from, to) => this.#stretch(subject, from, to),
         clump: signal => track.dispersions.get(signal)?.clump ?? 1,
+        burstiness: Math.max(
+          1,
+          ...Array.from(
+            this.#last.changed.keys(),
+            gateway => track.paces.get(gateway)?.burstiness ?? Number.POSITIVE_INFINITY,
+          ),
+        ),
       }
       // Requests may be meant to go to another pool.
       const found = judge(evidence, [...this.#intended, ...(isPool(subject) ? RATE : [])])

@@ -10,6 +10,7 @@
  */
 import type { Signal } from '../../model/rollouts/api-types.ts'
 import { countOf, percentileOf, type Sums, slowerThan, totalOf } from '../traffic/feature.ts'
+import { servedOf } from './pace.ts'
 import { boundsOf, fractionOf, type Share } from './statistics.ts'
 
 export interface Sides {
@@ -31,6 +32,8 @@ export interface Evidence {
   stretch(from: number, to: number): Stretch
   /** How many requests count as one observation. */
   clump(signal: Counted): number
+  /** The same for the arrival of requests at the changed gateways; infinite if it is unknown. */
+  readonly burstiness: number
 }
 
 export interface Finding {
@@ -53,9 +56,11 @@ const REFERENCE_MIN = 20
 const ERRORS_ALLOWED = 0.05
 /** A page is about so many requests. */
 const PAGE_REQUESTS = 10
+/** Observations that must have been due, before a gateway that serves nobody is taken as broken. */
+const SILENCE_MIN = 15
 const DOUBT = { seconds: [3, 6, 12, 25, 50, 100], requests: 20, bad: 3 }
 
-const WORDS: Readonly<Record<Counted, string>> = {
+export const WORDS: Readonly<Record<Counted, string>> = {
   errors: 'failed',
   refusals: 'were refused',
   redirects: 'were redirected',
@@ -84,6 +89,28 @@ export function shareOf(signal: Counted, sums: Sums): Share {
 
 /** @param intended signals that are not judged */
 export function harmIn(evidence: Evidence, intended: readonly Signal[]): Finding | null {
+  return worseIn(evidence, intended) ?? (intended.includes('rate') ? null : silenceIn(evidence))
+}
+
+/** Requests that hang, or fail before nginx has read them, are in no log. */
+function silenceIn(evidence: Evidence): Finding | null {
+  for (const seconds of [6, 9].filter(each => each <= evidence.seconds)) {
+    const { changed, unchanged, due } = evidence.stretch(seconds, 0)
+    const isMissed = due >= SILENCE_MIN * evidence.burstiness && servedOf(unchanged) > 0
+    // A 4xx status has its own signals, but a visitor who gives up is only one of many who wait.
+    const isSilent = servedOf(changed) === 0 && countOf(changed, 'requests') < due / 2
+    if (isMissed && isSilent) return lossOf({ changed, unchanged, due }, seconds)
+  }
+  return null
+}
+
+function lossOf({ changed, due }: Stretch, seconds: number): Finding {
+  const got = countOf(changed, 'requests')
+  const text = `${got} requests in ${seconds} s, where ${Math.round(due)} were expected`
+  return { signal: 'rate', text }
+}
+
+function worseIn(evidence: Evidence, intended: readonly Signal[]): Finding | null {
   for (const third of [GROSS.third, ...THIRDS]) {
     if (3 * third > evidence.seconds) break
     const whole = evidence.stretch(3 * third, 0)
@@ -100,14 +127,8 @@ export function harmIn(evidence: Evidence, intended: readonly Signal[]): Finding
       })
     })
     if (measure) return findingOf(measure, whole, evidence.before, 3 * third)
-    if (!isGross && !intended.includes('rate') && thirds.every(hasLostRequests)) {
-      const got = countOf(whole.changed, 'requests')
-      const due = Math.round(whole.due)
-      return {
-        signal: 'rate',
-        text: `${got} requests in ${3 * third} s, where ${due} were expected`,
-      }
-    }
+    if (!isGross && !intended.includes('rate') && thirds.every(hasLostRequests))
+      return lossOf(whole, 3 * third)
   }
   return null
 }
@@ -144,7 +165,21 @@ function measuresOf(evidence: Evidence, now: Sides, intended: readonly Signal[])
       shareOf: sums => ({ part: slowerThan(ms, sums), whole: countOf(sums, 'requests') }),
     }
   })
-  return [...counted, ...slow].filter(({ signal }) => !intended.includes(signal))
+  const isRepair = servesMore(now, evidence.before)
+  return [...counted, ...slow].filter(
+    ({ signal }) => !intended.includes(signal) && (signal === 'errors' || !isRepair),
+  )
+}
+
+/** A change that opens or repairs a site also brings back its usual redirects, missing pages and slow responses. */
+function servesMore(now: Sides, before: Sides): boolean {
+  const successes = (sums: Sums): Share => ({
+    part: countOf(sums, '2xx') - Math.max(0, countOf(sums, 'errors') - countOf(sums, '5xx')),
+    whole: countOf(sums, 'requests'),
+  })
+  const usual = [now.unchanged, before.changed].filter(isBasis).map(successes)
+  const { low } = boundsOf(successes(now.changed))
+  return usual.length > 0 && usual.every(share => low > boundsOf(share).high)
 }
 
 function isBasis(sums: Sums): boolean {

@@ -91,7 +91,8 @@ export class NameProbes {
     // A name may be dropped if nobody uses it.
     const isUsed = new Map<string, boolean>()
     const schedule = new ProbeSchedule(BUDGET, async target => {
-      if (!listeners.isDropped(target)) return this.#faulty.get(target.site) ?? listeners.probe(target)
+      if (!listeners.isDropped(target))
+        return this.#faulty.get(target.site) ?? listeners.probe(target)
       if (!isUsed.has(target.url)) isUsed.set(target.url, this.#hasVisitors(target))
       return isUsed.get(target.url) ? listeners.probe(target) : undefined
     })

@@ -15,7 +15,9 @@ import { SETTLE_SECONDS } from '../traffic/feature.ts'
 import { Attendance } from './attendance.ts'
 import { Comparison, type Reading } from './comparison.ts'
 import { type RankQuestion, rankingOf, type Standing, standingOfEdges } from './edge-ranks.ts'
+import { nameVerdict } from './name-verdict.ts'
 import { STEP_SECONDS } from './pace.ts'
+import { type OutcomeSides, PathComparison } from './path-comparison.ts'
 import { type Probed, probeAll, probedAt } from './probes.ts'
 import { isServing, SAMPLE_PATH, type Sample, type Span, sample, siteFaults } from './sample.ts'
 import { StageWatch, type Verdict } from './stage-watch.ts'
@@ -164,7 +166,11 @@ export class Observer {
       passesInSilence: rollout.of === 'files',
     }
     const comparison = new Comparison(baseline, rollout.expect)
-    const stage = new StageWatch(terms, comparison, this.#options.clock.now())
+    const paths = new PathComparison(
+      outcomesOf(before, attendance.watched, controls),
+      rollout.expect,
+    )
+    const stage = new StageWatch(terms, comparison, paths, this.#options.clock.now())
     return new Watch(this, { rollout, controls, stage, from, attendance, ...goal })
   }
 
@@ -247,6 +253,7 @@ export class Watch {
     if (changed.size > 0) {
       const unchanged = readingsOf(samples, controls)
       this.stage.comparison.add({ seconds: end - from, changed, unchanged })
+      this.stage.paths.add(outcomesOf(samples, gateways, controls), end - from)
       this.#from = end
     }
     // Traffic is counted late, and a stage must not end before all of it is seen.
@@ -257,7 +264,17 @@ export class Watch {
         const ageMs = own.kind === 'running' ? Math.max(own.ageMs, lagMs) : 0
         return [node, { ...own, ageMs }] as const
       })
-    const look = { conditions: new Map(conditions), probe: () => this.#probe(gateways, samples) }
+    const running = conditions.flatMap(([node, { kind }]) => (kind === 'running' ? node : []))
+    const names = nameVerdict(
+      answered(samples, running),
+      answered(samples, controls),
+      rollout.expect,
+    )
+    const look = {
+      conditions: new Map(conditions),
+      names,
+      probe: () => this.#probe(gateways, samples),
+    }
     return this.stage.judge(look, now)
   }
 
@@ -315,6 +332,16 @@ function readingsOf(samples: Samples, nodes: readonly string[]): Map<string, Rea
       reading ? [[node, reading] as const] : [],
     ),
   )
+}
+
+function outcomesOf(
+  samples: Samples,
+  changed: readonly string[],
+  unchanged: readonly string[],
+): OutcomeSides {
+  const of = (nodes: readonly string[]) =>
+    answered(samples, nodes).flatMap(({ outcomes }) => (outcomes ? [outcomes] : []))
+  return { changed: of(changed), unchanged: of(unchanged) }
 }
 
 /** The newest first. */

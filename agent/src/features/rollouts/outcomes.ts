@@ -2,14 +2,8 @@
 import { z } from 'zod'
 import type { OutcomeCounts, SiteCounts } from '../traffic/feature.ts'
 
-/** Those of one name or path. Members of other versions depend on these positions. */
-export type Outcomes = readonly [
-  good: number,
-  errors: number,
-  missing: number,
-  refusals: number,
-  redirects: number,
-]
+/** The counts of one name or path, by `OUTCOME_AT`. Members of other versions depend on these positions. */
+export type Outcomes = Readonly<z.output<typeof outcomes>>
 export const OUTCOME_AT = { good: 0, errors: 1, missing: 2, refusals: 3, redirects: 4 } as const
 export const NO_OUTCOMES: Outcomes = [0, 0, 0, 0, 0]
 
@@ -23,8 +17,9 @@ const KEY_CHARS_MAX = 520
 const KEY = /^[!-~]+(?: [!-~]+)?$/
 
 const count = z.number().min(0)
+const outcomes = z.tuple([count, count, count, count, count])
 export const outcomeReading = z
-  .record(z.string().max(KEY_CHARS_MAX).regex(KEY), z.array(count).min(5).max(10))
+  .record(z.string().max(KEY_CHARS_MAX).regex(KEY), outcomes)
   .refine(reading => Object.keys(reading).length <= 4 * RANKED_MAX, 'too many names and paths')
 
 /** @param sites a site may come several times, for several spans */

@@ -9,6 +9,8 @@ export interface Pace {
   readonly requests: number
   /** without those with a 4xx status, of which scanners send any number */
   readonly served: number
+  /** At least 1: so many requests come together, as those of a page do. */
+  readonly burstiness: number
 }
 
 interface Paced {
@@ -18,6 +20,7 @@ interface Paced {
 
 /** A pace is known if so many of the last steps had requests, and a usual one had so many. */
 const KNOWN = { steps: 3, requests: 2 }
+const FEW_STEPS = 6
 /** A gateway with so many requests, and so many times the growth of the others, has a crawler. */
 const OUTLIER = { requests: 10, times: 3 }
 
@@ -32,7 +35,16 @@ export function paceOf(steps: readonly Sums[]): Pace | null {
   const requests = usual(requestsOf)
   const served = usual(servedOf)
   if (served < KNOWN.requests) return null
-  return { requests: requests / STEP_SECONDS, served: served / STEP_SECONDS }
+  const burstiness = burstinessOf(busy.map(servedOf))
+  return { requests: requests / STEP_SECONDS, served: served / STEP_SECONDS, burstiness }
+}
+
+/** The variance over the mean. It is taken from the differences of neighbours, so that a slow wave adds little. */
+function burstinessOf(counts: readonly number[]): number {
+  const squares = counts.slice(1).map((count, at) => (count - (counts[at] ?? 0)) ** 2 / 2)
+  const ratio = sum(squares) / squares.length / (sum(counts) / counts.length)
+  // Few steps may agree by chance.
+  return Math.max(1, ratio, FEW_STEPS / squares.length)
 }
 
 /** Where that cannot be told, a gateway's own requests are due. */
@@ -68,7 +80,7 @@ function requestsOf(sums: Sums): number {
   return countOf(sums, 'requests')
 }
 
-function servedOf(sums: Sums): number {
+export function servedOf(sums: Sums): number {
   return requestsOf(sums) - countOf(sums, '4xx')
 }
 

@@ -188,7 +188,9 @@ function withoutBurst(steps: readonly Step[], signal: Counted): Share {
     whole: some.reduce((sum, { whole }) => sum + whole, 0),
   })
   const bursts = shares.map(({ at: first }, index) =>
-    total(shares.slice(index, index + BURST_SECONDS).filter(({ at }) => at < first + BURST_SECONDS)),
+    total(
+      shares.slice(index, index + BURST_SECONDS).filter(({ at }) => at < first + BURST_SECONDS),
+    ),
   )
   const worst = bursts.reduce((most, each) => (each.part > most.part ? each : most), total([]))
   const all = total(shares)

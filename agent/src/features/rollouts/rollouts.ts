@@ -6,7 +6,7 @@
  *
  *     the leader, each second:  driver.ts ─► observer.ts ─► sample.ts of some gateways (attendance.ts); probes.ts; edge-ranks.ts
  *                                                         each of them probes its own nginx: name-probes.ts
- *                                            stage-watch.ts ─► comparison.ts ─► judge.ts          pure
+ *                                            stage-watch.ts ─► comparison.ts ─► judge.ts; path-comparison.ts; name-verdict.ts          pure
  *                                         ─► moves.ts: the next stage (stages.ts), all, or withdrawn
  *
  * The log has the stage and its gateways. What the leader has seen of a stage is in its memory, so a new leader watches it anew.
@@ -87,7 +87,9 @@ export class Rollouts {
     this.#agent = agent
     this.#own = { ...own, config }
     const { siteProbes } = own.traffic.monitor
-    this.#names = siteProbes ? new NameProbes({ book, node: config.nodeId, siteProbes }) : null
+    this.#names = siteProbes
+      ? new NameProbes({ book, node: config.nodeId, siteProbes, byPath: own.traffic.byPath, clock })
+      : null
     this.#read = cachedUntilChange(feed, async () => {
       const trial = (await trials?.current()) ?? null
       this.known = await readRollouts(node)
@@ -153,7 +155,7 @@ export class Rollouts {
     const rollout = (await find()) ?? (await catchUp(this.#agent.node).then(find))
     if (rollout === undefined) throw new RolloutRefusal('NOT_FOUND', `there is no rollout ${id}`)
     const counted = await ownSample(this.#own, rollout, spans, askedAt)
-    const failingNames = this.#names?.look(id, this.#agent.clock.now())
+    const failingNames = this.#names?.look(id)
     const own = { ...counted, ...(failingNames && { failingNames }) }
     if (!withProbes || !this.#agent.tree.isEdge || !isUnderWay(rollout)) return own
     const { node, sites } = own

@@ -13,7 +13,8 @@ import type { Condition } from '../../model/rollouts/trials.ts'
 import { NGINX_STATES } from '../../model/traffic/problems.ts'
 import { countOf, type FleetTraffic, type Sums, totalOf } from '../traffic/feature.ts'
 import { ALL, type Reading, SUBJECTS_MAX } from './comparison.ts'
-import { FAILURES_MAX } from './name-probes.ts'
+import { failingNames } from './name-verdict.ts'
+import { type OutcomeReading, outcomeReading, outcomeReadingOf } from './outcomes.ts'
 
 export const SAMPLE_PATH = '/v1/rollouts/self'
 
@@ -28,13 +29,14 @@ export const sample = z.object({
   readings: z
     .array(z.record(z.string(), z.array(z.number()).max(400)).nullable())
     .describe('For each span the sums by site and pool; null if requests may be missing.'),
-  failingNames: z
-    .array(z.object({ url: z.string().max(300), cause: z.string().max(300), count: z.int() }))
-    .max(FAILURES_MAX)
+  outcomes: outcomeReading
     .optional()
     .describe(
-      'Of the changed sites as they are stored: what fails its probes, how often in a row.',
+      'Of all spans together, by name and path, as features/rollouts/outcomes.ts lists them.',
     ),
+  failingNames: failingNames
+    .optional()
+    .describe('Of the changed sites as they are stored: what fails the probes of its own nginx.'),
   probes: z
     .array(z.union([z.int(), z.string().max(500)]))
     .max(PROBES_MAX)
@@ -42,7 +44,8 @@ export const sample = z.object({
     .describe('From an edge, with probe=1: for each probe its status, or why it has failed.'),
 })
 
-export type Sample = Omit<Json<typeof sample>, 'readings'> & {
+export type Sample = Omit<Json<typeof sample>, 'readings' | 'outcomes'> & {
+  readonly outcomes?: OutcomeReading | undefined
   readonly readings: readonly (Reading | null)[]
 }
 
@@ -64,20 +67,30 @@ export async function ownSample(
     const { rows, lostSeconds = 1 } = found[at] ?? {}
     return rows && lostSeconds === 0 && traffic.intake.problem === null ? readingOf(rows) : null
   })
+  const counts = found.flatMap(({ rows, span }, at) =>
+    busiestOf(readings[at] ? rows.filter(({ of }) => of === 'site') : []).map(
+      ({ name }) => [name, traffic.byPath.counts(name, ...span)] as const,
+    ),
+  )
+  const outcomes = outcomeReadingOf(counts)
   const { http, https, address } = config.sites
   const state = { nginx: traffic.monitor.nginx, rules: gateway?.report() ?? null }
-  return { node: config.nodeId, ...state, sites: { http, https, address }, readings }
+  return { node: config.nodeId, ...state, sites: { http, https, address }, readings, outcomes }
 }
 
 function readingOf(rows: readonly { of: string; name: string; sums: Sums }[]): Reading {
   const ofSites = rows.filter(({ of }) => of === 'site')
-  const busiest = rows
-    .toSorted((a, b) => countOf(b.sums, 'requests') - countOf(a.sums, 'requests'))
-    .slice(0, SUBJECTS_MAX)
+  const busiest = busiestOf(rows)
   return {
     [ALL]: totalOf((ofSites.length > 0 ? ofSites : rows).map(({ sums }) => sums)),
     ...Object.fromEntries(busiest.map(({ of, name, sums }) => [`${of} ${name}`, sums])),
   }
+}
+
+function busiestOf<Row extends { readonly sums: Sums }>(rows: readonly Row[]): Row[] {
+  return rows
+    .toSorted((a, b) => countOf(b.sums, 'requests') - countOf(a.sums, 'requests'))
+    .slice(0, SUBJECTS_MAX)
 }
 
 /** Whether its nginx runs, and applies rules. */

@@ -3,10 +3,14 @@ import type { Progress } from '../../model/rollouts/api-types.ts'
 import type { Condition } from '../../model/rollouts/trials.ts'
 import type { Comparison } from './comparison.ts'
 import type { Finding } from './judge.ts'
+import type { NameVerdict } from './name-verdict.ts'
+import type { PathComparison } from './path-comparison.ts'
 
 export interface Look {
   /** of the changed gateways, by name */
   readonly conditions: ReadonlyMap<string, Condition>
+  /** What their probes of their own nginx have found. */
+  readonly names?: NameVerdict | null
   /** Sends the probes. @returns why one has failed, or null */
   probe(): Promise<string | null>
 }
@@ -39,6 +43,7 @@ const DOUBT_MS = 60_000
 
 export class StageWatch {
   readonly comparison: Comparison
+  readonly paths: PathComparison
   readonly #terms: Terms
   #deadline: number
   #runningSince: number | null = null
@@ -47,9 +52,10 @@ export class StageWatch {
   #watchedMs = 0
   #note = 'the gateways are applying the change'
 
-  constructor(terms: Terms, comparison: Comparison, now: number) {
+  constructor(terms: Terms, comparison: Comparison, paths: PathComparison, now: number) {
     this.#terms = terms
     this.comparison = comparison
+    this.paths = paths
     this.#deadline = now + LOAD_MS
   }
 
@@ -64,7 +70,7 @@ export class StageWatch {
     return verdict
   }
 
-  async #verdict({ conditions, probe }: Look, now: number): Promise<Verdict> {
+  async #verdict({ conditions, names, probe }: Look, now: number): Promise<Verdict> {
     const unready = [...conditions].flatMap(([gateway, condition]) =>
       condition.kind === 'running' ? [] : { ...condition, why: `${gateway}: ${condition.why}` },
     )
@@ -73,7 +79,7 @@ export class StageWatch {
     const isOverdue = now - (this.#stuckSince ?? now) >= STUCK_MS
     const failed = isOverdue ? stuck : unready.find(({ kind }) => kind === 'failed')
     if (failed) return { kind: 'withdraw', why: failed.why }
-    const harm = this.comparison.harm()
+    const harm = names?.isCertain ? names : (this.comparison.harm() ?? this.paths.harm())
     if (harm !== null) return { kind: 'withdraw', why: withRemedy(harm) }
     if (unready[0]) return this.#interrupt(unready[0].why, now > this.#deadline)
     this.#deadline = now + ABSENCE_MS
@@ -85,7 +91,7 @@ export class StageWatch {
     const watchedMs = now - Math.max(0, ...ages) - this.#runningSince
     this.#watchedMs = Math.max(0, watchedMs)
     const overMs = watchedMs - 1000 * this.#terms.seconds
-    return overMs < 0 ? { kind: 'watch', why: 'no harm so far' } : this.#conclude(overMs)
+    return overMs < 0 ? { kind: 'watch', why: 'no harm so far' } : this.#conclude(overMs, names)
   }
 
   #interrupt(why: string, isFinal: boolean): Verdict {
@@ -94,11 +100,14 @@ export class StageWatch {
     return { kind: isFinal ? 'withdraw' : 'watch', why }
   }
 
-  #conclude(overMs: number): Verdict {
+  #conclude(overMs: number, names: Look['names']): Verdict {
     const { needs, hasProbes, passesInSilence } = this.#terms
-    const doubt = this.comparison.doubt()
+    const doubt = names ?? this.comparison.doubt()
     if (doubt !== null)
       return { kind: overMs < DOUBT_MS ? 'watch' : 'hold', why: `possible harm: ${doubt.text}` }
+    // It may never get enough requests for a verdict, so it does not make the rollout wait.
+    const suspicion = overMs < DOUBT_MS ? this.paths.suspicion() : null
+    if (suspicion !== null) return { kind: 'watch', why: `possible harm: ${suspicion.text}` }
     const lack = this.comparison.lack(needs, this.#watchedMs / 1000)
     if (lack === null) return { kind: 'pass', why: '' }
     const why = `too little traffic to judge: ${lack}`

@@ -7,7 +7,11 @@ import {
 } from '../../changes/guards/guard.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import { thousands } from '../../lib/thousands.ts'
-import { locationFor, type ResolvedLocation, resolveLocations } from '../../model/sites/locations.ts'
+import {
+  locationFor,
+  type ResolvedLocation,
+  resolveLocations,
+} from '../../model/sites/locations.ts'
 import { SiteNames } from '../../model/sites/names.ts'
 import { targetsOf } from '../../model/sites/options/table.ts'
 import { namesOf } from '../../model/sites/parts.ts'
@@ -70,7 +74,7 @@ function isClosed({ respond, internal }: Pick<ResolvedLocation, 'respond' | 'int
 
 /** Whether nginx itself responds with an error there. */
 function isDeadEnd(location: Site | ResolvedLocation): boolean {
-  return isClosed(location) || targetsOf(location).length === 0
+  return isClosed(location) || targetsOf({ ...location }).length === 0
 }
 
 function observe(usage: SiteUsage, before: Site, { sites, names }: After): Observation[] {

@@ -3,12 +3,13 @@
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { refuse } from '../../http/reply.ts'
 import type { SiteCertificates } from '../../model/sites/certificate.ts'
-import type { SiteHealth } from '../../model/traffic/problems.ts'
 import type { Gateways } from '../compiler/feature.ts'
 import { type Feature, untilStopping } from '../feature.ts'
 import { POOL, type Prober } from '../pools/feature.ts'
 import type { Acl } from '../tokens/feature.ts'
+import type { FleetTraffic } from '../traffic/feature.ts'
 import { BadSite } from './changes.ts'
+import { droppedTrafficGuard } from './dropped-traffic.ts'
 import { movedLocationGuard } from './guard.ts'
 import { SITE } from './kind.ts'
 import { SITE_ROUTES } from './routes.ts'
@@ -25,7 +26,7 @@ export interface Needs {
   readonly gateways: Gateways | null
   readonly certificates: SiteCertificates | null
   readonly prober: Prober | null
-  readonly traffic: { siteHealth(): SiteHealth } | null
+  readonly traffic: Pick<FleetTraffic, 'monitor' | 'usage'> | null
 }
 
 export const SITES: Feature<Sites, Needs> = {
@@ -38,9 +39,10 @@ export const SITES: Feature<Sites, Needs> = {
       certificates,
       prober,
       settings: agent.config.sites,
-      ownHealth: () => traffic?.siteHealth() ?? {},
+      ownHealth: () => traffic?.monitor.siteHealth() ?? {},
     })
     rules.addGuards([movedLocationGuard(prober)])
+    if (traffic) rules.addGuards([droppedTrafficGuard(names => traffic.usage(names))])
     tokens.siteOfPool = name => rules.all(POOL).get(name)?.site
     // So that it sees each change that needs a reload. The rule book logs why it cannot read.
     const follow = (kinds: ReadonlySet<string>): void => {

@@ -16,6 +16,7 @@ import { type GuardRequest, severitiesOf } from '../../model/rules/guards.ts'
 import { locationsOf, pathKey } from '../../model/sites/parts.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { failingBackends, POOL, type Prober, SiteRequests, upOf } from '../pools/feature.ts'
+import { TRAFFIC_DROPPED } from './dropped-traffic.ts'
 import { SITE } from './kind.ts'
 
 /** `PUT /v1/sites/{name}` refuses these, unless it has `force`. */
@@ -25,11 +26,15 @@ export const BACKEND_REASONS: readonly string[] = [
   SITE_BACKENDS_DOWN,
 ]
 
-/** @param checksBackends false: working backends may leave for some that do not answer */
-export function siteGuardRequest(checksBackends: boolean): GuardRequest {
+/**
+ * @param checksBackends false: working backends may leave for some that do not answer
+ * @param isTakenOver a server of the operator's has its names
+ */
+export function siteGuardRequest(checksBackends: boolean, isTakenOver = false): GuardRequest {
+  const ofTraffic = severitiesOf(isTakenOver ? [TRAFFIC_DROPPED] : [], 'off')
   const ofBackends = severitiesOf(BACKEND_REASONS, checksBackends ? 'refuse' : 'off')
   // The response has the state of each pool.
-  return { severities: { ...ofBackends, [NO_BACKEND_UP]: 'off' } }
+  return { severities: { ...ofBackends, ...ofTraffic, [NO_BACKEND_UP]: 'off' } }
 }
 
 interface Move {

@@ -178,7 +178,7 @@ async function checkOutside(
   if (isRefusal(rights)) return rights
   const fault = site && certificates.fault(name, site, !rights.unrestricted)
   if (fault !== null) throw badTls(fault)
-  const author = checkedAuthorOf(asker, siteGuardRequest(!force && !old?.off))
+  const author = checkedAuthorOf(asker, siteGuardRequest(!force && !old?.off, write.keep))
   const judged = await book.preview(plan.changes, asker.api.node, author)
   if (judged.kind !== 'changed') return silenceOf(judged) ?? failureOf(judged, asker.api)
   if (site === null && write.keep && !preview) await certificates.keep(name)

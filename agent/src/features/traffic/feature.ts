@@ -24,9 +24,11 @@ import { TRAFFIC_ROUTES } from './routes.ts'
 import { Totals } from './totals.ts'
 import { scopesOf, View } from './view.ts'
 
+export type { OutcomeCounts, SiteCounts } from './by-path.ts'
 export { ProbeSchedule } from './probes/schedule.ts'
 export type { Target } from './probes/targets.ts'
 export { countOf, percentileOf, type Sums, slowerThan, totalOf } from './sums.ts'
+export { type SiteUsage, USAGE_SECONDS, USAGE_SITES_MAX } from './usage.ts'
 export { SETTLE_SECONDS } from './window.ts'
 export type { FleetTraffic, SiteProbes }
 
@@ -44,11 +46,12 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
     const gateway = config.nodes.find(({ id }) => id === config.nodeId)?.gateway ?? null
     const catalog = catalogOf(needs.rules, tree.isEdge)
     const file = config.inMemory ? null : join(config.raftDir, 'traffic/history.sqlite')
-    const monitor = monitorOf(agent, needs, { gateway, catalog })
+    const byPath = new ByPath(clock)
+    const monitor = monitorOf(agent, needs, { gateway, catalog, byPath })
     const shared = {
       history: new History(file, logger),
       totals: new Totals(),
-      byPath: new ByPath(clock),
+      byPath,
       recent: new RecentLines(clock),
       monitor,
       catalog,
@@ -97,7 +100,11 @@ function siteProbesOf(
 function monitorOf(
   { config, node, tree, clock }: Agent,
   needs: Needs,
-  { gateway, catalog }: { readonly gateway: string | null; catalog(): Promise<Catalog> },
+  {
+    gateway,
+    catalog,
+    byPath,
+  }: { readonly gateway: string | null; readonly byPath: ByPath; catalog(): Promise<Catalog> },
 ): Monitor {
   const rules = () => needs.gateway?.report() ?? null
   const nginx = new NginxWatch({
@@ -109,6 +116,7 @@ function monitorOf(
   return new Monitor({
     id: config.nodeId,
     isEdge: tree.isEdge,
+    byPath,
     siteProbes: siteProbesOf(config.sites, needs),
     clock,
     catalog,

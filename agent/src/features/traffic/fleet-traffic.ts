@@ -35,6 +35,7 @@ import { detailOf, overviewOf, type Survey } from './replies.ts'
 import { FleetRequests } from './requests/fleet-requests.ts'
 import type { RecentLines } from './requests/recent.ts'
 import type { Totals } from './totals.ts'
+import { mergeUsage, type Usage, usageOf, usageTopic } from './usage.ts'
 import { type Query, type Subject, View } from './view.ts'
 import { spanWindow, windowOf } from './window.ts'
 
@@ -49,6 +50,11 @@ export interface TrafficOptions {
   readonly recent: RecentLines
   readonly intake: Pick<Intake, 'problem' | 'catchUp' | 'close'>
   catalog(): Promise<Catalog>
+}
+
+interface SpanReading extends Pick<Reading, 'rows' | 'lostSeconds'> {
+  /** by this gateway's clock */
+  readonly span: readonly [from: number, end: number]
 }
 
 /** Viewers share a reply for so long. */
@@ -79,6 +85,7 @@ export class FleetTraffic {
   readonly #options: TrafficOptions
   readonly #replies = new Map<string, Promise<string>>()
   readonly #ask: AskGateways<TimedQuery, Part, EdgePart>
+  readonly #askUsage: AskGateways<readonly string[], Usage>
 
   constructor(options: TrafficOptions) {
     this.#options = options
@@ -87,6 +94,7 @@ export class FleetTraffic {
     this.byPath = options.byPath
     this.intake = options.intake
     this.requests = new FleetRequests({ ...options, uncounted: () => this.#uncounted() })
+    this.#askUsage = options.gather.topic(usageTopic(sites => this.ownUsage(sites)))
     this.#ask = options.gather.topic<TimedQuery, Part, EdgePart>({
       isForMembers: true,
       own: ({ now, ...query }) => this.ownPart(query, now),
@@ -169,7 +177,7 @@ export class FleetTraffic {
     }: { readonly sites: readonly string[] | null; readonly pools: readonly string[] },
     spans: readonly (readonly [from: number, end: number])[],
     askedAt: number,
-  ): Promise<Pick<Reading, 'rows' | 'lostSeconds'>[]> {
+  ): Promise<SpanReading[]> {
     const { clock, history, intake, catalog } = this.#options
     const now = clock.wallMs()
     const skew = Math.abs(now - askedAt) < SKEW_MS_MIN ? 0 : Math.round((now - askedAt) / 1000)
@@ -180,14 +188,27 @@ export class FleetTraffic {
       { of: 'site', names: sites && [...new Set([...sites, ...users])] },
       { of: 'pool', names: withCanaries(pools, known) },
     ] as const
-    const readings: Reading[] = []
+    const readings: SpanReading[] = []
     for (const [from, end] of spans) {
       const window = spanWindow(from + skew, end + skew, now)
-      readings.push(
-        await history.read({ window, rows, curve: null, notes: null, isOverview: false }),
-      )
+      const sums = await history.read({ window, rows, curve: null, notes: null, isOverview: false })
+      readings.push({ ...sums, span: [window.from, window.end] })
     }
     return readings
+  }
+
+  /** Of the gateways that respond. */
+  async usage(sites: readonly string[]): Promise<Usage['sites']> {
+    const { responses } = await this.#askUsage(sites)
+    return mergeUsage(
+      responses.flatMap(({ value }) => value ?? []),
+      sites,
+    ).sites
+  }
+
+  async ownUsage(sites: readonly string[]): Promise<Usage> {
+    await this.intake.catchUp()
+    return usageOf(this.byPath, sites, Math.floor(this.#options.clock.wallMs() / 1000))
   }
 
   #hasNginx(): boolean {

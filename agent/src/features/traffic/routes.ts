@@ -1,7 +1,7 @@
 /** The routes below `/v1/traffic`. See `fleet-traffic.ts`. */
 import { z } from 'zod'
 import { forwardToLeader } from '../../http/leader-forwarding.ts'
-import { query as parameter } from '../../http/operation.ts'
+import { query as parameter, THROUGH_GATEWAY } from '../../http/operation.ts'
 import {
   contentReply,
   isRefusal,
@@ -10,7 +10,14 @@ import {
   type Reply,
   refuse,
 } from '../../http/reply.ts'
-import { firstFault, parseQuery, type Request, type RouteOf, route } from '../../http/route.ts'
+import {
+  FOR_MONITORS,
+  firstFault,
+  parseQuery,
+  type Request,
+  type RouteOf,
+  route,
+} from '../../http/route.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import {
   BREAKDOWNS,
@@ -31,6 +38,7 @@ import { type FleetTraffic, QUESTIONS_MAX } from './fleet-traffic.ts'
 import { PART_PATH, part } from './part.ts'
 import { OWN_REQUESTS_PATH, REQUEST_QUESTIONS_MAX } from './requests/fleet-requests.ts'
 import { filters, type Question } from './requests/question.ts'
+import { USAGE_PATH, USAGE_SITES_MAX, usage, usageSites } from './usage.ts'
 import { type Query, type Subject, scopesOf } from './view.ts'
 
 const oneOf = <const Words extends readonly string[]>(words: Words) =>
@@ -52,6 +60,14 @@ const partQuery = detailQuery.extend({
   now: z.coerce.number().default(0),
 })
 const ownRequestsQuery = filters.extend({ scopes: z.string().optional() })
+
+const usageQuery = z.object({
+  sites: z
+    .string()
+    .default('')
+    .transform(text => text.split(',').filter(Boolean))
+    .pipe(usageSites),
+})
 
 const RANGE = parameter('range', 'The time until now. Default: 1h.', z.enum(RANGES))
 const BY = parameter('by', 'What gets a row. Default: site.', z.enum(BREAKDOWNS))
@@ -175,6 +191,21 @@ export const TRAFFIC_ROUTES: readonly RouteOf<FleetTraffic>[] = [
     async handle(traffic, request) {
       const question = await questionOf(traffic, request, ownRequestsQuery)
       return isRefusal(question) ? question : traffic.requests.ownPart(question)
+    },
+  }),
+  route(`GET ${USAGE_PATH}`, {
+    ...FOR_MONITORS,
+    name: 'traffic-usage',
+    tag: COMMON.tag,
+    forPeers: true,
+    summary: 'The names and paths that this member has served in the last hour. The leader asks.',
+    parameters: [parameter('sites', `Up to ${USAGE_SITES_MAX}, separated by commas.`)],
+    reply: { description: 'The most frequent first.', schema: usage },
+    responses: { ...BAD_QUERY, ...THROUGH_GATEWAY },
+    examples: [{ name: 'one site', target: `${USAGE_PATH}?sites=shop.example`, status: 200 }],
+    handle(traffic: FleetTraffic, { target }) {
+      const { data, error } = parseQuery(usageQuery, target.query)
+      return data ? traffic.ownUsage(data.sites) : refuse(400, 'BAD_QUERY', firstFault(error))
     },
   }),
 ]

@@ -3,6 +3,7 @@ import t from 'tap'
 import { Noise, type Visit } from '../../../../scripts/rollouts/noise.ts'
 import { audiencesOf, firstStage } from '../../../src/features/rollouts/audiences.ts'
 import { ALL, Comparison, type Reading } from '../../../src/features/rollouts/comparison.ts'
+import { PathComparison } from '../../../src/features/rollouts/path-comparison.ts'
 import { StageWatch } from '../../../src/features/rollouts/stage-watch.ts'
 import { ranked, stagesFor } from '../../../src/features/rollouts/stages.ts'
 import { bucketOf } from '../../../src/features/traffic/collect/latency.ts'
@@ -25,6 +26,8 @@ interface Case {
 
 const RUNNING = { kind: 'running', ageMs: 0 } as const
 const TERMS = { seconds: STAGE_SECONDS, hasProbes: false, needs: [[ALL]], passesInSilence: false }
+
+const noPaths = () => new PathComparison({ changed: [], unchanged: [] }, [])
 
 function readingOf(visits: readonly Visit[]): Reading {
   const sums: number[] = []
@@ -58,7 +61,7 @@ async function stage({
       return { [ALL]: totalOf(seconds.map(all => all[Number(node)]?.[ALL] ?? [])) }
     })
   const comparison = new Comparison(new Map(nodes.map(node => [node, stepsOf(node)])), expect)
-  const watch = new StageWatch(TERMS, comparison, 0)
+  const watch = new StageWatch(TERMS, comparison, noPaths(), 0)
   const look = { conditions: new Map([[first, RUNNING]]), probe: async () => null }
   for (let second = 0, turn = 0; ; second++) {
     const visits = noise.next()
@@ -128,7 +131,7 @@ t.test('what is intended passes, and silence does not', async t => {
 t.test('a stage needs an unbroken period in which its gateways run the change', async t => {
   const judgeOf = () => {
     const terms = { ...TERMS, seconds: 1, hasProbes: true }
-    const watch = new StageWatch(terms, new Comparison(new Map(), []), 0)
+    const watch = new StageWatch(terms, new Comparison(new Map(), []), noPaths(), 0)
     return async (now: number, condition: Condition = RUNNING, failure: string | null = null) => {
       const look = { conditions: new Map([['a', condition]]), probe: async () => failure }
       return (await watch.judge(look, now)).kind

@@ -94,6 +94,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'GET traffic-self': 'sma',
   'GET traffic-requests': 'sma',
   'GET traffic-requests-self': 'sma',
+  'GET traffic-usage': 'ma',
   'GET rollouts': 'sma',
   'GET rollouts-self': 'ma',
   'POST rollouts-promote': 'sa',

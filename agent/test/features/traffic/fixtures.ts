@@ -113,6 +113,7 @@ export class FakeGateway {
     this.monitor = new Monitor({
       id,
       clock: this.#clock,
+      byPath: new ByPath(this.#clock),
       isCurrent: () => true,
       catalog: async () => this.catalog,
       rules: () => this.rules,

@@ -12,10 +12,12 @@ import {
   type SiteHealth,
 } from '../../../model/traffic/problems.ts'
 import type { Cancel, Clock } from '../../../os/clock.ts'
+import type { ByPath } from '../by-path.ts'
 import { type Catalog, type KnownServer, NO_CATALOG } from '../catalog.ts'
 import type { Tally } from '../collect/tally.ts'
 import type { SiteProbes } from '../probes/site-probes.ts'
 import { type NginxVerdict, UNKNOWN } from './nginx-watch.ts'
+import { PathFailures } from './path-failures.ts'
 import { type Suspicion, suspicionsOf } from './problems.ts'
 import { type Probe, ServerFailures } from './server-failures.ts'
 import { ERROR_LIMITS, SiteErrors } from './site-errors.ts'
@@ -31,6 +33,7 @@ export interface MonitorOptions {
   rules(): GatewayReport | null
   lookAtNginx(): Promise<NginxVerdict>
   readonly probe: Probe
+  readonly byPath: Pick<ByPath, 'counts'>
   /** missing: this node has no sites */
   readonly siteProbes?: SiteProbes | undefined
 }
@@ -55,6 +58,7 @@ export class Monitor {
   problems: readonly ServingProblem[] = []
   readonly #options: MonitorOptions
   readonly #siteErrors = new SiteErrors()
+  readonly #paths: PathFailures
   readonly #failures = new ServerFailures()
   /** by pool, the last second with a request */
   readonly #askedFor = new Map<string, number>()
@@ -66,6 +70,7 @@ export class Monitor {
 
   constructor(options: MonitorOptions) {
     this.#options = options
+    this.#paths = new PathFailures(options.byPath)
   }
 
   get nginx(): NginxState {
@@ -105,6 +110,8 @@ export class Monitor {
     if (second < this.#second() - ERROR_LIMITS.secondsMax) return
     for (const [site, { counts }] of sites) {
       this.#siteErrors.add(site, second, counts)
+      const hasFailures = counts.errors + counts.statuses[3] > 0
+      if (hasFailures && catalog.sites.has(site)) this.#paths.suspect(site, this.#second())
       this.siteProbes?.noteVisit(site, this.#options.clock.now())
     }
     for (const { side: pool, servers } of pools) {
@@ -140,6 +147,7 @@ export class Monitor {
     )
     for (const [pool, last] of this.#askedFor)
       if (last < second - ERROR_LIMITS.secondsMax) this.#askedFor.delete(pool)
+    this.#paths.judge(second)
     const suspicions = suspicionsOf({
       node: id,
       isCurrent: at - this.#currentAt < CURRENT_MS,
@@ -147,6 +155,7 @@ export class Monitor {
       nginx: this.#nginx,
       rules: catalog.sites.size > 0 ? this.#options.rules() : null,
       siteErrors: this.#siteErrors.failing(second),
+      failingPaths: this.#paths.failing,
       unreachable: this.siteProbes?.unreachable(at) ?? new Map(),
       failures: this.#failures,
       isAskedFor: pool => this.#askedFor.has(pool),

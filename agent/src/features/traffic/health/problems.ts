@@ -13,6 +13,7 @@ import type { ServingProblem, SiteFault } from '../../../model/traffic/problems.
 import type { Catalog, KnownPool, KnownServer } from '../catalog.ts'
 import type { Unreachable } from '../probes/site-probes.ts'
 import type { NginxVerdict } from './nginx-watch.ts'
+import type { PathFailure } from './path-failures.ts'
 import type { ServerFailures } from './server-failures.ts'
 import type { Errors } from './site-errors.ts'
 
@@ -24,6 +25,8 @@ export interface Facts {
   readonly nginx: NginxVerdict
   readonly rules: GatewayReport | null
   readonly siteErrors: ReadonlyMap<string, Errors>
+  /** by site */
+  readonly failingPaths: ReadonlyMap<string, PathFailure>
   /** by site, what its probes have found */
   readonly unreachable: ReadonlyMap<string, Unreachable>
   readonly failures: Pick<ServerFailures, 'of'>
@@ -53,7 +56,13 @@ export function suspicionsOf(facts: Facts): Suspicion[] {
   const pools = [...facts.catalog.pools].flatMap(
     ([name, pool]) => poolDown(facts, name, pool) ?? [],
   )
-  return [...nginxDown(facts), ...pools, ...siteErrors(facts, pools), ...notServed(facts)]
+  return [
+    ...nginxDown(facts),
+    ...pools,
+    ...siteErrors(facts, pools),
+    ...failingPaths(facts),
+    ...notServed(facts),
+  ]
 }
 
 function nginxDown({ node, nginx: { state, cause } }: Facts): Suspicion[] {
@@ -139,6 +148,24 @@ function siteErrors(facts: Facts, poolsDown: readonly Suspicion[]): Suspicion[] 
     const detail = `site ${site} answers errors: ${share}${cause}`
     const causedBy = pool && problemId({ alert: 'RaftNginxPoolDown', node: null, pool })
     return [{ alert: 'RaftNginxSiteErrors', site, detail, remedy, ...(causedBy && { causedBy }) }]
+  })
+}
+
+/** Too few of the site's requests for `siteErrors`. */
+function failingPaths({
+  node,
+  catalog,
+  failingPaths: found,
+  siteErrors: errors,
+}: Facts): Suspicion[] {
+  return [...found].flatMap(([site, { text, hasErrors }]): Suspicion[] => {
+    const known = catalog.sites.get(site)
+    if (known === undefined || known.isOff || known.isClosed || errors.has(site)) return []
+    const problem = `${text} has worked, and now every request for it ${hasErrors ? 'fails' : 'gets 404'}`
+    const detail = `site ${site} on ${node}: ${problem}`
+    const remedy = `Look into the application's log, and into the last changes: "raft-nginx log"`
+    const fault = { problem, isDown: false }
+    return [{ alert: 'RaftNginxSiteErrors', site, detail, remedy, fault }]
   })
 }
 

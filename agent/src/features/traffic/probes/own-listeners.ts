@@ -1,9 +1,10 @@
 /** Probes a target at this gateway's own nginx, as far as its rules and its compiler say that this can be done. */
+import { SiteNames } from '../../../model/sites/names.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import type { GatewayFacts } from './gateway-facts.ts'
 import type { ProbeResult } from './schedule.ts'
 import { isOnThisHost, sendProbe } from './send.ts'
-import { hostOf, SiteNames, type Target, targetsOf } from './targets.ts'
+import { hostOf, type Target, targetsOf } from './targets.ts'
 
 export class OwnListeners {
   readonly facts: GatewayFacts

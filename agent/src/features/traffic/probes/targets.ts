@@ -37,18 +37,3 @@ export function targetsOf(id: string, site: Site, { http, https }: Ports): Targe
 export function hostOf({ name }: Pick<Target, 'name'>): string {
   return isWildcard(name) ? `raft-nginx-probe${name.slice(1)}` : name
 }
-
-/** Which site gets the requests for a name, as in nginx: the exact name, else the longest wildcard. */
-export class SiteNames {
-  readonly #sites = new Map<string, string>()
-
-  constructor(sites: Iterable<readonly [string, Site]>) {
-    for (const [id, site] of sites) for (const name of namesOf(id, site)) this.#sites.set(name, id)
-  }
-
-  siteOf(host: string): string | undefined {
-    const labels = host.split('.')
-    const wildcards = labels.map((_, at) => ['*', ...labels.slice(at + 1)].join('.'))
-    return [host, ...wildcards].map(name => this.#sites.get(name)).find(Boolean)
-  }
-}
