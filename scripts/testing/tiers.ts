@@ -50,6 +50,8 @@ export const LONG_ONLY: readonly string[] = [
   'join-tokens.process.ts',
   'enrolment/roles.process.ts',
   'limits/evasion.process.ts',
+  'rollouts/generated.process.ts',
+  'traffic/probes.process.ts',
   'sites/http3.process.ts',
   'sites/site-set.process.ts',
   'sites/small-disk.process.ts',

@@ -160,12 +160,12 @@ t.test('the line about sites claims only what gateways report', async t => {
         { alert: 'RaftNginxSiteErrors', ...shop },
       ),
       null,
-      '5xx errors on shop.example; no healthy server in pool shop',
+      'errors on shop.example; no healthy server in pool shop',
     ],
     [
       failing({ alert: 'RaftNginxSiteErrors', ...shop }, { alert: 'RaftNginxSiteErrors' }),
       null,
-      '5xx errors on shop.example and many more',
+      'errors on shop.example and many more',
     ],
   ]
   for (const [nodes, edges, text] of cases) t.equal(sitesLine(nodes, edges), `sites: ${text}`)

@@ -120,6 +120,28 @@ t.test('harm is withdrawn', async t => {
   }
 })
 
+t.test('steady traffic that stops is noticed in seconds, and fitful traffic may pause', async t => {
+  const harmAfter = (steps: readonly number[]): string | undefined => {
+    const served = (count: number) => readingOf(Array(count).fill({ status: 200, ms: 5 }))
+    const baseline = new Map(['a', 'b'].map(node => [node, steps.map(served)]))
+    const comparison = new Comparison(baseline, [])
+    const slice = { changed: new Map([['a', served(0)]]), unchanged: new Map([['b', served(10)]]) }
+    for (let second = 0; second < 6; second++) comparison.add({ ...slice, seconds: 1 })
+    return comparison.harm()?.text
+  }
+  t.equal(harmAfter([100, 110, 95, 100, 105, 100]), `${ALL}: 0 requests in 6 s, where 60 were expected`)
+  t.equal(harmAfter([100, 160, 40, 100, 170, 100]), undefined)
+})
+
+t.test('a change that opens a site brings back its usual redirects, which is no harm', async t => {
+  const comparison = new Comparison(new Map(), [])
+  const giving = (...statuses: number[]) => readingOf(statuses.map(status => ({ status, ms: 5 })))
+  const changed = new Map([['a', giving(...Array(15).fill(200), ...Array(5).fill(302))]])
+  const unchanged = new Map([['b', giving(...Array(20).fill(403))]])
+  for (let second = 0; second < 90; second++) comparison.add({ changed, unchanged, seconds: 1 })
+  t.strictSame([comparison.harm(), comparison.doubt()], [null, null])
+})
+
 t.test('what is intended passes, and silence does not', async t => {
   t.match(await stage({ change: giving(301), expect: ['redirects'] }), { kind: 'pass' })
   t.match(await stage({ change: giving(502), expect: ['redirects'] }), { kind: 'withdraw' })

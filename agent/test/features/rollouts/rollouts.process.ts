@@ -61,6 +61,15 @@ t.test('changes go out in stages', { timeout: TIMEOUT_MS }, async t => {
     )
   })
 
+  await t.test('the removal of a site with visitors gets a warning, and is withdrawn', async t => {
+    const warning = /no site will serve shop.example, which had [\d,]+ successful requests/
+    t.match(await scene.cli(`site remove ${SITE} --strict`), { code: 1, stderr: warning })
+    t.match(await scene.cli(`site remove ${SITE} --stage-time 60`), {
+      code: 1,
+      stderr: /withdrawn from node\d: site shop.example: .* add --stage-expect rate/,
+    })
+  })
+
   await t.test('a site that the gateway cannot serve is withdrawn', async t => {
     t.match(await scene.cli(`site set ${SITE} --directory /outside --stage-time 60`), {
       code: 1,

@@ -63,7 +63,7 @@ function failuresOf(reported: readonly Reported[]): string[] {
     return [text(isCut ? `${names[0]} and many more` : namesText(names))]
   }
   return [
-    ...phrase('RaftNginxSiteErrors', 'site', names => `5xx errors on ${names}`),
+    ...phrase('RaftNginxSiteErrors', 'site', names => `errors on ${names}`),
     ...phrase('RaftNginxPoolDown', 'pool', names => `no healthy server in pool ${names}`),
     ...phrase('RaftNginxSiteNotServed', 'site', names => `${names} not served as configured`),
     ...phrase('RaftNginxNginxDown', 'node', names => `nginx is down on ${names}`),
