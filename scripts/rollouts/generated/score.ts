@@ -3,7 +3,7 @@ import { Prng } from '../../../agent/src/lib/prng.ts'
 import { allMutations, type Mutation } from './mutations.ts'
 import type { Result } from './trial.ts'
 
-export const TARGETS = { stoppedShare: 0.95, outageSeconds: 15, withdrawnShare: 0.01 } as const
+const TARGETS = { stoppedShare: 0.95, outageSeconds: 15, withdrawnShare: 0.01 } as const
 
 /** All of them, in an order that the seed decides. */
 export function shuffledMutations(seed: number): Mutation[] {

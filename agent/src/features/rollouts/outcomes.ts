@@ -11,7 +11,7 @@ export const NO_OUTCOMES: Outcomes = [0, 0, 0, 0, 0]
 export type OutcomeReading = Readonly<Record<string, Outcomes>>
 
 /** So many with the largest part of their site's good responses, and as many for the others. */
-export const RANKED_MAX = 300
+const RANKED_MAX = 300
 const KEY_CHARS_MAX = 520
 /** They are shown to operators. */
 const KEY = /^[!-~]+(?: [!-~]+)?$/

@@ -50,7 +50,7 @@ interface Window {
 
 const WINDOWS = [10, 20, 45, 90, 180] as const
 const KEPT_SECONDS = 180
-export const TRACKS_MAX = 2_000
+const TRACKS_MAX = 2_000
 /** Trouble that lasts no longer is no harm. */
 const BURST_SECONDS = 3
 /** Without the burst, it takes so many bad responses. */

@@ -21,9 +21,9 @@ import { SITE } from './kind.ts'
 
 export const TRAFFIC_DROPPED = 'TRAFFIC_DROPPED'
 /** In the last hour. Crawlers alone bring any name a few. */
-export const REQUESTS_MIN = 10
+const REQUESTS_MIN = 10
 /** Of one change; further ones are not checked. */
-export const SITES_MAX = 5 * USAGE_SITES_MAX
+const SITES_MAX = 100
 const NAMED_MAX = 5
 
 type Used = SiteUsage['names']

@@ -9,6 +9,7 @@ import { sendProbe } from '../../../src/features/traffic/probes/send.ts'
 import type { SiteStatus } from '../../../src/model/sites/api-types.ts'
 import type { Site } from '../../../src/model/sites/site.ts'
 import { listen } from '../../../src/os/sockets.ts'
+import { succeed } from '../certificates/sites.ts'
 import { Served } from '../sites/served.ts'
 
 const TIMEOUT_MS = 400_000
@@ -64,11 +65,9 @@ t.test('probes', { timeout: TIMEOUT_MS }, async t => {
   await t.test('a site whose handshakes fail is not live', async t => {
     const site = async (): Promise<SiteStatus> => JSON.parse(await get('/v1/sites/client.example'))
     await until('it is live', async () => (await site()).state === 'live')
-    // The certificates have ECDSA keys, so no cipher fits.
-    const ciphers = 'ssl_protocols TLSv1.2; ssl_ciphers ECDHE-RSA-AES128-GCM-SHA256;'
-    await served.configure(ciphers)
-    await served.write({ 'site/client.example': { ...sites['client.example'], pool: 'web', bodySize: '1m' } })
-    await until('it is down', async () => (await site()).state === 'down')
+    served.save('node0/nginx/sites/own.conf', 'ssl_ecdh_curve brainpoolP256r1;')
+    await succeed([served.node], 'rules', 'compile')
+    await until('it is down', async () => (await site()).state === 'down', TIMEOUT_MS)
     t.match((await site()).problems, [/^node0: https:\/\/client.example fails: /])
     t.match(await get('/status'), 'node0 does not serve site client.example: https://')
   })

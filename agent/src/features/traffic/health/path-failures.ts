@@ -1,7 +1,7 @@
 /** Finds a name or a path that has worked on this gateway, and now fails every request. Times are Unix seconds. */
 import type { ByPath, OutcomeCounts, SiteCounts } from '../by-path.ts'
 
-export const PATH_LIMITS = {
+const PATH_LIMITS = {
   /** It takes so many failures and no success, within the shorter or the longer time. */
   failures: 5,
   seconds: [20, 60],
