@@ -401,8 +401,12 @@ const STAGES: Readonly<Record<string, string>> = {
   'sites and pools of a rollout that are judged one by one': count(
     constantIn('features/rollouts', 'SUBJECTS_MAX'),
   ),
-  'names and paths of a rollout that are judged one by one': count(constantIn('features/rollouts', 'TRACKS_MAX')),
-  'sites of one change that are checked for dropped traffic': count(constantIn('features/sites/dropped-traffic.ts', 'SITES_MAX')),
+  'names and paths of a rollout that are judged one by one': count(
+    constantIn('features/rollouts', 'TRACKS_MAX'),
+  ),
+  'sites of one change that are checked for dropped traffic': count(
+    constantIn('features/sites/dropped-traffic.ts', 'SITES_MAX'),
+  ),
   'rollouts that are kept': count(constantIn('features/rollouts', 'KEPT')),
 }
 

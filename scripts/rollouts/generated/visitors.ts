@@ -8,7 +8,11 @@ import { createSecureContext } from 'node:tls'
 import { gunzipSync } from 'node:zlib'
 import { parsedOrNull } from '../../../agent/src/lib/parsed-or-null.ts'
 import type { Prng } from '../../../agent/src/lib/prng.ts'
-import { type HttpResponse, RequestFailed, sendRequest } from '../../../agent/src/os/http-request.ts'
+import {
+  type HttpResponse,
+  RequestFailed,
+  sendRequest,
+} from '../../../agent/src/os/http-request.ts'
 import type { NodePlace } from '../../lib/layout.ts'
 import { bodyOf, PAGES, type Page } from './application.ts'
 
@@ -121,7 +125,11 @@ export class Visitors {
   }
 }
 
-function faultOf({ status, headers, body }: HttpResponse, path: string, lateMs: number): string | null {
+function faultOf(
+  { status, headers, body }: HttpResponse,
+  path: string,
+  lateMs: number,
+): string | null {
   if (status !== 200) return `status ${status}`
   const isZipped = headers['content-encoding'] === 'gzip'
   const text = `${isZipped ? parsedOrNull(() => gunzipSync(body)) : body}`

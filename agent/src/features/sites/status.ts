@@ -51,7 +51,9 @@ export function stateOf(
 ): Pick<SiteStatus, 'state' | 'problems'> {
   if (site.off) return { state: 'off', problems: [] }
   // A pool without a healthy backend is the cause of the errors, and is named below.
-  const unexplained = parts.pools.some(isDown) ? ofVisitors.filter(([state]) => state === 'down') : ofVisitors
+  const unexplained = parts.pools.some(isDown)
+    ? ofVisitors.filter(([state]) => state === 'down')
+    : ofVisitors
   const findings = [
     ...ofGateways(parts.gateways),
     ...ofCertificate(parts),

@@ -129,7 +129,10 @@ t.test('steady traffic that stops is noticed in seconds, and fitful traffic may 
     for (let second = 0; second < 6; second++) comparison.add({ ...slice, seconds: 1 })
     return comparison.harm()?.text
   }
-  t.equal(harmAfter([100, 110, 95, 100, 105, 100]), `${ALL}: 0 requests in 6 s, where 60 were expected`)
+  t.equal(
+    harmAfter([100, 110, 95, 100, 105, 100]),
+    `${ALL}: 0 requests in 6 s, where 60 were expected`,
+  )
   t.equal(harmAfter([100, 160, 40, 100, 170, 100]), undefined)
 })
 

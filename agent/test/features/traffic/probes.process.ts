@@ -37,9 +37,10 @@ t.test('probes', { timeout: TIMEOUT_MS }, async t => {
     'limit.example': { limits: [{ rate: '1/h', burst: 0 }], errorPages: { 404: '/404.html' } },
   }
   const names = Object.keys(sites)
-  const rules = names.map(name => [`site/${name}`, { ...sites[name], pool: 'web', keepHttp: true }])
-  // A site that requires a client certificate has no plain HTTP.
-  rules.push(['site/client.example', { ...sites['client.example'], pool: 'web' }])
+  const rules = Object.entries(sites).map(([name, site]) => {
+    const keepHttp = site.clientCertificates === undefined
+    return [`site/${name}`, { ...site, pool: 'web', keepHttp }]
+  })
   await served.write({ 'pool/web': { servers: [{ address }] }, ...Object.fromEntries(rules) })
   await served.awaitCertificates(names)
 
@@ -52,7 +53,9 @@ t.test('probes', { timeout: TIMEOUT_MS }, async t => {
     t.equal(await served.status('http://limit.example/'), 200, 'the limit is not used up')
     const counted = async () => (await get('/metrics')).match(/^\w+site_requests_total.* [1-9].*/gm)
     await until('the visitor is counted', async () => (await counted()) !== null)
-    t.strictSame(await counted(), ['raft_nginx_site_requests_total{site="limit.example",code="2xx"} 1'])
+    t.strictSame(await counted(), [
+      'raft_nginx_site_requests_total{site="limit.example",code="2xx"} 1',
+    ])
   })
 
   await t.test('they fail for a name that the site does not get', async t => {
