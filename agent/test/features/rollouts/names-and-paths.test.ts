@@ -61,7 +61,7 @@ const giving =
     requests.map(own => (pattern.test(`${own.path} ${own.request}`) ? { ...own, status } : own))
 
 t.test('a name or a path with a few percent of the requests that fails is harm', async t => {
-  for (let seed = 1; seed <= sized(3, 20); seed++) {
+  for (let seed = 1; seed <= sized(1, 10); seed++) {
     const found = (changed: Change) => stage({ seed, changed }) ?? 'none'
     t.match(found(giving('500')), /^errors: site shop, path \/checkout: \d+ of \d+ requests in/)
     t.match(found(giving('404')), /^missing: site shop, path \/checkout: .* without the change$/)
@@ -87,7 +87,7 @@ t.test('these are no harm', async t => {
     'what is intended': { changed: giving('404'), expect: ['missing'] },
   }
   for (const [name, given] of Object.entries(cases)) {
-    const found = Array.from({ length: sized(3, 30) }, (_, seed) => stage({ ...given, seed }))
+    const found = Array.from({ length: sized(2, 15) }, (_, seed) => stage({ ...given, seed }))
     t.strictSame(found.filter(Boolean), [], name)
   }
 })

@@ -126,7 +126,7 @@ t.test('a path that has worked and now fails is found, and one that never has is
   t.equal(after(60, '200'), undefined)
   t.strictSame(after(30, '500'), { text: '/checkout', hasErrors: true })
   t.strictSame(after(700, '500'), { text: '/checkout', hasErrors: true }, 'for as long as it lasts')
-  t.equal(after(20, '200'), undefined)
+  t.equal(after(120, '200'), undefined)
   t.strictSame(after(30, '404'), { text: '/checkout', hasErrors: false })
   t.equal(after(600, '404'), undefined, 'a page may be gone for good')
 })
