@@ -61,6 +61,8 @@ const GOOD_MIN = 3
 const MARGINS = { errors: 0.1, missing: 0.3, refusals: 0.3, redirects: 0.3 }
 /** A path with so many times its usual part of the site's requests has a scanner, or somebody who tries passwords. */
 const CROWD = 2
+/** A 4xx status or a redirect counts only if less than this part of the usual good responses is left. */
+const GOOD_LEFT = 0.4
 
 export class PathComparison {
   readonly #baseline: OutcomeSides
@@ -117,7 +119,7 @@ export class PathComparison {
       if (isAllGood || siteOf(key) === key) continue
       for (const window of WINDOWS.map(seconds => this.#window(key, seconds)).filter(hasWorked)) {
         const signal = this.#signals.find(
-          signal => isWorse(window, signal) && (signal === 'errors' || !this.#hasCrowd(window)),
+          signal => isWorse(window, signal) && (signal === 'errors' || this.#hasLostVisitors(window)),
         )
         if (signal !== undefined) return findingOf(window, signal)
       }
@@ -135,13 +137,16 @@ export class PathComparison {
     return { key, seconds: Math.min(length, this.#now), steps, before, now }
   }
 
-  #hasCrowd(window: Window): boolean {
+  /** Harm takes good responses away. The requests of a scanner come on top of them. */
+  #hasLostVisitors(window: Window): boolean {
     const site = this.#window(siteOf(window.key), window.seconds)
-    const usual = { part: referenceOf(window)[0], whole: referenceOf(site)[0] }
+    const usual = fractionOf({ part: referenceOf(window)[0], whole: referenceOf(site)[0] })
+    const [good] = window.now.changed
     const requests = requestsOf(window.now.changed)
-    const othersGood = Math.max(0, site.now.changed[0] - window.now.changed[0])
-    const own = { part: requests, whole: requests + othersGood }
-    return boundsOf(own).low > CROWD * fractionOf(usual)
+    const othersGood = Math.max(0, site.now.changed[0] - good)
+    if (boundsOf({ part: requests, whole: requests + othersGood }).low > CROWD * usual) return false
+    // The rest of the site tells how many were to be expected, unless that rest is the smaller part.
+    return good === 0 || (usual <= 0.5 && good < (GOOD_LEFT * othersGood * usual) / (1 - usual))
   }
 }
 
