@@ -1,8 +1,8 @@
 /** Asks the gateways about their rules, and passes on the order to compile. */
 
 import type { OwnServer } from '../../compiler/operator/own-servers.ts'
-import type { WorkerUsage } from '../../model/gateways/capacity-schema.ts'
 import type { ProbeSocket } from '../../compiler/site-probe.ts'
+import type { WorkerUsage } from '../../model/gateways/capacity-schema.ts'
 import { failureFields } from '../../model/gateways/older-agents.ts'
 import { condition } from '../../model/gateways/reasons.ts'
 import {

@@ -119,7 +119,8 @@ export class PathComparison {
       if (isAllGood || siteOf(key) === key) continue
       for (const window of WINDOWS.map(seconds => this.#window(key, seconds)).filter(hasWorked)) {
         const signal = this.#signals.find(
-          signal => isWorse(window, signal) && (signal === 'errors' || this.#hasLostVisitors(window)),
+          signal =>
+            isWorse(window, signal) && (signal === 'errors' || this.#hasLostVisitors(window)),
         )
         if (signal !== undefined) return findingOf(window, signal)
       }
