@@ -16,7 +16,7 @@ import { SiteNames } from '../../model/sites/names.ts'
 import { targetsOf } from '../../model/sites/options/table.ts'
 import { namesOf } from '../../model/sites/parts.ts'
 import type { Site } from '../../model/sites/site.ts'
-import { type SiteUsage, USAGE_SITES_MAX } from '../traffic/feature.ts'
+import type { SiteUsage } from '../traffic/feature.ts'
 import { SITE } from './kind.ts'
 
 export const TRAFFIC_DROPPED = 'TRAFFIC_DROPPED'
@@ -45,10 +45,7 @@ export function droppedTrafficGuard(
       const sites = new Map(rules.all(SITE))
       const after = { sites, names: new SiteNames(sites) }
       const ids = changes.slice(0, SITES_MAX).map(({ id }) => id)
-      const parts = Array.from({ length: Math.ceil(ids.length / USAGE_SITES_MAX) }, (_, at) =>
-        usageOf(ids.slice(at * USAGE_SITES_MAX, (at + 1) * USAGE_SITES_MAX)),
-      )
-      return (await Promise.all(parts)).flat().flatMap(usage => {
+      return (await usageOf(ids)).flatMap(usage => {
         const before = changes.find(({ id }) => id === usage.site)?.before as Site
         return observe(usage, before, after)
       })

@@ -28,7 +28,7 @@ export type { OutcomeCounts, SiteCounts } from './by-path.ts'
 export { ProbeSchedule } from './probes/schedule.ts'
 export type { Target } from './probes/targets.ts'
 export { countOf, percentileOf, type Sums, slowerThan, totalOf } from './sums.ts'
-export { type SiteUsage, USAGE_SECONDS, USAGE_SITES_MAX } from './usage.ts'
+export { type SiteUsage, USAGE_SECONDS } from './usage.ts'
 export { SETTLE_SECONDS } from './window.ts'
 export type { FleetTraffic, SiteProbes }
 

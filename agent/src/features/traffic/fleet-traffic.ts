@@ -35,7 +35,7 @@ import { detailOf, overviewOf, type Survey } from './replies.ts'
 import { FleetRequests } from './requests/fleet-requests.ts'
 import type { RecentLines } from './requests/recent.ts'
 import type { Totals } from './totals.ts'
-import { mergeUsage, type Usage, usageOf, usageTopic } from './usage.ts'
+import { mergeUsage, USAGE_SITES_MAX, type Usage, usageOf, usageTopic } from './usage.ts'
 import { type Query, type Subject, View } from './view.ts'
 import { spanWindow, windowOf } from './window.ts'
 
@@ -199,6 +199,13 @@ export class FleetTraffic {
 
   /** Of the gateways that respond. */
   async usage(sites: readonly string[]): Promise<Usage['sites']> {
+    const parts = Array.from({ length: Math.ceil(sites.length / USAGE_SITES_MAX) }, (_, at) =>
+      this.#usageOfFew(sites.slice(at * USAGE_SITES_MAX, (at + 1) * USAGE_SITES_MAX)),
+    )
+    return (await Promise.all(parts)).flat()
+  }
+
+  async #usageOfFew(sites: readonly string[]): Promise<Usage['sites']> {
     const { responses } = await this.#askUsage(sites)
     return mergeUsage(
       responses.flatMap(({ value }) => value ?? []),
