@@ -11,7 +11,7 @@ import { probeServers } from '../pools/feature.ts'
 import { ByPath } from './by-path.ts'
 import { type Catalog, catalogOf } from './catalog.ts'
 import { FleetTraffic, isVisible } from './fleet-traffic.ts'
-import { Monitor } from './health/monitor.ts'
+import { Monitor, type MonitorOptions } from './health/monitor.ts'
 import { NginxWatch } from './health/nginx-watch.ts'
 import { History } from './history/history.ts'
 import { Intake } from './intake.ts'
@@ -34,7 +34,7 @@ export type { FleetTraffic, SiteProbes }
 
 export interface Needs {
   readonly rules: RuleBook | null
-  readonly gateway: ProbedGateway | null
+  readonly gateway: (ProbedGateway & Pick<MonitorOptions, 'usage'>) | null
   readonly certificates: { servedFor(host: string): object | undefined } | null
   readonly edgeReads: { status(): { readonly state: string } } | null
 }
@@ -123,6 +123,7 @@ function monitorOf(
     rules,
     // The node may not have started yet.
     isCurrent: () => parsedOrNull(() => node.status().ready) ?? false,
+    usage: () => needs.gateway?.usage?.(),
     lookAtNginx: () => nginx.look(),
     probe: async address => (await probeServers([address]))[0] ?? { passed: true, detail: '' },
   })

@@ -2,8 +2,11 @@
 import { existsSync, readdirSync, statSync } from 'node:fs'
 import { connect } from 'node:http2'
 import { dirname, join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import t, { type Test } from 'tap'
+import { agentUrl } from '../../../../scripts/lib/layout.ts'
 import { until } from '../../../../scripts/lib/until.ts'
+import type { SiteStatus } from '../../../src/model/sites/api-types.ts'
 import type { Site } from '../../../src/model/sites/site.ts'
 import { longTest, sized } from '../../tier.ts'
 import { succeed } from '../certificates/sites.ts'
@@ -17,6 +20,7 @@ const SHARE = sized(84, 2 * 252)
 /** They would take all connections, also if each took only one. */
 const VISITORS = limits.workers * limits.connections
 const BATCH = 16
+const PATIENCE_MS = 1_000
 const host = await Host.start(t, limits)
 const { gateway } = host
 const LARGE_CACHE = join(gateway.node.directory, 'compiled/cache-proxy-large.example')
@@ -48,14 +52,24 @@ async function hang(t: Test, name: string, site: Site, most = SHARE): Promise<Vi
   return visitors
 }
 
+async function stateOf(name: string): Promise<string> {
+  const response = await fetch(`${agentUrl(gateway.node)}/v1/sites/${name}`)
+  return ((await response.json()) as SiteStatus).state
+}
+
 t.test('a hung backend of a cached site, whose visitors have left', async t => {
   const errorPages = { 503: '/busy' }
   const site = { pool: 'hung', cache: true, errorPages }
   const visitors = await hang(t, 'shop.example', site, sized(84, 2 * 224))
   await host.beside(t, async () => {
     for (const { socket } of visitors) socket.destroy()
-    // STATUS
+    await until('the site is down', async () => (await stateOf('shop.example')) === 'down', 120_000)
   })
+  t.equal(await stateOf(HEALTHY), 'live')
+  const status = await succeed([gateway.node], 'status')
+  t.match(status, /site shop.example hangs on node0: .*further requests get 503/)
+  t.match(status, `only ${limits.connections} connections`)
+  t.notMatch(status, HEALTHY)
   host.release()
   const again = () => host.visit('shop.example', 'GET /')
   await until('the site gets requests again', async () => (await again()) && host.waiting.size > 0)
@@ -79,6 +93,23 @@ longTest("the same with the operator's cache lock and background updates", async
 for (const protocol of ['http', 'fastcgi', 'uwsgi', 'grpc'] as const) {
   longTest(`a hung backend that speaks ${protocol}`, async t => {
     await hang(t, `${protocol}.example`, { pool: 'hung', protocol })
+  })
+}
+
+for (const cache of [true, false]) {
+  longTest(`a few visitors give up on a site ${cache ? 'with' : 'without'} a cache`, async t => {
+    await host.add(t, 'quiet.example', { pool: 'hung', cache })
+    const visits = Array.from({ length: 6 }, (_, at) => host.visit('quiet.example', `GET /${at}`))
+    const visitors = await Promise.all(visits)
+    await until('they wait', () => host.waiting.size === visitors.length)
+    await sleep(PATIENCE_MS)
+    t.equal(await stateOf('quiet.example'), 'live', 'these may be long polls')
+    for (const { socket } of visitors) socket.destroy()
+    await until(
+      'the site is down',
+      async () => (await stateOf('quiet.example')) === 'down',
+      120_000,
+    )
   })
 }
 

@@ -15,6 +15,7 @@ import { Store } from '../../../src/features/traffic/history/store.ts'
 import { entriesOf, notesOf } from '../../../src/features/traffic/intake.ts'
 import { RecentLines } from '../../../src/features/traffic/requests/recent.ts'
 import { Totals } from '../../../src/features/traffic/totals.ts'
+import type { WorkerUsage } from '../../../src/model/gateways/capacity-schema.ts'
 import type { GatewayReport } from '../../../src/model/gateways/report.ts'
 import type { Gather } from '../../../src/platform/gather/gather.ts'
 import { type Fields, line, talliesOf } from './lines.ts'
@@ -97,6 +98,7 @@ export class FakeGateway {
   catalog = catalogWith(['shop.example'])
   nginx: NginxVerdict = { state: 'up', cause: '' }
   rules: GatewayReport | null = null
+  usage: WorkerUsage | undefined
   serversAccept = false
   readonly store = new Store(null, 2 ** 25)
   readonly totals = new Totals()
@@ -117,6 +119,7 @@ export class FakeGateway {
       isCurrent: () => true,
       catalog: async () => this.catalog,
       rules: () => this.rules,
+      usage: () => this.usage,
       lookAtNginx: async () => this.nginx,
       probe: async () => ({ passed: this.serversAccept, detail: 'connection refused' }),
     })

@@ -1,5 +1,6 @@
 /** Watches whether this gateway serves its visitors. It asks no other member, so it works without a leader. */
 
+import type { WorkerUsage } from '../../../model/gateways/capacity-schema.ts'
 import type { GatewayReport } from '../../../model/gateways/report.ts'
 import { FURTHER, problemId } from '../../../model/problems.ts'
 import {
@@ -21,6 +22,7 @@ import { PathFailures } from './path-failures.ts'
 import { type Suspicion, suspicionsOf } from './problems.ts'
 import { type Probe, ServerFailures } from './server-failures.ts'
 import { ERROR_LIMITS, SiteErrors } from './site-errors.ts'
+import { Unanswered } from './unanswered.ts'
 
 export interface MonitorOptions {
   readonly id: string
@@ -31,6 +33,8 @@ export interface MonitorOptions {
   isCurrent(): boolean
   catalog(): Promise<Catalog>
   rules(): GatewayReport | null
+  /** undefined: no compiler tells */
+  usage?(): WorkerUsage | undefined
   lookAtNginx(): Promise<NginxVerdict>
   readonly probe: Probe
   readonly byPath: Pick<ByPath, 'counts'>
@@ -59,6 +63,7 @@ export class Monitor {
   readonly #options: MonitorOptions
   readonly #siteErrors = new SiteErrors()
   readonly #paths: PathFailures
+  readonly #unanswered = new Unanswered()
   readonly #failures = new ServerFailures()
   /** by pool, the last second with a request */
   readonly #askedFor = new Map<string, number>()
@@ -114,6 +119,7 @@ export class Monitor {
       if (hasFailures && catalog.sites.has(site)) this.#paths.suspect(site, this.#second())
       this.siteProbes?.noteVisit(site, this.#options.clock.now())
     }
+    for (const [site, tally] of sites) this.#unanswered.add(site, second, tally, catalog)
     for (const { side: pool, servers } of pools) {
       if (!catalog.pools.has(pool)) continue
       this.#askedFor.set(pool, second)
@@ -148,6 +154,7 @@ export class Monitor {
     for (const [pool, last] of this.#askedFor)
       if (last < second - ERROR_LIMITS.secondsMax) this.#askedFor.delete(pool)
     this.#paths.judge(second)
+    this.#unanswered.forget(second, catalog)
     const suspicions = suspicionsOf({
       node: id,
       isCurrent: at - this.#currentAt < CURRENT_MS,
@@ -158,6 +165,9 @@ export class Monitor {
       failingPaths: this.#paths.failing,
       unreachable: this.siteProbes?.unreachable(at) ?? new Map(),
       failures: this.#failures,
+      second,
+      usage: this.#options.usage?.(),
+      unanswered: this.#unanswered,
       isAskedFor: pool => this.#askedFor.has(pool),
     })
     this.#keepLasting(suspicions, at)
