@@ -73,9 +73,12 @@ t.test('no two kinds define the same variable', async t => {
     realIp: { hasNetworks: true },
     poolHeaders: { values: { 'X-User': { 'a:80': 'a', 'b:80': 'b' } }, variables: [] },
   } as const
-  const names = [...files.render({ index: 1, agentSocket: null, surroundings }).files.values()]
+  const texts = files.render({ index: 1, agentSocket: null, surroundings }).files
+  const names = [...texts.values()]
     .map(text => new Set(text.match(/(?<=\$)rn_\w+(?= \{)|(?<=js_var \$)rn_\w+/g)))
     .flatMap(own => [...own])
   t.ok(names.includes('rn_v0'))
-  t.strictSame(names, [...new Set(names)])
+  const repeated = names.filter((name, at) => names.indexOf(name) !== at)
+  t.strictSame(repeated, ['rn_ff'], 'only a default, which trusted proxies replace')
+  t.match(texts.get('http.conf'), /js_var \$rn_ff .*include \S+\/proxy\.conf/s, 'the last wins')
 })
