@@ -3,15 +3,8 @@
 import { existsSync, realpathSync } from 'node:fs'
 import { join } from 'node:path'
 import { isWithin } from '../config/installation-paths.ts'
-import { capacityWarnings } from '../model/gateways/capacity.ts'
 import { named, parseDirectives } from '../nginx/config/syntax.ts'
-import {
-  freeMbIn,
-  openFilesLimitOf,
-  temporaryDirectory,
-  USUAL_OPEN_FILES,
-  workerLimits,
-} from '../nginx/host-capacity.ts'
+import { lowLimits } from '../nginx/host-capacity.ts'
 import { findJsModule, runNginx, runNginxAsync } from '../nginx/nginx-binary.ts'
 import { NginxControl } from '../nginx/nginx-control.ts'
 import { bytesAsText } from './file-steps.ts'
@@ -70,12 +63,9 @@ export function workerGroup(host: Host): string {
 }
 
 /** The limits in the operator's nginx.conf that are too low for sites. */
-export async function capacityNotes(host: Host): Promise<string[]> {
+export function capacityNotes(host: Host): Promise<string[]> {
   const main = parseDirectives(bytesAsText(mainFileOf(host)))
-  const inheritedFiles = openFilesLimitOf(runningNginx(host)?.masterPid() ?? null)
-  const limits = workerLimits(main, inheritedFiles ?? USUAL_OPEN_FILES)
-  const temporaryMb = await freeMbIn(temporaryDirectory(main, host.nginx, null))
-  return capacityWarnings({ ...limits, temporaryMb })
+  return lowLimits(main, host.nginx, runningNginx(host)?.masterPid() ?? null)
 }
 
 function mainDirective(host: Host, name: string): readonly string[] {

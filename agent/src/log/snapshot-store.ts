@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto'
 import { join } from 'node:path'
 import { DecodeError } from '../lib/bytes.ts'
 import { messageOf } from '../lib/error-message.ts'
+import { reservedBytes } from '../os/disk-reserve.ts'
 import { freeSpace } from '../os/files.ts'
 import type { LogPosition, SnapshotHeader } from '../raft/types.ts'
 import { type Disk, makeDirectoryDurably, systemDisk, writeFileDurably } from './disk.ts'
@@ -28,9 +29,6 @@ import {
 
 export { SnapshotDamage } from './snapshot-file.ts'
 export { SnapshotRefused, sameSnapshot } from './snapshot-staging.ts'
-
-const RESERVE_BYTES = 64 * 1024 * 1024
-const RESERVE_PART = 0.05
 
 const RECORD = '.record'
 const FILE = '.snapshot'
@@ -362,11 +360,6 @@ function isStaged(name: string): boolean {
 
 function padded(value: number): string {
   return String(value).padStart(16, '0')
-}
-
-/** Disk space that snapshots leave free for the log: 64 MiB, or 5 % of a small disk. */
-export function reservedBytes(diskBytes: number): number {
-  return Math.min(RESERVE_BYTES, diskBytes * RESERVE_PART)
 }
 
 /** Free disk space besides the reserve. */

@@ -3,9 +3,9 @@ import { existsSync, readFileSync } from 'node:fs'
 import { availableParallelism, cpus } from 'node:os'
 import { dirname, isAbsolute, resolve } from 'node:path'
 import { parsedOrNull } from '../lib/parsed-or-null.ts'
-import { reservedBytes } from '../log/snapshot-store.ts'
-import type { HostCapacity } from '../model/gateways/capacity.ts'
+import { capacityWarnings, type HostCapacity } from '../model/gateways/capacity.ts'
 import { MIB } from '../model/sites/sizes.ts'
+import { reservedBytes } from '../os/disk-reserve.ts'
 import { freeSpace } from '../os/files.ts'
 import { childrenOf, type Directive, named, unescaped } from './config/syntax.ts'
 import { runNginx } from './nginx-binary.ts'
@@ -57,6 +57,17 @@ export async function freeMbIn(directory: string): Promise<number> {
   if (!existsSync(directory)) return freeMbIn(dirname(directory))
   const { free, whole } = await freeSpace(directory)
   return Math.max(0, Math.floor((free - reservedBytes(whole)) / MIB))
+}
+
+/** The limits of an installed nginx that are too low for sites. @param master its process id; null: it does not run */
+export async function lowLimits(
+  main: readonly Directive[],
+  binary: string,
+  master: number | null,
+): Promise<string[]> {
+  const limits = workerLimits(main, openFilesLimitOf(master) ?? USUAL_OPEN_FILES)
+  const temporaryMb = await freeMbIn(temporaryDirectory(main, binary, null))
+  return capacityWarnings({ ...limits, temporaryMb })
 }
 
 function argumentOf(directives: readonly Directive[], name: string): string | undefined {

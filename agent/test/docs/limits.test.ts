@@ -12,8 +12,8 @@ import {
   DELETE_TREE_KEYS_MAX,
   KEY_LIST_BYTES_MAX,
 } from '../../src/machine/kv/row.ts'
-import { DEFAULT_SHARES } from '../../src/model/gateways/capacity.ts'
 import { SERVERS_MAX, SLOW_START_MS, TTL_MS, WEIGHT } from '../../src/model/pools/api-types.ts'
+import { DEFAULT_SHARES } from '../../src/model/sites/options/shares.ts'
 import { DEFAULTS } from '../../src/nginx/render/render.ts'
 import { DEFAULT_LIMITS } from '../../src/raft/state.ts'
 import { EDGES } from './limits-of-edges.ts'
@@ -91,7 +91,7 @@ const STORE: Readonly<Record<string, string>> = {
   'rules of a token': count(constantIn('features/tokens', 'RULES_MAX')),
   'scopes of a token': count(constantIn('features/tokens', 'SCOPES_MAX')),
   'characters of a scope': count(constantIn('features/tokens', 'SCOPE_CHARS_MAX')),
-  'free space': bytes(constantIn('log/snapshot-store.ts', 'RESERVE_BYTES')),
+  'free space': bytes(constantIn('os/disk-reserve.ts', 'RESERVE_BYTES')),
   'repairs in `raft_dir/damaged/`': count(constantIn('repair', 'REPAIRS_MAX')),
 }
 

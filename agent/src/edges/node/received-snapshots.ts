@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { assert } from '../../lib/assert.ts'
 import { systemDisk } from '../../log/disk.ts'
 import { checksumFile, type FileChecksums, VerifiedFile } from '../../log/snapshot-file.ts'
-import { reservedBytes } from '../../log/snapshot-store.ts'
+import { reservedBytes } from '../../os/disk-reserve.ts'
 import { freeSpace } from '../../os/files.ts'
 import type { OpenSnapshot, SignedSnapshot, SnapshotShelf } from '../feed/feed-api.ts'
 

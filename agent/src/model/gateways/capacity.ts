@@ -9,6 +9,7 @@
  * What must never happen: one site leaves the others or the store without connections, temporary space or cache.
  */
 import { thousands } from '../../lib/thousands.ts'
+import { DEFAULT_SHARES } from '../sites/options/shares.ts'
 import type { Site } from '../sites/site.ts'
 
 export interface HostCapacity {
@@ -35,7 +36,6 @@ export interface SiteDemand {
   readonly buffersResponses: boolean
 }
 
-export const DEFAULT_SHARES = { connections: 75, disk: 50 } as const
 /** The largest number that `limit_conn` takes. */
 export const LIMIT_MAX = 65_535
 

@@ -283,7 +283,8 @@ t.test('a query that exceeds its time is aborted, and the next one is answered',
   await client.run('CREATE TABLE t(id INTEGER PRIMARY KEY)')
   await client.machine.checkpoint()
   const reader = new QueryProcess(join(t.testdirName, 'sql.sqlite'), {
-    timeMs: 1_500,
+    // The time includes the start of the process, which takes seconds on a busy machine.
+    timeMs: 5_000,
     queuedMax: 2,
   })
   t.teardown(() => reader.close())

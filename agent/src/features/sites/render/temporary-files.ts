@@ -10,8 +10,9 @@ import {
   when,
 } from '../../../compiler/output/directives.ts'
 import { template, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
-import { asLimit, DEFAULT_SHARES, LIMIT_MAX } from '../../../model/gateways/capacity.ts'
+import { asLimit, LIMIT_MAX } from '../../../model/gateways/capacity.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
+import { DEFAULT_SHARES } from '../../../model/sites/options/shares.ts'
 import { bytesOfSize, MIB } from '../../../model/sites/sizes.ts'
 import { HAS_UNKNOWN_LENGTH } from './buffering.ts'
 import type { SiteScope } from './context.ts'

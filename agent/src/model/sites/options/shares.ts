@@ -1,6 +1,7 @@
-import { DEFAULT_SHARES } from '../../gateways/capacity.ts'
 import { type OptionGroup, option } from './option.ts'
 import { integer, orOff, SIZE } from './value-types.ts'
+
+export const DEFAULT_SHARES = { connections: 75, disk: 50 } as const
 
 const PERCENT = orOff(integer(({ z }) => z.int().min(1).max(100)))
 
