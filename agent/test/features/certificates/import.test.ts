@@ -151,7 +151,7 @@ t.test('a chain does not lose its intermediate', async t => {
   const over = (files: string, ...stored: string[]): ReturnType<typeof completed> =>
     completed(read(files), { stored, replaced: stored }, Date.now())
   t.match(over('site.pem site.key', WHOLE), { pair: { chain: WHOLE }, warnings: ['is taken from'] })
-  t.throws(() => over('moved.pem moved.key', WHOLE), /issuer "issuer" is missing.* stays/)
+  t.throws(() => over('moved.pem moved.key', WHOLE), /issuer "issuer" is missing.* is kept/)
   t.throws(() => over('moved.pem issuer.pem root.pem moved.key', WHOLE), /is missing/)
   t.match(over('moved.pem moved.key').warnings, ['issuer "issuer" is missing'])
   t.strictSame(over('moved.pem namesake.pem moved.key', WHOLE).warnings, [])
