@@ -122,7 +122,10 @@ export async function besideOwnServers(t: Test, gateway: Served): Promise<void> 
     'site/b.old.example': { tls: 'off', redirect: 'https://there.example/' },
   })
   t.match(await gateway.problemOf('new.example'), /^partly: .*a.conf:1 has the name old.example$/)
-  t.match(await gateway.problemOf('b.old.example'), /^left out: .*a.conf:2 .* by \*.old.example/)
+  t.match(
+    await gateway.problemOf('b.old.example'),
+    /^left out: .*a.conf:2 .* through \*.old.example/,
+  )
   const answers = async () => {
     const hosts = ['unknown', 'old', 'a.shop', 'b.old', 'new']
     const pages = await Promise.all(hosts.map(host => gateway.visit(`http://${host}.example/`)))
@@ -132,7 +135,8 @@ export async function besideOwnServers(t: Test, gateway: Served): Promise<void> 
 
   const line = join(node.prefix, 'sites', SITES_LINE_FILE)
   writeFileSync(line, UNQUOTED_SITES_LINE_TEXT)
-  await gateway.write({ 'site/later.example': { tls: 'off', redirect: 'https://there.example/' } })
+  const longName = `${'a'.repeat(50)}.example`
+  await gateway.write({ [`site/${longName}`]: { tls: 'off', redirect: 'https://there.example/' } })
   t.match(readFileSync(line, 'utf8'), 'include "raft-compiled/sites*.conf";', 'hidden from certbot')
   const compiled = (name: string) => readFileSync(join(node.prefix, 'raft-compiled', name), 'utf8')
   t.match(compiled('http.conf'), /^server_names_hash_bucket_size 512;$/m, 'certbot finds this line')
