@@ -187,13 +187,14 @@ export class Visitors {
 
   async #visit(host: SystemdHost, visit: Visit): Promise<string> {
     const { name = 'shop.example', path = '/', from = SERVER.host, tls = false, body } = visit
-    const options = { localAddress: from, ca: this.#roots, servername: name }
+    const options = { localAddress: from, servername: name }
     try {
       const { status, headers } = await sendRequest({
         host: addressOf(host),
         port: tls ? 443 : 80,
         path,
         tls,
+        ca: this.#roots,
         headers: { Host: name, ...visit.headers },
         ...(body !== undefined && { method: 'POST', body }),
         agent: tls ? new TlsAgent(options) : new Agent(options),
