@@ -40,7 +40,9 @@ function hold(gateway: FakeGateway, held: Record<string, number>, abandoned = 0)
 
 function visit(gateway: FakeGateway, outcome: Outcome, requests: number, ms: number): void {
   const tally = tallyOf(gateway.second, countsOf(requests, outcome === 'abandoned' ? 499 : 200, ms))
-  const outcomes = new Map([[outcome, { names: [[SHOP, requests] as const], paths: [], lines: [] }]])
+  const outcomes = new Map([
+    [outcome, { names: [[SHOP, requests] as const], paths: [], lines: [] }],
+  ])
   const sites = new Map(Array.from(tally.sites, ([name, own]) => [name, { ...own, outcomes }]))
   gateway.monitor.add({ ...tally, sites }, gateway.catalog)
 }

@@ -11,6 +11,7 @@ import { until } from '../../../../scripts/lib/until.ts'
 import type { WebhookStatus } from '../../../src/features/webhook/api-types.ts'
 import { run } from '../../cli/harness.ts'
 import { CALM, startCluster, temporaryDirectory } from '../../cluster/harness.ts'
+import { longTest } from '../../tier.ts'
 import { SECRET, startReceiver } from './fixtures.ts'
 
 t.setTimeout(600_000)
@@ -89,7 +90,7 @@ t.test('a dead receiver fails the test, and is a problem in status', async t => 
   t.notMatch((await cli(node, 'status')).stdout, 'webhook')
 })
 
-t.test('a problem is posted once, and its end by the next leader', async t => {
+longTest('a problem is posted once, and its end by the next leader', async t => {
   const leader = await cluster.leader()
   const { port } = backend.address() as AddressInfo
   await cli(leader, `pool set shop 127.0.0.1:${port} --check /health`)
@@ -104,27 +105,33 @@ t.test('a problem is posted once, and its end by the next leader', async t => {
   t.strictSame(told(POOL), ['begun', 'ended'])
 })
 
-t.test('the last voter posts the loss of the majority, and not again after a restart', async t => {
-  await untilRecorded(NO_LEADER, false)
-  const before = told(NO_LEADER).length
-  const survivor = await follower()
-  const others = cluster.others(survivor)
-  await Promise.all(others.map(kill))
-  await untilTold(NO_LEADER, before + 1)
-  t.match(receiver.posts.at(-1)?.json.message, `${survivor.id} knows no leader, and reaches 1 of 3`)
-  const hasNote = async () => {
-    const { body } = await cluster.agent(survivor).get('/v1/webhook/self')
-    return JSON.parse(body).outage !== null
-  }
-  await until('it has noted that', hasNote)
-  await kill(survivor)
-  await start(cluster.place, survivor)
-  t.ok(await hasNote(), 'also after a restart')
-  t.equal((await cli(survivor, 'webhook test')).code, 0, 'a test needs no leader')
-  await Promise.all(others.map(node => start(cluster.place, node)))
-  await untilTold(NO_LEADER, before + 2)
-  t.strictSame(told(NO_LEADER).slice(before), ['begun', 'ended'])
-})
+longTest(
+  'the last voter posts the loss of the majority, and not again after a restart',
+  async t => {
+    await untilRecorded(NO_LEADER, false)
+    const before = told(NO_LEADER).length
+    const survivor = await follower()
+    const others = cluster.others(survivor)
+    await Promise.all(others.map(kill))
+    await untilTold(NO_LEADER, before + 1)
+    t.match(
+      receiver.posts.at(-1)?.json.message,
+      `${survivor.id} knows no leader, and reaches 1 of 3`,
+    )
+    const hasNote = async () => {
+      const { body } = await cluster.agent(survivor).get('/v1/webhook/self')
+      return JSON.parse(body).outage !== null
+    }
+    await until('it has noted that', hasNote)
+    await kill(survivor)
+    await start(cluster.place, survivor)
+    t.ok(await hasNote(), 'also after a restart')
+    t.equal((await cli(survivor, 'webhook test')).code, 0, 'a test needs no leader')
+    await Promise.all(others.map(node => start(cluster.place, node)))
+    await untilTold(NO_LEADER, before + 2)
+    t.strictSame(told(NO_LEADER).slice(before), ['begun', 'ended'])
+  },
+)
 
 t.test('the URL is in no output, history or log', async t => {
   const leader = await cluster.leader()

@@ -109,10 +109,12 @@ export class Host {
         for (const status of await this.#askNeighbours()) statuses.add(status)
       }
     })()
-    await work().finally(() => {
+    try {
+      await work()
+    } finally {
       state.isWorking = false
-      return visiting
-    })
+      await visiting
+    }
     t.strictSame([...statuses].sort(), ['site 200', 'store 200'], 'the others lose no request')
     const log = readFileSync(gatewayErrorLog(this.gateway.node), 'utf8')
     t.notMatch(log, /worker_connections are not enough|Too many open files|No space left/)
