@@ -88,11 +88,15 @@ const FILTER_WITHOUT_EXPRESSIONS = map('$raft_behind$raft_weight$raft_native', '
  */
 const SERVER_LINES = print([directive('request_pool_size', '12k')])
 
-/** The defaults of rules-http.conf that 1.2.0 lacks. A host that goes back loads this generation with the older snippets. */
+/**
+ * The defaults of our snippets that 1.2.0 lacks. A host that goes back loads this generation with the older snippets, and
+ * with acme-site.conf, which 1.2.0 does not delete.
+ */
 const NEWER_VARIABLES = [
   jsVar('rn_ff', '$proxy_add_x_forwarded_for'),
   jsVar('rn_fw', '$raft_pool_host'),
   jsVar('rn_fa'),
+  jsVar('rn_ax'),
 ]
 
 export class RuleFiles {
