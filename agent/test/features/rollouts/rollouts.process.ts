@@ -14,6 +14,13 @@ t.test('changes go out in stages', { timeout: TIMEOUT_MS }, async t => {
   const scene = await Scene.start(t, { gateways: GATEWAYS, visits: () => second })
   const get = async (path: string) =>
     (await fetch(agentUrl(await scene.cluster.leader()) + path)).text()
+  // Traffic decides which gateway is first. While the first requests are counted, the leader may be the only one that has any.
+  for (const node of scene.cluster.nodes) {
+    await until(`${node.id} has counted its visitors`, async () => {
+      const metrics = await (await fetch(`${agentUrl(node)}/metrics`)).text()
+      return /^raft_nginx_site_requests_total\{.*\} \d{3,}$/m.test(metrics)
+    })
+  }
 
   await t.test('a wrong port harms one gateway, and is withdrawn by the next leader', async t => {
     const line = (await scene.mistakes(0))['a wrong port']
