@@ -1,6 +1,6 @@
+import { reservedBytes } from '../lib/disk-reserve.ts'
 import type { Idempotency } from '../machine/state-machine.ts'
 import type { Cancel, Clock } from '../os/clock.ts'
-import { reservedBytes } from '../os/disk-reserve.ts'
 import type { MembershipChange } from '../raft/configuration.ts'
 import type { LogIndex, NodeId } from '../raft/types.ts'
 import type { NodeMetrics } from './metrics.ts'

@@ -91,7 +91,7 @@ const STORE: Readonly<Record<string, string>> = {
   'rules of a token': count(constantIn('features/tokens', 'RULES_MAX')),
   'scopes of a token': count(constantIn('features/tokens', 'SCOPES_MAX')),
   'characters of a scope': count(constantIn('features/tokens', 'SCOPE_CHARS_MAX')),
-  'free space': bytes(constantIn('os/disk-reserve.ts', 'RESERVE_BYTES')),
+  'free space': bytes(constantIn('lib/disk-reserve.ts', 'RESERVE_BYTES')),
   'repairs in `raft_dir/damaged/`': count(constantIn('repair', 'REPAIRS_MAX')),
 }
 

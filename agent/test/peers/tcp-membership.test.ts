@@ -77,7 +77,7 @@ t.test(
     await identities.record(node1, 'an earlier one')
     const a = await started(t, node0, ports, { identities })
     const b = await started(t, node1, ports)
-    await until('refused', () => /node1 was known/.test(a.error(node1)))
+    await until('refused', () => /node1 has restarted/.test(a.error(node1)))
     const recorded = (incarnation: string) =>
       membersAt(ports).map(member => (member.id === node1 ? { ...member, incarnation } : member))
     a.transport.setMembership({ members: recorded('node1-1'), mayBeStale: false })

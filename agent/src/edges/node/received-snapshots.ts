@@ -6,9 +6,9 @@
 import { appendFile, copyFile, mkdir, readdir, rename, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { assert } from '../../lib/assert.ts'
+import { reservedBytes } from '../../lib/disk-reserve.ts'
 import { systemDisk } from '../../log/disk.ts'
 import { checksumFile, type FileChecksums, VerifiedFile } from '../../log/snapshot-file.ts'
-import { reservedBytes } from '../../os/disk-reserve.ts'
 import { freeSpace } from '../../os/files.ts'
 import type { OpenSnapshot, SignedSnapshot, SnapshotShelf } from '../feed/feed-api.ts'
 

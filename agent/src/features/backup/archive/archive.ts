@@ -12,8 +12,12 @@ import { createGunzip, createGzip } from 'node:zlib'
 import { Decrypter, Encrypter, generateX25519Identity, identityToRecipient } from 'age-encryption'
 import { z } from 'zod'
 import { messageOf } from '../../../lib/error-message.ts'
+import { hideWarning } from '../../../os/warnings.ts'
 import { FORMAT } from './names.ts'
 import { readTar, type TarFile, writeTar } from './tar.ts'
+
+// age uses X25519, which the Node 20.19.2 of Debian 13 still calls experimental.
+hideWarning('The X25519 Web Crypto API algorithm')
 
 const manifest = z.object({
   format: z.number(),

@@ -8,7 +8,7 @@ import {
 import type { WorkerUsage } from '../../../model/gateways/capacity-schema.ts'
 import { namesText } from '../../../model/gateways/progress-text.ts'
 import type { Catalog, KnownSite } from '../catalog.ts'
-import type { Suspicion } from './problems.ts'
+import type { Suspicion } from './suspicion.ts'
 import type { Unanswered } from './unanswered.ts'
 
 export interface CapacityFacts {

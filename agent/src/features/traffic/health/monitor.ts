@@ -19,9 +19,10 @@ import type { Tally } from '../collect/tally.ts'
 import type { SiteProbes } from '../probes/site-probes.ts'
 import { type NginxVerdict, UNKNOWN } from './nginx-watch.ts'
 import { PathFailures } from './path-failures.ts'
-import { type Suspicion, suspicionsOf } from './problems.ts'
+import { suspicionsOf } from './problems.ts'
 import { type Probe, ServerFailures } from './server-failures.ts'
 import { ERROR_LIMITS, SiteErrors } from './site-errors.ts'
+import type { Suspicion } from './suspicion.ts'
 import { Unanswered } from './unanswered.ts'
 
 export interface MonitorOptions {

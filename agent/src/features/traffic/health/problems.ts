@@ -9,7 +9,6 @@ import { isReason } from '../../../model/gateways/reasons.ts'
 import type { GatewayReport } from '../../../model/gateways/report.ts'
 import { alertOf, obstacleOf } from '../../../model/gateways/state.ts'
 import { problemId } from '../../../model/problems.ts'
-import type { ServingProblem, SiteFault } from '../../../model/traffic/problems.ts'
 import type { KnownPool, KnownServer } from '../catalog.ts'
 import type { Unreachable } from '../probes/site-probes.ts'
 import { type CapacityFacts, capacitySuspicions, isGatewayFull } from './capacity.ts'
@@ -17,6 +16,7 @@ import type { NginxVerdict } from './nginx-watch.ts'
 import type { PathFailure } from './path-failures.ts'
 import type { ServerFailures } from './server-failures.ts'
 import type { Errors } from './site-errors.ts'
+import type { Suspicion } from './suspicion.ts'
 
 export interface Facts extends Omit<CapacityFacts, 'budget'> {
   /** false: the stored results of checks may be old */
@@ -31,13 +31,6 @@ export interface Facts extends Omit<CapacityFacts, 'budget'> {
   readonly failures: Pick<ServerFailures, 'of'>
   /** whether visitors have lately asked for this pool */
   isAskedFor(pool: string): boolean
-}
-
-export interface Suspicion extends Omit<ServingProblem, 'since'> {
-  /** It is a problem only when it has lasted so long. */
-  readonly waitMs?: number
-  /** for the state of its site, if neither the gateway's report nor `sitesWithErrors` tells it */
-  readonly fault?: Omit<SiteFault, 'site'>
 }
 
 /** A restart of nginx takes less. */
