@@ -87,7 +87,7 @@ t.test(
     )
     a.transport.setMembership({ members: recorded('node1-2'), mayBeStale: true })
     await until('and refused when another one is recorded', () =>
-      /node1 was known/.test(b.error(node0)),
+      /node1 has restarted/.test(b.error(node0)),
     )
     await until('on both connections', () => !a.connected(node1))
     t.equal(await identities.verify(node1, 'node1-1'), null, 'nothing was recorded of node1-2')
