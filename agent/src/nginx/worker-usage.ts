@@ -37,7 +37,7 @@ export async function usageOf(master: number): Promise<WorkerUsage | null> {
   }
 }
 
-/** Only the server's end of such a connection has the path. So this counts those of all processes. */
+/** The kernel shows a unix socket's path only at the backend's end. So this counts connections from all processes, not only nginx's. */
 async function unixBackends(workers: number): Promise<Backend[]> {
   return Array.from(countsOf(await unixConnections()), ([path, total]) => ({
     address: `unix:${path}`,

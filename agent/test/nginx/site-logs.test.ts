@@ -1,4 +1,4 @@
-/** The files of the access logs of sites, without nginx. */
+/** Creating and rotating the access log files of sites. No nginx runs in these tests. */
 import {
   appendFileSync,
   readdirSync,

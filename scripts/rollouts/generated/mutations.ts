@@ -45,7 +45,7 @@ function ofOptions(): Mutation[] {
     examplesOf(field).flatMap(({ level, spec, without }) => {
       const label = `${field.path} on a ${level}`
       const withAlias = (own: SiteSpec): SiteSpec => ({ aliases: BASE.aliases, ...own })
-      // The example of a target is compared with a site that has none, which would serve nobody.
+      // Without a target option such as `directory`, the site would serve nothing. So its earlier version gets the usual backend.
       const isBare = field.option.target !== undefined && level === 'site'
       const before = withAlias(isBare ? { ...without, to: BASE.to } : without)
       const variants = variantsOf(field.option.example).map(value => {

@@ -3,7 +3,7 @@
  *
  * - A problem begins once it has lasted long enough. Short gaps do not reset that time, so a flapping problem is posted, once.
  * - It ends after a quiet time, which grows if it keeps coming back.
- * - One message has all that is due, and messages keep a distance.
+ * - All problems that are due go into one message, and a minimum interval separates two messages.
  */
 import { FURTHER, problemId } from '../../model/problems.ts'
 import { type FleetProblem, isUrgent } from '../fleet/feature.ts'
