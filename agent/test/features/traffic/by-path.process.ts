@@ -116,19 +116,18 @@ async function visitByHttp2(gateway: Gateway, { path, headers }: Visit): Promise
 }
 
 /** @returns by path, whether the client has got a whole response */
-async function visitInAllWays(gateway: Gateway): Promise<Map<string, boolean>> {
+async function visitInAllWays(
+  gateway: Gateway,
+  visit: typeof visitByHttp1,
+): Promise<Map<string, boolean>> {
   const verdicts = new Map<string, boolean>()
   const names = Object.keys(RESPONSES).filter(name => !['missing', 'broken'].includes(name))
-  for (const visit of [visitByHttp1, visitByHttp2])
-    for (const mode of ['buffered', 'direct'])
-      for (const encoding of ['gzip', 'identity'])
-        for (const name of names) {
-          const path = `/${mode}/${visit.name}/${encoding}/${name}`
-          verdicts.set(
-            path,
-            await visit(gateway, { path, headers: { 'accept-encoding': encoding } }),
-          )
-        }
+  for (const mode of ['buffered', 'direct'])
+    for (const encoding of ['gzip', 'identity'])
+      for (const name of names) {
+        const path = `/${mode}/${visit.name}/${encoding}/${name}`
+        verdicts.set(path, await visit(gateway, { path, headers: { 'accept-encoding': encoding } }))
+      }
   return verdicts
 }
 
@@ -160,12 +159,15 @@ t.test('requests through a real nginx', async t => {
   }
 
   await t.test('a response is incomplete if the client finds it so', async t => {
-    const verdicts = await visitInAllWays(gateway)
-    t.equal([...verdicts.values()].filter(isWhole => !isWhole).length, 32)
-    for (const [path, isWhole] of verdicts) {
-      // No variable of nginx shows this one, and the manual says so.
-      const looksWhole = isWhole || path.endsWith('/identity/chunked-half')
-      t.equal(await outcomeOf(path), looksWhole ? 'succeededGet' : 'incomplete', path)
+    // One protocol at a time: both together have more paths than the ranking of one second keeps.
+    for (const visit of [visitByHttp1, visitByHttp2]) {
+      const verdicts = await visitInAllWays(gateway, visit)
+      t.equal([...verdicts.values()].filter(isWhole => !isWhole).length, 16)
+      for (const [path, isWhole] of verdicts) {
+        // No variable of nginx shows this one, and the manual says so.
+        const looksWhole = isWhole || path.endsWith('/identity/chunked-half')
+        t.equal(await outcomeOf(path), looksWhole ? 'succeededGet' : 'incomplete', path)
+      }
     }
   })
 
