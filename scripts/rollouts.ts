@@ -28,7 +28,7 @@ Options:
   --seed S        of the noise, and of the order of generated changes (default 1)
   --skip N        leave out the first generated changes, to share them between runs
   --match TEXT    only generated changes whose description matches this regular expression
-  --batch N       sites side by side (default 20)
+  --batch N       sites side by side (default 10). A machine that cannot keep up with their requests spoils the result
 
 Exit status: 0 all of that holds; 1 it does not; 2 bad usage.`
 
@@ -89,10 +89,11 @@ async function generated(
   const chosen = all.slice(skip, skip + changes)
   console.log(`${chosen.length} of ${all.length} generated changes`)
   const results: Result[] = []
-  for await (const result of (await Trial.start(owner, options)).run(chosen)) {
+  const trial = await Trial.start(owner, options)
+  await trial.run(chosen, result => {
     console.log(resultText(result))
     results.push(result)
-  }
+  })
   const { holds, lines } = scoreOf(results)
   console.log(lines.join('\n'))
   return holds
@@ -142,7 +143,7 @@ async function main(): Promise<number> {
         seed,
         gateways,
         rate,
-        batch: number('batch', 20, 1, 50),
+        batch: number('batch', 10, 1, 50),
         stageSeconds: seconds,
       }
       const choice = { match: values.match ?? '', skip: number('skip', 0, 0, 10_000), changes }

@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { valueAt } from '../../../agent/src/model/sites/options/option.ts'
 import { VALUE_FIELDS } from '../../../agent/src/model/sites/options/table.ts'
-import type { SiteSpec } from '../../../agent/src/model/sites/site.ts'
+import { type SiteSpec, siteSpec } from '../../../agent/src/model/sites/site.ts'
 import { examplesOf } from '../../../agent/test/features/sites/option-examples.ts'
 import { withValue } from '../../../agent/ui/forms/fields.ts'
 import { BEHAVIOURS, type Behaviour, EXTENTS, type Extent, wrongPage } from './application.ts'
@@ -15,6 +15,8 @@ export interface Mutation {
   readonly after: SiteSpec | null
   /** of the server `NEXT` */
   readonly release?: Release
+  /** It says in so many words that visitors are to be redirected or refused, or that a name is to go. */
+  readonly isDeliberate?: boolean
 }
 
 export interface Release {
@@ -22,14 +24,22 @@ export interface Release {
   readonly extent: Extent
 }
 
-/** What stands in for the hosts and directories of the examples. Servers are `127.0.0.1:PORT`. */
-export interface Surroundings {
+/** Each is `127.0.0.1:PORT`. */
+export interface Servers {
   readonly stable: readonly [string, string]
   readonly next: string
   readonly closed: string
+}
+
+/** What stands in for the hosts and directories of the examples. */
+export interface Surroundings extends Servers {
   readonly directory: string
 }
 
+/** As a trial names its sites. */
+export const SITE_NAME = /s\d+\.example/
+
+const DELIBERATE_OPTIONS = /^(?:redirect|access|limits|maintenance)\b/
 const NAME = 'shop.example'
 const NEXT = 'next-release'
 const CLOSED = 'closed-port'
@@ -39,16 +49,16 @@ export function allMutations(): Mutation[] {
   return [...ofOptions(), ...ofReleases(), ...ofNames()]
 }
 
-/** Each option is added with its example and with variants of that, and removed again; on the site and on a path. */
+/** Each option is added with its example and removed again, on the site and on a path; and once with variants of the example. */
 function ofOptions(): Mutation[] {
   return VALUE_FIELDS.flatMap(field =>
-    examplesOf(field).flatMap(({ level, spec, without }) => {
+    examplesOf(field).flatMap(({ level, spec, without }, at) => {
       const label = `${field.path} on a ${level}`
       const withAlias = (own: SiteSpec): SiteSpec => ({ aliases: BASE.aliases, ...own })
       // Without a target option such as `directory`, the site would serve nothing. So its earlier version gets the usual backend.
       const isBare = field.option.target !== undefined && level === 'site'
       const before = withAlias(isBare ? { ...without, to: BASE.to } : without)
-      const variants = variantsOf(field.option.example).map(value => {
+      const variants = (at === 0 ? variantsOf(field.option.example) : []).map(value => {
         const [path] = spec.paths ?? []
         const isOnPath = level === 'path' && path && valueAt(path, field.path) !== undefined
         const after = isOnPath
@@ -64,9 +74,11 @@ function ofOptions(): Mutation[] {
         { label: `set ${label}`, before, after: withAlias(spec) },
         { label: `unset ${label}`, before: withAlias(spec), after: before },
         ...variants,
-      ]
+      ].map(mutation => ({ ...mutation, isDeliberate: DELIBERATE_OPTIONS.test(field.path) }))
     }),
-  ).filter(({ before, after }) => !isDeepStrictEqual(before, after))
+  ).filter(
+    ({ before, after }) => !isDeepStrictEqual(before, after) && siteSpec.safeParse(after).success,
+  )
 }
 
 /** The smallest value of its kind, and parts of a list. */
@@ -109,6 +121,10 @@ function ofNames(): Mutation[] {
     return [
       change('remove a site', BASE, null),
       change('replace the alias', BASE, withAliases('new')),
+      {
+        ...change('remove the alias', withAliases('www', 'old'), withAliases('old')),
+        isDeliberate: true,
+      },
       change('add an alias', BASE, withAliases('www', 'new')),
       change('remove an unused alias', withAliases('www', 'old'), BASE),
     ]

@@ -5,54 +5,62 @@ import type { Result } from './trial.ts'
 
 const TARGETS = { stoppedShare: 0.95, outageSeconds: 15, withdrawnShare: 0.01 } as const
 
-/** All of them, in an order that the seed decides. */
+/** All of them, in an order that the seed decides. Releases come first: most do harm, and the rest of a batch waits for each withdrawal. */
 export function shuffledMutations(seed: number): Mutation[] {
   const random = new Prng(seed)
   return allMutations()
     .map(mutation => ({ mutation, lot: random.next() }))
-    .sort((a, b) => a.lot - b.lot)
+    .sort((a, b) => Number(!a.mutation.release) - Number(!b.mutation.release) || a.lot - b.lot)
     .map(({ mutation }) => mutation)
 }
 
-/** invalid: it was not tried. unservable: the gateway says that it lacks something for the change, such as HTTP/3. */
-export type Kind = 'caught' | 'MISSED' | 'passed' | 'WITHDRAWN' | 'unservable' | 'invalid'
+/**
+ * - invalid: it was not tried.
+ * - intended: it has kept visitors out, as it says.
+ * - unservable: the gateway says that it lacks something for the change, such as HTTP/3.
+ * - idle: no page has worked before it, so it has lacked the traffic that the targets are for.
+ */
+export type Kind =
+  'caught' | 'MISSED' | 'intended' | 'passed' | 'WITHDRAWN' | 'unservable' | 'idle' | 'invalid'
 
-export function kindOf({ end, harm, reason }: Result): Kind {
+export function kindOf({ end, harm, reason, isDeliberate, wasServing }: Result): Kind {
   if (end === 'invalid') return end
-  if (harm !== null) return end === 'stopped' ? 'caught' : 'MISSED'
+  if (harm !== null && end === 'stopped') return 'caught'
+  if (harm !== null) return isDeliberate && harm.outageSeconds === null ? 'intended' : 'MISSED'
   if (end === 'completed') return 'passed'
+  if (!wasServing && reason.startsWith('too little traffic')) return 'idle'
   return /it (?:cannot serve|serves only a part of) /.test(reason) ? 'unservable' : 'WITHDRAWN'
 }
 
 export function resultText(result: Result): string {
-  const { label, harm, reason } = result
-  const extent = harm?.isTotal ? 'total outage' : 'harm'
-  const seen = harm && `${extent} for ${harm.seconds.toFixed(1)} s, such as ${harm.example}`
-  return [`${kindOf(result).padEnd(10)} ${label}`, seen, reason]
+  const { label, harm, reason, wasServing, end } = result
+  const outage = harm?.outageSeconds ?? null
+  const extent = outage === null ? 'harm' : `total outage for ${outage.toFixed(1)} s`
+  const seen = harm && `${extent}: ${harm.failures} failures, such as ${harm.example}`
+  const remark = wasServing || end === 'invalid' ? '' : ' (no page has worked before)'
+  return [`${kindOf(result).padEnd(10)} ${label}${remark}`, seen, reason]
     .filter(Boolean)
     .join('\n           ')
 }
 
 export function scoreOf(results: readonly Result[]): { holds: boolean; lines: string[] } {
-  const count = (...kinds: Kind[]): number =>
-    results.filter(each => kinds.includes(kindOf(each))).length
+  const among = (...kinds: Kind[]): Result[] => results.filter(each => kinds.includes(kindOf(each)))
+  const count = (...kinds: Kind[]): number => among(...kinds).length
   const harmful = count('caught', 'MISSED')
-  const harmless = count('passed', 'WITHDRAWN')
-  const outages = results.flatMap(each =>
-    each.harm?.isTotal && kindOf(each) === 'caught' ? each.harm.seconds : [],
-  )
-  const quick = outages.filter(seconds => seconds <= TARGETS.outageSeconds).length
-  const missedOutages = results.filter(each => each.harm?.isTotal && kindOf(each) === 'MISSED')
+  const harmless = among('passed', 'WITHDRAWN')
+  const outages = results.flatMap(({ harm }) => harm?.outageSeconds ?? [])
+  const stopped = among('caught').flatMap(({ harm }) => harm?.outageSeconds ?? [])
+  const quick = stopped.filter(seconds => seconds <= TARGETS.outageSeconds).length
   return {
     holds:
       count('caught') >= TARGETS.stoppedShare * harmful &&
       quick === outages.length &&
-      count('WITHDRAWN') <= TARGETS.withdrawnShare * harmless,
+      count('WITHDRAWN') <= TARGETS.withdrawnShare * harmless.length,
     lines: [
-      `${count('caught')} of ${harmful} harmful changes were stopped at the first stage; ${missedOutages.length} of the others failed all requests`,
-      `${quick} of the ${outages.length} total outages that were stopped ended within ${TARGETS.outageSeconds} s; the longest took ${Math.max(0, ...outages).toFixed(1)} s`,
-      `${count('WITHDRAWN')} of ${harmless} harmless changes were withdrawn or held`,
-      `${count('unservable')} harmless ones were withdrawn because the gateway cannot serve them in full; ${count('invalid')} were invalid`,
+      `${count('caught')} of ${harmful} harmful changes were stopped at the first stage; ${count('intended')} more have kept visitors out as they say, and passed`,
+      `${quick} of ${outages.length} total outages were stopped within ${TARGETS.outageSeconds} s; ${outages.length - stopped.length} were not stopped, and the slowest stop took ${Math.max(0, ...stopped).toFixed(1)} s`,
+      `${count('WITHDRAWN')} of ${harmless.length} harmless changes were withdrawn or held; ${harmless.filter(each => each.wasServing).length} of the ${harmless.length} were to a site that worked`,
+      `not counted: ${count('unservable')} that the gateway cannot serve in full, ${count('idle')} without traffic, ${count('invalid')} invalid`,
     ],
   }
 }

@@ -4,10 +4,7 @@
  * A cluster has one rollout at a time, and a harmless one takes minutes. So a batch of changes goes out as one file. When the leader
  * withdraws it and names a site, that change counts as stopped, and the file goes out again without it. What is left completes.
  */
-import { once } from 'node:events'
 import { mkdirSync } from 'node:fs'
-import { createServer } from 'node:http'
-import type { AddressInfo } from 'node:net'
 import { dirname, join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { Prng } from '../../../agent/src/lib/prng.ts'
@@ -17,9 +14,10 @@ import { type Ran, run } from '../../../agent/test/cli/harness.ts'
 import { CALM, type Owner, startCluster } from '../../../agent/test/cluster/harness.ts'
 import { agentUrl, type NodePlace } from '../../lib/layout.ts'
 import { until } from '../../lib/until.ts'
-import { type Behaviour, healthy } from './application.ts'
-import { localSpec, type Mutation, type Surroundings } from './mutations.ts'
-import { type Exposure, type Harm, harmIn, PATIENCE_MS, Visitors } from './visitors.ts'
+import { type Backends, startBackends } from './backends.ts'
+import { localSpec, type Mutation, SITE_NAME, type Surroundings } from './mutations.ts'
+import { Stalls } from './stalls.ts'
+import { type Exposure, type Harm, harmIn, judgedOf, PATIENCE_MS, Visitors } from './visitors.ts'
 
 export interface TrialOptions {
   readonly seed: number
@@ -37,25 +35,27 @@ export interface Result {
   readonly end: 'completed' | 'stopped' | 'stopped late' | 'invalid'
   readonly reason: string
   readonly harm: Harm | null
+  /** Whether any page has worked before the change. */
+  readonly wasServing: boolean
+  readonly isDeliberate: boolean
 }
 
 interface Subject {
   readonly name: string
   readonly mutation: Mutation
   readonly exposures: Exposure[]
-  /** what its release has seen in this rollout */
-  requests: { readonly since: number; count: number } | null
 }
 
 /** The leader needs three steps of 10 s to know a site's usual traffic. */
 const WARM_UP_MS = 45_000
-const SITE_NAME = /s\d+\.example/
+/** A withdrawal during longer stalls counts neither for stages nor against them. */
+const STALLED_MS_MAX = 5_000
 
 export class Trial {
   readonly #options: TrialOptions
   readonly #nodes: readonly NodePlace[]
-  readonly #around: Surroundings
-  readonly #subjects: Map<string, Subject>
+  readonly #around: Surroundings & Backends
+  readonly #stalls: Stalls
   readonly #visitors = new Map<string, Visitors>()
   readonly #random: Prng
   #sites = 0
@@ -63,54 +63,55 @@ export class Trial {
   static async start(owner: Owner, options: TrialOptions): Promise<Trial> {
     const shape = { nodes: options.gateways, peers: 'tls', compiler: 'auto' } as const
     const { nodes } = await startCluster(owner, shape, CALM)
-    const subjects = new Map<string, Subject>()
     const directory = join(dirname(nodes[0]?.directory ?? ''), 'www')
     mkdirSync(directory, { recursive: true })
-    const around = {
-      stable: [await serve(owner, healthy), await serve(owner, healthy)],
-      next: await serve(owner, nextRelease(subjects)),
-      closed: await serve(owner, null),
-      directory,
-    } as const
-    const trial = new Trial(options, nodes, around, subjects)
-    owner.teardown(() => trial.#stopVisitors([...subjects.values()]))
+    const trial = new Trial(
+      options,
+      nodes,
+      { ...(await startBackends(owner)), directory },
+      new Stalls(owner),
+    )
+    owner.teardown(() => {
+      for (const visitors of trial.#visitors.values()) visitors.stop()
+    })
     return trial
   }
 
   private constructor(
     options: TrialOptions,
     nodes: readonly NodePlace[],
-    around: Surroundings,
-    subjects: Map<string, Subject>,
+    around: Surroundings & Backends,
+    stalls: Stalls,
   ) {
     this.#options = options
     this.#nodes = nodes
     this.#around = around
-    this.#subjects = subjects
+    this.#stalls = stalls
     this.#random = new Prng(options.seed)
   }
 
-  async *run(mutations: readonly Mutation[]): AsyncGenerator<Result> {
+  async run(mutations: readonly Mutation[], report: (result: Result) => void): Promise<void> {
     const waiting = [...mutations]
     while (waiting.length > 0) {
-      const batch: Subject[] = []
-      const postponed: Mutation[] = []
-      while (batch.length < this.#options.batch && waiting.length > 0) {
-        const mutation = waiting.shift() as Mutation
-        const name = `s${++this.#sites}.example`
-        const subject: Subject = { name, mutation, exposures: [], requests: null }
-        const reason = await this.#refusalOf([subject])
-        if (reason !== null) yield { label: mutation.label, end: 'invalid', reason, harm: null }
-        else if ((await this.#refusalOf([...batch, subject])) === null) batch.push(subject)
-        else postponed.push(mutation)
+      const batch = waiting.splice(0, this.#options.batch).map((mutation): Subject => {
+        return { name: `s${++this.#sites}.example`, mutation, exposures: [] }
+      })
+      for (let refusal = await this.#refusalOf(batch); refusal !== null; ) {
+        const named = batch.findIndex(({ name }) => name === SITE_NAME.exec(refusal ?? '')?.[0])
+        const [odd] = batch.splice(named, 1) as [Subject]
+        const reason = await this.#refusalOf([odd])
+        // Two sites cannot both catch all names, for example.
+        if (reason === null) waiting.push(odd.mutation)
+        else report(this.#resultOf(odd, 'invalid', reason))
+        refusal = batch.length === 0 ? null : await this.#refusalOf(batch)
       }
-      waiting.unshift(...postponed)
-      if (batch.length > 0) yield* this.#runBatch(batch)
+      if (batch.length > 0) await this.#runBatch(batch, report)
     }
   }
 
-  async *#runBatch(batch: readonly Subject[]): AsyncGenerator<Result> {
+  async #runBatch(batch: readonly Subject[], report: (result: Result) => void): Promise<void> {
     await this.#warmUp(batch)
+    const scored: Promise<void>[] = []
     const stored = new Set<Subject>()
     const files = [batch]
     for (let file = files.shift(); file !== undefined; file = files.shift()) {
@@ -122,22 +123,30 @@ export class Trial {
       const half = ended.length === 0 ? rest.length >> 1 : 0
       files.unshift(...[rest.slice(0, half), rest.slice(half)].filter(part => part.length > 0))
       if (isCompleted) for (const subject of file) stored.add(subject)
-      // Responses are still on their way.
-      await pause(PATIENCE_MS)
-      yield* ended.map(subject => this.#resultOf(subject, rollout))
-      this.#stopVisitors(ended)
+      const stopped = rollout.stage === 1 ? 'stopped' : 'stopped late'
+      const score = async (subject: Subject): Promise<void> => {
+        // Responses are still on their way.
+        await pause(PATIENCE_MS)
+        report(this.#resultOf(subject, isCompleted ? 'completed' : stopped, rollout.reason))
+        this.#visitors.get(subject.name)?.stop()
+        this.#visitors.delete(subject.name)
+      }
+      scored.push(...ended.map(score))
     }
+    await Promise.all(scored)
   }
 
-  #resultOf({ name, mutation, exposures }: Subject, { state, stage, reason }: Rollout): Result {
-    const harm = harmIn(this.#visitors.get(name)?.visits ?? [], exposures)
-    const stopped = stage === 1 ? 'stopped' : 'stopped late'
-    return { label: mutation.label, end: state === 'completed' ? state : stopped, reason, harm }
+  #resultOf({ name, mutation, exposures }: Subject, end: Result['end'], reason: string): Result {
+    const { label, isDeliberate = false } = mutation
+    const { visits = [] } = this.#visitors.get(name) ?? {}
+    const undisturbed = visits.filter(({ at }) => this.#stalls.within(at, at + PATIENCE_MS) === 0)
+    const judged = judgedOf(undisturbed, exposures)
+    const harm = harmIn(judged, exposures)
+    return { label, end, reason, harm, wasServing: judged.length > 0, isDeliberate }
   }
 
   async #warmUp(batch: readonly Subject[]): Promise<void> {
     const { rate } = this.#options
-    for (const subject of batch) this.#subjects.set(subject.name, subject)
     await this.#apply(batch, [], [])
     const roots = (await this.#cli(['cert', 'root'])).stdout
     await until('the gateways have loaded the sites', async () => {
@@ -162,7 +171,7 @@ export class Trial {
     stored: ReadonlySet<Subject>,
   ): Promise<Rollout> {
     const { id: last = 0 } = (await this.#newest()) ?? {}
-    for (const subject of file) subject.requests = null
+    this.#around.deploy(Object.fromEntries(file.map(each => [each.name, each.mutation.label])))
     const staging = ['--stage-time', `${this.#options.stageSeconds}`]
     const { stderr } = await this.#apply(batch, [...file, ...stored], staging)
     const rollout = await this.#newest()
@@ -171,6 +180,13 @@ export class Trial {
     const { startedAt: from, state, endedAt, gateways } = rollout
     // A withdrawn change does harm until nginx has dropped it.
     const to = state === 'completed' ? (endedAt ?? from) : Date.now()
+    const stalledMs = this.#stalls.within(from, to)
+    if (state !== 'completed' && stalledMs > STALLED_MS_MAX) {
+      console.error(
+        `the machine stood still for ${stalledMs} ms, so this is tried again: ${rollout.reason}`,
+      )
+      return this.#stage(batch, file, stored)
+    }
     for (const { exposures } of file) exposures.push({ from, to, gateways })
     return rollout
   }
@@ -208,36 +224,4 @@ export class Trial {
   #cli(words: readonly string[], stdin = ''): Promise<Ran> {
     return run(['-e', this.#nodes.map(agentUrl).join(), '--timeout', '60', ...words], { stdin })
   }
-
-  #stopVisitors(subjects: readonly Subject[]): void {
-    for (const { name } of subjects) {
-      this.#visitors.get(name)?.stop()
-      this.#visitors.delete(name)
-    }
-  }
-}
-
-/** One server for all sites: the name in a request says which release it is. */
-function nextRelease(subjects: ReadonlyMap<string, Subject>): Behaviour {
-  return (request, response) => {
-    const subject = subjects.get(SITE_NAME.exec(request.headers.host ?? '')?.[0] ?? '')
-    const { release } = subject?.mutation ?? {}
-    if (subject === undefined || release === undefined) return healthy(request, response)
-    subject.requests ??= { since: performance.now(), count: 0 }
-    const seconds = (performance.now() - subject.requests.since) / 1000
-    const applies = release.extent(request, seconds, subject.requests.count++)
-    return (applies ? release.behaviour : healthy)(request, response)
-  }
-}
-
-/** @param behaviour null: the port is closed again @returns its address */
-async function serve(owner: Owner, behaviour: Behaviour | null): Promise<string> {
-  const server = createServer((request, response) => behaviour?.(request.resume(), response))
-  // Longer than nginx keeps a connection, so that no request meets one that is closing.
-  server.keepAliveTimeout = 120_000
-  await once(server.listen(0, '127.0.0.1'), 'listening')
-  const { port } = server.address() as AddressInfo
-  if (behaviour === null) server.close()
-  else owner.teardown(() => server.close().closeAllConnections())
-  return `127.0.0.1:${port}`
 }

@@ -147,35 +147,45 @@ export interface Exposure {
 export interface Harm {
   readonly failures: number
   readonly example: string
-  /** In the last exposure: from the first failure to the last, and whether nearly all requests between them have failed. */
-  readonly seconds: number
-  readonly isTotal: boolean
+  /** From the first failure to the last, in the longest exposure in which nearly all requests between them have failed. */
+  readonly outageSeconds: number | null
 }
 
 const FAILURES_MIN = 3
+const OUTAGE_MIN = 10
 
-/** Null unless requests that worked before the first exposure have failed, and far more of them where the change was. */
-export function harmIn(visits: readonly Visit[], exposures: readonly Exposure[]): Harm | null {
+/** The visits to those pages that have worked before the first exposure. */
+export function judgedOf(visits: readonly Visit[], exposures: readonly Exposure[]): Visit[] {
   const balance = new Map<string, number>()
   for (const { at, kind, failure } of visits)
     if (at < (exposures[0]?.from ?? 0))
       balance.set(kind, (balance.get(kind) ?? 0) + (failure === null ? 1 : -4))
-  const judged = visits.filter(({ kind }) => (balance.get(kind) ?? 0) > 0)
+  return visits.filter(({ kind }) => (balance.get(kind) ?? 0) > 0)
+}
+
+/** Null unless some have failed, and far more of them where the change was. */
+export function harmIn(judged: readonly Visit[], exposures: readonly Exposure[]): Harm | null {
   const during = ({ from, to, gateways }: Exposure, isChanged: boolean): Visit[] =>
     judged.filter(({ at, node }) => at >= from && at <= to && gateways.includes(node) === isChanged)
   const failedAt = (isChanged: boolean): Visit[] =>
-    exposures.flatMap(each => during(each, isChanged)).filter(({ failure }) => failure !== null)
+    exposures.flatMap(each => during(each, isChanged)).filter(hasFailed)
   const failed = failedAt(true)
   const [example] = failed
-  const last = exposures.at(-1)
-  if (!example || !last || failed.length < FAILURES_MIN + 3 * failedAt(false).length) return null
-  const times = failed.flatMap(({ at }) => (at >= last.from ? at : [])).sort((a, b) => a - b)
-  const from = times[0] ?? 0
-  const to = times.at(-1) ?? 0
+  if (!example || failed.length < FAILURES_MIN + 3 * failedAt(false).length) return null
+  // Of several outages in one file the quickest ends the rollout, so the last exposure alone would flatter.
+  const outages = exposures.flatMap(exposure => {
+    const times = during(exposure, true).flatMap(visit => (hasFailed(visit) ? visit.at : []))
+    const span = { ...exposure, from: Math.min(...times), to: Math.max(...times) }
+    const isTotal = times.length >= Math.max(OUTAGE_MIN, 0.9 * during(span, true).length)
+    return isTotal ? (span.to - span.from) / 1000 : []
+  })
   return {
     failures: failed.length,
     example: `${example.kind}: ${example.failure}`,
-    seconds: (to - from) / 1000,
-    isTotal: times.length > 0 && times.length >= 0.9 * during({ ...last, from, to }, true).length,
+    outageSeconds: outages.length === 0 ? null : Math.max(...outages),
   }
+}
+
+function hasFailed({ failure }: Visit): boolean {
+  return failure !== null
 }

@@ -24,9 +24,10 @@ t.test('stages agree with an independent client', { timeout: TIMEOUT_MS }, async
   const options = { seed: 1, gateways: 2, rate: 20, batch: 8, stageSeconds: STAGE_SECONDS }
   const trial = await Trial.start(t, options)
   const found: Record<string, string> = {}
-  for await (const result of trial.run(allMutations().filter(({ label }) => label in EXPECTED))) {
+  const chosen = allMutations().filter(({ label }) => label in EXPECTED)
+  await trial.run(chosen, result => {
     t.comment(resultText(result))
     found[result.label] = kindOf(result)
-  }
+  })
   t.strictSame(found, EXPECTED)
 })
