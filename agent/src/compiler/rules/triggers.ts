@@ -6,6 +6,7 @@
  * expressions. Of many, nginx cuts the key out of the subject and looks it up in a table, which takes the same time at any size.
  * A request whose path begins like none of theirs skips all lookups that need a path (path-gate.ts).
  */
+import { groupBy } from '../../lib/group-by.ts'
 import { type PathTrigger, type Trigger, WORD_BYTES_MAX } from '../../model/rules/compiled.ts'
 import {
   type Directive,
@@ -126,16 +127,6 @@ function simplified(trigger: KindTrigger): KindTrigger {
   const isLong = Buffer.byteLength(`${host}${fields.flat()}`) > VALUES_BYTES_MAX
   const isAnyPath = path === undefined || (path.type !== 'exact' && /^\/?$/.test(path.text))
   return { ...(isLong ? { kind } : trigger), path: isAnyPath ? undefined : path }
-}
-
-function groupBy<Item>(items: readonly Item[], keyOf: (item: Item) => string): Map<string, Item[]> {
-  const groups = new Map<string, Item[]>()
-  for (const item of items) {
-    const key = keyOf(item)
-    if (groups.has(key)) groups.get(key)?.push(item)
-    else groups.set(key, [item])
-  }
-  return groups
 }
 
 function subjectOf({ host, fields = [], path }: Trigger): string {

@@ -1,16 +1,8 @@
 /** The traffic of one stage, as the leader has collected it. Pure; `judge.ts` draws the conclusions. */
 import type { Figures, Progress, Signal } from '../../model/rollouts/api-types.ts'
 import { countOf, percentileOf, type Sums, totalOf } from '../traffic/feature.ts'
-import {
-  COUNTED,
-  type Counted,
-  doubtIn,
-  type Evidence,
-  type Finding,
-  harmIn,
-  type Stretch,
-  shareOf,
-} from './judge.ts'
+import { COUNTED, type Counted, type Finding } from './finding.ts'
+import { doubtIn, type Evidence, harmIn, type Stretch, shareOf } from './judge.ts'
 import { type Pace, paceOf, requestsDue } from './pace.ts'
 import { Dispersion } from './statistics.ts'
 
@@ -26,6 +18,18 @@ export interface Slice {
 
 /** By gateway: steps of `STEP_SECONDS` before the change, the newest first. */
 export type Baseline = ReadonlyMap<string, readonly Reading[]>
+
+/** `https`: the site goes on by plain HTTP. */
+export type Ending = 'removed' | 'https'
+
+export interface Expectations {
+  /** signals that are not judged */
+  readonly expect: readonly Signal[]
+  /** By subject: what the change ends. */
+  readonly endings?: ReadonlyMap<string, Ending>
+  /** With probes, a stage passes without traffic. */
+  readonly hasProbes?: boolean
+}
 
 /** The subject that sums up the affected traffic. */
 export const ALL = 'the affected traffic'
@@ -50,15 +54,15 @@ interface Track {
 
 export class Comparison {
   readonly #baseline: Baseline
-  readonly #intended: readonly Signal[]
+  readonly #expected: Expectations
   readonly #tracks = new Map<string, Track>()
   /** seconds since the beginning, at which slices have ended */
   readonly #times = [0]
   #last: Slice = { seconds: 0, changed: new Map(), unchanged: new Map() }
 
-  constructor(baseline: Baseline, intended: readonly Signal[]) {
+  constructor(baseline: Baseline, expected: Expectations) {
     this.#baseline = baseline
-    this.#intended = intended
+    this.#expected = expected
     this.#track(ALL)
   }
 
@@ -88,7 +92,7 @@ export class Comparison {
    */
   lack(needs: readonly (readonly string[])[], seconds: number): string | null {
     // Where fewer requests are intended, the unchanged gateways show that there are visitors.
-    const sides = this.#intended.includes('rate') ? SIDES : SIDES.slice(0, 1)
+    const sides = this.#expected.expect.includes('rate') ? SIDES : SIDES.slice(0, 1)
     const requestsOf = (subjects: readonly string[], from: number): number =>
       subjects
         .flatMap(subject => sides.map(side => this.#stretch(subject, from, 0)[side]))
@@ -130,10 +134,12 @@ export class Comparison {
     this.#tracks.set(subject, { sums: this.#times.map(() => NOTHING), dispersions, before, paces })
   }
 
-  /** A site or pool is named rather than `ALL`, which is tracked first. */
+  /** A site is named rather than a pool, and that rather than `ALL`. */
   #find(judge: typeof harmIn): Finding | null {
-    const [all, ...others] = this.#tracks
-    for (const [subject, track] of all ? [...others, all] : []) {
+    const { expect, endings, hasProbes } = this.#expected
+    const rankOf = (subject: string): number => (subject === ALL ? 2 : Number(isPool(subject)))
+    for (const [subject, track] of [...this.#tracks].sort(([a], [b]) => rankOf(a) - rankOf(b))) {
+      const ending = endings?.get(subject)
       const beforeAt = (side: Side): Sums =>
         totalOf([...this.#last[side].keys()].map(gateway => track.before.get(gateway) ?? []))
       const evidence: Evidence = {
@@ -141,19 +147,24 @@ export class Comparison {
         before: { changed: beforeAt('changed'), unchanged: beforeAt('unchanged') },
         stretch: (from, to) => this.#stretch(subject, from, to),
         clump: signal => track.dispersions.get(signal)?.clump ?? 1,
-        burstiness: Math.max(
-          1,
-          ...Array.from(
-            this.#last.changed.keys(),
-            gateway => track.paces.get(gateway)?.burstiness ?? Number.POSITIVE_INFINITY,
-          ),
-        ),
+        // Whoever ends a site and gives probes has reckoned with its silence.
+        burstiness: ending && hasProbes ? Number.POSITIVE_INFINITY : this.#burstinessOf(track),
+        isEnding: ending !== undefined && !hasProbes,
       }
+      const intended = [...expect]
       // Requests may be meant to go to another pool.
-      const found = judge(evidence, [...this.#intended, ...(isPool(subject) ? RATE : [])])
+      if (isPool(subject)) intended.push('rate')
+      // Until nginx is reloaded, a removed site lacks its pool.
+      if (ending === 'removed') intended.push('errors')
+      const found = judge(evidence, intended)
       if (found !== null) return { ...found, text: `${subject}: ${found.text}` }
     }
     return null
+  }
+
+  #burstinessOf({ paces }: Track): number {
+    const known = Array.from(this.#last.changed.keys(), gateway => paces.get(gateway)?.burstiness)
+    return Math.max(1, ...known.map(each => each ?? Number.POSITIVE_INFINITY))
   }
 
   #stretch(subject: string, from: number, to: number): Stretch {
@@ -173,7 +184,6 @@ export class Comparison {
 
 const SIDES = ['changed', 'unchanged'] as const
 type Side = (typeof SIDES)[number]
-const RATE = ['rate'] as const
 
 export function isPool(subject: string): boolean {
   return subject.startsWith('pool ')

@@ -9,6 +9,7 @@ import type { Clock } from '../../os/clock.ts'
 import { finishInTurns } from '../../os/turns.ts'
 import { restoredIndex } from '../../platform/restored.ts'
 import { audiencesOf, firstStage } from './audiences.ts'
+import { intentOf, NO_INTENT } from './intent.ts'
 import type { Moves, Person } from './moves.ts'
 import type { ConditionOf, Observer, Watch } from './observer.ts'
 import { conditionOf } from './sample.ts'
@@ -159,7 +160,9 @@ export class Driver {
     // The record has changed together with the rules of these gateways, and since then at most to say that it waits.
     const index = Math.min(rollout.index, this.#options.book.staged.current?.index ?? Infinity)
     const goal = { index, conditionOf: this.#judgeOf(rollout, index) }
-    const watch = await this.#options.observer.watch(rollout, others, all, goal)
+    const { book, observer } = this.#options
+    const intent = rollout.of === 'rules' ? await finishInTurns(intentOf(book.staged)) : NO_INTENT
+    const watch = await observer.watch(rollout, others, all, { ...goal, intent })
     this.#watches.set(id, { stage, watch })
     return watch
   }
@@ -169,7 +172,7 @@ export class Driver {
     if (rollout.of === 'files' && trials) return node => trials.conditionOf(node)
     return (_, own, known) =>
       typeof own === 'string'
-        ? { kind: 'loading', why: own }
+        ? { kind: 'loading', why: own, isSilent: true }
         : conditionOf(own, { ...rollout, index }, known)
   }
 

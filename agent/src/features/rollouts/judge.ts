@@ -10,6 +10,7 @@
  */
 import type { Signal } from '../../model/rollouts/api-types.ts'
 import { countOf, percentileOf, type Sums, slowerThan, totalOf } from '../traffic/feature.ts'
+import { COUNTED, type Counted, differenceText, type Finding, WORDS } from './finding.ts'
 import { servedOf } from './pace.ts'
 import { boundsOf, fractionOf, type Share } from './statistics.ts'
 
@@ -34,22 +35,21 @@ export interface Evidence {
   clump(signal: Counted): number
   /** The same for the arrival of requests at the changed gateways; infinite if it is unknown. */
   readonly burstiness: number
+  /** The change ends the site, or its HTTPS. If its requests stop, that is no coincidence. */
+  readonly isEnding: boolean
 }
-
-export interface Finding {
-  readonly signal: Signal
-  /** with the figures, for an operator */
-  readonly text: string
-}
-
-export const COUNTED = ['errors', 'refusals', 'redirects', 'missing'] as const
-export type Counted = (typeof COUNTED)[number]
 
 /** Seconds of a third. */
 const THIRDS = [5, 10, 20, 30, 60, 180]
 /** Harm to half of all requests needs less time. */
 const GROSS = { third: 2, margin: 0.5 }
-const MARGINS = { errors: 0.01, refusals: 0.05, redirects: 0.05, missing: 0.05, latency: 0.1 }
+const MARGINS = { errors: 0.01, refusals: 0.05, redirects: 0.05, missing: 0.05 }
+/** Slow is twice the usual quantile plus 50 ms, and at least `floorMs`. The further beyond the usual, the fewer it takes. */
+const SLOW = [
+  { quantile: 0.5, floorMs: 0, margin: 0.1 },
+  { quantile: 0.95, floorMs: 0, margin: 0.1 },
+  { quantile: 0.99, floorMs: 2_000, margin: 0.01 },
+]
 /** Fewer requests are no basis for a comparison. */
 const REFERENCE_MIN = 20
 /** Without any basis, as for a new site, this share of errors is allowed. */
@@ -60,17 +60,11 @@ const PAGE_REQUESTS = 10
 const SILENCE_MIN = 15
 const DOUBT = { seconds: [3, 6, 12, 25, 50, 100], requests: 20, bad: 3 }
 
-export const WORDS: Readonly<Record<Counted, string>> = {
-  errors: 'failed',
-  refusals: 'were refused',
-  redirects: 'were redirected',
-  missing: 'got a 4xx status',
-}
-
 interface Measure {
   readonly signal: Exclude<Signal, 'rate'>
   readonly words: string
   readonly clump: number
+  readonly margin: number
   shareOf(sums: Sums): Share
 }
 
@@ -94,9 +88,12 @@ export function harmIn(evidence: Evidence, intended: readonly Signal[]): Finding
 
 /** Requests that hang, or fail before nginx has read them, are in no log. */
 function silenceIn(evidence: Evidence): Finding | null {
-  for (const seconds of [6, 9].filter(each => each <= evidence.seconds)) {
+  const { isEnding, burstiness } = evidence
+  for (const seconds of (isEnding ? [3, 6, 9] : [6, 9]).filter(each => each <= evidence.seconds)) {
     const { changed, unchanged, due } = evidence.stretch(seconds, 0)
-    const isMissed = due >= SILENCE_MIN * evidence.burstiness && servedOf(unchanged) > 0
+    const isMissed = isEnding
+      ? due >= SILENCE_MIN
+      : due >= SILENCE_MIN * burstiness && servedOf(unchanged) > 0
     // A 4xx status has its own signals, but a visitor who gives up is only one of many who wait.
     const isSilent = servedOf(changed) === 0 && countOf(changed, 'requests') < due / 2
     if (isMissed && isSilent) return lossOf({ changed, unchanged, due }, seconds)
@@ -119,7 +116,7 @@ function worseIn(evidence: Evidence, intended: readonly Signal[]): Finding | nul
     const measure = measuresOf(evidence, whole, intended).find(measure => {
       if (isGross && measure.signal === 'latency') return false
       const usual = usualOf(measure, whole, evidence.before)
-      const margin = isGross ? GROSS.margin : MARGINS[measure.signal]
+      const margin = isGross ? GROSS.margin : measure.margin
       return thirds.every(part => {
         const own = ownShare(measure, part)
         const reference = Math.max(usual, fractionOf(measure.shareOf(part.unchanged)))
@@ -142,7 +139,7 @@ export function doubtIn(evidence: Evidence, intended: readonly Signal[]): Findin
   const measure = measuresOf(evidence, last, intended).find(measure => {
     const own = ownShare(measure, last)
     const usual = usualOf(measure, last, evidence.before, fractionOf)
-    return own.part >= DOUBT.bad && fractionOf(own) > limitOf(usual, MARGINS[measure.signal])
+    return own.part >= DOUBT.bad && fractionOf(own) > limitOf(usual, measure.margin)
   })
   return measure ? findingOf(measure, last, evidence.before, seconds) : null
 }
@@ -152,16 +149,18 @@ function measuresOf(evidence: Evidence, now: Sides, intended: readonly Signal[])
     signal,
     words: WORDS[signal],
     clump: evidence.clump(signal),
+    margin: MARGINS[signal],
     shareOf: (sums: Sums) => shareOf(signal, sums),
   }))
   const bases = [now.unchanged, evidence.before.changed].filter(isBasis)
-  const slow = (bases.length === 0 ? [] : [0.5, 0.95]).map((quantile): Measure => {
+  const slow = (bases.length === 0 ? [] : SLOW).map(({ quantile, floorMs, margin }): Measure => {
     const usualMs = 1000 * Math.max(...bases.map(sums => percentileOf(quantile, sums) ?? 0))
-    const ms = Math.round(2 * usualMs + 50)
+    const ms = Math.round(Math.max(floorMs, 2 * usualMs + 50))
     return {
       signal: 'latency',
       words: `took more than ${ms} ms`,
       clump: 2,
+      margin,
       shareOf: sums => ({ part: slowerThan(ms, sums), whole: countOf(sums, 'requests') }),
     }
   })
@@ -228,11 +227,10 @@ function hasLostRequests({ changed, unchanged, due }: Stretch): boolean {
 
 function findingOf(measure: Measure, now: Sides, before: Sides, seconds: number): Finding {
   const { signal, words, shareOf } = measure
-  const percent = (sums: Sums): string =>
-    `${Number((100 * fractionOf(shareOf(sums))).toPrecision(3))} %`
-  const own = `${percent(now.changed)} of ${countOf(now.changed, 'requests')} requests in ${Math.round(seconds)} s ${words}`
-  if (isBasis(now.unchanged))
-    return { signal, text: `${own}, and ${percent(now.unchanged)} at unchanged gateways` }
-  const earlier = isBasis(before.changed) ? `, and ${percent(before.changed)} before` : ''
-  return { signal, text: own + earlier }
+  const basis = (sums: Sums): Share | null => (isBasis(sums) ? shareOf(sums) : null)
+  const shares = { unchanged: basis(now.unchanged), before: basis(before.changed) }
+  return {
+    signal,
+    text: differenceText({ words, seconds, changed: shareOf(now.changed), ...shares }),
+  }
 }

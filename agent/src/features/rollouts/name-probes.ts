@@ -13,6 +13,7 @@ import {
   type Target,
   USAGE_SECONDS,
 } from '../traffic/feature.ts'
+import { replacesNames } from './intent.ts'
 import { CAUSE_CHARS_MAX, FAILING_NAMES_MAX, type FailingName } from './name-verdict.ts'
 
 interface Options {
@@ -88,13 +89,13 @@ export class NameProbes {
       const wasServed = site !== null && !site.off && book.groups.isIn(node, site.group)
       return wasServed ? listeners.targetsOf(name, site) : []
     })
-    // A name may be dropped if nobody uses it.
-    const isUsed = new Map<string, boolean>()
+    const isMissed = new Map<string, boolean>()
     const schedule = new ProbeSchedule(BUDGET, async target => {
-      if (!listeners.isDropped(target))
+      if (listeners.isServed(target))
         return this.#faulty.get(target.site) ?? listeners.probe(target)
-      if (!isUsed.has(target.url)) isUsed.set(target.url, this.#hasVisitors(target))
-      return isUsed.get(target.url) ? listeners.probe(target) : undefined
+      if (!listeners.isDropped(target)) return undefined
+      if (!isMissed.has(target.url)) isMissed.set(target.url, this.#isMissed(target))
+      return isMissed.get(target.url) ? listeners.probe(target) : undefined
     })
     schedule.setTargets(targets)
     const failedBefore = new Set(failures.map(({ target }) => target.url))
@@ -105,7 +106,13 @@ export class NameProbes {
     return this.#options.book.staged.before(`${KIND}/${id}`) as Site | null
   }
 
-  /** The log has neither scheme nor port, so all those of a name count as used. */
+  /** A name may go if it is removed on purpose, or if nobody uses it. */
+  #isMissed(target: Target): boolean {
+    const before = this.#stored(target.site)
+    const after = this.#options.book.staged.writes.get(`${KIND}/${target.site}`) ?? null
+    return before !== null && replacesNames(target.site, before, after) && this.#hasVisitors(target)
+  }
+
   #hasVisitors({ site, name }: Target): boolean {
     const { byPath, clock } = this.#options
     const now = Math.floor(clock.wallMs() / 1000)

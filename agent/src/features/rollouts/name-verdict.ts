@@ -2,7 +2,7 @@
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
 import type { Signal } from '../../model/rollouts/api-types.ts'
-import type { Finding } from './judge.ts'
+import type { Finding } from './finding.ts'
 
 export const FAILING_NAMES_MAX = 100
 export const CAUSE_CHARS_MAX = 300

@@ -15,6 +15,7 @@ import { SETTLE_SECONDS } from '../traffic/feature.ts'
 import { Attendance } from './attendance.ts'
 import { Comparison, type Reading } from './comparison.ts'
 import { type RankQuestion, rankingOf, type Standing, standingOfEdges } from './edge-ranks.ts'
+import type { Intent } from './intent.ts'
 import { nameVerdict } from './name-verdict.ts'
 import { STEP_SECONDS } from './pace.ts'
 import { type OutcomeSides, PathComparison } from './path-comparison.ts'
@@ -144,7 +145,7 @@ export class Observer {
     rollout: StoredRollout,
     others: readonly string[],
     earlier: readonly StoredRollout[],
-    goal: Goal,
+    { intent, ...goal }: Goal & { readonly intent: Intent },
   ): Promise<Watch> {
     const attendance = new Attendance(rollout, node => this.#options.gather.roleOf(node) === 'edge')
     const from = this.settled + SETTLE_SECONDS
@@ -165,10 +166,10 @@ export class Observer {
       hasProbes: rollout.probes.length > 0,
       passesInSilence: rollout.of === 'files',
     }
-    const comparison = new Comparison(baseline, rollout.expect)
+    const comparison = new Comparison(baseline, { ...terms, endings: intent.endings })
     const paths = new PathComparison(
       outcomesOf(before, attendance.watched, controls),
-      rollout.expect,
+      (site, path) => [...rollout.expect, ...intent.signalsAt(site, path)],
     )
     const stage = new StageWatch(terms, comparison, paths, this.#options.clock.now())
     return new Watch(this, { rollout, controls, stage, from, attendance, ...goal })

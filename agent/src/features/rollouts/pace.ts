@@ -29,13 +29,15 @@ export function paceOf(steps: readonly Sums[]): Pace | null {
   if (Array.from({ length: KNOWN.steps }, (_, at) => servedOf(steps[at] ?? [])).includes(0))
     return null
   const busy = steps.filter(sums => servedOf(sums) > 0)
+  // Traffic that has begun within the oldest step is not fitful for that.
+  const whole = busy.length < steps.length && busy.length > KNOWN.steps ? busy.slice(0, -1) : busy
   // The lower third: bursts only add requests.
   const usual = (of: (sums: Sums) => number): number =>
     busy.map(of).sort((a, b) => a - b)[Math.floor(busy.length / 3)] ?? 0
   const requests = usual(requestsOf)
   const served = usual(servedOf)
   if (served < KNOWN.requests) return null
-  const burstiness = burstinessOf(busy.map(servedOf))
+  const burstiness = burstinessOf(whole.map(servedOf))
   return { requests: requests / STEP_SECONDS, served: served / STEP_SECONDS, burstiness }
 }
 

@@ -3,9 +3,13 @@
  *
  * A path with 3 % of the requests is lost in the sums of its site. By itself it has few requests, so they are not cut into thirds as
  * in judge.ts. Instead the worst seconds are left out, and the rest must still be worse than before and than at the other gateways.
+ *
+ * Paths that have always worked are judged together too. Scanners hardly ask for them, so a few percent of 404s there are harm,
+ * although they vanish in the sums of the site.
  */
+import { groupBy } from '../../lib/group-by.ts'
 import type { Signal } from '../../model/rollouts/api-types.ts'
-import { COUNTED, type Counted, type Finding, WORDS } from './judge.ts'
+import { COUNTED, type Counted, differenceText, type Finding, WORDS } from './finding.ts'
 import {
   NO_OUTCOMES,
   OUTCOME_AT,
@@ -22,6 +26,9 @@ export interface OutcomeSides {
   readonly changed: readonly OutcomeReading[]
   readonly unchanged: readonly OutcomeReading[]
 }
+
+/** The signals that are not judged for a path of a site. */
+export type Intended = (site: string, path: string) => readonly Signal[]
 
 interface Pair {
   readonly changed: Outcomes
@@ -63,16 +70,18 @@ const MARGINS = { errors: 0.1, missing: 0.3, refusals: 0.3, redirects: 0.3 }
 const CROWD = 2
 /** A 4xx status or a redirect counts only if less than this part of the usual good responses is left. */
 const GOOD_LEFT = 0.4
+/** Paths that are judged together: the bad share that each may have had, and what they may have now beyond the usual one. */
+const SPREAD = { usual: 0.01, margin: 0.01, paths: 3 }
 
 export class PathComparison {
   readonly #baseline: OutcomeSides
-  readonly #signals: readonly Counted[]
+  readonly #intended: Intended
   readonly #tracks = new Map<string, Track>()
   #now = 0
 
-  constructor(baseline: OutcomeSides, intended: readonly Signal[]) {
+  constructor(baseline: OutcomeSides, intended: Intended) {
     this.#baseline = baseline
-    this.#signals = COUNTED.filter(signal => !intended.includes(signal))
+    this.#intended = intended
     this.#trackWorking([...baseline.changed, ...baseline.unchanged])
   }
 
@@ -88,11 +97,12 @@ export class PathComparison {
   }
 
   harm(): Finding | null {
-    return this.#find((window, signal) => {
+    const found = this.#find((window, signal) => {
       const own = withoutBurst(window.steps, signal)
       const limit = usualOf(window, signal, share => boundsOf(share).high) + MARGINS[signal]
       return own.part >= BAD_MIN && boundsOf(own).low > limit && isServedElsewhere(window)
     })
+    return found ?? this.#spread()
   }
 
   /** What has only failed lately, but too seldom for a verdict. */
@@ -113,29 +123,88 @@ export class PathComparison {
   }
 
   #find(isWorse: (window: Window, signal: Counted) => boolean): Finding | null {
-    for (const [key, { steps }] of this.#tracks) {
-      const isAllGood = steps.every(({ changed }) => changed[0] === requestsOf(changed))
+    for (const key of this.#tracks.keys()) {
       // A whole site is judged by its sums.
-      if (isAllGood || siteOf(key) === key) continue
+      if (siteOf(key) === key || this.#isAllGood(key)) continue
       for (const window of WINDOWS.map(seconds => this.#window(key, seconds)).filter(hasWorked)) {
-        const signal = this.#signals.find(
+        const signal = COUNTED.find(
           signal =>
-            isWorse(window, signal) && (signal === 'errors' || this.#hasLostVisitors(window)),
+            isWorse(window, signal) &&
+            (signal === 'errors' || this.#hasLostVisitors(window)) &&
+            !this.#isIntended(key, signal),
         )
-        if (signal !== undefined) return findingOf(window, signal)
+        if (signal !== undefined) return findingOf(this.#extentOf(window, signal), signal)
       }
     }
     return null
   }
 
+  /** Harm to some requests for many paths. One of them may be a visitor's own doing, so the worst is left out. */
+  #spread(): Finding | null {
+    const paths = [...this.#tracks.keys()].filter(key => isPath(key) && !key.endsWith('*'))
+    for (const [site, keys] of groupBy(paths, siteOf)) {
+      if (keys.filter(key => !this.#isAllGood(key)).length < SPREAD.paths) continue
+      const windows = keys.map(key => this.#window(key, KEPT_SECONDS)).filter(hasWorked)
+      const [found] = COUNTED.flatMap(signal => this.#spreadOver(site, windows, signal) ?? [])
+      if (found !== undefined) return found
+    }
+    return null
+  }
+
+  #spreadOver(site: string, windows: readonly Window[], signal: Counted): Finding | null {
+    const badOf = ({ now }: Window): number => shareOf(signal, now.changed).part
+    if (windows.filter(badOf).length < SPREAD.paths) return null
+    const reliable = windows
+      .filter(({ key }) => !this.#isIntended(key, signal))
+      .filter(({ before }) => badShareOf(signal, before) <= SPREAD.usual)
+      .sort((a, b) => badOf(b) - badOf(a))
+    if (reliable.filter(badOf).length < SPREAD.paths) return null
+    const rest = joined(site, reliable.slice(1))
+    const own = withoutBurst(rest.steps, signal)
+    const usual = usualOf(rest, signal, share => boundsOf(share).high)
+    if (own.part < 2 * BAD_MIN || boundsOf(own).low <= 1.5 * usual + SPREAD.margin) return null
+    const seconds = this.#secondsOfHarm(rest, signal)
+    const recent = reliable.map(({ key }) => this.#window(key, seconds))
+    return findingOf(joined(site, recent), signal)
+  }
+
+  /** A folder or a name shares what is intended for any of its paths. */
+  #isIntended(key: string, signal: Counted): boolean {
+    const site = siteOf(key)
+    const own = isPath(key) ? key : `${site} /*`
+    const start = own.replace(/\*$/, '')
+    const below =
+      own === start ? [] : [...this.#tracks.keys()].filter(each => each.startsWith(start))
+    return [start, ...below].some(each =>
+      this.#intended(site, each.slice(site.length + 1)).includes(signal),
+    )
+  }
+
+  /** The whole site, unless the rest of it has fared much better since the first bad response. */
+  #extentOf(window: Window, signal: Counted): Window {
+    const seconds = this.#secondsOfHarm(window, signal)
+    const site = this.#window(siteOf(window.key), seconds)
+    const own = shareOf(signal, this.#window(window.key, seconds).now.changed)
+    const all = shareOf(signal, site.now.changed)
+    const rest = { part: all.part - own.part, whole: all.whole - own.whole }
+    const isConfined = rest.whole > 0 && fractionOf(rest) < fractionOf(own) / 2
+    return isConfined || all.part < own.part ? window : site
+  }
+
+  #secondsOfHarm({ steps }: Window, signal: Counted): number {
+    const first = steps.find(({ changed }) => shareOf(signal, changed).part > 0)
+    return this.#now - (first?.at ?? 0) + 1
+  }
+
+  #isAllGood(key: string): boolean {
+    const { steps = [] } = this.#tracks.get(key) ?? {}
+    return steps.every(({ changed }) => changed[0] === requestsOf(changed))
+  }
+
   #window(key: string, length: number): Window {
     const { before = pairOf(this.#baseline, key), steps: all = [] } = this.#tracks.get(key) ?? {}
     const steps = all.filter(({ at }) => at > this.#now - length)
-    const now = {
-      changed: sumOf(steps.map(({ changed }) => changed)),
-      unchanged: sumOf(steps.map(({ unchanged }) => unchanged)),
-    }
-    return { key, seconds: Math.min(length, this.#now), steps, before, now }
+    return { key, seconds: Math.min(length, this.#now), steps, before, now: totalOf(steps) }
   }
 
   /** Harm takes good responses away. The requests of a scanner come on top of them. */
@@ -157,6 +226,38 @@ function pairOf({ changed, unchanged }: OutcomeSides, key: string): Pair {
       ? sumOf(readings.map(own => own[key]))
       : NO_OUTCOMES
   return { changed: sumAt(changed), unchanged: sumAt(unchanged) }
+}
+
+function isPath(key: string): boolean {
+  return key.includes(' /')
+}
+
+/** @param windows of the same seconds */
+function joined(key: string, windows: readonly Window[]): Window {
+  const steps = groupBy(
+    windows.flatMap(window => window.steps),
+    ({ at }) => at,
+  )
+  return {
+    key,
+    seconds: windows[0]?.seconds ?? 0,
+    steps: Array.from(steps, ([at, pairs]) => ({ at, ...totalOf(pairs) })).sort(
+      (a, b) => a.at - b.at,
+    ),
+    before: totalOf(windows.map(({ before }) => before)),
+    now: totalOf(windows.map(({ now }) => now)),
+  }
+}
+
+function totalOf(pairs: readonly Pair[]): Pair {
+  return {
+    changed: sumOf(pairs.map(({ changed }) => changed)),
+    unchanged: sumOf(pairs.map(({ unchanged }) => unchanged)),
+  }
+}
+
+function badShareOf(signal: Counted, { changed, unchanged }: Pair): number {
+  return fractionOf(shareOf(signal, sumOf([changed, unchanged])))
 }
 
 function shareOf(signal: Counted, outcomes: Outcomes): Share {
@@ -203,12 +304,17 @@ function withoutBurst(steps: readonly Step[], signal: Counted): Share {
   return { part: all.part - worst.part, whole: all.whole - worst.whole }
 }
 
-function findingOf(window: Window, signal: Counted): Finding {
-  const [site, own = ''] = window.key.split(' ')
-  const { part, whole } = shareOf(signal, window.now.changed)
-  const usual = shareOf(signal, referenceOf(window))
-  const subject = `site ${site}, ${own.startsWith('/') ? 'path' : 'name'} ${own}`
-  const figures = `${part} of ${whole} requests in ${Math.round(window.seconds)} s ${WORDS[signal]}`
-  const text = `${subject}: ${figures}, and ${usual.part} of ${usual.whole} without the change`
-  return { signal, text }
+function findingOf({ key, seconds, now, before }: Window, signal: Counted): Finding {
+  const [site, own] = key.split(' ')
+  const part = own === undefined ? '' : `, ${isPath(key) ? 'path' : 'name'} ${own}`
+  const basis = (outcomes: Outcomes): Share | null =>
+    requestsOf(outcomes) > 0 ? shareOf(signal, outcomes) : null
+  const figures = differenceText({
+    words: WORDS[signal],
+    seconds,
+    changed: shareOf(signal, now.changed),
+    unchanged: basis(now.unchanged),
+    before: basis(sumOf([before.changed, before.unchanged])),
+  })
+  return { signal, text: `site ${site}${part}: ${figures}` }
 }

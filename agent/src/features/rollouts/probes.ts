@@ -1,9 +1,10 @@
-/** Requests to the gateways of a stage. The leader sends them to members. An edge has no open port, so it sends them to itself. */
-import { isIP } from 'node:net'
+/**
+ * The URLs of `--stage-probe`: who requests them, and which responses pass. The leader sends them to members. An edge has no open
+ * port, so it sends them to itself.
+ */
 import { messageOf } from '../../lib/error-message.ts'
-import { openRequest, targetOf } from '../../os/http-request.ts'
-
-const PROBE_MS = 3_000
+import { BROKEN_OFF, requestPage } from '../traffic/feature.ts'
+import { withRemedy } from './finding.ts'
 
 export interface ProbeTarget {
   readonly node: string
@@ -20,7 +21,7 @@ export interface Probed {
 }
 
 export function probedAt(target: ProbeTarget): Probed {
-  return { node: target.node, resultOf: url => statusOf(new URL(url), target).catch(messageOf) }
+  return { node: target.node, resultOf: url => resultAt(new URL(url), target).catch(messageOf) }
 }
 
 /**
@@ -39,22 +40,24 @@ export async function probeAll(
     if (typeof status === 'string') return `${shown}: ${status}`
     if (status >= 400) return `${shown} answers ${status}`
     const usual = status >= 300 && unchanged ? Number(await unchanged.resultOf(url)) : 0
-    return usual >= 200 && usual < 300 ? `${shown} answers ${status}, and ${usual} elsewhere` : null
+    if (!(usual >= 200 && usual < 300)) return null
+    const text = `${shown} answers ${status}, and ${usual} elsewhere`
+    return withRemedy({ signal: 'redirects', text })
   }
   const all = urls.flatMap(url => changed.map(target => failureOf(url, target)))
   return (await Promise.all(all)).find(failure => failure !== null) ?? null
 }
 
 /** Requests the URL from the target, whichever host the URL names: that name leads to any gateway of the fleet. */
-async function statusOf(url: URL, { host, ports }: ProbeTarget): Promise<number> {
-  const target = targetOf(url)
-  const headers = { Host: url.host, 'User-Agent': 'raft-nginx canary' }
-  const name = isIP(target.host ?? '') === 0 && { servername: url.hostname }
-  const ofSites = ports && {
-    port: target.port ?? ports[target.tls ? 'https' : 'http'],
+async function resultAt(url: URL, { host, ports }: ProbeTarget): Promise<number | string> {
+  const { status, isBrokenOff } = await requestPage(url, {
+    host,
+    userAgent: 'raft-nginx canary',
     // Certificates are no part of a staged change, and a new site has none yet.
-    rejectUnauthorized: false,
-  }
-  const request = { ...target, ...name, ...ofSites, host, headers, timeoutMs: PROBE_MS }
-  return (await openRequest(request)).destroy().statusCode ?? 0
+    ...(ports && {
+      port: url.port || ports[url.protocol === 'https:' ? 'https' : 'http'],
+      rejectUnauthorized: false,
+    }),
+  })
+  return isBrokenOff && status < 300 ? BROKEN_OFF : status
 }

@@ -7,6 +7,7 @@
  *     the leader, each second:  driver.ts ─► observer.ts ─► sample.ts of some gateways (attendance.ts); probes.ts; edge-ranks.ts
  *                                                         each of them probes its own nginx: name-probes.ts
  *                                            stage-watch.ts ─► comparison.ts ─► judge.ts; path-comparison.ts; name-verdict.ts          pure
+ *                                                              what is no harm: intent.ts; the words for harm: finding.ts
  *                                         ─► moves.ts: the next stage (stages.ts), all, or withdrawn
  *
  * The log has the stage and its gateways. What the leader has seen of a stage is in its memory, so a new leader watches it anew.

@@ -2,7 +2,7 @@
 import type { Progress } from '../../model/rollouts/api-types.ts'
 import type { Condition } from '../../model/rollouts/trials.ts'
 import type { Comparison } from './comparison.ts'
-import type { Finding } from './judge.ts'
+import { withRemedy } from './finding.ts'
 import type { NameVerdict } from './name-verdict.ts'
 import type { PathComparison } from './path-comparison.ts'
 
@@ -34,6 +34,8 @@ export interface Verdict {
 const LOAD_MS = 90_000
 /** An agent may be down this long, for example to restart. */
 const ABSENCE_MS = 30_000
+/** A busy agent may miss questions for so long. Its next response has the traffic of that time, so the stage goes on. */
+const LAPSE_MS = 10_000
 /** nginx may be restarting, and a problem may be that of an earlier attempt. */
 const STUCK_MS = 10_000
 /** A single request may fail by chance. */
@@ -46,6 +48,7 @@ export class StageWatch {
   readonly paths: PathComparison
   readonly #terms: Terms
   #deadline: number
+  #readyAt = Number.NEGATIVE_INFINITY
   #runningSince: number | null = null
   #stuckSince: number | null = null
   #failedProbes = 0
@@ -81,7 +84,10 @@ export class StageWatch {
     if (failed) return { kind: 'withdraw', why: failed.why }
     const harm = names?.isCertain ? names : (this.comparison.harm() ?? this.paths.harm())
     if (harm !== null) return { kind: 'withdraw', why: withRemedy(harm) }
+    const isLapse = unready.every(({ isSilent }) => isSilent) && now - this.#readyAt <= LAPSE_MS
+    if (unready[0] && isLapse) return { kind: 'watch', why: unready[0].why }
     if (unready[0]) return this.#interrupt(unready[0].why, now > this.#deadline)
+    this.#readyAt = now
     this.#deadline = now + ABSENCE_MS
     const failure = await probe()
     if (failure !== null) return this.#interrupt(failure, ++this.#failedProbes >= FAILED_PROBES_MAX)
@@ -103,10 +109,10 @@ export class StageWatch {
   #conclude(overMs: number, names: Look['names']): Verdict {
     const { needs, hasProbes, passesInSilence } = this.#terms
     const doubt = names ?? this.comparison.doubt()
-    if (doubt !== null)
-      return { kind: overMs < DOUBT_MS ? 'watch' : 'hold', why: `possible harm: ${doubt.text}` }
-    // It may never get enough requests for a verdict, so it does not make the rollout wait.
-    const suspicion = overMs < DOUBT_MS ? this.paths.suspicion() : null
+    if (doubt !== null && overMs >= DOUBT_MS)
+      return { kind: 'hold', why: `possible harm: ${withRemedy(doubt)}` }
+    // A path may never get enough requests for a verdict, so it does not make the rollout wait.
+    const suspicion = overMs < DOUBT_MS ? (doubt ?? this.paths.suspicion()) : null
     if (suspicion !== null) return { kind: 'watch', why: `possible harm: ${suspicion.text}` }
     const lack = this.comparison.lack(needs, this.#watchedMs / 1000)
     if (lack === null) return { kind: 'pass', why: '' }
@@ -114,8 +120,4 @@ export class StageWatch {
     if (hasProbes) return { kind: 'pass', why: `${why}; the probes have passed` }
     return { kind: passesInSilence ? 'pass' : 'hold', why }
   }
-}
-
-function withRemedy({ signal, text }: Finding): string {
-  return signal === 'errors' ? text : `${text}. If that is intended, add --stage-expect ${signal}`
 }

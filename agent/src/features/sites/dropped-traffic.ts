@@ -5,16 +5,11 @@ import {
   type RuleDiff,
   subjectOf,
 } from '../../changes/guards/guard.ts'
-import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import { thousands } from '../../lib/thousands.ts'
-import {
-  locationFor,
-  type ResolvedLocation,
-  resolveLocations,
-} from '../../model/sites/locations.ts'
+import type { ResolvedLocation } from '../../model/sites/locations.ts'
 import { SiteNames } from '../../model/sites/names.ts'
-import { targetsOf } from '../../model/sites/options/table.ts'
 import { namesOf } from '../../model/sites/parts.ts'
+import { hasTarget, pathChangesOf, removedTargets } from '../../model/sites/path-changes.ts'
 import type { Site } from '../../model/sites/site.ts'
 import type { SiteUsage } from '../traffic/feature.ts'
 import { SITE } from './kind.ts'
@@ -61,6 +56,7 @@ function mayDrop({ kind, id, before, after }: RuleDiff): boolean {
   const names = namesOf(id, site)
   if (namesOf(id, old).some(name => !names.includes(name))) return true
   if (old.tls !== 'off' && site.tls === 'off') return true
+  if (removedTargets(old, site).length > 0) return true
   const isOpenEverywhere = !isDeadEnd(site) && !site.paths?.some(isClosed)
   return !isOpenEverywhere && JSON.stringify(old) !== JSON.stringify(site)
 }
@@ -71,7 +67,7 @@ function isClosed({ respond, internal }: Pick<ResolvedLocation, 'respond' | 'int
 
 /** Whether nginx itself responds with an error there. */
 function isDeadEnd(location: Site | ResolvedLocation): boolean {
-  return isClosed(location) || targetsOf({ ...location }).length === 0
+  return isClosed(location) || !hasTarget(location)
 }
 
 function observe(usage: SiteUsage, before: Site, { sites, names }: After): Observation[] {
@@ -83,10 +79,12 @@ function observe(usage: SiteUsage, before: Site, { sites, names }: After): Obser
     sites.get(names.siteOf(name) ?? '') ?? (site?.catchAll ? site : undefined)
   const lostNames = used.filter(({ text }) => heirOf(text) === undefined)
   const lostTls = used.filter(({ text }) => before.tls !== 'off' && heirOf(text)?.tls === 'off')
+  const { closed, rerouted } = lostPaths(site ? usage.paths : [], before, site ?? before)
   const findings = [
     findingText(lostNames, 'no site will serve'),
     findingText(lostTls, 'HTTPS will end for'),
-    findingText(site ? lostPaths(usage.paths, before, site) : [], `${id} will no longer serve`),
+    findingText(closed, `${id} will no longer serve`),
+    findingText(rerouted, `${id} will no longer have a path of its own for`),
   ]
   return findings.flatMap(message =>
     message === null
@@ -95,13 +93,18 @@ function observe(usage: SiteUsage, before: Site, { sites, names }: After): Obser
   )
 }
 
-function lostPaths(used: Used, before: Site, after: Site): Used {
-  const old = resolveLocations(before)
-  const now = resolveLocations(after)
-  return used.filter(({ text }) => {
-    const path = Buffer.from(parsedOrNull(() => decodeURIComponent(text)) ?? text)
-    return !isDeadEnd(locationFor(old, path)) && isDeadEnd(locationFor(now, path))
-  })
+/** @returns those to which nginx will respond with an error, and those that go to another target, which may not know them */
+function lostPaths(used: Used, before: Site, after: Site): Record<'closed' | 'rerouted', Used> {
+  const changeOf = pathChangesOf(before, after)
+  const changes = used
+    .map(path => ({ path, ...changeOf(path.text) }))
+    .filter(change => !isDeadEnd(change.before))
+  return {
+    closed: changes.flatMap(change => (isDeadEnd(change.after) ? change.path : [])),
+    rerouted: changes.flatMap(change =>
+      change.losesTarget && !isDeadEnd(change.after) ? change.path : [],
+    ),
+  }
 }
 
 /** Null if they have too few requests together. */

@@ -25,6 +25,7 @@ import { Totals } from './totals.ts'
 import { scopesOf, View } from './view.ts'
 
 export type { OutcomeCounts, SiteCounts } from './by-path.ts'
+export { BROKEN_OFF, requestPage } from './probes/page.ts'
 export { ProbeSchedule } from './probes/schedule.ts'
 export type { Target } from './probes/targets.ts'
 export { countOf, percentileOf, type Sums, slowerThan, totalOf } from './sums.ts'
@@ -88,13 +89,20 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
 }
 
 function siteProbesOf(
-  ports: Agent['config']['sites'],
+  { config, clock }: Pick<Agent, 'config' | 'clock'>,
+  byPath: ByPath,
   { rules, gateway, certificates }: Needs,
 ): SiteProbes | undefined {
   if (rules === null || gateway === null) return undefined
   const hasCertificate = (name: string): boolean =>
     parsedOrNull(() => certificates?.servedFor(name) !== undefined) ?? false
-  return new SiteProbes(new OwnListeners(gatewayFacts(rules, gateway, { ports, hasCertificate })))
+  const facts = gatewayFacts(
+    rules,
+    gateway,
+    { byPath, clock },
+    { ports: config.sites, hasCertificate },
+  )
+  return new SiteProbes(new OwnListeners(facts))
 }
 
 function monitorOf(
@@ -117,7 +125,7 @@ function monitorOf(
     id: config.nodeId,
     isEdge: tree.isEdge,
     byPath,
-    siteProbes: siteProbesOf(config.sites, needs),
+    siteProbes: siteProbesOf({ config, clock }, byPath, needs),
     clock,
     catalog,
     rules,

@@ -3,7 +3,12 @@
 /** Whether a gateway runs a change. stuck: something is in its way, which may pass. */
 export type Condition =
   | { readonly kind: 'running'; readonly ageMs: number }
-  | { readonly kind: 'loading' | 'stuck' | 'failed'; readonly why: string }
+  | {
+      readonly kind: 'loading' | 'stuck' | 'failed'
+      readonly why: string
+      /** Its agent does not answer. */
+      readonly isSilent?: boolean
+    }
 
 export interface Trial {
   readonly id: string

@@ -2,7 +2,12 @@
 import t from 'tap'
 import { Noise, type Visit } from '../../../../scripts/rollouts/noise.ts'
 import { audiencesOf, firstStage } from '../../../src/features/rollouts/audiences.ts'
-import { ALL, Comparison, type Reading } from '../../../src/features/rollouts/comparison.ts'
+import {
+  ALL,
+  Comparison,
+  type Expectations,
+  type Reading,
+} from '../../../src/features/rollouts/comparison.ts'
 import { PathComparison } from '../../../src/features/rollouts/path-comparison.ts'
 import { StageWatch } from '../../../src/features/rollouts/stage-watch.ts'
 import { ranked, stagesFor } from '../../../src/features/rollouts/stages.ts'
@@ -27,7 +32,7 @@ interface Case {
 const RUNNING = { kind: 'running', ageMs: 0 } as const
 const TERMS = { seconds: STAGE_SECONDS, hasProbes: false, needs: [[ALL]], passesInSilence: false }
 
-const noPaths = () => new PathComparison({ changed: [], unchanged: [] }, [])
+const noPaths = () => new PathComparison({ changed: [], unchanged: [] }, () => [])
 
 function readingOf(visits: readonly Visit[]): Reading {
   const sums: number[] = []
@@ -60,7 +65,7 @@ async function stage({
       const seconds = before.slice(110 - 10 * step, 120 - 10 * step)
       return { [ALL]: totalOf(seconds.map(all => all[Number(node)]?.[ALL] ?? [])) }
     })
-  const comparison = new Comparison(new Map(nodes.map(node => [node, stepsOf(node)])), expect)
+  const comparison = new Comparison(new Map(nodes.map(node => [node, stepsOf(node)])), { expect })
   const watch = new StageWatch(TERMS, comparison, noPaths(), 0)
   const look = { conditions: new Map([[first, RUNNING]]), probe: async () => null }
   for (let second = 0, turn = 0; ; second++) {
@@ -95,7 +100,12 @@ t.test('harmless changes under noisy traffic are not withdrawn', async t => {
 
 t.test('harm is withdrawn', async t => {
   const cases: readonly (readonly [string, Case, RegExp, seconds: number])[] = [
-    ['all fail', { change: giving(502) }, /100 % of \d+ requests in 6 s failed/, 15],
+    [
+      'all fail',
+      { change: giving(502) },
+      /100 % of \d+ requests in 6 s failed.*--stage-expect errors/,
+      15,
+    ],
     ['a tenth fails', { change: giving(502, 10) }, /failed/, STAGE_SECONDS],
     ['failures after a minute', { change: giving(502, 100, 60) }, /failed/, 75],
     [
@@ -110,6 +120,12 @@ t.test('harm is withdrawn', async t => {
     ['a limit that refuses a third', { change: giving(403, 33) }, /were refused/, 60],
     ['pages are missing', { change: giving(404) }, /4xx/, 15],
     ['slow', { change: visit => ({ ...visit, ms: visit.ms + 800 }) }, /took more than/, 30],
+    [
+      'a tenth is very slow',
+      { change: (visit, lot) => (lot < 10 ? { ...visit, ms: 9_000 } : visit) },
+      /took more than/,
+      STAGE_SECONDS,
+    ],
     ['requests hang', { change: () => null }, /0 requests in \d+ s, where \d+ were expected/, 45],
     ['the only gateway', { gateways: 1, change: giving(502) }, /failed, and .* before/, 15],
   ]
@@ -121,10 +137,13 @@ t.test('harm is withdrawn', async t => {
 })
 
 t.test('steady traffic that stops is noticed in seconds, and fitful traffic may pause', async t => {
-  const harmAfter = (steps: readonly number[]): string | undefined => {
+  const harmAfter = (
+    steps: readonly number[],
+    more: Partial<Expectations> = {},
+  ): string | undefined => {
     const served = (count: number) => readingOf(Array(count).fill({ status: 200, ms: 5 }))
     const baseline = new Map(['a', 'b'].map(node => [node, steps.map(served)]))
-    const comparison = new Comparison(baseline, [])
+    const comparison = new Comparison(baseline, { expect: [], ...more })
     const slice = { changed: new Map([['a', served(0)]]), unchanged: new Map([['b', served(10)]]) }
     for (let second = 0; second < 6; second++) comparison.add({ ...slice, seconds: 1 })
     return comparison.harm()?.text
@@ -133,11 +152,18 @@ t.test('steady traffic that stops is noticed in seconds, and fitful traffic may 
     harmAfter([100, 110, 95, 100, 105, 100]),
     `${ALL}: 0 requests in 6 s, where 60 were expected`,
   )
-  t.equal(harmAfter([100, 160, 40, 100, 170, 100]), undefined)
+  t.match(harmAfter([100, 110, 95, 20, 0, 0]), '0 requests in 6 s', 'it has begun lately')
+  const fitful = [100, 160, 40, 100, 170, 100]
+  t.equal(harmAfter(fitful), undefined)
+  const endings = new Map([[ALL, 'removed' as const]])
+  t.equal(harmAfter(fitful, { endings }), `${ALL}: 0 requests in 3 s, where 30 were expected`)
+  const steady = Array(6).fill(100)
+  t.equal(harmAfter(steady, { endings, hasProbes: true }), undefined, 'as in version 1.2')
+  t.equal(harmAfter(steady, { endings, expect: ['rate'] }), undefined)
 })
 
 t.test('a change that opens a site brings back its usual redirects, which is no harm', async t => {
-  const comparison = new Comparison(new Map(), [])
+  const comparison = new Comparison(new Map(), { expect: [] })
   const giving = (...statuses: number[]) => readingOf(statuses.map(status => ({ status, ms: 5 })))
   const changed = new Map([['a', giving(...Array(15).fill(200), ...Array(5).fill(302))]])
   const unchanged = new Map([['b', giving(...Array(20).fill(403))]])
@@ -156,7 +182,7 @@ t.test('what is intended passes, and silence does not', async t => {
 t.test('a stage needs an unbroken period in which its gateways run the change', async t => {
   const judgeOf = () => {
     const terms = { ...TERMS, seconds: 1, hasProbes: true }
-    const watch = new StageWatch(terms, new Comparison(new Map(), []), noPaths(), 0)
+    const watch = new StageWatch(terms, new Comparison(new Map(), { expect: [] }), noPaths(), 0)
     return async (now: number, condition: Condition = RUNNING, failure: string | null = null) => {
       const look = { conditions: new Map([['a', condition]]), probe: async () => failure }
       return (await watch.judge(look, now)).kind
@@ -175,6 +201,16 @@ t.test('a stage needs an unbroken period in which its gateways run the change', 
   judge = judgeOf()
   t.equal(await judge(0, { kind: 'stuck', why: '' }), 'watch')
   t.equal(await judge(10_000, { kind: 'stuck', why: '' }), 'withdraw')
+  const silent = { kind: 'loading', why: '', isSilent: true } as const
+  for (const [silentAt, kind] of [
+    [5_000, 'pass'],
+    [11_000, 'watch'],
+  ] as const) {
+    judge = judgeOf()
+    await judge(0)
+    t.equal(await judge(silentAt, silent), 'watch')
+    t.equal(await judge(12_000), kind, 'only a long silence of its agent begins the time anew')
+  }
   judge = judgeOf()
   for (const kind of ['watch', 'watch', 'withdraw']) t.equal(await judge(0, RUNNING, '502'), kind)
 })

@@ -15,6 +15,7 @@ type Change = (requests: Fields[], second: number) => Fields[]
 
 interface Case {
   readonly seed?: number
+  /** for /checkout and /product/… */
   readonly expect?: readonly Signal[]
   readonly changed?: Change
   readonly unchanged?: Change
@@ -42,7 +43,9 @@ function stage({ seed = 1, expect = [], changed = SAME, unchanged = SAME }: Case
   }
   const requests = (seconds: number) => Array.from({ length: 10 * seconds }, request)
   const baseline = { changed: [readingOf(requests(120))], unchanged: [readingOf(requests(120))] }
-  const comparison = new PathComparison(baseline, expect)
+  const comparison = new PathComparison(baseline, (_, path) =>
+    /^\/(checkout|product)/.test(path) ? expect : [],
+  )
   for (let second = 0; second < STAGE_SECONDS; second++) {
     const sides = {
       changed: [readingOf(changed(requests(1), second))],
@@ -63,12 +66,36 @@ const giving =
 t.test('a name or a path with a few percent of the requests that fails is harm', async t => {
   for (let seed = 1; seed <= sized(1, 10); seed++) {
     const found = (changed: Change) => stage({ seed, changed }) ?? 'none'
-    t.match(found(giving('500')), /^errors: site shop, path \/checkout: \d+ of \d+ requests in/)
-    t.match(found(giving('404')), /^missing: site shop, path \/checkout: .* without the change$/)
+    t.match(
+      found(giving('500')),
+      /^errors: site shop, path \/checkout: [\d.]+ % of \d+ requests in/,
+    )
+    t.match(
+      found(giving('404')),
+      /^missing: site shop, path \/checkout: .* 0 % at unchanged gateways$/,
+    )
     t.match(found(giving('499')), /^missing: site shop, path \/checkout/)
     t.match(found(giving('401')), /^refusals: site shop, path \/checkout/)
     t.match(found(giving('404', /^\/product/)), /^missing: site shop, path \/product\/\*: /)
     t.match(found(giving('502', /old\.shop/)), /^errors: site shop, name old\.shop: /)
+  }
+})
+
+t.test('harm that is not confined to a name or a path is that of the site', async t => {
+  const everyTenth =
+    (status: string): Change =>
+    requests =>
+      requests.map((own, at) => (at === 0 ? { ...own, status } : own))
+  const later =
+    (change: Change): Change =>
+    (requests, second) =>
+      second < 30 ? requests : change(requests, second)
+  for (let seed = 1; seed <= sized(1, 10); seed++) {
+    const found = (changed: Change) => stage({ seed, changed }) ?? 'none'
+    t.match(found(giving('502', /./)), /^errors: site shop: 100 % of \d+ requests in \d+ s failed/)
+    t.match(found(later(giving('404', /./))), /^missing: site shop: 100 % of/)
+    t.match(found(everyTenth('404')), /^missing: site shop: [\d.]+ % of/)
+    t.match(found(everyTenth('302')), /^redirects: site shop: [\d.]+ % of/)
   }
 })
 
@@ -84,6 +111,7 @@ t.test('these are no harm', async t => {
     'bursts of errors': { changed: burst },
     'a path that never worked': { changed: adding({ path: '/wp-login.php', status: '404' }) },
     'somebody tries passwords': { changed: adding({ path: '/checkout', status: '401' }) },
+    'the same for a folder': { changed: giving('404', /^\/product/), expect: ['missing'] },
     'what is intended': { changed: giving('404'), expect: ['missing'] },
   }
   for (const [name, given] of Object.entries(cases)) {

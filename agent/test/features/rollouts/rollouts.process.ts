@@ -25,8 +25,8 @@ t.test('changes go out in stages', { timeout: TIMEOUT_MS }, async t => {
   await t.test('a wrong port harms one gateway, and is withdrawn by the next leader', async t => {
     const line = (await scene.mistakes(0))['a wrong port']
     const { ran, harmed, isGone } = await scene.attempt(`${line} --staged`, true)
-    // The sums of the site and the counts of its name both show the harm. Either may be first.
-    const verdict = /rollout 1 is withdrawn from node\d: .* failed, and 0 (% at|of \d+ without)/
+    const verdict =
+      /rollout 1 is withdrawn from node\d: site shop.example: [\d.]+ % of \d+ requests in \d+ s failed, and 0 % at unchanged gateways/
     t.match(ran, { code: 1, stderr: verdict })
     t.strictSame({ gateways: harmed.length, isGone }, { gateways: 1, isGone: true })
     t.match((await scene.cli('log')).stdout, /withdrew rollout 1 \(/)
@@ -75,9 +75,7 @@ t.test('changes go out in stages', { timeout: TIMEOUT_MS }, async t => {
     t.match(await scene.cli(`site remove ${SITE} --strict`), { code: 1, stderr: warning })
     t.match(await scene.cli(`site remove ${SITE} --stage-time 60`), {
       code: 1,
-      // Until nginx is reloaded the site lacks its pool, so its failures may be seen before its name is missed.
-      stderr:
-        /withdrawn from node\d: site shop.example(: .* add --stage-expect rate|, name .* failed, and 0 of)/,
+      stderr: /withdrawn from node\d: site shop.example: 0 requests .* add --stage-expect rate/,
     })
   })
 

@@ -15,10 +15,10 @@ const OF_GATEWAY = {
 }
 
 /** Null: the gateways are not even asked. */
-async function warnings(after: Site | null, others: Record<string, Site> = {}) {
+async function warnings(after: Site | null, others: Record<string, Site> = {}, before = SHOP) {
   const two = [{ sites: [OF_GATEWAY] }, { sites: [OF_GATEWAY] }]
   const guard = droppedTrafficGuard(async sites => mergeUsage(two, sites).sites)
-  const change = { kind: 'site', id: 'shop.example', before: SHOP, after }
+  const change = { kind: 'site', id: 'shop.example', before, after }
   if (!guard.concerns(change)) return null
   const sites = new Map(Object.entries(others))
   if (after !== null && !after.off) sites.set(change.id, after)
@@ -52,6 +52,9 @@ t.test('paths', async t => {
   t.strictSame(await warnings(withPath('/rare', { internal: true })), [])
   t.strictSame(await warnings({ ...withPath('/checkout', { pool: 'web' }), pool: undefined }), [
     `shop.example will no longer serve /, /rare, ${had('1,944')}`,
+  ])
+  t.strictSame(await warnings(SHOP, {}, withPath('/checkout', { pool: 'other' })), [
+    `shop.example will no longer have a path of its own for /check%6Fut/pay, ${had('60')}`,
   ])
   t.equal(await warnings({ ...withPath('/checkout', { pool: 'other' }), bodySize: '1m' }), null)
 })

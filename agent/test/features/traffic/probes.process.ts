@@ -5,7 +5,7 @@ import t from 'tap'
 import { agentUrl } from '../../../../scripts/lib/layout.ts'
 import { siteCertificate } from '../../../../scripts/lib/site-certificate.ts'
 import { until } from '../../../../scripts/lib/until.ts'
-import { sendProbe } from '../../../src/features/traffic/probes/send.ts'
+import { frontPageFailure, sendProbe } from '../../../src/features/traffic/probes/send.ts'
 import type { SiteStatus } from '../../../src/model/sites/api-types.ts'
 import type { Site } from '../../../src/model/sites/site.ts'
 import { listen } from '../../../src/os/sockets.ts'
@@ -19,12 +19,19 @@ t.setTimeout(TIMEOUT_MS)
 t.test('probes', { timeout: TIMEOUT_MS }, async t => {
   const served = await Served.start(t)
   const get = async (path: string) => (await fetch(agentUrl(served.node) + path)).text()
-  const probe = (scheme: 'http' | 'https', host: string, site = host) => {
-    const socket = { address: served.node.host, port: served.ports[scheme] }
-    return sendProbe({ ...socket, isTls: scheme === 'https', hasProxyProtocol: false }, host, site)
-  }
+  const socketOf = (scheme: 'http' | 'https') => ({
+    address: served.node.host,
+    port: served.ports[scheme],
+    isTls: scheme === 'https',
+    hasProxyProtocol: false,
+  })
+  const probe = (scheme: 'http' | 'https', host: string, site = host) =>
+    sendProbe(socketOf(scheme), host, site)
   const received: unknown[] = []
-  const backend = createServer(({ url }, response) => response.end(`${received.push(url)}`))
+  const backend = createServer(({ url, headers }, response) => {
+    if (headers.host?.startsWith('cut.')) response.write('<h1>', () => response.destroy())
+    else response.end(`${received.push(url)}`)
+  })
   await listen(backend, { host: '127.0.0.1', port: 0 })
   t.teardown(() => void backend.close().closeAllConnections())
   const address = `127.0.0.1:${(backend.address() as AddressInfo).port}`
@@ -32,6 +39,7 @@ t.test('probes', { timeout: TIMEOUT_MS }, async t => {
   const sites: Readonly<Record<string, Site>> = {
     'password.example': { access: { users: { ann: '$apr1$abcdefgh$h9FWgUz3n9YxylKLlR5SQ/' } } },
     'allow.example': { access: { allow: ['192.0.2.0/24'] } },
+    'cut.example': {},
     'closed.example': { maintenance: { on: true } },
     'client.example': { clientCertificates: { ca } },
     'limit.example': { limits: [{ rate: '1/h', burst: 0 }], errorPages: { 404: '/404.html' } },
@@ -44,12 +52,17 @@ t.test('probes', { timeout: TIMEOUT_MS }, async t => {
   await served.write({ 'pool/web': { servers: [{ address }] }, ...Object.fromEntries(rules) })
   await served.awaitCertificates(names)
 
-  await t.test('they pass whatever keeps visitors out, and nothing notices them', async t => {
+  await t.test('they pass whatever keeps visitors out, and none counts as a visitor', async t => {
     for (const name of names) {
       t.equal(await probe('https', name), null, `https://${name}`)
       if (name !== 'client.example') t.equal(await probe('http', name), null, `http://${name}`)
     }
     t.strictSame(received, [])
+    for (const scheme of ['http', 'https'] as const)
+      t.equal(
+        await frontPageFailure(socketOf(scheme), 'cut.example'),
+        'the response breaks off for /',
+      )
     t.equal(await served.status('http://limit.example/'), 200, 'the limit is not used up')
     const counted = async () => (await get('/metrics')).match(/^\w+site_requests_total.* [1-9].*/gm)
     await until('the visitor is counted', async () => (await counted()) !== null)

@@ -1,4 +1,5 @@
 /** The probes of sites, and the health of names and paths. probes.process.ts has the real nginx. */
+import { createServer as createHttpServer, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { createServer } from 'node:tls'
 import t, { type Test } from 'tap'
@@ -7,9 +8,13 @@ import { visitorFindings } from '../../../src/features/sites/status.ts'
 import { ByPath } from '../../../src/features/traffic/by-path.ts'
 import { PathFailures } from '../../../src/features/traffic/health/path-failures.ts'
 import { OwnListeners } from '../../../src/features/traffic/probes/own-listeners.ts'
-import { isOnThisHost, sendProbe } from '../../../src/features/traffic/probes/send.ts'
+import {
+  frontPageFailure,
+  isOnThisHost,
+  sendProbe,
+} from '../../../src/features/traffic/probes/send.ts'
 import { HEALTH_BUDGET, SiteProbes } from '../../../src/features/traffic/probes/site-probes.ts'
-import type { Target } from '../../../src/features/traffic/probes/targets.ts'
+import { PROBE_ADDRESS, type Target } from '../../../src/features/traffic/probes/targets.ts'
 import type { Site } from '../../../src/model/sites/site.ts'
 import type { SiteHealth } from '../../../src/model/traffic/problems.ts'
 import { listen } from '../../../src/os/sockets.ts'
@@ -36,6 +41,7 @@ function gatewayWith(sites: Iterable<readonly [string, Site]>) {
     siteProblems: () => new Map(),
     sockets: () => [],
     hasCertificate: () => true,
+    isFrontPageBusy: () => false,
   })
   const probes = new SiteProbes(listeners)
   /** @returns the URLs that it has probed */
@@ -104,6 +110,32 @@ t.test('a certificate must have the name and be valid, whoever has issued it', a
   t.match(await sendProbe(expired, 'a.example', ''), /^its certificate has expired on /)
   t.equal(isOnThisHost(socket), true)
   t.equal(isOnThisHost({ ...socket, address: '198.51.100.77' }), false)
+})
+
+t.test('a front page fails only if it breaks off in a way that the log does not show', async t => {
+  const breakOff = (response: ServerResponse) => response.write('<h1>', () => response.destroy())
+  const pages: Record<string, (response: ServerResponse) => unknown> = {
+    broken: breakOff,
+    whole: response => response.writeHead(200).end('<h1>'),
+    stream: response => response.write('data: 1\n\n'),
+    refused: response => breakOff(response.writeHead(403)),
+    length: response => breakOff(response.writeHead(200, { 'Content-Length': 100 })),
+    closed: response => response.destroy(),
+  }
+  const sources = new Set<unknown>()
+  const server = createHttpServer(({ headers, socket }, response) => {
+    sources.add(socket.remoteAddress)
+    pages[headers.host ?? '']?.(response)
+  })
+  await listen(server, { host: '127.0.0.1', port: 0 })
+  t.teardown(() => void server.close().closeAllConnections())
+  const { port } = server.address() as AddressInfo
+  const socket = { address: '127.0.0.1', port, isTls: false, hasProxyProtocol: false }
+  for (const host of Object.keys(pages)) {
+    const expected = host === 'broken' ? 'the response breaks off for /' : null
+    t.equal(await frontPageFailure(socket, host), expected, host)
+  }
+  t.strictSame([...sources], [PROBE_ADDRESS])
 })
 
 t.test('a path that has worked and now fails is found, and one that never has is not', async t => {

@@ -2,6 +2,7 @@
  * Reads the lines of `log_format raft_traffic` (traffic-http.conf). It runs for each request of a visitor, so it passes over a
  * line once, and looks up four texts: the name, the path, the address, and the rest from `$server_name` on, which few requests differ in.
  */
+import { PROBE_ADDRESS } from '../probes/targets.ts'
 import type { OutcomeCounter } from './by-path-tally.ts'
 import { isShort, SEPARATOR } from './details.ts'
 import { type Cell, Second } from './second.ts'
@@ -75,6 +76,8 @@ export class LineCounter {
     if (this.#at > end || !(bytesIn >= 0 && bytesOut >= 0 && requestMs >= 0)) return NONE
     // With `log_subrequest on`.
     if (bytesIn === 0 && pathEnd > start + TIME_CHARS) return time
+    const address = text.slice(pathEnd + 1, addressEnd)
+    if (address === PROBE_ADDRESS) return time
     const cell = this.#cellOf(time, text.slice(this.#at, end))
     if (cell === null) return NONE
     if (cell.attempts > 1) cell.addRetried(bytesIn, bytesOut, text.slice(timesAt, this.#at))
@@ -83,7 +86,7 @@ export class LineCounter {
     const details = text.slice(detailsAt, this.#at - 1)
     const counter = addOutcome(cell, text.slice(start + TIME_CHARS, pathEnd), details)
     counter.keep(text.slice(start, end))
-    cell.site.addresses.add(text.slice(pathEnd + 1, addressEnd))
+    cell.site.addresses.add(address)
     return time
   }
 

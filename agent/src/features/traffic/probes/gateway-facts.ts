@@ -5,6 +5,9 @@ import { reloadedIndex } from '../../../model/gateways/older-agents.ts'
 import type { GatewayReport } from '../../../model/gateways/report.ts'
 import type { Ports } from '../../../model/sites/ports.ts'
 import type { Site } from '../../../model/sites/site.ts'
+import type { Clock } from '../../../os/clock.ts'
+import type { ByPath } from '../by-path.ts'
+import { SETTLE_SECONDS } from '../window.ts'
 
 export interface GatewayFacts {
   readonly ports: Ports
@@ -18,6 +21,8 @@ export interface GatewayFacts {
   sockets(): readonly ProbeSocket[] | null
   /** Whether the cluster has a valid certificate for the name. */
   hasCertificate(name: string): boolean
+  /** Whether visitors ask for `/` so often that one more request makes no difference. */
+  isFrontPageBusy(site: string): boolean
 }
 
 export interface ProbedGateway {
@@ -25,11 +30,19 @@ export interface ProbedGateway {
   probeSockets?(): readonly ProbeSocket[] | null
 }
 
+interface Traffic {
+  readonly byPath: Pick<ByPath, 'counts'>
+  readonly clock: Pick<Clock, 'wallMs'>
+}
+
 const KIND = 'site'
+/** A busy page had so many successes in each of the last steps that are counted to their end. */
+const BUSY = { successes: 10, stepSeconds: 10, steps: [1, 2, 3] } as const
 
 export function gatewayFacts(
   book: RuleBook,
   gateway: ProbedGateway,
+  { byPath, clock }: Traffic,
   rest: Pick<GatewayFacts, 'ports' | 'hasCertificate'>,
 ): GatewayFacts {
   const kind = book.kinds.find(({ name }) => name === KIND)
@@ -51,6 +64,14 @@ export function gatewayFacts(
     siteProblems() {
       const { siteProblems = [] } = gateway.report()
       return new Map(siteProblems.flatMap(({ sites, problem }) => sites.map(id => [id, problem])))
+    },
+    isFrontPageBusy(site) {
+      const settled = Math.floor(clock.wallMs() / 1000) - SETTLE_SECONDS
+      return BUSY.steps.every(back => {
+        const from = settled - back * BUSY.stepSeconds
+        const counts = byPath.counts(site, from, from + BUSY.stepSeconds).paths.get('/')
+        return (counts?.succeededGet ?? 0) >= BUSY.successes
+      })
     },
     sockets: () => gateway.probeSockets?.() ?? null,
   }

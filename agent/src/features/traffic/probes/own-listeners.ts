@@ -1,9 +1,10 @@
 /** Probes a target at this gateway's own nginx, as far as its rules and its compiler say that this can be done. */
+import { isWildcard } from '../../../model/host-names.ts'
 import { SiteNames } from '../../../model/sites/names.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import type { GatewayFacts } from './gateway-facts.ts'
 import type { ProbeResult } from './schedule.ts'
-import { isOnThisHost, sendProbe } from './send.ts'
+import { frontPageFailure, isOnThisHost, sendProbe } from './send.ts'
 import { hostOf, type Target, targetsOf } from './targets.ts'
 
 export class OwnListeners {
@@ -26,12 +27,17 @@ export class OwnListeners {
     return this.#names.names.siteOf(hostOf(target)) ?? own
   }
 
-  /** Whether no site has this name with this scheme and port any more. */
+  /** Whether no site has this name any more. */
   isDropped(target: Target): boolean {
+    return this.siteOf(target) === undefined
+  }
+
+  /** Whether a site has this name with this scheme and port. */
+  isServed(target: Target): boolean {
     const id = this.siteOf(target) ?? ''
     const site = this.facts.sites().get(id)
     const isSame = ({ port, isTls }: Target) => port === target.port && isTls === target.isTls
-    return site === undefined || !this.targetsOf(id, site).some(isSame)
+    return site !== undefined && this.targetsOf(id, site).some(isSame)
   }
 
   /** Never rejects. */
@@ -40,17 +46,18 @@ export class OwnListeners {
     const sockets = this.facts.sockets()
     // The state of the site's certificate tells of a missing one.
     if (sockets === null || (isTls && !this.facts.hasCertificate(name))) return undefined
-    // A request that no site answers by itself might reach an application.
-    if (!isTls && this.isDropped(target)) return this.#withoutRequest(target)
+    // A request that no site answers by itself might reach another application.
+    if (!isTls && this.isDropped(target)) return 'no site has this name'
     const socket = sockets.find(each => each.port === port && each.isTls === isTls)
-    if (socket === undefined) return this.isDropped(target) ? `no site has port ${port}` : undefined
-    if (!isOnThisHost(socket)) return undefined
-    return sendProbe(socket, hostOf(target), this.siteOf(target) ?? '')
+    if (socket === undefined || !isOnThisHost(socket)) return undefined
+    const failure = await sendProbe(socket, hostOf(target), this.siteOf(target) ?? '')
+    return failure ?? (this.#hasBusyFrontPage(target) ? frontPageFailure(socket, name) : null)
   }
 
-  /** For plain HTTP that is dropped. The log shows the redirects to HTTPS. */
-  #withoutRequest(target: Target): ProbeResult {
-    if (this.siteOf(target) === undefined) return 'no site has this name'
-    return target.port === this.facts.ports.http ? undefined : 'the site does not serve this port'
+  #hasBusyFrontPage(target: Target): boolean {
+    const { name, port, site } = target
+    const isUsual = port === this.facts.ports.http || port === this.facts.ports.https
+    const isOwn = !isWildcard(name) && this.siteOf(target) === site
+    return isUsual && isOwn && this.facts.isFrontPageBusy(site)
   }
 }

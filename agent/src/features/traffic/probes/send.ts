@@ -1,15 +1,17 @@
-/** One probe of this gateway's nginx. Neither kind reaches a rule, a log or a backend. */
+/** One probe of this gateway's nginx. Only that of a front page reaches the rules and a backend. */
 import { once } from 'node:events'
-import { connect, isIPv6, type Socket } from 'node:net'
+import { connect, isIPv4, isIPv6, type Socket } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import * as tls from 'node:tls'
 import { PROBE_PATH, type ProbeSocket, probeResponse } from '../../../compiler/site-probe.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import { codeOf } from '../../../os/files.ts'
-import { openRequest, readResponse } from '../../../os/http-request.ts'
+import { type HttpRequest, openRequest, readResponse } from '../../../os/http-request.ts'
+import { BROKEN_OFF, PROBE_MS, requestPage } from './page.ts'
+import { PROBE_ADDRESS } from './targets.ts'
 
-const PROBE_MS = 3_000
+const USER_AGENT = 'raft-nginx probe'
 const RESPONSE_BYTES_MAX = 200
 const CAUSE_CHARS_MAX = 200
 
@@ -34,26 +36,62 @@ export function isOnThisHost({ address }: ProbeSocket): boolean {
  * Resolves to why a visitor would not get through; null if one would.
  * @param site the one that must respond to plain HTTP
  */
-export async function sendProbe(
+export function sendProbe(socket: ProbeSocket, host: string, site: string): Promise<string | null> {
+  return overConnection(socket, {}, (connection, signal) =>
+    socket.isTls
+      ? handshakeFailure(connection, host, signal)
+      : requestFailure(connection, host, site, signal),
+  )
+}
+
+/**
+ * Whether `/` breaks off in the one way that no log shows: without a length, and after its first bytes. Any other outcome is left
+ * to the log, since a site may well refuse this host.
+ */
+export async function frontPageFailure(socket: ProbeSocket, host: string): Promise<string | null> {
+  if (!isIPv4(socket.address) || isIPv6(host)) return null
+  const failure = `${BROKEN_OFF} for /`
+  const found = await overConnection(socket, { localAddress: PROBE_ADDRESS }, async connection => {
+    const url = new URL(`${socket.isTls ? 'https' : 'http'}://${host}/`)
+    const open = socket.isTls ? startTls(connection, host) : connection
+    const page = await requestPage(url, { userAgent: USER_AGENT, connect: using(open) })
+    const isHidden = page.status < 300 && !page.hasLength && page.bytes > 0
+    return page.isBrokenOff && isHidden ? failure : null
+  })
+  return found === failure ? failure : null
+}
+
+async function overConnection(
   socket: ProbeSocket,
-  host: string,
-  site: string,
+  source: { readonly localAddress?: string },
+  failureOf: (connection: Socket, signal: AbortSignal) => Promise<string | null>,
 ): Promise<string | null> {
-  const connection = connect({ host: socket.address, port: socket.port }).unref()
+  const connection = connect({ host: socket.address, port: socket.port, ...source }).unref()
   const signal = AbortSignal.timeout(PROBE_MS)
   connection.on('error', () => {})
   try {
     await once(connection, 'connect', { signal })
     if (socket.hasProxyProtocol)
       await new Promise(written => connection.write('PROXY UNKNOWN\r\n', written))
-    return await (socket.isTls
-      ? handshakeFailure(connection, host, signal)
-      : requestFailure(connection, host, site, signal))
+    return await failureOf(connection, signal)
   } catch (error) {
     if (signal.aborted) return `nginx does not respond in ${PROBE_MS / 1000} s`
     return CAUSES[codeOf(error) ?? ''] ?? messageOf(error).trim().slice(0, CAUSE_CHARS_MAX)
   } finally {
     connection.destroy()
+  }
+}
+
+function startTls(socket: Socket, servername: string): tls.TLSSocket {
+  secureContext ??= tls.createSecureContext({ ca: [] })
+  const secure = tls.connect({ socket, servername, secureContext, rejectUnauthorized: false })
+  return secure.on('error', () => {})
+}
+
+function using(socket: Socket): NonNullable<HttpRequest['connect']> {
+  return onOpen => {
+    queueMicrotask(() => onOpen(socket))
+    return socket
   }
 }
 
@@ -63,9 +101,7 @@ async function handshakeFailure(
   servername: string,
   signal: AbortSignal,
 ): Promise<string | null> {
-  secureContext ??= tls.createSecureContext({ ca: [] })
-  const secure = tls.connect({ socket, servername, secureContext, rejectUnauthorized: false })
-  secure.on('error', () => {})
+  const secure = startTls(socket, servername)
   try {
     await once(secure, 'secureConnect', { signal })
     return certificateFailure(secure.getPeerCertificate(), servername)
@@ -89,13 +125,10 @@ async function requestFailure(
 ): Promise<string | null> {
   const incoming = await openRequest({
     path: PROBE_PATH,
-    headers: { Host: isIPv6(host) ? `[${host}]` : host, 'User-Agent': 'raft-nginx probe' },
+    headers: { Host: isIPv6(host) ? `[${host}]` : host, 'User-Agent': USER_AGENT },
     timeoutMs: null,
     signal,
-    connect(onOpen) {
-      queueMicrotask(() => onOpen(socket))
-      return socket
-    },
+    connect: using(socket),
   })
   const response = await readResponse(incoming, RESPONSE_BYTES_MAX).catch(() => null)
   if (response?.body.toString() === probeResponse(site)) return null

@@ -1,12 +1,13 @@
 /**
  * Probes show what no log does: whether a visitor gets as far as the site.
  *
- *     targets.ts ─► schedule.ts ─► own-listeners.ts ─► send.ts ─► this gateway's nginx
+ *     targets.ts ─► schedule.ts ─► own-listeners.ts ─► send.ts, page.ts ─► this gateway's nginx
  *     this file: all sites, slowly, for their health        features/rollouts/name-probes.ts: a staged change's, each second
  *
  * By HTTPS a probe is a handshake and a look at the certificate. By HTTP it is a request that the site's server answers itself.
+ * A busy front page is also read to its end, because the log takes some responses that break off as complete.
  *
- * What must never happen: a probe leaves this host, reaches an application, or counts as a visitor; a password, an address list,
+ * What must never happen: a probe leaves this host, asks an application for anything but `/`, or counts as a visitor; a password, an address list,
  * maintenance or a private CA makes one fail; their number grows with that of the sites.
  */
 import type { Site } from '../../../model/sites/site.ts'

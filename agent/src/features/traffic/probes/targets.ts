@@ -6,6 +6,9 @@ import { namesOf } from '../../../model/sites/parts.ts'
 import type { Ports } from '../../../model/sites/ports.ts'
 import type { Site } from '../../../model/sites/site.ts'
 
+/** The source of a gateway's own requests for pages. They are no visitors, so their lines are not counted. */
+export const PROBE_ADDRESS = '127.82.65.70'
+
 export interface Target {
   readonly site: string
   /** as the site has it, so perhaps a wildcard */

@@ -1,0 +1,55 @@
+/** A probe that asks for a page as a visitor does, and reads it to its end. */
+import { isIP } from 'node:net'
+import { finished } from 'node:stream/promises'
+import { type HttpRequest, openRequest, RequestFailed, targetOf } from '../../../os/http-request.ts'
+
+export const PROBE_MS = 3_000
+/** A stream or a download is left after so long, or so many bytes. */
+const BODY_MS = 500
+const BODY_BYTES_MAX = 2 ** 20
+
+export const BROKEN_OFF = 'the response breaks off'
+
+/** How the request gets to a gateway, whichever host the URL names. */
+export interface Route
+  extends Pick<HttpRequest, 'host' | 'port' | 'rejectUnauthorized' | 'connect'> {
+  readonly userAgent: string
+}
+
+export interface Page {
+  readonly status: number
+  readonly hasLength: boolean
+  /** of the body, as far as it was read */
+  readonly bytes: number
+  readonly isBrokenOff: boolean
+}
+
+/** @throws RequestFailed if no header comes */
+export async function requestPage(url: URL, { userAgent, ...route }: Route): Promise<Page> {
+  const target = targetOf(url)
+  const incoming = await openRequest({
+    ...target,
+    ...(isIP(target.host ?? '') === 0 && { servername: url.hostname }),
+    ...route,
+    headers: { Host: url.host, 'User-Agent': userAgent },
+    timeoutMs: PROBE_MS,
+  })
+  let bytes = 0
+  let hasLeft = false
+  const leave = (): void => {
+    hasLeft = true
+    incoming.destroy()
+  }
+  const timer = setTimeout(leave, BODY_MS)
+  incoming.on('data', (chunk: Buffer) => {
+    bytes += chunk.length
+    if (bytes > BODY_BYTES_MAX) leave()
+  })
+  const isBrokenOff = await finished(incoming).then(
+    () => false,
+    (error: unknown) => !hasLeft && !(error instanceof RequestFailed && error.isLate),
+  )
+  clearTimeout(timer)
+  const hasLength = incoming.headers['content-length'] !== undefined
+  return { status: incoming.statusCode ?? 0, hasLength, bytes, isBrokenOff }
+}
