@@ -132,8 +132,8 @@ const RULES: Readonly<Record<string, string>> = {
   'characters of one value in a [file of redirects](../topics/redirect-files.md)': count(
     constantIn('features/rules/pattern-formats', 'CHARS_MAX'),
   ),
-  "[steps of a request's expressions](patterns.md#their-time), for each kind": `${count(constantIn('../../njs/src/rules', 'STEPS_MAX'))}, and ${count(constantIn('../../njs/src/rules', 'STEPS_EACH'))} for each expression`,
-  'URLs that one write tries in search of [circles](patterns.md#circles)': `${count(constantIn('features/rules/circles', 'REQUESTS_MAX'))}, and ${constantIn('features/rules/circles', 'REQUESTS_PER_CHANGE')} for each change`,
+  "[steps of a request's expressions](patterns.md#time-limits), for each kind": `${count(constantIn('../../njs/src/rules', 'STEPS_MAX'))}, and ${count(constantIn('../../njs/src/rules', 'STEPS_EACH'))} for each expression`,
+  'URLs that one write tries in search of [redirect loops](patterns.md#redirect-loops)': `${count(constantIn('features/rules/circles', 'REQUESTS_MAX'))}, and ${constantIn('features/rules/circles', 'REQUESTS_PER_CHANGE')} for each change`,
   'steps of the bounded matcher, for each kind and request': count(
     constantIn('../../njs/src/rules', 'BOUNDED_STEPS_MAX'),
   ),

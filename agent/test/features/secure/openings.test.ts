@@ -10,7 +10,7 @@ import { openingsOf } from './fixtures.ts'
 
 t.test('the manual lists every opening', async t => {
   const page = readFileSync(new URL('../../../docs/topics/security.md', import.meta.url), 'utf8')
-  const [, section = ''] = page.split(/^## (?=Openings)/m)
+  const [, section = ''] = page.split(/^## (?=Legacy permissions)/m)
   const listed = section.split(/^## /m)[0]?.match(/(?<=^\| `)[\w-]+/gm) ?? []
   t.strictSame(listed.toSorted(), OPENING_NAMES.toSorted())
 })
