@@ -4,7 +4,7 @@ import { COMMON_HELP, commonOptions, option, positive, readOptions, whole } from
 import { inSession } from './session.ts'
 import { showRows } from './sites.ts'
 
-export const USAGE = `Measures full and resumed TLS handshakes, as "scripts/bench sites --only snippet,resumed" does.
+export const USAGE = `Measures full and resumed TLS handshakes, as "scripts/bench sites --only handshake,resumed" does.
 
 usage: scripts/bench handshakes [options]
 
@@ -22,6 +22,6 @@ const OPTIONS = {
 
 export function main(args: readonly string[]): Promise<number> {
   return inSession(readOptions(OPTIONS, args), (session, { seconds, repetitions }) =>
-    showRows(session, { only: ['snippet', 'resumed'], seconds: seconds * repetitions }),
+    showRows(session, { only: ['handshake', 'resumed'], seconds: seconds * repetitions }),
   )
 }

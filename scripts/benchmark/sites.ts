@@ -1,8 +1,7 @@
-/** Measures a site with rules against plain nginx: see `USAGE`. */
+/** Measures sites against a hand-written nginx: see `USAGE`. */
 
 import { messageOf } from '../../agent/src/lib/error-message.ts'
 import { UsageError } from '../lib/command-line.ts'
-import type { NodePlace } from '../lib/layout.ts'
 import { lineBreaks, writeFigures } from './figures.ts'
 import { describeSetup, setupText } from './host.ts'
 import {
@@ -18,118 +17,102 @@ import {
   whole,
 } from './options.ts'
 import { inSession, requireNginx, type Session, within } from './session.ts'
-import { measureFlatness, SERIES_NAMES } from './sites/flatness.ts'
-import { type Fleet, startFleet } from './sites/fleet.ts'
-import { measureManyServers } from './sites/many-servers.ts'
+import { CASE_NAMES, PROTOCOLS, type Protocol } from './sites/cases.ts'
+import { ADDRESSES } from './sites/http2-visitor.ts'
+import { phpProgram } from './sites/origin.ts'
+import { type Report, ratioText, rowsReport } from './sites/report.ts'
+import { installRivals } from './sites/rivals.ts'
 import {
-  measureAlone,
   measureBans,
-  measureLimit,
-  measurePool,
+  measureDownload,
+  measureHandshakes,
   measureRules,
   measureSite,
-  measureTraffic,
-  measureWorst,
-  pageSite,
-} from './sites/pages.ts'
-import { type Report, ratioText, rowsReport, weightsReport } from './sites/report.ts'
-import { installRivals, startRivals } from './sites/rivals.ts'
+  type Row,
+} from './sites/rows.ts'
 import { soak } from './sites/soak/soak.ts'
-import { type Row, type Stage, startStage } from './sites/stage.ts'
-import { measureDownload, measureHandshakes, tlsSites } from './sites/streams.ts'
+import { type Site, type Stage, startStage } from './sites/stage.ts'
 
-export const USAGE = `Measures the CPU time of all processes of a gateway, divided by that of a plain nginx that does the same with its own
-modules. Takes about 5 minutes. The exit status is 1 if a ratio is higher than it must be.
+export const USAGE = `Measures sites made by "site set": the CPU time of all processes of a gateway, divided by that of a hand-written nginx that
+does the same and writes an access log. Takes about 5 minutes. The exit status is 1 if a ratio is higher than it must be.
 
 usage: scripts/bench sites [options]
 
-  --only LIST           some of these rows:
-                          pool           a page of 1 kB through a pool
-                          site           a site with that pool
-                          download       1 GB through a pool
-                          handshake      a full TLS handshake, with the certificate included by its name
-                          snippet        the same with certificates.conf alone
-                          rules          a pool, lists, redirects, a header, and a limit that does not match
-                          traffic        the same with traffic.conf, which may add 0.15
-                          limit          as rules, with a fleet-wide limit on every request
-                          bans           all of it while a ban arrives every second
-                          alone          all of it after a restart of nginx, with all else dead
-                          worst          everything changed and nothing compiled
-                          worst-new      the same, with servers that the compiled rules do not know
-                          servers        memory and reload time of 1,000 servers
+  --only LIST           some of these sites, each with a page of 1 kB:
+                          pool           two backends
+                          files          static files
+                          cache          cache hits, after a purge of another page
+                          limit          a fleet-wide limit that all requests pass
+                          hash           backends chosen by the client's address
+                          sticky         sticky sessions
+                          canary         a canary
+                          php            PHP; needs php-fpm
+                        or of these rows:
+                          download       1 GB from a backend
+                          handshake      a full TLS handshake
+                          rules          two backends, with long lists of denied networks and redirects
+                          bans           the same while a ban arrives every second
                         or these, which run only if they are named:
                           resumed        a resumed TLS handshake
-                          flat           10 against many rules, compiled and live: about 8 minutes. Its parts are flat-entries,
-                                         flat-pools, and for limits flat-hosts, flat-wildcards, flat-paths and flat-headers
                           soak           a ban every second, beside keepalive clients, WebSockets and downloads
+  --protocols LIST      for the sites: http1 is HTTP/1.1 from one address, http2 is HTTPS from ${ADDRESSES} (default: both)
   --minutes N           length of the soak (default 60)
-  --seconds N           time of each part of a measurement (default 3)
+  --seconds N           time of each part of a measurement (default 2)
   --entries N           denied networks, and redirects (default 10000)
-  --no-rivals           leave out HAProxy, Caddy and Traefik
+  --no-rivals           leave out HAProxy, Caddy, Traefik, and the second plain nginx that shows the method's error
   --install             only fetch these three, from Debian and with micromamba from conda-forge, to /var/tmp
-  --write-docs          write the tables into scripts/benchmark/reports.md; not for a part of a table
+  --write-docs          write the tables into scripts/benchmark/reports.md and the manual; not for a part of a table
   --base-port N         first of 400 loopback ports (default 22000)
 ${COMMON_HELP}
 `
 
-interface RowKind {
-  readonly reload: 'auto' | 'manual'
-  measure(stage: Stage, fleet: Fleet): Promise<Row>
+interface Extra {
+  readonly site: Site
+  measure(stage: Stage): Promise<Row>
 }
 
-/** Rows with the same `reload` share a fleet, whose rules grow in this order. */
-const ROWS = {
-  pool: { reload: 'auto', measure: measurePool },
-  site: { reload: 'auto', measure: measureSite },
-  download: { reload: 'auto', measure: measureDownload },
-  handshake: {
-    reload: 'auto',
-    measure: (stage, fleet) => measureHandshakes(stage, fleet, 'named', 'full'),
-  },
-  snippet: {
-    reload: 'auto',
-    measure: (stage, fleet) => measureHandshakes(stage, fleet, 'snippet', 'full'),
-  },
-  resumed: {
-    reload: 'auto',
-    measure: (stage, fleet) => measureHandshakes(stage, fleet, 'snippet', 'resumed'),
-  },
-  rules: { reload: 'auto', measure: measureRules },
-  traffic: { reload: 'auto', measure: measureTraffic },
-  limit: { reload: 'auto', measure: measureLimit },
-  bans: { reload: 'auto', measure: measureBans },
-  alone: { reload: 'auto', measure: measureAlone },
-  worst: { reload: 'manual', measure: (stage, fleet) => measureWorst(stage, fleet, true) },
-  'worst-new': { reload: 'manual', measure: (stage, fleet) => measureWorst(stage, fleet, false) },
-} satisfies Record<string, RowKind>
+const POOL: Site = { name: 'pool', protocol: 'http1' }
+const TLS_FILES: Site = { name: 'files', protocol: 'http2' }
 
-export type RowName = keyof typeof ROWS
+/** In this order, because the rules of the last two stay. */
+const EXTRAS = {
+  download: { site: POOL, measure: measureDownload },
+  handshake: { site: TLS_FILES, measure: stage => measureHandshakes(stage, 'full') },
+  resumed: { site: TLS_FILES, measure: stage => measureHandshakes(stage, 'resumed') },
+  rules: { site: POOL, measure: measureRules },
+  bans: { site: POOL, measure: measureBans },
+} satisfies Record<string, Extra>
 
-/** In the order of the table. */
-const SHOWN: readonly RowName[] = [
-  'pool',
-  'site',
-  'rules',
-  'traffic',
-  'limit',
-  'bans',
-  'worst',
-  'worst-new',
-  'alone',
-  'download',
-  'handshake',
-  'snippet',
-  'resumed',
+const EXTRA_NAMES = Object.keys(EXTRAS) as readonly (keyof typeof EXTRAS)[]
+const NAMES = [...CASE_NAMES, ...EXTRA_NAMES, 'soak'] as const
+export type RowName = (typeof NAMES)[number]
+const USUAL: readonly RowName[] = NAMES.filter(name => name !== 'resumed' && name !== 'soak')
+
+/** The rows of 1.2.0 that are gone, and the row that now answers their question. */
+const REPLACED: readonly (readonly [RegExp, RowName])[] = [
+  [/^(site|traffic|servers)$/, 'pool'],
+  [/^snippet$/, 'handshake'],
+  [/^(worst|worst-new|alone)$/, 'bans'],
+  [/^flat(-(entries|pools|hosts|wildcards|paths|headers))?$/, 'rules'],
 ]
-const NAMES = [...SHOWN, 'servers', 'flat', ...SERIES_NAMES, 'soak'] as const
-type Name = (typeof NAMES)[number]
-const USUAL: readonly Name[] = [...SHOWN.filter(name => name !== 'resumed'), 'servers']
-const WITH_RIVALS: readonly Name[] = ['pool', 'rules', 'limit', 'worst', 'worst-new']
+
+function rowName(text: string): RowName {
+  const [, replacement] = REPLACED.find(([pattern]) => pattern.test(text)) ?? []
+  if (replacement !== undefined) console.error(`the row ${text} is replaced by ${replacement}`)
+  return replacement ?? oneOf(NAMES)(text)
+}
+
+const TITLES: Readonly<Record<Protocol | 'extras', string>> = {
+  http1: 'HTTP/1.1, one client address',
+  http2: `HTTPS with HTTP/2, ${ADDRESSES} client addresses`,
+  extras: 'other work',
+}
 
 const OPTIONS = {
   ...commonOptions(22_000),
-  only: option(listOf(oneOf(NAMES)), USUAL),
-  seconds: option(positive, 3),
+  only: option(listOf(rowName), USUAL),
+  protocols: option(listOf(oneOf(PROTOCOLS)), PROTOCOLS),
+  seconds: option(positive, 2),
   entries: option(whole(1, 100_000), 10_000),
   minutes: option(whole(1, 600), 60),
   noRivals: FLAG,
@@ -142,8 +125,8 @@ type Options = Values<typeof OPTIONS>
 export async function main(args: readonly string[]): Promise<number> {
   const options = readOptions(OPTIONS, args)
   if (options.install) return installRivals()
-  if (options.writeDocs && markerOf(options.only) === null)
-    throw new UsageError('--write-docs needs a whole table: no --only, --only flat or --only soak')
+  if (options.writeDocs && markerOf(options) === null)
+    throw new UsageError('--write-docs needs a whole table: no --only, or --only soak')
   return inSession(options, async session =>
     (await show(session, options)).every(report => report.holds) ? 0 : 1,
   )
@@ -156,70 +139,76 @@ export async function showRows(session: Session, options: Partial<Options>): Pro
 }
 
 /** The command whose figures reports.md has, or null. */
-function markerOf(only: readonly Name[]): string | null {
-  if (only === USUAL) return 'scripts/bench sites'
-  return ['flat', 'soak'].includes(only.join()) ? `scripts/bench sites --only ${only[0]}` : null
+function markerOf({ only, protocols }: Options): string | null {
+  if (only === USUAL && protocols === PROTOCOLS) return 'scripts/bench sites'
+  return only.join() === 'soak' ? 'scripts/bench sites --only soak' : null
 }
 
 async function show(session: Session, options: Options): Promise<Report[]> {
-  const { only, entries } = options
   const setup = describeSetup(session, requireNginx({ withMemory: true }))
-  const bare = await startStage(session, options)
-  const wantsRivals = !options.noRivals && only.some(name => WITH_RIVALS.includes(name))
-  const site = { servers: bare.origin.servers, entries }
-  const stage = { ...bare, rivals: wantsRivals ? await startRivals(session, site) : [] }
-  const reports = [...(await measureRows(stage, only)), ...(await measureParts(stage, options))]
-  const rivals = Object.fromEntries(stage.rivals.map(({ name, version }) => [name, version]))
-  const conditions = setupText({ ...setup, versions: { ...setup.versions, ...rivals } })
+  const { reports, versions } = await within(session, 'rows', own => measureRows(own, options))
+  if (options.only.includes('soak')) {
+    const soaked = within(session, 'soak', own => soak(own, options))
+    reports.push(await soaked.catch(error => failureOf('soak', error)))
+  }
+  const conditions = setupText({ ...setup, versions: { ...setup.versions, ...versions } })
   const text = [...reports.map(report => report.text), lineBreaks(conditions)].join('\n\n')
   console.log(text)
-  const marker = options.writeDocs ? markerOf(only) : null
+  const marker = options.writeDocs ? markerOf(options) : null
   if (marker !== null && !reports.some(report => report.hasFailed)) writeFigures(marker, text)
   return reports
 }
 
-/** A row that fails is reported, and the others are still measured. */
-async function measureRows(stage: Stage, only: readonly Name[]): Promise<Report[]> {
-  const measured = new Map<string, Row>()
-  const failures: Report[] = []
-  const site = (node: NodePlace): string => `${pageSite(node)}\n${tlsSites(node)}`
-  for (const reload of ['auto', 'manual'] as const) {
-    const kinds = Object.entries(ROWS).filter(
-      ([name, kind]) => kind.reload === reload && only.includes(name as RowName),
-    )
-    if (kinds.length === 0) continue
-    await within(stage.session, reload, async session => {
-      const fleet = await startFleet(session, reload, site)
-      for (const [name, { measure }] of kinds) {
-        try {
-          const row = await measure(stage, fleet)
-          measured.set(name, row)
-          console.error(`${row.label}: ${ratioText(row.ratio)}`)
-        } catch (error) {
-          failures.push(failureOf(name, error))
-        }
-      }
-    })
-  }
-  const rows = SHOWN.flatMap(name => measured.get(name) ?? [])
-  return rows.length === 0 ? failures : [rowsReport(rows), ...failures]
+interface Planned extends Extra {
+  readonly name: string
+  readonly title: string
 }
 
-/** Those with a fleet and a table of their own. */
-async function measureParts(stage: Stage, options: Options): Promise<Report[]> {
-  const { only } = options
-  const series = SERIES_NAMES.filter(name => only.includes(name) || only.includes('flat'))
-  const parts: readonly (readonly [string, boolean, (own: Stage) => Promise<Report>])[] = [
-    ['servers', only.includes('servers'), own => measureManyServers(own).then(weightsReport)],
-    ['flat', series.length > 0, own => measureFlatness(own, series)],
-    ['soak', only.includes('soak'), own => soak(own.session, options)],
+function planOf({ only, protocols }: Options): Planned[] {
+  const lacksPhp = only.includes('php') && phpProgram() === null
+  if (lacksPhp) console.error('PHP is left out: install php-fpm')
+  const cases = CASE_NAMES.filter(name => only.includes(name) && !(name === 'php' && lacksPhp))
+  const sites = protocols.flatMap(protocol => cases.map(name => ({ name, protocol })))
+  return [
+    ...sites.map(site => ({
+      name: `${site.name}, ${site.protocol}`,
+      title: TITLES[site.protocol],
+      site,
+      measure: (stage: Stage) => measureSite(stage, site),
+    })),
+    ...EXTRA_NAMES.filter(name => only.includes(name)).map(name => ({
+      name,
+      title: TITLES.extras,
+      ...EXTRAS[name],
+    })),
   ]
-  const reports: Report[] = []
-  for (const [name, , measure] of parts.filter(([, isWanted]) => isWanted)) {
-    const measured = within(stage.session, name, session => measure({ ...stage, session }))
-    reports.push(await measured.catch(error => failureOf(name, error)))
+}
+
+/** A row that fails is reported, and the others are still measured. @returns also the versions of the rivals */
+async function measureRows(
+  session: Session,
+  options: Options,
+): Promise<{ reports: Report[]; versions: Record<string, string> }> {
+  const plan = planOf(options)
+  if (plan.length === 0) return { reports: [], versions: {} }
+  const sites = new Map(plan.map(({ site }) => [`${site.name} ${site.protocol}`, site]))
+  const stage = await startStage(session, [...sites.values()], options)
+  const measured = new Map<string, Row[]>()
+  const failures: Report[] = []
+  for (const { name, title, measure } of plan) {
+    try {
+      const row = await measure(stage)
+      measured.set(title, [...(measured.get(title) ?? []), row])
+      console.error(`${name}: ${ratioText(row.ratio)}`)
+    } catch (error) {
+      failures.push(failureOf(name, error))
+    }
   }
-  return reports
+  const sections = [...measured].map(([title, rows]) => ({ title, rows }))
+  return {
+    reports: sections.length === 0 ? failures : [rowsReport(sections), ...failures],
+    versions: Object.fromEntries(stage.rivals.map(({ name, version }) => [name, version])),
+  }
 }
 
 function failureOf(name: string, error: unknown): Report {

@@ -138,10 +138,14 @@ t.test('scale prints its table and leaves nothing behind', async t => {
 t.test('sites measures its rows, checks their rules, and leaves nothing behind', async t => {
   const data = mkdtempSync(join(tmpdir(), 'b-'))
   t.teardown(() => rmSync(data, { recursive: true, force: true }))
-  const rows = ['--only', 'limit,alone', '--seconds', '0.3', '--entries', '10', '--no-rivals']
+  const rows = ['--only', 'sticky,bans', '--seconds', '0.3', '--entries', '10', '--no-rivals']
   const { stdout, stderr } = await bench(['sites', ...rows, '--data', data, '--base-port', '27100'])
-  t.match(stdout, /\| also a fleet-wide limit [^|]+\| +\d+\.\d\d \| +≤ 1.6 \|/, stderr)
-  t.match(stdout, /\| all rules after a restart [^|]+\| +\d+\.\d\d \|/)
+  t.equal(
+    stdout.match(/\| sticky sessions +\| +\d+\.\d\d \| +≤ 1.3 \|/g)?.length,
+    2,
+    stdout + stderr,
+  )
+  t.match(stdout, /\| these rules while a ban [^|]+\| +\d+\.\d\d \|/)
   t.same([readdirSync(data), serversIn(data)], [[], []])
 })
 

@@ -44,12 +44,12 @@ t.test('the CPU time of a child counts after its exit', async t => {
   t.ok(ofChildren() - beforeUs > 50_000)
 })
 
-t.test('a row holds if it is within its bound and below its rival', async t => {
-  const row = { label: 'worst', plainUs: 20, workersUs: 70, othersUs: {}, busy: 1, units: 1 }
-  const holds = (ratio: number, rivals: Record<string, number>): boolean =>
-    rowsReport([{ ...row, must: 4, below: 'Traefik', ratio, rivals }]).holds
+t.test('a report holds if each row is within its bound', async t => {
+  const row = { label: 'files', plainUs: 20, workersUs: 24, othersUs: {}, busy: 1 }
+  const holds = (ratio: number, bound: { must?: number }): boolean =>
+    rowsReport([{ title: 'HTTP/1.1', rows: [{ ...row, ...bound, ratio }] }]).holds
   t.same(
-    [holds(3.5, { Traefik: 3.9 }), holds(3.5, { Traefik: 3.4 }), holds(4.1, {}), holds(3.5, {})],
-    [true, false, false, true],
+    [holds(1.25, { must: 1.25 }), holds(1.26, { must: 1.25 }), holds(9, {})],
+    [true, false, true],
   )
 })

@@ -102,6 +102,6 @@ export function requestFrames(block: Buffer, message: Buffer, stream: number): B
 }
 
 /** An HPACK string without Huffman coding, at most 126 bytes long. */
-function hpackText(text: string): Buffer {
+export function hpackText(text: string): Buffer {
   return Buffer.concat([Buffer.from([text.length]), Buffer.from(text, 'latin1')])
 }

@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { NodePlace } from '../../lib/layout.ts'
 import { figure, median, table, thousands } from '../figures.ts'
 import { type Session, startCluster } from '../session.ts'
-import { pagePort } from '../sites/pages.ts'
+import { pagePort } from '../sites/fleet.ts'
 import { lists, paths } from '../sites/rule-sets.ts'
 import { type RulesOptions, writeRules } from './fleet.ts'
 

@@ -93,11 +93,12 @@ export async function startNginx(
   // Workers of a master that root started would otherwise run as nobody and could not read the files.
   const text = `${process.getuid?.() === 0 ? 'user root;' : ''}
 worker_processes 1;
+pcre_jit on;
 pid ${prefix}/nginx.pid;
 error_log ${logFile};
 events { worker_connections 4096; multi_accept on; }
 http {
-  access_log off;
+  ${http.includes('access_log ') ? '' : 'access_log off;'}
   sendfile on;
   keepalive_requests 100000;
   client_body_buffer_size 128k;

@@ -1,9 +1,8 @@
 /** The tables and verdicts of `scripts/bench sites`. */
 
-import { figure, table, thousands } from '../figures.ts'
-import { SERVERS, type Weight, type Weights } from './many-servers.ts'
+import { figure, table } from '../figures.ts'
 import { RIVAL_NAMES } from './rivals.ts'
-import type { Row } from './stage.ts'
+import { CONTROL, type Row } from './rows.ts'
 
 export interface Report {
   readonly text: string
@@ -13,10 +12,11 @@ export interface Report {
   readonly hasFailed?: true
 }
 
-const WEIGHTS = [
-  { label: 'memory of nginx, MiB', field: 'memoryMiB', must: 3 },
-  { label: 'reload, ms', field: 'reloadMs', must: 10 },
-] as const satisfies readonly { label: string; field: keyof Weight; must: number }[]
+/** Rows under one heading. */
+export interface Section {
+  readonly title: string
+  readonly rows: readonly Row[]
+}
 
 export function ratioText(ratio: number | undefined): string {
   return ratio === undefined ? '' : ratio.toFixed(2)
@@ -26,69 +26,38 @@ export function verdict(holds: boolean): string {
   return holds ? 'holds' : '**missed**'
 }
 
-/** A rival that is not installed decides nothing. */
-function holds({ ratio, must = Number.POSITIVE_INFINITY, below = '', rivals }: Row): boolean {
-  return ratio <= must && ratio < (rivals?.[below] ?? Number.POSITIVE_INFINITY)
+function holds({ ratio, must = Number.POSITIVE_INFINITY }: Row): boolean {
+  return ratio <= must
 }
 
-function mustText({ must, below, rivals }: Row): string {
-  if (must === undefined) return ''
-  return `≤ ${must}${below !== undefined && rivals?.[below] !== undefined ? `, < ${below}` : ''}`
-}
-
-function labelOf({ label, note }: Row): string {
-  return note === undefined ? label : `${label} (${note})`
-}
-
-export function rowsReport(rows: readonly Row[]): Report {
-  const rivals = RIVAL_NAMES.filter(name => rows.some(row => row.rivals?.[name] !== undefined))
-  const ratios = rows.map(row => [
-    labelOf(row),
-    ratioText(row.ratio),
-    mustText(row),
-    row.must === undefined ? '' : verdict(holds(row)),
-    ratioText(row.control),
-    ...rivals.map(name => ratioText(row.rivals?.[name])),
-  ])
-  const others = [...new Set(rows.flatMap(row => Object.keys(row.othersUs)))]
-  const times = rows.map(({ label, plainUs, workersUs, othersUs, busy }) => [
-    label,
-    ...[plainUs, workersUs, ...others.map(name => othersUs[name] ?? 0)].map(figure),
-    `${Math.round(busy * 100)} %`,
-  ])
-  const tables = [
-    [
-      ['CPU time, divided by that of plain nginx', 'raft-nginx', 'must', '', 'control', ...rivals],
-      ...ratios,
+export function rowsReport(sections: readonly Section[]): Report {
+  const all = sections.flatMap(({ rows }) => rows)
+  const proxies = [CONTROL, ...RIVAL_NAMES].filter(name =>
+    all.some(row => row.others?.[name] !== undefined),
+  )
+  const helpers = [...new Set(all.flatMap(row => Object.keys(row.othersUs)))]
+  const tableOf = (head: readonly string[], cellsOf: (row: Row) => string[]): string =>
+    table([
+      head,
+      ...sections.flatMap(({ title, rows }) => [
+        head.map((_, column) => (column === 0 ? `**${title}**` : '')),
+        ...rows.map(row => [row.label, ...cellsOf(row)]),
+      ]),
+    ])
+  const ratios = tableOf(
+    ['CPU time, divided by that of plain nginx', 'raft-nginx', 'must', '', ...proxies],
+    row => [
+      ratioText(row.ratio),
+      ...(row.must === undefined ? ['', ''] : [`≤ ${row.must}`, verdict(holds(row))]),
+      ...proxies.map(name => ratioText(row.others?.[name])),
     ],
-    [['CPU time of one, µs', 'plain nginx', 'our workers', ...others, 'workers busy'], ...times],
-  ]
-  return { text: tables.map(table).join('\n\n'), holds: rows.every(holds) }
-}
-
-export function weightsReport({ withRules, without, plain }: Weights): Report {
-  const ratioOf = (field: keyof Weight): number => withRules[field] / without[field]
-  const rows = WEIGHTS.map(({ label, field, must }) => [
-    label,
-    ...[withRules[field], without[field]].map(figure),
-    ratioText(ratioOf(field)),
-    `≤ ${must}`,
-    verdict(ratioOf(field) <= must),
-    figure(plain[field]),
-    ratioText(withRules[field] / plain[field]),
-  ])
-  const head = [
-    `${thousands(SERVERS)} servers`,
-    'with rules',
-    'without',
-    'ratio',
-    'must',
-    '',
-    'plain nginx doing the same',
-    'ratio',
-  ]
-  return {
-    text: table([head, ...rows]),
-    holds: WEIGHTS.every(({ field, must }) => ratioOf(field) <= must),
-  }
+  )
+  const times = tableOf(
+    ['CPU time of one, µs', 'plain nginx', 'our workers', ...helpers, 'workers busy'],
+    ({ plainUs, workersUs, othersUs, busy }) => [
+      ...[plainUs, workersUs, ...helpers.map(name => othersUs[name] ?? 0)].map(figure),
+      `${Math.round(busy * 100)} %`,
+    ],
+  )
+  return { text: `${ratios}\n\n${times}`, holds: all.every(holds) }
 }

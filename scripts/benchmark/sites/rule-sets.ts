@@ -14,8 +14,8 @@ export const STRICT_PATH = '/login'
 export const AMPLE_RATE = 100_000
 export const BURST_MAX = 1_000_000
 
-export function poolOf(servers: readonly string[], { id = POOL, weight = 1 } = {}): RuleChange {
-  return { kind: 'pool', id, rule: { servers: servers.map(address => ({ address, weight })) } }
+export function poolOf(servers: readonly string[]): RuleChange {
+  return { kind: 'pool', id: POOL, rule: { servers: servers.map(address => ({ address })) } }
 }
 
 /** Denied networks and redirects. */
@@ -35,9 +35,9 @@ export function siteRules(entries: number): RuleChange[] {
   ]
 }
 
-/** Counts every request by its address. With the default burst, all pass. */
-export function limitOnAll(perSecond: number, burst = BURST_MAX): RuleChange {
-  return { kind: 'limit', id: 'all', rule: { rate: `${perSecond}/s`, burst, by: 'ip' } }
+/** Counts every request by its address. With this burst, all pass. */
+export function limitOnAll(perSecond: number): RuleChange {
+  return { kind: 'limit', id: 'all', rule: { rate: `${perSecond}/s`, burst: BURST_MAX, by: 'ip' } }
 }
 
 /** An address on loopback that no entry of `networks` covers. */

@@ -9,10 +9,11 @@ import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { childrenOf } from '../../lib/processes.ts'
 import { familyUs, ownUs } from '../host.ts'
+import { STEPS_AT_ONCE } from './visitors.ts'
 
 /** Sends load to one server. */
 export interface Visitor {
-  /** Works for a few milliseconds. @returns the requests, handshakes or gigabytes @throws Error after a wrong response */
+  /** Works for a few milliseconds; `STEPS_AT_ONCE` calls may overlap. @returns the requests, handshakes or gigabytes @throws Error after a wrong response */
   step(): Promise<number>
   close(): void
 }
@@ -20,10 +21,12 @@ export interface Visitor {
 export interface Side {
   /** nginx's master, or the only process of another proxy */
   readonly pid: number
-  readonly hasWorkers: boolean
-  /** agent, relay and compiler, by name; each counts with its descendants */
-  readonly helpers?: Readonly<Record<string, number>>
   visitor(): Visitor
+}
+
+export interface Gateway extends Side {
+  /** agent, relay and compiler, by name; each counts with its descendants */
+  readonly helpers: Readonly<Record<string, number>>
   /**
    * For the full load, if `visitor` leaves the workers idle most of the time. What they do for the agent meanwhile then
    * counts as the helpers' work does.
@@ -41,42 +44,53 @@ export interface Comparison {
   readonly ratio: number
   /** how much of a core the workers used under full load, 0 to 1. The less, the more the others weigh */
   readonly busy: number
-  /** the units of work that the measured side has done, with the warm-up */
-  readonly units: number
 }
 
 export interface Turns {
-  readonly measured: Side
   readonly plain: Side
-  /** the nginx behind both */
-  readonly origin: number
+  /** the servers behind all sides */
+  readonly origin: readonly number[]
   /** of each of the two parts */
   readonly seconds: number
 }
 
+/** What a side's workers have used in turns. */
+interface Cost {
+  /** CPU time of one unit of work, microseconds */
+  readonly us: number
+  /** how much of a core, 0 to 1 */
+  readonly busy: number
+}
+
 /** A gateway needs about a second of load until it stops counting each hit. */
 const WARM_UP_SECONDS = { gateway: 2, other: 0.3 }
-/** Under full load, so that the worker has work while the client reads. */
-const VISITORS = 3
-
 const IDLE_MS = 2_000
 
 const STATUS = readFileSync('/proc/self/status', 'utf8')
 const CORES = /^Cpus_allowed_list:\s*(\S+)$/m.exec(STATUS)?.[1] ?? '0'
 const LAST_CORE = /\d+$/.exec(CORES)?.[0] ?? '0'
 
-export async function compare(turns: Turns): Promise<Comparison> {
-  const { measured } = turns
-  const { plainUs, units, ...inTurn } = await inTurns(turns)
-  const full = measured.helpers ? await underFullLoad(turns) : { shares: [], units: 0, busy: 0 }
-  const idle = measured.flood ? await idleShareOf(measured) : 0
-  const workersUs = inTurn.workersUs * (1 - idle / inTurn.busy)
+export async function compare(gateway: Gateway, turns: Turns): Promise<Comparison> {
+  const [plain, ours] = (await inTurns([gateway], turns, WARM_UP_SECONDS.gateway)) as [Cost, Cost]
+  const full = await underFullLoad(gateway, turns.seconds)
+  const idle = gateway.flood ? await idleShareOf(gateway) : 0
+  const workersUs = ours.us * (1 - idle / ours.busy)
   const shares =
     idle === 0 ? full.shares : [...full.shares, ['idle workers', idle / full.busy] as const]
   const others = shares.map(([name, share]) => [name, share * workersUs] as const)
-  const ratio = others.reduce((sum, [, us]) => sum + us, workersUs) / plainUs
+  const ratio = others.reduce((sum, [, us]) => sum + us, workersUs) / plain.us
   const othersUs = Object.fromEntries(others)
-  return { plainUs, workersUs, othersUs, ratio, busy: full.busy, units: units + full.units }
+  return { plainUs: plain.us, workersUs, othersUs, ratio, busy: full.busy }
+}
+
+/** For proxies without helpers. @returns the ratio of each to plain nginx */
+export async function compareOthers(sides: readonly Side[], turns: Turns): Promise<number[]> {
+  if (sides.length === 0) return []
+  const [plain, ...costs] = (await inTurns(sides, turns, WARM_UP_SECONDS.other)) as [
+    Cost,
+    ...Cost[],
+  ]
+  return costs.map(({ us }) => us / plain.us)
 }
 
 /** How much of a core the workers use without load, 0 to 1. */
@@ -93,69 +107,69 @@ function shareSince(beganMs: number, usedUs: number): number {
   return usedUs / 1000 / (performance.now() - beganMs)
 }
 
-async function inTurns({
-  measured,
-  plain,
-  origin,
-  seconds,
-}: Turns): Promise<Pick<Comparison, 'plainUs' | 'workersUs' | 'units' | 'busy'>> {
-  const one = measured.visitor()
-  const other = plain.visitor()
-  const alternate = async (duration: number): Promise<readonly [number, number]> => {
-    let ofOne = 0
-    let ofOther = 0
-    await repeat(duration, async () => {
-      ofOne += await one.step()
-      ofOther += await other.step()
-    })
-    return [ofOne, ofOther]
+/** @returns the cost of plain nginx, then that of each side */
+async function inTurns(
+  others: readonly Side[],
+  { plain, origin, seconds }: Turns,
+  warmUpSeconds: number,
+): Promise<Cost[]> {
+  const sides = [plain, ...others].map(side => ({ side, visitor: side.visitor(), units: 0 }))
+  const takeTurns = async (): Promise<void> => {
+    for (const each of sides) each.units += await each.visitor.step()
   }
-  const servers = [measured.pid, plain.pid, origin]
+  const servers = [...sides.map(({ side }) => side.pid), ...origin]
   schedule(servers, 'in turn')
   try {
-    const [warm] = await alternate(WARM_UP_SECONDS[measured.helpers ? 'gateway' : 'other'])
-    const ofMeasured = workersMeter(measured)
-    const ofPlain = workersMeter(plain)
+    // The first turn opens the connections.
+    await takeTurns()
+    await repeat(warmUpSeconds, takeTurns)
+    const meters = sides.map(each => ({ each, warm: each.units, used: workersMeter(each.side) }))
     const beganMs = performance.now()
-    const [units, plainUnits] = await alternate(seconds)
-    const usedUs = ofMeasured()
-    const plainUs = ofPlain() / plainUnits
-    const busy = shareSince(beganMs, usedUs)
-    return { workersUs: usedUs / units, plainUs, busy, units: warm + units }
+    await repeat(seconds, takeTurns)
+    return meters.map(({ each, warm, used }) => {
+      const usedUs = used()
+      return { us: usedUs / (each.units - warm), busy: shareSince(beganMs, usedUs) }
+    })
   } finally {
     schedule(servers, 'freely')
-    one.close()
-    other.close()
+    for (const { visitor } of sides) visitor.close()
   }
 }
 
 /** @returns the CPU time of the master and of each helper, as a share of that of the workers */
-async function underFullLoad({ measured, seconds }: Turns): Promise<{
-  readonly shares: readonly (readonly [string, number])[]
-  readonly units: number
-  readonly busy: number
-}> {
-  const visitors = Array.from({ length: VISITORS }, () => (measured.flood ?? measured.visitor)())
-  const ofWorkers = workersMeter(measured)
-  const meters = [
-    ['master', meter(measured.pid, ownUs)] as const,
-    ...Object.entries(measured.helpers ?? {}).map(
-      ([name, pid]) => [name, meter(pid, familyUs)] as const,
-    ),
-  ]
-  const beganMs = performance.now()
-  let units = 0
-  const count = (done: number): void => {
-    units += done
-  }
+async function underFullLoad(
+  gateway: Gateway,
+  seconds: number,
+): Promise<{ readonly shares: readonly (readonly [string, number])[]; readonly busy: number }> {
+  const visitor = (gateway.flood ?? gateway.visitor)()
   try {
-    await Promise.all(visitors.map(each => repeat(seconds, () => each.step().then(count))))
+    await visitor.step()
+    const ofWorkers = workersMeter(gateway)
+    const meters = [
+      ['master', meter(gateway.pid, ownUs)] as const,
+      ...Object.entries(gateway.helpers).map(
+        ([name, pid]) => [name, meter(pid, familyUs)] as const,
+      ),
+    ]
+    const beganMs = performance.now()
+    await saturate(visitor, seconds)
     const workersUs = ofWorkers()
     const busy = shareSince(beganMs, workersUs)
-    return { shares: meters.map(([name, usedUs]) => [name, usedUs() / workersUs]), units, busy }
+    return { shares: meters.map(([name, usedUs]) => [name, usedUs() / workersUs]), busy }
   } finally {
-    for (const visitor of visitors) visitor.close()
+    visitor.close()
   }
+}
+
+/** Sends as much load as the server takes. @returns the units of work */
+export async function saturate(visitor: Visitor, seconds: number): Promise<number> {
+  let units = 0
+  const step = async (): Promise<void> => {
+    const done = await visitor.step()
+    units += done
+  }
+  await Promise.all(Array.from({ length: STEPS_AT_ONCE }, () => repeat(seconds, step)))
+  return units
 }
 
 async function repeat(seconds: number, work: () => Promise<void>): Promise<void> {
@@ -163,7 +177,8 @@ async function repeat(seconds: number, work: () => Promise<void>): Promise<void>
 }
 
 /** With old workers, and those that exit meanwhile. */
-function workersMeter({ pid, hasWorkers }: Side): () => number {
+function workersMeter({ pid }: Side): () => number {
+  const hasWorkers = childrenOf(pid).length > 0
   return meter(pid, hasWorkers ? () => familyUs(pid) - ownUs(pid) : familyUs)
 }
 

@@ -10,7 +10,10 @@ export const HOST = 'shop.example'
 export const PAGE = 'x'.repeat(1000)
 export const PAGE_PATH = '/shop/page'
 export const DOWNLOAD = { path: '/download', bytes: 1e9 }
-export const CONNECTIONS = 32
+/** Requests that are sent at once. */
+const BURST = 32
+/** Under full load, so that the worker has work while the client reads. */
+export const STEPS_AT_ONCE = 3
 const DOWNLOAD_STEP_BYTES = 2 ** 26
 /** In one step. The first finds the processor's caches filled by the other server. */
 const BURSTS = 8
@@ -28,51 +31,68 @@ export interface PageRequest {
   readonly expected?: string
 }
 
-/** Sends one request on each of its keepalive connections, and waits for all responses. */
-export function pageVisitor(port: number, request: PageRequest = {}): Visitor {
-  const burst = {
-    open: 0,
-    resolve: (_: number): void => undefined,
-    reject: (_: Error): void => undefined,
-  }
-  const connections = Array.from({ length: CONNECTIONS }, () =>
-    pageConnection(port, request, fault => {
-      if (fault !== null) burst.reject(new Error(`port ${port}: ${fault}`))
-      else if (--burst.open === 0) burst.resolve(CONNECTIONS)
-    }),
-  )
-  const watchdog = setTimeout(() => burst.reject(new Error(`port ${port} is silent`)), SILENCE_MS)
-  const sendAll = (): Promise<number> =>
+/** A keepalive connection, which is opened when it is needed. */
+export interface Connection {
+  /** Requests the page. `onEnd` gets what was wrong with the response. */
+  send(onEnd: (fault: string | null) => void): void
+  close(): void
+}
+
+/** An address on loopback that no rule of the benchmarks denies. */
+export function clientAddress(at: number): string {
+  return `127.0.${165 + Math.floor(at / 250)}.${1 + (at % 250)}`
+}
+
+/** Sends one request on each of the `BURST` connections that have waited longest, and waits for all responses. */
+export function visitorOn(port: number, connections: readonly Connection[]): Visitor {
+  const idle = [...connections]
+  const sendBurst = (): Promise<number> =>
     new Promise((resolve, reject) => {
-      Object.assign(burst, { open: CONNECTIONS, resolve, reject })
-      for (const connection of connections) connection.send()
+      const busy = idle.splice(0, BURST)
+      const watchdog = setTimeout(() => reject(new Error(`port ${port} is silent`)), SILENCE_MS)
+      let open = busy.length
+      const onEnd = (fault: string | null): void => {
+        if (fault === null && --open > 0) return
+        clearTimeout(watchdog)
+        idle.push(...busy)
+        if (fault === null) resolve(busy.length)
+        else reject(new Error(`port ${port}: ${fault}`))
+      }
+      for (const connection of busy) connection.send(onEnd)
     })
   return {
     async step() {
-      watchdog.refresh()
       let requests = 0
-      for (let turn = 0; turn < BURSTS; turn++) requests += await sendAll()
+      for (let turn = 0; turn < BURSTS; turn++) requests += await sendBurst()
       return requests
     },
     close() {
-      clearTimeout(watchdog)
       for (const connection of connections) connection.close()
     },
   }
+}
+
+/** HTTP/1.1 from one address. */
+export function pageVisitor(port: number, request: PageRequest = {}): Visitor {
+  const length = BURST * STEPS_AT_ONCE
+  return visitorOn(
+    port,
+    Array.from({ length }, () => pageConnection(port, request)),
+  )
 }
 
 /** As a browser does, it repeats a request if the server has closed an idle connection. */
 function pageConnection(
   port: number,
   { host = HOST, path = PAGE_PATH, headers, expected }: PageRequest,
-  onEnd: (fault: string | null) => void,
-): { send(): void; close(): void } {
+): Connection {
   const lines = Object.entries({ Host: host, ...headers }).map(
     ([name, value]) => `${name}: ${value}\r\n`,
   )
   const request = Buffer.from(`GET ${path} HTTP/1.1\r\n${lines.join('')}\r\n`)
   const needle = expected === undefined ? '\r\n' : `: ${expected}\r\n`
   let socket: Socket | null = null
+  let onEnd = (_: string | null): void => undefined
   let isWaiting = false
   let isReused = false
   let text = ''
@@ -96,11 +116,12 @@ function pageConnection(
       .on('error', () => undefined)
       .on('close', () => {
         socket = null
-        if (isWaiting && isReused && text === '') send()
+        if (isWaiting && isReused && text === '') send(onEnd)
         else if (isWaiting) onEnd('a connection was refused, or closed without a whole response')
       })
   }
-  const send = (): void => {
+  const send: Connection['send'] = given => {
+    onEnd = given
     isWaiting = true
     socket ??= open()
     socket.write(request)
@@ -113,7 +134,23 @@ function pageConnection(
 }
 
 /** Reads one download after the other, and pauses between its steps. */
-export function downloadVisitor(port: number): Visitor {
+export function downloadVisitor(port: number, host: string): Visitor {
+  const all = Array.from({ length: STEPS_AT_ONCE }, () => downloadConnection(port, host))
+  const idle = [...all]
+  return {
+    async step() {
+      const download = idle.pop() as Visitor
+      const gigabytes = await download.step()
+      idle.push(download)
+      return gigabytes
+    },
+    close() {
+      for (const download of all) download.close()
+    },
+  }
+}
+
+function downloadConnection(port: number, host: string): Visitor {
   let socket: Socket | null = null
   let left = 0
   let read = 0
@@ -140,27 +177,23 @@ export function downloadVisitor(port: number): Visitor {
           .on('error', error => end(error))
           .on('close', () => end(new Error(`port ${port}: the download was cut`)))
           .setTimeout(SILENCE_MS, () => end(new Error(`port ${port} is silent`)))
-        if (left === 0) socket.write(`GET ${DOWNLOAD.path} HTTP/1.1\r\nHost: ${HOST}\r\n\r\n`)
+        if (left === 0) socket.write(`GET ${DOWNLOAD.path} HTTP/1.1\r\nHost: ${host}\r\n\r\n`)
         socket.resume()
       }),
     close: () => void socket?.destroy(),
   }
 }
 
-/**
- * Each connection makes a TLS 1.3 handshake and sends one request.
- * @param fingerprint SHA-256 of the certificate that the server must show
- */
-export function handshakeVisitor(port: number, fingerprint: string, resumes: boolean): Visitor {
+/** Each connection makes a TLS 1.3 handshake and sends one request. */
+export function handshakeVisitor(port: number, host: string, resumes: boolean): Visitor {
   const secureContext = createSecureContext()
   let session: Buffer | undefined
-  let isKnown = false
   const shake = async (): Promise<void> => {
     const offered = resumes ? session : undefined
     const target = {
       host: '127.0.0.1',
       port,
-      servername: HOST,
+      servername: host,
       ...(offered && { session: offered }),
     }
     const socket = connectTls({ ...target, secureContext, rejectUnauthorized: false })
@@ -169,14 +202,13 @@ export function handshakeVisitor(port: number, fingerprint: string, resumes: boo
     await once(socket, 'secureConnect')
     if (socket.isSessionReused() !== (offered !== undefined))
       throw new Error(`port ${port}: a session was not resumed`)
-    // Reading the certificate would cost this client more than the handshake costs nginx.
-    isKnown ||= socket.getPeerX509Certificate()?.fingerprint256 === fingerprint
-    if (!isKnown) throw new Error(`port ${port} shows another certificate`)
     let text = ''
-    socket.on('data', data => (text += data)).write(`GET / HTTP/1.0\r\nHost: ${HOST}\r\n\r\n`)
+    socket
+      .on('data', data => (text += data))
+      .write(`GET ${PAGE_PATH} HTTP/1.0\r\nHost: ${host}\r\n\r\n`)
     await once(socket, 'close')
-    if (!text.startsWith('HTTP/1.1 204'))
-      throw new Error(`port ${port}: expected 204, but got ${text}`)
+    if (!text.startsWith('HTTP/1.1 200'))
+      throw new Error(`port ${port}: expected 200, but got ${text}`)
   }
   return {
     step: async () => (await Promise.all(Array.from({ length: HANDSHAKES }, shake))).length,
@@ -188,10 +220,10 @@ export function handshakeVisitor(port: number, fingerprint: string, resumes: boo
  * Sends the first message of a handshake, and leaves after the server's first one, for which the server has done most of its work. A
  * client that completes handshakes is slower than nginx, and could not keep it busy.
  */
-export function helloVisitor(port: number): Visitor {
+export function helloVisitor(port: number, host: string): Visitor {
   const hello = new Promise<Buffer>(resolve => {
     const socket = new Duplex({ read: () => undefined, write: resolve })
-    connectTls({ socket, servername: HOST })
+    connectTls({ socket, servername: host })
   })
   const greet = async (): Promise<void> => {
     const message = await hello

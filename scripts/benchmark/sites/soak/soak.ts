@@ -7,11 +7,11 @@ import { figure, median, quantile, table, thousands } from '../../figures.ts'
 import { totalPssOf } from '../../host.ts'
 import { familyOf } from '../../servers/cluster.ts'
 import type { Session } from '../../session.ts'
-import { compile, helpersOf, startFleet, workersOf } from '../fleet.ts'
-import { pageSite } from '../pages.ts'
+import { compile, helpersOf, pagePort, startFleet, workersOf } from '../fleet.ts'
 import { PORTS } from '../plain.ts'
 import { type Report, verdict } from '../report.ts'
-import { AMPLE_RATE, limitOnAll, poolOf, siteRules } from '../rule-sets.ts'
+import { AMPLE_RATE, limitOnAll, POOL, poolOf, siteRules } from '../rule-sets.ts'
+import { HOST } from '../visitors.ts'
 import { type BanCounts, banEverySecond } from './bans.ts'
 import { type ClientCounts, visit } from './clients.ts'
 import { startSoakOrigin } from './origin.ts'
@@ -31,6 +31,19 @@ interface Watched {
   readonly memoryMiB: ReadonlyMap<string, readonly number[]>
 }
 
+/** A server as pools.md shows it. With a temporary file, a download would not keep its backend's connection open. */
+function site(node: NodePlace): string {
+  const { NGINX_JS_ENGINE: engine } = process.env
+  return `server {
+    listen 127.0.0.1:${pagePort(node)};
+    server_name ${HOST};
+    ${engine === 'qjs' ? 'js_engine qjs;' : ''}
+    proxy_max_temp_file_size 0;
+    include snippets/raft-nginx/rules.conf;
+    location / { set $raft_pool ${POOL}; include snippets/raft-nginx/pool.conf; }
+  }`
+}
+
 export async function soak(
   session: Session,
   { minutes, entries }: { readonly minutes: number; readonly entries: number },
@@ -39,7 +52,7 @@ export async function soak(
   const origin = await startSoakOrigin(session, [port, port + 1])
   // At this light load a gateway counts each hit. Two are told to work as under a heavy one.
   const settings = ({ id }: NodePlace) => (id === 'node0' ? {} : { rules: { exact_hits_below: 0 } })
-  const fleet = await startFleet(session, 'auto', pageSite, settings)
+  const fleet = await startFleet(session, { site, settings })
   await compile(fleet, [poolOf(origin.servers), ...siteRules(entries), limitOnAll(AMPLE_RATE)])
   const run = new Run(minutes * 60_000)
   const counts: ClientCounts = { requests: 0, streams: 0, races: [] }
