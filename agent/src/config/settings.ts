@@ -178,7 +178,7 @@ const rules = z.strictObject({
     .enum(['retire', 'wait'])
     .default('retire')
     .describe(
-      'What the compiler does if visitors need a reload while old workers of nginx exceed old_workers_mb. retire: it ends the oldest, which closes their WebSockets and downloads. wait: the change waits, also at 16 generations of old workers.',
+      'What the compiler and config sync do if visitors need a reload while old workers of nginx exceed old_workers_mb. retire: they end the oldest, which closes their WebSockets and downloads. wait: the change waits, also at 16 generations of old workers.',
     ),
   old_workers_mb: whole(1, 1e7)
     .optional()

@@ -24,6 +24,7 @@ import {
   isBusy,
   lingeringGenerations,
   openFilesOf,
+  type Worker,
   workersOf,
 } from './nginx-processes.ts'
 
@@ -85,10 +86,14 @@ export class NginxControl {
     return pid > 1 && commandLineOf(pid).includes('nginx: master process') ? pid : null
   }
 
+  workers(): Worker[] {
+    const master = this.masterPid()
+    return master === null ? [] : workersOf(master)
+  }
+
   /** Number of old workers that still have clients. @param ignored so many generations of them count as none */
   drainingWorkers(ignored = 0): number {
-    const master = this.masterPid()
-    const draining = master === null ? [] : workersOf(master).filter(worker => worker.isDraining)
+    const draining = this.workers().filter(worker => worker.isDraining)
     return lingeringGenerations(draining) > ignored ? draining.length : 0
   }
 

@@ -16,6 +16,7 @@ import {
   type SyncAgent,
 } from '../../../src/features/config-sync/companion/sync-loop.ts'
 import { UpstreamAddresses } from '../../../src/features/config-sync/companion/upstream-addresses.ts'
+import { WorkerBound } from '../../../src/features/config-sync/companion/worker-bound.ts'
 
 /** An agent whose index the test changes. It reports a change at once. */
 class FakeAgent implements SyncAgent {
@@ -85,7 +86,11 @@ async function started(t: Test, draining = () => 0, blockedMs = DEFAULT_INTERVAL
     configSync,
     agent,
     intervals,
-    drainingWorkers: draining,
+    oldWorkers: new WorkerBound({
+      nginx: { masterPid: () => 1, drainingWorkers: draining, workers: () => [] },
+      settings: { oldWorkers: 'wait' },
+      now: () => 0,
+    }),
     signal: end.signal,
     log: (line: string) => logged.push(line),
   }
@@ -133,20 +138,23 @@ t.test('an error of the disk is reported, and the release is written again', asy
   t.equal(reloads(), 2)
 })
 
-t.test('a long wait for old workers is reported as blocked, and ends with them', async t => {
-  let old = DEFAULT_INTERVALS.drainingWorkersMax
-  const { configSync } = await started(t, () => old, 50)
-  await until('it is blocked', () => configSync.report().state === 'blocked')
-  t.match(configSync.report().error, /16 old workers still have clients; restart nginx/)
-  old = 0
-  await until('it is applied', () => configSync.report().state === 'ok')
-})
+t.test(
+  'with "wait", a long wait for old workers is reported as blocked, and ends with them',
+  async t => {
+    let old = 16
+    const { configSync } = await started(t, () => old, 50)
+    await until('it is blocked', () => configSync.report().state === 'blocked')
+    t.match(configSync.report().error, /16 old workers still have clients; restart nginx/)
+    old = 0
+    await until('it is applied', () => configSync.report().state === 'ok')
+  },
+)
 
-t.test('nginx is not reloaded while too many old workers have clients', async t => {
+t.test('with "wait", nginx is not reloaded while too many old workers have clients', async t => {
   let old = 0
   const { configSync, agent, reloads } = await started(t, () => old)
   await until('the first', () => configSync.report().index === 1)
-  old = DEFAULT_INTERVALS.drainingWorkersMax
+  old = 16
   agent.index = 2
   await until('the reason', () => /old workers/.test(configSync.report().error ?? ''))
   for (let index = 3; index <= 9; index++) {

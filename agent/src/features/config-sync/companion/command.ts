@@ -10,7 +10,6 @@ import { agentEnvironment } from '../../../cli/installed-service.ts'
 import { type Config, readConfig } from '../../../config/config.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { PLAIN_PATH } from '../../../nginx/linked-directories.ts'
-import { LINGERING_MAX } from '../../../nginx/nginx-control.ts'
 import { lockFile } from '../../../os/file-lock.ts'
 import { withPriority } from '../../../os/journal.ts'
 import { plannedCrash } from '../../../os/planned-crash.ts'
@@ -24,6 +23,7 @@ import { ReleaseNginx } from './release-nginx.ts'
 import { ReleaseStore } from './release-store.ts'
 import { DEFAULT_INTERVALS, runReportLoop, runSyncLoop, type SyncLoopOptions } from './sync-loop.ts'
 import { UpstreamAddresses } from './upstream-addresses.ts'
+import { WorkerBound } from './worker-bound.ts'
 
 interface CompanionOptions {
   readonly config?: string
@@ -143,7 +143,11 @@ async function companion(context: Context, options: CompanionOptions): Promise<v
       signal,
       agent: new WithCertificateFiles({ agent, client, agentUid, running, signal }),
       intervals: { ...DEFAULT_INTERVALS, reloadGapMs, retryMs },
-      drainingWorkers: () => nginx.drainingWorkers(LINGERING_MAX),
+      oldWorkers: new WorkerBound({
+        nginx,
+        settings: config?.rules ?? { oldWorkers: 'retire' },
+        now: () => performance.now(),
+      }),
     }
     await Promise.all([
       syncWhenAccepted(loop, agent),

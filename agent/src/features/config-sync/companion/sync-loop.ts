@@ -4,6 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '../../../lib/error-message.ts'
 import type { ConfigSyncReport } from '../status.ts'
 import type { ConfigKeys, ConfigSync } from './config-sync.ts'
+import type { WorkerBound } from './worker-bound.ts'
 
 /** The agent on this host. */
 export interface SyncAgent {
@@ -26,9 +27,7 @@ export interface SyncIntervals {
   readonly retryMs: number
   /** maximum time between two reports */
   readonly reportMs: number
-  /** no reload while at least this many old workers still have clients */
-  readonly drainingWorkersMax: number
-  /** after this time, that wait is reported as blocked */
+  /** after this time, a wait for old workers is reported as blocked */
   readonly blockedMs: number
 }
 
@@ -37,7 +36,6 @@ export const DEFAULT_INTERVALS: SyncIntervals = {
   reloadGapMs: 1_000,
   retryMs: 30_000,
   reportMs: 5_000,
-  drainingWorkersMax: 16,
   blockedMs: 60_000,
 }
 
@@ -50,8 +48,7 @@ export interface SyncLoopOptions {
   readonly configSync: ConfigSync
   readonly agent: SyncAgent
   readonly intervals: SyncIntervals
-  /** number of old workers that still have clients */
-  readonly drainingWorkers: () => number
+  readonly oldWorkers: Pick<WorkerBound, 'obstacle' | 'retire'>
   /** writes one line to the log */
   readonly log: (line: string) => void
   readonly signal: AbortSignal
@@ -80,18 +77,23 @@ export async function runSyncLoop(options: SyncLoopOptions): Promise<void> {
     if (signal.aborted) return
     lastIndex = newest.index
     lastCertificates = newest.certificates
-    await applyKeys(configSync, newest)
+    await applyKeys(options, newest)
     triedAt = performance.now()
   }
 }
 
 /** An error of the disk, such as no free space, is reported and retried. The process keeps running. */
-async function applyKeys(configSync: ConfigSync, keys: ConfigKeys): Promise<void> {
+async function applyKeys(
+  { configSync, oldWorkers, log }: SyncLoopOptions,
+  keys: ConfigKeys,
+): Promise<void> {
   try {
     await configSync.apply(keys)
   } catch (error) {
     configSync.reportBlocked(`cannot write the release: ${messageOf(error)}`)
   }
+  const retired = oldWorkers.retire()
+  if (retired !== null) log(retired)
 }
 
 /** Returns null if the agent did not answer, which is reported. */
@@ -122,16 +124,15 @@ async function waitForTurn(
 }
 
 async function untilReloadAllowed(
-  { configSync, intervals, drainingWorkers, signal }: SyncLoopOptions,
+  { configSync, intervals, oldWorkers, signal }: SyncLoopOptions,
   { index, lastReloadAt }: { readonly index: number; readonly lastReloadAt: number },
 ): Promise<void> {
   await rest(intervals.batchMs, signal)
   await rest(lastReloadAt + intervals.reloadGapMs - performance.now(), signal)
   const blockedAt = performance.now() + intervals.blockedMs
   while (!signal.aborted) {
-    const draining = drainingWorkers()
-    if (draining < intervals.drainingWorkersMax) return
-    const why = `${draining} old workers still have clients; restart nginx to end them now, and set worker_shutdown_timeout in nginx.conf to limit how long they stay`
+    const why = oldWorkers.obstacle()
+    if (why === null) return
     if (performance.now() < blockedAt) configSync.reportPending(index, why)
     else configSync.reportBlocked(`index ${index} is not applied: ${why}`)
     await rest(intervals.reloadGapMs, signal)
@@ -148,7 +149,7 @@ export async function runReportLoop({
   changed,
   log,
   signal,
-}: Omit<SyncLoopOptions, 'drainingWorkers'> & {
+}: Omit<SyncLoopOptions, 'oldWorkers'> & {
   /** resolves at the next change of the report */
   readonly changed: () => Promise<void>
 }): Promise<void> {
