@@ -15,6 +15,25 @@ const ANY_NAMES = ['x7.unlikely-name.invalid', 'q.z']
 const NAME_CHARACTERS = [...'abcdefghijklmnopqrstuvwxyz0123456789-._']
 const NAME_CHARS_MAX = 253
 
+/**
+ * The overlaps for which a site is refused. Version 1.2 has found no others, and has served such sites, so those only get a
+ * warning. It has read an expression as JavaScript does, and has tried a few labels in place of a wildcard.
+ */
+export function isPlainOverlap(text: string, name: string): boolean {
+  if (!isRegexName(text)) return true
+  const source = text
+    .slice(1)
+    .replace(/\(\?(?:P?<\w+>|'\w+')/g, '(')
+    .replace(/^\(\?i\)/, '')
+  const regex = parsedOrNull(() => new RegExp(source, 'i'))
+  if (regex === null || ANY_NAMES.every(each => regex.test(each))) return false
+  if (!name.startsWith('*')) return regex.test(name)
+  const ending = name.slice(1)
+  const plain = source.replaceAll('\\', '').toLowerCase()
+  const labels = ['a', '1', 'www', 'a.a', ...(plain.match(/[a-z0-9-]+/g) ?? [])]
+  return plain.includes(ending) || labels.some(label => regex.test(label + ending))
+}
+
 /** Null: the operator's name is neither. */
 export function overlapWith(text: string): ((name: string) => boolean) | null {
   if (isRegexName(text)) return overlapWithRegex(text)

@@ -11,7 +11,7 @@ import { SITES_INCLUDE } from '../../nginx/sites-line.ts'
 import { directive, type Statements } from '../output/directives.ts'
 import { verbatim } from '../output/values.ts'
 import { type OperatorLogs, operatorLogs } from './access-logs.ts'
-import { overlapWith } from './name-overlap.ts'
+import { isPlainOverlap, overlapWith } from './name-overlap.ts'
 import { poolLocations, usesOfAll } from './pool-locations.ts'
 
 /** One of the operator's sockets. */
@@ -120,14 +120,50 @@ export class Neighbours {
     const same = this.#exact.get(name)?.find(isNear)
     if (same)
       return `your own server in ${this.#nginx.positionOf(same.directive)} has the name ${name}`
-    const wide = this.#wide.find(each => isNear(each) && each.overlaps(name))
+    const wide = this.#overlapping(name, ports).find(({ text }) => isPlainOverlap(text, name))
     if (wide === undefined) return null
     return `your own server in ${this.#nginx.positionOf(wide.directive)} has the name ${name} through ${wide.text.slice(0, 100)}. To let sites take such names, end that line with "# raft-nginx: intended"`
+  }
+
+  /** Of the operator's expressions that lose requests to a name which a site has on these ports. */
+  findingsOfName(name: string, ports: readonly number[]): Finding[] {
+    return this.#overlapping(name, ports).flatMap(({ directive, text }) =>
+      this.findingAt(
+        directive,
+        `the site name ${name} takes requests from your ${text.slice(0, 100)}`,
+        'give your server exact names or a longer wildcard, or give the site other names',
+      ),
+    )
+  }
+
+  /** nginx compares `Host` with the name in the handshake only on a socket that has several servers. */
+  findingsOfSharing(shared: readonly Listen[]): Finding[] {
+    const [only, second] = shared
+    if (only === undefined || second !== undefined || !only.isTls) return []
+    const server = this.#nginx.expanded.servers.find(({ listens }) =>
+      listens.some(
+        ({ address, port, transport }) =>
+          address === only.address && port === only.port && transport === only.transport,
+      ),
+    )
+    const [line] = named([...(server?.block ?? []), ...this.http], 'ssl_verify_client')
+    if (line === undefined || line.args[0] === 'off') return []
+    return this.findingAt(
+      line,
+      `sites share port ${only.port} with this server, so nginx responds 421 if Host differs from its name in the handshake`,
+      'let its clients send the same name in both, or give the server an address or a port of its own',
+    )
   }
 
   /** For `rules check`. None if the line is marked as intended. */
   findingAt(line: Directive, problem: string, remedy: string): Finding[] {
     return findingAt(this.#nginx, line, { topic: 'listen', problem, remedy })
+  }
+
+  #overlapping(name: string, ports: readonly number[]): Name[] {
+    return this.#wide.filter(
+      each => each.ports.some(port => ports.includes(port)) && each.overlaps(name),
+    )
   }
 
   /** @param earlyServers how many come before the sites */

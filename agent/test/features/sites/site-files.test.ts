@@ -179,21 +179,48 @@ t.test('names', async t => {
     [String.raw`~^(?P<user>\w+)\.example$;`, 'shop.example', true],
     [String.raw`"~^app\d{2}\.shop\.example$";`, '*.shop.example', true],
     [String.raw`~^app\d\.other\.example$;`, '*.shop.example', false],
-    [String.raw`~\A[[:alpha:]]+\.example\z;`, 'shop.example', true],
-    [String.raw`"~^[a-z]{3}-\d+\.(shop|blog)\.example$";`, '*.shop.example', true],
     [String.raw`"~^[a-z]{3}-\d+\.(shop|blog)\.example$";`, '*.wiki.example', false],
-    [String.raw`~^pr-\d+\.\w+\.example$;`, '*.shop.example', true],
     [String.raw`~^pr-\d+\.\w+\.example$;`, '*.a.shop.example', false],
-    [String.raw`~^pr-\d+\.;`, '*.shop.example', true],
     [String.raw`~^(www\.)?blog\.example$;`, '*.shop.example', false],
     [String.raw`~^(?!.*shop)pr-\d+\..+$;`, '*.shop.example', false],
     ['_ ~^.*$;', 'shop.example', false],
   ] as const
   for (const [own, name, isTaken] of cases) {
-    const { problem } = render(`server { server_name ${own}\n}`, { name })
+    const { problem, findings } = render(`server { server_name ${own}\n}`, { name })
+    t.notMatch(JSON.stringify(findings), 'takes requests', own)
     t.match(problem, isTaken ? /^left out: your own server in \S+:1 has the name/ : /^$/, own)
   }
   t.equal(render('server { listen 8080; server_name shop.example; }').problem, '')
+})
+
+t.test('a name that version 1.2 has let a site take from an expression gets a warning', async t => {
+  for (const [own, name] of [
+    [String.raw`~\A[[:alpha:]]+\.example\z;`, 'shop.example'],
+    [String.raw`"~^[a-z]{3}-\d+\.(shop|blog)\.example$";`, '*.shop.example'],
+    [String.raw`~^pr-\d+\.\w+\.example$;`, '*.shop.example'],
+    [String.raw`~^pr-\d+\.;`, '*.shop.example'],
+  ] as const) {
+    const given = { name, host: { hasIpv6: false } }
+    const { problem, findings, text } = render(`server { server_name ${own}\n}`, given)
+    t.equal(problem, '', own)
+    t.match(text, `server_name ${name};`)
+    t.match(findings, [{ line: 1, problem: `the site name ${name} takes requests from your ~` }])
+    const intended = `server { server_name ${own} # raft-nginx: intended\n}`
+    t.strictSame(render(intended, given).findings, [])
+  }
+})
+
+t.test('the only server of a port that verifies clients gets a warning', async t => {
+  const own = (lines: string) => `server { listen 443 ssl; ${lines} }`
+  const warns = (http: string, site: Site = { pool: 'shop' }) =>
+    render(http, { site }).findings.some(({ problem }) => problem.includes('421'))
+  const verify = 'ssl_verify_client optional;'
+  t.ok(warns(own(verify)))
+  t.ok(warns(verify + own('')), 'inherited')
+  t.notOk(warns(verify + own('ssl_verify_client off;')))
+  t.notOk(warns(own(verify) + own('')), 'with two servers, nginx has done so before')
+  t.notOk(warns(own(verify), { pool: 'shop', tls: 'off' }), 'no site is on that port')
+  t.equal(render(own(verify)).problem, '', 'the site is served')
 })
 
 t.test("the operator's http block", async t => {

@@ -12,6 +12,7 @@ import type { SiteBudget } from '../../../model/gateways/capacity.ts'
 import { type Condition, condition } from '../../../model/gateways/reasons.ts'
 import { COMPILED_LINK, type PoolUse } from '../../../model/rules/compiled.ts'
 import type { Definition } from '../../../model/rules/directives.ts'
+import type { Finding } from '../../../model/rules/findings.ts'
 import { type ResolvedLocation, resolveLocations } from '../../../model/sites/locations.ts'
 import { namesOf } from '../../../model/sites/parts.ts'
 import type { Site } from '../../../model/sites/site.ts'
@@ -43,6 +44,8 @@ export interface ServedSite {
   readonly hasOwnVariables: boolean
   /** why parts of it are missing */
   readonly problems: readonly Condition[]
+  /** what it takes from the operator's servers */
+  readonly findings: readonly Finding[]
 }
 
 const CACHE_ZONE = 'raft_sites'
@@ -163,6 +166,7 @@ export class GatewaySites {
       const fault = faults[at]
       return fault ? condition('alias-refused', fault, [name]) : []
     })
+    const ports = listeners.endpoints.map(({ port }) => port)
     return {
       site,
       names,
@@ -180,6 +184,7 @@ export class GatewaySites {
         ...this.#problemsOf(locations, hasTls),
         ...when(rivals.hasAllLogs, TOO_MANY_LOGS),
       ],
+      findings: names.flatMap(name => neighbours.findingsOfName(name, ports)),
     }
   }
 

@@ -96,7 +96,10 @@ class Rendering {
       logs: served.flatMap(({ logs }) => logs),
       served: new Map([...this.#served].map(([id, { site }]) => [id, site])),
       problems: [...this.#problems.values()],
-      findings: this.#sites.listeners.findings(endpointsOf(served)),
+      findings: [
+        ...this.#sites.listeners.findings(endpointsOf(served)),
+        ...served.flatMap(({ findings }) => findings),
+      ],
       names: secure.map(({ names: [id = ''], site }) => namesOf(id, site)),
       sockets,
       probeSockets: probeSocketsOf(endpointsOf(served), this.#sites.gateway.settings.address),

@@ -146,15 +146,19 @@ export class Listeners {
     return neighbours.storePorts.includes(port) ? 'the store of raft-nginx' : null
   }
 
-  /** What sites lack on these ports for the sake of the operator's servers. They are healthy all the same. */
+  /** What sites and the operator's servers cost each other on these ports. The sites are healthy all the same. */
   findings(endpoints: readonly Endpoint[]): Finding[] {
-    return endpoints.flatMap(({ ipv4Only, port, isTls, isUdp }) => {
-      if (ipv4Only === undefined || isUdp) return []
-      return this.#gateway.neighbours.findingAt(
+    const { neighbours } = this.#gateway
+    return endpoints.flatMap(({ ipv4Only, sockets, port, isTls, isUdp }) => {
+      if (isUdp) return []
+      const ofSharing = sockets.flatMap(({ shared }) => neighbours.findingsOfSharing(shared))
+      if (ipv4Only === undefined) return ofSharing
+      const ofFamily = neighbours.findingAt(
         ipv4Only,
         `your servers have no IPv6 on port ${port}, so sites have none there either`,
         `add "listen [::]:${port}${isTls ? ' ssl' : ''};" to each of your servers on that port`,
       )
+      return [...ofFamily, ...ofSharing]
     })
   }
 
