@@ -313,6 +313,9 @@ const SITES: Readonly<Record<string, string>> = {
     numberIn('model/sites/options/value-types.ts', 'const HTML\\b[^]*?\\.max\\('),
   ),
   '[requests of one site](../topics/capacity.md#connections) at a time, of what all sites may have': `${DEFAULT_SHARES.connections} %`,
+  'sites that are [restricted](../topics/capacity.md#connections) because they hang': count(
+    constantIn('model/gateways', 'HUNG_SITES_MAX'),
+  ),
   '[temporary files of one site](../topics/capacity.md#temporary-files), of the free disk space': `${DEFAULT_SHARES.disk} %`,
   'sites in one `GET /v1/sites`': count(constantIn('features/sites', 'PAGE_SITES_MAX')),
 }

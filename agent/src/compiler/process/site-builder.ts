@@ -51,6 +51,7 @@ export interface SiteBuilderOptions {
   readonly rules: RuleFiles
   readonly generations: Generations
   readonly configuration: Configuration
+  readonly hungSites: () => HostFacts['capacity']['hungSites']
 }
 
 export interface GenerationSites {
@@ -159,7 +160,8 @@ export class SiteBuilder {
     const protocols = this.#http2.look(master)
     const { survey } = configuration
     if (survey === null) return
-    const capacity = await this.#capacity.look(survey, master, generations.active?.sites?.budget)
+    const limits = await this.#capacity.look(survey, master, generations.active?.sites?.budget)
+    const capacity = { ...limits, hungSites: this.#options.hungSites() }
     this.#nginx = { ...protocols, capacity, listeners: await this.#listeners() }
     this.#lookAtFiles(this.#nginx)
   }

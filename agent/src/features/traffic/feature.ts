@@ -35,7 +35,7 @@ export type { FleetTraffic, SiteProbes }
 
 export interface Needs {
   readonly rules: RuleBook | null
-  readonly gateway: (ProbedGateway & Pick<MonitorOptions, 'usage'>) | null
+  readonly gateway: (ProbedGateway & Pick<MonitorOptions, 'usage' | 'restrict'>) | null
   readonly certificates: { servedFor(host: string): object | undefined } | null
   readonly edgeReads: { status(): { readonly state: string } } | null
 }
@@ -132,6 +132,7 @@ function monitorOf(
     // The node may not have started yet.
     isCurrent: () => parsedOrNull(() => node.status().ready) ?? false,
     usage: () => needs.gateway?.usage?.(),
+    restrict: hungSites => needs.gateway?.restrict?.(hungSites),
     lookAtNginx: () => nginx.look(),
     probe: async address => (await probeServers([address]))[0] ?? { passed: true, detail: '' },
   })

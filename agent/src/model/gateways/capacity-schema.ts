@@ -12,6 +12,7 @@ export const siteBudgetSchema = z
     connections: count.describe('`worker_connections`.'),
     openFiles: count.describe('That each worker may have.'),
     temporaryMb: count.describe("Free for nginx's temporary files, about."),
+    isDiskFilling: z.boolean().optional().describe('Those files have taken half of the space.'),
     requests: count.describe('That each worker processes at a time, for all sites together.'),
     connectionShare: count.describe('The percentage of those for a site without that option.'),
   })

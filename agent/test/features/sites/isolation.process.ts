@@ -1,5 +1,5 @@
 /** One site's trouble stays its own. In each case a healthy site and the store are asked all the time. */
-import { existsSync, readdirSync, statSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { connect } from 'node:http2'
 import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -15,14 +15,15 @@ import { countWith, HEALTHY, Host, type Visitor } from './isolation/host.ts'
 t.setTimeout(900_000)
 
 const limits = sized({ workers: 1, connections: 256 }, { workers: 2, connections: 768 })
-/** Three quarters of what all sites get, in all workers. */
-const SHARE = sized(84, 2 * 252)
+/** 95 % of what all sites get, in all workers. */
+const SHARE = sized(102, 2 * 330)
 /** They would take all connections, also if each took only one. */
 const VISITORS = limits.workers * limits.connections
 const BATCH = 16
 const PATIENCE_MS = 1_000
 const host = await Host.start(t, limits)
 const { gateway } = host
+const SITES_FILE = join(gateway.node.prefix, 'raft-compiled/sites.conf')
 const LARGE_CACHE = join(gateway.node.directory, 'compiled/cache-proxy-large.example')
 
 /** In batches, so that the refused visitors are gone before the next ones come. @param admitted how many nginx has taken */
@@ -60,7 +61,7 @@ async function stateOf(name: string): Promise<string> {
 t.test('a hung backend of a cached site, whose visitors have left', async t => {
   const errorPages = { 503: '/busy' }
   const site = { pool: 'hung', cache: true, errorPages }
-  const visitors = await hang(t, 'shop.example', site, sized(84, 2 * 224))
+  const visitors = await hang(t, 'shop.example', site, sized(102, 2 * 304))
   await host.beside(t, async () => {
     for (const { socket } of visitors) socket.destroy()
     await until('the site is down', async () => (await stateOf('shop.example')) === 'down', 120_000)
@@ -87,7 +88,7 @@ longTest("the same with the operator's cache lock and background updates", async
       () => host.waiting.size,
     )
   })
-  t.equal(host.waiting.size, 2 * 224)
+  t.equal(host.waiting.size, 2 * 304)
 })
 
 for (const protocol of ['http', 'fastcgi', 'uwsgi', 'grpc'] as const) {
@@ -118,8 +119,40 @@ longTest('a hung access service', async t => {
   await hang(t, 'guarded.example', { redirect: 'https://there.example/', access })
 })
 
+longTest('two sites that hang at once are restricted, until they respond', async t => {
+  const names = ['one.example', 'two.example']
+  for (const name of names) await host.add(t, name, { pool: 'hung', cache: true })
+  const visit = (at: number) => host.visit(names[at % 2] ?? '', `GET /${at}`)
+  const first = await crowd(visit, () => host.waiting.size)
+  const held = host.waiting.size
+  t.equal(held, 2 * 348, 'at first they take all that the sites have')
+  for (const { socket } of first) socket.destroy()
+  const limits = () => readFileSync(SITES_FILE, 'utf8').match(/raft_site_requests 87;/g) ?? []
+  await until('both are restricted', () => limits().length > 0, 120_000)
+  await succeed([gateway.node], 'rules', 'check')
+  await until(
+    'the healthy site is served',
+    async () => (await gateway.status(`http://${HEALTHY}/?new`)) === 200,
+  )
+  await host.beside(t, async () => void (await crowd(visit, () => host.waiting.size - held)))
+  t.equal(host.waiting.size - held, 2 * 2 * 87)
+  t.match(
+    await succeed([gateway.node], 'status'),
+    /site two.example hangs .* has fewer connections/,
+  )
+  host.recover()
+  await until(
+    'they have their share again',
+    async () => {
+      for (const name of names) await gateway.status(`http://${name}/?${performance.now()}`)
+      return limits().length === 0
+    },
+    120_000,
+  )
+})
+
 longTest('a smaller share', async t => {
-  await hang(t, 'small.example', { pool: 'hung', connectionShare: 25 }, 2 * 84)
+  await hang(t, 'small.example', { pool: 'hung', connectionShare: 25 }, 2 * 87)
 })
 
 t.test('the streams of a few HTTP/2 connections', async t => {

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import t from 'tap'
 import { until } from '../../../../scripts/lib/until.ts'
 import { CacheDirectories } from '../../../src/compiler/process/cache-directories.ts'
-import { CapacityKeeper } from '../../../src/compiler/process/capacity-keeper.ts'
+import { CapacityKeeper, spaceAfter } from '../../../src/compiler/process/capacity-keeper.ts'
 import type { Survey } from '../../../src/compiler/process/configuration.ts'
 import type { Generation } from '../../../src/compiler/process/generations.ts'
 import { capacityWarnings, type HostCapacity } from '../../../src/model/gateways/capacity.ts'
@@ -38,16 +38,27 @@ function found(pattern: RegExp, site: object, given?: Case): string {
 t.test('requests at a time', async t => {
   const others = { 'b.example': PROXY }
   const large = { connections: 4_096, openFiles: 8_192 }
+  const hung = (length: number) => ({
+    hungSites: Array.from({ length }, (_, at) => `${'abcdef'[at]}.example`),
+  })
   const redirect = { 'b.example': { redirect: 'https://a.example/' } }
   for (const [name, site, given, expected] of [
-    ['the only site', PROXY, {}, 'all_requests 336'],
-    ['beside a redirect', PROXY, { others: redirect }, 'all_requests 336'],
-    ['one of two', PROXY, { others }, 'site_requests 252, all_requests 336'],
-    ['cached', { ...PROXY, cache: true }, { others }, 'site_requests 224, all_requests 336'],
-    ['larger limits', PROXY, { others, host: large }, 'site_requests 1344, all_requests 1792'],
-    ['too few files', PROXY, { host: { connections: 4_096 } }, 'all_requests 448'],
-    ['only files', { directory: '/var/www/a' }, {}, 'all_requests 448'],
-    ['its own share', { ...PROXY, connectionShare: 10 }, {}, 'site_requests 33, all_requests 336'],
+    ['the only site', PROXY, {}, 'all_requests 348'],
+    ['beside a redirect', PROXY, { others: redirect }, 'all_requests 348'],
+    ['one of two', PROXY, { others }, 'site_requests 330, all_requests 348'],
+    ['cached', { ...PROXY, cache: true }, { others }, 'site_requests 304, all_requests 348'],
+    ['larger limits', PROXY, { others, host: large }, 'site_requests 1763, all_requests 1856'],
+    ['too few files', PROXY, { host: { connections: 4_096 } }, 'all_requests 480'],
+    ['only files', { directory: '/var/www/a' }, {}, 'all_requests 480'],
+    ['its own share', { ...PROXY, connectionShare: 10 }, {}, 'site_requests 34, all_requests 348'],
+    ['it hangs', PROXY, { others, host: hung(1) }, 'site_requests 87, all_requests 348'],
+    ['six hang', PROXY, { others, host: hung(6) }, 'site_requests 29, all_requests 348'],
+    [
+      'another hangs',
+      PROXY,
+      { others, host: { hungSites: ['b.example'] } },
+      'site_requests 330, all_requests 348',
+    ],
     ['no share', { ...PROXY, connectionShare: false }, { others }, ''],
     ['a redirect', { redirect: 'https://b.example/' }, { others }, ''],
   ] as const)
@@ -58,22 +69,78 @@ t.test('requests at a time', async t => {
 
 t.test('uploads at a time, after the largest body', async t => {
   const any = { ...PROXY, bodySize: '0' }
-  for (const [name, site, expected] of [
-    ['the default', PROXY, '100m, 10m 524, 100m 50'],
-    ['small bodies cannot fill the disk', { ...PROXY, bodySize: '1m' }, '1m'],
-    ['any size', any, '10000m, 10m 209, 100m 19, 1g 2, 10g 1, more 1'],
-    ['not buffered', { ...any, bufferRequests: false }, '0'],
-    ['gRPC', { to: ['grpc://10.0.0.8:80'] }, '0'],
-    ['its own share', { ...PROXY, diskShare: 5 }, '100m, 10m 52, 100m 5'],
-    ['no share', { ...any, diskShare: false }, '0'],
+  const filling = { temporaryMb: 8_000, isDiskFilling: true }
+  for (const [name, site, host, expected] of [
+    ['the default', PROXY, {}, '100m, 30m 629, 100m 180'],
+    ['a large disk', PROXY, { temporaryMb: 80_000 }, '100m'],
+    ['small bodies cannot fill the disk', { ...PROXY, bodySize: '20m' }, {}, '20m'],
+    ['any size', any, {}, '20000m, 30m 629, 100m 171, 300m 62, 1g 18, 3g 6, 10g 1, 30g 1'],
+    ['not buffered', { ...any, bufferRequests: false }, {}, '0'],
+    ['gRPC', { to: ['grpc://10.0.0.8:80'] }, {}, '0'],
+    ['a disk that fills', PROXY, filling, '100m, 3m 419, 10m 125, 30m 41, 100m 12, unknown 12'],
+    [
+      'a small disk',
+      PROXY,
+      { temporaryMb: 80 },
+      '80m, 1m 12, 3m 4, 10m 1, 30m 1, 100m 1, unknown 1',
+    ],
+    [
+      'its own share',
+      { ...PROXY, diskShare: 5 },
+      {},
+      '100m, 1m 174, 3m 58, 10m 17, 30m 5, 100m 1, unknown 1',
+    ],
+    ['no share', { ...any, diskShare: false }, filling, '0'],
   ] as const)
-    t.equal(found(UPLOADS, site), expected, name)
+    t.equal(found(UPLOADS, site, { host }), expected, name)
+  t.match(found(UPLOADS, { ...any, diskShare: 5 }), /^1000m,/, 'a share also bounds one body')
+})
+
+t.test('the class of a body', async t => {
+  const entries = [...rendered(PROXY).matchAll(/"~(\\D0\*\S+)" (\S+);/g)]
+  const classOf = (bytes: number | string) =>
+    entries.find(([, regex = '']) => new RegExp(regex).test(`PUT${bytes}`))?.[2]
+  const sizes = [
+    0,
+    99_999,
+    '000000012',
+    1e5,
+    1e6,
+    3e6,
+    '010000000',
+    3e7,
+    104_857_600,
+    1.1e8,
+    3e8,
+    1e9,
+    3e9,
+    1e10,
+    3e10,
+    1e13,
+  ]
+  t.equal(
+    sizes.map(classOf).join(' '),
+    '"" "" "" 1m 3m 10m 30m 100m 100m 300m 1g 3g 10g 30g more more',
+  )
+})
+
+t.test('the disk is filling from when temporary files take half of it', async t => {
+  const roomy = { temporaryMb: 20_000 }
+  const filling = { temporaryMb: 9_000, isDiskFilling: true }
+  t.strictSame(spaceAfter(roomy, 11_000, 9_000), roomy)
+  t.strictSame(spaceAfter(roomy, 9_000, 11_000), filling)
+  t.strictSame(spaceAfter(filling, 8_000, 12_000), filling)
+  t.strictSame(spaceAfter(filling, 5_000, 15_000), { ...filling, temporaryMb: 5_000 })
+  t.strictSame(spaceAfter(filling, 15_000, 5_000), { ...filling, temporaryMb: 15_000 })
+  t.strictSame(spaceAfter(filling, 17_000, 3_000), roomy)
+  t.strictSame(spaceAfter(roomy, 9_000, 0), { temporaryMb: 9_000 }, 'other files')
+  t.strictSame(spaceAfter({ temporaryMb: 200 }, 50, 150), { temporaryMb: 200 }, 'a small disk')
 })
 
 t.test('files for responses', async t => {
   const size = (given: Case) =>
     found(/(?<=max_temp_file_size )\w+/g, { ...PROXY, bufferResponses: true }, given)
-  t.equal(size({}), '4m')
+  t.equal(size({}), '3m')
   t.equal(size({ host: { temporaryMb: 1_000 } }), '0')
   t.equal(size({ nginx: 'proxy_max_temp_file_size 1m;' }), '', "the operator's smaller size stays")
   t.equal(size({ nginx: 'proxy_buffer_size 8m; proxy_buffers 4 8m;' }), '0')
@@ -113,6 +180,10 @@ t.test('limits that are too low have a remedy', async t => {
   )
   t.match(warnings({ connections: 4_096 }), /only 1,024 files.*Set "worker_rlimit_nofile 8192;"/)
   t.match(warnings({ connections: 1_024, temporaryMb: 300 }), /^only 300 MiB are free/)
+  t.match(
+    warnings({ connections: 1_024, isDiskFilling: true }),
+    /have left only.*--buffer-requests/,
+  )
   t.equal(warnings({ connections: 1_024 }), '')
 })
 

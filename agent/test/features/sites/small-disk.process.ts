@@ -10,6 +10,7 @@ import { temporaryDirectory } from '../../cluster/harness.ts'
 import { countWith, Host, type Visitor } from './isolation/host.ts'
 
 const DISK_BYTES = 200 * 2 ** 20
+const LARGER_DISK_BYTES = 640 * 2 ** 20
 const BODY = Buffer.alloc(19_000_000)
 
 t.setTimeout(600_000)
@@ -59,18 +60,20 @@ async function tests(): Promise<void> {
         visitors.push(await upload('uploads.example', BODY.length, true))
         visitors.push(await upload('uploads.example', BODY.length))
         visitors.push(await upload('uploads.example', 9_900_000))
+        visitors.push(await upload('uploads.example', 2_990_000))
+        for (let at = 0; at < 3; at++) visitors.push(await upload('uploads.example', 999_000))
       }
       visitors.push(await upload('uploads.example', 50_000))
     })
-    t.equal(countWith(visitors, 100), 2 + 4 + 1, 'of 20 MB, of 10 MB, and the small one')
-    t.equal(countWith(visitors, 503), 39)
-    t.ok(usedBytes() > 0.35 * DISK_BYTES && usedBytes() < DISK_BYTES / 2, `${usedBytes()} bytes`)
+    t.equal(countWith(visitors, 100), 1 + 1 + 3 + 11 + 33 + 1, 'of each class, and the small one')
+    t.equal(countWith(visitors, 503), 71)
+    t.ok(usedBytes() > DISK_BYTES / 2 && usedBytes() < 0.9 * DISK_BYTES, `${usedBytes()} bytes`)
     await host.gateway.write({ 'site/other.example': { tls: 'off', redirect: '/' } })
     t.not((await host.gateway.report()).loadedAt, loadedAt)
     t.equal((await upload('uploads.example', BODY.length)).status, 503, 'also after a reload')
   })
 
-  t.test('a body that is larger than the share, unless it is not buffered', async t => {
+  t.test('a body that is larger than the free space, unless it is not buffered', async t => {
     const paths = [{ path: '/streamed', bufferRequests: false }]
     await host.add(t, 'any.example', { pool: 'hung', bodySize: '0', paths })
     const headers = `Content-Length: ${DISK_BYTES}\r\nExpect: 100-continue\r\n`
@@ -79,6 +82,13 @@ async function tests(): Promise<void> {
       visitors.push(await host.visit('any.example', 'PUT /streamed', headers))
     await until('nginx takes or refuses them', () => countWith(visitors, null) === 0)
     t.strictSame([countWith(visitors, 413), countWith(visitors, 100)], [1, 20])
+    const fitting = await host.visit(
+      'any.example',
+      'PUT /',
+      `Content-Length: ${0.8 * DISK_BYTES}\r\nExpect: 100-continue\r\n`,
+    )
+    await until('nginx takes or refuses it', () => fitting.status !== null)
+    t.equal(fitting.status, 100, 'the disk has room for it')
   })
 
   t.test('buffered responses for clients that stop reading', async t => {
@@ -93,5 +103,33 @@ async function tests(): Promise<void> {
       t.equal(whole.body.length, 50_000_000)
     })
     t.ok(usedBytes() < DISK_BYTES / 2, `${usedBytes()} bytes`)
+  })
+
+  t.test('a larger disk takes many uploads, until they have filled half of it', async t => {
+    await run('mount', ['-o', `remount,size=${LARGER_DISK_BYTES}`, directory])
+    await host.add(t, 'many.example', { pool: 'hung' })
+    const capacity = async () => (await host.gateway.report()).capacity
+    await until(
+      'nginx has the new limits',
+      async () => ((await capacity())?.temporaryMb ?? 0) > 512,
+    )
+    const visitors: Visitor[] = []
+    await host.beside(t, async () => {
+      for (let at = 0; at < 100; at++) {
+        visitors.push(await upload('many.example', 100, true))
+        visitors.push(await upload('many.example', 200_000))
+      }
+      while (usedBytes() < 0.55 * LARGER_DISK_BYTES)
+        if ((await upload('many.example', BODY.length, true)).status !== 100) break
+      await until(
+        'the disk counts as filling',
+        async () => (await capacity())?.isDiskFilling === true,
+      )
+      await upload('many.example', BODY.length, true)
+      t.equal((await upload('many.example', BODY.length, true)).status, 503)
+    })
+    t.equal(countWith(visitors, 100), 200)
+    host.release()
+    await until('it has room again', async () => !(await capacity())?.isDiskFilling)
   })
 }

@@ -13,8 +13,8 @@ const CAPACITY = {
   connections: 768,
   openFiles: 1_024,
   temporaryMb: 20_000,
-  requests: 336,
-  connectionShare: 75,
+  requests: 348,
+  connectionShare: 95,
 }
 
 /** The sites have the backends A, B and C. */
@@ -68,11 +68,11 @@ t.test('a cached site logs nothing while nginx waits for visitors who have left'
   const gateway = gatewayWith(true)
   hold(gateway, { [A]: 100, [B]: 2 })
   t.strictSame(await gateway.after(20), [], 'these may be WebSockets')
-  hold(gateway, { [A]: 224, [B]: 2 }, 224)
+  hold(gateway, { [A]: 304, [B]: 2 }, 304)
   gateway.count(countsOf(500, 503), { refusal: 'none' })
   const problems = await gateway.after(1)
   t.equal(problems.length, 1)
-  t.match(problems[0], /site shop.example hangs on node0: 224 visitors.* further requests get 503/)
+  t.match(problems[0], /site shop.example hangs on node0: 304 visitors.* further requests get 503/)
 })
 
 t.test('sites that share a backend hang only if none of them responds', async t => {
@@ -88,28 +88,59 @@ t.test('sites that share a backend hang only if none of them responds', async t 
 
 t.test('a site that nears its share, and one that has used it up', async t => {
   const gateway = gatewayWith()
-  hold(gateway, { [A]: 200 })
+  hold(gateway, { [A]: 260 })
   t.strictSame(await gateway.after(20), [])
-  hold(gateway, { [A]: 240 })
+  hold(gateway, { [A]: 300 })
   t.strictSame(await gateway.after(5), [], 'a burst')
   t.strictSame(await gateway.after(5), [
-    'RaftNginxCapacity: site shop.example has 240 requests open in a worker of node0, and may have 252',
+    'RaftNginxCapacity: site shop.example has 300 requests open in a worker of node0, and may have 330',
   ])
   t.match(gateway.monitor.problems[0]?.remedy, /"worker_connections 4096;".*--connection-share/)
   t.strictSame(gateway.monitor.siteHealth(), {}, 'its visitors are served')
-  hold(gateway, { [A]: 252 })
-  t.match(await gateway.after(10), [/SiteErrors: site shop.example has 252 .* get 503/])
+  hold(gateway, { [A]: 330 })
+  t.match(await gateway.after(10), [/SiteErrors: site shop.example has 330 .* get 503/])
   t.hasStrict(gateway.monitor.siteHealth().siteFaults, [{ site: SHOP, isDown: false }])
 })
 
 t.test('two sites that fill the gateway are named, and the third is excused', async t => {
   const gateway = gatewayWith()
-  hold(gateway, { [A]: 170, [B]: 165, [C]: 1 })
+  hold(gateway, { [A]: 177, [B]: 170, [C]: 1 })
   gateway.count(countsOf(50, 503), { site: BLOG, refusal: 'none' })
   const [full, victim] = await gateway.after(10)
-  t.match(full, /Capacity: the sites have 336 requests .* mostly shop.example, api.example$/)
+  t.match(full, /Capacity: the sites have 348 requests .* mostly shop.example, api.example$/)
   t.match(victim, /site blog.example answers errors: .* because other sites have used up/)
 })
+
+t.test(
+  'sites that hang are restricted when others need their connections, until they respond',
+  async t => {
+    const gateway = gatewayWith(true)
+    gateway.rules = {
+      ...SETTLED,
+      reloaded: 1,
+      capacity: { ...CAPACITY, requests: 348, connectionShare: 95 },
+    }
+    hold(gateway, { [A]: 170, [B]: 170, [C]: 8 })
+    await gateway.after(20)
+    t.strictSame(gateway.restricted, [], 'these may be WebSockets')
+    hold(gateway, { [A]: 304, [C]: 2 }, 304)
+    await gateway.after(20)
+    t.strictSame(gateway.restricted, [], 'its share leaves enough')
+    hold(gateway, { [A]: 170, [B]: 178 }, 348)
+    await gateway.after(1)
+    t.strictSame(gateway.restricted, [API, SHOP])
+    hold(gateway, {})
+    for (let minutes = 0; minutes < 5; minutes++) await gateway.after(60)
+    t.match(await gateway.after(1), [/shop.example hangs.*fewer connections/, /api.example hangs/])
+    t.strictSame(gateway.restricted, [API, SHOP], 'although the new workers hold nothing')
+    visit(gateway, 'succeededGet', 1, 5)
+    await gateway.after(1)
+    t.strictSame(gateway.restricted, [API])
+    gateway.catalog = catalogWith([API], { pool: { servers: [serverOf(C)] } })
+    await gateway.after(1)
+    t.strictSame(gateway.restricted, [], 'it has another backend')
+  },
+)
 
 t.test('connections that belong to no site', async t => {
   const gateway = gatewayWith()

@@ -99,6 +99,7 @@ export class FakeGateway {
   nginx: NginxVerdict = { state: 'up', cause: '' }
   rules: GatewayReport | null = null
   usage: WorkerUsage | undefined
+  restricted: readonly string[] = []
   serversAccept = false
   readonly store = new Store(null, 2 ** 25)
   readonly totals = new Totals()
@@ -120,6 +121,9 @@ export class FakeGateway {
       catalog: async () => this.catalog,
       rules: () => this.rules,
       usage: () => this.usage,
+      restrict: sites => {
+        this.restricted = sites
+      },
       lookAtNginx: async () => this.nginx,
       probe: async () => ({ passed: this.serversAccept, detail: 'connection refused' }),
     })

@@ -13,7 +13,12 @@ import {
   when,
 } from '../../../compiler/output/directives.ts'
 import { template, type Value, verbatim } from '../../../compiler/output/values.ts'
-import { demandOf, holdsConnections, requestLimitOf } from '../../../model/gateways/capacity.ts'
+import {
+  demandOf,
+  holdsConnections,
+  hungLimitOf,
+  requestLimitOf,
+} from '../../../model/gateways/capacity.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import type { SiteScope } from './context.ts'
 import { uploadLimits } from './temporary-files.ts'
@@ -53,10 +58,14 @@ export function limitVariables({ operatorLimits: { variables } }: SiteScope): St
   return when(declarations.length > 0, ifBlock([NEVER], declarations))
 }
 
-function requestLimits(location: ResolvedLocation, { site, budget }: SiteScope): Statements {
+function requestLimits(
+  location: ResolvedLocation,
+  { site, budget, names: [id = ''] }: SiteScope,
+): Statements {
   if (budget === null || !holdsConnections(location)) return []
-  const limit = requestLimitOf(demandOf(site), budget)
-  if (limit === null) return []
+  const share = requestLimitOf(demandOf(site), budget)
+  if (share === null) return []
+  const limit = Math.min(share, hungLimitOf(id, budget))
   return [
     ...when(limit < budget.requests, directive('limit_conn', OF_SITE, limit)),
     directive('limit_conn', OF_ALL_SITES, budget.requests),

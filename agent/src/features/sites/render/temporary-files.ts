@@ -1,6 +1,9 @@
 /**
  * Keeps a site's temporary files within its share of the disk. nginx cannot count bytes, but it can count requests. So the
- * bodies are sorted into classes by their announced length, and each class gets an equal part of the share, as do responses.
+ * bodies are sorted into classes by their announced length.
+ *
+ * While the disk has room, each class may take the whole share: a request is refused only if its like could fill the disk.
+ * When space is short, or the site has `diskShare`, the classes get equal parts, so that no mix of sizes exceeds the share.
  */
 import {
   directive,
@@ -10,7 +13,7 @@ import {
   when,
 } from '../../../compiler/output/directives.ts'
 import { template, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
-import { asLimit, LIMIT_MAX } from '../../../model/gateways/capacity.ts'
+import { asLimit, isDiskShort, LIMIT_MAX } from '../../../model/gateways/capacity.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import { DEFAULT_SHARES } from '../../../model/sites/options/shares.ts'
 import { bytesOfSize, MIB } from '../../../model/sites/sizes.ts'
@@ -21,22 +24,27 @@ import { limitZone } from './variables.ts'
 
 interface BodyClass {
   readonly name: string
-  /** matches the `Content-Length` of its bodies */
-  readonly digits: string
   readonly fromBytes: number
   readonly toBytes: number
 }
 
-/** Smaller bodies are not counted. The second class reaches beyond the default `bodySize`. */
-const CLASSES: readonly BodyClass[] = [
-  { name: '10m', digits: String.raw`[1-9]\d{5,6}`, fromBytes: 1e5, toBytes: 1e7 },
-  { name: '100m', digits: String.raw`[1-9]\d{7}|10\d{7}`, fromBytes: 1e7, toBytes: 1.1e8 },
-  { name: '1g', digits: String.raw`[1-9]\d{8}`, fromBytes: 1.1e8, toBytes: 1e9 },
-  { name: '10g', digits: String.raw`[1-9]\d{9}`, fromBytes: 1e9, toBytes: 1e10 },
-  { name: 'more', digits: String.raw`[1-9]\d{10,}`, fromBytes: 1e10, toBytes: Infinity },
+/** Smaller bodies are not counted. `digits` matches a `Content-Length`, and the first match counts. */
+const CLASSES: readonly (BodyClass & { readonly digits: string })[] = [
+  { name: '1m', digits: String.raw`\d{6}`, fromBytes: 1e5, toBytes: 1e6 },
+  { name: '3m', digits: String.raw`[12]\d{6}`, fromBytes: 1e6, toBytes: 3e6 },
+  { name: '10m', digits: String.raw`\d{7}`, fromBytes: 3e6, toBytes: 1e7 },
+  { name: '30m', digits: String.raw`[12]\d{7}`, fromBytes: 1e7, toBytes: 3e7 },
+  // It reaches beyond the default `bodySize`.
+  { name: '100m', digits: String.raw`\d{8}|10\d{7}`, fromBytes: 3e7, toBytes: 1.1e8 },
+  { name: '300m', digits: String.raw`[12]\d{8}`, fromBytes: 1.1e8, toBytes: 3e8 },
+  { name: '1g', digits: String.raw`\d{9}`, fromBytes: 3e8, toBytes: 1e9 },
+  { name: '3g', digits: String.raw`[12]\d{9}`, fromBytes: 1e9, toBytes: 3e9 },
+  { name: '10g', digits: String.raw`\d{10}`, fromBytes: 3e9, toBytes: 1e10 },
+  { name: '30g', digits: String.raw`[12]\d{10}`, fromBytes: 1e10, toBytes: 3e10 },
+  { name: 'more', digits: String.raw`\d+`, fromBytes: 3e10, toBytes: Infinity },
 ]
-/** For a body of unknown length. In a higher class, a site that allows huge bodies could take only one chunked request at a time. */
-const UNKNOWN_CLASS = '100m'
+/** Most such bodies are tiny, so they count only with equal parts. As larger ones, a site that allows any size could take only one. */
+const UNKNOWN_LENGTH: BodyClass = { name: 'unknown', fromBytes: 0, toBytes: 1.1e8 }
 /** nginx's default of `proxy_max_temp_file_size`. */
 const RESPONSE_FILE_BYTES = 2 ** 30
 
@@ -45,8 +53,8 @@ const BODY_CLASS = variable('rn_body_class', [
   map(template`$request_method$http_content_length$http_transfer_encoding`, 'rn_body_class', [
     entry('GET', ''),
     entry('HEAD', ''),
+    entry(String.raw`~\D0*\d{1,5}$`, ''),
     ...CLASSES.map(({ name, digits }) => entry(String.raw`~\D0*(?:${digits})$`, verbatim(name))),
-    entry(String.raw`~\d$`, ''),
     entry('default', classOfUnknownLength()),
   ]),
 ])
@@ -59,11 +67,11 @@ export function bodySizeOf(location: ResolvedLocation): string {
   return location.bodySize ?? (moduleOf(location) === 'grpc' ? '0' : '100m')
 }
 
-/** A body that is larger than the site's whole share gets 413. */
+/** A body for which there is no room gets 413. */
 export function bodySize(location: ResolvedLocation, scope: SiteScope): Statements {
-  const share = shareBytesOf(scope)
-  const isTooLarge = buffersBodies(location, scope) && bodyBytesOf(location) > share
-  const size = isTooLarge ? `${Math.ceil(share / MIB)}m` : bodySizeOf(location)
+  const room = roomForBodyOf(scope)
+  const isTooLarge = buffersBodies(location, scope) && bodyBytesOf(location) > room
+  const size = isTooLarge ? `${Math.ceil(room / MIB)}m` : bodySizeOf(location)
   return [directive('client_max_body_size', verbatim(size))]
 }
 
@@ -71,8 +79,10 @@ export function bodySize(location: ResolvedLocation, scope: SiteScope): Statemen
 export function uploadLimits(location: ResolvedLocation, scope: SiteScope): Statements {
   if (!buffersBodies(location, scope)) return []
   const largest = largestBodyOf(scope)
-  const part = partBytesOf(scope)
-  return classesOf(largest).flatMap(({ name, toBytes }) => {
+  const isDivided = isShareDivided(scope)
+  const part = isDivided ? partBytesOf(scope) : shareBytesOf(scope)
+  const counted = classesOf(largest).filter(each => isDivided || each !== UNKNOWN_LENGTH)
+  return counted.flatMap(({ name, toBytes }) => {
     const count = part / Math.min(toBytes, largest)
     const isReachable = count < Math.min(requestsOf(scope), LIMIT_MAX)
     return when(isReachable, directive('limit_conn', zoneOf(name), asLimit(count)))
@@ -102,6 +112,16 @@ export function shareBytesOf({ site, budget }: SiteScope): number {
   return (budget.temporaryMb * MIB * diskShare) / 100
 }
 
+/** All the free space, unless the site has `diskShare`. */
+function roomForBodyOf(scope: SiteScope): number {
+  const { site, budget } = scope
+  return budget && site.diskShare === undefined ? budget.temporaryMb * MIB : shareBytesOf(scope)
+}
+
+function isShareDivided({ site, budget }: SiteScope): boolean {
+  return site.diskShare !== undefined || (budget !== null && isDiskShort(budget))
+}
+
 function partBytesOf(scope: SiteScope): number {
   const forResponses = Number(scope.locations.some(buffersResponses))
   return shareBytesOf(scope) / (classesOf(largestBodyOf(scope)).length + forResponses)
@@ -112,12 +132,12 @@ function requestsOf({ budget }: SiteScope): number {
 }
 
 function classesOf(largest: number): BodyClass[] {
-  return CLASSES.filter(({ name, fromBytes }) => fromBytes <= largest || name === UNKNOWN_CLASS)
+  return [...CLASSES, UNKNOWN_LENGTH].filter(({ fromBytes }) => fromBytes <= largest)
 }
 
 function largestBodyOf(scope: SiteScope): number {
   const sizes = scope.locations.filter(each => buffersBodies(each, scope)).map(bodyBytesOf)
-  return Math.min(Math.max(0, ...sizes), shareBytesOf(scope))
+  return Math.min(Math.max(0, ...sizes), roomForBodyOf(scope))
 }
 
 function bodyBytesOf(location: ResolvedLocation): number {
@@ -140,7 +160,9 @@ function buffersResponses(location: ResolvedLocation): boolean {
 
 function classOfUnknownLength(): Value {
   const name = 'rn_unknown_body_class'
-  return variable(name, [map(HAS_UNKNOWN_LENGTH, name, [entry('1', UNKNOWN_CLASS)])])
+  return variable(name, [
+    map(HAS_UNKNOWN_LENGTH, name, [entry('1', verbatim(UNKNOWN_LENGTH.name))]),
+  ])
 }
 
 /** All workers count together, because they share the disk. */

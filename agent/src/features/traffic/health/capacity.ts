@@ -40,17 +40,57 @@ const NOTHING: Holding = { total: 0, most: 0, sites: [] }
 
 export function capacitySuspicions(facts: CapacityFacts): Suspicion[] {
   const holdings = holdingsOf(facts)
-  const ofSites = [...facts.catalog.sites].flatMap(([name, site]) => {
-    if (site.isOff || site.isClosed || site.pools.length === 0) return []
+  const ofSites = proxyingSites(facts).flatMap(([name, site]) => {
     const holding = holdings.get(name) ?? NOTHING
     return hung(facts, name, site, holding) ?? crowded(facts, name, site, holding) ?? []
   })
   return [...ofSites, ...crowdedGateway(facts, holdings)]
 }
 
+/**
+ * The sites that hang while the gateway is nearly full and others need it, and those that were restricted before.
+ * Each comes with the number of its visitors who have given up.
+ */
+export function sitesToRestrict(facts: CapacityFacts): [name: string, gaveUp: number][] {
+  const { budget, unanswered } = facts
+  const all = heldByAll(facts)
+  const isNearlyFull = budget !== undefined && all >= NEARLY * budget.requests
+  const holdings = isNearlyFull ? holdingsOf(facts) : new Map<string, Holding>()
+  return proxyingSites(facts).flatMap(([name, site]) => {
+    const { isRestricted, gaveUp } = unanswered.of(name)
+    if (isRestricted) return [[name, gaveUp]]
+    const held = holdings.get(name)
+    if (budget === undefined || held === undefined) return []
+    const limit = limitOf(facts, site)
+    // Its usual limit leaves the others a reserve. As long as that is ample, nginx is spared the reload.
+    const reserve = budget.requests * (1 - budget.connectionShare / 100)
+    const areOthersShort = reserve > 0 && all - Math.min(held.most, limit) >= reserve / 2
+    const visitors = abandoning(facts, name, site, held)
+    const isDue = areOthersShort && Number.isFinite(limit) && visitors >= HUNG.visitors
+    return isDue ? [[name, visitors]] : []
+  })
+}
+
+function proxyingSites({ catalog }: CapacityFacts): [string, KnownSite][] {
+  return [...catalog.sites].filter(
+    ([, { isOff, isClosed, pools }]) => !isOff && !isClosed && pools.length > 0,
+  )
+}
+
 /** Whether all sites get 503, also those that hold nothing. */
 export function isGatewayFull(facts: CapacityFacts): boolean {
   return facts.budget !== undefined && heldByAll(facts) >= facts.budget.requests
+}
+
+/** The visitors who have given up on a site that has not responded for long; 0 if it has. */
+function abandoning(facts: CapacityFacts, name: string, site: KnownSite, held: Holding): number {
+  const isSilent = (each: string) =>
+    facts.second - facts.unanswered.of(each).answeredAt >= HUNG.seconds
+  if (!isSilent(name)) return 0
+  const { gaveUp, isRestricted } = facts.unanswered.of(name)
+  // nginx goes on waiting for a response that it may cache, and logs nothing until then.
+  const mayBeHeld = !isRestricted && site.demand?.buffersResponses && held.sites.every(isSilent)
+  return gaveUp + (mayBeHeld ? Math.min(held.total, facts.usage?.abandoned ?? 0) : 0)
 }
 
 function hung(
@@ -59,22 +99,18 @@ function hung(
   site: KnownSite,
   held: Holding,
 ): Suspicion | null {
-  const isSilent = (each: string) =>
-    facts.second - facts.unanswered.of(each).answeredAt >= HUNG.seconds
-  if (!isSilent(name)) return null
-  const { gaveUp } = facts.unanswered.of(name)
-  // nginx goes on waiting for a response that it may cache, and logs nothing until then.
-  const mayBeHeld = site.demand?.buffersResponses && held.sites.every(isSilent)
-  const stillHeld = mayBeHeld ? Math.min(held.total, facts.usage?.abandoned ?? 0) : 0
-  if (gaveUp + stillHeld < HUNG.visitors) return null
-  const refusing = isAtLimit(facts, site, held)
-    ? '. It has used up its share of the connections, so further requests get 503'
-    : ''
+  const visitors = abandoning(facts, name, site, held)
+  if (visitors < HUNG.visitors) return null
+  const refusing = facts.unanswered.of(name).isRestricted
+    ? '. Until they do, it has fewer connections, so that the other sites are served'
+    : isAtLimit(facts, site, held)
+      ? '. It has used up its share of the connections, so further requests get 503'
+      : ''
   const problem = `its backends do not respond${refusing}`
   return {
     alert: 'RaftNginxSiteErrors',
     site: name,
-    detail: `site ${name} hangs on ${facts.node}: ${thousands(gaveUp + stillHeld)} visitors have given up, and ${problem}`,
+    detail: `site ${name} hangs on ${facts.node}: ${thousands(visitors)} visitors have given up, and ${problem}`,
     remedy: `Restart the backends of ${name}. "raft-nginx site set ${name} --server-timeout 60s" makes nginx give up sooner`,
     fault: { problem, isDown: true },
     waitMs: LASTING_MS,

@@ -17,9 +17,10 @@ import type { ByPath } from '../by-path.ts'
 import { type Catalog, type KnownServer, NO_CATALOG } from '../catalog.ts'
 import type { Tally } from '../collect/tally.ts'
 import type { SiteProbes } from '../probes/site-probes.ts'
+import { sitesToRestrict } from './capacity.ts'
 import { type NginxVerdict, UNKNOWN } from './nginx-watch.ts'
 import { PathFailures } from './path-failures.ts'
-import { suspicionsOf } from './problems.ts'
+import { type Facts, suspicionsOf } from './problems.ts'
 import { type Probe, ServerFailures } from './server-failures.ts'
 import { ERROR_LIMITS, SiteErrors } from './site-errors.ts'
 import type { Suspicion } from './suspicion.ts'
@@ -36,6 +37,8 @@ export interface MonitorOptions {
   rules(): GatewayReport | null
   /** undefined: no compiler tells */
   usage?(): WorkerUsage | undefined
+  /** Gets the sites that are to have fewer connections, after each judgement. */
+  restrict?(hungSites: readonly string[]): void
   lookAtNginx(): Promise<NginxVerdict>
   readonly probe: Probe
   readonly byPath: Pick<ByPath, 'counts'>
@@ -156,7 +159,7 @@ export class Monitor {
       if (last < second - ERROR_LIMITS.secondsMax) this.#askedFor.delete(pool)
     this.#paths.judge(second)
     this.#unanswered.forget(second, catalog)
-    const suspicions = suspicionsOf({
+    const facts: Facts = {
       node: id,
       isCurrent: at - this.#currentAt < CURRENT_MS,
       catalog,
@@ -170,8 +173,11 @@ export class Monitor {
       usage: this.#options.usage?.(),
       unanswered: this.#unanswered,
       isAskedFor: pool => this.#askedFor.has(pool),
-    })
-    this.#keepLasting(suspicions, at)
+    }
+    for (const [site, gaveUp] of sitesToRestrict({ ...facts, budget: facts.rules?.capacity }))
+      this.#unanswered.restrict(site, second, gaveUp, catalog)
+    this.#options.restrict?.(this.#unanswered.restricted)
+    this.#keepLasting(suspicionsOf(facts), at)
   }
 
   failingServers(): FailingServer[] {

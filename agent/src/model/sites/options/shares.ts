@@ -1,7 +1,7 @@
 import { type OptionGroup, option } from './option.ts'
 import { integer, orOff, SIZE } from './value-types.ts'
 
-export const DEFAULT_SHARES = { connections: 75, disk: 50 } as const
+export const DEFAULT_SHARES = { connections: 95, disk: 90 } as const
 
 const PERCENT = orOff(integer(({ z }) => z.int().min(1).max(100)))
 
@@ -18,7 +18,7 @@ export const SHARES = {
       default: `${DEFAULT_SHARES.connections}; 100 for the only site`,
       negation: 'do not count the requests of this site',
       admin: share => `the connection share ${share || 'off'}`,
-      form: { label: 'Percent of the connections', placeholder: '75', isHalf: true },
+      form: { label: 'Percent of the connections', placeholder: '95', isHalf: true },
       example: 25,
     }),
     diskShare: option({
@@ -27,10 +27,10 @@ export const SHARES = {
       type: PERCENT,
       flag: '--disk-share <percent>',
       help: "of a gateway's free disk space, for buffered uploads and responses",
-      default: `${DEFAULT_SHARES.disk}`,
+      default: `${DEFAULT_SHARES.disk}, applied strictly only when space is short`,
       negation: 'do not limit the temporary files of this site',
       admin: share => `the disk share ${share || 'off'}`,
-      form: { label: 'Percent of the free disk', placeholder: '50', isHalf: true },
+      form: { label: 'Percent of the free disk', placeholder: '90', isHalf: true },
       example: 10,
     }),
     cacheSize: option({

@@ -29,7 +29,8 @@ export class Host {
   readonly waiting = new Set<Socket>()
   hungUrl = ''
   readonly #visitors = new Set<Socket>()
-  #isHanging = false
+  /** of the pool `hung` */
+  #state: 'down' | 'hanging' | 'well' = 'down'
 
   constructor(gateway: Served, limits: Limits) {
     this.gateway = gateway
@@ -41,7 +42,8 @@ export class Host {
     const host = new Host(await Served.start(t), limits)
     const hung = createServer(socket => {
       host.waiting.add(socket.resume())
-      if (!host.#isHanging) socket.destroy()
+      if (host.#state === 'down') socket.destroy()
+      if (host.#state === 'well') socket.end('HTTP/1.0 200 OK\r\n\r\n')
       socket.on('error', () => {}).on('close', () => host.waiting.delete(socket))
     })
     t.teardown(() => host.release())
@@ -75,10 +77,10 @@ export class Host {
   /** The site exists until the end of the test. */
   async add(t: Test, name: string, site: Site): Promise<void> {
     await this.gateway.write({ [`site/${name}`]: { tls: 'off', ...site } })
-    this.#isHanging = true
+    this.#state = 'hanging'
     t.teardown(async () => {
       // nginx repeats a GET whose connection is closed.
-      this.#isHanging = false
+      this.#state = 'down'
       this.release()
       await this.gateway.write({ [`site/${name}`]: null })
     })
@@ -118,6 +120,12 @@ export class Host {
     t.strictSame([...statuses].sort(), ['site 200', 'store 200'], 'the others lose no request')
     const log = readFileSync(gatewayErrorLog(this.gateway.node), 'utf8')
     t.notMatch(log, /worker_connections are not enough|Too many open files|No space left/)
+  }
+
+  /** The pool `hung` responds from now on. */
+  recover(): void {
+    this.#state = 'well'
+    this.release()
   }
 
   release(): void {
