@@ -4,7 +4,9 @@
  * Consul sends 3 records in random order to a UDP query without EDNS, which is what the system's resolver sends, and does not
  * set the truncation bit. Other servers, such as Route 53 with multivalue responses, send a part over TCP too. So a lookup repeats
  * the query, which also keeps /etc/hosts and the search domains. A response with all known records needs no second query.
+ * cached-parts.ts has the case that a resolver repeats one part.
  */
+import { CachedParts, LOOKUPS_KEPT } from './cached-parts.ts'
 
 /** Of one lookup. */
 const QUERIES_MAX = 128
@@ -14,7 +16,7 @@ const EQUAL_RESPONSES = 8
 /** A record is gone when the responses should have had it this often. Chance does that once in e^21, a billion, times. */
 const EXPECTED_SIGHTINGS = 21
 /** The same for a slow name server, in lookups that have not found the record. */
-const MISSED_LOOKUPS_MAX = 30
+const MISSED_LOOKUPS_MAX = LOOKUPS_KEPT
 /** Collected from partial responses. Some names have thousands of addresses. */
 const COLLECTED_MAX = 256
 
@@ -28,6 +30,7 @@ interface Entry<Value> {
 export class DnsRecords<Value> {
   readonly #keyOf: (value: Value) => string
   readonly #entries = new Map<string, Entry<Value>>()
+  readonly #cached = new CachedParts<Value>()
   /** Responses have differed within one lookup, and none has had all records since. */
   #isPartial = false
 
@@ -51,13 +54,17 @@ export class DnsRecords<Value> {
       quietQueries = isNew ? this.#queriesToMiss(response) : quietQueries - 1
       this.#isPartial ||= this.#textOf(response) !== first
       if (!this.#isPartial && (isLast || queries >= EQUAL_RESPONSES))
-        return this.#replaceBy(response)
+        return this.#withCachedParts(this.#replaceBy(response))
       this.#dropMissing(response)
       if (isLast || (quietQueries <= 0 && this.#hasSeenAll())) break
       response = await query().catch(() => null)
     }
     this.#isPartial &&= [...this.#entries.values()].some(entry => entry.missedQueries > 0)
-    return this.#values()
+    return this.#isPartial ? this.#values() : this.#withCachedParts(this.#values())
+  }
+
+  #withCachedParts(values: readonly Value[]): Value[] {
+    return this.#cached.add(new Map(values.map(value => [this.#keyOf(value), value])))
   }
 
   /** @returns whether the response had a new record */

@@ -119,6 +119,39 @@ t.test('a record leaves a large set, or that of a slow server, within 30 lookups
   }
 })
 
+/** The results of the lookups behind a resolver that keeps each response for `lookups` of them. */
+async function cached(responses: readonly string[], lookups: number): Promise<string[]> {
+  const records = new DnsRecords<string>(String)
+  const results: string[] = []
+  for (const response of responses.flatMap(each => Array<string>(lookups).fill(each)))
+    results.push((await records.lookUp(async () => [...response])).sort().join(''))
+  return results
+}
+
+t.test('3 of 8 addresses that a resolver caches for 10 s', async t => {
+  stoppedClock(t)
+  const parts = 'adf bch aeg cdh bfg ach deg abf ceh'.split(' ')
+  const results = await cached([...parts, ...parts, ...parts], 2)
+  t.strictSame([...new Set(results.slice(10))], ['abcdefgh'], 'steady after five responses')
+  const fewer = [...parts.filter(part => !part.includes('h')), 'bce']
+  t.equal((await cached([...parts, ...fewer, ...fewer, ...fewer], 2)).at(-1), 'abcdefg')
+  t.equal((await cached([...parts, 'ab'], 2)).at(-1), 'ab', 'a smaller response is complete')
+  t.equal((await cached([...parts, ...Array(15).fill('xyz')], 2)).at(-1), 'xyz')
+})
+
+t.test('addresses that are really replaced leave at once, also if they come back', async t => {
+  stoppedClock(t)
+  for (const changes of [
+    'a b a c d a b',
+    'ab cd ab cd ab cd',
+    'abc bcd acd abd abc bcd acd',
+    'ab cd ef gh ij',
+  ]) {
+    const responses = changes.split(' ')
+    t.strictSame(await cached(responses, 1), responses)
+  }
+})
+
 t.test('the records are bounded, and a failed query removes none', async t => {
   stoppedClock(t)
   const endless = rotating(() => Number.POSITIVE_INFINITY)
