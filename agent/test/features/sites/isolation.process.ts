@@ -234,6 +234,14 @@ longTest("the operator's own limit_conn still applies to sites", async t => {
   await succeed([gateway.node], 'rules', 'check')
 })
 
+longTest('a limit behind X-Accel-Redirect applies to a site without a share', async t => {
+  const paths = [{ path: '/internal', internal: true, pool: 'hung', connectionsPerClient: 1 }]
+  await host.add(t, 'accel.example', { pool: 'app', connectionShare: false, paths })
+  await host.visit('accel.example', 'GET /download')
+  await until('the first one waits', () => host.waiting.size === 1)
+  t.equal(await gateway.status('http://accel.example/download'), 429)
+})
+
 function bytesIn(directory: string): number {
   const names = readdirSync(directory, { recursive: true, encoding: 'utf8' })
   const files = names.map(name => statSync(join(directory, name), { throwIfNoEntry: false }))

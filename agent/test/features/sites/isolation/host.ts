@@ -37,7 +37,10 @@ export class Host {
     this.limits = limits
   }
 
-  /** Its pool `hung` never responds, whatever the protocol. Its pool `app` responds with `?bytes=N` bytes. */
+  /**
+   * Its pool `hung` never responds, whatever the protocol. Its pool `app` responds with `?bytes=N` bytes,
+   * and redirects `/download` to `/internal`.
+   */
   static async start(t: Test, limits: Limits): Promise<Host> {
     const host = new Host(await Served.start(t), limits)
     const hung = createServer(socket => {
@@ -174,6 +177,7 @@ function respond(request: http.IncomingMessage, response: http.ServerResponse): 
     response.end()
   }
   request.resume().on('end', () => {
+    if (request.url === '/download') response.setHeader('X-Accel-Redirect', '/internal')
     response.setHeader('Content-Length', left).on('drain', send)
     send()
   })
