@@ -20,7 +20,7 @@ const COLUMNS: readonly Column<LoggedRequest>[] = [
   { title: 'Status', cell: request => <State tone={toneOf(request)}>{request.status}</State> },
   { title: 'Cause', kind: 'text', cell: ({ cause }) => harmless(cause) || NONE },
   { title: 'Client', kind: 'text', cell: ({ client }) => harmless(client) },
-  { title: 'Backend', kind: 'text', cell: ({ backend }) => harmless(backend ?? NONE) },
+  { title: 'Backend', cell: ({ backend }) => harmless(backend ?? NONE) },
   { title: 'Gateway', kind: 'text', cell: ({ gateway }) => gateway },
   { title: 'Duration', kind: 'number', cell: ({ duration }) => formatSeconds(duration) },
 ]

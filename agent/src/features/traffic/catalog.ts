@@ -4,7 +4,8 @@ import type { RuleBook } from '../../changes/rule-book.ts'
 import { demandOf, type SiteDemand } from '../../model/gateways/capacity.ts'
 import type { ServerStatus } from '../../model/pools/api-types.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'
-import { namesOf, poolsOf } from '../../model/sites/parts.ts'
+import { speaksTls } from '../../model/sites/options/backends.ts'
+import { locationsOf, namesOf, poolsOf } from '../../model/sites/parts.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { CANARY, POOL, type Pool, serversOfPool } from '../pools/feature.ts'
 
@@ -16,6 +17,7 @@ export interface KnownSite {
   readonly isOff: boolean
   readonly isClosed: boolean
   readonly pools: readonly string[]
+  readonly hasTlsBackends?: boolean
   readonly demand?: SiteDemand
   /** For a site that is limited to a group: whether a member is in it. */
   isFor?(node: string): boolean
@@ -98,6 +100,7 @@ function read(
       isOff: !acts(site),
       isClosed: site.maintenance?.on || isClosed('*') || namesOf(name, site).every(isClosed),
       pools: own,
+      hasTlsBackends: locationsOf(site).some(([, location]) => speaksTls(location)),
       demand: demandOf(site),
       ...(site.group && { isFor: (node: string) => book.groups.isIn(node, site.group) }),
     })

@@ -9,7 +9,7 @@ import { serving } from '../../model/traffic/problems.ts'
 import type { Agent, Feature } from '../feature.ts'
 import { probeServers } from '../pools/feature.ts'
 import { ByPath } from './by-path.ts'
-import { type Catalog, catalogOf } from './catalog.ts'
+import { catalogOf } from './catalog.ts'
 import { FleetTraffic, isVisible } from './fleet-traffic.ts'
 import { Monitor, type MonitorOptions } from './health/monitor.ts'
 import { NginxWatch } from './health/nginx-watch.ts'
@@ -19,6 +19,7 @@ import { registerHealth, registerTraffic } from './metrics.ts'
 import { gatewayFacts, type ProbedGateway } from './probes/gateway-facts.ts'
 import { OwnListeners } from './probes/own-listeners.ts'
 import { SiteProbes } from './probes/site-probes.ts'
+import { ConnectChecks } from './requests/connect-checks.ts'
 import { RecentLines } from './requests/recent.ts'
 import { TRAFFIC_ROUTES } from './routes.ts'
 import { Totals } from './totals.ts'
@@ -48,12 +49,19 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
     const catalog = catalogOf(needs.rules, tree.isEdge)
     const file = config.inMemory ? null : join(config.raftDir, 'traffic/history.sqlite')
     const byPath = new ByPath(clock)
-    const monitor = monitorOf(agent, needs, { gateway, catalog, byPath })
+    const connectChecks = new ConnectChecks(probeServer, clock)
+    const monitor = monitorOf(agent, needs, {
+      gateway,
+      catalog,
+      byPath,
+      probe: connectChecks.probe,
+    })
     const shared = {
       history: new History(file, logger),
       totals: new Totals(),
       byPath,
       recent: new RecentLines(clock),
+      connectChecks,
       monitor,
       catalog,
       clock,
@@ -112,7 +120,11 @@ function monitorOf(
     gateway,
     catalog,
     byPath,
-  }: { readonly gateway: string | null; readonly byPath: ByPath; catalog(): Promise<Catalog> },
+    probe,
+  }: Pick<MonitorOptions, 'catalog' | 'probe'> & {
+    readonly gateway: string | null
+    readonly byPath: ByPath
+  },
 ): Monitor {
   const rules = () => needs.gateway?.report() ?? null
   const nginx = new NginxWatch({
@@ -134,6 +146,10 @@ function monitorOf(
     usage: () => needs.gateway?.usage?.(),
     restrict: hungSites => needs.gateway?.restrict?.(hungSites),
     lookAtNginx: () => nginx.look(),
-    probe: async address => (await probeServers([address]))[0] ?? { passed: true, detail: '' },
+    probe,
   })
+}
+
+async function probeServer(address: string): ReturnType<MonitorOptions['probe']> {
+  return (await probeServers([address]))[0] ?? { passed: true, detail: '' }
 }

@@ -32,6 +32,7 @@ import type { Intake } from './intake.ts'
 import { PART_PATH, type Part, part } from './part.ts'
 import { parametersOf, silenceText } from './peers.ts'
 import { detailOf, overviewOf, type Survey } from './replies.ts'
+import type { ConnectChecks } from './requests/connect-checks.ts'
 import { FleetRequests } from './requests/fleet-requests.ts'
 import type { RecentLines } from './requests/recent.ts'
 import type { Totals } from './totals.ts'
@@ -48,6 +49,7 @@ export interface TrafficOptions {
   readonly totals: Totals
   readonly byPath: ByPath
   readonly recent: RecentLines
+  readonly connectChecks: ConnectChecks
   readonly intake: Pick<Intake, 'problem' | 'catchUp' | 'close'>
   catalog(): Promise<Catalog>
 }

@@ -9,6 +9,7 @@ import type { Batch, Tally } from './collect/tally.ts'
 import type { Monitor } from './health/monitor.ts'
 import type { History } from './history/history.ts'
 import { type Entry, type NoteEntry, OTHER } from './history/types.ts'
+import type { ConnectChecks } from './requests/connect-checks.ts'
 import type { RecentLines } from './requests/recent.ts'
 import { sumsOf, totalOf } from './sums.ts'
 import type { Totals } from './totals.ts'
@@ -21,6 +22,7 @@ export interface IntakeOptions {
   readonly totals: Totals
   readonly byPath: ByPath
   readonly recent: RecentLines
+  readonly connectChecks: Pick<ConnectChecks, 'add'>
   catalog(): Promise<Catalog>
   readonly clock: Clock
   readonly logger: Logger
@@ -77,13 +79,14 @@ export class Intake {
   }
 
   async #take({ tallies, gaps, position }: Batch): Promise<void> {
-    const { history, monitor, totals, byPath, recent, clock } = this.#options
+    const { history, monitor, totals, byPath, recent, connectChecks, clock } = this.#options
     if (tallies.length + gaps.length > 0) {
       const catalog = await this.#options.catalog()
       const entries = tallies.flatMap(tally => {
         const own = entriesOf(tally, catalog)
         byPath.add(tally)
         recent.add(tally)
+        connectChecks.add(tally, catalog)
         monitor.add(tally, catalog)
         totals.add(tally, own)
         return own

@@ -190,19 +190,17 @@ t.test('requests through a real nginx', async t => {
     t.teardown(() => stalled.destroy())
     stalled.write(`GET /narrow/stalls HTTP/1.1\r\nHost: ${SITE}\r\n\r\n`)
     await once(stalled, 'data')
+    const dead = 'cannot connect: nothing listens on the socket, or nginx may not open it'
     const large = { 'content-length': '2' }
     const cases: [Visit, string][] = [
-      [{ path: '/dead/' }, 'GET 502 connection refused (or no route, or TLS failed)'],
+      [{ path: '/dead/' }, `GET 502 ${dead}`],
       [{ path: '/hasty/hangs' }, 'GET 504 timeout: the backend did not answer'],
       [
         { path: '/direct/shut' },
-        'GET 502 the backend closed the connection, or its header is invalid',
+        'GET 502 the backend closed the connection, or its header is invalid or too large',
       ],
       [{ path: '/none/' }, 'GET 502 no healthy backend'],
-      [
-        { path: '/half/sized' },
-        'GET 200 served after a failed attempt: connection refused (or no route, or TLS failed)',
-      ],
+      [{ path: '/half/sized' }, `GET 200 served after a failed attempt: ${dead}`],
       [{ path: '/direct/sized-half' }, 'GET 200 the backend broke off its response'],
       [{ path: '/paged/put/broken', method: 'PUT' }, 'PUT 500 the backend answered 500'],
       [{ path: '/small/', method: 'POST', headers: large }, 'POST 413 body too large'],
@@ -212,12 +210,13 @@ t.test('requests through a real nginx', async t => {
       [{ path: '/direct/sized' }, 'GET 200 '],
     ]
     for (const [visit] of cases) await visitByHttp1(gateway, visit)
+    const facts = { mayUseTls: false, checkOf: () => null }
     for (const [{ path }, expected] of cases) {
       const { line, outcome } = await until(`${path} is kept`, () =>
         recent.of(SITE, Number.POSITIVE_INFINITY).find(kept => parseLine(kept.line).path === path),
       )
       const parsed = parseLine(line)
-      t.equal(`${parsed.method} ${parsed.status} ${causeOf(parsed, outcome)}`, expected)
+      t.equal(`${parsed.method} ${parsed.status} ${causeOf(parsed, outcome, facts)}`, expected)
     }
   })
 

@@ -13,6 +13,7 @@ import { Monitor } from '../../../src/features/traffic/health/monitor.ts'
 import type { NginxVerdict } from '../../../src/features/traffic/health/nginx-watch.ts'
 import { Store } from '../../../src/features/traffic/history/store.ts'
 import { entriesOf, notesOf } from '../../../src/features/traffic/intake.ts'
+import { ConnectChecks } from '../../../src/features/traffic/requests/connect-checks.ts'
 import { RecentLines } from '../../../src/features/traffic/requests/recent.ts'
 import { Totals } from '../../../src/features/traffic/totals.ts'
 import type { WorkerUsage } from '../../../src/model/gateways/capacity-schema.ts'
@@ -101,6 +102,7 @@ export class FakeGateway {
   usage: WorkerUsage | undefined
   restricted: readonly string[] = []
   serversAccept = false
+  refusal = 'connection refused'
   readonly store = new Store(null, 2 ** 25)
   readonly totals = new Totals()
   readonly monitor: Monitor
@@ -111,6 +113,10 @@ export class FakeGateway {
   }
   readonly byPath = new ByPath(this.#clock)
   readonly recent = new RecentLines(this.#clock)
+  readonly connectChecks = new ConnectChecks(
+    async () => ({ passed: this.serversAccept, detail: this.refusal }),
+    this.#clock,
+  )
 
   constructor(id = 'node0') {
     this.monitor = new Monitor({
@@ -125,7 +131,7 @@ export class FakeGateway {
         this.restricted = sites
       },
       lookAtNginx: async () => this.nginx,
-      probe: async () => ({ passed: this.serversAccept, detail: 'connection refused' }),
+      probe: this.connectChecks.probe,
     })
   }
 
@@ -143,6 +149,7 @@ export class FakeGateway {
     for (const tally of talliesOf(lines)) {
       this.byPath.add(tally)
       this.recent.add(tally)
+      this.connectChecks.add(tally, this.catalog)
     }
   }
 
@@ -167,6 +174,7 @@ export class FakeGateway {
       totals: this.totals,
       byPath: this.byPath,
       recent: this.recent,
+      connectChecks: this.connectChecks,
       intake: { problem: null, catchUp: async () => {}, close: async () => {} },
       catalog: async () => this.catalog,
     })

@@ -8,8 +8,8 @@ import type { SendToAgent } from '../../../src/platform/agent-client.ts'
 import { run, speaker } from '../../cli/harness.ts'
 import { serve } from '../../http/harness.ts'
 import { bootstrap, create, send } from '../tokens/acl-requests.ts'
-import { A, B, catalogWith, FakeGateway } from './fixtures.ts'
-import type { Fields } from './lines.ts'
+import { A, B, catalogWith, FakeGateway, START } from './fixtures.ts'
+import { type Fields, line, talliesOf } from './lines.ts'
 
 t.setTimeout(300_000)
 
@@ -55,7 +55,7 @@ t.test('the requests of all members', async t => {
       code: 0,
       stdout: [
         'time                  gateway  client       status  duration  backend       request         cause',
-        '2027-01-15T08:30:35Z  node0    192.0.2.1    502     4 ms      127.0.0.1:81  POST /checkout  connection refused (or no route, or TLS failed)',
+        '2027-01-15T08:30:35Z  node0    192.0.2.1    502     4 ms      127.0.0.1:81  POST /checkout  cannot connect: connection refused',
         '2027-01-15T08:30:36Z  node1    2001:db8::1  200     4 ms      127.0.0.1:82  GET /checkout   the backend broke off its response',
         '',
       ].join('\n'),
@@ -96,7 +96,12 @@ t.test('the requests of all members', async t => {
     t.match(await logs(SHOP, '--lines', '501'), { code: 2, stderr: 'up to 500' })
     t.match(await logs(SHOP, '--since', 'today'), { code: 2, stderr: 'such as 30s' })
     t.match(await logs(SHOP, '--gateway', 'nobody'), { code: 1, stderr: 'must name a member' })
-    t.match(await logs('x.example', '--gateway', 'node0'), { code: 1, stderr: 'no site x.example' })
+    t.match(await logs('x.example'), { code: 1, stderr: /missing: node2.*no site x.example/s })
+    t.match(await logs(SHOP, '--gateway', 'node2'), { code: 0, stderr: 'missing: node2' })
+    t.match(await logs(SHOP, '--path', 'login'), { code: 2, stderr: 'must begin with /' })
+    t.match(await logs(SHOP, '--path', '/login?next=/'), { code: 2, stderr: 'no query' })
+    t.match(await logs(SHOP, '--client', '192.0.2.0/24'), { code: 2, stderr: 'one IP address' })
+    t.match(await logs(SHOP, '--backend', 'app:80'), { code: 2, stderr: 'IP:PORT' })
     t.match(await logs(SHOP, '--status', '418'), { code: 0, stderr: 'no recent request' })
     t.match(await get(`?site=${SHOP}&status=5xx,`), { status: 400 })
     const old = await speaker(t, (_, answer) => answer(404, '{"error":"NOT_FOUND"}'))
@@ -116,6 +121,27 @@ t.test('the requests of all members', async t => {
       t.equal((await get(query, token)).status, 403, query)
     t.equal((await get(`?site=${SHOP}`, await tokenFor(`pool:${SHOP}`))).status, 403)
   })
+})
+
+t.test('filters take values as people write them', async t => {
+  const { own, logs } = await fleet(t)
+  own.log({ ...REFUSED, path: '/caf%C3%A9%20noir', address: '2001:db8::1' }, SERVED)
+  for (const filter of [
+    ['--path', '/café noir'],
+    ['--client', '2001:0DB8:0::1'],
+    ['--backend', ':81'],
+    ['--status', '500, 502'],
+  ]) {
+    const { requests } = JSON.parse((await logs(`${SHOP}.`, '--json', ...filter)).stdout)
+    t.match(requests, { length: 1, 0: { status: 502 } }, filter.join(' '))
+  }
+})
+
+t.test('no ranking of paths has a session id, and sessions count together', async t => {
+  const lines = ['a', 'b'].map(id => line({ site: SHOP, path: `/cart;jsessionid=${id}` }, START))
+  const site = talliesOf(lines)[0]?.sites.get(SHOP)
+  t.strictSame(site?.paths, [['/cart', 2]])
+  t.strictSame(site?.outcomes.get('succeededGet')?.paths, [['/cart', 2]])
 })
 
 t.test('--follow prints each request once', async t => {
@@ -167,6 +193,7 @@ t.test('the causes of refusals, and of lines of 1.2', async t => {
     ],
     [{ status: '503', server: 'raft_no_server', upstreamStatus: '502' }, 'no healthy backend'],
     [{ ...REFUSED, status: '504', upstreamStatus: '504' }, 'timeout while connecting'],
+    [{ ...SERVED, status: '009' }, "the backend's response is not HTTP"],
     [{ ...REFUSED, request: null }, 'no response from the backend'],
     [
       { ...REFUSED, status: '499', upstreamStatus: '-' },
@@ -181,6 +208,35 @@ t.test('the causes of refusals, and of lines of 1.2', async t => {
     (await ask('')).requests.map(({ cause }) => cause),
     cases.map(([, cause]) => cause),
   )
+})
+
+t.test('a failed connection has the cause that a check found at its time', async t => {
+  const { own, ask } = await fleet(t)
+  const causes = async () => (await ask('')).requests.map(({ cause }) => cause)
+  const failAfter = async (seconds: number, fields: Fields = {}) => {
+    own.second += seconds
+    own.log({ ...REFUSED, ...fields })
+    return (await causes()).at(-1)
+  }
+  const refused = 'cannot connect: connection refused'
+  t.equal(await failAfter(0), refused)
+  for (const refusal of ['connection refused', 'no route to the host']) {
+    own.refusal = refusal
+    own.second += 2
+    await own.connectChecks.probe(A)
+  }
+  t.equal(await failAfter(1), 'cannot connect: no route to the host')
+  own.serversAccept = true
+  t.equal(await failAfter(60), 'TLS handshake failed, or the backend was restarting')
+  t.equal((await causes())[0], refused, 'it stays after the backend is back')
+
+  const stranger = { server: '192.0.2.7:80' }
+  t.equal(await failAfter(1, stranger), 'cannot connect: refused or no route, or TLS failed')
+  t.equal(own.connectChecks.at(stranger.server, 1000 * own.second), null, 'no pool has it')
+  own.catalog = catalogWith([SHOP], { site: { hasTlsBackends: false } })
+  t.equal(await failAfter(1, stranger), 'cannot connect: refused or no route')
+  t.equal(await failAfter(1), 'cannot connect, though a check at about that time could')
+  t.match(await failAfter(1, { server: 'unix:/run/php.sock' }), 'nothing listens on the socket')
 })
 
 t.test('memory is bounded, and errors stay longest', async t => {

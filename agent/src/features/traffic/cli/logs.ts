@@ -1,22 +1,27 @@
 /** `raft-nginx site logs` */
 import { setTimeout as pause } from 'node:timers/promises'
-import { InvalidArgumentError } from 'commander'
 import { parseBody } from '../../../cli/client.ts'
 import type { Command } from '../../../cli/command.ts'
 import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { withQuery } from '../../../client/encoding.ts'
-import { parseDuration } from '../../../lib/duration.ts'
 import { harmless } from '../../../lib/harmless.ts'
+import { normalName } from '../../../model/host-names.ts'
 import {
   type LoggedRequest,
   REQUESTS_DEFAULT,
   REQUESTS_MAX,
   REQUESTS_PATH,
   type SiteRequests,
-  STATUS_FILTER,
-  STATUS_FILTER_HINT,
 } from '../../../model/traffic/requests.ts'
+import {
+  parseBackend,
+  parseClient,
+  parseLines,
+  parsePath,
+  parseSince,
+  parseStatus,
+} from './log-filters.ts'
 import { timeText } from './table.ts'
 
 interface LogsOptions {
@@ -50,9 +55,9 @@ export function addLogsCommand(site: Command): void {
     .description('show recent requests from all gateways, and why they failed')
     .argument('<name>', 'one of its names')
     .option('--status <list>', 'only these: such as 5xx,404, or errors, or refused', parseStatus)
-    .option('--path <prefix>', 'only paths that begin so')
-    .option('--client <address>', 'only the requests of this visitor')
-    .option('--backend <address>', 'only those that went to this IP:PORT last')
+    .option('--path <prefix>', 'only paths that begin so', parsePath)
+    .option('--client <address>', 'only the requests of this visitor', parseClient)
+    .option('--backend <address>', 'only those that went to this IP:PORT last', parseBackend)
     .option('--gateway <id>', 'only those of this gateway')
     .option('--since <duration>', 'only those of this time until now, such as 10m', parseSince)
     .option('-n, --lines <count>', 'how many of the newest', parseLines, REQUESTS_DEFAULT)
@@ -65,33 +70,25 @@ export function addLogsCommand(site: Command): void {
     .reads(logs)
 }
 
-function parseStatus(text: string): string {
-  if (STATUS_FILTER.test(text.toLowerCase())) return text.toLowerCase()
-  throw new InvalidArgumentError(`It ${STATUS_FILTER_HINT}.`)
-}
-
-function parseSince(text: string): number {
-  const ms = parseDuration(text)
-  if (ms !== null && ms > 0) return ms / 1000
-  throw new InvalidArgumentError('It must be a duration, such as 30s, 10m or 2h.')
-}
-
-function parseLines(text: string): number {
-  if (/^\d{1,9}$/.test(text) && Number(text) <= REQUESTS_MAX) return Number(text)
-  throw new InvalidArgumentError(`It must be a whole number up to ${REQUESTS_MAX}.`)
-}
-
 async function logs(context: Context, name: string, options: LogsOptions): Promise<void> {
   const { status, path, client, backend, gateway, since, lines } = options
-  const filters = { site: name.toLowerCase(), status, path, client, backend, gateway }
+  const filters = {
+    site: normalName(name) ?? name.toLowerCase(),
+    status,
+    path,
+    client,
+    backend,
+    gateway,
+  }
   const askedAt = performance.now()
   // A follower must also know those that it does not print, or it would take them for new.
   const limit = options.follow ? REQUESTS_MAX : lines
   const first = await fetchRequests(context, { ...filters, seconds: since, limit })
-  if (!first.isKnown && first.missing.length === 0)
-    throw failure(`there is no site ${name}, and no requests for it; see "raft-nginx site list"`)
   const printer = new Printer(context)
   printer.missing(first.missing)
+  // Any gateway knows all sites, but the one that --gateway names may be missing.
+  if (!first.isKnown && (gateway === undefined || first.missing.length === 0))
+    throw failure(`there is no site ${name}, and no requests for it; see "raft-nginx site list"`)
   if (options.follow) {
     printer.requests(first.requests.slice(Math.max(0, first.requests.length - lines)))
     return follow(context, printer, { filters, first, askedAt, since })

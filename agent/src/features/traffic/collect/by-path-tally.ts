@@ -1,6 +1,6 @@
 /** A site's requests of one second, by how they ended, and then by name and by path. ../by-path.ts keeps them. */
 import { Busiest, type Ranking } from './busiest.ts'
-import { copyOf, plain } from './plain.ts'
+import { copyOf, plain, withoutParameters } from './plain.ts'
 
 /** Each request has exactly one. */
 export const OUTCOMES = [
@@ -26,7 +26,7 @@ export type Outcome = (typeof OUTCOMES)[number]
 export interface OutcomeTally {
   /** As visitors have asked for them, in lower case and without a port. */
   readonly names: Ranking
-  /** Without queries, not decoded, and cut to 128 bytes. */
+  /** Without queries and parameters, not decoded, and cut to 128 bytes. */
   readonly paths: Ranking
   /** The last lines, for ../requests/recent.ts. */
   readonly lines: readonly string[]
@@ -51,7 +51,9 @@ export class OutcomeCounter {
   tally(): OutcomeTally {
     const oldest = this.#count % LINES_MAX
     const lines = [...this.#lines.slice(oldest), ...this.#lines.slice(0, oldest)].map(copyOf)
-    return { names: rankingOf(this.names), paths: rankingOf(this.paths), lines }
+    const paths = new Busiest(RANKING_LENGTH)
+    for (const [path, count] of rankingOf(this.paths)) paths.add(withoutParameters(path), count)
+    return { names: rankingOf(this.names), paths: paths.top(), lines }
   }
 }
 

@@ -10,3 +10,8 @@ export function plain(field: string): string {
 export function copyOf(text: string): string {
   return Buffer.from(text, 'latin1').toString('latin1')
 }
+
+/** Cuts a path at a fragment, or at parameters such as `;jsessionid=…`, which may be credentials. */
+export function withoutParameters(path: string): string {
+  return path.replace(/(?:#|;[^/]*=).*/s, '')
+}

@@ -1,6 +1,14 @@
 /** Why a request has ended as it has, in words. Empty if nothing went wrong. */
 import type { Outcome } from '../collect/by-path-tally.ts'
+import type { ConnectCheck } from './connect-checks.ts'
 import type { Attempt, ParsedLine } from './parse.ts'
+
+/** What the agent knows besides the line. */
+export interface BackendFacts {
+  /** false: the site speaks TLS to none of its backends */
+  readonly mayUseTls: boolean
+  checkOf(backend: string): ConnectCheck | null
+}
 
 /** By the kind of the rule, which the name of the rule follows. */
 const OF_RULES = new Map([
@@ -25,7 +33,7 @@ const OF_NGINX = new Map([
   [421, 'the connection was made for another name'],
 ])
 
-export function causeOf(line: ParsedLine, outcome: Outcome): string {
+export function causeOf(line: ParsedLine, outcome: Outcome, facts: BackendFacts): string {
   const { status, attempts, rule } = line
   if (rule !== null) return ofRule(rule.kind, rule.id)
   if (line.limitedBy === 'limit_req') return 'over a limit_req of nginx'
@@ -33,15 +41,20 @@ export function causeOf(line: ParsedLine, outcome: Outcome): string {
   if (line.limitedBy === 'limit_conn')
     return `over the connection limit of the ${status === 429 ? 'client or the ' : ''}site`
   if (outcome === 'incomplete') return 'the backend broke off its response'
+  // nginx takes it for HTTP/0.9, passes it on, and logs the status 009.
+  if (status < 100 && attempts.at(-1)?.hasHeader) return "the backend's response is not HTTP"
   if (status === 499)
     return `the visitor left ${attempts.length > 0 ? 'while waiting for the backend' : 'before the response'}`
-  return status < 400 ? ofSuccess(line) : ofFailure(line)
+  return status < 400 ? ofSuccess(line, facts) : ofFailure(line, facts)
 }
 
-function ofFailure({ status, attempts, ranOutOfBackends }: ParsedLine): string {
+function ofFailure(
+  { status, attempts, ranOutOfBackends }: ParsedLine,
+  facts: BackendFacts,
+): string {
   const last = attempts.at(-1)
   if (last?.hasHeader && last.status >= 400) return `the backend answered ${last.status}`
-  if (status >= 500 && last && !last.hasHeader && last.status >= 502) return failureOf(last)
+  if (status >= 500 && last && !last.hasHeader && last.status >= 502) return failureOf(last, facts)
   if (status >= 500 && ranOutOfBackends) return 'no healthy backend'
   if (status >= 500) return 'no backend gave this status: see the error log of nginx'
   return OF_NGINX.get(status) ?? `nginx answered ${status} itself`
@@ -53,18 +66,30 @@ function ofRule(kind: string, id: string): string {
   return id.startsWith('site:') ? `${words} (set in the site)` : `${words} (rule ${kind} ${id})`
 }
 
-function ofSuccess({ status, attempts, hasVisitorLeft }: ParsedLine): string {
+function ofSuccess({ status, attempts, hasVisitorLeft }: ParsedLine, facts: BackendFacts): string {
   if (hasVisitorLeft && status >= 200) return 'the visitor left during the response'
   const failed = attempts.find(attempt => !attempt.hasHeader && attempt.status >= 502)
-  return failed ? `served after a failed attempt: ${failureOf(failed)}` : ''
+  return failed ? `served after a failed attempt: ${failureOf(failed, facts)}` : ''
 }
 
-/** nginx's variables do not tell a refused connection from a missing route or a failed handshake. Its error log does. */
-function failureOf({ status, wasConnected }: Attempt): string {
+function failureOf({ backend, status, wasConnected }: Attempt, facts: BackendFacts): string {
   if (wasConnected === null) return status === 504 ? 'timeout' : 'no response from the backend'
   if (status === 504)
     return wasConnected ? 'timeout: the backend did not answer' : 'timeout while connecting'
   return wasConnected
-    ? 'the backend closed the connection, or its header is invalid'
-    : 'connection refused (or no route, or TLS failed)'
+    ? 'the backend closed the connection, or its header is invalid or too large'
+    : connectFailureOf(backend, facts)
+}
+
+function connectFailureOf(backend: string, { mayUseTls, checkOf }: BackendFacts): string {
+  // The agent has other permissions than nginx, so it does not check sockets.
+  if (backend.startsWith('unix:'))
+    return 'cannot connect: nothing listens on the socket, or nginx may not open it'
+  const check = checkOf(backend)
+  if (check === null)
+    return `cannot connect: refused or no route${mayUseTls ? ', or TLS failed' : ''}`
+  if (!check.passed) return `cannot connect: ${check.detail}`
+  return mayUseTls
+    ? 'TLS handshake failed, or the backend was restarting'
+    : 'cannot connect, though a check at about that time could'
 }

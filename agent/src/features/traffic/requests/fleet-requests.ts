@@ -3,6 +3,8 @@
  *
  *     intake.ts ─► recent.ts ─► parse.ts ─► cause.ts ─► ownPart ─► merged, for edges on the way up their tree
  *
+ * connect-checks.ts adds why a connection has failed.
+ *
  * No gateway remembers who follows. A follower asks for what was read in the last few seconds, and skips the ids that it has seen.
  */
 import { namesText } from '../../../model/gateways/progress-text.ts'
@@ -23,7 +25,8 @@ import { isError } from '../collect/by-path-tally.ts'
 import { parametersOf, silenceText } from '../peers.ts'
 import { View } from '../view.ts'
 import { causeOf } from './cause.ts'
-import { parseLine, shownPath } from './parse.ts'
+import type { ConnectChecks } from './connect-checks.ts'
+import { parseLine } from './parse.ts'
 import { matches, type Question, question as questionSchema } from './question.ts'
 import type { KeptLine, RecentLines } from './recent.ts'
 
@@ -35,6 +38,7 @@ export interface FleetRequestsOptions {
   readonly clock: { wallMs(): number }
   readonly gather: Gather
   readonly recent: RecentLines
+  readonly connectChecks: Pick<ConnectChecks, 'at'>
   readonly byPath: ByPath
   /** Why this gateway's requests are not counted; null if they are, or if it has no nginx. */
   uncounted(): string | null
@@ -113,14 +117,15 @@ export class FleetRequests {
     const { paths } = byPath.counts(site, now - FAILING_SECONDS, now + 1)
     const failing = rankedBy(paths, counts => counts.serverErrors + counts.incomplete)
     const reason = uncounted()
+    const mayUseTls = catalog.sites.get(site)?.hasTlsBackends ?? true
     const all = {
       isKnown: catalog.sites.has(site) || recent.has(site),
       requests: recent
         .of(site, 1000 * seconds)
-        .map(kept => this.#requestOf(kept, view))
+        .map(kept => this.#requestOf(kept, view, mayUseTls))
         .filter(request => matches(question, request)),
       hasMore: false,
-      failingPaths: failing.map(([path, errors]) => ({ path: shownPath(path), errors })),
+      failingPaths: failing.map(([path, errors]) => ({ path, errors })),
       missing:
         reason === null
           ? []
@@ -129,11 +134,16 @@ export class FleetRequests {
     return merge([all], question.limit)
   }
 
-  #requestOf({ line: text, outcome, number }: KeptLine, view: View): LoggedRequest {
-    const { gather, recent } = this.#options
+  #requestOf(
+    { line: text, outcome, number }: KeptLine,
+    view: View,
+    mayUseTls: boolean,
+  ): LoggedRequest {
+    const { gather, recent, connectChecks } = this.#options
     const line = parseLine(text)
     const { time, client, method, name, path, status, duration, bytes } = line
     const last = line.attempts.at(-1)
+    const checkOf = (backend: string) => connectChecks.at(backend, time)
     return {
       id: `${recent.run}-${number}`,
       time,
@@ -149,7 +159,7 @@ export class FleetRequests {
       bytes,
       backend: last && view.hasPool(line.pool) ? cut(last.backend) : null,
       backendStatus: last?.hasHeader && last.status <= 999 ? last.status : null,
-      cause: cut(causeOf(line, outcome)),
+      cause: cut(causeOf(line, outcome, { mayUseTls, checkOf })),
     }
   }
 }

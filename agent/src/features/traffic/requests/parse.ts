@@ -1,7 +1,7 @@
 /** All that one line of the traffic log says. Slower than collect/lines.ts, which has accepted the line before. */
 import { ATTEMPTS, type Details, detailsOf } from '../collect/details.ts'
 import { TIME_CHARS } from '../collect/lines.ts'
-import { plain } from '../collect/plain.ts'
+import { plain, withoutParameters } from '../collect/plain.ts'
 
 export interface Attempt {
   readonly backend: string
@@ -49,7 +49,7 @@ export function parseLine(line: string): ParsedLine {
     ...details,
     name: plain(details.name),
     time: Math.round(1000 * Number(start.slice(0, TIME_CHARS))) || 0,
-    path: shownPath(plain(start.slice(TIME_CHARS))),
+    path: withoutParameters(plain(start.slice(TIME_CHARS))),
     client,
     status: Number(status),
     duration: Number(duration) || 0,
@@ -59,11 +59,6 @@ export function parseLine(line: string): ParsedLine {
     attempts,
     ranOutOfBackends: attempts.length < tried.length,
   }
-}
-
-/** Without a fragment and parameters such as `;jsessionid=…`, which may be credentials. */
-export function shownPath(path: string): string {
-  return path.replace(/(?:#|;[^/]*=).*/s, '')
 }
 
 function hasTime(times: string, at: number): boolean {

@@ -33,10 +33,16 @@ export function matches(
 ): boolean {
   return (
     (status?.split(',').some(word => hasStatus(request, word)) ?? true) &&
-    request.path.startsWith(path ?? '') &&
+    (path === undefined || hasPath(request, path)) &&
     request.client === (client ?? request.client) &&
     request.backend === (backend ?? request.backend)
   )
+}
+
+/** The log has a path as it was sent, and browsers encode spaces and all but ASCII. */
+function hasPath({ path }: LoggedRequest, prefix: string): boolean {
+  const encoded = prefix.replace(/[^!-~\p{Cs}]+/gu, encodeURIComponent)
+  return path.startsWith(prefix) || path.startsWith(encoded)
 }
 
 function hasStatus({ status, isError, isRefused }: LoggedRequest, word: string): boolean {

@@ -13,7 +13,7 @@ import {
 
 export const SERVER = scalar(({ LINE }) => LINE.max(300))
 
-function speaksTls({ protocol, to }: Fields): boolean {
+export function speaksTls({ protocol, to }: Fields): boolean {
   return [protocol, to].flat().some(text => /^(?:https|grpcs)(?:$|:\/)/.test(String(text)))
 }
 

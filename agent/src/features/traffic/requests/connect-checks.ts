@@ -1,0 +1,80 @@
+/**
+ * Why nginx could not connect to a backend. Its variables are the same for a refused connection, a missing route and a failed TLS
+ * handshake. But the monitor checks each backend that does not respond, and this keeps what it has found at what time.
+ */
+import type { Catalog } from '../catalog.ts'
+import type { Tally } from '../collect/tally.ts'
+import type { Probe } from '../health/server-failures.ts'
+
+/** Checks in a row with the same result. Times are Unix ms. */
+export interface ConnectCheck {
+  readonly passed: boolean
+  readonly detail: string
+  readonly from: number
+  to: number
+}
+
+/** A check says nothing about a request that is further from it. An edge checks every 20 s. */
+const VALID_MS = 25_000
+const RESULTS_MAX = 8
+const BACKENDS_MAX = 1_000
+/** For one second of traffic. */
+const FIRST_CHECKS_MAX = 20
+
+export class ConnectChecks {
+  readonly #probe: Probe
+  readonly #clock: { wallMs(): number }
+  /** By address, the oldest first. The backend that was checked last is at the end. */
+  readonly #results = new Map<string, ConnectCheck[]>()
+  readonly #running = new Set<string>()
+
+  constructor(probe: Probe, clock: { wallMs(): number }) {
+    this.#probe = probe
+    this.#clock = clock
+  }
+
+  readonly probe: Probe = async address => {
+    this.#running.add(address)
+    const result = await this.#probe(address)
+    this.#running.delete(address)
+    this.#record(address, result)
+    return result
+  }
+
+  /** Checks a backend at its first failure. The monitor's next round would be too late for `site logs --follow`. */
+  add({ second, pools }: Tally, catalog: Catalog): void {
+    const now = this.#clock.wallMs()
+    if (now - 1000 * second > VALID_MS) return
+    const failed = pools.flatMap(({ side, servers }) =>
+      (catalog.pools.get(side)?.servers ?? []).flatMap(({ address }) =>
+        address !== null && servers.get(address)?.failed ? address : [],
+      ),
+    )
+    const unchecked = [...new Set(failed)].filter(address => {
+      const checkedAt = this.#results.get(address)?.at(-1)?.to ?? 0
+      return now - checkedAt > VALID_MS && !this.#running.has(address)
+    })
+    for (const address of unchecked.slice(0, FIRST_CHECKS_MAX)) void this.probe(address)
+  }
+
+  /** The first result after this time, or else the last one before it. Null if none is near. */
+  at(address: string, time: number): ConnectCheck | null {
+    const near = (this.#results.get(address) ?? []).filter(
+      ({ from, to }) => time >= from - VALID_MS && time <= to + VALID_MS,
+    )
+    return near.find(({ to }) => to >= time) ?? near.at(-1) ?? null
+  }
+
+  #record(address: string, { passed, detail }: Awaited<ReturnType<Probe>>): void {
+    const now = this.#clock.wallMs()
+    const results = this.#results.get(address) ?? []
+    const last = results.at(-1)
+    const isSame = last?.passed === passed && last.detail === detail && now - last.to <= VALID_MS
+    if (isSame) last.to = now
+    else results.push({ passed, detail, from: now, to: now })
+    this.#results.delete(address)
+    this.#results.set(address, results.slice(-RESULTS_MAX))
+    const [oldest = ''] = this.#results.keys()
+    if (this.#results.size > BACKENDS_MAX) this.#results.delete(oldest)
+  }
+}
