@@ -245,8 +245,14 @@ function withCauses<Problem extends ReportedProblem & Listing>(
   })
 }
 
-/** While nobody leads, no member knows a leader; an nginx that is down has no rules. The reporter knows other causes. */
-function causeIdOf({ alert, node, reason = '', causedBy }: ReportedProblem): string | undefined {
+/**
+ * While nobody leads, no member knows a leader; an nginx that is down has no rules; a backup that fails becomes overdue.
+ * The reporter knows other causes.
+ */
+function causeIdOf(problem: ReportedProblem): string | undefined {
+  const { alert, node, subject, reason = '', causedBy } = problem
+  if (alert === 'RaftNginxBackups' && subject === 'overdue')
+    return problemId({ alert, node, subject: 'full' })
   if (alert === 'RaftNginxNotReady' && isReason({ reason }, 'leader-unknown'))
     return problemId({ alert: 'RaftNginxNoLeader', node: null })
   return OF_RULES.has(alert) ? problemId({ alert: 'RaftNginxNginxDown', node }) : causedBy

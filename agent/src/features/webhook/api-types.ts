@@ -20,7 +20,7 @@ export const webhookRequest = z.strictObject({
 })
 
 const problem = z.object({
-  name: z.enum(['delivery', 'key']),
+  name: z.enum(['delivery', 'key', 'leader']),
   risk: z.string(),
   remedy: z.string(),
 })

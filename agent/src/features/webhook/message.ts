@@ -25,6 +25,8 @@ interface Content {
 
 /** With the title, below Discord's 2,000 characters and ntfy's 4,096 bytes. */
 export const LINES_BYTES_MAX = 1_600
+/** Also the name of a cluster that was given none. */
+const PRODUCT = 'raft-nginx'
 const TITLE_CHARS_MAX = 120
 const DETAIL_CHARS_MAX = 400
 /** Of `begun`, and of `ended`. ntfy reads at most 32 KiB of JSON. */
@@ -77,7 +79,8 @@ export function testMessage(cluster: string, node: string): Message {
 }
 
 function messageOf({ cluster, headline, lines, kind, news }: Content): Message {
-  const title = inert(clipped(`raft-nginx ${cluster}: ${headline}`, TITLE_CHARS_MAX))
+  const sender = cluster === PRODUCT ? PRODUCT : `${PRODUCT} ${cluster}`
+  const title = inert(clipped(`${sender}: ${headline}`, TITLE_CHARS_MAX))
   const message = lines.join('\n')
   const listed = (problems: readonly (FleetProblem | EndedProblem)[]) =>
     problems.slice(0, LISTED_MAX).map(({ id, alert }) => ({ id: inert(clipped(id, 300)), alert }))
@@ -129,17 +132,22 @@ function begunLines(group: Group<FleetProblem>, count: number): string[] {
   if (count === 0) return [heading]
   // A summary entry says how many there are, so it is never left out.
   const summaries = group.filter(({ subject }) => subject === FURTHER).slice(0, 1)
-  const single = group.filter(({ subject }) => subject !== FURTHER)
+  // If all members say the same, the heading names them, and one line is enough.
+  const differ = group.some(({ detail }) => detail !== group[0].detail)
+  const detailOf = (problem: FleetProblem): string => {
+    const { node, detail } = problem
+    const prefix = differ && node !== null && !detail.includes(node) ? `${node}: ` : ''
+    return `- ${prefix}${clipped(detail, DETAIL_CHARS_MAX)}${affectedText(problem)}`
+  }
+  const single = [...new Set(group.filter(({ subject }) => subject !== FURTHER).map(detailOf))]
   const shown = single.slice(0, count)
-  const detailOf = (problem: FleetProblem): string =>
-    `- ${clipped(problem.detail, DETAIL_CHARS_MAX)}${affectedText(problem)}`
   const more = single.length > shown.length ? [`- and ${single.length - shown.length} more`] : []
   const [{ remedy }] = group
   const isShared = remedy !== undefined && group.every(each => each.remedy === remedy)
   const advice = isShared ? remedy : adviceFor(group[0]).remedy.replaceAll('`', '"')
   return [
     heading,
-    ...shown.map(detailOf),
+    ...shown,
     ...more,
     ...summaries.map(detailOf),
     `  ${clipped(advice, DETAIL_CHARS_MAX)}`,

@@ -24,7 +24,11 @@ const COMMON = { ...FOR_ADMINS, name: 'webhook', needsKeys: true, tag: 'health' 
 const ON_LEADER = {
   ...COMMON,
   on: 'leader',
-  ifLeaderIsOlder: refuse(409, 'BAD_CHANGE', 'the leader runs a release before 1.3.0: upgrade it'),
+  ifLeaderIsOlder: refuse(
+    409,
+    'BAD_CHANGE',
+    'the leader runs a release before 1.3.0, which posts to no webhook: upgrade it',
+  ),
   responses: {
     ...THROUGH_GATEWAY,
     409: { description: 'Refused; `detail` says why.' },

@@ -22,6 +22,8 @@ const WAITS = {
   /** once `BURST` messages were posted within `MEMORY` */
   afterBurst: 20,
 } as const
+/** Each restart of an agent, and each slow reload of nginx, causes these for a moment. */
+const ROUTINE: ReadonlySet<string> = new Set(['RaftNginxAgentDown', 'RaftNginxRulesNotInForce'])
 /** In delays: how long messages and ended problems count. */
 const MEMORY = 240
 const BURST = 10
@@ -158,8 +160,8 @@ export class Tracker {
   /** Its age counts, so that a new leader does not start again. But it takes a second look. */
   #firstWaitMs(problem: FleetProblem, now: number): number {
     if (this.#consequences.has(problem.id)) return WAITS.formerConsequence * this.#delayMs
-    // A restart of an agent is no news.
-    const isQuick = isUrgent(problem) && problem.alert !== 'RaftNginxAgentDown'
+    const isRoutine = ROUTINE.has(problem.alert) && problem.sites === undefined
+    const isQuick = isUrgent(problem) && !isRoutine
     const waitMs = (isQuick ? WAITS.urgent : WAITS.other) * this.#delayMs
     return waitMs - Math.max(0, now - problem.since)
   }

@@ -4,6 +4,8 @@
  *     the leader:       fleet's problems ─► tracker.ts ─► message.ts ─► sender.ts ─► delivery.ts       announcer.ts
  *     without a leader: one voter ────────────────────────┘                                            outage-watch.ts
  *
+ * A leader of release 1.2.0 posts nothing, which leader-watch.ts reports as a problem.
+ *
  * The URL is stored encrypted with the key file. Each voter fetches the key at once, because it may have to post when it is alone.
  * A message is recorded after it was posted, so a leader that fails in between causes one repetition, and no loss.
  *
@@ -31,6 +33,7 @@ import {
   type WebhookStatus,
 } from './api-types.ts'
 import type { Failure } from './delivery.ts'
+import { LeaderWatch } from './leader-watch.ts'
 import { type Message, testMessage } from './message.ts'
 import { OutageWatch } from './outage-watch.ts'
 import { Sender } from './sender.ts'
@@ -71,6 +74,7 @@ export class Webhook {
   readonly sender: Sender
   readonly #needs: Needs
   readonly #outages: OutageWatch
+  readonly #leaders = new LeaderWatch(this)
   readonly #stored: () => { readonly setting: Setting | null; readonly posted: Posted | null }
   readonly #askState: Query<null, VoterState, never>
   readonly #askTest: Query<null, TestResult, never>
@@ -187,6 +191,12 @@ export class Webhook {
       const remedy = `Add the lines of the leader's key file to ${certificates.keyFile} on ${nodeId}, or run "raft-nginx webhook set" again`
       return [{ name: 'key', risk, remedy }]
     }
+    const { olderLeader } = this.#leaders
+    if (olderLeader !== null) {
+      const risk = `no problem is posted to the webhook: the leader ${olderLeader} runs a release before 1.3.0`
+      const remedy = `Upgrade ${olderLeader}, or let another voter lead: "raft-nginx leader set ${nodeId}"`
+      return [{ name: 'leader', risk, remedy }]
+    }
     if (this.sender.failure === null) return []
     const risk = `${nodeId} cannot post to the webhook: ${this.sender.failure}`
     const remedy =
@@ -214,11 +224,12 @@ export class Webhook {
     const { setting } = this
     const { node, clock } = this.agent
     if (setting === null) return
-    const { id, leader, members } = node.status()
+    const { id, leader, term, members } = node.status()
     if (!members.some(member => member.id === id && member.role === 'voter')) return
     await this.url()
     // Another member posts now, and reports its own failures.
     if (leader !== null && leader !== id) this.sender.reset()
+    await this.#leaders.look({ self: id, leader, term, now: clock.now() })
     await this.#outages.look({ self: id, setting, hasLeader: leader !== null, now: clock.wallMs() })
   }
 

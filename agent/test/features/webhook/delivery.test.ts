@@ -41,6 +41,15 @@ t.test(
   },
 )
 
+t.test('nothing is said twice', async t => {
+  const full = { alert: 'RaftNginxDiskNearlyFull', detail: 'its disk is nearly full' } as const
+  const { message } = jsonOf(['gw1', 'gw2'].map(node => ({ ...full, node, remedy: 'Make room' })))
+  t.equal(message, 'PROBLEM: Disk nearly full on gw1, gw2\n- its disk is nearly full\n  Make room')
+  const differing = jsonOf([1, 2].map(at => ({ ...full, node: `gw${at}`, detail: `${at} % free` })))
+  t.match(differing.message, '\n- gw1: 1 % free\n- gw2: 2 % free\n')
+  t.equal(JSON.parse(testMessage('raft-nginx', 'gw1').body).title, 'raft-nginx: Test')
+})
+
 t.test("users' text notifies nobody, and makes no link", async t => {
   const detail =
     '```\n<!channel> @everyone &lt;!here&gt; <https://a.test|b> [c](http://d.test)\u202e'
@@ -59,7 +68,7 @@ t.test('every message fits Discord and ntfy', async t => {
       alert,
       node: `gateway-${at}`.padEnd(60, 'x'),
       site: `${at}.example`,
-      detail: '界'.repeat(at === 0 ? 2_000 : 20),
+      detail: `${at} ${'界'.repeat(at === 0 ? 2_000 : 20)}`,
     }))
   const all = (Object.keys(ADVICE) as AlertName[]).flatMap(alert => many(alert, 30))
   for (const problems of [many('RaftNginxSiteErrors', 500), all]) {

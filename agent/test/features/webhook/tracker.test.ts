@@ -48,8 +48,26 @@ t.test('a problem is posted when it begins and when it ends', async t => {
   t.strictSame(new Leader().pass(600, backups).messages, ['60 +RaftNginxBackups/overdue'])
 })
 
+t.test('a backup that is overdue because it fails is one problem', async t => {
+  const failing: Given = { alert: 'RaftNginxBackups', subject: 'full' }
+  const overdue: Given = { alert: 'RaftNginxBackups', subject: 'overdue' }
+  t.strictSame(new Leader().pass(100, failing).pass(500, failing, overdue).pass(100).messages, [
+    '60 +RaftNginxBackups/full',
+    '625 -RaftNginxBackups/full',
+  ])
+})
+
 t.test('a moment of trouble, or the restart of an agent, is no news', async t => {
   t.strictSame(new Leader().pass(10, POOL).pass(100).pass(50, DOWN).pass(100).messages, [])
+})
+
+t.test('a slow reload is no news, unless a site waits for it', async t => {
+  const behind: Given = { alert: 'RaftNginxRulesNotInForce', node: 'n1' }
+  const causedBy = 'RaftNginxRulesNotInForce/n1'
+  const site: Given = { alert: 'RaftNginxSiteNotServed', node: 'n1', site: 'a.example', causedBy }
+  t.strictSame(new Leader().pass(50, behind).pass(100).messages, [])
+  t.strictSame(new Leader().pass(100, behind).messages, [`60 +${causedBy}`])
+  t.strictSame(new Leader().pass(50, behind, site).messages, [`15 +${causedBy}`])
 })
 
 t.test('new leaders repeat nothing, also if they need a moment to find the problem', async t => {

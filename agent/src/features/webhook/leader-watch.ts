@@ -1,0 +1,39 @@
+/** Notices a leader of a release before 1.3.0, which posts nothing. One voter reports that, so that it is listed once. */
+import { isReason } from '../../model/gateways/reasons.ts'
+import type { Poster } from './poster.ts'
+
+export interface Leadership {
+  readonly self: string
+  readonly leader: string | null
+  readonly term: number
+  /** monotonic ms */
+  readonly now: number
+}
+
+/** While the leader has not shown that it can post. */
+const ASK_AGAIN_MS = 10_000
+
+export class LeaderWatch {
+  /** Null also if another voter reports it. */
+  olderLeader: string | null = null
+  readonly #host: Pick<Poster, 'askVoters'>
+  #asked = { term: -1, againAt: 0 }
+
+  constructor(host: Pick<Poster, 'askVoters'>) {
+    this.#host = host
+  }
+
+  /** On a voter, one call at a time. */
+  async look({ self, leader, term, now }: Leadership): Promise<void> {
+    if (leader !== this.olderLeader) this.olderLeader = null
+    if (leader === null || leader === self) return
+    if (term === this.#asked.term && now < this.#asked.againAt) return
+    const voters = await this.#host.askVoters()
+    const { silence } = voters.find(({ nodes }) => nodes.includes(leader)) ?? {}
+    // An upgrade restarts the leader, so its release is the same for a whole term.
+    this.#asked = { term, againAt: silence === null ? Infinity : now + ASK_AGAIN_MS }
+    const isOthersTurn = voters.some(({ nodes: [name = ''], value }) => value && name < self)
+    const isOlder = silence && isReason(silence, 'agent-too-old')
+    this.olderLeader = isOlder && !isOthersTurn ? leader : null
+  }
+}
