@@ -18,7 +18,7 @@ import { EDGES } from '../features/edges/feature.ts'
 import { ENROLMENT, JOIN_TOKENS } from '../features/enrolment/feature.ts'
 import { EXPLAIN } from '../features/explain/feature.ts'
 import { type Agent, type Feature, mount } from '../features/feature.ts'
-import { FLEET } from '../features/fleet/feature.ts'
+import { FLEET, HEALTH } from '../features/fleet/feature.ts'
 import { HISTORY } from '../features/history/feature.ts'
 import { KEY_VERSIONS } from '../features/key-versions/feature.ts'
 import { KEYS } from '../features/keys/feature.ts'
@@ -52,6 +52,7 @@ const FEATURES = {
   edges: EDGES,
   twoHosts: TWO_HOSTS,
   fleet: FLEET,
+  health: HEALTH,
   traffic: TRAFFIC,
   webhook: WEBHOOK,
   backup: BACKUP,
@@ -166,7 +167,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
 /** The features that show and post the problems of the others. */
 async function startMonitoring(
   agent: Agent,
-  services: Omit<Required<Services>, 'fleet' | 'webhook'>,
+  services: Omit<Required<Services>, 'fleet' | 'health' | 'webhook'>,
 ) {
   const { configSync, certificates } = services
   const fleet = FLEET.start(agent, {
@@ -188,7 +189,7 @@ async function startMonitoring(
   const obtainKey = async (id: string) => certificates?.certificates.gateway.obtainKey(id)
   const webhook = await starterOf(agent)(WEBHOOK, { fleet, obtainKey })
   if (webhook !== null) fleet.recorder.addSource('webhook', webhook)
-  return { fleet, webhook }
+  return { fleet, health: HEALTH.start(agent, fleet), webhook }
 }
 
 function starterOf(agent: Agent) {

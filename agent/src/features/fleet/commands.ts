@@ -1,5 +1,7 @@
 // For `status`.
+export { adviceFor } from './advice.ts'
 export { detailLines, edgeLines } from './cli/edges-text.ts'
 export type { EdgeDetail, EdgeFleet, TreeStatus } from './edge-types.ts'
 export { EDGES_PATH } from './edge-words.ts'
 export { edgeProblemsIn } from './outliers.ts'
+export type { Condition } from './report.ts'

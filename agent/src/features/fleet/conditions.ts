@@ -22,6 +22,17 @@ export const ALERT_LIMITS = {
   configSyncStates: 'rejected|blocked|stopped|lost|none',
 } as const
 
+/** Those of a member's own disk, data and certificate. No feature's field of `/status` has them, so `health` does. */
+export const HEALTH_ALERTS: ReadonlySet<AlertName> = new Set([
+  'RaftNginxQuarantined',
+  'RaftNginxDataUndecided',
+  'RaftNginxDiskNearlyFull',
+  'RaftNginxLeaderChanges',
+  'RaftNginxSlowDisk',
+  'RaftNginxCertificateExpires',
+  'RaftNginxConfigSync',
+])
+
 /** Version 1.0 does not tell the optional ones. */
 export interface Facts {
   readonly notReady: string

@@ -1,10 +1,12 @@
 /** The whole fleet and its last hour, and the files of the web page. `fleet-view.ts` has the overview. */
 import type { Config } from '../../config/config.ts'
+import { cameThroughGateway } from '../../http/access.ts'
 import type { Metrics } from '../../platform/metrics.ts'
 import type { Feature } from '../feature.ts'
 import type { Tally } from './client-requests.ts'
 import { registerEdgeStatus, registerEdges } from './edge-metrics.ts'
 import { treeStatus } from './edge-types.ts'
+import { ownHealth } from './fleet-types.ts'
 import { type FleetOptions, FleetView } from './fleet-view.ts'
 import { FLEET_ROUTES } from './routes.ts'
 
@@ -41,6 +43,19 @@ export const FLEET = {
   FleetView,
   Pick<FleetOptions, 'edgeCache' | 'configSync' | 'rules' | 'groups' | 'features' | 'visitors'>
 >
+
+/** Gives `status` the problems that otherwise only `/v1/fleet` has. */
+export const HEALTH = {
+  routes: [],
+  start: (_agent, fleet) => fleet,
+  status: {
+    field: 'health',
+    schema: ownHealth,
+    of: ({ recorder }, { incoming }) => ({
+      problems: cameThroughGateway(incoming) ? [] : recorder.healthProblems(),
+    }),
+  },
+} satisfies Feature<FleetView, FleetView>
 
 /**
  * A file for what should outlive a restart of the agent: beside the socket, which on an installed host is in memory. Never among

@@ -95,6 +95,13 @@ export const condition = z.object({
   causedBy: z.string().optional().describe('The id of the problem that explains this one.'),
 })
 
+/** The field `health` of `/status`. */
+export const ownHealth = z.object({
+  problems: z
+    .array(condition)
+    .describe("Of this node's disk, data, certificate and config sync. Empty through a gateway."),
+})
+
 export const mark = z.union([
   z.object({ kind: z.literal('election'), at: z.number(), node: z.string(), term: z.number() }),
   z.object({ kind: z.literal('restart'), at: z.number(), node: z.string() }),

@@ -5,7 +5,7 @@ import type { Serving } from '../../model/traffic/problems.ts'
 import type { NodeApi, NodeStatus } from '../../node/node-api.ts'
 import { onBeat } from '../../os/beat.ts'
 import { ClientRequests, OTHER } from './client-requests.ts'
-import { ALERT_LIMITS, conditionsOf, notReadyReason } from './conditions.ts'
+import { ALERT_LIMITS, conditionsOf, HEALTH_ALERTS, notReadyReason } from './conditions.ts'
 import type { Disk, MemberState } from './fleet-types.ts'
 import { sharedState } from './fleet-types.ts'
 import { OwnHour } from './own-hour.ts'
@@ -118,6 +118,10 @@ export class Recorder {
       steps: steps.filter(({ at }) => at > after),
       marks,
     }
+  }
+
+  healthProblems(): Condition[] {
+    return this.#conditions.filter(({ alert }) => HEALTH_ALERTS.has(alert))
   }
 
   /** Null until the node has started. */

@@ -102,7 +102,7 @@ function ofPools(pools: Parts['pools']): Finding[] {
     const problem =
       up.length === 0
         ? `the pool ${name} has no server that is up`
-        : `no server of the pool ${name} is healthy: ${causes}`
+        : `pool ${name} has no healthy server: ${causes}`
     return [[paths.includes('/') || pools.length === 1 ? 'down' : 'degraded', problem]]
   })
 }

@@ -5,6 +5,7 @@ import { problemLines, statusProblems } from '../../../src/features/cluster/cli/
 import { sitesLine } from '../../../src/features/cluster/cli/sites-line.ts'
 import { statusText } from '../../../src/features/cluster/cli/status-text.ts'
 import type { EdgeFleet } from '../../../src/features/fleet/commands.ts'
+import { conditionsOf, type Facts, HEALTH_ALERTS } from '../../../src/features/fleet/conditions.ts'
 import type { GatewayReport } from '../../../src/model/gateways/report.ts'
 import { toleranceOf } from '../../../src/model/tolerance.ts'
 import type { Serving, ServingProblem } from '../../../src/model/traffic/problems.ts'
@@ -127,6 +128,46 @@ t.test('a cause is shown once, with the sites that it affects', async t => {
     '  Start',
     'problem: gw2: disk full; this affects b.test',
   ])
+})
+
+t.test("the problems of a member's disk and data are shown, as on the page", async t => {
+  const health = (facts: Partial<Facts>) => {
+    const all = { notReady: '', quarantine: null, check: null, structure: null, ...facts }
+    return { problems: conditionsOf(all, [], 0).filter(({ alert }) => HEALTH_ALERTS.has(alert)) }
+  }
+  const headlines = (nodes: readonly MemberStatus[]) =>
+    linesOf(nodes).filter(line => /^(?:problem|warning|nothing)/.test(line))
+  const full = nodesWith({ health: health({ isDiskShort: true, certificateDays: 3 }) })
+  t.strictSame(headlines(full), [
+    'problem: gw2: its disk is nearly full',
+    'problem: gw2: its certificate for peers expires in 3.0 days',
+  ])
+  t.match(linesOf(full)[3], /^ {2}Make room, or enlarge the disk. "raft_dir/)
+  t.strictSame(headlines(nodesWith({}, { health: health({ leaderChanges: 5 }) })), [
+    'problem: 5 changes of the leader in 15 minutes',
+  ])
+  const quarantine = 'its data differs'
+  const quarantined = { ready: false, notReady: quarantine, health: health({ quarantine }) }
+  t.strictSame(headlines(nodesWith(quarantined)), [
+    'problem: gw2: its data differs',
+    'warning: the cluster survives no failure',
+  ])
+})
+
+t.test('a program finds a lost majority among the problems', async t => {
+  const first = statusOf('gw0', { leader: { id: '' }, ready: false, notReady: 'no leader known' })
+  const nodes = IDS.map(id => ({ id, status: id === 'gw0' ? first : null }))
+  const problems = statusProblems(first, nodes, null)
+  t.strictSame(
+    problems.map(({ id, causedBy }) => [id, causedBy]),
+    [
+      ['RaftNginxNoLeader', undefined],
+      ['RaftNginxNotReady/gw0', 'RaftNginxNoLeader'],
+      ['RaftNginxAgentDown/gw1', undefined],
+      ['RaftNginxAgentDown/gw2', undefined],
+    ],
+  )
+  t.strictSame(problemLines(problems), [], 'people read them as warnings')
 })
 
 t.test('the line about sites claims only what gateways report', async t => {

@@ -43,10 +43,11 @@ function changeSettings({ places }: EnrolledHost, more: object): void {
   writeFileSync(places.config, JSON.stringify({ ...settings, ...more }))
 }
 
-/** Those of `status`, except that these hosts have not started their nginx. */
+/** Those of `status`, except that these hosts have not started their nginx, and may be slow to respond. */
 async function problemsOn(host: EnrolledHost): Promise<unknown[]> {
   const { problems } = await json(host, 'status')
-  return problems.filter(({ name }: { name: string }) => name !== 'RaftNginxNginxDown')
+  const unrelated = /^RaftNginx(?:NginxDown|AgentDown|NotReady|NoLeader)$/
+  return problems.filter(({ name }: { name: string }) => !unrelated.test(name))
 }
 
 /** Starts the agent. @returns what is closed in its first response */

@@ -7,7 +7,7 @@ import type { FeatureProblem } from '../../../model/problems.ts'
 import type { SecretsProblem } from '../../../model/rotation/api-types.ts'
 import type { Serving } from '../../../model/traffic/problems.ts'
 import type { AgentResponse } from '../../../platform/agent-client.ts'
-import type { TreeStatus } from '../../fleet/commands.ts'
+import type { Condition, TreeStatus } from '../../fleet/commands.ts'
 import type { RefusedCaller } from '../../operators/feature.ts'
 import type { RolloutProblem } from '../../rollouts/commands.ts'
 import type { OwnOpenings } from '../../secure/commands.ts'
@@ -64,6 +64,8 @@ export interface Status {
   readonly webhook?: { readonly problems: readonly FeatureProblem[] } | null
   /** missing before version 1.3 */
   readonly certificates?: { readonly problems: readonly FeatureProblem[] } | null
+  /** missing before version 1.3 */
+  readonly health?: { readonly problems: readonly Condition[] } | null
   /** missing before version 1.2 */
   readonly tree?: TreeStatus | null
 }
@@ -73,6 +75,18 @@ export interface MemberStatus {
   readonly id: string
   /** null: the member does not answer */
   readonly status: Status | null
+}
+
+/** Such an edge cannot tell whether the members are down. */
+export function isCutOffEdge({ me, tree }: Status, nodes: readonly MemberStatus[]): boolean {
+  const isEdge = tree?.parent !== undefined
+  return isEdge && nodes.every(({ id, status }) => id === me.id || status === null)
+}
+
+/** A quarantine, and an edge that does not follow, are problems of their own. */
+export function isReadyOrExplained({ ready, notReady, health, tree }: Status): boolean {
+  const isQuarantined = health?.problems.some(({ alert }) => alert === 'RaftNginxQuarantined')
+  return ready || isQuarantined || notReady === tree?.problem?.message
 }
 
 /** A member that does not answer in this time is shown as silent, ms. */

@@ -1,6 +1,7 @@
 /** The problems that `status` lists. `model/problems.ts` has the overview. */
 
 import { harmless } from '../../../lib/harmless.ts'
+import { notReadyReasonOf } from '../../../model/gateways/older-agents.ts'
 import { alertOf, hasProblem, hasReason, mainCondition } from '../../../model/gateways/state.ts'
 import {
   affectedText,
@@ -12,17 +13,27 @@ import {
   type ReportedProblem,
   rootCauses,
 } from '../../../model/problems.ts'
-import { type EdgeFleet, edgeProblemsIn } from '../../fleet/commands.ts'
+import { adviceFor, type Condition, type EdgeFleet, edgeProblemsIn } from '../../fleet/commands.ts'
 import { problemsText } from '../../secure/commands.ts'
-import type { MemberStatus, Status } from './member-statuses.ts'
+import {
+  isCutOffEdge,
+  isReadyOrExplained,
+  type MemberStatus,
+  type Status,
+} from './member-statuses.ts'
 
 type Reported = ReportedProblem & Pick<FeatureProblem, 'name' | 'remedy'>
+
+type MemberProblem = ReportedProblem & Pick<Condition, 'alert'>
 
 /** An element of `problems` of `status --json`. */
 export type StatusProblem = Omit<Reported, 'detail'> & Listing & Pick<FeatureProblem, 'risk'>
 
-/** The table of edges and the first lines on an edge show these. */
+/** The warnings about members, the table of edges and the first lines on an edge show these. */
 const SHOWN_ELSEWHERE: ReadonlySet<string> = new Set([
+  'RaftNginxNoLeader',
+  'RaftNginxAgentDown',
+  'RaftNginxNotReady',
   'RaftNginxEdgesOff',
   'RaftNginxEdgesInTrouble',
   'RaftNginxEdgeNotFollowing',
@@ -56,8 +67,10 @@ export function statusProblems(
     // First: nothing else matters as much as a second cluster.
     ...ofFeatures.filter(isTakeover),
     ...ofServing(nodes, edges),
+    ...nodes.flatMap(ofHealth),
     ...nodes.flatMap(ofRules),
     ...ofFeatures.filter(problem => !isTakeover(problem)),
+    ...ofMembers(first, nodes),
     ...ofEdges(first, edges),
   ]
   return listProblems(reported).map(({ detail, remedy, ...rest }) => ({
@@ -87,6 +100,35 @@ function ruleLines(problem: StatusProblem, all: readonly StatusProblem[]): strin
   const { hasFurtherSites } = same.find(each => each.hasFurtherSites) ?? problem
   const nodes = same.map(({ node }) => node).join(', ')
   return [`problem: ${nodes}: ${problem.remedy}${affectedText({ sites, hasFurtherSites })}`]
+}
+
+function ofMembers(first: Status, nodes: readonly MemberStatus[]): Reported[] {
+  if (isCutOffEdge(first, nodes)) return []
+  const problems = nodes.flatMap(({ id, status }): MemberProblem[] => {
+    if (status === null)
+      return [
+        { alert: 'RaftNginxAgentDown', node: id, detail: `the agent of ${id} does not respond` },
+      ]
+    if (isReadyOrExplained(status)) return []
+    const reason = notReadyReasonOf(status.notReady)
+    const detail = `${id} is not ready: ${status.notReady}`
+    return [{ alert: 'RaftNginxNotReady', node: id, reason, detail }]
+  })
+  if (!nodes.some(({ status }) => status?.leader.id))
+    problems.unshift({ alert: 'RaftNginxNoLeader', node: null, detail: 'there is no leader' })
+  return problems.map(withAdvice)
+}
+
+function withAdvice(problem: MemberProblem): Reported {
+  return { ...problem, name: problem.alert, remedy: adviceFor(problem).remedy.replaceAll('`', '"') }
+}
+
+function ofHealth({ id, status }: MemberStatus): Reported[] {
+  return (status?.health?.problems ?? []).map(problem => {
+    const isOfNode = adviceFor(problem).title.includes('…')
+    const detail = isOfNode ? `${id}: ${problem.detail}` : problem.detail
+    return withAdvice({ ...problem, node: id, detail })
+  })
 }
 
 function ofServing(nodes: readonly MemberStatus[], edges: EdgeFleet | null): Reported[] {

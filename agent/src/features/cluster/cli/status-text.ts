@@ -11,7 +11,13 @@ import { formatTable } from '../../../cli/context.ts'
 import type { Tolerance } from '../../../model/tolerance.ts'
 import { type EdgeFleet, edgeLines } from '../../fleet/commands.ts'
 import { ownEdgeLines } from './edge-status.ts'
-import type { ConfigSyncState, MemberStatus, Status } from './member-statuses.ts'
+import {
+  type ConfigSyncState,
+  isCutOffEdge,
+  isReadyOrExplained,
+  type MemberStatus,
+  type Status,
+} from './member-statuses.ts'
 import { rulesText } from './rules-text.ts'
 import { sitesLine } from './sites-line.ts'
 
@@ -48,8 +54,7 @@ function summaryLines(view: ClusterView, gateways: readonly MemberStatus[]): str
   const { first, nodes, edges, tolerance, problems } = view
   const ofEdge = ownEdgeLines(first)
   const isEdge = ofEdge.length > 0
-  // Such an edge cannot tell whether the members are down, so it speaks only of itself.
-  if (isEdge && nodes.every(({ id, status }) => id === first.me.id || status === null)) {
+  if (isCutOffEdge(first, nodes)) {
     const own = gateways.filter(({ id }) => id === first.me.id)
     return [...ofEdge, sitesLine(own, null), ...problems]
   }
@@ -79,8 +84,7 @@ function memberWarning({ id, status }: MemberStatus): string[] {
       `warning: the agent of ${id} does not respond`,
       `  On ${id}, run "systemctl status raft-nginx". If the agent runs, check the network.`,
     ]
-  // The problem of an edge has a line of its own.
-  if (status.ready || status.notReady === status.tree?.problem?.message) return []
+  if (isReadyOrExplained(status)) return []
   return [`warning: ${id} is not ready: ${status.notReady}`]
 }
 
