@@ -25,6 +25,7 @@
 import { randomUUID } from 'node:crypto'
 import type { Logger } from '../lib/logger.ts'
 import type { Operation } from '../machine/kv/transaction.ts'
+import type { Count } from '../model/njs-types.ts'
 import type {
   CommonFields,
   ImportPart,
@@ -97,6 +98,8 @@ export type HitsOf = (kind: string, id: string) => number
 export class RuleBook implements RuleView {
   /** On this gateway and all members. */
   hitsOf: HitsOf = () => 0
+  /** Those that no script has counted, by `KIND ID`. */
+  addHits: (hits: readonly Count[]) => void = () => {}
   /** By `KIND ID`. */
   hitsOfEdges: () => Promise<ReadonlyMap<string, number>> = async () => new Map()
   silentMembers: () => readonly string[] = () => []

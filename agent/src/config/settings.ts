@@ -188,7 +188,7 @@ const rules = z.strictObject({
   exact_hits_below: whole(0, 1e9)
     .default(500)
     .describe(
-      'Requests per second below which this gateway counts every hit. Above it, hits of headers and pools are estimated, which is faster. 0: always estimated.',
+      'Requests per second below which your own servers count every hit. Above it, hits of headers and pools are estimated, which is faster. 0: always estimated.',
     ),
   first_labels: LABELS.optional().describe(
     'Written by `raft-nginx init --label`: the labels that this node gives itself once, as the leader. To change them, use `raft-nginx gateway label`.',

@@ -13,7 +13,9 @@ export default function ask(r: NginxHTTPRequest): string {
   const generation = variables.raft_compiled as string
   let behind = '*'
   if (now !== undefined) {
-    weigh(variables, now)
+    // A site takes no sample: the traffic log has its hits.
+    if (variables.raft_hits) variables.raft_weight = '0'
+    else weigh(variables, now)
     // Comparing all versions takes longer than the rest of a request, so the result stays in a zone that may forget it.
     const known = generation === '' ? undefined : (zones.raft_cache_tags as Zone).get(generation)
     const isKnown = known?.startsWith(now) && known[now.length] === '\n'

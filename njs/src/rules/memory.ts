@@ -39,9 +39,9 @@ export function blame(id?: string): string {
   return blamed
 }
 
-/** For rules that act without njs: for how many requests this one counts. */
+/** For rules that act without njs: for how many requests this one counts. In a site 0, because the traffic log counts it. */
 export function weightOf(r: NginxHTTPRequest): number {
-  return +(r.variables.raft_weight ?? 1)
+  return r.variables.raft_hits ? 0 : +(r.variables.raft_weight ?? 1)
 }
 
 /** False if the agent has closed its connection, as it does when it stops. njs throws then, and nginx would log that. */

@@ -8,7 +8,7 @@
  * `handlers` costs next to nothing until it is called (scripts/lib/lazy-scripts.ts).
  */
 import type { FixedHeaders } from '../../../agent/src/model/njs-types.ts'
-import { blame, row } from './memory.ts'
+import { blame, countHit, row } from './memory.ts'
 import type { Rows } from './rows.ts'
 import { tableRow } from './table.ts'
 
@@ -69,7 +69,11 @@ export function decide(r: NginxHTTPRequest, kind: string, status: number, declar
  */
 export function addMissingHeaders(r: NginxHTTPRequest, isAll: boolean): void {
   if (!(isAll || r.variables.raft_headers) || !r.variables.raft_cell) return
-  const pairs = (JSON.parse(r.variables.raft_fixed || '[[]]') as FixedHeaders)[0]
+  const fixed = JSON.parse(r.variables.raft_fixed || '[[]]') as FixedHeaders
+  const pairs = fixed[0]
+  // The traffic log of a site will not have them.
+  for (let at = 1; r.variables.raft_hits && at < fixed.length; at++)
+    countHit('header', fixed[at] as string)
   for (let at = 0; at < pairs.length; at += 2) {
     const name = pairs[at] as string
     if (!r.headersOut[name]?.length) r.headersOut[name] = pairs[at + 1] as string

@@ -1,4 +1,5 @@
 /** `sites.conf` before it is a file. nginx reads it after the operator's own servers. */
+import type { CompiledSite } from '../../model/rules/compiled.ts'
 import { block, contains, type Statements } from './directives.ts'
 import { fill, type Printed, print, printWithSlots, type SlotContents } from './print.ts'
 
@@ -22,6 +23,8 @@ export interface PrintedServer {
   readonly text: Printed
   /** the folder in the generation's `certificates/` that it includes */
   readonly certificates?: string | undefined
+  /** missing: it has no slot for checks */
+  readonly site?: CompiledSite | undefined
 }
 
 /** It is JSON, and each generation stores it: the next one may need the same sites with other contents of their slots. */
@@ -42,6 +45,10 @@ export function printServer(statements: Statements, certificates?: string): Prin
 export function printGateway({ nameSizes, http, servers }: GatewayConfig): PrintedGateway {
   const sizesVariables = contains(http, VARIABLES_SIZE.name)
   return { nameSizes: print(nameSizes), http: printWithSlots(http), servers, sizesVariables }
+}
+
+export function compiledSitesOf(gateway: Pick<GatewayConfig, 'servers'> | null): CompiledSite[] {
+  return gateway?.servers.flatMap(({ site }) => site ?? []) ?? []
 }
 
 /** The text of `sites.conf`. */

@@ -10,6 +10,7 @@ import type { PartRenderer } from '../generation-part.ts'
 import { PLAIN_SURROUNDINGS } from '../operator/surroundings.ts'
 import { directive, include, when } from '../output/directives.ts'
 import {
+  compiledSitesOf,
   gatewayText,
   type PrintedGateway,
   VARIABLES_SIZE,
@@ -184,6 +185,7 @@ export class Builder {
       extra: `${VERSION} ${part.key}${logs.files}${reloaded}${sizes}`,
       reloaded,
       surroundings: withSites(surroundings, sites),
+      sites: compiledSitesOf(gateway),
     })
     const { files: partFiles, ...partDescription } = part
     const optional = reloadFileOf(paths).replace(/\.conf$/, '*.conf')

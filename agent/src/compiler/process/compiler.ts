@@ -338,12 +338,15 @@ export class Compiler {
   }
 
   #lack(isOrdered: boolean): ReloadCause | null {
-    const { generation, isSure, workers, changedFile } = this.#nginx
+    const { generation, isSure, workers, changedFile, editedFile } = this.#nginx
     const { active } = this.#generations
     if (active === null) return null
+    // A file was written between a reload and our look, but is no edit. Without a reload these workers never get markers.
+    const lacksMarkers = workers.verified.length === 0 && editedFile === null
     // An order also loads an edit, which would otherwise hold up the next change.
     const isDoubtful =
       !isSure ||
+      lacksMarkers ||
       this.#logs.isMissedBy(this.#nginx.loadedAt) ||
       (isOrdered && (workers.verified.length === 0 || changedFile !== null))
     return reloadCauseOf(generation, active) ?? (isDoubtful ? 'urgent' : null)

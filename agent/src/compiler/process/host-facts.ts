@@ -21,7 +21,7 @@ export function hostFacts(
 ): Omit<HostFacts, 'listeners' | 'agentPorts' | 'http2' | 'hasHttp3' | 'capacity'> {
   return {
     hasIpv6: existsSync('/proc/net/tcp6'),
-    hasTraffic: existsSync(join(folder, 'snippets/raft-nginx/traffic.conf')),
+    hasTraffic: countsTraffic(join(folder, 'snippets/raft-nginx/traffic-only.conf')),
     hasSiteSnippets: existsSync(join(folder, 'snippets/raft-nginx/acme-site.conf')),
     roots: ROOT_FILES.find(existsSync) ?? ROOT_FILES[0],
     resolvers: resolvers(),
@@ -116,4 +116,9 @@ function realPath(path: string): string {
   return (
     parsedOrNull(() => realpathSync.native(path)) ?? join(realPath(dirname(path)), basename(path))
   )
+}
+
+/** Rendered without `traffic.directory`, the snippet has only comments. */
+function countsTraffic(snippet: string): boolean {
+  return existsSync(snippet) && /^include /m.test(readFileSync(snippet, 'utf8'))
 }

@@ -4,6 +4,7 @@
  *
  *     each kind's `native`   upstream blocks, `geo`, headers; and which requests its rules may concern
  *     triggers.ts            `$raft_native`: the kinds that may concern this request. Empty for most, which then run no njs
+ *     site-checks.ts         the part of all this that one site needs
  *     output/tables.ts       the rows that njs reads for the other requests, the same as those in nginx's memory
  *     versions.ts, ways.ts   whether the generation is still current, for each kind
  *
@@ -16,9 +17,10 @@ import { RuleSet } from '../../changes/active/rule-set.ts'
 import { digestOf, markerDirectory } from '../../changes/active/versions.ts'
 import { parseId } from '../../changes/plan/validation.ts'
 import type { CommonFields, RuleFault } from '../../model/rules/api-types.ts'
-import type { NativePart, Surroundings } from '../../model/rules/compiled.ts'
+import type { CompiledSite, NativePart, Surroundings } from '../../model/rules/compiled.ts'
 import type { Finding } from '../../model/rules/findings.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
+import { isForAllSites, SiteReach } from '../../model/rules/site-reach.ts'
 import { findingsOf } from '../audit/findings.ts'
 import {
   comment,
@@ -35,7 +37,8 @@ import {
 import { print, type SlotContents } from '../output/print.ts'
 import { computed, rowTable } from '../output/tables.ts'
 import { verbatim } from '../output/values.ts'
-import { compileTriggers } from './triggers.ts'
+import { siteChecks, siteCheckVariables } from './site-checks.ts'
+import { compileTriggers, type KindTrigger } from './triggers.ts'
 
 export interface RenderRequest {
   /** log index of the rules */
@@ -43,6 +46,8 @@ export interface RenderRequest {
   /** `server.socket` of the agent; null: it has none */
   readonly agentSocket: string | null
   readonly surroundings: Surroundings
+  /** Missing: none. They change only together with `extra`. */
+  readonly sites?: readonly CompiledSite[]
   /** Changes with further files of the generation, and becomes part of its id. */
   readonly extra?: string
   /** Changes with those of them that have no live way, and becomes part of `reloadKey`. */
@@ -70,6 +75,13 @@ export interface RenderedRules {
 interface PrintedPart extends Omit<NativePart, 'http' | 'files'> {
   readonly text: string
   readonly files: readonly (readonly [name: string, text: string])[]
+}
+
+interface PrintedTriggers {
+  readonly text: string
+  /** of the rules for all sites, and of those that name a host or a site */
+  readonly looks: { readonly forAll: string; readonly forSome: string }
+  readonly reach: SiteReach
 }
 
 /** Only these characters become part of a path in nginx's configuration. */
@@ -160,14 +172,18 @@ export class RuleFiles {
     })
     const tabled = parts.filter(({ isOnlyAddresses }) => !isOnlyAddresses)
     const from = tabled.map(part => part.from).join()
-    const triggers = this.#once('triggers', from, () => {
-      const { http, look } = compileTriggers(
+    const triggers = this.#once('triggers', from, () =>
+      printTriggers(
         parts.flatMap(({ kind, triggers: own = [] }) =>
-          own.map(trigger => ({ ...(surroundings.needsCaptures ? {} : trigger), kind: kind.name })),
+          own.map(trigger => ({ ...trigger, kind: kind.name })),
         ),
-      )
-      return { text: print(http), look }
-    })
+        surroundings,
+      ),
+    )
+    const triggersLook = triggers.looks.forAll + triggers.looks.forSome
+    const checks = this.#once('checks', `${from} ${extra} ${parts.map(part => part.look)}`, () =>
+      printChecks(request.sites ?? [], parts, triggers),
+    )
     const rows = () => [
       ...tabled.flatMap(part => part.rows ?? [...rules.rowsOf(part.kind).rows]),
       ...(surroundings.challenges ?? []).map(server => [`#acme ${server}`, '1'] as const),
@@ -175,11 +191,12 @@ export class RuleFiles {
     const files = new Map([
       ...parts.flatMap(({ kind, text }) => (text ? [[`${kind.name}.conf`, text] as const] : [])),
       ['triggers.conf', triggers.text],
+      ...when(checks.text, ['site-checks.conf', checks.text] as const),
       ['rows.conf', this.#once('rows', from, () => print(rowTable('raft_row', 'rn_r', rows())))],
     ])
     const { versions } = rules
     const id = digestOf(`${versions} ${around} ${agentSocket} ${extra}`)
-    const look = [...parts.map(part => part.look ?? ''), triggers.look].join('')
+    const look = [...parts.map(part => part.look ?? ''), triggersLook].join('')
     const hasMarkers = PLAIN_PATH.test(agentSocket ?? '') && !surroundings.cachesFiles
     const markers = markerDirectory(agentSocket ?? '', versions)
     const marker = hasMarkers ? `${markers}/$pid.$raft_sample` : ''
@@ -192,7 +209,8 @@ export class RuleFiles {
       jsVar('raft_built', verbatim(versions)),
       jsVar('raft_marker', verbatim(marker)),
       ...computed('raft_native', verbatim(look)),
-      jsVar('rn_n0', verbatim(lookOfMost + triggers.look)),
+      jsVar('rn_n0', verbatim(lookOfMost + triggersLook)),
+      ...when(checks.slots.size > 0, ...siteCheckVariables(hasMarkers ? `${markers}/$pid` : '')),
       ...NEWER_VARIABLES,
       ...when(surroundings.needsCaptures, FILTER_WITHOUT_EXPRESSIONS),
       ...[...files.keys()].map(name => quotedInclude(`{{dir}}/${name}`)),
@@ -209,7 +227,7 @@ export class RuleFiles {
       ...(reloaded !== '' && { reloadKey: digestOf(reloaded) }),
       files: files.set('http.conf', print(main)),
       testKey: digestOf(`${from} ${extra}`),
-      slots: new Map(parts.flatMap(({ slots = [] }) => slots)),
+      slots: new Map([...parts.flatMap(({ slots = [] }) => slots), ...checks.slots]),
       servers: parts.flatMap(({ servers = [] }) => servers),
       grpcServers: parts.flatMap(({ grpcServers = [] }) => grpcServers),
     }
@@ -241,4 +259,48 @@ function printPart({ http = [], files = [], ...rest }: NativePart): PrintedPart 
     text: print([...definitions, ...http]),
     files: files.map(([name, statements]) => [name, print(statements)]),
   }
+}
+
+/** In two sets, so that a site can skip the rules of other sites. */
+function printTriggers(
+  all: readonly KindTrigger[],
+  { needsCaptures }: Surroundings,
+): PrintedTriggers {
+  const compile = (triggers: readonly KindTrigger[], prefix: string) =>
+    compileTriggers(needsCaptures ? triggers.map(({ kind }) => ({ kind })) : triggers, prefix)
+  const named = all.filter(trigger => !isForAllSites(trigger))
+  const forAll = compile(all.filter(isForAllSites), 'rn_')
+  const forSome = compile(named, 'rn_n')
+  return {
+    text: print([...forAll.http, ...forSome.http]),
+    looks: { forAll: forAll.look, forSome: forSome.look },
+    reach: new SiteReach(named),
+  }
+}
+
+/** @returns the contents of the sites' slots, and what they need at http level */
+function printChecks(
+  sites: readonly CompiledSite[],
+  parts: readonly PrintedPart[],
+  { looks, reach }: PrintedTriggers,
+): { readonly text: string; readonly slots: SlotContents } {
+  const ofKinds = parts.map(
+    ({ ofSites, look = '' }) => ofSites?.(sites) ?? sites.map(() => ({ look })),
+  )
+  const slots: SlotContents = new Map(
+    sites.map((site, at) => [
+      `checks ${site.id}`,
+      siteChecks([
+        ...ofKinds.map(needs => needs[at] ?? {}),
+        ...when(looks.forAll, { look: '$raft_for_all' }),
+        ...when(reach.concerns(site), { look: '$raft_for_host' }),
+      ]),
+    ]),
+  )
+  const http = [
+    ...when(looks.forAll, ...computed('raft_for_all', verbatim(looks.forAll))),
+    ...when(looks.forSome, ...computed('raft_for_host', verbatim(looks.forSome))),
+    ...statementsOf(definitionsOf([...slots.values()].flat())),
+  ]
+  return { text: sites.length === 0 ? '' : print(http), slots }
 }

@@ -48,8 +48,14 @@ interface Lookup {
   readonly isWhole?: boolean
 }
 
-/** @returns directives, and a text whose value contains the names of the kinds */
-export function compileTriggers(given: readonly KindTrigger[]): { http: Statements; look: string } {
+/**
+ * @param prefix of its variables
+ * @returns directives, and a text whose value contains the names of the kinds
+ */
+export function compileTriggers(
+  given: readonly KindTrigger[],
+  prefix: string,
+): { http: Statements; look: string } {
   const triggers = given.map(simplified)
   const always = new Set(triggers.filter(isForAll).map(({ kind }) => kind))
   const open = triggers.filter(({ kind }) => !always.has(kind))
@@ -69,7 +75,7 @@ export function compileTriggers(given: readonly KindTrigger[]): { http: Statemen
     ...[...bySubject]
       .sort(([a], [b]) => a.length - b.length)
       .map(([subject, same]) => expressionLookup(subject, same, subject === '$uri' ? unusual : [])),
-    ...large.sort((a, b) => b.length - a.length).map(tableLookup),
+    ...large.sort((a, b) => b.length - a.length).map(same => tableLookup(same, prefix)),
   ]
   for (const { kind } of lookups.splice(LOOKUPS_MAX).flatMap(each => each.triggers)) {
     always.add(kind)
@@ -78,17 +84,17 @@ export function compileTriggers(given: readonly KindTrigger[]): { http: Statemen
   // The only lookup in the table needs no expression if its key is its whole subject.
   const direct = keyed.length === 1 && keyed[0]?.isWhole ? keyed[0] : null
   const maps = lookups.flatMap((lookup, at) =>
-    lookup === direct ? [] : mapOf(lookup, `rn_l${at}`),
+    lookup === direct ? [] : mapOf(lookup, `${prefix}l${at}`),
   )
   const variableOf = (lookup: Lookup): string =>
-    lookup === direct ? `\${rn_t}` : `\${rn_l${lookups.indexOf(lookup)}}`
+    lookup === direct ? `\${${prefix}t}` : `\${${prefix}l${lookups.indexOf(lookup)}}`
   const gated = lookups.filter(needsPath)
-  const gate = gateMap(gated, unusual, gated.map(variableOf).join(''))
+  const gate = gateMap(gated, unusual, gated.map(variableOf).join(''), `${prefix}g`)
   const ungated = lookups.filter(lookup => !needsPath(lookup)).map(variableOf)
   const keys = keyed.flatMap(lookup => lookup.keys ?? [])
   return {
-    http: [...maps, ...gate, ...tableOf(keys, direct?.subject)],
-    look: [...always, ...ungated, ...when(gated.length > 0, `\${rn_g}`)].join(''),
+    http: [...maps, ...gate, ...tableOf(keys, direct?.subject, prefix)],
+    look: [...always, ...ungated, ...when(gated.length > 0, `\${${prefix}g}`)].join(''),
   }
 }
 
@@ -96,12 +102,17 @@ function needsPath({ triggers }: Lookup): boolean {
   return triggers.every(({ path }) => path !== undefined && path.type !== 'part')
 }
 
-/** `$rn_g`: `look`, for the paths that these lookups may find. */
-function gateMap(gated: readonly Lookup[], unusual: readonly Line[], look: string): Statements {
+/** The variable `name`: `look`, for the paths that these lookups may find. */
+function gateMap(
+  gated: readonly Lookup[],
+  unusual: readonly Line[],
+  look: string,
+  name: string,
+): Statements {
   if (gated.length === 0) return []
   const paths = gated.flatMap(({ triggers }) => triggers.map(({ path }) => path?.text ?? ''))
   const either = [...unusual.map(([expression]) => expression), gateOf(paths, LIST_BYTES_MAX)]
-  return [map('$uri', 'rn_g', [VOLATILE, entry(`~${either.join('|')}`, verbatim(look))])]
+  return [map('$uri', name, [VOLATILE, entry(`~${either.join('|')}`, verbatim(look))])]
 }
 
 function mapOf({ subject, lines, triggers }: Lookup, name: string): Directive {
@@ -208,7 +219,7 @@ function pathExpression({ type, text, ignoreCase }: PathTrigger): string {
 }
 
 /** @param triggers of one shape */
-function tableLookup(triggers: readonly KindTrigger[]): Lookup {
+function tableLookup(triggers: readonly KindTrigger[], prefix: string): Lookup {
   const [first = {}] = triggers as readonly Trigger[]
   const subject = subjectOf(first)
   const labels = labelsOf(first)
@@ -225,7 +236,7 @@ function tableLookup(triggers: readonly KindTrigger[]): Lookup {
     const end = Buffer.from(text).subarray(0, length ?? undefined)
     return [Buffer.concat([start, end]), kind] as const
   })
-  const lines: Line[] = [[`^${before}(?<raft_key>${key})`, '$rn_t']]
+  const lines: Line[] = [[`^${before}(?<raft_key>${key})`, `$${prefix}t`]]
   return { subject, lines, triggers, keys, isWhole: labels === 0 && length === null }
 }
 
@@ -233,14 +244,18 @@ function lowerCase(text: string): string {
   return text.toLowerCase()
 }
 
-function tableOf(keys: NonNullable<Lookup['keys']>, subject: string | undefined): Statements {
+function tableOf(
+  keys: NonNullable<Lookup['keys']>,
+  subject: string | undefined,
+  prefix: string,
+): Statements {
   if (keys.length === 0) return []
-  const hash = new KeyHash('rn_h', keys.length * ADDRESSES_PER_KEY, 0, subject)
+  const hash = new KeyHash(`${prefix}h`, keys.length * ADDRESSES_PER_KEY, 0, subject)
   const kinds = new Map<string, string>()
   for (const [key, kind] of keys) {
     const address = `${hash.addressOf(key)}.0`
     const others = kinds.get(address) ?? ''
     if (!others.includes(kind)) kinds.set(address, others + kind)
   }
-  return hash.table('rn_t', kinds)
+  return hash.table(`${prefix}t`, kinds)
 }

@@ -37,6 +37,7 @@ export const LIMITS: Feature<Counted, RuleBook | null> = {
     peers.onNotice((from, notice) => counts.onNotice(from, notice))
     const edgeHits = edgeHitsOf(agent.gather, () => counts.hits.own)
     rules.hitsOf = (kind, id) => counts.hits.ofFleet(kind, id)
+    rules.addHits = hits => counts.hits.addOwn(hits)
     rules.hitsOfEdges = edgeHits
     rules.silentMembers = () => counts.silentMembers
     rules.crowdedLimits = () => counts.crowding.limits

@@ -8,14 +8,17 @@ import {
   set,
   VOLATILE,
 } from '../../compiler/output/directives.ts'
-import { template, type Value, verbatim } from '../../compiler/output/values.ts'
+import { template, type Value, variable, verbatim } from '../../compiler/output/values.ts'
 import type { CompiledLimit } from '../../model/njs-types.ts'
 import {
+  type CompiledSite,
+  LIMIT_MARK,
   type NativePart,
   type Surroundings,
   type Trigger,
   WORD_BYTES_MAX,
 } from '../../model/rules/compiled.ts'
+import { SiteReach } from '../../model/rules/site-reach.ts'
 import { SITE_LIMIT_VARIABLE, SITE_VARIABLE } from '../../model/sites/own-rules.ts'
 import { conditionsOf, PLACES_MAX } from './rows.ts'
 
@@ -27,8 +30,8 @@ const HOST = /^(?:\*\.)?[\w-]+(?:\.[\w-]+)*$/
 const FIELDS_MAX = 4
 /** Of the names in one expression. */
 const NAMES_BYTES_MAX = 600
-/** A `map` ignores case, so this tells the only limit of a request from others. */
-const MARK = 'LIMIT!'
+/** `LIMIT_MARK` in the server of a site with one limit. */
+const HAS_ONE_LIMIT = 'raft_one_limit'
 
 export function nativeLimits(
   limits: readonly CompiledLimit[],
@@ -59,17 +62,31 @@ export function nativeLimits(
       map(verbatim(subject), `rn_q${at}`, [VOLATILE, entry(`~*${expression}`, 'limit')]),
     ),
   ]
-  const look = mark + spellings.map((_, at) => `\${rn_q${at}}`).join('')
+  const spelled = spellings.map((_, at) => `\${rn_q${at}}`).join('')
+  const withFields = new SiteReach(
+    triggers.filter(each => each.fields?.some(([name]) => name !== SITE_VARIABLE)),
+  )
+  const lookOf = (site: CompiledSite): string =>
+    (only !== null || ofSites.has(site.id) ? LIMIT_MARK : '') +
+    (rare.size > 0 || withFields.concerns(site) ? spelled : '')
   const slots = [...ofSites].map(
     ([site, limit]) => [`site ${site}`, siteDirectives(limit)] as const,
   )
-  return { rows, triggers, http, look, slots }
+  return {
+    rows,
+    triggers,
+    http,
+    look: mark + spelled,
+    ofSites: sites => sites.map(site => ({ look: lookOf(site) })),
+    slots,
+  }
 }
 
 /** What tells that a request has one known limit, and the directives for that. */
 function markOf(only: CompiledLimit | null, hasSites: boolean): [mark: string, ...Statements] {
-  if (only !== null) return [MARK, ...variablesOf(only)]
-  return hasSites ? [`\${${SITE_LIMIT_VARIABLE}}`, jsVar(SITE_LIMIT_VARIABLE)] : ['']
+  if (only !== null) return [LIMIT_MARK, ...variablesOf(only)]
+  const variables = [jsVar(HAS_ONE_LIMIT), jsVar(SITE_LIMIT_VARIABLE, variable(HAS_ONE_LIMIT))]
+  return hasSites ? [`\${${SITE_LIMIT_VARIABLE}}`, ...variables] : ['']
 }
 
 /** By site: its one limit for all its requests. The site's server names it, so other sites need no lookup. */
@@ -92,7 +109,7 @@ function siteDirectives(limit: CompiledLimit): Statements {
   return [
     set('raft_bucket', bucketOf(limit)),
     set('raft_rate', rateOf(limit)),
-    set(SITE_LIMIT_VARIABLE, MARK),
+    set(HAS_ONE_LIMIT, LIMIT_MARK),
   ]
 }
 

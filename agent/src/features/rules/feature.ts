@@ -14,6 +14,7 @@ import { ruleRoutes } from './routes.ts'
 /** A node that has not caught up after this time gives an nginx without any rules those from its own disk. */
 const CATCH_UP_MS = 5_000
 const POLL_MS = 25
+const MEND_MARKERS_MS = 5_000
 
 export function rulesFeature(kinds: readonly RuleKind[]): Feature<RuleBook> {
   return {
@@ -110,8 +111,10 @@ function serveNginx(
     stopPolling = clock.after(POLL_MS, () => void poll())
   }
   let stopPolling = clock.after(0, () => void poll())
+  const stopMending = clock.every(MEND_MARKERS_MS, () => ways.mend())
   return () => {
     stopPolling()
+    stopMending()
     knowledge = 'none'
     filler?.stop()
   }

@@ -73,7 +73,12 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
       ...shared,
       gather,
       hasNginx: (gateway ?? config.edge.socket ?? directory) !== null,
-      intake: new Intake({ ...shared, directory, logger }),
+      intake: new Intake({
+        ...shared,
+        directory,
+        onHits: hits => needs.rules?.addHits(hits),
+        logger,
+      }),
     })
   },
   serving: ({ monitor }, { closing }) => closing.addEventListener('abort', monitor.start()),

@@ -1,6 +1,7 @@
 /** Takes the collector's batches: into the history, the metrics and the judgement of health. */
 import { messageOf } from '../../lib/error-message.ts'
 import type { Logger } from '../../lib/logger.ts'
+import type { Count } from '../../model/njs-types.ts'
 import type { Clock } from '../../os/clock.ts'
 import type { ByPath } from './by-path.ts'
 import { type Catalog, NO_CATALOG } from './catalog.ts'
@@ -23,6 +24,7 @@ export interface IntakeOptions {
   readonly byPath: ByPath
   readonly recent: RecentLines
   readonly connectChecks: Pick<ConnectChecks, 'add'>
+  readonly onHits?: (hits: readonly Count[]) => void
   catalog(): Promise<Catalog>
   readonly clock: Clock
   readonly logger: Logger
@@ -89,6 +91,7 @@ export class Intake {
         connectChecks.add(tally, catalog)
         monitor.add(tally, catalog)
         totals.add(tally, own)
+        this.#options.onHits?.(tally.hits ?? [])
         return own
       })
       for (const { from, to } of gaps) totals.lostSeconds += Math.max(0, to - from + 1)

@@ -13,6 +13,9 @@ export const WORD_BYTES_MAX = 2_000
 /** A compiled row has at most 256 words: see compiler/output/tables.ts. */
 export const ROW_BYTES_MAX = 256 * WORD_BYTES_MAX
 
+/** In a look: the request has one known limit. A `map` ignores case, so the kind's name alone could not tell that. */
+export const LIMIT_MARK = 'LIMIT!'
+
 /** One page of the changes that bring the compiler's rules up to those of the agent. */
 export interface RulesSince {
   /** asks for the changes after these */
@@ -107,6 +110,23 @@ export interface PathTrigger {
   readonly skipsParameters?: boolean
 }
 
+/** A site whose server has only the checks that it needs: see compiler/rules/site-checks.ts. */
+export interface CompiledSite {
+  readonly id: string
+  readonly names: readonly string[]
+  /** It also gets the requests for unknown names. */
+  readonly isCatchAll: boolean
+  readonly hasCache: boolean
+}
+
+/** What one site needs of one kind, besides its triggers. */
+export interface SiteNeeds {
+  /** as in `NativePart` */
+  readonly look?: string
+  /** for its server, after the steps have run */
+  readonly directives?: Statements
+}
+
 /** What one kind adds to a generation. */
 export interface NativePart {
   /** The kind's step runs only for these requests. */
@@ -115,6 +135,8 @@ export interface NativePart {
   readonly look?: string
   /** The same for a request that counts no hits, if that is cheaper. */
   readonly lookOfMost?: string
+  /** In the order of the sites. Default: `look` for each. */
+  readonly ofSites?: (sites: readonly CompiledSite[]) => readonly SiteNeeds[]
   /** directives at http level */
   readonly http?: Statements
   /** The rows that njs can read. Default: those of the kind. */

@@ -37,8 +37,8 @@ export interface Slot {
   readonly key: SlotKey
 }
 
-/** `site NAME`: in the site's server, before the rules run. `pool NAME`: in a location that may skip pool-choice.conf. */
-export type SlotKey = `${'site' | 'pool'} ${string}`
+/** In a site's server, `site NAME` comes before the rules and `checks NAME` applies them. `pool NAME`: in a location that may skip pool-choice.conf. */
+export type SlotKey = `${'site' | 'checks' | 'pool'} ${string}`
 
 /** Directives at http level, such as a `map`. They are printed once, and only if an argument uses them. */
 export interface Definition {

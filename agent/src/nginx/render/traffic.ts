@@ -20,6 +20,8 @@ const DETAILS = [
   '$upstream_connect_time',
   '$limit_conn_status',
   '$limit_req_status',
+  '$raft_hits',
+  '$raft_purged',
   '$rn_tn',
 ]
 /** features/traffic/collect/lines.ts reads them. nginx escapes tabs and line breaks in values. */

@@ -3,6 +3,7 @@ import { execFileSync } from 'node:child_process'
 import { appendFileSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import t, { type Test } from 'tap'
 import { until } from '../../../../scripts/lib/until.ts'
 import { hasCertificateCache } from '../../../src/nginx/nginx-binary.ts'
@@ -121,6 +122,18 @@ t.test('with reload=manual it writes files, and follows what others do to nginx'
 
   gateway.rules.isTrusted = true
   await gateway.reaches('an older state is taken', ({ compiled }) => compiled === 0)
+  t.equal(await gateway.visit(), 204)
+})
+
+longTest('a file that is written right after a reload does not keep the markers away', async t => {
+  const { gateway, compiler } = await settledGateway(t, 'auto')
+  await compiler.end()
+  await gateway.control.reload()
+  // Later than the rounding of start times.
+  await sleep(100)
+  gateway.writeSite()
+  gateway.startCompiler()
+  await gateway.isVerified()
   t.equal(await gateway.visit(), 204)
 })
 

@@ -5,7 +5,11 @@ import { z } from 'zod'
 import { repeatedLogs } from '../../../src/compiler/operator/access-logs.ts'
 import { Neighbours } from '../../../src/compiler/operator/neighbours.ts'
 import { surroundingsOf } from '../../../src/compiler/operator/surroundings.ts'
-import { gatewayText, printGateway } from '../../../src/compiler/output/gateway-config.ts'
+import {
+  compiledSitesOf,
+  gatewayText,
+  printGateway,
+} from '../../../src/compiler/output/gateway-config.ts'
 import { print } from '../../../src/compiler/output/print.ts'
 import { withSites } from '../../../src/compiler/process/builder.ts'
 import { RuleFiles } from '../../../src/compiler/rules/rule-files.ts'
@@ -67,7 +71,7 @@ const SHARED_MEMORY = {
   staleMaxMs: 1_000,
 }
 /** Their values are digests of all rules. */
-const VERSION_LINES = /^(js_var \$raft_(?:compiled|built|marker)) (?!"").+;$/gm
+const VERSION_LINES = /^(js_var \$raft_(?:compiled|built|marker|current)) (?!"").+;$/gm
 
 const WITHOUT_RULES = generate(fixtureSchema.parse({}))
 
@@ -92,7 +96,12 @@ function generate(fixture: Fixture): Map<string, string> {
   })
   const sites = renderSites({ sites: rules.all<Site>('site'), refused: new Map() })
   const surroundings = withSites(surroundingsOf(nginx), sites)
-  const { files, slots } = rules.render({ index: 1, agentSocket: AGENT_SOCKET, surroundings })
+  const { files, slots } = rules.render({
+    index: 1,
+    agentSocket: AGENT_SOCKET,
+    surroundings,
+    sites: compiledSitesOf(sites.config),
+  })
   const logs = repeatedLogs(nginx, () => null)
   const problems = sites.problems.map(
     ({ sites, isServed, problem }) =>

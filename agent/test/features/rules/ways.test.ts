@@ -1,5 +1,5 @@
 /** The markers and the row that tell nginx's workers which way to take. */
-import { existsSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { markerDirectory, markersOf } from '../../../src/changes/active/versions.ts'
@@ -21,15 +21,21 @@ function setUp(t: Test, exactHitsBelow: number, folder = '') {
     clock: { now: () => seen.now },
     logger: { warn: () => seen.warnings++ } as unknown as Logger,
   })
-  const marked = (versions: string): string => {
+  const markers = (versions: string, pattern: RegExp): string => {
     const directory = markerDirectory(agentSocket, versions)
-    return existsSync(directory) ? readdirSync(directory).sort().join() : ''
+    const names = existsSync(directory) ? readdirSync(directory) : []
+    return names
+      .filter(name => pattern.test(name))
+      .sort()
+      .join()
   }
+  const marked = (versions: string): string => markers(versions, /\./)
+  const forSites = (versions: string): string => markers(versions, /^\d+$/)
   const pass = (ms: number, requests: number): void => {
     seen.now += ms
     ways.countRequests(requests)
   }
-  return { agentSocket, ways, seen, marked, pass }
+  return { agentSocket, ways, seen, marked, forSites, pass }
 }
 
 t.test('verified workers have markers, for the newest versions only', async t => {
@@ -108,4 +114,39 @@ t.test('if markers cannot be written, the row is sent all the same', async t => 
   ways.setWorkers(VERIFIED)
   ways.setVersions('a=1', false)
   t.match(seen, { row: /^a=1 /, warnings: 1 })
+})
+
+t.test('sites have their markers at any load', async t => {
+  const { agentSocket, ways, seen, forSites, pass } = setUp(t, 500)
+  ways.setWorkers(VERIFIED)
+  ways.setVersions('a=1', true)
+  t.equal(forSites('a=1'), '11,12')
+  t.equal(seen.row, 'a=1 ||', "the operator's servers count exactly")
+  const marker = join(markerDirectory(agentSocket, 'a=1'), '11')
+  writeFileSync(marker, 'the same file')
+  for (const requests of [10_000, 0, 0]) {
+    pass(3000, requests)
+    t.equal(statSync(marker).size, 13, 'it is never missing in between')
+  }
+  ways.setVersions('a=2', true)
+  t.strictSame([forSites('a=1'), forSites('a=2')], ['', '11,12'])
+  ways.setWorkers({ verified: [13], isMismatch: false })
+  t.equal(forSites('a=2'), '13')
+  ways.setWorkers({ verified: [13], isMismatch: true })
+  t.equal(forSites('a=2'), '')
+})
+
+t.test('markers that are lost, or could not be written, come back without a change', async t => {
+  const { agentSocket, ways, seen, marked, forSites } = setUp(t, 0, 'later')
+  ways.setWorkers(VERIFIED)
+  ways.setVersions('a=1', false)
+  ways.mend()
+  t.equal(seen.warnings, 1, 'one warning for a lasting failure')
+  mkdirSync(join(agentSocket, '..'))
+  ways.mend()
+  for (const lost of [join(markerDirectory(agentSocket, 'a=1'), '12'), markersOf(agentSocket)]) {
+    rmSync(lost, { recursive: true })
+    ways.mend()
+    t.strictSame([forSites('a=1'), marked('a=1')], ['11,12', '11.0,12.0'])
+  }
 })

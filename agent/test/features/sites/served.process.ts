@@ -18,6 +18,7 @@ import {
   unrelatedChange,
 } from './beside.ts'
 import { PHP_FPM, UWSGI } from './cgi-backends.ts'
+import { exactHits, purgesOnBothWays } from './own-checks.ts'
 import { deletedLogs, logFormats, logRotation } from './own-logs.ts'
 import { testPhp, testUwsgi } from './php.ts'
 import { Served, startServers } from './served.ts'
@@ -325,6 +326,9 @@ t.test('the cache', async t => {
   await gateway.write({ 'purge/cached.example/page': {} })
   t.not(await countAt('/page'), first)
 })
+
+t.test('hits are exact without a script', t => exactHits(t, gateway, servers.app))
+t.test('purges give the same cache keys on both ways', t => purgesOnBothWays(t, gateway))
 
 t.test('the cache keeps visitors with credentials apart', async t => {
   /** For each visitor in turn, which of them has caused the response that they get. An empty name is a guest. */

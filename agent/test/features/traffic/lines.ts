@@ -17,6 +17,8 @@ const FIELDS = {
   completion: 'OK',
   connect: '-',
   limitConn: '-',
+  hits: '',
+  purge: '',
   /** null: a line of 1.2 */
   request: 'shop GET' as string | null,
   site: 'shop',
@@ -31,8 +33,8 @@ export type Fields = Partial<typeof FIELDS>
 
 export function line(fields: Fields = {}, second = START): string {
   const all = { ...FIELDS, ...fields }
-  const { sent, completion, connect, limitConn, request } = all
-  const details = `, "${sent}"900"-"-"-"-"${sent}"${completion}"${connect}"${limitConn}"-"${request}`
+  const { sent, completion, connect, limitConn, hits, purge, request } = all
+  const details = `, "${sent}"900"-"-"-"-"${sent}"${completion}"${connect}"${limitConn}"-"${hits}"${purge}"${request}`
   const values = [
     ...[all.path, all.address, all.bytesIn, all.bytesOut, all.time, all.header],
     request === null ? all.response : all.response + details,

@@ -18,7 +18,8 @@ export default function (
   if (!isForCanary(r, canary)) return null
   const pool = poolRow(rows, canary.to)
   if (pool === null || pool.total === 0 || pool.failing) return null
-  countHit('canary', home)
+  // The traffic log of a site shows which side was chosen.
+  if (canary.dryRun || !r.variables.raft_hits) countHit('canary', home)
   return canary.dryRun ? null : pool
 }
 

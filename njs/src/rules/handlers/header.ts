@@ -21,7 +21,7 @@ export default function header(r: NginxHTTPRequest, head: string, rows: Rows): n
   if (head.length > 6) return addFixed(r, head.slice(6))
   const matches = matchesOf<HeaderAction>(r, ['header', head, rows], pathOf(r))
   if (matches === null) return 0
-  const weight = weightOf(r)
+  const weight = headerWeightOf(r)
   for (let rule = matches.length - 1; rule >= 0; rule--) {
     const match = matches[rule] as Match<HeaderAction>
     const isCountOnly = (match[3] & COUNT_ONLY) > 0
@@ -29,6 +29,11 @@ export default function header(r: NginxHTTPRequest, head: string, rows: Rows): n
     if (!isCountOnly) addHeaders(r, match)
   }
   return 0
+}
+
+/** The traffic log of a site has only the headers that nginx has added by itself. */
+function headerWeightOf(r: NginxHTTPRequest): number {
+  return r.variables.raft_hits ? 1 : weightOf(r)
 }
 
 function addHeaders(r: NginxHTTPRequest, match: Match<HeaderAction>): void {
@@ -50,7 +55,7 @@ function addFixed(r: NginxHTTPRequest, json: string): number {
   for (let at = 0; at < pairs.length; at += 2) {
     r.headersOut[pairs[at] as string] = pairs[at + 1] as string
   }
-  const weight = weightOf(r)
+  const weight = headerWeightOf(r)
   for (let at = 1; weight > 0 && at < fixed.length; at++)
     countHit('header', fixed[at] as string, weight)
   return 0

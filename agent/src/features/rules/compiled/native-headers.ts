@@ -13,6 +13,7 @@ import {
   jsVar,
   map,
   type Statements,
+  set,
   VOLATILE,
 } from '../../../compiler/output/directives.ts'
 import { KeyHash, literal } from '../../../compiler/output/tables.ts'
@@ -24,6 +25,7 @@ import {
   WORD_BYTES_MAX,
 } from '../../../model/rules/compiled.ts'
 import type { NativeInput } from '../../../model/rules/kind.ts'
+import { SiteReach } from '../../../model/rules/site-reach.ts'
 import { type Pattern, parsePattern } from '../pattern.ts'
 import type { OrderedRule } from '../pattern-compiler.ts'
 import { patternTrigger } from './pattern-triggers.ts'
@@ -70,6 +72,7 @@ export function nativeHeaders({ rules, surroundings }: NativeInput<Rule>): Nativ
     ...namesOf(plain).map((name, at) =>
       map('$raft_headers', `rn_v${at}`, byCell(fixed.map(each => valueIn(each, name)))),
     ),
+    map('$raft_headers', 'raft_cell_ids', byCell(fixed.map(([, ...ids]) => ids.join(' ')))),
     ...added,
     ...ownServers(surroundings.serversWithHeaders),
     map('$raft_weight', 'rn_cv', [VOLATILE, entry('0', '$rn_co'), entry('default', 'HEADER')]),
@@ -84,7 +87,14 @@ export function nativeHeaders({ rules, surroundings }: NativeInput<Rule>): Nativ
   const [look, lookOfMost] = isForAll(cells)
     ? [`\${rn_cv}`, hasOwn ? `\${rn_co}` : '']
     : [`\${rn_cl}`, `\${rn_cl}`]
-  return { triggers, http, look, lookOfMost, files: [[FOR_SITES, added]] }
+  const reach = new SiteReach(plain.map(({ id, rule }) => patternTrigger(id, rule)))
+  const needs = {
+    look: lookOfMost,
+    directives: [set('raft_headers', '$raft_cell'), set('raft_hits', 'pool $raft_cell_ids')],
+  }
+  const ofSites: NativePart['ofSites'] = sites =>
+    sites.map(site => (reach.concerns(site) ? needs : {}))
+  return { triggers, http, look, lookOfMost, ofSites, files: [[FOR_SITES, added]] }
 }
 
 /** The rules with the widest patterns, as many as fit. */

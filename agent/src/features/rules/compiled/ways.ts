@@ -6,11 +6,12 @@
  * A marker saves a worker that question: it is a file with the worker's process id, in a directory that is named
  * after all versions. A change renames the directory before any row is sent.
  *
- * Only njs can count hits. So a gateway with few requests gets no markers, and a busy one counts a sample: a marker's name
+ * Sites look for the bare process id, which is there at any load: the traffic log has their hits. In the operator's servers
+ * only njs can count hits. So with few requests they get no markers, and with many they count a sample: a marker's name
  * ends in `$raft_sample`, and the sample is the requests that find none. A script that runs seldom finds the processor's
  * caches cold and costs as much as 15 requests, so a very busy gateway takes a thinner sample.
  */
-import { chmodSync, mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { chmodSync, mkdirSync, readdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { markerDirectory, markersOf } from '../../../changes/active/versions.ts'
 import type { Logger } from '../../../lib/logger.ts'
@@ -53,8 +54,9 @@ export class Ways {
   #hasSampledRules = false
   #level: Level = 0
   #window: { readonly since: number; requests: number }
-  /** null: unknown; an earlier agent may have left markers */
-  #marked: { readonly directory: string; readonly names: string } | null = null
+  /** of the markers; null: unknown, and an earlier agent may have left some */
+  #directory: string | null = null
+  #hasFailed = false
 
   constructor(options: WaysOptions) {
     this.#options = options
@@ -98,43 +100,57 @@ export class Ways {
     return this.#level === 0 && needsNoExactHits ? 1 : this.#level
   }
 
+  /** Call it now and then. Restores markers that could not be written, or that somebody has deleted. */
+  mend(): void {
+    this.#publish()
+  }
+
   #publish(): void {
     const { setRow, logger } = this.#options
     if (this.#versions === null) return
     const { verified, isMismatch } = this.#workers
     const level = this.#levelInUse()
-    const pids = level > 0 && !isMismatch ? verified : []
-    const names = pids.flatMap(pid => LEVELS[level].marked.map(sample => `${pid}.${sample}`))
+    const pids = isMismatch ? [] : verified
+    const names = pids.flatMap(pid => [
+      `${pid}`,
+      ...LEVELS[level].marked.map(sample => `${pid}.${sample}`),
+    ])
     try {
       this.#mark(this.#versions, names)
+      this.#hasFailed = false
     } catch (error) {
-      this.#marked = null
-      logger.warn({ err: error }, 'cannot write the markers for nginx, so each request runs njs')
+      this.#directory = null
+      if (!this.#hasFailed)
+        logger.warn({ err: error }, 'cannot write the markers for nginx, so each request runs njs')
+      this.#hasFailed = true
     }
-    setRow(`${isMismatch ? '' : this.#versions}${level === 2 ? ' thin' : ''} |${pids.join('|')}|`)
+    const sampled = level > 0 ? pids.join('|') : ''
+    setRow(`${isMismatch ? '' : this.#versions}${level === 2 ? ' thin' : ''} |${sampled}|`)
   }
 
-  /** The old directory goes first, which needs no free space. */
+  /** The old directory goes first, which needs no free space. A marker that stays is never missing in between. */
   #mark(versions: string, names: readonly string[]): void {
     const { agentSocket } = this.#options
     if (agentSocket === null) return
-    const old = this.#marked
-    const next = { directory: markerDirectory(agentSocket, versions), names: names.join() }
-    const isSame = old?.names === next.names
-    if (!isSame || (names.length > 0 && !hasMoved(old.directory, next.directory))) {
+    const directory = markerDirectory(agentSocket, versions)
+    if (names.length === 0 || this.#directory === null || !hasMoved(this.#directory, directory)) {
       rmSync(markersOf(agentSocket), { recursive: true, force: true })
-      for (const folder of names.length > 0 ? [markersOf(agentSocket), next.directory] : []) {
+      this.#directory = null
+      if (names.length === 0) return
+      for (const folder of [markersOf(agentSocket), directory]) {
         mkdirSync(folder)
         // nginx's workers are another user, whom the agent's umask would keep out.
         chmodSync(folder, 0o711)
       }
-      for (const marker of names.map(name => join(next.directory, name))) {
-        writeFileSync(marker, '')
-        // With `disable_symlinks`, nginx opens it.
-        chmodSync(marker, 0o644)
-      }
     }
-    this.#marked = next
+    this.#directory = directory
+    const present = readdirSync(directory)
+    for (const name of present.filter(each => !names.includes(each))) rmSync(join(directory, name))
+    for (const name of names.filter(each => !present.includes(each))) {
+      writeFileSync(join(directory, name), '')
+      // With `disable_symlinks`, nginx opens it.
+      chmodSync(join(directory, name), 0o644)
+    }
   }
 }
 

@@ -6,7 +6,6 @@
  *     purge                 the head of the patterns, then the newest generation of any tag
  */
 import { z } from 'zod'
-import { jsVar } from '../../../compiler/output/directives.ts'
 import {
   COMMON_FIELDS,
   type Compiler,
@@ -14,6 +13,7 @@ import {
   type RowChanges,
   type RuleKind,
 } from '../../../model/rules/kind.ts'
+import { nativePurges } from '../compiled/native-purges.ts'
 import { AlikeExpressions } from '../expressions/alike.ts'
 import { decodePath, parsePattern, widened } from '../pattern.ts'
 import {
@@ -101,6 +101,9 @@ export const PURGE: RuleKind<Purge> = {
     if (!rule.dryRun) return { ...(old && old.group !== group ? forAll : rule), generation: serial }
     return old?.generation ? old : { ...rule, generation: 0 }
   },
-  native: ({ rows }) => (rows.size === 0 ? { http: [jsVar('rn_pg', '0.0')] } : {}),
+  native({ rules }) {
+    const urls = new Map([...rules].filter(([id]) => !id.startsWith(TAG)))
+    return nativePurges(urls, urls.size < rules.size)
+  },
   compiler: () => new PurgeCompiler(),
 }

@@ -25,7 +25,7 @@ import { lengthFault } from './hash-sizes.ts'
 import { type Endpoint, Listeners } from './listeners.ts'
 import { type Module, moduleOf } from './protocols.ts'
 import { poolUseOf } from './proxy.ts'
-import { serverDirectives } from './server.ts'
+import { hasOwnChecks, serverDirectives } from './server.ts'
 import { type Rivals, type SiteListeners, siteListeners } from './site-listeners.ts'
 import { certificateDirective, httpsPortOf } from './tls.ts'
 
@@ -162,6 +162,8 @@ export class GatewaySites {
     const locations = resolveLocations(site)
     const statements = serverDirectives(site, context)
     const definitions = [...definitionsOf(statements).values()]
+    const caching = cachingModules(locations)
+    const compiled = { id, names, isCatchAll: listeners.isCatchAll, hasCache: caching.length > 0 }
     const refusedAliases = namesOf(id, site).flatMap((name, at) => {
       const fault = faults[at]
       return fault ? condition('alias-refused', fault, [name]) : []
@@ -171,12 +173,15 @@ export class GatewaySites {
       site,
       names,
       listeners,
-      server: printServer(statements, certificates),
+      server: {
+        ...printServer(statements, certificates),
+        site: hasOwnChecks(context) ? compiled : undefined,
+      },
       definitions,
       files,
       logs,
       poolUses: locations.flatMap(each => (each.pool ? poolUseOf(each, context) : [])),
-      cachingModules: cachingModules(locations),
+      cachingModules: caching,
       hasOwnVariables: definitions.length > 0 || contains(statements, 'auth_request'),
       problems: [
         ...refusedAliases,

@@ -1,13 +1,15 @@
-/** The `server` block of one site, which uses our snippets as an operator would. */
+/** The `server` block of one site. */
 
 import {
   BLANK_LINE,
   directive,
+  include,
   type Statements,
   set,
   slot,
 } from '../../../compiler/output/directives.ts'
 import { verbatim } from '../../../compiler/output/values.ts'
+import { COMPILED_LINK } from '../../../model/rules/compiled.ts'
 import { resolveLocations } from '../../../model/sites/locations.ts'
 import { SITE_VARIABLE } from '../../../model/sites/own-rules.ts'
 import type { Site } from '../../../model/sites/site.ts'
@@ -60,6 +62,21 @@ export function serverDirectives(site: Site, context: SiteContext): Statements {
   ]
 }
 
+/** Otherwise the server applies the rules as one of the operator's does. Its own checks leave hits to the traffic log. */
+export function hasOwnChecks({ isGenerated, hasTraffic, hasSiteSnippets }: SiteContext): boolean {
+  return isGenerated && hasTraffic && hasSiteSnippets
+}
+
+/** compiler/rules/site-checks.ts fills the slot. The rest is as in rules.conf. */
+function ownChecks(id: string): Statements {
+  return [
+    slot(`checks ${id}`),
+    snippet('rules-answer'),
+    snippet('rules-pools-server'),
+    include(`${COMPILED_LINK}/server*.conf`),
+  ]
+}
+
 /** nginx runs these in order, before it chooses a location. */
 function beforeLocations(scope: SiteScope): Statements {
   const [id = ''] = scope.names
@@ -68,7 +85,7 @@ function beforeLocations(scope: SiteScope): Statements {
     set(SITE_VARIABLE, verbatim(id)),
     slot(`site ${id}`),
     ...siteCors(scope),
-    snippet('rules'),
+    ...(hasOwnChecks(scope) ? ownChecks(id) : [snippet('rules')]),
     ...accessLogs(scope),
     ...limitVariables(scope),
     ...longNameGuards(scope),

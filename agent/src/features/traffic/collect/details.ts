@@ -43,7 +43,7 @@ const NO_DETAILS: Details = {
 /** @param field the one that begins with `$upstream_response_time` */
 export function detailsOf(field: string): Details {
   const values = field.split(SEPARATOR)
-  const [, , , , , , , , completion, connectTimes = '', connections, rate, request] = values
+  const [, , , , , , , , completion, connectTimes = '', connections, rate, , , request] = values
   if (request === undefined) return NO_DETAILS
   const [name = '', method = ''] = request.split(' ')
   const ofRate = rate === 'REJECTED' ? 'limit_req' : null

@@ -133,6 +133,9 @@ function addOutcome(cell: Cell, path: string, details: string): OutcomeCounter {
   if (path !== '') counter.paths.add(path)
   const nameAt = details.lastIndexOf(SEPARATOR) + 1
   const nameEnd = details.indexOf(' ', nameAt)
-  if (nameAt > 0 && nameEnd > nameAt) counter.names.add(details.slice(nameAt, nameEnd))
+  if (nameAt === 0) return counter
+  if (nameEnd > nameAt) counter.names.add(details.slice(nameAt, nameEnd))
+  const purgeAt = details.lastIndexOf(SEPARATOR, nameAt - 2)
+  cell.addHits(details.slice(details.lastIndexOf(SEPARATOR, purgeAt - 1) + 1, nameAt - 1))
   return counter
 }

@@ -1,4 +1,5 @@
 /** The requests of one second. Those that agree in site, status, rule, pool and attempts share a cell until the tally is made. */
+import type { Count } from '../../../model/njs-types.ts'
 import { Busiest } from './busiest.ts'
 import {
   type Outcome,
@@ -8,6 +9,7 @@ import {
   rankingOf,
 } from './by-path-tally.ts'
 import { ATTEMPTS, hasBackendBody } from './details.ts'
+import { hitsOf } from './hits.ts'
 import { bucketOf } from './latency.ts'
 import { plain } from './plain.ts'
 import {
@@ -80,7 +82,8 @@ export class Second {
       })
     }
     const sites = Array.from(this.#sites, ([name, site]) => [name, tallyOf(site)] as const)
-    return { second: this.second, sites: new Map(sites), pools: [...pools.values()] }
+    const hits = [...this.cells.values()].flatMap(cell => cell.hits())
+    return { second: this.second, sites: new Map(sites), pools: [...pools.values()], hits }
   }
 }
 
@@ -112,6 +115,8 @@ export class Cell {
   readonly #pool: string
   readonly #attempts: readonly Attempt[]
   readonly #isRefusal: boolean
+  /** requests by the fields for `hitsOf` */
+  readonly #hits = new Map<string, number>()
   #incomplete = 0
 
   constructor(
@@ -145,6 +150,15 @@ export class Cell {
     const counter = new OutcomeCounter()
     this.site.outcomes.set(outcome, counter)
     return counter
+  }
+
+  addHits(fields: string): void {
+    this.#hits.set(fields, (this.#hits.get(fields) ?? 0) + 1)
+  }
+
+  hits(): Count[] {
+    const pools = { pool: this.#pool, sides: this.#rule === '' ? this.#id : '' }
+    return [...this.#hits].flatMap(([fields, requests]) => hitsOf(fields, pools, requests))
   }
 
   add(bytesIn: number, bytesOut: number, ms: number): void {

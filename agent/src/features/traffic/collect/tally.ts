@@ -1,4 +1,5 @@
 /** What one gateway has counted in one second. All numbers can be added: across seconds, and across gateways. */
+import type { Count } from '../../../model/njs-types.ts'
 import type { Ranking } from './busiest.ts'
 import type { Outcome, OutcomeTally } from './by-path-tally.ts'
 
@@ -49,6 +50,8 @@ export interface Tally {
   /** By `$server_name`; `_` for a server without a name. */
   readonly sites: ReadonlyMap<string, SiteTally>
   readonly pools: readonly PoolTally[]
+  /** Of rules that have acted in a site without a script, by `KIND ID`. A rule may come several times. */
+  readonly hits?: readonly Count[]
 }
 
 /** From `from` to `to`, in Unix seconds and including both, requests may be missing. */
