@@ -29,12 +29,12 @@ export type CheckedList<List> = List & { readonly [At in keyof List]: Checked<Li
 
 /** A `geo` expands no variables, so it can hold a dollar sign. */
 const DOLLAR: Definition = {
-  name: 'rn_sd',
+  name: 'rn_dollar',
   statements: [
     {
       type: 'directive',
       name: 'geo',
-      args: ['$rn_sd'],
+      args: ['$rn_dollar'],
       block: [{ type: 'directive', name: 'default', args: ['$'] }],
     },
   ],

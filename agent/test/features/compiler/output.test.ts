@@ -54,9 +54,9 @@ t.test('any text stays one word, as an argument and as a key', async t => {
 t.test("a dollar sign in users' text is no variable", async t => {
   const statements = [directive('return', 200, template`$host${'x$uri'}`, text('$5'))]
   t.strictSame(wordsOf(print([...statementsOf(definitionsOf(statements)), ...statements])), [
-    ['geo', '$rn_sd'],
+    ['geo', '$rn_dollar'],
     ['default', '$'],
-    ['return', '200', `\${host}x\${rn_sd}uri`, `\${rn_sd}5`],
+    ['return', '200', `\${host}x\${rn_dollar}uri`, `\${rn_dollar}5`],
   ])
   t.equal(definitionsOf([directive('return', 200, text('free'))]).size, 0)
 })

@@ -10,7 +10,9 @@ const SITE = { tls: 'off', to: ['10.0.0.8:80'], cache: '10m' }
 /** The text of the server of `blog.example`. */
 function blogWith(rules: object, shop: object = {}): string {
   const sites = { 'blog.example': SITE, 'shop.example': { ...SITE, ...shop } }
-  return /server_name blog\.example;.*?\n\}/s.exec(renderFixture(stringify({ sites, rules })))?.[0] ?? ''
+  return (
+    /server_name blog\.example;.*?\n\}/s.exec(renderFixture(stringify({ sites, rules })))?.[0] ?? ''
+  )
 }
 
 function rulesFor(host: string): Record<string, object> {
@@ -36,7 +38,11 @@ t.test("another site's rules leave its server as it is", async t => {
 })
 
 t.test('its own rules, and those for all sites, add lookups', async t => {
-  const forAll = { 'redirect//old': { to: '/new' }, 'deny/192.0.2.1': {}, 'limit/all': { rate: '1/s' } }
+  const forAll = {
+    'redirect//old': { to: '/new' },
+    'deny/192.0.2.1': {},
+    'limit/all': { rate: '1/s' },
+  }
   for (const [name, rule] of Object.entries({ ...rulesFor('blog.example'), ...forAll }))
     t.match(blogWith({ [name]: rule }), /\$raft_(?:concerns|cell|purges1)/, name)
 })
@@ -47,7 +53,12 @@ t.test('a purge of a tag leaves the cache generation to the script', async t => 
 })
 
 t.test('which sites a trigger reaches', async t => {
-  const site = (...names: string[]): CompiledSite => ({ id: names[0] ?? '', names, isCatchAll: false, hasCache: false })
+  const site = (...names: string[]): CompiledSite => ({
+    id: names[0] ?? '',
+    names,
+    isCatchAll: false,
+    hasCache: false,
+  })
   const cases: readonly (readonly [Trigger, CompiledSite, boolean])[] = [
     [{}, site('a.example'), true],
     [{ host: 'a.example' }, site('b.example', 'a.example'), true],
@@ -63,5 +74,9 @@ t.test('which sites a trigger reaches', async t => {
     [{ fields: [['rn_site', 'a.example']] }, site('*.example'), false],
   ]
   for (const [trigger, each, isConcerned] of cases)
-    t.equal(new SiteReach([trigger]).concerns(each), isConcerned, JSON.stringify([trigger, each.names]))
+    t.equal(
+      new SiteReach([trigger]).concerns(each),
+      isConcerned,
+      JSON.stringify([trigger, each.names]),
+    )
 })

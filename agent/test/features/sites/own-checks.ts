@@ -23,7 +23,11 @@ async function compile(gateway: Served): Promise<void> {
   )
 }
 
-async function expectHits(t: Test, gateway: Served, expected: Record<string, number>): Promise<void> {
+async function expectHits(
+  t: Test,
+  gateway: Served,
+  expected: Record<string, number>,
+): Promise<void> {
   let found = {}
   await until('the hits are counted', async () => {
     const response = await fetch(`${agentUrl(gateway.node)}/v1/rules?limit=1000`)
@@ -57,7 +61,20 @@ export async function exactHits(t: Test, gateway: Served, backend: string): Prom
 
 /** A cached page stays when the purges move from the live way into a `map`, and goes with each purge that matches it. */
 export async function purgesOnBothWays(t: Test, gateway: Served): Promise<void> {
-  const urls = ['/a', '/a?b=1', '/A', '/ab', '/a/b', '/%61', '/x/../a', '//a', '/caf%C3%A9', '/p/7', '/$a', '/z']
+  const urls = [
+    '/a',
+    '/a?b=1',
+    '/A',
+    '/ab',
+    '/a/b',
+    '/%61',
+    '/x/../a',
+    '//a',
+    '/caf%C3%A9',
+    '/p/7',
+    '/$a',
+    '/z',
+  ]
     .map(path => `http://purged.example${path}`)
     .concat('http://www.purged.example/a')
   let counts: number[] = []
@@ -65,21 +82,29 @@ export async function purgesOnBothWays(t: Test, gateway: Served): Promise<void> 
     const before = counts
     counts = []
     for (const url of urls) counts.push((await gateway.seen(url)).count)
-    return urls.filter((_, at) => counts[at] !== before[at]).map(url => url.replace('http://purged.example', ''))
+    return urls
+      .filter((_, at) => counts[at] !== before[at])
+      .map(url => url.replace('http://purged.example', ''))
   }
   const site = { tls: 'off', pool: 'app', cache: '10m', aliases: ['www.purged.example'] }
   await gateway.write({ 'site/purged.example': site })
   await renewed()
   const many = Array.from({ length: 40 }, (_, at) => `purged.example/old/${at}`)
   const steps: readonly (readonly [ids: string[], paths: string[]])[] = [
-    [['purged.example/a', 'purged.example/caf%C3%A9', 'purged.example/$a'], ['/a', '/a?b=1', '/%61', '/x/../a', '//a', '/caf%C3%A9', '/$a']],
-    [['purged.example/a?b=1', 'purged.example~^/p/\\d+$', '/a/*'], ['/a?b=1', '/a/b', '/p/7']],
+    [
+      ['purged.example/a', 'purged.example/caf%C3%A9', 'purged.example/$a'],
+      ['/a', '/a?b=1', '/%61', '/x/../a', '//a', '/caf%C3%A9', '/$a'],
+    ],
+    [
+      ['purged.example/a?b=1', 'purged.example~^/p/\\d+$', '/a/*'],
+      ['/a?b=1', '/a/b', '/p/7'],
+    ],
     [many, []],
     [['www.purged.example/*'], ['http://www.purged.example/a']],
   ]
   for (const [ids, paths] of steps) {
     await gateway.write(Object.fromEntries(ids.map(id => [`purge/${id}`, {}])))
-    t.strictSame(await renewed(), paths, ids[0])
+    t.strictSame(await renewed(), paths, `after ${ids[0]}`)
     await compile(gateway)
     t.strictSame(await renewed(), [], 'the same keys after the reload')
   }

@@ -241,8 +241,8 @@ t.test("the operator's http block", async t => {
 
 t.test('behind forwarded ports, the redirect names a port only if the visitor has', async t => {
   const { text } = render('', { settings: { http: 8180, https: 8143 } })
-  t.match(text, 'map $http_host $rn_sp {\n    ~:[0-9]+$ :8143;\n}')
-  t.match(text, 'return 308 https://$host$rn_sp$request_uri;')
+  t.match(text, 'map $http_host $rn_https_port {\n    ~:[0-9]+$ :8143;\n}')
+  t.match(text, 'return 308 https://$host$rn_https_port$request_uri;')
 })
 
 t.test('a gateway writes a limited number of access logs', async t => {

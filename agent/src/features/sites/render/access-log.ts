@@ -19,8 +19,8 @@ import { COMBINED, jsonFormat, type Lookup } from './log-formats.ts'
 import { mapped, settable } from './variables.ts'
 
 /** A digit for each location that had the request; 0: it hides the query. */
-const CHOICES = settable('rn_lq')
-const NEVER = settable('rn_ln')
+const CHOICES = settable('rn_log_query')
+const NEVER = settable('rn_never')
 const VARIABLE = /\$(?:\{(\w+)\}|(\w+))/g
 const HAS_URL = /^(?:request|request_uri|http_referer|(?:sent|upstream)_http_location)$/
 const HAS_QUERY = /^(?:args|query_string|is_args|arg_\w+)$/
@@ -101,7 +101,7 @@ function replacementOf(name: string, missing: '-' | ''): Value | null {
   if (!isUrl && !HAS_QUERY.test(name)) return null
   const whole = variable(name)
   const mayBeMissing = /(?:^|_)(?:http|arg)_/.test(name)
-  return mapped(template`${CHOICES}:${whole}`, [
+  return mapped('logged', template`${CHOICES}:${whole}`, [
     ...when(mayBeMissing, entry(String.raw`~^\d*:\z`, missing)),
     entry('~^1+:', whole),
     ...when(

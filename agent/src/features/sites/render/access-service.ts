@@ -20,7 +20,7 @@ import { type Header, identityVariable, REMOVED, setHeaders } from './request-he
 
 type Service = NonNullable<NonNullable<SiteLocation['access']>['service']>
 
-export const SERVICE_COOKIE = directive('add_header', 'Set-Cookie', '$rn_ac', 'always')
+export const SERVICE_COOKIE = directive('add_header', 'Set-Cookie', '$rn_auth_cookie', 'always')
 
 const SIGN_IN = '@sign-in'
 const SIGN_IN_LOCATION = location({ named: SIGN_IN }, [
@@ -62,7 +62,7 @@ export function askService(service: Service, scope: SiteScope): Statements {
   return [
     directive('auth_request', verbatim(pathOf(service, servicesOf(scope)))),
     directive('auth_request_set', '$rn_al', target),
-    directive('auth_request_set', '$rn_ac', responseHeader('Set-Cookie')),
+    directive('auth_request_set', '$rn_auth_cookie', responseHeader('Set-Cookie')),
     ...headers.map((name, at) =>
       directive('auth_request_set', identityVariable(at), responseHeader(name)),
     ),

@@ -10,10 +10,11 @@ import { template } from '../../../compiler/output/values.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
 import type { SiteScope } from './context.ts'
 import { moduleOf } from './protocols.ts'
-import { mapped } from './variables.ts'
+import { namedMap } from './variables.ts'
 
 /** In HTTP/2 and 3, no header announces such a body. */
-export const HAS_UNKNOWN_LENGTH = mapped(
+export const HAS_UNKNOWN_LENGTH = namedMap(
+  'rn_no_length',
   template`$http_content_length:$http_transfer_encoding:$server_protocol:$request_method`,
   [entry('~^:(?:[^:]|:HTTP/[23][^:]*:(?:POST|PUT|PATCH)$)', 1)],
 )

@@ -39,18 +39,18 @@ import { type Module, moduleOf } from './protocols.ts'
 import { hindersStreams } from './proxy.ts'
 import { identityVariable } from './request-headers.ts'
 import { shareBytesOf } from './temporary-files.ts'
-import { mapped, settable } from './variables.ts'
+import { namedMap, settable } from './variables.ts'
 
 /** So many of the largest stored responses fit into a site's share of the disk. */
 const FILES_MIN = 8
 
 /** The values of all credential headers. */
-const CREDENTIALS = 'rn_cw'
+const CREDENTIALS = 'rn_credentials'
 /** 1 or empty. */
-const HAS_CREDENTIALS = variable('rn_cp')
+const HAS_CREDENTIALS = variable('rn_has_creds')
 
 /** Not empty after a backend's X-Accel-Redirect. It adds up, because a retry no longer sees that response. */
-const REDIRECTED = settable('rn_ca')
+const REDIRECTED = settable('rn_redirected')
 
 const RESPONSE = template`$upstream_http_cache_control|$upstream_http_expires|$upstream_http_content_type`
 const NOT_PUBLIC = '~*^1[|](?!(?:[^|]*,)? *(?:public *[,|]|s-maxage=))'
@@ -60,29 +60,29 @@ const BARE_EVENT_STREAM = '~^[|][|][|]text/event-stream'
 const DECIDING_HEADERS = /^(?:Set-Cookie|Cache-Control|Expires|Vary)$/i
 
 /** Files from `site show --nginx` define these variables too, so a new meaning needs a new name. */
-const NOT_STORED = variable('rn_cn', [
+const NOT_STORED = variable('rn_no_store', [
   // The compiler may test these lines without the sites that set the variable.
   map('', CREDENTIALS, []),
-  map(variable(CREDENTIALS), 'rn_cp', [VOLATILE, entry('', ''), entry('default', 1)]),
-  map(template`${HAS_CREDENTIALS}|${RESPONSE}`, 'rn_cn', [
+  map(variable(CREDENTIALS), 'rn_has_creds', [VOLATILE, entry('', ''), entry('default', 1)]),
+  map(template`${HAS_CREDENTIALS}|${RESPONSE}`, 'rn_no_store', [
     VOLATILE,
     entry(NOT_PUBLIC, 1),
     entry(BARE_EVENT_STREAM, 1),
   ]),
 ])
 
-const OWN_ZONE = 'rn_cq'
-const ZONE = variable('rn_cz', [
+const OWN_ZONE = 'rn_own_cache'
+const ZONE = variable('rn_cache_zone', [
   map('', OWN_ZONE, []),
-  map(verbatim(variablesOf(UNCACHED_HEADERS)), 'rn_cz', [
+  map(verbatim(variablesOf(UNCACHED_HEADERS)), 'rn_cache_zone', [
     // An error page or X-Accel-Redirect may lead to another protocol, which has another zone.
     VOLATILE,
     entry('', variable(OWN_ZONE)),
     entry('default', 'off'),
   ]),
 ])
-const STATUS = variable('rn_cs', [
-  map(ZONE, 'rn_cs', [entry('off', 'BYPASS'), entry('default', '$upstream_cache_status')]),
+const STATUS = variable('rn_x_cache', [
+  map(ZONE, 'rn_x_cache', [entry('off', 'BYPASS'), entry('default', '$upstream_cache_status')]),
 ])
 
 export function usesCache(location: SiteLocation): boolean {
@@ -137,7 +137,10 @@ function tooLarge(scope: SiteScope): Value {
   const [first, ...zeros] = String(Math.ceil(bytes))
   const sameLength = first === '9' ? '' : String.raw`[${Number(first) + 1}-9]\d{${zeros.length}}|`
   const regex = String.raw`~^0*(?:${sameLength}[1-9]\d{${zeros.length + 1},})$`
-  return mapped(variable('upstream_http_content_length'), [VOLATILE, entry(regex, 1)])
+  return namedMap(`rn_over_${first}e${zeros.length}`, variable('upstream_http_content_length'), [
+    VOLATILE,
+    entry(regex, 1),
+  ])
 }
 
 /** The value of the header X-Cache. */

@@ -20,18 +20,20 @@ import { moduleOf } from './protocols.ts'
 type Param = readonly [name: string, value: Value]
 
 /** php.ts sets these variables. */
-export const SCRIPT = 'rn_ys'
-export const PATH_INFO = 'rn_yi'
-export const REAL_ROOT = 'rn_yr'
+export const SCRIPT = 'rn_script'
+export const PATH_INFO = 'rn_path_info'
+export const REAL_ROOT = 'rn_real_root'
 
 const NONE = text('')
 /** Applications expect these even if they are empty. */
 const ALWAYS_SENT = ['QUERY_STRING', 'CONTENT_TYPE', 'CONTENT_LENGTH']
 
-const HTTPS = variable('rn_yh', [map('$raft_scheme', 'rn_yh', [entry('https', 'on')])])
+const HTTPS = variable('rn_cgi_https', [
+  map('$raft_scheme', 'rn_cgi_https', [entry('https', 'on')]),
+])
 /** The one that the visitor has used. Behind a proxy or in a container, nginx listens on another. */
-const PORT = variable('rn_yo', [
-  map('$raft_scheme:$http_host', 'rn_yo', [
+const PORT = variable('rn_cgi_port', [
+  map('$raft_scheme:$http_host', 'rn_cgi_port', [
     entry(String.raw`~:.*:(\d{1,5})$`, '$1'),
     entry('~^https:', 443),
     entry('default', 80),

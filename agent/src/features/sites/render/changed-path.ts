@@ -10,12 +10,18 @@ import {
 import { text, type Value, variable } from '../../../compiler/output/values.ts'
 import type { SiteScope } from './context.ts'
 
-const CAUSE = variable('rn_rw', [map('', 'rn_rw', [])])
+const CAUSE = variable('rn_rewritten', [map('', 'rn_rewritten', [])])
 
-const IS_ERROR_PAGE = variable('rn_re', [map(CAUSE, 'rn_re', [VOLATILE, entry('error', 1)])])
+const IS_ERROR_PAGE = variable('rn_is_err_page', [
+  map(CAUSE, 'rn_is_err_page', [VOLATILE, entry('error', 1)]),
+])
 
-const TARGET_OR_PAGE = variable('rn_rt', [
-  map(IS_ERROR_PAGE, 'rn_rt', [VOLATILE, entry('1', '$uri'), entry('default', '$request_uri')]),
+const TARGET_OR_PAGE = variable('rn_request_uri', [
+  map(IS_ERROR_PAGE, 'rn_request_uri', [
+    VOLATILE,
+    entry('1', '$uri'),
+    entry('default', '$request_uri'),
+  ]),
 ])
 
 /** For `REQUEST_URI`. Applications route by it, so as an error page they would serve the very target that was refused. */

@@ -32,9 +32,9 @@ function foreignCertificate(name: string, reused: string): Value {
 }
 
 /** The site gives out no tickets. So without a cache, each resumed session is another server's. */
-const FOREIGN_OR_RESUMED = foreignCertificate('rn_mr', '[.]')
+const FOREIGN_OR_RESUMED = foreignCertificate('rn_other_sess', '[.]')
 /** A cache also has the site's own sessions. nginx tells them apart since 1.26.3 (CVE-2025-23419). */
-const FOREIGN = foreignCertificate('rn_mf', '.')
+const FOREIGN = foreignCertificate('rn_other_cert', '.')
 
 export function verifyClients({ site, inherited, file }: SiteScope): Statements {
   if (site.clientCertificates === undefined) return []

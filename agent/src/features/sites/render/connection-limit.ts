@@ -25,8 +25,8 @@ import { uploadLimits } from './temporary-files.ts'
 import { limitZone, settable } from './variables.ts'
 
 /** Tells the counts of sites and paths apart. */
-const COUNT = settable('rn_nk')
-const NEVER = settable('rn_ln')
+const COUNT = settable('rn_client_key')
+const NEVER = settable('rn_never')
 /** For some 60,000 keys that have a request running. Only the pages in use take memory. */
 const ZONE_SIZE = '8m'
 

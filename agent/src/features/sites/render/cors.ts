@@ -21,17 +21,17 @@ import {
 } from '../../../model/sites/cors.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
 import type { SiteScope } from './context.ts'
-import { mapped, settable } from './variables.ts'
+import { mapped, namedMap, settable } from './variables.ts'
 
-const ORIGIN = settable('rn_oo')
-const CREDENTIALS = settable('rn_oc')
-const EXPOSED = settable('rn_oe')
-const METHODS = settable('rn_om')
-const HEADERS = settable('rn_oh')
-const MAX_AGE = settable('rn_ot')
-const VARY = settable('rn_ov')
+const ORIGIN = settable('rn_cors_origin')
+const CREDENTIALS = settable('rn_cors_creds')
+const EXPOSED = settable('rn_cors_expose')
+const METHODS = settable('rn_cors_method')
+const HEADERS = settable('rn_cors_header')
+const MAX_AGE = settable('rn_cors_age')
+const VARY = settable('rn_cors_vary')
 /** Whether the variables have their values. */
-const IS_SET = settable('rn_ox')
+const IS_SET = settable('rn_cors_is_set')
 
 export const CORS_HEADERS: ReadonlyMap<string, Value> = new Map([
   ['Access-Control-Allow-Origin', ORIGIN],
@@ -42,7 +42,8 @@ export const CORS_HEADERS: ReadonlyMap<string, Value> = new Map([
   ['Access-Control-Max-Age', MAX_AGE],
 ])
 
-const IS_PREFLIGHT = mapped(
+const IS_PREFLIGHT = namedMap(
+  'rn_preflight',
   template`$request_method $http_access_control_request_method $http_origin`,
   [entry(String.raw`~^OPTIONS \S+ \S`, 1)],
 )
@@ -85,6 +86,7 @@ function allowedOrigin(cors: Cors): Value {
   if (allowsAnyOrigin(cors)) return text('*')
   const origin = variable('http_origin')
   return mapped(
+    'origin',
     origin,
     cors.origins.map(each => entry(String.raw`~${originExpression(each)}\z`, origin)),
   )

@@ -22,7 +22,7 @@ import { moduleOf } from './protocols.ts'
 type Pages = Readonly<Record<string, string>>
 
 /** The position in `pageSetsOf`. Empty before a location has the request. */
-const PAGE_SET = variable('rn_ep', [map('', 'rn_ep', [])])
+const PAGE_SET = variable('rn_error_pages', [map('', 'rn_error_pages', [])])
 /** pool-choice.conf takes these for another attempt. */
 const RETRIED = ['502', '504']
 /** Those of connection-limit.ts. */

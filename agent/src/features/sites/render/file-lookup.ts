@@ -21,15 +21,15 @@ import { fallbackOf, HIDDEN_NAME, SCRIPT_PATH } from '../../../model/sites/scrip
 import { rootDirectives } from './files.ts'
 
 /** A method, a space, and the beginning of the path that the directory leaves out. */
-const REQUEST = 'rn_fb'
+const REQUEST = 'rn_file_base'
 /** With its final slash, it is no file. */
 const NO_FILE = '/.raft-none/'
 
-const PUBLIC_FILE = fileVariable('rn_lf', [HIDDEN_NAME, `(?i)${SCRIPT_PATH}`])
-const FILE_OR_SCRIPT = fileVariable('rn_ls', [HIDDEN_NAME])
+const PUBLIC_FILE = fileVariable('rn_public_file', [HIDDEN_NAME, `(?i)${SCRIPT_PATH}`])
+const FILE_OR_SCRIPT = fileVariable('rn_any_file', [HIDDEN_NAME])
 /** As the visitor has sent it, without a final slash. A second slash at its beginning would name another host. */
-const BARE_PATH = variable('rn_lu', [
-  map('$request_uri', 'rn_lu', [entry(String.raw`~^[/\\]*([^?]*[^?/])`, '/$1')]),
+const BARE_PATH = variable('rn_bare_path', [
+  map('$request_uri', 'rn_bare_path', [entry(String.raw`~^[/\\]*([^?]*[^?/])`, '/$1')]),
 ])
 
 /** The path in the directory; `NO_FILE` if it is hidden, or if the method reads no file. */

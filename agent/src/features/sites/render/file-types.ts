@@ -1,5 +1,6 @@
 /** The media types of a directory's files. The mime.types of distributions lack some that browsers insist on. */
-import { block, directive, rows, type Statements } from '../../../compiler/output/directives.ts'
+import { block, directive, type Statements } from '../../../compiler/output/directives.ts'
+import { verbatim } from '../../../compiler/output/values.ts'
 import type { SiteScope } from './context.ts'
 
 /** The extensions of each type. */
@@ -56,18 +57,17 @@ const TYPES: Readonly<Record<string, string>> = {
 const BY_EXTENSION = Object.entries(TYPES).flatMap(([type, extensions]) =>
   extensions.split(' ').map(extension => [extension, type] as const),
 )
-const PER_LINE = 4
 
 /** For the whole site. A `types` block hides that of `http {}`, so it repeats the operator's types, which win. */
 export function fileTypes({ locations, operatorTypes }: SiteScope): Statements {
   if (!locations.some(({ directory }) => directory)) return []
   const missing = BY_EXTENSION.filter(([extension]) => !operatorTypes.has(extension))
   if (missing.length === 0) return []
-  const pairs = [...operatorTypes, ...missing].map(
-    ([extension, type]) => [type, extension] as const,
+  const byType = new Map<string, string[]>()
+  for (const [extension, type] of [...operatorTypes, ...missing])
+    byType.set(type, [...(byType.get(type) ?? []), extension])
+  const lines = [...byType].map(([type, extensions]) =>
+    directive(type, ...extensions.map(verbatim)),
   )
-  return [
-    directive('types_hash_bucket_size', 256),
-    block('types', [], [rows(() => pairs, PER_LINE)]),
-  ]
+  return [directive('types_hash_bucket_size', 256), block('types', [], [...lines])]
 }

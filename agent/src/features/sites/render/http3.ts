@@ -7,12 +7,12 @@ import type { SiteContext } from './context.ts'
 const REMEMBERED_SECONDS = 86_400
 
 /** Under HTTP/3, nginx 1.26 keeps the port that a request names in no variable. */
-const LOST_PORT = variable('rn_3p', [
-  map('$server_protocol$http_host', 'rn_3p', [entry('HTTP/3.0', ':$server_port')]),
+const LOST_PORT = variable('rn_h3_port', [
+  map('$server_protocol$http_host', 'rn_h3_port', [entry('HTTP/3.0', ':$server_port')]),
 ])
 /** The same, unless a trusted proxy has named the host. */
-const LOST_FORWARDED_PORT = variable('rn_3f', [
-  map('$server_protocol$http_host$rn_fa', 'rn_3f', [entry('HTTP/3.0', ':$server_port')]),
+const LOST_FORWARDED_PORT = variable('rn_h3_fwd_port', [
+  map('$server_protocol$http_host$rn_fa', 'rn_h3_fwd_port', [entry('HTTP/3.0', ':$server_port')]),
 ])
 
 export function http3Offer({ http3 }: SiteContext): Statements {
@@ -24,11 +24,11 @@ function altSvc(ports: Ports): Value {
   const offer = (port: number) => text(`h3=":${port}"; ma=${REMEMBERED_SECONDS}`)
   const { https } = ports
   if (isForwarded(ports)) {
-    const name = `rn_3b${https}`
+    const name = `rn_h3_fw${https}`
     const withoutPort = entry(`~^${https}/[^:]*$`, offer(443))
     return variable(name, [map('$server_port/$http_host', name, [withoutPort])])
   }
-  const name = `rn_3a${https}`
+  const name = `rn_h3_at${https}`
   return variable(name, [map('$server_port', name, [entry(`${https}`, offer(https))])])
 }
 

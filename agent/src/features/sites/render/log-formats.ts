@@ -1,7 +1,7 @@
 /** The formats of a site's own access log, as the words of `log_format`. */
 import { entry } from '../../../compiler/output/directives.ts'
 import { concat, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
-import { mapped } from './variables.ts'
+import { mapped, namedMap } from './variables.ts'
 
 /** Gives what is to be logged in place of one of nginx's variables. */
 export type Lookup = (name: string) => Value
@@ -43,7 +43,7 @@ const UTF8_CHARACTER = [
 const INVALID_PART = String.raw`~(?s)^((?:${UTF8_CHARACTER})*+).*[\x80-\xff](.*)`
 
 /** nginx writes `000` if it has sent no response, which is no number in JSON. */
-const STATUS = mapped(variable('status'), [entry('~^0*(.+)', '$1')])
+const STATUS = namedMap('rn_json_status', variable('status'), [entry('~^0*(.+)', '$1')])
 
 export function jsonFormat(lookup: Lookup): Value[] {
   const fields = JSON_FIELDS.map(([key, name, type], at) => {
@@ -57,5 +57,5 @@ export function jsonFormat(lookup: Lookup): Value[] {
 
 /** nginx escapes quotes and control characters, but passes other bytes on, and one that is not UTF-8 stops a strict parser. */
 function asUtf8(value: Value): Value {
-  return mapped(value, [entry(INVALID_PART, '$1\uFFFD$2'), entry('default', value)])
+  return mapped('utf8', value, [entry(INVALID_PART, '$1\uFFFD$2'), entry('default', value)])
 }

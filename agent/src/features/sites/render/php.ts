@@ -39,36 +39,40 @@ import { rootDirectives } from './files.ts'
 import { regexOf } from './matchers.ts'
 
 /** The request's path in the directory. Empty once a script has got the request. */
-const PATH = 'rn_yp'
+const PATH = 'rn_php_path'
 /** The path by which a visitor would name the script itself. */
-const SCRIPT_URL = 'rn_yu'
+const SCRIPT_URL = 'rn_php_url'
 const FOLDER = String.raw`~/\z`
 
 /** As `namedScript`. */
-const NAMED_SCRIPT = variable('rn_yc', [
+const NAMED_SCRIPT = variable('rn_php_named', [
   // The compiler may test these lines without the sites that set the variable.
   map('', PATH, []),
-  map(variable(PATH), 'rn_yc', [
+  map(variable(PATH), 'rn_php_named', [
     VOLATILE,
     entry(`~${SCRIPT_AND_PATH_INFO}`, '$1'),
     entry(FOLDER, template`${variable(PATH)}index.php`),
     entry('default', template`${variable(PATH)}${INDEX_SCRIPT}`),
   ]),
 ])
-const NAMED_PATH_INFO = variable('rn_yj', [
-  map(variable(PATH), 'rn_yj', [VOLATILE, entry(`~${SCRIPT_AND_PATH_INFO}`, '$2')]),
+const NAMED_PATH_INFO = variable('rn_php_rest', [
+  map(variable(PATH), 'rn_php_rest', [VOLATILE, entry(`~${SCRIPT_AND_PATH_INFO}`, '$2')]),
 ])
 /** Empty if no file with that path may be served. */
-const FILE = variable('rn_yf', [
-  map(variable(PATH), 'rn_yf', [
+const FILE = variable('rn_php_file', [
+  map(variable(PATH), 'rn_php_file', [
     VOLATILE,
     entry(`~${HIDDEN_NAME}`, ''),
     entry(`~*${SCRIPT_PATH}`, ''),
     entry('default', variable(PATH)),
   ]),
 ])
-const INDEX_PAGE = variable('rn_yx', [
-  map(FILE, 'rn_yx', [VOLATILE, entry('', ''), entry('default', template`${FILE}/index.html`)]),
+const INDEX_PAGE = variable('rn_php_index', [
+  map(FILE, 'rn_php_index', [
+    VOLATILE,
+    entry('', ''),
+    entry('default', template`${FILE}/index.html`),
+  ]),
 ])
 
 /** Unlike `return`, it responds after the access was checked, so that strangers do not learn which files exist. */

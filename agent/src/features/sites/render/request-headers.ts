@@ -111,7 +111,7 @@ function upgradeHeaders(hasOwnHost: boolean): Header[] {
 
 /** A header from the response of the access service, by its position in `service.headers`. */
 export function identityVariable(at: number): Value {
-  return variable(`rn_a${at}`)
+  return variable(`rn_identity${at}`)
 }
 
 /** Who the visitor is. A path that asks no service must not let the visitor send these headers either. */

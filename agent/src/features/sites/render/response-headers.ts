@@ -14,7 +14,7 @@ import { byName, type Header } from './request-headers.ts'
 import { mapped, settable } from './variables.ts'
 
 /** Set before a 405. An `add_header` there would hide the site's other headers, and an error page would lose it. */
-export const ALLOWED_METHODS = settable('rn_am')
+export const ALLOWED_METHODS = settable('rn_allow')
 
 /** The site's own headers replace those of the backends. */
 export function hiddenResponseHeaders(location: SiteLocation, scope: SiteScope): Statements {
@@ -70,5 +70,5 @@ function ownHeaders(location: SiteLocation, { site }: SiteScope): Header[] {
 }
 
 function unlessError(value: Value, ofErrors: Value): Value {
-  return mapped(variable('status'), [entry('~^[45]', ofErrors), entry('default', value)])
+  return mapped('control', variable('status'), [entry('~^[45]', ofErrors), entry('default', value)])
 }

@@ -18,17 +18,17 @@ import { asUrl, escapeRegex } from './escapes.ts'
 import { moduleOf } from './protocols.ts'
 
 /** The path to strip, as in a URL. */
-const BASE = 'rn_sb'
+const BASE = 'rn_strip_base'
 const NO_DOT_SEGMENT = String.raw`(?![^?]*(?:/|%2f)(?:\.|%2e){1,2}(?:[/?]|%2f|$))`
 
 /**
  * The rest of the target as the visitor has sent it, so that `%2F` stays. Empty if the path is spelled in another way, or has `..`:
  * the backends then get the rest of the normalised path, by which nginx has chosen the location.
  */
-const REST = variable('rn_sr', [
+const REST = variable('rn_strip_rest', [
   // The compiler may test these lines without the sites that set the variable.
   map('', BASE, []),
-  map(template`${variable(BASE)} $request_uri`, 'rn_sr', [
+  map(template`${variable(BASE)} $request_uri`, 'rn_strip_rest', [
     VOLATILE,
     entry(String.raw`~*^(\S+) ${NO_DOT_SEGMENT}\1(/.*)`, '$2'),
   ]),
@@ -37,8 +37,8 @@ const REST = variable('rn_sr', [
 /** For the method, `Upgrade`, a space and `Accept`. Clients of an API have no use for a redirect, and may not follow it. */
 export const PAGE_REQUEST = String.raw`^(?:GET|HEAD) (?:\*/\*$|.*text/html)`
 
-const IS_PAGE = variable('rn_sg', [
-  map('$request_method$http_upgrade $http_accept', 'rn_sg', [entry(`~${PAGE_REQUEST}`, 1)]),
+const IS_PAGE = variable('rn_is_page', [
+  map('$request_method$http_upgrade $http_accept', 'rn_is_page', [entry(`~${PAGE_REQUEST}`, 1)]),
 ])
 
 export function isStripped({ strip, base }: ResolvedLocation): boolean {

@@ -30,7 +30,9 @@ export function tlsVersions(inherited: SiteContext['inherited']): Statements {
 export function httpsPortOf(ports: Ports): Value {
   const port = text(`:${ports.https}`)
   if (isForwarded(ports))
-    return variable('rn_sp', [map('$http_host', 'rn_sp', [entry('~:[0-9]+$', port)])])
+    return variable('rn_https_port', [
+      map('$http_host', 'rn_https_port', [entry('~:[0-9]+$', port)]),
+    ])
   return ports.https === 443 ? text('') : port
 }
 

@@ -10,14 +10,14 @@ export function allowedUpgrade({ upgrades = [] }: SiteLocation): Value | null {
   if (upgrades.length === 0) return null
   const names = ['websocket', ...upgrades].map(escapeRegex).join('|')
   const asked = variable('http_upgrade')
-  return mapped(asked, [entry(String.raw`~*^(?:${names})\z`, asked)])
+  return mapped('upgrade', asked, [entry(String.raw`~*^(?:${names})\z`, asked)])
 }
 
 export function namedUpgradeHeaders(location: SiteLocation): [name: string, value: Value][] {
   const upgrade = allowedUpgrade(location)
   if (upgrade === null) return []
   return [
-    ['Connection', mapped(upgrade, [entry('', ''), entry('default', 'upgrade')])],
+    ['Connection', mapped('conn', upgrade, [entry('', ''), entry('default', 'upgrade')])],
     ['Upgrade', upgrade],
   ]
 }

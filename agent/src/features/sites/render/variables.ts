@@ -4,13 +4,20 @@ import { directive, map, type Statements } from '../../../compiler/output/direct
 import { type Value, variable, verbatim } from '../../../compiler/output/values.ts'
 
 /** Enough that no site can choose options whose variable has the name of another site's. */
-const NAME_DIGITS = 24
+const DIGEST_DIGITS = 24
 
-/** A `map` that is named after its content, so that sites with equal options share it. */
-export function mapped(subject: Value, entries: Statements): Value {
-  const content = JSON.stringify([subject.source, entries])
-  const name = `rn_m${hash('sha256', content).slice(0, NAME_DIGITS)}`
+/** A `map` that is the same in all sites that have it. @param name at most 14 characters: longer ones crowd nginx's variables_hash */
+export function namedMap(name: string, subject: Value, entries: Statements): Value {
   return variable(name, [map(subject, name, entries)])
+}
+
+/**
+ * A `map` that depends on a site's options. Its name ends in a digest of its content, so that sites with equal options share it.
+ * @param purpose at most 7 characters
+ */
+export function mapped(purpose: string, subject: Value, entries: Statements): Value {
+  const digest = hash('sha256', JSON.stringify([subject.source, entries])).slice(0, DIGEST_DIGITS)
+  return namedMap(`rn_${purpose}_${BigInt(`0x${digest}`).toString(36)}`, subject, entries)
 }
 
 /** One for `set`. It is empty until then, and keeps its value in internal redirects and subrequests. */
