@@ -189,18 +189,26 @@ export class Generations {
       }
       if (folders.size > 0) mkdirSync(join(staged, 'certificates'), { recursive: true })
       for (const [folder, own] of folders)
-        this.#linkFolder(join(staged, 'certificates', folder), part.folders?.[folder] ?? '', own)
+        this.#linkFolder(staged, folder, part.folders?.[folder] ?? '', own)
       writeDurable(join(staged, PART), JSON.stringify(part), 0o600)
     })
   }
 
-  #linkFolder(path: string, digest: string, files: readonly [string, string][]): void {
+  #linkFolder(
+    part: string,
+    folder: string,
+    digest: string,
+    files: readonly [string, string][],
+  ): void {
+    const link = `certificates/${folder}`
     if (!this.#folders.has(digest)) {
       this.#folders.write(digest, staged => {
         for (const [name, text] of files) writeDurable(join(staged, name), text, 0o600)
       })
     }
-    symlinkSync(`../../../folders/${digest}`, path)
+    const isUnchanged = this.active?.part.folders?.[folder] === digest
+    if (!(isUnchanged && this.#share(part, link)))
+      symlinkSync(`../../../folders/${digest}`, join(part, link))
   }
 
   /** Reads a file of the active generation; null: it has none of that name. */
@@ -268,6 +276,7 @@ export class Generations {
     if (this.#linked.every(each => each === this.active || running.includes(each))) return
     const before = uptimeMs() - keptMs
     const current = this.#directories.active(this.#current)
+    const { length } = this.#linked
     this.#linked = this.#linked.filter((generation, at, all) => {
       const replacedAt = all[at + 1]?.linkedAt ?? Number.POSITIVE_INFINITY
       if (running.includes(generation) || replacedAt > before || generation.name === current)
@@ -275,7 +284,7 @@ export class Generations {
       this.#remove(generation.name)
       return false
     })
-    this.#pruneParts()
+    if (this.#linked.length < length) this.#pruneParts()
   }
 
   #remove(name: string): void {
@@ -293,17 +302,21 @@ export class Generations {
   }
 
   #add(staged: string, file: string, text: string, isUnchanged: boolean): void {
-    const path = join(staged, file)
-    if (this.active !== null && isUnchanged) {
-      try {
-        if (file.includes('/')) mkdirSync(dirname(path), { recursive: true })
-        linkSync(join(this.pathOf(this.active.name), file), path)
-        return
-      } catch {
-        // Somebody has removed it, or the file system has no hard links.
-      }
+    if (isUnchanged && file.includes('/'))
+      mkdirSync(dirname(join(staged, file)), { recursive: true })
+    if (!(isUnchanged && this.#share(staged, file))) writeDurable(join(staged, file), text, 0o600)
+  }
+
+  /** Makes a hard link to a file, or a symbolic link, of the active generation. That spares the file system an inode. */
+  #share(staged: string, file: string): boolean {
+    if (this.active === null) return false
+    try {
+      linkSync(`${this.pathOf(this.active.name)}/${file}`, `${staged}/${file}`)
+      return true
+    } catch {
+      // Somebody has removed it, or the file system has no hard links.
+      return false
     }
-    writeDurable(path, text, 0o600)
   }
 
   /** False if it is damaged. */

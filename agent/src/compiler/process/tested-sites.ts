@@ -1,4 +1,8 @@
-/** Testing 500 sites takes nginx as long as loading them. So a generation is tested without those that have passed as they are. */
+/**
+ * Testing 500 sites takes nginx as long as loading them. So a generation is tested without those that have passed as they are.
+ * The http level is always tested. What a server needs there follows from its own text, so another site's cache or map is no
+ * reason to test it again.
+ */
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { mirrorDirectory, type NginxOutput } from '../../nginx/nginx-binary.ts'
@@ -33,10 +37,9 @@ export class TestedSites {
     { directory, gateway, slots, part, survey }: Subject,
     run: (directory: string) => Promise<NginxOutput>,
   ): Promise<NginxOutput> {
-    const { http = [], servers = [] } = gateway ?? {}
-    const shared = digestOf(`${survey} ${fill(http, slots)}`)
+    const { servers = [] } = gateway ?? {}
     const keys = servers.map(({ text, certificates = '' }) =>
-      digestOf(`${shared} ${part.folders?.[certificates]} ${fill(text, slots)}`),
+      digestOf(`${survey} ${part.folders?.[certificates]} ${fill(text, slots)}`),
     )
     const due = servers.filter((_, at) => at < ALWAYS_TESTED || !this.#passed.has(keys[at] ?? ''))
     try {

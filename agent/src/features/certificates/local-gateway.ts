@@ -20,7 +20,7 @@ import {
   STORE_KEY_PATH,
 } from './messages.ts'
 import { servedBy, whyBehind } from './served.ts'
-import { type CertificateStore, issuedIn, type State, secretsOf } from './store.ts'
+import { type CertificateStore, issuedIn, secretsOf } from './store.ts'
 
 const KEY_REQUEST_MS = 3_000
 const KEY_RETRY_MS = 1_000
@@ -51,6 +51,13 @@ export interface LocalOptions {
 /** On an edge it has only the certificates that the edge can open. */
 export type LocalStore = Pick<CertificateStore, 'read' | 'state'>
 
+interface BuiltRows {
+  readonly from: string
+  readonly rows: NginxRows
+  /** of the certificates whose keys this host can decrypt */
+  readonly fingerprints: readonly string[]
+}
+
 export class LocalGateway {
   readonly source: CertificateSource
   readonly #options: LocalOptions
@@ -58,9 +65,9 @@ export class LocalGateway {
   #key: StoreKey | null = null
   #keyProblem: string | null = null
   #keyTried = { id: '', at: 0 }
-  #built: { readonly from: string; readonly rows: NginxRows } = { from: '', rows: new Map() }
+  #built: BuiltRows = { from: '', rows: new Map(), fingerprints: [] }
   /** what nginx's memory holds */
-  #filled: { readonly state: State; readonly rows: NginxRows } | null = null
+  #filled: BuiltRows | null = null
   #confirmAt = 0
   #wasCurrent = false
   #problem: string | null = null
@@ -117,12 +124,10 @@ export class LocalGateway {
   report(): GatewayReport {
     const { fill, clock } = this.#options
     const hasKey = this.#key !== null && this.#key.id === secretsOf(this.#store.state)?.keyId
-    const held = this.#filled === null ? [] : issuedIn(this.#filled.state)
-    const readable = held.filter(({ name }) => this.#filled?.rows.get(`pair ${name}`))
     const { served, at } = this.#companion
     const generation = this.source.running()
     const found = servedBy({
-      memory: fill && readable.map(({ fingerprint }) => fingerprint),
+      memory: fill && (this.#filled?.fingerprints ?? []),
       companion: clock.now() - at < COMPANION_LOST_MS ? served : null,
       generation,
     })
@@ -197,16 +202,18 @@ export class LocalGateway {
     const from = `${state.version} ${key?.id} ${hasKeyFile} ${this.#wasCurrent} ${minute}`
     if (from !== this.#built.from) {
       const now = clock.wallMs()
-      this.#built = { from, rows: fill ? nginxRows(state, key, now, this.#wasCurrent) : new Map() }
+      const rows: NginxRows = fill ? nginxRows(state, key, now, this.#wasCurrent) : new Map()
+      const readable = issuedIn(state).filter(({ name }) => rows.get(`pair ${name}`))
+      this.#built = { from, rows, fingerprints: readable.map(({ fingerprint }) => fingerprint) }
       if (this.#wasCurrent) this.source.offer(state, hasKeyFile, now)
     }
     if (fill === null || id === undefined) return
-    const isFilled = this.#filled?.rows === this.#built.rows && clock.now() < this.#confirmAt
+    const isFilled = this.#filled === this.#built && clock.now() < this.#confirmAt
     if (isFilled && (edgeKey || state.authorities.size === 0)) return
     this.#confirmAt = clock.now() + CONFIRM_MS
     try {
       await fill(this.#built.rows, this.#isCurrent())
-      this.#filled = { state, rows: this.#built.rows }
+      this.#filled = this.#built
     } catch (error) {
       this.#filled = null
       throw error

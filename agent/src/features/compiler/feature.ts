@@ -69,7 +69,16 @@ async function startService(
   const { reload, oldWorkers, oldWorkersMb } = config.rules
   const settings = { reload, oldWorkers, oldWorkersMb }
   let fault = socket === null ? 'the compiler needs the setting server.socket in agent.json' : null
-  const service = new CompilerService({ rules, part, node, settings, noSocket: () => fault, clock })
+  const site = rules.kinds.find(({ name }) => name === 'site')
+  const service = new CompilerService({
+    rules,
+    part,
+    node,
+    settings,
+    siteCount: () => (site ? rules.all(site).size : 0),
+    noSocket: () => fault,
+    clock,
+  })
   if (socket === null) return service
   const wake = () => service.wake()
   try {

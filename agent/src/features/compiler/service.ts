@@ -37,6 +37,7 @@ export interface CompilerServiceOptions {
   readonly part: PartSource | null
   readonly node: Pick<NodeApi<never, unknown>, 'status'>
   readonly settings: Pick<News, 'reload' | 'oldWorkers' | 'oldWorkersMb'>
+  readonly siteCount: () => number
   /** Why no compiler can connect; null if one can. */
   readonly noSocket: () => string | null
   readonly clock: Clock
@@ -46,6 +47,8 @@ export interface CompilerServiceOptions {
 const LATE_MS = 5_000
 /** A compiler that has not asked for this long is given up. */
 const SILENT_MS = 30_000
+/** Added to both for each site: the compiler asks nothing while it renders all sites and writes their certificates. */
+const MS_PER_SITE = 10
 /** A compiler finds an agent that has started within this time. */
 const CONNECT_MS = 2_000
 /** For conditions of which nobody gives notice. */
@@ -287,11 +290,16 @@ export class CompilerService {
 
   #isLate(): boolean {
     const quietMs = this.#options.clock.now() - Math.max(this.#heardAt, this.#answeredAt)
-    return this.#openPolls === 0 && quietMs >= LATE_MS
+    return this.#openPolls === 0 && quietMs >= LATE_MS + this.#buildMs()
   }
 
   #freshReport(): Report | null {
-    return this.#options.clock.now() - this.#heardAt < SILENT_MS ? this.#report : null
+    const quietMs = this.#options.clock.now() - this.#heardAt
+    return quietMs < SILENT_MS + this.#buildMs() ? this.#report : null
+  }
+
+  #buildMs(): number {
+    return MS_PER_SITE * this.#options.siteCount()
   }
 
   #sleep(ms: number, signal: AbortSignal): Promise<void> {

@@ -9,7 +9,7 @@ import { isPoolNameOf } from '../../model/sites/pool-names.ts'
 import { serviceOf, socketPathOf } from './addresses.ts'
 import { poolFindings } from './findings.ts'
 import { nativePools } from './native.ts'
-import { poolRows } from './rows.ts'
+import { poolCompiler } from './pool-compiler.ts'
 import {
   type Canary,
   canarySchema,
@@ -73,13 +73,11 @@ export const POOL: RuleKind<Pool> = {
   audit: poolFindings,
   isSampled: true,
   compiler: () =>
-    wholeCompiler((pools, view) =>
-      poolRows(pools, {
-        health: view.all(HEALTH),
-        canaries: view.all(CANARY),
-        registered: view.all(REGISTERED),
-      }),
-    ),
+    poolCompiler(view => ({
+      health: view.all(HEALTH),
+      canaries: view.all(CANARY),
+      registered: view.all(REGISTERED),
+    })),
 }
 
 export const REGISTERED: RuleKind<RegisteredServers> = {

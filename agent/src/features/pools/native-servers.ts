@@ -126,8 +126,17 @@ function isLeast({ balance }: PoolRow): boolean {
   return balance?.least === true
 }
 
+/** Each of thousands of pools asks for its own. */
+const usesByPool = new WeakMap<readonly PoolUse[], Map<string, PoolUse[]>>()
+
 function usesOf(name: string, uses: readonly PoolUse[]): PoolUse[] {
-  return uses.filter(({ pool }) => pool === name || pool === '*')
+  let byPool = usesByPool.get(uses)
+  if (byPool === undefined) {
+    byPool = new Map()
+    for (const use of uses) byPool.set(use.pool, [...(byPool.get(use.pool) ?? []), use])
+    usesByPool.set(uses, byPool)
+  }
+  return [...(byPool.get(name) ?? []), ...(byPool.get('*') ?? [])]
 }
 
 /** Empty: plain HTTP. Null: they differ. */

@@ -12,7 +12,7 @@ const GOLDEN_SECTION = 0.618
 const ID_DIGITS = 16
 
 /** The other rules that belong to a pool. The key of each map is the pool's name. */
-interface Parts {
+export interface Parts {
   readonly health: ReadonlyMap<string, Health>
   readonly canaries: ReadonlyMap<string, Canary>
   readonly registered: ReadonlyMap<string, RegisteredServers>

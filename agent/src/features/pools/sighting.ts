@@ -5,7 +5,7 @@ import { parseHostPort } from '../../os/sockets.ts'
 import { hasHostName, IP_AND_PORT, serviceOf, socketPathOf } from './addresses.ts'
 import { HostNames } from './host-names.ts'
 import { type ProbeResult, probe } from './probe.ts'
-import { type Findings, findingsSchema, type Pool } from './schema.ts'
+import { type Check, type Findings, findingsSchema, type Pool } from './schema.ts'
 import { resolvedServers } from './servers.ts'
 
 /** Of all names of a pool together, as an edge has found them. */
@@ -24,6 +24,19 @@ export const sightingSchema = findingsSchema
 export type Sighting = z.infer<typeof sightingSchema>
 type Names = Pick<Findings, 'names' | 'services'>
 
+/** The checks of a connection that are under way, by address and timeout. */
+const connecting = new Map<string, Promise<ProbeResult>>()
+
+/** Many sites may have the same backend. Those that are due together share one connection to it. */
+function probeOnce(address: string, check: Check, name: string): Promise<ProbeResult> {
+  if (check.path !== 'tcp') return probe(address, check, name)
+  const key = `${address} ${check.timeoutMs}`
+  const result =
+    connecting.get(key) ?? probe(address, check, name).finally(() => connecting.delete(key))
+  connecting.set(key, result)
+  return result
+}
+
 export class Lookout {
   readonly #names: HostNames
 
@@ -38,7 +51,7 @@ export class Lookout {
     const { check } = pool
     if (check === undefined) return { ...found, results: {} }
     const results = [...checkedServers(pool, found)].map(
-      async ([address, name]) => [address, await probe(address, check, name)] as const,
+      async ([address, name]) => [address, await probeOnce(address, check, name)] as const,
     )
     return { ...found, results: Object.fromEntries(await Promise.all(results)) }
   }

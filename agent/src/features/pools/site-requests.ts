@@ -54,9 +54,13 @@ export class SiteRequests {
   #sitesOf(pool: string): readonly string[] {
     if (this.#users === null) {
       this.#users = new Map()
-      for (const [id, site] of this.#rules.all(SITE))
-        for (const name of poolsOf(site))
-          this.#users.set(name, [...(this.#users.get(name) ?? []), id])
+      for (const [id, site] of this.#rules.all(SITE)) {
+        for (const name of poolsOf(site)) {
+          const users = this.#users.get(name) ?? []
+          users.push(id)
+          this.#users.set(name, users)
+        }
+      }
     }
     return this.#users.get(pool) ?? []
   }

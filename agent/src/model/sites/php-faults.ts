@@ -10,8 +10,10 @@ import type { SiteSpec } from './site.ts'
 const FOR_PLAIN_FILES = ['fallback', 'extensions', 'listing', 'serveScripts'] as const
 
 export function phpFaults(site: SiteSpec): FieldError[] {
-  const resolved = resolvedOf(site)
-  const ofEntries = locationsOf(site).flatMap(([prefix, own]) => {
+  const entries = locationsOf(site)
+  // Resolving is most of the time that it takes to check a site.
+  const resolved = entries.some(([, own]) => own.php || runsPhp(own)) ? resolvedOf(site) : []
+  const ofEntries = entries.flatMap(([prefix, own]) => {
     const location = resolved.find(each => pathKey(each) === (pathKey(own) || '/')) ?? own
     const faults = [
       ...ofTarget(own),

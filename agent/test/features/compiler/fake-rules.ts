@@ -19,6 +19,7 @@ export interface FakeOptions {
 export class FakeRules {
   readonly service: CompilerService
   index = 0
+  siteCount = 0
   isTrusted = true
   workers: Workers = { verified: [], isMismatch: false }
   readonly #rules = new Map<string, object>()
@@ -32,6 +33,7 @@ export class FakeRules {
       clock,
       part: part ?? null,
       node: { status },
+      siteCount: () => this.siteCount,
       noSocket: () => null,
       rules: {
         get index() {

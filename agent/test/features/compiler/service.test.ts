@@ -122,6 +122,20 @@ t.test('a compiler that hangs counts as absent', async t => {
   t.equal(service.hasSites(), true)
 })
 
+t.test('a compiler with many sites may be silent for longer', async t => {
+  const clock = new ManualClock()
+  const rules = new FakeRules({ reload: 'auto', clock })
+  const { service } = rules
+  rules.siteCount = 5_000
+  service.takeReport(REPORT)
+  const known = { waits: false, cursor: null, edition: null, partDigest: null, order: null }
+  await service.poll(known, new AbortController().signal)
+  clock.advance(54_999)
+  t.strictSame(service.state().conditions, [])
+  clock.advance(1)
+  t.match(service.state().conditions, [{ reason: 'compiler-unresponsive' }])
+})
+
 t.test('a malformed request is refused', async t => {
   const socketPath = join(temporaryDirectory(t), 'agent.sock.comp')
   const { rules } = await serve(t, socketPath)

@@ -48,6 +48,24 @@ t.test('checks', async t => {
   t.match(await check({ path: 'tcp' }), { healthy: true })
 })
 
+t.test('pools that are due together share a check of a connection', async t => {
+  let connections = 0
+  const server = createServer((_, response) => response.end()).on('connection', () => connections++)
+  await listen(server, { host: '127.0.0.1', port: 0 })
+  t.teardown(() => void server.close())
+  const address = `127.0.0.1:${(server.address() as AddressInfo).port}`
+  const isHealthy = async (path: string): Promise<boolean | undefined> => {
+    const pool = poolOf([address], { path, timeoutMs: 20_000 })
+    return (await new PoolMonitor(undefined).round(pool)).servers[address]?.healthy
+  }
+  const verdicts = await Promise.all(Array.from({ length: 50 }, () => isHealthy('tcp')))
+  t.same(new Set(verdicts), new Set([true]))
+  await isHealthy('tcp')
+  // The server accepts in order, so it has counted the others when it responds to this one.
+  await isHealthy('/')
+  t.equal(connections, 3, 'one for the 50 pools, and one for each later round')
+})
+
 t.test('a check has the name of its server, as Host and for TLS', async t => {
   const hosts: unknown[] = []
   const server = createServer(({ headers }, response) =>

@@ -23,6 +23,8 @@ export class CertificateSource implements PartSource {
   #chosen: ReadonlyMap<string, { readonly fingerprint: string }> = new Map()
   #running: { readonly digest: string; readonly report: GenerationReport } | null = null
   #isFresh = false
+  /** Each report of this gateway needs it. Null: the offer or the generation has changed. */
+  #displaced: readonly string[] | null = null
 
   constructor(keyFile: string) {
     this.#keyFile = keyFile
@@ -51,6 +53,7 @@ export class CertificateSource implements PartSource {
     this.#offer = { digest, json }
     if (isSame) return
     this.#chosen = chooseByHost(all, now)
+    this.#displaced = null
     for (const listener of this.#listeners) listener()
   }
 
@@ -72,6 +75,7 @@ export class CertificateSource implements PartSource {
     const report = generationReport.safeParse(json).data
     this.#isFresh = digest !== null && report !== undefined
     if (digest !== null && report !== undefined) this.#running = { digest, report }
+    this.#displaced = null
   }
 
   isMissed(): boolean {
@@ -84,10 +88,12 @@ export class CertificateSource implements PartSource {
     if (this.#running === null) return null
     const { digest, report } = this.#running
     const isBehind = this.#offer !== null && digest !== this.#offer.digest
-    const displaced = (this.#offer === null ? [] : report.fixed).flatMap(([host, fingerprint]) => {
-      const wanted = choiceFor(this.#chosen, host)?.fingerprint ?? ''
-      return wanted === fingerprint ? [] : wanted
-    })
-    return { ...report, isBehind, displaced, isFresh: this.#isFresh }
+    this.#displaced ??= (this.#offer === null ? [] : report.fixed).flatMap(
+      ([host, fingerprint]) => {
+        const wanted = choiceFor(this.#chosen, host)?.fingerprint ?? ''
+        return wanted === fingerprint ? [] : wanted
+      },
+    )
+    return { ...report, isBehind, displaced: this.#displaced, isFresh: this.#isFresh }
   }
 }

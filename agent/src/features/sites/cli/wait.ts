@@ -4,6 +4,7 @@ import { unsettled } from '../../../changes/cli/verdict-text.ts'
 import { firstLines } from '../../../cli/changes.ts'
 import type { CommandError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
+import { POLICIES, type Policy, withTimeout } from '../../../model/gateways/policies.ts'
 import { activeLines } from '../../../model/gateways/progress-text.ts'
 import { CHANGE_PENDING } from '../../../model/gateways/reasons.ts'
 import { type FleetRules, WITH_EDGES_PATH } from '../../../model/gateways/report.ts'
@@ -27,6 +28,8 @@ import { noGatewayText } from '../status.ts'
 
 const WAIT_MS = 120_000
 const POLL_MS = 100
+/** Thousands of new sites take a gateway longer than one reload. */
+const MS_PER_SITE = 25
 
 /**
  * Waits while a change or a certificate of these sites is on its way.
@@ -45,7 +48,8 @@ export async function awaitSites(
     const list = await context.client.get<SiteList>(SITES_PATH + search)
     return list.sites.filter(({ name }) => wanted.has(name))
   }
-  const waitMsFor = (site: SiteStatus): number => Math.min(timeoutMs, waitMsOf(site))
+  const policy = withTimeout(POLICIES.site, names.length * MS_PER_SITE)
+  const waitMsFor = (site: SiteStatus): number => Math.min(timeoutMs, waitMsOf(site, policy))
   let hasOrdered = false
   let hasTold = context.json
   const last = await waitFor({
@@ -72,12 +76,12 @@ export async function awaitSites(
   return last
 }
 
-function waitMsOf({ certificate, gateways }: SiteStatus): number {
+function waitMsOf({ certificate, gateways }: SiteStatus, policy: Policy): number {
   // The order waits for gateways that do not serve the site yet.
   const isOrdered =
     certificate.state === 'ordering' ||
     (certificate.state === 'waiting' && gateways.serving > 0 && !gateways.lacking.some(holdsOrder))
-  return isOrdered ? Infinity : siteVerdict(gateways).waitMs
+  return isOrdered ? Infinity : siteVerdict(gateways, policy).waitMs
 }
 
 function holdsOrder({ isEdge, state }: LackingGateway): boolean {
