@@ -24,6 +24,7 @@ const BENCHMARKS = {
   compare: () => import('./benchmark/compare.ts'),
   edge: () => import('./benchmark/edge.ts'),
   edges: () => import('./benchmark/edges.ts'),
+  footprint: () => import('./benchmark/footprint.ts'),
   handshakes: () => import('./benchmark/handshakes.ts'),
   limits: () => import('./benchmark/limits.ts'),
   overload: () => import('./benchmark/overload.ts'),

@@ -1,6 +1,5 @@
 /** Measures sites against a hand-written nginx: see `USAGE`. */
 
-import { messageOf } from '../../agent/src/lib/error-message.ts'
 import { UsageError } from '../lib/command-line.ts'
 import { lineBreaks, writeFigures } from './figures.ts'
 import { describeSetup, setupText } from './host.ts'
@@ -20,7 +19,7 @@ import { inSession, requireNginx, type Session, within } from './session.ts'
 import { CASE_NAMES, PROTOCOLS, type Protocol } from './sites/cases.ts'
 import { ADDRESSES } from './sites/http2-visitor.ts'
 import { phpProgram } from './sites/origin.ts'
-import { type Report, ratioText, rowsReport } from './sites/report.ts'
+import { failureOf, type Report, ratioText, rowsReport } from './sites/report.ts'
 import { installRivals } from './sites/rivals.ts'
 import {
   measureBans,
@@ -209,8 +208,4 @@ async function measureRows(
     reports: sections.length === 0 ? failures : [rowsReport(sections), ...failures],
     versions: Object.fromEntries(stage.rivals.map(({ name, version }) => [name, version])),
   }
-}
-
-function failureOf(name: string, error: unknown): Report {
-  return { text: `**${name} has failed**: ${messageOf(error)}`, holds: false, hasFailed: true }
 }

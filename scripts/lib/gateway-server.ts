@@ -32,7 +32,8 @@ export async function renderGateway(place: Place, node: NodePlace): Promise<void
   const { NGINX_JS_ENGINE: engine = 'njs' } = process.env
   const own = ['--prefix', node.prefix, '--nginx', nginxProgram(), '--js-engine', engine]
   const render = join(buildOf(node), RENDER_PROGRAM)
-  const args = [render, ...members, ...own, ...listen, ...mode, ...edge]
+  const workers = ['--workers', `${place.shape.workers ?? 1}`]
+  const args = [render, ...members, ...own, ...workers, ...listen, ...mode, ...edge]
   // "nginx -t" binds the listen addresses, so it must run in the node's network namespace.
   const [program, ...words] = commandIn(node.namespace, [process.execPath, ...args])
   await new Promise<void>((resolve, reject) => {

@@ -27,6 +27,8 @@ export interface Shape {
   readonly packedPorts?: true
   /** The paths of sockets have as few directories as on a host: for benchmarks, in which each request looks for a marker there. */
   readonly shortSockets?: true
+  /** of each nginx; default: 1 */
+  readonly workers?: number
   readonly writeMode: WriteMode
   readonly inMemory: boolean
   readonly nginx: boolean

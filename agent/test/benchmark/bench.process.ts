@@ -149,6 +149,23 @@ t.test('sites measures its rows, checks their rules, and leaves nothing behind',
   t.same([readdirSync(data), serversIn(data)], [[], []])
 })
 
+t.test('footprint measures memory and growth, and leaves nothing behind', async t => {
+  const data = mkdtempSync(join(tmpdir(), 'b-'))
+  t.teardown(() => rmSync(data, { recursive: true, force: true }))
+  const parts = ['--only', 'memory,growth', '--sites', '2', '--seconds', '0.3']
+  const { stdout, stderr } = await bench([
+    'footprint',
+    ...parts,
+    '--data',
+    data,
+    '--base-port',
+    '27100',
+  ])
+  t.match(stdout, /\| of each old worker, MiB +\| +[\d.]+ \| +≤ 10 \|/, stderr)
+  t.match(stdout, /\| memory of the compiler, MiB +\| +[\d.]+ \|/)
+  t.same([readdirSync(data), serversIn(data)], [[], []])
+})
+
 t.test('a small tree of edges is measured, and survives the faults', async t => {
   const data = mkdtempSync(join(tmpdir(), 'raft-nginx-bench-'))
   t.teardown(() => rmSync(data, { recursive: true, force: true }))

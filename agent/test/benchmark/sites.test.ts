@@ -1,12 +1,17 @@
 import { spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { createServer, type RequestListener } from 'node:http'
+import { createSecureServer } from 'node:http2'
 import type { AddressInfo } from 'node:net'
 import t, { type Test } from 'tap'
 import { familyUs, ownUs } from '../../../scripts/benchmark/host.ts'
+import { ADDRESSES, http2Visitor } from '../../../scripts/benchmark/sites/http2-visitor.ts'
 import { rowsReport } from '../../../scripts/benchmark/sites/report.ts'
 import type { Visitor } from '../../../scripts/benchmark/sites/turns.ts'
 import { PAGE, pageVisitor } from '../../../scripts/benchmark/sites/visitors.ts'
+import { siteCertificate } from '../../../scripts/lib/site-certificate.ts'
+
+t.setTimeout(150_000)
 
 async function visitorOf(t: Test, answer: RequestListener): Promise<Visitor> {
   const server = createServer(answer).listen(0, '127.0.0.1')
@@ -35,6 +40,31 @@ t.test('only the page with status 200 and its header counts as a request', async
   await t.rejects(refused.step(), /HTTP\/1.1 503/)
   const closed = await visitorOf(t, ({ socket }) => socket.destroy())
   await t.rejects(closed.step(), /closed without a whole response/)
+})
+
+t.test('over HTTP/2, many addresses ask, and only the whole page counts', async t => {
+  const { certificate: cert, key } = await siteCertificate(['shop.example'])
+  const addresses = new Set<string | undefined>()
+  const requests = new Set<string>()
+  let reply = { status: 200, body: PAGE }
+  const server = createSecureServer({ cert, key }, ({ socket, authority, url }, response) => {
+    addresses.add(socket.remoteAddress)
+    requests.add(authority + url)
+    response.writeHead(reply.status).end(reply.body)
+  }).listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const visitor = http2Visitor((server.address() as AddressInfo).port, { path: '/a' })
+  t.teardown(() => {
+    visitor.close()
+    server.close()
+  })
+  await visitor.step()
+  await visitor.step()
+  t.same([addresses.size, [...requests]], [ADDRESSES, ['shop.example/a']])
+  reply = { status: 200, body: 'short' }
+  await t.rejects(visitor.step(), /expected the page, but got 5 bytes/)
+  reply = { status: 503, body: PAGE }
+  await t.rejects(visitor.step(), /expected the status 200/)
 })
 
 t.test('the CPU time of a child counts after its exit', async t => {

@@ -15,7 +15,9 @@ t.setTimeout(150_000)
 
 const PROGRAM = join(ROOT, 'agent/dist/cli/raft-nginx.js')
 const BENCHMARKS =
-  'compare edge handshakes limits overload rolling rules scale sites snapshots steady'.split(' ')
+  'compare edge footprint handshakes limits overload rolling rules scale sites snapshots steady'.split(
+    ' ',
+  )
 
 /** Programs in TypeScript, below the root of the repository. */
 const SOURCES = [

@@ -50,7 +50,7 @@ export async function compile(
   await writeRules(node, changes)
   await command(node, ['rules', 'compile', '--wait', `${COMPILE_SECONDS}`])
   await until('the old workers have exited', () =>
-    nodes.every(each => workersOf(each).length === 1),
+    nodes.flatMap(workersOf).every(pid => !commandLine(pid).includes('is shutting down')),
   )
 }
 

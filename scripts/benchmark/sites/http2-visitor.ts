@@ -42,22 +42,25 @@ const FIRST_DYNAMIC = 62
 /** `first` enters the fields into the server's dynamic table, and `later` refers to them. */
 type Blocks = Readonly<Record<'first' | 'later', Buffer>>
 
-export function http2Visitor(
-  port: number,
-  { host = HOST, path = PAGE_PATH, headers }: PageRequest,
-): Visitor {
+/** Each connection repeats one of these requests. */
+export function http2Visitor(port: number, ...requests: readonly PageRequest[]): Visitor {
+  const secureContext = createSecureContext()
+  const connections = Array.from({ length: ADDRESSES }, (_, at) => {
+    const request = requests[at % requests.length] ?? {}
+    const target = { port, host: request.host ?? HOST, blocks: blocksOf(request), secureContext }
+    return new Http2Connection(target, clientAddress(at))
+  })
+  return visitorOn(port, connections)
+}
+
+function blocksOf({ host = HOST, path = PAGE_PATH, headers }: PageRequest): Blocks {
   const fields = Object.entries({ ':authority': host, ':path': path, ...BROWSER, ...headers })
   const literals = fields.flatMap(([name, value]) => [NEW_FIELD, hpackText(name), hpackText(value)])
   const indexes = fields.map((_, at) => INDEXED | (FIRST_DYNAMIC + fields.length - 1 - at))
-  const blocks = {
+  return {
     first: Buffer.concat([GET_HTTPS, ...literals]),
     later: Buffer.concat([GET_HTTPS, Buffer.from(indexes)]),
   }
-  const target = { port, host, blocks, secureContext: createSecureContext() }
-  return visitorOn(
-    port,
-    Array.from({ length: ADDRESSES }, (_, at) => new Http2Connection(target, clientAddress(at))),
-  )
 }
 
 interface Target {

@@ -1,5 +1,6 @@
 /** The tables and verdicts of `scripts/bench sites`. */
 
+import { messageOf } from '../../../agent/src/lib/error-message.ts'
 import { figure, table } from '../figures.ts'
 import { RIVAL_NAMES } from './rivals.ts'
 import { CONTROL, type Row } from './rows.ts'
@@ -16,6 +17,10 @@ export interface Report {
 export interface Section {
   readonly title: string
   readonly rows: readonly Row[]
+}
+
+export function failureOf(name: string, error: unknown): Report {
+  return { text: `**${name} has failed**: ${messageOf(error)}`, holds: false, hasFailed: true }
 }
 
 export function ratioText(ratio: number | undefined): string {
