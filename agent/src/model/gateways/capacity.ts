@@ -50,7 +50,7 @@ export const HUNG_SITES_MAX = 100
 /** With fewer free connections, nginx closes those that wait for a request, new ones too. */
 const NGINX_RESERVE = 1 / 16
 /** Of the connections: for the store, the operator's servers, listeners, and idle connections to backends. */
-const OWN_RESERVE = { part: 1 / 32, min: 24 } as const
+const OWN_RESERVE = { part: 1 / 32, min: 32 } as const
 const SITES_PART_OF_FILES = 15 / 16
 /** A smaller disk can be full before the compiler has noticed that it fills. */
 const SMALL_DISK_MB = 512

@@ -16,7 +16,7 @@ t.setTimeout(900_000)
 
 const limits = sized({ workers: 1, connections: 256 }, { workers: 2, connections: 768 })
 /** 95 % of what all sites get, in all workers. */
-const SHARE = sized(102, 2 * 330)
+const SHARE = sized(98, 2 * 326)
 /** They would take all connections, also if each took only one. */
 const VISITORS = limits.workers * limits.connections
 const BATCH = 16
@@ -61,7 +61,7 @@ async function stateOf(name: string): Promise<string> {
 t.test('a hung backend of a cached site, whose visitors have left', async t => {
   const errorPages = { 503: '/busy' }
   const site = { pool: 'hung', cache: true, errorPages }
-  const visitors = await hang(t, 'shop.example', site, sized(102, 2 * 304))
+  const visitors = await hang(t, 'shop.example', site, sized(98, 2 * 304))
   await host.beside(t, async () => {
     for (const { socket } of visitors) socket.destroy()
     await until('the site is down', async () => (await stateOf('shop.example')) === 'down', 120_000)
@@ -125,9 +125,9 @@ longTest('two sites that hang at once are restricted, until they respond', async
   const visit = (at: number) => host.visit(names[at % 2] ?? '', `GET /${at}`)
   const first = await crowd(visit, () => host.waiting.size)
   const held = host.waiting.size
-  t.equal(held, 2 * 348, 'at first they take all that the sites have')
+  t.equal(held, 2 * 344, 'at first they take all that the sites have')
   for (const { socket } of first) socket.destroy()
-  const limits = () => readFileSync(SITES_FILE, 'utf8').match(/raft_site_requests 87;/g) ?? []
+  const limits = () => readFileSync(SITES_FILE, 'utf8').match(/raft_site_requests 86;/g) ?? []
   await until('both are restricted', () => limits().length > 0, 120_000)
   await succeed([gateway.node], 'rules', 'check')
   await until(
@@ -135,7 +135,7 @@ longTest('two sites that hang at once are restricted, until they respond', async
     async () => (await gateway.status(`http://${HEALTHY}/?new`)) === 200,
   )
   await host.beside(t, async () => void (await crowd(visit, () => host.waiting.size - held)))
-  t.equal(host.waiting.size - held, 2 * 2 * 87)
+  t.equal(host.waiting.size - held, 2 * 2 * 86)
   t.match(
     await succeed([gateway.node], 'status'),
     /site two.example hangs .* has fewer connections/,
@@ -152,7 +152,7 @@ longTest('two sites that hang at once are restricted, until they respond', async
 })
 
 longTest('a smaller share', async t => {
-  await hang(t, 'small.example', { pool: 'hung', connectionShare: 25 }, 2 * 87)
+  await hang(t, 'small.example', { pool: 'hung', connectionShare: 25 }, 2 * 86)
 })
 
 t.test('the streams of a few HTTP/2 connections', async t => {
