@@ -57,6 +57,28 @@ export function detailsOf(field: string): Details {
   }
 }
 
+/** The last details of a line, which many requests share. */
+export interface Ending {
+  /** with the separator before it; empty in a line of 1.2 */
+  readonly text: string
+  readonly name: string
+  readonly isGet: boolean
+  /** `$raft_hits` and `$raft_purged`: see hits.ts */
+  readonly hits: string
+}
+
+export function endingOf(field: string): Ending {
+  const nameAt = field.lastIndexOf(SEPARATOR) + 1
+  if (nameAt === 0) return { text: '', name: '', isGet: false, hits: '' }
+  const start = field.lastIndexOf(SEPARATOR, field.lastIndexOf(SEPARATOR, nameAt - 2) - 1)
+  return {
+    text: field.slice(start),
+    name: field.slice(nameAt, Math.max(nameAt, field.indexOf(' ', nameAt))),
+    isGet: field.endsWith(' GET'),
+    hits: field.slice(start + 1, nameAt - 1),
+  }
+}
+
 /** `detailsOf(field).isShort`, but fast for the usual response, which has a Content-Length and all its bytes. */
 export function isShort(field: string): boolean {
   const sentAt = field.indexOf(SEPARATOR) + 1

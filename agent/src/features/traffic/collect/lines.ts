@@ -4,7 +4,7 @@
  */
 import { PROBE_ADDRESS } from '../probes/targets.ts'
 import type { OutcomeCounter } from './by-path-tally.ts'
-import { isShort, SEPARATOR } from './details.ts'
+import { isShort } from './details.ts'
 import { type Cell, Second } from './second.ts'
 import type { Gap, Tally } from './tally.ts'
 
@@ -126,16 +126,10 @@ export class LineCounter {
   }
 }
 
-/** @param details they end with the name and the method, except in a line of 1.2 */
 function addOutcome(cell: Cell, path: string, details: string): OutcomeCounter {
-  const isIncomplete = cell.hasBackendBody && isShort(details)
-  const counter = cell.addOutcome(details.endsWith(' GET'), isIncomplete)
+  const { name, isGet } = cell.addEnding(details)
+  const counter = cell.addOutcome(isGet, cell.hasBackendBody && isShort(details))
   if (path !== '') counter.paths.add(path)
-  const nameAt = details.lastIndexOf(SEPARATOR) + 1
-  const nameEnd = details.indexOf(' ', nameAt)
-  if (nameAt === 0) return counter
-  if (nameEnd > nameAt) counter.names.add(details.slice(nameAt, nameEnd))
-  const purgeAt = details.lastIndexOf(SEPARATOR, nameAt - 2)
-  cell.addHits(details.slice(details.lastIndexOf(SEPARATOR, purgeAt - 1) + 1, nameAt - 1))
+  if (name !== '') counter.names.add(name)
   return counter
 }

@@ -8,7 +8,7 @@ import {
   RANKING_LENGTH,
   rankingOf,
 } from './by-path-tally.ts'
-import { ATTEMPTS, hasBackendBody } from './details.ts'
+import { ATTEMPTS, type Ending, endingOf, hasBackendBody } from './details.ts'
 import { hitsOf } from './hits.ts'
 import { bucketOf } from './latency.ts'
 import { plain } from './plain.ts'
@@ -117,6 +117,7 @@ export class Cell {
   readonly #isRefusal: boolean
   /** requests by the fields for `hitsOf` */
   readonly #hits = new Map<string, number>()
+  #ending: Ending | null = null
   #incomplete = 0
 
   constructor(
@@ -152,8 +153,13 @@ export class Cell {
     return counter
   }
 
-  addHits(fields: string): void {
-    this.#hits.set(fields, (this.#hits.get(fields) ?? 0) + 1)
+  /** Call it once for each request. Most have the ending of the one before. */
+  addEnding(details: string): Ending {
+    if (!this.#ending?.text || !details.endsWith(this.#ending.text))
+      this.#ending = endingOf(details)
+    const { hits } = this.#ending
+    this.#hits.set(hits, (this.#hits.get(hits) ?? 0) + 1)
+    return this.#ending
   }
 
   hits(): Count[] {
