@@ -5,7 +5,16 @@
  * A site takes no sample. `$raft_hits` tells the scripts and the agent that the traffic log counts what nginx does by itself.
  */
 import { LIMIT_MARK, type SiteNeeds } from '../../model/rules/compiled.ts'
-import { entry, ifBlock, jsVar, map, type Statements, set, when } from '../output/directives.ts'
+import {
+  comment,
+  entry,
+  ifBlock,
+  jsVar,
+  map,
+  type Statements,
+  set,
+  when,
+} from '../output/directives.ts'
 import { verbatim } from '../output/values.ts'
 
 /** @param marker the file that exists while the worker's generation is current; empty: there is none */
@@ -27,8 +36,11 @@ export function siteCheckVariables(marker: string): Statements {
 export function siteChecks(needs: readonly SiteNeeds[]): Statements {
   const look = needs.map(each => each.look ?? '').join('')
   return [
-    set('raft_hits', 'pool'),
+    comment(
+      'While this file exists, the configuration is current. Otherwise $raft_apply runs a script.',
+    ),
     ifBlock(['-f', '$raft_current'], [set('raft_weight', 0)]),
+    set('raft_hits', 'pool'),
     ...when(look !== '', set('raft_concerns', verbatim(look))),
     set('raft_result', '$raft_apply'),
     ...needs.flatMap(({ directives = [] }) => directives),

@@ -1,6 +1,7 @@
 /** Rate limits on the compiled way. Counting needs njs, so nginx only finds out whether a request may meet a limit. */
 
 import {
+  comment,
   entry,
   jsVar,
   map,
@@ -107,6 +108,9 @@ function onlyLimitsOfSites(limits: readonly CompiledLimit[]): Map<string, Compil
 
 function siteDirectives(limit: CompiledLimit): Statements {
   return [
+    comment(
+      'A script counts each address over all gateways. The number encodes the rate and the burst.',
+    ),
     set('raft_bucket', bucketOf(limit)),
     set('raft_rate', rateOf(limit)),
     set(HAS_ONE_LIMIT, LIMIT_MARK),
