@@ -24,6 +24,16 @@ export function workersOf(master: number): Worker[] {
   })
 }
 
+/**
+ * Whether the master that has started this one still serves too, as in a binary upgrade. Another parent, such as init, may have
+ * inherited the workers of an nginx that was killed.
+ */
+export function isUpgrading(master: number): boolean {
+  const parent = parentOf(master)
+  const isMaster = commandLineOf(parent).includes('nginx: master process')
+  return isMaster && workersOf(parent).some(({ isDraining }) => !isDraining)
+}
+
 /** The master blocks SIGHUP, the lowest bit of the mask, except while it waits for a signal. */
 export function isBusy(master: number): boolean {
   return /^SigBlk:\s*[0-9a-f]*[13579bdf]$/m.test(readOrEmpty(`/proc/${master}/status`))

@@ -13,9 +13,9 @@ import {
   bootTimeMs,
   bytesReadBy,
   isAtRest,
+  isUpgrading,
   lingeringGenerations,
   openFilesOf,
-  parentOf,
   timesOf,
   uptimeMs,
   type Worker,
@@ -192,7 +192,7 @@ export class RunningNginx {
       const isDue = this.#looks++ % LOOKS_PER_TRACE === 0
       if (isDue || this.#trace?.bytesRead !== bytesReadBy(pid)) this.#takeTrace(pid)
       await this.#completeFiles(load)
-    } else if (load === null && pidsOf(workersOf(parentOf(pid))).length > 0) {
+    } else if (load === null && isUpgrading(pid)) {
       this.state = 'upgrading'
     } else {
       this.state = await this.#meet(this.#master, { accepting, fresh }, loaded)
