@@ -66,7 +66,7 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     tone: 'bad',
     remedy:
       'This gateway applies older rules, or none. Fix the reported error on that host, then run `raft-nginx rules compile`.',
-    manual: ['Troubleshooting', 'Rules are not in force or not compiled'],
+    manual: ['Troubleshooting', 'Rules are not active or not compiled'],
   },
   RaftNginxNotReady: { ...NOT_READY, remedy: 'Wait. Gateways of the other nodes still work.' },
   RaftNginxLeaderChanges: {
@@ -100,7 +100,7 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     tone: 'warn',
     remedy:
       'The files of nginx do not follow changes, so it would start with older rules while its agent is down. Or nginx does not load them, so sites and certificates may be out of date. Fix the reported error on that host, then run `raft-nginx rules compile`.',
-    manual: ['Troubleshooting', 'Rules are not in force or not compiled'],
+    manual: ['Troubleshooting', 'Rules are not active or not compiled'],
   },
   RaftNginxOpening: {
     title: 'The cluster has insecure legacy permissions',
