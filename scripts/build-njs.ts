@@ -9,7 +9,7 @@ import { fileURLToPath } from 'node:url'
 import { type BuildOptions, build } from 'esbuild'
 import { RULE_KINDS } from '../agent/src/main/rule-kinds.ts'
 import { RULE_STEPS_FILE } from '../agent/src/nginx/render/rule-steps.ts'
-import { LAZY_HANDLERS, scriptOfParts } from './lib/lazy-scripts.ts'
+import { LAZY_HANDLERS, type Parts, scriptOfParts } from './lib/lazy-scripts.ts'
 import { bulkKindsOf, rulesEntry, stepsOf } from './lib/rule-script.ts'
 
 const root = fileURLToPath(new URL('..', import.meta.url))
@@ -41,27 +41,32 @@ const sources = [
   'limits/rules-counts',
 ]
 
-/** Scripts that have others as their parts: `site` at http level, `agent` on the fill socket, `store` in a server with the store's routes. */
-const wholes: Readonly<Record<string, Readonly<Record<string, string>>>> = {
-  site: {
-    ask: 'rules/ask',
-    limit: 'limits/only-limit',
-    steps: 'rules/rules',
-    variables: 'rules/variables',
-    pools: 'pools/pools',
-    tls: 'certificates/certificates',
-    traffic: 'traffic/traffic',
-  },
-  agent: {
-    rules: 'rules/rules-fill',
-    counts: 'limits/rules-counts',
-    certificates: 'certificates/certificates-fill',
-  },
-  store: { gateway: 'gateway', edge: 'edge-reads/edge', wrote: 'edge-reads/edge-wrote' },
+const FOR_MOST_REQUESTS = { ask: 'rules/ask', limit: 'limits/only-limit' }
+const FOR_SITES = { steps: 'rules/rules', variables: 'rules/variables', pools: 'pools/pools' }
+const FOR_SERVERS = { tls: 'certificates/certificates', traffic: 'traffic/traffic' }
+const FOR_WRITES = { gateway: 'gateway', wrote: 'edge-reads/edge-wrote' }
+const FOR_AGENT = {
+  rules: 'rules/rules-fill',
+  counts: 'limits/rules-counts',
+  certificates: 'certificates/certificates-fill',
 }
 
-/** Most requests that run njs need only the other parts of `site`. */
-const RARE_PARTS = ['steps', 'variables', 'pools', 'tls', 'traffic']
+/** Scripts that have others as their parts. */
+const wholes: Readonly<Record<string, Parts>> = {
+  // Generated files may name only what site.js has under the same path.
+  all: {
+    ...FOR_MOST_REQUESTS,
+    more: {
+      ...FOR_SITES,
+      edge: 'edge-reads/edge',
+      rare: { ...FOR_SERVERS, ...FOR_WRITES, ...FOR_AGENT, fill: 'edge-reads/edge-fill' },
+    },
+  },
+  // For configurations that 1.2.0 has rendered.
+  site: { ...FOR_MOST_REQUESTS, more: { ...FOR_SITES, ...FOR_SERVERS } },
+  agent: FOR_AGENT,
+  store: { ...FOR_WRITES, edge: 'edge-reads/edge' },
+}
 
 /** The rules.js of 1.1.0 has these functions too. */
 const IN_FORMER_RULES = ['rules/variables', 'pools/pools']
@@ -87,7 +92,7 @@ for (const [engine, options] of Object.entries(targets)) {
   mkdirSync(join(root, 'build', engine), { recursive: true })
   // The rules run on the engine of the operator's server, whichever that is.
   const targetOf = (script: string) =>
-    /^(?:rules|site|agent)/.test(script) ? targets.njs : options
+    /^(?:rules|all|site|agent)/.test(script) ? targets.njs : options
   for (const source of sources) {
     write(
       `${engine}/${basename(source)}`,
@@ -95,12 +100,7 @@ for (const [engine, options] of Object.entries(targets)) {
     )
   }
   for (const [script, parts] of Object.entries(wholes)) {
-    const bundles = Object.entries(parts).map(
-      async ([name, source]) => [name, await bundle(source, targetOf(script))] as const,
-    )
-    const all = await Promise.all(bundles)
-    const ofKind = (isRare: boolean) => all.filter(([name]) => RARE_PARTS.includes(name) === isRare)
-    write(`${engine}/${script}`, scriptOfParts(ofKind(false), ofKind(true)))
+    write(`${engine}/${script}`, scriptOfParts(await bundleParts(parts, targetOf(script))))
   }
 }
 
@@ -118,6 +118,14 @@ function write(name: string, text: string): void {
     .join('')
   writeFileSync(join(root, `build/${name}.js`), imports + text)
   console.log(`built build/${name}.js`)
+}
+
+async function bundleParts(sources: Parts, target: BuildOptions): Promise<Parts> {
+  const parts = Object.entries(sources).map(async ([name, source]) => [
+    name,
+    await (typeof source === 'string' ? bundle(source, target) : bundleParts(source, target)),
+  ])
+  return Object.fromEntries(await Promise.all(parts))
 }
 
 async function bundle(

@@ -1,7 +1,7 @@
 /**
  * The classic njs engine runs a script's top level for each request, and creates all its functions anew: 60 of them cost
- * about 5 µs. And each `js_import` costs nginx a virtual machine of 50 times the size of its scripts. So nginx imports few
- * scripts, whose parts run only when a request needs them.
+ * about 5 µs. And each block with a `js_import` costs nginx a virtual machine of 45 times the size of its scripts, inherited
+ * ones included. So nginx imports one script, whose parts run only when a request needs them.
  */
 import { readFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
@@ -9,25 +9,33 @@ import { type Plugin, transform } from 'esbuild'
 
 const DEFAULT_EXPORT = /export default (\w+);\n$/
 
-export type Parts = readonly (readonly [name: string, bundle: string])[]
-
-/** An object that has each bundle's export as a property. */
-function objectOf(parts: Parts, others = ''): string {
-  const getters = parts.map(
-    ([name, text]) =>
-      `get ${name}() { return ${name}Part || (${name}Part = (function () {\n${text.replace(DEFAULT_EXPORT, 'return $1;')}})()); }`,
-  )
-  return `{\n${[...getters, others].join(',\n')}\n}`
+/** Name → a bundle, or a group of parts. Each part costs all requests that enter its group, so rare ones belong in a subgroup. */
+export interface Parts {
+  readonly [name: string]: string | Parts
 }
 
-/**
- * A script of parts, for `js_set $x script.part.function`.
- * @param rare are below `script.more`, so that a request which needs none of them pays for one getter only
- */
-export function scriptOfParts(parts: Parts, rare: Parts): string {
-  const variables = [...parts, ...rare].map(([name]) => `${name}Part`).join(', ')
-  const more = `get more() { return more || (more = ${objectOf(rare)}); }`
-  return `var more, ${variables};\nexport default ${objectOf(parts, rare.length > 0 ? more : '')};\n`
+/** A script for `js_set $x script.group.part.function`. No two parts or groups may have the same name. */
+export function scriptOfParts(parts: Parts): string {
+  return `var ${variablesOf(parts).join(', ')};\nexport default ${objectOf(parts)};\n`
+}
+
+function variablesOf(parts: Parts): string[] {
+  return Object.entries(parts).flatMap(([name, part]) => [
+    `${name}Part`,
+    ...(typeof part === 'string' ? [] : variablesOf(part)),
+  ])
+}
+
+/** An object that has each bundle's export as a property. */
+function objectOf(parts: Parts): string {
+  const getters = Object.entries(parts).map(([name, part]) => {
+    const value =
+      typeof part === 'string'
+        ? `(function () {\n${part.replace(DEFAULT_EXPORT, 'return $1;')}})()`
+        : objectOf(part)
+    return `get ${name}() { return ${name}Part || (${name}Part = ${value}); }`
+  })
+  return `{\n${getters.join(',\n')}\n}`
 }
 
 /**

@@ -1,4 +1,4 @@
-/** `raft_site.more.tls`, and a script of its own for configurations that 1.1.0 has rendered. */
+/** `raft_site.more.rare.tls`, and a script of its own for configurations that 1.1.0 has rendered. */
 
 import { chain, challenge } from './rows.ts'
 

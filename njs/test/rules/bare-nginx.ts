@@ -20,7 +20,7 @@ import { until } from '../../../scripts/lib/until.ts'
 
 export type BareRule = readonly [kind: string, id: string, rule: object]
 
-const SCRIPT = fileURLToPath(new URL('../../../build/njs/site.js', import.meta.url))
+const SCRIPT = fileURLToPath(new URL('../../../build/njs/all.js', import.meta.url))
 const EMPTY = ['behind', 'key', 'verdict', 'location', 'rule', 'cell', 'headers']
 
 function tableOf(given: readonly BareRule[]): string {

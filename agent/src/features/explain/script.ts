@@ -1,5 +1,5 @@
 /**
- * Runs the script that nginx runs, `build/njs/site.js`, on a request that only exists here. Its shared memory is the agent's
+ * Runs the script that nginx runs, `build/njs/all.js`, on a request that only exists here. Its shared memory is the agent's
  * copy of the rows. What it would count is handed back, and what it would store is dropped.
  */
 import * as crypto from 'node:crypto'
@@ -56,7 +56,7 @@ export function runScript(
   choose: (script: SiteScript) => Handler | undefined,
 ): Effects {
   load ??= compileFunction(
-    readFileSync(join(PACKAGE_ROOT, 'build/njs/site.js'), 'utf8')
+    readFileSync(join(PACKAGE_ROOT, 'build/njs/all.js'), 'utf8')
       .replace(/^import .*\n/gm, '')
       .replace(/^export default /m, 'return '),
     ['ngx', 'njs', 'njsCrypto'],

@@ -87,9 +87,7 @@ function trafficFrom(line: CommandLine, file: MemberFile): Pick<RenderOptions, '
 /** A directory that was given for the bundles of an earlier version lacks the newer ones. */
 function ownScriptsFor(bundle: string, engine: string): string {
   const folder = path.dirname(bundle)
-  return existsSync(path.join(folder, 'site.js'))
-    ? folder
-    : path.join(PACKAGE_ROOT, 'build', engine)
+  return existsSync(path.join(folder, 'all.js')) ? folder : path.join(PACKAGE_ROOT, 'build', engine)
 }
 
 interface EdgeDefaults {

@@ -237,9 +237,9 @@ function edgeValues(edge: RenderOptions['edge']): [string, string][] {
 }
 
 /**
- * `js_import` lines, and the names under which they give the scripts. Each costs a virtual machine, so the server has one
- * for all its locations. But at server level QuickJS would become the engine of the operator's own scripts too, and scripts
- * that were given by name are files of their own.
+ * `js_import` lines of locations, and the names under which the configuration calls the scripts. Each such line costs a
+ * virtual machine, so usually there is none: all.js has every script. But QuickJS at http level would become the engine of the
+ * operator's own scripts too, and scripts that were given by name are files of their own.
  */
 function importsOf({ engine, bundle, edge, ownScripts }: RenderOptions): [string, string][] {
   const isOwn = (file: string, name: string) => file === join(ownScripts ?? '', name)
@@ -247,16 +247,16 @@ function importsOf({ engine, bundle, edge, ownScripts }: RenderOptions): [string
     engine === 'njs' && isOwn(bundle, 'gateway.js') && (!edge || isOwn(edge.bundle, 'edge.js'))
   const single = (name: string, file: string) => (isShared ? '' : jsImport(engine, name, file))
   const beside = (file: string) => join(dirname(edge?.bundle ?? bundle), file)
-  const named = (part: string, name: string) => (isShared ? `raft_store.${part}` : name)
+  const named = (part: string, name: string) => (isShared ? `raft_site.more.${part}` : name)
   return [
-    ['js_server', isShared ? jsImport(engine, 'raft_store', beside('store.js')) : ''],
     ['js', single('raft', bundle)],
-    ['gateway', named('gateway', 'raft')],
+    ['gateway', named('rare.gateway', 'raft')],
     ['js_edge', edge === null ? '' : single('raft_edge', edge.bundle)],
     ['edge', named('edge', 'raft_edge')],
-    ['js_fill', jsImport(engine, 'raft_fill', beside(FILL_BUNDLE))],
+    ['js_fill', single('raft_fill', beside(FILL_BUNDLE))],
+    ['fill', named('rare.fill', 'raft_fill')],
     ['js_wrote', single('raft_wrote', beside(WROTE_BUNDLE))],
-    ['wrote', named('wrote', 'raft_wrote')],
+    ['wrote', named('rare.wrote', 'raft_wrote')],
   ]
 }
 

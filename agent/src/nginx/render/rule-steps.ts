@@ -9,7 +9,7 @@ import { join } from 'node:path'
 import { PACKAGE_ROOT } from '../../os/package-files.ts'
 
 export interface RuleStep {
-  /** also the name of its function in site.js */
+  /** also the name of its function in all.js */
   readonly kind: string
   /** Without `$`. Reading it runs the step. */
   readonly variable: string
