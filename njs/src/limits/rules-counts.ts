@@ -8,7 +8,8 @@ type Zone = NgxSharedDict<number>
 
 /** Items that one call takes from a zone. It blocks its worker for a few milliseconds. */
 const BATCH_MAX = 2000
-const POLL_MS = 5
+/** As long as the agent's pause between two collections. Each poll wakes an idle worker. */
+const POLL_MS = 20
 /** A working agent collects a cost within this time. */
 const COLLECT_MS = 50
 /** Two Unix times in the zone of hits. Ids of hits do not start with `#`. */

@@ -21,7 +21,7 @@ import { Overflow, type Room } from './overflow.ts'
 import { encodeKey, NOTHING_PUBLIC } from './rows.ts'
 import type { CacheSource, EntryChange } from './source.ts'
 import type { EdgeCacheState, EdgeCacheStatus } from './status.ts'
-import { type Pause, WakeableTimer } from './wakeable-timer.ts'
+import { type Pause, WakeableTimer } from '../../os/wakeable-timer.ts'
 
 export interface FillerOptions {
   readonly header: BatchHeader

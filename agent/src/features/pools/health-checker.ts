@@ -7,11 +7,11 @@
  * next checker continues from them. A staged version of a pool has findings of its own, so a wrong check in it takes no server
  * from the other gateways.
  */
-import { setTimeout as pause } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { Logger } from '../../lib/logger.ts'
 import type { Cancel } from '../../os/clock.ts'
+import { WakeableTimer } from '../../os/wakeable-timer.ts'
 import {
   type ClusterJobOptions,
   type JobLease,
@@ -21,7 +21,8 @@ import { HEALTH, POOL, REGISTERED } from './kinds.ts'
 import { needsMonitor, type Round, type Rounds, stagedPool } from './rounds.ts'
 import type { Health, Pool, RegisteredServers } from './schema.ts'
 
-const TICK_MS = 50
+/** Between two searches for pools that are due. */
+const PAUSE_MS_MIN = 50
 /** Time between two lookups of host names in a pool without a check. */
 const LOOKUP_MS = 5_000
 
@@ -82,21 +83,32 @@ async function checkPools(options: HealthCheckerOptions, lease: JobLease): Promi
   const { book, clock } = options
   const watches = new Map<string, Watch>()
   const failed = new AbortController()
-  const startIfDue = (name: string): void => {
+  const timer = new WakeableTimer(clock)
+  /** @returns when the pool's next round is due */
+  const startIfDue = (name: string): number => {
     const last = watches.get(name)
-    if (last && (last.isBusy || (isCurrent(book, name, last) && clock.now() < last.dueAt))) return
+    const dueAt = last && isCurrent(book, name, last) ? last.dueAt : Number.NEGATIVE_INFINITY
+    if (last?.isBusy || clock.now() < dueAt) return dueAt
     const versions = versionsOf(book, name)
     const { intervalMs = LOOKUP_MS } = versions.stored?.check ?? versions.staged?.check ?? {}
     const isUnchecked = last?.isUnchecked ?? false
     const watch = { versions, dueAt: clock.now() + intervalMs, isBusy: true, isUnchecked }
     watches.set(name, watch)
     runRound(options, lease, name, watch).catch(error => failed.abort(error))
+    return watch.dueAt
   }
-  for (let names = poolsToWatch(book); names.size > 0; names = poolsToWatch(book)) {
-    failed.signal.throwIfAborted()
-    for (const name of watches.keys()) if (!names.has(name)) watches.delete(name)
-    for (const name of names) startIfDue(name)
-    await pause(TICK_MS, null, { signal: lease.signal })
+  const ends = [lease.signal, failed.signal]
+  for (const end of ends) end.addEventListener('abort', () => timer.wake())
+  const stopFollowing = book.onChange(() => timer.wake())
+  try {
+    for (let names = poolsToWatch(book); names.size > 0; names = poolsToWatch(book)) {
+      for (const end of ends) end.throwIfAborted()
+      for (const name of watches.keys()) if (!names.has(name)) watches.delete(name)
+      const dueAt = [...names].reduce((first, name) => Math.min(first, startIfDue(name)), Infinity)
+      await timer.pause({ minMs: PAUSE_MS_MIN, maxMs: Math.ceil(dueAt - clock.now()) })
+    }
+  } finally {
+    stopFollowing()
   }
 }
 

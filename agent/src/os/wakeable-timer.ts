@@ -1,5 +1,5 @@
-import { BEAT_MS } from '../../os/beat.ts'
-import type { Clock } from '../../os/clock.ts'
+import { BEAT_MS } from './beat.ts'
+import type { Clock } from './clock.ts'
 
 /** Lets a loop sleep until its time is over or `wake` is called. */
 export class WakeableTimer {
@@ -17,7 +17,7 @@ export class WakeableTimer {
     this.#end?.()
   }
 
-  /** Waits for `minMs`, and then until `wake` is called or `maxMs` are over. An idle filler has no timer of its own. */
+  /** Waits for `minMs`, and then until `wake` is called or `maxMs` are over. A pause of one beat needs no timer of its own. */
   async pause({ minMs, maxMs }: Pause): Promise<void> {
     const clock = this.#clock
     const earliest = clock.now() + minMs
