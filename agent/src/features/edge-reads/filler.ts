@@ -3,6 +3,7 @@ import { messageOf } from '../../lib/error-message.ts'
 import type { Logger } from '../../lib/logger.ts'
 import type { KeyedRow } from '../../machine/kv/row.ts'
 import type { Clock } from '../../os/clock.ts'
+import { type Pause, WakeableTimer } from '../../os/wakeable-timer.ts'
 import type { AcknowledgedWrites } from '../../platform/acknowledged-writes.ts'
 import type { CacheResponse } from '../../platform/nginx-memory.ts'
 import {
@@ -21,7 +22,6 @@ import { Overflow, type Room } from './overflow.ts'
 import { encodeKey, NOTHING_PUBLIC } from './rows.ts'
 import type { CacheSource, EntryChange } from './source.ts'
 import type { EdgeCacheState, EdgeCacheStatus } from './status.ts'
-import { type Pause, WakeableTimer } from '../../os/wakeable-timer.ts'
 
 export interface FillerOptions {
   readonly header: BatchHeader

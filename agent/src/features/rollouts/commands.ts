@@ -31,7 +31,7 @@ import { defaultText } from '../../model/rollouts/words.ts'
 import { awaitCompleted, follow, NO_AGENT, readRollouts, requireGone } from './cli/follow.ts'
 import { detailText, type Listed, stateText } from './cli/text.ts'
 
-export { addStagingOptions, stagedWrites } from './cli/staging.ts'
+export { addStagingOptions } from './cli/staging.ts'
 export type { RolloutProblem } from './problems.ts'
 
 const EPILOGUE = `

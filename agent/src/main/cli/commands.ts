@@ -8,9 +8,8 @@ import {
   addVerifyCommand,
 } from '../../features/backup/commands.ts'
 import { addCertCommands } from '../../features/certificates/commands.ts'
-import { renderCertificateFiles } from '../../features/certificates/compiled/files.ts'
 import { addClusterCommands } from '../../features/cluster/commands.ts'
-import { addCompileCommand, addCompilerCommand } from '../../features/compiler/commands.ts'
+import { addCompileCommand } from '../../features/compiler/commands.ts'
 import { addConfigSyncCommands } from '../../features/config-sync/commands.ts'
 import { addContextCommands } from '../../features/contexts/commands.ts'
 import { addEdgeCommands } from '../../features/edges/commands.ts'
@@ -26,7 +25,6 @@ import { addRotateCommands } from '../../features/rotation/commands.ts'
 import { addRuleCommands } from '../../features/rules/commands.ts'
 import { addSecureCommands } from '../../features/secure/commands.ts'
 import { addSiteCommands } from '../../features/sites/commands.ts'
-import { SITE_RENDERER } from '../../features/sites/render/gateway.ts'
 import { addStrictCommands } from '../../features/strict/commands.ts'
 import { addAclCommands } from '../../features/tokens/commands.ts'
 import { addLogsCommand, addTopCommand } from '../../features/traffic/commands.ts'
@@ -37,14 +35,11 @@ import { addHostCommands } from '../../host/commands.ts'
 import { addNginxCommands } from '../../host/nginx-commands.ts'
 import { addOperatorCommands } from '../../host/operators.ts'
 import { RULE_KINDS } from '../rule-kinds.ts'
-
-export { looksLikeJoinToken } from '../../features/enrolment/commands.ts'
-export { stagedWrites } from '../../features/rollouts/commands.ts'
-export { RULE_KINDS }
+import { addCompiler } from './compiler-program.ts'
 
 const RULES = 'Sites and rules for all gateways:'
 const FOR_HOST =
-  /^(?:init|join|join-token|restore|tls|nginx|companion|compiler|host|operators|agent|relay|dev|config)$/
+  /^(?:init|join|join-token|restore|tls|nginx|companion|host|operators|agent|relay|dev|config)$/
 
 export function addCommands(program: Command, services: Services): void {
   program.commandsGroup('Keys:')
@@ -85,7 +80,7 @@ export function addCommands(program: Command, services: Services): void {
   addNginxCommands(program)
   addCertCommands(program)
   addConfigSyncCommands(program)
-  addCompilerCommand(program, { siteRenderer: SITE_RENDERER, renderPart: renderCertificateFiles })
+  addCompiler(program)
   program.commandsGroup('Agents:')
   addHostCommands(program)
   addAgentCommands(program, services)

@@ -1,7 +1,6 @@
 #!/usr/bin/env node
 /** Entry point of the command line. See program.ts, and `raft-nginx --help`. */
 import { VERSION } from '../../os/package-files.ts'
-import { runProgram } from './program.ts'
 
 /** 128 + SIGPIPE: the exit status of a program whose output nobody reads any more. */
 const READER_GONE = 141
@@ -18,6 +17,9 @@ function onOutputError(error: NodeJS.ErrnoException): void {
 }
 
 for (const stream of [process.stdout, process.stderr]) stream.on('error', onOutputError)
+
+const isCompiler = process.argv[2] === 'compiler'
+const { runProgram } = await (isCompiler ? import('./compiler-program.ts') : import('./program.ts'))
 
 process.exitCode = await runProgram(
   process.argv.slice(2),

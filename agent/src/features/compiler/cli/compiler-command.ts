@@ -56,6 +56,7 @@ export function addCompilerCommand(program: Command, renderers: Renderers): void
     .examples('raft-nginx compiler --config /etc/raft-nginx/agent.json')
     .addHelpText('after', EPILOGUE)
     .offline()
+    .onThisHost()
     .runs((context: Context, options: CompilerOptions) => runCompiler(context, options, renderers))
 }
 
