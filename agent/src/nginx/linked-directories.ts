@@ -70,7 +70,7 @@ export class LinkedDirectories {
   /** Name of the directory to which the link, or a further one, leads; null: there is none. */
   active(link = this.#options.link): string | null {
     try {
-      const name = basename(realpathSync(link))
+      const name = basename(realpathSync.native(link))
       return this.has(name) ? name : null
     } catch (error) {
       if (codeOf(error) === 'ENOENT') return null

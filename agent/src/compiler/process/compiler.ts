@@ -204,7 +204,7 @@ export class Compiler {
       if (isOrdered && this.#build.failure !== '') this.#builder.forgetTests()
       if (this.#generations.isDisturbed) this.#generations.open()
       this.#generations.mendCurrent()
-      await this.#sites.look(this.#control.masterPid())
+      await this.#sites.look(this.#control.masterPid(), !isAsked)
     }
     const isStale = this.#build.survey !== this.#surveyKey() || this.#generations.active === null
     if (isStale && this.#agent.known !== null) this.#dirtyAt ??= performance.now()
@@ -409,7 +409,7 @@ export class Compiler {
     const hasProblem = refusal !== null || !survey?.includesLink || this.#reload.refusal !== ''
     const held = { ...this.#loaded(), waiting: this.#waiting, hasProblem }
     const hasSites = this.#nginx.generation?.sites !== undefined
-    this.#usage.look(hasSites ? this.#control.masterPid() : null, this.#nginx.loadedAt)
+    this.#usage.look(hasSites ? this.#nginx.masterPid : null, this.#nginx.loadedAt)
     const { report, part } = reportOf({
       built,
       active,

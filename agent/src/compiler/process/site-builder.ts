@@ -18,13 +18,7 @@ import { certificateFolderOf } from '../generation-part.ts'
 import { Neighbours } from '../operator/neighbours.ts'
 import { gatewayText, type PrintedGateway, printGateway } from '../output/gateway-config.ts'
 import type { RuleFiles } from '../rules/rule-files.ts'
-import type {
-  BoundAddress,
-  HostFacts,
-  RenderedSites,
-  SiteRenderer,
-  SiteSelection,
-} from '../site-renderer.ts'
+import type { HostFacts, RenderedSites, SiteRenderer, SiteSelection } from '../site-renderer.ts'
 import { CACHE_PREFIX, CacheDirectories } from './cache-directories.ts'
 import { CapacityKeeper } from './capacity-keeper.ts'
 import { type Configuration, digestOf, type Survey } from './configuration.ts'
@@ -37,8 +31,9 @@ import {
   SITES,
   type SitesPart,
 } from './generations.ts'
-import { hostFacts, listenersOfHost } from './host-facts.ts'
+import { hostFacts } from './host-facts.ts'
 import { Http2Keeper } from './http2-keeper.ts'
+import { ListenerWatch } from './listener-watch.ts'
 import { readReleasedSites } from './released-sites.ts'
 import { WorkerFiles } from './worker-files.ts'
 
@@ -70,8 +65,6 @@ const NO_SITES: GenerationSites = { part: undefined, gateway: null, printed: '',
 type NginxFacts = Pick<HostFacts, 'http2' | 'hasHttp3' | 'listeners' | 'capacity'>
 
 const KIND = 'site'
-/** An nginx that starts has its ports before it has a pid file. */
-const STRANGER_MS = 5_000
 
 export class SiteBuilder {
   /** Changes with the host. */
@@ -81,10 +74,10 @@ export class SiteBuilder {
   readonly #http2: Http2Keeper
   readonly #capacity: CapacityKeeper
   readonly #caches: CacheDirectories
+  readonly #listeners = new ListenerWatch()
   #nginx: NginxFacts | null = null
   #host: HostFacts | null = null
   #master: number | null = null
-  #strangerAt: number | null = null
   #neighbours: { readonly digest: string; readonly value: Neighbours } | null = null
   #last: { readonly from: string; readonly rendered: RenderedSites } | null = null
   /** What nginx has said of a site, while neither it nor the operator's configuration has changed. */
@@ -147,8 +140,11 @@ export class SiteBuilder {
     return this.#sites.size === 0 && this.#refused().size === 0
   }
 
-  /** @param master process id; null: nginx does not run */
-  async look(master: number | null): Promise<void> {
+  /**
+   * @param master process id; null: nginx does not run
+   * @param isRoutine neither a build nor a command waits for it
+   */
+  async look(master: number | null, isRoutine = false): Promise<void> {
     const { generations, configuration } = this.#options
     const isSameNginx = master === this.#master
     this.#master = master
@@ -162,7 +158,11 @@ export class SiteBuilder {
     if (survey === null) return
     const limits = await this.#capacity.look(survey, master, generations.active?.sites?.budget)
     const capacity = { ...limits, hungSites: this.#options.hungSites() }
-    this.#nginx = { ...protocols, capacity, listeners: await this.#listeners() }
+    // A site may wait for the port of another program.
+    const mayAssume = isRoutine && this.#host?.listeners.every(each => each.isOfNginx) === true
+    const used = generations.active?.sites?.sockets ?? []
+    const listeners = await this.#listeners.look(master, used, mayAssume)
+    this.#nginx = { ...protocols, capacity, listeners }
     this.#lookAtFiles(this.#nginx)
   }
 
@@ -185,26 +185,9 @@ export class SiteBuilder {
     this.#lookedAt = this.changes
   }
 
-  /** The sockets of the newest generation count as nginx's own while it stops, is stopped or starts. */
-  async #listeners(): Promise<NginxFacts['listeners']> {
-    const { generations } = this.#options
-    const found = await listenersOfHost(this.#master)
-    const used = generations.active?.sites?.sockets ?? []
-    const isUsed = ({ port, isUdp }: BoundAddress) =>
-      used.some(each => each.port === port && each.isUdp === isUdp)
-    const hasStranger = found.some(each => !each.isOfNginx && isUsed(each))
-    this.#strangerAt = hasStranger ? (this.#strangerAt ?? performance.now()) : null
-    const isSure = performance.now() > (this.#strangerAt ?? Number.NaN) + STRANGER_MS
-    if (isSure || (found.some(each => each.isOfNginx) && !hasStranger)) return found
-    return [
-      ...found.filter(each => !isUsed(each)),
-      ...used.map(each => ({ ...each, isOfNginx: true })),
-    ]
-  }
-
   /** Before a build. Gives the configuration the line that includes the sites, in the last file that `http {}` reads. */
   async prepare(master: number | null): Promise<void> {
-    if (this.#lookedAt !== this.changes) await this.look(master)
+    if (this.#lookedAt !== this.changes || this.#listeners.isAssumed) await this.look(master)
     const { configuration, paths } = this.#options
     if (this.#sites.size === 0 || configuration.survey?.includesLink !== true) return
     const { includesSites, lastFolder } = this.#neighboursOf(configuration.survey)
