@@ -14,26 +14,26 @@ export interface Parts {
   readonly [name: string]: string | Parts
 }
 
-/** A script for `js_set $x script.group.part.function`. No two parts or groups may have the same name. */
+/** A script for `js_set $x script.group.part.function`. No part may have the name of its group. */
 export function scriptOfParts(parts: Parts): string {
-  return `var ${variablesOf(parts).join(', ')};\nexport default ${objectOf(parts)};\n`
+  return `${variablesOf(parts)}\nexport default ${objectOf(parts)};\n`
 }
 
-function variablesOf(parts: Parts): string[] {
-  return Object.entries(parts).flatMap(([name, part]) => [
-    `${name}Part`,
-    ...(typeof part === 'string' ? [] : variablesOf(part)),
-  ])
+/** They keep the parts that have run. */
+function variablesOf(parts: Parts): string {
+  const names = Object.keys(parts).map(name => `${name}Part`)
+  return `var ${names.join(', ')};`
 }
 
 /** An object that has each bundle's export as a property. */
 function objectOf(parts: Parts): string {
   const getters = Object.entries(parts).map(([name, part]) => {
-    const value =
+    const once = (value: string) => `return ${name}Part || (${name}Part = ${value});`
+    const body =
       typeof part === 'string'
-        ? `(function () {\n${part.replace(DEFAULT_EXPORT, 'return $1;')}})()`
-        : objectOf(part)
-    return `get ${name}() { return ${name}Part || (${name}Part = ${value}); }`
+        ? once(`(function () {\n${part.replace(DEFAULT_EXPORT, 'return $1;')}})()`)
+        : `${variablesOf(part)} ${once(objectOf(part))}`
+    return `get ${name}() { ${body} }`
   })
   return `{\n${getters.join(',\n')}\n}`
 }
