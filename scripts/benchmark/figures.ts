@@ -107,6 +107,7 @@ export function writeFigures(command: string, report: string): void {
 
 /** A report's first table and its last paragraph, the set-up. The columns "must", its verdict and "control" are left out. */
 export function excerptOf(report: string): string {
+  if (report === '') return ''
   const paragraphs = report.trim().split('\n\n')
   const [head = [], , ...rows] = (paragraphs[0] ?? '').split('\n').map(cellsOf)
   const isShown = (_: string, column: number): boolean =>
