@@ -170,7 +170,7 @@ const RULES: Readonly<Record<string, string>> = {
   ),
   'DNS queries in one lookup of a name': count(constantIn('os/dns-records.ts', 'QUERIES_MAX')),
   'lookups that may miss a record before it leaves the pool': count(
-    constantIn('os/dns-records.ts', 'MISSED_LOOKUPS_MAX'),
+    numberIn('os', 'export const LOOKUPS_KEPT = '),
   ),
   'generations of old workers that reloads for active changes leave': count(
     numberIn('nginx', 'export const LINGERING_MAX = '),
