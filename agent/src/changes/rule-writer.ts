@@ -347,11 +347,12 @@ export class RuleWriter {
     const { term } = this.#options.node.status()
     const head = await read()
     const plan = new ChangePlan(rules, head.serial, this.#nowMs(), author.rights())
+    plan.featureLevel = this.#options.node.status().featureLevel
     plan.isRestoring = author.reverts !== undefined
     await finishInTurns(addAll(plan, changes, author))
     if (plan.isOutdated) return null
     await refuseOwnSockets(plan.sockets, this.#options.ownSockets)
-    const counts = await finishInTurns(plan.finish(this.#options.node.status().featureLevel))
+    const counts = await finishInTurns(plan.finish())
     if (counts.written > 0) {
       const known = await room(!isUrgent(rules.kinds, plan.writes))
       await finishInTurns(checkRoom(rules, plan.writes, known))

@@ -787,7 +787,7 @@ type PoolRule = {
   readonly previous?: ReadonlyArray<PoolRuleServers> | undefined
   /** the site whose own pool this is. Other writes keep it */
   readonly site?: string | undefined
-  /** set by the agent: hides the addresses in the cookie of a sticky pool */
+  /** set by the agent: hides the addresses in the cookie of a sticky pool. A pool with a hash has one if it uses nginx's consistent hash */
   readonly salt?: string | undefined
 }
 
@@ -1233,7 +1233,7 @@ type PoolRuleInput = {
   readonly previous?: ReadonlyArray<PoolRuleInputServers> | undefined
   /** the site whose own pool this is. Other writes keep it */
   readonly site?: string | undefined
-  /** set by the agent: hides the addresses in the cookie of a sticky pool */
+  /** set by the agent: hides the addresses in the cookie of a sticky pool. A pool with a hash has one if it uses nginx's consistent hash */
   readonly salt?: string | undefined
 }
 

@@ -215,6 +215,8 @@ export interface PoolRow extends ServerGroup {
   readonly balance?: Balance | undefined
   /** Only while a server starts slowly. */
   readonly ramp?: Ramp | undefined
+  /** Its hash is nginx's, and the row `ring NAME` has the points. `checked`: it also has a health check. */
+  readonly ring?: 'checked' | 'unchecked' | undefined
 }
 
 export interface Balance {
@@ -241,5 +243,7 @@ export interface CanaryRow {
   readonly cookie?: string | undefined
   /** variable that identifies a visitor */
   readonly by?: string | undefined
+  /** `by` is hashed as by nginx's `split_clients`. Missing: as in 1.2.0. */
+  readonly splits?: true | undefined
   readonly dryRun?: boolean | undefined
 }

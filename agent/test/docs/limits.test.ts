@@ -218,6 +218,12 @@ const RULES: Readonly<Record<string, string>> = {
   ),
   'servers of one pool': count(SERVERS_MAX),
   'registered servers of one pool, besides those': count(SERVERS_MAX),
+  "sum of the weights in a pool with [nginx's hash](../topics/balancing.md#hashes)": count(
+    constantIn('features/pools', 'RING_WEIGHT_MAX'),
+  ),
+  'servers of a sticky pool whose cookie a site reads without a script': count(
+    constantIn('features/pools', 'STICKY_SERVERS_MAX'),
+  ),
   'servers of one SRV name': count(SERVERS_MAX),
   'lifetime of a registered server': `${time(TTL_MS.minValue ?? 0)} to ${time(TTL_MS.maxValue ?? 0)}`,
   'slow start': `${time(SLOW_START_MS.minValue ?? 0)} to ${time(SLOW_START_MS.maxValue ?? 0)}`,

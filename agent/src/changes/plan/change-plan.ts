@@ -54,6 +54,8 @@ export class ChangePlan implements RuleView {
   isOutdated = false
   /** The rules were stored once, and come back as they were. */
   isRestoring = false
+  /** of the cluster */
+  featureLevel: number = RULES_13_LEVEL
   /** of the next change */
   serial: number
   readonly #rules: StoredRules
@@ -139,7 +141,8 @@ export class ChangePlan implements RuleView {
   }
 
   /** Checks the changes against all other rules, and against the cluster's feature level. @throws BadRule */
-  *finish(featureLevel: number = RULES_13_LEVEL): Work<RulesChanged> {
+  *finish(): Work<RulesChanged> {
+    const { featureLevel } = this
     yield* this.#requirePlaces(this.#rights)
     for (const { kind, id, rule } of this.#planned) {
       const news = featureLevel < RULES_12_LEVEL && this.#newIn12(kind, id, rule)
@@ -296,7 +299,9 @@ export class ChangePlan implements RuleView {
       throw badRule(kind, id, `it expires at ${rule.expires}, but the leader's clock shows ${now}`)
     }
     const stored = (other: string) => this.#rules.stored(kind).get(other)?.rule
-    const whole = kind.complete?.(rule, { id, old, serial: this.serial++, stored }) ?? rule
+    const { featureLevel } = this
+    const whole =
+      kind.complete?.(rule, { id, old, serial: this.serial++, featureLevel, stored }) ?? rule
     if (!this.isRestoring) return whole
     const { site, httpOnly } = rule as RuleFields
     const recorded = { site, httpOnly }

@@ -5,6 +5,7 @@ import type {
   Directive,
   Rows,
   Slot,
+  SlotContent,
   SlotKey,
   Statements,
 } from '../../model/rules/directives.ts'
@@ -102,8 +103,12 @@ export function comment(...lines: readonly string[]): Comment {
   return { type: 'comment', lines }
 }
 
-export function slot(key: SlotKey): Slot {
-  return { type: 'slot', key }
+export function slot(key: SlotKey, argument?: string): Slot {
+  return { type: 'slot', key, argument }
+}
+
+export function statementsFor(content: SlotContent, argument?: string): Statements {
+  return typeof content === 'function' ? content(argument) : content
 }
 
 export function when<Item>(condition: unknown, ...items: readonly Item[]): readonly Item[] {

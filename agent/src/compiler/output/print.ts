@@ -3,20 +3,23 @@ import type {
   Comment,
   Directive,
   Rows,
+  SlotContent,
   SlotKey,
   Statement,
   Statements,
 } from '../../model/rules/directives.ts'
+import { statementsFor } from './directives.ts'
 
 /** Printed text with its slots still open. It is JSON. */
 export type Printed = readonly (string | OpenSlot)[]
 /** What other kinds of rule add to sites. */
-export type SlotContents = ReadonlyMap<SlotKey, Statements>
+export type SlotContents = ReadonlyMap<SlotKey, SlotContent>
 
 export class WordTooLong extends Error {}
 
 interface OpenSlot {
   readonly key: SlotKey
+  readonly argument?: string | undefined
   readonly indent: string
 }
 
@@ -46,8 +49,8 @@ export function printWithSlots(statements: Statements, indent = ''): Printed {
 export function fill(printed: Printed, slots: SlotContents): string {
   const texts = printed.map(part => {
     if (typeof part === 'string') return part
-    const statements = slots.get(part.key)
-    return statements ? fill(printWithSlots(statements, part.indent), new Map()) : ''
+    const statements = statementsFor(slots.get(part.key) ?? [], part.argument)
+    return fill(printWithSlots(statements, part.indent), new Map())
   })
   return texts.join('')
 }
@@ -79,7 +82,7 @@ class Printer {
       if (statement.type === 'directive') this.#addDirective(statement, indent)
       else if (statement.type === 'rows') this.#addRows(statement, indent)
       else if (statement.type === 'comment') this.#addComment(statement, indent)
-      else this.#addSlot({ key: statement.key, indent })
+      else this.#addSlot({ key: statement.key, argument: statement.argument, indent })
     }
   }
 

@@ -328,7 +328,14 @@ export function withSites(
 ): Surroundings {
   const poolUses = [...(surroundings.poolUses ?? []), ...(sites?.poolUses ?? [])]
   const isPlain = poolUses.every(({ tls, isGrpc }) => tls === '' && !isGrpc)
-  return isPlain ? surroundings : { ...surroundings, poolUses }
+  const fastCgiPools = [
+    ...new Set(poolUses.filter(use => use.isFastCgi).map(use => use.pool)),
+  ].sort()
+  return {
+    ...surroundings,
+    ...(!isPlain && { poolUses }),
+    ...(fastCgiPools.length > 0 && { fastCgiPools }),
+  }
 }
 
 function foldersOf(files: Files): Record<string, string> {

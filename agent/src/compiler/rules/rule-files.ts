@@ -30,6 +30,7 @@ import {
   jsVar,
   map,
   quotedInclude,
+  statementsFor,
   statementsOf,
   VOLATILE,
   when,
@@ -105,8 +106,8 @@ const SERVER_LINES = print([directive('request_pool_size', '12k')])
  * with acme-site.conf, which 1.2.0 does not delete.
  */
 const NEWER_VARIABLES = [
-  jsVar('rn_ff', '$proxy_add_x_forwarded_for'),
-  jsVar('rn_fw', '$raft_pool_host'),
+  jsVar('rn_fwd_for', '$proxy_add_x_forwarded_for'),
+  jsVar('rn_fwd_host', '$raft_pool_host'),
   jsVar('rn_fa'),
   jsVar('rn_ax'),
 ]
@@ -252,7 +253,9 @@ export class RuleFiles {
 }
 
 function printPart({ http = [], files = [], ...rest }: NativePart): PrintedPart {
-  const elsewhere = [...files, ...(rest.slots ?? [])].flatMap(([, statements]) => statements)
+  const elsewhere = [...files, ...(rest.slots ?? [])].flatMap(([, content]) =>
+    statementsFor(content),
+  )
   const definitions = statementsOf(definitionsOf([...http, ...elsewhere]))
   return {
     ...rest,
@@ -300,7 +303,7 @@ function printChecks(
   const http = [
     ...when(looks.forAll, ...computed('raft_for_all', verbatim(looks.forAll))),
     ...when(looks.forSome, ...computed('raft_for_host', verbatim(looks.forSome))),
-    ...statementsOf(definitionsOf([...slots.values()].flat())),
+    ...statementsOf(definitionsOf([...slots.values()].flatMap(each => statementsFor(each)))),
   ]
   return { text: sites.length === 0 ? '' : print(http), slots }
 }

@@ -7,7 +7,7 @@ import { runScript, type Scene } from './script.ts'
 import { refused, served, type Trail, type World } from './world.ts'
 
 /** Requests that are alike differ in `$request_id`. These draw the lowest and the highest number of a canary. */
-const REQUEST_IDS = ['00000000', '0000270f'].map(start => start.padEnd(32, '0'))
+const REQUEST_IDS = ['5f5', 'bad'].map(end => end.padStart(32, '0'))
 
 export interface Choice {
   readonly home: string

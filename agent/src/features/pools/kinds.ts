@@ -4,7 +4,7 @@
  */
 
 import { randomBytes } from 'node:crypto'
-import { RULE_NAME, type RuleKind, wholeCompiler } from '../../model/rules/kind.ts'
+import { RULE_NAME, RULES_13_LEVEL, type RuleKind, wholeCompiler } from '../../model/rules/kind.ts'
 import { isPoolNameOf } from '../../model/sites/pool-names.ts'
 import { serviceOf, socketPathOf } from './addresses.ts'
 import { poolFindings } from './findings.ts'
@@ -22,6 +22,9 @@ import {
   registeredSchema,
 } from './schema.ts'
 import { withPreviousServers } from './servers.ts'
+
+/** See `saltOf`. */
+const RING_MARK = '0'.repeat(32)
 
 export const POOL: RuleKind<Pool> = {
   name: 'pool',
@@ -42,10 +45,10 @@ export const POOL: RuleKind<Pool> = {
     ]
       .filter(Boolean)
       .join(', '),
-  complete: (pool, { old }) => ({
+  complete: (pool, { old, featureLevel }) => ({
     ...withPreviousServers(pool, old),
     site: pool.site ?? old?.site,
-    salt: pool.balance === 'sticky' ? (old?.salt ?? randomBytes(16).toString('hex')) : undefined,
+    salt: saltOf(pool, old, featureLevel),
   }),
   newIn12({ servers, balance, slowStartMs, site }) {
     if (site !== undefined) return 'a site'
@@ -154,6 +157,19 @@ export const HEALTH: RuleKind<Health> = {
   },
   // It is part of the pool's row.
   compiler: () => wholeCompiler(() => new Map()),
+}
+
+/**
+ * A pool keeps its hash function, so that no client moves. One that gets a new hash once all gateways know the ring is marked
+ * by a salt, which 1.2.0 gave only to sticky pools. The commands of 1.2.0 would refuse to edit a pool with a new field.
+ */
+function saltOf({ balance }: Pool, old: Pool | undefined, level: number): string | undefined {
+  if (balance === 'sticky')
+    return (old?.balance === 'sticky' && old.salt) || randomBytes(16).toString('hex')
+  if (balance === undefined || balance === 'round-robin' || balance === 'least-conn')
+    return undefined
+  if (balance === old?.balance) return old.salt
+  return level >= RULES_13_LEVEL ? RING_MARK : undefined
 }
 
 function describeServer({ address, weight, state, backup }: PoolServer): string {

@@ -1,11 +1,11 @@
 /** The headers of pool.conf that depend on the operator's configuration. */
 import { hash } from 'node:crypto'
 import {
+  comment,
   directive,
   entry,
   jsVar,
   map,
-  rows,
   type Statements,
   VOLATILE,
 } from '../../compiler/output/directives.ts'
@@ -19,27 +19,18 @@ export const HEADERS_FILE = 'pool-headers.conf'
 const ADDRESSES_MIN = 30_000
 const ATTEMPTS_MAX = 100
 
-/** A Host header that ends in one of these has no port. A hash finds that out faster than an expression, which other names need. */
-const DOMAINS =
-  'ai app at au be biz br ca ch cloud cn co com cz de dev dk edu es eu example fi fr gov id in info internal io ir it jp kr local me mx net nl no org pl ru se shop test tr tv tw ua uk us vn xyz za'
-const DOMAINS_PER_LINE = 10
-/** Takes the numbers 1 to 9. A `$1` that grew while nginx writes the headers would overrun their buffer. */
+/** Takes the numbers 1 to 9. An operator's `$1` that grew while nginx writes the headers of pool.conf would overrun their buffer. */
 const NO_GROUPS = `(?:${'()'.repeat(9)}){0}`
-/**
- * The same as pool-host.ts in njs/src/pools/handlers. It also fills the variables for WebSockets, so that most requests need
- * one `map` for three headers.
- */
+/** The same as pool-host.ts in njs/src/pools/handlers. */
 const HOST: Statements = [
-  map('$http_host$http_upgrade', 'raft_pool_host', [
-    directive('hostnames'),
+  comment('The Host header for backends: $host, with the port that the client has named.'),
+  map('$http_host', 'raft_pool_host', [
     VOLATILE,
-    rows(() => DOMAINS.split(' ').map(domain => [`*.${domain}`, '$host']), DOMAINS_PER_LINE),
-    entry('default', '$rn_pw$rn_pq'),
+    entry('~:', '$rn_host_port'),
+    entry('default', '$host'),
   ]),
-  map('upgrade$http_upgrade', 'rn_pw', [
-    entry(`~*^${NO_GROUPS}(?<rn_wc>upgrade)(?<rn_wu>websocket)$`, ''),
-  ]),
-  map('$http_host/$upstream_cache_status/$server_port', 'rn_pq', [
+  comment('With a cache, only the port of this server. The empty groups keep it out of $1 to $9.'),
+  map('$http_host/$upstream_cache_status/$server_port', 'rn_host_port', [
     VOLATILE,
     entry(String.raw`~${NO_GROUPS}(?<rn_wp>:(\d{1,5}))/(?:/|\w+/\g{-1}$)`, '$host$rn_wp'),
     entry('default', '$host'),

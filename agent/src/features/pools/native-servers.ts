@@ -8,13 +8,16 @@ import { hash } from 'node:crypto'
 import {
   type Directive,
   directive,
+  entry,
+  map,
   type Statements,
   when,
 } from '../../compiler/output/directives.ts'
-import { verbatim } from '../../compiler/output/values.ts'
+import { type Value, variable, verbatim } from '../../compiler/output/values.ts'
 import type { PoolRow, ServerGroup } from '../../model/njs-types.ts'
 import { blockKey } from '../../model/pools/block-key.ts'
 import type { PoolUse } from '../../model/rules/compiled.ts'
+import { upstreamAddress } from './addresses.ts'
 
 /** Nothing tells an idle connection from a busy one, so `pool drain --wait` needs the idle ones to close soon. */
 export const KEEPALIVE: Statements = [
@@ -24,13 +27,20 @@ export const KEEPALIVE: Statements = [
 ]
 /** As `AVOID_MS` in njs/src/pools/balancer.ts. */
 const AVOID = ['max_fails=1', 'fail_timeout=5s']
+const RAW_PATH = variable('rn_raw_path', [
+  map('$request_uri', 'rn_raw_path', [entry('~^([^?]*)', '$1')]),
+])
 
 /** An `upstream` block without its name and its zone. */
 export interface Upstream {
   readonly servers: readonly Directive[]
   /** whether it has `least_conn` */
   readonly countsConnections: boolean
+  /** the key of `hash` */
+  readonly key?: Value
 }
+
+export type Block = readonly [name: string, upstream: Upstream]
 
 export type Pools = readonly (readonly [name: string, pool: PoolRow])[]
 
@@ -60,8 +70,54 @@ export function serversOf({ servers, idle = [] }: PoolRow): string[] {
   return [...servers, ...idle]
 }
 
-export function upstreamDirectives({ servers, countsConnections }: Upstream): Statements {
-  return [...when(countsConnections, directive('least_conn')), ...servers, ...KEEPALIVE]
+/**
+ * Without buffering, nginx keeps the connection to a FastCGI server although it has told the server to close it. The next request
+ * would sometimes take that connection, and fail.
+ * @param names of pools with FastCGI. Their canaries have it too
+ */
+export function closingServers(pools: Pools, names: readonly string[] = []): Set<string> {
+  const byName = new Map(pools)
+  const all = names.flatMap(name => [name, byName.get(name)?.canary?.to ?? name])
+  return new Set(
+    all
+      .flatMap(name => byName.get(name) ?? [])
+      .flatMap(serversOf)
+      .map(upstreamAddress),
+  )
+}
+
+/** @param closing see `closingServers` */
+export function upstreamDirectives(
+  { servers, countsConnections, key }: Upstream,
+  closing: ReadonlySet<string> = new Set(),
+): Statements {
+  const keepsAlive = !servers.some(({ args: [address = ''] }) => closing.has(address))
+  return [
+    ...when(countsConnections, directive('least_conn')),
+    ...(key ? [directive('hash', key, 'consistent')] : []),
+    ...servers,
+    ...when(keepsAlive, ...KEEPALIVE),
+  ]
+}
+
+/** As hash-key.inner.ts in njs/src/pools/handlers. */
+export function hashKey(name: string): Value {
+  return name === 'request_uri' ? RAW_PATH : variable(name)
+}
+
+/**
+ * nginx would count a timeout or a closed connection as a failure, and move all clients of that server. So it avoids none:
+ * a retry serves the request, and the health check takes the server out. Only a retry reaches the backups.
+ */
+export function ringUpstream({ servers, weights, balance }: PoolRow): Upstream {
+  const lines = servers.map((server, at) =>
+    serverLine(server, `weight=${weights[at]}`, 'max_fails=0'),
+  )
+  return { servers: lines, countsConnections: false, key: hashKey(balance?.hash ?? '') }
+}
+
+export function singleUpstream(server: string): Upstream {
+  return { servers: [serverLine(server)], countsConnections: false }
 }
 
 /** A block with all servers of a pool. @param home the pool of which it is the canary */
@@ -77,9 +133,9 @@ export function wholeUpstream(pool: PoolRow, home: PoolRow = pool): Upstream {
   return { servers, countsConnections: isLeast(pool) }
 }
 
-/** Whether all locations with this pool may share connections. */
-export function isUniform(name: string, uses: readonly PoolUse[] = []): boolean {
-  return mannerOf(usesOf(name, uses)) !== null
+/** Whether all locations with these pools may share connections. */
+export function isUniform(names: readonly string[], uses: readonly PoolUse[] = []): boolean {
+  return mannerOf(names.flatMap(name => usesOf(name, uses))) !== null
 }
 
 export function serverBlocks(
@@ -149,7 +205,7 @@ function mannerOf(uses: readonly PoolUse[]): string | null {
 
 function addServer({ blocks }: ServerBlocks, server: string, owner: string): string {
   const block = blockOf(owner + server)
-  blocks.set(block, { servers: [serverLine(server)], countsConnections: false })
+  blocks.set(block, singleUpstream(server))
   return block
 }
 
@@ -177,10 +233,8 @@ function addWholes(
   }
 }
 
-/** nginx refuses an IPv6 address in which `::` stands for the last group alone. */
 function serverLine(server: string, ...parameters: readonly string[]): Directive {
-  const address = server.replace(/(?<=^\[(?:\w+:){7}):\]/, '0]')
-  return directive('server', ...[address, ...parameters].map(verbatim))
+  return directive('server', ...[upstreamAddress(server), ...parameters].map(verbatim))
 }
 
 function blockOf(key: string): string {

@@ -5,28 +5,30 @@ import {
   type Directive,
   directive,
   entry,
-  ifBlock,
   jsVar,
   map,
   type Statements,
-  set,
   VOLATILE,
   when,
 } from '../../compiler/output/directives.ts'
 import { KeyHash, placeOf, split } from '../../compiler/output/tables.ts'
-import { template, text, variable, verbatim } from '../../compiler/output/values.ts'
-import type { NativePart } from '../../model/rules/compiled.ts'
+import { text, variable, verbatim } from '../../compiler/output/values.ts'
+import type { PoolRow } from '../../model/njs-types.ts'
+import type { NativePart, Surroundings } from '../../model/rules/compiled.ts'
 import type { NativeInput } from '../../model/rules/kind.ts'
 import { nativeHeaders } from './native-headers.ts'
 import {
+  type Block,
+  closingServers,
   isUniform,
   type Pools,
+  ringUpstream,
   serverBlocks,
   serversOf,
-  type Upstream,
   upstreamDirectives,
   wholeUpstream,
 } from './native-servers.ts'
+import { siteSlots, stickyBlocks } from './native-sites.ts'
 
 const ZONE_KB_MIN = 1024
 /** Room for a TLS session too. */
@@ -41,22 +43,33 @@ const FEW_MAX = 24
 const KEY_BYTES_MAX = 12
 
 export function nativePools({ rows, surroundings }: NativeInput<unknown>): NativePart {
-  const pools: Pools = [...rows].map(([row, text]) => [row.slice('pool '.length), JSON.parse(text)])
+  const pools: Pools = [...rows]
+    .filter(([row]) => row.startsWith('pool '))
+    .map(([row, text]) => [row.slice('pool '.length), JSON.parse(text)])
   const servers = [...new Set(pools.flatMap(([, pool]) => serversOf(pool)))]
-  const { poolUses } = surroundings
+  const { poolUses, skipsPoolChoice } = surroundings
   const headers = nativeHeaders(surroundings)
-  const plain = surroundings.skipsPoolChoice
-    ? []
-    : plainPools(pools).filter(([name]) => isUniform(name, poolUses))
+  const shared = skipsPoolChoice ? [] : pools.filter(([name]) => isUniform([name], poolUses))
+  const balanced = balancedByNginx(shared, pools, surroundings)
+  // For these, pool-choice.conf needs no script either.
+  const plain = balanced.filter(([, { canary }]) => canary === undefined)
   const names = plain.map(([name]) => name)
   const isFew = names.length <= FEW_MAX
-  const poolBlocks = new Map(names.map(name => [name, `${isFew ? name : labelled(name)}.raft`]))
-  const scripted = serverBlocks(pools, poolUses, surroundings.skipsPoolChoice ? null : poolBlocks)
+  const blockOf = (name: string): string => `${isFew ? name : labelled(name)}.raft`
+  const plainBlocks = new Map(names.map(name => [name, blockOf(name)]))
+  const scripted = serverBlocks(pools, poolUses, skipsPoolChoice ? null : plainBlocks)
   const upstream = `${isFew ? '' : '$rn_u.'}$raft_chosen.raft`
+  const closing = closingServers(pools, surroundings.fastCgiPools)
   const lines = [
+    // These come first, because nginx searches the blocks for them.
+    ...upstreams([], stickyBlocks(shared), closing),
     ...upstreams(
-      plain.map(([name, pool]) => [poolBlocks.get(name) as string, wholeUpstream(pool)]),
+      balanced.map(([name, pool]) => [
+        blockOf(name),
+        pool.ring ? ringUpstream(pool) : wholeUpstream(pool),
+      ]),
       [...scripted.blocks],
+      closing,
     ),
     ...when(poolUses, jsVar('rn_pb', 'own')),
     ...(isFew ? [] : split(variable('raft_chosen'), 'rn_u', LABELS)),
@@ -68,51 +81,39 @@ export function nativePools({ rows, surroundings }: NativeInput<unknown>): Nativ
       entry('default', verbatim(upstream)),
     ]),
   ]
+  const blocks = new Map(balanced.map(([name]) => [name, blockOf(name)]))
   return {
     http: [...headers.http, ...(pools.length === 0 ? [] : lines)],
     files: headers.files,
     rows: [...rows, ...scripted.rows],
     grpcServers: scripted.grpcServers,
     servers: [...servers, ...scripted.leastKeys],
-    slots: [...poolBlocks].map(([name, target]) => [`pool ${name}`, firstAttempt(name, target)]),
+    slots: siteSlots(shared, blocks, poolUses),
   }
 }
 
-/**
- * For a location of a site: the first attempt of most requests, without the lookups of pool-choice.conf. With a variable in
- * `proxy_pass`, nginx would also search the upstream blocks of all sites for each request.
- */
-function firstAttempt(name: string, upstream: string): Statements {
-  return [
-    set('raft_key', '$raft_stage$raft_weight'),
-    ifBlock(
-      ['$raft_key', '=', 0],
-      [
-        set('raft_stage', ':'),
-        set('raft_chosen', text(name)),
-        set('raft_pool_name', text(name)),
-        directive('proxy_pass', template`http://${upstream}`),
-        directive('break'),
-      ],
-    ),
-  ]
-}
-
-/** Those whose server nginx can choose by itself. It compares the names of upstream blocks without case. */
-function plainPools(pools: Pools): Pools {
+/** Those of `some` whose server nginx can choose by itself. It compares the names of upstream blocks without case. */
+function balancedByNginx(some: Pools, all: Pools, { poolsNeedCaptures }: Surroundings): Pools {
   const users = new Map<string, number>()
-  for (const [name] of pools)
-    users.set(name.toLowerCase(), (users.get(name.toLowerCase()) ?? 0) + 1)
-  return pools.filter(
-    ([name, { total, canary, ids, ramp }]) =>
-      total > 0 && !(canary ?? ids ?? ramp) && users.get(name.toLowerCase()) === 1,
+  for (const [name] of all) users.set(name.toLowerCase(), (users.get(name.toLowerCase()) ?? 0) + 1)
+  // Without a check, only the script would avoid a dead server. The path takes a regular expression.
+  const isHashed = ({ ring, balance }: PoolRow): boolean =>
+    ring === 'checked' && !(poolsNeedCaptures && balance?.hash === 'request_uri')
+  return some.filter(
+    ([name, pool]) =>
+      pool.total > 0 &&
+      pool.ramp === undefined &&
+      (pool.ids === undefined || isHashed(pool)) &&
+      users.get(name.toLowerCase()) === 1,
   )
 }
 
-type Block = readonly [name: string, upstream: Upstream]
-
 /** The zone makes all workers share the turns, the failures and the numbers of connections. */
-function upstreams(ofPools: readonly Block[], others: readonly Block[]): Statements {
+function upstreams(
+  ofPools: readonly Block[],
+  others: readonly Block[],
+  closing: ReadonlySet<string>,
+): Statements {
   const isCounting = ([, upstream]: Block): boolean => upstream.countsConnections
   const shared = [...ofPools, ...others.filter(isCounting)]
   const peers = shared.reduce((sum, [, { servers }]) => sum + servers.length, 0)
@@ -122,7 +123,7 @@ function upstreams(ofPools: readonly Block[], others: readonly Block[]): Stateme
     verbatim(`${ZONE_KB_MIN + ZONE_KB_PER_SERVER * peers}k`),
   )
   const blockOf = ([name, upstream]: Block, first: Statements): Directive =>
-    block('upstream', [verbatim(name)], [...first, ...upstreamDirectives(upstream)])
+    block('upstream', [verbatim(name)], [...first, ...upstreamDirectives(upstream, closing)])
   return [
     ...shared.map(each => blockOf(each, [zone])),
     ...others.filter(each => !isCounting(each)).map(each => blockOf(each, [])),

@@ -5,6 +5,7 @@
 import { hash } from 'node:crypto'
 import type { Balance, CanaryRow, PoolRow, Ramp, ServerGroup } from '../../model/njs-types.ts'
 import { variableOf } from '../../model/rules/kind.ts'
+import { RING_WEIGHT_MAX, ringOf } from './ring.ts'
 import type { Canary, Health, Pool, PoolServer, RegisteredServers } from './schema.ts'
 import { resolvedServers, serverGroups, withRegistered } from './servers.ts'
 
@@ -22,6 +23,8 @@ export interface Parts {
 interface Manner {
   readonly balance: Balance | undefined
   readonly salt: string
+  /** nginx can compute its hash */
+  readonly hasNativeHash?: boolean
 }
 
 export function poolRows(pools: ReadonlyMap<string, Pool>, parts: Parts): Map<string, string> {
@@ -31,15 +34,16 @@ export function poolRows(pools: ReadonlyMap<string, Pool>, parts: Parts): Map<st
     const to = parts.canaries.get(name)?.to ?? ''
     if (pool.balance && !pools.get(to)?.balance) manners.set(to, mannerOf(name, pool))
   }
-  const rows = [...pools].map(([name, listed]) => {
+  const rows = [...pools].flatMap(([name, listed]): [string, string][] => {
     const pool = withRegistered(listed, parts.registered.get(name))
     const manner = manners.get(name) as Manner
     const canary = parts.canaries.get(name)
     const row: PoolRow = {
       ...serversPart(pool, parts.health.get(name), manner),
-      canary: canary && canaryPart(name, canary, manner.balance),
+      canary: canary && canaryPart(name, canary, manner),
     }
-    return [`pool ${name}`, JSON.stringify(row)] as const
+    const own: [string, string] = [`pool ${name}`, JSON.stringify(row)]
+    return row.ring ? [own, [`ring ${name}`, ringOf(row)]] : [own]
   })
   return new Map(rows)
 }
@@ -48,15 +52,22 @@ function mannerOf(name: string, { balance = 'round-robin', salt = '' }: Pool): M
   if (balance === 'round-robin') return { balance: undefined, salt }
   if (balance === 'least-conn') return { balance: { least: true }, salt }
   if (balance === 'sticky') return { balance: { cookie: `raft_pool_${name.toLowerCase()}` }, salt }
-  return { balance: { hash: balance === 'path' ? 'request_uri' : variableOf(balance) }, salt }
+  const variable = balance === 'path' ? 'request_uri' : variableOf(balance)
+  // See `saltOf` in kinds.ts. A directive cannot name a variable with a dot or a dash.
+  const hasNativeHash = salt !== '' && /^\w+$/.test(variable)
+  return { balance: { hash: variable }, salt: '', hasNativeHash }
 }
 
 function serversPart(pool: Pool, health: Health | undefined, manner: Manner): PoolRow {
   const [servers = [], ...backups] = pool.dryRun ? [] : serverGroups(pool, health)
-  const idle = resolvedServers(pool, health)
+  const resolved = resolvedServers(pool, health)
+  const idle = resolved
     .map(({ address }) => address)
     .filter(address => !servers.some(server => server.address === address))
-  const total = servers.reduce((sum, server) => sum + server.weight, 0)
+  const total = weightOf(servers)
+  // Servers that get no requests count too, so that no verdict of a check changes the hash function.
+  const fitsRing = total > 0 && Math.max(total, weightOf(resolved)) <= RING_WEIGHT_MAX
+  const ring = pool.check ? 'checked' : 'unchecked'
   const isFailing = ({ address }: PoolServer): boolean =>
     health?.servers[address]?.healthy === false
   return {
@@ -68,7 +79,12 @@ function serversPart(pool: Pool, health: Health | undefined, manner: Manner): Po
     backups: backups.length > 0 ? backups.map(group => groupOf(group, manner)) : undefined,
     balance: manner.balance,
     ramp: rampOf(pool, servers, health),
+    ring: manner.hasNativeHash && fitsRing ? ring : undefined,
   }
+}
+
+function weightOf(servers: readonly PoolServer[]): number {
+  return servers.reduce((sum, server) => sum + server.weight, 0)
 }
 
 function groupOf(servers: readonly PoolServer[], { balance, salt }: Manner): ServerGroup {
@@ -108,7 +124,7 @@ function greatestCommonDivisor(a: number, b: number): number {
 }
 
 /** If the pool ties a visitor to a server by a cookie or hash, the same means ties the visitor to the stable side or the canary. */
-function canaryPart(pool: string, canary: Canary, balance: Balance | undefined): CanaryRow {
+function canaryPart(pool: string, canary: Canary, { balance, hasNativeHash }: Manner): CanaryRow {
   const { to, percent = 0, sticky, by, dryRun } = canary
   const matches = (['header', 'cookie'] as const).flatMap(source => {
     const [name, ...value] = canary[source]?.split('=') ?? []
@@ -120,6 +136,7 @@ function canaryPart(pool: string, canary: Canary, balance: Balance | undefined):
     matches,
     cookie: sticky || (balance?.cookie && !by) ? `raft_canary_${pool.toLowerCase()}` : undefined,
     by: by ? variableOf(by) : balance?.hash,
+    splits: (hasNativeHash && !by) || undefined,
     dryRun,
   }
 }

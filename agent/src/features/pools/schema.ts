@@ -80,7 +80,9 @@ export const poolSchema = z.strictObject({
     .string()
     .regex(/^[0-9a-f]{32}$/)
     .optional()
-    .describe('set by the agent: hides the addresses in the cookie of a sticky pool'),
+    .describe(
+      "set by the agent: hides the addresses in the cookie of a sticky pool. A pool with a hash has one if it uses nginx's consistent hash",
+    ),
 })
 
 /** The servers of one pool that have registered themselves. */

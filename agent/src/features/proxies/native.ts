@@ -54,7 +54,10 @@ function forwardedFor(): Statements {
       entry(String.raw`~^(\S+) ((?:.*, *)?)\[?\1\]?(?::\d+)?(?:,|$)`, '$2$remote_addr'),
       entry('default', '$proxy_add_x_forwarded_for'),
     ]),
-    map('$rn_via', 'rn_ff', [entry('', '$proxy_add_x_forwarded_for'), entry('default', '$rn_fl')]),
+    map('$rn_via', 'rn_fwd_for', [
+      entry('', '$proxy_add_x_forwarded_for'),
+      entry('default', '$rn_fl'),
+    ]),
   ]
 }
 
@@ -64,7 +67,7 @@ function forwardedHost(rule: ProxyRule | undefined): Statements {
   return when(
     told.length > 0,
     map(verbatim(told.join('')), 'rn_fa', [entry('', ''), entry('default', '$raft_authority')]),
-    map('$rn_fa', 'rn_fw', [entry('', '$raft_pool_host'), entry('default', '$rn_fa')]),
+    map('$rn_fa', 'rn_fwd_host', [entry('', '$raft_pool_host'), entry('default', '$rn_fa')]),
   )
 }
 

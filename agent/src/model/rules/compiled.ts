@@ -4,7 +4,7 @@ import type { Json } from '../../lib/json-type.ts'
 import { siteBudgetSchema } from '../gateways/capacity-schema.ts'
 import { conditionList, reasonCode, subjectList } from '../gateways/condition-schema.ts'
 import type { CommonFields } from './api-types.ts'
-import type { SlotKey, Statements } from './directives.ts'
+import type { SlotContent, SlotKey, Statements } from './directives.ts'
 
 export { COMPILED_LINK } from '../../nginx/config/includes.ts'
 
@@ -52,6 +52,8 @@ export interface Surroundings {
   readonly realIp?: OwnRealIp
   /** How locations reach the servers of pools. Missing: none has TLS or gRPC. */
   readonly poolUses?: readonly PoolUse[]
+  /** The pools to which sites speak FastCGI. Sorted. Missing: none. */
+  readonly fastCgiPools?: readonly string[]
   /** The operator's lines that pool.conf hides. Missing: none. */
   readonly poolHeaders?: PoolHeaders
 }
@@ -73,6 +75,8 @@ export interface PoolUse {
   readonly pool: string
   readonly isProxy: boolean
   readonly isGrpc: boolean
+  /** only in sites */
+  readonly isFastCgi?: true
   /** Equal for locations with the same settings. Empty: no TLS. `?`: they depend on the request. */
   readonly tls: string
 }
@@ -148,7 +152,7 @@ export interface NativePart {
   /** The same for pools with gRPC, each with the name of its pool. */
   readonly grpcServers?: readonly string[]
   /** Directives for the `server` blocks of sites. Changing them neither changes the site nor triggers a reload. */
-  readonly slots?: readonly (readonly [key: SlotKey, directives: Statements])[]
+  readonly slots?: readonly (readonly [key: SlotKey, content: SlotContent])[]
   /** Further files of the generation, which snippets include. */
   readonly files?: readonly (readonly [name: string, directives: Statements])[]
 }

@@ -38,7 +38,7 @@ t.test('sites define no variable that the rules or the snippets define', async t
   const ofSites = definedIn(generated.filter(isOfSites))
   const others = generated.filter(text => !isOfSites(text))
   const ofOthers = definedIn([...others, ...readTemplates().values()])
-  t.ok(ofSites.has('rn_dollar') && ofOthers.has('rn_ff'), 'finds definitions')
+  t.ok(ofSites.has('rn_dollar') && ofOthers.has('rn_fwd_for'), 'finds definitions')
   // Whoever needs a dollar sign defines this one, always alike.
   t.strictSame(
     [...ofSites].filter(name => ofOthers.has(name) && name !== 'rn_dollar'),

@@ -16,12 +16,13 @@ class Leader {
   /** @param lines `PATTERN TARGET FLAG…`, or a pattern alone to remove it @returns the refusal, or '' */
   write(lines: readonly string[], featureLevel?: number): string {
     const plan = new ChangePlan(this.rules, this.#serial, 0)
+    plan.featureLevel = featureLevel ?? plan.featureLevel
     try {
       for (const [id = '', to, ...flags] of lines.map(line => line.split(' '))) {
         const rule = to ? { to, ...Object.fromEntries(flags.map(flag => [flag, true])) } : null
         plan.add({ kind: 'redirect', id, rule })
       }
-      finish(plan.finish(featureLevel))
+      finish(plan.finish())
     } catch (error) {
       return messageOf(error)
     }

@@ -2,6 +2,8 @@ import type { CanaryRow, PoolRow } from '../../../../agent/src/model/njs-types.t
 import { countHit } from '../../rules/memory.ts'
 import type { Rows } from '../../rules/rows.ts'
 import { poolRow } from '../pool.ts'
+import keyOf from './hash-key.inner.ts'
+import splitNumber from './split-number.inner.ts'
 
 const NUMBERS = 10000
 
@@ -36,18 +38,25 @@ function isForCanary(r: NginxHTTPRequest, canary: CanaryRow): boolean {
 function numberOf(r: NginxHTTPRequest, canary: CanaryRow): number {
   const kept = canary.cookie && r.variables[`cookie_${canary.cookie}`]
   if (kept && +kept >= 0 && +kept < NUMBERS) return +kept
-  const value = canary.by && r.variables[canary.by]
-  const visitor = canary.by === 'request_uri' ? value?.split('?')[0] : value
-  // Not Math.random(): a request may come here twice, for example after `try_files`.
-  const number = visitor
-    ? hashOf(visitor + canary.to) % NUMBERS
-    : Number.parseInt((r.variables.request_id as string).slice(0, 8), 16) % NUMBERS
+  const number = drawnNumber(r, canary)
   if (canary.cookie && !canary.dryRun) {
     const cookie = `${canary.cookie}=${number}; Path=/; Max-Age=2592000; HttpOnly; SameSite=Lax`
     const others = (r.headersOut['Set-Cookie'] || []).filter(other => other !== cookie)
     r.headersOut['Set-Cookie'] = others.concat(cookie)
   }
   return number
+}
+
+/** agent/src/features/pools/native-canary.ts lets `split_clients` draw the same. */
+function drawnNumber(r: NginxHTTPRequest, canary: CanaryRow): number {
+  const by = canary.by
+  const key = by && canary.splits && keyOf(r, by)
+  if (key) return splitNumber(Buffer.concat([key, Buffer.from(canary.to)]), NUMBERS)
+  const value = by && r.variables[by]
+  const visitor = by === 'request_uri' ? value?.split('?')[0] : value
+  if (visitor) return hashOf(visitor + canary.to) % NUMBERS
+  // Not Math.random(): a request may come here twice, for example after `try_files`.
+  return splitNumber(Buffer.from(r.variables.request_id as string), NUMBERS)
 }
 
 /** FNV-1a with a final mix, so that similar texts are spread evenly. */

@@ -90,7 +90,9 @@ function failedAttempt(r: NginxHTTPRequest): Attempt | null {
   if (!variables.raft_pool_try && chosen) {
     const entry = entryOf(r)
     const server = lastOf(r, 'upstream_addr')
-    return { home: chosen, pool: chosen, server, tried: '', uri: entry.uri, args: entry.args }
+    // A site may have chosen the canary.
+    const pool = variables.raft_pool_name || chosen
+    return { home: chosen, pool, server, tried: '', uri: entry.uri, args: entry.args }
   }
   const fields = (variables.raft_pool_try || '').split('\0')
   if (fields[0] !== r.uri) return null

@@ -1,7 +1,10 @@
 import type { PoolRow, ServerGroup } from '../../../../agent/src/model/njs-types.ts'
+import { rowsOf } from '../../rules/rows.ts'
 import { AVOID_MS, hasMark, type Mark, nextTurn, serverAt } from '../balancer.ts'
 import { ATTEMPTS_MAX } from '../pool.ts'
+import keyOf from './hash-key.inner.ts'
 import hashedServer from './pool-hash.inner.ts'
+import serverOnRing from './pool-ring.ts'
 
 /** A request has few attempts, so its later ones avoid a server that has failed for longer. */
 const SUSPECT_MS = 600000
@@ -28,20 +31,15 @@ export default function (
   const group = candidates(pool, tried, mark)
   const kept = id && group.servers[(group.ids as string[]).indexOf(id)]
   if (kept) return kept
-  if (key) return hashedServer(key, group)
+  // The ring has only the pool's own servers, and not its backups.
+  const isOnRing = key && pool.ring && pool.servers.indexOf(group.servers[0] as string) >= 0
+  const ring = isOnRing && rowsOf(r, 'pool')(`ring ${name}`)
+  if (key) return (ring && serverOnRing(key, ring, pool, group)) || hashedServer(key, group)
   const isSteady = (server: string): boolean => !hasMark('failed', server, SUSPECT_MS)
   const steady = tried.length > 0 && partOf(group, isSteady)
   const from = steady && steady.servers.length > 0 ? steady : group
   const fraction = (nextTurn(`detour ${name}`) * GOLDEN_SECTION) % 1
   return serverAt(from.servers, from.weights, fraction * from.weights.reduce((a, b) => a + b, 0))
-}
-
-/** Bytes, since engines differ in how they decode them. Null if the request lacks it. */
-function keyOf(r: NginxHTTPRequest, variable: string): Buffer | null {
-  const key = r.rawVariables[variable]
-  if (!key || key.length === 0) return null
-  const query = variable === 'request_uri' ? key.indexOf('?') : -1
-  return query < 0 ? key : key.subarray(0, query)
 }
 
 /** The best group's servers that were not tried, if possible those that have not failed lately. */

@@ -46,6 +46,6 @@ export function http3Headers(context: SiteContext): [name: string, value: Value]
   if (!losesPort(context)) return []
   return [
     ['Host', visitedHost(context)],
-    ['X-Forwarded-Host', template`$rn_fw${LOST_FORWARDED_PORT}`],
+    ['X-Forwarded-Host', template`$rn_fwd_host${LOST_FORWARDED_PORT}`],
   ]
 }

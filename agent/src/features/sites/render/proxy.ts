@@ -5,7 +5,7 @@ import { template, verbatim } from '../../../compiler/output/values.ts'
 import type { PoolUse } from '../../../model/rules/compiled.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
-import { runsPhp, usesCgi } from '../../../model/sites/php.ts'
+import { frontControllerOf, runsPhp, usesCgi } from '../../../model/sites/php.ts'
 import { backendTls } from './backend-tls.ts'
 import { grpcBuffer, responseBuffers } from './buffers.ts'
 import { cgiDefaults, cgiPass } from './cgi.ts'
@@ -51,7 +51,7 @@ export function passToPool(location: ResolvedLocation, context: SiteScope): Stat
   const target = template`${protocol}://$raft_pool_pass${strippedTarget(location)}`
   return [
     set('raft_pool', verbatim(pool)),
-    ...when(maySkipChoice(location, context), slot(`pool ${pool}`)),
+    ...when(maySkipChoice(location, context), slot(`pool ${pool}`, module)),
     snippet('pool-choice'),
     ...responseRewriting(location),
     ...(runsPhp(location) ? [] : stripDirectives(location, context)),
@@ -61,11 +61,12 @@ export function passToPool(location: ResolvedLocation, context: SiteScope): Stat
   ]
 }
 
-/** A subrequest would overwrite what the pool's own directives note for a retry, and TLS would cost a second context for each location. */
+/** A retry could not undo a rewrite, a subrequest would overwrite its notes, and TLS would cost a second context for each location. */
 function maySkipChoice(location: ResolvedLocation, { inherited }: SiteContext): boolean {
   const { protocol = 'http', strip, access } = location
   const hasSubrequests = access?.service || inherited.has('auth_request') || inherited.has('mirror')
-  return protocol === 'http' && !strip && !hasSubrequests
+  const isRewritten = runsPhp(location) ? frontControllerOf(location)?.query : strip
+  return (protocol === 'http' || usesCgi(location)) && !isRewritten && !hasSubrequests
 }
 
 /** Whether WebSockets and event streams need a location of their own. */
@@ -82,5 +83,11 @@ export function poolUseOf(location: SiteLocation, context: SiteContext): PoolUse
   const words = backendTls(location, context).flatMap(({ name, args }) => [name, ...args])
   const tls = words.some(word => word.includes('$')) ? '?' : words.join(' ')
   const module = moduleOf(location)
-  return { pool: location.pool ?? '', isProxy: module === 'proxy', isGrpc: module === 'grpc', tls }
+  return {
+    pool: location.pool ?? '',
+    isProxy: module === 'proxy',
+    isGrpc: module === 'grpc',
+    ...(module === 'fastcgi' && { isFastCgi: true }),
+    tls,
+  }
 }

@@ -12,7 +12,7 @@ import { otherSpellings } from './header-names.ts'
 import { sourcedHeaders } from './header-sources.ts'
 import { http3Headers } from './http3.ts'
 import { type Module, moduleOf } from './protocols.ts'
-import { namedUpgradeHeaders } from './upgrades.ts'
+import { upgradeHeaders } from './upgrades.ts'
 
 export type Header = readonly [name: string, value: Value]
 
@@ -75,13 +75,12 @@ function headersOf(location: SiteLocation, scope: SiteScope): Header[] {
     ...sourcedHeaders(scope.site, location.requestHeadersFrom),
     ...texts.map(([name, value]): Header => [name, text(value)]),
   ]
-  const hasOwnHost = own.some(([name]) => name.toLowerCase() === 'host')
   return [
     ['Host', variable('raft_pool_host')],
-    ['X-Forwarded-Host', variable('rn_fw')],
-    ...when(module === 'proxy', ...upgradeHeaders(hasOwnHost), ...namedUpgradeHeaders(location)),
+    ['X-Forwarded-Host', variable('rn_fwd_host')],
+    ...when(module === 'proxy', ...upgradeHeaders(location)),
     ['X-Real-IP', variable('remote_addr')],
-    ['X-Forwarded-For', variable('rn_ff')],
+    ['X-Forwarded-For', variable('rn_fwd_for')],
     ['X-Forwarded-Proto', variable('raft_scheme')],
     ...when(location.forwardedFor === 'replace', ...replacedForwarding()),
     ...when(cache, ...NOT_IN_CACHE_KEY).map((name): Header => [name, REMOVED]),
@@ -99,14 +98,6 @@ function headersOf(location: SiteLocation, scope: SiteScope): Header[] {
 function replacedForwarding(): Header[] {
   const removed = OTHER_FORWARDING.map((name): Header => [name, REMOVED])
   return [['X-Forwarded-For', variable('remote_addr')], ...removed]
-}
-
-/** As in pool.conf, reading `$raft_pool_host` sets the faster variables. */
-function upgradeHeaders(hasOwnHost: boolean): Header[] {
-  return [
-    ['Connection', variable(hasOwnHost ? 'raft_pool_conn' : 'rn_wc')],
-    ['Upgrade', variable(hasOwnHost ? 'raft_upgrade' : 'rn_wu')],
-  ]
 }
 
 /** A header from the response of the access service, by its position in `service.headers`. */

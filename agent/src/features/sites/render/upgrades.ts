@@ -13,11 +13,11 @@ export function allowedUpgrade({ upgrades = [] }: SiteLocation): Value | null {
   return mapped('upgrade', asked, [entry(String.raw`~*^(?:${names})\z`, asked)])
 }
 
-export function namedUpgradeHeaders(location: SiteLocation): [name: string, value: Value][] {
-  const upgrade = allowedUpgrade(location)
-  if (upgrade === null) return []
+export function upgradeHeaders(location: SiteLocation): [name: string, value: Value][] {
+  const named = allowedUpgrade(location)
+  const connection = named && mapped('conn', named, [entry('', ''), entry('default', 'upgrade')])
   return [
-    ['Connection', mapped('conn', upgrade, [entry('', ''), entry('default', 'upgrade')])],
-    ['Upgrade', upgrade],
+    ['Connection', connection ?? variable('raft_pool_conn')],
+    ['Upgrade', named ?? variable('raft_upgrade')],
   ]
 }

@@ -1,0 +1,34 @@
+/**
+ * The ring of nginx's `hash KEY consistent`, so that the script (njs/src/pools/handlers/pool-ring.ts) chooses the same server
+ * as an upstream block. It follows ngx_http_upstream_init_chash.
+ */
+import { crc32 } from 'node:zlib'
+import type { ServerGroup } from '../../model/njs-types.ts'
+import { upstreamAddress } from './addresses.ts'
+
+/** For all servers of a pool together. The ring then has 410 kB, and fits into a row. */
+export const RING_WEIGHT_MAX = 256
+const POINTS_PER_WEIGHT = 160
+
+/** Each point is eight hexadecimal digits, followed by two for the position of its server. They are sorted. */
+export function ringOf({ servers, weights }: ServerGroup): string {
+  const points = servers.flatMap((server, at) =>
+    pointsOf(server, weights[at] ?? 0).map(point => point * 0x100 + at),
+  )
+  const digits = Array.from(Float64Array.from(points).sort(), point => point.toString(16))
+  return digits.map(point => point.padStart(10, '0')).join('')
+}
+
+function pointsOf(server: string, weight: number): number[] {
+  const address = upstreamAddress(server)
+  const hostAndPort = address.startsWith('unix:')
+    ? `${address.slice('unix:'.length)}\0`
+    : address.replace(/:(?=\d+$)/, '\0')
+  const start = crc32(hostAndPort)
+  const previous = Buffer.alloc(4)
+  return Array.from({ length: weight * POINTS_PER_WEIGHT }, () => {
+    const point = crc32(previous, start)
+    previous.writeUInt32LE(point)
+    return point
+  })
+}
