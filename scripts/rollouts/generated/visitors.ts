@@ -39,6 +39,8 @@ export interface VisitorsOptions {
 export const PATIENCE_MS = 5_000
 /** Beyond the page's own time. */
 const SLOW_MS = 2_500
+/** After a longer stall, the requests that were missed are not made up for: the burst would cause the next stall. */
+const LAG_MS_MAX = 300
 const WWW_PERCENT = 30
 const LOTS = PAGES.flatMap(page => Array<Page>(page.weight).fill(page))
 
@@ -70,7 +72,7 @@ export class Visitors {
     this.#timer = setTimeout(
       () => {
         void this.#visit()
-        this.#plan(next)
+        this.#plan(Math.max(next, performance.now() - LAG_MS_MAX))
       },
       Math.max(0, next - performance.now()),
     )

@@ -3,7 +3,7 @@ import type { Figures, Progress, Signal } from '../../model/rollouts/api-types.t
 import { countOf, percentileOf, type Sums, totalOf } from '../traffic/feature.ts'
 import { COUNTED, type Counted, type Finding } from './finding.ts'
 import { doubtIn, type Evidence, harmIn, type Stretch, shareOf } from './judge.ts'
-import { type Pace, paceOf, requestsDue } from './pace.ts'
+import { type Pace, paceOf, requestsDue, servedOf } from './pace.ts'
 import { Dispersion } from './statistics.ts'
 
 /** What one gateway has counted in some seconds, by subject: `site NAME`, `pool NAME` or `ALL`. */
@@ -50,6 +50,8 @@ interface Track {
   readonly before: ReadonlyMap<string, Sums>
   /** by gateway; missing if its traffic was too thin or fitful */
   readonly paces: ReadonlyMap<string, Pace>
+  /** Without a pace, it is due to have as many requests as the other gateways: it cannot have any of its own. */
+  readonly isRemoved: boolean
 }
 
 export class Comparison {
@@ -131,7 +133,10 @@ export class Comparison {
       if (pace !== null) paces.set(gateway, pace)
     }
     const dispersions = new Map(COUNTED.map(signal => [signal, new Dispersion()]))
-    this.#tracks.set(subject, { sums: this.#times.map(() => NOTHING), dispersions, before, paces })
+    const { endings, hasProbes } = this.#expected
+    const isRemoved = endings?.get(subject) === 'removed' && !hasProbes
+    const sums = this.#times.map(() => NOTHING)
+    this.#tracks.set(subject, { sums, dispersions, before, paces, isRemoved })
   }
 
   /** A site is named rather than a pool, and that rather than `ALL`. */
@@ -189,7 +194,8 @@ export function isPool(subject: string): boolean {
   return subject.startsWith('pool ')
 }
 
-function extend({ sums, dispersions, paces }: Track, subject: string, slice: Slice): void {
+function extend(track: Track, subject: string, slice: Slice): void {
+  const { sums, dispersions, paces, isRemoved } = track
   const last = sums.at(-1) ?? NOTHING
   const at = (side: Side) => [...slice[side].values()].map(reading => reading[subject] ?? [])
   const changed = at('changed')
@@ -201,7 +207,11 @@ function extend({ sums, dispersions, paces }: Track, subject: string, slice: Sli
       now: own[subject] ?? [],
       pace: paces.get(gateway),
     }))
-  const due = requestsDue(pacedAt('changed'), pacedAt('unchanged'), slice.seconds)
+  const hasPaces = SIDES.every(side => pacedAt(side).some(({ pace }) => pace))
+  const due =
+    isRemoved && !hasPaces && unchanged.length > 0
+      ? (servedOf(totalOf(unchanged)) * changed.length) / unchanged.length
+      : requestsDue(pacedAt('changed'), pacedAt('unchanged'), slice.seconds)
   sums.push({
     changed: totalOf([last.changed, ...changed]),
     unchanged: totalOf([last.unchanged, ...unchanged]),

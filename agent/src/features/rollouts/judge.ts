@@ -65,6 +65,8 @@ interface Measure {
   readonly words: string
   readonly clump: number
   readonly margin: number
+  /** false: caches and connections that are cold for some seconds may cause it */
+  readonly canBeGross: boolean
   shareOf(sums: Sums): Share
 }
 
@@ -114,7 +116,7 @@ function worseIn(evidence: Evidence, intended: readonly Signal[]): Finding | nul
     const thirds = [0, 1, 2].map(at => evidence.stretch((at + 1) * third, at * third))
     const isGross = third === GROSS.third
     const measure = measuresOf(evidence, whole, intended).find(measure => {
-      if (isGross && measure.signal === 'latency') return false
+      if (isGross && !measure.canBeGross) return false
       const usual = usualOf(measure, whole, evidence.before)
       const margin = isGross ? GROSS.margin : measure.margin
       return thirds.every(part => {
@@ -150,6 +152,7 @@ function measuresOf(evidence: Evidence, now: Sides, intended: readonly Signal[])
     words: WORDS[signal],
     clump: evidence.clump(signal),
     margin: MARGINS[signal],
+    canBeGross: true,
     shareOf: (sums: Sums) => shareOf(signal, sums),
   }))
   const bases = [now.unchanged, evidence.before.changed].filter(isBasis)
@@ -161,6 +164,7 @@ function measuresOf(evidence: Evidence, now: Sides, intended: readonly Signal[])
       words: `took more than ${ms} ms`,
       clump: 2,
       margin,
+      canBeGross: floorMs > 0,
       shareOf: sums => ({ part: slowerThan(ms, sums), whole: countOf(sums, 'requests') }),
     }
   })

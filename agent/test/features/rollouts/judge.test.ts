@@ -126,6 +126,7 @@ t.test('harm is withdrawn', async t => {
       /took more than/,
       STAGE_SECONDS,
     ],
+    ['all are very slow', { change: visit => ({ ...visit, ms: 9_000 }) }, /in 6 s took more/, 6],
     ['requests hang', { change: () => null }, /0 requests in \d+ s, where \d+ were expected/, 45],
     ['the only gateway', { gateways: 1, change: giving(502) }, /failed, and .* before/, 15],
   ]
@@ -157,6 +158,7 @@ t.test('steady traffic that stops is noticed in seconds, and fitful traffic may 
   t.equal(harmAfter(fitful), undefined)
   const endings = new Map([[ALL, 'removed' as const]])
   t.equal(harmAfter(fitful, { endings }), `${ALL}: 0 requests in 3 s, where 30 were expected`)
+  t.match(harmAfter([], { endings }), '0 requests in 3 s', 'without a past')
   const steady = Array(6).fill(100)
   t.equal(harmAfter(steady, { endings, hasProbes: true }), undefined, 'as in version 1.2')
   t.equal(harmAfter(steady, { endings, expect: ['rate'] }), undefined)
