@@ -31,7 +31,7 @@ import type { Duplex } from 'node:stream'
 import type { Logger } from '../lib/logger.ts'
 import { ChangeFeed } from '../machine/kv/change-feed.ts'
 import type { Host } from '../node/node-api.ts'
-import { useDirectIo } from '../os/direct-io.ts'
+import { useDirectIo, verifyDirectIo } from '../os/direct-io.ts'
 import { clearSocketPath, listen, parseHostPort } from '../os/sockets.ts'
 import type { AcknowledgedWrites } from '../platform/acknowledged-writes.ts'
 import type { SendToAgent } from '../platform/agent-client.ts'
@@ -118,6 +118,8 @@ export interface HttpServer {
   close(): Promise<void>
 }
 
+const NO_DIRECT_IO = `direct socket I/O does not work with Node.js ${process.version}, so requests from nginx take more CPU time`
+
 /**
  * Serves TCP and a unix socket.
  * @throws if it cannot listen on one of them; the other one is then closed again
@@ -160,6 +162,8 @@ export async function startHttp(options: HttpOptions): Promise<HttpServer> {
     return server
   }
   const openSocket = async (path: string): Promise<void> => {
+    const problem = await verifyDirectIo()
+    if (problem !== null) api.log.warn({ problem }, NO_DIRECT_IO)
     await clearSocketPath(path)
     if (closing()) return
     await open({ path }, server.socketMode)

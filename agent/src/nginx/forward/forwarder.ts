@@ -19,7 +19,7 @@
 import { createServer, type Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { AcceptBurst } from '../../os/accept-burst.ts'
-import { useDirectIo, writeAtOnce } from '../../os/direct-io.ts'
+import { useDirectIo, verifyDirectIo, writeAtOnce } from '../../os/direct-io.ts'
 import {
   clearSocketPath,
   closeListener,
@@ -292,6 +292,7 @@ const CLOSE_GRACE_MS = 1_200
 /** @throws Error if the path is too long for a unix socket, or another process listens on it */
 export async function startForwarder(options: ForwarderOptions): Promise<Forwarder> {
   const { path, mode } = options
+  await verifyDirectIo()
   const open = new Set<ForwardedConnection>()
   let isClosing = false
   const shared: Shared = { burst: new AcceptBurst(), acknowledged: null }
