@@ -17,10 +17,13 @@ usage: scripts/bench compare BASE HEAD [options of scripts/bench]
 A directory is used as it is: "." is this checkout. A commit is exported to a temporary directory and built there. If it
 has another package-lock.json, its packages are installed first.
 Default: writes, linearizable reads and local reads of the leader's agent with 1, 16, 64 and 256 clients.
---targets agent,gateway also compares them through nginx.
+--targets gateway compares them through nginx.
+In 6 repetitions, the default, each of three clusters has each place in the order twice.
 `
 const USUAL = [
   '--control',
+  '--repetitions',
+  '6',
   '--targets',
   'agent',
   '--loads',

@@ -59,8 +59,14 @@ export function whole(min = 1, max = 1_000_000_000): Parse<number> {
   }
 }
 
-export function oneOf<const Name extends string>(names: readonly Name[]): Parse<Name> {
+/** @param successors what replaces each name that an earlier release had */
+export function oneOf<const Name extends string>(
+  names: readonly Name[],
+  successors: Readonly<Record<string, string>> = {},
+): Parse<Name> {
   return text => {
+    if (Object.hasOwn(successors, text))
+      throw new RangeError(`${text} was removed; use ${successors[text]}`)
     const found = names.find(name => name === text)
     if (found === undefined) throw new RangeError(`${text} is not one of ${names.join(', ')}`)
     return found

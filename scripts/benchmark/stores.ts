@@ -37,12 +37,13 @@ usage: scripts/bench [options]
        scripts/bench compare BASE HEAD [options]                compare two commits or checkouts of this repository
 
   --headline            measure the table of the manual: a million stored keys, 10 or 35 s for each load of writes; about 25 minutes
+  --bursts              measure its table of a small, idle store that gets loads of 2 s without a warm-up; about 6 minutes
+  --nginx               the former name of --bursts
   --quick               measure only writes, reads and failover against etcd, in less than 5 minutes
-  --nginx               measure only what clients of nginx see, beside nginx before etcd; 5 repetitions, about 8 minutes
   --wrk                 send HTTP loads with wrk (apt install wrk); its latencies include opening the connections
   --json                print the results as one JSON object on the last line
   --output FILE         also write every single measurement to FILE as JSON
-  --write-docs          write the table of --headline and the chart into agent/docs/reference/benchmarks.md
+  --write-docs          write the table of --bursts, or that of --headline and the chart, into agent/docs/reference/benchmarks.md
   --targets LIST        targets to measure, separated by commas: see below
                         (default: all; the output names those that are not available, and why)
   --loads LIST          loads to measure, "" for none: see below (default: all)
@@ -50,10 +51,11 @@ usage: scripts/bench [options]
   --concurrency LIST    requests in flight (default 1,16,64,256)
   --seconds N           measured time per load, target and concurrency (default 2, --quick 1.25, --headline 10);
                         a warm-up of a quarter of it comes first; --headline warms only reads and the single client up
-  --repetitions N       how often each combination is measured; the order rotates (default 3)
+  --repetitions N       how often each combination is measured; the order changes (default 3, --bursts 5)
   --failovers N         how often the leader is killed (default 10, with --quick 5)
   --million N           number of keys in the scenario "million" (default 1000000)
-  --idle SECONDS        wait before the second memory measurement of "million" (default 60)
+  --idle SECONDS        wait before the second memory measurement of "million" (default 60),
+                        and before each load of --bursts (default 2)
   --rate N              send N requests per second, whether or not earlier ones are answered
                         (default: each client sends its next request after the last response)
   --nodes N             voters of raft-nginx and etcd (default 3)
@@ -63,7 +65,7 @@ usage: scripts/bench [options]
   --stored N            write this many keys first; those of a load lie evenly among them (default 0, --headline 1000000)
   --etcd PROGRAM        etcd to use (default: the latest release, built with Go; without Go, Debian's)
   --agent DIR           use the agents of another built checkout
-  --compare DIR         add another built checkout as target "compared", and beside "gateway" as "compared-gateway"
+  --compare DIR         add another built checkout: beside "agent" as target "compared", beside "gateway" as "compared-gateway"
   --control             with --compare: add that checkout once more, as "control" and "control-gateway", to show the error
   --node-args ARGS      options for node that runs the agents, as in --node-args="--cpu-prof"; implies --keep
   --base-port N         first of 600 loopback ports (default 19000)
@@ -90,19 +92,19 @@ export function main(args: readonly string[]): Promise<number> {
 async function measure(whole: Session, options: Options): Promise<Run> {
   const startedAt = new Date().toISOString()
   const command = ['scripts/bench', ...process.argv.slice(2)].map(word => word || '""').join(' ')
-  const { bench, head, first } = await within(whole, 'loads', async session => {
+  const { bench, head, measurements, first } = await within(whole, 'loads', async session => {
     const servers = await startServers(session, options)
     const head = { startedAt, command, ...servers.setup, options, skipped: servers.skipped }
     console.log(`${headText(head)}\n`)
     for (const { what, reason } of head.skipped) console.log(`skipped: ${what}: ${reason}`)
     const measurements = await measureLoads({ session, options, servers })
-    const bench = { session, options, servers, measurements }
-    return { bench, head, first: await measureScenarios(bench, { shaped: false }) }
+    const bench = { session, options, servers }
+    return { bench, head, measurements, first: await measureScenarios(bench, { shaped: false }) }
   })
   const second = await measureScenarios({ ...bench, session: whole }, { shaped: true })
   return {
     ...head,
-    measurements: bench.measurements,
+    measurements,
     samples: [...first.samples, ...second.samples],
     failed: [...first.failed, ...second.failed],
   }
@@ -116,18 +118,26 @@ function show(run: Run): void {
     othersText(measurements),
     tablesText(summaries, run),
     scenariosText(summarizeScenarios(samples)),
-    goalsText(report.goals),
+    options.selection === 'bursts' ? headlineText(run, 'bursts') : goalsText(report.goals),
     comparisonText(summaries, report.ratios),
   ]
   console.log(`\n${parts.filter(Boolean).join('\n\n')}`)
   if (options.output !== null) {
     writeFileSync(options.output, `${JSON.stringify({ ...report, ...run }, null, 2)}\n`)
   }
-  if (options.writeDocs) {
-    const setup = lineBreaks(`${headText(run)}\n${othersText(measurements)}`)
-    writeFigures('scripts/bench', `${headlineText(run)}\n\n${setup}`)
-    const chart = chartOf(summaries, `raft-nginx and etcd, ${options.nodes} nodes`)
-    writeFileSync(join(ROOT, 'agent/docs/reference/benchmarks.svg'), chart)
-  }
+  if (options.writeDocs) writeDocs(run)
   if (options.json) console.log(JSON.stringify(report))
+}
+
+function writeDocs(run: Run): void {
+  const { options, measurements } = run
+  const setup = lineBreaks(`${headText(run)}\n${othersText(measurements)}`)
+  const figures = `${headlineText(run, options.selection)}\n\n${setup}`
+  if (options.selection === 'bursts') {
+    writeFigures('scripts/bench --bursts', figures)
+    return
+  }
+  writeFigures('scripts/bench', figures)
+  const chart = chartOf(summarize(measurements), `raft-nginx and etcd, ${options.nodes} nodes`)
+  writeFileSync(join(ROOT, 'agent/docs/reference/benchmarks.svg'), chart)
 }

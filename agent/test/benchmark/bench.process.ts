@@ -12,7 +12,7 @@ const BENCH = join(ROOT, 'scripts/bench')
 
 t.setTimeout(240_000)
 
-const SHORT = 'disk,failover,rolling-restart,watchers'
+const SHORT = 'disk,failover,watchers'
 
 interface Ended {
   readonly code: number | null
@@ -46,7 +46,7 @@ t.test('a short run prints its results as JSON and leaves nothing behind', async
   // Longer than a slow fsync, so that some writes complete within the measured time.
   const size = ['--seconds', '1', '--repetitions', '1', '--failovers', '1', '--scenarios', SHORT]
   const place = ['--data', data, '--base-port', '27100', '--etcd', '/nonexistent/etcd']
-  const args = ['--targets', 'agent,agent-socket,etcd', ...load, ...size, ...place]
+  const args = ['--targets', 'agent-pipelined,agent,etcd', ...load, ...size, ...place]
   const { code, stdout, stderr } = await bench([...args, '--json'])
   t.equal(code, 0, stderr)
   const report = JSON.parse(stdout.trimEnd().split('\n').at(-1) ?? '')
@@ -57,10 +57,10 @@ t.test('a short run prints its results as JSON and leaves nothing behind', async
   t.same(
     points.map((one: { load: string; target: string }) => `${one.load}/${one.target}`),
     [
+      'writes/agent-pipelined',
       'writes/agent',
-      'writes/agent-socket',
+      'linearizable-reads/agent-pipelined',
       'linearizable-reads/agent',
-      'linearizable-reads/agent-socket',
     ],
   )
   for (const point of points) {
@@ -73,9 +73,6 @@ t.test('a short run prints its results as JSON and leaves nothing behind', async
     others.filter(({ target }: { target: string }) => target !== 'disk'),
     [
       { ...ours, scenario: 'failover', unit: 'ms' },
-      { ...ours, scenario: 'rolling-restart-gap', unit: 'ms' },
-      { ...ours, scenario: 'rolling-restart-failed', unit: 'times' },
-      { ...ours, scenario: 'rolling-restart-took', unit: 'ms' },
       { ...ours, scenario: 'watchers-p50', unit: 'ms' },
       { ...ours, scenario: 'watchers-p99', unit: 'ms' },
       { ...ours, scenario: 'watchers-cpu', unit: 'µs' },

@@ -38,6 +38,24 @@ t.test(
   },
 )
 
+t.test('in six repetitions, three targets run in each possible order', async t => {
+  const options = optionsOf('--loads', 'writes', '--concurrency', '1')
+  const groups = groupsOf(options, ['agent', 'compared', 'control'])
+  const orders = [0, 1, 2, 3, 4, 5].map(at => pointsOf(groups, at).map(pointName).join())
+  t.equal(new Set(orders).size, 6)
+})
+
+t.test('a selection can be narrowed, and compared with another checkout', async t => {
+  const narrowed = ['--loads', 'writes', '--concurrency', '1', '--compare', '/base']
+  const options = optionsOf('--bursts', ...narrowed)
+  t.same(groupsOf(options, options.targets).flat().map(pointName), [
+    'writes/c1/gateway',
+    'writes/c1/compared-gateway',
+    'writes/c1/nginx-etcd',
+  ])
+  t.equal(optionsOf('--nginx').selection, 'bursts')
+})
+
 t.test('a target only gets the loads that it supports', async t => {
   const options = optionsOf('--loads', 'writes,linearizable-reads,edge-reads', '--concurrency', '1')
   const names = groupsOf(options, ['agent', 'edge', 'nginx-file']).flat().map(pointName)
@@ -47,6 +65,8 @@ t.test('a target only gets the loads that it supports', async t => {
 t.test('an error names the wrong option', async t => {
   for (const [args, words] of [
     [['--targets', 'mysql'], /--targets: mysql is not one of agent/],
+    [['--scenarios', 'five-nodes'], /five-nodes was removed; use --nodes 5/],
+    [['--targets', 'etcd', '--compare', '.'], /--compare needs the target agent or gateway/],
     [['--concurrency', '1,x'], /--concurrency: x/],
     [['--seconds', '0'], /--seconds: 0/],
     [['--nodes', '2.5'], /--nodes/],
@@ -61,6 +81,7 @@ t.test('another checkout is compared on the same ways as this one', async t => {
   const targetsOf = (list: string) => optionsOf('--targets', list, '--compare', '/base').targets
   t.same(targetsOf('agent'), ['agent', 'compared'])
   t.same(targetsOf('agent,gateway'), ['agent', 'gateway', 'compared', 'compared-gateway'])
+  t.same(targetsOf('gateway'), ['gateway', 'compared-gateway'], 'the base gets no further load')
   const { targets } = parseOptions(['--compare', '.', '--control', '--targets', 'agent'])
   t.same(targets, ['agent', 'compared', 'control'])
   t.throws(() => parseOptions(['--control']), /--control needs --compare/)

@@ -3,7 +3,7 @@
 import { messageOf } from '../../../agent/src/lib/error-message.ts'
 import { agentServer, newestLeader, startAgent, writeAgentConfig } from '../../lib/agent-server.ts'
 import { useBuild } from '../../lib/builds.ts'
-import { gatewayServer, renderGateway, startGateway } from '../../lib/gateway-server.ts'
+import { gatewayServer } from '../../lib/gateway-server.ts'
 import {
   gatewayUrl,
   type NodePlace,
@@ -12,8 +12,7 @@ import {
   ROOT,
   savePlace,
 } from '../../lib/layout.ts'
-import { GRACE_MS } from '../../lib/operations.ts'
-import { endServer, type Server } from '../../lib/processes.ts'
+import type { Server } from '../../lib/processes.ts'
 import { awaitReady } from '../../lib/ready.ts'
 import { until } from '../../lib/until.ts'
 import { jsonAt, writeOf } from '../client.ts'
@@ -28,19 +27,14 @@ import {
   type Member,
   memberOf,
   type Target,
-  VALUE,
   WRITTEN,
 } from './cluster.ts'
 
 const TO_FOLLOWER: readonly Target[] = ['gateway-follower', 'edge', 'edge-pipelined']
-/** With `packedPorts`, this one after a gateway's own is free. */
-const REDIRECT_PORT = 3
 
 export interface AgentsOptions extends ClusterOptions {
   /** read replicas without nginx, which join after the voters */
   readonly learners?: number
-  /** also start a second nginx in redirect mode for each voter */
-  readonly redirect?: boolean
 }
 
 export class AgentCluster implements Cluster {
@@ -58,12 +52,9 @@ export class AgentCluster implements Cluster {
   }
 
   static async start(session: Session, options: AgentsOptions): Promise<AgentCluster> {
-    const { learners = 0, redirect = false, ...voters } = options
+    const { learners = 0, ...voters } = options
     const place = await startCluster(session, { ...voters, packedPorts: true })
     const cluster = new AgentCluster(place, options)
-    for (const node of redirect && place.shape.nginx ? place.nodes : []) {
-      cluster.#gateways.push(await startRedirecting(session, place, node))
-    }
     for (let count = 0; count < learners; count++) {
       await cluster.addLearner()
       await cluster.ready()
@@ -104,9 +95,7 @@ export class AgentCluster implements Cluster {
     const node = TO_FOLLOWER.includes(target) ? follower : leader
     if (target.startsWith('edge')) await untilFromMemory(node)
     const gateways = isThroughNginx(target) ? this.#gateways : []
-    let endpoint = loopback(isThroughNginx(target) ? node.gatewayPort : node.httpPort)
-    if (target === 'agent-socket') endpoint = { kind: 'unix', path: node.socket }
-    if (target === 'gateway-redirect') endpoint = loopback(await redirectedFrom(follower))
+    const endpoint = loopback(isThroughNginx(target) ? node.gatewayPort : node.httpPort)
     const serverPids = [...this.#members.map(({ pid }) => pid), ...gateways.flatMap(familyOf)]
     return { dialect: 'raft-nginx', endpoint, serverPids }
   }
@@ -125,35 +114,6 @@ export class AgentCluster implements Cluster {
     this.#members.push(member)
     return member
   }
-}
-
-async function startRedirecting(session: Session, place: Place, own: NodePlace): Promise<Server> {
-  const prefix = `${own.prefix}-redirect`
-  const node: NodePlace = {
-    ...own,
-    prefix,
-    nginxPidFile: `${prefix}.pid`,
-    nginxLog: `${prefix}.log`,
-    writeMode: 'redirect',
-    gatewayPort: own.gatewayPort + REDIRECT_PORT,
-    edgeSocket: `${own.edgeSocket}2`,
-  }
-  await renderGateway(place, node)
-  session.teardown(() => endServer(gatewayServer(node), GRACE_MS))
-  const begun = [{ node, part: 'nginx', started: await startGateway(node) } as const]
-  await awaitReady(place, { begun, only: node, signal: null })
-  return gatewayServer(node)
-}
-
-/** The port that a client learns from the redirect of its first write. */
-async function redirectedFrom({ gatewayPort }: NodePlace): Promise<number> {
-  const url = `http://127.0.0.1:${gatewayPort + REDIRECT_PORT}/key`
-  const body = JSON.stringify({ [WRITTEN]: VALUE })
-  const response = await fetch(url, { method: 'POST', body, redirect: 'manual' })
-  await response.arrayBuffer()
-  const location = response.headers.get('location')
-  if (location !== null) return Number(new URL(location).port)
-  throw new Error(`a follower's nginx answered ${response.status} instead of a redirect`)
 }
 
 /** @throws Error with the state of edge reads, unless nginx soon answers from its memory */

@@ -75,10 +75,8 @@ export interface Cluster extends Aimer {
 export const TARGETS = [
   'agent-pipelined',
   'agent',
-  'agent-socket',
   'gateway',
   'gateway-follower',
-  'gateway-redirect',
   'edge-pipelined',
   'edge',
   'compared',
@@ -118,19 +116,10 @@ export const TARGET_SPECS: Readonly<Record<Target, TargetSpec>> = {
     peer: 'ours',
     text: "the leader's agent, HTTP over loopback TCP, one connection per client",
   },
-  'agent-socket': {
-    peer: 'ours',
-    text: "the leader's agent, HTTP over its unix socket",
-  },
   gateway: { peer: 'ours', text: "nginx of the leader's node" },
   'gateway-follower': {
     peer: 'ours',
     text: "nginx of a follower's node, which forwards writes to the leader (proxy mode)",
-  },
-  'gateway-redirect': {
-    peer: 'ours',
-    loads: ['writes'],
-    text: "the leader's nginx, found once through the redirect of a follower's nginx",
   },
   'edge-pipelined': {
     peer: 'ours',
@@ -181,6 +170,12 @@ export const TARGET_SPECS: Readonly<Record<Target, TargetSpec>> = {
 export function serves(target: Target, load: LoadName): boolean {
   const { loads } = TARGET_SPECS[target]
   return loads?.includes(load) ?? load !== 'edge-reads'
+}
+
+/** The same target in the clusters of another checkout. Each cluster must get the same loads: one that gets more is warmer. */
+export function twinsOf(target: Target): readonly Target[] {
+  if (target === 'agent') return ['compared', 'control']
+  return target === 'gateway' ? ['compared-gateway', 'control-gateway'] : []
 }
 
 export function isThroughNginx(target: Target): boolean {

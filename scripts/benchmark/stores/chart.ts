@@ -22,10 +22,8 @@ const STYLE = `text { fill: #1f2937 } @media (prefers-color-scheme: dark) { text
 const COLOURS: Readonly<Record<Target, string>> = {
   'agent-pipelined': '#1e40af',
   agent: '#2563eb',
-  'agent-socket': '#1d4ed8',
   gateway: '#60a5fa',
   'gateway-follower': '#93c5fd',
-  'gateway-redirect': '#7dd3fc',
   'edge-pipelined': '#0e7490',
   edge: '#06b6d4',
   compared: '#a78bfa',

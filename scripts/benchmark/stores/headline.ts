@@ -1,4 +1,4 @@
-/** The table at the top of benchmarks.md: the figures that most readers look for. */
+/** The tables at the top of benchmarks.md: the figures that most readers look for. */
 
 import { figure, table } from '../figures.ts'
 import type { Target } from '../servers/cluster.ts'
@@ -57,10 +57,10 @@ const SCENARIO_ROWS = [
 ]
 
 /** @returns an empty string if the run has none of the figures */
-export function headlineText({
-  measurements,
-  samples,
-}: Pick<Run, 'measurements' | 'samples'>): string {
+export function headlineText(
+  { measurements, samples }: Pick<Run, 'measurements' | 'samples'>,
+  selection: Run['options']['selection'] = 'headline',
+): string {
   const ratios = ratiosOf(measurements, samples)
   const summaries = summarize(measurements)
   const scenarios = summarizeScenarios(samples)
@@ -74,7 +74,9 @@ export function headlineText({
       ]
     }
     const name = `${load}${PATHS[ours]}${latency ? `-${latency}` : ''}/c${concurrency}/${theirs}`
-    return cellsOf(row, [figureOf(ours, load), figureOf(theirs, comparedAs(load)), ratios[name]])
+    // In bursts, no row may be behind etcd.
+    const goal = selection === 'bursts' ? { ...row, must: 1 } : row
+    return cellsOf(goal, [figureOf(ours, load), figureOf(theirs, comparedAs(load)), ratios[name]])
   })
   const scenarioRows = SCENARIO_ROWS.map(({ text, scenario }) => {
     const figureOf = (target: string) =>

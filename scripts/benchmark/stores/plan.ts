@@ -1,6 +1,6 @@
 /** Which loads are measured on which targets, in which order. */
 
-import { serves, type Target } from '../servers/cluster.ts'
+import { serves, type Target, twinsOf } from '../servers/cluster.ts'
 import { comparedAs, LOAD_SPECS, type LoadName } from './loads.ts'
 import type { Options } from './options.ts'
 import { SELECTIONS } from './selections.ts'
@@ -22,10 +22,14 @@ export function groupsOf(options: Options, targets: readonly Target[]): Group[] 
   const wanted =
     (options.selection && SELECTIONS[options.selection])?.map(one => ({
       ...one,
-      targets: one.targets.filter(each => targets.includes(each)),
+      concurrency: one.concurrency.filter(each => options.concurrency.includes(each)),
+      targets: one.targets
+        .flatMap(each => [each, ...twinsOf(each)])
+        .filter(each => targets.includes(each)),
     })) ?? options.loads.map(load => ({ load, concurrency: options.concurrency, targets }))
   const groups = new Map<string, Point[]>()
   for (const { load, concurrency, targets } of wanted) {
+    if (!options.loads.includes(load)) continue
     if (load === 'writes-spread' && options.stored < (LOAD_SPECS[load].keys ?? 0)) continue
     for (const each of concurrency) {
       const points = targets
@@ -39,11 +43,13 @@ export function groupsOf(options: Options, targets: readonly Target[]): Group[] 
 }
 
 /**
- * All measurements of one repetition. Within each group, a different target goes first each time.
+ * All measurements of one repetition. Within each group, a different target goes first each time. Every other repetition goes
+ * backwards, so that a target does not always follow the same one, whose servers may still be busy.
  */
 export function pointsOf(groups: readonly Group[], repetition: number): Point[] {
   return groups.flatMap((group, at) => {
-    const first = (repetition + at) % Math.max(1, group.length)
-    return [...group.slice(first), ...group.slice(0, first)]
+    const step = repetition % 2 === 0 ? 1 : -1
+    const first = repetition + at
+    return group.flatMap((_, place) => group.at((first + step * place) % group.length) ?? [])
   })
 }

@@ -31,10 +31,8 @@ const SUFFIXES: Partial<Record<Target, string>> = {
   agent: '',
   'edge-pipelined': '-pipelined',
   edge: '',
-  'agent-socket': '-socket',
   gateway: '-nginx',
   'gateway-follower': '-nginx-follower',
-  'gateway-redirect': '-nginx-redirect',
   control: '-control',
   'control-gateway': '-nginx-control',
 }

@@ -2,8 +2,8 @@
 
 import { setMaxListeners } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { besideClients, succeeds, timeOf } from '../client.ts'
-import { type Cluster, type Member, VALUE } from '../servers/cluster.ts'
+import { succeeds, timeOf } from '../client.ts'
+import { type Cluster, VALUE } from '../servers/cluster.ts'
 
 /** Interval of the attempts to write during a failover, ms. An attempt does not wait for the one before. */
 const EVERY_MS = 20
@@ -11,8 +11,6 @@ const FAILOVER_MS_MAX = 30_000
 const RESTART_MS_MAX = 120_000
 /** Pause before a member is ended, ms. */
 const CALM_MS = 500
-const CLIENTS = 8
-const ATTEMPT_MS_MAX = 2_000
 /** Pause of a client after a failed attempt, ms. */
 const AGAIN_MS = 5
 
@@ -70,52 +68,4 @@ export async function measureRestart(
   })
   await cluster.ready()
   return tookMs
-}
-
-export interface Rolling {
-  /** longest time without a successful write, ms */
-  gapMs: number
-  /** attempts that were not answered with 200 */
-  failed: number
-  written: number
-  /** from the first SIGTERM until all members take part again, ms */
-  tookMs: number
-}
-
-/** Restarts one member after the other while clients write. After a failure, a client continues with the next member. */
-export async function measureRolling(cluster: Cluster): Promise<Rolling> {
-  const members = cluster.members()
-  const found: Rolling = { gapMs: 0, failed: 0, written: 0, tookMs: 0 }
-  let writtenAtMs = performance.now()
-  const closeGap = (): void => {
-    found.gapMs = Math.max(found.gapMs, performance.now() - writtenAtMs)
-    writtenAtMs = performance.now()
-  }
-  const clients = Array.from({ length: CLIENTS }, (_, first) => {
-    let at = first
-    return async (): Promise<void> => {
-      const { port, write } = members[at % members.length] as Member
-      if (await succeeds(port, write(VALUE), AbortSignal.timeout(ATTEMPT_MS_MAX))) {
-        found.written++
-        return closeGap()
-      }
-      found.failed++
-      at++
-      await sleep(2 * AGAIN_MS)
-    }
-  })
-  const restartAll = async (): Promise<void> => {
-    await sleep(CALM_MS)
-    const beganMs = performance.now()
-    for (const member of members) {
-      await member.end('SIGTERM')
-      await member.startAgain()
-      await cluster.ready()
-      found.tookMs = performance.now() - beganMs
-      await sleep(CALM_MS)
-    }
-    closeGap()
-  }
-  await besideClients(restartAll, clients)
-  return found
 }

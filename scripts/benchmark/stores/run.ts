@@ -17,7 +17,7 @@ import { progressText } from './tables.ts'
 
 const PREPARE_MS = 1_000
 const WARM_UP_SHARE = 0.25
-const FILLING_CLIENTS = 256
+export const FILLING_CLIENTS = 256
 /** Loads that leave the stores little to commit need no more time. */
 const SHORT_SECONDS = 5
 /** Multiplies `--seconds` for the headline's small writes of 64 clients, so that they include a COMMIT of SQLite, which may wait for 30 s. */
@@ -28,8 +28,6 @@ const SETTLE_MS = 1_200
 const SETTLE_ROUNDS_MAX = 30
 /** Share of a core below which the servers of a store count as idle. */
 const IDLE_SHARE = 0.3
-
-const FILLED_BY: readonly Target[] = ['agent-pipelined', 'compared', 'control', 'etcd']
 
 export interface Bench {
   readonly session: Session
@@ -58,9 +56,12 @@ function phaseOf([first]: Group): number {
 }
 
 async function fillStores(bench: Bench): Promise<void> {
-  const { stored } = bench.options
+  const { stored, compare } = bench.options
+  if (stored === 0) return
   const filling = { ...bench, options: { ...bench.options, keys: stored, wrk: false } }
-  for (const target of stored === 0 ? [] : FILLED_BY) {
+  // Compared clusters are filled in the same way, so that V8 optimises the same code in them.
+  const ours = compare === null ? 'agent-pipelined' : 'agent'
+  for (const target of [ours, 'compared', 'control', 'etcd'] as const) {
     if (bench.servers.aimers.has(TARGET_SPECS[target].peer))
       await writeEachKey(filling, target, FILLING_CLIENTS)
   }
@@ -72,6 +73,7 @@ async function measureGroups(bench: Bench, groups: readonly Group[]): Promise<Me
   const measurements: Measurement[] = []
   for (let repetition = 0; repetition < options.repetitions; repetition += 1) {
     for (const point of pointsOf(groups, repetition)) {
+      if (options.selection === 'bursts') await sleep(options.idle * 1000)
       const result = await measurePoint(bench, point)
       const measurement = { ...point, repetition, result }
       measurements.push(measurement)
@@ -104,8 +106,9 @@ function headlineSeconds(seconds: number, point: Point): number {
   return isUsual ? seconds * LONG_FACTOR : seconds
 }
 
-/** Measures for `--seconds`, after a warm-up. */
+/** Measures for `--seconds`, after a warm-up. A burst has none. */
 function timed({ seconds, selection }: Options, point: Point): Extent {
+  if (selection === 'bursts') return { kind: 'timed', warmUpMs: 0, measureMs: seconds * 1000 }
   if (selection !== 'headline')
     return { kind: 'timed', warmUpMs: seconds * 1000 * WARM_UP_SHARE, measureMs: seconds * 1000 }
   const measureMs = headlineSeconds(seconds, point) * 1000
@@ -114,13 +117,14 @@ function timed({ seconds, selection }: Options, point: Point): Extent {
 }
 
 /**
- * Writes every key and runs each load briefly, so that V8 has compiled the hot code of the servers.
+ * Writes every key. Except before bursts, it then runs each load briefly, so that V8 has compiled the hot code of the servers.
  */
 async function prepare(bench: Bench, target: Target, groups: readonly Group[]): Promise<void> {
   const loads = new Set(groups.flat().flatMap(one => (one.target === target ? one.load : [])))
   if (loads.size === 0) return
   const concurrency = USUAL_CONCURRENCY
   if (target !== 'nginx-file') await writeEachKey(bench, target, concurrency)
+  if (bench.options.selection === 'bursts') return
   const measureMs = bench.options.selection === 'headline' ? HEADLINE_PREPARE_MS : PREPARE_MS
   for (const load of loads) {
     const extent = { kind: 'timed', warmUpMs: 0, measureMs } as const

@@ -5,40 +5,21 @@ import { messageOf } from '../../../agent/src/lib/error-message.ts'
 import { timeOf } from '../client.ts'
 import { figure } from '../figures.ts'
 import { memoryOf } from '../host.ts'
-import { rateOf, serverCpuOf } from '../load/job.ts'
-import type { Cluster, Target } from '../servers/cluster.ts'
+import type { Cluster } from '../servers/cluster.ts'
 import { within } from '../session.ts'
 import { measureDisk } from './disk.ts'
-import { USUAL_CONCURRENCY } from './loads.ts'
 import { type Options, SCENARIO_NAMES, type ScenarioName } from './options.ts'
-import { measureFailover, measureRestart, measureRolling } from './restarts.ts'
-import { type Bench, measureLoads, measurePoint, writeEachKey } from './run.ts'
+import { measureFailover, measureRestart } from './restarts.ts'
+import { type Bench, FILLING_CLIENTS, writeEachKey } from './run.ts'
 import { startServers } from './servers.ts'
-import {
-  type Measurement,
-  OURS,
-  pointName,
-  type Run,
-  type Sample,
-  type Skipped,
-  summarize,
-  type Unit,
-} from './summary.ts'
+import { OURS, type Run, type Sample, type Skipped, type Unit } from './summary.ts'
 import { measureWatchers, watchAgent, watchEtcd } from './watchers.ts'
-
-/** For loads with a fixed rate, and for filling: more connections than they need. */
-const MANY_CLIENTS = 256
-
-export interface Loaded extends Bench {
-  /** results of the loads */
-  readonly measurements: readonly Measurement[]
-}
 
 interface Scenario {
   readonly text: string
   /** Clusters of its own, which start after those of the loads have stopped. */
   readonly shape?: Pick<Options, 'nodes' | 'learners' | 'targets'>
-  measure(bench: Loaded, name: string): Promise<Sample[]>
+  measure(bench: Bench, name: string): Promise<Sample[]>
 }
 
 /** In the order in which they run. */
@@ -57,22 +38,6 @@ export const SCENARIOS = {
         [name, 'ms', await measureFailover(cluster)],
       ]),
   },
-  'rolling-restart': {
-    text: 'restart of one member after the other: longest time without a write, failed attempts',
-    measure: ({ options, servers }, name) =>
-      inTurns(options.repetitions, servers.stores, async cluster => {
-        const { gapMs, failed, tookMs } = await measureRolling(cluster)
-        return [
-          [`${name}-gap`, 'ms', gapMs],
-          [`${name}-failed`, 'times', failed],
-          [`${name}-took`, 'ms', tookMs],
-        ]
-      }),
-  },
-  'half-load': {
-    text: 'latency of writes at a fixed rate: half of the throughput with 64 clients',
-    measure: halfLoad,
-  },
   watchers: {
     text: 'time until a change has reached the last of 1,000 watching connections',
     measure: ({ options, servers }, name) =>
@@ -88,16 +53,6 @@ export const SCENARIOS = {
         ]
       }),
   },
-  'five-nodes': {
-    text: 'writes of 64 clients to five voters',
-    shape: { nodes: 5, learners: 0, targets: ['agent', 'etcd', 'etcd-conns'] },
-    measure: writes,
-  },
-  learners: {
-    text: 'the same with three voters and 20 read replicas; raft-nginx only, as etcd allows one learner',
-    shape: { nodes: 3, learners: 20, targets: ['agent'] },
-    measure: writes,
-  },
   million: {
     text: 'with a million keys: memory of a member, and time from its restart to a linearizable read',
     shape: { nodes: 3, learners: 0, targets: ['agent', 'etcd'] },
@@ -109,7 +64,7 @@ export const SCENARIOS = {
  * Runs the requested scenarios that have a shape, or those that have none. One that fails does not stop the others.
  */
 export async function measureScenarios(
-  bench: Loaded,
+  bench: Bench,
   { shaped }: { readonly shaped: boolean },
 ): Promise<Pick<Run, 'samples' | 'failed'>> {
   const samples: Sample[] = []
@@ -118,7 +73,7 @@ export async function measureScenarios(
     const { shape, measure }: Scenario = SCENARIOS[what]
     if (shaped !== (shape !== undefined)) continue
     try {
-      const run = (on: Loaded) => measure(on, what)
+      const run = (on: Bench) => measure(on, what)
       samples.push(...(await (shape ? withShape(bench, shape, run) : run(bench))))
     } catch (error) {
       failed.push({ what, reason: `failed: ${messageOf(error)}` })
@@ -129,9 +84,9 @@ export async function measureScenarios(
 }
 
 function withShape(
-  bench: Loaded,
+  bench: Bench,
   shape: NonNullable<Scenario['shape']>,
-  measure: (bench: Loaded) => Promise<Sample[]>,
+  measure: (bench: Bench) => Promise<Sample[]>,
 ): Promise<Sample[]> {
   const targets = bench.options.targets.filter(target => shape.targets.includes(target))
   const options = { ...bench.options, ...shape, targets }
@@ -164,45 +119,6 @@ function samplesOf(target: string, repetition: number, figures: readonly Figure[
   return figures.map(([scenario, unit, value]) => ({ scenario, target, repetition, unit, value }))
 }
 
-/** Name of a target in the results of scenarios. */
-function whose(target: Target): string {
-  if (target === 'agent') return OURS
-  return target === 'gateway' ? `${OURS}, nginx` : target
-}
-
-/** Measures each target at half of its own capacity. */
-async function halfLoad(bench: Loaded, name: string): Promise<Sample[]> {
-  const paced = new Map<string, { readonly target: Target; readonly rate: number }>()
-  for (const target of ['agent', 'gateway', 'etcd', 'etcd-conns'] as const) {
-    if (!bench.servers.targets.includes(target)) continue
-    const point = { load: 'writes', concurrency: USUAL_CONCURRENCY, target } as const
-    const known = summarize(bench.measurements).find(one => pointName(one) === pointName(point))
-    const capacity = known?.perSecond ?? rateOf(await measurePoint(bench, point))
-    paced.set(whose(target), { target, rate: capacity / 2 })
-  }
-  return inTurns(bench.options.repetitions, paced, async ({ target, rate }) => {
-    const point = { load: 'writes', concurrency: MANY_CLIENTS, target } as const
-    const result = await measurePoint({ ...bench, options: { ...bench.options, rate } }, point)
-    return [
-      [`${name}-rate`, '/s', rateOf(result)],
-      [`${name}-p50`, 'ms', result.p50Ms],
-      [`${name}-p99`, 'ms', result.p99Ms],
-    ]
-  })
-}
-
-async function writes(bench: Bench, name: string): Promise<Sample[]> {
-  const only = { selection: null, loads: ['writes'], concurrency: [USUAL_CONCURRENCY] } as const
-  const measurements = await measureLoads({ ...bench, options: { ...bench.options, ...only } })
-  return measurements.flatMap(({ target, repetition, result }) =>
-    samplesOf(whose(target), repetition, [
-      [`${name}-writes`, '/s', rateOf(result)],
-      [`${name}-p99`, 'ms', result.p99Ms],
-      [`${name}-cpu`, 'µs', serverCpuOf(result)],
-    ]),
-  )
-}
-
 async function million(bench: Bench): Promise<Sample[]> {
   const { million: keys, idle, repetitions } = bench.options
   const { stores } = bench.servers
@@ -211,7 +127,7 @@ async function million(bench: Bench): Promise<Sample[]> {
   for (const [store, cluster] of stores) {
     const target = store === OURS ? 'agent' : 'etcd'
     const filling = { ...bench, options: { ...bench.options, keys } }
-    const ms = await timeOf(() => writeEachKey(filling, target, MANY_CLIENTS))
+    const ms = await timeOf(() => writeEachKey(filling, target, FILLING_CLIENTS))
     console.log(`${store}: ${keys} keys in ${figure(ms / 1000)} s`)
     samples.push(...memorySamples(`memory-${size}-loaded`, store, cluster))
   }

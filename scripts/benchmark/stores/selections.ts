@@ -1,4 +1,4 @@
-/** The measurements that `--quick`, `--nginx` and `--headline` select. */
+/** The measurements that `--quick`, `--bursts` and `--headline` select. */
 
 import type { Target } from '../servers/cluster.ts'
 import type { LoadName } from './loads.ts'
@@ -27,24 +27,17 @@ const QUICK: Selection = [
   { load: 'edge-reads', concurrency: [64], targets: ['edge-pipelined', 'edge'] },
 ]
 
-const BEHIND_NGINX = ['gateway', 'nginx-etcd', 'nginx-answer'] as const
-
-/** What `--nginx` measures. */
-const THROUGH_NGINX: Selection = [
-  { load: 'writes', concurrency: [1, 64, 256], targets: BEHIND_NGINX },
-  {
-    load: 'writes',
-    concurrency: [64, 256],
-    targets: ['gateway-follower', 'agent-pipelined', 'agent', 'etcd', 'etcd-conns'],
-  },
-  { load: 'linearizable-reads', concurrency: [64], targets: BEHIND_NGINX },
-  { load: 'local-reads', concurrency: [64], targets: [...BEHIND_NGINX, 'nginx-file'] },
-  { load: 'edge-reads', concurrency: [64], targets: ['edge'] },
-  { load: 'writes-1k', concurrency: [64], targets: ['gateway', 'nginx-etcd'] },
-  { load: 'writes-64k', concurrency: [64], targets: ['gateway', 'nginx-etcd'] },
-]
-
 const BOTH = ['gateway', 'nginx-etcd'] as const
+
+/** What `--bursts` measures. */
+const BURSTS: Selection = [
+  { load: 'writes', concurrency: [1], targets: BOTH },
+  { load: 'writes', concurrency: [64], targets: [...BOTH, 'gateway-follower'] },
+  { load: 'linearizable-reads', concurrency: [64], targets: BOTH },
+  { load: 'local-reads', concurrency: [64], targets: BOTH },
+  { load: 'writes-1k', concurrency: [64], targets: BOTH },
+  { load: 'writes-64k', concurrency: [64], targets: BOTH },
+]
 
 /** What `--headline` measures. */
 const HEADLINE: Selection = [
@@ -53,10 +46,10 @@ const HEADLINE: Selection = [
   { load: 'writes', concurrency: [256], targets: ['gateway', 'etcd'] },
   { load: 'writes-spread', concurrency: [64], targets: BOTH },
   { load: 'linearizable-reads', concurrency: [64], targets: BOTH },
-  { load: 'local-reads', concurrency: [64], targets: BEHIND_NGINX },
+  { load: 'local-reads', concurrency: [64], targets: [...BOTH, 'nginx-answer'] },
   { load: 'edge-reads', concurrency: [64], targets: ['edge'] },
   { load: 'writes-1k', concurrency: [64], targets: BOTH },
   { load: 'writes-64k', concurrency: [64], targets: BOTH },
 ]
 
-export const SELECTIONS = { quick: QUICK, nginx: THROUGH_NGINX, headline: HEADLINE }
+export const SELECTIONS = { quick: QUICK, bursts: BURSTS, headline: HEADLINE }

@@ -61,12 +61,8 @@ export async function startServers(session: Session, options: Options): Promise<
   const { nodes, learners, nodeArgs } = options
   const agents = { nodes, learners, nodeArgs, nginx: nginx !== null }
   await start('ours', async basePort => {
-    const own = {
-      basePort,
-      build: options.agent ?? ROOT,
-      redirect: wanted.includes('gateway-redirect'),
-    }
-    const cluster = await AgentCluster.start(session, { ...agents, ...own })
+    const build = options.agent ?? ROOT
+    const cluster = await AgentCluster.start(session, { ...agents, basePort, build })
     stores.set(OURS, cluster)
     return cluster
   })

@@ -16,7 +16,7 @@ export interface Measurement extends Point {
 }
 
 /** `times` is a number of occurrences. */
-export type Unit = 'ms' | 'µs' | 'MiB' | '/s' | 'times'
+export type Unit = 'ms' | 'µs' | 'MiB' | '/s'
 
 /** Name of raft-nginx in scenario results. Other targets of raft-nginx start with it. */
 export const OURS = 'raft-nginx'
