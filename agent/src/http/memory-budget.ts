@@ -1,9 +1,7 @@
-import { TransientMap } from '../lib/transient-map.ts'
-
 /** Limits the memory that the bodies of all requests, or of all responses, take together. */
 export class MemoryBudget {
   readonly #bytesMax: number
-  readonly #bytesByRequest = new TransientMap<object, number>()
+  readonly #bytesByRequest = new Map<object, number>()
   #held = 0
 
   constructor(bytesMax: number) {

@@ -1,4 +1,3 @@
-import { TransientMap } from '../lib/transient-map.ts'
 import type { CommittedEntry, Result } from '../machine/state-machine.ts'
 import type { LogIndex, LogPosition, RequestId, Term } from '../raft/types.ts'
 import type { ReadOutcome, WriteOutcome } from './node-api.ts'
@@ -94,14 +93,14 @@ interface PendingRead {
 
 /** Linearizable reads. Each waits first for an index from the leader, then until this node has applied that index. */
 export class PendingReads {
-  readonly #reads = new TransientMap<RequestId, PendingRead>()
+  readonly #reads = new Map<RequestId, PendingRead>()
 
   get size(): number {
     return this.#reads.size
   }
 
   has(id: RequestId): boolean {
-    return this.#reads.get(id) !== undefined
+    return this.#reads.has(id)
   }
 
   add(id: RequestId, deadline: number, settle: (outcome: ReadOutcome) => void): void {

@@ -1,4 +1,3 @@
-import { TransientMap } from '../lib/transient-map.ts'
 import type { CommittedEntry, Result } from '../machine/state-machine.ts'
 import type { MembershipChange } from '../raft/configuration.ts'
 import type { Effect, Input, Proposal, RejectReason } from '../raft/inputs-and-effects.ts'
@@ -73,7 +72,7 @@ export class ClientRequests {
   #offered: readonly ClientProposal[] = []
   /** requests that wait for a leader */
   #leaderless: { proposals: ClientProposal[]; reads: RequestId[] } = { proposals: [], reads: [] }
-  readonly #proposers = new TransientMap<RequestId, Proposer>()
+  readonly #proposers = new Map<RequestId, Proposer>()
   #changes: Extract<Input, { kind: 'change' }>[] = []
   readonly #changeSettlers = new Map<RequestId, Change>()
   #awaitsLeader: boolean
@@ -252,7 +251,7 @@ export class ClientRequests {
 
   /** The node stops. Writes that are not in the log did not happen; the outcome of the others is unknown. */
   abandon(): void {
-    for (const [, { settle }] of this.#proposers) settle({ kind: 'no-leader' })
+    for (const { settle } of this.#proposers.values()) settle({ kind: 'no-leader' })
     for (const { settle } of this.#changeSettlers.values()) settle({ kind: 'no-leader' })
     this.#proposers.clear()
     this.#changeSettlers.clear()
