@@ -1,5 +1,4 @@
 import { Socket } from 'node:net'
-import type { AcceptBurst } from '../../os/accept-burst.ts'
 import type { AcknowledgedWrites } from '../../platform/acknowledged-writes.ts'
 import { cameThroughGateway } from '../access.ts'
 import type { Api } from '../exchange.ts'
@@ -19,6 +18,7 @@ import {
 import { type PipelinedCount, RequestQueue } from './request-queue.ts'
 import type { ResponseWriter } from './response-writer.ts'
 import { StrictHead } from './strict-head.ts'
+import type { TurnQueue } from './turn-queue.ts'
 import { UnreadBytes } from './unread-bytes.ts'
 
 /** With more unread bytes than this, reading pauses until the running requests are answered. */
@@ -29,7 +29,7 @@ export interface FastPathContext {
   readonly api: Api
   readonly writer: ResponseWriter
   readonly pipelined: PipelinedCount
-  readonly burst: AcceptBurst
+  readonly turn: TurnQueue
   /** null: the connections do not come from the nginx on this host */
   readonly acknowledged: AcknowledgedWrites | null
   /** Whether the server is closing, so that responses must end their connections. */
@@ -65,7 +65,7 @@ export class FastConnection {
   #flushScheduled = false
   /** `#advance` will run in the next event-loop tick. */
   #advanceScheduled = false
-  /** `#advance` will run when all sockets of this event-loop tick are read, or after a burst of new connections. */
+  /** `#advance` will run when all sockets of this event-loop tick are read. */
   #isHeld = false
   #idleSince = this.openedAt
   #hasAnswered = false
@@ -146,12 +146,8 @@ export class FastConnection {
     if (!fits) this.handOver()
     // No limit for unread bytes applies during the wait.
     else if (this.#isHeld) this.socket.pause()
-    else if (this.#awaitsBody || this.#context.burst.takeFirstPlace()) this.#advance()
-    else {
-      // Requests run much faster one after the other than between system calls, which displace their code from the CPU's caches.
-      this.#isHeld = true
-      this.#context.burst.hold(this.#onReleased)
-    }
+    else if (!this.#awaitsBody && this.#context.turn.defers(this.#onReleased)) this.#isHeld = true
+    else this.#advance()
   }
 
   readonly #onReleased = (): void => {

@@ -19,7 +19,6 @@
 import type { Server } from 'node:http'
 import type { Socket } from 'node:net'
 import { assert } from '../../lib/assert.ts'
-import { AcceptBurst } from '../../os/accept-burst.ts'
 import { onBeat } from '../../os/beat.ts'
 import type { Connections } from '../connections.ts'
 import type { Api } from '../exchange.ts'
@@ -28,6 +27,7 @@ import { REQUEST_TIMEOUT } from '../malformed-requests.ts'
 import type { AcceptTls } from '../operator-tls.ts'
 import { FastConnection, type FastPathContext } from './fast-connection.ts'
 import { ResponseWriter } from './response-writer.ts'
+import { TurnQueue } from './turn-queue.ts'
 
 /**
  * Timeouts for connections that were handed over before their first response. Node's own timeouts would only start at the
@@ -102,7 +102,7 @@ export function startFastPath(server: Server, options: FastPathOptions): FastPat
     writer: new ResponseWriter(limits.keepAliveMs),
     pipelined: { count: 0 },
     acknowledged: options.acknowledged,
-    burst: new AcceptBurst(),
+    turn: new TurnQueue(),
     closing,
     handOver(connection, bytes, ended) {
       const { socket, hasAnswered, openedAt } = connection
@@ -121,10 +121,7 @@ export function startFastPath(server: Server, options: FastPathOptions): FastPat
     for (const connection of open) checkTimeouts(connection, limits, now)
     firstRequests.check(now)
   }
-  server.on('connection', socket => {
-    context.burst.onAccepted()
-    open.add(new FastConnection(socket, context))
-  })
+  server.on('connection', socket => open.add(new FastConnection(socket, context)))
   server.once('close', onBeat(checkEveryMs, check))
   return {
     closeIdle() {

@@ -18,7 +18,6 @@
 
 import { createServer, type Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
-import { AcceptBurst } from '../../os/accept-burst.ts'
 import { useDirectIo, verifyDirectIo, writeAtOnce } from '../../os/direct-io.ts'
 import {
   clearSocketPath,
@@ -51,7 +50,6 @@ const NOTHING = Buffer.alloc(0)
 
 /** What all connections share. */
 interface Shared {
-  readonly burst: AcceptBurst
   acknowledged: AcknowledgedWrites | null
 }
 
@@ -75,15 +73,11 @@ class ForwardedConnection {
   #closesWhenAnswered = false
 
   constructor(nginx: Socket, { openStream, leader }: ForwarderOptions, shared: Shared) {
-    const { burst } = shared
     this.#shared = shared
     this.#leader = leader
     this.#nginx = nginx
     this.#openStream = openStream
-    nginx.on('data', (chunk: Buffer) => {
-      if (burst.isUnderWay) burst.hold(() => this.#onRequestData(chunk))
-      else this.#onRequestData(chunk)
-    })
+    nginx.on('data', (chunk: Buffer) => this.#onRequestData(chunk))
     nginx.on('drain', () => this.#stream?.resume())
     nginx.on('error', ignoreError)
     nginx.on('close', () => this.#closeStream())
@@ -295,9 +289,8 @@ export async function startForwarder(options: ForwarderOptions): Promise<Forward
   await verifyDirectIo()
   const open = new Set<ForwardedConnection>()
   let isClosing = false
-  const shared: Shared = { burst: new AcceptBurst(), acknowledged: null }
+  const shared: Shared = { acknowledged: null }
   const server = createServer(nginx => {
-    shared.burst.onAccepted()
     useDirectIo(nginx)
     const connection = new ForwardedConnection(nginx, options, shared)
     open.add(connection)
