@@ -4,8 +4,11 @@ import type { NodeId } from '../raft/types.ts'
 
 /** How long a notice waits for the next entries, ms. */
 const WAIT_MS = 3
-/** Notices wait once so many in a row were followed by entries within `WAIT_MS`. */
+/** Notices wait once so many of a series were followed by entries within `WAIT_MS`. */
 const STREAK_MIN = 16
+/** A longer pause ends the series. A shorter one only counts against it: on a busy host, a client is often a little late. */
+const PAUSE_MS = 50
+const LATE_PENALTY = 4
 
 /**
  * Sends the empty AppendEntries that tell idle followers a new commit index. They leave after the responses to clients.
@@ -42,7 +45,7 @@ export class CommitNotices {
     if (message.kind !== 'append-entries' || message.entries.length === 0) return
     this.#drop(message.to)
     if (this.#addedAt === null) return
-    this.#streak = this.#clock.now() - this.#addedAt <= WAIT_MS ? this.#streak + 1 : 0
+    this.#streak = streakAfter(this.#streak, this.#clock.now() - this.#addedAt)
     this.#addedAt = null
   }
 
@@ -57,4 +60,9 @@ export class CommitNotices {
     this.#waiting = []
     if (notices.length > 0) this.#send(notices)
   }
+}
+
+function streakAfter(streak: number, gapMs: number): number {
+  if (gapMs <= WAIT_MS) return Math.min(streak + 1, 2 * STREAK_MIN)
+  return gapMs < PAUSE_MS ? Math.max(0, streak - LATE_PENALTY) : 0
 }

@@ -33,7 +33,21 @@ t.test('in a series of writes only the last notice is sent', async t => {
   clock.advance(4)
   t.strictSame(sent.splice(0), ['a', 'b'])
   await write()
+  t.strictSame(sent, [], 'one late write does not end the series')
+  clock.advance(50)
+  t.strictSame(sent.splice(0), ['a', 'b'])
+  await write()
   t.strictSame(sent, ['a', 'b'], 'the pause has ended the series')
+})
+
+t.test('a series ends when its writes slow down', async t => {
+  const { clock, sent, write } = await afterWrites(100, 0.2)
+  for (let late = 0; late < 5; late++) {
+    clock.advance(10)
+    sent.length = 0
+    await write()
+  }
+  t.strictSame(sent, ['a', 'b'])
 })
 
 t.test('only entries to the same follower replace a notice', async t => {

@@ -17,7 +17,7 @@ import { temporaryDirectory } from '../cluster/harness.ts'
 const FILES = [
   // These use Node's undocumented fields and V8's flags.
   'agent/test/os/direct-io.test.ts',
-  'agent/test/os/accept-burst.test.ts',
+  'agent/test/os/early-optimization.test.ts',
   'agent/test/os/heap-growth.test.ts',
   'agent/test/http/fast-connection.test.ts',
   // Files, the driver, worker threads and child processes.
