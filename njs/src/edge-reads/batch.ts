@@ -66,6 +66,25 @@ interface Space {
  */
 const WRITE_MS_MAX = 500
 
+/**
+ * Reads what the agent's `encodeBatch` wrote: a line of JSON, in which a number stands for a row of that length after the line.
+ * @throws Error if the body is no such batch
+ */
+export function decodeBatch(body: string): Batch {
+  const jsonEnd = body.indexOf('\n')
+  if (jsonEnd < 0) return JSON.parse(body) as Batch
+  const batch = JSON.parse(body.slice(0, jsonEnd)) as Batch
+  let at = jsonEnd + 1
+  const ops = batch.ops.map(op => {
+    const length: unknown = op[1]
+    if (typeof length !== 'number') return op
+    at += length
+    return [op[0] as string, body.slice(at - length, at)]
+  })
+  if (at !== body.length) throw new Error('the rows do not have the announced length')
+  return Object.assign(batch, { ops: ops })
+}
+
 /** @param now returns Unix ms */
 export function applyBatch(dict: Dict, batch: Batch, now: () => number): BatchResult {
   const stored = dict.get(WATERMARK_KEY)

@@ -1,6 +1,6 @@
 /** Receives the agent's batches and applies them to nginx's memory. */
 
-import { applyBatch, type Batch } from './batch.ts'
+import { applyBatch, type Batch, decodeBatch } from './batch.ts'
 import { startReadingFile, stopReadingFile } from './noted-file.ts'
 import {
   clearPending,
@@ -15,7 +15,7 @@ import {
 function apply(r: NginxHTTPRequest): void {
   let batch: Batch
   try {
-    batch = JSON.parse(r.requestText as string) as Batch
+    batch = decodeBatch(r.requestText as string)
   } catch {
     r.return(400, '{"error":"the body is not a JSON batch"}\n')
     return
@@ -27,8 +27,8 @@ function apply(r: NginxHTTPRequest): void {
     reviewPending(pendingZone(), batch)
     clearPending(pendingZone(), result.index)
   }
-  const writes = { noted: noted, pending: highestPending(pendingZone()) }
-  r.return(result.status, `${JSON.stringify(Object.assign(writes, result))}\n`)
+  const own = { noted: noted, pending: highestPending(pendingZone()), appendix: true }
+  r.return(result.status, `${JSON.stringify(Object.assign(own, result))}\n`)
 }
 
 // `wrote` is used by configurations that were rendered before edge-wrote.js existed.

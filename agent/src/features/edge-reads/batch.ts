@@ -57,6 +57,8 @@ export interface Accepted {
   readonly noted?: boolean
   /** the greatest log index that edge reads wait for; 0: none */
   readonly pending?: number
+  /** nginx reads rows that follow the JSON: see `encodeBatch`. Scripts of 1.2.0 do not. */
+  readonly appendix?: boolean
 }
 
 /** What nginx says about its copy. */
@@ -105,6 +107,27 @@ export function buildDelta(
     }
   }
   return { to: last, parts: splitUpdates([...ops.values()]) }
+}
+
+/** Shorter rows gain little from leaving the JSON. */
+const APPENDED_BYTES_MIN = 4096
+
+/**
+ * The body of a request to nginx: one line of JSON, and then the long rows as they are. Escaping and parsing them would take
+ * most of the time that a large value costs. In the JSON, such a row is replaced by its length. It must be ASCII, because nginx's
+ * two script engines count other characters differently.
+ */
+export function encodeBatch(batch: Batch): string {
+  let appendix = ''
+  const ops = batch.ops.map(op => {
+    const [key, row = ''] = op
+    if (row.length < APPENDED_BYTES_MIN || Buffer.byteLength(row) > row.length) return op
+    appendix += row
+    return [key, row.length]
+  })
+  return appendix === ''
+    ? JSON.stringify(batch)
+    : `${JSON.stringify({ ...batch, ops })}\n${appendix}`
 }
 
 export function isCachedKey(encodedKey: string, only: readonly string[]): boolean {

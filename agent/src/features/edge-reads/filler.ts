@@ -12,6 +12,7 @@ import {
   type BatchHeader,
   buildDelta,
   CACHE_FORMAT,
+  encodeBatch,
   fullCopy,
   isCachedKey,
   PARTIAL_FORMAT,
@@ -44,7 +45,7 @@ const GAP_MS = 5
 const BUSY_GAP_MS = 25
 /** The store counts as busy once this many log entries in a row have come at more than this rate. */
 const BUSY_ENTRIES_MIN = 16
-const BUSY_ENTRIES_PER_MS = 0.4
+const BUSY_ENTRIES_PER_MS = 0.15
 /** nginx counts as stuck after this number of batches in a row without a response. */
 const MISSED_MAX = 3
 /** Logs a warning if a smaller share of nginx's memory is free. */
@@ -83,8 +84,12 @@ export class CacheFiller {
   /** A failed batch is retried at once, but only the first time: reset when a batch is accepted. */
   #hasRetriedAtOnce = false
   #hasWarnedOfMemory = false
+  /** As of nginx's last response: a reload may bring scripts of another version. */
+  #takesAppendix = false
   #gapMs = GAP_MS
   #busyEntries = 0
+  /** monotonic ms */
+  #lastDeltaAt = 0
   #isStopped = false
   #running: Promise<void> | null = null
 
@@ -231,9 +236,7 @@ export class CacheFiller {
     const all = admitted.length === 0 ? entries : [{ index, changes: admitted }, ...entries]
     const atLeast = admitted.length === 0 ? next : last + 1
     const { to, parts } = buildDelta(all, header.only, { last, atLeast })
-    const isFast = to - index > BUSY_ENTRIES_PER_MS * this.#gapMs
-    this.#busyEntries = isFast ? this.#busyEntries + to - index : 0
-    this.#gapMs = to === last && this.#busyEntries >= BUSY_ENTRIES_MIN ? BUSY_GAP_MS : GAP_MS
+    this.#adjustGap(to - index, to === last)
     if (to === last) this.#knownAt = this.#currentAt()
     const knownAt = this.#knownAt
     const access = source.publicAccess()
@@ -246,6 +249,15 @@ export class CacheFiller {
       if (!(await this.#send({ kind: 'delta', from: index, to, knownAt, open, ops, more }))) return
     }
     this.#accessVersion = isAccessValid ? access.version : null
+  }
+
+  /** @param isComplete false: further entries wait, because the batch is full */
+  #adjustGap(entries: number, isComplete: boolean): void {
+    const now = this.#options.clock.now()
+    const isFast = entries > BUSY_ENTRIES_PER_MS * (now - this.#lastDeltaAt)
+    this.#lastDeltaAt = now
+    this.#busyEntries = isFast ? this.#busyEntries + entries : 0
+    this.#gapMs = isComplete && this.#busyEntries >= BUSY_ENTRIES_MIN ? BUSY_GAP_MS : GAP_MS
   }
 
   #changesAfter(index: number): readonly EntryChange[] | null {
@@ -290,7 +302,9 @@ export class CacheFiller {
     const noted = acknowledged?.needsFile(clock.now(), given.from) ?? false
     const review = lostWrites?.fieldsFor(given)
     const batch: Batch = { ...this.#header(), ...defaults, ...given, ...review, noted }
-    const response = await post(JSON.stringify(batch))
+    const body = this.#takesAppendix ? encodeBatch(batch) : JSON.stringify(batch)
+    this.#takesAppendix = false
+    const response = await post(body)
     if (response.kind !== 'answer' || response.status !== 200) acknowledged?.onResponse(false)
     if (response.kind !== 'answer') {
       this.#onNoAnswer(response)
@@ -348,6 +362,7 @@ export class CacheFiller {
     const result = JSON.parse(body) as Accepted
     this.#options.lostWrites?.onAccepted(batch, result.pending ?? 0)
     this.#options.acknowledged?.onResponse(result.noted === true)
+    this.#takesAppendix = result.appendix === true
     this.#checkMemory(result)
     if (kind === 'reset' && this.#overflow === null) {
       this.#counts.copies += 1

@@ -139,3 +139,20 @@ t.test('under 1,000 writes a second the full copy ends, and about 40 batches fol
   t.ok(made.filler.status().batches < 50)
   await stop(made)
 })
+
+t.test('250 writes a second share batches, and 100 do not', async t => {
+  const batchesOf = async (everyMs: number): Promise<number> => {
+    const made = setUp()
+    await made.pass(40)
+    const before = made.filler.status().batches
+    for (let writes = 0; writes < 100; writes++) {
+      made.apply(true)
+      await made.pass(everyMs)
+    }
+    const batches = made.filler.status().batches - before
+    await stop(made)
+    return batches
+  }
+  t.ok((await batchesOf(4)) < 30)
+  t.equal(await batchesOf(10), 100)
+})

@@ -1,10 +1,10 @@
 import { equal, ifError, notEqual, ok } from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
-import { applyBatch } from '../../../../njs/src/edge-reads/batch.ts'
+import { applyBatch, decodeBatch } from '../../../../njs/src/edge-reads/batch.ts'
 import { type Dict, readCached, textValue } from '../../../../njs/src/edge-reads/shared-dict.ts'
 import { MapDict } from '../../../../njs/test/map-dict.ts'
-import { buildDelta } from '../../../src/features/edge-reads/batch.ts'
+import { type Batch, buildDelta, encodeBatch } from '../../../src/features/edge-reads/batch.ts'
 import { CacheFiller } from '../../../src/features/edge-reads/filler.ts'
 import type { RowUpdate } from '../../../src/features/edge-reads/rows.ts'
 import {
@@ -237,6 +237,45 @@ function fillerWith(
   filler.start()
   return { filler, pauses, warnings }
 }
+
+t.test('long ASCII rows follow the JSON, and nginx reads the same batch', async t => {
+  const long = `u1\n${'"\\\n\0x'.repeat(1_000)}`
+  const ops = [['a', long], ['b'], ['c', 'u2\n😀'], ['d', `${long}é`], ['e', `${long}e`]] as const
+  const batch = { kind: 'delta', ops } as Pick<Batch, 'kind' | 'ops'> as Batch
+  const body = encodeBatch(batch)
+  t.equal(body.slice(body.indexOf('\n') + 1), `${long}${long}e`)
+  t.strictSame(decodeBatch(body), batch)
+  t.throws(() => decodeBatch(body.slice(0, -1)), /announced length/)
+})
+
+t.test('long rows stay in the JSON after a reload with the scripts of 1.2.0', async t => {
+  const dict = new MapDict()
+  const store = new Store()
+  const key = 'a'.repeat(5_000)
+  const bodies = { appended: 0, refused: 0 }
+  let isOld = false
+  const post = async (body: string): Promise<CacheResponse> => {
+    const hasAppendix = body.includes('\n')
+    if (hasAppendix) bodies[isOld ? 'refused' : 'appended']++
+    if (hasAppendix && isOld) return { kind: 'answer', status: 400, body: '{}' }
+    const result = applyBatch(dict, decodeBatch(body), () => 0)
+    const answer = isOld ? result : { ...result, appendix: true }
+    return { kind: 'answer', status: result.status, body: JSON.stringify(answer) }
+  }
+  const { filler } = fillerWith(post, store)
+  const copied = async (): Promise<void> => {
+    while (filler.status().index !== store.lastApplied()) await new Promise(setImmediate)
+  }
+  await copied()
+  store.write([key], false)
+  await copied()
+  isOld = true
+  store.write([key], false)
+  await copied()
+  await filler.stop()
+  t.strictSame(bodies, { appended: 1, refused: 1 })
+  t.equal(textValue(dict.get(`k${key}`) ?? ''), `${key}${store.lastApplied()}`)
+})
 
 t.test('an nginx with scripts of another version is asked only every 250 ms', async t => {
   const refuse = async (): Promise<CacheResponse> => {
