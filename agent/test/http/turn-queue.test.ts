@@ -1,6 +1,6 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import t from 'tap'
-import { TurnQueue } from '../../../src/http/fast/turn-queue.ts'
+import { TurnQueue } from '../../src/http/fast/turn-queue.ts'
 
 t.test('all requests but the first wait for the end of the turn, and keep their order', async t => {
   const queue = new TurnQueue()
