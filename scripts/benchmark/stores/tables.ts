@@ -114,7 +114,7 @@ export function comparisonText(
     return [[`${load}${path && ' through nginx'}`, String(concurrency), ...cells]]
   })
   if (rows.length === 0) return ''
-  const hasControl = results.some(({ target }) => target === 'control')
+  const hasControl = results.some(({ target }) => TARGET_SPECS[target].peer === 'control')
   const control = hasControl
     ? 'In parentheses: a second cluster of the base. A ratio that is no further from 1 than these says nothing.\n\n'
     : ''
