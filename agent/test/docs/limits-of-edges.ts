@@ -22,17 +22,17 @@ export const EDGES = {
     count(each.streams),
   ),
   'new tunnels of an edge each second': ofChild(each => count(each.tunnels.perSecond)),
-  'response of an edge to one question': ofChild(each => bytes(each.messageBytes - OVERHEAD_BYTES)),
+  'response of an edge to one query': ofChild(each => bytes(each.messageBytes - OVERHEAD_BYTES)),
   'counts that an edge sends each second': ofChild(each => bytes(each.noticeBytes.perSecond)),
   'tunnels between an edge and a voter': count(TUNNELS_PER_HOST),
   'requests at a time in a tunnel': count(TUNNEL.streams),
-  'questions to all edges that edges ask of a voter each second': count(
+  'fleet-wide queries each second that a voter accepts from edges': count(
     QUESTIONS_FROM_EDGES.perSecond,
   ),
   '[edges](../topics/edges.md), and uses of a join token for them': count(
     constantIn('edges/roster/roster.ts', 'EDGES_MAX'),
   ),
-  'edges, with another state machine than keys and values': count(
+  'edges, with a state machine other than key-value': count(
     constantIn('edges/roster/roster.ts', 'EDGES_IN_LEDGER_MAX'),
   ),
   'edges that one request adds': count(constantIn('edges/roster', 'EDGES_PER_REQUEST_MAX')),
@@ -40,11 +40,11 @@ export const EDGES = {
   'different visitors a second that one edge reports for rate limits': count(
     constantIn('features/limits', 'EDGE_COSTS_PER_SECOND'),
   ),
-  'the same for a feeder': count(constantIn('features/limits', 'FEEDER_COSTS_PER_SECOND')),
-  'the same for all children of one host': count(
+  'visitors a second that a feeder reports': count(constantIn('features/limits', 'FEEDER_COSTS_PER_SECOND')),
+  'visitors a second that all children of one host report': count(
     constantIn('features/limits', 'TIER_COSTS_PER_SECOND'),
   ),
-  'visitors a second who are near a limit, and of whom all edges learn': count(
+  'visitors near a limit who are announced to all edges each second': count(
     constantIn('features/limits', 'DEBTS_PER_SECOND'),
   ),
   'rules of a kind whose hits on edges are listed': count(
@@ -53,10 +53,10 @@ export const EDGES = {
   'edges with a row of their own in the traffic': count(
     constantIn('features/traffic', 'EDGE_ROWS_MAX'),
   ),
-  "sites, pools or servers in an overview of the edges' traffic": count(
+  "sites, pools or backends in an overview of the edges' traffic": count(
     constantIn('features/traffic', 'OVERVIEW_ROWS_MAX'),
   ),
-  'the same in a detail, each': count(constantIn('features/traffic', 'DETAIL_ROWS_MAX')),
+  'sites, pools or backends in a detailed view, each': count(constantIn('features/traffic', 'DETAIL_ROWS_MAX')),
   'addresses that an edge finds for the host names of a pool': count(
     constantIn('features/pools/sighting.ts', 'ADDRESSES_MAX'),
   ),

@@ -68,7 +68,7 @@ const STORE: Readonly<Record<string, string>> = {
   'number of `Idempotency-Key`s that are known': count(IDEMPOTENCY_KEYS_MAX),
   'changes kept for watches': bytes(constantIn('machine/kv/change-feed.ts', 'KEPT_BYTES_MAX')),
   'log entries kept for nodes that were offline': count(defaults.log.trailing_logs),
-  'size of these entries, on average': bytes(
+  'average size of the kept log entries': bytes(
     constantIn('node/compactor.ts', 'TRAILING_ENTRY_BYTES'),
   ),
   'log kept for a slow node that is connected': bytes(
@@ -96,11 +96,11 @@ const STORE: Readonly<Record<string, string>> = {
 }
 
 const SQL: Readonly<Record<string, string>> = {
-  'time of a query, with waiting': time(numberIn('machine/sql', 'QueryLimits = { timeMs: ')),
+  'time of a query, including its wait in the queue': time(numberIn('machine/sql', 'QueryLimits = { timeMs: ')),
   'queries that run or wait on a node': count(numberIn('machine/sql', 'queuedMax: ')),
   'memory of the process that runs queries': bytes(constantIn('machine/sql', 'MEMORY_KIB') * 1024),
   'rows in the result of a query': count(constantIn('machine/sql/query.ts', 'ROWS_MAX')),
-  'size of that result': bytes(constantIn('machine/sql/query-child.ts', 'RESULT_BYTES_MAX')),
+  "size of a query's result": bytes(constantIn('machine/sql/query-child.ts', 'RESULT_BYTES_MAX')),
   'rows that a statement of a write returns': count(
     constantIn('machine/sql/sql-engine.ts', 'ROWS_MAX'),
   ),
@@ -122,7 +122,7 @@ const RULES: Readonly<Record<string, string>> = {
   'changes in one `POST /v1/rules`': count(numberIn('model/rules', 'export const CHANGES_MAX = ')),
   'changes in one import': count(constantIn('model/rules', 'IMPORT_CHANGES_MAX')),
   'imports that are sent at the same time': count(constantIn(UPLOADS, 'UPLOADS_MAX')),
-  'size of these imports, as JSON': bytes(constantIn(UPLOADS, 'BYTES_MAX')),
+  'total size of concurrent imports, as JSON': bytes(constantIn(UPLOADS, 'BYTES_MAX')),
   'pause between two parts of an import': time(constantIn(UPLOADS, 'IDLE_MS')),
   'all rules': count(constantIn('changes/plan/room.ts', 'RULES_MAX')),
   'a file of rules': `${constantIn('changes/cli', 'INPUT_MIB_MAX')} MiB`,
@@ -132,19 +132,19 @@ const RULES: Readonly<Record<string, string>> = {
   'characters of one value in a [file of redirects](../topics/redirect-files.md)': count(
     constantIn('features/rules/pattern-formats', 'CHARS_MAX'),
   ),
-  "[steps of a request's expressions](patterns.md#time-limits), for each kind": `${count(constantIn('../../njs/src/rules', 'STEPS_MAX'))}, and ${count(constantIn('../../njs/src/rules', 'STEPS_EACH'))} for each expression`,
-  'URLs that one write tries in search of [redirect loops](patterns.md#redirect-loops)': `${count(constantIn('features/rules/circles', 'REQUESTS_MAX'))}, and ${constantIn('features/rules/circles', 'REQUESTS_PER_CHANGE')} for each change`,
+  '[matching steps of regular expressions](patterns.md#time-limits), for each request and kind of rule': `${count(constantIn('../../njs/src/rules', 'STEPS_MAX'))}, and ${count(constantIn('../../njs/src/rules', 'STEPS_EACH'))} for each expression`,
+  'URLs that one write checks for [redirect loops](patterns.md#redirect-loops)': `${count(constantIn('features/rules/circles', 'REQUESTS_MAX'))}, and ${constantIn('features/rules/circles', 'REQUESTS_PER_CHANGE')} for each change`,
   'steps of the bounded matcher, for each kind and request': count(
     constantIn('../../njs/src/rules', 'BOUNDED_STEPS_MAX'),
   ),
-  'expressions of one kind that begin with the same text': count(
+  'regular expressions of one kind of rule that begin with the same text': count(
     constantIn('features/rules', 'ALIKE_EXPRESSIONS_MAX'),
   ),
-  'rules of its source that an import removes': `half of them, or ${constantIn('changes/cli', 'FREE_REMOVALS')} unless none would be left`,
+  'rules that an import removes from its `--source`': `half of them, or ${constantIn('changes/cli', 'FREE_REMOVALS')} unless none would be left`,
   'networks in one [file of addresses](../topics/address-lists.md), after ranges are split': count(
     constantIn('changes/cli/address-files', 'NETWORKS_MAX'),
   ),
-  'characters of a line in that file, unless it is JSON or has titles': count(
+  'characters of a line in a file of addresses, unless it is JSON or has a header row': count(
     constantIn('changes/cli/address-files', 'LINE_CHARS_MAX'),
   ),
   'headers of one rule': count(constantIn('features/rules', 'HEADERS_MAX')),
@@ -154,7 +154,7 @@ const RULES: Readonly<Record<string, string>> = {
   'networks of [trusted proxies](../topics/proxies.md)': count(
     constantIn('features/proxies', 'NETWORKS_MAX'),
   ),
-  'bits in the prefix of such a network, at least': count(
+  "shortest prefix length of a trusted proxy's network": count(
     constantIn('features/proxies', 'PREFIX_BITS_MIN'),
   ),
   'findings that `rules check` names': count(constantIn('model/rules', 'FINDINGS_MAX')),
@@ -172,18 +172,18 @@ const RULES: Readonly<Record<string, string>> = {
   'lookups that may miss a record before it leaves the pool': count(
     numberIn('os', 'export const LOOKUPS_KEPT = '),
   ),
-  'generations of old workers that reloads for active changes leave': count(
+  'generations of old workers left by optional reloads': count(
     numberIn('nginx', 'export const LINGERING_MAX = '),
   ),
   'header names that nginx sets [without a script](../internals/compiled-rules.md#which-requests-run-njs)':
     count(constantIn('features/rules/compiled', 'NAMES_MAX')),
-  'combinations of host and path for these headers': count(
+  'combinations of host and path for headers without a script': count(
     constantIn('features/rules/compiled', 'CELLS_MAX'),
   ),
-  'compiled lookups, one for each form of host, path and conditions': count(
+  'lookup tables in the static configuration, one for each combination of host, path and condition types': count(
     constantIn('compiler/rules', 'LOOKUPS_MAX'),
   ),
-  'expressions that are found by a text in the middle of the path': count(
+  'regular expressions that are indexed by a text in the middle of the path': count(
     constantIn('compiler/rules', 'PARTS_MAX'),
   ),
   'bytes of one compiled row, such as all limits for one host and path': count(
@@ -200,7 +200,7 @@ const RULES: Readonly<Record<string, string>> = {
   'memory for visitors that is rationed': bytes(
     constantIn('../../njs/src/limits', 'RESERVE_BYTES'),
   ),
-  'new visitors from one network while memory is rationed, in the time of one request': count(
+  'new visitors from one network while memory is rationed, in each interval of the rate': count(
     constantIn('../../njs/src/limits', 'NETWORK_RATION'),
   ),
   'different values of `--by` in one request': count(
@@ -209,26 +209,26 @@ const RULES: Readonly<Record<string, string>> = {
   'methods, headers, cookies and parameters that nginx compares without a script': count(
     constantIn('features/limits', 'FIELDS_MAX'),
   ),
-  'visitors of whom an agent keeps track': count(constantIn('features/limits', 'BUCKETS_MAX')),
-  'different visitors a second that all gateways share': count(
+  'visitors that an agent tracks': count(constantIn('features/limits', 'BUCKETS_MAX')),
+  'different visitors a second whose counts the members exchange': count(
     constantIn('features/limits', 'FLEET_COSTS_PER_SECOND'),
   ),
   'visitors whose counts a returning agent receives': count(
     constantIn('features/limits', 'CATCH_UP_MAX'),
   ),
-  'servers of one pool': count(SERVERS_MAX),
-  'registered servers of one pool, besides those': count(SERVERS_MAX),
+  'backends of one pool': count(SERVERS_MAX),
+  'registered backends of one pool, in addition': count(SERVERS_MAX),
   "sum of the weights in a pool with [nginx's hash](../topics/balancing.md#hashes)": count(
     constantIn('features/pools', 'RING_WEIGHT_MAX'),
   ),
-  'servers of a sticky pool whose cookie a site reads without a script': count(
+  'backends of a sticky pool whose cookie a site reads without a script': count(
     constantIn('features/pools', 'STICKY_SERVERS_MAX'),
   ),
-  'servers of one SRV name': count(SERVERS_MAX),
-  'lifetime of a registered server': `${time(TTL_MS.minValue ?? 0)} to ${time(TTL_MS.maxValue ?? 0)}`,
+  'backends of one SRV name': count(SERVERS_MAX),
+  'lifetime of a registered backend': `${time(TTL_MS.minValue ?? 0)} to ${time(TTL_MS.maxValue ?? 0)}`,
   'slow start': `${time(SLOW_START_MS.minValue ?? 0)} to ${time(SLOW_START_MS.maxValue ?? 0)}`,
-  "path of a server's unix socket": `${constantIn('os', 'SOCKET_PATH_BYTES_MAX')} bytes`,
-  'weight of a server': count(WEIGHT.maxValue ?? 0),
+  "path of a backend's unix socket": `${constantIn('os', 'SOCKET_PATH_BYTES_MAX')} bytes`,
+  'weight of a backend': count(WEIGHT.maxValue ?? 0),
   'names of [headers that the compiler repeats](../topics/pools.md#the-servers-own-headers)': count(
     constantIn('compiler/operator', 'POOL_HEADERS_MAX'),
   ),
@@ -253,7 +253,7 @@ const CERTIFICATES_AND_FILES: Readonly<Record<string, string>> = {
   ),
   'headers given to `explain`': count(numberIn('model/explain.ts', '\\)\\)\\n +\\.max\\(')),
   'characters of a URL or header given to `explain`': count(maximumOf('model/explain.ts', 'url')),
-  'what `explain` is told of your own servers': bytes(
+  'description of your own `server` blocks for `explain`': bytes(
     constantIn('compiler/operator/own-servers.ts', 'BYTES_MAX'),
   ),
   'folders in `raft-compiled/certificates`': count(
@@ -304,21 +304,21 @@ const SITES: Readonly<Record<string, string>> = {
   'paths of one site': count(constantIn('model/sites/site.ts', 'PATHS_MAX')),
   'characters of a path': count(numberIn(SCHEMAS, 'such as /api, of at most ')),
   'limits of one site': count(numberIn('model/sites/options/limits.ts', '\\.max\\(')),
-  'paths that stay open during its maintenance': count(inOption('lifecycle.ts', 'except', 'max: ')),
+  "paths that stay open during a site's maintenance": count(inOption('lifecycle.ts', 'except', 'max: ')),
   'headers of a site or path, in each direction': count(
     numberIn('model/sites/options/value-types.ts', 'const HEADERS\\b[^]*?entriesMax: '),
   ),
-  "characters of such a header's name": count(numberIn(SCHEMAS, 'header, of at most ')),
-  'characters of its value': count(numberIn(SCHEMAS, 'HEADER_VALUE = LINE\\.max\\(')),
+  "characters of a header's name": count(numberIn(SCHEMAS, 'header, of at most ')),
+  "characters of a header's value": count(numberIn(SCHEMAS, 'HEADER_VALUE = LINE\\.max\\(')),
   'users, and networks of each address list, of a site or path': count(
     constantIn('model/sites', 'USERS_MAX'),
   ),
   'characters of a password': count(inOption('access.ts', 'passwords', '\\.max\\(')),
   'cost of a bcrypt hash': count(constantIn('model/sites', 'BCRYPT_COST_MAX')),
-  'characters of a maintenance page, or of a file of roots': count(
+  'characters of a maintenance page, or of a file of root certificates': count(
     numberIn('model/sites/options/value-types.ts', 'const HTML\\b[^]*?\\.max\\('),
   ),
-  '[requests of one site](../topics/capacity.md#connections) at a time, of what all sites may have': `${DEFAULT_SHARES.connections} %`,
+  '[requests of one site](../topics/capacity.md#connections) at a time, as a share of the limit for all sites': `${DEFAULT_SHARES.connections} %`,
   'sites that are [restricted](../topics/capacity.md#connections) because they hang': count(
     constantIn('model/gateways', 'HUNG_SITES_MAX'),
   ),
@@ -331,7 +331,7 @@ const TRAFFIC_CODE = 'features/traffic'
 const bound = ({ bytes: size, days }: Bounds['people']): string => `${bytes(size)}, ${days} days`
 
 const CHANGES: Readonly<Record<string, string>> = {
-  'changes of people': bound(BOUNDS.people),
+  'changes made by people': bound(BOUNDS.people),
   'file of `--recovery-key` or `--certificates-key`': bytes(
     constantIn('features/backup', 'KEY_FILE_BYTES_MAX'),
   ),
@@ -340,19 +340,19 @@ const CHANGES: Readonly<Record<string, string>> = {
   'characters of a message, or of a claimed author': count(
     constantIn('model/history', 'NOTE_LENGTH_MAX'),
   ),
-  'changes, and objects of a difference, in one reply': ['CHANGES_MAX', 'OBJECTS_MAX']
+  'changes, and objects of a diff, in one response': ['CHANGES_MAX', 'OBJECTS_MAX']
     .map(name => count(constantIn('features/history', name)))
     .join('; '),
 }
 
 const APPLIED: Readonly<Record<string, string>> = {
   'size of a file': `${constantIn('features/apply', 'FILE_MIB_MAX')} MiB`,
-  'values in it, with every use of an anchor': count(constantIn('features/apply', 'VALUES_MAX')),
-  'characters of its name': count(numberIn('features/apply', 'FILE_NAME = .*\\.max\\(')),
-  'mistakes that one run shows': count(constantIn('features/apply', 'MISTAKES_SHOWN')),
+  'values in a file, with YAML anchors expanded': count(constantIn('features/apply', 'VALUES_MAX')),
+  "characters of a file's declared name": count(numberIn('features/apply', 'FILE_NAME = .*\\.max\\(')),
+  'errors that one run shows': count(constantIn('features/apply', 'MISTAKES_SHOWN')),
   'entries in `GET /v1/export`': count(constantIn('features/apply', 'EXPORTED_MAX')),
   'rules that one `POST /v1/apply` writes': count(constantIn('model/rules', 'CHANGES_MAX')),
-  'stored rules that it compares with, without bans that expire or were imported': count(
+  'stored rules that `POST /v1/apply` compares, except bans that expire or were imported': count(
     constantIn('features/apply', 'COMPARED_MAX'),
   ),
 }
@@ -370,31 +370,31 @@ const HISTORY: Readonly<Record<string, string>> = {
   '[history of traffic](../topics/traffic.md#what-is-kept) of one gateway, on disk': bytes(
     constantIn(TRAFFIC_CODE, 'FILE_BYTES_MAX'),
   ),
-  'the same in memory, on a node without a disk': bytes(
+  'history of traffic in memory, on a node without a disk': bytes(
     constantIn(TRAFFIC_CODE, 'MEMORY_BYTES_MAX'),
   ),
-  'busiest paths, and addresses, of a site in a step': count(
+  'busiest paths, and addresses, of a site in one interval': count(
     constantIn(TRAFFIC_CODE, 'RANKED_MAX'),
   ),
   'rules in the refusals of a site': count(constantIn(TRAFFIC_CODE, 'REFUSALS_MAX')),
-  "sites, pools or servers in a member's traffic": count(constantIn(TRAFFIC_CODE, 'ROWS_MAX')),
-  '[recent requests](../topics/traffic.md#recent-requests) of a site on one gateway: those with 5xx, and those that broke off, each':
+  "sites, pools or backends in a member's traffic": count(constantIn(TRAFFIC_CODE, 'ROWS_MAX')),
+  '[recent requests](../topics/traffic.md#recent-requests) of a site on one gateway, with a 5xx status or aborted, each':
     count(constantIn(`${TRAFFIC_CODE}/requests`, 'ERRORS_MAX')),
-  'the same for each other outcome, such as 404, redirect or refusal': count(
+  'recent requests with each other outcome, such as 404, redirect or refusal': count(
     constantIn(`${TRAFFIC_CODE}/requests`, 'OTHERS_MAX'),
   ),
   'recent requests of all sites on one gateway': bytes(
     constantIn(TRAFFIC_CODE, 'RECENT_BYTES_MAX'),
   ),
   'requests in one response of `site logs`': count(constantIn('model/traffic', 'REQUESTS_MAX')),
-  'questions about recent requests at a time': count(
+  'concurrent queries for recent requests': count(
     constantIn(TRAFFIC_CODE, 'REQUEST_QUESTIONS_MAX'),
   ),
   "counts by name and by path of one gateway's last hour": count(
     constantIn(`${TRAFFIC_CODE}/by-path.ts`, 'ENTRIES_MAX'),
   ),
-  'different questions about traffic at a time': count(constantIn(TRAFFIC_CODE, 'QUESTIONS_MAX')),
-  'sites, pools or servers in `/metrics`, each': count(
+  'different concurrent queries for traffic': count(constantIn(TRAFFIC_CODE, 'QUESTIONS_MAX')),
+  'sites, pools or backends in `/metrics`, each': count(
     constantIn(`${TRAFFIC_CODE}/totals.ts`, 'NAMES_MAX'),
   ),
   'sites or pools with the same problem, for each member': count(
