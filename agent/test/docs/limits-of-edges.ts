@@ -40,7 +40,9 @@ export const EDGES = {
   'different visitors a second that one edge reports for rate limits': count(
     constantIn('features/limits', 'EDGE_COSTS_PER_SECOND'),
   ),
-  'visitors a second that a feeder reports': count(constantIn('features/limits', 'FEEDER_COSTS_PER_SECOND')),
+  'visitors a second that a feeder reports': count(
+    constantIn('features/limits', 'FEEDER_COSTS_PER_SECOND'),
+  ),
   'visitors a second that all children of one host report': count(
     constantIn('features/limits', 'TIER_COSTS_PER_SECOND'),
   ),
@@ -56,7 +58,9 @@ export const EDGES = {
   "sites, pools or backends in an overview of the edges' traffic": count(
     constantIn('features/traffic', 'OVERVIEW_ROWS_MAX'),
   ),
-  'sites, pools or backends in a detailed view, each': count(constantIn('features/traffic', 'DETAIL_ROWS_MAX')),
+  'sites, pools or backends in a detailed view, each': count(
+    constantIn('features/traffic', 'DETAIL_ROWS_MAX'),
+  ),
   'addresses that an edge finds for the host names of a pool': count(
     constantIn('features/pools/sighting.ts', 'ADDRESSES_MAX'),
   ),

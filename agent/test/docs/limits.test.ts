@@ -96,7 +96,9 @@ const STORE: Readonly<Record<string, string>> = {
 }
 
 const SQL: Readonly<Record<string, string>> = {
-  'time of a query, including its wait in the queue': time(numberIn('machine/sql', 'QueryLimits = { timeMs: ')),
+  'time of a query, including its wait in the queue': time(
+    numberIn('machine/sql', 'QueryLimits = { timeMs: '),
+  ),
   'queries that run or wait on a node': count(numberIn('machine/sql', 'queuedMax: ')),
   'memory of the process that runs queries': bytes(constantIn('machine/sql', 'MEMORY_KIB') * 1024),
   'rows in the result of a query': count(constantIn('machine/sql/query.ts', 'ROWS_MAX')),
@@ -180,9 +182,8 @@ const RULES: Readonly<Record<string, string>> = {
   'combinations of host and path for headers without a script': count(
     constantIn('features/rules/compiled', 'CELLS_MAX'),
   ),
-  'lookup tables in the static configuration, one for each combination of host, path and condition types': count(
-    constantIn('compiler/rules', 'LOOKUPS_MAX'),
-  ),
+  'lookup tables in the static configuration, one for each combination of host, path and condition types':
+    count(constantIn('compiler/rules', 'LOOKUPS_MAX')),
   'regular expressions that are indexed by a text in the middle of the path': count(
     constantIn('compiler/rules', 'PARTS_MAX'),
   ),
@@ -304,7 +305,9 @@ const SITES: Readonly<Record<string, string>> = {
   'paths of one site': count(constantIn('model/sites/site.ts', 'PATHS_MAX')),
   'characters of a path': count(numberIn(SCHEMAS, 'such as /api, of at most ')),
   'limits of one site': count(numberIn('model/sites/options/limits.ts', '\\.max\\(')),
-  "paths that stay open during a site's maintenance": count(inOption('lifecycle.ts', 'except', 'max: ')),
+  "paths that stay open during a site's maintenance": count(
+    inOption('lifecycle.ts', 'except', 'max: '),
+  ),
   'headers of a site or path, in each direction': count(
     numberIn('model/sites/options/value-types.ts', 'const HEADERS\\b[^]*?entriesMax: '),
   ),
@@ -348,7 +351,9 @@ const CHANGES: Readonly<Record<string, string>> = {
 const APPLIED: Readonly<Record<string, string>> = {
   'size of a file': `${constantIn('features/apply', 'FILE_MIB_MAX')} MiB`,
   'values in a file, with YAML anchors expanded': count(constantIn('features/apply', 'VALUES_MAX')),
-  "characters of a file's declared name": count(numberIn('features/apply', 'FILE_NAME = .*\\.max\\(')),
+  "characters of a file's declared name": count(
+    numberIn('features/apply', 'FILE_NAME = .*\\.max\\('),
+  ),
   'errors that one run shows': count(constantIn('features/apply', 'MISTAKES_SHOWN')),
   'entries in `GET /v1/export`': count(constantIn('features/apply', 'EXPORTED_MAX')),
   'rules that one `POST /v1/apply` writes': count(constantIn('model/rules', 'CHANGES_MAX')),
