@@ -12,7 +12,7 @@ const JOB: Job = {
   concurrency: 4,
   keys: 7,
   valueBytes: 1,
-  endpoint: { kind: 'tcp', host: '', port: 0 },
+  endpoint: { host: '', port: 0 },
   serverPids: [],
   extent: { kind: 'timed', warmUpMs: 0, measureMs: 0 },
 }
@@ -49,7 +49,7 @@ async function run(reply: (request: number) => string, pieces = 1000): Promise<T
   const { port } = server.address() as AddressInfo
   const tally = new Tally(JOB.keys, 50)
   tally.measure()
-  const endpoint = { kind: 'tcp', host: '127.0.0.1', port } as const
+  const endpoint = { host: '127.0.0.1', port } as const
   const loop = new PipelineLoop({ endpoint, tally, requests: new Requests(JOB), inFlight: 4 })
   loop.start()
   await tally.idle()

@@ -59,7 +59,6 @@ export class GrpcLoop {
 
   start(): void {
     const { endpoint, streams } = this.#options
-    if (endpoint.kind !== 'tcp') throw new TypeError('the gRPC client supports TCP endpoints only')
     const socket = connect({ host: endpoint.host, port: endpoint.port, noDelay: true })
     socket.on('data', (chunk: Buffer) => this.#onData(chunk))
     this.#connection = new OneConnection(socket, {
@@ -176,7 +175,6 @@ export class GrpcStreamLoop {
 
   start(): void {
     const { endpoint, streams, tally } = this.#options
-    if (endpoint.kind !== 'tcp') throw new TypeError('the gRPC client supports TCP endpoints only')
     const session = connectHttp2(`http://${endpoint.host}:${endpoint.port}`)
     this.#session = session
     session.on('error', error => tally.complain(error.message))

@@ -51,7 +51,7 @@ export class HttpLoop {
       buffer: this.#buffer,
       callback: (bytes: number) => this.#onBytes(bytes),
     }
-    const socket = connect({ ...whereTo(endpoint), onread })
+    const socket = connect({ ...endpoint, noDelay: true, onread })
     this.#socket = socket
     this.#partial = null
     socket.once('connect', () => this.#ask())
@@ -134,13 +134,6 @@ export function parseAnswer(text: string): Answer | null {
   return { status, bodyBytes: arrived, closing }
 }
 
-/** Options of `net.connect` for an endpoint. */
-function whereTo(endpoint: Endpoint) {
-  return endpoint.kind === 'tcp'
-    ? { host: endpoint.host, port: endpoint.port, noDelay: true }
-    : { path: endpoint.path }
-}
-
 /** Callbacks of a load loop for its connection. */
 export interface ConnectionUser {
   onConnect(): void
@@ -218,7 +211,7 @@ export class PipelineLoop {
   start(): void {
     const { endpoint, inFlight } = this.#options
     const onread = { buffer: this.#buffer, callback: (bytes: number) => this.#onBytes(bytes) }
-    this.#connection = new OneConnection(connect({ ...whereTo(endpoint), onread }), {
+    this.#connection = new OneConnection(connect({ ...endpoint, noDelay: true, onread }), {
       onConnect: () => {
         this.#due = inFlight
         this.#flush()

@@ -12,12 +12,13 @@ export type Freshness = 'linearizable' | 'local' | 'edge'
 /** The API that requests use. */
 export type Dialect = 'raft-nginx' | 'etcd-grpc' | 'etcd-json'
 
-export type Endpoint =
-  | { readonly kind: 'tcp'; readonly host: string; readonly port: number }
-  | { readonly kind: 'unix'; readonly path: string }
+export interface Endpoint {
+  readonly host: string
+  readonly port: number
+}
 
 export function loopback(port: number): Endpoint {
-  return { kind: 'tcp', host: '127.0.0.1', port }
+  return { host: '127.0.0.1', port }
 }
 
 /**

@@ -18,10 +18,10 @@ export function hasWrk(): boolean {
   return spawnSync('wrk', ['--version']).error === undefined
 }
 
-/** @returns null unless the job is a timed, closed loop of HTTP/1.1 over TCP with a connection per client */
+/** @returns null unless the job is a timed, closed loop of HTTP/1.1 with a connection per client */
 export function runWrk(job: Job): JobResult | null {
   const { endpoint, extent, dialect, pipelined, ratePerSecond, concurrency } = job
-  if (endpoint.kind !== 'tcp' || extent.kind !== 'timed') return null
+  if (extent.kind !== 'timed') return null
   if (dialect === 'etcd-grpc' || pipelined || ratePerSecond !== undefined) return null
   const folder = mkdtempSync(join(tmpdir(), 'raft-nginx-wrk-'))
   try {
