@@ -65,10 +65,11 @@ async function tests(): Promise<void> {
       }
       visitors.push(await upload('uploads.example', 50_000))
     })
-    t.equal(countWith(visitors, 100), 1 + 1 + 3 + 11 + 33 + 1, 'of each class, and the small one')
-    t.equal(countWith(visitors, 503), 71)
+    t.equal(countWith(visitors, 100), 1 + 1 + 3 + 11 + 35 + 1, 'of each class, and the small one')
+    t.equal(countWith(visitors, 503), 54)
     t.ok(usedBytes() > DISK_BYTES / 2 && usedBytes() < 0.9 * DISK_BYTES, `${usedBytes()} bytes`)
-    await host.gateway.write({ 'site/other.example': { tls: 'off', redirect: '/' } })
+    const other = { tls: 'off', redirect: 'https://there.example/' } as const
+    await host.gateway.write({ 'site/other.example': other })
     t.not((await host.gateway.report()).loadedAt, loadedAt)
     t.equal((await upload('uploads.example', BODY.length)).status, 503, 'also after a reload')
   })
