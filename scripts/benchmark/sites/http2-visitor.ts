@@ -70,7 +70,7 @@ interface Target {
   readonly secureContext: SecureContext
 }
 
-/** Has one request at a time. As a browser does, it repeats a request if the server has closed an idle connection. */
+/** Has one request at a time. As a browser does, it repeats a request if the server has closed an idle connection, or has sent GOAWAY. */
 class Http2Connection implements Connection {
   readonly #target: Target
   readonly #from: string
@@ -78,6 +78,7 @@ class Http2Connection implements Connection {
   #stream = 1
   #unread: Buffer = Buffer.alloc(0)
   #bodyBytes = 0
+  #hasGoAway = false
   #onEnd: ((fault: string | null) => void) | null = null
 
   constructor(target: Target, from: string) {
@@ -111,13 +112,14 @@ class Http2Connection implements Connection {
       rejectUnauthorized: false,
     })
     this.#unread = Buffer.alloc(0)
+    this.#hasGoAway = false
     socket.write(opening())
     return socket
       .on('data', (data: Buffer) => this.#read(data))
       .on('error', () => undefined)
       .on('close', () => {
         this.#socket = null
-        if (this.#onEnd !== null && this.#stream > 1) this.send(this.#onEnd)
+        if (this.#onEnd !== null && (this.#stream > 1 || this.#hasGoAway)) this.send(this.#onEnd)
         else this.#end('a connection was refused, or closed without a whole response')
       })
   }
@@ -136,6 +138,7 @@ class Http2Connection implements Connection {
   #handle(type: number, flags: number, payload: Buffer): void {
     if (type === FRAME.settings && flags !== FLAG_ACK)
       this.#socket?.write(frame({ type, flags: FLAG_ACK, stream: 0 }, Buffer.alloc(0)))
+    if (type === FRAME.goAway) this.#hasGoAway = true
     if (type === FRAME.reset) this.#end('a stream was reset')
     if (type === FRAME.headers && payload[0] !== STATUS_200) this.#end('expected the status 200')
     if (type !== FRAME.data) return

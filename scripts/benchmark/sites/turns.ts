@@ -9,7 +9,6 @@ import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { childrenOf } from '../../lib/processes.ts'
 import { familyUs, ownUs } from '../host.ts'
-import { STEPS_AT_ONCE } from './visitors.ts'
 
 /** Sends load to one server. */
 export interface Visitor {
@@ -64,6 +63,8 @@ interface Cost {
 
 /** A gateway needs about a second of load until it stops counting each hit. */
 const WARM_UP_SECONDS = { gateway: 2, other: 0.3 }
+/** Under full load, so that the worker has work while the client reads. */
+export const STEPS_AT_ONCE = 3
 const IDLE_MS = 2_000
 
 const STATUS = readFileSync('/proc/self/status', 'utf8')

@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
 import { Duplex } from 'node:stream'
 import { connect as connectTls, createSecureContext } from 'node:tls'
-import type { Visitor } from './turns.ts'
+import { STEPS_AT_ONCE, type Visitor } from './turns.ts'
 
 export const HOST = 'shop.example'
 export const PAGE = 'x'.repeat(1000)
@@ -12,8 +12,6 @@ export const PAGE_PATH = '/shop/page'
 export const DOWNLOAD = { path: '/download', bytes: 1e9 }
 /** Requests that are sent at once. */
 const BURST = 32
-/** Under full load, so that the worker has work while the client reads. */
-export const STEPS_AT_ONCE = 3
 const DOWNLOAD_STEP_BYTES = 2 ** 26
 /** In one step. The first finds the processor's caches filled by the other server. */
 const BURSTS = 8

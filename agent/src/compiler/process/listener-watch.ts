@@ -1,4 +1,5 @@
 /** Who listens on the host's ports. To list them, the kernel walks its whole table of connections, which takes milliseconds. */
+import { isDeepStrictEqual } from 'node:util'
 import { childrenOf } from '../../nginx/nginx-processes.ts'
 import type { BoundAddress, Listener } from '../site-renderer.ts'
 import { listenersOfHost } from './host-facts.ts'
@@ -46,6 +47,26 @@ export class ListenerWatch {
       ...used.map(each => ({ ...each, isOfNginx: true })),
     ]
   }
+}
+
+/**
+ * Whether the only difference is that nginx has opened sockets for the sites. They were planned without these, so their servers
+ * need not be rendered again.
+ */
+export function hasOnlyOpened(
+  before: readonly Listener[],
+  now: readonly Listener[],
+  used: readonly BoundAddress[],
+): boolean {
+  const isIn = (all: readonly Listener[], one: Listener): boolean =>
+    all.some(each => isDeepStrictEqual(each, one))
+  const isForSites = (one: Listener): boolean =>
+    one.isOfNginx &&
+    !before.some(each => isSamePort(each, one)) &&
+    used.some(each => each.address === one.address && isSamePort(each, one))
+  return (
+    before.every(one => isIn(now, one)) && now.every(one => isIn(before, one) || isForSites(one))
+  )
 }
 
 function isSamePort(one: BoundAddress, other: BoundAddress): boolean {

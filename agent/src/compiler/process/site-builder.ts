@@ -33,7 +33,7 @@ import {
 } from './generations.ts'
 import { hostFacts } from './host-facts.ts'
 import { Http2Keeper } from './http2-keeper.ts'
-import { ListenerWatch } from './listener-watch.ts'
+import { hasOnlyOpened, ListenerWatch } from './listener-watch.ts'
 import { readReleasedSites } from './released-sites.ts'
 import { WorkerFiles } from './worker-files.ts'
 
@@ -85,6 +85,7 @@ export class SiteBuilder {
   /** It remembers the servers that it has rendered, while the host and the operator's configuration are as they were. */
   #renderer: {
     readonly from: string
+    readonly listeners: HostFacts['listeners']
     readonly render: (selection: SiteSelection) => RenderedSites
   } | null = null
   readonly #printed = new WeakMap<RenderedSites, GenerationSites>()
@@ -317,8 +318,13 @@ export class SiteBuilder {
     const neighbours = this.#neighboursOf(survey)
     const host = this.#host
     if (host === null) throw new Error("the compiler has not inspected this host's nginx yet")
-    const from = `${survey.digest} ${this.hostKey}`
-    if (this.#renderer?.from !== from) {
+    const { listeners, ...otherFacts } = host
+    const from = `${survey.digest} ${JSON.stringify(otherFacts)}`
+    const used = this.#options.generations.active?.sites?.sockets ?? []
+    if (
+      this.#renderer?.from !== from ||
+      !hasOnlyOpened(this.#renderer.listeners, listeners, used)
+    ) {
       const cache = join(this.#options.paths.workDirectory, CACHE_PREFIX)
       const paths = {
         files: this.#files.folder,
@@ -328,6 +334,7 @@ export class SiteBuilder {
       }
       this.#renderer = {
         from,
+        listeners,
         render: siteRenderer.forGateway({ settings, neighbours, host, paths }),
       }
     }

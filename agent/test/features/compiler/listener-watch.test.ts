@@ -1,7 +1,7 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import t, { type Test } from 'tap'
-import { ListenerWatch } from '../../../src/compiler/process/listener-watch.ts'
+import { hasOnlyOpened, ListenerWatch } from '../../../src/compiler/process/listener-watch.ts'
 import type { Listener } from '../../../src/compiler/site-renderer.ts'
 
 const HTTP = { address: '0.0.0.0', port: 80 }
@@ -53,4 +53,13 @@ t.test('nothing is assumed while somebody else may take a port of the sites', as
   t.equal(reads(), 2, 'nginx is stopped')
   for (const _ of [1, 2]) await watch.look(pid, [HTTP, HTTPS], true)
   t.equal(reads(), 4, 'nginx has not loaded the newest generation')
+})
+
+t.test('sites are rendered again unless nginx has only opened their own sockets', async t => {
+  const socket = { address: '0.0.0.0', port: 443 }
+  const own = { ...socket, isOfNginx: true }
+  t.equal(hasOnlyOpened([], [own], [socket]), true)
+  t.equal(hasOnlyOpened([], [{ ...own, isOfNginx: false }], [socket]), false, 'another program')
+  t.equal(hasOnlyOpened([], [{ ...own, address: '127.0.0.1' }], [socket]), false, 'another address')
+  t.equal(hasOnlyOpened([own], [], [socket]), false, 'a socket that may have been in the way')
 })
