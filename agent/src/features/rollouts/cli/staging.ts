@@ -102,10 +102,13 @@ export function stagedWrites(
     if (staging?.staged && !isChecked) await readRollouts(follower)
     isChecked = true
     const answer = await send({ ...request, headers: { ...request.headers, ...header } })
-    const id = answer.status === 200 ? rolloutIn(answer.body) : null
-    if (id === null || preview) return answer
+    const staged = answer.status === 200 ? rolloutIn(answer.body) : null
+    if (staged === null || preview) return answer
+    const { id, warnings } = staged
     const say = (line: string) => output.json || output.stderr.write(`rollout ${id}: ${line}\n`)
     say('the change goes out in stages, even if this command ends')
+    // The command gets the response too late for an abort, and not at all after a withdrawal.
+    for (const warning of warnings) say(`before it is stored: ${warning}`)
     const ended = await follow(follower, id)
     await requireCompleted(follower, ended)
     await awaitCompleted(follower, ended, POLICIES.stagedWrite)
@@ -116,13 +119,18 @@ export function stagedWrites(
 
 interface Written {
   readonly rollout?: unknown
+  readonly findings?: readonly { readonly message: string }[]
+  /** of a site */
+  readonly warnings?: readonly string[]
   /** of an import */
   readonly counts?: Written
 }
 
-function rolloutIn(body: Buffer): number | null {
+function rolloutIn(body: Buffer): { id: number; warnings: readonly string[] } | null {
   if (!body.includes('"rollout"')) return null
   const json = parsedOrNull(() => JSON.parse(body.toString()) as Written)
   const id = json?.rollout ?? json?.counts?.rollout
-  return typeof id === 'number' ? id : null
+  const findings = json?.findings ?? json?.counts?.findings ?? []
+  const warnings = json?.warnings ?? findings.map(({ message }) => message)
+  return typeof id === 'number' ? { id, warnings } : null
 }
