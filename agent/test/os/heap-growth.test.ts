@@ -7,11 +7,11 @@ import { temporaryDirectory } from '../cluster/harness.ts'
 const MODULE = new URL('../../src/os/heap-growth.ts', import.meta.url).href
 
 /** The factors by which V8 lets the heap grow, after it has held each of these sizes. */
-function factorsAt(sizesMiB: readonly number[], traceFile: string): number[] {
+function factorsAt(sizesMiB: readonly number[], traceFile: string, hostGiB = 8): number[] {
   const script = `
     import { letSmallHeapGrow } from '${MODULE}'
-    let tick
-    letSmallHeapGrow({ every: (_ms, run) => (tick = run) })
+    let tick = () => {}
+    letSmallHeapGrow({ every: (_ms, run) => (tick = run) }, ${hostGiB * 2 ** 30})
     for (const size of ${JSON.stringify(sizesMiB)}) {
       globalThis.held = Array.from({ length: size * 16 }, () => new Array(8192).fill(0))
       gc()
@@ -42,4 +42,9 @@ t.test('only a small heap may grow to four times its size', async t => {
     factors.map(factor => (factor > 3.9 ? 'four' : factor < 2 ? 'less' : factor)),
     ['four', 'less', 'four'],
   )
+})
+
+t.test('on a small host, no heap may', async t => {
+  const [factor] = factorsAt([30], join(temporaryDirectory(t), 'trace'), 0.5)
+  t.ok(Number(factor) < 2, `the factor is ${factor}`)
 })

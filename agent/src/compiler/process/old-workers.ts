@@ -2,9 +2,10 @@
  * Bounds the memory of old workers: those that a reload has replaced, and that stay for WebSockets or downloads.
  * nginx can only give all of them one time limit, in advance. So the compiler ends the oldest itself.
  */
-import { totalmem } from 'node:os'
+
 import type { Condition } from '../../model/gateways/reasons.ts'
 import { endOldWorker, memoryOf, timesOf } from '../../nginx/nginx-processes.ts'
+import { hostMemoryBytes } from '../../os/host-memory.ts'
 import { workersRetired } from './messages.ts'
 
 /** nginx has at most 1,024 processes, and its master needs two descriptors for each. */
@@ -121,6 +122,6 @@ export class OldWorkers {
 }
 
 function defaultLimitMb(): number {
-  const bytes = Math.min(totalmem(), process.constrainedMemory() || Number.POSITIVE_INFINITY)
+  const bytes = hostMemoryBytes()
   return Math.floor(bytes / 4 / MIB)
 }
