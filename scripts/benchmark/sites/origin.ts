@@ -70,7 +70,8 @@ async function startPhp(session: Session, program: string, socket: string): Prom
   const pool = [`listen = ${socket}`, 'listen.mode = 0666', 'pm = static', 'pm.max_children = 1']
   writeFileSync(config, ['[global]', `error_log = ${logFile}`, '[www]', ...pool].join('\n'))
   const started = launch({ program, args: ['-n', '-F', '-R', '-y', config], logFile })
-  session.teardown(() => started.end())
+  // After SIGKILL, its worker would stay.
+  session.teardown(() => started.end('SIGTERM'))
   await until('php-fpm listens', () => {
     if (started.ended() === null) return existsSync(socket)
     throw new Error(`php-fpm has exited\n${tailOf(logFile)}`)
