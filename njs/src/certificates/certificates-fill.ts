@@ -7,10 +7,16 @@ const ROWS_MAX = 1_000_000
 function apply(r: NginxHTTPRequest): void {
   const zone = ngx.shared.raft_certificates as NgxSharedDict<string>
   const batch = JSON.parse(r.requestText as string) as CertificatesRequest
+  let status: number
   try {
-    r.return(applyTo(zone, batch) ? 200 : 409, '\n')
+    status = applyTo(zone, batch) ? 200 : 409
   } catch {
-    r.return(507, '\n')
+    status = 507
+  }
+  try {
+    r.return(status, '\n')
+  } catch {
+    // The agent has closed its connection, as it does when it stops.
   }
 }
 
