@@ -85,6 +85,11 @@ export function renderFixture(yaml: string): string {
     .join('\n')
 }
 
+/** By name. @param fixture as in a fixture's file */
+export function fixtureFiles(fixture: object): Map<string, string> {
+  return generate(fixtureSchema.parse(fixture))
+}
+
 function generate(fixture: Fixture): Map<string, string> {
   const nginx = new HostNginx(dumpOf(fixture))
   const rules = storedRules(fixture)
@@ -131,6 +136,16 @@ function storedRules(fixture: Fixture): RuleFiles {
 
 /** What `nginx -T` prints for our own main file and snippets, with the operator's lines in an included file. */
 function dumpOf({ nginx, sharedMemory }: Fixture): string {
+  const own = ownFiles({ edge: sharedMemory ? SHARED_MEMORY : null })
+  return [...own, ['sites/operator.conf', nginx]]
+    .map(([name, text]) => `# configuration file /etc/nginx/${name}:\n${text}\n`)
+    .join('')
+}
+
+/** Our main file and snippets, by name. */
+export function ownFiles(
+  options: Partial<Parameters<typeof render>[0]['options']>,
+): ReadonlyMap<string, string> {
   const rendering = render({
     templates: readTemplates(),
     ruleSteps: readRuleSteps(),
@@ -147,11 +162,10 @@ function dumpOf({ nginx, sharedMemory }: Fixture): string {
       jsModule: null,
       user: null,
       errorLog: '/var/log/nginx/error.log',
-      edge: sharedMemory ? SHARED_MEMORY : null,
+      edge: null,
+      ...options,
     },
   })
   if (rendering.kind === 'rejected') throw new Error(rendering.faults.join('\n'))
-  return [...rendering.files, ['sites/operator.conf', nginx]]
-    .map(([name, text]) => `# configuration file /etc/nginx/${name}:\n${text}\n`)
-    .join('')
+  return rendering.files
 }

@@ -1,4 +1,4 @@
-/** Which hash function a pool has. sites/balancing.ts compares nginx with the script. */
+/** Which hash function a pool has. balancing.process.ts compares nginx with the script. */
 import t from 'tap'
 import serverOnRing from '../../../../njs/src/pools/handlers/pool-ring.ts'
 import { POOL } from '../../../src/features/pools/kinds.ts'

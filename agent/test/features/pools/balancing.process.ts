@@ -1,0 +1,163 @@
+/** Where nginx chooses a backend by itself, it must choose as the script does. */
+import t, { type Test } from 'tap'
+import { App } from '../../../../njs/test/pools/applications.ts'
+import { fetchPage, type Visit } from '../../../../njs/test/rules/fleet.ts'
+import { until } from '../../../../scripts/lib/until.ts'
+import { sized } from '../../tier.ts'
+import { serveFixture } from '../compiler/serve-fixture.ts'
+
+const KEYS = sized(120, 600)
+const CHECK = { path: 'tcp' }
+/** As the leader marks a pool with nginx's hash. */
+const salt = '0'.repeat(32)
+const SHOWS_SCRIPT = `map $raft_pool_try $is_scripted { "" ""; default 1; }
+  add_header X-Scripted $is_scripted always;`
+const HASHES = { ip: 'ip', user: 'header:X-User', path: 'path' }
+const CANARIES = {
+  asked: { header: 'X-Side=$new', cookie: 'try.it' },
+  numbered: { percent: 12.34, sticky: true },
+  hashed: { percent: 50 },
+  random: { percent: 50 },
+}
+
+interface Answer {
+  readonly backend: string
+  /** a script has chosen the backend */
+  readonly isScripted: boolean
+  readonly cookies: string
+}
+
+/** @param url the pool's name, and a path */
+type Ask = (url: string, visit?: Visit) => Promise<Answer>
+
+t.setTimeout(300_000)
+t.test('nginx and the script choose alike', { timeout: 300_000 }, async t => {
+  const apps = await Promise.all([...'abcn'].map(name => App.start(t, name, name === 'c')))
+  const [, b, c, n] = apps
+  const { port, log } = await serveFixture(t, { ...sitesFor(apps), nginx: SHOWS_SCRIPT })
+  const ask: Ask = async (url, visit) => {
+    const [pool, ...path] = url.split('/')
+    const { body, headers } = await fetchPage(port, `/${path.join('/')}`, {
+      ...visit,
+      host: `${pool}.example`,
+    })
+    const cookies = (headers['set-cookie'] ?? []).map(cookie => cookie.split(';')[0]).join('; ')
+    return { backend: body, isScripted: 'x-scripted' in headers, cookies }
+  }
+  const options = { timeout: 120_000 }
+  await t.test('canaries', options, t => canaries(t, ask, () => n?.stop()))
+  await t.test('hashes', options, t => hashes(t, ask, () => c?.stop()))
+  await t.test('sticky sessions', options, t => stickySessions(t, ask, () => b?.stop()))
+  t.notMatch(log(), /js exception|\[alert\]|variables_hash/)
+})
+
+/** Each pool has a site. A hash without a check takes the script, and so do canaries below `/script`. */
+function sitesFor(apps: readonly App[]): { sites: object; rules: object } {
+  const serversOf = (names: string): object[] =>
+    apps
+      .filter(app => names.includes(app.name))
+      .map(({ address }, at) => ({ address, weight: at + 1 }))
+  const pools: Record<string, object> = { sticky: { servers: serversOf('ab'), balance: 'sticky' } }
+  const rules: Record<string, object> = {}
+  const sites: Record<string, object> = {}
+  const passed = { healthy: true, since: '2026-01-01T00:00:00Z', detail: '' }
+  const verdicts = Object.fromEntries(apps.slice(0, 2).map(({ address }) => [address, passed]))
+  for (const [name, balance] of Object.entries(HASHES)) {
+    pools[name] = { servers: serversOf('abc'), balance, salt, check: CHECK }
+    rules[`health/${name}`] = { checker: 'node0', names: {}, servers: verdicts }
+    pools[`${name}-script`] = { servers: serversOf('abc'), balance, salt }
+  }
+  for (const [name, canary] of Object.entries(CANARIES)) {
+    const hash = name === 'hashed' && { balance: HASHES.user, salt, check: CHECK }
+    pools[name] = { servers: serversOf('a'), ...hash }
+    rules[`pool/${name}-next`] = { servers: serversOf('n'), ...hash }
+    rules[`canary/${name}`] = { to: `${name}-next`, ...canary }
+  }
+  for (const [pool, rule] of Object.entries(pools)) {
+    rules[`pool/${pool}`] = rule
+    sites[`${pool}.example`] = {
+      tls: 'off',
+      pool,
+      paths: [{ path: '/script', pool, strip: true }],
+    }
+  }
+  return { sites, rules }
+}
+
+/** One letter for each key. */
+async function backendsOf(
+  t: Test,
+  chooser: 'nginx' | 'the script',
+  ask: (key: number) => Promise<Answer>,
+): Promise<string> {
+  const isExpected = ({ isScripted }: Answer): boolean => isScripted === (chooser !== 'nginx')
+  const answers: Answer[] = []
+  for (let key = 0; key < KEYS; key++) answers.push(await ask(key))
+  t.ok(answers.every(isExpected), `${chooser} chooses`)
+  return answers.map(({ backend }) => backend).join('')
+}
+
+async function hashes(t: Test, ask: Ask, stopC: () => void): Promise<void> {
+  let noise = 0
+  const askers = {
+    ip: (pool: string, key: number) =>
+      ask(`${pool}/`, { from: `127.1.${key >> 7}.${(key & 127) + 1}` }),
+    user: (pool: string, key: number) => ask(`${pool}/`, { headers: { 'X-User': `\xe4${key}` } }),
+    path: (pool: string, key: number) => ask(`${pool}/a%2F${key}?${noise++}`),
+  }
+  let backends = ''
+  for (const [pool, asker] of Object.entries(askers)) {
+    backends = await backendsOf(t, 'nginx', key => asker(pool, key))
+    t.equal(await backendsOf(t, 'the script', key => asker(`${pool}-script`, key)), backends, pool)
+    t.equal(new Set(backends).size, 3)
+  }
+  stopC()
+  let moved = ''
+  for (let key = 0; key < KEYS; key++) moved += (await askers.path('path', key)).backend
+  t.match(moved, new RegExp(`^${backends.replaceAll('c', '[ab]')}$`), 'only its keys move')
+}
+
+async function stickySessions(t: Test, ask: Ask, stopB: () => void): Promise<void> {
+  const cookieOf = (name: string): Promise<string> =>
+    until(`a visitor of ${name}`, async () => {
+      const { backend, cookies } = await ask('sticky/')
+      return backend === name && cookies
+    })
+  const ofA = await cookieOf('a')
+  const ofB = await cookieOf('b')
+  const visit = (Cookie: string) => ask('sticky/', { headers: { Cookie } })
+  const inTurns = (key: number) => visit(`x=1; ${key % 2 ? ofB : ofA}; y=2`)
+  t.equal(await backendsOf(t, 'nginx', inTurns), 'ab'.repeat(KEYS / 2))
+  t.equal((await visit(ofA)).cookies, '')
+  t.match((await visit('raft_pool_sticky=0123456789abcdef')).cookies, /^raft_pool_sticky=/)
+  stopB()
+  t.hasStrict(await visit(ofB), { backend: 'a', cookies: ofA }, 'a retry moves the visitor')
+}
+
+async function canaries(t: Test, ask: Ask, stopCanary: () => void): Promise<void> {
+  const sidesOf = async (pool: string, headers: (key: number) => Record<string, string>) => {
+    const at = (path: string) => (key: number) => ask(pool + path, { headers: headers(key) })
+    const sides = await backendsOf(t, 'nginx', at('/'))
+    t.equal(await backendsOf(t, 'the script', at('/script/')), sides, pool)
+    return sides
+  }
+  const asking = [{ 'X-Side': '$new' }, { 'X-Side': 'old' }, { Cookie: 'try.it=0' }]
+  t.equal(await sidesOf('asked', key => asking[key % 3] ?? {}), 'nan'.repeat(KEYS / 3))
+
+  const numbered = await sidesOf('numbered', key => ({
+    Cookie: `raft_canary_numbered=${1_134 + key}`,
+  }))
+  t.equal(numbered, 'n'.repeat(100).padEnd(KEYS, 'a'))
+  t.match((await ask('numbered/')).cookies, /^raft_canary_numbered=\d+$/)
+
+  const hashed = await sidesOf('hashed', key => ({ 'X-User': `\xe4${'-'.repeat(key % 4)}${key}` }))
+  t.match(hashed, /an.*na/)
+
+  const share =
+    (await backendsOf(t, 'nginx', () => ask('random/'))).replaceAll('a', '').length / KEYS
+  t.ok(share > 0.2 && share < 0.8, `${share} at random`)
+
+  stopCanary()
+  const { backend } = await ask('asked/', { headers: { 'X-Side': '$new' } })
+  t.equal(backend, 'a', 'the stable pool serves for a dead canary')
+}
