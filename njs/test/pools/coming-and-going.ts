@@ -31,7 +31,7 @@ export async function drainAndWait(t: Test, fleet: Gateways): Promise<void> {
     const { code, stderr } = await fleet.cli(`pool drain shop ${a.address} --wait 1`)
     if (code !== 3) throw new Error(`the status is ${code}: ${stderr}`)
     return stderr.includes(
-      `left:\nnode${1 % fleet.nodes.length}: 1 connection to ${a.address}\nWeb`,
+      `open:\nnode${1 % fleet.nodes.length}: 1 connection to ${a.address}\nThis`,
     )
   })
   const drained = fleet.cli(`pool drain --wait shop ${a.address}`)
