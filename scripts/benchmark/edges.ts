@@ -81,7 +81,7 @@ interface Sized {
   /** resident, of the largest agent of a whole host */
   readonly memoryMb: number
   readonly statusMs: number
-  /** until it is in force on all */
+  /** until it is active on all */
   readonly banMs: number
 }
 

@@ -107,7 +107,7 @@ export const report = z.object({
     .object({
       findings: z.array(finding).max(FINDINGS_MAX),
       servers: z.array(ownServer).optional(),
-      /** Whether nginx runs what has no live way. `soon`: the compiler is going to reload it. */
+      /** Whether nginx runs what needs a reload. `soon`: the compiler is going to reload it. */
       loaded: z.enum(['yes', 'soon', 'no']),
     })
     .optional(),

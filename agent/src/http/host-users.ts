@@ -42,7 +42,7 @@ export class HostUsers {
     if (uid !== null) this.#bySocket.set(socket, uid === 'untold' ? uid : await this.#user(uid))
   }
 
-  /** The agent's own user has its data and keys anyway. The file is read each time, so that a change is in force at once. */
+  /** The agent's own user has its data and keys anyway. The file is read each time, so that a change is active at once. */
   isOperator({ uid, name }: User): boolean {
     if (uid === 0 || uid === process.geteuid?.()) return true
     const file = this.#file

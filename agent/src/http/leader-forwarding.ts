@@ -13,7 +13,7 @@ import {
   refuse,
 } from './reply.ts'
 
-/** Marks a forwarded request. A request is forwarded once at most, so agents cannot send it in circles. */
+/** Marks a forwarded request. A request is forwarded once at most, so agents cannot send it in a loop. */
 const FORWARDED_HEADER = 'X-Raft-Passed-On'
 
 /** The certificate of the agent that has sent a forwarded request, as JSON. Only voters are believed, and trusted replicas. */

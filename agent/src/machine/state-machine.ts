@@ -36,7 +36,7 @@ type Awaitable<T> = T | Promise<T>
  */
 export interface Applied extends LogPosition {
   /**
-   * Cluster membership in force after this position. Opaque to the state machine; empty in a new
+   * Active cluster membership after this position. Opaque to the state machine; empty in a new
    * one.
    */
   readonly configuration: Uint8Array
@@ -74,7 +74,7 @@ export interface BackupInfo {
 export interface ClusterStart {
   /** above the position in the backup */
   readonly position: LogPosition
-  /** cluster membership in force at this position */
+  /** active cluster membership at this position */
   readonly configuration: Uint8Array
 }
 

@@ -44,7 +44,7 @@ export type ReloadResult =
   /** nginx is not running */
   | { readonly kind: 'stopped' }
 
-/** The compiler's reloads leave no more generations of old workers than this, unless a change needs one to be in force. */
+/** The compiler's reloads leave no more generations of old workers than this, unless a change needs one to be active. */
 export const LINGERING_MAX = 4
 
 const POLL_MS = 25

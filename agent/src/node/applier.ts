@@ -67,7 +67,7 @@ export class Applier {
   #running: Promise<void> | null = null
   #checkpoint: Promise<void> | null = null
   #sinceCheckpoint = 0
-  /** membership in force after the last applied entry, encoded */
+  /** active membership after the last applied entry, encoded */
   #configuration: Uint8Array = new Uint8Array(0)
 
   constructor(
@@ -83,7 +83,7 @@ export class Applier {
   }
 
   /**
-   * @param configuration membership in force before the next entry
+   * @param configuration active membership before the next entry
    * @param skipped log indexes of commands that must not be executed
    */
   start(configuration: Configuration, skipped: readonly number[] = []): void {

@@ -65,7 +65,7 @@ export class EffectRunner {
     return this.#logWriter.queued
   }
 
-  /** @param configuration membership in force before the next entry that is applied */
+  /** @param configuration active membership before the next entry that is applied */
   start(configuration: Configuration): void {
     this.#applier.start(configuration, this.#options.skippedEntries)
   }

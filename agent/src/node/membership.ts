@@ -123,7 +123,7 @@ export class Membership {
     return () => void this.#listeners.delete(listener)
   }
 
-  /** @param configuration membership in force at the start */
+  /** @param configuration active membership at the start */
   start(configuration: Configuration): void {
     this.#setConfiguration(configuration)
     this.#updateTransport()

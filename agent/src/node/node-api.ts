@@ -38,7 +38,7 @@ export type ReadOutcome =
   { readonly kind: 'ready'; readonly index: LogIndex } | { readonly kind: 'no-leader' }
 
 /**
- * Outcome of a membership change. `applied`: in force on a majority and on this node. An added node
+ * Outcome of a membership change. `applied`: active on a majority and on this node. An added node
  * is a learner at first, and becomes a voter when it has caught up.
  */
 export type ChangeOutcome =
@@ -82,7 +82,7 @@ export interface MemberAddress {
 }
 
 /**
- * A member according to the configuration in force on this node. Its address is empty until the
+ * A member according to the active configuration on this node. Its address is empty until the
  * leader has connected to it.
  */
 export interface MemberStatus extends MemberAddress {

@@ -245,7 +245,7 @@ async function restoreFromStored(
 }
 
 /**
- * The membership in force after the last applied entry, as the state machine stored it. Before the
+ * The active membership after the last applied entry, as the state machine stored it. Before the
  * first entry, and in data of a version that did not store it, these are the initial members.
  * @param initialMembers null: this node waits until it is added to a cluster
  * @throws DecodeError

@@ -12,7 +12,7 @@ const READ_BYTES_MAX = 1024 * 1024
 
 /** What a node without a leader has in its log. */
 export interface Remains {
-  /** the configuration in force, and those of later entries, in order */
+  /** the active configuration, and those of later entries, in order */
   readonly configurations: readonly Configuration[]
   /** commands that are not known to be committed */
   readonly undecided: number

@@ -43,7 +43,7 @@ interface PendingHandshake {
   readonly socket: Socket
   readonly address: string
   readonly cancelTimeout: Cancel
-  /** in force when the connection was accepted */
+  /** active when the connection was accepted */
   readonly credentials: Credentials
 }
 

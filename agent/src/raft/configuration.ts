@@ -23,7 +23,7 @@ export interface Member {
   readonly gateway: string | null
 }
 
-/** The members of the cluster (§6). A new configuration is in force once its log entry is applied. */
+/** The members of the cluster (§6). A new configuration is active once its log entry is applied. */
 export interface Configuration {
   /** sorted by id */
   readonly members: readonly Member[]
@@ -40,7 +40,7 @@ export interface Configuration {
 
 /**
  * Highest feature level of this release. Level 0 is what release 1.0.0 reads. An entry in a new format
- * may only be written when the configuration in force has its level: an older member would stop, or
+ * may only be written when the active configuration has its level: an older member would stop, or
  * compute another state. The leader raises the level by itself when all members and edges can read it;
  * older releases then cannot join any more.
  *

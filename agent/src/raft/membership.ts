@@ -79,7 +79,7 @@ export function onChange(core: Core, id: RequestId, change: MembershipChange): v
   append(core, leader, configuration)
 }
 
-/** The state machine has applied a configuration, which is in force from now on. */
+/** The state machine has applied a configuration, which is active from now on. */
 export function onConfigurationApplied(core: Core, configuration: Configuration): void {
   const { options, state } = core
   state.configuration = configuration

@@ -67,7 +67,7 @@ export interface RecoveredState {
    * between the two, and the core asks its leader for a snapshot.
    */
   readonly applied: LogPosition
-  /** the configuration in force at `applied`; `EMPTY_CONFIGURATION` if the node has not joined yet */
+  /** the active configuration at `applied`; `EMPTY_CONFIGURATION` if the node has not joined yet */
   readonly configuration: Configuration
 }
 

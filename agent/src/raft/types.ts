@@ -47,7 +47,7 @@ export interface Entry extends LogPosition {
   /**
    * - `command`: input of the state machine.
    * - `no-op`: appended by every new leader, so that it can commit entries of earlier terms (§8).
-   * - `configuration`: the complete new configuration, in force once applied (§6).
+   * - `configuration`: the complete new configuration, active once applied (§6).
    * - `check`: the nodes compare the hashes of their state machines at this index.
    */
   readonly kind: 'command' | 'no-op' | 'configuration' | 'check'
@@ -80,7 +80,7 @@ export interface Identity {
 export interface SnapshotHeader {
   /** the last entry that the snapshot includes */
   readonly position: LogPosition
-  /** the configuration in force at `position`, encoded by `encodeConfiguration` */
+  /** the active configuration at `position`, encoded by `encodeConfiguration` */
   readonly configuration: Uint8Array
   /** unique among the snapshots of a node */
   readonly id: string

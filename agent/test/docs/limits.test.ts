@@ -135,7 +135,7 @@ const RULES: Readonly<Record<string, string>> = {
     constantIn('features/rules/pattern-formats', 'CHARS_MAX'),
   ),
   '[matching steps of regular expressions](patterns.md#time-limits), for each request and kind of rule': `${count(constantIn('../../njs/src/rules', 'STEPS_MAX'))}, and ${count(constantIn('../../njs/src/rules', 'STEPS_EACH'))} for each expression`,
-  'URLs that one write checks for [redirect loops](patterns.md#redirect-loops)': `${count(constantIn('features/rules/circles', 'REQUESTS_MAX'))}, and ${constantIn('features/rules/circles', 'REQUESTS_PER_CHANGE')} for each change`,
+  'URLs that one write checks for [redirect loops](patterns.md#redirect-loops)': `${count(constantIn('features/rules/redirect-loops', 'REQUESTS_MAX'))}, and ${constantIn('features/rules/redirect-loops', 'REQUESTS_PER_CHANGE')} for each change`,
   'steps of the bounded matcher, for each kind and request': count(
     constantIn('../../njs/src/rules', 'BOUNDED_STEPS_MAX'),
   ),

@@ -1,4 +1,4 @@
-/** Which rules each gateway has in force, and which it has compiled. */
+/** Which rules each gateway has applied, and which it has compiled. */
 import type { JSX } from 'preact'
 import type { FleetMember } from '../../src/features/fleet/fleet-types.ts'
 import type { GatewayReport, RulesState } from '../../src/model/gateways/report.ts'

@@ -1,9 +1,9 @@
 /**
  * Pools in nginx (pool-choice.conf, rules-pools-http.conf, rules-pools-server.conf).
  *
- * On the compiled way the first attempt needs no script: `$raft_chosen` names the pool, and its `upstream` block chooses
+ * In the static configuration the first attempt needs no script: `$raft_chosen` names the pool, and its `upstream` block chooses
  * the server. A site also follows canaries and cookies by itself (agent/src/features/pools/native-sites.ts). All else comes
- * here, such as new cookies, slow starts, further attempts, a second location or subrequest with a pool, and the live way:
+ * here, such as new cookies, slow starts, further attempts, a second location or subrequest with a pool, and dynamic rules:
  *
  *     rewrite phase    pool-choose.ts   canary (canary-pool.ts), then the server (pool-server.ts, unless they just take turns)
  *     proxy_pass       pool-target.ts   the way to that server: an upstream block of its own, or a new connection
@@ -54,7 +54,7 @@ export function poolState(): NgxSharedDict<number> | undefined {
   return state
 }
 
-/** How a request that took the compiled way has entered its location. */
+/** How a request that used the static configuration has entered its location. */
 export function entryOf(r: NginxHTTPRequest): Pick<Attempt, 'uri' | 'args'> {
   const entry = r.variables.raft_entry as string
   const end = entry.indexOf('\n')

@@ -4,7 +4,7 @@ import countNetwork from './handlers/count-network.ts'
 import { countHit, row } from './memory.ts'
 
 /**
- * Whether a rule that is in force covers the client. Counts its hit, and those of count-only rules.
+ * Whether a rule that is active covers the client. Counts its hit, and those of count-only rules.
  * @param depths the head row; `!`: the generation has looked the client up
  */
 export function isListed(r: NginxHTTPRequest, kind: string, depths: string): boolean {

@@ -4,7 +4,7 @@ import compareVersions from './handlers/compare-versions.ts'
 
 type Zone = NgxSharedDict<string>
 
-/** `$raft_behind`: the kinds that take the live way, with commas between them, or `*` for all; then a space and the epoch. */
+/** `$raft_behind`: the kinds that are dynamic, with commas between them, or `*` for all; then a space and the epoch. */
 export default function ask(r: NginxHTTPRequest): string {
   const variables = r.variables
   const zones = ngx.shared
@@ -31,7 +31,7 @@ export default function ask(r: NginxHTTPRequest): string {
 }
 
 /**
- * While bans keep arriving, only the clients on the old or the new list leave the compiled way. In a row with a history this
+ * While bans keep arriving, only the clients on the old or the new list leave the static configuration. In a row with a history this
  * searches all texts, so it finds too many clients, never too few.
  */
 function isOnNeitherList(r: NginxHTTPRequest, memory: Zone): boolean {

@@ -5,7 +5,7 @@ import { tableRow } from './table.ts'
 /** Gives the text of a row; undefined if there is none. */
 export type Rows = (name: string) => string | undefined
 
-/** Whether the kind takes the live way. */
+/** Whether the kind is dynamic. */
 export function isLive(r: NginxHTTPRequest, kind: string): boolean {
   const behind = behindOf(r)
   return behind[0] === '*' || behind.indexOf(kind) >= 0

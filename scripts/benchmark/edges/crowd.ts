@@ -94,7 +94,7 @@ async function start(
     },
   })
   running.set(name, edge)
-  // It has no nginx, and reports what it has applied as in force.
+  // It has no nginx, and reports what it has applied as active.
   answerAsGateway(name, edge.links.tree, () => ({
     index: edge.store.position.index,
     version: VERSION,

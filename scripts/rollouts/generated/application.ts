@@ -75,7 +75,7 @@ export const BEHAVIOURS: Readonly<Record<string, Behaviour>> = {
   'responds with 500': giving(500),
   'responds with 404': giving(404),
   'responds with 403': giving(403),
-  'redirects in a circle': giving(302),
+  'redirects in a loop': giving(302),
   'closes the connection': (_, response) => response.destroy(),
   'breaks off a response with a length': breakingOff({ 'Content-Length': 5_000 }),
   'breaks off a chunked response': breakingOff({}),

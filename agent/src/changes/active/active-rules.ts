@@ -1,4 +1,4 @@
-/** Rules that are in force, with those that derive from them, and their compilation into rows for nginx. */
+/** Rules that are active, with those that derive from them, and their compilation into rows for nginx. */
 import { messageOf } from '../../lib/error-message.ts'
 import type { Work } from '../../lib/work.ts'
 import type { CommonFields, RuleFault } from '../../model/rules/api-types.ts'

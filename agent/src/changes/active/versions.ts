@@ -1,6 +1,6 @@
 /**
  * The rows of each kind, with a digest of their content. The agent and the compiler each compute it from their own rows.
- * Where the two are equal, a request may take the compiled way.
+ * Where the two are equal, a request may use the static configuration.
  */
 import { hash } from 'node:crypto'
 
@@ -52,7 +52,7 @@ export function digestOf(text: string): string {
   return hash('sha256', text).slice(0, DIGITS)
 }
 
-/** The directory in which the agent has a file for each worker that may take the compiled way without asking njs. */
+/** The directory in which the agent has a file for each worker that may use the static configuration without asking njs. */
 export function markerDirectory(agentSocket: string, versions: string): string {
   return `${markersOf(agentSocket)}/${digestOf(versions)}`
 }

@@ -1,4 +1,4 @@
-/** What a command says about a verdict. In a cluster with edges it ends with a count, such as "in force on 998 of 1,000". */
+/** What a command says about a verdict. In a cluster with edges it ends with a count, such as "active on 998 of 1,000". */
 
 import { type Report, reportChange } from '../../cli/changes.ts'
 import { CommandError, EXIT } from '../../cli/command-error.ts'

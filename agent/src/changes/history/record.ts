@@ -57,7 +57,7 @@ export async function recordChange(
 }
 
 /**
- * For a change that cannot be part of a transaction, such as one of the members. It is in force already, so a failure to
+ * For a change that cannot be part of a transaction, such as one of the members. It is active already, so a failure to
  * record it fails no request: the journal gets the change instead.
  */
 export async function recordAfterwards(

@@ -20,7 +20,7 @@ export type Side = 'before' | 'after'
 
 interface Restoration {
   readonly changes: RuleChange[]
-  /** from the rules in force to the restored ones */
+  /** from the active rules to the restored ones */
   readonly objects: RecordedObject[]
 }
 

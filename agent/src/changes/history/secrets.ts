@@ -3,7 +3,7 @@
  * `Authorization`, also in conditions, URLs with credentials, and the queries of health checks.
  *
  * The history has a rule with `(hidden)` in their places, and a digest of them all. To restore that rule, undo takes the
- * secrets from the rule in force if they have that digest. Otherwise it looks among the former secrets, which no route returns:
+ * secrets from the active rule if they have that digest. Otherwise it looks among the former secrets, which no route returns:
  *
  *     \0rules-former-secrets/DIGEST    ["$6$…","Bearer …"]    for 7 days after a change has replaced them
  */

@@ -281,7 +281,7 @@ function nameOf({ kinds }: RuleSet, { kind, id }: RuleChange): string {
   return `${kind}/${parsedOrNull(() => parseId(kindNamed(kinds, kind), id)) ?? id}`
 }
 
-/** Also where a change leaves the stored rule as it is: its author would believe that this rule is in force everywhere. */
+/** Also where a change leaves the stored rule as it is: its author would believe that this rule is active everywhere. */
 function* sharedNames(
   rules: RuleSet,
   changes: readonly RuleChange[],

@@ -4,7 +4,7 @@
  *     \0rules-staged            {"id":7,"gateways":["node2"],"parts":1,…}
  *     \0rules-staged-parts/0    {"id":7,"rules":[[name, rule], …]}
  *
- * Each write of the first also raises the head of the rules, so gateways read it like any change, and report it as in force.
+ * Each write of the first also raises the head of the rules, so gateways read it like any change, and report it as active.
  */
 
 import { setImmediate as nextTurn } from 'node:timers/promises'

@@ -1,4 +1,4 @@
-/** Reads from the operator's configuration what the compiled way must take care of. */
+/** Reads from the operator's configuration what the static configuration must take care of. */
 
 import { digestOf } from '../../changes/active/versions.ts'
 import type { OwnRealIp, Surroundings } from '../../model/rules/compiled.ts'

@@ -63,13 +63,13 @@ const REST_MS_MIN = 10
 const FILES_MS = 2_000
 const FILES_MS_EACH = 20
 const RETRY_MS = 5_000
-/** Without the live way a generation is built for each reload, whatever it costs. */
+/** Without dynamic rules a generation is built for each reload, whatever it costs. */
 const ONLY_WAY_GAP_MS = 1_000
 /** A command waits for a site, so the budget does not hold it up. */
 const SITES_GAP_MS = 100
 /** A test binds nginx's ports for a moment, which would delay an nginx that starts at the same boot. */
 const BOOT_MS = 3_000
-/** `keepalive_min_timeout`. Without the live way, an old worker applies old rules for so long. */
+/** `keepalive_min_timeout`. Without dynamic rules, an old worker applies old rules for so long. */
 const KEEP_SECONDS = { live: 5, only: 1 }
 const NEVER = Number.POSITIVE_INFINITY
 
@@ -397,7 +397,7 @@ export class Compiler {
     if (generation === null || written === null) return generation?.index ?? null
     if (this.#isCurrent()) this.#reached = { id: generation.id, index: written }
     const { index } = this.#reached?.id === generation.id ? this.#reached : generation
-    // A higher one is from before a restore, and would make every new change look as if it were in force.
+    // A higher one is from before a restore, and would make every new change look as if it were active.
     return index > written ? null : index
   }
 

@@ -3,14 +3,14 @@ import { LINGERING_MAX } from '../../nginx/nginx-control.ts'
 
 /** What the running generation lacks, by how much that costs until the next reload. */
 export type ReloadCause =
-  /** the live way is cheap for these */
+  /** dynamic rules are cheap for these */
   | 'addresses'
   | 'rules'
   /** a server has no keepalive connections, a certificate is missing, or every request runs a script */
   | 'urgent'
   /** a server of a pool with gRPC: only an upstream block can repeat a call that a server has refused */
   | 'grpc'
-  /** they have no live way, and a command waits */
+  /** they cannot be dynamic, and a command waits */
   | 'sites'
 
 export interface Situation {
@@ -27,7 +27,7 @@ export interface Situation {
   readonly reload: 'auto' | 'manual'
   /** `raft-nginx rules compile` waits */
   readonly isOrdered: boolean
-  /** false: a change is in force only after a reload */
+  /** false: a change is active only after a reload */
   readonly hasLiveWay: boolean
   /** this gateway's place among all, from 0 to below 1 */
   readonly turn: number

@@ -51,7 +51,7 @@ export interface RenderRequest {
   readonly sites?: readonly CompiledSite[]
   /** Changes with further files of the generation, and becomes part of its id. */
   readonly extra?: string
-  /** Changes with those of them that have no live way, and becomes part of `reloadKey`. */
+  /** Changes with those of them that need a reload, and becomes part of `reloadKey`. */
   readonly reloaded?: string
 }
 
@@ -62,7 +62,7 @@ export interface RenderedRules {
   readonly files: ReadonlyMap<string, string>
   /** If nginx has accepted one generation with this value, it accepts all. Address lists do not change it. */
   readonly testKey: string
-  /** Changes with what has no live way. Missing: there is nothing of that sort. */
+  /** Changes with what needs a reload. Missing: there is nothing of that sort. */
   readonly reloadKey?: string
   /** addresses of the servers of pools */
   readonly servers: readonly string[]

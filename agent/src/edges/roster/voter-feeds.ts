@@ -17,7 +17,7 @@ export interface VoterFeed {
 /** The incarnation keeps the line of a removed voter from counting for a new voter with its name. */
 type Line = Omit<VoterFeed, 'name'> & { readonly incarnation: string }
 
-/** Whom an edge believes while this configuration is in force. A voter is missing until it has recorded its key. */
+/** Whom an edge believes while this configuration is active. A voter is missing until it has recorded its key. */
 export function voterFeedsIn(configuration: Configuration): VoterFeed[] {
   return configuration.members.flatMap(({ id, incarnation }) => {
     const text = configuration.ledger?.get(VOTER_FEED_PREFIX + id)

@@ -85,7 +85,7 @@ async function startService(
     untilStopping(agent, await serveCompiler(compilerSocketPath(socket), service))
     untilStopping(agent, rules.onChange(wake), part?.onChange(wake) ?? (() => {}))
   } catch (error) {
-    // The store and the live way work without it.
+    // The store and dynamic rules work without it.
     fault = `the agent cannot listen for its compiler: ${messageOf(error)}`
     logger.warn({}, fault)
   }

@@ -198,7 +198,7 @@ function sceneOf({ world, visit, port, visitor }: Request, server: Server): Scen
       server_name: primaryName(server.names[0]),
       raft_built: '1',
       ...(server.kind === 'site' && { rn_site: server.id }),
-      // The one row of the compiled table that the live way reads: see njs/src/rules/handlers/is-challenge.ts.
+      // The one row of the compiled table that dynamic rules read: see njs/src/rules/handlers/is-challenge.ts.
       ...(answersChallenges && { raft_row: `\r#acme ${port.number}\t1` }),
       ...visitor.variables,
     },

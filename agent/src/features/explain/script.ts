@@ -125,7 +125,7 @@ function variablesOf(scene: Scene, onUnknown: (name: string) => void) {
     remote_addr: address,
     https: visit.scheme === 'https' ? 'on' : '',
     remote_user: credentialsOf(visit)?.user,
-    // All kinds take the live way, which reads only rows.
+    // All kinds are dynamic, so the script reads only rows.
     raft_behind: '* 0',
     raft_scheme: visit.scheme,
     ...scene.variables,

@@ -208,7 +208,7 @@ function answerOf(self: string, state: OwnState): Answer {
   }
 }
 
-/** Feeders report the positions, so they may form a circle. */
+/** Feeders report the positions, so they may form a cycle. */
 function pathTo(name: string, positions: ReadonlyMap<string, TreePosition>): string[] {
   const path: string[] = []
   let parent = positions.get(name)?.parent

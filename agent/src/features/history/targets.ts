@@ -103,7 +103,7 @@ export async function rollbackTargets(
   return { ...rest, left: [...(await programsNote(history, number, withBans)), ...left] }
 }
 
-/** The bans that a program has made after that change, and people have lifted. They were not in force then, so they do not return. */
+/** The bans that a program has made after that change, and people have lifted. They were not active then, so they do not return. */
 async function bygoneBans(
   history: History,
   number: number,

@@ -1,4 +1,4 @@
-/** Rate limits on the compiled way. Counting needs njs, so nginx only finds out whether a request may meet a limit. */
+/** Rate limits in the static configuration. Counting needs njs, so nginx only finds out whether a request may meet a limit. */
 
 import {
   comment,

@@ -1,5 +1,5 @@
 /**
- * The connections that this host's nginx has to servers, as the kernel lists them. So the compiled way counts nothing, and
+ * The connections that this host's nginx has to servers, as the kernel lists them. So the static configuration counts nothing, and
  * old workers and WebSockets are included. In doubt, a connection counts as nginx's.
  */
 import { readdirSync, readFileSync, realpathSync } from 'node:fs'

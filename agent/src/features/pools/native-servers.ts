@@ -59,11 +59,11 @@ interface Home {
   readonly name: string
   readonly pool: PoolRow
   readonly canary: PoolRow | undefined
-  /** the block of the compiled way */
+  /** the block of the static configuration */
   readonly block: string | undefined
 }
 
-/** The block of each pool that has one for the compiled way. Null: the script must know the server, so nginx never chooses. */
+/** The block of each pool that has one for the static configuration. Null: the script must know the server, so nginx never chooses. */
 export type PoolBlocks = ReadonlyMap<string, string> | null
 
 export function serversOf({ servers, idle = [] }: PoolRow): string[] {

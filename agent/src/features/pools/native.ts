@@ -1,4 +1,4 @@
-/** Pools on the compiled way: an upstream block for each pool, and one for each server. njs/src/pools/pool.ts has the overview. */
+/** Pools in the static configuration: an upstream block for each pool, and one for each server. njs/src/pools/pool.ts has the overview. */
 
 import {
   block,

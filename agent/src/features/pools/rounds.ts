@@ -71,7 +71,7 @@ export function needsMonitor(pool: Pool, registered: RegisteredServers | undefin
   return withRegistered(pool, registered).servers.some(server => hasHostName(server.address))
 }
 
-/** As the staged change has it; undefined if that does not put it in force. */
+/** As the staged change has it; undefined if that does not make it active. */
 export function stagedPool(book: RuleBook, name: string): Pool | undefined {
   const pool = book.staged.writes.get(`${POOL.name}/${name}`)
   return pool && !pool.off ? (pool as Pool) : undefined

@@ -1,4 +1,4 @@
-/** Trusted proxies become lines of nginx's realip module, so they have no live way: a change needs a reload. */
+/** Trusted proxies become lines of nginx's realip module, so they cannot be dynamic: a change needs a reload. */
 import { hash } from 'node:crypto'
 import { z } from 'zod'
 import { type RuleKind, wholeCompiler } from '../../model/rules/kind.ts'

@@ -62,7 +62,7 @@ const CONTROLS_MAX = 8
 const BEFORE = { stepSeconds: STEP_SECONDS, steps: 12, stepsBack: 60 }
 /** Seconds of the traffic by which gateways are chosen, and of the longest slice. */
 const RECENT_SECONDS = 30
-/** A withdrawn change may be in force so much longer. */
+/** A withdrawn change may be active so much longer. */
 const AFTERMATH_SECONDS = 3
 
 export class Observer {

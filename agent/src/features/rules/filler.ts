@@ -71,7 +71,7 @@ export class RuleFiller {
   readonly #rows = new Map<string, string>()
   /** At every moment these lead to `#rows` as a whole, never to a part of a change. */
   #unsent: Changes = new Map()
-  /** Without versions, all kinds take the live way. */
+  /** Without versions, all kinds are dynamic. */
   #versions = ' ||'
   #sentVersions: string | null = null
   #unsettled: Unsettled[] = []

@@ -1,4 +1,4 @@
-/** A site is a rule, whose id is its first name. It becomes `server` blocks, so only its limits and maintenance have a live way. */
+/** A site is a rule, whose id is its first name. It becomes `server` blocks, so only its limits and maintenance can be dynamic. */
 import { hash } from 'node:crypto'
 import type { Compiler, RuleKind } from '../../model/rules/kind.ts'
 import { errorText, faultsOf } from '../../model/sites/faults.ts'

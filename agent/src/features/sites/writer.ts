@@ -101,7 +101,7 @@ export async function writeSite(
       ...plan.warnings,
       ...checked.warnings,
       ...accessWarnings(before, now),
-      ...circleWarnings(now, sites.settings),
+      ...loopWarnings(now, sites.settings),
       ...(await keepWarnings(sites, write)),
     ],
     before,
@@ -235,7 +235,7 @@ async function keepWarnings({ certificates }: Sites, write: SiteWrite): Promise<
 }
 
 /** Not refused, because another program may have that port. */
-function circleWarnings(
+function loopWarnings(
   spec: SiteSpec | null,
   { http, https, address }: Sites['settings'],
 ): string[] {

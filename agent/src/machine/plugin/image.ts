@@ -12,7 +12,7 @@ export interface MachineImage {
   readonly machine: string
   readonly identity: Identity
   readonly position: LogPosition
-  /** cluster membership in force at `position` */
+  /** active cluster membership at `position` */
   readonly configuration: Uint8Array
   /** `StateHash.bytes()` */
   readonly stateHash: Uint8Array

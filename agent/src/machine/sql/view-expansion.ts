@@ -27,7 +27,7 @@ export interface ExpandedStatement {
    *     CREATE VIEW b AS SELECT * FROM a, a
    *     CREATE VIEW c AS SELECT * FROM b, b
    *
-   * Infinity if views name each other in a circle.
+   * Infinity if views name each other in a cycle.
    */
   readonly expandedTokens: number
 }
@@ -81,7 +81,7 @@ function define(definitions: Definitions, name: string, tokens: Tokens): void {
 class Expansion {
   readonly #views: Definitions
   readonly #definitions: Definitions = new Map()
-  /** Expanded size by name; Infinity while it is being computed, which detects circles. */
+  /** Expanded size by name; Infinity while it is being computed, which detects cycles. */
   readonly #sizes = new Map<string, number>()
 
   constructor(texts: readonly Tokens[], views: Definitions) {

@@ -1,7 +1,7 @@
 /**
  * How commands and the page say how far a change has come in a cluster with edges. Imports nothing of Node, so that the page can use it.
  *
- *     in force on 997 of 1,000
+ *     active on 997 of 1,000
  *       edge-17, edge-204: not connected; …
  *       edge-9: nginx's memory is full
  */

@@ -30,7 +30,7 @@ export interface RulesSince {
   readonly index: number
 }
 
-/** What the compiled way must know about the operator's own configuration. It is equal if its JSON is. */
+/** What the static configuration must know about the operator's own configuration. It is equal if its JSON is. */
 export interface Surroundings {
   /** First names of the servers that have `add_header` lines, and so do not inherit ours. Sorted. `*`: all. */
   readonly serversWithHeaders: readonly string[]
@@ -66,7 +66,7 @@ export interface OwnRealIp {
   readonly header?: string
   /** `real_ip_recursive` at http level */
   readonly hasRecursive?: true
-  /** Of the different lines in servers. An edit of them is in force only after a reload, as the fleet's setting is. */
+  /** Of the different lines in servers. An edit of them is active only after a reload, as the fleet's setting is. */
   readonly digest?: string
 }
 
@@ -92,7 +92,7 @@ export interface PoolHeaders {
 export interface Workers {
   /** Process ids of those whose configuration has the surroundings for which their generation was compiled. */
   readonly verified: readonly number[]
-  /** The workers' configuration has other surroundings. All rules then take the live way, if there is one. */
+  /** The workers' configuration has other surroundings. All rules are then dynamic, if nginx has shared memory. */
   readonly isMismatch: boolean
 }
 

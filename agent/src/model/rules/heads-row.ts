@@ -1,4 +1,4 @@
-/** One row has the head rows of all steps, with tabs between them, so that a request on the live way reads only that one. */
+/** One row has the head rows of all steps, with tabs between them, so that a request with dynamic rules reads only that one. */
 import type { RuleKind } from './kind.ts'
 
 export interface StepHead {

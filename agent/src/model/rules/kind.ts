@@ -62,10 +62,10 @@ export interface RuleKind<Rule extends CommonFields = CommonFields> {
   formerId?(id: string): string | null
   /** Why a write is refused, given all rules as they would be after it; null if it is not. `rule` null: a removal. */
   conflict?(id: string, rule: Rule | null, after: RuleView): string | null
-  /** Rules of other kinds that must be in force while this one is. */
+  /** Rules of other kinds that must be active while this one is. */
   requires?(rule: Rule): readonly (readonly [kind: string, id: string])[]
   /**
-   * Rules of other kinds that are in force with this one. They are neither stored, listed nor checked, so their fields must be
+   * Rules of other kinds that are active with this one. They are neither stored, listed nor checked, so their fields must be
    * complete, and their ids such as their kinds refuse.
    */
   derive?(rule: Rule, id: string): readonly DerivedRule[]
@@ -80,13 +80,13 @@ export interface RuleKind<Rule extends CommonFields = CommonFields> {
   /** Names of other kinds whose changes make this kind compile again. */
   readonly uses?: readonly string[]
   compiler(): Compiler<Rule>
-  /** The compiled way. It may depend only on what the rows express. Without it, the step runs for every request. */
+  /** The static configuration. It may depend only on what the rows express. Without it, the step runs for every request. */
   native?(input: NativeInput<Rule>): NativePart
-  /** Its rules have no live way, so commands wait for a reload of each gateway. */
+  /** Its rules cannot be dynamic, so commands wait for a reload of each gateway. */
   readonly needsReload?: boolean
   /** The lines of the operator's configuration that keep its rules from doing what they say. */
   audit?(nginx: HostNginx, rules: ReadonlyMap<string, Rule>): Finding[]
-  /** On the compiled way its rules act without njs, so a busy gateway counts their hits from a sample. */
+  /** In the static configuration its rules act without njs, so a busy gateway counts their hits from a sample. */
   readonly isSampled?: boolean
 }
 
@@ -122,7 +122,7 @@ export interface Completion<Rule> {
   stored(id: string): Rule | undefined
 }
 
-/** Judges writes, never stored rules. It is made at the first write of its kind, and then follows the rules in force. */
+/** Judges writes, never stored rules. It is made at the first write of its kind, and then follows the active rules. */
 export interface Reviewer<Rule> {
   /** As `Compiler.update`. It may come while `refusal` pauses. */
   update(id: string, rule: Rule | null): void
@@ -134,7 +134,7 @@ export interface Reviewer<Rule> {
 
 export type RuleRefusal = readonly [id: string, why: string]
 
-/** Tells a new reviewer the rules in force. */
+/** Tells a new reviewer the active rules. */
 export function* introduce<Rule>(
   reviewer: Reviewer<Rule>,
   rules: ReadonlyMap<string, Rule>,

@@ -42,7 +42,7 @@ export function faultsOf(site: SiteSpec, name: string): FieldError[] {
         ...ofOptions(location),
         ...ofHeaders(location),
         ofUsers(location),
-        ofCircle(site, name, location),
+        ofLoop(site, name, location),
       ].map(([field, message]): Candidate => [prefix + field, message]),
     ),
     ...(site.paths ?? []).map(
@@ -117,17 +117,17 @@ function ofEntries(option: Option, value: unknown): string | false {
   return max !== undefined && Object.keys(value as Fields).length > max && `the limit is ${max}`
 }
 
-function ofCircle(site: SiteSpec, name: string, location: SpecLocation): Candidate {
+function ofLoop(site: SiteSpec, name: string, location: SpecLocation): Candidate {
   const { redirect } = location
   const base = `https://${name.replace('*', 'any')}`
   if (redirect === undefined || !URL.canParse(redirect, base)) return ['redirect', false]
   const { hostname, port, pathname } = new URL(redirect, base)
   const isOwn = !redirect.includes('//') || (port === '' && namesOf(name, site).includes(hostname))
   const path = parsedOrNull(() => decodeURIComponent(pathname)) ?? pathname
-  const isCircle = isOwn && leadsTo(site, Buffer.from(path), location)
+  const isLoop = isOwn && leadsTo(site, Buffer.from(path), location)
   return [
     'redirect',
-    isCircle && `leads back to itself; a redirect between two names needs two sites`,
+    isLoop && `leads back to itself; a redirect between two names needs two sites`,
   ]
 }
 

@@ -1,5 +1,5 @@
 /**
- * A site's limits and its maintenance switch are rules of those kinds, so they have a live way and count over the fleet. They
+ * A site's limits and its maintenance switch are rules of those kinds, so they can be dynamic and count over the fleet. They
  * derive from the site and are not stored. They ask for the site, not for a host name, which a wildcard would share with others.
  *
  *     limit site:shop.example    limit site:shop.example/login    maintenance site:shop.example

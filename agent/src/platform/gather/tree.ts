@@ -20,7 +20,7 @@ export interface TreeTopic<Question, Answer> {
   question(json: unknown): Question
   /**
    * The response of this edge; members give none. If it throws or takes longer than `withinMs`, the edge counts as silent.
-   * It may use that time to wait, for example until a change is in force.
+   * It may use that time to wait, for example until a change is active.
    */
   own(question: Question, withinMs: number): Answer | Promise<Answer>
   /**

@@ -14,7 +14,7 @@ const COUNT_ONLY: PatternFlags['countOnly'] = 32
 
 /** Every matching rule adds its headers. If several set the same header, the first rule wins: it is applied last. */
 export default function header(r: NginxHTTPRequest, head: string, rows: Rows): number {
-  // Otherwise the generation's `add_header` lines would add some of them again. ../ask.ts does this for the live way.
+  // Otherwise the generation's `add_header` lines would add some of them again. ../ask.ts does this for dynamic rules.
   if (rows !== row) r.variables.raft_cell = ''
   if (head === '!') return addFixed(r, r.variables.raft_fixed as string)
   // The only rule is for `/*`: see agent/src/features/rules/kinds/header.ts.

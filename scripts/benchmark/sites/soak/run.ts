@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 
 /** What must not happen, as the table names it. */
 export const FAULTS = {
-  late: 'bans or removals that were not in force within 10 s',
+  late: 'bans or removals that were not active within 10 s',
   lapsed: 'responses that a ban should have refused',
   returned: 'responses refused by a ban that had been removed',
   cut: 'WebSockets and downloads that were cut',

@@ -139,7 +139,7 @@ function reportOf(
     [`${run.lengthMs / 60_000} minutes, three gateways`, '', 'must be 0'],
     ['bans', thousands(bans.bans), ''],
     [
-      'until a ban or removal is in force on all gateways, ms: median; p99; most',
+      'until a ban or removal is active on all gateways, ms: median; p99; most',
       delays.join('; '),
       '',
     ],

@@ -141,7 +141,7 @@ async function removeAddresses(context: Context, kind: List, ids: string[]): Pro
   await explain()
 }
 
-/** Prints lines about the rules in force that wholly cover one of the first addresses. */
+/** Prints lines about the active rules that wholly cover one of the first addresses. */
 async function sayCovering(
   context: Context,
   kind: List,

@@ -106,7 +106,7 @@ function outlasts(rule: RuleFields, other: RuleFields): boolean {
 
 /**
  * A ban of ten minutes by fail2ban must not replace the operator's ban for ever, nor may a count-only list, or a list for one
- * group. A limited rule gives way, since the new one would otherwise not be in force.
+ * group. A limited rule gives way, since the new one would otherwise not be active.
  */
 export function mayReplace(rule: RuleFields, old: RuleFields | undefined): boolean {
   if (old === undefined) return true

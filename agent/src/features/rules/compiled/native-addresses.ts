@@ -1,4 +1,4 @@
-/** An address list on the compiled way: a `geo`. njs/src/rules/addresses.ts reads its value. */
+/** An address list in the static configuration: a `geo`. njs/src/rules/addresses.ts reads its value. */
 
 import { block, rows } from '../../../compiler/output/directives.ts'
 import { variable } from '../../../compiler/output/values.ts'
@@ -10,7 +10,7 @@ import type { NativePart } from '../../../model/rules/compiled.ts'
 const NO_ADDRESS = '255.255.255.255'
 
 /**
- * The value of `$raft_in_KIND` is the kind in upper case, `!` if a rule in force covers the client, and the ids of the rules
+ * The value of `$raft_in_KIND` is the kind in upper case, `!` if an active rule covers the client, and the ids of the rules
  * that get a hit, with spaces between them.
  */
 export function nativeAddresses(
@@ -43,7 +43,7 @@ function lengthsOf(rules: ReadonlyMap<string, CommonFields>): number[] {
   return [...new Set(Array.from(rules.keys(), bitsOf))].sort((a, b) => b - a)
 }
 
-/** As on the live way: for each byte of the prefix one rule, up to the first that is in force. */
+/** As with dynamic rules: for each byte of the prefix one rule, up to the first that is active. */
 function hitsIn(
   { bytes, bits }: Network,
   rules: ReadonlyMap<string, CommonFields>,

@@ -1,5 +1,5 @@
 /**
- * Headers on the compiled way. A few plain rules become `add_header` lines at http level, where they hide none of the operator's.
+ * Headers in the static configuration. A few plain rules become `add_header` lines at http level, where they hide none of the operator's.
  *
  * Their hosts and paths divide all requests into cells, in each of which the same rules match. `$raft_cell` has the number
  * of the cell, and each header has its value by that number. njs sets the same headers from `$raft_fixed` if it must count

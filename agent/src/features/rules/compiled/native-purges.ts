@@ -1,5 +1,5 @@
 /**
- * Purges on the compiled way. A site with a cache has a `map` of the purges that concern it, the newest first. Its value,
+ * Purges in the static configuration. A site with a cache has a `map` of the purges that concern it, the newest first. Its value,
  * `$raft_purge`, is the cache generation and the id of the purge. Where it is empty, as in the operator's servers, a script
  * finds the generation (njs/src/rules/handlers/generation.ts).
  */

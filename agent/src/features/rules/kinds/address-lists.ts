@@ -76,7 +76,7 @@ class AddressCompiler implements Compiler<CommonFields> {
 
 const LETTERS = 'ABCDEFGHIJKLMNOP'
 
-/** The smallest network gets the hit, but a count-only rule never hides a rule that is in force. */
+/** The smallest network gets the hit, but a count-only rule never hides a rule that is active. */
 function rowOf(entries: readonly Entry[]): string {
   const cells = new Map<number, string>()
   const weakestFirst = [...entries].sort(

@@ -44,7 +44,7 @@ const schema = z.strictObject({
 type HeaderRule = z.output<typeof schema>
 
 const pairsOf = ({ headers }: HeaderRule): HeaderAction => Object.entries(headers).flat()
-/** The head row stays short, because every request on the live way reads it. */
+/** The head row stays short, because every request with dynamic rules reads it. */
 const HEAD_BYTES_MAX = 2000
 
 /** If the only rule is a plain one for `/*`, the head row ends in its `FixedHeaders`, and nginx need not search. */

@@ -3,8 +3,6 @@
 import { z } from 'zod'
 import type { RedirectAction } from '../../../model/njs-types.ts'
 import { parsedBy, type RuleKind } from '../../../model/rules/kind.ts'
-import { splitTarget } from '../circles/browser.ts'
-import { CircleReviewer } from '../circles/circles.ts'
 import { patternTrigger } from '../compiled/pattern-triggers.ts'
 import { AlikeExpressions } from '../expressions/alike.ts'
 import { captureFault, escapeUrl, PATTERN, type Pattern, parsePattern } from '../pattern.ts'
@@ -22,6 +20,8 @@ import {
 import { mayOverlap, SITE_OF_PATTERN } from '../pattern-rights.ts'
 import { coveringPatterns } from '../pattern-search.ts'
 import { foreignCapture, targetPlaceholder } from '../placeholders.ts'
+import { splitTarget } from '../redirect-loops/browser.ts'
+import { LoopReviewer } from '../redirect-loops/loops.ts'
 
 function parseTarget(target: string): string {
   const [origin, rest] = splitTarget(target)
@@ -79,7 +79,7 @@ export const REDIRECT: RuleKind<Redirect> = {
       expressionFault(pattern, rule) ?? captureFault(pattern, rule.to) ?? loopFault(pattern, rule)
     )
   },
-  reviewer: () => new AlikeExpressions<Redirect>(new CircleReviewer()),
+  reviewer: () => new AlikeExpressions<Redirect>(new LoopReviewer()),
   newIn12: newInPattern,
   newIn13: newInExpression,
   covering: coveringPatterns,

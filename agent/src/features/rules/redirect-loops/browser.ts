@@ -30,7 +30,7 @@ export interface Journey {
   /** the last request */
   readonly end: Url
   /** the hops that repeat for ever; empty: none do */
-  readonly circle: readonly Hop[]
+  readonly loop: readonly Hop[]
 }
 
 /** Browsers give up after so many redirects. A rule that acts this often makes the URL longer for ever. */
@@ -114,12 +114,12 @@ export class Browser {
     for (let url = start; ; ) {
       const text = urlText(url)
       const earlier = positions.get(text)
-      if (earlier !== undefined) return { hops, end: url, circle: hops.slice(earlier) }
+      if (earlier !== undefined) return { hops, end: url, loop: hops.slice(earlier) }
       const allowance = this.allowance
       const isTired = --this.allowance < 0 && hops.length >= ROUNDS_MAX
       const next = isTired || this.#visited.has(text) ? null : this.#answer(url)
       yield allowance - this.allowance
-      if (next === null) return { hops, end: url, circle: [] }
+      if (next === null) return { hops, end: url, loop: [] }
       const [entry, target] = next
       this.#visited.add(text)
       positions.set(text, hops.push({ url, entry }) - 1)
@@ -127,7 +127,7 @@ export class Browser {
       rounds.set(entry, round)
       const isTooLong = target.path.length + target.query.length > URL_BYTES_MAX
       if (round >= ROUNDS_MAX || (isTooLong && round > 1)) {
-        return { hops, end: target, circle: hops.slice(hops.findIndex(hop => hop.entry === entry)) }
+        return { hops, end: target, loop: hops.slice(hops.findIndex(hop => hop.entry === entry)) }
       }
       url = target
     }

@@ -43,9 +43,9 @@ class Leader {
 }
 
 t.test(
-  'the rule that closes a circle is refused, whichever it is, and so is an import of all',
+  'the rule that closes a loop is refused, whichever it is, and so is an import of all',
   async t => {
-    for (const circle of [
+    for (const loop of [
       ['/a /b', '/b /a'],
       ['/a /b', '/b /c?x=1', '/c /a#top'],
       ['/a /B', '/b /%61 ignoreCase'],
@@ -68,11 +68,11 @@ t.test(
       ['/a /x/../a'],
       ['a.example/a/* https://a.example/a/b/$1'],
     ]) {
-      t.match(new Leader().write(circle), 'a redirect loop', circle.join())
-      for (const last of circle) {
+      t.match(new Leader().write(loop), 'a redirect loop', loop.join())
+      for (const last of loop) {
         const leader = new Leader()
-        t.equal(leader.write(circle.filter(line => line !== last)), '')
-        t.match(leader.write([last]), 'a redirect loop', `${last} after ${circle}`)
+        t.equal(leader.write(loop.filter(line => line !== last)), '')
+        t.match(leader.write([last]), 'a redirect loop', `${last} after ${loop}`)
       }
     }
     t.equal(
@@ -82,7 +82,7 @@ t.test(
   },
 )
 
-t.test('what only looks like a circle is accepted', async t => {
+t.test('what only looks like a loop is accepted', async t => {
   for (const lines of [
     ['/a /b', '/b /c'],
     ['/a /b', '/b /a dryRun'],
@@ -102,7 +102,7 @@ t.test('what only looks like a circle is accepted', async t => {
   }
 })
 
-t.test('a circle is refused when a rule begins to act or an exception ends', async t => {
+t.test('a loop is refused when a rule begins to act or an exception ends', async t => {
   const leader = new Leader()
   t.equal(
     leader.write(['/b/page /end', '/b/* /a/$1', '/a/page /b/page', '/end /b/page dryRun']),
@@ -113,7 +113,7 @@ t.test('a circle is refused when a rule begins to act or an exception ends', asy
   t.equal(leader.write(['/b/page', '/a/page']), '')
 })
 
-t.test('a stored circle blocks no write', async t => {
+t.test('a stored loop blocks no write', async t => {
   const leader = new Leader()
   leader.store('/a', '/b')
   leader.store('/b', '/a')

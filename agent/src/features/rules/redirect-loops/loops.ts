@@ -1,9 +1,9 @@
 /**
- * Refuses a write that makes redirects lead in a circle. It tries URLs against the rules as they would be, so it refuses only
+ * Refuses a write that makes redirects loop. It tries URLs against the rules as they would be, so it refuses only
  * what it has seen go round, and order, schemes and exceptions count as they do in nginx.
  *
  * Besides an example of each changed rule, it tries the hosts that have rules of their own along the way, and the rules that
- * lie below a target with captures: `/a/*` to `/b/$1` forms a circle with `/b/page` to `/a/page`.
+ * lie below a target with captures: `/a/*` to `/b/$1` forms a loop with `/b/page` to `/a/page`.
  */
 import type { Work } from '../../../lib/work.ts'
 import { examplesOf } from '../../../model/expressions/expression.ts'
@@ -31,7 +31,7 @@ const HOPS_SHOWN = 6
 
 type Changes = ReadonlyMap<string, RedirectRule | null>
 
-export class CircleReviewer implements Reviewer<RedirectRule> {
+export class LoopReviewer implements Reviewer<RedirectRule> {
   readonly #index = new RedirectIndex()
   /** What has expired while the index holds changes on trial. */
   #waiting: (readonly [id: string, rule: RedirectRule | null])[] | null = null
@@ -55,7 +55,7 @@ export class CircleReviewer implements Reviewer<RedirectRule> {
       }
       for (const [id, old] of before) {
         if (old === undefined) twin ??= this.#twinOf(id)
-        // A rule that goes may have been the exception that ended a circle.
+        // A rule that goes may have been the exception that ended a loop.
         const entry = index.get(id) ?? old
         if (entry !== undefined) yield* search.from(id, entry)
       }
@@ -68,12 +68,10 @@ export class CircleReviewer implements Reviewer<RedirectRule> {
       for (const [id, rule] of this.#waiting) index.update(id, rule)
       this.#waiting = null
     }
-    for (const { id, circle } of search.circles) {
-      // A circle that is stored already refuses nothing.
-      const former = yield* new Browser(index, Number.MAX_SAFE_INTEGER).follow(
-        (circle[0] as Hop).url,
-      )
-      if (former.circle.length === 0) return refusalOf(id, circle, changes)
+    for (const { id, loop } of search.loops) {
+      // A loop that is stored already refuses nothing.
+      const former = yield* new Browser(index, Number.MAX_SAFE_INTEGER).follow((loop[0] as Hop).url)
+      if (former.loop.length === 0) return refusalOf(id, loop, changes)
     }
     return twin
   }
@@ -97,7 +95,7 @@ export class CircleReviewer implements Reviewer<RedirectRule> {
 
 class Search {
   /** Each with the changed rule from which the search has come. */
-  readonly circles: { readonly id: string; readonly circle: readonly Hop[] }[] = []
+  readonly loops: { readonly id: string; readonly loop: readonly Hop[] }[] = []
   readonly #index: RedirectIndex
   readonly #browser: Browser
   /** Further URLs to try, as far as the allowance goes. */
@@ -131,7 +129,7 @@ class Search {
 
   *#follow(id: string, url: Url): Work<Journey> {
     const journey = yield* this.#browser.follow(url)
-    if (this.#isCertain(journey.circle)) this.circles.push({ id, circle: journey.circle })
+    if (this.#isCertain(journey.loop)) this.loops.push({ id, loop: journey.loop })
     if (url.host === '' && this.#index.hasHosts && journey.hops.length > 0) {
       this.#later.push([id, this.#onOtherHosts(url, journey)])
     }
@@ -139,13 +137,13 @@ class Search {
   }
 
   /** A target's host may be another site, to which rules for every host do not apply. It is ours if a pattern names it. */
-  #isCertain(circle: readonly Hop[]): boolean {
-    const origins = [...new Set(circle.map(({ entry }) => entry))].map(
+  #isCertain(loop: readonly Hop[]): boolean {
+    const origins = [...new Set(loop.map(({ entry }) => entry))].map(
       ({ rule }) => splitTarget(rule.to)[0],
     )
     if (origins.length === 0 || (origins.length === 1 && /:\d+$/.test(origins[0] ?? '')))
       return false
-    if (circle.every(({ url }) => url.host === '' || this.#index.isNamed(url.host))) return true
+    if (loop.every(({ url }) => url.host === '' || this.#index.isNamed(url.host))) return true
     return origins.length > 1 && origins.every(origin => origin !== '' && origin === origins[0])
   }
 
@@ -209,13 +207,13 @@ function hasCaptures({ rule }: Entry): boolean {
   return /\$\d/.test(rule.to)
 }
 
-function refusalOf(searched: string, circle: readonly Hop[], changes: Changes): RuleRefusal {
-  const ids = [...new Set(circle.map(({ entry }) => entry.pattern.id))]
+function refusalOf(searched: string, loop: readonly Hop[], changes: Changes): RuleRefusal {
+  const ids = [...new Set(loop.map(({ entry }) => entry.pattern.id))]
   const id = ids.findLast(each => changes.has(each)) ?? searched
   const shown = ({ url }: Hop) =>
     url.host === '' ? urlText(url).replace(/^[^/]*\/\/[^/]*/, '') : urlText(url)
-  const isClosed = circle.length === ids.length && circle.length < HOPS_SHOWN
-  const hops = circle.slice(0, isClosed ? undefined : Math.min(HOPS_SHOWN, ids.length + 2))
+  const isClosed = loop.length === ids.length && loop.length < HOPS_SHOWN
+  const hops = loop.slice(0, isClosed ? undefined : Math.min(HOPS_SHOWN, ids.length + 2))
   const way = [...hops, ...(isClosed ? hops.slice(0, 1) : [])].map(shown).join(' → ')
   const others = ids.filter(each => each !== id)
   const advice =
