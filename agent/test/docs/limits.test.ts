@@ -230,7 +230,7 @@ const RULES: Readonly<Record<string, string>> = {
   'slow start': `${time(SLOW_START_MS.minValue ?? 0)} to ${time(SLOW_START_MS.maxValue ?? 0)}`,
   "path of a backend's unix socket": `${constantIn('os', 'SOCKET_PATH_BYTES_MAX')} bytes`,
   'weight of a backend': count(WEIGHT.maxValue ?? 0),
-  'names of [headers that the compiler repeats](../topics/pools.md#the-servers-own-headers)': count(
+  'names of [headers that the compiler repeats](../topics/pools.md#inherited-request-headers)': count(
     constantIn('compiler/operator', 'POOL_HEADERS_MAX'),
   ),
   'attempts for one request': count(constantIn('../../njs/src/pools', 'ATTEMPTS_MAX')),
