@@ -42,11 +42,11 @@ const STORE: Readonly<Record<string, string>> = {
   'rows in one response': bytes(ANSWER_ROWS_BYTES_MAX),
   'key names in one response': bytes(KEY_LIST_BYTES_MAX),
   'headers of a request': bytes(HTTP_LIMITS.headBytesMax),
-  'writes at the same time, gateway': count(DEFAULTS.writesInFlight),
+  'concurrent writes at one gateway': count(DEFAULTS.writesInFlight),
   'writes per second of one client address': count(numberIn('nginx', "write-rate.*isDropIn \\? '")),
-  'writes at the same time, leader': count(constantIn('node/requests.ts', 'WRITES_MAX')),
-  'writes that are not committed yet, leader': bytes(DEFAULT_LIMITS.uncommittedBytesMax),
-  '`?consistent` reads at the same time, leader': count(DEFAULT_LIMITS.readsMax),
+  'concurrent writes at the leader': count(constantIn('node/requests.ts', 'WRITES_MAX')),
+  'uncommitted writes at the leader': bytes(DEFAULT_LIMITS.uncommittedBytesMax),
+  'concurrent `?consistent` reads at the leader': count(DEFAULT_LIMITS.readsMax),
   "request bodies in an agent's memory": bytes(HTTP_LIMITS.bodiesBytesMax),
   "long responses in an agent's memory": bytes(HTTP_LIMITS.repliesBytesMax),
   'watches and blocking queries': count(HTTP_LIMITS.watchersMax),
@@ -142,7 +142,7 @@ const RULES: Readonly<Record<string, string>> = {
   'regular expressions of one kind of rule that begin with the same text': count(
     constantIn('features/rules', 'ALIKE_EXPRESSIONS_MAX'),
   ),
-  'rules that an import removes from its `--source`': `half of them, or ${constantIn('changes/cli', 'FREE_REMOVALS')} unless none would be left`,
+  'rules that an import removes from its `--source`': `half of them; ${constantIn('changes/cli', 'FREE_REMOVALS')} are allowed if any remain`,
   'networks in one [file of addresses](../topics/address-lists.md), after ranges are split': count(
     constantIn('changes/cli/address-files', 'NETWORKS_MAX'),
   ),
@@ -190,7 +190,7 @@ const RULES: Readonly<Record<string, string>> = {
   'bytes of one compiled row, such as all limits for one host and path': count(
     constantIn('model/rules', 'ROW_BYTES_MAX') * constantIn('model/rules', 'WORD_BYTES_MAX'),
   ),
-  'combinations of values by which one limit is indexed': count(
+  "combinations of one limit's `--match` values that are indexed": count(
     constantIn('features/limits', 'PLACES_MAX'),
   ),
   'visitors who are counted [without shared memory](../topics/rate-limits.md#without-shared-memory)':
@@ -230,9 +230,8 @@ const RULES: Readonly<Record<string, string>> = {
   'slow start': `${time(SLOW_START_MS.minValue ?? 0)} to ${time(SLOW_START_MS.maxValue ?? 0)}`,
   "path of a backend's unix socket": `${constantIn('os', 'SOCKET_PATH_BYTES_MAX')} bytes`,
   'weight of a backend': count(WEIGHT.maxValue ?? 0),
-  'names of [headers that the compiler repeats](../topics/pools.md#inherited-request-headers)': count(
-    constantIn('compiler/operator', 'POOL_HEADERS_MAX'),
-  ),
+  'names of [headers that the compiler repeats](../topics/pools.md#inherited-request-headers)':
+    count(constantIn('compiler/operator', 'POOL_HEADERS_MAX')),
   'attempts for one request': count(constantIn('../../njs/src/pools', 'ATTEMPTS_MAX')),
 }
 
@@ -289,11 +288,11 @@ const SITES: Readonly<Record<string, string>> = {
   "characters of a label's name, and of its value": count(
     constantIn('config/labels.ts', 'WORD_CHARS_MAX'),
   ),
-  'rules of a staged change that later bans and purges may replace': count(
+  'rules of a running rollout that later bans and purges may override': count(
     constantIn('changes/staging/staged-writer.ts', 'SKIPPED_MAX'),
   ),
   'names of one site': count(inOption('tls.ts', 'aliases', 'max: ') + 1),
-  "bytes of a header's value or a redirect in nginx's syntax, where `$` takes 8": count(
+  "bytes of a header's value or a redirect target, where each `$` counts as 8": count(
     constantIn('compiler/output/print.ts', 'WORD_BYTES_MAX'),
   ),
   '[further ports](../topics/listeners.md#further-ports) of one site': count(
@@ -339,7 +338,7 @@ const CHANGES: Readonly<Record<string, string>> = {
     constantIn('features/backup', 'KEY_FILE_BYTES_MAX'),
   ),
   'automatic changes': bound(BOUNDS.programs),
-  'replaced secrets': `${constantIn('changes/history', 'FORMER_SECRETS_DAYS')} days`,
+  'replaced secrets that the history keeps': `${constantIn('changes/history', 'FORMER_SECRETS_DAYS')} days`,
   'characters of a message, or of a claimed author': count(
     constantIn('model/history', 'NOTE_LENGTH_MAX'),
   ),
@@ -395,7 +394,7 @@ const HISTORY: Readonly<Record<string, string>> = {
   'concurrent queries for recent requests': count(
     constantIn(TRAFFIC_CODE, 'REQUEST_QUESTIONS_MAX'),
   ),
-  "counts by name and by path of one gateway's last hour": count(
+  'counters for host names and paths that one gateway keeps for the last hour': count(
     constantIn(`${TRAFFIC_CODE}/by-path.ts`, 'ENTRIES_MAX'),
   ),
   'different concurrent queries for traffic': count(constantIn(TRAFFIC_CODE, 'QUESTIONS_MAX')),
