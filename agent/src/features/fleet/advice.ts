@@ -158,7 +158,7 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
   RaftNginxWebhook: {
     title: 'Problems cannot be posted by …',
     tone: 'warn',
-    remedy: '`raft-nginx status` names the cause. Remove it, then run `raft-nginx webhook test`.',
+    remedy: 'Fix the error that `raft-nginx status` shows, then run `raft-nginx webhook test`.',
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxSecrets: {
@@ -191,21 +191,21 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     title: 'A pool has no healthy server',
     tone: 'bad',
     remedy:
-      'Start its servers, or give it others with `raft-nginx pool set`. `raft-nginx top --by server` shows what is wrong with each.',
+      'Start the pool's backends, or set others with `raft-nginx pool set`. `raft-nginx top --by server` shows what is wrong with each.',
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxSiteErrors: {
     title: 'A site answers errors',
     tone: 'bad',
     remedy:
-      '`raft-nginx top SITE` shows which servers and gateways fail. Check the logs of those servers.',
+      '`raft-nginx site logs SITE --status 5xx` shows the failed requests, with their backends and causes.',
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxCapacity: {
     title: 'Connections are running out on …',
     tone: 'warn',
     remedy:
-      '`raft-nginx status` names the sites that hold them. Check whether their backends are slow. If they need so many, raise `worker_connections` and `worker_rlimit_nofile`.',
+      '`raft-nginx status` names the sites that hold the connections. Check whether their backends are slow. If the load is normal, raise `worker_connections` and `worker_rlimit_nofile`.',
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxSiteNotServed: {
