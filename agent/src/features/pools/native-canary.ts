@@ -63,7 +63,7 @@ function isInShare(share: number): Value {
   return variable(name, [block('split_clients', [visitor, variable(name)], shares)])
 }
 
-/** A regular expression for the decimal numbers from 0 to `limit - 1`. */
+/** A regular expression for the decimal numbers from 0 to `limit - 1`. As for the script, they may have leading zeros. */
 export function numbersBelow(limit: number): string {
   const digits = String(limit)
   const anyDigits = (count: number): string => String.raw`\d`.repeat(count)
@@ -74,5 +74,5 @@ export function numbersBelow(limit: number): string {
     const start = digits.slice(0, at) + (highest === lowest ? lowest : `[${lowest}-${highest}]`)
     return when(highest >= lowest, start + anyDigits(digits.length - at - 1))
   })
-  return `^(?:${[...shorter, ...asLong].join('|')})$`
+  return `^0*(?:${[...shorter, ...asLong].join('|')})$`
 }

@@ -67,6 +67,7 @@ t.test("the expression for a canary's numbers", async t => {
   const numbers = Array.from({ length: 10_001 }, (_, number) => number)
   for (const limit of [1, 9, 10, 11, 100, 250, 1_000, 1_234, 9_090, 9_999, 10_000]) {
     const expression = new RegExp(numbersBelow(limit))
-    t.equal(numbers.filter(number => expression.test(`${number}`) !== number < limit).length, 0)
+    const texts = numbers.flatMap(number => [`${number}`, `${number}`.padStart(4, '0')])
+    t.equal(texts.filter(text => expression.test(text) !== Number(text) < limit).length, 0)
   }
 })
