@@ -52,6 +52,13 @@ t.test('a purge of a tag leaves the cache generation to the script', async t => 
   t.notMatch(blogWith({ 'purge/tag:prices': { generation: 7 } }), '$raft_purge ')
 })
 
+t.test('the line of a long purge has the first bytes of its path', async t => {
+  const start = `/${'x'.repeat(198)}`
+  const rules = { [`purge/${start}${encodeURI('😀')}`]: { generation: 7 } }
+  const text = renderFixture(stringify({ sites: { 'blog.example': SITE }, rules }))
+  t.ok(text.includes(String.raw`"~*^[^/]*${start}\xf0" "";`))
+})
+
 t.test('which sites a trigger reaches', async t => {
   const site = (...names: string[]): CompiledSite => ({
     id: names[0] ?? '',

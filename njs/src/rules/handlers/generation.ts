@@ -24,8 +24,8 @@ export default function generation(r: NginxHTTPRequest): string {
 /** The path that the client asked for, normalised. `$uri` may have been rewritten by now, to /index.php for example. */
 function requestedPath(r: NginxHTTPRequest): string {
   const target = r.variables.request_uri as string
-  const end = target.indexOf('?')
-  const path = end < 0 ? target : target.slice(0, end)
+  // As in `$uri`, which the purges of a site compare, a fragment ends the path too.
+  const path = before('#', before('?', target))
   if (path.indexOf('%') < 0 && path.indexOf('/.') < 0 && path.indexOf('//') < 0) return path
   const decode = (escapes: string) => Buffer.from(escapes.replace(/%/g, ''), 'hex').toString()
   const segments = path.replace(/(?:%[\da-f]{2})+/gi, decode).split('/')
@@ -36,4 +36,9 @@ function requestedPath(r: NginxHTTPRequest): string {
     else if (at === segments.length - 1) kept.push('')
   })
   return `/${kept.join('/')}`
+}
+
+function before(mark: string, text: string): string {
+  const end = text.indexOf(mark)
+  return end < 0 ? text : text.slice(0, end)
 }

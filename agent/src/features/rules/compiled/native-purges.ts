@@ -104,10 +104,11 @@ function lineOf(purge: Purge): Directive {
   const { id, rule, host } = purge
   const { type, text: path } = patternOf(id, rule)
   const ofHost = host === undefined ? ANY_HOST : literal(host)
+  const start = Buffer.from(startOf(purge))
   if (type === 'expression' || rule.dryRun || NEEDS_SCRIPT.test(path) || id.length > ID_BYTES_MAX)
-    return entry(`~*^${ofHost}${literal(startOf(purge).slice(0, ID_BYTES_MAX))}`, BY_SCRIPT)
+    return entry(`~*^${ofHost}${literal(start.subarray(0, ID_BYTES_MAX))}`, BY_SCRIPT)
   const end = type === 'exact' ? '\\z' : ''
-  return entry(`~^${ofHost}${literal(startOf(purge))}${end}`, text(`${rule.generation}.0 ${id}`))
+  return entry(`~^${ofHost}${literal(start)}${end}`, text(`${rule.generation}.0 ${id}`))
 }
 
 /** A text with which each path of the purge begins. */
