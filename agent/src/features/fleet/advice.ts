@@ -191,7 +191,7 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     title: 'A pool has no healthy server',
     tone: 'bad',
     remedy:
-      'Start the pool's backends, or set others with `raft-nginx pool set`. `raft-nginx top --by server` shows what is wrong with each.',
+      "Start the pool's backends, or set others with `raft-nginx pool set`. `raft-nginx top --by server` shows what is wrong with each.",
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxSiteErrors: {
