@@ -4,15 +4,16 @@
  * ready-made flow is not used: that cannot be resumed by another process, hides `Retry-After`, and fetches a nonce for
  * each request. Loading takes long, so this file is imported only when it is needed.
  */
-import 'reflect-metadata'
+// Before acme-client, which loads the X.509 library too.
+import '../../lib/x509.ts'
 import { Agent } from 'node:https'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { AuthorityKeyIdentifierExtension, X509Certificate } from '@peculiar/x509'
 import axios from 'acme-client/src/axios.js'
 import acmeCrypto from 'acme-client/src/crypto/index.js'
 import HttpClient, { type Response } from 'acme-client/src/http.js'
 import { z } from 'zod'
 import { messageOf } from '../../lib/error-message.ts'
+import { AuthorityKeyIdentifierExtension, X509Certificate } from '../../lib/x509.ts'
 import { codeOf } from '../../os/files.ts'
 import { isUnknownCa, trustedRoots } from '../../os/trusted-roots.ts'
 import { AcmeProblem, nullIfFinal } from './acme-problem.ts'

@@ -1,4 +1,3 @@
-import 'reflect-metadata'
 import { webcrypto } from 'node:crypto'
 import { isIP } from 'node:net'
 import {
@@ -16,7 +15,7 @@ import {
   SubjectKeyIdentifierExtension,
   X509Certificate,
   X509CertificateGenerator,
-} from '@peculiar/x509'
+} from '../../lib/x509.ts'
 import { VOTER_URI } from '../../os/operator-name.ts'
 import { clusterUri, type HostRole, nodeUri, roleUri } from '../../peers/credentials.ts'
 import type { NodeId } from '../../raft/types.ts'

@@ -1,8 +1,7 @@
 /** Whether clients accept a certificate from a server (RFC 5280, 4.2.1). */
-import 'reflect-metadata'
 import type { X509Certificate } from 'node:crypto'
-import { KeyUsageFlags, KeyUsagesExtension, X509Certificate as Parsed } from '@peculiar/x509'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
+import { KeyUsageFlags, KeyUsagesExtension, X509Certificate as Parsed } from '../../../lib/x509.ts'
 import { isRoot, titleOf } from './chain.ts'
 
 const SERVER = '1.3.6.1.5.5.7.3.1'
