@@ -212,11 +212,13 @@ finish_database() {
 }
 
 # Compares the versions in node_modules, which npm lists in .package-lock.json, with package-lock.json.
+# A package that the lock has dropped counts too: it may hide another version.
 packages_fit() {
   node -e 'const fs = require("fs"), read = f => JSON.parse(fs.readFileSync(f, "utf8")).packages
-    const have = read("node_modules/.package-lock.json")
+    const have = read("node_modules/.package-lock.json"), wanted = read("package-lock.json")
     const fits = ([path, want]) => path === "" || (have[path] ? have[path].version === want.version : want.optional || want.peer)
-    process.exit(Object.entries(read("package-lock.json")).every(fits) ? 0 : 1)' 2>/dev/null
+    const hasLeftovers = Object.keys(have).some(path => !(path in wanted))
+    process.exit(Object.entries(wanted).every(fits) && !hasLeftovers ? 0 : 1)' 2>/dev/null
 }
 
 ensure_packages() {
