@@ -5,7 +5,7 @@
  * each request. Loading takes long, so this file is imported only when it is needed.
  */
 // Before acme-client, which loads the X.509 library too.
-import '../../lib/x509.ts'
+import '../../os/x509.ts'
 import { Agent } from 'node:https'
 import { setTimeout as sleep } from 'node:timers/promises'
 import axios from 'acme-client/src/axios.js'
@@ -13,9 +13,9 @@ import acmeCrypto from 'acme-client/src/crypto/index.js'
 import HttpClient, { type Response } from 'acme-client/src/http.js'
 import { z } from 'zod'
 import { messageOf } from '../../lib/error-message.ts'
-import { AuthorityKeyIdentifierExtension, X509Certificate } from '../../lib/x509.ts'
 import { codeOf } from '../../os/files.ts'
 import { isUnknownCa, trustedRoots } from '../../os/trusted-roots.ts'
+import { AuthorityKeyIdentifierExtension, X509Certificate } from '../../os/x509.ts'
 import { AcmeProblem, nullIfFinal } from './acme-problem.ts'
 import type { CaAddress } from './store.ts'
 

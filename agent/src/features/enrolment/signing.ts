@@ -1,5 +1,6 @@
 import { webcrypto } from 'node:crypto'
 import { isIP } from 'node:net'
+import { VOTER_URI } from '../../os/operator-name.ts'
 import {
   AuthorityKeyIdentifierExtension,
   BasicConstraintsExtension,
@@ -15,8 +16,7 @@ import {
   SubjectKeyIdentifierExtension,
   X509Certificate,
   X509CertificateGenerator,
-} from '../../lib/x509.ts'
-import { VOTER_URI } from '../../os/operator-name.ts'
+} from '../../os/x509.ts'
 import { clusterUri, type HostRole, nodeUri, roleUri } from '../../peers/credentials.ts'
 import type { NodeId } from '../../raft/types.ts'
 

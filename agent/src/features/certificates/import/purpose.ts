@@ -1,7 +1,7 @@
 /** Whether clients accept a certificate from a server (RFC 5280, 4.2.1). */
 import type { X509Certificate } from 'node:crypto'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
-import { KeyUsageFlags, KeyUsagesExtension, X509Certificate as Parsed } from '../../../lib/x509.ts'
+import { KeyUsageFlags, KeyUsagesExtension, X509Certificate as Parsed } from '../../../os/x509.ts'
 import { isRoot, titleOf } from './chain.ts'
 
 const SERVER = '1.3.6.1.5.5.7.3.1'
