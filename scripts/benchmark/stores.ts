@@ -51,7 +51,7 @@ usage: scripts/bench [options]
   --concurrency LIST    requests in flight (default 1,16,64,256)
   --seconds N           measured time per load, target and concurrency (default 2, --quick 1.25, --headline 10);
                         a warm-up of a quarter of it comes first; --headline warms only reads and the single client up
-  --repetitions N       how often each combination is measured; the order changes (default 3, with --bursts 5)
+  --repetitions N       how often each combination is measured; the order changes (default 3); 5 with --bursts
   --failovers N         how often the leader is killed (default 10, with --quick 5)
   --million N           number of keys in the scenario "million" (default 1000000)
   --idle SECONDS        wait before the second memory measurement of "million" (default 60),
