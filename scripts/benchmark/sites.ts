@@ -54,7 +54,7 @@ usage: scripts/bench sites [options]
                         or these, which run only if they are named:
                           resumed        a resumed TLS handshake
                           soak           a ban every second, beside keepalive clients, WebSockets and downloads
-  --protocols LIST      for the sites: http1 is HTTP/1.1 from one address, http2 is HTTPS from ${ADDRESSES} (default: both)
+  --protocols LIST      for the sites: http1 is HTTP/1.1 from one address, http2 is HTTPS from many (default: both)
   --minutes N           length of the soak (default 60)
   --seconds N           time of each part of a measurement (default 2)
   --entries N           denied networks, and redirects (default 10000)

@@ -43,10 +43,10 @@ function changeSettings({ places }: EnrolledHost, more: object): void {
   writeFileSync(places.config, JSON.stringify({ ...settings, ...more }))
 }
 
-/** Those of `status`, except that these hosts have not started their nginx, and may be slow to respond. */
+/** Those of `status`, except that these hosts have started neither nginx nor the companion, and may be slow to respond. */
 async function problemsOn(host: EnrolledHost): Promise<unknown[]> {
   const { problems } = await json(host, 'status')
-  const unrelated = /^RaftNginx(?:NginxDown|AgentDown|NotReady|NoLeader)$/
+  const unrelated = /^RaftNginx(?:NginxDown|ConfigSync|AgentDown|NotReady|NoLeader)$/
   return problems.filter(({ name }: { name: string }) => !unrelated.test(name))
 }
 
