@@ -115,9 +115,10 @@ t.test('status shows it once, also in a cluster with certificates but no rules',
     { alert: 'RaftNginxRulesNotCompiled', since: 0, detail: 'held: edit' },
   ])
   t.strictSame(notesOf(rules), ['problem: held: edit'])
+  const following = { ready: true, leader: { id: 'n0' } }
   const members = [
-    { id: 'n0', status: { rules: SETTLED } },
-    { id: 'n1', status: { rules } },
+    { id: 'n0', status: { ...following, rules: SETTLED } },
+    { id: 'n1', status: { ...following, rules } },
   ] as unknown as MemberStatus[]
   t.strictSame(statusProblems({} as Status, members, null), [
     {
