@@ -93,7 +93,9 @@ longTest("the same with the operator's cache lock and background updates", async
 
 for (const protocol of ['http', 'fastcgi', 'uwsgi', 'grpc'] as const) {
   longTest(`a hung backend that speaks ${protocol}`, async t => {
-    await hang(t, `${protocol}.example`, { pool: 'hung', protocol })
+    const directory = dirname(gateway.save('www/php/index.php', ''))
+    const scripts = protocol === 'fastcgi' ? { directory } : {}
+    await hang(t, `${protocol}.example`, { pool: 'hung', protocol, ...scripts })
   })
 }
 
