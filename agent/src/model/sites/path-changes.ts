@@ -1,4 +1,4 @@
-/** What a change of a site does to the requests for one path, as far as the two versions of the site show it. */
+/** Compares two versions of a site, to tell how a change affects the requests for one path. */
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import { locationFor, type ResolvedLocation, resolveLocations } from './locations.ts'
 import { targetsOf } from './options/table.ts'

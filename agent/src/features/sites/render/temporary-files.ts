@@ -2,7 +2,7 @@
  * Keeps a site's temporary files within its share of the disk. nginx cannot count bytes, but it can count requests. So the
  * bodies are sorted into classes by their announced length.
  *
- * While the disk has room, each class may take the whole share: a request is refused only if its like could fill the disk.
+ * While the disk has room, each class may take the whole share: a request is refused only if its class alone could fill the disk.
  * When space is short, or the site has `diskShare`, the classes get equal parts, so that no mix of sizes exceeds the share.
  */
 import {

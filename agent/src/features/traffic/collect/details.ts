@@ -57,7 +57,7 @@ export function detailsOf(field: string): Details {
   }
 }
 
-/** The last details of a line, which many requests share. */
+/** The last fields of a log line: rule hits, host name and method. Consecutive requests mostly have the same ones. */
 export interface Ending {
   /** with the separator before it; empty in a line of 1.2 */
   readonly text: string
