@@ -227,12 +227,12 @@ async function route(
 ): Promise<void> {
   const begin = ageOf(r)
   let target = await chooseRoute(r, statusUri, mode)
+  // Never redirect on a cached response: two gateways with outdated responses would redirect the client to each other.
+  if (target.kind === 'redirect') target = await chooseRoute(r, FRESH_STATUS, mode)
   while (shouldWait(r, target, failed)) {
     await pause(r, begin)
     target = await chooseRoute(r, FRESH_STATUS, mode)
   }
-  // Never redirect on a cached response: two gateways with outdated responses would redirect the client to each other.
-  if (target.kind === 'redirect') target = await chooseRoute(r, FRESH_STATUS, mode)
   // After the client's time is up, only another leader is worth one more attempt.
   const isNewLeader = target.kind === 'upstream' && target.to !== '' && target.to !== failed
   if (r.variables.raft_in_doubt && !mayWait(r, 0, 1) && !isNewLeader) sendUnknown(r)

@@ -131,6 +131,14 @@ t.test('without a leader the agent on this host holds the write', async t => {
   t.equal(election.variables.raft_leader, '')
 })
 
+t.test('in redirect mode a write waits if the agent has died since the cached status', async t => {
+  const waiting = { raft_agent_wait: '7000', request_time: '0.1' }
+  const r = new Request(LEADER, { ...waiting, raft_write_mode: 'redirect' })
+  r.answers = [LEADER, undefined]
+  await handlers.write(r)
+  t.strictSame(r.returned, [[307, 'http://one.example/key?x']])
+})
+
 t.test('a write waits for a new leader after the old one has failed', async t => {
   const waiting = { raft_agent_wait: '7000', request_time: '0.1', raft_leader: 'node1' }
   const r = new Request(LEADER, { ...waiting, upstream_bytes_sent: '0' })
