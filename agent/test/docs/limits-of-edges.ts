@@ -17,7 +17,7 @@ const ofChild = (figure: (limits: ChildLimits) => string) => [LEAF, FEEDER].map(
 export const EDGES = {
   'TLS handshakes that a host begins each second': count(HANDSHAKES.perSecond),
   'tiers of edges below a voter': count(DEPTH_MAX),
-  'voters that may join while an edge is off': count(HANDOVERS_MAX),
+  'voters that may join while an edge is offline': count(HANDOVERS_MAX),
   'streams on the [connection of an edge](../topics/edges.md#connections)': ofChild(each =>
     count(each.streams),
   ),

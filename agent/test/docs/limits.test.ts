@@ -171,10 +171,10 @@ const RULES: Readonly<Record<string, string>> = {
     constantIn('os/dns-records.ts', 'COLLECTED_MAX'),
   ),
   'DNS queries in one lookup of a name': count(constantIn('os/dns-records.ts', 'QUERIES_MAX')),
-  'lookups that may miss a record before it leaves the pool': count(
+  'DNS lookups that may miss a record before its address leaves the pool': count(
     numberIn('os', 'export const LOOKUPS_KEPT = '),
   ),
-  'generations of old workers left by optional reloads': count(
+  'earlier configurations that old workers still run after optional reloads': count(
     numberIn('nginx', 'export const LINGERING_MAX = '),
   ),
   'header names that nginx sets [without a script](../internals/compiled-rules.md#which-requests-run-njs)':
@@ -214,7 +214,7 @@ const RULES: Readonly<Record<string, string>> = {
   'different visitors a second whose counts the members exchange': count(
     constantIn('features/limits', 'FLEET_COSTS_PER_SECOND'),
   ),
-  'visitors whose counts a returning agent receives': count(
+  'visitors whose counts an agent receives when it reconnects': count(
     constantIn('features/limits', 'CATCH_UP_MAX'),
   ),
   'backends of one pool': count(SERVERS_MAX),
@@ -262,11 +262,13 @@ const CERTIFICATES_AND_FILES: Readonly<Record<string, string>> = {
   'names of one ordered certificate': count(
     numberIn('model/host-names.ts', "\\.max\\((?=\\d+, 'a certificate has)"),
   ),
-  'trials that run at a time': count(constantIn('features/certificates', 'TRIALS_MAX')),
-  "time of the shipped hook's tool": `${constantIn('features/certificates', 'TOOL_SECONDS')} s`,
+  'trial orders (`cert add --trial`) that run at a time': count(
+    constantIn('features/certificates', 'TRIALS_MAX'),
+  ),
+  'time of the tool that the supplied DNS hook runs': `${constantIn('features/certificates', 'TOOL_SECONDS')} s`,
   '`DNS_HOOK_WAIT`': `${constantIn('features/certificates', 'WAIT_SECONDS_MAX')} s`,
   'size of `dns-hook.env`': bytes(constantIn('features/certificates', 'SETTINGS_BYTES_MAX')),
-  'CNAME records that the shipped hook follows': count(
+  'CNAME records that the supplied DNS hook follows': count(
     constantIn('features/certificates', 'ALIASES_MAX'),
   ),
   'time of the DNS hook': time(constantIn('features/certificates', 'HOOK_MS')),
@@ -382,7 +384,7 @@ const HISTORY: Readonly<Record<string, string>> = {
   ),
   'rules in the refusals of a site': count(constantIn(TRAFFIC_CODE, 'REFUSALS_MAX')),
   "sites, pools or backends in a member's traffic": count(constantIn(TRAFFIC_CODE, 'ROWS_MAX')),
-  '[recent requests](../topics/traffic.md#recent-requests) of a site on one gateway, with a 5xx status or aborted, each':
+  '[recent requests](../topics/traffic.md#recent-requests) of a site on one gateway, with a 5xx status; the same number for aborted requests':
     count(constantIn(`${TRAFFIC_CODE}/requests`, 'ERRORS_MAX')),
   'recent requests with each other outcome, such as 404, redirect or refusal': count(
     constantIn(`${TRAFFIC_CODE}/requests`, 'OTHERS_MAX'),
@@ -417,7 +419,7 @@ const STAGES: Readonly<Record<string, string>> = {
   'names and paths of a rollout that are judged one by one': count(
     constantIn('features/rollouts', 'TRACKS_MAX'),
   ),
-  'sites of one change that are checked for dropped traffic': count(
+  'sites of one change that are checked for removed names and paths with visitors': count(
     constantIn('features/sites/dropped-traffic.ts', 'SITES_MAX'),
   ),
   'rollouts that are kept': count(constantIn('features/rollouts', 'KEPT')),
@@ -430,7 +432,7 @@ const WEBHOOK: Readonly<Record<string, string>> = {
   'a post to the webhook': time(constantIn('features/webhook', 'POST_MS')),
   'attempts to post one message': count(constantIn('features/webhook', 'ATTEMPTS_MAX')),
   'text of a message, in bytes': count(constantIn('features/webhook', 'LINES_BYTES_MAX')),
-  'problems of one kind that the webhook follows': count(
+  'problems of one kind that the webhook reports separately': count(
     constantIn('features/webhook', 'TRACKED_MAX'),
   ),
 }
