@@ -333,13 +333,16 @@ longTest(
     t.ok(damageValues(node) > 100)
     const client = cluster.agent(node)
     const wrong: string[] = []
-    for (const [key, value] of load.acknowledged) {
-      const { status, body } = await client.get(`/key/${key}`)
-      if (status !== 200) break
-      if (body !== JSON.stringify({ [key]: value })) wrong.push(body)
-    }
+    // A read can also fail because of an election, so the reads are repeated.
+    await until('the agent stops', async () => {
+      for (const [key, value] of load.acknowledged) {
+        const { status, body } = await client.get(`/key/${key}`)
+        if (status !== 200) break
+        if (body !== JSON.stringify({ [key]: value })) wrong.push(body)
+      }
+      return agentPid(node) === null
+    })
     t.strictSame(wrong, [], 'nothing damaged was served')
-    await until('the agent stops', () => agentPid(node) === null)
     t.match(logOf(node), /stopped: .*kv\.sqlite is damaged/)
     t.match(readFileSync(inData(node, 'quarantine.json'), 'utf8'), /"kind":"damaged"/)
     t.equal(await start(cluster.place, node), 'ready')

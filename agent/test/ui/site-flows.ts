@@ -269,7 +269,7 @@ export async function deadServers(
   const problems = tab.page.getByRole('region', { name: 'Problems' })
   await until('the page names the cause, and the site that it affects', async () => {
     await visit(SHOP)
-    return /no healthy server.*this affects/s.test((await problems.allInnerTexts()).join())
+    return /no healthy server.*this affects/s.test((await problems.allTextContents()).join())
   })
   await tab.sees('0 of 2 healthy', tab.row(SHOP))
   t.match((await namesInTable(tab))[0], SHOP, 'the worst stands first')
