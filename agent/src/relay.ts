@@ -12,12 +12,15 @@ import { isEdge } from './config/tree.ts'
 import { messageOf } from './lib/error-message.ts'
 import { type PreparedRelay, prepareRelay, relaySettingsOf } from './main/relay-setup.ts'
 import { createFilesPrivately } from './os/files.ts'
+import { keepHeapSmall } from './os/heap-growth.ts'
+import { isSmallHost } from './os/host-memory.ts'
 import { journalHooks } from './os/journal.ts'
 
 const WATCH_MS = 1_000
 const IDLE_MS = 86_400_000
 
 createFilesPrivately()
+if (isSmallHost()) keepHeapSmall()
 // Agents listen on the first address of a name, in this order.
 setDefaultResultOrder('ipv4first')
 const initial = initialConfig()

@@ -1,8 +1,8 @@
-/** How an agent trades memory for speed. */
+/** How our processes trade memory for speed. */
 
 import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import type { Clock } from './clock.ts'
-import { hostMemoryBytes } from './host-memory.ts'
+import { hostMemoryBytes, isSmallHost } from './host-memory.ts'
 
 /** The factor 4, which is the highest that V8 chooses by itself. */
 const GROWTH_PERCENT = 300
@@ -11,8 +11,6 @@ const V8_DEFAULT = 0
 /** A larger heap has room for the buffers with any factor, and four times its size would waste memory. */
 const SMALL_HEAP_BYTES = 96 * 1024 * 1024
 const INTERVAL_MS = 1_000
-/** Up to this, nginx needs the memory more: during a reload it has two sets of workers. */
-const SMALL_HOST_BYTES = 2 ** 30
 
 /** Environment of an edge's agent. Without it, glibc keeps freed memory: in one arena for each thread, and in large blocks. */
 export const EDGE_ENVIRONMENT = { MALLOC_ARENA_MAX: '1', MALLOC_MMAP_THRESHOLD_: '131072' }
@@ -33,7 +31,8 @@ export function saveMemory(): void {
   setFlagsFromString('--no-turbo-inlining')
 }
 
-function keepHeapSmall(): void {
+/** For an edge's agent, and for all our processes on a small host. */
+export function keepHeapSmall(): void {
   setFlagsFromString('--optimize-for-size')
   // The young generation would grow to 32 MiB.
   setFlagsFromString('--semi-space-growth-factor=1')
@@ -47,7 +46,7 @@ function keepHeapSmall(): void {
  * chooses the factor. With a heap of 20 MiB and values of 1 KiB, it would pause an agent about once a second.
  */
 export function letSmallHeapGrow(clock: Pick<Clock, 'every'>, hostBytes = hostMemoryBytes()): void {
-  if (hostBytes <= SMALL_HOST_BYTES) {
+  if (isSmallHost(hostBytes)) {
     keepHeapSmall()
     return
   }

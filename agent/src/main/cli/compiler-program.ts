@@ -5,6 +5,8 @@ import type { ProcessIo } from '../../cli/context.ts'
 import { renderCertificateFiles } from '../../features/certificates/compiled/files.ts'
 import { addCompilerCommand } from '../../features/compiler/cli/compiler-command.ts'
 import { SITE_RENDERER } from '../../features/sites/render/gateway.ts'
+import { keepHeapSmall } from '../../os/heap-growth.ts'
+import { isSmallHost } from '../../os/host-memory.ts'
 import { emptyProgram, runCommand } from './runner.ts'
 
 export function addCompiler(program: Command): void {
@@ -17,6 +19,7 @@ export function runProgram(
   io: ProcessIo,
   { version }: { readonly version: string },
 ): Promise<ExitCode> {
+  if (isSmallHost()) keepHeapSmall()
   return runCommand(args, io, mode => {
     const program = emptyProgram(io, version, mode)
     addCompiler(program)

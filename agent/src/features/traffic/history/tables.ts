@@ -2,6 +2,7 @@
 import Database from 'better-sqlite3'
 import { DIMENSIONS, type Dimension } from '../../../model/traffic/api-types.ts'
 import { isSavingMemory } from '../../../os/heap-growth.ts'
+import { isSmallHost } from '../../../os/host-memory.ts'
 import { addPacked, pack } from '../sums.ts'
 import { NoteSum, type Notes } from './notes.ts'
 import type { Entry, NoteEntry, Selector } from './types.ts'
@@ -38,7 +39,7 @@ export class Tables {
     this.#db = db
     try {
       db.exec(`PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;
-        PRAGMA journal_size_limit = 8000000; PRAGMA cache_size = ${isSavingMemory() ? -500 : -8000}; PRAGMA temp_store = MEMORY;
+        PRAGMA journal_size_limit = 8000000; PRAGMA cache_size = ${isSavingMemory() || isSmallHost() ? -500 : -8000}; PRAGMA temp_store = MEMORY;
         PRAGMA max_page_count = ${Math.ceil(bytesMax / PAGE_BYTES)}; ${SCHEMA}`)
     } catch (error) {
       db.close()
