@@ -183,7 +183,7 @@ const rules = z.strictObject({
   old_workers_mb: whole(1, 1e7)
     .optional()
     .describe(
-      'Memory for the old workers of nginx, MiB. Default: a quarter of the memory of this host or container.',
+      'Memory for the old workers of nginx, MiB. Default: a quarter of the memory of this host or container, or less if a reload needs it.',
     ),
   exact_hits_below: whole(0, 1e9)
     .default(500)

@@ -71,6 +71,12 @@ export function memoryOf(pid: number): number {
   return sizes.reduce((sum, [, kibibytes]) => sum + Number(kibibytes) * 1024, 0)
 }
 
+/** `memoryOf` the master and of its children, without old workers. */
+export function servingMemoryOf(master: number): number {
+  const serving = childrenOf(master).filter(pid => !commandLineOf(pid).includes('shutting down'))
+  return [master, ...serving].reduce((sum, pid) => sum + memoryOf(pid), 0)
+}
+
 /**
  * Makes an old worker exit between two events, when it holds no lock. The master does not replace it.
  * @returns false if the process is not, or no longer, an old worker of this master that has started at that time

@@ -282,7 +282,14 @@ export class Compiler {
   }
 
   #surplus(): Surplus | null {
-    return this.#oldWorkers.surplus(this.#agent.settings.oldWorkersMb, performance.now())
+    const { masterPid } = this.#nginx
+    if (masterPid === null) return null
+    return this.#oldWorkers.surplus(masterPid, this.#agent.settings.oldWorkersMb, performance.now())
+  }
+
+  #retire(master: number, surplus: Surplus): void {
+    const retired = this.#oldWorkers.retire(master, surplus, performance.now())
+    if (retired) this.#options.log(retired, 'warning')
   }
 
   #loaded(): Loaded {
@@ -352,11 +359,15 @@ export class Compiler {
     return reloadCauseOf(generation, active) ?? (isDoubtful ? 'urgent' : null)
   }
 
-  /** @param surplus is retired afterwards: a refused reload then closes nothing, and clients reconnect to the new workers */
+  /**
+   * @param surplus is retired afterwards if memory allows: a refused reload then closes nothing, and clients reconnect to the
+   *   new workers
+   */
   async #reloadNow(surplus: Surplus | null): Promise<number> {
     const { active } = this.#generations
     const { masterPid } = this.#nginx
     if (active === null || masterPid === null) return NEVER
+    if (surplus?.blocksReload) this.#retire(masterPid, surplus)
     const begin = performance.now()
     const cpuOfMaster = () => timesOf(masterPid)?.cpuMs ?? 0
     const cpuBefore = cpuOfMaster()
@@ -375,8 +386,7 @@ export class Compiler {
     await this.#nginx.look(result.kind === 'reloaded' ? active : undefined)
     if (result.kind === 'reloaded') {
       this.#options.log(`reloaded nginx with index ${active.index}`)
-      const retired = surplus && this.#oldWorkers.retire(masterPid, surplus, performance.now())
-      if (retired) this.#options.log(retired, 'warning')
+      if (surplus && !surplus.blocksReload) this.#retire(masterPid, surplus)
     }
     this.#dueAt(false)
     return NEVER

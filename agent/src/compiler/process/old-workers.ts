@@ -4,7 +4,7 @@
  */
 
 import type { Condition } from '../../model/gateways/reasons.ts'
-import { endOldWorker, memoryOf, timesOf } from '../../nginx/nginx-processes.ts'
+import { endOldWorker, memoryOf, servingMemoryOf, timesOf } from '../../nginx/nginx-processes.ts'
 import { hostMemoryBytes } from '../../os/host-memory.ts'
 import { workersRetired } from './messages.ts'
 
@@ -17,6 +17,8 @@ export const NOTICE_MS = 3_600_000
 /** Measuring walks all pages of a process. */
 const MEASURE_MS = 10_000
 const MIB = 1024 * 1024
+/** For the system, the agent, the relay and the compiler. */
+const RESERVED_BYTES = 256 * MIB
 
 export interface OldWorker {
   readonly pid: number
@@ -28,6 +30,9 @@ export interface Processes {
   /** Null: there is no such process. */
   startOf(pid: number): number | null
   bytesOf(pid: number): number
+  /** Of this master, and of its children that are no old workers. */
+  servingBytesOf(master: number): number
+  hostBytes(): number
   /** @returns whether it was still an old worker of this master, and has got the signal */
   end(master: number, worker: OldWorker): boolean
 }
@@ -35,6 +40,8 @@ export interface Processes {
 const HOST_PROCESSES: Processes = {
   startOf: pid => timesOf(pid)?.startedAt ?? null,
   bytesOf: memoryOf,
+  servingBytesOf: servingMemoryOf,
+  hostBytes: hostMemoryBytes,
   end: (master, { pid, startedAt }) => endOldWorker(master, pid, startedAt),
 }
 
@@ -44,6 +51,8 @@ export interface Surplus {
   /** when all of them have had time to finish */
   readonly retirableAt: number
   readonly limitMb: number
+  /** The host has no memory for a reload while they run. */
+  readonly blocksReload: boolean
 }
 
 interface Entry extends OldWorker {
@@ -57,6 +66,7 @@ interface Entry extends OldWorker {
 export class OldWorkers {
   readonly #processes: Processes
   #entries = new Map<number, Entry>()
+  #serving = { bytes: 0, measuredAt: Number.NEGATIVE_INFINITY }
   #retired: { readonly count: number; readonly at: number; readonly notice: Condition } | null =
     null
 
@@ -70,12 +80,19 @@ export class OldWorkers {
     this.#entries = new Map(entries.map(entry => [entry.pid, entry]))
   }
 
-  /** Null: they are within the bound. @param limitMb missing: a quarter of the memory of this host or container */
-  surplus(limitMb: number | undefined, now: number): Surplus | null {
-    const limit = limitMb ?? defaultLimitMb()
+  /**
+   * Null: they are within the bound.
+   * @param limitMb missing: a quarter of the memory of this host or container, or what a reload leaves of it if that is less
+   */
+  surplus(master: number, limitMb: number | undefined, now: number): Surplus | null {
     const newestFirst = [...this.#entries.values()]
       .filter(({ isRetired }) => !isRetired)
       .sort((a, b) => b.startedAt - a.startedAt)
+    if (newestFirst.length === 0) return null
+    const hostBytes = this.#processes.hostBytes()
+    // During a reload, nginx has its configuration and its processes twice.
+    const room = Math.max(0, hostBytes - RESERVED_BYTES - 2 * this.#servingBytes(master, now))
+    const limit = limitMb ?? Math.floor(Math.min(hostBytes / 4, room) / MIB)
     let bytes = 0
     const workers = newestFirst.filter((entry, at) => {
       bytes += this.#bytesOf(entry, now)
@@ -83,7 +100,7 @@ export class OldWorkers {
     })
     if (workers.length === 0) return null
     const retirableAt = Math.max(...workers.map(({ oldSince }) => oldSince)) + FINISH_MS
-    return { workers, retirableAt, limitMb: limit }
+    return { workers, retirableAt, limitMb: limit, blocksReload: bytes > room }
   }
 
   /** Ends them, which closes their connections. @returns a line for the log; null: all had exited */
@@ -119,9 +136,10 @@ export class OldWorkers {
     }
     return entry.bytes
   }
-}
 
-function defaultLimitMb(): number {
-  const bytes = hostMemoryBytes()
-  return Math.floor(bytes / 4 / MIB)
+  #servingBytes(master: number, now: number): number {
+    if (now - this.#serving.measuredAt >= MEASURE_MS)
+      this.#serving = { bytes: this.#processes.servingBytesOf(master), measuredAt: now }
+    return this.#serving.bytes
+  }
 }

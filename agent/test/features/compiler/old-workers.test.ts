@@ -15,18 +15,20 @@ const MIB = 1024 * 1024
 const MASTER = 1
 
 /** Each has 30 MiB, and the lower id is the older one. */
-function fakeWorkers(): { workers: OldWorkers; ended: number[] } {
+function fakeWorkers(hostMb = 8_192, servingMb = 50): { workers: OldWorkers; ended: number[] } {
   const ended: number[] = []
   const workers = new OldWorkers({
     startOf: pid => pid,
     bytesOf: () => 30 * MIB,
+    servingBytesOf: () => servingMb * MIB,
+    hostBytes: () => hostMb * MIB,
     end: (_, { pid }) => ended.push(pid) > 0,
   })
   return { workers, ended }
 }
 
 function retire(workers: OldWorkers, limitMb: number, now: number): string | null {
-  const surplus = workers.surplus(limitMb, now)
+  const surplus = workers.surplus(MASTER, limitMb, now)
   return surplus && workers.retire(MASTER, surplus, now)
 }
 
@@ -34,13 +36,35 @@ t.test('only the oldest beyond the bound are retired, each once', async t => {
   const { workers, ended } = fakeWorkers()
   workers.update([12, 11], 0)
   workers.update([14, 12, 11, 13], 1_000)
-  t.equal(workers.surplus(120, 1_000), null)
-  t.equal(workers.surplus(60, 1_000)?.retirableAt, FINISH_MS)
-  t.equal(workers.surplus(59, 1_000)?.retirableAt, 1_000 + FINISH_MS, 'may finish its requests')
+  t.equal(workers.surplus(MASTER, 120, 1_000), null)
+  t.equal(workers.surplus(MASTER, 60, 1_000)?.retirableAt, FINISH_MS)
+  t.equal(
+    workers.surplus(MASTER, 59, 1_000)?.retirableAt,
+    1_000 + FINISH_MS,
+    'may finish its requests',
+  )
   t.match(retire(workers, 60, 9_000), /^retired old workers of nginx \(12, 11\).* 60 MiB/)
   t.strictSame(ended, [12, 11])
   workers.update([11, 13, 14], 9_100)
-  t.equal(workers.surplus(60, 9_100), null, 'one that is slow to exit costs no other its clients')
+  t.equal(
+    workers.surplus(MASTER, 60, 9_100),
+    null,
+    'one that is slow to exit costs no other its clients',
+  )
+})
+
+t.test('by default they get a quarter of the memory, unless a reload needs it', async t => {
+  const surplusOf = (count: number, hostMb: number, servingMb: number, limitMb?: number) => {
+    const { workers } = fakeWorkers(hostMb, servingMb)
+    workers.update([...Array(count).keys()], 0)
+    const surplus = workers.surplus(MASTER, limitMb, 0)
+    return surplus && [surplus.limitMb, surplus.workers.length, surplus.blocksReload]
+  }
+  t.strictSame(surplusOf(9, 1_024, 110), [256, 1, false])
+  t.equal(surplusOf(4, 512, 50), null)
+  t.strictSame(surplusOf(4, 512, 110), [36, 3, true], 'on a small host with many sites')
+  t.strictSame(surplusOf(1, 512, 200), [0, 1, true])
+  t.equal(surplusOf(4, 512, 110, 120), null, 'the setting comes first')
 })
 
 t.test('their number is bounded too', async t => {

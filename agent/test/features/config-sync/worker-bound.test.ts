@@ -11,6 +11,8 @@ function gatewayWith(oldWorkersMb: number) {
   const oldWorkers = new OldWorkers({
     startOf: pid => pid,
     bytesOf: () => WORKER_BYTES,
+    servingBytesOf: () => 2 * WORKER_BYTES,
+    hostBytes: () => 2 ** 33,
     end: (_, { pid }) => {
       state.pids = state.pids.filter(each => each !== pid)
       return true

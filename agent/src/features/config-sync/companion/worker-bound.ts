@@ -34,7 +34,9 @@ export class WorkerBound {
         : `${draining} old workers still have clients; restart nginx to end them now, and set rules.old_workers to "retire", or worker_shutdown_timeout in nginx.conf, to limit how long they stay`
     }
     this.#oldWorkers.update(this.#pids(true), now())
-    const surplus = this.#oldWorkers.surplus(settings.oldWorkersMb, now())
+    const master = nginx.masterPid()
+    const surplus =
+      master === null ? null : this.#oldWorkers.surplus(master, settings.oldWorkersMb, now())
     const isEarly = surplus !== null && now() < surplus.retirableAt
     this.#due = surplus && !isEarly ? { surplus, serving: this.#pids(false) } : null
     return isEarly ? 'old workers get a few seconds to finish their requests' : null
