@@ -123,7 +123,7 @@ groups:
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "The pool {{ $labels.pool }} has no healthy server"
+          summary: "The pool {{ $labels.pool }} has no healthy backend"
       - alert: RaftNginxSiteErrors
         expr: max by (job, site) (raft_nginx_site_failing) == 1
         for: 1m

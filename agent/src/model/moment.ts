@@ -24,7 +24,7 @@ export function parseMoment(typed: string, nowMs: number): number {
     throw new Error(`${JSON.stringify(typed)} is not a time; write it like ${MOMENT_EXAMPLES}`)
   if (ms <= nowMs + SKEW_MS) return Math.floor(ms)
   const hint = /^\d\d?:/.test(text) ? `; did you mean "yesterday ${text}"?` : ''
-  throw new Error(`${typed} is in the future: here it is ${momentText(nowMs)}${hint}`)
+  throw new Error(`${typed} is in the future: the time on this host is ${momentText(nowMs)}${hint}`)
 }
 
 /** Such as `2026-12-24 14:05:09`, in the local zone. `parseMoment` reads it. */

@@ -67,7 +67,7 @@ t.test('a route runs the guards only on request, and a preview answers as the wr
     reason: 'BACKENDS_DOWN',
     subjects: ['pool/api'],
     override: '--force',
-    message: `the pool api keeps ${working}, because new servers do not answer: ${DEAD} (connection refused)`,
+    message: `the pool api keeps ${working}, because new backends do not answer: ${DEAD} (connection refused)`,
     severity: 'refuse',
     refuses: true,
   }
@@ -93,7 +93,7 @@ t.test('a route runs the guards only on request, and a preview answers as the wr
 t.test('commands that had no guard warn, and refuse in strict mode', async t => {
   await cli(`pool set api ${working}`)
   const [{ number }] = JSON.parse((await cli('log --json')).stdout).changes
-  const warning = `new servers of the pool api do not answer: ${DEAD}`
+  const warning = `new backends of the pool api do not answer: ${DEAD}`
   const bans = Array.from({ length: 1_100 }, (_, at) => ({
     kind: 'deny',
     id: `198.18.${at >> 8}.${at & 255}`,
@@ -167,7 +167,7 @@ t.test('a location does not move from a working pool to dead backends', async t 
   await cli('site set shop.example --pool shared --no-tls')
   t.match(await cli(`site set shop.example --to ${DEAD} --wait 0.01`), {
     code: 1,
-    stderr: `shop.example keeps ${working}, because these servers do not answer`,
+    stderr: `shop.example keeps ${working}, because these backends do not answer`,
   })
 })
 

@@ -86,7 +86,7 @@ t.test('advice goes by the reason code, which is derived for an older member', a
 })
 
 t.test("a site's page has its problem in one wording", async t => {
-  const row = { health: 'failing', cause: 'pool shop has no healthy server' } as const
+  const row = { health: 'failing', cause: 'pool shop has no healthy backend' } as const
   t.strictSame(siteProblems({ problems: ['no server is healthy'] }, row), ['no server is healthy'])
   t.strictSame(siteProblems({ problems: [] }, row), [row.cause])
   t.strictSame(siteProblems(undefined, { health: 'off', cause: 'switched off' }), [])

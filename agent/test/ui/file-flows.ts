@@ -37,7 +37,7 @@ export async function files(t: Test, scene: SiteScene): Promise<void> {
   await tab.confirm('Nothing was changed: the file has no sites')
   await text.fill(good.replace(address, '127.0.0.1:1'))
   await tab.sees('→ 127.0.0.1:1')
-  await tab.confirm('new servers do not answer')
+  await tab.confirm('new backends do not answer')
   await tab.button('Apply anyway').waitFor()
   t.strictSame((await readSite(SHOP)).spec.to, [address])
 }

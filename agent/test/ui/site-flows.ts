@@ -172,7 +172,7 @@ export async function canaries(
   await tab.confirm('Added pool next')
   await tab.button('Edit pool next').press('Enter')
   await tab.field('Servers').fill('127.0.0.1:1')
-  await tab.confirm('new servers do not answer')
+  await tab.confirm('new backends do not answer')
   await tab.button('Save anyway').waitFor()
   t.match(await tab.command(), / --force$/)
   await tab.button('Cancel').press('Enter')
@@ -269,7 +269,7 @@ export async function deadServers(
   const problems = tab.page.getByRole('region', { name: 'Problems' })
   await until('the page names the cause, and the site that it affects', async () => {
     await visit(SHOP)
-    return /no healthy server.*this affects/s.test((await problems.allTextContents()).join())
+    return /no healthy backend.*this affects/s.test((await problems.allTextContents()).join())
   })
   await tab.sees('0 of 2 healthy', tab.row(SHOP))
   t.match((await namesInTable(tab))[0], SHOP, 'the worst stands first')

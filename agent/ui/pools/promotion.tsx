@@ -38,10 +38,10 @@ export async function askToPromote(name: string): Promise<void> {
   })
   if (registered)
     throw new Error(
-      `servers have registered themselves in ${next.id}, and cannot be moved. Let them register in ${name} too, and then end the canary`,
+      `cannot promote the pool ${next.id}: it has registered backends, which cannot be moved to another pool. Register them in ${name} too, and then end the canary`,
     )
   if (!serversOf(next.rule).some(({ state }) => state === 'up'))
-    throw new Error(`no server of ${next.id} is up`)
+    throw new Error(`no backend of the pool ${next.id} is up`)
   const changes = [{ kind: 'pool', id: name, merge: true, rule: promotedFields(next) }]
   const warning = await withGuards({ isForced: false, changesBackends: true }, fields =>
     askJson('/v1/rules/preview', { changes, ...fields }),

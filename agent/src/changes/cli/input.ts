@@ -30,7 +30,7 @@ async function bytesOf(chunks: AsyncIterable<Uint8Array | string>): Promise<Buff
     const part = typeof chunk === 'string' ? Buffer.from(chunk) : chunk
     size += part.length
     if (size > INPUT_MIB_MAX * 2 ** 20)
-      throw new Error(`it has more than ${INPUT_MIB_MAX} MiB; split it`)
+      throw new Error(`the file has more than ${INPUT_MIB_MAX} MiB; split it`)
     parts.push(part)
   }
   return Buffer.concat(parts)
@@ -43,7 +43,7 @@ function unpacked(bytes: Buffer): Buffer {
   } catch (cause) {
     const why =
       cause instanceof RangeError
-        ? `unpacked, it has more than ${INPUT_MIB_MAX} MiB; split it`
+        ? `the unpacked file has more than ${INPUT_MIB_MAX} MiB; split it`
         : `its gzip data is damaged or cut off (${messageOf(cause)})`
     throw new Error(why, { cause })
   }
@@ -64,7 +64,7 @@ export async function readInput<Content>(
       isTar ||
       /^(?:504b0304|d0cf11e0|1f8b|fd377a58|28b52ffd|425a683)/.test(bytes.toString('hex', 0, 4))
     ) {
-      throw new Error('it is a workbook or an archive; save it as CSV, or unpack it')
+      throw new Error('the file is a workbook or an archive; save it as CSV, or unpack it')
     }
     // Files that were joined have byte order marks inside.
     return await parse(

@@ -143,7 +143,7 @@ function refusalOf(
     )
   const causes = messagesOf(firm.filter(each => each.reason === reason)).join('\n')
   const verb = wait?.reasons.includes(reason)
-    ? 'Fix these servers, wait longer with --wait, or add'
+    ? 'Fix these backends, wait longer with --wait, or add'
     : 'Add'
   const remedy = override === undefined ? '' : `. ${verb} ${override}`
   return new CommandError(EXIT.failed, `nothing was changed: ${causes}${remedy}`, answer)

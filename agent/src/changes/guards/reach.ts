@@ -40,7 +40,7 @@ const NARROWING_GUARD: Guard = {
       return {
         reason: 'GROUP_NARROWED',
         subjects: [subjectOf({ kind, id })],
-        message: `the ${kind} ${id} was for ${was}; gateways outside ${after?.group} lose it`,
+        message: `the ${kind} ${id} was for ${was}; gateways outside ${after?.group} no longer apply it`,
       }
     }),
 }

@@ -47,17 +47,17 @@ const NO_ADVICE = forAll('this agent cannot undo it')
 
 const ADVICE: Readonly<Record<string, (id: string) => Advice>> = {
   token: id => ({
-    added: `programs may use it by now. "raft-nginx acl remove ${id}" revokes it`,
+    added: `programs may already use this token. To revoke it, run "raft-nginx acl remove ${id}"`,
     changed: `undo never changes permissions. Use "raft-nginx acl set ${id}"`,
-    removed: 'its secret is gone. "raft-nginx acl add" makes a new one',
+    removed: 'its secret is gone. Create a new token with "raft-nginx acl add"',
   }),
   acl: () => forAll('"raft-nginx acl enable" and "acl disable" switch tokens on and off'),
   'join-token': () => ({
     ...forAll('"raft-nginx join-token" manages join tokens'),
-    removed: 'its secret is gone. "raft-nginx join-token" makes a new one',
+    removed: 'its secret is gone. Create a new join token with "raft-nginx join-token"',
   }),
   member: id => ({
-    added: `it may hold a vote. "raft-nginx members remove ${id}" removes it`,
+    added: `undo never removes a member. To remove it, run "raft-nginx members remove ${id}"`,
     changed: 'undo never changes the voters. See "raft-nginx members"',
     removed: 'its host has to join again, with "raft-nginx join"',
   }),
@@ -66,7 +66,7 @@ const ADVICE: Readonly<Record<string, (id: string) => Advice>> = {
     removed: 'its host has to join again, with "raft-nginx join"',
   }),
   certificate: id => ({
-    added: `gateways may serve it. "raft-nginx cert remove ${id}" removes it`,
+    added: `gateways may already serve this certificate. To remove it, run "raft-nginx cert remove ${id}"`,
     changed: 'the history has no private keys. Use "raft-nginx cert import" or "cert add"',
     removed: 'its private key is gone. Use "raft-nginx cert import" or "cert add"',
   }),

@@ -68,7 +68,10 @@ export async function recordAfterwards(
     await recordChange(node, draft)
   } catch (error) {
     const { origin, objects } = draft
-    log.warn({ origin, objects }, `a change is missing in the history: ${messageOf(error)}`)
+    log.warn(
+      { origin, objects },
+      `a change was made, but could not be recorded in the history: ${messageOf(error)}`,
+    )
   }
 }
 

@@ -114,7 +114,9 @@ export class ChangePlan implements RuleView {
       this.#rules.stored(kind).has(former) &&
       !this.writes.has(`${kind.name}/${former}`)
     )
-      this.warnings.push(aboutRule(kind, id, `there is no such rule, and ${former} stays`))
+      this.warnings.push(
+        aboutRule(kind, id, `there is no such rule; the similar rule ${former} is not removed`),
+      )
   }
 
   /** For a rule that an earlier plan has completed and allowed. @param name `kind/id` */
@@ -296,7 +298,11 @@ export class ChangePlan implements RuleView {
     const rule = parseRule(kind, id, merge ? Object.fromEntries(merged()) : replaced)
     if (rule.expires !== undefined && Date.parse(rule.expires) < this.#nowMs - JUST_ENDED_MS) {
       const now = new Date(this.#nowMs).toISOString()
-      throw badRule(kind, id, `it expires at ${rule.expires}, but the leader's clock shows ${now}`)
+      throw badRule(
+        kind,
+        id,
+        `the rule would already have expired: it expires at ${rule.expires}, but the leader's clock shows ${now}`,
+      )
     }
     const stored = (other: string) => this.#rules.stored(kind).get(other)?.rule
     const { featureLevel } = this

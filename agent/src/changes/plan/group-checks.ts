@@ -17,7 +17,7 @@ export function groupConflict(
   for (const [of, other] of kind.requires?.(rule) ?? []) {
     const limit = after.all(kindNamed(kinds, of)).get(other)?.group
     if (limit !== undefined && limit !== group)
-      return `only the group ${limit} has the ${of} ${other}; limit the ${kind.name} to that group too`
+      return `the ${of} ${other} is limited to the group ${limit}; limit the ${kind.name} to that group too`
   }
   const user = group && widerUsers(kinds, after).get(`${kind.name}/${id}`)
   return user

@@ -27,7 +27,7 @@ export function whyGuarded(server: string, members: readonly MemberAddresses[]):
   const { host, port } = address
   const isOnPortOf = (address: string): boolean => parseHostPort(address)?.port === port
   if (members.some(({ address, raftBind }) => isOnPortOf(address) || isOnPortOf(raftBind)))
-    return 'on a port of agents'
+    return 'on a port that the agents use'
   if (members.some(({ gateway }) => storePortOf(gateway) === port))
     return 'on the port of the store'
   const family = isIP(host) === 6 ? 'ipv6' : 'ipv4'

@@ -95,7 +95,7 @@ export class RuleRights {
       if (why === null) continue
       granted ??= this.#ownServers(kind, stored)
       if (!granted.has(server))
-        throw this.#lacking(`the role admin for the server ${server}, ${why}`)
+        throw this.#lacking(`the role admin for the backend ${server}, ${why}`)
     }
   }
 

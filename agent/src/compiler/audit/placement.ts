@@ -175,7 +175,7 @@ function skips({ kind, server, chain, errorPages }: Guard, line: Directive): boo
 
 /** A named location gets the request as it was. So does a script behind FastCGI, in REQUEST_URI. */
 function errorPages({ server, chain, statuses, errorPages: pages }: Guard): Gap[] {
-  const remedy = 'let it lead to a file, or to a location with "return"'
+  const remedy = 'point this error_page to a file, or to a location with "return"'
   return pages.flatMap((page): Gap[] => {
     const target = targetOf(page) ?? ''
     const next = locationFor(server, pathOfTarget(target))
@@ -188,7 +188,7 @@ function errorPages({ server, chain, statuses, errorPages: pages }: Guard): Gap[
       ? named(next.block, 'rewrite').length === 0
       : /^(?:fastcgi|uwsgi|scgi)/.test(applicationOf(next)) &&
         page.args.some(word => /^=(?:200)?$/.test(word))
-    const problem = `${shown(page)} passes to the application what is refused by`
+    const problem = `${shown(page)} lets the application answer the requests that are refused by`
     return keepsRequest && has(statuses) ? [[page, problem, remedy]] : []
   })
 }

@@ -15,7 +15,8 @@ export function trafficFindings(nginx: HostNginx): Finding[] {
     .flatMap(line =>
       findingAt(nginx, line, {
         topic,
-        problem: 'in http {}, this line does not count the servers that have an access_log',
+        problem:
+          'this line is in http {}, so it does not count the requests of server blocks that have their own access_log',
         remedy: 'include traffic.conf in each server instead',
       }),
     )

@@ -130,7 +130,7 @@ export class AgentLink {
     if (this.#pagesBytes <= PAGES_BYTES_MAX) return
     this.#dropPages()
     this.#cursor = null
-    throw new Error(`its rules are larger than ${PAGES_BYTES_MAX} bytes`)
+    throw new Error(`the agent's rules are larger than ${PAGES_BYTES_MAX} bytes`)
   }
 
   /** False if they were empty. */

@@ -99,7 +99,7 @@ async function readSource(context: Context, file: string, options: ApplyOptions)
   const { text, name, entries, mistakes } = await readInput(context, file, async text => {
     if (Buffer.byteLength(text) > FILE_MIB_MAX * 2 ** 20)
       throw new Error(
-        `it has more than ${FILE_MIB_MAX} MiB; split it, or move long lists to "deny import" and "redirect import"`,
+        `the file has more than ${FILE_MIB_MAX} MiB; split it, or move long lists to "deny import" and "redirect import"`,
       )
     return { text, ...(await readEntries(text, sections)) }
   })

@@ -67,7 +67,7 @@ async function printExport(context: Context, selection: Selection): Promise<void
   const owners = [...new Set(rules.flatMap(({ rule }) => rule.applied?.file ?? []))]
   if (selection.name !== undefined && !owners.includes(selection.name))
     throw failure(
-      `no file named ${selection.name} owns anything${owners.length > 0 ? `; these do: ${owners.join(', ')}` : ''}`,
+      `no file named ${selection.name} owns anything${owners.length > 0 ? `; the files that own entries are: ${owners.join(', ')}` : ''}`,
     )
   const { document, notes } = exportOf(sectionsOf(ruleKinds), storedOf(rules), selection)
   const schema = join(PACKAGE_ROOT, SCHEMA_FILE)

@@ -45,7 +45,7 @@ export async function guardRemovals(
   const suspicion = suspiciousRemoval(plan, text)
   if (suspicion !== null)
     throw failure(
-      `nothing was changed: ${suspicion}. If it is complete and the right file, add --allow-removal${suspicion === CUT_OFF ? ', or end its last line' : ''}`,
+      `nothing was changed: ${suspicion}. If this is the right file and it is complete, add --allow-removal${suspicion === CUT_OFF ? ', or end its last line' : ''}`,
     )
   const gone = plan.steps.filter(({ action }) => action === 'remove')
   const sites = gone.filter(({ section }) => section.kind.name === 'site')

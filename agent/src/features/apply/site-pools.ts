@@ -16,7 +16,7 @@ function usersOf(stored: Stored): Map<string, string> {
     [id, String(to)].map(pool => [pool, `the canary ${id} uses it`] as const),
   )
   const registered = [...stored('registered').keys()].map(
-    pool => [pool, 'servers are registered in it'] as const,
+    pool => [pool, 'backends are registered in it'] as const,
   )
   return new Map([...registered, ...canaries, ...sites])
 }

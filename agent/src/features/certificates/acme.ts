@@ -84,7 +84,9 @@ export class Acme extends HttpClient {
     const answer = await this.getDirectory().catch(nullIfFinal)
     const { data } = directorySchema.safeParse(answer)
     if (data !== undefined) return data
-    throw new Error(`${this.authority.directory} is not an ACME directory`)
+    throw new Error(
+      `${this.authority.directory} is not an ACME directory; check the URL in the CA's documentation`,
+    )
   }
 
   /**
@@ -153,7 +155,7 @@ export class Acme extends HttpClient {
 }
 
 export function locationOf({ headers: { location } }: Response): string {
-  if (location === undefined) throw new Error('the response of the CA has no Location')
+  if (location === undefined) throw new Error('the response of the CA has no Location header')
   return location
 }
 

@@ -307,7 +307,7 @@ async function remove(
   reportChange(context, { summary: [line], json: { removed } })
   if (site !== undefined)
     context.stderr.write(
-      `warning: the site ${site} still needs one, so it gets a new certificate\n`,
+      `warning: the site ${site} still needs a certificate, so it gets a new one\n`,
     )
   if (replacesKeys) context.stderr.write(`${LAST_CERTIFICATE}\n`)
   const stored = context.preview || list ? null : await fetchOne(context, removed)

@@ -251,7 +251,8 @@ function fetchStoreKey(
 ): Promise<StoreKey | null> {
   const parse = (json: unknown): StoreKey => {
     const key = new StoreKey(String(Object(json).key))
-    if (key.id !== id) throw new Error('it has a different key')
+    if (key.id !== id)
+      throw new Error('the member has sent a different encryption key than was asked for')
     return key
   }
   const question = {

@@ -37,7 +37,7 @@ const UNTRUSTED = -1
 /** Why the key is not followed; null: it is. */
 export function distrustOf(trust: KeyTrust, key: string): string | null {
   if (trust.followsOpenKeys() || !trust.isOpen(key)) return null
-  return 'anybody may write this key, so it is not followed. Require a token to write it (raft-nginx acl bootstrap), or run: raft-nginx secure open followed-keys'
+  return 'anybody may write this store key, so no certificates are ordered for the names in it. Require a token to write it (raft-nginx acl bootstrap), or run: raft-nginx secure open followed-keys'
 }
 
 export class NameLists {

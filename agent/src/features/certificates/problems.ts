@@ -65,7 +65,7 @@ function listed(
 function failureOf({ name, issued, failure }: Facts): Pick<FeatureProblem, 'risk' | 'remedy'> {
   return {
     risk: `the certificate ${name} cannot be ${issued ? 'renewed' : 'ordered'}: ${failure?.message}`,
-    remedy: `Remove the cause. The cluster tries again by itself, and ${LIST} says when`,
+    remedy: `Fix what this error names. The cluster then tries again by itself, and ${LIST} says when`,
   }
 }
 

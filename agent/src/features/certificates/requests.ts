@@ -70,7 +70,8 @@ export const startTrial: Action<IssueRequest, TrialInfo> = async (certificates, 
   const { store } = certificates
   const { names = [] } = request
   const [name] = names
-  if (name === undefined) throw new Error('a trial takes names, not a key that lists them')
+  if (name === undefined)
+    throw new Error('a trial order takes host names, not a store key that lists them')
   checkLevel(certificates, 'a trial')
   const before = await store.read()
   const real = settingsOf(request, before.certificates.get(name)?.wanted?.settings, before)
@@ -175,7 +176,7 @@ export const renew: Action<{ name: string }> = async ({ store }, write, { name }
     const certificate = existing(state, name)
     if (certificate.wanted !== null) return [put('certificates', name, dueNow(certificate))]
     throw new Error(
-      `${name} has no CA that could renew it: import a newer certificate, or use "cert add"`,
+      `${name} cannot be renewed, because the cluster does not order it from a CA: import a newer certificate, or use "cert add"`,
     )
   })
   return name
@@ -208,14 +209,19 @@ function spentBy(state: State, name: string): Operation[] {
 }
 
 function listRemoval({ lists }: State, key: string): Operation {
-  if (!lists.has(key)) throw new Error(`no certificates are issued from the key ${key}`)
+  if (!lists.has(key))
+    throw new Error(
+      `no certificates are issued for names in the store key ${key}: see "raft-nginx cert list"`,
+    )
   return put('lists', key, null)
 }
 
 function certificateRemoval(state: State, name: string): Operation {
   const key = existing(state, name).wanted?.list
   if (key && state.lists.has(key))
-    throw new Error(`the key ${key} lists ${name}: first remove the name from that key`)
+    throw new Error(
+      `the store key ${key} lists ${name}, so its certificate would be ordered again: first remove the name from that list`,
+    )
   return put('certificates', name, null)
 }
 
@@ -250,7 +256,10 @@ async function namesInList(
   const distrust = distrustOf(trust, key)
   if (distrust !== null) throw new Error(`${key}: ${distrust}`)
   const row = await store.row(key)
-  if (row === null) throw new Error(`there is no key ${key}: first store the names in it`)
+  if (row === null)
+    throw new Error(
+      `there is no key ${key} in the key-value store: first store the host names there with "raft-nginx kv set"`,
+    )
   const { names, faults } = parseNameList(row.value)
   if (faults.length > 0) throw new Error(`${key}: ${faults[0]}`)
   return [...names.values()]
@@ -317,7 +326,9 @@ export async function sharedKey(certificates: Certificates, write: Write): Promi
   const lacking = voters.filter(({ hasKey }) => !hasKey)
   if (2 * lacking.length < voters.length) return gateway.storeKey()
   const reasons = lacking.map(({ node, problem }) => `${node}: ${problem}`)
-  throw new Error(`too few members have the key file. ${reasons.join('. ')}`)
+  throw new Error(
+    `too few members have the key file that encrypts private keys. ${reasons.join('. ')}`,
+  )
 }
 
 /** Only while there are no certificates. So a cluster that has lost its key can remove them and start anew. */

@@ -63,7 +63,9 @@ async function awaitReplacement(
     signal,
   })
   if (behind !== undefined)
-    throw new Error(`${behind.node} still serves it: ${behind.problem ?? 'it is behind'}`)
+    throw new Error(
+      `${behind.node} still serves the old certificate: ${behind.problem ?? 'it is behind'}`,
+    )
   if (isReplaced) await awaitEdges(orderer, name)
 }
 

@@ -261,7 +261,7 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
         return refuse(
           403,
           'NOT_A_MEMBER',
-          "only members get this key, on the agents' encrypted port",
+          "only members get the key that encrypts certificates, and only on the agents' encrypted port",
         )
       }
       await store.read()

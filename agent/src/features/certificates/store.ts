@@ -282,7 +282,9 @@ export class CertificateStore {
       if (operations.length === 0) return
       const added = operations.reduce((sum, { value }) => sum + value.length, 0)
       if (added > 0 && state.bytes + added > BYTES_MAX) {
-        throw new Error('the certificates have reached the limit of 15 MiB: remove some')
+        throw new Error(
+          'the stored certificates have reached the limit of 15 MiB: remove some with "raft-nginx cert remove"',
+        )
       }
       const guard = VERSION.set('', state.version, { ifIndex: state.version })
       if (await write([guard, ...operations])) return

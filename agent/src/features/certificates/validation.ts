@@ -121,7 +121,10 @@ function checkChallenge(authorization: Authorization, challenge: RemoteChallenge
 async function cleanUp(context: OrderContext, challenges: readonly Challenge[]): Promise<void> {
   for (const challenge of challenges) {
     await runHook({ ...context, signal: context.lockLost }, 'cleanup', challenge).catch(error =>
-      context.logger.warn({}, `a TXT record was not deleted: ${messageOf(error)}`),
+      context.logger.warn(
+        {},
+        `the TXT record of a DNS challenge was not deleted; you can delete it by hand: ${messageOf(error)}`,
+      ),
     )
   }
 }

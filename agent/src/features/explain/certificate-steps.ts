@@ -7,7 +7,7 @@ import { refused, type Trail } from './world.ts'
 export const NO_CLIENT_CERTIFICATE: Outcome = refused(
   'authentication',
   403,
-  'the site needs a client certificate, and plain HTTP has none',
+  'the site needs a client certificate, which cannot be sent over plain HTTP; use https://',
 )
 
 /** Whether the site needs a certificate that this request cannot have. */
@@ -21,7 +21,7 @@ export function checkClientCertificate(site: Site, visit: Visit, trail: Trail): 
   const { optional } = site.clientCertificates
   if (visit.serverName === null && !optional) {
     const text =
-      'the site needs a client certificate, and accepts one only with a name in the handshake'
+      'the site needs a client certificate, which it accepts only if the TLS handshake has a server name (SNI)'
     return trail.end('access', refused('authentication', 400, text))
   }
   if (visit.serverName !== null && visit.serverName !== visit.host) {
@@ -29,7 +29,7 @@ export function checkClientCertificate(site: Site, visit: Visit, trail: Trail): 
     return trail.end('access', refused('bad-request', 421, text))
   }
   const text = optional
-    ? "nginx answers 400 to a client certificate that is not from the site's roots; none is needed"
+    ? "nginx answers 400 to a client certificate that is not from the site's roots; visitors without a certificate are let in"
     : "nginx answers 400 unless the visitor has a client certificate from the site's roots"
   trail.note('access', text, { effect: 'may-answer' })
   return null

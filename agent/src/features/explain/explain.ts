@@ -70,7 +70,11 @@ function noteGateway({ groups = [], rollout }: World, trail: Trail): void {
 function malformed({ scheme, path, method }: Visit, { isTls, number }: Port): Outcome | null {
   if (scheme === 'https' && !isTls) return refused('bad-request', null, `port ${number} has no TLS`)
   if (path === null)
-    return refused('bad-request', 400, 'the path has an invalid percent escape, or leads above /')
+    return refused(
+      'bad-request',
+      400,
+      'the path has an invalid percent escape, or uses .. to go above /',
+    )
   if (method === 'TRACE' || method === 'CONNECT')
     return refused('bad-request', 405, `nginx refuses ${method}`)
   return scheme === 'http' && isTls ? refused('bad-request', 400, `port ${number} needs TLS`) : null
@@ -115,7 +119,7 @@ function handshake(world: World, visit: Visit, port: Port, trail: Trail): Outcom
   if (found === undefined) {
     const cause =
       server.kind === 'site'
-        ? `; that of the site: ${world.certificateOf(server.id, server.site)}`
+        ? `; the site's certificate: ${world.certificateOf(server.id, server.site)}`
         : ''
     return trail.end('certificate', refuse(`no valid certificate covers ${name}${cause}`))
   }
@@ -184,7 +188,9 @@ function whyNoSite(
   if (!isOnPort(world, id, site, port.number) && !site.ports?.includes(port.number))
     return `the site ${id} does not listen on port ${port.number}`
   const [problem] = problemsOf(world, id)
-  return problem ? `this gateway leaves out the site ${id}, or this name: ${problem.problem}` : null
+  return problem
+    ? `this gateway does not serve the site ${id} under this name: ${problem.problem}`
+    : null
 }
 
 function sceneOf({ world, visit, port, visitor }: Request, server: Server): Scene {
@@ -240,6 +246,6 @@ function explainOwn({ world, scene, trail }: Arrival, server: OwnServer): Outcom
   if (choice.pools.length > 0 || !server.hasFallback) return explainPool(world, choice, trail)
   return served(
     'own-server',
-    `no server of the pool ${pool} takes requests, so $raft_pool_fallback applies`,
+    `no backend of the pool ${pool} takes requests, so $raft_pool_fallback applies`,
   )
 }

@@ -73,7 +73,7 @@ export const EXPLAIN: Feature<Service, { [Name in keyof Needs]: Needs[Name] | nu
       rules && gateway && certificates && buckets
         ? { agent, rules, gateway, certificates, buckets }
         : null,
-    off: refuse(501, 'NO_KEYS', 'this agent stores no rules'),
+    off: refuse(501, 'NO_KEYS', 'explain needs the key-value state machine'),
   }
 
 /** Members do not serve this route to each other. */

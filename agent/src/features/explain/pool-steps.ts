@@ -46,13 +46,13 @@ export function explainPool(world: World, { home, pools }: Choice, trail: Trail)
   if (pools.length === 0)
     return trail.end(
       'servers',
-      refused('no-server', 503, `no server of the pool ${home} takes requests`),
+      refused('no-server', 503, `no backend of the pool ${home} takes requests`),
       rule,
     )
   const isFailing = (pool: string) =>
     (JSON.parse(world.row(`pool ${pool}`) ?? '{}') as PoolRow).failing
   if (pools.every(isFailing)) {
-    const text = `every server of the pool ${first} fails its check. nginx tries them anyway, and answers 502 or 504 if none responds`
+    const text = `every backend of the pool ${first} fails its check. nginx tries them anyway, and answers 502 or 504 if none responds`
     return trail.end('servers', refused('no-server', null, text), rule)
   }
   const taking = trail.facts.servers.filter(({ takesRequests }) => takesRequests)

@@ -8,7 +8,7 @@ import { refused, served, type Trail } from './world.ts'
 const INTERNAL = refused(
   'no-path',
   404,
-  'this path is internal: only X-Accel-Redirect, error pages and rewrites that name it reach it',
+  'this path is internal: visitors cannot request it directly. It is served only as the target of X-Accel-Redirect, an error page or a rewrite',
 )
 
 export function lengthRefusal(
@@ -17,7 +17,11 @@ export function lengthRefusal(
 ): Outcome | null {
   const limit = pathLimitOf(locations)
   if (limit === null || path.length <= limit) return null
-  return refused('bad-request', 414, `the site's patterns allow paths of up to ${limit} bytes`)
+  return refused(
+    'bad-request',
+    414,
+    `the path is too long: the site's patterns allow paths of up to ${limit} bytes`,
+  )
 }
 
 export function internalRefusal({ internal }: ResolvedLocation): Outcome | null {
@@ -45,7 +49,11 @@ export function rewriteRefusal(
   path: Buffer,
 ): Outcome | null {
   if (new RegExp(UNSAFE_PATH).test(path.toString('latin1')))
-    return refused('bad-request', 400, 'the new path has //, a dot segment or a control character')
+    return refused(
+      'bad-request',
+      400,
+      'the rewritten path has //, a dot segment or a control character',
+    )
   const isClosed = closedPaths(rewrite, locations).some(each => covers(each, String(path)))
   return lengthRefusal(locations, path) ?? (isClosed ? INTERNAL : null)
 }

@@ -83,12 +83,15 @@ function verdictOf(world: World, effects: Effects, trail: Trail): Outcome | null
   const why = decisive ? `${kind} ${decisive.id}: ${textOf(world, decisive)}` : kind
   if (status < 400) return trail.end(kind, redirected(status, location, why), decisive)
   const retry = effects.headers['Retry-After']
-  const text = kind === 'limit' ? `${why}; this visitor has used it up, for ${retry} s` : why
+  const text =
+    kind === 'limit'
+      ? `${why}; this visitor has reached the limit, and may try again in ${retry} s`
+      : why
   return trail.end(kind, refused(REASONS[kind] ?? null, status, text), decisive)
 }
 
 function passingOf({ kind }: Hit, isRefused: boolean): string | undefined {
-  if (kind === 'limit') return 'this visitor has used it up'
+  if (kind === 'limit') return 'this visitor has reached the limit'
   return kind === 'deny' && !isRefused ? 'it does not refuse this request' : undefined
 }
 

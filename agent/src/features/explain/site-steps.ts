@@ -67,7 +67,7 @@ const TOKEN_PATH = /^\/\.well-known\/acme-challenge\/[\w-]{1,128}$/
 const ODD_SPELLING: Outcome = refused(
   'bad-request',
   400,
-  'the backends might read this spelling as another path, with different access rules',
+  'the path is spelled ambiguously: the backends might read it as another path, with different access rules',
 )
 
 const NO_SOURCE = 'the source of scripts is not served without --serve-scripts'
@@ -138,7 +138,14 @@ function explainPath(arrival: Arrival, id: string, site: Site, isRewritten: bool
     return outcome
   }
   if (isRewritten)
-    return trail.end('path', refused('no-path', 404, 'a request is rewritten only once'))
+    return trail.end(
+      'path',
+      refused(
+        'no-path',
+        404,
+        'the new path would be rewritten again, but a request is rewritten only once',
+      ),
+    )
   const next = rewrittenPath(location.owner ?? location, path)
   trail.note('path', `the new path is ${next}`)
   const refusal = rewriteRefusal(locations, location.rewrite ?? '', next)
@@ -259,7 +266,8 @@ function ownAnswer(
   if (respond !== undefined) return trail.end('path', fixedOutcome(place, respond.status))
   if (redirect !== undefined)
     return redirected(status, locationOf(place, visit), `the site redirects ${pathKey(place)}`)
-  if (directory === undefined) return refused('no-path', 404, 'no path of the site matches it')
+  if (directory === undefined)
+    return refused('no-path', 404, 'no path of the site matches the request')
   const fault = rootFault(world, id, place)
   if (fault !== undefined) return trail.end('path', refused('no-path', 503, fault))
   if (needsLookup(place) && isHiddenName(String(visit.path))) return trail.end('path', DOT_NAME)

@@ -188,7 +188,7 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxPoolDown: {
-    title: 'A pool has no healthy server',
+    title: 'A pool has no healthy backend',
     tone: 'bad',
     remedy:
       "Start the pool's backends, or set others with `raft-nginx pool set`. `raft-nginx top --by server` shows what is wrong with each.",

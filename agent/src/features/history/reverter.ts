@@ -84,7 +84,9 @@ export class Reverter {
       const targets = await rollbackTargets(scene, number, request)
       const newest = await newestIn(scene.history)
       if (newest > (request.newest ?? newest))
-        throw new CannotRevert(`change ${newest} was made after the preview`)
+        throw new CannotRevert(
+          `change ${newest} was made after the preview; preview the rollback again`,
+        )
       return { ...targets, marks: { rollsBackTo: number }, mayHaveSecrets: true }
     })
   }

@@ -182,7 +182,7 @@ export class Counts {
     if (silent.length > 0)
       logger.warn(
         { silent },
-        `rate limits do not count the requests of ${silent.join(', ')}: no counts arrive from there`,
+        `rate limits do not count the requests of ${silent.join(', ')}: no counts arrive from there, so visitors may exceed the limits`,
       )
     else if (isDue) logger.info({}, 'rate limits count over all gateways again')
   }

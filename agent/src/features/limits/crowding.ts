@@ -35,7 +35,7 @@ export class Crowding {
       if (!this.limits.includes(limit)) {
         this.#logger.warn(
           { limit },
-          `the rate limit ${limit} refuses new visitors: there are too many for nginx's memory`,
+          `the rate limit ${limit} refuses new visitors: nginx's memory has no room to count more visitors`,
         )
       }
       this.refused += count

@@ -60,13 +60,15 @@ export const LIMIT: RuleKind<Limit> = {
   scope: {
     kind: 'site',
     names: (_, limit) => sitesOf(limit),
-    limits: 'a site: scope needs --match host:NAME, and no var:',
+    limits: 'with a "site:" scope, a limit needs --match host:NAME, and cannot use "var:"',
   },
   summary: (limit, id) =>
     `${limit.rate} by ${limit.by}, burst ${limit.burst}, for ${coverageOf(limit, id)}`,
   fault({ by, match }) {
     const own = [by, ...match].find(text => RUNS_RULES.test(text))
-    return own === undefined ? null : `${own} applies the rules itself, so a limit cannot read it`
+    return own === undefined
+      ? null
+      : `a limit cannot use ${own}, because reading that variable runs the limits again`
   },
   complete: (rule, { old, serial }) => ({ ...rule, serial: old?.serial ?? serial }),
   compiler: () => wholeCompiler(limits => rowsOf(compileAll(limits))),

@@ -86,12 +86,12 @@ function observationOf({ id, before }: PoolChange, { reason, list }: FailingBack
     return {
       reason,
       subjects,
-      message: `none of the remaining servers of ${id} answers: ${list}`,
+      message: `none of the remaining backends of ${id} answers: ${list}`,
       override: '--yes',
     }
-  const message = `new servers of the pool ${id} do not answer: ${list}`
+  const message = `new backends of the pool ${id} do not answer: ${list}`
   if (reason === SOME_BACKENDS_DOWN) return { reason, subjects, message, override: '--force' }
-  const ifRefused = `the pool ${id} keeps ${listOf(upOf(before))}, because new servers do not answer: ${list}`
+  const ifRefused = `the pool ${id} keeps ${listOf(upOf(before))}, because new backends do not answer: ${list}`
   return { reason, subjects, message, ifRefused, override: '--force' }
 }
 

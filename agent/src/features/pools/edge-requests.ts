@@ -51,7 +51,7 @@ export function requestsOfEdges(
     parse(json, names) {
       const { named, others } = busyEdges.parse(json)
       if (named.length + others > names.length || named.some(({ node }) => !names.includes(node)))
-        throw new Error('the response speaks for other edges')
+        throw new Error('the response covers edges that were not asked')
       return { named, others }
     },
     merge(answers) {

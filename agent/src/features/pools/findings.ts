@@ -30,7 +30,7 @@ export function poolFindings(nginx: HostNginx): Finding[] {
     findingAt(nginx, line, {
       topic,
       // Its value may be a secret.
-      problem: `pool.conf hides this line for ${line.args[0]}, so the application gets ${isRemoved ? 'no such header' : "the client's"}`,
+      problem: `pool.conf hides this line for ${line.args[0]}, so the application gets ${isRemoved ? 'no such header' : "the client's value of that header"}`,
       remedy: 'repeat it in each location with pool.conf',
     }),
   )
@@ -60,7 +60,7 @@ function notRepeated(
     .flatMap(line =>
       findingAt(nginx, line, {
         topic,
-        problem: `pool.conf hides this line for ${line.args[0]} and the compiler has not copied it yet, so the application gets the client's`,
+        problem: `pool.conf hides this line for ${line.args[0]} and the compiler has not copied it yet, so the application gets the client's value of that header`,
         remedy: 'run "raft-nginx rules compile", or repeat it in each location with pool.conf',
       }),
     )
@@ -72,7 +72,7 @@ function tlsName(nginx: HostNginx, { pass, blocks }: PoolLocation): Finding[] {
   if (!isTls(pass) || (has('name') && has('server_name'))) return []
   return findingAt(nginx, pass, {
     topic,
-    problem: `with ${shown(pass)} the servers get no name for TLS, or the name of a generated upstream block`,
+    problem: `with ${shown(pass)} the TLS handshake with the backends has no server name, or wrongly has the name of a generated upstream block`,
     remedy: `add "${prefix}_name NAME;" and "${prefix}_server_name on;"`,
   })
 }

@@ -32,7 +32,7 @@ const EMPTY_POOL_GUARD: Guard = {
       .map(({ id }) => ({
         reason: NO_BACKEND_UP,
         subjects: [subjectOf({ kind: POOL.name, id })],
-        message: `no server of ${id} is up, so gateways answer 503`,
+        message: `no backend of ${id} is up, so gateways answer 503`,
         override: '--yes',
       })),
 }
@@ -60,7 +60,7 @@ export function nameGuard(lookUp: (name: string) => Promise<unknown>): Guard {
       () => false,
     )
     if (isKnown) return []
-    const message = `cannot look up ${names.join(', ')}, so the pool would have no server`
+    const message = `cannot look up ${names.join(', ')}, so the pool would have no backend`
     return [
       { reason: BACKENDS_UNRESOLVED, subjects: [subjectOf(change)], message, override: '--force' },
     ]

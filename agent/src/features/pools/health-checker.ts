@@ -166,7 +166,7 @@ function logVerdicts(
 ): void {
   for (const [server, { healthy, detail }] of Object.entries(health?.servers ?? {})) {
     if (healthy === stored?.servers[server]?.healthy) continue
-    if (healthy) logger.info({ pool: name, server }, 'a server passes its health check')
-    else logger.warn({ pool: name, server }, `a server fails its health check: ${detail}`)
+    if (healthy) logger.info({ pool: name, server }, 'a backend passes its health check')
+    else logger.warn({ pool: name, server }, `a backend fails its health check: ${detail}`)
   }
 }

@@ -118,7 +118,7 @@ export const CANARY: RuleKind<Canary> = {
     return `to ${to}: ${parts.filter(Boolean).join('; ')}`
   },
   fault({ to, percent, header, cookie }, id) {
-    if (to === id) return 'a canary must lead to another pool'
+    if (to === id) return 'a canary must send its requests to another pool'
     return (percent ?? header ?? cookie) === undefined
       ? 'a canary needs percent, header or cookie'
       : null

@@ -95,5 +95,7 @@ function serverTable(servers: readonly (readonly [server: string, number: number
       return keyHash.table('rn_ps', table)
     }
   }
-  throw new Error('too many servers with pool.conf have different proxy_set_header lines')
+  throw new Error(
+    'too many server blocks with pool.conf have different proxy_set_header lines; use the same lines in more of them',
+  )
 }

@@ -91,7 +91,10 @@ export class Registry {
     try {
       for (const pool of pools) await this.inTurn(() => this.#expire(pool))
     } catch (error) {
-      this.#options.logger.warn({}, `cannot remove registered servers: ${messageOf(error)}`)
+      this.#options.logger.warn(
+        {},
+        `cannot remove backends whose registration has expired: ${messageOf(error)}`,
+      )
     }
     this.#isExpiring = false
   }
@@ -105,7 +108,10 @@ export class Registry {
     const living = servers.filter(server => !dead.includes(server))
     const { kind } = await book.write([registeredChange(pool, registered, living)])
     for (const { address: server, ttlMs } of kind === 'changed' ? dead : [])
-      logger.warn({ pool, server }, `removed a server that has not renewed for ${ttlMs / 1000} s`)
+      logger.warn(
+        { pool, server },
+        `removed a backend that has not renewed its registration for ${ttlMs / 1000} s`,
+      )
   }
 }
 

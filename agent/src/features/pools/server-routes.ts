@@ -160,7 +160,7 @@ async function setState({ book, registry }: Service, request: Request<StateChang
   const named = request.body.servers.map(spelled)
   const unknown = named.find(name => !servers.some(server => server.address === name))
   if (unknown !== undefined)
-    return refuse(400, 'BAD_RULE', `the pool ${id} has no server ${JSON.stringify(unknown)}`)
+    return refuse(400, 'BAD_RULE', `the pool ${id} has no backend ${JSON.stringify(unknown)}`)
   const after = servers.map(each => (named.includes(each.address) ? { ...each, state } : each))
   const changes = changesFor({ ...stored, pool: { rule, index } }, after)
   return writeRules(book, { ...request, body: { changes } })

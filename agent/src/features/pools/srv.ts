@@ -34,7 +34,8 @@ export async function serviceRecords(
     }),
   )
   const servers = resolved.flat().filter(({ address }) => IP_AND_PORT.safeParse(address).success)
-  if (servers.length === 0 && records.length > 0) throw new Error('no target has an address')
+  if (servers.length === 0 && records.length > 0)
+    throw new Error('no target of the SRV records has an address')
   const best = servers[0]?.priority ?? 0
   const entries = servers
     .filter(({ address }, at) => servers.findIndex(other => other.address === address) === at)

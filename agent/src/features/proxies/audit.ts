@@ -70,7 +70,7 @@ function ownFaults({ from, header }: RealIp, rule: ProxyRule | undefined): Fault
     ],
     [
       header || rule ? undefined : from[0],
-      "has no real_ip_header, so nginx reads X-Real-IP, which most proxies pass on as the client's own",
+      'has no real_ip_header, so nginx reads X-Real-IP, which most proxies let the client set',
       `remove it and run "${SET}", or add real_ip_header with the header that your proxy sets`,
     ],
     [
@@ -80,7 +80,7 @@ function ownFaults({ from, header }: RealIp, rule: ProxyRule | undefined): Fault
     ],
     [
       isMisspelt ? header : undefined,
-      "makes nginx read only the header's first line, which may be the client's own",
+      "makes nginx read only the header's first line, which the client can forge",
       `write ${FORWARDED_FOR}`,
     ],
   ]
@@ -104,7 +104,7 @@ function conflicts(own: RealIp, server: Directive | null, rule: ProxyRule): Faul
     ],
     [
       recursive?.args[0] === 'off' && rule.from.length > 1 ? recursive : undefined,
-      'gives a visitor behind two trusted proxies the address of the first',
+      "makes nginx take a proxy's address for the visitor's if a request passes two trusted proxies",
       'remove it, and run "raft-nginx rules compile"',
     ],
   ]
@@ -135,7 +135,8 @@ function noProtocol(servers: readonly Server[]): Fault[] {
     listens.every(({ transport }) => transport !== 'unix'),
   )
   const at = server?.listens[0]
-  const problem = 'does not expect the PROXY protocol, and no other server with rules does'
+  const problem =
+    'does not accept the PROXY protocol that the trusted proxies use, nor does any other server with rules'
   return [[at, problem, `add ${PROXY_PROTOCOL} to the listen lines to which the proxies connect`]]
 }
 

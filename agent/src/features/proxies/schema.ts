@@ -29,7 +29,7 @@ function parseHeader(text: string): string {
 function parseSource(text: string): string {
   if (/^proxy[-_ ]?protocol$/i.test(text)) return PROXY_PROTOCOL
   if (/^cloudfront-viewer-address$/i.test(text))
-    throw new Error(`nginx cannot read its IPv6 addresses; use ${FORWARDED_FOR}`)
+    throw new Error(`nginx cannot read the IPv6 addresses in this header; use ${FORWARDED_FOR}`)
   return text.toLowerCase() === FORWARDED_FOR.toLowerCase() ? FORWARDED_FOR : parseHeader(text)
 }
 

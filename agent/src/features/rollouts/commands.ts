@@ -157,7 +157,7 @@ async function find(context: Context, id: number | undefined): Promise<Listed> {
 }
 
 function noSuchRollout(id: number): CommandError {
-  return failure(`there is no rollout ${id}; "raft-nginx rollout list" has those that are kept`)
+  return failure(`there is no rollout ${id}; "raft-nginx rollout list" shows the recent rollouts`)
 }
 
 async function post({ client }: Context, path: string, body: object): Promise<Listed> {

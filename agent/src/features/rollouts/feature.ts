@@ -31,7 +31,7 @@ export const ROLLOUTS: Feature<Rollouts, Needs> = {
     return new Rollouts(agent, { ...rest, book, traffic, feed: machine.changes })
   },
   serving: (rollouts, { closing }) => closing.addEventListener('abort', rollouts.start()),
-  off: refuse(501, 'NO_KEYS', 'this agent stores no rules'),
+  off: refuse(501, 'NO_KEYS', 'rollouts need the key-value state machine'),
   replyFor: error =>
     error instanceof RolloutRefusal
       ? refuse(STATUS_OF[error.code], error.code, error.message)

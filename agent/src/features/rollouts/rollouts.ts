@@ -190,7 +190,7 @@ export class Rollouts {
       if (all) return this.#moves.complete(rollout, remark, by.origin)
       if (rollout.stage !== (stage ?? rollout.stage)) return true
       if (rollout.gateways.length > 0) return this.driver.advance(rollout, remark, by.origin)
-      const problem = `no gateway has tried rollout ${rollout.id} yet; --all sends it to all`
+      const problem = `no gateway has tried rollout ${rollout.id} yet; to send the change to all gateways anyway, add --all`
       throw new RolloutRefusal('CONFLICT', problem)
     })
   }

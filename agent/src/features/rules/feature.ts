@@ -54,7 +54,7 @@ export function rulesFeature(kinds: readonly RuleKind[]): Feature<RuleBook> {
     },
     // Only now have the other features begun to listen for changes.
     serving: (rules, { closing }) => closing.addEventListener('abort', rules.start()),
-    off: refuse(501, 'NO_KEYS', 'this agent stores no rules'),
+    off: refuse(501, 'NO_KEYS', 'rules need the key-value state machine'),
   }
 }
 

@@ -253,7 +253,10 @@ export class RuleFiller {
     const to = randomUUID()
     this.#watermark = null
     const response = await post({ ...request, from, to })
-    if (response.mark !== to) throw new Error('nginx has lost its rules')
+    if (response.mark !== to)
+      throw new Error(
+        'nginx has lost the rules in its shared memory, as after a restart; the agent sends them again',
+      )
     this.#watermark = to
     return response
   }

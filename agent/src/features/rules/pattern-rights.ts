@@ -6,7 +6,7 @@ import { startOf } from './pattern-compiler.ts'
 export const SITE_OF_PATTERN: RuleScope<unknown> = {
   kind: 'site',
   names: id => [hostOf(id)].filter(Boolean),
-  limits: 'a site: scope needs a pattern with its host name',
+  limits: 'with a "site:" scope, the pattern must have the host name of that site',
   isShared: id => hostOf(id) === '',
 }
 

@@ -119,9 +119,10 @@ function normalPath(path: string): string {
   try {
     decoded = path.replace(/(?:%[\da-f]{2})+/gi, decodeURIComponent)
   } catch (cause) {
-    throw new Error('its percent escapes are not UTF-8', { cause })
+    throw new Error('the percent escapes in the path are not UTF-8', { cause })
   }
-  if (decoded.includes('*')) throw new Error('* may only end a prefix; use a regular expression')
+  if (decoded.includes('*'))
+    throw new Error('* is allowed only at the end of the path; use a regular expression')
   return encodePath(posix.normalize(decoded))
 }
 

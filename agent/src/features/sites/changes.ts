@@ -230,7 +230,7 @@ function userOf(pool: string, site: string, stored: Stored): string | null {
   for (const [id, { rule }] of stored('canary')) {
     if (id === pool || ('to' in rule && rule.to === pool)) return `the canary ${id} uses it`
   }
-  return stored('registered').has(pool) ? 'servers are registered in it' : null
+  return stored('registered').has(pool) ? 'backends are registered in it' : null
 }
 
 /** Without the fields that are undefined. */

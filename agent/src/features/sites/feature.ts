@@ -51,7 +51,7 @@ export const SITES: Feature<Sites, Needs> = {
     untilStopping(agent, rules.onChange(follow))
     return sites
   },
-  off: refuse(501, 'NO_KEYS', 'this agent stores no sites'),
+  off: refuse(501, 'NO_KEYS', 'sites need the key-value state machine'),
   replyFor: error =>
     error instanceof BadSite
       ? { ...refuse(400, 'BAD_SITE', error.message), errors: error.errors }

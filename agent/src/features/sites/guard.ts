@@ -61,8 +61,8 @@ export function movedLocationGuard(prober: Prober): Guard {
       {
         reason: SITE_BACKENDS_DOWN,
         subjects: [subjectOf({ kind: SITE.name, id: site })],
-        message: `new servers of ${site}${path} do not answer: ${failing.list}`,
-        ifRefused: `${site}${path} keeps ${upOf(before).join(', ')}, because these servers do not answer: ${failing.list}`,
+        message: `new backends of ${site}${path} do not answer: ${failing.list}`,
+        ifRefused: `${site}${path} keeps ${upOf(before).join(', ')}, because these backends do not answer: ${failing.list}`,
         override: '--force',
       },
     ]

@@ -104,9 +104,9 @@ function readServer(
   const [, , given = '', weight = ''] = URL_WORD.exec(full) ?? []
   const shown = JSON.stringify(word)
   if ((schemeOf(word) ?? protocol) !== protocol)
-    return `${shown} does not use ${protocol}, and all servers of one path need the same protocol`
+    return `${shown} does not use ${protocol}, and all backends of one path need the same protocol`
   if (!given.startsWith('unix:') && /[/?@]/.test(given))
-    return `${shown} must be only a server, such as 10.0.0.8:80 or http://app:3000, without a path or a user`
+    return `${shown} must be only a backend's address, such as 10.0.0.8:80 or http://app:3000, without a path or a user`
   const host = given.replace(/^:?(?=\d+$)/, 'localhost:').replace(/^localhost(?=:|$)/i, '127.0.0.1')
   const port = /:[^\]]*$/.test(host) ? '' : (DEFAULT_PORTS[protocol] ?? '')
   const server = parseServerWord(host + port + weight)

@@ -7,7 +7,7 @@ import { isHiddenName, isHiddenScript } from '../../model/sites/scripts.ts'
 import type { Site, SiteSpec } from '../../model/sites/site.ts'
 
 const REMEDY =
-  'A directory does not run scripts, and does not serve their source. To run PHP, add --php with the address of php-fpm; put other applications behind a server and use --to; to publish the source, use --serve-scripts'
+  'A directory does not run scripts, and does not serve their source. To run PHP, add --php with the address of php-fpm; run other applications as backends and use --to; to publish the source, use --serve-scripts'
 const INDEX_SCRIPTS = ['index.php', 'index.phtml', 'index.cgi', 'index.jsp']
 /** The directory may be on a share that hangs. */
 const LOOK_MS = 500

@@ -101,8 +101,8 @@ function ofPools(pools: Parts['pools']): Finding[] {
       return dead.length === 0 ? [] : [['degraded', `pool ${name}: ${causes}`]]
     const problem =
       up.length === 0
-        ? `the pool ${name} has no server that is up`
-        : `pool ${name} has no healthy server: ${causes}`
+        ? `the pool ${name} has no backend that is up`
+        : `pool ${name} has no healthy backend: ${causes}`
     return [[paths.includes('/') || pools.length === 1 ? 'down' : 'degraded', problem]]
   })
 }

@@ -25,6 +25,6 @@ export function variableWarnings(site: Site | null): string[] {
 function warningsFor(subject: string, text = '', remedy?: string): string[] {
   const [variable] = VARIABLE.exec(text) ?? []
   if (variable === undefined) return []
-  const warning = `${subject} has the text ${variable.replace('{', '')}, which is not replaced: a site has no nginx variables`
+  const warning = `${subject} has the text ${variable.replace('{', '')}, which is not replaced: site options do not support nginx variables`
   return [remedy === undefined ? warning : `${warning}; ${remedy}`]
 }

@@ -50,7 +50,7 @@ type Asker = Pick<Request, 'api' | 'caller' | 'incoming' | 'head' | 'target'>
 const CHANGED_MEANWHILE = refuse(
   409,
   'CONFLICT',
-  'the site was changed meanwhile; nothing was written, read it again',
+  'the site was changed meanwhile; nothing was written. Read the site again, and repeat your change',
 )
 
 export function noSuchSite(name: string): Refusal {
@@ -151,7 +151,7 @@ function checkUse(name: string, spec: SiteSpec | null, stored: Stored): void {
   })
   for (const [prefix, { pool }] of locationsOf(spec)) {
     if (pool === undefined || stored('pool').has(pool) || isPoolNameOf(name, pool)) continue
-    const message = `there is no pool ${pool}; create it with "raft-nginx pool set", or name servers`
+    const message = `there is no pool ${pool}; create it with "raft-nginx pool set", or name backends`
     errors.push({ field: `${prefix}pool`, message })
   }
   if (errors.length > 0) throw new BadSite(errors)
@@ -218,7 +218,7 @@ function accessWarnings(before: SiteSpec | null, after: SiteSpec | null): string
       const own = Object.keys(path.access ?? {})
       const lost = Object.keys((outer ?? spec)?.access ?? {}).filter(field => !own.includes(field))
       if (own.length === 0 || lost.length === 0) return []
-      return `${pathKey(path)} has its own access settings, so the access of ${outer?.path ?? 'the site'} (${lost.join(', ')}) does not apply there`
+      return `${pathKey(path)} has its own access settings, so the access settings of ${outer?.path ?? 'the site'} (${lost.join(', ')}) do not apply there`
     })
   return lines(after).filter(line => !lines(before).includes(line))
 }
@@ -230,7 +230,7 @@ async function keepWarnings({ certificates }: Sites, write: SiteWrite): Promise<
   if (edges.length === 0) return []
   const edge = edges.length === 1 ? edges[0] : 'EDGE'
   return [
-    `HTTPS for ${name} stops on ${namesText(edges)}: an edge gets a certificate that no site uses only with a label. For each edge that has your own server, run: raft-nginx gateway label ${edge} certificates=without-site`,
+    `HTTPS for ${name} stops on ${namesText(edges)}: no site uses the certificate any more, so only edges with a label get it. For each edge that has your own server, run: raft-nginx gateway label ${edge} certificates=without-site`,
   ]
 }
 

@@ -130,7 +130,7 @@ function parseEdgePart(json: unknown, names: ReadonlySet<string>): EdgePart {
     !isOf(part.groups, 'gateway') ||
     part.rows.some(({ of }) => of === 'gateway')
   )
-    throw new Error('the part has a row in the wrong list')
+    throw new Error("an edge's traffic report is malformed: it has a row in the wrong list")
   return part
 }
 

@@ -72,7 +72,7 @@ export class Intake {
     const { directory, history, clock, logger } = this.#options
     if (directory === null) return
     const warn = (error: unknown): null => {
-      history.warn(`the history of traffic fails: ${messageOf(error)}`)
+      history.warn(`cannot update the traffic history: ${messageOf(error)}`)
       return null
     }
     const from = await history.position().catch(warn)

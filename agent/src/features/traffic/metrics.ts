@@ -91,7 +91,7 @@ export function registerHealth(into: Metrics, monitor: Monitor): void {
   gauge('site_failing', failing, flags('site', 'RaftNginxSiteErrors'))
   const lacking = '1 while this gateway does not serve the site as it is stored.'
   gauge('site_not_served', lacking, flags('site', 'RaftNginxSiteNotServed'))
-  gauge('pool_down', '1 while the pool has no healthy server.', flags('pool', 'RaftNginxPoolDown'))
+  gauge('pool_down', '1 while the pool has no healthy backend.', flags('pool', 'RaftNginxPoolDown'))
   const isCrowded = problems.some(({ alert }) => alert === 'RaftNginxCapacity')
   const crowded = '1 while a site or a worker has nearly used up its connections.'
   gauge('capacity_low', crowded, [[Number(isCrowded), {}]])

@@ -52,7 +52,9 @@ function compile(given: string, ignoreCase: boolean): ExpressionProgram {
   const starts = isAnchored(tree) ? 'text' : beginsWith(tree, isAnyText) ? 'line' : 'anywhere'
   const cost = fitsPcre(tree) ? costOf(tree, ignoreCase, starts) : UNBOUNDED
   if (cost === UNBOUNDED && repeatsRepetition(tokensOf(given)))
-    throw new Error('repeats a repetition, as (a+)+ does; one request could stall nginx')
+    throw new Error(
+      'has nested repetitions, as in (a+)+, so one request could stall nginx; remove the inner or the outer repetition',
+    )
   return [
     starts === 'line' ? `(?:^|\\n)(?:${source})` : source,
     (starts === 'text' ? 'y' : '') + (ignoreCase ? 'i' : ''),

@@ -29,7 +29,7 @@ type Offset = readonly [characters: number, ...groups: number[]]
  */
 export function portable(tree: Group): { source: string; places: CapturePlace[] } {
   if (compiledBytes(tree) > ESTIMATE_MAX) {
-    throw new Error('is too large for nginx, which copies a group for each count in { }')
+    throw new Error('is too large for nginx; lower the counts in { } after groups, or use + or *')
   }
   const places: CapturePlace[] = []
   let groups = 0

@@ -73,7 +73,9 @@ export function parseExpression(source: string): Group {
     }
     if (token === '.') return { type: 'characters', isNegated: true, members: [[10, 10]] }
     if (token === '[]' || (token === '[^]' && tokens[at] === ']')) {
-      throw new Error(`${token} means different things in nginx's engines; write \\] for a bracket`)
+      throw new Error(
+        `${token} is ambiguous, because the regular expression engines of nginx read it differently; write \\] for a bracket`,
+      )
     }
     if (token.startsWith('[')) return classOf(token)
     return literal(token, hasEscapes ? tokens.slice(Math.max(0, at - 3), at + 1).join('') : '')
@@ -94,7 +96,7 @@ function countsOf(quantifier: string): Pick<Repeat, 'min' | 'max'> {
   const braces = { '*': '{0,}', '+': '{1,}', '?': '{0,1}' }[quantifier] ?? quantifier
   const [first, last = first] = braces.slice(1, -1).split(',')
   if (Math.max(Number(first), Number(last)) > COUNT_MAX) {
-    throw new Error(`${quantifier} is too large: nginx counts up to ${COUNT_MAX}`)
+    throw new Error(`${quantifier} is too large: nginx allows at most ${COUNT_MAX} repetitions`)
   }
   return { min: Number(first), max: last === '' ? Number.POSITIVE_INFINITY : Number(last) }
 }

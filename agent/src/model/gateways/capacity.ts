@@ -127,7 +127,7 @@ export function capacityWarnings(host: HostCapacity): string[] {
   }
   if (isDiskFilling)
     warnings.push(
-      `nginx's temporary files have left only ${thousands(temporaryMb)} MiB of their disk, so sites accept few uploads at a time. Look for a site whose backends hang, or give one with large uploads --buffer-requests off`,
+      `nginx's temporary files have left only ${thousands(temporaryMb)} MiB of their disk, so sites accept few uploads at a time. Look for a site whose backends hang, or set --buffer-requests off on a site with large uploads`,
     )
   else if (temporaryMb < LOW.temporaryMb)
     warnings.push(

@@ -66,7 +66,7 @@ function ofSite(site: SiteSpec, name: string): Candidate[] {
   const { aliases = [], limits = [] } = site
   const isEmpty = locationsOf(site).every(([, location]) => targetsOf(location).length === 0)
   return [
-    ['to', isEmpty && 'a site needs servers, a pool, a redirect or a directory'],
+    ['to', isEmpty && 'a site needs backends, a pool, a redirect or a directory'],
     ...aliases.map(
       (alias, at): Candidate => [
         `aliases.${at}`,
@@ -76,7 +76,8 @@ function ofSite(site: SiteSpec, name: string): Candidate[] {
     ...limits.map(
       ({ by = '' }, at): Candidate => [
         `limits.${at}.by`,
-        RUNS_RULES.test(by) && `${by} applies the rules itself, so a limit cannot read it`,
+        RUNS_RULES.test(by) &&
+          `a limit cannot use ${by}, because reading that variable runs the limits again`,
       ],
     ),
   ]
@@ -172,5 +173,5 @@ function ofPath(site: SiteSpec, path: SpecPath, earlier: readonly SpecPath[]): s
     return `${hasMatcher(path) ? key : path.path} is named twice`
   if (targetsOf(path).length > 0 || hasMatcher(path)) return false
   const isLacking = targetsOf(site).length === 0 && !targetPathAround(site.paths ?? [], path)
-  return isLacking && `${path.path} needs servers, a pool, a redirect or a directory`
+  return isLacking && `${path.path} needs backends, a pool, a redirect or a directory`
 }

@@ -25,7 +25,8 @@ export function patternFault(pattern: string): string | null {
   try {
     checkExpression(pattern)
     const tree = treeOf({ pattern })
-    if (!fitsPcre(tree)) return 'is too large for nginx, which copies a group for each count in { }'
+    if (!fitsPcre(tree))
+      return 'is too large for nginx; lower the counts in { } after groups, or use + or *'
     if (plainSource(tree).length > SOURCE_CHARS_MAX) return 'is too long for nginx: split it'
     const isBounded = costFor({ pattern, ignoreCase: true }) !== UNBOUNDED
     return isBounded

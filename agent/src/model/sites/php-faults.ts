@@ -37,7 +37,13 @@ function ofTarget(own: SpecLocation): FieldError[] {
     return [{ field: 'params.CONTENT_LENGTH', message: 'nginx sets it itself' }]
   if (protocolOf(own) !== 'fastcgi') return []
   if (own.to !== undefined)
-    return [{ field: 'to', message: 'name the backends for FastCGI with php, beside a directory' }]
+    return [
+      {
+        field: 'to',
+        message:
+          'cannot name FastCGI backends: give them with php (--php), together with a directory',
+      },
+    ]
   if (own.pool === undefined || own.directory !== undefined) return []
   return [{ field: 'protocol', message: 'fastcgi needs the directory that has the scripts' }]
 }
@@ -51,14 +57,14 @@ function ofFrontControllers(site: SiteSpec, resolved: readonly ResolvedLocation[
     const at = site.paths?.findIndex(each => pathKey(each) === pathKey(location)) ?? -1
     errors.set(script, {
       field: at < 0 ? 'frontController' : `paths.${at}.frontController`,
-      message: `${script} is not among the scripts that may run: add it to them, or name another front controller, or none`,
+      message: `${script} is not among the scripts that may run: add it to the scripts, choose another front controller, or turn the front controller off`,
     })
   }
   return [...errors.values()]
 }
 
 function ofFiles(own: SpecLocation): FieldError[] {
-  const message = 'has no effect with PHP: give it to a path with a directory of its own'
+  const message = 'has no effect with PHP: set this option on a path with a directory of its own'
   return FOR_PLAIN_FILES.filter(field => own[field]).map(field => ({ field, message }))
 }
 
@@ -71,5 +77,10 @@ function ofCaptures(own: SpecLocation): FieldError[] {
 
 function ofCheck({ php, check }: SpecLocation, location: SpecLocation): FieldError[] {
   if (!php || !check || check === 'tcp' || checkedScript(check, location) !== null) return []
-  return [{ field: 'check', message: `${check} reaches no script that may run` }]
+  return [
+    {
+      field: 'check',
+      message: `${check} reaches no script that may run: check the path of such a script, or use tcp`,
+    },
+  ]
 }

@@ -53,7 +53,7 @@ export function entryFaults(site: SiteSpec, entry: SpecPath): [string, string | 
     [
       'access',
       access !== undefined &&
-        'suffixes and patterns always have the access of the path that covers the request: set it on a path or an exact path',
+        'suffixes and patterns cannot have access settings of their own: set the access on a path or an exact path',
     ],
     ['path', isIdle && `${pathKey(entry)} needs a target or an option`],
   ]
@@ -64,7 +64,7 @@ function rewriteFault(site: SiteSpec, entry: SpecPath): string | false {
   if (rewrite === undefined) return false
   const highest = highestCapture(rewrite)
   if (highest > capturesOf(entry))
-    return `there is no $${highest}: captures are the groups of a pattern, or as $1 the rest of a path`
+    return `there is no $${highest}: with a pattern, $1 to $9 are its groups; without a pattern, $1 is the rest of the path`
   const next = locationFor(resolveLocations(site), examplePath(rewrite))
   return (
     next.rewrite !== undefined &&

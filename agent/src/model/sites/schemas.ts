@@ -19,7 +19,9 @@ export const siteName = parsedBy(text => {
     throw new Error('must have no port: the settings sites.http and sites.https choose the ports')
   if (/\S[\s,]+\S/.test(bare)) throw new Error('must be one name: give other names as aliases')
   if (/^[^:/]+\/./.test(bare))
-    throw new Error('must be a host name without a path: paths are settings of the site')
+    throw new Error(
+      'must be a host name without a path: configure paths within the site, as with --path',
+    )
   throw new Error('must be a host name like shop.example or *.shop.example')
 })
 
@@ -36,7 +38,7 @@ const DURATION = z
   .regex(/^[1-9]\d{0,5}[smhd]$/, 'must be a whole number with s, m, h or d, such as 90s')
 const SIZE = z
   .string()
-  .regex(/^(?:0|[1-9]\d{0,5}[kmg])$/, 'must be such as 512k, 20m or 1g; 0: any')
+  .regex(/^(?:0|[1-9]\d{0,5}[kmg])$/, 'must be a size such as 512k, 20m or 1g, or 0 for no limit')
 const HEADER_NAME = z
   .string()
   .regex(/^[A-Za-z0-9][\w-]{0,45}$/, 'must be the name of a header, of at most 46 characters')

@@ -238,7 +238,7 @@ t.test("nginx's variables get a note", async t => {
   const site = (fields: string) => check(`sites: {a.example: {${fields}}}`)
   t.match(await site('redirect: "https://b.example$request_uri"'), {
     code: 0,
-    stderr: /the redirect has the text \$request_uri.*no nginx variables; keepPath/,
+    stderr: /the redirect has the text \$request_uri.*do not support nginx variables; keepPath/,
   })
   t.hasStrict(await site('to: a, headers: {X-Price: $5 $hostel}'), { code: 0, stderr: '' })
 })

@@ -51,7 +51,7 @@ t.test('mistakes in the arguments and the file are named, without their text', a
     ['# a note\nsecret', /line 2 is not NAME=value/],
     ['KEY="secret', /line 1 is not NAME=value/],
     ['KEY=secret # mine', /line 1: put a comment/],
-    ['DNS_HOOK_PROVIDR=secret', /DNS_HOOK_PROVIDR is none of/],
+    ['DNS_HOOK_PROVIDR=secret', /DNS_HOOK_PROVIDR is not a known setting/],
     ['DNS_HOOK_PROVIDER=a\nDNS_HOOK_WAIT=451', /from 1 to 450/],
     ['DNS_HOOK_PROVIDER=a\nDNS_HOOK_RESOLVER=secret', /must be an IP address/],
   ] as const) {

@@ -54,7 +54,10 @@ t.test('an imported certificate becomes files of the release', async t => {
   t.equal(statSync(join(release, 'certs/shop.test.key')).mode & 0o777, 0o600)
   const main = ['--main', join(node.prefix, 'nginx.conf'), '--nginx', NGINX]
   await succeed(nodes, 'config-sync', 'check', site, ...main)
-  t.match(await cli(nodes, 'cert', 'renew', 'shop.test'), { code: 1, stderr: /has no CA/ })
+  t.match(await cli(nodes, 'cert', 'renew', 'shop.test'), {
+    code: 1,
+    stderr: /does not order it from a CA/,
+  })
 })
 
 t.test('an issued one replaces it', { skip: !HAS_PEBBLE && 'needs pebble' }, async t => {

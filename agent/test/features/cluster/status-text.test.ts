@@ -201,7 +201,7 @@ t.test('the line about sites claims only what gateways report', async t => {
         { alert: 'RaftNginxSiteErrors', ...shop },
       ),
       null,
-      'errors on shop.example; no healthy server in pool shop',
+      'errors on shop.example; no healthy backend in pool shop',
     ],
     [
       failing({ alert: 'RaftNginxSiteErrors', ...shop }, { alert: 'RaftNginxSiteErrors' }),

@@ -201,7 +201,7 @@ t.test('a token with scopes sees and undoes only what is its own', async t => {
   // While tokens are off, only strict mode holds an operator to the role of a token without scopes.
   await does('strict set on')
   for (const [line, stderr] of [
-    [`undo ${both + 1} --token ${own}`, 'the role admin for the server 127.0.0.1:1'],
+    [`undo ${both + 1} --token ${own}`, 'the role admin for the backend 127.0.0.1:1'],
     [`undo ${both} --token ${own}`, 'outside the scopes'],
     [`rollback --to ${both} --token ${own}`, 'admin'],
     [`undo ${both + 1} --token ${monitor}`, 'admin'],

@@ -43,7 +43,7 @@ t.test('new servers replace working ones only once they answer', async t => {
     t.match(await cli(`${line} --wait 0.01`), { code: 1, stderr }, line)
   }
   const partly = `pool set api ${b} ${DEAD} --wait 0.01`
-  const silent = `new servers of the pool api do not answer: ${DEAD}`
+  const silent = `new backends of the pool api do not answer: ${DEAD}`
   t.match(await cli(`${partly} --strict`), {
     code: 1,
     stderr: new RegExp(`${silent}.*--force`, 's'),
@@ -66,10 +66,10 @@ t.test('a terminal is asked in strict mode only, and a script never', async t =>
   const before = await stored()
   for (const [line, stderr] of [
     ['pool remove api', `Remove the whole pool api (${a}, ${DEAD})? [y/N]`],
-    [`pool remove api ${a}`, 'none of the remaining servers of api answers'],
-    [`pool drain api ${a}`, 'none of the remaining servers of api answers'],
-    [`pool set api ${DEAD}`, 'none of the remaining servers of api answers'],
-    [`pool down api ${a} ${DEAD}`, 'no server of api is up'],
+    [`pool remove api ${a}`, 'none of the remaining backends of api answers'],
+    [`pool drain api ${a}`, 'none of the remaining backends of api answers'],
+    [`pool set api ${DEAD}`, 'none of the remaining backends of api answers'],
+    [`pool down api ${a} ${DEAD}`, 'no backend of api is up'],
     ['pool set api --for 1h', 'the whole pool api will be removed'],
   ] as const) {
     t.match(await cli(`${line} --strict`, answering('')), { code: 1, stderr }, line)

@@ -113,7 +113,7 @@ t.test('the servers of a pool are not all replaced by unknown names', async t =>
     return all.map(({ message, override }) => `${message} ${override}`)
   }
   t.strictSame(await found(['blue:80'], ['gren:80']), [
-    'cannot look up gren:80, so the pool would have no server --force',
+    'cannot look up gren:80, so the pool would have no backend --force',
   ])
   t.strictSame(await found([], ['gren:80']), [], 'an empty pool')
   for (const other of ['green:80', 'blue:80', '127.0.0.1:80'])

@@ -148,6 +148,6 @@ t.test('the guard asks new servers with the request of the site', async t => {
   const found = await backendGuard({ probe: probeServers }).check([change], context)
   t.strictSame(
     found.map(({ message }) => message),
-    [`new servers of the pool shop do not answer: ${broken} (status 500)`],
+    [`new backends of the pool shop do not answer: ${broken} (status 500)`],
   )
 })

@@ -180,7 +180,7 @@ t.test('one setting gives rules the address and the URL of the visitor', async t
   for (const [words = '', why] of [
     ['0.0.0.0/0', 'too wide'],
     ['10.0.0.1 --header Forwarded', 'cannot read'],
-    ['10.0.0.1 --header CloudFront-Viewer-Address', 'cannot read its IPv6'],
+    ['10.0.0.1 --header CloudFront-Viewer-Address', 'cannot read the IPv6'],
     ['10.0.0.1 --header a;b', "a header's name"],
     ['10.0.0.1 --scheme htps', 'must be a header'],
   ])

@@ -288,7 +288,10 @@ t.test('--where', async t => {
     [IPSUM, 'score>=3', '192.0.0.0'],
   ] as const)
     t.equal(await read(text, { where: [condition] }), id, condition)
-  t.match(await read(AWS, { where: ['servce=EC2'] }), /"servce", but its columns are .*"service"/)
+  t.match(
+    await read(AWS, { where: ['servce=EC2'] }),
+    /"servce", but the file's columns are .*"service"/,
+  )
   t.match((await readAddresses(AWS, 'allow')).notes, [/"EC2", "CLOUDFRONT"; --where service=/])
   t.equal(await read(`set_real_ip_from ${NET};\nreal_ip_header X;\ndeny all;`, {}, 'allow'), NET)
 })

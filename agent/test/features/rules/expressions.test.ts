@@ -20,10 +20,10 @@ function compiled(source: string, ignoreCase = false) {
 
 t.test('what nginx cannot compile is refused, and so is a repeated repetition', async t => {
   for (const [source, cause] of [
-    ['^/.{1,70000}$', /counts up to 65535/],
+    ['^/.{1,70000}$', /at most 65535 repetitions/],
     ['^/(?:ab){9000}$', /too large/],
-    ['^/[]a]', /different things/],
-    ['^/[^]]', /different things/],
+    ['^/[]a]', /read it differently/],
+    ['^/[^]]', /read it differently/],
     ['^/[\\B]', /not supported/],
     ['^/[[:^alpha:]]', /not supported/],
     ['^/(?=a)*', /quantifier/],

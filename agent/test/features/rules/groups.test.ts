@@ -99,8 +99,11 @@ t.test('no gateway gets a rule without what it requires', async t => {
   t.match(await write({ 'group/all': { select: { a: 'b' } } }), 'is not a group')
   t.match(await write({ 'group/us': { select: {} } }), 'at least one label')
   await write({ 'pool/p': { ...pool(80), group: 'eu' }, 'pool/q': pool(81) })
-  t.match(await write({ 'site/s.example': { pool: 'p' } }), 'only the group eu has the pool p')
-  t.match(await write({ 'canary/q': { to: 'p', percent: 1 } }), 'only the group eu has')
+  t.match(await write({ 'site/s.example': { pool: 'p' } }), 'the pool p is limited to the group eu')
+  t.match(
+    await write({ 'canary/q': { to: 'p', percent: 1 } }),
+    'the pool p is limited to the group eu',
+  )
   await write({ 'site/s.example': { pool: 'q' } })
   t.match(await write({ 'pool/q': { ...pool(81), group: 'eu' } }), 'the site s.example uses it')
   t.match(await write({ 'group/eu': null }), 'the pool p is limited to this group')

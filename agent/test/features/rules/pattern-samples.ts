@@ -162,7 +162,7 @@ server { rewrite ^ https://new.example permanent; }`,
 ~^/e\?(?=(?:.*&)?x=1(?:&|$))(?=(?:.*&)?y=2(?:&|$))[^&]*&[^&]*$ 302 /to
 /a 302 /to i
 /a/ 302 /to i`,
-    says: [/ended: line 7, entry 6/, /line 8, entry 7: its match_type "cookie"/],
+    says: [/ended: line 7, entry 6/, /line 8, entry 7: the match_type "cookie"/],
   },
   Yoast: {
     file: '"Origin","Target","Type","Format"\n"^/c/(.*)$","/d/$1","302","regex"\n"old","new","307","plain"\n"x","","451","plain"',
@@ -323,7 +323,7 @@ Redirect /i /j
 /f 303 /g?x=1 -q
 /f/* 303 /g?x=1/$1 -q
 ~^/p/(\d+)\.html$ 301 /q/$1`,
-    says: [/not redirects: options/, /line 7: status 410/, /line 9: it applies only within <if/],
+    says: [/not redirects: options/, /line 7: status 410/, /line 9: this redirect is inside <if/],
   },
   'Apache, mod_rewrite': {
     file: raw`Redirect 301 /z/ /y/

@@ -54,7 +54,7 @@ t.test('a mistake is refused with its cause', async t => {
     ['redirect', 'blog/old', { to }, /must begin with/],
     ['redirect', 'shop.example:70000/a', { to }, /no port/],
     ['redirect', 'ftp://shop.example/a', { to }, /not a host name|must begin/],
-    ['redirect', '/a/*/b', { to }, /only end a prefix/],
+    ['redirect', '/a/*/b', { to }, /only at the end of the path/],
     ['redirect', '~^/(a', { to }, /Unterminated group/],
     ['redirect', '~^/(\\w+-?)*$', { to }, /stall nginx/],
     ['redirect', '~\\A/a', { to }, /\\A is not supported/],
@@ -67,8 +67,8 @@ t.test('a mistake is refused with its cause', async t => {
     ['header', '/a', { headers: { 'Content-Length': '1' } }, /Content-Length.*only nginx/],
     ['header', '/a', { headers: { X: 'a\r\nY: 1' } }, /printable/],
     ['purge', '/a', { off: true }, /pages would be served again/],
-    ['limit', 'a', { rate: '1/s', by: 'var:raft_do_all' }, /applies the rules itself/],
-    ['limit', 'a', { rate: '1/s', match: ['var:RAFT_DO_LIMIT=1'] }, /applies the rules itself/],
+    ['limit', 'a', { rate: '1/s', by: 'var:raft_do_all' }, /runs the limits again/],
+    ['limit', 'a', { rate: '1/s', match: ['var:RAFT_DO_LIMIT=1'] }, /runs the limits again/],
     ['maintenance', '*.example', {}, /not a host name/],
   ] as const) {
     const kind = kindNamed(RULE_KINDS, name)

@@ -69,6 +69,9 @@ t.test('a key that anybody may write orders no certificate and ends no renewal',
     now = { isOpen, follows }
     await lists.refresh(state)
     t.equal(lists.changes(state).length, changes, JSON.stringify(now))
-    t.equal(/not followed/.test(lists.faultsOf('names', state).join()), changes === 0)
+    t.equal(
+      /no certificates are ordered/.test(lists.faultsOf('names', state).join()),
+      changes === 0,
+    )
   }
 })

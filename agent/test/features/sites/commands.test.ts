@@ -216,7 +216,7 @@ longTest('it warns of servers that nginx will not trust', async t => {
 
 longTest('mistakes name their option or field, and change nothing', async t => {
   for (const [line, fault] of Object.entries({
-    'two.example --no-tls': '--to: a site needs servers',
+    'two.example --no-tls': '--to: a site needs backends',
     'two.example www.one.example --to :1': 'www.one.example is a name of the site one.example',
     'www.one.example --to :1': 'is a name of the site one.example',
     'taken.example --to :1': 'does not belong to this site',
@@ -279,7 +279,7 @@ t.test('working servers and used pools are guarded', async t => {
   })
   t.match(
     await set(t, 'shop.example --to :2 --force'),
-    'warning: no server of the pool shop.example is healthy',
+    'warning: no backend of the pool shop.example is healthy',
   )
   for (const line of ['pool remove shop.example', 'rules off pool shop.example'])
     t.match(await cli(line), { code: 1, stderr: 'the site shop.example uses it' }, line)
@@ -317,9 +317,10 @@ t.test("the scope site: covers the site and its own pools, and nothing of others
     'site set own.example a.example': 'site:a.example for the name',
     'site set own.example --pool one.example': 'pool:one.example',
     'site set own.example --directory /srv/other': 'the role admin for the directory',
-    'site set own.example --to :3': 'the role admin for the server 127.0.0.1:3',
-    'site set own.example --to unix:/run/a.sock': 'the role admin for the server unix:',
-    'site set own.example --auth-url http://0x7f.1:5/': 'the role admin for the server 127.0.0.1:5',
+    'site set own.example --to :3': 'the role admin for the backend 127.0.0.1:3',
+    'site set own.example --to unix:/run/a.sock': 'the role admin for the backend unix:',
+    'site set own.example --auth-url http://0x7f.1:5/':
+      'the role admin for the backend 127.0.0.1:5',
     'site set own.example --by var:remote_user': 'the role admin for a limit',
     'site set own.example --tls acme --acme-directory https://ca.test/':
       'the role admin for the ACME',

@@ -140,7 +140,7 @@ longTest('two sites that hang at once are restricted, until they respond', async
   t.equal(host.waiting.size - held, 2 * 2 * 86)
   t.match(
     await succeed([gateway.node], 'status'),
-    /site two.example hangs .* has fewer connections/,
+    /site two.example hangs .* gets fewer connections/,
   )
   host.recover()
   await until(

@@ -44,7 +44,7 @@ t.test('the backends become a pool, and come back as they are read', async t => 
 t.test('mistakes', async t => {
   for (const [spec, error] of [
     [{ php: SPEC.php, to: [] }, /php: has no effect without directory/],
-    [{ to: ['fastcgi://10.0.0.8:9000'] }, /to: name the backends for FastCGI with php/],
+    [{ to: ['fastcgi://10.0.0.8:9000'] }, /to: cannot name FastCGI backends: give them with php/],
     [{ pool: 'php', protocol: 'fastcgi' }, /protocol: fastcgi needs the directory/],
     [{ to: ['10.0.0.8:80'], params: { A: 'b' } }, /params: has no effect without/],
     [{ ...SPEC, params: { CONTENT_LENGTH: '1' } }, /nginx sets it itself/],

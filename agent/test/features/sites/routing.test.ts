@@ -40,7 +40,7 @@ t.test('mistakes are named', async t => {
     [[{ pattern: '(ab){9999}', ...GONE }], /too large/],
     [[{ pattern: 'é', ...GONE }], /ASCII/],
     [[{ suffixes: ['js'], ...GONE }], /such as \.js/],
-    [[{ ...ASSETS, access: {} }], /access of the path that covers/],
+    [[{ ...ASSETS, access: {} }], /cannot have access settings of their own/],
     [[{ ...ASSETS, pattern: 'a' }], /suffixes or a pattern, not both/],
     [[{ ...ASSETS, exact: true }], /exact path cannot have suffixes/],
     [[ASSETS, ASSETS], /\*\.js,\*\.css is named twice/],
@@ -78,24 +78,27 @@ t.test('slower patterns get shorter paths', async t => {
   t.equal(limitOf({ pattern: '(assets|fonts)/.*\\.woff$' }), 1024)
 })
 
-t.test('an entry has the target and the access of the path that covers the request', async t => {
-  const access = { allow: ['10.0.0.0/8'] }
-  const locations = resolveLocations({
-    pool: 'web',
-    paths: [
-      ASSETS,
-      { path: '/', pattern: '^/files/', ...GONE },
-      { path: '/files', directory, access },
-      { path: '/files/new', bodySize: '1g' },
-      { path: '/a.js', exact: true, pool: 'other' },
-    ],
-  })
-  const at = (path: string) => locationFor(locations, Buffer.from(path))
-  t.match(at('/b.js'), { pool: 'web', compress: false, access: undefined })
-  t.match(at('/files/new/b.js'), { directory, base: '/files', bodySize: '1g', access })
-  t.match(at('/files/b.txt'), { ...GONE, directory: undefined, access })
-  t.equal(pathKey(at('/a.js')), '=/a.js')
-})
+t.test(
+  'an entry has the target and the cannot have access settings of their own the request',
+  async t => {
+    const access = { allow: ['10.0.0.0/8'] }
+    const locations = resolveLocations({
+      pool: 'web',
+      paths: [
+        ASSETS,
+        { path: '/', pattern: '^/files/', ...GONE },
+        { path: '/files', directory, access },
+        { path: '/files/new', bodySize: '1g' },
+        { path: '/a.js', exact: true, pool: 'other' },
+      ],
+    })
+    const at = (path: string) => locationFor(locations, Buffer.from(path))
+    t.match(at('/b.js'), { pool: 'web', compress: false, access: undefined })
+    t.match(at('/files/new/b.js'), { directory, base: '/files', bodySize: '1g', access })
+    t.match(at('/files/b.txt'), { ...GONE, directory: undefined, access })
+    t.equal(pathKey(at('/a.js')), '=/a.js')
+  },
+)
 
 t.test("a path's limit also counts the paths that are rewritten to it", async t => {
   const cases: readonly (readonly [paths: SitePath[], further: string])[] = [

@@ -111,7 +111,7 @@ t.test('one pool', async t => {
   t.match(await user.does(t, 'pool drain shop 127.0.0.1:2 --preview'), 'would drain')
   t.match(await user.does(t, 'pool drain shop 127.0.0.1:2'), 'drained')
   await user.does(t, 'pool set shop-next 192.0.2.1:80')
-  await user.lacks(t, 'pool set shop-next 127.0.0.1:3', 'the role admin for the server')
+  await user.lacks(t, 'pool set shop-next 127.0.0.1:3', 'the role admin for the backend')
   await root.does(t, 'pool set shop-next 127.0.0.1:3')
   await user.does(t, 'canary set shop --to shop-next --percent 5')
   await user.does(t, 'canary remove shop --promote')
@@ -120,8 +120,8 @@ t.test('one pool', async t => {
   await user.lacks(t, 'pool set shopping 127.0.0.1:1', 'pool:shopping')
   await user.lacks(t, 'canary set shop --to bank --percent 5', 'pool:bank')
   await user.lacks(t, 'canary set bank --to shop --percent 5', 'pool:bank')
-  await user.lacks(t, 'pool add shop localhost:8185', 'the role admin for the server')
-  await user.lacks(t, 'pool add shop 127.0.0.1:1', 'the role admin for the server')
+  await user.lacks(t, 'pool add shop localhost:8185', 'the role admin for the backend')
+  await user.lacks(t, 'pool add shop 127.0.0.1:1', 'the role admin for the backend')
   await user.lacks(t, 'proxy set 10.0.0.0/8', 'proxy:')
   const names = { 'app:80': ['127.0.0.1:8185'] }
   const health = { checker: 'node0', servers: {}, names }
@@ -152,7 +152,7 @@ t.test('the servers that only an admin may name', async t => {
     gateway => ({ address: '10.0.0.1:8185', raftBind: '10.0.0.1:8186', gateway }),
   )
   const servers = {
-    'on a port of agents': 'gw1:8185 10.0.0.9:8186',
+    'on a port that the agents use': 'gw1:8185 10.0.0.9:8186',
     'on the port of the store': '10.0.0.1:8100 gw2:8100',
     "on the gateway's own host":
       '127.0.0.9:80 0.0.0.0:80 [::1]:80 [0::]:80 [::ffff:7f00:1]:80 localhost:80 a.localhost.:80',

@@ -73,7 +73,7 @@ t.test('probes', { timeout: TIMEOUT_MS }, async t => {
 
   await t.test('they fail for a name that the site does not get', async t => {
     t.equal(await probe('https', 'no.example'), 'nginx refuses the TLS handshake for this name')
-    const other = 'another server of nginx responds, with the status 404'
+    const other = 'another server block of nginx responds instead of the site, with the status 404'
     t.equal(await probe('http', 'no.example'), other)
     t.equal(await probe('http', 'allow.example', 'closed.example'), other)
   })

@@ -56,7 +56,7 @@ t.test('the stored state of a pool', async t => {
     ['switched off', { pool: { ...dead, isOff: true } }, /^$/],
     ['drained, and in use', { pool: drained }, /all are drained or down$/],
     ['drained, and not in use', { pool: { ...drained, sites: [] } }, /^$/],
-    ['empty', { pool: { servers: [] } }, /it has no servers$/],
+    ['empty', { pool: { servers: [] } }, /the pool is empty$/],
   ] as const) {
     const gateway = new FakeGateway()
     gateway.catalog = catalogWith(SHOP, changes)

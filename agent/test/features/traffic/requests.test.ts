@@ -235,7 +235,7 @@ t.test('a failed connection has the cause that a check found at its time', async
   t.equal(own.connectChecks.at(stranger.server, 1000 * own.second), null, 'no pool has it')
   own.catalog = catalogWith([SHOP], { site: { hasTlsBackends: false } })
   t.equal(await failAfter(1, stranger), 'cannot connect: refused or no route')
-  t.equal(await failAfter(1), 'cannot connect, though a check at about that time could')
+  t.equal(await failAfter(1), 'cannot connect, although a health check passed at about that time')
   t.match(await failAfter(1, { server: 'unix:/run/php.sock' }), 'nothing listens on the socket')
 })
 

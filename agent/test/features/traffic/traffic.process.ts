@@ -154,10 +154,10 @@ t.test('a site on three gateways', { timeout: TIMEOUT_MS }, async t => {
       (await cli(`site logs ${SITE} --status 502`)).stdout.includes('connection refused'),
     )
     t.match(await problems('PoolDown', 'SiteErrors'), [
-      { node: null, pool: SITE, detail: servers[0], remedy: 'Start its servers' },
+      { node: null, pool: SITE, detail: servers[0], remedy: "Start the pool's backends" },
       { node: null, site: SITE, detail: 'got a 5xx status', causedBy: `RaftNginxPoolDown/${SITE}` },
     ])
-    const cause = /^problem: pool shop.example has no healthy server.*this affects shop.example$/m
+    const cause = /^problem: pool shop.example has no healthy backend.*this affects shop.example$/m
     await until('status has the cause, and only that', async () => {
       const { stdout } = await cli('status')
       return cause.test(stdout) && !stdout.includes('problem: site shop.example')

@@ -31,7 +31,7 @@ export function readJson(text: string): JsonList {
   const add = (cells: readonly Cell[]) => items.push({ place: `entry ${items.length + 1}`, cells })
 
   function walk(value: unknown, around: readonly Cell[], depth: number): void {
-    if (depth > DEPTH_MAX) throw new Error(`its JSON is nested more than ${DEPTH_MAX} deep`)
+    if (depth > DEPTH_MAX) throw new Error(`the JSON is nested more than ${DEPTH_MAX} levels deep`)
     if (value === null) return
     if (Array.isArray(value)) for (const each of value) walk(each, around, depth + 1)
     else if (isObject(value)) walkObject(value, around, depth + 1)

@@ -57,7 +57,7 @@ export function readLines(text: string, list: List): Item[] {
   return lines.flatMap((content, at) => {
     const place = `line ${at + 1}`
     if (content.length > LINE_CHARS_MAX)
-      return { place, cells: [], fault: `it has more than ${LINE_CHARS_MAX} characters` }
+      return { place, cells: [], fault: `the line has more than ${LINE_CHARS_MAX} characters` }
     return readLine(content.trim(), list, hasCounts).map(found => ({ place, ...found }))
   })
 }

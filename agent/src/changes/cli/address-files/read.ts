@@ -113,14 +113,15 @@ function entriesOf(items: readonly Item[], reading: Reading) {
     } catch (error) {
       entries.push({ place, id: '', rule: {}, fault: messageOf(error) })
     }
-    if (entries.length > NETWORKS_MAX) throw new Error(`it has more than ${NETWORKS_MAX} networks`)
+    if (entries.length > NETWORKS_MAX)
+      throw new Error(`the file has more than ${NETWORKS_MAX} networks`)
   }
   return { entries, skipped }
 }
 
 async function itemsOf(text: string, list: List): Promise<JsonList> {
   if (/^\s*<(?!RequireA(?:ll|ny)>)/i.test(text))
-    throw new Error('it is HTML or XML; has the download failed?')
+    throw new Error('the file is HTML or XML; has the download failed?')
   if (looksLikeJson(text)) return readJson(text)
   const items = (await readTitled(text)) ?? readLines(text, list)
   const titles = text.split('\n', 1).join().split(',')
@@ -149,7 +150,7 @@ function conditionOf(text: string, titles: readonly string[]) {
   const [, name = '', sign, wanted = ''] = CONDITION.exec(text) ?? []
   const columns = titles.filter(title => wordOf(title) === wordOf(name))
   if (columns.length === 0 && titles.length > 0)
-    throw new Error(`--where names ${quoted(name)}, but its columns are ${named(titles)}`)
+    throw new Error(`--where names ${quoted(name)}, but the file's columns are ${named(titles)}`)
   const words = parseList(wanted.toLowerCase())
   const fits = (value: string): boolean => {
     if (sign === '>=') return Number(value) >= Number(wanted)

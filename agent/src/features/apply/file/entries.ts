@@ -100,7 +100,7 @@ class FileReader {
     if (data === undefined) this.#refuse(line, 'name must be a text of 1 to 300 characters')
     else if (this.name === null) this.name = data
     else if (this.name !== data)
-      this.#refuse(line, `the file is named ${quoted(this.name)} above; it has one name`)
+      this.#refuse(line, `the file is named ${quoted(this.name)} above, and can have only one name`)
   }
 
   #kinds(tree: Tree): void {

@@ -157,11 +157,16 @@ class TreeBuilder {
     if (fields.every(({ key }) => key !== '<<')) return fields
     const taken = new Set(fields.map(({ key }) => key))
     const inherited = (source: Tree, line: number): readonly Field[] => {
-      if (source.is !== 'map') this.#refuse(line, '<< needs an anchor of fields, as in <<: *base')
+      if (source.is !== 'map')
+        this.#refuse(line, '<< must refer to an anchor that has fields, as in <<: *base')
       // Beyond the limit the file is refused anyway.
       if (source.is !== 'map' || this.#merged > VALUES_MAX) return []
       this.#merged += source.fields.length
-      if (this.#merged > VALUES_MAX) this.#refuse(line, 'the merge keys copy too many fields')
+      if (this.#merged > VALUES_MAX)
+        this.#refuse(
+          line,
+          'the merges with << copy too many fields; use fewer merges, or split the file',
+        )
       const fresh = source.fields.filter(({ key }) => !taken.has(key))
       for (const { key } of fresh) taken.add(key)
       return fresh

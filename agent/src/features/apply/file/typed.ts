@@ -99,7 +99,10 @@ export class TypedReader {
     if (shape.short)
       return this.#fields([{ key: shape.short, line: tree.line, value: tree }], shape, path)
     const given = tree.is === 'text' ? quoted(tree.text) : 'a list'
-    return this.refuse(path, `${path || 'it'} needs lines such as "name: value", but has ${given}`)
+    return this.refuse(
+      path,
+      `${path || 'the entry'} needs lines such as "name: value", but has ${given}`,
+    )
   }
 
   #fields(fields: readonly Field[], shape: Shape, around: string): object {

@@ -45,7 +45,10 @@ export async function previewIssue(
   await checkScopes(context, certificates, names)
   if (list !== undefined) {
     const entry = await context.client.withKeys(list, keys => keys.get(list))
-    if (entry === null) throw failure(`there is no key ${list}: first store the names in it`)
+    if (entry === null)
+      throw failure(
+        `there is no key ${list} in the key-value store: first store the host names there with "raft-nginx kv set"`,
+      )
     const [fault] = parseNameList(Buffer.from(entry.bytes)).faults
     if (fault !== undefined) throw failure(`${list}: ${fault}`)
     const summary = [
@@ -92,7 +95,7 @@ export function previewImport(
 export function checkRenewal(list: CertificateList, name: string): void {
   if (certificateNamed(list, name).directory !== null) return
   throw failure(
-    `${name} has no CA that could renew it: import a newer certificate, or use "cert add"`,
+    `${name} cannot be renewed, because the cluster does not order it from a CA: import a newer certificate, or use "cert add"`,
   )
 }
 
@@ -107,7 +110,9 @@ export function previewRemoval(
     return { name: removed.name, replacesKeys: isLast }
   }
   if (stored.lists.some(({ key }) => key === list)) return { name: list }
-  throw failure(`no certificates are issued from the key ${list}`)
+  throw failure(
+    `no certificates are issued for names in the store key ${list}: see "raft-nginx cert list"`,
+  )
 }
 
 export function parse<Value>(schema: z.ZodType<Value>, value: unknown): Value {

@@ -31,7 +31,11 @@ export async function trial(
   const { state, directory, error, issuer, remembered } = found
   if (state === 'failed') throw failure(`the trial at ${directory} failed: ${error}\n${UNCHANGED}.`)
   if (state === 'ordering') {
-    throw new CommandError(EXIT.unsettled, `the trial at ${directory} has not ended in time`, null)
+    throw new CommandError(
+      EXIT.unsettled,
+      `the trial at ${directory} has not ended in time; run the command again with a longer --within`,
+      null,
+    )
   }
   const summary = [`the trial for ${names} passed at ${directory} (${issuer}). ${UNCHANGED}`]
   if (remembered.length > 0) {

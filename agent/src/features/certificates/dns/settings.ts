@@ -36,7 +36,7 @@ export function readSettings({ DNS_HOOK_FILE: given }: NodeJS.ProcessEnv): Setti
   const unknown = Object.keys(variables).find(name => name.startsWith(OWN_PREFIX))
   if (unknown !== undefined) {
     throw fault(
-      `${unknown} is none of ${OWN_PREFIX}PROVIDER, ${OWN_PREFIX}RESOLVER and ${OWN_PREFIX}WAIT`,
+      `${unknown} is not a known setting; the settings are ${OWN_PREFIX}PROVIDER, ${OWN_PREFIX}RESOLVER and ${OWN_PREFIX}WAIT`,
     )
   }
   if (!/^\w{1,64}$/.test(provider)) {
@@ -63,7 +63,7 @@ function readSettingsFile(file: string): string {
       )
     }
     if (codeOf(error) !== 'EACCES') throw error
-    throw new Error(`cannot read ${file}: run chown ${userInfo().username} on it`)
+    throw new Error(`cannot read ${file}: run "sudo chown ${userInfo().username} ${file}"`)
   }
 }
 

@@ -89,7 +89,9 @@ export function completed(
     return { pair, warnings: isShorter ? [...warnings, text] : warnings }
   }
   if (intermediatesIn(replaced).length === 0) return { pair, warnings: [...warnings, missing] }
-  throw new Error(`${missing}. The present certificate has one, and is kept`)
+  throw new Error(
+    `${missing}. Nothing was imported: the stored certificate has its intermediate, and is kept`,
+  )
 }
 
 /** Null if the chain has the issuer of its certificate, or needs none. */

@@ -80,7 +80,9 @@ export async function usableRoot(context: CaContext): Promise<Root> {
     return store(context, root, { ...root, ...selfSigned(root.name, key) }, key)
   }
   if (root && issuedIn(state).some(({ directory }) => directory === OWN_CA))
-    throw new Error("the key file does not decrypt the key of the cluster's CA for sites")
+    throw new Error(
+      "cannot decrypt the private key of the cluster's CA for sites: restore the key file (certificates.key) with which it was encrypted",
+    )
   const { made, key: newKey } = newRoot()
   return store(context, root, { ...made, bridges: [] }, newKey)
 }
@@ -131,6 +133,6 @@ async function store(
       : [],
   )
   const stored = rootOf(await context.store.read())
-  if (stored === null) throw new Error("the store has not kept the cluster's CA for sites")
+  if (stored === null) throw new Error("the cluster's CA for sites could not be stored")
   return stored
 }

@@ -64,7 +64,7 @@ function failuresOf(reported: readonly Reported[]): string[] {
   }
   return [
     ...phrase('RaftNginxSiteErrors', 'site', names => `errors on ${names}`),
-    ...phrase('RaftNginxPoolDown', 'pool', names => `no healthy server in pool ${names}`),
+    ...phrase('RaftNginxPoolDown', 'pool', names => `no healthy backend in pool ${names}`),
     ...phrase('RaftNginxSiteNotServed', 'site', names => `${names} not served as configured`),
     ...phrase('RaftNginxNginxDown', 'node', names => `nginx is down on ${names}`),
   ]

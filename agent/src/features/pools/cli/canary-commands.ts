@@ -95,11 +95,13 @@ function endCanary(
       const { rule: next } = await existingRule<Pool>(context, 'pool', canary.to)
       if ((await readRegistered(context, canary.to)).rule) {
         throw failure(
-          `servers have registered themselves in ${canary.to}, and cannot be moved. Let them register in ${id} too, and then run "raft-nginx canary remove ${id}"`,
+          `cannot promote the pool ${canary.to}: it has registered backends, which cannot be moved to another pool. Register them in ${id} too, and then run "raft-nginx canary remove ${id}"`,
         )
       }
       if (!next.servers.some(server => server.state === 'up')) {
-        throw failure(`no server of ${canary.to} is up; see "raft-nginx pool list ${canary.to}"`)
+        throw failure(
+          `no backend of the pool ${canary.to} is up; see "raft-nginx pool list ${canary.to}"`,
+        )
       }
       const rule = { servers: next.servers, ...(next.check && { check: next.check }) }
       const { rule: health } = await readRule<Health>(context, 'health', canary.to)

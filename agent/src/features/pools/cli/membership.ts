@@ -65,7 +65,11 @@ export class Membership {
     const timer = setTimeout(() => limit.abort(), waitMs)
     hurry.addEventListener('abort', () => limit.abort())
     if (await this.#deregister(limit.signal)) this.#say('left', `${address} has left pool ${pool}`)
-    else this.#say('late', `warning: no agent answers; ${address} expires in ${ttlMs / 1000} s`)
+    else
+      this.#say(
+        'late',
+        `warning: no agent answers, so ${address} stays in the pool until its registration expires in ${ttlMs / 1000} s`,
+      )
     const ask = (): Promise<OpenRequests> =>
       this.#agents.post(REQUESTS_PATH, { pool, servers: [address] }, SURVEY_MS)
     const left = limit.signal.aborted

@@ -71,7 +71,7 @@ function hintsOf({ pool, health, registered }: PoolReport): string[] {
   const isRefused = verdicts.some(({ detail }) => /^(?:status 4|TLS|ERR_SSL)/.test(detail))
   const host = hostOf(servers[0]?.address ?? '', check)
   return [
-    'all servers fail their checks, so requests go to all that are not drained or down',
+    'all backends fail their checks, so requests go to every backend that is not drained or down',
     ...(isRefused ? [`the check has a Host header like ${host}; --check-host sets another`] : []),
   ]
 }

@@ -17,7 +17,7 @@ import { undoLines, withUndo } from './undo.ts'
 
 type Servers = readonly PoolServer[]
 
-const COMES_BACK = 'a registered server comes back with its next renewal: stop it, or drain it'
+const COMES_BACK = 'a registered backend comes back with its next renewal: stop it, or drain it'
 
 export function addServers(
   context: Context,
@@ -70,7 +70,7 @@ export async function remove(
   // An unset variable of the shell leaves no trace in the arguments.
   const { rule } = await readRule<Pool>(context, 'pool', name)
   if (rule !== null) {
-    const question = `No server is named. Remove the whole pool ${name} (${addressList(rule.servers)})?`
+    const question = `No backend is named. Remove the whole pool ${name} (${addressList(rule.servers)})?`
     await askIfStrict(context, question, options)
   }
   await changeRules(context, [{ kind: 'pool', id: name, rule: null }], {
@@ -79,7 +79,7 @@ export async function remove(
   })
   if ((await readRegistered(context, name)).rule)
     context.stderr.write(
-      `warning: servers are registered in ${name}, and their next renewal creates the pool again\n`,
+      `warning: backends are registered in ${name}, and their next renewal creates the pool again\n`,
     )
 }
 
@@ -104,7 +104,7 @@ export function replaceServers(
       const unknown = named.find(address => !known.includes(address))
       if (unknown !== undefined) {
         throw failure(
-          `the pool ${name} has no server ${unknown}; it has ${known.join(', ') || 'none'}`,
+          `the pool ${name} has no backend ${unknown}; it has ${known.join(', ') || 'none'}`,
         )
       }
       return servers.flatMap(server =>
@@ -141,7 +141,7 @@ async function editServers(
     const pool = { ...old, servers: edit(old.servers) }
     if (pool.servers.length === 0 && !old.servers.some(isRegistered)) {
       throw failure(
-        `a pool needs a server; "raft-nginx pool remove ${id}" removes the pool, and "raft-nginx pool set ${id} --empty" empties it`,
+        `a pool needs at least one backend; "raft-nginx pool remove ${id}" removes the pool, and "raft-nginx pool set ${id} --empty" empties it`,
       )
     }
     before = old.servers

@@ -88,7 +88,7 @@ export function setPool(
       const { rule: old, index } = await readRule<Pool>(context, 'pool', id)
       if (options.countOnly && old !== null && !old.dryRun) {
         throw failure(
-          `the pool ${id} is in use, and a count-only pool serves nothing; choose another name`,
+          `the pool ${id} is in use, and would serve no requests with --count-only; choose another name`,
         )
       }
       const servers = serversOf(id, words, options, old)
@@ -121,7 +121,7 @@ function serversOf(
 ): PoolServer[] {
   const known = old?.servers ?? []
   const given = parseServers(words, backup, known)
-  if (empty && given.length > 0) throw usageError('--empty cannot be combined with servers')
+  if (empty && given.length > 0) throw usageError('--empty cannot be combined with backends')
   if (empty || words.length > 0) return given
   if (backup) {
     const isNamed = ({ address }: PoolServer) => given.some(other => other.address === address)
@@ -129,7 +129,7 @@ function serversOf(
   }
   if (old !== null) return known
   throw usageError(
-    `the new pool ${id} needs servers: ${SERVER_WORDS}. If all register themselves, add --empty`,
+    `the new pool ${id} needs backends: ${SERVER_WORDS}. If all its backends register themselves, add --empty`,
   )
 }
 

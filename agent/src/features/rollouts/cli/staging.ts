@@ -72,7 +72,7 @@ function parseProbe(text: string, earlier: readonly string[] = []): readonly str
 function parseSignals(text: string, earlier: readonly string[] = []): readonly string[] {
   const all = parseList(text, earlier)
   if (all.every(word => SIGNALS.includes(word as Signal))) return all
-  throw new InvalidArgumentError(`It must be some of ${SIGNALS.join(', ')}.`)
+  throw new InvalidArgumentError(`It must be one or more of ${SIGNALS.join(', ')}.`)
 }
 
 /** Null: the cluster's default decides. */
@@ -81,7 +81,7 @@ function stagingOf(options: OptionValues): Staging | null {
   const details = { seconds: stageTime && stageTime / 1000, first, probes, expect }
   if (Object.values(details).every(value => value === undefined))
     return staged === undefined ? null : { staged }
-  if (staged === false) throw usageError('--no-staged contradicts the options --stage-…')
+  if (staged === false) throw usageError('--no-staged cannot be combined with a --stage-… option')
   return { staged: true, ...details }
 }
 

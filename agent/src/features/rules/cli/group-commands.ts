@@ -138,7 +138,9 @@ async function label(
     throw usageError('give labels as NAME=VALUE, or --remove NAME')
   const odd = remove.find(name => name.includes('=') || Object.hasOwn(given, name))
   if (odd !== undefined)
-    throw usageError(`--remove ${odd}: give only the label's name, and do not also set that label`)
+    throw usageError(
+      `--remove ${odd}: give the label's name without a value, and do not set the same label in this command`,
+    )
   const fleet = await readFleet(context)
   const known = [...fleet.members, ...fleet.edges]
   if (!force && words.length > 0 && !known.includes(id)) {

@@ -165,7 +165,9 @@ function sameRedirect(
 ): RuleFields {
   const { to, status } = first
   if (to === other && status === otherStatus) return first
-  throw new Error(`an earlier line redirects the same pattern to ${to}, with ${status}`)
+  throw new Error(
+    `an earlier line redirects the same pattern to ${to}, with ${status}; remove one of the two lines`,
+  )
 }
 
 type Draft = Pick<Entry, 'id' | 'rule'>

@@ -121,7 +121,10 @@ export class Ways {
     } catch (error) {
       this.#directory = null
       if (!this.#hasFailed)
-        logger.warn({ err: error }, 'cannot write the markers for nginx, so each request runs njs')
+        logger.warn(
+          { err: error },
+          'cannot write the marker files for nginx; rules still apply, but more slowly, because each request runs njs',
+        )
       this.#hasFailed = true
     }
     const sampled = level > 0 ? pids.join('|') : ''

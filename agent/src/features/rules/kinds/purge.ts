@@ -50,7 +50,7 @@ function parseUrl(text: string): string {
 function parseScope(text: string): string {
   if (!text.startsWith(TAG)) return parseUrl(text)
   if (/^tag:[!-+\--~]{1,200}$/.test(text)) return text.toLowerCase()
-  throw new Error('a tag has 1 to 200 ASCII characters, without spaces and commas')
+  throw new Error('a tag must have 1 to 200 ASCII characters, without spaces and commas')
 }
 
 class PurgeCompiler implements Compiler<Purge> {

@@ -31,7 +31,7 @@ function parseTarget(target: string): string {
   }
   if (origin === '') {
     if (/^(?:\/(?!\/)|\$\d)/.test(rest)) return escapeUrl(rest)
-    throw new Error('must begin with one / or with https://')
+    throw new Error('must begin with a single / or with https://')
   }
   if (/[/.:-]$/.test(origin) || origin.includes('@') || !URL.canParse(origin)) {
     throw new Error('must have a valid host name, without captures')
@@ -53,7 +53,9 @@ type Redirect = z.output<typeof schema>
 function loopFault({ type, text }: Pattern, { to, dropQuery }: Redirect): string | null {
   const grows = type === 'prefix' && to.startsWith(text) && /\$\d/.test(to)
   const stays = type === 'exact' && !dropQuery && (to === text || to.startsWith(`${text}?`))
-  return grows || stays ? `the target ${to} matches the rule again` : null
+  return grows || stays
+    ? `the target ${to} matches the rule again, so visitors would be redirected in a loop`
+    : null
 }
 
 export const REDIRECT: RuleKind<Redirect> = {

@@ -16,7 +16,7 @@ export function checkDecoded(source: string, query: RegExp): void {
   const [found] = /%[\da-f]{2}/i.exec(source) ?? query.exec(source) ?? []
   if (found !== undefined)
     throw new Error(
-      `with ${found}, ${quoted(source)} never matches in Apache, which compares the decoded path without its query`,
+      `${quoted(source)} never matches in Apache because of ${found}: Apache compares the decoded path without its query. Correct or remove this rule`,
     )
 }
 
@@ -35,7 +35,8 @@ const SHORT_FLAGS = new Map([
 
 /** The values by the short names. @throws Error */
 function flagsOf(text = '[]'): Map<string, string> {
-  if (!/^\[.*\]$/.test(text)) throw new Error(`${quoted(text)} are not flags such as [R=301,L]`)
+  if (!/^\[.*\]$/.test(text))
+    throw new Error(`${quoted(text)} is not a list of flags such as [R=301,L]`)
   const flags = text.toLowerCase().match(/[^[\],\s]+/g) ?? []
   return new Map(
     flags.map(flag => {
@@ -79,7 +80,7 @@ const CONDITIONS_MAX = 50
 /** Only hosts may be joined by OR. @throws Error */
 function scopeOf(conditions: readonly Directive[]): Scope {
   if (conditions.length > CONDITIONS_MAX)
-    throw new Error(`has more than ${CONDITIONS_MAX} conditions`)
+    throw new Error(`the rule has more than ${CONDITIONS_MAX} conditions`)
   const scope: Scope = { hosts: [], scheme: '', query: null }
   let followsOr = false
   for (const { line, args } of conditions) {
@@ -88,7 +89,7 @@ function scopeOf(conditions: readonly Directive[]): Scope {
     if (hosts.length > 0 && (followsOr || scope.hosts.length === 0)) scope.hosts.push(...hosts)
     else if (followsOr || hasOr || !narrow(scope, args))
       throw new Error(
-        `its RewriteCond ${args[0]} ${quoted(args[1] ?? '')} in line ${line} is not supported; write this rule in nginx's configuration`,
+        `the RewriteCond ${args[0]} ${quoted(args[1] ?? '')} in line ${line} is not supported; write this rule in nginx's configuration`,
       )
     followsOr = hasOr
   }
@@ -113,7 +114,7 @@ function statusIn(flags: ReadonlyMap<string, string>, isLast: boolean): number |
   const unknown = [...flags.keys()].find(flag => !/^(?:r|l|nc|ne|qsa|qsd)$/.test(flag))
   if (unknown !== undefined) throw new Error(`the flag ${unknown.toUpperCase()} is not supported`)
   if (isLast || flags.has('l')) return status
-  throw new Error('without the flag L, later rules may change its target; add L')
+  throw new Error('without the flag L, later rules may change the target of this rule; add L')
 }
 
 /** In an `.htaccess`, the pattern is meant for the path below its directory. @throws Error */
@@ -140,10 +141,15 @@ function targetOf(
       const isEscaped = plain === '$' || (escapes && /[%#]/.test(plain))
       if (digit === undefined) return isEscaped ? encodeURIComponent(plain) : plain
       if (hasQueryCaptures && digit !== '0') return capture(groups + Number(digit))
-      throw new Error(`${whole}, a capture of a RewriteCond, is not supported here`)
+      throw new Error(
+        `the target uses ${whole}, a capture of a RewriteCond, which is not supported here; write this rule in nginx's configuration`,
+      )
     })
   if (isUrl(to) || /^(?:\/|\$0|%\{)/.test(to)) return to
-  if (base === null) throw new Error(`the target ${quoted(given)} needs a first / or a RewriteBase`)
+  if (base === null)
+    throw new Error(
+      `the target ${quoted(given)} is relative; begin it with /, or add a RewriteBase`,
+    )
   return base + to
 }
 
@@ -164,7 +170,8 @@ export function rewriteRedirects(
 ): Redirect[] {
   const flags = flagsOf(rest.join(' ') || undefined)
   const status = statusIn(flags, surroundings.isLast)
-  if (pattern.startsWith('!')) throw new Error('a negated pattern is not supported')
+  if (pattern.startsWith('!'))
+    throw new Error("a negated pattern is not supported; write this rule in nginx's configuration")
   checkDecoded(pattern, /\\\?/)
   const { hosts, scheme, query } = scopeOf(surroundings.conditions)
   const expression = fromPcre(pattern)

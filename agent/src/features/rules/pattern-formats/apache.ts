@@ -41,7 +41,7 @@ function aliasRedirects({ name, args }: Directive): Redirect[] {
   const status = statusOf(hasCode ? args[0] : '', name === 'redirectpermanent' ? 301 : 302)
   const [from, to, more] = args.slice(Number(hasCode))
   if (from === undefined || to === undefined || more !== undefined)
-    throw new Error('must have a source and a target, and nothing after them')
+    throw new Error('the directive must have a source and a target, and nothing after them')
   const base = { to, status, ...ownQueryWins(to), rank: [1] }
   if (name === 'redirectmatch') {
     checkDecoded(from, /\\\?/)
@@ -87,7 +87,10 @@ export function readApache(text: string, host?: string): Reading {
     else {
       const conditions = name === 'rewriterule' ? waiting.splice(0) : null
       const read = lineAt(`line ${line}`, args, () => {
-        if (section !== undefined) throw new Error(`it applies only within ${section}`)
+        if (section !== undefined)
+          throw new Error(
+            `this redirect is inside ${section}, and sections cannot be imported; move the redirect out of the section, or write it in nginx's configuration`,
+          )
         if (conditions === null) return aliasRedirects(directive)
         return rewriteRedirects(args, { conditions, base, host, isLast: directive === lastRule })
       })
@@ -95,6 +98,7 @@ export function readApache(text: string, host?: string): Reading {
     }
   }
   const names = [...others].filter(name => !/^rewrite(?:engine|base)$/.test(name)).slice(0, 20)
-  const notes = names.length === 0 ? [] : [`directives that are not redirects: ${names.join(', ')}`]
+  const notes =
+    names.length === 0 ? [] : [`ignored directives that are not redirects: ${names.join(', ')}`]
   return { tool: 'Apache', firstWins: true, lines, notes }
 }

@@ -44,7 +44,7 @@ export const CLOUDFLARE = tableFormat({
     if (row.flag('subdomains'))
       throw row.refusal(
         'subdomains',
-        'is include_subdomains, but a pattern has one host: add a row for each',
+        'turns on include_subdomains, which is not supported: add a row for each subdomain',
       )
     const from = literal(row.text('from'))
     const to = row.text('to')
@@ -73,7 +73,7 @@ export const CLOUDFLARE = tableFormat({
 function valuesIn<Role extends string>(row: Row<Role>, role: Role, most = 100): string[] {
   const values = row.text(role).replace(/^:/, '').split(/\s+/)
   if (/^:?!/.test(row.text(role))) throw row.refusal(role, 'is a negation, which is not supported')
-  if (values.length > most) throw row.refusal(role, `has more values than ${most}`)
+  if (values.length > most) throw row.refusal(role, `has too many values: the limit is ${most}`)
   return values
 }
 
@@ -103,7 +103,7 @@ export const AKAMAI = tableFormat({
   read(row) {
     if (row.text('regex') !== '')
       throw new Error(
-        'its column regex is a regular expression for the full URL, which is not supported',
+        'the column regex has a regular expression for the full URL, which is not supported; use the columns host and path instead',
       )
     const isRelative =
       row.choice('relative', {
@@ -122,7 +122,9 @@ export const AKAMAI = tableFormat({
     }
     const hasParts = (['scheme', 'host', 'path', 'query'] as const).some(role => row.text(role))
     if (hasParts === (row.text('from') !== ''))
-      throw new Error('needs either a matchURL, or some of scheme, host, path and query')
+      throw new Error(
+        'the row needs either a matchURL or some of scheme, host, path and query, but not both',
+      )
     if (!hasParts) return [{ ...base, from: row.text('from') }]
     const scheme = row.choice('scheme', { '': '', http: 'http://', https: 'https://' })
     if (scheme !== '' && row.text('host') === '') throw row.refusal('scheme', 'needs a host')

@@ -35,7 +35,7 @@ export const DRUPAL = tableFormat({
     if (!/^(?:und|zxx|)$/.test(row.text('language')))
       throw row.refusal(
         'language',
-        'is a language, and the file does not say which paths belong to it',
+        'limits the redirect to one language, but the file does not say which paths belong to that language',
       )
     const from = applicationPath(row.text('from'))
     const to = rooted(
@@ -121,7 +121,10 @@ export const TYPO3 = tableFormat({
     }
     const query = from.replace(/^[^?]*/, '')
     if (query !== '' && !row.flag('seesQuery'))
-      throw row.refusal('seesQuery', 'keeps a source with a query from ever matching')
+      throw row.refusal(
+        'seesQuery',
+        'makes TYPO3 ignore the query, so this source, which has a query, never matches',
+      )
     if (query !== '' && !base.dropQuery) base.to += query.replace('?', to.includes('?') ? '&' : '?')
     return withEitherSlash({ ...base, from: host + applicationPath(from) })
   },
@@ -170,7 +173,7 @@ export const RETOUR = tableFormat({
 
 /** Each source is an expression that must match the end of the path, with or without its last slash. @throws Error */
 export function ghostRedirects(from: string, target: string, status: number): Redirect[] {
-  if (from === '' || target === '') throw new Error('needs a source and a target')
+  if (from === '' || target === '') throw new Error('the redirect needs a source and a target')
   const [, inner] = /^\/(.*)\/i$/s.exec(from) ?? []
   const bare = (inner ?? from).replace(/\\?\/$/, '')
   const expression = fromPcre(bare.endsWith('$') ? bare : `${bare}/?$`)
@@ -203,7 +206,7 @@ export const MAGENTO = tableFormat({
   read(row) {
     if (/^(?:0|no)$/i.test(row.text('status')))
       throw new Error(
-        `its redirect_type ${row.text('status')} is a rewrite within Magento, not a redirect`,
+        `redirect_type ${row.text('status')} is a rewrite within Magento, not a redirect; remove this row`,
       )
     const from = applicationPath(row.text('from'))
     const to = rooted(row.text('to'))
@@ -226,7 +229,7 @@ export const BIGCOMMERCE = tableFormat({
     const to = row.text('to') || row.text('resolved')
     if (to === '' && row.text('type') !== '')
       throw new Error(
-        `only BigCommerce knows the URL of its ${row.text('type')}; export with the URLs of dynamic targets`,
+        `only BigCommerce knows the URL of this ${row.text('type')}; export again with the URLs of dynamic targets`,
       )
     const host = partsOf(row.text('host'))[0].replace(/^https?:\/\//i, '')
     return [{ from: host + applicationPath(row.text('from')), to }]

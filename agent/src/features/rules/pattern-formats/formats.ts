@@ -65,9 +65,9 @@ export async function readAnyFormat(text: string, options: FileOptions): Promise
     .filter(line => line !== '' && !line.startsWith('#'))
   // firebase.json may have comments.
   const first = lines.find(line => !line.startsWith('//')) ?? ''
-  if (first.startsWith('```')) throw new Error('it is Markdown; remove the lines with ```')
+  if (first.startsWith('```')) throw new Error('the file is Markdown; remove the lines with ```')
   if (/^<\??[a-z!]/i.test(first) && !lines.some(line => APACHE_LINE.test(line)))
-    throw new Error('it is HTML or XML, which is not read; save the redirects as CSV')
+    throw new Error('the file is HTML or XML, which cannot be imported; save the redirects as CSV')
   if (/^(?:\{|\[\s*(?:$|[{\]]))/.test(first))
     return readJson(text.replace(/^[ \t]*\/\/.*/gm, ''), options)
   const readLines = format === undefined ? readerOf(text, lines, options) : null
@@ -111,14 +111,14 @@ function readJson(text: string, { format, ignoreColumn = [] }: FileOptions): Rea
   const { hosting } = isObject(json) ? json : { hosting: undefined }
   const sites = [hosting].flat().filter(site => isObject(site) && 'redirects' in site)
   if (sites.length > 1)
-    throw new Error(
-      'its "hosting" has several sites with redirects; import one at a time, with --host',
-    )
+    throw new Error('"hosting" has several sites with redirects; import one at a time, with --host')
   const top = sites[0] ?? json
   const { redirects, results, groups, ...others } = isObject(top) ? top : { redirects: top }
   const entries = redirects ?? results
   if (!Array.isArray(entries))
-    throw new Error('it must be a list of redirects, or have one in "redirects"')
+    throw new Error(
+      'the JSON must be a list of redirects, or an object with such a list in the field "redirects"',
+    )
   disableGroups(entries, groups)
   const sheet = sheetOf(entries, lines)
   const formats =

@@ -16,7 +16,7 @@ export function readGhostYaml(text: string): Reading {
   })
   const placeAt = (offset = 0) => `line ${lineCounter.linePos(offset).line}`
   if (errors[0] !== undefined) throw new Error(`${placeAt(errors[0].pos[0])}: ${errors[0].message}`)
-  if (!isMap(contents)) throw new Error('it must have the sections 301: and 302:')
+  if (!isMap(contents)) throw new Error('the file must have the sections 301: and 302:')
   const textOf = (node: unknown) => (isScalar(node) ? String(node.value) : '')
   const lines = contents.items.flatMap(({ key: code, value: section }) => {
     if (
@@ -24,7 +24,7 @@ export function readGhostYaml(text: string): Reading {
       !(isMap(section) || (isScalar(section) && textOf(section) === ''))
     )
       throw new Error(
-        `${placeAt(code.range[0])}: must be 301: or 302:, with lines of source: target`,
+        `${placeAt(code.range[0])}: expected a section "301:" or "302:" with lines such as "/old: /new"`,
       )
     const status = Number(textOf(code))
     return (isMap(section) ? section.items : []).map(({ key, value }) => {

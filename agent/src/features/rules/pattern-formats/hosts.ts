@@ -46,8 +46,13 @@ export const VERCEL = tableFormat({
   },
   read(row) {
     const host = row.text('has') === '' ? '' : hostIn(row.text('has'))
-    if (host === null) throw row.refusal('has', 'is a condition other than one host name')
-    if (row.text('missing') !== '') throw row.refusal('missing', 'is a condition')
+    if (host === null)
+      throw row.refusal(
+        'has',
+        'is not supported: the only supported condition is a single host name',
+      )
+    if (row.text('missing') !== '')
+      throw row.refusal('missing', 'is a condition, which is not supported')
     const byFlag = row.flag('permanent', true) ? 308 : 307
     const status = row.text('permanent') === '' ? statusOf(row.text('status'), 308) : byFlag
     return withOptionalEnd(row.text('from'), row.text('to')).flatMap(([from, to]) => {
@@ -174,7 +179,10 @@ export const HUBSPOT = tableFormat({
   bookkeeping: /^portalid$/,
   read(row): Redirect[] {
     if (row.flag('onlyMissing'))
-      throw row.refusal('onlyMissing', 'cannot be kept: a gateway does not know which pages exist')
+      throw row.refusal(
+        'onlyMissing',
+        'limits the redirect to missing pages, but a gateway does not know which pages exist',
+      )
     const isPattern = row.choice('type', {
       '': false,
       standard: false,

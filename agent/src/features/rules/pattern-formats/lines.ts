@@ -46,13 +46,16 @@ export function netlifyRedirects(line: readonly string[]): Redirect[] {
   const [from = '', ...words] = line
   const targetAt = words.findIndex(word => !/^[^/=]+=/.test(word))
   const [to, ...options] = targetAt < 0 ? [] : words.slice(targetAt)
-  if (to === undefined) throw new Error('needs a source and a target')
+  if (to === undefined) throw new Error('the redirect needs a source and a target')
   const code = /^\d/.test(options[0] ?? '') ? options.shift() : undefined
   const status = statusOf(code?.replace(/!$/, ''))
   if (options[0] !== undefined)
     throw new Error(`the condition ${quoted(options.join(' '))} is not supported; remove it`)
   const [, path, query] = partsOf(from)
-  if (query !== '') throw new Error('Netlify matches no query in a path; write /path name=value')
+  if (query !== '')
+    throw new Error(
+      'in this format, the source cannot have a ?; write the query after a space, as in /path name=value',
+    )
   if (/\*./.test(path))
     throw new Error('* may only end a path; for Cloudflare Pages, add --format cloudflare-pages')
   if (from === '/*' && targetAt === 0 && !code?.endsWith('!'))
@@ -105,8 +108,8 @@ export function readNetlify(text: string): Reading {
     firstWins: true,
     lines: eachLine(text, netlifyRedirects),
     notes: [
-      'without ! it redirects only paths without a file, but these rules always apply',
-      'for Cloudflare Pages, whose default is 302 and which tells /a from /a/, add --format cloudflare-pages',
+      'without !, Netlify redirects only paths that have no file; the imported rules redirect even if the file exists',
+      'if the file is for Cloudflare Pages, add --format cloudflare-pages: there the default status is 302, and /a differs from /a/',
     ],
   }
 }
@@ -114,7 +117,7 @@ export function readNetlify(text: string): Reading {
 export function readCloudflarePages(text: string): Reading {
   const lines = eachLine(text, ([from = '', to, code, more]) => {
     if (to === undefined || more !== undefined || !/^\/[^?]*$/.test(from))
-      throw new Error('must be a path, a target and perhaps a status')
+      throw new Error('expected a path, a target and an optional status, as in /old /new 301')
     const base = { status: statusOf(code, 302), ...ownQueryWins(to) }
     if (!/\/:[a-z_]|\*/i.test(from)) return [{ ...base, from: literal(from), to }]
     const { source, names } = pathTemplate(from)

@@ -38,7 +38,7 @@ export function readNetlifyToml(text: string): Reading {
   })
   const names = Object.keys(others).slice(0, 20)
   const notes = [
-    'without "force" it redirects only paths without a file, but these rules always apply',
+    'without "force", Netlify redirects only paths that have no file; the imported rules redirect even if the file exists',
     ...(names.length === 0 ? [] : [`settings that are not imported: ${names.join(', ')}`]),
   ]
   return { tool: 'Netlify', firstWins: true, lines, notes }

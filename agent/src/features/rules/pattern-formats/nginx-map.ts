@@ -33,9 +33,12 @@ export function parseWithPlaces(text: string) {
 function parse(text: string) {
   const { directives, all, places } = parseWithPlaces(text)
   const [map, second] = named(all, 'map')
-  if (second !== undefined) throw new Error('it has several maps; import one at a time')
+  if (second !== undefined) throw new Error('the file has several maps; import one at a time')
   const source = PATH_VARIABLE.exec(map?.args[0] ?? '$uri')
-  if (source === null) throw new Error(`its map is of ${map?.args[0]}, not of $uri or $request_uri`)
+  if (source === null)
+    throw new Error(
+      `the map looks up ${map?.args[0]}; only a map that looks up $uri or $request_uri can be imported`,
+    )
   const entries = map?.block ?? directives
   const inside = new Set(entries)
   const outside = all.filter(directive => !inside.has(directive))
@@ -56,9 +59,11 @@ function entryOf({ name, args }: Directive, hasHost: boolean): Redirect[] {
   if (key === 'include') throw new Error(`import ${args[0]} by itself`)
   if (key === 'default')
     throw new Error('a default is not imported; add a last rule for /* instead')
-  if (args.length !== 1) throw new Error('must be a path, a value and a semicolon')
+  if (args.length !== 1)
+    throw new Error('expected a path, a value and a semicolon, as in /old /new;')
   if (!key.startsWith('~')) {
-    if (key.includes('*')) throw new Error('a * is not a wildcard in a map')
+    if (key.includes('*'))
+      throw new Error('a * is not a wildcard in a map; write a regular expression such as ~^/docs/')
     const from = key.includes('/') ? literal(key) : key
     return [{ from, to: numbered(value, []), ignoreCase: true, rank: [0] }]
   }
@@ -148,10 +153,12 @@ export function readRedirectMap(text: string): Reading {
   )
   const notes = [
     ...(seesQuery
-      ? ['unlike in a map of $request_uri, a path without a query matches with any query']
+      ? [
+          'an imported path without a query also matches requests that have a query; in a map of $request_uri it did not',
+        ]
       : []),
     ...(others.length > 0
-      ? [`ignored, because they are outside the map: ${others.slice(0, 10).join('; ')}`]
+      ? [`ignored the redirects outside the map: ${others.slice(0, 10).join('; ')}`]
       : []),
   ]
   return { lines, notes }

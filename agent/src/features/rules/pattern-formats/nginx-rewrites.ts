@@ -29,7 +29,7 @@ function rewriteRedirects([pattern = '', url = '', flag, more]: readonly string[
   const [never] = /%[\da-f]{2}|\\\?/i.exec(pattern) ?? []
   if (never !== undefined)
     throw new Error(
-      `with ${never}, ${quoted(pattern)} never matches in nginx, which compares the decoded path without its query`,
+      `${quoted(pattern)} never matches in nginx because of ${never}: nginx compares the decoded path without its query. Correct or remove this rule`,
     )
   const { source, names, ignoreCase } = fromPcre(pattern)
   const target = targetOf(url.replace(/\?$/, ''), names, !url.endsWith('?'))
@@ -42,7 +42,9 @@ function locationRedirects({ args, block }: Directive): Redirect[] {
   const { type, pattern: path } = parseLocationMatch(args)
   const [only, second] = (block ?? []).filter(({ name }) => name !== '')
   if (type !== 'exact' || !path.startsWith('/') || only?.name !== 'return' || second !== undefined)
-    throw new Error('a location is read only in the form "location = /old { return 301 /new; }"')
+    throw new Error(
+      'a location can be imported only in the form "location = /old { return 301 /new; }"',
+    )
   const [code = '', url = ''] = /^\d/.test(only.args[0] ?? '') ? only.args : ['302', ...only.args]
   // nginx compares the decoded path with this text.
   const from = literal(path.replace(/[%?#]/g, encodeURIComponent))

@@ -56,12 +56,12 @@ export function scopeOf(row: ScopeRow, isRegex = row.flag('regex')) {
   if (!/^$|\.|^\[|^localhost$|^https?:/i.test(host)) throw row.refusal('host', 'is not a host name')
   if (!isRegex && /^[^~]*[^/~]\/\.\*$/.test(from))
     throw new Error(
-      `${quoted(from)} matches only names that begin with a dot; write /* for all, or /%2E* for those`,
+      `${quoted(from)} matches only names that begin with a dot; write /* to match all names, or /%2E* if you mean names with a leading dot`,
     )
   const pattern = isRegex && !from.startsWith('~') ? `~${from}` : from
   const [site] = /^[/~]/.test(pattern) ? [''] : partsOf(pattern)
   if (host !== '' && site !== '' && site.replace(/^https?:\/\//i, '') !== host)
-    throw row.refusal('host', `does not fit the source ${quoted(from)}`)
+    throw row.refusal('host', `differs from the host in the source ${quoted(from)}`)
   const ignoreCase = row.flag('ignoreCase') || !row.flag('caseSensitive', true)
   return { from: site === '' ? host + pattern : pattern, ignoreCase, reason: row.text('reason') }
 }

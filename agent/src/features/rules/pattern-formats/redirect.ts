@@ -46,7 +46,7 @@ const CHARS_MAX = 8192
 export function lineAt(place: string, texts: readonly string[], read: () => Redirect[]): Line {
   try {
     if (texts.some(text => text.length > CHARS_MAX))
-      throw new Error(`has a value of more than ${CHARS_MAX} characters`)
+      throw new Error(`the entry has a value of more than ${CHARS_MAX} characters`)
     return { place, redirects: read() }
   } catch (error) {
     return { place, redirects: [], fault: messageOf(error) }
@@ -104,7 +104,9 @@ export function partsOf(url: string): [site: string, path: string, query: string
 export function literal(from: string): string {
   if (from === '') throw new Error('the source is missing')
   if (from.includes('*'))
-    throw new Error(`the * in ${quoted(from)} is not a wildcard in this format`)
+    throw new Error(
+      `the * in ${quoted(from)} is not a wildcard in this format; remove the entry, and add it with "raft-nginx redirect set"`,
+    )
   // What looks like a placeholder is text here.
   const [site, path, query] = partsOf(from)
   return site + path.replace(/(?<=\/)[:<]|[$[{(]/g, percentEncoded) + query
@@ -143,7 +145,8 @@ export function withEitherSlash(redirect: Redirect): Redirect[] {
 export function withSubpaths(redirect: Redirect, keepsRest: boolean): Redirect[] {
   const { from, to } = redirect
   const [capture] = /\$\d/.exec(to) ?? []
-  if (capture) throw new Error(`${capture} is not a capture in this format; write %24 for its $`)
+  if (capture)
+    throw new Error(`${capture} is not a capture in this format; write %24 for a dollar sign`)
   const [site, path] = partsOf(from)
   const isDirectory = path.endsWith('/')
   const slash = !isDirectory || /^https?:\/\/[^/?#]*$/i.test(to) ? '/' : ''

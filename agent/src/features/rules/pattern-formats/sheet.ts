@@ -30,7 +30,7 @@ export async function readCsv(text: string, first: RegExp): Promise<Sheet> {
   const { records, delimiter } = await readRecords(text, found)
   const titles = (found && records.shift()?.cells) ?? null
   const width = titles?.length ?? COLUMNS_MAX
-  if (width > COLUMNS_MAX) throw new Error(`it has more than ${COLUMNS_MAX} columns`)
+  if (width > COLUMNS_MAX) throw new Error(`the file has more than ${COLUMNS_MAX} columns`)
   const titleLine = titles?.join()
   const tooMany = `more than ${width} columns; put values with "${delimiter}" in double quotes`
   const rows = records
@@ -97,7 +97,8 @@ export function sheetOf(entries: readonly unknown[], lines: WeakMap<object, numb
     const cells: string[] = []
     for (const [title, cell] of fieldsOf(entry, '')) {
       const column = columns.get(title) ?? columns.size
-      if (column >= COLUMNS_MAX) throw new Error(`it has more than ${COLUMNS_MAX} different fields`)
+      if (column >= COLUMNS_MAX)
+        throw new Error(`the entries have more than ${COLUMNS_MAX} different fields`)
       columns.set(title, column)
       cells[column] = cell
     }
@@ -193,7 +194,7 @@ function ignoreAdvice(titles: readonly string[]): string {
   const options = titles.map(title =>
     /^[\w.-]+$/.test(title) ? title : `'${title.replaceAll("'", "'\\''")}'`,
   )
-  return `to import without it, add --ignore-column ${options.join(' --ignore-column ')}`
+  return `to import without ${titles.length > 1 ? 'these columns' : 'this column'}, add --ignore-column ${options.join(' --ignore-column ')}`
 }
 
 export interface Layout<Role extends string> {

@@ -30,7 +30,7 @@ export interface TableFormat {
 }
 
 export const ONLY_MISSING_PAGES =
-  'it redirects only paths without a page, but these rules always apply'
+  'that tool redirects only paths that have no page; the imported rules redirect even if the page exists'
 
 export function tableFormat<Role extends string>(format: Definition<Role>): TableFormat {
   return {

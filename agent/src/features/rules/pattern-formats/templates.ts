@@ -52,7 +52,9 @@ function parameter(found: string): Placeholder {
   const [, lead = '', name = '', given, repeat = ''] =
     /^([/.]?)(?::(\w+))?(?:\((.*)\))?([?*+]?)$/s.exec(found) ?? []
   if (given !== undefined && fromPcre(given).names.length > 1)
-    throw new Error(`${quoted(found)} has a capture within a capture`)
+    throw new Error(
+      `${quoted(found)} has a capture within a capture, which is not supported; write the inner group as (?:…)`,
+    )
   const before = escaped(lead)
   const one = given ?? (lead === '.' ? '[^/.]+' : '[^/]+')
   const isSegments = given === undefined && lead === '/'

@@ -37,7 +37,7 @@ const ACTIONS = { '': true, url: true, error: true }
 
 export const REDIRECTION_CSV = tableFormat({
   tool: 'the WordPress plugin Redirection',
-  note: 'its CSV lacks conditions, and how case, last slash and query are compared; its JSON export has them',
+  note: "the plugin's CSV export omits conditions and the settings for case, trailing slash and query; import its JSON export to keep them",
   fits: (has, { titles, rows }) =>
     has('source', 'target', 'regex', 'code', 'hits') ||
     (titles === null &&
@@ -63,7 +63,9 @@ export const REDIRECTION_CSV = tableFormat({
     const target = row.text('to')
     const status = statusOf(row.text('status'))
     if (target === '/unknown')
-      throw new Error('/unknown stands for a condition, such as a cookie, which is not supported')
+      throw new Error(
+        'the target /unknown stands for a condition, such as a cookie, which is not supported',
+      )
     if (!row.flag('regex')) return [{ from: applicationPath(from), to: target, status }]
     const { source, ...rest } = redirectionExpression(from, target)
     return [{ from: `~${source}`, ...rest, status }]
@@ -129,7 +131,7 @@ export const REDIRECTION_JSON = tableFormat({
   read(row) {
     if (row.text('match') !== 'url')
       throw new Error(
-        `its match_type "${row.text('match')}" is a condition, which is not supported`,
+        `the match_type "${row.text('match')}" is a condition, which is not supported`,
       )
     row.choice('action', ACTIONS)
     const base = {
@@ -153,7 +155,7 @@ export const REDIRECTION_JSON = tableFormat({
 
 export const YOAST = tableFormat({
   tool: 'Yoast SEO',
-  note: "it may add a last slash to a target, as the site's permalinks say; these rules do not",
+  note: "Yoast may add a trailing slash to a target, depending on the site's permalinks; the imported rules add none",
   fits: has => has('origin', 'target', 'type', 'format'),
   firstWins: true,
   columns: { from: /^origin$/, to: /^target$/, status: /^type$/, format: /^format$/ },

@@ -88,7 +88,7 @@ export class LoopReviewer implements Reviewer<RedirectRule> {
     if (twin === undefined) return null
     return [
       id,
-      `the rule ${twin.pattern.id} has the same query, spelled differently; change or remove that one`,
+      `the rule ${twin.pattern.id} has the same query, spelled differently; change or remove that rule`,
     ]
   }
 }

@@ -262,7 +262,7 @@ class Edit {
     const key = pathKey(this.#scope ?? { path: '/' })
     if (hasMatcher(this.#scope ?? {}))
       throw usageError(
-        'a limit covers a path and all below it: give it before --suffix or --pattern',
+        'a limit applies to a whole path, not to a suffix or pattern: put --limit before --suffix or --pattern',
       )
     if (key.startsWith('='))
       throw usageError('a limit covers a path and all below it: use --path, not --exact-path')
@@ -355,7 +355,9 @@ function entriesWithout(entries: unknown, { option }: ValueField, key: string): 
 
 function takesNoName(name: string, key: string): Error {
   const maps = [...FLAGS].flatMap(([flag, { option }]) => (option.type.kind === 'map' ? flag : []))
-  return usageError(`--unset ${name}:${key}: only these take a name: ${maps.join(', ')}`)
+  return usageError(
+    `--unset ${name}:${key}: only these options take a name after a colon: ${maps.join(', ')}`,
+  )
 }
 
 /** An object goes with a field that it cannot be without. A required switch is just off. */

@@ -57,7 +57,7 @@ function behindWords(gateway: Behind): string {
 }
 
 function serversText({ name, servers }: SiteStatus['pools'][number], withCauses: boolean): string {
-  if (servers.length === 0) return `none has registered in the pool ${name}`
+  if (servers.length === 0) return `no backend has registered in the pool ${name}`
   const up = servers.filter(({ state }) => state === 'up')
   const notes = servers.flatMap(({ address, state, healthy, detail }) => {
     if (state !== 'up') return `${address} ${state === 'drain' ? 'is drained' : 'is down'}`
@@ -76,7 +76,7 @@ export function deadPoolWarnings({ state, pools }: SiteStatus): string[] {
     ? []
     : dead.map(
         ({ name }) =>
-          `no server of the pool ${name} is healthy, so visitors may get errors until one is`,
+          `no backend of the pool ${name} is healthy, so visitors may get errors until a backend recovers`,
       )
 }
 

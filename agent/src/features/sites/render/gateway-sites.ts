@@ -54,7 +54,7 @@ const FLEET_HEADERS = [include(`${COMPILED_LINK}/plain-headers*.conf`)]
 
 const TOO_MANY_LOGS = condition(
   'log-unavailable',
-  `only ${SITE_LOGS_MAX} sites of a gateway can have an access log of their own: give some --unset access-log`,
+  `only ${SITE_LOGS_MAX} sites of a gateway can have an access log of their own: run "site set" with --unset access-log for some sites`,
 )
 
 export class GatewaySites {

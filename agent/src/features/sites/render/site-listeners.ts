@@ -104,7 +104,7 @@ function faultOf(
 
 function catchAllProblems(endpoints: readonly Endpoint[], { catchAll }: Rivals): Condition[] {
   if (catchAll !== null) {
-    const message = `the site ${catchAll} is the catch-all site here: give one of the two --no-catch-all`
+    const message = `the site ${catchAll} is the catch-all site here: set --no-catch-all on one of the two sites`
     return [condition('catch-all-unavailable', message)]
   }
   return endpoints.flatMap(({ port, sockets }) => {

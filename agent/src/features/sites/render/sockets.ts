@@ -66,7 +66,7 @@ export function planPort(
   if (dualStack && wish.address !== null && wanted.some(({ shared }) => shared.length === 0))
     return {
       sockets: [],
-      problem: `${dualStack.position} has "ipv6only=off", so sites cannot listen on ${wish.address}: remove that parameter, or the setting sites.address`,
+      problem: `${dualStack.position} has "ipv6only=off", so sites cannot listen on ${wish.address}: remove either that parameter or the setting sites.address`,
     }
   const judged = wanted.map(socket => ({ socket, fault: faultOf(socket, wish) }))
   const sockets = judged.flatMap(({ socket, fault }) => (fault === '' ? socket : []))

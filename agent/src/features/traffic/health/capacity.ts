@@ -102,7 +102,7 @@ function hung(
   const visitors = abandoning(facts, name, site, held)
   if (visitors < HUNG.visitors) return null
   const refusing = facts.unanswered.of(name).isRestricted
-    ? '. Until they do, it has fewer connections, so that the other sites are served'
+    ? '. Until they do, the site gets fewer connections, so that the other sites are served'
     : isAtLimit(facts, site, held)
       ? '. It has used up its share of the connections, so further requests get 503'
       : ''
@@ -128,7 +128,7 @@ function crowded(
   if (budget === undefined || held.sites.length > 1 || held.most < NEARLY * limit) return null
   const use = `site ${name} has ${Math.min(held.most, limit)} requests open in a worker of ${node}, and may have ${limit}`
   const larger = limit < budget.requests ? ', or give the site more with --connection-share' : ''
-  const remedy = `Look whether its backends are slow. If it needs so many: ${connectionRemedy(budget)}${larger}`
+  const remedy = `Check whether the site's backends are slow. If the site needs so many connections: ${connectionRemedy(budget)}${larger}`
   const common = { site: name, remedy, waitMs: LASTING_MS }
   if (held.most < limit) return { ...common, alert: 'RaftNginxCapacity', detail: use }
   const problem = 'it has used up its share of the connections, so further requests get 503'

@@ -87,10 +87,10 @@ function poolDown(facts: Facts, name: string, pool: KnownPool): Suspicion | null
   if (found === null) return null
   const {
     cause,
-    remedy = `Start its servers, or give it others: "raft-nginx pool set ${name} HOST:PORT"`,
+    remedy = `Start the pool's backends, or give the pool other backends: "raft-nginx pool set ${name} HOST:PORT"`,
     waitMs = 0,
   } = found
-  const detail = `pool ${name} has no healthy server: ${cause}`
+  const detail = `pool ${name} has no healthy backend: ${cause}`
   return { alert: 'RaftNginxPoolDown', pool: name, detail, remedy, waitMs }
 }
 
@@ -103,8 +103,8 @@ interface Cause {
 function lackOfServers(name: string, { servers }: KnownPool): Cause {
   const [cause, remedy] =
     servers.length === 0
-      ? ['it has no servers', `Add one with "raft-nginx pool add ${name} HOST:PORT"`]
-      : ['all are drained or down', `Bring one back with "raft-nginx pool up ${name} SERVER"`]
+      ? ['the pool is empty', `Add a backend with "raft-nginx pool add ${name} HOST:PORT"`]
+      : ['all are drained or down', `Bring a backend back with "raft-nginx pool up ${name} SERVER"`]
   return { cause, remedy, waitMs: EMPTY_MS }
 }
 
@@ -140,11 +140,11 @@ function siteErrors(facts: Facts, poolsDown: readonly Suspicion[], isFull: boole
     const pool = known?.pools.find(name => down.has(name))
     const share = `${errors} of its last ${requests} requests on ${facts.node} got a 5xx status or broke off`
     if (isFull && pool === undefined) return [crowdedOut(site, share)]
-    const cause = pool === undefined ? '' : `, and its pool ${pool} has no healthy server`
+    const cause = pool === undefined ? '' : `, and its pool ${pool} has no healthy backend`
     const remedy =
       pool === undefined
-        ? `"raft-nginx top ${site}" shows which servers fail, and "raft-nginx site logs ${site} --status errors" which requests and why`
-        : `Start the servers of pool ${pool}`
+        ? `"raft-nginx top ${site}" shows which backends fail. "raft-nginx site logs ${site} --status errors" shows which requests fail, and why`
+        : `Start the backends of pool ${pool}`
     const detail = `site ${site} answers errors: ${share}${cause}`
     const causedBy = pool && problemId({ alert: 'RaftNginxPoolDown', node: null, pool })
     return [{ alert: 'RaftNginxSiteErrors', site, detail, remedy, ...(causedBy && { causedBy }) }]
@@ -169,9 +169,9 @@ function failingPaths({
   return [...found].flatMap(([site, { text, hasErrors }]): Suspicion[] => {
     const known = catalog.sites.get(site)
     if (known === undefined || known.isOff || known.isClosed || errors.has(site)) return []
-    const problem = `${text} has worked, and now every request for it ${hasErrors ? 'fails' : 'gets 404'}`
+    const problem = `${text} used to work, but now every request for it ${hasErrors ? 'fails' : 'gets 404'}`
     const detail = `site ${site} on ${node}: ${problem}`
-    const remedy = `Look into the application's log, and into the last changes: "raft-nginx log"`
+    const remedy = `Check the application's log, and the latest changes: "raft-nginx log"`
     const fault = { problem, isDown: false }
     return [{ alert: 'RaftNginxSiteErrors', site, detail, remedy, fault }]
   })
@@ -216,7 +216,7 @@ function failedProbes(
   const problem = `${first.target.url}${more} fails: ${first.cause}`
   return {
     detail: `${node} ${isDown ? 'does not serve' : 'serves only a part of'} site ${site}: ${problem}`,
-    remedy: `On ${node}, look into nginx's error log, and run "raft-nginx explain ${first.target.url.replace('*', 'any')}"`,
+    remedy: `On ${node}, check nginx's error log, and run "raft-nginx explain ${first.target.url.replace('*', 'any')}"`,
     fault: { problem, isDown },
   }
 }

@@ -115,7 +115,7 @@ export class RowHealth {
     const failing = count('failing')
     const up = verdicts.length - count('off')
     if (up === 0) return is('off', 'no server is up')
-    const cause = `${failing} of ${up} servers of pool ${name} ${failing === 1 ? 'fails' : 'fail'}`
+    const cause = `${failing} of ${up} backends of pool ${name} ${failing === 1 ? 'fails' : 'fail'}`
     if (failing > 0) return is(failing === up ? 'failing' : 'degraded', cause)
     return count('ok') > 0 ? OK : is('unknown', 'not checked')
   }

@@ -53,7 +53,7 @@ export class History {
 
   async read(question: Question): Promise<Reading> {
     if (this.#waiters.length >= CALLS_MAX)
-      throw new Error('too many queries are waiting for its traffic history')
+      throw new Error('too many queries are waiting for the traffic history; try again')
     return this.#isUsed ? this.#call('read', question) : NOTHING
   }
 

@@ -68,7 +68,7 @@ export class Keeper {
 
   /** Goes back to the last commit, and notes what is lost. */
   #recover(error: unknown): void {
-    this.#warn(`counts of traffic are lost: ${messageOf(error)}`)
+    this.#warn(`the latest counts are lost from the traffic history: ${messageOf(error)}`)
     this.#store.close()
     this.#store = this.#open(isDamage(error))
     this.#store.add({ entries: [], notes: [], gaps: this.#unsaved ? [this.#unsaved] : [] })

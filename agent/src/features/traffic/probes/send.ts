@@ -132,5 +132,5 @@ async function requestFailure(
   })
   const response = await readResponse(incoming, RESPONSE_BYTES_MAX).catch(() => null)
   if (response?.body.toString() === probeResponse(site)) return null
-  return `another server of nginx responds, with the status ${incoming.statusCode}`
+  return `another server block of nginx responds instead of the site, with the status ${incoming.statusCode}`
 }

@@ -56,7 +56,7 @@ function ofFailure(
   if (last?.hasHeader && last.status >= 400) return `the backend answered ${last.status}`
   if (status >= 500 && last && !last.hasHeader && last.status >= 502) return failureOf(last, facts)
   if (status >= 500 && ranOutOfBackends) return 'no healthy backend'
-  if (status >= 500) return 'no backend gave this status: see the error log of nginx'
+  if (status >= 500) return "nginx itself gave this status, not a backend: see nginx's error log"
   return OF_NGINX.get(status) ?? `nginx answered ${status} itself`
 }
 
@@ -91,5 +91,5 @@ function connectFailureOf(backend: string, { mayUseTls, checkOf }: BackendFacts)
   if (!check.passed) return `cannot connect: ${check.detail}`
   return mayUseTls
     ? 'TLS handshake failed, or the backend was restarting'
-    : 'cannot connect, though a check at about that time could'
+    : 'cannot connect, although a health check passed at about that time'
 }

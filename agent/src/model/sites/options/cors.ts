@@ -13,7 +13,10 @@ const ORIGIN = scalar(
     z
       .string()
       .max(200)
-      .regex(ORIGIN_PATTERN, 'must be such as https://app.example, https://*.app.example or *'),
+      .regex(
+        ORIGIN_PATTERN,
+        'must be an origin such as https://app.example, https://*.app.example or *',
+      ),
   text =>
     text
       .toLowerCase()
@@ -33,10 +36,15 @@ function hasOrigins(values: Fields): boolean {
 function mistakeOf({ origins, credentials }: Fields, { headers = {} }: Fields): string | false {
   const all = origins as readonly string[]
   if (all.includes('*') && credentials)
-    return 'the origin * cannot have credentials, since any page could read private data: name the origins'
-  if (all.includes('*') && all.length > 1) return 'the origin * covers all others: leave them out'
+    return 'the origin * cannot be combined with credentials, since any page could then read private data: name the origins'
+  if (all.includes('*') && all.length > 1)
+    return 'the origin * already covers all origins: give either * or a list of origins'
   const own = Object.keys(headers as Fields).find(name => /^access-control-/i.test(name))
-  return all.length > 0 && own !== undefined && `replaces the header ${own}: remove that`
+  return (
+    all.length > 0 &&
+    own !== undefined &&
+    `replaces the header ${own}: remove that header from the site`
+  )
 }
 
 export const CORS = {

@@ -38,7 +38,8 @@ export const FILES = {
       type: PATH,
       flag: '--fallback <path>',
       fault: (_, { to, pool }) =>
-        (to ?? pool) !== undefined && 'has no effect: the servers get the requests without a file',
+        (to ?? pool) !== undefined &&
+        'has no effect, because requests for which no file exists go to the backends',
       help: 'the file to serve for paths that have no file, such as /index.html',
       form: {
         label: 'File for unknown paths',

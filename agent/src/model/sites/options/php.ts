@@ -56,7 +56,7 @@ export const PHP = {
         scalar(({ LINE }) =>
           LINE.max(100).regex(
             SCRIPT_PATTERN,
-            'must be such as /index.php, /ocs/v*.php or /admin/**',
+            'must be a path such as /index.php, /ocs/v*.php or /admin/**',
           ),
         ),
         { max: 32, ifEmpty: 'must name a script, such as /index.php' },

@@ -40,7 +40,7 @@ export const SHARES = {
       flag: '--cache-size <size>',
       help: "disk space of this site's cache on each gateway",
       default: 'an equal part of the setting sites.cache_mb',
-      fault: size => !/[mg]$/.test(size) && 'must be such as 200m or 5g',
+      fault: size => !/[mg]$/.test(size) && 'must be a size such as 200m or 5g',
       admin: size => `the cache size ${size}`,
       form: { label: 'Size of the cache', placeholder: '5g', isHalf: true },
       example: '5g',
