@@ -125,7 +125,7 @@ server { rewrite ^ https://new.example permanent; }`,
     says: [
       /ended: line 4/,
       /line 7: status 410/,
-      /line 8: \/unknown/,
+      /line 8: the target \/unknown/,
       /line 9: "pass"/,
       /line 10: .*\[userlogin\]/,
     ],

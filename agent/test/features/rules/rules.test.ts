@@ -62,7 +62,7 @@ t.test('a mistake is refused with its cause', async t => {
     ['redirect', '/a', { to: '/$1' }, /no such capture/],
     ['redirect', '/a/*', { to: '/a/b/$1' }, /matches the rule again/],
     ['redirect', '/a/*', { to: 'https://$1/' }, /without captures/],
-    ['redirect', '/a', { to: '//other.example' }, /one \//],
+    ['redirect', '/a', { to: '//other.example' }, /a single \//],
     ['redirect', '/a', { to: '/b\r\nX: 1' }, /control characters/],
     ['header', '/a', { headers: { 'Content-Length': '1' } }, /Content-Length.*only nginx/],
     ['header', '/a', { headers: { X: 'a\r\nY: 1' } }, /printable/],
