@@ -73,7 +73,10 @@ function reread(current: PreparedRelay): PreparedRelay {
     const settings = relaySettingsOf(configIn(initial.file))
     if (!isDeepStrictEqual(settings, current.settings)) return prepareRelay(settings, logger)
   } catch (error) {
-    logger.error({}, `the configuration stays as it was: ${messageOf(error)}`)
+    logger.error(
+      {},
+      `cannot reload the configuration, so the old configuration stays in use: ${messageOf(error)}`,
+    )
   }
   current.reloadCredentials()
   return current

@@ -106,10 +106,13 @@ export async function changeContexts(
   change: (saved: SavedContexts) => SavedContexts,
 ): Promise<SavedContexts> {
   const named = contextFileOf(env)
-  if (named === null) throw failure('contexts need HOME or XDG_CONFIG_HOME, as an absolute path')
+  if (named === null)
+    throw failure(
+      'cannot locate the file of saved contexts: set HOME or XDG_CONFIG_HOME to an absolute path',
+    )
   if (isSudoCallers(named, env))
     throw failure(
-      `${named} belongs to you, and with sudo it would belong to root: run this without sudo`,
+      `${named} is your own file, and sudo would make root its owner: run this without sudo`,
     )
   try {
     await mkdir(dirname(named), { recursive: true, mode: 0o700 })
@@ -152,5 +155,5 @@ async function lock(path: string): Promise<FileHandle> {
     }
     await pause(20)
   }
-  throw new Error(`another command is changing it. If none runs, delete ${path}`)
+  throw new Error(`another command is changing it. If no other command is running, delete ${path}`)
 }

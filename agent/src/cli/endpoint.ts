@@ -85,7 +85,7 @@ export function parseTlsEndpoint(text: string, token: string | null, tls: TlsSet
   const endpoint = parseEndpoint(name, token)
   if (endpoint.secure) return { ...endpoint, tls }
   throw usageError(
-    `endpoint ${name}: with a context or the cluster's CA it must be host:port or https://host:port, since these use TLS`,
+    `endpoint ${name}: must be host:port or https://host:port, because a context or the cluster's CA requires TLS`,
   )
 }
 
@@ -178,7 +178,7 @@ export async function openDownload(
 }
 
 const NO_TLS =
-  'it does not speak TLS; for that an agent needs version 1.2 or later, and the setting peer_tls'
+  'it does not speak TLS. An agent accepts TLS only with version 1.2 or later and the setting peer_tls'
 const REASONS: Readonly<Record<string, string>> = {
   ECONNREFUSED: 'connection refused; is an agent or gateway running there?',
   ENOENT: 'there is no such socket',
@@ -222,10 +222,12 @@ export async function fetchAnswer(
 function elsewhere(endpoints: readonly Endpoint[], name: string): Endpoint {
   const next = parseEndpoint(name, endpoints[0]?.token)
   if (endpoints.some(({ tls }) => tls !== undefined))
-    throw new Error('the request was redirected there, but that address is not among the endpoints')
+    throw new Error(
+      'the request was redirected to this address, which is not among the endpoints. If you trust the address, add it to them',
+    )
   if (next.token !== null && !next.secure && endpoints.some(({ secure }) => secure))
     throw new Error(
-      'the request was redirected there from TLS, and the token is not sent over plain HTTP',
+      'did not follow the redirect to this address, because the token would be sent over plain HTTP',
     )
   return next
 }

@@ -67,7 +67,9 @@ export function targetOf(
     return { endpoints: endpointsOf(unnamed, timeout), installed: null, contextName: null }
   }
   if (clusterCa !== null && !isForHost)
-    throw usageError("the cluster's CA is given, but no --endpoint or RAFT_NGINX_ENDPOINT")
+    throw usageError(
+      "the cluster's CA is given without an endpoint: add --endpoint, or set RAFT_NGINX_ENDPOINT",
+    )
   const installed = named.length > 0 ? null : configOrNull(installationPaths('').config)
   const own = installed === null ? DEFAULT_ENDPOINT : localAddress(installed.server.listen)
   const endpoints = (named.length > 0 ? named : [own]).map(name => parseEndpoint(name, token))
@@ -105,7 +107,9 @@ export function chosenContext(env: Env, options: TargetOptions): SavedContext | 
   const name = (context ?? RAFT_NGINX_CONTEXT)?.trim()
   if (name === '') {
     const source = context === undefined ? 'RAFT_NGINX_CONTEXT' : '--context'
-    throw usageError(`${source} is empty; is a variable of your shell not set?`)
+    throw usageError(
+      `${source} is empty: give the name of a context. If you used a shell variable, check that it is set`,
+    )
   }
   if (name !== undefined) return name === LOCAL ? null : findContext(readContexts(env), name)
   // Whoever gives a CA means another cluster, even if the variable with its endpoints is missing.

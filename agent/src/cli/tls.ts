@@ -109,12 +109,12 @@ function voterProblem(
   if (own === undefined || ca === undefined || !own.verify(ca.publicKey)) {
     const remedy =
       context === null
-        ? 'use that as --cluster-ca or RAFT_NGINX_CLUSTER_CA'
+        ? 'pass that fingerprint as --cluster-ca or RAFT_NGINX_CLUSTER_CA'
         : `then run here: raft-nginx context set ${context} --cluster-ca FINGERPRINT`
     return `its certificate is not from the cluster's CA, so nothing was sent. If the CA was replaced, "sudo raft-nginx context invite" on a member prints the new fingerprint; ${remedy}`
   }
   // Splitting is safe: Node escapes a comma inside a name.
   if (!own.subjectAltName?.split(', ').includes(`URI:${VOTER_URI}`))
-    return "it is not a voter with the CA's key, so nothing was sent: tokens are never sent to a read replica. Connect to a voter, at the port of its address (8185)"
+    return 'its certificate shows that it is not a voter, so nothing was sent. Tokens are sent only to voters: use a voter as the endpoint (usually port 8185)'
   return Date.parse(ca.validTo) < Date.now() ? `the cluster's CA expired on ${ca.validTo}` : null
 }

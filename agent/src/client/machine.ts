@@ -25,7 +25,7 @@ export function machineOf<Routes>(requests: Requests, name: string): Machine<Rou
   const call = async (route: string, input: AnyInput = {}): Promise<unknown> => {
     const [method, pattern] = route.split(' ')
     if (!pattern?.startsWith('/'))
-      throw new TypeError(`the route "${route}" must be like "GET /items"`)
+      throw new TypeError(`the route "${route}" must be a method and a path, such as "GET /items"`)
     const path = pattern.replace(/\/:(\w+)/g, (_, parameter: string) => {
       const value = input.params?.[parameter]
       if (value === undefined) throw new TypeError(`${route} needs params.${parameter}`)

@@ -171,9 +171,12 @@ export class Pools {
           ? `${node}: ${obstacle || 'has open connections'}`
           : [],
       )
-      throw new ClientError([`${server} may still have requests`, ...causes].join('\n'), {
-        code: 'STILL_BUSY',
-      })
+      throw new ClientError(
+        [`${server} may still have requests in progress`, ...causes].join('\n'),
+        {
+          code: 'STILL_BUSY',
+        },
+      )
     }
   }
 }

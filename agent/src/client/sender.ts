@@ -146,7 +146,7 @@ export class Sender {
         return {
           kind: 'refused',
           endpoint,
-          reason: 'another node leads, and its address could not be found',
+          reason: "this node is not the leader, and the leader's address could not be found",
         }
       }
       target = next

@@ -87,5 +87,6 @@ async function leaveIfCutOff(
   const limit = new Deadline(signal).set(sender.options.attemptMs)
   const answer = await sender.attempt(endpoint, { method: 'GET', path: '/readyz' }, limit.signal)
   limit.end()
-  if ('status' in answer && answer.status === 503) throw new Error('the node is not ready')
+  if ('status' in answer && answer.status === 503)
+    throw new Error('the watch left this node, because the node is not ready and may miss changes')
 }

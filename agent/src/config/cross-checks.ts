@@ -37,7 +37,7 @@ function duplicateFaults(rawNodes: unknown): readonly Fault[] {
       const where = seen.get(what)
       if (where === undefined) seen.set(what, `nodes[${at}].${key}`)
       else {
-        const problem = `is ${show(value)}, which ${where} has already`
+        const problem = `is ${show(value)}, which is already used by ${where}`
         faults.push({ path: ['nodes', at, key], problem })
       }
     }
@@ -63,20 +63,21 @@ function joinFaults(settings: Partial<Settings>): readonly Fault[] {
   const { join, voter, node_id, nodes = [] } = settings
   if (join === undefined) {
     if (voter !== false) return []
-    const problem = 'is false, which needs `join`: all `nodes` of a new cluster vote'
+    const problem =
+      'can be false only together with `join`, because all `nodes` of a new cluster are voters'
     return [{ path: ['voter'], problem }]
   }
   const faults: Fault[] = []
   for (const key of ['bootstrap_expect', 'single_node'] as const) {
     if (settings[key] === undefined || settings[key] === false) continue
     const problem =
-      'cannot be combined with `join`: it is for forming a new cluster; remove one of the two'
+      'cannot be combined with `join`: remove `join` to form a new cluster, or remove this setting to join an existing cluster'
     faults.push({ path: [key], problem })
   }
   const own = nodes.find(node => node.id === node_id) ?? nodes[0]
   const at = join.indexOf(own?.address ?? '')
   if (at === -1) return faults
-  const problem = `is ${show(join[at])}, the address of this node: name a member of the cluster`
+  const problem = `is ${show(join[at])}, the address of this node: name another member of the cluster`
   return [...faults, { path: ['join', at], problem }]
 }
 
@@ -106,7 +107,7 @@ function countFaults(settings: Partial<Settings>): readonly Fault[] {
     faults.push({ path: ['bootstrap_expect'], problem })
   }
   if (single === true && nodes.length !== 1) {
-    const problem = `is true, but \`nodes\` lists ${nodes.length}`
+    const problem = `is true, but \`nodes\` lists ${nodes.length}: list only this node, or remove single_node`
     faults.push({ path: ['single_node'], problem })
   }
   return faults
@@ -146,7 +147,7 @@ function peerFaults(settings: Partial<Settings>): readonly Fault[] {
   const listened = address ?? bind
   if (isLoopback(parseHostPort(listened)?.host ?? '')) return []
   const path = address === undefined ? ['nodes', own, 'raft_bind'] : ['transport', 'address']
-  const problem = `is ${show(listened)}, which other hosts can reach, and agents do not authenticate each other: set peer_tls (certificates, made by \`raft-nginx tls init\`) or peer_secret_file (a shared secret); on a network that only agents can reach, peer_insecure: true is enough`
+  const problem = `is ${show(listened)}, which other hosts can reach, but no authentication between agents is configured. Set peer_tls (certificates, made by \`raft-nginx tls init\`) or peer_secret_file (a shared secret). On a network that only agents can reach, peer_insecure: true is enough`
   return [{ path, problem }]
 }
 
@@ -157,7 +158,8 @@ function edgeFaults(settings: Partial<Settings>): readonly Fault[] {
     const problem = 'can be false only on an edge, and this node is a member'
     return tree?.writes === false ? [{ path: ['tree', 'writes'], problem }] : []
   }
-  const problem = 'is for members, and tree.voters makes this node an edge: remove it'
+  const problem =
+    'is only for members, but tree.voters makes this node an edge: remove this setting'
   const faults: Fault[] = (['join', 'peer_tls', 'peer_secret_file', 'peer_insecure'] as const)
     .filter(key => settings[key])
     .map(key => ({ path: [key], problem }))
@@ -166,7 +168,7 @@ function edgeFaults(settings: Partial<Settings>): readonly Fault[] {
   if (tree.listen !== undefined && tree.address === undefined) {
     faults.push({
       path: ['tree', 'listen'],
-      problem: 'needs tree.address, which other edges connect to',
+      problem: 'needs tree.address too: the address at which other edges reach this node',
     })
   }
   return faults

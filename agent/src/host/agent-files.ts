@@ -195,7 +195,7 @@ function checkNamedFiles({ root, systemd }: Host, config: Config, coming: readon
   const hidden = [...named, config.log.dir].find(path => HIDDEN.test(path))
   if (systemd.runs && hidden !== undefined)
     throw new Error(
-      `the configuration names ${hidden}, but the agent's service cannot see home and temporary directories`,
+      `the configuration names ${hidden}, but the agent's service cannot see home and temporary directories: choose a path outside of them`,
     )
 }
 
@@ -207,7 +207,7 @@ function logFolders({ root, places }: Host, { log: { dir } }: Config): string[] 
   const isOurs = root !== '' || ownerStep(folder, USER).holds([])
   if (isOurs || readdirSync(folder).every(name => name === 'lost+found')) return [folder]
   throw new Error(
-    `log.log_dir ${dir} is not empty and does not belong to the user ${USER}: name a directory of its own, or change the owner`,
+    `log.log_dir ${dir} is not empty and does not belong to the user ${USER}: choose a separate directory for the log, or change the owner`,
   )
 }
 

@@ -96,7 +96,7 @@ export async function checkPortIsFree(address: string, current = 'off'): Promise
     if (code === 'EADDRINUSE' && overlaps(address, current)) {
       if (address === current) return
       throw new Error(
-        `a reload cannot move nginx from ${current} to ${address}: first run "raft-nginx host refresh --listen off"`,
+        `a reload cannot move nginx from ${current} to ${address}: first run "raft-nginx host refresh --listen off", then repeat this command`,
       )
     }
     const problem =

@@ -130,7 +130,7 @@ function checkNoDependents(host: Host, { purge, copy }: Removal, { files }: Befo
   if (dependents.length > 0)
     throw new Error(
       [
-        'nginx would not start without raft-nginx, so nothing was removed. Remove these from its configuration first:',
+        "nginx would not start without raft-nginx, so nothing was removed. First remove these references from nginx's configuration:",
         ...dependents,
       ].join('\n  '),
     )

@@ -273,7 +273,9 @@ async function completeSettings(
   nodeHost: string,
 ): Promise<HostSettings> {
   if (given.serverName !== undefined && given.site === undefined)
-    throw new Error('--server-name needs --site: it chooses a server in that file')
+    throw new Error(
+      '--server-name needs --site: it chooses a server block in the file that --site names',
+    )
   const installed = currentSettings(host)
   const listen =
     given.listen ??

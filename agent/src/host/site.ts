@@ -38,7 +38,7 @@ export function withInclude(text: string, wanted?: string): string {
   const count = fitting.length === 0 ? 'none' : 'more than one'
   const which = wanted === undefined ? '' : ` matches "${wanted}" and`
   throw new Error(
-    `${count} of its servers${which} can serve the store. Choose one with --server-name NAME, NAME:PORT or :PORT${list}`,
+    `${count} of its server blocks${which} can serve the store. Choose one with --server-name NAME, NAME:PORT or :PORT${list}`,
   )
 }
 

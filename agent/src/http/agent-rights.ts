@@ -87,7 +87,11 @@ export function checkAgent(api: Api, host: Host, request: Exchange): Refusal | '
     members.every(({ id }) => id !== host.proof.node)
   if (isRepeated) return 'granted'
   if (ready) return refuse(403, 'NOT_A_MEMBER', host.why)
-  return refuse(503, 'NOT_SERVING', `${host.why}, as far as this node knows; it is not up to date`)
+  return refuse(
+    503,
+    'NOT_SERVING',
+    `${host.why}, as far as this node knows. This node is not up to date: try again, or ask another node`,
+  )
 }
 
 /** @returns null: no edge has sent the request, or the usual checks decide */
@@ -105,7 +109,7 @@ export function checkEdge(api: Api, request: Exchange): Refusal | null {
   // A route that needs no permission, such as the first token's, relies on its sender being an operator.
   const isUnchecked = !isRead && endpoint.permission === 'open' && rights.role !== 'admin'
   if (rights.accessor !== null && !isUnchecked) return null
-  const detail = `${edge} is an edge, which may not make this request. Run the command on a voter, or give it a token in RAFT_NGINX_TOKEN`
+  const detail = `${edge} is an edge, which may not make this request. Run the command on a voter, or pass a token in RAFT_NGINX_TOKEN`
   return refuse(403, 'EDGE', detail)
 }
 
@@ -122,7 +126,7 @@ function checkReplica(api: Api, host: Host, request: Exchange): Refusal | 'grant
   if (head.token !== null) return null
   if (name === 'join' || name === 'certificates-store-key') return 'granted'
   if (isOwnRemoval(host, request)) return 'granted'
-  const detail = `${host.proof.node} is a read replica, which may not make this request. Run the command on a voter, or give it a token in RAFT_NGINX_TOKEN`
+  const detail = `${host.proof.node} is a read replica, which may not make this request. Run the command on a voter, or pass a token in RAFT_NGINX_TOKEN`
   return refuse(403, 'READ_REPLICA', detail)
 }
 

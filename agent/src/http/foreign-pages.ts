@@ -94,7 +94,7 @@ function isBelow(hosts: readonly string[], name: string): boolean {
 
 function foreignPage(origin: string | null): Refusal {
   const page = origin === null ? 'another site' : quote(origin)
-  const detail = `a web page of ${page} must not change anything here; if it may, add its origin to the setting server.allowed_origins`
+  const detail = `a web page of ${page} is not allowed to make changes here; to allow that, add its origin to the setting server.allowed_origins`
   return refuse(403, 'FOREIGN_PAGE', detail)
 }
 

@@ -74,14 +74,14 @@ const TOKEN_NEEDED: Refusal = {
   ...refuse(
     401,
     'TOKEN_NEEDED',
-    'over TLS every request needs a token. On a voter, "sudo raft-nginx acl add --role admin" makes one',
+    'over TLS every request needs a token. To create a token, run on a voter: sudo raft-nginx acl add --role admin',
   ),
   challenge: true,
 }
 const NO_TOKENS = refuse(
   403,
   'TOKENS_OFF',
-  'over TLS every request needs a token, and the state machine of this cluster has none. Run the command on a member',
+  'over TLS every request needs a token, but the state machine of this cluster does not support tokens. Run the command on a member',
 )
 
 /** Runs before the checks that all requests pass. It holds also while tokens are off for clients. */

@@ -22,7 +22,7 @@ export const UI_API = '/ui/api'
 const NOT_FOR_PAGE = refuse(
   404,
   'NOT_FOUND',
-  "the page has no route with this path; send the request to an agent's own port",
+  "this path is not one of the web page's routes; send the request to an agent's own port",
 )
 const TOKENS_OFF = refuse(
   403,

@@ -97,7 +97,7 @@ const FORBIDDEN = refuse(
 const TOKEN_IN_QUERY = refuse(
   400,
   'TOKEN_IN_QUERY',
-  'send the token as X-Consul-Token or Authorization: Bearer. Query strings end up in access logs: revoke this token',
+  'send the token as X-Consul-Token or Authorization: Bearer. This token was in the query string, which ends up in access logs: revoke this token',
 )
 
 /** A token in the query is accepted only from Consul's clients, some of which have no other way. */

@@ -126,7 +126,7 @@ export const OUTCOME_PROBLEMS = {
   unknown: {
     status: 504,
     code: 'COMMIT_UNKNOWN',
-    detail: 'not committed in time; the change may still take effect',
+    detail: 'the write was not committed in time; the change may still take effect',
     retryable: false,
   },
 } as const satisfies Record<Exclude<WriteOutcome['kind'], 'applied'>, Problem>

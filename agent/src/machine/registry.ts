@@ -108,7 +108,7 @@ async function bindDirectory(directory: string, name: string): Promise<void> {
   if (owner === null) await replaceDurably(join(directory, NAME_FILE), Buffer.from(`${name}\n`))
   else if (owner !== name) {
     throw new Error(
-      `machine: ${directory} holds the data of ${owner}, not of ${name}; a cluster keeps its state machine: set "machine" back, or start with an empty directory`,
+      `machine: ${directory} holds the data of ${owner}, not of ${name}. A cluster cannot change its state machine: set "machine" back, or start with an empty directory`,
     )
   }
 }

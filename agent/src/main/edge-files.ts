@@ -49,7 +49,7 @@ export async function openEdgeFiles(
   process.once('exit', () => lock.release())
   if (existsSync(join(directory, 'identity.json'))) {
     throw new Error(
-      `${directory} has the data of a member, and tree.voters makes this node an edge: empty that directory, or set raft_dir to another one`,
+      `${directory} has the data of a member, but tree.voters makes this node an edge: empty that directory, or set raft_dir to another directory`,
     )
   }
   const file = join(directory, OWNER_FILE)

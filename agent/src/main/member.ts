@@ -88,7 +88,7 @@ function joinCluster(
 /** The addresses of this node, which it sends to its peers. */
 function ownAddresses({ nodes, nodeId }: Config): NodeAddresses {
   const own = nodes.find(node => node.id === nodeId)
-  if (own === undefined) throw new Error(`node_id ${nodeId} is not in nodes`)
+  if (own === undefined) throw new Error(`node_id ${nodeId} is not listed in the setting "nodes"`)
   const { address, raftBind, gateway } = own
   return { address, raftBind, gateway }
 }

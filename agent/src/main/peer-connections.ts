@@ -62,7 +62,7 @@ function createTlsConnector(config: Config, { logger, clock }: Shared): TlsConne
       logger.info({ peers: files.kind, expires }, 'SIGHUP: reloaded the credentials for peers')
       warn()
     } catch (error) {
-      const message = `SIGHUP: the credentials for peers stay as they were: ${errorMessage(error)}`
+      const message = `SIGHUP: cannot reload the credentials for peers, so the old credentials stay in use: ${errorMessage(error)}`
       logger.error({ err: error }, message)
     }
   })

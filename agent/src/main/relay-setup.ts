@@ -25,7 +25,9 @@ export interface RelaySettings extends Pick<Config, 'file' | 'nodes' | 'peers'> 
 export function relaySettingsOf(config: Config): RelaySettings {
   const { file, nodes, peers, server, clusterName: clusterId, nodeId } = config
   if (server.socket === null) {
-    throw new Error(`${file}: server.socket is not set; the relay listens for nginx beside it`)
+    throw new Error(
+      `${file}: server.socket is not set. Set it: the relay derives the path of its own socket from that setting`,
+    )
   }
   const socket = { path: relaySocketPath(server.socket), mode: server.socketMode }
   const owner = { clusterId, nodeId }
@@ -62,7 +64,10 @@ export function prepareRelay(settings: RelaySettings, logger: Logger): PreparedR
         connector?.replaceCredentials(readCredentials(peers, owner))
         logger.info({}, 'reloaded the credentials for peers')
       } catch (error) {
-        logger.error({}, `the credentials for peers stay as they were: ${messageOf(error)}`)
+        logger.error(
+          {},
+          `cannot reload the credentials for peers, so the old credentials stay in use: ${messageOf(error)}`,
+        )
       }
     },
   }

@@ -119,7 +119,7 @@ export class Signs {
       if (this.#retryAt === null)
         logger.warn(
           { err: error },
-          'cannot write the heartbeat files for nginx, so each write runs njs',
+          'cannot write the heartbeat files for nginx. Writes to the store still work, but cost nginx more CPU time. Check the directory of server.socket',
         )
       this.#retryAt = clock.now() + RETRY_MS
     }

@@ -53,7 +53,10 @@ export class FeatureLevels {
       this.#announcements.set(from, { level: reader.u32(), at: this.#options.clock.now() })
     } catch (error) {
       if (!(error instanceof DecodeError)) throw error
-      this.#options.logger.warn({ from, err: error }, 'ignoring a notice that cannot be decoded')
+      this.#options.logger.warn(
+        { from, err: error },
+        "ignoring a peer's message about its feature level, which cannot be decoded",
+      )
     }
   }
 
@@ -83,7 +86,11 @@ export class FeatureLevels {
         ? this.#propose(change, this.#level)
         : edgeLevel.read?.().then(
             limit => this.#propose(change, limit),
-            err => logger.warn({ err }, 'the feature level of the edges is not known'),
+            err =>
+              logger.warn(
+                { err },
+                "cannot read the feature level of the edges, so the cluster's feature level is not raised yet",
+              ),
           )
     if (raising === undefined) return
     this.#isRaising = true

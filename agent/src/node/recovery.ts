@@ -167,7 +167,7 @@ export async function recoverStorage(
         }
         logger.warn(
           { applied: applied.index, base: state.base.index },
-          'the state machine ends before the log begins; waiting for a snapshot from the leader',
+          'the state machine needs entries that are no longer in the log; waiting for a snapshot from the leader',
         )
         return { log: state, applied }
       case 'finish-install':

@@ -64,7 +64,9 @@ export class SnapshotSender {
   send(to: NodeId, atLeast: LogIndex): void {
     if (this.#stopped) return
     const before = this.#transfers.get(to)
-    before?.abort.abort(new Error('replaced by a new transfer'))
+    before?.abort.abort(
+      new Error('a newer snapshot transfer to the same follower has replaced this transfer'),
+    )
     const { term } = this.#options.state()
     const abort = new AbortController()
     const transfer: Transfer = { to, term, abort, position: null, done: Promise.resolve() }

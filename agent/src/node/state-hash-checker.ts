@@ -161,7 +161,10 @@ export class StateHashChecker {
     // If this fails, the node must stop: after a restart it would answer reads again.
     this.#stored = this.#store.write(quarantined).catch(error => {
       // `fail` ignores errors of a node that is already stopping, so log it here.
-      this.#options.logger.error({ err: error }, 'the quarantine could not be stored')
+      this.#options.logger.error(
+        { err: error },
+        "cannot record this node's quarantine on disk, so the agent stops",
+      )
       this.#core.fail(error)
     })
     this.#options.onQuarantine?.()
@@ -190,7 +193,10 @@ export class StateHashChecker {
       return decodeNotice(notice)
     } catch (error) {
       if (!(error instanceof DecodeError)) throw error
-      this.#options.logger.warn({ from, err: error }, 'ignoring a notice that cannot be decoded')
+      this.#options.logger.warn(
+        { from, err: error },
+        "ignoring a peer's message about its state hash, which cannot be decoded",
+      )
       return null
     }
   }

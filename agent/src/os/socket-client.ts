@@ -91,7 +91,8 @@ export class SocketClient {
   #read(bytes: Buffer): void {
     try {
       const [exchange] = this.#queue
-      if (exchange === undefined) throw new Error('a response without a request')
+      if (exchange === undefined)
+        throw new Error('received a response although no request was pending')
       const response = exchange.parser.add(bytes)
       if (response !== null) this.#finish(response)
     } catch (error) {

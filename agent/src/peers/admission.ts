@@ -157,7 +157,7 @@ function parse(file: string, text: string): ReadonlyMap<NodeId, string> {
     return new Map(pairs as [NodeId, string][])
   } catch (cause) {
     throw new Error(
-      `${file} is damaged. It records the peers that this node accepts: restore it, or remove the node from the cluster and let it join again with an empty data directory`,
+      `${file} is damaged. It records the peers that this node accepts. Restore the file, or remove the node from the cluster and let it join again with an empty data directory`,
       { cause },
     )
   }

@@ -132,7 +132,7 @@ const ERROR_TEXTS: Readonly<Record<string, string>> = {
   ALERT_DECRYPT_ERROR: OTHER_SECRET,
   ALERT_ILLEGAL_PARAMETER: OTHER_SECRET,
   ALERT_HANDSHAKE_FAILURE:
-    'the other side refused the handshake: both nodes need peer_tls, or both a shared secret (peer_secret_file)',
+    'the other side refused the handshake: both nodes must use the same authentication, either peer_tls or a shared secret (peer_secret_file)',
   ALERT_NO_APPLICATION_PROTOCOL: NOT_AN_AGENT,
   ALERT_PROTOCOL_VERSION: OLD_TLS,
 }

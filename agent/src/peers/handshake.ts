@@ -128,13 +128,13 @@ export function greetingRejectionReason(
 ): string | null {
   const { clusterId, from, to } = greeting
   if (clusterId !== self.clusterId) {
-    return `${from} belongs to cluster ${clusterId}, ${self.nodeId} to another`
+    return `${from} belongs to cluster ${clusterId}, but ${self.nodeId} belongs to another cluster`
   }
   if (from === self.nodeId) return `another agent uses the id of this node, ${from}`
   const reason = rejectionReason(from)
   if (reason !== null) return reason
   if (to !== self.nodeId) {
-    return `${from} addressed ${to}, but this is ${self.nodeId}: check the raft_bind addresses`
+    return `${from} tried to connect to ${to}, but reached ${self.nodeId}: check the raft_bind addresses`
   }
   return null
 }

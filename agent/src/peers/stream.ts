@@ -69,7 +69,8 @@ export class PeerStream extends Duplex {
   onData(bytes: Buffer): void {
     if (this.destroyed || this.#hasReceivedEnd) return
     this.#receiveCredit -= bytes.length
-    if (this.#receiveCredit < 0) this.destroy(new Error('the peer sent more than its credit'))
+    if (this.#receiveCredit < 0)
+      this.destroy(new Error('the peer sent more data than flow control allows'))
     else if (this.push(bytes)) this.#grantCredit()
   }
 

@@ -264,6 +264,6 @@ export class TcpTransport implements Transport {
 
 function hostPort(text: string): HostPort {
   const address = parseHostPort(text)
-  if (address === null) throw new Error(`an address must be host:port, is ${text}`)
+  if (address === null) throw new Error(`an address must be host:port, not ${text}`)
   return address
 }

@@ -80,7 +80,7 @@ class PendingHandshakes {
     socket.on('close', () => this.#onClose(address, socket))
     const [oldest] = this.#pending.keys()
     if (this.#pending.size > unauthenticatedMax && oldest !== undefined) {
-      this.#reject(oldest, 'too many connections without a TLS handshake: this was the oldest')
+      this.#reject(oldest, 'too many connections without a TLS handshake, so the oldest was closed')
     }
   }
 
@@ -352,7 +352,7 @@ export class TlsConnector implements Connector {
     const actual =
       found ?? `no node of this cluster; alternative names: ${(names ?? 'none').slice(0, 200)}`
     return new Error(
-      `its certificate must be for ${expected} of this cluster, and is for ${actual}`,
+      `its certificate must be for ${expected} of this cluster, but is for ${actual}`,
     )
   }
 }

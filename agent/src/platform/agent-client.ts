@@ -81,7 +81,9 @@ export function sendToPeerPort(
     const raftBind = await raftBindOf(to, request.signal)
     const host = parseHostPort(raftBind)
     if (host === null) {
-      throw new Error(`${to.address} returned ${JSON.stringify(raftBind)} as the leader's address`)
+      throw new Error(
+        `${to.address} returned ${JSON.stringify(raftBind)} as the leader's address, which is not of the form host:port`,
+      )
     }
     const peer = to.id === undefined ? null : asNodeId(to.id)
     return exchange({ ...request, connect: onOpen => connect(host, onOpen, peer) }, body)
@@ -264,7 +266,11 @@ export async function leaveCluster(options: LeaveOptions): Promise<void> {
       const failure = await requestRemoval(options, address)
       if (failure === null) return
       // The manuals of 1.1 and 1.2 search the journal for "let go".
-      if (failure !== lastFailure) log.warn({}, `not let go yet: ${failure}`)
+      if (failure !== lastFailure)
+        log.warn(
+          {},
+          `waiting for the cluster to remove this node, which it has not let go yet: ${failure}`,
+        )
       lastFailure = failure
     }
     await new Promise<void>(resolve => clock.after(retryMs, resolve))

@@ -132,7 +132,7 @@ async function takeLock({ name, node }: ClusterJobOptions, id: string): Promise<
   const lock = operation('lock', lockKey(name), { session: id, value: Buffer.from(member) })
   const outcome = await execute(node, { kind: 'transaction', operations: [lock] })
   const row = outcome.kind === 'rows' ? outcome.rows[0] : undefined
-  if (row === undefined) throw new Error('another member has taken its lock')
+  if (row === undefined) throw new Error("another member has taken the job's lock")
   return row.modifyIndex
 }
 

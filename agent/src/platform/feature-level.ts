@@ -4,7 +4,8 @@ import { namesText } from '../model/gateways/progress-text.ts'
 const WAIT_MS = 2_500
 const POLL_MS = 50
 
-const UPGRADE = 'upgrade or remove the older ones, and try again a few seconds after all are up'
+const UPGRADE =
+  'upgrade or remove the older members, and try again a few seconds after all members are up'
 export const NEEDS_UPGRADE = `needs version 1.2 on all members: ${UPGRADE}`
 export const NEEDS_UPGRADE_13 = `needs version 1.3 on all members: ${UPGRADE}`
 

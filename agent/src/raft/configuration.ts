@@ -198,7 +198,9 @@ export function planChange(configuration: Configuration, change: MembershipChang
   if (plan.kind === 'refused' || !change.ledger?.length) return plan
   const { ledger = NO_LINES, ...rest } = plan.kind === 'same' ? configuration : plan.configuration
   if (rest.featureLevel < LEDGER_LEVEL) {
-    return refused('this needs release 1.2.0 on every member, and all of them must have run since')
+    return refused(
+      'this needs release 1.2.0 on every member: upgrade the older members, and start any that have been down since their upgrade',
+    )
   }
   const edited = editLedger(ledger, change.ledger)
   if (typeof edited === 'string') return refused(edited)
@@ -236,7 +238,8 @@ function planMembers(configuration: Configuration, change: ChangeOfMembers): Cha
 function planRaise(configuration: Configuration, { level, members }: Raise): ChangePlan {
   if (level <= configuration.featureLevel) return SAME
   const unknown = configuration.members.find(({ id }) => !members.includes(id))
-  if (unknown !== undefined) return refused(`${unknown.id} may run an older release`)
+  if (unknown !== undefined)
+    return refused(`${unknown.id} has not reported its feature level, and may run an older release`)
   return { kind: 'changed', configuration: { ...configuration, featureLevel: level } }
 }
 
@@ -250,7 +253,7 @@ function planAdd(configuration: Configuration, { id, raftBind, edge }: Add): Cha
         return refused(`${problem}, but has not connected yet. To correct the address, ${first}`)
       }
       return refused(
-        `${problem}. If that address was wrong from the start, or this is another node, ${first}. If it has moved with its data, restart it with its new raft_bind`,
+        `${problem}. If that address was wrong from the start, or this is another node, ${first}. If ${id} has moved with its data, restart it with its new raft_bind`,
       )
     }
     if ((known.role === 'edge') === edge) return SAME
@@ -279,7 +282,7 @@ function planRemove(configuration: Configuration, { id, incarnation }: Remove): 
   }
   const voters = votersOf(configuration)
   if (voters.length === 1 && voters[0] === id) {
-    return refused(`${id} is the only voter: without it nothing could be committed`)
+    return refused(`${id} is the only voter, so it cannot be removed: add another voter first`)
   }
   return withMembers(
     configuration,

@@ -194,7 +194,7 @@ t.test('changes of tokens and members leave stdout to their data', async t => {
   t.equal((await cli(`acl set ${accessor} --role monitor`)).stderr, `unchanged: ${token}\n`)
   t.equal(
     (await cli('token remove app')).stdout,
-    `unchanged: app is a name, and its token is NOT revoked; give the accessor: ${accessor}\n`,
+    `unchanged: app is a token's name, not its accessor, so the token is NOT revoked; give the accessor: ${accessor}\n`,
   )
   t.equal((await cli(`acl remove ${accessor}`)).stdout, `revoked ${token}\n`)
   t.match(await cli(`acl remove ${accessor}`), { code: 0, stdout: 'unchanged: there is no token' })

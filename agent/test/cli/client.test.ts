@@ -69,7 +69,7 @@ t.test('two nodes that name each other as leader do not cause an endless loop', 
   for (const at of [0, 1]) names.push((await speaker(t, speech(at))).name)
   const got = await run(['-e', names[0] ?? '', '--timeout', '2', 'kv', 'put', 'a', 'b'])
   t.equal(got.code, 3)
-  t.match(got.stderr, /another node leads/)
+  t.match(got.stderr, /the leader's address could not be found/)
 })
 
 t.test('without a leader a request is repeated until --timeout is over', async t => {

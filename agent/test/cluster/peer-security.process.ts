@@ -95,7 +95,9 @@ longTest(
     writeFileSync(join(tls, `${other.id}.pem`), 'broken')
     signalProcess(agentPid(other), 'SIGHUP')
     await until('the agent reports the broken certificate', () =>
-      logOf(other).includes('SIGHUP: the credentials for peers stay as they were'),
+      logOf(other).includes(
+        'SIGHUP: cannot reload the credentials for peers, so the old credentials stay in use',
+      ),
     )
     t.equal((await cluster.gateway(other).write({ broken: 'file' })).status, 200)
     copyFileSync(join(next, `${other.id}.pem`), join(tls, `${other.id}.pem`))

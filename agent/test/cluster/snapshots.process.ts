@@ -71,7 +71,7 @@ longTest('a lost database is fetched from the leader, and the log stays', async 
   await load.stop()
   t.equal(await installs(cluster, lost), 1)
   const words =
-    'the state machine ends before the log begins; waiting for a snapshot from the leader'
+    'the state machine needs entries that are no longer in the log; waiting for a snapshot from the leader'
   t.ok(
     linesOf(lost).some(({ msg }) => msg === words),
     'the agent logs the reason',

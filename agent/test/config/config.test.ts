@@ -207,9 +207,9 @@ t.test(
         'transport.timeout_sec must be at least 1, is 0',
         'server must be an object, is []',
         'limits.key_bytes_max must be a whole number, is "512"',
-        'nodes[2].id is "node0", which nodes[0].id has already',
-        'nodes[2].raft_bind is "127.0.0.1:8186", which nodes[0].raft_bind has already',
-        'nodes[2].gateway is "http://127.0.0.1:8100", which nodes[0].gateway has already',
+        'nodes[2].id is "node0", which is already used by nodes[0].id',
+        'nodes[2].raft_bind is "127.0.0.1:8186", which is already used by nodes[0].raft_bind',
+        'nodes[2].gateway is "http://127.0.0.1:8100", which is already used by nodes[0].gateway',
         'heartbeat_interval_ms must be at most a third of election_timeout_ms (1000), is 334',
       ],
     )
@@ -241,7 +241,7 @@ t.test('every error names the setting, the value and the requirement', async t =
       /bootstrap_expect cannot be combined with `join`/,
     ],
     [{ ...base, join: ['a:1'], single_node: true }, /single_node cannot be combined with `join`/],
-    [{ ...base, voter: false }, /voter is false, which needs `join`/],
+    [{ ...base, voter: false }, /voter can be false only together with `join`/],
     [
       { nodes: [row('node0', { raft_bind: '0.0.0.0:8186' })], join: ['a:1'], peer_insecure: true },
       /raft_bind must be an address that the other nodes can connect to/,
@@ -278,7 +278,7 @@ t.test('every error names the setting, the value and the requirement', async t =
     ],
     [
       { ...base, nodes: [row('node1', { raft_bind: '127.0.0.1:8285' })] },
-      /which nodes\[0\]\.address has already/,
+      /which is already used by nodes\[0\]\.address/,
     ],
     [{ ...base, nodes: [row('node1', { gateway: 'ftp://x' })] }, /must be a URL like/],
     [{ ...base, nodes: [row('node1', { gateway: 'http://u@x' })] }, /must be a URL like/],

@@ -160,6 +160,9 @@ t.test('an edge that cannot take an entry keeps its data', async t => {
   const unknown = entriesOf(batchOf(2, 3).bytes).map(entry => ({ ...entry, payload: Buffer.of(9) }))
   await t.rejects(store.apply(unknown, batchOf(2, 3)), /envelope/)
   await take(2, 4)
-  await t.rejects(take(4, 10), /entry 9 has stopped the agent: out of cheese/)
+  await t.rejects(
+    take(4, 10),
+    /log entry 9 cannot be applied, because it stopped the agent on the last attempt: out of cheese/,
+  )
   t.equal(store.applied().index, 4)
 })

@@ -51,7 +51,7 @@ t.test('one of several servers is chosen by name and port', async t => {
     () => withInclude(text),
     /more than one .*--server-name.*\n.*redirects.*\n {2}line 2: server_name shop/,
   )
-  t.throws(() => withInclude(text, 'shop.example:80'), /none of its servers matches/)
+  t.throws(() => withInclude(text, 'shop.example:80'), /none of its server blocks matches/)
   t.throws(() => withInclude('gzip on;'), /no server block/)
 })
 

@@ -34,7 +34,10 @@ t.test('a delete of more keys than one log entry may delete changes nothing', as
     (JSON.parse((await request(tcp, `GET /v1/kv/${prefix}?keys`)).body || '[]') as string[]).length
   const refused = await request(tcp, 'DELETE /v1/kv/?recurse')
   t.equal(refused.status, 413)
-  t.match(refused.body, /more than 50000 keys have this prefix; delete them by longer prefixes/)
+  t.match(
+    refused.body,
+    /more than 50000 keys have this prefix; delete them in parts, using longer prefixes/,
+  )
   t.equal(await keys(''), DELETE_TREE_KEYS_MAX + 1)
   const steps = [
     { Verb: 'set', Key: 'c', Value: '' },
@@ -83,9 +86,7 @@ t.test('the rows of a response have a limit', async t => {
   for (const write of [[], [set]]) {
     const answer = await ask(...write, tree)
     t.equal(answer.status, 409)
-    t.match(JSON.parse(answer.body).Errors, [
-      { What: /the rows of a response have at most 16777216 bytes/ },
-    ])
+    t.match(JSON.parse(answer.body).Errors, [{ What: /the response would exceed 16777216 bytes/ }])
   }
   t.equal((await get('c')).status, 404)
 })

@@ -176,7 +176,7 @@ async function becomeEdge(t: Test, voter: SystemdHost, host: SystemdHost): Promi
   const site = 'curl -ks --resolve blog.example:443:127.0.0.1 https://blog.example/ || true'
   await until('it serves the site', async () => (await host.run(site)) !== '', 60_000)
   await voter.run(`raft-nginx remove ${host.name}`)
-  await t.rejects(host.run(joining), /has removed it/)
+  await t.rejects(host.run(joining), /has removed this host/)
 }
 
 async function purge(t: Test, hosts: Three, before: string): Promise<void> {

@@ -40,7 +40,7 @@ t.test('a node that is not accepted learns the reason, which both sides log', as
       'another cluster',
       { identity: identity(node0, { clusterId: 'other' }) },
       node0,
-      /node0 belongs to cluster other, node1 to another$/,
+      /node0 belongs to cluster other, but node1 belongs to another cluster$/,
     ],
     ['an unknown id', { identity: identity('node9' as NodeId) }, node0, /node9 is not a member/],
     [
@@ -76,10 +76,10 @@ t.test('a node that reaches another node than expected is refused with both name
   const crossed = new Map(ports).set(node2, ports.get(node1) ?? 0)
   const a = await started(t, node0, crossed)
   await until('refused', () => a.error(node2) !== '')
-  t.match(a.error(node2), /node0 addressed node2, but this is node1/)
+  t.match(a.error(node2), /node0 tried to connect to node2, but reached node1/)
   await until('the correct address works', () => a.connected(node1))
   t.equal(
-    b.lines.filter(line => line.includes('addressed node2')).length,
+    b.lines.filter(line => line.includes('tried to connect to node2')).length,
     1,
     'logged once, although it connects again and again',
   )
@@ -94,7 +94,7 @@ t.test(
         /127\.0\.0\.1:\d+ is the address of node2, not of node1/,
       ],
       [greetingFrame('welcome', identity(node1, { clusterId: 'x' }), node0), /cluster x/],
-      [greetingFrame('welcome', identity(node1), node2), /addressed node2/],
+      [greetingFrame('welcome', identity(node1), node2), /tried to connect to node2/],
       [greetingFrame('hello', identity(node1), node0), /hello where a welcome/],
       [refusalFrame('no\x1b[31m room'), /refused: no\?\[31m room/],
       [otherVersion(BODY_TYPE.welcome), /protocol version 9/],
@@ -349,7 +349,7 @@ t.test('the error for a port in use names the address and the cause', async t =>
   await t.rejects(second.transport.start(new Recorder()), {
     message: /cannot listen for peers on 127.0.0.1:\d+: the address is in use.*EADDRINUSE/,
   })
-  t.throws(() => tcp(node0, ports, { listen: 'nowhere' }), /must be host:port, is nowhere/)
+  t.throws(() => tcp(node0, ports, { listen: 'nowhere' }), /must be host:port, not nowhere/)
 })
 
 t.test('when a peer connects, this node connects to it at once', async t => {

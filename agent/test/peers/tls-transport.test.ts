@@ -146,7 +146,7 @@ t.test(
         'another node',
         certificateOf(node2),
         certificateOf(node0),
-        /must be for node1 of this cluster, and is for node2/,
+        /must be for node1 of this cluster, but is for node2/,
       ],
       [
         'another cluster',

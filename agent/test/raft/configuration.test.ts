@@ -68,7 +68,7 @@ t.test('add: inserts a learner or an edge in the order of ids, and once only', a
   t.match(plan(withEdge, add('d')), 'd is already a member, with the role edge')
   t.equal(
     plan(abc, add('b', false, 'else:1')),
-    `b is already a member, with the address b:7000. If that address was wrong from the start, or this is another node, ${remove('b')}. If it has moved with its data, restart it with its new raft_bind`,
+    `b is already a member, with the address b:7000. If that address was wrong from the start, or this is another node, ${remove('b')}. If b has moved with its data, restart it with its new raft_bind`,
   )
   t.equal(
     plan(planned(abc, add('d', false, 'd:1')), add('d')),
@@ -93,7 +93,7 @@ t.test(
     const last = of(member('a'), member('d', 'learner'))
     t.equal(
       plan(last, { kind: 'remove', id: id('a') }),
-      'a is the only voter: without it nothing could be committed',
+      'a is the only voter, so it cannot be removed: add another voter first',
     )
     t.equal(plan(last, { kind: 'remove', id: id('d') }), 'a')
   },

@@ -224,7 +224,14 @@ t.test('a damaged log is set aside only after the cluster has removed the node',
   const before = contents(disk)
   const { repair, failedStart, lines } = repairOn(disk, { agents: [other] })
   const repaired = repair.afterFailedStart(logDamage(), failedStart)
-  while (!lines.some(line => /^not let go yet: .* answers 503: /.test(line))) await pause()
+  while (
+    !lines.some(line =>
+      /^waiting for the cluster to remove this node, which it has not let go yet: .* answers 503: /.test(
+        line,
+      ),
+    )
+  )
+    await pause()
   t.strictSame(contents(disk), before, 'nothing is moved without a majority')
   other.node.cutOff = false
   await repaired

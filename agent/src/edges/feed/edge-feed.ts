@@ -106,7 +106,8 @@ export class EdgeFeed implements EdgeFeedApi {
       isOccupied: () => this.#isHandling || this.#setbacks.isWaiting,
       adopt: offer => this.#adopt(offer),
       onNotFound: () => this.#onChange(),
-      onError: error => options.logger.warn({ err: error }, 'the search for a parent has failed'),
+      onError: error =>
+        options.logger.warn({ err: error }, "this edge's search for a parent node has failed"),
     })
     options.links.onChild(link => this.#feeder.onLink(link))
   }
@@ -277,7 +278,10 @@ export class EdgeFeed implements EdgeFeedApi {
       this.#intake.refresh()
       this.#feeder.skipTo(this.#options.sink.applied().index)
     } catch (error) {
-      this.#options.logger.error({ err: error }, 'cannot read the applied state')
+      this.#options.logger.error(
+        { err: error },
+        "cannot read this edge's own copy of the cluster's data",
+      )
     }
   }
 

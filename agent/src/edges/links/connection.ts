@@ -266,7 +266,10 @@ export class Connection {
         onNotice: (channel, notice) => this.#reason ?? this.listener.onNotice?.(channel, notice),
         onMalformed: ({ message }) => this.close({ code: 'malformed', message }),
         onTooLong: bytes => {
-          logger.warn({ bytes, to: this.peer }, 'a response about edges is too long to be sent')
+          logger.warn(
+            { bytes, to: this.peer },
+            'dropped the response to a query about edges, because it is too long to be sent',
+          )
         },
       },
     )

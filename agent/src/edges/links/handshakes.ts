@@ -54,7 +54,10 @@ export class Handshakes {
   async dialHost({ name, key, address }: TreeHost): Promise<TLSSocket> {
     const to = parseHostPort(address ?? '')
     if (to === null || to.host === '' || to.port === 0) {
-      throw new LinkFailed({ code: 'lost', message: `${name} has no address for children` })
+      throw new LinkFailed({
+        code: 'lost',
+        message: `${name} has no feed address, so edges cannot connect to it`,
+      })
     }
     const secured = await this.dial(connectTcp({ ...to, noDelay: true }))
     if (secured.key === key) return secured.socket

@@ -249,7 +249,7 @@ export class Links implements FeedLinks {
       // Nothing that a neighbour sends may end this process.
       this.#options.logger.warn(
         { err: error, channel },
-        `ignored a notice from ${child?.name ?? 'the parent'}`,
+        `ignored a message from ${child?.name ?? 'the parent'} that could not be processed`,
       )
     }
   }

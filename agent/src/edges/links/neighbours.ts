@@ -148,7 +148,7 @@ export class Neighbours {
     const { name, logger } = this.#context
     logger.error(
       { parent },
-      `${parent} has cut this edge off, because it was removed from the cluster. It serves the data that it has, and gets no more. To bring it back, join it again`,
+      `${parent} has cut this edge off, because it was removed from the cluster. The edge keeps serving its old data, but gets no more changes. To bring it back, join it again`,
     )
     const reason = { code: 'lost', message: `${name} was removed from the cluster` }
     for (const connection of [...this.#accepted.values()].flat()) connection.close(reason)
@@ -221,6 +221,6 @@ export class Neighbours {
 }
 
 function replacementOf(name: string): CloseReason {
-  const message = `${name} has connected again. If this repeats, two hosts have its key: remove it, and join each on its own`
+  const message = `${name} has connected again. If this repeats, two hosts share the key of that edge: remove the edge, and join each host separately`
   return { code: 'replaced', message }
 }

@@ -155,7 +155,10 @@ export class Questions {
         return { names, value: topic === undefined ? value : topic.parse(value, names) }
       })
     } catch (error) {
-      logger.warn({ err: error }, `ignored what ${from.name} has answered about ${asked.topic}`)
+      logger.warn(
+        { err: error },
+        `ignored an invalid response of ${from.name} to the query ${asked.topic}`,
+      )
       return []
     }
   }

@@ -122,7 +122,10 @@ export class Tunnels {
     const claim = { role: isEdge ? 'voter' : 'edge', name, key } as const
     if ((expected !== NEAREST_VOTER && name !== expected) || !admissions.knows(claim)) {
       socket.destroy()
-      throw new LinkFailed({ code: 'lost', message: `the tunnel has not reached ${whom}` })
+      throw new LinkFailed({
+        code: 'lost',
+        message: `the connection through the edge tree has reached ${name}, which could not be verified as ${whom}`,
+      })
     }
     const tunnel = this.#context.connect(socket, { peer: name, side: 'dialled', limits: TUNNEL })
     admissions.watch(tunnel, claim)

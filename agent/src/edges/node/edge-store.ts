@@ -155,7 +155,9 @@ export class EdgeStore implements FeedSink {
     const { index: after } = this.position
     this.#requireRoom()
     if (failedEntry && failedEntry.index > after && failedEntry.index <= batch.last) {
-      throw new Error(`entry ${failedEntry.index} has stopped the agent: ${failedEntry.problem}`)
+      throw new Error(
+        `log entry ${failedEntry.index} cannot be applied, because it stopped the agent on the last attempt: ${failedEntry.problem}`,
+      )
     }
     try {
       await this.#run(entries)
@@ -201,7 +203,7 @@ export class EdgeStore implements FeedSink {
     this.#bytesSinceUpkeep = 0
     this.#upkeep ??= this.#makeDurableAndTrim()
       .catch(error => {
-        this.#options.logger.warn({ err: error }, 'cannot make the data durable')
+        this.#options.logger.warn({ err: error }, "cannot flush this edge's data to disk")
         this.#endIfUnreadable(error)
       })
       .finally(() => {

@@ -49,14 +49,16 @@ export class RosterDraft {
     const holder = this.holderOf(name)
     if (holder !== null) {
       throw new EdgesRefused(
-        `${name} is the name of ${holder}: choose another one. If this host replaces it, first run on a voter: raft-nginx remove ${name}`,
+        `${name} is the name of ${holder}: choose another name. If this host replaces ${name}, first run on a voter: raft-nginx remove ${name}`,
       )
     }
     if (labels !== undefined && !takesLabels)
-      throw new EdgesRefused('this cluster stores no rules, so its edges have no labels')
+      throw new EdgesRefused(
+        'edges can have labels only in a cluster that stores rules, and this cluster does not: leave out --label',
+      )
     if (roster.size + this.#growth >= edgesMax) {
       throw new EdgesRefused(
-        `the cluster has ${edgesMax} edges, which is the limit of its state machine. "raft-nginx edges" shows those that are off`,
+        `the cluster has ${edgesMax} edges, which is the limit of its state machine. Remove an unused edge first: "raft-nginx edges" shows which edges are off`,
       )
     }
   }

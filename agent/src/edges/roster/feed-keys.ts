@@ -46,7 +46,11 @@ export function recordFeedKeys(options: FeedKeyOptions): Cancel {
   const check = async (): Promise<void> => {
     const isDone = await announce(options).catch(error => {
       const problem = messageOf(error)
-      if (problem !== lastProblem) logger.warn({ problem }, 'this voter cannot feed edges yet')
+      if (problem !== lastProblem)
+        logger.warn(
+          { problem },
+          'this voter cannot feed edges yet, because it could not record its feed key in the cluster',
+        )
       lastProblem = problem
       return false
     })

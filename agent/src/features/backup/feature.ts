@@ -130,7 +130,10 @@ async function serveBackup(
       return null
     }
     if (outgoing.headersSent) {
-      api.log.warn({ err: error }, 'the copy of the data could not be read to its end')
+      api.log.warn(
+        { err: error },
+        "a backup download was cut short, because the copy of this node's data could not be read",
+      )
       return null
     }
     if (error instanceof InsufficientDiskSpace) return problemReply(NO_SPACE, api.node.status())

@@ -141,7 +141,7 @@ export class RestoreTarget {
 function refuseNodeData(data: string, names: readonly string[]): void {
   if (names.includes('identity.json')) {
     throw new RestoreError(
-      `${data} holds a node's data already; set another raft_dir, or delete the contents of this one if nobody needs them`,
+      `${data} holds a node's data already; set another raft_dir, or empty this directory if you no longer need that data`,
     )
   }
 }

@@ -290,11 +290,7 @@ function checkSelfJoin(api: Api, sender: Proof, { id, addr, voter }: NewMember):
   const problem = selfJoinProblem(sender, voter ? 'voter' : 'replica', momentOf(api))
   if (problem === null) return null
   const command = `raft-nginx members add ${id} ${addr}${voter ? '' : ' --replica'}`
-  return refuse(
-    403,
-    'NOT_A_MEMBER',
-    `${problem}. If it is to join, run on a voter: sudo ${command}`,
-  )
+  return refuse(403, 'NOT_A_MEMBER', `${problem}. To add the node, run on a voter: sudo ${command}`)
 }
 
 /** Decides and proposes in one step. A member's request is never proposed: its removal could come first. */

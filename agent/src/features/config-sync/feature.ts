@@ -48,7 +48,7 @@ export const CONFIG_SYNC: Feature<ConfigSyncService, Pick<ConfigSyncService, 'to
   off: refuse(
     409,
     'STRUCTURE_OFF',
-    'structure.enabled is false on this agent, so no keys become nginx configuration. Enable it here first',
+    "structure.enabled is false on this agent, so config sync is off. Set it to true in this agent's configuration",
   ),
   replyFor: error =>
     error instanceof ConfigSyncRefusal

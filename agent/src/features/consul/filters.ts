@@ -15,7 +15,7 @@ export function applyFilter(
   const values = items.map(item => new Map<string, unknown>(Object.entries(item)).get(field))
   const isKnown = values.length > 0 && values.every(value => typeof value === 'string')
   if (wanted === undefined || !isKnown) {
-    const detail = 'Invalid filter: supported is only one comparison, such as Node == "node1"'
+    const detail = 'Invalid filter: only a single comparison is supported, such as Node == "node1"'
     return refuse(400, 'NOT_SUPPORTED', detail)
   }
   return items.filter((_, at) => (values[at] === wanted) === (operator === '=='))

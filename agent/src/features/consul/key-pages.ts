@@ -33,7 +33,11 @@ export function parsePage(
     )
   }
   if (!CURSOR.test(cursor ?? '')) {
-    return refuse(400, 'BAD_QUERY', 'Invalid cursor: must be the X-Raft-Next of the page before')
+    return refuse(
+      400,
+      'BAD_QUERY',
+      "Invalid cursor: must be the value of the previous page's X-Raft-Next header",
+    )
   }
   return { page: { after: Buffer.from(cursor ?? '', 'base64url'), limit: limit + 1 } }
 }

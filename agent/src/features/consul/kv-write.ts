@@ -222,7 +222,7 @@ const LINEARIZABLE = { consistent: true, minIndex: null, maxStaleMs: null }
 
 const TOO_MANY_KEYS = {
   status: 413,
-  detail: `more than ${DELETE_TREE_KEYS_MAX} keys have this prefix; delete them by longer prefixes`,
+  detail: `more than ${DELETE_TREE_KEYS_MAX} keys have this prefix; delete them in parts, using longer prefixes`,
 }
 const CONDITION_FAILED = {
   status: 412,

@@ -130,9 +130,9 @@ function failureText(operation: Operation, reason: OperationFailure['reason']): 
       if (operation.session === '') return 'missing session'
       return `invalid session ${JSON.stringify(operation.session)}`
     case 'too-many':
-      return `more than ${DELETE_TREE_KEYS_MAX} keys have this prefix; delete them by longer prefixes`
+      return `more than ${DELETE_TREE_KEYS_MAX} keys have this prefix; delete them in parts, using longer prefixes`
     case 'too-large':
-      return `the rows of a response have at most ${ANSWER_ROWS_BYTES_MAX} bytes; read longer prefixes`
+      return `the response would exceed ${ANSWER_ROWS_BYTES_MAX} bytes; read the keys in parts, using longer prefixes`
     default:
       return unreachable(reason)
   }

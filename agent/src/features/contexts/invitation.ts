@@ -17,7 +17,7 @@ export async function printInvitation(
   const config = requireConfig(file)
   if (config.peers?.kind !== 'certificates' || config.caKey === undefined) {
     throw failure(
-      `${file} has no peer_tls.ca_key, which "init" and "join" set. For other clusters see topics/remote.md in the manual`,
+      `${file} has no peer_tls.ca_key, which an invitation needs. If this cluster was not set up with "init" and "join", see topics/remote.md in the manual`,
     )
   }
   const problem = certificateProblem(config)

@@ -203,7 +203,9 @@ async function check(
   { check, timeout }: Options,
 ): Promise<{ readonly checked: SavedContext; readonly notes: readonly string[] }> {
   if (looksLikeJoinToken(saved.token ?? ''))
-    throw usageError('this is a join token; a context needs one from "raft-nginx acl add"')
+    throw usageError(
+      'this is a join token; a context needs a client token from "raft-nginx acl add"',
+    )
   if (!check) return { checked: saved, notes: [] }
   const endpoints = endpointsOf({ ...saved, name: null }, timeout)
   const problems = await Promise.all(endpoints.map(each => problemOf(each, timeout)))

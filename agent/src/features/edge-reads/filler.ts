@@ -123,7 +123,7 @@ export class CacheFiller {
     if (!isCleared) {
       this.#options.logger.error(
         {},
-        'edge reads: the copy was not cleared, so nginx may still serve wrong data. Restart nginx',
+        "edge reads: the keys in nginx's memory could not be cleared, so nginx may still serve wrong data. Restart nginx",
       )
     }
   }
@@ -381,7 +381,7 @@ export class CacheFiller {
     if (isLow && !this.#hasWarnedOfMemory) {
       this.#options.logger.warn(
         { free, capacity },
-        'edge reads: less than 20 % of nginx’s memory is free. Render with a larger --edge-reads',
+        'edge reads: less than 20 % of nginx’s memory is free. Generate nginx’s configuration again with a larger --edge-reads size',
       )
     }
     this.#hasWarnedOfMemory = isLow

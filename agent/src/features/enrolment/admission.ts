@@ -51,7 +51,7 @@ export function wantedRole({ voter }: { readonly voter: boolean }): WantedRole {
 
 export function tokenRefusal(problem: string, wanted: WantedRole): EnrolmentRefused {
   const command = `sudo raft-nginx join-token --${wanted}`
-  const advice = `For a new one, run on a voter: ${command}`
+  const advice = `To get a new token, run on a voter: ${command}`
   return new EnrolmentRefused('BAD_JOIN_TOKEN', `the join token ${problem}. ${advice}`)
 }
 
@@ -89,7 +89,10 @@ export function planAdmission(
 function onlyKeyEdits({ ledger }: ClusterState, node: NodeId, key: string): LedgerEdit[] {
   const revoked = revocationsIn(ledger)
   if (revoked.keys.includes(key)) {
-    throw new EnrolmentRefused('BAD_CHANGE', 'the key of this host is revoked: run "join" again')
+    throw new EnrolmentRefused(
+      'BAD_CHANGE',
+      'the private key of this host is revoked: run "join" again',
+    )
   }
   const earlier = keysOf(ledger, node).filter(each => each !== key)
   const keys = [...revoked.keys, ...earlier]
@@ -176,7 +179,7 @@ function checkNewToken(state: ClusterState, { role, expires }: TokenEntry): void
   if (role === 'any' && isClosed(ledger, WITHOUT_ROLE)) {
     throw new EnrolmentRefused(
       'ROLE_REQUIRED',
-      'this cluster accepts no join tokens without a role: add --voter or --replica, or --edge',
+      'this cluster accepts no join tokens without a role: add --voter, --replica or --edge',
     )
   }
   if (expires <= nowMs || expires > nowMs + TOKEN_TTL_MS_MAX + CLOCK_AHEAD_MS) {
@@ -188,7 +191,7 @@ function checkNewToken(state: ClusterState, { role, expires }: TokenEntry): void
   if (listTokens(state).tokens.length >= TOKENS_MAX) {
     throw new EnrolmentRefused(
       'BAD_CHANGE',
-      `the cluster has ${TOKENS_MAX} join tokens that have not expired. Wait for one to expire; next time, make one token for many hosts with --uses`,
+      `the cluster has ${TOKENS_MAX} join tokens that have not expired. Revoke a token, or wait until one expires. With --uses, a single token admits many hosts`,
     )
   }
 }

@@ -83,7 +83,7 @@ function admit(
   }
   if (level < featureLevel) {
     throw new EdgesRefused(
-      'the cluster uses features of a newer release than this host has: install the release of its members here, and join again',
+      'the cluster uses features of a newer release than this host has: install the same release as on the members, and join again',
     )
   }
   if (ticket.usesLeft <= 0) throw tokenRefusal('is used up', 'edge')

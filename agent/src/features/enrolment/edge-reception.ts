@@ -74,7 +74,10 @@ export class EdgeReception {
     const { authority, common } = this.#readFiles()
     const applied = edgeApplicationIn(request)
     if (applied === null || !hasEdgeSignature(applied))
-      throw new EnrolmentRefused('BAD_BODY', 'the message is not one of `raft-nginx join`')
+      throw new EnrolmentRefused(
+        'BAD_BODY',
+        'the message is not a valid request from `raft-nginx join`',
+      )
     const token = provenToken(request, applied.token, 'edge', { authority, clock })
     // Anybody can make up a token and its proof. Those do not get as far as the leader.
     const isListed = () => ledger.get(JOIN_TOKEN_PREFIX + token.hash) !== null
@@ -84,7 +87,8 @@ export class EdgeReception {
     const admitted = await this.#admit(token, { step, names, key, address, level })
     const voters = await this.#edges.knownVoters()
     if (voters.length === 0) {
-      const problem = 'no voter has recorded its feed key yet; their logs say why. Try again'
+      const problem =
+        "edges cannot join yet, because no voter has recorded its feed key. Try again; if this persists, see the voters' logs"
       throw new EnrolmentRefused('CHANGE_PENDING', problem)
     }
     const host = sender?.replace(/^::ffff:(?=\d+\.)/, '')

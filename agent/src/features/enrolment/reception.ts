@@ -100,7 +100,7 @@ export class Reception {
           if (error.status !== 409) throw error
           log.warn(
             { token: entry.hash },
-            `a join token of this host is not valid: ${error.message}`,
+            `a join token that was created on this host is not valid: ${error.message}`,
           )
         },
       )
@@ -113,7 +113,10 @@ export class Reception {
   #applicationIn(request: ProvenMessage, authority: Ca): Proven {
     const applied = parsedOrNull(() => application.parse(JSON.parse(request.message)))
     if (applied === null) {
-      throw new EnrolmentRefused('BAD_BODY', 'the message is not one of `raft-nginx join`')
+      throw new EnrolmentRefused(
+        'BAD_BODY',
+        'the message is not a valid request from `raft-nginx join`',
+      )
     }
     const { clock } = this.#options
     const token = provenToken(request, applied.token, wantedRole(applied), { authority, clock })

@@ -145,7 +145,7 @@ export class Registrar {
       return member
     throw new EnrolmentRefused(
       'NOT_A_MEMBER',
-      `the member ${name} has another key or data directory`,
+      `this request does not match the private key or data directory that is recorded for the member ${name}`,
     )
   }
 

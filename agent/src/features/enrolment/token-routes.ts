@@ -22,7 +22,7 @@ function requireVoter({ api, incoming }: Request<unknown>): NodeId {
   if (voter !== undefined) return voter.id
   throw new EnrolmentRefused(
     'NOT_A_MEMBER',
-    'only a voter of the cluster manages join tokens: run "sudo raft-nginx join-token" on one',
+    'only a voter of the cluster manages join tokens: run "sudo raft-nginx join-token" on a voter',
   )
 }
 

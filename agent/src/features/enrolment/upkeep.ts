@@ -159,7 +159,9 @@ function checkRenewed(options: UpkeepOptions, own: Certificates, pem: string): s
   const hasNewRole = before !== after && after === ownRole(options)
   if (endOf(renewed) > endOf(current) || (hasNewRole && endOf(renewed) > options.clock.wallMs()))
     return renewed.toString()
-  throw new Error('the new certificate ends no later than the old one: compare the clocks')
+  throw new Error(
+    'the renewed certificate does not expire later than the current certificate: compare the clocks of this host and the voters',
+  )
 }
 
 async function fetchKey(options: UpkeepOptions): Promise<void> {
@@ -212,7 +214,7 @@ async function askVoters(
       problems.push(`${to.address}: ${messageOf(error)}`)
     }
   }
-  throw new Error(problems.join('; ') || 'there is no other voter to ask')
+  throw new Error(problems.join('; ') || 'there is no other voter that could issue a certificate')
 }
 
 /** Connected members come first: a lost host takes long to fail. */

@@ -122,7 +122,7 @@ export const FLEET_ROUTES: readonly RouteOf<FleetView>[] = [
     handle({ recorder }, { target }) {
       const after = parseWholeNumber(target.query.get('after') ?? '0')
       return after === null
-        ? refuse(400, 'BAD_QUERY', 'after must be a time in Unix ms')
+        ? refuse(400, 'BAD_QUERY', '?after must be a Unix time in milliseconds')
         : recorder.report(after).then(toSentReport)
     },
   }),
@@ -141,7 +141,7 @@ function serveFleetEvents(
     return refuse(
       429,
       'TOO_MANY_WATCHES',
-      `this agent already shows the fleet to ${VIEWERS_MAX} viewers`,
+      `this agent already shows the fleet to ${VIEWERS_MAX} viewers, which is its limit. Close another view, or use another node`,
     )
   }
   outgoing.writeHead(200, { ...raftHeaders(api.node.status()), ...EVENT_STREAM })
@@ -154,7 +154,9 @@ function serveFleetEvents(
   fleet.viewers++
   outgoing.write('retry: 1000\n\n')
   void sendEvents(fleet, exchange, outgoing)
-    .catch((error: unknown) => api.log.error({ err: error }, 'the stream of the fleet failed'))
+    .catch((error: unknown) =>
+      api.log.error({ err: error }, "cannot send the fleet's status to a viewer"),
+    )
     .finally(() => {
       fleet.viewers--
       closing.removeEventListener('abort', end)

@@ -43,10 +43,10 @@ const NO_CONTENT = { value: null, flags: '0', contentType: '', ttlMs: 0, session
 
 function pageIn(query: ReadonlyMap<string, string>): { before: number; limit: number } | Refusal {
   const before = parseWholeNumber(query.get('before') ?? `${Number.MAX_SAFE_INTEGER}`)
-  if (before === null) return refuse(400, 'BAD_INDEX', 'before must be a whole number below 2^53')
+  if (before === null) return refuse(400, 'BAD_INDEX', '?before must be a whole number below 2^53')
   const limit = parseWholeNumber(query.get('limit') ?? `${PAGE_VERSIONS.usual}`) ?? 0
   if (limit < 1 || limit > PAGE_VERSIONS.max)
-    return refuse(400, 'BAD_QUERY', `limit must be a number from 1 to ${PAGE_VERSIONS.max}`)
+    return refuse(400, 'BAD_QUERY', `?limit must be a number from 1 to ${PAGE_VERSIONS.max}`)
   return { before, limit }
 }
 

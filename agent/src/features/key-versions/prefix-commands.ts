@@ -77,7 +77,9 @@ async function enable(
   const old = all.find(each => each.prefix === prefix)
   const other = all.find(each => prefix.startsWith(each.prefix) || each.prefix.startsWith(prefix))
   if (context.preview && old === undefined && other !== undefined)
-    throw failure(`${JSON.stringify(other.prefix)} has versions, and prefixes cannot nest`)
+    throw failure(
+      `this prefix overlaps ${JSON.stringify(other.prefix)}, which already has versions, and prefixes cannot nest`,
+    )
   const body = { prefix, maxBytes: size, maxDays: days }
   if (!context.preview) await send(context, 'enable', body)
   const kept = old ?? DEFAULT_BOUNDS
@@ -94,7 +96,9 @@ async function disable(context: Context, prefix: string): Promise<void> {
   const old = all.find(each => each.prefix === prefix)
   const other = all.find(each => prefix.startsWith(each.prefix) || each.prefix.startsWith(prefix))
   if (old === undefined && other !== undefined)
-    throw failure(`versions are on for ${JSON.stringify(other.prefix)}; name exactly that prefix`)
+    throw failure(
+      `versions are on for ${JSON.stringify(other.prefix)}; to turn them off, name exactly that prefix`,
+    )
   if (!context.preview) await send(context, 'disable', { prefix })
   const what = `versions of the keys below ${JSON.stringify(prefix)}`
   const line = old ? `${did(context, 'remove')} all ${what}` : `unchanged: there are no ${what}`

@@ -25,12 +25,12 @@ import {
 const OLDER_MEMBERS = refuse(
   409,
   'CONFLICT',
-  'versions of keys need release 1.2.0 on all members: upgrade or remove the older ones, and try again a few seconds after all are up',
+  'versions of keys need release 1.2.0 on all members: upgrade or remove the older members, and try again a few seconds after all members are up',
 )
 const TOO_MANY = refuse(
   409,
   'CONFLICT',
-  `at most ${VERSIONED_PREFIXES_MAX} prefixes can have versions: use a shorter prefix for several`,
+  `at most ${VERSIONED_PREFIXES_MAX} prefixes can have versions: replace several of them with one shorter prefix`,
 )
 
 export async function listPrefixes(node: RecordReader): Promise<VersionedPrefix[]> {

@@ -136,7 +136,8 @@ async function get(context: Context, key: string, { stale, at }: ReadOptions): P
 
 async function getPast(context: Context, key: string, at: Moment): Promise<void> {
   const [row] = await readPast(context, key, at, 'key')
-  if (row === undefined) throw failure(`there was no key ${JSON.stringify(key)} then`)
+  if (row === undefined)
+    throw failure(`there was no key ${JSON.stringify(key)} at the time or index given with --at`)
   const content = contentOf(row.value, row.flags)
   if (context.json) printResult(context, { key, ...contentResult(content) }, '')
   else printValue(context, content.bytes)

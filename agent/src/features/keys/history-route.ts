@@ -21,7 +21,7 @@ const getHistory: Handler = async (api, exchange) => {
   const { key, query } = exchange.target
   if (key.length === 0) return refuse(400, 'BAD_KEY', 'the path must end with a key')
   const since = parseWholeNumber(query.get('since') ?? '0')
-  if (since === null) return refuse(400, 'BAD_INDEX', 'since must be a whole number below 2^53')
+  if (since === null) return refuse(400, 'BAD_INDEX', '?since must be a whole number below 2^53')
   const denied = checkRead(exchange, key)
   if (denied !== null) return denied
   const { minIndex } = exchange.head

@@ -126,7 +126,7 @@ function parseOptions({ target, head }: Exchange, keyBytesMax: number): WatchOpt
   if (text === undefined) return { prefix, since: null }
   const since = parseWholeNumber(text)
   if (since !== null) return { prefix, since }
-  return refuse(400, 'BAD_INDEX', 'since and Last-Event-ID must be whole numbers below 2^53')
+  return refuse(400, 'BAD_INDEX', '?since and Last-Event-ID must be whole numbers below 2^53')
 }
 
 /** A parameter before percent-decoding. `target.query` has text, but a prefix may have bytes that are not UTF-8. */

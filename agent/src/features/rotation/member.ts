@@ -77,7 +77,9 @@ export class Member {
     const { config, ledger, node, peers } = this.#agent
     const files = nodeFilesOf(config)
     if (files === null) {
-      throw new Error(`set peer_tls.ca_key in ${config.file}, and restart its agent`)
+      throw new Error(
+        `this member cannot replace the CA without peer_tls.ca_key: set it in ${config.file}, and restart the agent`,
+      )
     }
     if (step === 'ca-keys') {
       const keys = await prepareKey(files)

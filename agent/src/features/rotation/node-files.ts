@@ -39,7 +39,9 @@ export async function switchTo(files: NodeFiles, certificate: X509Certificate): 
   const next = nextFile(files.key)
   if (isKeyOf(certificate, files.key)) return rm(next, { force: true })
   if (!isKeyOf(certificate, next)) {
-    throw new Error(`${next} is not its new key: run "raft-nginx rotate --restart"`)
+    throw new Error(
+      `${next} is not the private key of this node's new certificate: run "raft-nginx rotate --restart"`,
+    )
   }
   if (files.cert === files.key) {
     await replaceDurably(files.cert, certificate + textOf(next))

@@ -143,7 +143,9 @@ export class Rotator {
     const next = await this.#change(current => {
       const hasAny = revocable.length > 0 || current?.parts.includes('sites')
       if (current !== null && hasAny) return revoking(current)
-      throw new LedgerRefused('no rotation has replaced a certificate that could be revoked')
+      throw new LedgerRefused(
+        "there is nothing to revoke: no rotation has replaced a site's certificate",
+      )
     })
     return this.#describe(next)
   }

@@ -50,7 +50,12 @@ function storeSettingAsLeader(agent: Agent, openings: Openings): void {
     isStoring = true
     void openings
       .storeSetting()
-      .catch(error => logger.warn({}, `the setting secure is not stored yet: ${messageOf(error)}`))
+      .catch(error =>
+        logger.warn(
+          {},
+          `the setting "secure" is not stored in the cluster yet, so legacy permissions may still be open on other nodes: ${messageOf(error)}`,
+        ),
+      )
       .finally(() => {
         isStoring = false
       })

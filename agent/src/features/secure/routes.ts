@@ -14,7 +14,7 @@ import type { Openings } from './openings.ts'
 const ON_REPLICA = refuse(
   403,
   'READ_REPLICA',
-  'this node is a read replica: run the command on a voter, or give it a token',
+  'this node is a read replica: run the command on a voter, or pass a token in RAFT_NGINX_TOKEN',
 )
 const LOCKED_OUT = refuse(
   403,

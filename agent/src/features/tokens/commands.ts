@@ -139,7 +139,7 @@ async function bootstrap(context: Context): Promise<void> {
   if (context.preview) {
     if ((await context.client.get<SwitchJson>(ACL)).bootstrapped) {
       throw failure(
-        'the first token has already been created; only a reset on the leader allows another',
+        'the first token has already been created; if it is lost, create an empty file acl-bootstrap-reset in the raft_dir of the leader, and run this again on the leader',
       )
     }
     return reportChange(context, { summary: [line] })
@@ -242,7 +242,7 @@ function whyUnknown(tokens: readonly Token[], given: string): string {
   const accessors = tokens.filter(({ name }) => name === given).map(({ accessor }) => accessor)
   return accessors.length === 0
     ? `there is no token ${given}`
-    : `${given} is a name, and its token is NOT revoked; give the accessor: ${accessors.join(' or ')}`
+    : `${given} is a token's name, not its accessor, so the token is NOT revoked; give the accessor: ${accessors.join(' or ')}`
 }
 
 async function fetchTokens({ client }: Context): Promise<readonly Token[]> {
@@ -288,7 +288,7 @@ async function keepLastAdmin(context: Context, after: readonly Token[]): Promise
 function requireAdmin(tokens: readonly Token[]): void {
   if (tokens.some(({ role, expires }) => role === 'admin' && expires === null)) return
   throw failure(
-    'this would leave no admin token without expiry, so that nobody could manage tokens',
+    'at least one admin token without expiry must remain, or nobody could manage tokens. Create another admin token first',
   )
 }
 

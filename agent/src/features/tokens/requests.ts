@@ -29,7 +29,7 @@ const NO_TOKEN = refuse(404, 'NOT_FOUND', 'no token has this accessor; see "raft
 const TOO_LARGE = refuse(
   413,
   'TOO_LARGE',
-  `a token has at most ${TOKEN_BYTES_MAX} bytes; give it fewer or shorter rules`,
+  `the token's definition exceeds ${TOKEN_BYTES_MAX} bytes; give it fewer or shorter rules`,
 )
 const TOO_MANY = refuse(
   409,
@@ -39,7 +39,7 @@ const TOO_MANY = refuse(
 const LAST_ADMIN = refuse(
   409,
   'LAST_ADMIN',
-  'this would leave no admin token without expiry, so that nobody could manage tokens; create another one first, or switch tokens off',
+  'at least one admin token without expiry must remain, or nobody could manage tokens. Create another admin token first, or switch tokens off',
 )
 const CONFLICT = refuse(
   409,

@@ -25,7 +25,8 @@ export function scopesFault(token: {
 }
 
 function parseScope(kinds: readonly RuleKind[], text: string): string {
-  const fault = (why: string): Error => new Error(`${JSON.stringify(text)} is no scope: ${why}`)
+  const fault = (why: string): Error =>
+    new Error(`${JSON.stringify(text)} is not a valid scope: ${why}`)
   const [kind, name] = splitScope(text)
   if (name === '') throw fault('write KIND:NAME, such as pool:shop, or pool:* for all pools')
   const known = [...HOST_SCOPES, 'ban', ...kinds.map(each => each.name)]

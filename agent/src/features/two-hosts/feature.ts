@@ -67,9 +67,17 @@ const ROUTES: readonly RouteOf<TwoHosts>[] = [
     examples: [{ name: 'with a majority', body: { node: 'node0' }, status: 409 }],
     async handle({ survivor }, { api, body: { node, force } }) {
       const { id } = api.node.status()
-      if (node !== id) throw new TakeoverRefused(`this node is ${id}, not ${node}`)
+      if (node !== id)
+        throw new TakeoverRefused(`the takeover is meant for ${node}, but this node is ${id}`)
       const plan = await survivor.takeOver(force)
-      return plan ?? refuse(504, 'COMMIT_UNKNOWN', `${id} does not lead yet: see raft-nginx status`)
+      return (
+        plan ??
+        refuse(
+          504,
+          'COMMIT_UNKNOWN',
+          `the takeover has begun, but ${id} is not the leader yet: see raft-nginx status`,
+        )
+      )
     },
   }),
   // Hosts that have removed each other have no rights left, so this route needs none. Its reply carries its own proof.
@@ -117,7 +125,7 @@ export const TWO_HOSTS: Feature<TwoHosts> = {
       },
     }
   },
-  off: refuse(409, 'BAD_CHANGE', 'this node is not a voter: run the command on one'),
+  off: refuse(409, 'BAD_CHANGE', 'this node is not a voter: run the command on a voter'),
   replyFor: error =>
     error instanceof TakeoverRefused ? refuse(409, 'BAD_CHANGE', error.message) : null,
   status: {

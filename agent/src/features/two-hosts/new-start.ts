@@ -30,7 +30,10 @@ export interface Admission {
 
 /** Checks that the cluster at `via` would take this node, and changes nothing. @throws CommandError */
 export function admissionOf(context: Context, config: Config, via: string): Promise<Admission> {
-  if (config.inMemory) throw failure('this node has no data on disk: restart it with "join" set')
+  if (config.inMemory)
+    throw failure(
+      'this node keeps its data in memory, so it needs no rejoin: set "join" in its configuration, and restart it',
+    )
   return config.caKey === undefined ? byOperator(config, via) : byToken(context, config, via)
 }
 
@@ -45,7 +48,9 @@ async function byToken(context: Context, config: Config, member: string): Promis
   }
   const { cluster } = await apply(contact, { ...application, step: 'check' })
   if (cluster !== config.clusterName) {
-    throw failure(`${member} belongs to the cluster ${cluster}, this node to ${config.clusterName}`)
+    throw failure(
+      `${member} belongs to the cluster ${cluster}, but this node belongs to ${config.clusterName}`,
+    )
   }
   let welcome: Welcome | null = null
   const enrol = actStep(`join as ${config.nodeId}, with a certificate from ${member}`, async () => {
@@ -69,7 +74,10 @@ async function byOperator(config: Config, via: string): Promise<Admission> {
   const isRemoved =
     incarnation === null || found.takeovers.some(({ lost }) => lost.includes(dataOf(incarnation)))
   if (!found.hasLeader) throw failure(`${via} has no leader. Nothing was changed`)
-  if (!isRemoved) throw failure(`no takeover at ${via} has removed this node. Nothing was changed`)
+  if (!isRemoved)
+    throw failure(
+      `rejoin is only for a node that a takeover has removed, and ${via} knows of no such takeover. Nothing was changed`,
+    )
   const role = config.join?.voter === false ? ' --replica' : ''
   const add = `raft-nginx members add ${config.nodeId} ${raftBindOf(config)}${role}`
   return { before: [], after: [], notes: [`On ${found.node}, run: ${add}`] }

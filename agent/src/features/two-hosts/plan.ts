@@ -48,7 +48,7 @@ export function planRemovals({ self, remains, answers, isForced }: Situation): R
   const running = voters.find(({ id }) => answers.has(id))
   if (running !== undefined) {
     throw new TakeoverRefused(
-      `the voter ${running.id} answers, so a takeover would make two clusters. "raft-nginx status" says why there is no leader. To give ${running.id} up, first run there: sudo systemctl stop raft-nginx`,
+      `the voter ${running.id} is still running, so a takeover would make two clusters. "raft-nginx status" says why there is no leader. To take over anyway, first run on ${running.id}: sudo systemctl stop raft-nginx`,
     )
   }
   const led = others.find(({ id }) => answers.get(id)?.standing?.hasLeader)

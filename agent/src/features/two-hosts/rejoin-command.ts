@@ -82,7 +82,9 @@ async function checkEnded(config: Config): Promise<void> {
     localAddress,
   )
   if ((await standingAsker(config)({ id: config.nodeId, address, raftBind })) !== null)
-    throw failure(`the agent runs at ${address}: stop it, and repeat this command`)
+    throw failure(
+      `this node's agent is still running at ${address}: stop it, and repeat this command`,
+    )
 }
 
 function stopStep(): Step {

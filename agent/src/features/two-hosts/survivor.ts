@@ -56,7 +56,7 @@ export class Survivor {
     const { isComplete, supersededBy } = plan
     const outcome = { isComplete, supersededBy, dropped: plan.dropped }
     await lookout.forget()
-    agent.logger.warn(plan, 'an operator lets this node take over as the only voter')
+    agent.logger.warn(plan, "this node takes over as the only voter, at an operator's command")
     takeover.begin(
       remains,
       removed.map(({ id }) => id),
@@ -115,7 +115,7 @@ export class Survivor {
     }
     if (isRepeated) return true
     throw new TakeoverRefused(
-      `the cluster has a majority, and ${node.status().leader} leads it. To give up a member, run: raft-nginx members remove NAME`,
+      `the cluster has a majority, and ${node.status().leader} leads it, so no takeover is needed. To remove a member, run: raft-nginx members remove NAME`,
     )
   }
 

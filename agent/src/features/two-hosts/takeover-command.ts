@@ -17,7 +17,9 @@ const ANSWER_MS_MIN = 20_000
 export async function takeover(context: Context, options: Options): Promise<void> {
   const { force = false } = options
   if (context.installed === null && context.client.endpoints.length > 1) {
-    throw usageError('run this on the host that is left, or name its agent alone with --endpoint')
+    throw usageError(
+      "a takeover acts on one node: run this on the surviving host, or give only that host's agent as --endpoint",
+    )
   }
   const timeoutMs = Math.max(context.client.timeoutMs, ANSWER_MS_MIN)
   const client = context.client.with({ timeoutMs, endpoints: context.client.endpoints.slice(0, 1) })

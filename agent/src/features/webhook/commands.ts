@@ -19,7 +19,7 @@ import { urlFault } from './url.ts'
 
 /** The agent waits for the receiver, or for the other voters. */
 const SLOW_MS = 20_000
-const NO_WEBHOOK = 'there is no webhook; "raft-nginx webhook set" names one'
+const NO_WEBHOOK = 'there is no webhook; add one with "raft-nginx webhook set"'
 
 const SET_EPILOGUE = `
 The URL is that of an incoming webhook of Slack or Mattermost, of Discord with /slack

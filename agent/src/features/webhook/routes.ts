@@ -27,7 +27,7 @@ const ON_LEADER = {
   ifLeaderIsOlder: refuse(
     409,
     'BAD_CHANGE',
-    'the leader runs a release before 1.3.0, which posts to no webhook: upgrade it',
+    'the leader runs a release before 1.3.0, which does not support webhooks: upgrade the leader',
   ),
   responses: {
     ...THROUGH_GATEWAY,

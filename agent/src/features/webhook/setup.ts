@@ -80,8 +80,8 @@ async function unableVoters(webhook: Webhook, urlId: string): Promise<string[]> 
 
 function warningOf({ nodes: [node], silence }: GatewayResponse<VoterState, never>): string {
   if (silence === null)
-    return `${node} does not have the key for the URL yet, and cannot post; see "raft-nginx status"`
+    return `${node} cannot post to the webhook yet, because it lacks the key that decrypts the webhook's URL; see "raft-nginx status"`
   return isReason(silence, 'agent-too-old')
     ? `${node} runs a release before 1.3.0: nothing is posted while it leads. Upgrade it`
-    : `${node} cannot be asked whether it can post: ${silence.detail}`
+    : `could not check whether ${node} can post to the webhook: ${silence.detail}`
 }

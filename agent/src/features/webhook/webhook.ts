@@ -120,7 +120,9 @@ export class Webhook {
       if (isBusy) return
       isBusy = true
       void this.#tick()
-        .catch(error => logger.warn({}, `the webhook's watch has failed: ${messageOf(error)}`))
+        .catch(error =>
+          logger.warn({}, `cannot check for problems to post to the webhook: ${messageOf(error)}`),
+        )
         .finally(() => {
           isBusy = false
         })
@@ -216,7 +218,9 @@ export class Webhook {
   async testEveryVoter(token: string | null): Promise<TestResult[]> {
     const { responses } = await this.#askTest(null, { ...VOTERS, token })
     return responses.map(({ nodes: [node = ''], value, silence }) =>
-      silence === null ? value : { node, error: `it cannot be asked: ${silence.detail}` },
+      silence === null
+        ? value
+        : { node, error: `the test request did not reach this voter: ${silence.detail}` },
     )
   }
 

@@ -20,7 +20,10 @@ export class InMemoryReader {
   async run(request: QueryRequest): Promise<QueryResponse> {
     const { sql, params } = request
     if (checkWrite(sql)?.code === 'RECURSION') {
-      return refusal('RECURSION', 'a recursive WITH needs a cluster that stores its data in files')
+      return refusal(
+        'RECURSION',
+        'a recursive WITH is not supported while the cluster keeps its data in memory (in_memory)',
+      )
     }
     const tokens = tokenize(sql) ?? []
     const expanded = expandViews(this.#db, tokens)
@@ -41,7 +44,7 @@ export class InMemoryReader {
 function tooCostly(): QueryRefusal {
   return refusal(
     'TOO_COSTLY',
-    `the query may read more than ${ROWS_VISITED_MAX} rows; this needs a cluster that stores its data in files`,
+    `the query may read more than ${ROWS_VISITED_MAX} rows, which is the limit while the cluster keeps its data in memory (in_memory). Narrow the query, or add an index`,
   )
 }
 

@@ -66,7 +66,10 @@ export async function startRelay(options: RelayOptions): Promise<Relay> {
   server.on('request', (incoming, outgoing) => {
     if (performance.now() - loggedAt > LOG_INTERVAL_MS) {
       loggedAt = performance.now()
-      logger.warn({}, 'the agent on this host does not answer nginx: asking the other members')
+      logger.warn(
+        {},
+        'the agent on this host does not answer nginx, so the relay passes requests to the other members',
+      )
     }
     const kind = READ.test(`${incoming.method} ${incoming.url}`) ? 'read' : 'write'
     if (kind === 'read') keepWhileOpen(reads, outgoing)

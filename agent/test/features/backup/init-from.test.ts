@@ -177,7 +177,7 @@ t.test('what cannot be restored leaves the host as it was', async t => {
   const advised = await host.setUp('init', '--from', place, ...KEY, ...at(6), '--preview')
   t.match(advised.stdout, /would restore .* log entry 6/, 'the advice works')
   rmSync(middle)
-  await refused([place, ...KEY], new RegExp(`lacks the log after entry 6.*\n.*${advice}`))
+  await refused([place, ...KEY], new RegExp(`the log after entry 6 is missing.*\n.*${advice}`))
 })
 
 t.test('each fallback is stated', async t => {

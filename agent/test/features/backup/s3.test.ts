@@ -136,10 +136,13 @@ t.test('retention deletes the other files after a failure, and stops in an outag
   const paths = Array.from({ length: 40 }, (_, at) => `old-${at}`)
   for (const path of paths) mock.files.set(`edge/${path}`, SMALL)
   mock.faultOf = () => SLOW_DOWN
-  await t.rejects(removeAll(storage, paths), /40 of 40 files are left/)
+  await t.rejects(removeAll(storage, paths), /40 of 40 old backup files could not be deleted/)
   t.equal(new Set(mock.requests.map(({ key }) => key)).size, 24)
   mock.faultOf = ({ key }) => (key === 'edge/old-1' ? { status: 403, code: 'AccessDenied' } : null)
-  await t.rejects(removeAll(storage, paths), /1 of 40 files are left; old-1: .*AccessDenied/)
+  await t.rejects(
+    removeAll(storage, paths),
+    /1 of 40 old backup files could not be deleted; old-1: .*AccessDenied/,
+  )
   t.strictSame([...mock.files.keys()], ['edge/old-1'])
 })
 

@@ -134,7 +134,10 @@ t.test('backups to S3', { skip }, async t => {
     const hasProblem = async () =>
       (await statusAt(leader)).problems?.some(({ name }) => name === 'log') === true
     await until('the leader names the problem', hasProblem, 60_000)
-    t.match((await cli(follower, 'status')).stdout, 'problem: the latest changes are not in s3://')
+    t.match(
+      (await cli(follower, 'status')).stdout,
+      'problem: the latest changes are not backed up to s3://',
+    )
     await cluster.grows(load, 50)
     await kill(leader)
     server.kill('SIGCONT')
@@ -164,7 +167,7 @@ t.test('backups to S3', { skip }, async t => {
     t.equal(code, 0)
     t.match(
       stderr,
-      new RegExp(`earlier backups stay.*${leader.id} was not tested.*same file system`, 's'),
+      new RegExp(`earlier backups stay.*was not tested from ${leader.id}.*same file system`, 's'),
     )
     t.match(readdirSync(path).join(), /^raft-nginx-[0-9a-f]{8}$/)
     const directory = { place: { kind: 'directory', path }, credentials: null } as const

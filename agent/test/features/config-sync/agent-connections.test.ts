@@ -27,7 +27,7 @@ async function companionOf(t: Test, agentUid: number | null, owners?: Owner[]) {
 
 t.test('another user who listens on the port of the agent is sent nothing', async t => {
   const { seen, ask } = await companionOf(t, AGENT, [70_002])
-  await t.rejects(ask(), /id 70002 listens on the agent's port/)
+  await t.rejects(ask(), /agent's port is not trusted: it belongs to the user with the id 70002,/)
   t.equal(seen.requests, 0)
 })
 

@@ -122,7 +122,10 @@ t.test('push writes only changed files, in one transaction, and refuses invalid 
   conflict = true
   t.match(await push(), { code: 1, stderr: /another client has changed/ })
   for (let at = 0; at < 128; at++) writeFileSync(join(directory, `files/${at}`), '')
-  t.match(await push(), { code: 1, stderr: /129 changes: a transaction has at most 128/ })
+  t.match(await push(), {
+    code: 1,
+    stderr: /129 changes are too many for one push: the limit is 128/,
+  })
   mkdirSync(join(directory, 'conf.d'))
   writeFileSync(join(directory, 'conf.d/a.conf'), '')
   t.match(await push(), { code: 1, stderr: /nginx\/conf\.d\/a\.conf: is in none of the folders/ })

@@ -104,7 +104,7 @@ t.test("a directory without a base does not delete a colleague's file", async t 
   write(a, 'upstreams/shop.json', '["127.0.0.1:1"]\n')
   await sync('push', a)
   write(b, 'files/one', 'new\n')
-  const refusal = { code: 1, stderr: /has no base index.*\+\["127.0.0.1:1"\]/s }
+  const refusal = { code: 1, stderr: /is not based on a pull.*\+\["127.0.0.1:1"\]/s }
   t.match(await sync('push', b, '--delete'), refusal)
   t.match(await sync('push', b, '--delete', '--author', 'bob'), refusal)
   t.equal(await stored('files/one'), '1\n', 'nothing was written')

@@ -92,7 +92,7 @@ t.test('only a voter of the cluster gets the token', async t => {
   const plain = await speaker(t, (_seen, answer) => answer(200, MEMBERS))
   const pinned = `--cluster-ca ${PIN} --token s members`
   t.match(await cli(`-e ${plain.name} ${pinned}`), { code: 3, stderr: /does not speak TLS/ })
-  t.match(await cli(`-e http://${plain.name} ${pinned}`), { code: 2, stderr: /use TLS/ })
+  t.match(await cli(`-e http://${plain.name} ${pinned}`), { code: 2, stderr: /requires TLS/ })
   const unset = { RAFT_NGINX_ENDPOINT: plain.name, RAFT_NGINX_CLUSTER_CA: '' }
   t.match(await cli('--token s members', unset), { code: 2, stderr: /is empty/ })
   const redirecting = await member(t, voter, `http://${plain.name}/`)
@@ -100,7 +100,7 @@ t.test('only a voter of the cluster gets the token', async t => {
   const gateway = transportTo([parseEndpoint('https://gateway.example', 's')])
   await t.rejects(
     gateway(plain.name, { method: 'GET', path: '/' }, AbortSignal.timeout(9000)),
-    /token is not sent over plain HTTP/,
+    /did not follow the redirect.*token would be sent over plain HTTP/,
   )
   t.strictSame(plain.seen, [])
   const { name, tokens } = await member(t, voter)
@@ -174,13 +174,16 @@ t.test('flags and variables come before the current context', async t => {
   t.equal(await reached(`-e ${plain.name}`, { RAFT_NGINX_CONTEXT: 'b' }), 'plain undefined')
   t.equal(await reached('', { RAFT_NGINX_ENDPOINT: plain.name }), 'plain undefined')
   t.equal(await reached(`--context a -e ${b.name}`), 'b secret-a')
-  t.match(await reached(`--context a -e http://${plain.name}`), /use TLS\n$/)
+  t.match(await reached(`--context a -e http://${plain.name}`), /requires TLS\n$/)
   t.match(
     await reached('', { RAFT_NGINX_CONTEXT: 'b', RAFT_NGINX_ENDPOINT: plain.name }),
     /unset one of them\n$/,
   )
   t.match(await reached('', { RAFT_NGINX_CONTEXT: '' }), /is empty.*\n$/)
-  t.match(await reached('', { RAFT_NGINX_CLUSTER_CA: PIN }), /no --endpoint.*\n$/)
+  t.match(
+    await reached('', { RAFT_NGINX_CLUSTER_CA: PIN }),
+    /without an endpoint: add --endpoint.*\n$/,
+  )
   t.match(await reached('--context c'), /there are: a, b\n$/)
 
   t.match(await cli('members add x h:1'), { code: 0, stderr: /^context: a\n/ })

@@ -97,7 +97,7 @@ t.test('an edge that cannot read the feature level is refused, and uses up nothi
   t.strictSame(await cluster.admit({ key: 'early' }), ['early'])
   cluster.featureLevel = 5
   const verdicts = await cluster.admit({ key: 'old' }, { key: 'new', level: 5 })
-  t.match(verdicts, [/newer release .* install the release of its members/, /^new$/])
+  t.match(verdicts, [/newer release .* install the same release as on the members/, /^new$/])
   t.strictSame([...cluster.roster.all().keys()], ['early', 'new'])
 })
 

@@ -204,7 +204,7 @@ t.test(
     for (const each of [open, closed]) each.write({ name: CLOSED_PREFIX + WITHOUT_ROLE, value: '' })
     t.throws(() => closed.join(old, 'b'), /does not have it/)
     for (const each of [open, revoked]) t.throws(() => each.join(old, 'b'), /was revoked/)
-    t.throws(() => closed.enter(old), /add --voter or --replica/)
+    t.throws(() => closed.enter(old), /add --voter, --replica or --edge/)
   },
 )
 

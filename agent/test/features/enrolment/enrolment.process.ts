@@ -286,7 +286,9 @@ t.test('a removed node does not renew, not even when its name is in use again', 
     })
   }
   await first.until('a repeated join says so', async () =>
-    (await first.setUp('join', second.address, '--token', token)).stderr.includes('has removed it'),
+    (await first.setUp('join', second.address, '--token', token)).stderr.includes(
+      'has removed this host',
+    ),
   )
   await restartWith(100, first)
   await first.until('it is refused', () => /not renewed yet.*is not a member/.test(first.log))

@@ -148,7 +148,7 @@ t.test('remove works for an edge that runs and for one that is off', async t => 
   t.strictSame(await edges(), [])
   t.notMatch((await gw1.ask('gateway', 'list')).stdout, /region/)
   const again = await edge.setUp('join', FEED_1, '--token', shared.token)
-  t.match(again, { code: 1, stderr: /has removed it/ })
+  t.match(again, { code: 1, stderr: /has removed this host/ })
   const { stdout: log } = await gw1.ask('log')
   t.match(log, new RegExp(`${shared.id} \\(join token\\).*added edge e1`))
   t.match(log, /\w+@gw\d.*removed edge e2/)

@@ -140,7 +140,7 @@ t.test('five hosts at three voters share two uses, while the leader changes', as
 t.test('bad input is refused, and no secret is repeated or logged', async t => {
   const { token } = await make(gw1, '--replica')
   const cases: readonly (readonly [string, number, RegExp])[] = [
-    ['--uses 2', 2, /needs --voter or --replica/],
+    ['--uses 2', 2, /needs --voter, --replica or --edge/],
     ['--voter --replica', 2, /cannot be used with/],
     ['--voter --uses 0', 2, /1 to 1000/],
     ['--voter --uses 1001', 2, /1 to 1000/],

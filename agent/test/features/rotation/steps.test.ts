@@ -153,7 +153,10 @@ t.test('a certificate for another key replaces nothing', async t => {
   const files = await writeNodeFolder(temporaryDirectory(t), oldCa, node)
   const before = started(files)
   await prepareKey(files)
-  await t.rejects(switchTo(files, ca.certificate), /is not its new key/)
+  await t.rejects(
+    switchTo(files, ca.certificate),
+    /is not the private key of this node's new certificate/,
+  )
   t.strictSame(started(files), before)
 })
 

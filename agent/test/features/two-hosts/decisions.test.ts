@@ -67,7 +67,7 @@ t.test('a member stays only if it cannot have applied what the survivor lacks', 
   t.strictSame(plan([three], { r: { applied: { index: 10, term: 1 } } }), [false, 'r'])
   t.strictSame(plan([three], { r: { applied: { index: 11, term: 1 } } }), [false])
   t.strictSame(plan([two], { r: { applied: { index: 11, term: 1 } } }), [false], 'a disk set back')
-  t.throws(() => plan([two], { b: {} }), /the voter b answers/)
+  t.throws(() => plan([two], { b: {} }), /the voter b is still running/)
   t.throws(() => plan([three], { r: { hasLeader: true } }), /a majority exists/)
   t.throws(() => plan([two, configurationOf({ b: 'voter' })], {}), /a is not a voter/)
 })

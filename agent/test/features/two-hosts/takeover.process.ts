@@ -87,7 +87,10 @@ t.test('the other host learns of it, also after the CA was replaced', async t =>
   await shows(gw1, 'status', /gw2, which a takeover removed, runs with its old data/)
   t.notMatch((await gw1.ask('status')).stdout, 'MAY BE LOST')
   t.equal((await fetch(`http://${gw2.address}/readyz?noleader`)).status, 503)
-  t.match(await gw2.ask('takeover', '--force'), { code: 1, stderr: /the voter gw1 answers/ })
+  t.match(await gw2.ask('takeover', '--force'), {
+    code: 1,
+    stderr: /the voter gw1 is still running/,
+  })
 })
 
 t.test('it remembers that; if both take over, both report two clusters', async t => {

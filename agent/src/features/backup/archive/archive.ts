@@ -108,7 +108,10 @@ export async function unpack(
   }
   const text = (name: string) => Buffer.concat(pieces.get(name) ?? []).toString()
   const json = JSON.parse(text('manifest.json') || '{}')
-  if (json.format > FORMAT) throw new Error(`it needs release ${json.version} or a newer one`)
+  if (json.format > FORMAT)
+    throw new Error(
+      `this backup has a newer format: install release ${json.version} or later to read it`,
+    )
   const parsed = manifest.safeParse(json)
   if (!parsed.success) throw new Error('it is not a backup of raft-nginx')
   return { manifest: parsed.data, keyFile: text('certificates.key'), agentJson: text('agent.json') }

@@ -24,7 +24,7 @@ export async function readRecoveryKeys(
 ): Promise<string[]> {
   if (/AGE-SECRET-KEY-1/i.test(file ?? '')) {
     throw usageError(
-      '--recovery-key takes a file, since all users can see a command line. Leave it out to be asked for the key',
+      '--recovery-key takes a file, not the key itself, because other users can see a command line. Name a file, or leave the option out and enter the key at the prompt',
     )
   }
   const isAsked = file === undefined || (file === '-' && context.stdin.isTTY)
@@ -58,7 +58,9 @@ async function readText({ stdin }: Context, file: string): Promise<string> {
       chunks.push(Buffer.from(chunk))
       bytes += chunk.length
       if (bytes > KEY_FILE_BYTES_MAX)
-        throw new Error(`a file with a key has at most ${KEY_FILE_BYTES_MAX / 1024} KiB`)
+        throw new Error(
+          `the file is too large for a recovery key: it may have at most ${KEY_FILE_BYTES_MAX / 1024} KiB`,
+        )
     }
   } catch (error) {
     const problem = codeOf(error) === 'ENOENT' ? 'there is no such file' : messageOf(error)

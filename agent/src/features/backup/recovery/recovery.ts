@@ -152,7 +152,7 @@ async function replayOf(context: Context, request: RecoveryRequest, wish: Wish):
   if (path !== null && found?.isFile() && !path.endsWith(EXTENSION)) {
     const head = await buffer(createReadStream(path, { end: AGE_HEADER.length - 1 }))
     if (head.toString() !== AGE_HEADER) return await replayFile(path, wish)
-    throw failure(`${path} is encrypted: give it a name that ends in ${EXTENSION} again`)
+    throw failure(`${path} is encrypted: rename the file so that its name ends in ${EXTENSION}`)
   }
   const secrets = await readRecoveryKeys(context, request.recoveryKey)
   if (access.place.kind === 's3')
@@ -247,7 +247,7 @@ async function keyFileOf(
   throw failure(
     file === undefined
       ? 'the backup has certificates, but not the key that decrypts them: name your copy of certificates.key with --certificates-key FILE, or go on with --no-certificates-key'
-      : `${file} does not have the key that decrypts the certificates in this backup: it is older, or belongs to another cluster`,
+      : `${file} does not have the key that decrypts the certificates in this backup. The file is older than the backup, or belongs to another cluster`,
   )
 }
 

@@ -73,7 +73,7 @@ export async function replaySeries(series: Series, wish: Wish): Promise<Replayed
   if (atMs !== null && atMs < endMs) {
     await replay.close()
     throw failure(
-      `${series.text} is from ${timeText(endMs)}, which is after --at ${timeText(atMs)}`,
+      `${series.text} is from ${timeText(endMs)}, which is after --at ${timeText(atMs)}: choose a later time, or an older backup`,
     )
   }
   try {
@@ -143,7 +143,7 @@ function machineOf({ machine = DEFAULT_MACHINE }: RawSettings, wish: Wish): stri
 
 function missingEntries(series: Series, afterIndex: number, next: FullBackup): Error {
   return new Error(
-    `${series.text} lacks the log after entry ${afterIndex}; the next file is ${next.path}`,
+    `${series.text} has a gap: the log after entry ${afterIndex} is missing; the next file is ${next.path}`,
   )
 }
 

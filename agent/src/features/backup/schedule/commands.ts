@@ -96,7 +96,9 @@ function durationIn({ min, max }: { readonly min: number; readonly max: number }
 function parseRecipient(text: string): string {
   if (RECIPIENT.test(text)) return text
   // Commander's own message would repeat the text, which may be the secret half.
-  throw usageError('--recipient takes a public key: age1 and 58 more characters')
+  throw usageError(
+    '--recipient takes a public key of the age format: "age1" followed by 58 characters',
+  )
 }
 
 async function fetchStatus({ client }: Context): Promise<BackupsStatus> {
@@ -147,7 +149,7 @@ function requestOf(
   const access = text === undefined ? null : accessOf(text, options, context.env)
   if (access?.place.kind === 'directory' && !text?.startsWith('/')) {
     throw usageError(
-      `the agents write to ${text} on their own hosts, so it must be an absolute path`,
+      `the destination ${text} must be an absolute path, because each agent writes to it on its own host`,
     )
   }
   return {

@@ -48,7 +48,7 @@ export async function requireMounted(
       : (await deviceOf(join(directory, disk === 'data' ? lastBackup : series))) !== null
   if (hasEarlierBackups) return
   throw new Error(
-    `the share is not mounted: ${directory} is on this host's own disk, without the earlier backups. Mount it; or, to use this disk, run "raft-nginx backups set ${directory}"`,
+    `the share is not mounted: ${directory} is on this host's own disk, and does not contain the earlier backups. Mount the share. To use this disk instead, run "raft-nginx backups set ${directory}"`,
   )
 }
 

@@ -18,7 +18,7 @@ export function problemsOf({ schedule, series, failures, node, nowMs }: Facts): 
   const place = placeText(schedule.place)
   const risks = {
     full: `${node} cannot make or find full backups in ${place}`,
-    log: `the latest changes are not in ${place}, and would be lost with all hosts`,
+    log: `the latest changes are not backed up to ${place}, and would be lost if all hosts failed`,
     retention: `${node} cannot delete old backups in ${place}`,
   }
   const remedy =
@@ -31,7 +31,7 @@ export function problemsOf({ schedule, series, failures, node, nowMs }: Facts): 
   const risk =
     last === null
       ? `there is no full backup in ${place} yet`
-      : `the last full backup is overdue: it is from ${timeText(last.timeMs)}`
+      : `the last full backup is overdue: the newest backup is from ${timeText(last.timeMs)}`
   return [...found, { name: 'overdue', risk, remedy: 'Run "raft-nginx backups now" to see why.' }]
 }
 

@@ -42,7 +42,11 @@ const NO_SCHEDULE = refuse(
   'BAD_CHANGE',
   'this cluster has no scheduled backups: run "raft-nginx backups set"',
 )
-const NOT_BEGUN = refuse(503, 'NOT_SERVING', 'this leader has not taken over the backups yet')
+const NOT_BEGUN = refuse(
+  503,
+  'NOT_SERVING',
+  'the leader has not taken over the scheduled backups yet. Try again',
+)
 
 /** The leader's work, or why there is none. */
 function jobOf(scheduler: Scheduler) {

@@ -80,7 +80,11 @@ async function merged(
   const { everyMs = before?.everyMs ?? EVERY_MS.usual, keepMs = before?.keepMs ?? KEEP_MS.usual } =
     request
   if (place === undefined || recipient === undefined) {
-    return refuse(400, 'BAD_BODY', 'the first schedule needs a destination and a recipient')
+    return refuse(
+      400,
+      'BAD_BODY',
+      'the first schedule needs a destination and a recipient (the public key that encrypts the backups)',
+    )
   }
   if (before !== null && recipient !== before.recipient && !newKey) {
     const detail = `backups are encrypted for ${before.recipient}; to change that, add --new-key`
@@ -126,7 +130,9 @@ async function proveOnVoters(
           token,
           parse: json => [{ id: member.id, ...probeReply.parse(json) }],
         }).catch(error => {
-          warnings.push(`${member.id} was not tested (${messageOf(error)}): run this again later`)
+          warnings.push(
+            `the destination was not tested from ${member.id} (${messageOf(error)}): run this again later`,
+          )
           return []
         }),
       ),
@@ -141,11 +147,11 @@ async function proveOnVoters(
   const apart = others.filter(({ seesMarker }) => !seesMarker).map(({ id }) => id)
   if (apart.length > 0) {
     warnings.push(
-      `${place} on ${leader} is not the same as on ${apart.join(', ')}. Each leader would write to its own directory, so a backup is lost with its host. Use a shared file system or S3`,
+      `${place} on ${leader} is not the same directory as on ${apart.join(', ')}. Each leader would write to its own disk, so losing a host would also lose its backups. Use a shared file system or S3`,
     )
   } else if (own.isOnDataDisk) {
     warnings.push(
-      `${place} is on the same file system as the data or the operating system of ${leader}, so the backups are lost with that disk. Use a shared file system or S3`,
+      `${place} is on the same file system as the data or the operating system of ${leader}, so a failure of that disk would also destroy the backups. Use a shared file system or S3`,
     )
   }
   return { isLocal: apart.length > 0 || own.isOnDataDisk, warnings }

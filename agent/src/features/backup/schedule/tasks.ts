@@ -126,7 +126,10 @@ export const TASKS = {
     } finally {
       await storage.remove(path)
     }
-    if (!names.includes(path)) throw new Error(`${placeText(place)} does not list a new file`)
+    if (!names.includes(path))
+      throw new Error(
+        `${placeText(place)} accepted a test file, but does not list it. Backups need a storage that lists new files at once`,
+      )
     if (leaves) await storage.put(marker, Readable.from([Buffer.from(marker)]))
     return { isOnDataDisk, seesMarker: leaves || names.includes(marker), warnings }
   },
@@ -168,7 +171,9 @@ export async function removeAll(storage: Storage, paths: readonly string[]): Pro
     if (transientInARow >= DELETION_FAILURES_MAX) break
   }
   if (firstProblem === null) return
-  throw new Error(`${paths.length - removed} of ${paths.length} files are left; ${firstProblem}`)
+  throw new Error(
+    `${paths.length - removed} of ${paths.length} old backup files could not be deleted; ${firstProblem}`,
+  )
 }
 
 /** Stores a file, and reads it back. The cluster cannot decrypt it, so it compares the encrypted bytes. @returns its size */
@@ -202,12 +207,16 @@ export async function putVerified(
 async function prepare(directory: string, dataDirectory: string | null): Promise<boolean> {
   const isIn = (folder: string) => `${directory}/`.startsWith(`${folder}/`)
   if (dataDirectory !== null && (isIn(dataDirectory) || isIn(await realpath(dataDirectory)))) {
-    throw new Error(`${directory} is inside raft_dir, which a repair or a purge deletes`)
+    throw new Error(
+      `${directory} is inside raft_dir, which a repair or a purge deletes: choose another directory`,
+    )
   }
   const mounts = await readFile('/proc/self/mountinfo', 'utf8').catch(() => '')
   const hidden = ['/tmp', '/var/tmp'].filter(path => mounts.includes(`/tmp ${path} `))
   if (mounts.includes('/systemd-private-') && hidden.some(isIn)) {
-    throw new Error(`the service has a private ${directory}, which systemd deletes when it stops`)
+    throw new Error(
+      `${directory} is in the service's private temporary directory, which systemd deletes when the agent stops: choose another directory`,
+    )
   }
   await mkdir(directory, { recursive: true, mode: 0o700 })
   return (await ownDiskOf(directory, dataDirectory)) !== null

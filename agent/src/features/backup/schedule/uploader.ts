@@ -88,7 +88,8 @@ export class UploaderProcess implements Uploader {
   }
 
   #start(): ChildProcess {
-    if (lingering >= LINGERING_MAX) throw new Error('the file system of the storage hangs')
+    if (lingering >= LINGERING_MAX)
+      throw new Error('the file system of the backup destination does not respond: check its mount')
     const child = spawn(
       process.execPath,
       nodeArguments('features/backup/schedule/uploader-child'),

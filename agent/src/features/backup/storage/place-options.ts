@@ -41,7 +41,7 @@ export function accessOf(text: string, options: PlaceOptions, env: Environment):
   }
   if (/^\w+:/.test(text)) {
     throw usageError(
-      'name a directory or s3://BUCKET/PREFIX; the URL of the storage belongs in --s3-endpoint',
+      'the backup location must be a directory or s3://BUCKET/PREFIX. Give the URL of an S3 server with --s3-endpoint',
     )
   }
   if ((options.s3Endpoint ?? options.s3Region ?? options.s3Credentials) !== undefined) {
@@ -54,11 +54,11 @@ function bucketOf(text: string, options: PlaceOptions, env: Environment): Storag
   const [bucket = '', ...folders] = text.slice('s3://'.length).split('/')
   const prefix = folders.filter(folder => folder !== '').join('/')
   if (!S3_NAMES.bucket.test(bucket)) {
-    throw usageError('the name of a bucket has 3 to 63 letters, digits, dots and hyphens')
+    throw usageError('the name of a bucket must have 3 to 63 letters, digits, dots and hyphens')
   }
   if (!S3_NAMES.prefix.test(prefix)) {
     throw usageError(
-      `the prefix "${prefix}" may have 512 letters, digits and characters of ._-/, and no folder may begin with a dot`,
+      `the prefix "${prefix}" is not valid: use at most 512 letters, digits, dots, underscores, hyphens and slashes. No folder name may begin with a dot`,
     )
   }
   const region = options.s3Region || env.AWS_REGION || env.AWS_DEFAULT_REGION || 'us-east-1'
@@ -67,7 +67,7 @@ function bucketOf(text: string, options: PlaceOptions, env: Environment): Storag
   const url = parsedOrNull(() => new URL(given || `https://s3.${region}.amazonaws.com`))
   if (url === null || !S3_NAMES.endpoint.test(url.origin) || url.href !== `${url.origin}/`) {
     throw usageError(
-      'the endpoint of the storage must be a URL without path and user, such as https://s3.example.com',
+      'the endpoint of the storage must be a URL without a path or user name, such as https://s3.example.com',
     )
   }
   return { kind: 's3', endpoint: url.origin, region, bucket, prefix }
@@ -87,7 +87,9 @@ function credentialsOf({ s3Credentials: file }: PlaceOptions, env: Environment):
     throw usageError('temporary credentials (AWS_SESSION_TOKEN) do not work: use an access key')
   }
   if (![accessKeyId, secretAccessKey].every(key => S3_NAMES.key.test(key))) {
-    throw usageError('access key and secret key have up to 256 ASCII characters, and no spaces')
+    throw usageError(
+      'AWS_ACCESS_KEY_ID or AWS_SECRET_ACCESS_KEY is not valid: each must be at most 256 ASCII characters, without spaces',
+    )
   }
   return { accessKeyId, secretAccessKey }
 }

@@ -109,7 +109,7 @@ export class S3Storage implements Storage {
       if (!(page.IsTruncated ?? token)) return
       if (!token || token === position.ContinuationToken) {
         throw new StorageError(
-          `${this.#place.endpoint} lists only a part of ${prefix}, without a new continuation token`,
+          `${this.#place.endpoint} returned an incomplete listing of ${prefix}, and no new continuation token to fetch the rest`,
         )
       }
       position = { ContinuationToken: token }

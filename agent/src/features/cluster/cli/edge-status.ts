@@ -19,7 +19,7 @@ export async function fetchEdges(
   if (!tree?.edges) return null
   return read<EdgeFleet>(client, local, EDGES_PATH).catch((error: unknown) => ({
     total: tree.edges,
-    failure: `their state is unknown: ${messageOf(error)}`,
+    failure: `the state of the edges is unknown: ${messageOf(error)}`,
     off: 0,
     troubled: 0,
     versions: [],

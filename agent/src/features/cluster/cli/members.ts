@@ -95,7 +95,7 @@ export async function remove(context: Context, id: string): Promise<void> {
     : [`unchanged: ${id} is not a known member or edge; check the name`]
   if (context.preview) {
     if (voters === 0)
-      throw failure(`${id} is the only voter: without it nothing could be committed`)
+      throw failure(`${id} is the only voter, so it cannot be removed: add another voter first`)
     return reportChange(context, { summary })
   }
   if (leader === null && member?.role === 'voter' && !context.json)

@@ -12,7 +12,7 @@ import type { RollbackRequest } from '../revisions/requests.ts'
 import type { ConfigSyncStatus } from '../status.ts'
 
 export const NO_REVISIONS =
-  "revisions need an agent's own port as endpoint, and version 1.1 with structure.enabled on that agent and on the leader"
+  "revisions need an agent's own port as endpoint. That agent and the leader must run version 1.1 or later, with structure.enabled set to true"
 
 export interface MemberStatus {
   readonly id: string

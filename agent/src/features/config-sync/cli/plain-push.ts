@@ -21,7 +21,7 @@ export async function writeKeys(
   if (edits.size === 0) return
   if (edits.size > OPERATIONS_MAX) {
     throw failure(
-      `${edits.size} changes: a transaction has at most ${OPERATIONS_MAX}. Push the files in several parts, each of which nginx can run`,
+      `${edits.size} changes are too many for one push: the limit is ${OPERATIONS_MAX}. Push the files in several parts. Each part must leave a valid nginx configuration`,
     )
   }
   const operations = [...edits].map(([name, value]) => ({

@@ -48,7 +48,7 @@ export async function pull(
   if (conflicts.length > 0 && !force && !keep) {
     const diff = (await diffFiles(local, files)).filter(({ name }) => conflicts.includes(name))
     throw failure(
-      `changed both in ${directory} (-) and in the cluster (+):\n${formatDiff(diff)}\nNo file was written. Merge them by hand and pull with --keep, or take the cluster's with --force`,
+      `these files were changed both in ${directory} (-) and in the cluster (+):\n${formatDiff(diff)}\nNo file was written. Merge the changes by hand and pull with --keep, or take the cluster's version with --force`,
     )
   }
   const changes = incoming.filter(({ name }) => force || !conflicts.includes(name))

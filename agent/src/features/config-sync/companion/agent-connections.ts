@@ -36,7 +36,9 @@ export function agentConnections(
     const owner = await ownerOf(socket)
     if (['untold', 0, expected, process.geteuid?.()].includes(owner ?? -1)) return
     const who = owner === null ? 'an unknown user' : `the user with the id ${owner}`
-    throw new Error(`${who} listens on the agent's port, not the owner of raft_dir`)
+    throw new Error(
+      `the process on the agent's port is not trusted: it belongs to ${who}, not to the owner of raft_dir. Check which program listens on that port`,
+    )
   }
   const createConnection = (
     options: NetConnectOpts,

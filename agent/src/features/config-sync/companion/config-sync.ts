@@ -231,7 +231,7 @@ export class ConfigSync {
   ): Promise<void> {
     const { nginx, linkName } = this.#options
     if (check.kind === 'unincluded') {
-      const error = `nginx's configuration does not include ${linkName}/http.conf. Add to http { }: include ${linkName}/http.conf; (the relative name is required)`
+      const error = `nginx's configuration does not include ${linkName}/http.conf. Add "include ${linkName}/http.conf;" to the http block, with exactly this relative path`
       this.#setReport({ state: 'blocked', tried: index, error })
       return
     }

@@ -75,7 +75,7 @@ async function conflictRefusal(
   const lastChanges = new Map(state.head.lastChanges)
   const lines = [
     base === undefined
-      ? 'this push has no base index, and would delete these files that others have pushed:'
+      ? 'this push is not based on a pull, and would delete these files that others have pushed:'
       : `this push started from index ${base.index}, and would undo these changes of others:`,
     ...names.map(name => printable(`  ${name}: ${describe(lastChanges.get(name))}`)),
     formatDiff(await diffFiles(before, only(state.files))),

@@ -43,7 +43,7 @@ export async function checkPortOfHost({ host, port }: HostPort, option: string):
   const server = createServer(socket => socket.destroy())
   await listen(server, { port, ...(host && { host }) }).catch(error => {
     const problem = `cannot listen on ${addressText({ host, port })}: ${describeError(error)}`
-    throw failure(`${problem}. Choose another one with ${option}`)
+    throw failure(`${problem}. Choose another address with ${option}`)
   })
   await once(server.close(), 'close')
 }
@@ -53,14 +53,14 @@ export async function checkPortOfHost({ host, port }: HostPort, option: string):
  * @throws CommandError unless an agent could listen on these ports of it
  */
 export async function checkOwnAddress(own: HostPort, ports: readonly number[]): Promise<HostPort> {
-  const refusal = (problem: string) => failure(`${problem}. Choose another one with --address`)
+  const refusal = (problem: string) => failure(`${problem}. Choose another address with --address`)
   // The agent resolves its name in the same order.
   const { address: host } = await lookup(own.host, { order: 'ipv4first' }).catch(error => {
     throw refusal(`${own.host}: ${describeError(error)}`)
   })
   // Debian's /etc/hosts gives the host's own name the address 127.0.1.1.
   if (isLoopback(host) && !isLoopback(own.host)) {
-    throw refusal(`${own.host} has the address ${host} here, which other hosts cannot reach`)
+    throw refusal(`${own.host} resolves to ${host} on this host, which other hosts cannot reach`)
   }
   for (const port of ports) await checkPortOfHost({ host, port }, '--address')
   return { host, port: own.port }

@@ -118,7 +118,7 @@ export async function reachVoters(
     return each?.status === 'fulfilled' ? [[id, each.value] as const] : []
   })
   const advice =
-    'If that voter runs, open its port, or set its tree.address to one that edges reach'
+    'If that voter is running, open its port in the firewall, or set its tree.address to an address that edges can reach'
   return {
     reached: new Map(reached),
     notes: problems.map(problem => `WARNING: the voter ${problem}. ${advice}`),

@@ -77,7 +77,7 @@ export class EdgeContact {
       const advice =
         expires > Date.now()
           ? FEED_PORT_ADVICE
-          : `The join token expired at ${timeText(expires)}. For a new one, run on a voter: sudo raft-nginx join-token --edge`
+          : `The join token expired at ${timeText(expires)}. To get a new token, run on a voter: sudo raft-nginx join-token --edge`
       const closed = new CommandError(EXIT.unsettled, `${reasonOf(error)}. ${advice}`, null)
       if (!isDefault) throw closed
       return by([http], member).catch(() => Promise.reject(closed))
@@ -127,7 +127,7 @@ export class EdgeContact {
       }
       if (this.#ways.length === 1) {
         throw failure(
-          `${addressText(to)} does not accept edges (${error.message}): name a voter that runs release 1.2.0 or later, as "join-token --edge" prints it`,
+          `${addressText(to)} does not accept edges (${error.message}): use the address that "join-token --edge" prints. That voter must run release 1.2.0 or later`,
         )
       }
       this.#ways.shift()

@@ -107,7 +107,9 @@ type Begin = (host: Host) => Promise<InitOutcome>
 function beginEmpty(options: InitOptions): Begin {
   const { name: cluster, address, machine, secure } = options
   if (ONLY_WITH_FROM.some(name => options[name] !== undefined))
-    throw usageError('--at, and the options for keys and S3, need --from BACKUP')
+    throw usageError(
+      '--at, the options for decryption keys and the S3 options apply only to a restore: add --from BACKUP',
+    )
   if (cluster === undefined) throw usageError("required option '--name <name>' not specified")
   if (address === undefined) throw usageError("required option '--address <address>' not specified")
   return async host => {

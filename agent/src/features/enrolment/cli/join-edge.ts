@@ -50,7 +50,7 @@ export async function joinAsEdge(
 ): Promise<void> {
   if (options.label !== undefined) {
     throw usageError(
-      'an edge gets the labels of its token, and cannot choose its own: leave out --label, or give it to "join-token --edge"',
+      'an edge gets the labels of its token, and cannot choose its own: leave out --label here, and pass --label to "join-token --edge" instead',
     )
   }
   const host = hostOf(context, options)
@@ -173,11 +173,14 @@ async function repeat(
   open: () => Promise<EdgeContact>,
   options: EdgeOptions,
 ): Promise<NodeOutcome> {
-  if (!isEdge(config)) throw alreadyANode(config, 'has it as a member, and this token is for edges')
+  if (!isEdge(config))
+    throw alreadyANode(config, 'lists this host as a member, but this token is for edges')
   const { feed = 'auto' } = options
   const wanted = typeof feed === 'object' ? addressText(feed) : undefined
   if (feed !== 'auto' && wanted !== config.tree.feed?.address)
-    throw failure('to change --feed, remove this edge from the cluster, purge it, and join again')
+    throw failure(
+      '--feed cannot be changed on an existing edge. Remove this edge from the cluster, run "sudo raft-nginx host remove --purge" here, and join again',
+    )
   const key = readTreeKey(config.tree.keyFile)
   const wish = { step: 'check' as const, names: [config.nodeId], address: null }
   const offer = await open()
@@ -189,7 +192,7 @@ async function repeat(
     })
   if (offer && offer.cluster !== config.clusterName)
     throw alreadyANode(config, 'did not make this token')
-  if (offer?.wasEdge === false) throw alreadyANode(config, 'has removed it')
+  if (offer?.wasEdge === false) throw alreadyANode(config, 'has removed this host')
   return setUpAgain(host, config, options)
 }
 

@@ -51,7 +51,7 @@ export async function join(context: Context, member: HostPort, given: JoinOption
   if (factsOf(token).role === 'edge') {
     if (given.replica && !given.edge)
       throw usageError(
-        'this token is for edges: leave out --replica, or use one from "join-token --replica"',
+        'this token is for edges: leave out --replica, or use a token from "join-token --replica"',
       )
     return joinAsEdge(context, member, token, given)
   }
@@ -102,20 +102,22 @@ function checkSameCluster(
   token: JoinToken,
   { replica = false }: JoinOptions,
 ): void {
-  if (isEdge(config)) throw alreadyANode(config, 'has it as an edge, and this token is for members')
+  if (isEdge(config))
+    throw alreadyANode(config, 'lists this host as an edge, but this token is for members')
   const authorities =
     config.peers?.kind === 'certificates' ? readCertificates(config).authorities : []
   if (!authorities.some(ca => namesCa(token, ca)))
     throw alreadyANode(config, 'did not make this token')
   const votes = config.join?.voter ?? true
-  if (votes === replica) throw alreadyANode(config, `it joined as a ${votes ? 'voter' : 'replica'}`)
+  if (votes === replica)
+    throw alreadyANode(config, `this host joined as a ${votes ? 'voter' : 'replica'}`)
 }
 
 /** Goes on without a response: repeating the command must work while that member is down. */
 async function checkStillMember(config: Config, member: HostPort): Promise<void> {
   if (await isRemovedAt(config, addressText(raftAddress(member)))) {
     const again = 'To let it join again, run this command with "rejoin" in place of "join"'
-    throw alreadyANode(config, `has removed it. ${again}`)
+    throw alreadyANode(config, `has removed this host. ${again}`)
   }
 }
 

@@ -72,7 +72,8 @@ export function installedNode(
       `this host is already the node ${config.nodeId}, at ${ownAddress(config)}. To move it, change its addresses in ${config.file} and run: sudo raft-nginx host refresh --listen 8100`,
     )
   if (node && node !== config.nodeId) throw alreadyANode(config, 'cannot be renamed')
-  if (withoutNginx && !config.withoutNginx) throw alreadyANode(config, 'has it as a gateway')
+  if (withoutNginx && !config.withoutNginx)
+    throw alreadyANode(config, 'lists this host as a gateway, so --without-nginx does not apply')
   if (gateway && config.nodes.every(each => each.gateway !== gateway.replace(/\/+$/, ''))) {
     throw failure(`to change "gateway", edit ${config.file} and run: sudo raft-nginx host refresh`)
   }

@@ -40,7 +40,9 @@ export class CertificateFiles {
 
   hasNode(node: NodeId): boolean {
     if (node === CA) {
-      throw new Error(`a node cannot be named ${CA}: its files would be those of the CA`)
+      throw new Error(
+        `a node cannot be named ${CA}: its files would overwrite the CA's files. Choose another name`,
+      )
     }
     return this.#pair(node) !== null
   }
@@ -66,7 +68,9 @@ export class CertificateFiles {
     const found = [certificate, key].filter(path => existsSync(path))
     if (found.length === 1) {
       const missing = found[0] === key ? certificate : key
-      throw new Error(`${missing} is missing, but ${found[0]} exists: restore it, or move it away`)
+      throw new Error(
+        `${missing} is missing, but ${found[0]} exists: restore the missing file, or move the existing file away`,
+      )
     }
     if (found.length === 0) return null
     return { certificate: readFileSync(certificate, 'utf8'), key: readFileSync(key, 'utf8') }

@@ -43,7 +43,7 @@ interface TokenOptions {
 
 const ID = /^[0-9a-f]{12}$/
 const NOT_LISTED_YET =
-  'the cluster cannot record this token yet, because it has no leader or a member runs an older release. The agent of this host will do so; until then the token cannot be listed or revoked'
+  'the cluster cannot record this token yet, because it has no leader or a member runs an older release. The agent of this host will record it later; until then the token cannot be listed or revoked'
 
 export function addTokenCommands(program: Command): void {
   const ttl = new Option('--ttl <duration>', 'how long the token is valid, at most 24h')
@@ -102,7 +102,7 @@ function wishOf(options: TokenOptions, patienceMs: number): Wish {
   if (labels !== undefined && role !== 'edge')
     throw usageError('--label needs --edge. Members get their labels from "join --label"')
   if (uses !== undefined && role === undefined)
-    throw usageError('--uses needs --voter or --replica, or --edge')
+    throw usageError('--uses needs --voter, --replica or --edge')
   if ((uses ?? 1) > USES_MAX && role !== 'edge')
     throw usageError(`--uses must be a whole number from 1 to ${USES_MAX}, except with --edge`)
   if (role === undefined) return { ttlMs, ...ANY_HOSTS, patienceMs: null }
