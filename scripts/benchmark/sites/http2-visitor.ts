@@ -39,6 +39,15 @@ const STATUS_200 = INDEXED | 8
 const NEW_FIELD = Buffer.of(0x40)
 const FIRST_DYNAMIC = 62
 
+/**
+ * What goes before the request of a stream. So a request is one write: after a reload has closed the connection, a second
+ * write would fail, and Node would drop the GOAWAY unread.
+ */
+const PREFACES = new Map([
+  [1, opening()],
+  [3, frame({ type: FRAME.settings, flags: FLAG_ACK, stream: 0 }, Buffer.alloc(0))],
+])
+
 /** `first` enters the fields into the server's dynamic table, and `later` refers to them. */
 type Blocks = Readonly<Record<'first' | 'later', Buffer>>
 
@@ -94,7 +103,9 @@ class Http2Connection implements Connection {
     this.#socket ??= this.#open()
     const flags = FLAG_END_HEADERS | FLAG_END_STREAM
     const fields = { type: FRAME.headers, flags, stream: this.#stream }
-    this.#socket.write(frame(fields, this.#stream === 1 ? first : later))
+    const request = frame(fields, this.#stream === 1 ? first : later)
+    const preface = PREFACES.get(this.#stream)
+    this.#socket.write(preface ? Buffer.concat([preface, request]) : request)
   }
 
   close(): void {
@@ -113,7 +124,6 @@ class Http2Connection implements Connection {
     })
     this.#unread = Buffer.alloc(0)
     this.#hasGoAway = false
-    socket.write(opening())
     return socket
       .on('data', (data: Buffer) => this.#read(data))
       .on('error', () => undefined)
@@ -136,8 +146,6 @@ class Http2Connection implements Connection {
   }
 
   #handle(type: number, flags: number, payload: Buffer): void {
-    if (type === FRAME.settings && flags !== FLAG_ACK)
-      this.#socket?.write(frame({ type, flags: FLAG_ACK, stream: 0 }, Buffer.alloc(0)))
     if (type === FRAME.goAway) this.#hasGoAway = true
     if (type === FRAME.reset) this.#end('a stream was reset')
     if (type === FRAME.headers && payload[0] !== STATUS_200) this.#end('expected the status 200')
