@@ -11,7 +11,8 @@ import {
 } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { UNFINISHED_RESTORE, unexpectedFiles } from '../../agent/src/log/identity-file.ts'
-import { EDGE_ENVIRONMENT } from '../../agent/src/os/heap-growth.ts'
+import { SAVING_ENVIRONMENT } from '../../agent/src/os/heap-growth.ts'
+import { isSmallHost } from '../../agent/src/os/host-memory.ts'
 import { clusterCommand } from './advice.ts'
 import { AGENT_PROGRAM, buildOf } from './builds.ts'
 import { wantsCompiler } from './compiler-server.ts'
@@ -74,7 +75,7 @@ function treeSettings(edge: NodePlace): object {
 /** Not in the file, which an older build may have to read. */
 function memberEnvironment(node: NodePlace): Record<string, string> {
   const feed = buildOf(node) === ROOT && { RAFT_NGINX_TREE__ADDRESS: feedAddress(node) }
-  return { ...sharedKeyFile(node), ...feed }
+  return { ...sharedKeyFile(node), ...feed, ...(isSmallHost() && SAVING_ENVIRONMENT) }
 }
 
 function makeFolderOf(socket: string): void {
@@ -102,7 +103,7 @@ export async function startAgent(
     program: process.execPath,
     args: [...nodeArgs, main, '--config', node.configFile],
     logFile: node.agentLog,
-    env: { ...(node.edge ? EDGE_ENVIRONMENT : memberEnvironment(node)), ...env },
+    env: { ...(node.edge ? SAVING_ENVIRONMENT : memberEnvironment(node)), ...env },
     namespace: node.namespace,
   })
 }

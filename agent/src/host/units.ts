@@ -18,7 +18,8 @@ import {
 import { http2FileIn, LACKS_HTTP2_COMMAND } from '../nginx/http2-file.ts'
 import { NGINX_ENVIRONMENT } from '../nginx/nginx-binary.ts'
 import { TRAFFIC_MODES, trafficFiles } from '../nginx/traffic-logs.ts'
-import { EDGE_ENVIRONMENT } from '../os/heap-growth.ts'
+import { SAVING_ENVIRONMENT } from '../os/heap-growth.ts'
+import { isSmallHost } from '../os/host-memory.ts'
 import type { Program } from './program.ts'
 
 /** How all files of ours begin, also those of version 1.0. */
@@ -193,7 +194,9 @@ function hostEnvironment(unit: Unit, { places, hasEdgeReads, isEdge }: HostUnitI
   if (unit !== UNIT) return []
   return [
     ...(hasEdgeReads ? [`RAFT_NGINX_EDGE__SOCKET=${places.edgeSocket}`] : []),
-    ...(isEdge ? Object.entries(EDGE_ENVIRONMENT).map(pair => pair.join('=')) : []),
+    ...(isEdge || isSmallHost()
+      ? Object.entries(SAVING_ENVIRONMENT).map(pair => pair.join('='))
+      : []),
   ]
 }
 

@@ -12,8 +12,8 @@ const V8_DEFAULT = 0
 const SMALL_HEAP_BYTES = 96 * 1024 * 1024
 const INTERVAL_MS = 1_000
 
-/** Environment of an edge's agent. Without it, glibc keeps freed memory: in one arena for each thread, and in large blocks. */
-export const EDGE_ENVIRONMENT = { MALLOC_ARENA_MAX: '1', MALLOC_MMAP_THRESHOLD_: '131072' }
+/** For the agent of an edge or a small host. Without it, glibc keeps freed memory: in one arena for each thread, and in large blocks. */
+export const SAVING_ENVIRONMENT = { MALLOC_ARENA_MAX: '1', MALLOC_MMAP_THRESHOLD_: '131072' }
 
 let isSaving = false
 
