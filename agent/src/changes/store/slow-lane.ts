@@ -2,6 +2,7 @@
 import type { Operation } from '../../machine/kv/transaction.ts'
 import type { RuleChange } from '../../model/rules/api-types.ts'
 import type { Clock } from '../../os/clock.ts'
+import { URGENT_CHANGES_MAX } from '../plan/room.ts'
 import type { RuleWrite } from '../rule-writer.ts'
 
 interface Waiting {
@@ -15,8 +16,11 @@ type Write = (
   conditions: readonly Operation[],
 ) => Promise<RuleWrite>
 
-/** An operator's write waits for one batch at most. */
-const BATCH_MAX = 10
+/**
+ * An operator's write waits for one batch at most. Each write takes every agent time for all pools, so a long queue goes in
+ * batches as large as an urgent write may be.
+ */
+const BATCH = { usual: 10, partOfQueue: 1 / 10, charsMax: 256 * 1024 } as const
 const PAUSE_MS = 25
 /** After an operator's write, which is seldom alone. */
 const LONG_PAUSE_MS = 250
@@ -49,15 +53,16 @@ export class SlowLane {
     this.#isRunning = true
     for (let [first] = this.#waiting; first !== undefined; [first] = this.#waiting) {
       const { condition } = first
-      const batch = this.#waiting.filter(each => each.condition === condition).slice(0, BATCH_MAX)
-      this.#waiting = this.#waiting.filter(each => !batch.includes(each))
+      const batch = batchOf(this.#waiting.filter(each => each.condition === condition))
+      const taken = new Set(batch)
+      this.#waiting = this.#waiting.filter(each => !taken.has(each))
       const changes = batch.map(({ change }) => change)
       this.#wasPassed = false
       const result = this.#write(changes, [condition])
       for (const { settle } of batch) settle(result)
       await result.catch(() => {})
       await this.#pause(PAUSE_MS)
-      if (this.#wasPassed && this.#waiting.length > BATCH_MAX) await this.#pause(LONG_PAUSE_MS)
+      if (this.#wasPassed && this.#waiting.length > BATCH.usual) await this.#pause(LONG_PAUSE_MS)
     }
     this.#isRunning = false
   }
@@ -65,4 +70,11 @@ export class SlowLane {
   #pause(ms: number): Promise<void> {
     return new Promise(resolve => this.#clock.after(ms, resolve))
   }
+}
+
+function batchOf(queue: readonly Waiting[]): Waiting[] {
+  const count = Math.min(URGENT_CHANGES_MAX, Math.floor(queue.length * BATCH.partOfQueue))
+  const larger = queue.slice(0, Math.max(BATCH.usual, count))
+  const chars = JSON.stringify(larger.map(({ change }) => change)).length
+  return chars <= BATCH.charsMax ? larger : larger.slice(0, BATCH.usual)
 }

@@ -3,6 +3,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import t, { type Test } from 'tap'
 import { ZoneSizes } from '../../../src/changes/plan/zone-sizes.ts'
 import { RuleBook } from '../../../src/changes/rule-book.ts'
+import { SlowLane } from '../../../src/changes/store/slow-lane.ts'
 import { PARTS } from '../../../src/changes/store/stored-import.ts'
 import { DENY } from '../../../src/features/rules/kinds/address-lists.ts'
 import { operation } from '../../../src/machine/kv/transaction.ts'
@@ -205,4 +206,30 @@ t.test('a ban waits for one batch of health verdicts at most', async t => {
   t.equal(book.room().rules, 250 + 1 + 1)
   t.strictSame([...new Set((await Promise.all(verdicts)).map(({ kind }) => kind))], ['changed'])
   t.equal(node.applied - applied, 6 + 1, 'they share log entries')
+})
+
+t.test('a long queue of health verdicts goes in larger batches, unless they are large', async t => {
+  const guard = operation('check-not-exists', Buffer.from('nothing'))
+  const batchSizesOf = async (count: number, checker: string): Promise<number[]> => {
+    const sizes: number[] = []
+    const lane = new SlowLane(
+      async changes => {
+        sizes.push(changes.length)
+        return { kind: 'conflict' }
+      },
+      {
+        after(_ms, callback) {
+          const timer = setImmediate(callback)
+          return () => clearImmediate(timer)
+        },
+      },
+    )
+    const add = (at: number) => lane.add({ kind: 'health', id: `p${at}`, rule: { checker } }, guard)
+    await Promise.all(Array.from({ length: count }, (_, at) => add(at)))
+    return sizes
+  }
+  const small = await batchSizesOf(5_000, 'node0')
+  t.equal(Math.max(...small), 50)
+  t.ok(small.length < 125, `${small.length} writes`)
+  t.equal(Math.max(...(await batchSizesOf(300, 'x'.repeat(30_000)))), 10)
 })
