@@ -41,7 +41,7 @@ interface Versions {
 interface Watch {
   /** as they were in the last round; a change makes the next one due */
   readonly versions: Versions
-  readonly dueAt: number
+  dueAt: number
   isBusy: boolean
   /** No gateway of its group has answered. */
   isUnchecked: boolean
@@ -85,26 +85,39 @@ async function checkPools(options: HealthCheckerOptions, lease: JobLease): Promi
   const failed = new AbortController()
   const timer = new WakeableTimer(clock)
   /** @returns when the pool's next round is due */
-  const startIfDue = (name: string): number => {
+  const startIfDue = (name: string, now: number): number => {
     const last = watches.get(name)
-    const dueAt = last && isCurrent(book, name, last) ? last.dueAt : Number.NEGATIVE_INFINITY
-    if (last?.isBusy || clock.now() < dueAt) return dueAt
+    const dueAt = last?.dueAt ?? Number.NEGATIVE_INFINITY
+    if (last?.isBusy || now < dueAt) return dueAt
     const versions = versionsOf(book, name)
     const { intervalMs = LOOKUP_MS } = versions.stored?.check ?? versions.staged?.check ?? {}
     const isUnchecked = last?.isUnchecked ?? false
-    const watch = { versions, dueAt: clock.now() + intervalMs, isBusy: true, isUnchecked }
+    const watch = { versions, dueAt: now + intervalMs, isBusy: true, isUnchecked }
     watches.set(name, watch)
     runRound(options, lease, name, watch).catch(error => failed.abort(error))
     return watch.dueAt
   }
+  /** Null: the rules have changed. Thousands of pools may be due at as many times, so the rules are not read for each. */
+  let names: readonly string[] | null = null
+  const readRules = (): readonly string[] => {
+    const wanted = poolsToWatch(book)
+    for (const [name, watch] of watches) {
+      if (!wanted.has(name)) watches.delete(name)
+      else if (!isCurrent(book, name, watch)) watch.dueAt = Number.NEGATIVE_INFINITY
+    }
+    return [...wanted]
+  }
   const ends = [lease.signal, failed.signal]
   for (const end of ends) end.addEventListener('abort', () => timer.wake())
-  const stopFollowing = book.onChange(() => timer.wake())
+  const stopFollowing = book.onChange(() => {
+    names = null
+    timer.wake()
+  })
   try {
-    for (let names = poolsToWatch(book); names.size > 0; names = poolsToWatch(book)) {
+    for (names = readRules(); names.length > 0; names ??= readRules()) {
       for (const end of ends) end.throwIfAborted()
-      for (const name of watches.keys()) if (!names.has(name)) watches.delete(name)
-      const dueAt = [...names].reduce((first, name) => Math.min(first, startIfDue(name)), Infinity)
+      const now = clock.now()
+      const dueAt = names.reduce((first, name) => Math.min(first, startIfDue(name, now)), Infinity)
       await timer.pause({ minMs: PAUSE_MS_MIN, maxMs: Math.ceil(dueAt - clock.now()) })
     }
   } finally {

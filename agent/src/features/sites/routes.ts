@@ -193,17 +193,26 @@ async function listSites(sites: Sites, request: Request): Promise<SiteList | Ref
   await api.node.readBarrier(LEADER_WAIT_MS)
   const survey = await sites.survey(head.token)
   const seesAll = readsAll(request)
-  const textOf = (name: string, site: Site): string =>
-    [...namesOf(name, site), SITE.summary(site, name), site.reason].join(' ').toLowerCase()
   const found = [...survey.stored('site')]
     .filter(([name]) => seesAll || lackFor(request, name) === null)
-    .filter(([name, { rule }]) => search === '' || textOf(name, rule).includes(search))
+    .filter(([name, { rule }]) => search === '' || searchTextOf(name, rule).includes(search))
     .sort(([a], [b]) => (a < b ? -1 : 1))
   const page = found.slice(offset, offset + limit)
   return {
     sites: page.map(([name, { rule }]) => sites.statusOf(name, rule, survey)),
     total: found.length,
   }
+}
+
+/** A command that waits for its site searches for it ten times a second. */
+const searchTexts = new WeakMap<Site, string>()
+
+function searchTextOf(name: string, site: Site): string {
+  const text =
+    searchTexts.get(site) ??
+    [...namesOf(name, site), SITE.summary(site, name), site.reason].join(' ').toLowerCase()
+  searchTexts.set(site, text)
+  return text
 }
 
 async function showSite(sites: Sites, request: Request): Promise<SiteInfo | Refusal> {

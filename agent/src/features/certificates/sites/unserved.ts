@@ -23,13 +23,16 @@ export interface GatewayFacts {
   readonly isStuck: boolean
 }
 
+type Missing = ReadonlyMap<string, Pick<SiteProblem, 'isServed'>>
+
 export class UnservedSites {
   /** by site: since when a certificate is missing, monotonic ms */
   #since = new Map<string, number>()
+  #last: { readonly sources: readonly unknown[]; readonly missing: Missing } | null = null
 
   /** Call it regularly, so that the grace period starts before somebody asks. */
   problems(facts: GatewayFacts, now: number): SiteProblem[] {
-    const missing = missingIn(facts)
+    const missing = this.#missingIn(facts)
     this.#since = new Map([...missing.keys()].map(id => [id, this.#since.get(id) ?? now]))
     const overdue = [...this.#since].filter(([, since]) => now - since >= GRACE_MS)
     const cause = (facts.report.problem ?? NOT_RECEIVED).slice(0, CAUSE_CHARS_MAX)
@@ -42,10 +45,21 @@ export class UnservedSites {
       return sites.length === 0 ? [] : { sites, ...siteProblemFields(problem, isServed) }
     })
   }
+
+  /** Each report of the gateway asks, so the sites are only looked at after a change. */
+  #missingIn(facts: GatewayFacts): Missing {
+    const { sites, stock, report, generation, isStuck } = facts
+    const { served, fixed, sites: running } = generation ?? {}
+    const sources = [sites, stock, report.served.join(), served, fixed, running, isStuck]
+    const last = this.#last
+    if (last?.sources.every((source, at) => source === sources[at])) return last.missing
+    this.#last = { sources, missing: missingIn(facts) }
+    return this.#last.missing
+  }
 }
 
 /** Only sites that nginx runs count: for the others, the compiler reports the cause. */
-function missingIn(facts: GatewayFacts): Map<string, Pick<SiteProblem, 'isServed'>> {
+function missingIn(facts: GatewayFacts): Missing {
   const { sites, stock, report, generation, isStuck } = facts
   const missing = new Map<string, Pick<SiteProblem, 'isServed'>>()
   if (generation?.sites === undefined && !isStuck) return missing

@@ -190,11 +190,12 @@ function heldByAll(facts: CapacityFacts): number {
 
 /** Those that belong to a site. */
 function backendsOf({ usage, catalog }: CapacityFacts) {
-  const sitesOf = new Map(usage?.backends.map(({ address }) => [address, new Set<string>()]))
+  if (usage === undefined || usage.backends.length === 0) return []
+  const sitesOf = new Map(usage.backends.map(({ address }) => [address, new Set<string>()]))
   for (const { servers, sites } of catalog.pools.values())
     for (const { address } of servers)
       for (const site of sites) sitesOf.get(address ?? '')?.add(site)
-  return (usage?.backends ?? [])
+  return usage.backends
     .map(backend => ({ ...backend, sites: [...(sitesOf.get(backend.address) ?? [])] }))
     .filter(({ sites }) => sites.length > 0)
 }
