@@ -1,14 +1,18 @@
 /** nginx creates the directory of a cache, and never deletes it. */
 import { execFile } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
-import { readdirSync, renameSync } from 'node:fs'
+import { chmodSync, mkdirSync, readdirSync, renameSync } from 'node:fs'
 import { join } from 'node:path'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import type { Generation } from './generations.ts'
 
 /** The names of all caches begin with it. In version 1.2 it is the one cache of all sites. */
 export const CACHE_PREFIX = 'cache'
+/** Not the compiler's own directory: nginx lists that for each site, in search of `http2.conf`. */
+export const SITE_CACHES = 'site-caches'
 const UNUSED_PREFIX = 'unused-'
+/** nginx's workers can pass through. */
+const PASSABLE = 0o711
 
 export class CacheDirectories {
   readonly #directory: string
@@ -16,6 +20,13 @@ export class CacheDirectories {
 
   constructor(directory: string) {
     this.#directory = directory
+  }
+
+  /** nginx creates no parent of a cache. If this fails, the test of the next generation says why. */
+  create(): void {
+    parsedOrNull(() => {
+      if (mkdirSync(this.#directory, { recursive: true })) chmodSync(this.#directory, PASSABLE)
+    })
   }
 
   /** Deletes one cache that none of these generations has, in the background. */

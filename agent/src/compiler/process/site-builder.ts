@@ -19,7 +19,7 @@ import { Neighbours } from '../operator/neighbours.ts'
 import { gatewayText, type PrintedGateway, printGateway } from '../output/gateway-config.ts'
 import type { RuleFiles } from '../rules/rule-files.ts'
 import type { HostFacts, RenderedSites, SiteRenderer, SiteSelection } from '../site-renderer.ts'
-import { CACHE_PREFIX, CacheDirectories } from './cache-directories.ts'
+import { CACHE_PREFIX, CacheDirectories, SITE_CACHES } from './cache-directories.ts'
 import { CapacityKeeper } from './capacity-keeper.ts'
 import { type Configuration, digestOf, type Survey } from './configuration.ts'
 import {
@@ -74,6 +74,8 @@ export class SiteBuilder {
   readonly #http2: Http2Keeper
   readonly #capacity: CapacityKeeper
   readonly #caches: CacheDirectories
+  /** where version 1.2 has its cache */
+  readonly #olderCaches: CacheDirectories
   readonly #listeners = new ListenerWatch()
   #nginx: NginxFacts | null = null
   #host: HostFacts | null = null
@@ -100,7 +102,8 @@ export class SiteBuilder {
     this.#files = new WorkerFiles(options.paths.workDirectory)
     this.#http2 = new Http2Keeper(options.paths)
     this.#capacity = new CapacityKeeper(options.paths)
-    this.#caches = new CacheDirectories(options.paths.workDirectory)
+    this.#caches = new CacheDirectories(join(options.paths.workDirectory, SITE_CACHES))
+    this.#olderCaches = new CacheDirectories(options.paths.workDirectory)
   }
 
   /** Changes with each write of a site. */
@@ -150,10 +153,11 @@ export class SiteBuilder {
     const isSameNginx = master === this.#master
     this.#master = master
     this.#files.keepOnly(new Set(generations.all.flatMap(({ sites }) => sites?.files ?? [])))
-    this.#caches.prune(generations.all)
+    for (const caches of [this.#caches, this.#olderCaches]) caches.prune(generations.all)
     if (!isSameNginx) this.#nginx = null
     // Until the agent has answered, the compiler knows no sites, but the active generation may have some.
     if (this.#isEmpty && !generations.active?.sites) return
+    this.#caches.create()
     const protocols = this.#http2.look(master)
     const { survey } = configuration
     if (survey === null) return
@@ -325,7 +329,7 @@ export class SiteBuilder {
       this.#renderer?.from !== from ||
       !hasOnlyOpened(this.#renderer.listeners, listeners, used)
     ) {
-      const cache = join(this.#options.paths.workDirectory, CACHE_PREFIX)
+      const cache = join(this.#options.paths.workDirectory, SITE_CACHES, CACHE_PREFIX)
       const paths = {
         files: this.#files.folder,
         cache,

@@ -24,7 +24,7 @@ const PATIENCE_MS = 1_000
 const host = await Host.start(t, limits)
 const { gateway } = host
 const SITES_FILE = join(gateway.node.prefix, 'raft-compiled/sites.conf')
-const LARGE_CACHE = join(gateway.node.directory, 'compiled/cache-proxy-large.example')
+const LARGE_CACHE = join(gateway.node.directory, 'compiled/site-caches/cache-proxy-large.example')
 
 /** In batches, so that the refused visitors are gone before the next ones come. @param admitted how many nginx has taken */
 async function crowd(

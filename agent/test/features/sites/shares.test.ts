@@ -1,5 +1,5 @@
 /** The limits that a site gets from the capacity of its host. isolation.process.ts shows their effect. */
-import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { until } from '../../../../scripts/lib/until.ts'
@@ -199,6 +199,14 @@ t.test('a small change of the free space changes no limit', async t => {
   t.strictSame(await look(stored), stored, 'nor does an nginx that is stopped')
   const { temporaryMb } = await look({ ...first, temporaryMb: 3 * first.temporaryMb })
   t.ok(temporaryMb < 1.2 * first.temporaryMb, 'a large change does')
+})
+
+t.test('the folder of the caches lets the workers pass, whatever the umask', async t => {
+  const directory = join(t.testdir(), 'site-caches')
+  const umask = process.umask(0o077)
+  new CacheDirectories(directory).create()
+  process.umask(umask)
+  t.equal(statSync(directory).mode & 0o777, 0o711)
 })
 
 t.test('caches that no generation has are deleted', async t => {

@@ -132,8 +132,9 @@ class Rendering {
       http: [
         comment('The sites of raft-nginx. Do not edit: change them with "raft-nginx site set".'),
         ...variableSizes(hasVariables, neighbours),
-        ...caches.map(cachePath),
         ...statementsOf(new Map(definitions.map(each => [each.name, each]))),
+        // They come last: nginx searches all zones for that of each `limit_conn`.
+        ...caches.map(cachePath),
       ],
       servers: [
         // The first server of a socket is its default. With `default_server`, the operator could no longer add one.
