@@ -2,7 +2,13 @@
 import { readdir, stat } from 'node:fs/promises'
 import { isIPv6 } from 'node:net'
 import { BACKENDS_REPORTED_MAX, type WorkerUsage } from '../model/gateways/capacity-schema.ts'
-import { endpointIn, TCP_STATES, tcpSockets, unixConnections } from '../os/socket-tables.ts'
+import {
+  endpointIn,
+  TCP_STATES,
+  tcpSockets,
+  type UnixSocket,
+  unixSockets,
+} from '../os/socket-tables.ts'
 import { socketsOf, workersOf } from './nginx-processes.ts'
 
 type Backend = WorkerUsage['backends'][number]
@@ -10,36 +16,50 @@ type Backend = WorkerUsage['backends'][number]
 /** Old workers are left out: they have connections of their own. Null: the workers are not ours to look at. */
 export async function usageOf(master: number): Promise<WorkerUsage | null> {
   const workers = workersOf(master).filter(({ isDraining }) => !isDraining)
-  const table = await tcpSockets()
+  const ofWorkers = await Promise.all(workers.map(({ pid }) => socketsOf(pid)))
+  if (!ofWorkers.every(inodes => inodes !== null)) return null
+  const unix = await unixSockets()
+  // For its TCP table, the kernel walks every bucket, which takes milliseconds even if they are empty.
+  const table = (await mayHaveTcpConnections(master, ofWorkers, unix)) ? await tcpSockets() : []
   const listening = table.filter(({ state }) => state === TCP_STATES.listen)
   const ownPorts = new Set(listening.map(({ local }) => portOf(local)))
   const byInode = new Map(table.map(socket => [socket.inode, socket]))
   const backends = new Map<string, Backend>()
   const usage = { sockets: 0, descriptors: 0, abandoned: 0 }
-  for (const { pid } of workers) {
-    const inodes = await socketsOf(pid)
-    if (inodes === null) return null
+  for (const { pid } of workers)
+    usage.descriptors = Math.max(usage.descriptors, (await descriptorsOf(pid)).length)
+  for (const inodes of ofWorkers) {
     const sockets = [...inodes].flatMap(inode => byInode.get(inode) ?? [])
     const incoming = sockets.filter(({ local }) => ownPorts.has(portOf(local)))
     const outgoing = sockets.filter(({ local }) => !ownPorts.has(portOf(local)))
     usage.sockets = Math.max(usage.sockets, inodes.size)
-    usage.descriptors = Math.max(usage.descriptors, (await descriptorsOf(pid)).length)
     usage.abandoned += incoming.filter(({ state }) => state === TCP_STATES.closeWait).length
     for (const [remote, count] of countsOf(outgoing.map(each => each.remote))) {
       const { total = 0, most = 0, address = addressOf(remote) } = backends.get(remote) ?? {}
       backends.set(remote, { address, total: total + count, most: Math.max(most, count) })
     }
   }
-  const all = [...backends.values(), ...(await unixBackends(workers.length))]
+  const all = [...backends.values(), ...unixBackends(unix, workers.length)]
   return {
     ...usage,
     backends: all.sort((a, b) => b.total - a.total).slice(0, BACKENDS_REPORTED_MAX),
   }
 }
 
+/** Workers have their listening sockets from the master. */
+async function mayHaveTcpConnections(
+  master: number,
+  ofWorkers: readonly ReadonlySet<number>[],
+  unix: readonly UnixSocket[],
+): Promise<boolean> {
+  const others = new Set([...((await socketsOf(master)) ?? []), ...unix.map(({ inode }) => inode)])
+  return ofWorkers.some(inodes => [...inodes].some(inode => !others.has(inode)))
+}
+
 /** The kernel shows a unix socket's path only at the backend's end. So this counts connections from all processes, not only nginx's. */
-async function unixBackends(workers: number): Promise<Backend[]> {
-  return Array.from(countsOf(await unixConnections()), ([path, total]) => ({
+function unixBackends(unix: readonly UnixSocket[], workers: number): Backend[] {
+  const paths = unix.flatMap(({ serverPath }) => serverPath ?? [])
+  return Array.from(countsOf(paths), ([path, total]) => ({
     address: `unix:${path}`,
     total,
     most: Math.ceil(total / Math.max(1, workers)),

@@ -23,10 +23,17 @@ export async function tcpSockets(): Promise<TcpSocket[]> {
   })
 }
 
-/** The path of each connection to a Unix socket, also of those that its server has not accepted. */
-export async function unixConnections(): Promise<string[]> {
-  const rows = await rowsOf('unix')
-  return rows.flatMap(row => (row[3] !== ACCEPTS && row[7]?.startsWith('/') ? row[7] : []))
+export interface UnixSocket {
+  readonly inode: number
+  /** Set for the server's end of a connection, also of one that it has not accepted. */
+  readonly serverPath: string | null
+}
+
+export async function unixSockets(): Promise<UnixSocket[]> {
+  return (await rowsOf('unix')).map(row => ({
+    inode: Number(row[6]),
+    serverPath: row[3] !== ACCEPTS && row[7]?.startsWith('/') ? row[7] : null,
+  }))
 }
 
 /** @param text such as `0100007F:0050` */

@@ -161,11 +161,13 @@ export class Compiler {
     if (order === null && this.#audit?.servers) this.#audit = { ...this.#audit, servers: undefined }
     await this.#nginx.look()
     this.#oldWorkers.update(this.#nginx.oldWorkerPids, performance.now())
-    this.#report()
     await this.#lookAtFiles(isOrdered, isAsked)
     const isDue =
       isOrdered || (isAsked && this.#dirtyAt !== null) || this.#compileAt() <= performance.now()
-    if (isDue) await this.#compile()
+    if (isDue) {
+      this.#report()
+      await this.#compile()
+    }
     const reloadAt = await this.#reloadIfDue(isOrdered, isDue)
     if (isAsked && (!isOrdered || reloadAt === NEVER)) this.#finish(order)
     if (this.#nginx.state !== 'changing') this.#generations.prune(this.#nginx.candidates)
@@ -197,9 +199,9 @@ export class Compiler {
     const configuration = this.#configuration
     const intervalMs = Math.max(FILES_MS, FILES_MS_EACH * configuration.fileCount)
     if (isAsked || performance.now() > this.#filesAt + intervalMs) {
+      this.#report()
       this.#logs.look(this.#control.masterPid(), this.#sites.logs)
-      if (!isAsked) await configuration.afterEdits()
-      await configuration.refresh(isOrdered)
+      await (isAsked ? configuration.refresh(isOrdered) : configuration.refreshAfterEdits())
       this.#filesAt = performance.now()
       if (isOrdered && this.#build.failure !== '') this.#builder.forgetTests()
       if (this.#generations.isDisturbed) this.#generations.open()

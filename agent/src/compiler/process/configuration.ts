@@ -78,16 +78,16 @@ export class Configuration {
   }
 
   /** A test binds the new ports of an edit for a moment, and would take them from the operator's own reload. */
-  async afterEdits(): Promise<void> {
+  async refreshAfterEdits(): Promise<void> {
+    if (!this.#isOutdated(false)) return
     if (this.survey !== null && this.changedAfter(Date.now() - EDIT_MS) !== null)
       await sleep(EDIT_MS)
+    await this.refresh()
   }
 
   /** @param isUrgent a refused configuration is tried again now */
   async refresh(isUrgent = false): Promise<void> {
-    const isRetry =
-      this.refusal !== null && (isUrgent || performance.now() > this.#surveyedAt + RETRY_MS)
-    if (!isRetry && this.#signature === this.#takeSignature()) return
+    if (!this.#isOutdated(isUrgent)) return
     const begin = performance.now()
     const beginWall = Date.now()
     const output = await this.#dump()
@@ -110,6 +110,12 @@ export class Configuration {
     const folders = this.survey?.folders.filter(path => path !== dirname(this.#paths.mainFile))
     const isLater = (time: number) => time > wallMs && time <= Date.now() + TICK_MS
     return [...this.#files(), ...(folders ?? [])].filter(path => timesOf(path).some(isLater))
+  }
+
+  #isOutdated(isUrgent: boolean): boolean {
+    const isRetry =
+      this.refusal !== null && (isUrgent || performance.now() > this.#surveyedAt + RETRY_MS)
+    return isRetry || this.#signature !== this.#takeSignature()
   }
 
   /** With an empty generation: the real one may be large, and may be what nginx refuses. */

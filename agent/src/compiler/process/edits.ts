@@ -20,6 +20,7 @@ function valuesOf({ name, args, block }: Directive): unknown[] {
 
 /** The first file that only one of them has, or that differs. */
 export function differingFile(one: Digests, other: Digests): string | null {
+  if (one === other) return null
   const paths = [...Object.keys(one), ...Object.keys(other)]
   return paths.find(path => one[path] !== other[path]) ?? null
 }

@@ -29,7 +29,8 @@ export class AgentFinder {
   /** by `keyOf` */
   readonly #agents = new Map<string, MemberAgent>()
   readonly #events = new EventEmitter().setMaxListeners(0)
-  readonly #ticks = setInterval(() => this.#watchRequests(), PROBE_MS)
+  /** null: there are no requests to watch */
+  #ticks: NodeJS.Timeout | null = null
   readonly #listings = setInterval(() => void this.#listMembers(), LIST_MS)
   #wakeUp: NodeJS.Timeout | null = null
   /** a leader that another agent has named: it may have joined while the agent on this host was down */
@@ -49,7 +50,10 @@ export class AgentFinder {
       await this.#listMembers()
       const agent = kind === 'read' ? this.#reader() : this.#leader()
       this.#probe(agent === null ? URGENT_PROBE_MS : PROBE_MS)
-      if (agent !== null) return agent
+      if (agent !== null) {
+        this.#ticks ??= setInterval(() => this.#watchRequests(), PROBE_MS).unref()
+        return agent
+      }
       const isAwaited = this.#all().some(each => each.isAwaited)
       const mayChange = this.reachesAgents || this.#all().some(each => each.isSilent)
       if (!isAwaited && (!mayChange || performance.now() >= deadline)) return null
@@ -63,7 +67,7 @@ export class AgentFinder {
   }
 
   close(): void {
-    clearInterval(this.#ticks)
+    this.#stopWatching()
     clearInterval(this.#listings)
     for (const agent of this.#all()) agent.close()
   }
@@ -114,10 +118,18 @@ export class AgentFinder {
 
   /** A host that has lost power closes no connection. Its requests are given up once another node leads. */
   #watchRequests(): void {
-    if (!this.#all().some(agent => agent.isInUse)) return
+    if (!this.#all().some(agent => agent.isInUse)) {
+      this.#stopWatching()
+      return
+    }
     this.#probe(PROBE_MS / 2)
     if (this.#leader() === null) return
     for (const agent of this.#all()) if (agent.isSilent) agent.abandonRequests()
+  }
+
+  #stopWatching(): void {
+    if (this.#ticks !== null) clearInterval(this.#ticks)
+    this.#ticks = null
   }
 
   /** The list is on the agent's disk. If that hangs, requests go on with the members that are known. */

@@ -46,6 +46,6 @@ t.test('the neighbours of an optional file are no part of the configuration', as
   t.equal(configuration.changedAfter(loadedAt), optional)
 
   writeFileSync(optional, '# a new port\n')
-  await configuration.afterEdits()
+  await configuration.refreshAfterEdits()
   t.equal(configuration.changedAfter(Date.now() - 400), null, 'a fresh edit is left to its reload')
 })
