@@ -1,6 +1,6 @@
 # Lemmy, in front of the nginx of its Compose file.
 # Not run.
-# Lacks: routing by method and Accept, for which that nginx has to stay.
+# Lacks: routing by method and by the `Accept` header, so keep the nginx of Lemmy's Compose file behind the site.
 sites:
   lemmy.example:
     to: [127.0.0.1:8536]
