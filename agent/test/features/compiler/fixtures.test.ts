@@ -46,6 +46,19 @@ t.test('sites define no variable that the rules or the snippets define', async t
   )
 })
 
+// nginx refuses a configuration with an unknown variable.
+t.test('each private variable that is used is also defined', async t => {
+  const ofSnippets = definedIn([...readTemplates().values()])
+  for (const name of files.filter(name => name.endsWith('.conf'))) {
+    const text = readFileSync(join(FOLDER, name), 'utf8')
+    const namesOf = (pattern: RegExp) => new Set(text.match(pattern))
+    const assigned = namesOf(/(?<=set \$|\?<)rn_\w+/g)
+    const defined = new Set([...ofSnippets, ...definedIn([text]), ...assigned])
+    const unknown = [...namesOf(/(?<=\$\{?)rn_\w+/g)].filter(each => !defined.has(each))
+    t.strictSame(unknown, [], name)
+  }
+})
+
 function definedIn(texts: readonly string[]): Set<string> {
   const definition = /^ *(?:(?:map|geo) .*?\$(\w+) \{|js_(?:var|set) \$(\w+))/gm
   const found = texts.flatMap(text => [...text.matchAll(definition)])

@@ -53,7 +53,7 @@ export function cgiParams(
     // nginx has decoded the body.
     ['HTTP_TRANSFER_ENCODING', NONE],
     ...requestParams(location, scope),
-    ...(runsPhp(location) ? scriptParams(location) : uwsgiParams(location)),
+    ...(runsPhp(location) ? scriptParams(location, scope) : uwsgiParams(location)),
     ...Object.entries(location.params ?? {}).map(([name, value]): Param => [name, text(value)]),
   ])
   return [...params].map(([name, value]) =>
@@ -89,8 +89,10 @@ function requestParams({ access }: ResolvedLocation, scope: SiteScope): Param[] 
   ]
 }
 
-function scriptParams(location: ResolvedLocation): Param[] {
-  const { phpRoot } = location
+function scriptParams(location: ResolvedLocation, scope: SiteScope): Param[] {
+  const { phpRoot, directory = '' } = location
+  // Such a location responds with 503. Nothing sets the variables then, and nginx would refuse them.
+  if (!scope.mayServe(directory)) return []
   const root = phpRoot === undefined ? variable(REAL_ROOT) : text(phpRoot.replace(/\/+$/, ''))
   const name = template`${fileBaseOf(location)}${variable(SCRIPT)}`
   return [
