@@ -18,6 +18,8 @@ import {
 import { DEFAULT_PORT } from './addresses.ts'
 
 const PORT_ADVICE = `name the HTTP port of an agent, usually ${DEFAULT_PORT}`
+const JOIN_AGAIN =
+  'The cluster may have added this host. Run this command again; that does not use the token up further'
 /** Error codes of a web server, a gateway or an older agent. */
 const NO_ENROLMENT = ['', 'NOT_FOUND', 'FORBIDDEN', 'PROVE_PEER', 'OPERATORS_ONLY']
 
@@ -40,9 +42,11 @@ export async function apply(
   })
   const client = new Client({ endpoints: [parseEndpoint(member)], timeoutMs })
   const answer = await client.send({ ...request, repeatable: true }).catch(error => {
-    if (application.step !== 'check' || !(error instanceof CommandError)) throw error
-    // A check has no effect, even if its response is lost.
+    if (application.step === 'withdraw' || !(error instanceof CommandError)) throw error
     const [reason] = error.message.split('\n')
+    if (application.step === 'join')
+      throw new CommandError(error.exitCode, `${reason}\n${JOIN_AGAIN}`, null)
+    // A check has no effect, even if its response is lost.
     const advice = member.endsWith(`:${DEFAULT_PORT}`) ? '' : ` Did you ${PORT_ADVICE}?`
     throw new CommandError(error.exitCode, `${reason}. Nothing was changed.${advice}`, null)
   })

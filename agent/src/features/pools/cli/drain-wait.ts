@@ -125,5 +125,5 @@ function leftOf({ gateways, silentEdges }: OpenRequests): Left {
 /** An agent may be restarting. */
 function unknownFor(error: unknown): Left {
   if (!(error instanceof CommandError) || error.exitCode !== EXIT.unsettled) throw error
-  return { left: [`the gateways cannot be asked: ${error.message.split('\n')[0]}`] }
+  return { left: [`all gateways: their requests are unknown (${error.message.split('\n')[0]})`] }
 }
