@@ -14,6 +14,7 @@ import { onThreeHosts, type Steps, type Three } from './machines.ts'
 const SHARE = '/var/backups/raft-nginx'
 /** The number of a change in changes.md, which the reader replaces with the newest one of `log`. */
 const CHANGE = / 412$/
+const ATTEMPTS = 4
 
 await onThreeHosts(t, ['trixie', 'trixie', 'trixie'], stepsOf, ['php-fpm'])
 
@@ -50,11 +51,16 @@ function hostsOf(comment: string, hosts: Three): readonly SystemdHost[] {
   return named.length > 0 ? named : [hosts[0]]
 }
 
-function runOn(host: SystemdHost, command: string): Promise<Ran> {
-  return host.run(`exec 2>&1; set -o pipefail\n${command}`).then(
-    output => ({ isSuccess: true, output }),
-    error => ({ isSuccess: false, output: messageOf(error) }),
-  )
+/** Exit status 3 means "not finished yet", and the guide says to run the command again. */
+async function runOn(host: SystemdHost, command: string, attempts = ATTEMPTS): Promise<Ran> {
+  try {
+    return { isSuccess: true, output: await host.run(`exec 2>&1; set -o pipefail\n${command}`) }
+  } catch (error) {
+    const output = messageOf(error)
+    if (attempts === 1 || !output.includes(': exit status 3\n')) return { isSuccess: false, output }
+    const again = await runOn(host, command, attempts - 1)
+    return { ...again, output: `${output}\n${again.output}` }
+  }
 }
 
 /** Stands in for the network share: the hosts have no common directory, and any of them may have been the leader. */
