@@ -60,7 +60,7 @@ t.test('each private variable that is used is also defined', async t => {
 })
 
 function definedIn(texts: readonly string[]): Set<string> {
-  const definition = /^ *(?:(?:map|geo) .*?\$(\w+) \{|js_(?:var|set) \$(\w+))/gm
+  const definition = /^ *(?:(?:map|geo|split_clients) .*?\$(\w+) \{|js_(?:var|set) \$(\w+))/gm
   const found = texts.flatMap(text => [...text.matchAll(definition)])
   return new Set(found.map(([, ofTable, ofScript]) => ofTable ?? ofScript ?? ''))
 }
