@@ -214,7 +214,11 @@ export class RuleBook implements RuleView {
     const { clock, logger } = this.#options
     const read = () =>
       this.current().catch((error: unknown) => {
-        if (!(error instanceof NotServing)) logger.warn({ err: error }, 'cannot read the rules')
+        if (!(error instanceof NotServing))
+          logger.warn(
+            { err: error },
+            "cannot read the rules from this node's data, so its nginx may not get the latest changes",
+          )
         throw error
       })
     const stopFollowing = followChanges(this.#options, read)

@@ -56,7 +56,7 @@ function idFaults(settings: Partial<Settings>): readonly Fault[] {
     return [{ path, problem }]
   }
   if (ids.includes(node_id)) return []
-  return [{ path, problem: `must be one of ${ids.join(', ')}, is ${show(node_id)}` }]
+  return [{ path, problem: `must be one of ${ids.join(', ')}, but is ${show(node_id)}` }]
 }
 
 function joinFaults(settings: Partial<Settings>): readonly Fault[] {
@@ -90,7 +90,7 @@ function unreachableAddressFaults({ nodes = [], join }: Partial<Settings>): read
       const host = parseHostPort(node[key] ?? '')?.host ?? ''
       if (!['0.0.0.0', '::'].includes(host)) continue
       const listen = key === 'address' ? 'server.address' : 'transport.address'
-      const problem = `must be an address that the other nodes can connect to, is ${show(node[key])}; to listen on all interfaces set ${listen}`
+      const problem = `must be an address that the other nodes can connect to, but is ${show(node[key])}; to listen on all interfaces set ${listen}`
       faults.push({ path: ['nodes', at, key], problem })
     }
   }
@@ -116,13 +116,13 @@ function countFaults(settings: Partial<Settings>): readonly Fault[] {
 function timeFaults(settings: Partial<Settings>): readonly Fault[] {
   const { election_timeout_ms: election, heartbeat_interval_ms: heartbeat } = settings
   if (election === undefined || heartbeat === undefined || heartbeat * 3 <= election) return []
-  const problem = `must be at most a third of election_timeout_ms (${election}), is ${heartbeat}`
+  const problem = `must be at most a third of election_timeout_ms (${election}), but is ${heartbeat}`
   return [{ path: ['heartbeat_interval_ms'], problem }]
 }
 
 function limitFaults({ limits }: Partial<Settings>): readonly Fault[] {
   if (limits === undefined || limits.value_bytes_max <= limits.body_bytes_max) return []
-  const problem = `must be at most limits.body_bytes_max (${limits.body_bytes_max}), is ${limits.value_bytes_max}`
+  const problem = `must be at most limits.body_bytes_max (${limits.body_bytes_max}), but is ${limits.value_bytes_max}`
   return [{ path: ['limits', 'value_bytes_max'], problem }]
 }
 

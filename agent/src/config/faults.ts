@@ -41,7 +41,7 @@ export function faultsOf(issue: z.core.$ZodIssue, parent: readonly string[]): re
   const path = [...parent, ...issue.path]
   if (issue.code === 'unrecognized_keys') return issue.keys.map(key => unknownKey([...path, key]))
   if (issue.input === undefined) return [{ path, problem: 'is missing' }]
-  return [{ path, problem: `${requirement(issue)}, is ${show(issue.input)}` }]
+  return [{ path, problem: `${requirement(issue)}, but is ${show(issue.input)}` }]
 }
 
 function requirement(issue: z.core.$ZodIssue): string {

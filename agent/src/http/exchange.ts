@@ -286,7 +286,10 @@ export function failureReply(api: Api, error: unknown): Reply {
   if (error instanceof NotServing) {
     return problemReply(notServingProblem(error.message), statusOrNull(api))
   }
-  api.log.error({ err: error }, 'a request failed')
+  api.log.error(
+    { err: error },
+    'a request failed with an internal error of the agent; the client gets status 500',
+  )
   return internalErrorReply(statusOrNull(api))
 }
 

@@ -109,7 +109,10 @@ export async function forwardToLeader(
     )
     return replyOf(api, response, isValue ? VALUE_REPLY_HEADERS : FORWARDED_REPLY_HEADERS)
   } catch (error) {
-    api.log.warn({ err: error, leader }, 'the leader did not answer a forwarded request')
+    api.log.warn(
+      { err: error, leader },
+      'the leader did not answer a forwarded request, so it is unknown whether the request took effect',
+    )
     return unknownReply(api)
   }
 }

@@ -130,7 +130,10 @@ function measure(
 
 /** For a response that could not be written: all that is left is to close the connection. */
 function abort(api: Api, incoming: IncomingMessage, error: unknown): void {
-  api.log.error({ err: error }, 'a response could not be written')
+  api.log.error(
+    { err: error },
+    "a response could not be written, so the client's connection is closed",
+  )
   incoming.socket.destroy()
 }
 

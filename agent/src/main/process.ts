@@ -78,7 +78,7 @@ export function plannedCrash(): FaultPointHook {
   const planned = parsePlannedCrash(text)
   if (planned === null) {
     process.stderr.write(
-      `RAFT_NGINX_FAIL: must be POINT:kill@N with a known fault point, is ${text}\n`,
+      `RAFT_NGINX_FAIL: must be POINT:kill@N with a known fault point, but is ${text}\n`,
     )
     return process.exit(2)
   }

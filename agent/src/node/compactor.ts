@@ -188,7 +188,10 @@ export class Compactor {
     try {
       return (await builder.build()).header.position
     } catch (error) {
-      logger.warn({ err: error }, 'cannot store a snapshot; the log is not compacted')
+      logger.warn(
+        { err: error },
+        'cannot store a snapshot; the log is not compacted and keeps growing. Check the disk of raft_dir',
+      )
       return stored
     }
   }

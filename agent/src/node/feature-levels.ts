@@ -55,7 +55,7 @@ export class FeatureLevels {
       if (!(error instanceof DecodeError)) throw error
       this.#options.logger.warn(
         { from, err: error },
-        "ignoring a peer's message about its feature level, which cannot be decoded",
+        'ignoring an unreadable message in which another node reports the features that it supports; if this repeats, features of a new release may stay off',
       )
     }
   }
@@ -89,7 +89,7 @@ export class FeatureLevels {
             err =>
               logger.warn(
                 { err },
-                "cannot read the feature level of the edges, so the cluster's feature level is not raised yet",
+                'cannot read which features the edges support, so features of a new release stay off for now',
               ),
           )
     if (raising === undefined) return

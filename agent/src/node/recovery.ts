@@ -240,7 +240,10 @@ async function restoreFromStored(
     await restoreStored({ machine, store: snapshots.store }, stored)
     logger.info({ position }, 'state machine restored from a stored snapshot')
   } catch (error) {
-    logger.warn({ err: error, position }, 'cannot restore the stored snapshot')
+    logger.warn(
+      { err: error, position },
+      'cannot restore the stored snapshot, so this node needs a new snapshot from the leader',
+    )
   }
 }
 

@@ -97,7 +97,11 @@ export class SnapshotBuilder {
   /** Aborts the build when the disk is nearly full: the last free space is reserved for the log. */
   #watchDiskSpace(giveUp: () => void): { full: boolean; readonly cancel: () => void } {
     const { store, clock, logger } = this.#options
-    const onFailure = (error: unknown) => logger.warn({ err: error }, 'cannot check the disk space')
+    const onFailure = (error: unknown) =>
+      logger.warn(
+        { err: error },
+        'cannot check the disk space while writing a snapshot; the snapshot continues, and could fill the disk',
+      )
     const check = async () => {
       if (await store.hasFreeSpace()) return
       watch.full = true

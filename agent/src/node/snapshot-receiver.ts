@@ -46,7 +46,10 @@ export class SnapshotReceiver {
       if (this.#abort.signal.aborted) return { kind: 'refused', why: 'the node is stopping' }
       const { counters, logger } = this.#options
       counters.failed++
-      logger.warn({ err: error, peer: from, snapshot: header.id }, 'snapshot rejected')
+      logger.warn(
+        { err: error, peer: from, snapshot: header.id },
+        'snapshot rejected, so this node stays behind until the leader has sent it again',
+      )
       return { kind: 'refused', why: messageOf(error) }
     }
   }

@@ -116,7 +116,10 @@ export class SnapshotSender {
       if (abort.signal.aborted) return
       ok = false
       counters.failed++
-      logger.warn({ err: error, peer: to }, 'snapshot not sent')
+      logger.warn(
+        { err: error, peer: to },
+        'snapshot not sent, so that node stays behind until a later attempt succeeds',
+      )
       await this.#pause(abort.signal)
     }
     if (!abort.signal.aborted) post({ kind: 'snapshot-sent', to, ok })

@@ -85,7 +85,9 @@ export class SnapshotTransfer {
       while (held !== null) {
         const bytes = (await file.read(held)).subarray(0, this.#size)
         if (bytes.length === 0) {
-          throw new Error('the follower has the whole file but does not accept it')
+          throw new Error(
+            'the follower has the whole file but does not accept it; see the log of that node for the reason',
+          )
         }
         held = await this.#exchange(held, bytes)
       }
@@ -143,12 +145,17 @@ export class SnapshotTransfer {
 
   #checkProgress(held: number): void {
     const { bytes } = this.#options.snapshot.header
-    if (held > bytes) throw new Error(`the follower reports ${held} of ${bytes} bytes`)
+    if (held > bytes)
+      throw new Error(
+        `the receiving node reports ${held} bytes of a snapshot that has only ${bytes} bytes, so this transfer is abandoned`,
+      )
     if (held < this.#held) this.#setbacks++
     this.#standstills = held > this.#held ? 0 : this.#standstills + 1
     this.#held = held
     if (Math.max(this.#setbacks, this.#standstills) > SETBACKS_MAX) {
-      throw new Error(`the transfer does not progress beyond ${held} of ${bytes} bytes`)
+      throw new Error(
+        `the transfer does not progress beyond ${held} of ${bytes} bytes; check the network to the receiving node, and its disk`,
+      )
     }
   }
 

@@ -195,7 +195,7 @@ export class StateHashChecker {
       if (!(error instanceof DecodeError)) throw error
       this.#options.logger.warn(
         { from, err: error },
-        "ignoring a peer's message about its state hash, which cannot be decoded",
+        "ignoring an unreadable message with the checksum of another node's data, so this comparison of the nodes' data is skipped",
       )
       return null
     }

@@ -42,7 +42,10 @@ export function lockExclusively(file: string): FileLock {
   try {
     lock = lockFile(`${file}.lock`)
   } catch (cause) {
-    throw new Error(`cannot lock ${file}: its lock file ${file}.lock cannot be used`, { cause })
+    throw new Error(
+      `cannot lock ${file}: its lock file ${file}.lock cannot be used; check the permissions of that file and of its directory`,
+      { cause },
+    )
   }
   if (lock === null) throw new Error(`${file} is in use by another process`)
   return lock

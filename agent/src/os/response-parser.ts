@@ -81,7 +81,10 @@ export class ResponseParser {
 
   #readHead(head: string): void {
     const status = /^HTTP\/1\.1 ([2-5]\d\d)\b/.exec(head)?.[1]
-    if (status === undefined) throw new Error('the response is not HTTP/1.1')
+    if (status === undefined)
+      throw new Error(
+        'the response is not HTTP/1.1, so another program may be listening on the socket',
+      )
     this.#status = Number(status)
     this.#isLast = /^connection: *close/im.test(head)
     if (/^transfer-encoding: *chunked/im.test(head)) {

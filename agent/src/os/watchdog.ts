@@ -24,7 +24,12 @@ export function feedWatchdog(logger: Logger, { isPatient }: { readonly isPatient
     const onEnd = () => {
       input = null
     }
-    child.on('error', error => logger.warn({ err: error }, "cannot notify systemd's watchdog"))
+    child.on('error', error =>
+      logger.warn(
+        { err: error },
+        "cannot notify systemd's watchdog, so systemd may restart this process",
+      ),
+    )
     child.on('close', onEnd).unref()
     return (child.stdin as Socket).on('error', () => {}).unref()
   }

@@ -130,7 +130,8 @@ export function greetingRejectionReason(
   if (clusterId !== self.clusterId) {
     return `${from} belongs to cluster ${clusterId}, but ${self.nodeId} belongs to another cluster`
   }
-  if (from === self.nodeId) return `another agent uses the id of this node, ${from}`
+  if (from === self.nodeId)
+    return `another agent uses the id of this node, ${from}: give each agent its own node_id`
   const reason = rejectionReason(from)
   if (reason !== null) return reason
   if (to !== self.nodeId) {

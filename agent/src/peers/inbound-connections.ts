@@ -344,7 +344,10 @@ export class InboundConnections {
     const isPaused = [...this.#replaced.values()].includes(older)
     if (!(older.isRenewing || isPaused)) {
       // Normal after a network failure. If it repeats, two agents run with the same data directory.
-      this.#log.rejectedConnection(older.address, `${id} has connected again from ${newer.address}`)
+      this.#log.rejectedConnection(
+        older.address,
+        `${id} has connected again from ${newer.address}, so its older connection is closed. If this repeats, check whether two agents run as ${id}`,
+      )
       older.socket.destroy()
       return
     }

@@ -269,7 +269,7 @@ export async function leaveCluster(options: LeaveOptions): Promise<void> {
       if (failure !== lastFailure)
         log.warn(
           {},
-          `waiting for the cluster to remove this node, which it has not let go yet: ${failure}`,
+          `this node keeps asking to be removed from the cluster, and needs a majority of the voters to agree. The cluster has not let go yet: ${failure}`,
         )
       lastFailure = failure
     }

@@ -26,7 +26,9 @@ export function keyFromAgentsFile(file: string, id: string, agentUid: number | n
   try {
     const stats = held === null ? statSync(file) : fstatSync(held)
     if (!stats.isFile() || stats.size > KEY_FILE_BYTES_MAX)
-      throw new Error(`${file} is not a key file`)
+      throw new Error(
+        `${file} is not a key file: it must be a regular file of at most ${KEY_FILE_BYTES_MAX} bytes`,
+      )
     if (stats.uid !== (agentUid ?? stats.uid))
       throw new Error(`${file} does not belong to the agent's user, who owns raft_dir`)
     return keyFromFile(path, id)

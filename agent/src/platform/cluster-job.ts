@@ -61,7 +61,11 @@ export function startClusterJob(options: ClusterJobOptions): Cancel {
       if (await options.isWanted()) await runLocked(options, lost)
     } catch (error) {
       retryAt = clock.now() + RETRY_MS
-      if (!lost.signal.aborted) logger.warn({}, `the job ${name} failed: ${messageOf(error)}`)
+      if (!lost.signal.aborted)
+        logger.warn(
+          {},
+          `the job ${name} failed: ${messageOf(error)}; the leader will start this background job again`,
+        )
     }
     lost.abort()
     running = null
@@ -100,7 +104,9 @@ async function runLocked(options: ClusterJobOptions, lost: AbortController): Pro
       if (outcome.kind === 'rows') return { kind: 'rows', rows: outcome.rows.slice(1) }
       if (outcome.failures[0]?.operationIndex === 0) {
         lost.abort()
-        throw new Error(`this member no longer holds the lock of the job ${name}`)
+        throw new Error(
+          `this member no longer holds the lock of the job ${name}, so it stops the job; the current leader continues it`,
+        )
       }
       const failures = outcome.failures.map(({ operationIndex, reason }) => ({
         operationIndex: operationIndex - 1,

@@ -197,20 +197,20 @@ t.test(
       }),
       [
         'clustername is not a setting; did you mean cluster_name?',
-        'nodes[1].raft_bind must be host:port, is "nowhere"',
+        'nodes[1].raft_bind must be host:port, but is "nowhere"',
         'nodes[1].gatway is not a setting; did you mean gateway?',
-        'nodes[2].address must be text, is 3',
-        'in_memory must be true or false, is "yes"',
-        'log.trailing_logs must be a whole number, is 1.5',
-        'log.level must be "trace" or "debug" or "info" or "warn" or "error" or "fatal" or "silent", is "loud"',
-        'transport.type must be "tcp", is "udp"',
-        'transport.timeout_sec must be at least 1, is 0',
-        'server must be an object, is []',
-        'limits.key_bytes_max must be a whole number, is "512"',
+        'nodes[2].address must be text, but is 3',
+        'in_memory must be true or false, but is "yes"',
+        'log.trailing_logs must be a whole number, but is 1.5',
+        'log.level must be "trace" or "debug" or "info" or "warn" or "error" or "fatal" or "silent", but is "loud"',
+        'transport.type must be "tcp", but is "udp"',
+        'transport.timeout_sec must be at least 1, but is 0',
+        'server must be an object, but is []',
+        'limits.key_bytes_max must be a whole number, but is "512"',
         'nodes[2].id is "node0", which is already used by nodes[0].id',
         'nodes[2].raft_bind is "127.0.0.1:8186", which is already used by nodes[0].raft_bind',
         'nodes[2].gateway is "http://127.0.0.1:8100", which is already used by nodes[0].gateway',
-        'heartbeat_interval_ms must be at most a third of election_timeout_ms (1000), is 334',
+        'heartbeat_interval_ms must be at most a third of election_timeout_ms (1000), but is 334',
       ],
     )
   },
@@ -223,15 +223,15 @@ t.test('every error names the setting, the value and the requirement', async t =
       /node_id is missing: set it to the node that this agent runs, one of node0, node1, node2/,
     ],
     [{ node_id: 'a' }, /nodes is missing/],
-    [{ nodes: [] }, /nodes must have at least 1 entry, is \[\]/],
-    [{ ...base, node_id: 'node9' }, /node_id must be one of node0, node1, node2, is "node9"/],
+    [{ nodes: [] }, /nodes must have at least 1 entry, but is \[\]/],
+    [{ ...base, node_id: 'node9' }, /node_id must be one of node0, node1, node2, but is "node9"/],
     [{ ...base, node_id: 'a b' }, /node_id must be a name of 1 to 64/],
     [{ ...base, node_id: '..' }, /node_id must be a name of 1 to 64/],
     [{ ...base, cluster_name: 'a b' }, /cluster_name must be 1 to 64 printable/],
     [{ ...base, bootstrap_expect: 1 }, /bootstrap_expect is 1, but `nodes` lists 3/],
     [{ ...base, single_node: true }, /single_node is true, but `nodes` lists 3/],
     [{ ...base, join: [] }, /join must have at least 1 entry/],
-    [{ ...base, join: ['node0'] }, /join\[0\] must be host:port, is "node0"/],
+    [{ ...base, join: ['node0'] }, /join\[0\] must be host:port, but is "node0"/],
     [
       { ...base, join: ['a:1', '127.0.0.1:8285'] },
       /join\[1\] is "127.0.0.1:8285", the address of this node/,
@@ -250,12 +250,15 @@ t.test('every error names the setting, the value and the requirement', async t =
       { ...base, nodes: [row('node1', { gateway: `http://${'a'.repeat(250)}` })] },
       /gateway must be a URL/,
     ],
-    [{ ...base, raft_dir: '' }, /raft_dir must have at least 1 character, is ""/],
+    [{ ...base, raft_dir: '' }, /raft_dir must have at least 1 character, but is ""/],
     [{ ...base, server: { socket: 'x'.repeat(108) } }, /server.socket must have at most 101/],
     [{ ...base, server: { socket_mode: '888' } }, /server.socket_mode must be an octal mode/],
     [{ ...base, server: { address: 'x' } }, /server.address must be host:port or :port/],
     [{ ...base, server: { address: ':65536' } }, /server.address must have a port from 0 to 65535/],
-    [{ ...base, join: ['a:99999'] }, /join\[0\] must have a port from 1 to 65535, is "a:99999"/],
+    [
+      { ...base, join: ['a:99999'] },
+      /join\[0\] must have a port from 1 to 65535, but is "a:99999"/,
+    ],
     [{ ...base, join: ['a:0'] }, /join\[0\] must have a port from 1 to 65535/],
     [{ ...base, machine: 'sqlkv' }, /machine must be sqlite-kv, sql, level-kv or the path of/],
     [
@@ -282,7 +285,7 @@ t.test('every error names the setting, the value and the requirement', async t =
     ],
     [{ ...base, nodes: [row('node1', { gateway: 'ftp://x' })] }, /must be a URL like/],
     [{ ...base, nodes: [row('node1', { gateway: 'http://u@x' })] }, /must be a URL like/],
-    [{ ...base, nodes: ['node1'] }, /nodes\[0\] must be an object, is "node1"/],
+    [{ ...base, nodes: ['node1'] }, /nodes\[0\] must be an object, but is "node1"/],
   ]
   for (const [content, expected] of cases) {
     const lines = faults(load(content))
@@ -323,13 +326,13 @@ t.test('an error names the environment variable that caused it', async t => {
   }
   const lines = faults(load(base, { env, overrides: { commit_timeout_ms: 1 } }))
   t.match(lines.toSorted(), [
-    /^RAFT_NGINX_ELECTION_TIMEOUT_MS: election_timeout_ms must be a whole number, is "long"/,
+    /^RAFT_NGINX_ELECTION_TIMEOUT_MS: election_timeout_ms must be a whole number, but is "long"/,
     /^RAFT_NGINX_JOIN: join must be JSON: write \["a:1","b:1"\]$/,
     /^RAFT_NGINX_LOG__LEVEL: log.level must be "trace"/,
     /^RAFT_NGINX_NODEID: nodeid is not a setting; did you mean RAFT_NGINX_NODE_ID\?/,
     /^RAFT_NGINX_NODES: nodes must be JSON; line 1, column 3: expected a key/,
     /^RAFT_NGINX_SERVER__ADRESS: server.adress .* did you mean RAFT_NGINX_SERVER__ADDRESS\?/,
-    /^command line: commit_timeout_ms must be at least 100, is 1/,
+    /^command line: commit_timeout_ms must be at least 100, but is 1/,
   ])
 })
 

@@ -221,7 +221,9 @@ t.test('a failing query fails only its request, without revealing the error', as
   const failed = await ask('GET /fsm/sum/')
   t.equal(codeOf(failed), '500 INTERNAL')
   t.notMatch(failed.body, /secret/)
-  t.strictSame(errors, ['a request failed'])
+  t.strictSame(errors, [
+    'a request failed with an internal error of the agent; the client gets status 500',
+  ])
   node.broken = false
   t.equal((await ask('GET /fsm/sum/')).body, '0')
 })

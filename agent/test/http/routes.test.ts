@@ -260,7 +260,9 @@ for (const { way, ...how } of WAYS) {
     t.equal(answer.status, 500)
     t.match(problem(answer), { code: 'INTERNAL' })
     t.notMatch(answer.raw, /SQLITE|secret|at /)
-    t.strictSame(errors, ['a request failed'])
+    t.strictSame(errors, [
+      'a request failed with an internal error of the agent; the client gets status 500',
+    ])
     node.broken = false
     t.equal((await get(tcp, '/key/a')).status, 200)
   })

@@ -86,7 +86,10 @@ t.test('continues a failed transfer in a later one', async t => {
   pair.send()
   await pair.until(() => pair.posted.length > 0, 'the transfer has failed')
   t.same(pair.posted, [sent(false)])
-  t.match(pair.from.logger.lines.at(-1), /snapshot not sent: not connected/)
+  t.match(
+    pair.from.logger.lines.at(-1),
+    /snapshot not sent, so that node stays behind until a later attempt succeeds: not connected/,
+  )
   const before = pair.carried
   pair.link = link
   pair.send()
@@ -176,7 +179,10 @@ t.test('aborts a build when the disk is nearly full', async t => {
   fail(new Error('copy: given up'))
   await pair.until(() => pair.posted.length > 0, 'reported')
   t.same(pair.posted, [sent(false)])
-  t.match(pair.from.logger.lines.at(-1), /not sent: not enough free disk space for a snapshot/)
+  t.match(
+    pair.from.logger.lines.at(-1),
+    /not sent, so that node stays behind until a later attempt succeeds: not enough free disk space for a snapshot/,
+  )
   t.same(await pair.from.disk.list(DIRECTORY), [])
 })
 
@@ -296,7 +302,7 @@ t.test('does not send a damaged snapshot, and builds another one', async t => {
 t.test('gives up a follower with impossible answers', async t => {
   for (const [bytes, why] of [
     [asLogIndex(0), /does not progress beyond 0 of/],
-    [2_000_000, /reports 2000000 of 1000000 bytes/],
+    [2_000_000, /reports 2000000 bytes of a snapshot that has only 1000000 bytes/],
     [1_000_000, /has the whole file but does not accept it/],
   ] as const) {
     const pair = await new Pair().open()

@@ -76,7 +76,7 @@ t.test('every member has a value or a reason, whatever its agent does', async t 
       'got secret',
       'agent-too-old, no such route, 404',
       'agent-error, not serving, 503',
-      'agent-down, the response at its address is not that of an agent, ',
+      'agent-down, the response at its address is not that of an agent: check which program listens there, ',
       'agent-down, no response in 0.05 s, ',
       'agent-down, connection refused, ',
       'agent-down, it has not connected to the cluster yet, ',

@@ -226,7 +226,7 @@ t.test('a damaged log is set aside only after the cluster has removed the node',
   const repaired = repair.afterFailedStart(logDamage(), failedStart)
   while (
     !lines.some(line =>
-      /^waiting for the cluster to remove this node, which it has not let go yet: .* answers 503: /.test(
+      /^this node keeps asking to be removed from the cluster, and needs a majority of the voters to agree\. The cluster has not let go yet: .* answers 503: /.test(
         line,
       ),
     )

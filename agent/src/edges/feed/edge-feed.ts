@@ -107,7 +107,10 @@ export class EdgeFeed implements EdgeFeedApi {
       adopt: offer => this.#adopt(offer),
       onNotFound: () => this.#onChange(),
       onError: error =>
-        options.logger.warn({ err: error }, "this edge's search for a parent node has failed"),
+        options.logger.warn(
+          { err: error },
+          'this edge could not look for a node to receive changes from (its parent), and will try again',
+        ),
     })
     options.links.onChild(link => this.#feeder.onLink(link))
   }
@@ -280,7 +283,7 @@ export class EdgeFeed implements EdgeFeedApi {
     } catch (error) {
       this.#options.logger.error(
         { err: error },
-        "cannot read this edge's own copy of the cluster's data",
+        "cannot read this edge's own copy of the cluster's data, so the edge may fall behind; check the disk of raft_dir",
       )
     }
   }
@@ -295,7 +298,10 @@ export class EdgeFeed implements EdgeFeedApi {
     this.#search.refusals.set(parent, reason)
     if (rejected !== null) this.#counts.rejected++
     if (rejected instanceof NotBelieved) this.#setbacks.onNotBelieved()
-    this.#options.logger.warn({ parent, code: reason.code }, `lost the parent: ${reason.message}`)
+    this.#options.logger.warn(
+      { parent, code: reason.code },
+      `lost the parent: ${reason.message}; this edge looks for another node to receive changes from`,
+    )
     this.#keeper.onParentGone(uplink, rejected !== null || reason.code === 'malformed')
     this.#onChange()
   }

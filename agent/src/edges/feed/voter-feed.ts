@@ -172,7 +172,12 @@ export class VoterFeed {
     const { node, clock, logger } = this.#options
     this.#next = null
     this.#isEmitting = true
-    await this.#emit().catch(error => logger.warn({ err: error }, 'cannot read the log for edges'))
+    await this.#emit().catch(error =>
+      logger.warn(
+        { err: error },
+        'cannot read the Raft log to send changes to the edges, so they may fall behind; this voter will try again',
+      ),
+    )
     this.#isEmitting = false
     if (this.#feeder.size > 0) this.#emitAt(clock.now() + HEARTBEAT_MS)
     if ((node.applied()?.index ?? 0) > this.#feeder.head) this.#onApplied()
@@ -244,7 +249,12 @@ export class VoterFeed {
     this.#isHandingOver = true
     void ledger
       .change(edits)
-      .catch(error => logger.warn({ err: error }, 'cannot record the feed keys of the voters'))
+      .catch(error =>
+        logger.warn(
+          { err: error },
+          "cannot store the voters' public signing keys in the cluster, so edges may reject changes from a new voter; the leader will try again",
+        ),
+      )
       .finally(() => {
         this.#isHandingOver = false
       })

@@ -268,7 +268,7 @@ export class Connection {
         onTooLong: bytes => {
           logger.warn(
             { bytes, to: this.peer },
-            'dropped the response to a query about edges, because it is too long to be sent',
+            'dropped the response to a query about edges, because it is too long to be sent; status reports may omit some edges',
           )
         },
       },

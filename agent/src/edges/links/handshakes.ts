@@ -56,7 +56,7 @@ export class Handshakes {
     if (to === null || to.host === '' || to.port === 0) {
       throw new LinkFailed({
         code: 'lost',
-        message: `${name} has no feed address, so edges cannot connect to it`,
+        message: `${name} has no address for edges (tree.address), so edges cannot connect to it`,
       })
     }
     const secured = await this.dial(connectTcp({ ...to, noDelay: true }))

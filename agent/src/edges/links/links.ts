@@ -249,7 +249,7 @@ export class Links implements FeedLinks {
       // Nothing that a neighbour sends may end this process.
       this.#options.logger.warn(
         { err: error, channel },
-        `ignored a message from ${child?.name ?? 'the parent'} that could not be processed`,
+        `ignored a message from ${child?.name ?? 'the parent'} that could not be processed; if this repeats, check that both nodes run the same release`,
       )
     }
   }

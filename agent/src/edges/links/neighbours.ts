@@ -83,7 +83,12 @@ export class Neighbours {
     this.#server = server
     await handshakes.context()
     await listen(server, { port, backlog: WAITING_MAX, ...(host !== '' && { host }) })
-    server.on('error', error => logger.warn({ err: error }, 'cannot accept an edge'))
+    server.on('error', error =>
+      logger.warn(
+        { err: error },
+        'cannot accept a connection from an edge; the edge will try again',
+      ),
+    )
     const address = server.address()
     // `stopListening` was called meanwhile.
     if (this.#server !== server) server.close()

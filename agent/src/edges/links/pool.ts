@@ -49,7 +49,7 @@ export class Pool {
       const entry = this.#entries.get(name)
       if (entry?.opened === opened) this.#retire(name, entry)
     }
-    throw new Error(`too many requests to ${name} are under way`)
+    throw new Error(`too many requests to ${name} are under way; try again later`)
   }
 
   retireAll(): void {

@@ -157,7 +157,7 @@ export class Questions {
     } catch (error) {
       logger.warn(
         { err: error },
-        `ignored an invalid response of ${from.name} to the query ${asked.topic}`,
+        `ignored an invalid response of ${from.name} to the query ${asked.topic}, so the result omits that edge and the edges connected through it`,
       )
       return []
     }

@@ -80,7 +80,9 @@ export class Tunnels {
   async #openUp(voter: string, retire: () => void): Promise<Connection> {
     const voters = this.#context.directory.voters()
     if (voter !== NEAREST_VOTER && voters.every(({ name }) => name !== voter)) {
-      throw new Error(`an edge can reach only voters, and ${voter} is not a known voter`)
+      throw new Error(
+        `an edge can reach only voters, and ${voter} is not a known voter: see "raft-nginx members"`,
+      )
     }
     const leg = this.#legToParent(voter, 0)
     if (leg === null) throw new Error('this edge is not connected to the cluster')
@@ -91,7 +93,9 @@ export class Tunnels {
     const { name: self, directory } = this.#context
     const { shape, members } = this.#parts
     if (directory.voters().every(({ name }) => name !== self)) {
-      throw new Error('only a voter can query one edge: run the command on a voter')
+      throw new Error(
+        `this node is not a voter, so it cannot send a request to the edge ${edge}: run the command on a voter`,
+      )
     }
     let failure: unknown = new Error(`${edge} is not connected`)
     for await (const [root = '', ...below] of shape.pathsTo(edge)) {

@@ -203,7 +203,10 @@ export class EdgeStore implements FeedSink {
     this.#bytesSinceUpkeep = 0
     this.#upkeep ??= this.#makeDurableAndTrim()
       .catch(error => {
-        this.#options.logger.warn({ err: error }, "cannot flush this edge's data to disk")
+        this.#options.logger.warn(
+          { err: error },
+          "cannot flush this edge's data to disk, so after a crash the edge must fetch recent changes again; check the disk of raft_dir",
+        )
         this.#endIfUnreadable(error)
       })
       .finally(() => {
@@ -252,7 +255,10 @@ export class EdgeStore implements FeedSink {
     try {
       this.batches.append(batch, after)
     } catch (error) {
-      this.#options.logger.warn({ err: error }, 'cannot store a batch')
+      this.#options.logger.warn(
+        { err: error },
+        'cannot save received changes on disk. This edge keeps serving, but must fetch them again after a restart; check the disk of raft_dir',
+      )
       this.batches.clear()
     }
     this.#bytesSinceUpkeep += batch.bytes.length

@@ -46,7 +46,7 @@ export class ReceivedSnapshots implements SnapshotShelf {
     const needed = bytes * (this.#isForChildren ? 2 : 1) - size + reservedBytes(whole)
     if (free >= needed) return size
     throw new Error(
-      `a snapshot needs ${Math.ceil(needed)} free bytes at ${this.#directory}, and there are ${free}`,
+      `a snapshot needs ${Math.ceil(needed)} free bytes at ${this.#directory}, and there are ${free}: free some disk space`,
     )
   }
 

@@ -49,7 +49,7 @@ export function recordFeedKeys(options: FeedKeyOptions): Cancel {
       if (problem !== lastProblem)
         logger.warn(
           { problem },
-          'this voter cannot feed edges yet, because it could not record its feed key in the cluster',
+          'this voter cannot send changes to edges yet, because it could not store its public signing key in the cluster. It keeps trying; check that the cluster has a leader',
         )
       lastProblem = problem
       return false

@@ -170,7 +170,10 @@ export async function askForAdvice(orderer: Orderer, certificate: Certificate): 
     waitMs = adviceIntervalMs(retryAfterMs(response))
   } catch (error) {
     if (orderer.signal.aborted) return
-    orderer.logger.warn({ name }, `no renewal information: ${messageOf(error)}`)
+    orderer.logger.warn(
+      { name },
+      `cannot ask the CA when to renew this certificate, so the planned renewal time stays: ${messageOf(error)}`,
+    )
   }
   await update(orderer, certificate, current => ({
     advice: { ...advice, window, askAt: Date.now() + waitMs },

@@ -59,7 +59,12 @@ export class EdgeLevels {
       if (role !== 'leader' || isRunning) return
       isRunning = true
       void this.survey()
-        .catch(err => logger.warn({ err }, 'cannot record the feature levels of the edges'))
+        .catch(err =>
+          logger.warn(
+            { err },
+            'cannot record which features the edges support, so features of a new release stay off for now; the leader will try again',
+          ),
+        )
         .finally(() => {
           isRunning = false
         })

@@ -38,7 +38,10 @@ export async function serveApplicant(
     socket.end(`${JSON.stringify(reply)}\n`)
     setTimeout(() => socket.destroy(), LINGER_MS).unref()
   } catch (error) {
-    log.warn({ err: error }, 'cannot answer a host that wants to join as an edge')
+    log.warn(
+      { err: error },
+      'cannot answer a host that wants to join as an edge; run "raft-nginx join" on that host again',
+    )
     socket.destroy()
   }
 }

@@ -155,7 +155,10 @@ function serveFleetEvents(
   outgoing.write('retry: 1000\n\n')
   void sendEvents(fleet, exchange, outgoing)
     .catch((error: unknown) =>
-      api.log.error({ err: error }, "cannot send the fleet's status to a viewer"),
+      api.log.error(
+        { err: error },
+        'cannot send status updates to an open web page; reload the page if it is out of date',
+      ),
     )
     .finally(() => {
       fleet.viewers--

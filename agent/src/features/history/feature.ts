@@ -61,7 +61,10 @@ function keepTrimmed({ node, clock, logger, stopping }: Agent): Cancel {
     void trim(node, clock.wallMs())
       .catch((error: unknown) => {
         if (!(error instanceof WriteFailed || stopping.aborted))
-          logger.warn({}, `cannot drop old changes from the history: ${messageOf(error)}`)
+          logger.warn(
+            {},
+            `cannot drop old changes from the history: ${messageOf(error)}; the leader will try again`,
+          )
       })
       .finally(() => {
         isRunning = false

@@ -18,7 +18,10 @@ export const KEY_VERSIONS: Feature<object> = {
       if (isBusy) return
       isBusy = true
       await trim(agent).catch(error =>
-        logger.warn({}, `cannot remove old versions of keys: ${messageOf(error)}`),
+        logger.warn(
+          {},
+          `cannot remove old versions of keys: ${messageOf(error)}; the agent will try again`,
+        ),
       )
       isBusy = false
     }

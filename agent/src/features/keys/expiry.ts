@@ -142,7 +142,10 @@ export class Expirer {
       else this.#term = null
     } catch (error) {
       // If the state machine has failed, the node stops and reports the reason itself.
-      logger.warn({ err: error }, 'cannot check for expired sessions and keys')
+      logger.warn(
+        { err: error },
+        'cannot check for expired sessions and keys, so they may be deleted late; the agent will try again',
+      )
     } finally {
       this.#busy = false
     }

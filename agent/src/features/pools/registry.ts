@@ -93,7 +93,7 @@ export class Registry {
     } catch (error) {
       this.#options.logger.warn(
         {},
-        `cannot remove backends whose registration has expired: ${messageOf(error)}`,
+        `cannot remove backends whose registration has expired: ${messageOf(error)}; they stay in their pools until a later attempt succeeds`,
       )
     }
     this.#isExpiring = false

@@ -108,7 +108,10 @@ export class Lookout {
     this.#fence(found)
     if (this.#file === null) return
     await replaceDurably(this.#file, JSON.stringify(found)).catch(error =>
-      this.#options.agent.logger.warn({}, `cannot write ${this.#file}: ${messageOf(error)}`),
+      this.#options.agent.logger.warn(
+        {},
+        `cannot write ${this.#file}, so after a restart this node will not remember that another host has taken over: ${messageOf(error)}`,
+      ),
     )
   }
 

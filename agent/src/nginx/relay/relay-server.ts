@@ -74,7 +74,11 @@ export async function startRelay(options: RelayOptions): Promise<Relay> {
     const kind = READ.test(`${incoming.method} ${incoming.url}`) ? 'read' : 'write'
     if (kind === 'read') keepWhileOpen(reads, outgoing)
     serve(finder, kind, incoming, outgoing).catch((error: unknown) => {
-      if (incoming.complete) logger.warn({ err: error }, 'cannot relay a request')
+      if (incoming.complete)
+        logger.warn(
+          { err: error },
+          'cannot relay a request from nginx to another node, so the request fails',
+        )
       outgoing.destroy()
     })
   })

@@ -59,6 +59,8 @@ export async function askAgent<Value>(
   try {
     return question.parse(JSON.parse(body))
   } catch {
-    throw new MemberFailed('the response at its address is not that of an agent')
+    throw new MemberFailed(
+      'the response at its address is not that of an agent: check which program listens there',
+    )
   }
 }

@@ -83,7 +83,10 @@ async function fetchDiff(
   second?: number,
 ): Promise<readonly FileDiff[]> {
   if (first !== undefined && !/^[0-9]+$/.test(first)) {
-    if (second !== undefined) throw usageError('give a directory, or one or two revisions')
+    if (second !== undefined)
+      throw usageError(
+        'give a directory, or one or two revisions, but not a directory and a revision together',
+      )
     return diffFiles((await fetchStored(context)).files, readFiles(first))
   }
   const query = second === undefined ? `?to=${first}` : `?from=${first}&to=${second}`

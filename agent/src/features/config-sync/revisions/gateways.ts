@@ -54,7 +54,7 @@ export class Gateways {
     )
     throw new ConfigSyncRefusal(
       'CONFLICT',
-      `a trial push needs a running nginx and companion (${reasons.join(', ')})`,
+      `a trial push needs a running nginx and companion (${reasons.join(', ')}). Start both on a gateway, or push without --canary`,
     )
   }
 }

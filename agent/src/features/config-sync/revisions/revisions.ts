@@ -198,7 +198,7 @@ export class Revisions {
     return this.#changeOnce(id, async state => {
       const { newest, canary } = state.head
       if (request.newest !== undefined && request.newest !== newest) {
-        const problem = `the newest revision is ${newest}, not ${request.newest}; nothing was changed`
+        const problem = `the rollback expects revision ${request.newest} to be the newest, but the newest revision is ${newest}; nothing was changed. Check "config-sync log", then roll back again`
         throw new ConfigSyncRefusal('CONFLICT', problem)
       }
       const reason = `rollback by ${author || token || 'an operator'}`

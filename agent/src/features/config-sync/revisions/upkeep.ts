@@ -45,7 +45,10 @@ export class RevisionUpkeep {
       isBusy = true
       const error = await this.#step().then(() => '', messageOf)
       if (error !== '' && error !== lastError && !signal.aborted) {
-        log.warn({ error }, "cannot update the revisions of nginx's configuration")
+        log.warn(
+          { error },
+          "cannot update the revisions of nginx's configuration, so their history may omit recent changes; the agent keeps trying",
+        )
       }
       lastError = error
       isBusy = false

@@ -117,7 +117,7 @@ function answerOf(
   if (other !== undefined || !isPlain) {
     const { name, args } = other ?? use
     throw new Error(
-      `${places.get(other ?? use)}: ${quoted([name, ...args].join(' '))} is not understood; import the map alone, with --status`,
+      `${places.get(other ?? use)}: ${quoted([name, ...args].join(' '))} is not understood. Import a file that contains only the map block, and give the redirect status with --status, such as --status 301`,
     )
   }
   const isReturn = use.name === 'return'
