@@ -14,6 +14,8 @@ import { messageOf } from '../lib/error-message.ts'
 import { codeOf } from './files.ts'
 import { trustedRoots } from './trusted-roots.ts'
 
+export const NO_RESPONSE_IN_TIME = 'no response in time'
+
 type Passed = 'host' | 'port' | 'socketPath' | 'method' | 'path' | 'auth' | 'maxHeaderSize'
 type Trust = 'servername' | 'rejectUnauthorized' | 'ca'
 
@@ -99,7 +101,7 @@ export function openRequest(options: HttpRequest): Promise<IncomingMessage> {
       incoming?.destroy(failure)
       destroy()
     }
-    const onAbort = (): void => giveUp('no response in time')
+    const onAbort = (): void => giveUp(NO_RESPONSE_IN_TIME)
     const onTimeout = (ms: number): void => giveUp(`no response in ${ms / 1000} s`)
     const timer = timeoutMs === null ? undefined : setTimeout(onTimeout, timeoutMs, timeoutMs)
     const end = (failure: RequestFailed | null): void => {

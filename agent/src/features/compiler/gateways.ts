@@ -17,6 +17,7 @@ import { FINDINGS_PATH, type MemberFindings, memberFindings } from '../../model/
 import type { SiteHealth } from '../../model/traffic/problems.ts'
 import type { MemberStatus, NodeApi } from '../../node/node-api.ts'
 import type { Clock } from '../../os/clock.ts'
+import { NO_RESPONSE_IN_TIME } from '../../os/http-request.ts'
 import { type Gather, isGateway } from '../../platform/gather/gather.ts'
 import {
   byRole,
@@ -263,7 +264,9 @@ function resultOf({ value, silence }: Outcome<RulesReport>): Result {
 function failureText({ reason, status, detail }: Silence): string {
   switch (reason) {
     case 'agent-down':
-      return `its agent is down (${detail}): start it`
+      return detail.includes(NO_RESPONSE_IN_TIME)
+        ? `its agent is down or overloaded (${detail}): check that host`
+        : `its agent is down (${detail}): start it`
     case 'agent-too-old':
       return TOO_OLD
     case 'agent-error':

@@ -17,6 +17,7 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import { messageOf } from '../../lib/error-message.ts'
 import type { MemberStatus, NodeApi } from '../../node/node-api.ts'
+import { NO_RESPONSE_IN_TIME } from '../../os/http-request.ts'
 import type { AgentAddress, SendToAgent } from '../agent-client.ts'
 import { EdgeQuery } from './edge-query.ts'
 import { askAgent, MemberFailed } from './members.ts'
@@ -220,5 +221,5 @@ async function withPatience<Value>(
   const outcome = await Promise.race([noted, timeout]).finally(() => ended.abort())
   if (outcome !== null) return outcome
   late.add(name)
-  return silent('agent-down', 'no response in time')
+  return silent('agent-down', NO_RESPONSE_IN_TIME)
 }

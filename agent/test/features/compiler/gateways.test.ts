@@ -105,7 +105,7 @@ t.test('any problem that holds up a certificate shows in a cluster without rules
 })
 
 /** @param members by id: its report; null: it runs version 1.1; missing: it is down */
-function fleetOf(t: Test, members: Map<string, GatewayReport | null>) {
+function fleetOf(t: Test, members: Map<string, GatewayReport | null>, failure = 'gone') {
   const node = new SimulatedNode()
   t.teardown(() => node.machine.close())
   const asked = [] as string[]
@@ -114,7 +114,7 @@ function fleetOf(t: Test, members: Map<string, GatewayReport | null>) {
     const id = MEMBERS.find(member => member.address === address)?.id ?? ''
     asked.push(`${id} ${headers?.['X-Consul-Token']}`)
     const rules = members.get(id)
-    if (rules === undefined) throw new Error('gone')
+    if (rules === undefined) throw new Error(failure)
     const status = rules === null && method === 'POST' ? 404 : 200
     const body = rules === null ? {} : { node: id, rules: { ...rules, newer: 1 }, failure: '' }
     return { status, headers: {}, body: JSON.stringify(body) }
@@ -134,6 +134,15 @@ function fleetOf(t: Test, members: Map<string, GatewayReport | null>) {
   })
   return { gateways, asked, time }
 }
+
+t.test('a member that is silent may only be slow', async t => {
+  const { gateways } = fleetOf(t, new Map([['node1', SETTLED]]), 'no response in time')
+  const { gateways: all } = await gateways.listing(null)
+  t.equal(
+    all.at(-1)?.failure,
+    'its agent is down or overloaded (no response in time): check that host',
+  )
+})
 
 t.test('members that are old or down are named with the remedy', async t => {
   const { gateways } = fleetOf(t, new Map([['node1', null]]))
