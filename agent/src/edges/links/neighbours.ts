@@ -153,7 +153,7 @@ export class Neighbours {
     const { name, logger } = this.#context
     logger.error(
       { parent },
-      `${parent} has cut this edge off, because it was removed from the cluster. The edge keeps serving its old data, but gets no more changes. To bring it back, join it again`,
+      `${parent} has cut this edge off, because the edge was removed from the cluster. The edge keeps serving its old data, but gets no more changes. To bring it back, join it again`,
     )
     const reason = { code: 'lost', message: `${name} was removed from the cluster` }
     for (const connection of [...this.#accepted.values()].flat()) connection.close(reason)

@@ -125,7 +125,9 @@ function checkUsable(chain: string, key: KeyObject): void {
   if (chain.length > CHAIN_BYTES_MAX) throw new Error('the chain is larger than 32 KiB')
   const { namedCurve } = key.asymmetricKeyDetails ?? {}
   if (namedCurve !== undefined && !TLS_CURVES.includes(namedCurve)) {
-    throw new Error(`TLS clients do not support the curve ${namedCurve}`)
+    throw new Error(
+      `TLS clients do not support the curve ${namedCurve}: reissue the certificate with a P-256, P-384 or RSA key`,
+    )
   }
   try {
     // The security level of Debian's OpenSSL: RSA from 2048 bits, no SHA-1.

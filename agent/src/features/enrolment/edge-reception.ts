@@ -88,7 +88,7 @@ export class EdgeReception {
     const voters = await this.#edges.knownVoters()
     if (voters.length === 0) {
       const problem =
-        "edges cannot join yet, because no voter has recorded its feed key. Try again; if this persists, see the voters' logs"
+        "edges cannot join yet, because no voter has published the public key by which edges verify it. Try again; if this persists, see the voters' logs"
       throw new EnrolmentRefused('CHANGE_PENDING', problem)
     }
     const host = sender?.replace(/^::ffff:(?=\d+\.)/, '')

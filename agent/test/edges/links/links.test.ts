@@ -166,7 +166,7 @@ t.test('tunnels, questions and notices in a tree of two tiers', async t => {
     t.match(await Promise.all(waiting), [/^failed: (?!no response)/, /^failed: (?!no response)/])
     await until('its link is closed', () => uplinkOfA.reason !== null)
     t.equal(uplinkOfA.reason?.code, 'removed')
-    t.match(a.log, [/feeder has cut this edge off, because it was removed/])
+    t.match(a.log, [/feeder has cut this edge off, because the edge was removed/])
     await t.rejects(a.links.dial(v1), /knows no edge a/)
   })
 })
