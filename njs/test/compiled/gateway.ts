@@ -105,8 +105,10 @@ export class Gateway {
     })
   }
 
+  /** Without the failures of the probe that waits for the start: it can reach nginx before the agent has opened its socket. */
   errorLog(): string {
-    return readFileSync(gatewayErrorLog(this.node), 'utf8')
+    const log = readFileSync(gatewayErrorLog(this.node), 'utf8')
+    return log.replace(/^.* connect\(\) to unix:.* request: "GET \/readyz .*\n/gm, '')
   }
 
   /** @throws Error if the changes are refused */

@@ -109,7 +109,7 @@ export const ROWS: readonly Row[] = [
     requests: [SPOOFED],
     gives: /"x-remote-user":"(?:502, )?200"/,
     needsGeneration: true,
-    differs: [/"x-remote-user":"(?:502 : )?200"/, '`$upstream_addr` and its like'],
+    differs: [/"x-remote-user":"(?:502 : )?200"/, '`$upstream_addr` and similar variables'],
   },
   { name: "another server's headers", requests: [SPOOFED], gives: /root.*other/ },
   {
@@ -133,7 +133,7 @@ export const ROWS: readonly Row[] = [
     server: at(form => form.own('web', 'proxy_set_header Host a; proxy_pass http://@/v2/;')),
     requests: get('/a'),
     gives: /"\/v2\/a"/,
-    differs: [/"\/v2\/"/, 'replaces the whole target'],
+    differs: [/"\/v2\/"/, "replaces the request's whole URI"],
   },
   {
     name: 'redirects of the server',
@@ -145,7 +145,7 @@ export const ROWS: readonly Row[] = [
     name: "a redirect to the upstream's name",
     requests: ['GET /\nX-Status: 302\nReply-Location: http://web/b'],
     gives: /^302 http:\/\/HOST:\d+\/b /,
-    differs: [/^302 http:\/\/web\/b /, '`proxy_redirect default`'],
+    differs: [/^302 http:\/\/web\/b /, '`proxy_redirect` with explicit URLs instead of `default`'],
   },
   {
     name: 'X-Accel-Redirect',
@@ -172,7 +172,7 @@ export const ROWS: readonly Row[] = [
     name: 'another upgrade',
     requests: ['GET /\nConnection: close, upgrade\nUpgrade: h2c'],
     gives: /"upgrade":"h2c"/,
-    differs: [/^200 (?!.*h2c)/, 'passes only `websocket`'],
+    differs: [/^200 (?!.*h2c)/, 'only if its value is `websocket`'],
   },
   {
     name: 'errors of the server',
@@ -204,7 +204,7 @@ export const ROWS: readonly Row[] = [
     server: form => `error_page 403 /page; location / { deny all; ${form.usual()} } ${PAGE}`,
     requests: get('/'),
     gives: /^403 page$/,
-    differs: [/^403 <html>/, 'Repeat the others in the location'],
+    differs: [/^403 <html>/, 'Repeat all other `error_page` lines in the location'],
   },
   {
     name: 'a cache, and a port that the client has invented',
