@@ -23,42 +23,42 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     title: 'No leader: writes fail',
     tone: 'bad',
     remedy:
-      'Start the missing agents. Writes work again as soon as a majority of the voters is connected: two of three, three of five. Nothing else is needed, and the order does not matter.',
+      'Start the missing agents. Writes work again as soon as a majority of the voters is connected: two of three, three of five. Nothing else is needed, and you can start the agents in any order.',
     manual: ['Troubleshooting', 'No majority'],
   },
   RaftNginxTakeover: {
     title: 'A host that a takeover removed runs with other data',
     tone: 'bad',
     remedy:
-      'Let the removed host join again, by `sudo raft-nginx rejoin`. If both have taken over, first choose the data to keep.',
+      'Let it join again, by `sudo raft-nginx rejoin`. If you have run `takeover` on both hosts, first choose the data to keep.',
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxQuarantined: {
     title: 'In quarantine: …',
     tone: 'bad',
     remedy:
-      "Its data differs from the majority's, so it has stopped answering reads, does not lead, and has emptied nginx's memory. It still votes and keeps the log. Restart this agent. It then fetches all data again. If it is quarantined again, replace the node.",
+      "A node goes into quarantine when its data differ from the majority's. In quarantine it answers no reads and cannot be the leader, and it deletes the copy of its data from nginx's shared memory. The node still votes and keeps the log. Restart this agent. It then fetches all data again. If the node is quarantined again after the restart, replace the node.",
     manual: ['Troubleshooting', 'Different data'],
   },
   RaftNginxDataUndecided: {
     title: 'The voters have different data, and no version has a majority',
     tone: 'bad',
     remedy:
-      'Stop writing, take a backup of each node, and compare them. All nodes go on, since nobody can tell which one is right. Then restore a new cluster from the right backup.',
+      'Stop writing, take a backup of each node, and compare the backups. All nodes keep serving, since the cluster cannot tell which node is right. Then restore a new cluster from the right backup.',
     manual: ['Troubleshooting', 'Different data'],
   },
   RaftNginxDiskNearlyFull: {
     title: 'Disk nearly full on …',
     tone: 'bad',
     remedy:
-      'Make room, or enlarge the disk. `raft_dir/damaged/` and `flight-*.json` may be deleted, nothing else there. The agents notice new room by themselves.',
+      'Make room, or enlarge the disk. `raft_dir/damaged/` and `flight-*.json` may be deleted, but do not delete anything else in that directory. The agents detect freed space by themselves.',
     manual: ['Troubleshooting', 'A full disk'],
   },
   RaftNginxAgentDown: {
     title: 'No response from …',
     tone: 'bad',
     remedy:
-      'Start the agent: `sudo systemctl start raft-nginx` on its host, or `scripts/cluster start NAME` in the demo. If it runs, open `raft_bind` in the firewall.',
+      'Start the agent: `sudo systemctl start raft-nginx` on its host, or `scripts/cluster start NAME` in the demo. If the agent is already running, open its Raft port (the setting `raft_bind`) in the firewall.',
     manual: ['Troubleshooting', 'A member does not answer'],
   },
   RaftNginxRulesNotInForce: {
@@ -73,20 +73,20 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     title: 'The leader changes often',
     tone: 'warn',
     remedy:
-      'The disks or the network are slower than `election_timeout_ms` allows. Find the slow one.',
+      'The disks or the network are slower than `election_timeout_ms` allows. Use the metrics to find out which is slow, or raise the setting.',
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxSlowDisk: {
     title: 'Slow disk on …',
     tone: 'warn',
     remedy:
-      'Find out what else uses the disk, give the log a disk of its own (`log.log_dir`), or raise `election_timeout_ms` to ten times this value.',
+      'Find out what else uses the disk, give the log a disk of its own (`log.log_dir`), or raise `election_timeout_ms` to ten times the disk latency that the alert reports.',
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxCertificateExpires: {
     title: 'The certificate for peers expires soon on …',
     tone: 'warn',
-    remedy: 'Issue a new certificate, and send the agent SIGHUP.',
+    remedy: 'Issue a new certificate for the agent, and send the agent SIGHUP.',
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxConfigSync: {
@@ -99,21 +99,21 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     title: 'Rules cannot be compiled on …',
     tone: 'warn',
     remedy:
-      'The files of nginx do not follow changes, so it would start with older rules while its agent is down. Or nginx does not load them, so sites and certificates may be out of date. Fix the reported error on that host, then run `raft-nginx rules compile`.',
+      'The current rules are not in the configuration that nginx has loaded. If its files are not being updated, nginx would start with older rules while its agent is down. If the files are updated but nginx does not load them, sites and certificates may be out of date. Fix the reported error on that host, then run `raft-nginx rules compile`.',
     manual: ['Troubleshooting', 'Rules are not active or not compiled'],
   },
   RaftNginxOpening: {
     title: 'The cluster has insecure legacy permissions',
     tone: 'warn',
     remedy:
-      'Run `sudo raft-nginx secure` on a voter, once every member runs release 1.2.0. With `--preview` it says what stops working. A node with `peer_insecure` needs `peer_tls` instead.',
+      'Run `sudo raft-nginx secure` on a voter, once every member runs release 1.2.0. With `--preview`, the command says what would stop working. If a node has the setting `peer_insecure`, replace that setting with `peer_tls`.',
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxCallerRefused: {
     title: 'A local user was refused on …',
     tone: 'warn',
     remedy:
-      'Find out what runs as the user that `raft-nginx status` names. If it is a job of yours, run the `operators add` command that is shown there. Never make a web application an operator.',
+      '`raft-nginx status` names the user; find out which program runs under that name. If it is a job of yours, run the `operators add` command that `status` shows. Never make a web application an operator.',
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxRolloutWithdrawn: {
@@ -126,26 +126,29 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
   RaftNginxRolloutWaits: {
     title: 'A rollout waits for your decision',
     tone: 'warn',
-    remedy: 'Try the change, then run `raft-nginx rollout promote` or `raft-nginx rollout abort`.',
+    remedy:
+      'Test the change yourself, then run `raft-nginx rollout promote` or `raft-nginx rollout abort`.',
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxEdgesOff: {
     title: 'Edges are off, or cut off from the core',
     tone: 'warn',
     remedy:
-      'An edge that runs keeps serving the rules that it has. Start it, or let it reach a voter or a feeder. If it is gone for good, run `raft-nginx remove NAME`.',
+      'An edge that is only cut off keeps serving with its last rules. Start the edge, or make sure that it can reach a voter, or another edge that passes the log on to it. If the edge is gone for good, run `raft-nginx remove NAME`.',
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxEdgesInTrouble: {
     title: 'Edges are in trouble',
     tone: 'warn',
-    remedy: '`raft-nginx status` names them and the cause, and `raft-nginx status NAME` shows one.',
+    remedy:
+      '`raft-nginx status` names the edges and the cause, and `raft-nginx status NAME` shows one edge.',
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxEdgeNotFollowing: {
     title: 'This edge gets no changes: …',
     tone: 'bad',
-    remedy: 'It keeps serving what it has. `raft-nginx status` on that edge says why.',
+    remedy:
+      'The edge keeps serving its last data. `raft-nginx status` on that edge says why it does not follow the log.',
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxBackups: {
@@ -165,7 +168,7 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     title: 'Secrets are not replaced yet',
     tone: 'warn',
     remedy:
-      'After the removal of a voter, run `sudo raft-nginx rotate --revoke` if it was stolen, and `sudo raft-nginx rotate ca` if you have purged it. While a rotation runs, `raft-nginx rotate status` says what it waits for.',
+      "A removed voter may still know the cluster's secrets. To replace them, run `sudo raft-nginx rotate --revoke` if the host was stolen, or `sudo raft-nginx rotate ca` if you have purged the host. While `rotate` is at work, `raft-nginx rotate status` says what it waits for.",
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxSiteCertificateExpires: {
@@ -191,7 +194,7 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     title: 'A pool has no healthy backend',
     tone: 'bad',
     remedy:
-      "Start the pool's backends, or set others with `raft-nginx pool set`. `raft-nginx top --by server` shows what is wrong with each.",
+      "Start the pool's backends, or set other backends with `raft-nginx pool set`. `raft-nginx top --by server` shows what is wrong with each.",
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxSiteErrors: {
@@ -205,7 +208,7 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     title: 'Connections are running out on …',
     tone: 'warn',
     remedy:
-      '`raft-nginx status` names the sites that hold the connections. Check whether their backends are slow. If the load is normal, raise `worker_connections` and `worker_rlimit_nofile`.',
+      'nginx is running out of connections, and `raft-nginx status` names the sites that hold them. Check whether their backends are slow. If the load is normal, raise `worker_connections` and `worker_rlimit_nofile`.',
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxSiteNotServed: {
@@ -221,13 +224,13 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
 export const SPECIAL_CAUSES: Readonly<Partial<Record<Reason, Advice>>> = {
   'leader-unknown': {
     ...NOT_READY,
-    remedy: 'If all agents run and there is still no leader, they do not reach each other.',
+    remedy: 'If all agents run and there is still no leader, the agents cannot reach each other.',
     manual: ['Troubleshooting', 'No majority'],
   },
   'not-added': {
     ...NOT_READY,
     remedy:
-      'The log says `not joined: …` with the responses of the agents in `join`. Start one of them, or correct `join`.',
+      'The log says `not joined: …`, with the response of each agent that the setting `join` lists. Start one of those agents, or correct `join`.',
   },
   'data-directory-replaced': {
     ...NOT_READY,
