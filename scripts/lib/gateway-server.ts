@@ -3,7 +3,6 @@
 import { execFile } from 'node:child_process'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { NGINX_ENVIRONMENT } from '../../agent/src/nginx/nginx-binary.ts'
 import { buildOf, RENDER_PROGRAM } from './builds.ts'
 import { memberList, type NodePlace, type Place } from './layout.ts'
 import { nginxProgram } from './matrix.ts'
@@ -62,7 +61,6 @@ export async function startGateway(node: NodePlace): Promise<Started> {
       'daemon off;',
     ],
     logFile: node.nginxLog,
-    env: NGINX_ENVIRONMENT,
     namespace: node.namespace,
   })
 }

@@ -16,7 +16,6 @@ import {
   USER,
 } from '../config/installation-paths.ts'
 import { http2FileIn, LACKS_HTTP2_COMMAND } from '../nginx/http2-file.ts'
-import { NGINX_ENVIRONMENT } from '../nginx/nginx-binary.ts'
 import { TRAFFIC_MODES, trafficFiles } from '../nginx/traffic-logs.ts'
 import { SAVING_ENVIRONMENT } from '../os/heap-growth.ts'
 import { isSmallHost } from '../os/host-memory.ts'
@@ -234,7 +233,7 @@ ${files.join('\n')}
 }
 
 /**
- * Mostly removes what could keep nginx from starting. `ExecCondition` runs before the `nginx -t` of nginx's own unit, and with
+ * Removes what could keep nginx from starting. `ExecCondition` runs before the `nginx -t` of nginx's own unit, and with
  * the dash its result is ignored.
  * @param addressScript see late-address.ts
  */
@@ -248,8 +247,6 @@ ExecCondition=-/bin/sh -c "${addressScript}"
 `
   return `${HEAD}
 [Service]
-# With this, each process of nginx takes less memory after a reload.
-Environment=GLIBC_TUNABLES=${NGINX_ENVIRONMENT.GLIBC_TUNABLES}
 # nginx uses sockets and logs in these directories.
 ExecCondition=-/bin/sh -c "test -d ${run} -a -d ${dirname(edgeSocket)} -a -f ${files.join(' -a -f ')} || systemd-tmpfiles --create ${tmpfiles}"
 # An nginx that was replaced by an older one may not know a directive of the sites.

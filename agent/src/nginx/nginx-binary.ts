@@ -16,12 +16,6 @@ import path from 'node:path'
 
 const JS_MODULE = 'ngx_http_js_module.so'
 
-/**
- * For nginx's master. A reload frees thousands of small blocks. With glibc's fast bins, each new child merges them at its first
- * large allocation, which copies their pages: 3 MiB in every process.
- */
-export const NGINX_ENVIRONMENT = { GLIBC_TUNABLES: 'glibc.malloc.mxfast=0' }
-
 /** Newer versions of njs log this for each block with a `js_import`, whenever nginx reads its configuration. */
 const NJS_NOTICE = /^.*\[notice\] (?:\d+#\d+: )?js vm init .*\n?/gm
 

@@ -21,7 +21,6 @@ import {
 } from '../../src/host/steps.ts'
 import { Systemd } from '../../src/host/systemd.ts'
 import { messageOf } from '../../src/lib/error-message.ts'
-import { PACKAGE_ROOT } from '../../src/os/package-files.ts'
 
 const failing = actStep('fail', () => {
   throw new Error('planned failure')
@@ -238,15 +237,6 @@ t.test('nginx retries its start only if the store needs an address that may come
     await perform(nginxUnitSteps(places, listen))
     t.notOk(existsSync(places.nginxRetry), listen)
   }
-})
-
-t.test('the unit and the image give nginx the same setting of malloc', async t => {
-  const places = installationPaths(t.testdir())
-  await perform(nginxUnitSteps(places, 'off'))
-  const unit = readFileSync(places.nginxUnit, 'utf8')
-  t.match(unit, /^Environment=GLIBC_TUNABLES=glibc\.malloc\.mxfast=0$/m)
-  const entrypoint = readFileSync(join(PACKAGE_ROOT, 'docker/entrypoint'), 'utf8')
-  t.match(entrypoint, /^GLIBC_TUNABLES=\S*glibc\.malloc\.mxfast=0\S* nginx /m)
 })
 
 t.test('a purge empties a directory that is a disk of its own', async t => {
