@@ -114,7 +114,9 @@ t.test('a rule that 1.1.0 has stored without its scheme is found by its URL', as
   await cli(`redirect set ${url} /secure`)
   t.match(await cli(`redirect remove ${url} --strict`), { code: 0, stdout: `redirect ${url}` })
   const removal = { changes: [{ kind: 'redirect', id: url, rule: null }] }
-  t.match(await post('/v1/rules', removal), { text: /"removed":0.*shop.example\/full is not removed/ })
+  t.match(await post('/v1/rules', removal), {
+    text: /"removed":0.*shop.example\/full is not removed/,
+  })
   t.match(await cli(`redirect remove ${url} --strict`), { code: 1 })
   const warned = { code: 0, stderr: /warning: .*the command uses shop.example\/full/ }
   t.match(await cli(`rules off redirect ${url}`), warned)
