@@ -206,7 +206,10 @@ test('a key lists the names', async (t, node) => {
   await must('kv', 'put', 'names', 'one,test!\nbücher.test')
   await untilServed('xn--bcher-kva.test')
   t.match(await must('cert', 'list'), 'line 1: "test!" is not a host name')
-  t.match(await cert('remove', 'one.test'), { code: 1, stderr: /the key names lists one.test/ })
+  t.match(await cert('remove', 'one.test'), {
+    code: 1,
+    stderr: /the store key names lists one.test/,
+  })
   await must('kv', 'put', 'names', '["bücher.test"]')
   await until('its renewal ends', async () => (await info('one.test'))?.nextOrder === null)
   t.ok(await visit(node, 'one.test'))
