@@ -1,11 +1,11 @@
-// The layers of agent/docs/internals/architecture.md: imports go down only.
+// The layers of agent/docs/internals/architecture.md: imports go down only. `legacy/NAME/` belongs to the layer `NAME/`.
 const layer = (name, ...below) => ({
   name: `${name} imports only from layers below`,
   severity: 'error',
-  from: { path: `^agent/src/${name}/` },
+  from: { path: `^agent/src/(?:legacy/)?${name}/` },
   to: {
     path: '^agent/src/',
-    pathNot: [`${name}/`, ...below].map(path => `^agent/src/${path}`),
+    pathNot: [`${name}/`, ...below].map(path => `^agent/src/(?:legacy/)?${path}`),
   },
 })
 
@@ -70,7 +70,7 @@ module.exports = {
     {
       name: 'the model does no I/O',
       severity: 'error',
-      from: { path: '^agent/src/model/' },
+      from: { path: '^agent/src/(?:legacy/)?model/' },
       // For hashes, and for parsing addresses and host names.
       to: { dependencyTypes: ['core'], pathNot: '^(?:crypto|net|url)$' },
     },
@@ -83,6 +83,12 @@ module.exports = {
     layer('host', 'cli/', 'nginx/', 'config/', 'lib/', 'os/'),
     layer('changes', 'cli/', 'http/', 'config/', ...platformAndBelow),
     layer('compiler', 'changes/', 'nginx/', 'config/', ...platformAndBelow),
+    {
+      name: 'an adapter in legacy/ is in the folder of its layer',
+      severity: 'error',
+      from: {},
+      to: { path: '^agent/src/legacy/(?!(?:changes|cli|compiler|host|http|machine|model|nginx)/)' },
+    },
     {
       name: 'no cycle between features',
       severity: 'error',

@@ -8,7 +8,7 @@
  * An `id` has no figure and no wording, so it stays the same while the problem lasts. A problem that only follows from another one
  * has `causedBy`. Programs get both; people are shown the cause, with the `sites` that it affects.
  */
-import { notReadyReasonOf } from './gateways/older-agents.ts'
+import { notReadyReasonOf } from '../legacy/model/older-agents.ts'
 import { namesText } from './gateways/progress-text.ts'
 import { isReason } from './gateways/reasons.ts'
 

@@ -9,7 +9,7 @@ import {
   siteConditionOf,
   siteProblemFields,
   statusFields,
-} from '../../src/model/gateways/older-agents.ts'
+} from '../../src/legacy/model/older-agents.ts'
 import { condition, REASONS } from '../../src/model/gateways/reasons.ts'
 import { gatewayReport } from '../../src/model/gateways/report.ts'
 import { hasMaster, notesOf, obstacleOf } from '../../src/model/gateways/state.ts'

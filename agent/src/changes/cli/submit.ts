@@ -3,6 +3,11 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { askTerminal, mayAsk, type YesOption } from '../../cli/ask.ts'
 import { CommandError, EXIT } from '../../cli/command-error.ts'
 import type { Context } from '../../cli/context.ts'
+import {
+  isPreviewWithoutLeader,
+  isUnjudged,
+  judgeAndSend,
+} from '../../legacy/changes/older-leader.ts'
 import type { PlannedChange, RuleChange, RulesChanged } from '../../model/rules/api-types.ts'
 import {
   type Finding,
@@ -15,7 +20,6 @@ import {
 import { strictRefusal } from '../../platform/strict.ts'
 import type { Guard } from '../guards/guard.ts'
 import { type LocalPlan, planLocally } from './local-plan.ts'
-import { isPreviewWithoutLeader, isUnjudged, judgeAndSend } from './older-leader.ts'
 import { type Outcome, sendChanges } from './send.ts'
 
 const PAUSE_MS = 250

@@ -1,5 +1,5 @@
 /** What the compiler tells its agent. Pure. */
-import { statusFields } from '../../model/gateways/older-agents.ts'
+import { statusFields } from '../../legacy/model/older-agents.ts'
 import { type Condition, condition } from '../../model/gateways/reasons.ts'
 import type { LinkPaths } from '../../nginx/mirrored-test.ts'
 import { MESSAGE_CHARS_MAX, type Report, type RunningPart } from '../protocol.ts'

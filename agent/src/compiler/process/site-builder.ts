@@ -3,6 +3,7 @@
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import type { Config } from '../../config/config.ts'
+import { readReleasedSites } from '../../legacy/compiler/released-sites.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import type { Finding } from '../../model/rules/findings.ts'
 import type { Site } from '../../model/sites/site.ts'
@@ -34,7 +35,6 @@ import {
 import { hostFacts } from './host-facts.ts'
 import { Http2Keeper } from './http2-keeper.ts'
 import { hasOnlyOpened, ListenerWatch } from './listener-watch.ts'
-import { readReleasedSites } from './released-sites.ts'
 import { WorkerFiles } from './worker-files.ts'
 
 export interface SiteBuilderOptions {

@@ -2,8 +2,8 @@
 
 import type { OwnServer } from '../../compiler/operator/own-servers.ts'
 import type { ProbeSocket } from '../../compiler/site-probe.ts'
+import { failureFields } from '../../legacy/model/older-agents.ts'
 import type { WorkerUsage } from '../../model/gateways/capacity-schema.ts'
-import { failureFields } from '../../model/gateways/older-agents.ts'
 import { condition } from '../../model/gateways/reasons.ts'
 import {
   COMPILE_PATH,

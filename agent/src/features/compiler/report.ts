@@ -1,7 +1,7 @@
 /** Turns what the compiler and nginx's memory tell into one word for operators. */
 
 import { BLOCKED_MS } from '../../compiler/process/blocked.ts'
-import { statusFields } from '../../model/gateways/older-agents.ts'
+import { statusFields } from '../../legacy/model/older-agents.ts'
 import { type Condition, condition, isReason } from '../../model/gateways/reasons.ts'
 import type { GatewayReport, RulesState } from '../../model/gateways/report.ts'
 import { hasApplied, hasReason } from '../../model/gateways/state.ts'

@@ -11,7 +11,7 @@ import {
   type Report,
   type RunningPart,
 } from '../../compiler/protocol.ts'
-import { conditionsOf } from '../../model/gateways/older-agents.ts'
+import { conditionsOf } from '../../legacy/model/older-agents.ts'
 import { type Condition, condition, messagesOf } from '../../model/gateways/reasons.ts'
 import type { GatewayRules } from '../../model/rules/compiled.ts'
 import type { NodeApi, NodeStatus } from '../../node/node-api.ts'

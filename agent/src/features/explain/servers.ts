@@ -2,7 +2,7 @@
 
 import { createContext, Script } from 'node:vm'
 import type { OwnLocation, OwnServer } from '../../compiler/operator/own-servers.ts'
-import { isAliasRefused, siteConditionOf } from '../../model/gateways/older-agents.ts'
+import { isAliasRefused, siteConditionOf } from '../../legacy/model/older-agents.ts'
 import { isAbout, isReason } from '../../model/gateways/reasons.ts'
 import { namesOf } from '../../model/sites/parts.ts'
 import type { Site } from '../../model/sites/site.ts'

@@ -1,7 +1,7 @@
 /** What a site does with a request that has passed the rules: as features/sites/render/ has nginx do it. */
 
+import { siteConditionOf } from '../../legacy/model/older-agents.ts'
 import type { Outcome } from '../../model/explain.ts'
-import { siteConditionOf } from '../../model/gateways/older-agents.ts'
 import { isAbout, isReason } from '../../model/gateways/reasons.ts'
 import { optionLines } from '../../model/sites/command-words.ts'
 import {

@@ -2,8 +2,8 @@
 
 import { z } from 'zod'
 import type { Config } from '../../config/config.ts'
+import { siteConditionOf } from '../../legacy/model/older-agents.ts'
 import type { Json } from '../../lib/json-type.ts'
-import { siteConditionOf } from '../../model/gateways/older-agents.ts'
 import { hasReached } from '../../model/gateways/progress.ts'
 import { isReason } from '../../model/gateways/reasons.ts'
 import { type GatewayReport, gatewayReport } from '../../model/gateways/report.ts'

@@ -1,5 +1,11 @@
 import { isUtf8 } from 'node:buffer'
 import { type Context, Hono } from 'hono'
+import {
+  AFTER_TOMBSTONES,
+  deleteKey,
+  type KeyInUrl,
+  readKey,
+} from '../../legacy/machine/escaped-names.ts'
 import { assert } from '../../lib/assert.ts'
 import { bufferOf, percentDecode } from '../../os/buffers.ts'
 import type { MachineHost, WebApp } from '../plugin/api.ts'
@@ -11,7 +17,6 @@ import {
   LIST_MAX,
   VALUE_BYTES_MAX,
 } from './codec.ts'
-import { AFTER_TOMBSTONES, deleteKey, type KeyInUrl, readKey } from './escaped-names.ts'
 
 const LIST_DEFAULT = 100
 

@@ -1,5 +1,10 @@
 /** How far a change has come on one gateway, by its report. verdict.ts sums this up for all gateways. */
-import { conditionsOf, failureOf, reloadedIndex, siteConditionOf } from './older-agents.ts'
+import {
+  conditionsOf,
+  failureOf,
+  reloadedIndex,
+  siteConditionOf,
+} from '../../legacy/model/older-agents.ts'
 import {
   CHANGE_PENDING,
   type Condition,

@@ -1,6 +1,7 @@
 /** What a gateway's report means. Imports no schema, so that the page can use it. */
+
+import { conditionsOf, type StatusFields } from '../../legacy/model/older-agents.ts'
 import { capacityWarnings } from './capacity.ts'
-import { conditionsOf, type StatusFields } from './older-agents.ts'
 import { type Condition, isReason, messagesOf, type Reason } from './reasons.ts'
 import type { EdgeRules, FleetRules, GatewayReport } from './report.ts'
 

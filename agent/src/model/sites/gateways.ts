@@ -1,5 +1,5 @@
 /** The field `gateways` of a site's status: a verdict in the form of the API, and back. For the leader, commands and the page. */
-import { failureOf, releasedText } from '../gateways/older-agents.ts'
+import { failureOf, releasedText } from '../../legacy/model/older-agents.ts'
 import { POLICIES, type Policy } from '../gateways/policies.ts'
 import type { Obstacle } from '../gateways/progress.ts'
 import {

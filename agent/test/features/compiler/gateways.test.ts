@@ -8,7 +8,7 @@ import { conditionsOf } from '../../../src/features/fleet/conditions.ts'
 import {
   conditionsOf as conditionsOfReport,
   statusFields,
-} from '../../../src/model/gateways/older-agents.ts'
+} from '../../../src/legacy/model/older-agents.ts'
 import { condition, NGINX_STOPPED } from '../../../src/model/gateways/reasons.ts'
 import type { GatewayReport } from '../../../src/model/gateways/report.ts'
 import { notesOf } from '../../../src/model/gateways/state.ts'

@@ -22,7 +22,7 @@ import {
 } from '../../../src/compiler/output/gateway-config.ts'
 import { print, type SlotContents } from '../../../src/compiler/output/print.ts'
 import { template, text, variable, verbatim } from '../../../src/compiler/output/values.ts'
-import { readReleasedSites } from '../../../src/compiler/process/released-sites.ts'
+import { readReleasedSites } from '../../../src/legacy/compiler/released-sites.ts'
 import { flatten, parseDirectives, unescaped } from '../../../src/nginx/config/syntax.ts'
 
 const ODD = ['', ' ', '#a', "'a", '"', 'a;b', '{', '}', 'a\\', '\\n', '\t\r\n', '(a)', 'ä', `\${a}`]

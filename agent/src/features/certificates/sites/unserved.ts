@@ -1,5 +1,5 @@
 /** Finds the sites for which the cluster has a certificate, while the nginx of this host does not. Their TLS handshakes fail. */
-import { siteProblemFields } from '../../../model/gateways/older-agents.ts'
+import { siteProblemFields } from '../../../legacy/model/older-agents.ts'
 import { condition } from '../../../model/gateways/reasons.ts'
 import type { SiteProblem } from '../../../model/rules/compiled.ts'
 import type { SiteTls } from '../../../model/sites/certificate.ts'

@@ -1,7 +1,7 @@
 /** The problems that `status` lists. `model/problems.ts` has the overview. */
 
+import { notReadyReasonOf } from '../../../legacy/model/older-agents.ts'
 import { harmless } from '../../../lib/harmless.ts'
-import { notReadyReasonOf } from '../../../model/gateways/older-agents.ts'
 import { alertOf, hasProblem, hasReason, mainCondition } from '../../../model/gateways/state.ts'
 import {
   affectedText,

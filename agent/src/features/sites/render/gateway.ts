@@ -24,9 +24,9 @@ import type {
   SiteRenderer,
   SiteSelection,
 } from '../../../compiler/site-renderer.ts'
+import { siteProblemFields } from '../../../legacy/model/older-agents.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { type SiteBudget, siteBudget } from '../../../model/gateways/capacity.ts'
-import { siteProblemFields } from '../../../model/gateways/older-agents.ts'
 import { type Condition, condition } from '../../../model/gateways/reasons.ts'
 import type { SiteProblem } from '../../../model/rules/compiled.ts'
 import { namesOf } from '../../../model/sites/parts.ts'

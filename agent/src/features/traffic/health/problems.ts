@@ -4,7 +4,7 @@ import {
   reloadedIndex,
   type SiteCondition,
   siteConditionOf,
-} from '../../../model/gateways/older-agents.ts'
+} from '../../../legacy/model/older-agents.ts'
 import { isReason } from '../../../model/gateways/reasons.ts'
 import type { GatewayReport } from '../../../model/gateways/report.ts'
 import { alertOf, obstacleOf } from '../../../model/gateways/state.ts'

@@ -1,7 +1,7 @@
 /** What the probes need to know of this gateway's rules, compiler and certificates. */
 import type { RuleBook } from '../../../changes/rule-book.ts'
 import type { ProbeSocket } from '../../../compiler/site-probe.ts'
-import { reloadedIndex } from '../../../model/gateways/older-agents.ts'
+import { reloadedIndex } from '../../../legacy/model/older-agents.ts'
 import type { GatewayReport } from '../../../model/gateways/report.ts'
 import type { Ports } from '../../../model/sites/ports.ts'
 import type { Site } from '../../../model/sites/site.ts'

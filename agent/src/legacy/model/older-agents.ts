@@ -3,7 +3,7 @@
  * translates in both directions, and is the only one that may look into a message. An older member or relay also drops the
  * codes from a newer report that it passes on, so every reader comes through here.
  */
-import type { GatewayRules, SiteProblem } from '../rules/compiled.ts'
+
 import {
   CONDITION_LIMITS,
   type Condition,
@@ -11,7 +11,8 @@ import {
   isReason,
   messagesOf,
   type Reason,
-} from './reasons.ts'
+} from '../../model/gateways/reasons.ts'
+import type { GatewayRules, SiteProblem } from '../../model/rules/compiled.ts'
 
 /** The fields by which a compiler or a gateway tells its conditions. */
 export interface StatusFields {

@@ -2,17 +2,18 @@
  * Agents before 1.3 run no guards, and reject a request that asks for them. The command then plans and runs the same guards
  * itself. So it does for a preview that cannot reach the leader, whose token may only read, or that a rollout is in the way of.
  */
+
+import { GATEWAY } from '../../changes/active/group-kinds.ts'
+import type { LocalPlan } from '../../changes/cli/local-plan.ts'
+import { type Outcome, sendChanges } from '../../changes/cli/send.ts'
+import type { Guard } from '../../changes/guards/guard.ts'
+import { GuardRun } from '../../changes/guards/guard-run.ts'
+import { REACH_GUARDS } from '../../changes/guards/reach.ts'
 import { CommandError, EXIT } from '../../cli/command-error.ts'
 import type { Context } from '../../cli/context.ts'
 import type { RuleChange } from '../../model/rules/api-types.ts'
 import type { GuardRequest } from '../../model/rules/guards.ts'
 import { SystemClock } from '../../os/clock.ts'
-import { GATEWAY } from '../active/group-kinds.ts'
-import type { Guard } from '../guards/guard.ts'
-import { GuardRun } from '../guards/guard-run.ts'
-import { REACH_GUARDS } from '../guards/reach.ts'
-import type { LocalPlan } from './local-plan.ts'
-import { type Outcome, sendChanges } from './send.ts'
 
 /** A request for the leader would wait for an election until its timeout, which a preview has no need of. */
 export async function isPreviewWithoutLeader({ preview, client }: Context): Promise<boolean> {

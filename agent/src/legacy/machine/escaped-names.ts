@@ -11,8 +11,8 @@
 
 import { isUtf8 } from 'node:buffer'
 import { createHash } from 'node:crypto'
-import type { MachineHost } from '../plugin/api.ts'
-import { decodeRow, encodeCommand, encodeQuery } from './codec.ts'
+import { decodeRow, encodeCommand, encodeQuery } from '../../machine/level/codec.ts'
+import type { MachineHost } from '../../machine/plugin/api.ts'
 
 /** Sorts after all tombstones, and before all keys of clients. */
 export const AFTER_TOMBSTONES: Buffer = Buffer.of(0, 0xff)

@@ -2,8 +2,8 @@
  * A generation of 1.2.0 has its sites only as text. After an upgrade they must stay until the compiler can render them anew,
  * which it cannot while nginx refuses the operator's configuration. So this finds their slots again.
  */
-import { type PrintedGateway, VARIABLES_SIZE } from '../output/gateway-config.ts'
-import type { Printed } from '../output/print.ts'
+import { type PrintedGateway, VARIABLES_SIZE } from '../../compiler/output/gateway-config.ts'
+import type { Printed } from '../../compiler/output/print.ts'
 
 /** 1.2.0 had the contents of a slot in the rest of such a line. */
 const SLOT_LINE = /^( *)(?:set \$rn_site (\S+);.*|set \$raft_pool (\S+);.* # direct)$/
