@@ -3,6 +3,7 @@
 import { spawnSync } from 'node:child_process'
 import { cpSync, existsSync, mkdirSync, mkdtempSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { RELEASES as ALL_RELEASES, type Release } from '../../agent/src/lib/releases.ts'
 import { ROOT } from './layout.ts'
 import { installDriver } from './other-drivers.ts'
 
@@ -10,9 +11,13 @@ import { installDriver } from './other-drivers.ts'
  * The commit of each release. Each is built with the packages of this checkout, so a library that only a release
  * imports stays in `devDependencies`.
  */
-export const RELEASES = { '1.0.0': '8fa3816', '1.1.0': 'bfadb2e', '1.2.0': 'fdeac375' } as const
+export const RELEASES = Object.fromEntries(
+  Object.values(ALL_RELEASES).flatMap(({ version, commit }) => (commit ? [[version, commit]] : [])),
+) as Readonly<Record<ReleasedVersion, string>>
 
-export const LAST_RELEASE: keyof typeof RELEASES = '1.2.0'
+type ReleasedVersion = Extract<(typeof ALL_RELEASES)[Release], { commit: string }>['version']
+
+export const LAST_RELEASE = Object.keys(RELEASES).at(-1) as ReleasedVersion
 
 /** The first release. */
 export const RELEASED: string = RELEASES['1.0.0']

@@ -3,6 +3,7 @@
  * Writes run one at a time, but no import, slow guard or health verdict holds up a ban.
  */
 
+import { featureLevelOf } from '../lib/releases.ts'
 import type { Work } from '../lib/work.ts'
 import type { Operation } from '../machine/kv/transaction.ts'
 import { BY_THE_CLUSTER } from '../model/history/api-types.ts'
@@ -13,7 +14,6 @@ import {
   type RulesChanged,
 } from '../model/rules/api-types.ts'
 import type { Finding, GuardRequest } from '../model/rules/guards.ts'
-import { RULES_12_LEVEL } from '../model/rules/kind.ts'
 import type { WriteOutcome } from '../node/node-api.ts'
 import type { Clock } from '../os/clock.ts'
 import { oneAtATime } from '../os/one-at-a-time.ts'
@@ -414,7 +414,7 @@ export class RuleWriter {
 
   /** A member of 1.1.0 gets the rules only as they are unpacked. */
   #unpackDelayMs(): number {
-    return this.#options.node.status().featureLevel < RULES_12_LEVEL ? 0 : UNPACK_AFTER_MS
+    return this.#options.node.status().featureLevel < featureLevelOf('1.2') ? 0 : UNPACK_AFTER_MS
   }
 
   #nowMs(): number {

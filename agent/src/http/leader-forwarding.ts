@@ -1,3 +1,4 @@
+import { featureLevelOf } from '../lib/releases.ts'
 import { STAGING_HEADER } from '../model/rollouts/api-types.ts'
 import type { Proof } from '../node/node-api.ts'
 import type { AgentResponse } from '../platform/agent-client.ts'
@@ -28,7 +29,6 @@ const NO_ROUTE = /there is no such resource|no route has this path/
 /** What version 1.1 says about a site or a group. */
 const NO_KIND = /is no kind of rule/
 const NEWER_KINDS = 'Newer kinds need version 1.2 on all members'
-const LEVEL_OF_1_2 = 4
 /** Status and code are the leader's: by them, `config-sync push` knows that it has to write plain keys. */
 const OLDER_LEADER = refuse(
   404,
@@ -60,7 +60,7 @@ export async function leaderReply(
   if (reply === null) return outcomeReply({ kind: 'not-leader', leader }, node)
   if (
     reply.status === 400 &&
-    node.featureLevel < LEVEL_OF_1_2 &&
+    node.featureLevel < featureLevelOf('1.2') &&
     NO_KIND.test(String(reply.body))
   ) {
     const { code, detail } = JSON.parse(String(reply.body)) as Pick<Refusal, 'code' | 'detail'>

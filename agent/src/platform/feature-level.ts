@@ -1,13 +1,14 @@
 import { setTimeout as pause } from 'node:timers/promises'
+import type { NewPart } from '../lib/releases.ts'
 import { namesText } from '../model/gateways/progress-text.ts'
 
 const WAIT_MS = 2_500
 const POLL_MS = 50
 
-const UPGRADE =
-  'upgrade or remove the older members, and try again a few seconds after all members are up'
-export const NEEDS_UPGRADE = `needs version 1.2 on all members: ${UPGRADE}`
-export const NEEDS_UPGRADE_13 = `needs version 1.3 on all members: ${UPGRADE}`
+/** The refusal of a change while the cluster is below the feature level that the change needs. */
+export function needsUpgrade({ what, since }: NewPart): string {
+  return `${what} needs version ${since} on all members: finish the upgrade, or remove the older members, and try again a few seconds after all members are up`
+}
 
 /** Adds the edges that hold the level back to the refusal of a change that needs it. */
 export function withOlderEdges(refusal: string, edges: readonly string[]): string {

@@ -1,4 +1,5 @@
 import { assert } from '../lib/assert.ts'
+import { featureLevelOf, THIS_RELEASE } from '../lib/releases.ts'
 import { editLedger, LEDGER_LEVEL, type LedgerEdit, type LedgerLines, NO_LINES } from './ledger.ts'
 import type { LogIndex, NodeId } from './types.ts'
 
@@ -49,10 +50,10 @@ export interface Configuration {
  * | 1 | configurations with a feature level |
  * | 2 | SQL commands on which one node has decided (see machine/sql/command.ts) |
  * | 3 | none; state hashes include data from then on (see node/applier.ts) |
- * | 4 | rules with the kinds and fields of release 1.2.0 (see `newIn12` in model/rules/kind.ts); configurations with a ledger |
- * | 5 | rules with the fields of release 1.3.0 (see `newIn13` in model/rules/kind.ts) |
+ * | 4 | configurations with a ledger |
+ * | 4 and later | rules with the kinds and fields of the level's release (see lib/releases.ts, and `RuleKind.newParts`) |
  */
-export const FEATURE_LEVEL = 5
+export const FEATURE_LEVEL: number = featureLevelOf(THIS_RELEASE)
 
 /** The configuration of a node that has not joined a cluster yet. */
 export const EMPTY_CONFIGURATION: Configuration = { members: [], outgoing: [], featureLevel: 0 }

@@ -19,7 +19,7 @@ export const GATEWAY: RuleKind<CommonFields & z.output<typeof gatewaySchema>> = 
   name: GATEWAY_KIND,
   id: z.string().regex(NODE_ID, 'must be the name of a member'),
   schema: gatewaySchema.meta({ id: 'GatewayRule', description: 'The labels of one gateway.' }),
-  newIn12: () => 'a label',
+  newParts: () => [{ since: '1.2', what: 'a label' }],
   summary: rule => labelText(rule.labels),
   compiler: () => wholeCompiler(() => new Map()),
 }
@@ -35,7 +35,7 @@ export const GROUP: RuleKind<CommonFields & z.output<typeof groupSchema>> = {
   readers: 'site pool canary limit ban deny allow redirect header maintenance purge proxy'.split(
     ' ',
   ),
-  newIn12: () => 'a group',
+  newParts: () => [{ since: '1.2', what: 'a group' }],
   summary: ({ select }) => `gateways with ${labelText(select)}`,
   compiler: () => wholeCompiler(() => new Map()),
 }

@@ -1,5 +1,6 @@
 /** Turns the changes of one request into the rules to store. */
 
+import { featureLevelOf, type NewPart, newestPart, THIS_RELEASE } from '../../lib/releases.ts'
 import type { Work } from '../../lib/work.ts'
 import {
   CHANGES_MAX,
@@ -9,13 +10,8 @@ import {
   type RuleFields,
   type RulesChanged,
 } from '../../model/rules/api-types.ts'
-import {
-  RULES_12_LEVEL,
-  RULES_13_LEVEL,
-  type RuleKind,
-  type RuleView,
-} from '../../model/rules/kind.ts'
-import { NEEDS_UPGRADE, NEEDS_UPGRADE_13 } from '../../platform/feature-level.ts'
+import type { RuleKind, RuleView } from '../../model/rules/kind.ts'
+import { needsUpgrade } from '../../platform/feature-level.ts'
 import type { RuleSet } from '../active/rule-set.ts'
 import { groupConflict } from './group-checks.ts'
 import { type NamedSocket, socketsOf } from './own-sockets.ts'
@@ -55,7 +51,7 @@ export class ChangePlan implements RuleView {
   /** The rules were stored once, and come back as they were. */
   isRestoring = false
   /** of the cluster */
-  featureLevel: number = RULES_13_LEVEL
+  featureLevel: number = featureLevelOf(THIS_RELEASE)
   /** of the next change */
   serial: number
   readonly #rules: StoredRules
@@ -144,15 +140,9 @@ export class ChangePlan implements RuleView {
 
   /** Checks the changes against all other rules, and against the cluster's feature level. @throws BadRule */
   *finish(): Work<RulesChanged> {
-    const { featureLevel } = this
     yield* this.#requirePlaces(this.#rights)
     for (const { kind, id, rule } of this.#planned) {
-      const news = featureLevel < RULES_12_LEVEL && this.#newIn12(kind, id, rule)
-      if (news)
-        throw new NeedsLevel(RULES_12_LEVEL, aboutRule(kind, id, `${news} ${NEEDS_UPGRADE}`))
-      const newer = featureLevel < RULES_13_LEVEL && this.#newIn13(kind, id)
-      if (newer)
-        throw new NeedsLevel(RULES_13_LEVEL, aboutRule(kind, id, `${newer} ${NEEDS_UPGRADE_13}`))
+      this.#requireLevel(kind, id)
       const conflict = this.conflictOf(kind, id, rule)
       if (conflict !== null) throw badRule(kind, id, conflict)
       yield 0.1
@@ -221,17 +211,19 @@ export class ChangePlan implements RuleView {
     return after
   }
 
-  #newIn12(kind: RuleKind, id: string, active: CommonFields | null): string | null {
-    const { applied, group } = this.writes.get(`${kind.name}/${id}`) ?? {}
-    if (applied) return 'a rule that a file owns'
-    if (group !== undefined) return 'a rule for one group'
-    return (active && kind.newIn12?.(active, id)) ?? null
-  }
-
-  /** Also of a rule that is off: an older member could not read it. */
-  #newIn13(kind: RuleKind, id: string): string | null {
+  /** @throws NeedsLevel if a member or an edge could not read the written rule */
+  #requireLevel(kind: RuleKind, id: string): void {
     const rule = this.writes.get(`${kind.name}/${id}`)
-    return (rule && kind.newIn13?.(rule, id)) ?? null
+    if (!rule || this.featureLevel >= featureLevelOf(THIS_RELEASE)) return
+    const parts: NewPart[] = []
+    if (rule.applied) parts.push({ since: '1.2', what: 'a rule that a file owns' })
+    if (rule.group !== undefined) parts.push({ since: '1.2', what: 'a rule for one group' })
+    const ofKind = kind.newParts?.(rule, id) ?? []
+    // Release 1.2.0 has accepted its own parts in a rule that is off, so they stay accepted.
+    parts.push(...ofKind.filter(({ since }) => !rule.off || since !== '1.2'))
+    const part = newestPart(parts)
+    if (part === undefined || this.featureLevel >= featureLevelOf(part.since)) return
+    throw new NeedsLevel(featureLevelOf(part.since), aboutRule(kind, id, needsUpgrade(part)))
   }
 
   /** What this rule requires and lacks; for a removal, which rule requires it. */
@@ -305,9 +297,14 @@ export class ChangePlan implements RuleView {
       )
     }
     const stored = (other: string) => this.#rules.stored(kind).get(other)?.rule
-    const { featureLevel } = this
     const whole =
-      kind.complete?.(rule, { id, old, serial: this.serial++, featureLevel, stored }) ?? rule
+      kind.complete?.(rule, {
+        id,
+        old,
+        serial: this.serial++,
+        featureLevel: this.featureLevel,
+        stored,
+      }) ?? rule
     if (!this.isRestoring) return whole
     const { site, httpOnly } = rule as RuleFields
     const recorded = { site, httpOnly }

@@ -10,13 +10,13 @@
 
 import { createHash, randomUUID } from 'node:crypto'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
+import { featureLevelOf } from '../../lib/releases.ts'
 import type { Work } from '../../lib/work.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
 import type { CommonFields, RuleChange, RulesChanged } from '../../model/rules/api-types.ts'
 import { GATEWAY_KIND, GROUP_KIND } from '../../model/rules/groups.ts'
-import { RULES_12_LEVEL } from '../../model/rules/kind.ts'
 import { finishInTurns } from '../../os/turns.ts'
-import { NEEDS_UPGRADE } from '../../platform/feature-level.ts'
+import { needsUpgrade } from '../../platform/feature-level.ts'
 import { catchUp, commit, type RecordNode } from '../../platform/records.ts'
 import type { RuleSet } from '../active/rule-set.ts'
 import { storedRule } from '../history/recording.ts'
@@ -141,8 +141,11 @@ export class StagedWriter implements Stages {
     const group = groupOf(plan.writes, before)
     const start = await this.stager.begin({ writes: plan.writes, before, group, author })
     if (start === null) return null
-    if (this.#options.node.status().featureLevel < RULES_12_LEVEL)
-      throw new NeedsLevel(RULES_12_LEVEL, `a staged change ${NEEDS_UPGRADE}`)
+    if (this.#options.node.status().featureLevel < featureLevelOf('1.2'))
+      throw new NeedsLevel(
+        featureLevelOf('1.2'),
+        needsUpgrade({ since: '1.2', what: 'a staged change' }),
+      )
     const digest = await finishInTurns(digestOf(changes))
     const running = rules.staged?.change
     if (running?.digest === digest)

@@ -1,6 +1,6 @@
 /** The leader's part of stored-import.ts. The caller lets only one write of rules run at a time, except for `writeParts`. */
+import { featureLevelOf } from '../../lib/releases.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
-import { RULES_12_LEVEL } from '../../model/rules/kind.ts'
 import type { NodeStatus } from '../../node/node-api.ts'
 import { commit, type RecordNode } from '../../platform/records.ts'
 import { headOperations, readHead, ruleOperations } from './storage.ts'
@@ -88,7 +88,7 @@ export class ImportStore {
     const part = await readPart(node, id, number)
     if (part === null) return true
     // A member of 1.1.0 knows no parts, and learns of the rules only now.
-    const hasOlder = node.status().featureLevel < RULES_12_LEVEL
+    const hasOlder = node.status().featureLevel < featureLevelOf('1.2')
     const names = part.rules.map(([name]) => name)
     const notice: Operation[] = hasOlder ? headOperations(await readHead(node), { names }) : []
     const rules = ruleOperations(part.rules, this.#nowMs(), hasOlder ? 0 : index)

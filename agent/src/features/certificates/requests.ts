@@ -1,6 +1,7 @@
 /** What operators ask for. Runs on the leader. All functions throw errors that are meant for the operator. */
 
 import { randomUUID } from 'node:crypto'
+import { featureLevelOf } from '../../lib/releases.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
 import { isWildcard } from '../../model/host-names.ts'
 import { ownKey, type StoreKey } from '../../platform/key-file.ts'
@@ -34,7 +35,7 @@ const CA_MS = 11_000
 const PEM_BYTES_MAX = 256 * 1024
 const TRIALS_MAX = 100
 /** A member of 1.1.0 would ignore a revocation, and would not answer the challenges of a trial. */
-const ACME_12_LEVEL = 4
+const REVOCATION_LEVEL = featureLevelOf('1.2')
 
 /** @returns the name of the certificate or list that it has changed */
 export type Action<Body, Result = string> = (
@@ -123,7 +124,7 @@ export const revoke: Action<RevokeRequest, RevokedName> = async (certificates, w
 }
 
 function checkLevel({ options }: Certificates, what: string): void {
-  if (options.node.status().featureLevel >= ACME_12_LEVEL) return
+  if (options.node.status().featureLevel >= REVOCATION_LEVEL) return
   throw new Error(`${what} needs release 1.2.0 on every member: see "raft-nginx status"`)
 }
 
@@ -185,7 +186,8 @@ export const renew: Action<{ name: string }> = async ({ store }, write, { name }
 export const remove: Action<RemoveRequest, RemovedName> = async (certificates, write, request) => {
   const { store, gateway, options } = certificates
   const { name = '', list } = request
-  const canRotate = options.node.status().featureLevel >= ACME_12_LEVEL && gateway.report().hasKey
+  const canRotate =
+    options.node.status().featureLevel >= REVOCATION_LEVEL && gateway.report().hasKey
   let spent: Operation[] = []
   const site = (await store.read()).certificates.get(name)?.wanted?.site
   await store.change(write, state => {

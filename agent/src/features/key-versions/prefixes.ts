@@ -25,7 +25,7 @@ import {
 const OLDER_MEMBERS = refuse(
   409,
   'CONFLICT',
-  'versions of keys need release 1.2.0 on all members: upgrade or remove the older members, and try again a few seconds after all members are up',
+  'versions of keys need release 1.2.0 on all members: finish the upgrade, or remove the older members, and try again a few seconds after all members are up',
 )
 const TOO_MANY = refuse(
   409,

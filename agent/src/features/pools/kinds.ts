@@ -4,7 +4,8 @@
  */
 
 import { randomBytes } from 'node:crypto'
-import { RULE_NAME, RULES_13_LEVEL, type RuleKind, wholeCompiler } from '../../model/rules/kind.ts'
+import { featureLevelOf } from '../../lib/releases.ts'
+import { RULE_NAME, type RuleKind, wholeCompiler } from '../../model/rules/kind.ts'
 import { isPoolNameOf } from '../../model/sites/pool-names.ts'
 import { serviceOf, socketPathOf } from './addresses.ts'
 import { poolFindings } from './findings.ts'
@@ -50,13 +51,9 @@ export const POOL: RuleKind<Pool> = {
     site: pool.site ?? old?.site,
     salt: saltOf(pool, old, featureLevel),
   }),
-  newIn12({ servers, balance, slowStartMs, site }) {
-    if (site !== undefined) return 'a site'
-    if (servers.length === 0) return 'a pool without servers'
-    if (balance ?? slowStartMs) return 'a pool with balance or slow start'
-    const isNew = ({ address, backup }: PoolServer): boolean =>
-      (backup ?? socketPathOf(address) ?? serviceOf(address)) !== null
-    return servers.some(isNew) ? 'a backup server, unix socket or SRV record' : null
+  newParts(pool) {
+    const what = beyondPlainPool(pool)
+    return what === null ? [] : [{ since: '1.2', what }]
   },
   fault({ servers, check, site }, id) {
     if (site !== undefined && !isPoolNameOf(site, id))
@@ -93,7 +90,7 @@ export const REGISTERED: RuleKind<RegisteredServers> = {
   scope: { kind: 'pool', names: id => [id] },
   servers: ({ servers }) => servers.map(({ address }) => address),
   summary: ({ servers }) => servers.map(describeServer).join(' '),
-  newIn12: () => 'a server that registers itself',
+  newParts: () => [{ since: '1.2', what: 'a server that registers itself' }],
   fault: ({ servers }) => repeatedOf(servers),
   // It is part of the pool's row.
   compiler: () => wholeCompiler(() => new Map()),
@@ -141,8 +138,8 @@ export const HEALTH: RuleKind<Health> = {
   }),
   scope: { kind: 'pool', names: id => [id] },
   servers: ({ names, staged }) => [names, staged?.names ?? {}].flatMap(Object.values).flat(),
-  newIn12: ({ services, started, staged }) =>
-    (services ?? started ?? staged) ? 'SRV records or slow start' : null,
+  newParts: ({ services, started, staged }) =>
+    (services ?? started ?? staged) ? [{ since: '1.2', what: 'SRV records or slow start' }] : [],
   follows: {
     kind: 'pool',
     whileStaged: health => (health.staged ? { checker: health.checker, ...health.staged } : health),
@@ -169,7 +166,17 @@ function saltOf({ balance }: Pool, old: Pool | undefined, level: number): string
   if (balance === undefined || balance === 'round-robin' || balance === 'least-conn')
     return undefined
   if (balance === old?.balance) return old.salt
-  return level >= RULES_13_LEVEL ? RING_MARK : undefined
+  return level >= featureLevelOf('1.3') ? RING_MARK : undefined
+}
+
+/** What the pool has besides a list of servers with addresses. */
+function beyondPlainPool({ servers, balance, slowStartMs, site }: Pool): string | null {
+  if (site !== undefined) return 'a site'
+  if (servers.length === 0) return 'a pool without servers'
+  if (balance ?? slowStartMs) return 'a pool with balance or slow start'
+  const isNew = ({ address, backup }: PoolServer): boolean =>
+    (backup ?? socketPathOf(address) ?? serviceOf(address)) !== null
+  return servers.some(isNew) ? 'a backup server, unix socket or SRV record' : null
 }
 
 function describeServer({ address, weight, state, backup }: PoolServer): string {

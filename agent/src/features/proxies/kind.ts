@@ -17,7 +17,7 @@ export const PROXY: RuleKind<ProxyRule> = {
       "Load balancers or a CDN that are trusted to report the visitor's address. A change is active after a reload.",
   }),
   needsReload: true,
-  newIn12: () => 'the setting of trusted proxies',
+  newParts: () => [{ since: '1.2', what: 'the setting of trusted proxies' }],
   summary(rule) {
     const { from, header, hostHeader, portHeader } = rule
     const more = from.length > NETWORKS_SHOWN ? ` and ${from.length - NETWORKS_SHOWN} more` : ''

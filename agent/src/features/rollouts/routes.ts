@@ -1,4 +1,5 @@
 /** The routes below `/v1/rollouts`. See `rollouts.ts`. */
+
 import { z } from 'zod'
 import { recordChange } from '../../changes/history/record.ts'
 import { query, THROUGH_GATEWAY } from '../../http/operation.ts'
@@ -14,6 +15,7 @@ import {
   type RouteOf,
   route,
 } from '../../http/route.ts'
+import { featureLevelOf } from '../../lib/releases.ts'
 import {
   ABORT_PATH,
   abortRequest,
@@ -29,7 +31,6 @@ import {
   stagingDefault,
 } from '../../model/rollouts/api-types.ts'
 import { defaultText } from '../../model/rollouts/words.ts'
-import { RULES_12_LEVEL } from '../../model/rules/kind.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
 import { catchUp } from '../../platform/records.ts'
 import type { Operator, Rollouts } from './rollouts.ts'
@@ -170,7 +171,7 @@ async function list(rollouts: Rollouts, request: Request): Promise<RolloutList> 
 async function setDefault(request: Request<StagingDefault>) {
   const { api, body } = request
   await catchUp(api.node)
-  if (body.staged && !(await hasLevelSoon(api.node, RULES_12_LEVEL)))
+  if (body.staged && !(await hasLevelSoon(api.node, featureLevelOf('1.2'))))
     return refuse(409, 'CONFLICT', 'stages need version 1.2 on all members')
   const before = await readDefault(api.node)
   if (before.staged === body.staged && before.seconds === body.seconds) return body

@@ -11,6 +11,7 @@
 
 import { z } from 'zod'
 import { messageOf } from '../../lib/error-message.ts'
+import type { NewPart } from '../../lib/releases.ts'
 import { isSlow, literalStart, programOf } from '../../model/expressions/expression.ts'
 import type { PatternEntry, PatternFlags } from '../../model/njs-types.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'
@@ -69,10 +70,13 @@ export function withOrder<Rule extends OrderedRule>(
   return { ...rule, order, ...(isHttpOnly && { httpOnly: true }) } as Rule
 }
 
-/** For `RuleKind.newIn12`. */
-export function newInPattern(rule: OrderedRule, id: string): string | null {
+/** For `RuleKind.newParts`. */
+export function newPatternParts(rule: OrderedRule, id: string): NewPart[] {
   const { scheme, port } = patternOf(id, rule)
-  return scheme || port || id.startsWith('*') ? 'a pattern with a scheme or a port' : null
+  const parts = newExpressionParts(rule, id)
+  if (scheme || port || id.startsWith('*'))
+    parts.push({ since: '1.2', what: 'a pattern with a scheme or a port' })
+  return parts
 }
 
 /** Why nginx cannot run the expression of a rule; null if it can, or if there is none. */
@@ -101,11 +105,11 @@ export function expressionWarnings(rule: OrderedRule, id: string): string[] {
   ]
 }
 
-/** For `RuleKind.newIn13`. Release 1.2.0 leaves such a rule out, which is right for one that is off. */
-export function newInExpression(rule: OrderedRule, id: string): string | null {
+/** For `RuleKind.newParts`. An older agent leaves such a rule out, which is right for one that is off. */
+export function newExpressionParts(rule: OrderedRule, id: string): NewPart[] {
   return !rule.off && hasSlowExpression(rule, id)
-    ? 'a regular expression that can backtrack heavily'
-    : null
+    ? [{ since: '1.3', what: 'a regular expression that can backtrack heavily' }]
+    : []
 }
 
 /** For `RuleKind.formerId`: 1.1.0 dropped the scheme of a URL. */

@@ -17,6 +17,7 @@ import {
   route,
 } from '../../http/route.ts'
 import { WITH_STRICT_MODE } from '../../http/strict-mode.ts'
+import { featureLevelOf } from '../../lib/releases.ts'
 import {
   CHANGES_MAX,
   IMPORTS_PATH,
@@ -30,7 +31,7 @@ import {
   ruleList,
   rulesChanged,
 } from '../../model/rules/api-types.ts'
-import { RULES_12_LEVEL, type RuleKind } from '../../model/rules/kind.ts'
+import type { RuleKind } from '../../model/rules/kind.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
 import { hitsWithEdges } from './hits.ts'
 import { listRules, ruleQuery } from './listing.ts'
@@ -216,7 +217,7 @@ async function importRules(
   request: Request<ImportPart>,
 ): Promise<ImportProgress | Reply | Refusal> {
   const { api, body } = request
-  if (body.part === 0) await hasLevelSoon(api.node, RULES_12_LEVEL)
+  if (body.part === 0) await hasLevelSoon(api.node, featureLevelOf('1.2'))
   const progress = await book.import(body, api.node, checkedAuthorOf(request, body.guards))
   switch (progress.kind) {
     case 'receiving':

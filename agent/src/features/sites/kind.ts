@@ -1,5 +1,7 @@
 /** A site is a rule, whose id is its first name. It becomes `server` blocks, so only its limits and maintenance can be dynamic. */
+
 import { hash } from 'node:crypto'
+import type { NewPart } from '../../lib/releases.ts'
 import type { Compiler, RuleKind } from '../../model/rules/kind.ts'
 import { errorText, faultsOf } from '../../model/sites/faults.ts'
 import { hasOwnListeners, listenerConflict } from '../../model/sites/listener-conflicts.ts'
@@ -29,8 +31,7 @@ export const SITE: RuleKind<Site> = {
     description: 'Host names that all gateways serve. /v1/sites writes a site with its pools.',
   }),
   needsReload: true,
-  newIn12: () => 'a site',
-  newIn13,
+  newParts: newPartsOf,
   summary(site) {
     const { paths = [] } = site
     const own = paths.flatMap(path =>
@@ -63,16 +64,18 @@ export const SITE: RuleKind<Site> = {
   native: () => ({ rows: [] }),
 }
 
-export function newIn13(site: SiteSpec): string | null {
+export function newPartsOf(site: SiteSpec): NewPart[] {
+  const parts: NewPart[] = [{ since: '1.2', what: 'a site' }]
   for (const [, location] of locationsOf(site)) {
     const routing = newRouting(site, location)
-    if (routing !== null) return routing
+    if (routing !== null) parts.push({ since: '1.3', what: routing })
     for (const { path, option, value } of fieldsSetIn(location)) {
-      if (option.since === '1.3') return `the setting ${path}`
-      if ('type' in option && option.sinceOf?.(value) === '1.3') return `this value of ${path}`
+      parts.push({ since: option.since, what: `the setting ${path}` })
+      const since = 'type' in option ? option.sinceOf?.(value) : undefined
+      if (since !== undefined) parts.push({ since, what: `this value of ${path}` })
     }
   }
-  return null
+  return parts
 }
 
 /** What is new although no option is. */

@@ -4,9 +4,9 @@ import { authorOf, checkedAuthorOf, failureOf } from '../../changes/requests.ts'
 import type { RuleWrite } from '../../changes/rule-writer.ts'
 import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import type { Request } from '../../http/route.ts'
+import { featureLevelOf, newestPart } from '../../lib/releases.ts'
 import { namesText } from '../../model/gateways/progress-text.ts'
 import { messagesOf } from '../../model/rules/guards.ts'
-import { RULES_12_LEVEL, RULES_13_LEVEL } from '../../model/rules/kind.ts'
 import type { SiteChanged, SitePut, SiteRemoval } from '../../model/sites/api-types.ts'
 import { changeLines, settingLines } from '../../model/sites/command-words.ts'
 import {
@@ -33,7 +33,7 @@ import {
 import { probeChanged } from './first-probes.ts'
 import { grpcWarnings } from './grpc-hint.ts'
 import { BACKEND_REASONS, siteGuardRequest } from './guard.ts'
-import { newIn13 } from './kind.ts'
+import { newPartsOf } from './kind.ts'
 import { indexWarnings } from './script-warnings.ts'
 import { trustWarnings } from './server-trust.ts'
 import type { Sites } from './sites.ts'
@@ -125,7 +125,7 @@ export async function writeSite(
 }
 
 function levelFor(spec: SiteSpec | null): number {
-  return spec !== null && newIn13(spec) !== null ? RULES_13_LEVEL : RULES_12_LEVEL
+  return featureLevelOf(newestPart(newPartsOf(spec ?? {}))?.since ?? '1.2')
 }
 
 function resultOf(

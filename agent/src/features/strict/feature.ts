@@ -6,8 +6,8 @@ import { originOf } from '../../http/origin.ts'
 import { type Refusal, refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, type Request, route } from '../../http/route.ts'
 import { isClusterStrict, STRICT_SETTING } from '../../http/strict-mode.ts'
-import { RULES_13_LEVEL } from '../../model/rules/kind.ts'
-import { hasLevelSoon, NEEDS_UPGRADE_13, withOlderEdges } from '../../platform/feature-level.ts'
+import { featureLevelOf } from '../../lib/releases.ts'
+import { hasLevelSoon, needsUpgrade, withOlderEdges } from '../../platform/feature-level.ts'
 import { catchUp } from '../../platform/records.ts'
 import { STRICT_PATH, type StrictSetting, strictSetting } from '../../platform/strict.ts'
 import type { Feature } from '../feature.ts'
@@ -51,9 +51,13 @@ export const STRICT: Feature<null> = {
 async function storeSetting(request: Request<StrictSetting>): Promise<StrictSetting | Refusal> {
   const { api, body } = request
   // An older agent would tell commands that there is no such setting.
-  if (body.strict && !(await hasLevelSoon(api.node, RULES_13_LEVEL))) {
-    const edges = api.edgesBelow(RULES_13_LEVEL)
-    return refuse(409, 'CONFLICT', withOlderEdges(`strict mode ${NEEDS_UPGRADE_13}`, edges))
+  if (body.strict && !(await hasLevelSoon(api.node, featureLevelOf('1.3')))) {
+    const edges = api.edgesBelow(featureLevelOf('1.3'))
+    return refuse(
+      409,
+      'CONFLICT',
+      withOlderEdges(needsUpgrade({ since: '1.3', what: 'strict mode' }), edges),
+    )
   }
   await catchUp(api.node)
   const before = { strict: await isClusterStrict(api) }

@@ -79,7 +79,7 @@ const LAST = {
 const OLDER_MEMBERS = refuse(
   409,
   'CONFLICT',
-  'scopes need version 1.2 on all members: upgrade or remove the older members, and try again a few seconds after all members are up',
+  'scopes need version 1.2 on all members: finish the upgrade, or remove the older members, and try again a few seconds after all members are up',
 )
 
 /** The body, with its scopes in their one spelling. */

@@ -5,6 +5,7 @@
 
 import { z } from 'zod'
 import { messageOf } from '../../lib/error-message.ts'
+import type { NewPart } from '../../lib/releases.ts'
 import { normalTimestamp } from '../../lib/timestamp.ts'
 import type { Work } from '../../lib/work.ts'
 import type { HostNginx } from '../../nginx/config/host-nginx.ts'
@@ -12,11 +13,6 @@ import type { CommonFields, RuleFields } from './api-types.ts'
 import type { NativePart, Surroundings } from './compiled.ts'
 import type { Finding } from './findings.ts'
 import { ALL_GATEWAYS } from './groups.ts'
-
-/** The feature level from which all members understand the rules of release 1.2.0. */
-export const RULES_12_LEVEL = 4
-/** The same for release 1.3.0. */
-export const RULES_13_LEVEL = 5
 
 export interface RuleKind<Rule extends CommonFields = CommonFields> {
   /** Lower-case letters. Also the name of its head row in nginx's memory. */
@@ -69,10 +65,11 @@ export interface RuleKind<Rule extends CommonFields = CommonFields> {
    * complete, and their ids such as their kinds refuse.
    */
   derive?(rule: Rule, id: string): readonly DerivedRule[]
-  /** What release 1.1.0 would leave out or misread, such as `a pattern with a scheme`; null: nothing. See `RULES_12_LEVEL`. */
-  newIn12?(rule: Rule, id: string): string | null
-  /** The same for release 1.2.0. It is also asked about a rule that is off. See `RULES_13_LEVEL`. */
-  newIn13?(rule: Rule, id: string): string | null
+  /**
+   * What in the rule only later releases know. The leader refuses the rule until the cluster has their feature level. It also
+   * asks about a rule that is off, because an older member could not read that rule either.
+   */
+  newParts?(rule: Rule, id: string): readonly NewPart[]
   /** As `conflict`, for a kind with so many rules that it needs an index of them. */
   reviewer?(): Reviewer<Rule>
   /** For findings about the rule of another kind with the same id: those that hold where a staged version of that rule is applied. */

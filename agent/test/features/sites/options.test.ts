@@ -1,4 +1,5 @@
 /** What holds for every option in the table of sites. Each goes with its `example` through flags, file, form and renderer. */
+
 import { hash } from 'node:crypto'
 import t from 'tap'
 import { stringify } from 'yaml'
@@ -7,8 +8,9 @@ import { readEntries } from '../../../src/features/apply/file/entries.ts'
 import { sectionsOf } from '../../../src/features/apply/file/sections.ts'
 import { listedOptions } from '../../../src/features/explain/site-steps.ts'
 import { parseSpec, planSite } from '../../../src/features/sites/changes.ts'
-import { newIn13, versionOf } from '../../../src/features/sites/kind.ts'
+import { newPartsOf, versionOf } from '../../../src/features/sites/kind.ts'
 import { needsOf } from '../../../src/features/sites/rights.ts'
+import { featureLevelOf, newestPart } from '../../../src/lib/releases.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
 import { changeLines } from '../../../src/model/sites/command-words.ts'
 import { resolveLocations } from '../../../src/model/sites/locations.ts'
@@ -92,7 +94,8 @@ for (const field of VALUE_FIELDS) {
       t.strictSame(afterEqualCommand(spec, without), without, 'and removes it')
       const isRendered = rendered(spec) !== rendered(without)
       t.equal(isRendered, !(path in NOT_RENDERED), 'a file in features/sites/render reads it')
-      if (option.since === '1.3') t.not(newIn13(spec), null, 'it waits for its feature level')
+      const level = featureLevelOf(newestPart(newPartsOf(spec))?.since ?? '1.0')
+      t.ok(level >= featureLevelOf(option.since), 'it waits for its feature level')
       const needs = needsOf(stored(spec)).map(({ what }) => what)
       for (const what of [option.admin?.(option.example, digest) || []].flat())
         t.ok(needs.includes(what), `${what} needs an administrator`)

@@ -1,7 +1,9 @@
 /** Suffixes, patterns, rewrites and combined targets in the model, the command and the form. routing.process.ts has nginx. */
+
 import t from 'tap'
 import { BadSite, parseSpec, planSite } from '../../../src/features/sites/changes.ts'
-import { newIn13 } from '../../../src/features/sites/kind.ts'
+import { newPartsOf } from '../../../src/features/sites/kind.ts'
+import { newestPart } from '../../../src/lib/releases.ts'
 import { changeLines, commandWords } from '../../../src/model/sites/command-words.ts'
 import { locationFor, pathLimitOf, resolveLocations } from '../../../src/model/sites/locations.ts'
 import { ownRules } from '../../../src/model/sites/own-rules.ts'
@@ -205,5 +207,5 @@ t.test('members of 1.2.0 get none of these', async t => {
       ],
     },
   ])
-    t.not(newIn13(site), null)
+    t.equal(newestPart(newPartsOf(site))?.since, '1.3')
 })

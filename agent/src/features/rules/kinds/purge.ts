@@ -19,7 +19,7 @@ import { decodePath, parsePattern, widened } from '../pattern.ts'
 import {
   expressionFault,
   expressionWarnings,
-  newInExpression,
+  newExpressionParts,
   PatternCompiler,
 } from '../pattern-compiler.ts'
 import { SITE_OF_PATTERN } from '../pattern-rights.ts'
@@ -93,7 +93,7 @@ export const PURGE: RuleKind<Purge> = {
     return id.startsWith(TAG) ? null : expressionFault(parsePattern(id), {})
   },
   warnings: (_, id) => (id.startsWith(TAG) ? [] : expressionWarnings({}, id)),
-  newIn13: (_, id) => (id.startsWith(TAG) ? null : newInExpression({}, id)),
+  newParts: (_, id) => (id.startsWith(TAG) ? [] : newExpressionParts({}, id)),
   reviewer: () => new AlikeExpressions(),
   // A count-only purge leaves an earlier purge as it is: its end would bring purged pages back. So would a smaller group.
   complete(rule, { old, serial }) {

@@ -10,8 +10,7 @@ import {
   expressionFault,
   expressionWarnings,
   formerPatternId,
-  newInExpression,
-  newInPattern,
+  newPatternParts,
   ORDERED_FIELDS,
   PatternCompiler,
   schemeNote,
@@ -82,8 +81,7 @@ export const REDIRECT: RuleKind<Redirect> = {
     )
   },
   reviewer: () => new AlikeExpressions<Redirect>(new LoopReviewer()),
-  newIn12: newInPattern,
-  newIn13: newInExpression,
+  newParts: newPatternParts,
   covering: coveringPatterns,
   native: ({ rules }) => ({ triggers: [...rules].map(([id, rule]) => patternTrigger(id, rule)) }),
   compiler: () =>

@@ -2,6 +2,7 @@
  * How an option of a site is declared; "Add a site option" in contributing.md has the steps. The page loads this folder, so no
  * file in it may import zod or Node, except for types.
  */
+import type { Release } from '../../../lib/releases.ts'
 import type { FormInput, ValueType } from './value-types.ts'
 
 /**
@@ -11,9 +12,6 @@ import type { FormInput, ValueType } from './value-types.ts'
  * - `inherited`: a path has the value of the path or site around it, unless it has its own.
  */
 export type Scope = 'site' | 'path' | 'target' | 'inherited'
-
-/** The first release that knows a field. The leader refuses it until all members have that release's feature level. */
-export type Release = '1.2' | '1.3'
 
 /** The fields of a site or of a path. They have no types here, because their types are derived from the options. */
 export type Fields = Readonly<Record<string, unknown>>
@@ -43,6 +41,7 @@ export interface FormField {
 }
 
 interface Common<Value> {
+  /** The first release that knows the field. The leader refuses the field until the cluster has that release's feature level. */
   readonly since: Release
   /** For the JSON Schema, OpenAPI and the client's types. Default: the help. */
   readonly description?: string
