@@ -105,8 +105,8 @@ export class RuleRights {
     [rule, old]: readonly [rule: CommonFields, stored: CommonFields | undefined],
     isStored: (kind: string, id: string) => boolean,
   ): void {
-    const granted = new Set(old && kind.needs?.(old).map(({ what }) => what))
-    for (const { what, scope, ifStored } of kind.needs?.(rule) ?? []) {
+    const granted = new Set(old && kind.needs?.(old, old).map(({ what }) => what))
+    for (const { what, scope, ifStored } of kind.needs?.(rule, old) ?? []) {
       const isMet = scope && (this.#scopes.covers(...scope) || (ifStored && !isStored(...scope)))
       if (isMet || granted.has(what)) continue
       throw this.#lacking(`${scope?.join(':') ?? 'the role admin'} for ${what}`)

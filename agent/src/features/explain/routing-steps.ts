@@ -1,8 +1,8 @@
 /** Rewrites, methods, fixed responses and error pages of a site: as features/sites/render/ has nginx do it. */
 import type { Outcome } from '../../model/explain.ts'
 import { pathLimitOf, type ResolvedLocation } from '../../model/sites/locations.ts'
-import { covers, methodsOf, pathKey } from '../../model/sites/parts.ts'
-import { closedPaths, UNSAFE_PATH } from '../../model/sites/rewrites.ts'
+import { methodsOf, pathKey } from '../../model/sites/parts.ts'
+import { closedPaths, isIn, UNSAFE_PATH } from '../../model/sites/rewrites.ts'
 import { refused, served, type Trail } from './world.ts'
 
 const INTERNAL = refused(
@@ -54,8 +54,8 @@ export function rewriteRefusal(
       400,
       'the rewritten path has //, a dot segment or a control character',
     )
-  const isClosed = closedPaths(rewrite, locations).some(each => covers(each, String(path)))
-  return lengthRefusal(locations, path) ?? (isClosed ? INTERNAL : null)
+  const isClosed = (): boolean => closedPaths(rewrite, locations).some(each => isIn(each, path))
+  return lengthRefusal(locations, path) ?? (isClosed() ? INTERNAL : null)
 }
 
 /** A success has the kind `directory`, since agents of 1.2.0 know no other for what nginx serves itself. */

@@ -7,28 +7,43 @@ import { fieldsSetIn } from '../../model/sites/options/table.ts'
 import { locationsOf, poolsOf, type SiteLocation } from '../../model/sites/parts.ts'
 import { runsPhp, scriptsOf } from '../../model/sites/php.ts'
 import type { Site } from '../../model/sites/site.ts'
+import { newlyShown } from './exposure.ts'
 
-export function needsOf(site: Site): Need[] {
+/** Without one of these, a site may get more than an administrator has given it. */
+const SHARES = ['connectionShare', 'diskShare', 'cacheSize'] as const
+
+/** @param stored the site that it replaces */
+export function needsOf(site: Site, stored?: Site): Need[] {
   const { aliases = [] } = site
   const forAdmins = locationsOf(site)
     .flatMap(([, location]) => fieldsSetIn(location))
     .flatMap(({ option, value }) => option.admin?.(value as Fields, digest) || [])
+  const code = new Set(resolveLocations(site).flatMap(scriptNeed))
   return [
     ...aliases.map((name): Need => ({ what: `the name ${name}`, scope: ['site', name] })),
     ...poolsOf(site).map(
       (pool): Need => ({ what: `the pool ${pool}`, scope: ['pool', pool], ifStored: true }),
     ),
-    ...[...forAdmins, ...new Set(resolveLocations(site).flatMap(scriptNeed))].map(what => ({
+    ...[...forAdmins, ...code, ...(site === stored ? [] : widenings(site, stored))].map(what => ({
       what,
     })),
   ]
 }
 
+/** What a change gives the site although it may set no option, as by removing one, or by inheriting it. */
+function widenings(site: Site, stored: Site | undefined): string[] {
+  const removed = SHARES.filter(name => stored?.[name] && site[name] === undefined)
+  return [
+    ...newlyShown('listing', site, stored).map(folder => `listing the folders of ${folder}`),
+    ...newlyShown('serveScripts', site, stored).map(path => `the source of the scripts in ${path}`),
+    ...removed.map(name => `removing ${name}`),
+  ]
+}
+
 /** One text for all that decides which code runs, so that a token can neither change nor remove a part of it. */
 function scriptNeed(location: SiteLocation): string[] {
-  const { directory, phpRoot, params, serveScripts } = location
-  if (!runsPhp(location))
-    return directory && serveScripts ? [`the source of the scripts in ${directory}`] : []
+  const { directory, phpRoot, params } = location
+  if (!runsPhp(location)) return []
   const settings = digest(JSON.stringify([scriptsOf(location), phpRoot, params]))
   return [`running PHP in ${directory} with these scripts and parameters (${settings})`]
 }

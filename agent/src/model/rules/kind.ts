@@ -39,7 +39,7 @@ export interface RuleKind<Rule extends CommonFields = CommonFields> {
   /** `HOST:PORT` of the servers to which the rule sends visitors. */
   servers?(rule: Rule): readonly string[]
   /** What a token with scopes needs besides the rule's own scope, unless the stored rule has the same need. */
-  needs?(rule: Rule): readonly Need[]
+  needs?(rule: Rule, stored?: Rule): readonly Need[]
   /** The rule without its secrets, for those who may not change it. */
   masked?(rule: Rule): Rule
   /** What the rule does, in one line. */

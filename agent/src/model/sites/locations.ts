@@ -1,6 +1,7 @@
 /** The settings that each part of a site has in the end, and which part gets a request. */
 import type { Fields } from './options/option.ts'
 import { OPTIONS, targetsOf } from './options/table.ts'
+import { withoutOverridden } from './overrides.ts'
 import {
   barePath,
   covers,
@@ -10,7 +11,7 @@ import {
   type SitePath,
   targetPathAround,
 } from './parts.ts'
-import { matchOf, mayMatchIn, pathLimitFor } from './patterns.ts'
+import { matchOf, pathLimitFor, prefixTestOf } from './patterns.ts'
 import { fallbackOf } from './scripts.ts'
 import type { Site } from './site.ts'
 
@@ -29,12 +30,37 @@ const CHEAP_SUFFIX_LISTS = 16
 const INHERITED = [...OPTIONS].filter(([, { scope }]) => scope === 'inherited')
 const OF_TARGET = [...OPTIONS].filter(([, { scope, isStored }]) => scope === 'target' && isStored)
 
+const NOTHING_INHERITED = Object.fromEntries(
+  INHERITED.map(([name, option]) => [name, option.merge?.([])]),
+)
+
+type Resolved = readonly [ResolvedLocation, ...ResolvedLocation[]]
+
+/** The checks and the renderer ask for the same site many times in a row. */
+let last: { readonly site: Site; readonly locations: Resolved } | undefined
+
 /**
  * The site itself, then its paths, then the entries with suffixes or a pattern in the order in which they are tried. Such an entry
  * appears once for each path that it may meet, with that path's settings and access.
  */
-export function resolveLocations(site: Site): [ResolvedLocation, ...ResolvedLocation[]] {
+export function resolveLocations(site: Site): Resolved {
+  if (last?.site !== site) last = { site, locations: resolveAll(site) }
+  return last.locations
+}
+
+function resolveAll(site: Site): Resolved {
   const { paths: entries = [] } = site
+  const ofSite = inherit(NOTHING_INHERITED, site)
+  const ofPaths = new Map<SitePath, SiteLocation>()
+  // The checks resolve a site before they refuse a path that is named twice.
+  const outerOf = (own: SitePath): SitePath | undefined =>
+    pathsAround(entries, own).findLast(each => barePath(each) !== barePath(own))
+  const settingsOf = (own: SitePath | undefined): SiteLocation => {
+    if (own === undefined) return ofSite
+    const settings = ofPaths.get(own) ?? inherit(settingsOf(outerOf(own)), own)
+    ofPaths.set(own, settings)
+    return settings
+  }
   const target = targetFieldsOf(site)
   // A path that serves scripts must not reveal a fallback that the site hides.
   const inheritedTarget = { ...target, fallback: fallbackOf(site), base: '' }
@@ -49,7 +75,7 @@ export function resolveLocations(site: Site): [ResolvedLocation, ...ResolvedLoca
     return {
       ...(hasTarget ? { owner: own } : outer),
       ...own,
-      ...inheritedFrom([site, ...levels]),
+      ...inherit(settingsOf(around.at(-1)), own),
       internal: levels.some(({ internal }) => internal) || undefined,
       path,
       base: hasTarget || own.strip ? own.path.replace(/\/$/, '') : outer.base,
@@ -83,11 +109,13 @@ function isClosedTo(entry: SitePath, { respond, owner }: ResolvedLocation): bool
   return (respond?.status ?? 0) >= 400 && owner !== undefined && !covers(owner, barePath(entry))
 }
 
-/** The entry's own, and the paths below it. The longest first. */
-function prefixesFor(entry: SitePath, paths: readonly ResolvedLocation[]): string[] {
+/** The paths in which a suffix or pattern applies: the entry's own, and those below it. The longest comes first. */
+export function prefixesFor(entry: SitePath, paths: readonly SitePath[]): string[] {
+  const mayMatchIn = prefixTestOf(entry)
   const below = paths
-    .filter(({ path, exact }) => !exact && covers(entry, path) && mayMatchIn(entry, path))
-    .map(({ path }) => path)
+    .filter(each => !each.exact && !hasMatcher(each))
+    .map(barePath)
+    .filter(path => covers(entry, path) && mayMatchIn(path))
   return [...new Set([barePath(entry), ...below])].sort((a, b) => b.length - a.length)
 }
 
@@ -119,12 +147,14 @@ function targetFieldsOf(site: Fields): SiteLocation {
   return Object.fromEntries(OF_TARGET.map(([name]) => [name, site[name]]))
 }
 
-/** @param levels the outermost first */
-function inheritedFrom(levels: readonly Fields[]): SiteLocation {
+/** The inherited options of `own`. @param around those of the path or site around it */
+function inherit(around: SiteLocation, own: SiteLocation & Fields): SiteLocation {
+  const outer: Fields = withoutOverridden(around, own)
   return Object.fromEntries(
     INHERITED.map(([name, option]) => {
-      const values = levels.map(level => level[name]).filter(value => value !== undefined)
-      return [name, option.merge ? option.merge(values as Fields[]) : values.at(-1)]
+      const value = own[name]
+      if (value === undefined) return [name, outer[name]]
+      return [name, option.merge ? option.merge([outer[name], value] as Fields[]) : value]
     }),
   )
 }

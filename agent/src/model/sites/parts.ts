@@ -56,6 +56,15 @@ export function hasMatcher({ suffixes, pattern }: Selector): boolean {
   return (suffixes ?? pattern) !== undefined
 }
 
+/** Whether two resolved locations come from one entry, or from entries with the same pattern. */
+export function isSameMatcher(one: SiteLocation, other: SiteLocation): boolean {
+  return (
+    one.suffixes === other.suffixes &&
+    one.pattern === other.pattern &&
+    one.ignoreCase === other.ignoreCase
+  )
+}
+
 /** A final slash counts only in an exact path. Empty for the site itself. */
 export function barePath({ path = '', exact }: Selector): string {
   return exact ? path : path.replace(/(.)\/$/, '$1')

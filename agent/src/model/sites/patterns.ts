@@ -48,11 +48,13 @@ export function matchOf(entry: Entry, path: Buffer): RegExpExecArray | null {
   return new RegExp(sourceOf(entry), entry.ignoreCase ? 'i' : '').exec(path.toString('latin1'))
 }
 
-/** False if it matches nothing in this prefix. */
-export function mayMatchIn({ pattern = '' }: Entry, prefix: string): boolean {
+/** A test that is false for a prefix in which the entry matches nothing. */
+export function prefixTestOf({ pattern = '' }: Entry): (prefix: string) => boolean {
   const start = literalStart(pattern).toLowerCase()
-  const folder = `${prefix.toLowerCase()}/`
-  return start.startsWith(folder) || folder.startsWith(start)
+  return prefix => {
+    const folder = `${prefix.toLowerCase()}/`
+    return start.startsWith(folder) || folder.startsWith(start)
+  }
 }
 
 /**

@@ -26,7 +26,7 @@ export function phpFaults(site: SiteSpec): FieldError[] {
 }
 
 /** With the protocol that `php` stands for. */
-function resolvedOf(site: SiteSpec): ResolvedLocation[] {
+function resolvedOf(site: SiteSpec): readonly ResolvedLocation[] {
   const withProtocol = <Own extends SpecLocation>(own: Own): Own =>
     own.php ? { ...own, protocol: 'fastcgi' } : own
   return resolveLocations({ ...withProtocol(site), paths: site.paths?.map(withProtocol) })

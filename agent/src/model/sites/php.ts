@@ -1,7 +1,7 @@
 /** Which script of a directory gets a request. nginx, `explain` and the health checks use the same regular expressions. */
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import { fileBaseOf, type ResolvedLocation } from './locations.ts'
-import { covers, hasMatcher, type SiteLocation } from './parts.ts'
+import { covers, hasMatcher, isSameMatcher, type SiteLocation } from './parts.ts'
 import { matchOf } from './patterns.ts'
 import { HIDDEN_NAME } from './scripts.ts'
 
@@ -85,14 +85,6 @@ export function rivalsOf(
   const base = fileBaseOf(location)
   return [...scripts.filter(other => other.path.startsWith(`${base}/`)), ...matchers].filter(
     differs,
-  )
-}
-
-function isSameMatcher(one: ResolvedLocation, other: ResolvedLocation): boolean {
-  return (
-    one.suffixes === other.suffixes &&
-    one.pattern === other.pattern &&
-    one.ignoreCase === other.ignoreCase
   )
 }
 

@@ -1,6 +1,6 @@
 /** Internal rewrites. nginx and `explain` use the same expressions. */
-import { checkExpression } from '../expressions/expression.ts'
-import { covers, hasMatcher, type SiteLocation } from './parts.ts'
+import { checkExpression, literalStart } from '../expressions/expression.ts'
+import { covers, hasMatcher, isSameMatcher, type SiteLocation } from './parts.ts'
 import { matchOf } from './patterns.ts'
 
 const CAPTURE = /\$([1-9])/g
@@ -35,19 +35,45 @@ export function examplePath(rewrite: string): Buffer {
   return Buffer.from(rewrite.replace(CAPTURE, 'x'))
 }
 
-/** The internal paths that this rewrite must not reach: the visitor would choose them by a capture, and not the operator. */
+/**
+ * The internal paths, suffixes and patterns that this rewrite must not reach: the visitor would choose them by a capture, and not
+ * the operator.
+ */
 export function closedPaths<Own extends SiteLocation>(
   rewrite: string,
   locations: readonly Own[],
 ): Own[] {
-  const start = rewrite.indexOf('$')
-  if (start < 0) return []
-  const fixed = rewrite.slice(0, start)
-  return locations.filter(
-    each =>
-      each.internal &&
-      !hasMatcher(each) &&
-      each.path?.startsWith(fixed) &&
-      !covers(each, `${fixed}x`),
+  const [fixed = ''] = rewrite.split('$')
+  if (fixed === rewrite) return []
+  const internal = locations.filter(each => each.internal)
+  const paths = internal.filter(each => !hasMatcher(each))
+  const matchers = internal.filter(hasMatcher)
+  // An entry is resolved once for each path below its own, and also for internal paths, whose setting it inherits.
+  const isRepeated = (entry: Own): boolean =>
+    [...paths, ...matchers.filter(other => other !== entry && isSameMatcher(other, entry))].some(
+      other => !other.exact && covers(other, entry.path ?? ''),
+    )
+  return [
+    ...paths.filter(({ path }) => path?.startsWith(fixed)),
+    ...matchers.filter(each => !isRepeated(each) && isChosenByCapture(each, rewrite)),
+  ]
+}
+
+/** False if the rewrite never leads to the entry's folder, or if it names that folder and matches with any capture. */
+function isChosenByCapture(entry: SiteLocation, rewrite: string): boolean {
+  const { path = '/', pattern = '' } = entry
+  const [fixed = ''] = rewrite.split('$')
+  const folder = path.replace(/\/?$/, '/')
+  if (!fixed.startsWith(folder)) return folder.startsWith(fixed)
+  const isNamed = [folder, literalStart(pattern)].some(
+    start => start.length > 1 && fixed.startsWith(start),
   )
+  const matchesWith = (capture: string): boolean =>
+    matchOf(entry, Buffer.from(rewrite.replace(CAPTURE, capture))) !== null
+  return !(isNamed && ['x', '0', '-'].every(matchesWith))
+}
+
+/** Whether a path lies in one of the `closedPaths`. */
+export function isIn(closed: SiteLocation, path: Buffer): boolean {
+  return covers(closed, String(path)) && (!hasMatcher(closed) || matchOf(closed, path) !== null)
 }

@@ -10,11 +10,11 @@ import { checkSchema, type SiteCheck } from '../../../src/features/pools/schema.
 import { SiteRequests } from '../../../src/features/pools/site-requests.ts'
 import { parseSpec, planSite, specOf } from '../../../src/features/sites/changes.ts'
 import { editSpec } from '../../../src/features/sites/cli/edit.ts'
-import { needsOf } from '../../../src/features/sites/rights.ts'
 import type { RuleView } from '../../../src/model/rules/kind.ts'
 import { locationFor, resolveLocations } from '../../../src/model/sites/locations.ts'
 import type { Site, SiteSpec } from '../../../src/model/sites/site.ts'
 import { listen } from '../../../src/os/sockets.ts'
+import { needsAdmin } from './needs-admin.ts'
 
 const NAME = 'blog.example'
 const SPEC = { directory: '/srv/blog', php: ['10.0.0.8:9000'] }
@@ -90,9 +90,6 @@ t.test('site set keeps what belongs to PHP, and drops it with PHP', async t => {
 })
 
 t.test('only an administrator decides which code runs', async t => {
-  const forAdmins = (site: Site) => needsOf(site).flatMap(({ what, scope }) => (scope ? [] : what))
-  const needsAdmin = (before: Site, after: Site) =>
-    forAdmins(after).some(what => !forAdmins(before).includes(what))
   const strict: Site = { ...SITE, scripts: ['/index.php'], params: { A: 'b' }, phpRoot: '/app' }
   const downloads = { path: '/src', directory: '/srv/src', serveScripts: true }
   const files = { directory: '/srv/blog', paths: [downloads] }

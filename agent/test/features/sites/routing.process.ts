@@ -117,6 +117,29 @@ const SITES: Readonly<Record<string, Site>> = {
       { path: '/no-replies', internal: true },
     ],
   },
+  captures: {
+    directory: www,
+    paths: [
+      { path: '/x', internal: true, directory: www },
+      { path: '/', pattern: '^/pub/', internal: true },
+      { path: '/', suffixes: ['.pdf'], internal: true },
+      { path: '/en', rewrite: '/$1' },
+      { path: '/get', rewrite: '/$1.pdf' },
+      { path: '/named', rewrite: '/pub/$1' },
+    ],
+  },
+  named: {
+    pool: 'app',
+    cacheControl: 'public, max-age=300',
+    cors: { origins: ['*'] },
+    paths: [
+      { path: '/admin', directory: www, pool: 'app', access: CLOSED },
+      { path: '/word', respond: { status: 200, body: 'protected' }, access: CLOSED },
+      { path: '/slow', timeout: '9s', methods: ['POST'] },
+      { path: '/member', access: { service } },
+      { path: '/me', headers: { 'Cache-Control': 'no-store', 'Access-Control-Allow-Origin': '' } },
+    ],
+  },
   passing: { pool: 'app', errorPages: { 401: '/none' } },
   closed: {
     directory: www,
@@ -303,6 +326,31 @@ t.test('patterns, rewrites and fixed responses', async t => {
   const refused = await gateway.visit('http://routes.test/upload')
   t.hasStrict(refused.headers, { allow: 'POST', 'x-site': 'yes' })
   t.equal((await gateway.visit('http://routes.test/page')).headers.allow, undefined)
+})
+
+t.test('a capture reaches no internal path, suffix or pattern', async t => {
+  await check(t, 'captures', [
+    ['/en/app.js', '200 app.js'],
+    ['/en/x/app.js', '404'],
+    ['/en/pub/a.txt', '404'],
+    ['/en/private/report.pdf', '404'],
+    ['/get/private/report', '404'],
+    ['/named/a.txt', '200 pub/a.txt'],
+  ])
+})
+
+t.test('a backend cannot name a location', async t => {
+  for (const name of ['@missing-2', '@answer-3', '@stream-4', '@sign-in', 'raft-access-1'])
+    await check(t, 'named', [['/', '404', { headers: { 'Reply-X-Accel-Redirect': name } }]])
+})
+
+t.test("a path's own headers win over the options that it inherits", async t => {
+  const seen = async (path: string) => {
+    const { headers } = await gateway.visit(`http://named.test${path}`)
+    return [headers['cache-control'], headers['access-control-allow-origin']]
+  }
+  t.strictSame(await seen('/'), ['public, max-age=300', '*'])
+  t.strictSame(await seen('/me'), ['no-store', undefined])
 })
 
 t.test('error pages', async t => {

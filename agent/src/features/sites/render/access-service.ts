@@ -1,6 +1,7 @@
 /** Asking another service whether a request gets in. */
 import { isIP } from 'node:net'
 import {
+  comment,
   directive,
   ifBlock,
   location,
@@ -10,6 +11,7 @@ import {
 } from '../../../compiler/output/directives.ts'
 import { template, text, variable, verbatim } from '../../../compiler/output/values.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
+import { accelRedirectGuard } from './accel-redirect.ts'
 import { tlsDirectives } from './backend-tls.ts'
 import { responseBuffers } from './buffers.ts'
 import { certificateHeaders } from './client-certificates.ts'
@@ -23,16 +25,18 @@ type Service = NonNullable<NonNullable<SiteLocation['access']>['service']>
 export const SERVICE_COOKIE = directive('add_header', 'Set-Cookie', '$rn_auth_cookie', 'always')
 
 const SIGN_IN = '@sign-in'
-const SIGN_IN_LOCATION = location({ named: SIGN_IN }, [
+/** The script and the files of `site show --nginx` know the variable by this name. */
+const SIGN_IN_DIRECTIVES = [
+  comment('Redirects to the URL in $rn_al. After a "+", the script appends the original URL.'),
   ifBlock(['$rn_al', '=', ''], [directive('return', 401)]),
   set('raft_rule', 'auth'),
   directive('allow', 'all'),
   directive('auth_basic', 'off'),
   directive('auth_request', 'off'),
   directive('js_content', 'raft_site.more.variables.signIn'),
-])
+]
 
-/** Those that Authelia, Authentik and oauth2-proxy read. */
+/** The request headers that Authelia, Authentik and oauth2-proxy read. */
 function serviceHeaders(scope: SiteScope): Header[] {
   const host = visitedHost(scope)
   const originalUrl = template`$raft_scheme://${host}$request_uri`
@@ -80,14 +84,14 @@ export function serviceLocations(scope: SiteScope): Statements {
   const blocks = [...urls].map(([exact, url]) =>
     location({ exact }, subrequest(new URL(url), scope)),
   )
-  return [...blocks, SIGN_IN_LOCATION]
+  const signIn = location({ named: SIGN_IN }, [...accelRedirectGuard(scope), ...SIGN_IN_DIRECTIVES])
+  return [...blocks, signIn]
 }
 
 function servicesOf({ locations }: SiteScope): Service[] {
   return locations.flatMap(({ access }) => access?.service ?? [])
 }
 
-/** No client can send this path, because it lacks the slash. */
 function pathOf(service: Service, services: readonly Service[]): string {
   return `raft-access-${services.findIndex(({ url }) => url === service.url) + 1}`
 }
@@ -101,7 +105,9 @@ function subrequest(url: URL, context: SiteScope): Statements {
   const path = `${pathname}${search}`.replaceAll('$', '%24')
   const resolver = directive('resolver', ...context.resolvers.map(verbatim), 'valid=10s')
   return [
+    comment('Asks the login service. No visitor can send this path, because it lacks the slash.'),
     directive('internal'),
+    ...accelRedirectGuard(context),
     ...when(!isKnown && !context.inherited.has('resolver'), resolver),
     ...(protocol === 'https:' ? tlsDirectives('proxy', { name: hostname }, context) : []),
     directive('proxy_pass_request_body', 'off'),

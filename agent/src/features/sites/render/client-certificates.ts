@@ -6,6 +6,7 @@
  * of a site that requires one.
  */
 import {
+  comment,
   directive,
   entry,
   ifBlock,
@@ -54,6 +55,7 @@ export function verifyClients({ site, inherited, file }: SiteScope): Statements 
 export function foreignCertificateGuard(scope: SiteScope): Statements {
   if (scope.site.clientCertificates === undefined) return []
   return [
+    comment('Refuses a client certificate from a TLS session that another server has verified.'),
     ifBlock([scope.hasSessionCache ? FOREIGN : FOREIGN_OR_RESUMED], [directive('return', 421)]),
     ...when(isRequired(scope), ifBlock(LACKS_CERTIFICATE, [set('rn_ax', 'exempt')])),
   ]

@@ -4,6 +4,7 @@
  * after its cache, which never stores them.
  */
 import {
+  comment,
   directive,
   entry,
   ifBlock,
@@ -33,7 +34,7 @@ const VARY = settable('rn_cors_vary')
 /** Whether the variables have their values. */
 const IS_SET = settable('rn_cors_is_set')
 
-export const CORS_HEADERS: ReadonlyMap<string, Value> = new Map([
+const CORS_HEADERS: ReadonlyMap<string, Value> = new Map([
   ['Access-Control-Allow-Origin', ORIGIN],
   ['Access-Control-Allow-Credentials', CREDENTIALS],
   ['Access-Control-Expose-Headers', EXPOSED],
@@ -48,17 +49,27 @@ const IS_PREFLIGHT = namedMap(
   [entry(String.raw`~^OPTIONS \S+ \S`, 1)],
 )
 
+/** A path's own header replaces that of the CORS settings which it inherits. */
+export function corsHeadersOf({ headers, headersFrom }: SiteLocation): [string, Value][] {
+  const own = Object.keys({ ...headers, ...headersFrom }).map(name => name.toLowerCase())
+  return [...CORS_HEADERS].filter(([name]) => !own.includes(name.toLowerCase()))
+}
+
 /** nginx sends no header whose value is empty. */
-export function corsHeaders({ locations }: SiteScope): Statements {
+export function corsHeaders(location: SiteLocation, { locations }: SiteScope): Statements {
   if (!locations.some(corsOf)) return []
-  const headers = [...CORS_HEADERS, ['Vary', VARY] as const]
+  const headers = [...corsHeadersOf(location), ['Vary', VARY] as const]
   return headers.map(([name, value]) => directive('add_header', verbatim(name), value, 'always'))
 }
 
 /** Before the rules, whose refusals a page may read too. Subrequests and internal redirects run these lines again. */
 export function siteCors({ locations: [site] }: SiteScope): Statements {
   const cors = corsOf(site)
-  return when(cors, ifBlock([IS_SET, '=', ''], assignments(cors)))
+  return when<Statements[number]>(
+    cors,
+    comment('The values of the CORS headers, unless a location has set its own.'),
+    ifBlock([IS_SET, '=', ''], assignments(cors)),
+  )
 }
 
 /** nginx runs `return` before it checks the access, and a preflight never has credentials. */

@@ -14,6 +14,7 @@ import { type Value, verbatim } from '../../../compiler/output/values.ts'
 import { locationFor, type ResolvedLocation } from '../../../model/sites/locations.ts'
 import { hasMatcher, methodsOf } from '../../../model/sites/parts.ts'
 import { runsPhp } from '../../../model/sites/php.ts'
+import { accelRedirectGuard } from './accel-redirect.ts'
 import { isGuarded } from './access.ts'
 import { lengthGuard, responseBuffering } from './buffering.ts'
 import { cacheDirectives } from './cache.ts'
@@ -155,7 +156,8 @@ class Locations {
   /** @returns its name */
   #addNamed(location: ResolvedLocation, purpose: string, statements: Statements): Value {
     const named = `@${purpose}-${this.#scope.locations.indexOf(location) + 1}`
-    this.#named.set(named, locationBlock({ named }, statements))
+    const guarded = [...accelRedirectGuard(this.#scope), ...statements]
+    this.#named.set(named, locationBlock({ named }, guarded))
     return verbatim(named)
   }
 }

@@ -1,5 +1,10 @@
 /** The regular expressions of paths by suffix or pattern. */
-import { directive, ifBlock, type Statements } from '../../../compiler/output/directives.ts'
+import {
+  comment,
+  directive,
+  ifBlock,
+  type Statements,
+} from '../../../compiler/output/directives.ts'
 import { verbatim } from '../../../compiler/output/values.ts'
 import { pathLimitOf } from '../../../model/sites/locations.ts'
 import { hasMatcher, type SiteLocation } from '../../../model/sites/parts.ts'
@@ -18,5 +23,8 @@ export function regexOf(entry: SiteLocation): string {
 export function pathLengthGuard({ locations }: SiteScope): Statements {
   const limit = pathLimitOf(locations)
   if (limit === null) return []
-  return [ifBlock(['$uri', '~', verbatim(`(?s)^.{${limit + 1}}`)], [directive('return', 414)])]
+  return [
+    comment('A longer path could make the patterns of this site slow.'),
+    ifBlock(['$uri', '~', verbatim(`(?s)^.{${limit + 1}}`)], [directive('return', 414)]),
+  ]
 }

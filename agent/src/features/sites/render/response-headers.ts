@@ -6,7 +6,7 @@ import type { SiteLocation } from '../../../model/sites/parts.ts'
 import { SERVICE_COOKIE } from './access-service.ts'
 import { cacheStatus, usesCache } from './cache.ts'
 import type { SiteScope } from './context.ts'
-import { CORS_HEADERS, corsHeaders } from './cors.ts'
+import { corsHeaders, corsHeadersOf } from './cors.ts'
 import { sourcedHeaders } from './header-sources.ts'
 import { http3Offer } from './http3.ts'
 import { moduleOf } from './protocols.ts'
@@ -33,7 +33,7 @@ export function responseHeaders(location: SiteLocation, scope: SiteScope): State
     ...ownHeaders(location, scope).map(([name, value]) =>
       directive('add_header', verbatim(name), value, 'always'),
     ),
-    ...corsHeaders(scope),
+    ...corsHeaders(location, scope),
     ...when(
       scope.locations.some(({ methods }) => methods !== undefined),
       directive('add_header', 'Allow', ALLOWED_METHODS, 'always'),
@@ -50,18 +50,14 @@ export function responseHeaders(location: SiteLocation, scope: SiteScope): State
 }
 
 function replacedNames(location: SiteLocation, scope: SiteScope): string[] {
-  return [...ownHeaders(location, scope).map(([name]) => name), ...corsNames(location)]
-}
-
-function corsNames(location: SiteLocation): readonly string[] {
-  return when(corsOf(location), ...CORS_HEADERS.keys())
+  const own = ownHeaders(location, scope).map(([name]) => name)
+  return [...own, ...when(corsOf(location), ...corsHeadersOf(location).map(([name]) => name))]
 }
 
 function ownHeaders(location: SiteLocation, { site }: SiteScope): Header[] {
   const { headers = {}, headersFrom, cacheControl } = location
   const texts = Object.entries(headers).map(([name, value]): Header => [name, text(value)])
   const all = byName([...sourcedHeaders(site, headersFrom), ...texts])
-  for (const name of corsNames(location)) all.delete(name.toLowerCase())
   if (cacheControl !== undefined) {
     const [, ofErrors = variable('upstream_http_cache_control')] = all.get('cache-control') ?? []
     all.set('cache-control', ['Cache-Control', unlessError(text(cacheControl), ofErrors)])

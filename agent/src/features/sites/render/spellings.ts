@@ -7,7 +7,13 @@
  * nginx and `explain` use the same expressions. No input makes them backtrack far.
  */
 
-import { directive, ifBlock, type Statements, when } from '../../../compiler/output/directives.ts'
+import {
+  comment,
+  directive,
+  ifBlock,
+  type Statements,
+  when,
+} from '../../../compiler/output/directives.ts'
 import { verbatim } from '../../../compiler/output/values.ts'
 import { type ResolvedLocation, resolveLocations } from '../../../model/sites/locations.ts'
 import { hasMatcher, pathsAround, type SitePath } from '../../../model/sites/parts.ts'
@@ -22,6 +28,7 @@ const PARAMETERS = '(?:;[^/]*(?![^/]))?'
 const SLASHES = String.raw`(?:[/\\]\.?${PARAMETERS}(?=[/\\]|$))*`
 
 interface Spelling {
+  readonly path: string
   /** in any case: what a server may take for the path */
   readonly loose: string
   /** what nginx takes for it, or for another path of the site */
@@ -36,16 +43,18 @@ export function spellingGuards({ site, keepsSlashes }: SiteScope): Statements {
   if (!isAtRisk(site)) return slashes
   return [
     ...slashes,
+    comment('Backends may read ".." and ";" otherwise than nginx, and so reach a protected path.'),
     ifBlock(['$request_uri', '~*', verbatim(ODD_TARGET)], refuse),
     ...pathSpellingGuards(site),
   ]
 }
 
-/** Those that also apply to a rewritten path. */
+/** The guards that also apply to a rewritten path. */
 export function pathSpellingGuards(site: Site): Statements {
-  return (isAtRisk(site) ? spellingsOf(site) : []).map(({ loose, strict }) =>
+  return (isAtRisk(site) ? spellingsOf(site) : []).flatMap(({ path, loose, strict }) => [
+    comment(`Refuses other spellings of ${path}, such as with capitals or a semicolon.`),
     ifBlock(['$uri', '~', verbatim(`^(?!${strict})(?i)${loose}`)], [directive('return', 400)]),
-  )
+  ])
 }
 
 /** Whether those lines refuse a request. @param path as nginx has normalised it */
@@ -84,8 +93,10 @@ function spellingsOf(site: Site): Spelling[] {
     location => {
       const loose = looseOf(location)
       const own = strictOf(location)
-      const twins = locations.filter(({ path }) => begins(path, loose, 'i') && !begins(path, own))
-      return { loose, strict: [own, ...twins.map(strictOf)].join('|') }
+      const isLoose = new RegExp(`^(?:${loose})`, 'i')
+      const isOwn = new RegExp(`^(?:${own})`)
+      const twins = locations.filter(({ path }) => isLoose.test(path) && !isOwn.test(path))
+      return { path: location.path, loose, strict: [own, ...twins.map(strictOf)].join('|') }
     },
   )
 }

@@ -90,7 +90,6 @@ export const FILES = {
       flag: '--listing [on|off]',
       help: 'a folder without index.html shows the names of its files',
       default: 'off',
-      admin: isOn => isOn && 'listing folders',
       form: { label: 'List folders', isHalf: true },
       example: true,
       exampleWith: { directory: '/var/www/shop' },

@@ -1,0 +1,90 @@
+/** Which files the options `listing` and `serveScripts` show. A token must not widen that, by whichever option or path. */
+import { posix } from 'node:path'
+import { fileBaseOf, type ResolvedLocation, resolveLocations } from '../../model/sites/locations.ts'
+import {
+  barePath,
+  covers,
+  hasMatcher,
+  isSameMatcher,
+  pathKey,
+  type Selector,
+  type SitePath,
+} from '../../model/sites/parts.ts'
+import { fallbackOf } from '../../model/sites/scripts.ts'
+import type { Site } from '../../model/sites/site.ts'
+
+type Switch = 'listing' | 'serveScripts'
+
+interface Files {
+  /** a folder or a file on the gateway */
+  readonly path: string
+  /** the suffixes or the pattern that select files in the folder; empty: all */
+  readonly matcher: string
+}
+
+interface Shown extends Files {
+  /** where a path turns the option off again */
+  readonly except: readonly Files[]
+}
+
+/** The folders and files that the option shows in `site`, and has not shown in `stored`. */
+export function newlyShown(option: Switch, site: Site, stored: Site = {}): string[] {
+  const now = shownBy(option, site)
+  const before = now.length === 0 ? [] : shownBy(option, stored)
+  const added = now.filter(shown => !before.some(old => includes(old, shown)))
+  return [...new Set(added.map(({ path }) => path))]
+}
+
+function shownBy(option: Switch, site: Site): Shown[] {
+  const turnedOff = (site.paths ?? []).filter(entry => entry[option] === false)
+  const showing = resolveLocations(site).filter(each => each[option] && each.directory)
+  return showing.flatMap(location => {
+    const { path, exact, directory = '' } = location
+    const inner = turnedOff.flatMap((entry): Selector[] => {
+      if (exact || (hasMatcher(location) && isTriedLater(entry, location, site))) return []
+      if (covers(location, barePath(entry))) return [entry]
+      return hasMatcher(entry) && covers(entry, path) ? [{ ...entry, path }] : []
+    })
+    const own = {
+      ...filesOf(location, location),
+      except: inner.map(each => filesOf(each, location)),
+    }
+    // A fallback may lie outside the path's folder.
+    const fallback =
+      option === 'serveScripts' &&
+      !fallbackOf({ fallback: location.fallback }) &&
+      fallbackOf(location)
+    return fallback
+      ? [own, { path: posix.join(directory, fallback), matcher: '', except: [] }]
+      : [own]
+  })
+}
+
+/** Whether nginx tries the suffixes or the pattern of `entry` after those of `location`. */
+function isTriedLater(entry: SitePath, location: ResolvedLocation, { paths = [] }: Site): boolean {
+  const own = paths.findIndex(each => isSameMatcher(each, location))
+  return hasMatcher(entry) && paths.indexOf(entry) > own
+}
+
+/** Where `location` looks for the files of an entry. */
+function filesOf(entry: Selector, location: ResolvedLocation): Files {
+  const rest = barePath(entry).slice(fileBaseOf(location).length)
+  return {
+    path: posix.resolve(location.directory ?? '/', `./${rest}`),
+    matcher: hasMatcher(entry) ? pathKey({ ...entry, path: '/' }) : '',
+  }
+}
+
+function includes(old: Shown, shown: Shown): boolean {
+  const staysHidden = (hidden: Files): boolean => {
+    const isAround = covers(hidden, shown.path)
+    if (!isAround && !covers(shown, hidden.path)) return true
+    const overlap = isAround ? { ...hidden, path: shown.path } : hidden
+    return shown.except.some(each => contains(each, overlap))
+  }
+  return contains(old, shown) && old.except.every(staysHidden)
+}
+
+function contains(outer: Files, inner: Files): boolean {
+  return (outer.matcher === '' || outer.matcher === inner.matcher) && covers(outer, inner.path)
+}

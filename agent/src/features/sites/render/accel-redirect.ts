@@ -1,0 +1,18 @@
+/** A backend's X-Accel-Redirect must name a path, so that the request passes the checks of that path's location. */
+import {
+  comment,
+  directive,
+  ifBlock,
+  type Statements,
+  when,
+} from '../../../compiler/output/directives.ts'
+import type { SiteScope } from './context.ts'
+
+/** For the start of a location whose name is no path. nginx would enter it without the checks of the location that leads there. */
+export function accelRedirectGuard({ locations }: SiteScope): Statements {
+  return when<Statements[number]>(
+    locations.some(({ pool }) => pool !== undefined),
+    comment('A backend must not send a request here by name.'),
+    ifBlock(['$upstream_http_x_accel_redirect', '~', '^[^/]'], [directive('return', 404)]),
+  )
+}
