@@ -4,6 +4,7 @@ import { execFile } from 'node:child_process'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { buildOf, RENDER_PROGRAM } from './builds.ts'
+import { useInstalledConfiguration } from './installed-nginx.ts'
 import { memberList, type NodePlace, type Place } from './layout.ts'
 import { nginxProgram } from './matrix.ts'
 import { commandIn, runningPid, type Server, type Started, startServer } from './processes.ts'
@@ -43,6 +44,7 @@ export async function renderGateway(place: Place, node: NodePlace): Promise<void
         reject(new Error(`cannot configure nginx of ${node.id}: ${stderr.trim() || error.message}`))
     })
   })
+  useInstalledConfiguration(node.prefix)
 }
 
 /** Runs nginx in the foreground of its own session, so that its process id is known. */

@@ -2,6 +2,7 @@
 
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { debianHttpLines } from '../../lib/installed-nginx.ts'
 import { tailOf } from '../../lib/log-tail.ts'
 import { nginxProgram } from '../../lib/matrix.ts'
 import { GRACE_MS } from '../../lib/operations.ts'
@@ -93,13 +94,12 @@ export async function startNginx(
   // Workers of a master that root started would otherwise run as nobody and could not read the files.
   const text = `${process.getuid?.() === 0 ? 'user root;' : ''}
 worker_processes 1;
-pcre_jit on;
 pid ${prefix}/nginx.pid;
 error_log ${logFile};
-events { worker_connections 4096; multi_accept on; }
+events { worker_connections 4096; }
 http {
   ${http.includes('access_log ') ? '' : 'access_log off;'}
-  sendfile on;
+  ${debianHttpLines().join(' ')}
   keepalive_requests 100000;
   client_body_buffer_size 128k;
   default_type application/json;

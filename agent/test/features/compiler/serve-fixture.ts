@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import type { Test } from 'tap'
 import { freePort } from '../../../../njs/test/gateway/mock-cluster.ts'
+import { asOnInstalledHost } from '../../../../scripts/lib/installed-nginx.ts'
 import { until } from '../../../../scripts/lib/until.ts'
 import { findJsModule } from '../../../src/nginx/nginx-binary.ts'
 import { PACKAGE_ROOT } from '../../../src/os/package-files.ts'
@@ -41,7 +42,8 @@ export async function serveFixture(
     mkdirSync(dirname(join(prefix, name)), { recursive: true })
     writeFileSync(join(prefix, name), text)
   }
-  for (const [name, text] of own) save(name, text)
+  for (const [name, text] of own)
+    save(name, name === 'nginx.conf' ? asOnInstalledHost(text, given.nginx) : text)
   for (const [name, text] of generated) {
     // Any file that exists will do as the marker.
     const current = text.replace(/(?<=^js_var \$raft_marker ).*/m, `${main};`)

@@ -56,8 +56,7 @@ export class Host {
         .replace(/worker_processes \d+/, `worker_processes ${limits.workers}`)
         .replace(/worker_connections \d+/, `worker_connections ${limits.connections}`)
         .replace(/worker_rlimit_nofile \d+/, 'worker_rlimit_nofile 1024')
-        .replace(/multi_accept on/, 'multi_accept off')
-        .replace(/(client_body_timeout|send_timeout) 10s/g, '$1 10m')
+        .replace('http {', '$& client_body_timeout 10m; send_timeout 10m;')
         .replace(/\S+(?=\/tmp\/(?:body|proxy);)/g, prefix => limits.directory ?? prefix),
     )
     await host.gateway.write({

@@ -23,7 +23,7 @@ const CAPACITY = { workers: 2, connections: 768, openFiles: 1_024, temporaryMb: 
 /** The operator's lines in `http {}`, for one run each. */
 const HTTP_LINES = [
   '',
-  'proxy_max_temp_file_size 8k; proxy_busy_buffers_size 8k; proxy_temp_file_write_size 8k; types { text/html html; }',
+  'proxy_max_temp_file_size 8k; proxy_busy_buffers_size 8k; proxy_temp_file_write_size 8k; types { text/x-own own; }',
   'proxy_buffer_size 128k; proxy_buffers 4 256k; proxy_busy_buffers_size 256k; underscores_in_headers on;',
   'proxy_buffers 16 64k; proxy_max_temp_file_size 0; proxy_pass_header Server; satisfy any;',
 ]
