@@ -125,8 +125,8 @@ nginx_fits() {
   local version
   version=$(nginx -v 2>&1 | sed -n 's|.*nginx/\([0-9]*\)\.\([0-9]*\).*|\1 \2|p')
   [ -n "$version" ] || return 1
-  set -- $version
-  [ "$1" -gt 1 ] || { [ "$1" = 1 ] && [ "$2" -ge 22 ]; }
+  local major=${version% *} minor=${version#* }
+  [ "$major" -gt 1 ] || { [ "$major" = 1 ] && [ "$minor" -ge 22 ]; }
 }
 
 # The njs module can be a file, or built into nginx.
@@ -249,7 +249,7 @@ ensure_build() {
 
 # Programs that only the tests need, as PROGRAM:PACKAGE. Without one, its tests are skipped.
 TEST_TOOLS=(dpkg-shlibdeps:dpkg-dev lintian:lintian chromium:chromium pebble:pebble faketime:faketime openssl:openssl promtool:prometheus
-  knotd:knot knsupdate:knot-dnsutils curl:curl uwsgi_python3:uwsgi-plugin-python3)
+  knotd:knot knsupdate:knot-dnsutils curl:curl shellcheck:shellcheck uwsgi_python3:uwsgi-plugin-python3)
 # For the nginx of other Debian releases, and for simulated hosts, networks and disks. Only root can use these.
 ROOT_TEST_TOOLS=(debootstrap:debootstrap patchelf:patchelf ip:iproute2 nft:nftables strace:strace mkfs.ext4:e2fsprogs)
 

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Functions of the programs in scripts/, which source this file.
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd -P)
@@ -29,6 +30,7 @@ answer_help() {
   esac
   if has_packages; then run_typescript "$@"; fi
   text_of USAGE "$1" | while IFS= read -r line; do
+    # shellcheck disable=SC2016 # These are placeholders in TypeScript.
     case $line in
       '${SHAPE_HELP}') text_of SHAPE_HELP lib/options.ts ;;
       '${COMMON_HELP}') text_of COMMON_HELP benchmark/options.ts ;;

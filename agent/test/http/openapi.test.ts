@@ -29,6 +29,7 @@ interface Operation {
 }
 
 interface Document {
+  readonly servers: readonly { readonly url: string }[]
   readonly paths: Record<string, Record<string, Operation>>
   readonly components: { readonly schemas: Record<string, Schema> }
 }
@@ -39,7 +40,7 @@ const OPERATIONS = Object.entries(DOCUMENT.paths).flatMap(([path, methods]) =>
 )
 
 t.test('the document names its server, as linters demand', async t => {
-  t.match(OPEN_API, { servers: [{ url: '/' }] })
+  t.strictSame(DOCUMENT.servers.map(({ url }) => url), ['/'])
 })
 
 t.test('every documented example gets its documented response from a real agent', async t => {

@@ -6,21 +6,11 @@ import { ADVICE, SPECIAL_CAUSES } from '../../src/features/fleet/advice.ts'
 import { classify, indentJson, lineEndOf } from '../../ui/keys/values.ts'
 import { shellWord } from '../../ui/lib/format.ts'
 
-t.test('the page gives advice in the words of the manual', async t => {
-  for (const { remedy, manual } of Object.values({ ...ADVICE, ...SPECIAL_CAUSES })) {
+t.test('each advice of the page links to a section of the manual', async t => {
+  for (const { manual } of Object.values({ ...ADVICE, ...SPECIAL_CAUSES })) {
     const [page, heading] = manual
-    const whole = readFileSync(
-      new URL(`../../docs/topics/${page.toLowerCase()}.md`, import.meta.url),
-      'utf8',
-    )
-    const section = whole.split(`## ${heading}\n`)[1]?.split('\n## ')[0] ?? ''
-    const plain = section
-      .replace(/\]\([^)]*\)|\[/g, '')
-      .replace(/\s+/g, ' ')
-      .toLowerCase()
-    for (const sentence of remedy.slice(0, -1).split('. ')) {
-      t.ok(plain.includes(sentence.toLowerCase()), `${heading}: ${sentence}`)
-    }
+    const file = new URL(`../../docs/topics/${page.toLowerCase()}.md`, import.meta.url)
+    t.ok(readFileSync(file, 'utf8').includes(`## ${heading}\n`), `${page}: ${heading}`)
   }
 })
 

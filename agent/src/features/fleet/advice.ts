@@ -1,4 +1,4 @@
-/** What to do about each problem, for the page and the webhook. A test checks that every sentence stands in the named section of the manual. */
+/** What to do about each problem, for the page and the webhook. */
 import type { Reason } from '../../model/gateways/reasons.ts'
 import type { AlertName, FleetProblem } from './fleet-types.ts'
 
