@@ -1,58 +1,83 @@
 /**
  * Bundles agent/src and its libraries into agent/dist, where `tsc` puts only type declarations. Node
- * loads a few large files much faster than hundreds of small ones.
+ * loads a few large files much faster than hundreds of small ones. agent/src/main/chunk-loader.ts loads them.
  */
 
 import { mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { basename, dirname, join } from 'node:path'
 import { build, type Plugin } from 'esbuild'
 import { ENTRY_POINTS, PACKAGE_ROOT, sourceOf } from '../agent/src/os/package-files.ts'
 import { buildUi } from './build-ui.ts'
+import { asScript, codeCacheOf, entryModule, LOADER, providedByLoader } from './packaging/chunks.ts'
 import { DRIVERS, licencesOf, packagesOfFiles } from './packaging/libraries.ts'
 
 const DIST = join(PACKAGE_ROOT, 'agent/dist')
 
-/** `import { z }` would keep all of zod in the bundle, with its messages in fifty languages. */
-const onlyUsedPartsOfZod: Plugin = {
-  name: 'only used parts of zod',
+const ownSources: Plugin = {
+  name: 'own sources',
   setup: bundler =>
-    bundler.onLoad({ filter: /\.ts$/ }, ({ path }) => ({
-      contents: readFileSync(path, 'utf8').replace("{ z } from 'zod'", "* as z from 'zod'"),
-      loader: 'ts',
-    })),
+    bundler.onLoad({ filter: /\.ts$/ }, ({ path }) => {
+      const text = readFileSync(path, 'utf8')
+      if (/^export (?:let|var) /m.test(text))
+        throw new Error(`${path} exports a variable, whose changes other chunks would not see`)
+      // `import { z }` would keep all of zod in the bundle, with its messages in fifty languages.
+      return { contents: text.replace("{ z } from 'zod'", "* as z from 'zod'"), loader: 'ts' }
+    }),
 }
 
-const { outputFiles, metafile } = await build({
+/** Users import this entry point, and may bundle it, so it stays an ordinary ES module. */
+const AUTHOR = 'machine/author'
+const PROGRAMS = ENTRY_POINTS.filter(name => name !== AUTHOR)
+/** The modules that a start of the command line, the compiler or the agent loads. */
+const WARM = ['cli/program', 'cli/compiler-program', 'agent'].map(
+  name => `agent/src/main/${name}.ts`,
+)
+
+const FOR_NODE = {
   absWorkingDir: PACKAGE_ROOT,
-  entryPoints: ENTRY_POINTS.map(name => ({ in: sourceOf(name), out: name })),
-  outdir: DIST,
   bundle: true,
-  // Each module exists once, so the agent recognises the error classes that a user's state machine imports.
   splitting: true,
-  chunkNames: 'chunks/[name]-[hash]',
   platform: 'node',
   target: 'node20.19',
   format: 'esm',
+  preserveSymlinks: true,
+  legalComments: 'none',
+  metafile: true,
+  write: false,
+  logLevel: 'warning',
+} as const
+
+const modules = await build({
+  ...FOR_NODE,
+  entryPoints: { [AUTHOR]: sourceOf(AUTHOR), [LOADER]: 'agent/src/main/chunk-loader.ts' },
+  outdir: DIST,
+  chunkNames: 'chunks/shared-[hash]',
+  minifyWhitespace: true,
+  lineLimit: 200,
+})
+
+const { outputFiles, metafile } = await build({
+  ...FOR_NODE,
+  entryPoints: PROGRAMS.map(sourceOf),
+  outdir: join(DIST, 'chunks'),
+  // The code cache of a chunk is found by its name, so the name must change with the content.
+  entryNames: '[name]-[hash]',
+  chunkNames: '[name]-[hash]',
   external: [...DRIVERS],
   alias: {
     // Of the ES modules, only the commands that backups use are kept.
     '@aws-sdk/client-s3': '@aws-sdk/client-s3/dist-es/index.js',
   },
   inject: ['scripts/packaging/node-globals.ts'],
-  preserveSymlinks: true,
-  // Libraries written in CommonJS load Node's own modules with `require`.
-  banner: {
-    js: "const require = process.getBuiltinModule('node:module').createRequire(import.meta.url);",
-  },
-  plugins: [onlyUsedPartsOfZod],
-  // V8 keeps the source in memory, at two bytes a character if a comment has one that is not ASCII. Names stay, for stack traces.
-  minifyWhitespace: true,
-  lineLimit: 200,
-  legalComments: 'none',
-  metafile: true,
-  write: false,
-  logLevel: 'warning',
+  plugins: [ownSources, providedByLoader(Object.keys(modules.metafile.inputs))],
 })
+const chunks = await Promise.all(
+  outputFiles.map(async ({ path, text }) => ({ path, contents: await asScript(path, text) })),
+)
+const entries = PROGRAMS.map(name => ({
+  path: join(DIST, `${name}.js`),
+  contents: entryModule(name, chunkOf(sourceOf(name))),
+}))
 
 // One file without imports, which a browser can load as it is.
 const client = await build({
@@ -68,13 +93,28 @@ const client = await build({
   write: false,
 })
 const ui = await buildUi()
-const files = [...outputFiles, ...client.outputFiles, ...ui.outputFiles]
+const files = [
+  ...chunks,
+  ...modules.outputFiles,
+  ...entries,
+  ...client.outputFiles,
+  ...ui.outputFiles,
+]
 const inputs = [...Object.keys(metafile.inputs), ...ui.inputs]
 
 for (const { path, contents } of files) replaceFile(path, Buffer.from(contents))
 replaceFile(join(DIST, 'LICENSES.txt'), licencesOf(packagesOfFiles(inputs)))
 removeEarlierBuilds(new Set(files.map(file => file.path)))
+const all = chunks.map(({ path }) => basename(path))
+for (const { path, contents } of await codeCacheOf(DIST, { all, warm: WARM.map(chunkOf) }))
+  replaceFile(path, contents)
 console.log('built agent/dist')
+
+function chunkOf(source: string): string {
+  const found = Object.entries(metafile.outputs).find(([, { entryPoint }]) => entryPoint === source)
+  if (found === undefined) throw new Error(`${source} has no chunk of its own`)
+  return basename(found[0])
+}
 
 /** An agent that starts meanwhile never reads half a file. */
 function replaceFile(path: string, content: string | Buffer): void {
@@ -85,6 +125,7 @@ function replaceFile(path: string, content: string | Buffer): void {
 }
 
 function removeEarlierBuilds(current: ReadonlySet<string>): void {
+  rmSync(join(DIST, 'code-cache'), { recursive: true, force: true })
   for (const name of readdirSync(DIST, { recursive: true, encoding: 'utf8' })) {
     const path = join(DIST, name)
     if (name.endsWith('.js') && !name.startsWith('examples/') && !current.has(path)) rmSync(path)

@@ -28,7 +28,7 @@ import { journalHooks } from './os/journal.ts'
 import { sqliteDriverProblem } from './os/sqlite-driver.ts'
 import { feedWatchdog } from './os/watchdog.ts'
 
-await main()
+void main()
 
 async function main(): Promise<void> {
   createFilesPrivately()

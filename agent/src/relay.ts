@@ -30,7 +30,7 @@ const logger = pino({
   base: { node: initial.nodeId, process: 'relay' },
 })
 if (isEdge(initial)) standIdle()
-else await run().catch(fail)
+else void run().catch(fail)
 
 /** An edge reaches the core through its agent only. A container starts a relay all the same, and takes its end for a failure. */
 function standIdle(): void {

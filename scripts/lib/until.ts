@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 
 const WITHIN_MS = 40_000
 /** The pause between two checks is a tenth of the time waited so far, within these bounds. */
-const PAUSE_MS = { min: 1, max: 25 }
+const PAUSE_MS = { min: 5, max: 100 }
 
 type NotYet = false | null | undefined
 type Check<Found> = () => Found | NotYet | Promise<Found | NotYet>

@@ -17,7 +17,7 @@ export function copyProgram(target: string, version: string): void {
   const packages = packagesOfFiles(modules)
   const files = [
     ...filesIn(PACKAGE_ROOT, 'agent/dist').filter(
-      file => file.endsWith('.js') || file.startsWith('agent/dist/ui/'),
+      file => /\.js(?:\.bin)?$/.test(file) || file.startsWith('agent/dist/ui/'),
     ),
     ...['build/njs', 'build/qjs', 'nginx'].flatMap(folder => filesIn(PACKAGE_ROOT, folder)),
     // `export` names it to editors.

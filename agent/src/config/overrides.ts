@@ -83,7 +83,7 @@ function isForeign(name: string): boolean {
 function mistypedVariable(path: readonly string[]): Fault | null {
   const name = path.join('__')
   const editsMax = Math.max(1, Math.floor(name.length / 4))
-  const hint = nearest(name, variables(settingShape, []), editsMax)
+  const hint = nearest(name, variables(settingShape(), []), editsMax)
   if (hint === null) return null
   return { path, problem: `is not a setting; did you mean ${PREFIX}${hint.toUpperCase()}?` }
 }

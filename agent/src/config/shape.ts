@@ -14,12 +14,17 @@ export interface SettingShape {
   readonly items?: SettingShape
 }
 
-/** Keys and types of all settings, as a tree. */
-export const settingShape = z.toJSONSchema(settings, { io: 'input' }) as SettingShape
+let built: SettingShape | undefined
+
+/** Keys and types of all settings, as a tree. It is built on first use, because most commands do not need it. */
+export function settingShape(): SettingShape {
+  built ??= z.toJSONSchema(settings, { io: 'input' }) as SettingShape
+  return built
+}
 
 /** The schema of the setting at `path`; null if there is no such setting. */
 export function shapeAt(path: readonly PropertyKey[]): SettingShape | null {
-  let shape: SettingShape | undefined = settingShape
+  let shape: SettingShape | undefined = settingShape()
   for (const key of path) {
     const properties: Readonly<Record<string, SettingShape>> = shape?.properties ?? {}
     if (typeof key === 'number') shape = shape?.items

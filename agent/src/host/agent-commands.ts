@@ -79,7 +79,7 @@ function check(context: Context, file: string): void {
 }
 
 function schema(context: Context): void {
-  printResult({ ...context, json: false }, null, JSON.stringify(settingShape, null, 2))
+  printResult({ ...context, json: false }, null, JSON.stringify(settingShape(), null, 2))
 }
 
 function wholeNumberIn(min: number, max: number): (text: string) => number {

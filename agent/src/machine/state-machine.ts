@@ -25,7 +25,7 @@
  * The state hash (`state-hash.ts`) detects both: the nodes compare it at the same position.
  */
 
-import { UnreadableFile } from '../os/files.ts'
+import { UnreadableFile } from '../lib/unreadable-file.ts'
 import type { Identity, LogIndex, LogPosition } from '../raft/types.ts'
 
 type Awaitable<T> = T | Promise<T>

@@ -107,10 +107,11 @@ function reload(binary: string, nginxArgs: readonly string[]): NginxResult {
 }
 
 if (process.argv[1] === entryFile('gateway/render-main')) {
-  try {
-    process.exitCode = await main(process.argv.slice(2))
-  } catch (error) {
-    process.stderr.write(`${messageWithCauses(error)}\n`)
-    process.exitCode = 1
-  }
+  process.exitCode = 1
+  main(process.argv.slice(2)).then(
+    code => {
+      process.exitCode = code
+    },
+    error => process.stderr.write(`${messageWithCauses(error)}\n`),
+  )
 }

@@ -4,6 +4,9 @@ import fs from 'node:fs'
 import { type FileHandle, open, readFile, rename, statfs } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { promisify } from 'node:util'
+import { UnreadableFile } from '../lib/unreadable-file.ts'
+
+export { UnreadableFile }
 
 const GROUP_AND_OTHERS = 0o077
 
@@ -15,17 +18,6 @@ export function codeOf(error: unknown): string | undefined {
 
 /** EIO: a bad sector. EBADMSG, EUCLEAN: a checksum or structure of the file system is wrong. */
 const UNREADABLE: ReadonlySet<number | undefined> = new Set([-5, -74, -117])
-
-/** The disk has lost a part of this file: its sectors cannot be read. */
-export class UnreadableFile extends Error {
-  override readonly name = 'UnreadableFile'
-  readonly path: string
-
-  constructor(path: string, cause: unknown) {
-    super(`${path}: the disk cannot read this file`, { cause })
-    this.path = path
-  }
-}
 
 /** Returns the error to throw after a read of `path` has failed with `cause`. */
 export function readError(path: string, cause: unknown): unknown {

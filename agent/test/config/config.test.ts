@@ -372,7 +372,7 @@ t.test('every setting has a description', async t => {
       walk(inner.items ?? inner, `${path}${key}.`)
     }
   }
-  walk(settingShape, '')
+  walk(settingShape(), '')
 })
 
 t.test('a long heartbeat interval alone is valid: the election timeout grows with it', async t => {

@@ -39,7 +39,7 @@ function defaultsOnPage(): Defaults {
 }
 
 t.test('configuration.md lists every setting with its default', async t => {
-  const expected = defaultsOf(settingShape as Shape)
+  const expected = defaultsOf(settingShape() as Shape)
   t.match(expected, { cluster_name: 'raft-nginx', 'nodes[].id': 'required', 'log.log_dir': 'none' })
   t.strictSame(defaultsOnPage(), expected)
 })

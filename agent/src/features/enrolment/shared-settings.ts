@@ -47,7 +47,7 @@ export function sharedSettings(
       body_bytes_max: limits.bodyBytesMax,
     },
   }
-  return withoutDefaults(values, settingShape)
+  return withoutDefaults(values, settingShape())
 }
 
 /** The least value that closes all that the cluster has closed. */

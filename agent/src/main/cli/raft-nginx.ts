@@ -18,34 +18,41 @@ function onOutputError(error: NodeJS.ErrnoException): void {
 
 for (const stream of [process.stdout, process.stderr]) stream.on('error', onOutputError)
 
-const isCompiler = process.argv[2] === 'compiler'
-const { runProgram } = await (isCompiler ? import('./compiler-program.ts') : import('./program.ts'))
+// A command that is left waiting for nothing ends with this status, as with a top-level `await`.
+process.exitCode = 13
+void main()
 
-process.exitCode = await runProgram(
-  process.argv.slice(2),
-  {
-    env: process.env,
-    stdin: process.stdin,
-    stdout: process.stdout,
-    stderr: process.stderr,
-    interrupt() {
-      const interrupt = new AbortController()
-      interrupts.push(interrupt)
-      for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
-        process.on(signal, () => interrupt.abort())
-      }
-      return interrupt.signal
+async function main(): Promise<void> {
+  const isCompiler = process.argv[2] === 'compiler'
+  const { runProgram } = await (isCompiler
+    ? import('./compiler-program.ts')
+    : import('./program.ts'))
+  process.exitCode = await runProgram(
+    process.argv.slice(2),
+    {
+      env: process.env,
+      stdin: process.stdin,
+      stdout: process.stdout,
+      stderr: process.stderr,
+      interrupt() {
+        const interrupt = new AbortController()
+        interrupts.push(interrupt)
+        for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
+          process.on(signal, () => interrupt.abort())
+        }
+        return interrupt.signal
+      },
     },
-  },
-  {
-    version: VERSION,
-    startRelay: async args => {
-      process.argv.splice(2, process.argv.length, ...args)
-      await import('../../relay.ts')
+    {
+      version: VERSION,
+      startRelay: async args => {
+        process.argv.splice(2, process.argv.length, ...args)
+        await import('../../relay.ts')
+      },
+      startAgent: async args => {
+        process.argv.splice(2, process.argv.length, ...args)
+        await import('../../main.ts')
+      },
     },
-    startAgent: async args => {
-      process.argv.splice(2, process.argv.length, ...args)
-      await import('../../main.ts')
-    },
-  },
-)
+  )
+}

@@ -41,7 +41,16 @@ function shapeOf(options: readonly (readonly [string, Option])[], form: Form): z
   )
 }
 
+/** Sites and paths, in both forms, share the schema of a value. Building schemas is the largest part of a command's start. */
+const VALUE_SCHEMAS = new Map<Option, z.ZodType>()
+
 function schemaOf(option: Option, form: Form): z.ZodType {
+  const schema = VALUE_SCHEMAS.get(option) ?? buildSchema(option, form)
+  if (!('fields' in option)) VALUE_SCHEMAS.set(option, schema)
+  return schema
+}
+
+function buildSchema(option: Option, form: Form): z.ZodType {
   const value =
     'fields' in option
       ? z.strictObject(shapeOf(Object.entries(option.fields), form))

@@ -37,7 +37,7 @@ async function main([action, given = '', value = '', ...more]: readonly string[]
   if (action === 'present') await waitForValue(record, value, settings.waitMs, problem)
 }
 
-await main(process.argv.slice(2)).catch(error => {
+main(process.argv.slice(2)).catch(error => {
   process.stderr.write(`${messageOf(error)}\n`)
   process.exitCode = 1
 })
