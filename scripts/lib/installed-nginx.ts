@@ -33,7 +33,9 @@ export function debianHttpLines(): string[] {
  */
 export function asOnInstalledHost(rendered: string, own = ''): string {
   const taken = new Set(parseDirectives(own).map(subjectOf))
-  const lines = debianHttpLines().filter(line => !parseDirectives(line).some(each => taken.has(subjectOf(each))))
+  const lines = debianHttpLines().filter(
+    line => !parseDirectives(line).some(each => taken.has(subjectOf(each))),
+  )
   // Only the store's own server keeps the short timeouts. Sites get nginx's defaults.
   const timeouts = (rendered.match(SHORT_TIMEOUTS) ?? []).map(line => `    ${line}`)
   return rendered

@@ -40,7 +40,10 @@ const OPERATIONS = Object.entries(DOCUMENT.paths).flatMap(([path, methods]) =>
 )
 
 t.test('the document names its server, as linters demand', async t => {
-  t.strictSame(DOCUMENT.servers.map(({ url }) => url), ['/'])
+  t.strictSame(
+    DOCUMENT.servers.map(({ url }) => url),
+    ['/'],
+  )
 })
 
 t.test('every documented example gets its documented response from a real agent', async t => {
