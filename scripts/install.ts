@@ -34,6 +34,7 @@ usage: install --config FILE [options]
                     which server of that file, if several do more than redirect
   --write-mode MODE, --write-rate N, --edge-reads SIZE|off|auto
                     as in raft-nginx nginx render --help
+  --no-raise-limits on a new host, leave nginx's worker_connections and worker_rlimit_nofile as they are
   --structure       also run the companion, which turns keys into nginx configuration: agent/docs/topics/config-sync.md
   --wait SECONDS    how long to wait until the agent is ready, before saying why it is not (default: 30)
   --json            print only the result, as JSON
@@ -62,6 +63,7 @@ const OPTIONS = {
   'write-rate': { type: 'string' },
   'edge-reads': { type: 'string' },
   structure: { type: 'boolean' },
+  'no-raise-limits': { type: 'boolean' },
   wait: { type: 'string' },
   json: { type: 'boolean', default: false },
   'dry-run': { type: 'boolean', default: false },
@@ -117,6 +119,7 @@ async function install(host: Host, line: Line): Promise<Outcome> {
       writeRate: line['write-rate'],
       edgeReads: line['edge-reads'],
       structure: line.structure,
+      raiseLimits: line['no-raise-limits'] ? false : undefined,
     },
     copy: {
       program: { node: process.execPath, root: places.share },

@@ -641,9 +641,9 @@ type SiteRule = {
   readonly cacheShared?: boolean | undefined
   /** Rate limits of the site or of a path, counted over all gateways. */
   readonly limits?: ReadonlyArray<SiteRuleLimits> | undefined
-  /** Of the requests that a gateway processes at a time; further ones get 503. Default: 95; 100 for the only site. */
+  /** Of the requests that a gateway processes at a time; further ones get 503. Default: 33 if nginx's limits are raised; 100 for the only site. */
   readonly connectionShare?: number | false | undefined
-  /** Of a gateway's free disk space, for buffered uploads and responses. Default: 90, applied strictly only when space is short. */
+  /** Of a gateway's free disk space, for buffered uploads. Default: 90, applied only when space is short. */
   readonly diskShare?: number | false | undefined
   /** Disk space of this site's cache on each gateway. Default: an equal part of the setting sites.cache_mb. */
   readonly cacheSize?: string | undefined
@@ -1087,9 +1087,9 @@ type SiteRuleInput = {
   readonly cacheShared?: boolean | undefined
   /** Rate limits of the site or of a path, counted over all gateways. */
   readonly limits?: ReadonlyArray<SiteRuleLimits> | undefined
-  /** Of the requests that a gateway processes at a time; further ones get 503. Default: 95; 100 for the only site. */
+  /** Of the requests that a gateway processes at a time; further ones get 503. Default: 33 if nginx's limits are raised; 100 for the only site. */
   readonly connectionShare?: number | false | undefined
-  /** Of a gateway's free disk space, for buffered uploads and responses. Default: 90, applied strictly only when space is short. */
+  /** Of a gateway's free disk space, for buffered uploads. Default: 90, applied only when space is short. */
   readonly diskShare?: number | false | undefined
   /** Disk space of this site's cache on each gateway. Default: an equal part of the setting sites.cache_mb. */
   readonly cacheSize?: string | undefined
@@ -1443,9 +1443,9 @@ type SiteSpecInput = {
   readonly cacheShared?: boolean | undefined
   /** Rate limits of the site or of a path, counted over all gateways. */
   readonly limits?: ReadonlyArray<SiteRuleLimits> | undefined
-  /** Of the requests that a gateway processes at a time; further ones get 503. Default: 95; 100 for the only site. */
+  /** Of the requests that a gateway processes at a time; further ones get 503. Default: 33 if nginx's limits are raised; 100 for the only site. */
   readonly connectionShare?: number | false | undefined
-  /** Of a gateway's free disk space, for buffered uploads and responses. Default: 90, applied strictly only when space is short. */
+  /** Of a gateway's free disk space, for buffered uploads. Default: 90, applied only when space is short. */
   readonly diskShare?: number | false | undefined
   /** Disk space of this site's cache on each gateway. Default: an equal part of the setting sites.cache_mb. */
   readonly cacheSize?: string | undefined

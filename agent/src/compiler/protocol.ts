@@ -3,7 +3,6 @@
  * no response beyond these schemas. Unknown fields are ignored, because an upgrade restarts one before the other.
  */
 import { z } from 'zod'
-import { HUNG_SITES_MAX } from '../model/gateways/capacity.ts'
 import { siteBudgetSchema, workerUsage } from '../model/gateways/capacity-schema.ts'
 import { conditionList } from '../model/gateways/condition-schema.ts'
 import { siteProblem } from '../model/rules/compiled.ts'
@@ -45,8 +44,6 @@ export const news = z.object({
   /** The settings `rules.old_workers` and `rules.old_workers_mb`. An agent of version 1.2 sends neither. */
   oldWorkers: z.enum(['retire', 'wait']).default('retire'),
   oldWorkersMb: z.int().min(1).optional(),
-  /** as in `HostCapacity` */
-  hungSites: z.array(z.string().max(300)).max(HUNG_SITES_MAX).readonly().optional(),
   /** whether the agent keeps the rules in nginx's memory */
   fillsMemory: z.boolean(),
   /** this member's place among all */

@@ -74,6 +74,11 @@ export function withSetUpOptions(command: Command): Command {
       'writes per second for each client; 0 = no limit (default: 1000)',
     )
     .option('--edge-reads <size>', "nginx's memory for reads, such as 64m, or off (default: auto)")
+    .option(
+      '--raise-limits',
+      "raise nginx's worker_connections and worker_rlimit_nofile, so that sites are isolated (default: on a new host)",
+    )
+    .option('--no-raise-limits', 'leave these limits as they are')
     .option('--structure', 'run the companion of config sync')
     .option('--no-structure', 'do not run the companion')
     .addOption(

@@ -24,6 +24,8 @@ export interface GatewayInput {
   readonly program: Program
   /** text of agent.json */
   readonly config: string
+  /** steps that raise the limits in nginx.conf */
+  readonly limits: readonly Step[]
 }
 
 export interface GatewaySteps {
@@ -48,6 +50,7 @@ export async function gatewaySteps(host: Host, input: GatewayInput): Promise<Gat
       ? [ownServer].filter(existsSync).map(takeFileStep)
       : [fileStep(ownServer, ownServerText(listen, lateAddressOf(host.places, listen)?.file))]),
     ...(site === undefined ? [] : [siteStep(host, site, serverName)]),
+    ...input.limits,
   ]
   // If a run is interrupted between writing and reloading, this file tells the next one.
   const pending = host.places.reloadPending

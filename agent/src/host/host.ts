@@ -4,7 +4,7 @@
  *
  *     set-up.ts        user -> files -> gateway -> relay -> reload of nginx -> agent -> ready? -> compiler -> companion
  *       agent-files.ts   agent.json, certificates, directories
- *       gateway.ts       nginx's files: rendered ones, own-server.ts, the include line of site.ts
+ *       gateway.ts       nginx's files: rendered ones, own-server.ts, the include line of site.ts, nginx-limits.ts
  *       services.ts      systemd's files, with the texts of units.ts; waits for the agent, or finds out why it is not ready
  *       compiled-files.ts   the compiler's link and directory
  *     removal.ts       the reverse, if nginx can do without our files

@@ -4,7 +4,6 @@ import { existsSync, realpathSync } from 'node:fs'
 import { join } from 'node:path'
 import { isWithin } from '../config/installation-paths.ts'
 import { named, parseDirectives } from '../nginx/config/syntax.ts'
-import { lowLimits } from '../nginx/host-capacity.ts'
 import { findJsModule, runNginx, runNginxAsync } from '../nginx/nginx-binary.ts'
 import { NginxControl } from '../nginx/nginx-control.ts'
 import { bytesAsText } from './file-steps.ts'
@@ -60,12 +59,6 @@ export function isAmong(file: string, files: readonly string[]): boolean {
 /** Workers belong to group www-data in Debian's nginx, and to nginx in nginx.org's. */
 export function workerGroup(host: Host): string {
   return mainDirective(host, 'user').at(-1) ?? 'www-data'
-}
-
-/** The limits in the operator's nginx.conf that are too low for sites. */
-export function capacityNotes(host: Host): Promise<string[]> {
-  const main = parseDirectives(bytesAsText(mainFileOf(host)))
-  return lowLimits(main, host.nginx, runningNginx(host)?.masterPid() ?? null)
 }
 
 function mainDirective(host: Host, name: string): readonly string[] {

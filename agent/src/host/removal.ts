@@ -34,6 +34,7 @@ import {
 import type { Host } from './host.ts'
 import { lateAddressOf } from './late-address.ts'
 import { reloadSteps, testNginx } from './nginx.ts'
+import { withFormerLimits } from './nginx-limits.ts'
 import { runningProgram } from './program.ts'
 import { dropInOf, enablingLink, writtenFiles } from './services.ts'
 import { currentSettings } from './set-up.ts'
@@ -179,8 +180,11 @@ function retreat(host: Host, { purge, site }: Removal, { files, fault }: Before)
 
 function removeLineSteps(file: string): Step[] {
   const text = bytesAsText(file)
-  const without = withoutInclude(text)
-  const what = `remove the gateway's include line from ${file}`
+  const without = withFormerLimits(withoutInclude(text))
+  const what =
+    withFormerLimits(text) === text
+      ? `remove the gateway's include line from ${file}`
+      : `undo the edits of raft-nginx in ${file}`
   return without === text ? [] : [{ ...fileStep(file, Buffer.from(without, 'latin1')), what }]
 }
 

@@ -37,7 +37,8 @@ import {
   siteStep,
 } from './gateway.ts'
 import type { Host } from './host.ts'
-import { capacityNotes, checkNginx, isAmong, testNginx, workerGroup } from './nginx.ts'
+import { checkNginx, isAmong, testNginx, workerGroup } from './nginx.ts'
+import { diskNotes, limitSteps } from './nginx-limits.ts'
 import { firstOperatorSteps } from './operators.ts'
 import { checkPortIsFree, defaultListen, parseListen } from './own-server.ts'
 import { checkProgram, fingerprint, type Program, runningProgram } from './program.ts'
@@ -203,7 +204,10 @@ async function prepare(host: Host, request: SetUp): Promise<Plan> {
     group,
     data: request.data,
   })
-  const gateway = await gatewaySteps(host, { settings, program, config: text })
+  const raisesLimits =
+    request.settings?.raiseLimits ?? (host.installed === null || !hasGateway(host))
+  const limits = raisesLimits ? await limitSteps(host) : []
+  const gateway = await gatewaySteps(host, { settings, program, config: text, limits })
   const services = {
     places,
     program,
@@ -223,7 +227,7 @@ async function prepare(host: Host, request: SetUp): Promise<Plan> {
     ...(gateway.hasEdgeReads || settings.edgeReads === 'off' ? [] : [LEFT_OUT]),
     ...reloadNotes(host, config),
     // Later, `status` tells it.
-    ...(host.installed === null ? await capacityNotes(host) : []),
+    ...(host.installed === null ? await diskNotes(host) : []),
   ]
   return { settings, files, gateway, services, notes }
 }

@@ -39,6 +39,9 @@ export type GivenSettings = {
   readonly [Name in Exclude<keyof HostSettings, 'nginx' | 'created'>]?:
     | HostSettings[Name]
     | undefined
+} & {
+  /** It is not kept in host.json. Default: only on a host that has no gateway yet. */
+  readonly raiseLimits?: boolean | undefined
 }
 
 /** Later sources take precedence. Other fields than settings are dropped. */

@@ -27,6 +27,7 @@ const GATEWAY_OPTIONS = [
   'writeRate',
   'edgeReads',
   'structure',
+  'raiseLimits',
 ] as const
 
 /** The first of these options that only a gateway can use, as it is typed; null if there is none. */

@@ -322,10 +322,7 @@ const SITES: Readonly<Record<string, string>> = {
   'characters of a maintenance page, or of a file of root certificates': count(
     numberIn('model/sites/options/value-types.ts', 'const HTML\\b[^]*?\\.max\\('),
   ),
-  '[requests of one site](../topics/capacity.md#connections) at a time, as a share of the limit for all sites': `${DEFAULT_SHARES.connections} %`,
-  'sites that are [restricted](../topics/capacity.md#connections) because they hang': count(
-    constantIn('model/gateways', 'HUNG_SITES_MAX'),
-  ),
+  '[requests of one site](../topics/capacity.md#connections) at a time, as a share of a worker with raised limits': `${DEFAULT_SHARES.connections} %`,
   '[temporary files of one site](../topics/capacity.md#temporary-files), of the free disk space': `${DEFAULT_SHARES.disk} %`,
   'sites in one `GET /v1/sites`': count(constantIn('features/sites', 'PAGE_SITES_MAX')),
 }

@@ -16,6 +16,7 @@ import { dirname, join } from 'node:path'
 import t, { type Test } from 'tap'
 import { freePort, NGINX, Nginx, temporaryFolder } from '../../../njs/test/gateway/mock-cluster.ts'
 import { openHost } from '../../src/host/host.ts'
+import { withFormerLimits, withLimit } from '../../src/host/nginx-limits.ts'
 import { checkPortIsFree, isPrivate, parseListen } from '../../src/host/own-server.ts'
 import { removeHost } from '../../src/host/removal.ts'
 import { refreshHost, setUpHost } from '../../src/host/set-up.ts'
@@ -112,6 +113,46 @@ t.test('nginx is reloaded only after a change, and is as before after the remova
   put('etc/nginx/shop', `server { listen 127.0.0.1:${port}; }`)
   await refresh()
   t.notMatch(read('shop'), 'include', 'a line that the operator has deleted stays away')
+})
+
+t.test('a new host gets higher limits, and an older one on request', async t => {
+  const fresh = await createHost(t)
+  const { steps } = await fresh.setUp({})
+  t.match(steps.join(), /set "worker_connections 16384;" in \S+nginx.conf \(was not set\)/)
+  t.match(fresh.read('nginx.conf'), /worker_rlimit_nofile \d+;.*worker_connections 16384;/s)
+
+  const { put, setUp, refresh, read } = await createHost(t)
+  const main = `include limits.conf; ${read('nginx.conf')}`
+  put('etc/nginx/nginx.conf', main)
+  put('etc/nginx/limits.conf', 'worker_rlimit_nofile 900;\n')
+  await setUp({ raiseLimits: false })
+  await refresh()
+  t.equal(read('nginx.conf'), main, 'an upgrade leaves the limits')
+  await refresh({ raiseLimits: true })
+  t.match(read('limits.conf'), /^worker_rlimit_nofile \d+; # raft-nginx: was 900\n$/)
+  t.equal((await refresh({ raiseLimits: true })).changed, false)
+})
+
+t.test('the edit of a limit can be undone', async t => {
+  const raised = (text: string) =>
+    withLimit(withLimit(text, 'worker_rlimit_nofile', 32_768), 'worker_connections', 16_384)
+  const debian = 'user www-data;\n\nevents {\n\tworker_connections 768;\n}\n'
+  t.equal(
+    raised(debian),
+    'user www-data;\n\nworker_rlimit_nofile 32768; # raft-nginx: was not set\nevents {\n\tworker_connections 16384; # raft-nginx: was 768\n}\n',
+  )
+  for (const text of [
+    debian,
+    debian.replaceAll('\n', '\r\n'),
+    'events{}',
+    'worker_rlimit_nofile 99999; events { worker_connections  50000 ; }',
+    '# events {\nevents {\n    # worker_connections 1;\n    worker_connections 1024; # mine\n}',
+  ]) {
+    t.equal(raised(raised(text)), raised(text))
+    t.equal(withFormerLimits(raised(text)), text.replace('0 ;', '0;'))
+  }
+  const changed = raised(debian).replace('16384', '20000')
+  t.equal(withFormerLimits(changed), debian.replace('768', '20000'), "the operator's value stays")
 })
 
 t.test('by default the store has a private server of its own', async t => {

@@ -46,10 +46,7 @@ const RETRY_MS_MAX = 500
 export class AgentLink {
   /** Null until an agent has vouched for its rules. */
   known: Known | null = null
-  settings: Pick<
-    News,
-    'reload' | 'oldWorkers' | 'oldWorkersMb' | 'hungSites' | 'fillsMemory' | 'turn'
-  > = {
+  settings: Pick<News, 'reload' | 'oldWorkers' | 'oldWorkersMb' | 'fillsMemory' | 'turn'> = {
     reload: 'manual',
     oldWorkers: 'retire',
     fillsMemory: true,

@@ -1,13 +1,7 @@
 /** The capacity from which the sites' shares are computed. Each change of it costs a reload, so small changes are ignored. */
 import { type HostCapacity, isDiskShort, type Space } from '../../model/gateways/capacity.ts'
 import { MIB } from '../../model/sites/sizes.ts'
-import {
-  freeMbIn,
-  openFilesLimitOf,
-  temporaryDirectory,
-  USUAL_OPEN_FILES,
-  workerLimits,
-} from '../../nginx/host-capacity.ts'
+import { freeMbIn, temporaryDirectory, workerLimits } from '../../nginx/host-capacity.ts'
 import type { NginxPaths } from '../../nginx/nginx-control.ts'
 import { temporaryBytesOf } from '../../nginx/worker-usage.ts'
 import type { Survey } from './configuration.ts'
@@ -39,9 +33,8 @@ export class CapacityKeeper {
     stored: HostCapacity | undefined,
   ): Promise<HostCapacity> {
     const known = this.#known ?? stored
-    const inheritedFiles = openFilesLimitOf(master) ?? known?.openFiles ?? USUAL_OPEN_FILES
     this.#known = {
-      ...workerLimits(survey.nginx.main, inheritedFiles),
+      ...workerLimits(survey.nginx, master, known?.openFiles),
       ...(await this.#space(survey, master, known)),
     }
     return this.#known

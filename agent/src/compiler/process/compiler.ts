@@ -118,7 +118,7 @@ export class Compiler {
     this.#configuration = configuration
     this.#generations = generations
     const parts = { ...options, rules, generations, configuration }
-    this.#sites = new SiteBuilder({ ...parts, hungSites: () => this.#agent.settings.hungSites })
+    this.#sites = new SiteBuilder(parts)
     this.#builder = new Builder({ ...parts, sites: this.#sites })
     this.#nginx = new RunningNginx({ control, configuration, generations, directory })
     this.#reloader = new Reloader(paths, control)

@@ -46,7 +46,6 @@ export interface SiteBuilderOptions {
   readonly rules: RuleFiles
   readonly generations: Generations
   readonly configuration: Configuration
-  readonly hungSites: () => HostFacts['capacity']['hungSites']
 }
 
 export interface GenerationSites {
@@ -161,8 +160,7 @@ export class SiteBuilder {
     const protocols = this.#http2.look(master)
     const { survey } = configuration
     if (survey === null) return
-    const limits = await this.#capacity.look(survey, master, generations.active?.sites?.budget)
-    const capacity = { ...limits, hungSites: this.#options.hungSites() }
+    const capacity = await this.#capacity.look(survey, master, generations.active?.sites?.budget)
     // A site may wait for the port of another program.
     const mayAssume = isRoutine && this.#host?.listeners.every(each => each.isOfNginx) === true
     const used = generations.active?.sites?.sockets ?? []

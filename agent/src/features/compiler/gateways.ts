@@ -37,8 +37,6 @@ export interface LocalGateway {
   latestIndex(): Promise<number>
   /** What nginx's workers have open; undefined: unknown. */
   usage?(): WorkerUsage | undefined
-  /** Lowers the limit of connections for these sites, and for no others. */
-  restrict?(hungSites: readonly string[]): void
   /** The id of the staged change, if there is one. */
   rollout?(): number | undefined
   /** Resolves when nginx runs that index, when it cannot, or when the signal aborts. */

@@ -42,7 +42,6 @@ export function localGateway(
     probeSockets: () => service.probeSockets() ?? null,
     latestIndex: () => rules.current().then(() => rules.index),
     usage: () => service.usage(),
-    restrict: hungSites => service.restrict(hungSites),
     rollout: () => rules.staged.current?.id,
     compile: (index, signal) => service.compileNow(index, signal),
     async ownServers(signal) {

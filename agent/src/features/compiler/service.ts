@@ -74,7 +74,6 @@ export class CompilerService {
   readonly #startedAt: number
   #report: Report | null = null
   #hasSites: boolean | null = null
-  #hungSites: readonly string[] = []
   #heardAt = 0
   #openPolls = 0
   #answeredAt = 0
@@ -117,13 +116,6 @@ export class CompilerService {
 
   usage(): Report['usage'] {
     return this.#freshReport()?.usage
-  }
-
-  /** The compiler gives these sites fewer connections, and the others their usual share. */
-  restrict(hungSites: readonly string[]): void {
-    if (`${hungSites}` === `${this.#hungSites}`) return
-    this.#hungSites = hungSites
-    this.wake()
   }
 
   #conditions(report: Report | null): readonly Condition[] {
@@ -204,9 +196,7 @@ export class CompilerService {
     const { rules, clock } = this.#options
     this.#heardAt = clock.now()
     const deadline = known.waits ? clock.now() + POLL_MS : 0
-    const hungSites = this.#hungSites
-    const isDue = (): boolean =>
-      clock.now() >= deadline || signal.aborted || hungSites !== this.#hungSites
+    const isDue = (): boolean => clock.now() >= deadline || signal.aborted
     for (;;) {
       // Taken first, so that the page is at least as new.
       const edition = this.#edition()
@@ -253,7 +243,6 @@ export class CompilerService {
     const { rules, node, settings } = this.#options
     return {
       ...settings,
-      ...(this.#hungSites.length > 0 && { hungSites: this.#hungSites }),
       fillsMemory: !['off', 'full'].includes(rules.inNginx().state),
       turn: turnOf(node.status()),
       hasReport: this.#report !== null,

@@ -208,7 +208,7 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     title: 'Connections are running out on …',
     tone: 'warn',
     remedy:
-      'nginx is running out of connections, and `raft-nginx status` names the sites that hold them. Check whether their backends are slow. If the load is normal, raise `worker_connections` and `worker_rlimit_nofile`.',
+      "nginx is running out of connections, and `raft-nginx status` names the sites that hold them. Check whether their backends are slow. If the load is normal, raise nginx's limits as `status` says.",
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxSiteNotServed: {

@@ -1,7 +1,6 @@
 /** The stored sites and pools, as far as their traffic and their health need them. */
 
 import type { RuleBook } from '../../changes/rule-book.ts'
-import { demandOf, type SiteDemand } from '../../model/gateways/capacity.ts'
 import type { ServerStatus } from '../../model/pools/api-types.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'
 import { speaksTls } from '../../model/sites/options/backends.ts'
@@ -18,7 +17,8 @@ export interface KnownSite {
   readonly isClosed: boolean
   readonly pools: readonly string[]
   readonly hasTlsBackends?: boolean
-  readonly demand?: SiteDemand
+  readonly connectionShare?: number | false | undefined
+  readonly hasCache?: boolean
   /** For a site that is limited to a group: whether a member is in it. */
   isFor?(node: string): boolean
 }
@@ -101,7 +101,8 @@ function read(
       isClosed: site.maintenance?.on || isClosed('*') || namesOf(name, site).every(isClosed),
       pools: own,
       hasTlsBackends: locationsOf(site).some(([, location]) => speaksTls(location)),
-      demand: demandOf(site),
+      connectionShare: site.connectionShare,
+      hasCache: [site, ...(site.paths ?? [])].some(({ cache }) => Boolean(cache)),
       ...(site.group && { isFor: (node: string) => book.groups.isIn(node, site.group) }),
     })
     for (const pool of withCanaries(own, pools)) pools.get(pool)?.sites.push(name)

@@ -36,7 +36,7 @@ export type { FleetTraffic, SiteProbes }
 
 export interface Needs {
   readonly rules: RuleBook | null
-  readonly gateway: (ProbedGateway & Pick<MonitorOptions, 'usage' | 'restrict'>) | null
+  readonly gateway: (ProbedGateway & Pick<MonitorOptions, 'usage'>) | null
   readonly certificates: { servedFor(host: string): object | undefined } | null
   readonly edgeReads: { status(): { readonly state: string } } | null
 }
@@ -149,7 +149,6 @@ function monitorOf(
     // The node may not have started yet.
     isCurrent: () => parsedOrNull(() => node.status().ready) ?? false,
     usage: () => needs.gateway?.usage?.(),
-    restrict: hungSites => needs.gateway?.restrict?.(hungSites),
     lookAtNginx: () => nginx.look(),
     probe,
   })

@@ -13,6 +13,7 @@ export const siteBudgetSchema = z
     openFiles: count.describe('That each worker may have.'),
     temporaryMb: count.describe("Free for nginx's temporary files, about."),
     isDiskFilling: z.boolean().optional().describe('Those files have taken half of the space.'),
+    isRaised: z.boolean().optional().describe('raft-nginx has raised the limits of nginx.'),
     requests: count.describe('That each worker processes at a time, for all sites together.'),
     connectionShare: count.describe('The percentage of those for a site without that option.'),
   })

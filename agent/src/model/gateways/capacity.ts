@@ -1,12 +1,13 @@
 /**
  * What one gateway's nginx can hold, and each site's share of it. Pure, and without schemas, so that the page can use it.
  *
+ *     host/nginx-limits.ts                    raises the limits in nginx.conf
  *     nginx/host-capacity.ts                  reads the limits of nginx and its host
- *     compiler/process/capacity-keeper.ts     keeps them steady, and looks at what the workers have open
+ *     compiler/process/capacity-keeper.ts     follows the free disk space
  *     features/sites/render/                  connection-limit.ts, temporary-files.ts and cache-zones.ts enforce the shares
- *     features/traffic/health/capacity.ts     names the site that uses them up, and has those that hang restricted
+ *     features/traffic/health/capacity.ts     names the site that hangs or uses up its share
  *
- * What must never happen: one site leaves the others or the store without connections, temporary space or cache.
+ * What must never happen: on a host with raised limits, two sites leave the others or the store without connections.
  */
 import { thousands } from '../../lib/thousands.ts'
 import { DEFAULT_SHARES } from '../sites/options/shares.ts'
@@ -22,8 +23,8 @@ export interface HostCapacity {
   readonly temporaryMb: number
   /** Temporary files have taken half of the space. `temporaryMb` is then what they have left. */
   readonly isDiskFilling?: boolean | undefined
-  /** Those that the agent has found to hang while others needed their connections. Reports lack them. */
-  readonly hungSites?: readonly string[] | undefined
+  /** The line `worker_connections` has our comment, by which the operator agrees to small shares. */
+  readonly isRaised?: boolean | undefined
 }
 
 export type Space = Pick<HostCapacity, 'temporaryMb' | 'isDiskFilling'>
@@ -35,18 +36,15 @@ export interface SiteBudget extends HostCapacity {
   readonly connectionShare: number
 }
 
-/** What decides a site's part of `requests`. */
-export interface SiteDemand {
-  readonly connectionShare: Site['connectionShare']
-  /** also by a cache; a request may then have a third file open */
-  readonly buffersResponses: boolean
-}
-
+/** What `init` and `join` write into nginx.conf. A request may also have temporary files open. */
+export const RAISED_LIMITS = { connections: 16_384, openFiles: 32_768 } as const
 /** The largest number that `limit_conn` takes. */
 export const LIMIT_MAX = 65_535
-/** Further ones keep their usual limit. */
-export const HUNG_SITES_MAX = 100
 
+/** With fewer connections, a share would refuse requests of an ordinary load that nginx can serve. */
+const CONNECTIONS_TO_SHARE_MIN = 4_096
+/** The percentage for a site on a host whose limits are the operator's own. Version 1.3.0 gave it to every site. */
+const UNRAISED_SHARE = 95
 /** With fewer free connections, nginx closes those that wait for a request, new ones too. */
 const NGINX_RESERVE = 1 / 16
 /** Of the connections: for the store, the operator's servers, listeners, and idle connections to backends. */
@@ -54,19 +52,23 @@ const OWN_RESERVE = { part: 1 / 32, min: 32 } as const
 const SITES_PART_OF_FILES = 15 / 16
 /** A smaller disk can be full before the compiler has noticed that it fills. */
 const SMALL_DISK_MB = 512
-const LOW = { connections: 1_024, temporaryMb: 1_024 } as const
-const ADVISED_CONNECTIONS = 4_096
+const LOW_DISK_MB = 1_024
 
 export function siteBudget(host: HostCapacity, sites: readonly Site[]): SiteBudget {
   const busy = sites.filter(site => locationsOf(site).some(holdsConnections))
   const onlyFiles = busy.flatMap(locationsOf).every(({ pool, access }) => !pool && !access?.service)
   // A request has its client's connection, and a file or a backend's connection.
   const byConnections = connectionsOfSites(host) / (onlyFiles ? 1 : 2)
+  const share = host.isRaised ? DEFAULT_SHARES.connections : UNRAISED_SHARE
   return {
     ...host,
     requests: asLimit(Math.min(byConnections, filesOfSites(host) / 2)),
-    connectionShare: busy.length > 1 ? DEFAULT_SHARES.connections : 100,
+    connectionShare: busy.length > 1 && hasDefaultShares(host) ? share : 100,
   }
+}
+
+function hasDefaultShares({ connections, openFiles }: HostCapacity): boolean {
+  return Math.min(connections, openFiles) >= CONNECTIONS_TO_SHARE_MIN
 }
 
 function connectionsOfSites({ connections }: HostCapacity): number {
@@ -82,23 +84,10 @@ export function isDiskShort({ temporaryMb, isDiskFilling = false }: Space): bool
   return isDiskFilling || temporaryMb < SMALL_DISK_MB
 }
 
-export function demandOf(site: Site): SiteDemand {
-  const buffersResponses = locationsOf(site).some(each => each.cache || each.bufferResponses)
-  return { connectionShare: site.connectionShare, buffersResponses }
-}
-
-/** How many requests of the site one worker processes at a time. Null: any number. */
-export function requestLimitOf(demand: SiteDemand, budget: SiteBudget): number | null {
-  const { connectionShare = budget.connectionShare, buffersResponses } = demand
-  if (connectionShare === false) return null
-  const byFiles = buffersResponses ? filesOfSites(budget) / 3 : LIMIT_MAX
-  return asLimit((Math.min(budget.requests, byFiles) * connectionShare) / 100)
-}
-
-/** The lower limit of a site that hangs: a quarter of the requests, and half of them for all such sites. Infinite for any other. */
-export function hungLimitOf(id: string, { hungSites = [], requests }: SiteBudget): number {
-  if (!hungSites.includes(id)) return Number.POSITIVE_INFINITY
-  return asLimit(requests / 2 / Math.max(2, hungSites.length))
+/** How many requests of a site one worker processes at a time. Null: any number. */
+export function requestLimitOf(share: Site['connectionShare'], budget: SiteBudget): number | null {
+  if (share === false || (share === undefined && !hasDefaultShares(budget))) return null
+  return asLimit((budget.requests * (share ?? budget.connectionShare)) / 100)
 }
 
 type Targets = Pick<Site, 'pool' | 'directory' | 'access'>
@@ -114,39 +103,37 @@ export function asLimit(count: number): number {
 
 /** Limits that are too low for a gateway, each with its remedy. */
 export function capacityWarnings(host: HostCapacity): string[] {
-  const { connections, openFiles, temporaryMb, isDiskFilling } = host
-  const warnings: string[] = []
-  if (connections < LOW.connections || openFiles < connections) {
-    const cause =
-      openFiles < connections
-        ? `may open only ${thousands(openFiles)} files`
-        : `has only ${thousands(connections)} connections`
-    warnings.push(
-      `each worker of nginx ${cause}, and a proxied request takes two. ${connectionRemedy(host)}`,
-    )
-  }
-  if (isDiskFilling)
-    warnings.push(
-      `nginx's temporary files have left only ${thousands(temporaryMb)} MiB of their disk, so sites accept few uploads at a time. Look for a site whose backends hang, or set --buffer-requests off on a site with large uploads`,
-    )
-  else if (temporaryMb < LOW.temporaryMb)
-    warnings.push(
-      `only ${temporaryMb} MiB are free for nginx's temporary files, so sites accept few large uploads at a time. Free some space, or move client_body_temp_path to a larger disk`,
-    )
-  return warnings
-}
-
-export function connectionRemedy({ connections, openFiles }: HostCapacity): string {
-  const advised =
-    openFiles < connections ? connections : Math.max(ADVISED_CONNECTIONS, 2 * connections)
-  const files = `"worker_rlimit_nofile ${2 * advised};" at the top of nginx.conf`
-  const lines = [
-    ...(advised > connections ? [`"worker_connections ${advised};" in the block "events"`] : []),
-    ...(2 * advised > openFiles ? [files] : []),
+  const { connections, openFiles } = host
+  if (Math.min(connections, openFiles) >= RAISED_LIMITS.connections) return diskWarnings(host)
+  const cause =
+    openFiles < connections
+      ? `may open only ${thousands(openFiles)} files`
+      : `has only ${thousands(connections)} connections`
+  return [
+    `each worker of nginx ${cause}, so a site in trouble can crowd out the others. ${connectionRemedy(host)}`,
+    ...diskWarnings(host),
   ]
-  return `Set ${lines.join(' and ')}, and reload nginx`
 }
 
-function locationsOf(site: Site) {
+export function diskWarnings({ temporaryMb, isDiskFilling }: Space): string[] {
+  if (isDiskFilling)
+    return [
+      `nginx's temporary files have left only ${thousands(temporaryMb)} MiB of their disk, so sites accept few uploads at a time. Look for a site whose backends hang, or set --buffer-requests off on a site with large uploads`,
+    ]
+  if (temporaryMb >= LOW_DISK_MB) return []
+  return [
+    `only ${temporaryMb} MiB are free for nginx's temporary files, so sites accept few large uploads at a time. Free some space, or move client_body_temp_path to a larger disk`,
+  ]
+}
+
+export function connectionRemedy({ connections, openFiles, isRaised }: HostCapacity): string {
+  if (!isRaised || connections < RAISED_LIMITS.connections)
+    return 'Run on that host: sudo raft-nginx host refresh --raise-limits'
+  return openFiles < connections
+    ? `Give nginx's service LimitNOFILE=${2 * connections}, set "worker_rlimit_nofile ${2 * connections};" in nginx.conf, and restart nginx`
+    : `Set "worker_connections ${2 * connections};" and "worker_rlimit_nofile ${4 * connections};" in nginx.conf, and reload nginx`
+}
+
+function locationsOf(site: Site): Targets[] {
   return [site, ...(site.paths ?? [])]
 }

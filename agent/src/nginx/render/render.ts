@@ -14,6 +14,7 @@
 
 import { isIPv6 } from 'node:net'
 import { dirname, join } from 'node:path'
+import { RAISED_LIMITS } from '../../model/gateways/capacity.ts'
 import { forwarderSocketPath, notedFilePath, relaySocketPath, signsPath } from '../../os/sockets.ts'
 import {
   type GatewayMember,
@@ -98,6 +99,8 @@ function valuesOf(input: RenderInput): ReadonlyMap<string, string> {
     ['load_module', options.jsModule === null ? '' : `load_module ${options.jsModule};`],
     ['user', options.user === null ? '' : `user ${options.user};`],
     ['workers', String(options.workers)],
+    ['connections', String(RAISED_LIMITS.connections)],
+    ['open_files', String(Math.min(RAISED_LIMITS.openFiles, options.openFilesMax ?? Infinity))],
     ['multi_accept', options.workers === 1 ? 'on' : 'off'],
     ['prefix', options.prefix],
     ['sites', options.sites],

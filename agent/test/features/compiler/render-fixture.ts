@@ -17,6 +17,7 @@ import type { Gateway, HostFacts } from '../../../src/compiler/site-renderer.ts'
 import { parseSpec, planSite } from '../../../src/features/sites/changes.ts'
 import { SITE_RENDERER } from '../../../src/features/sites/render/gateway.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
+import { RAISED_LIMITS } from '../../../src/model/gateways/capacity.ts'
 import type { Site } from '../../../src/model/sites/site.ts'
 import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
 import { readTemplates } from '../../../src/nginx/render/gather.ts'
@@ -53,7 +54,7 @@ const SETTINGS: Gateway['settings'] = {
 const HOST: HostFacts = {
   listeners: [],
   agentPorts: [8200, 8300],
-  capacity: { workers: 2, connections: 768, openFiles: 1_024, temporaryMb: 20_000 },
+  capacity: { workers: 2, ...RAISED_LIMITS, isRaised: true, temporaryMb: 20_000 },
   hasIpv6: true,
   http2: 'server',
   hasHttp3: true,

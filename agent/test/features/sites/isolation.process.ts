@@ -1,5 +1,5 @@
 /** One site's trouble stays its own. In each case a healthy site and the store are asked all the time. */
-import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs'
+import { existsSync, readdirSync, statSync } from 'node:fs'
 import { connect } from 'node:http2'
 import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -14,16 +14,16 @@ import { countWith, HEALTHY, Host, type Visitor } from './isolation/host.ts'
 
 t.setTimeout(900_000)
 
-const limits = sized({ workers: 1, connections: 256 }, { workers: 2, connections: 768 })
-/** 95 % of what all sites get, in all workers. */
-const SHARE = sized(98, 2 * 326)
-/** They would take all connections, also if each took only one. */
-const VISITORS = limits.workers * limits.connections
-const BATCH = 16
+/** The fewest connections with which sites have shares. */
+const limits = { workers: sized(1, 2), connections: 4_096 }
+/** A third of the requests, in all workers. */
+const SHARE = limits.workers * 612
+const BATCH = 64
+/** Enough that each worker refuses some. */
+const VISITORS = sized(SHARE + BATCH, limits.workers * limits.connections)
 const PATIENCE_MS = 1_000
 const host = await Host.start(t, limits)
 const { gateway } = host
-const SITES_FILE = join(gateway.node.prefix, 'raft-compiled/sites.conf')
 const LARGE_CACHE = join(gateway.node.directory, 'compiled/site-caches/cache-proxy-large.example')
 
 /** In batches, so that the refused visitors are gone before the next ones come. @param admitted how many nginx has taken */
@@ -61,7 +61,7 @@ async function stateOf(name: string): Promise<string> {
 t.test('a hung backend of a cached site, whose visitors have left', async t => {
   const errorPages = { 503: '/busy' }
   const site = { pool: 'hung', cache: true, errorPages }
-  const visitors = await hang(t, 'shop.example', site, sized(98, 2 * 304))
+  const visitors = await hang(t, 'shop.example', site)
   await host.beside(t, async () => {
     for (const { socket } of visitors) socket.destroy()
     await until('the site is down', async () => (await stateOf('shop.example')) === 'down', 120_000)
@@ -88,7 +88,7 @@ longTest("the same with the operator's cache lock and background updates", async
       () => host.waiting.size,
     )
   })
-  t.equal(host.waiting.size, 2 * 304)
+  t.equal(host.waiting.size, SHARE)
 })
 
 for (const protocol of ['http', 'fastcgi', 'uwsgi', 'grpc'] as const) {
@@ -121,61 +121,44 @@ longTest('a hung access service', async t => {
   await hang(t, 'guarded.example', { redirect: 'https://there.example/', access })
 })
 
-longTest('two sites that hang at once are restricted, until they respond', async t => {
+t.test('two sites that hang at once', async t => {
   const names = ['one.example', 'two.example']
-  for (const name of names) await host.add(t, name, { pool: 'hung', cache: true })
-  const visit = (at: number) => host.visit(names[at % 2] ?? '', `GET /${at}`)
-  const first = await crowd(visit, () => host.waiting.size)
-  const held = host.waiting.size
-  t.equal(held, 2 * 344, 'at first they take all that the sites have')
-  for (const { socket } of first) socket.destroy()
-  const limits = () => readFileSync(SITES_FILE, 'utf8').match(/raft_site_requests 86;/g) ?? []
-  await until('both are restricted', () => limits().length > 0, 120_000)
-  await succeed([gateway.node], 'rules', 'check')
-  await until(
-    'the healthy site is served',
-    async () => (await gateway.status(`http://${HEALTHY}/?new`)) === 200,
-  )
-  await host.beside(t, async () => void (await crowd(visit, () => host.waiting.size - held)))
-  t.equal(host.waiting.size - held, 2 * 2 * 86)
-  t.match(
-    await succeed([gateway.node], 'status'),
-    /site two.example hangs .* gets fewer connections/,
-  )
-  host.recover()
-  await until(
-    'they have their share again',
-    async () => {
-      for (const name of names) await gateway.status(`http://${name}/?${performance.now()}`)
-      return limits().length === 0
-    },
-    120_000,
-  )
+  for (const name of names) await host.add(t, name, { pool: 'hung' })
+  await host.beside(t, async () => {
+    for (const name of names) {
+      const before = host.waiting.size
+      await crowd(
+        at => host.visit(name, `GET /${at}`),
+        () => host.waiting.size - before,
+      )
+    }
+  })
+  t.equal(host.waiting.size, 2 * SHARE)
 })
 
 longTest('a smaller share', async t => {
   await hang(t, 'small.example', { pool: 'hung', connectionShare: 25 }, 2 * 86)
 })
 
-t.test('the streams of a few HTTP/2 connections', async t => {
+t.test("with Debian's limits, a site takes as many streams of HTTP/2 as nginx can", async t => {
+  const streams = 640
+  const withConnections = (count: number) =>
+    host.configure(text => text.replace(/worker_connections \d+/, `worker_connections ${count}`))
+  await withConnections(768)
+  t.teardown(() => withConnections(limits.connections))
   await host.add(t, 'streams.example', { pool: 'hung', tls: undefined })
   await gateway.awaitCertificates(['streams.example'])
   const url = `https://${gateway.node.host}:${gateway.ports.https}`
-  let refused = 0
   await host.beside(t, async () => {
-    for (let sent = 0; sent < VISITORS; sent += 64) {
+    for (let sent = 0; sent < streams; sent += BATCH) {
       const session = connect(url, { servername: 'streams.example', rejectUnauthorized: false })
       t.teardown(() => session.destroy())
-      for (let at = 0; at < 64; at++) {
-        const stream = session.request({ ':authority': 'streams.example' }).on('error', () => {})
-        stream.resume().on('response', headers => {
-          refused += Number(headers[':status'] === 503)
-        })
-      }
-      await until('each is taken or refused', () => host.waiting.size + refused === sent + 64)
+      for (let at = 0; at < BATCH; at++)
+        session.request({ ':authority': 'streams.example' }).on('error', () => {})
+      await until('the backend has them', () => host.waiting.size === sent + BATCH)
     }
   })
-  t.ok(host.waiting.size <= SHARE, `${host.waiting.size} reach the backend`)
+  t.match(await succeed([gateway.node], 'status'), /only 768 connections.*--raise-limits/)
 })
 
 longTest('clients that stop reading', async t => {
@@ -190,7 +173,7 @@ longTest('clients that stop reading', async t => {
   })
 })
 
-t.test('clients that stop sending', async t => {
+longTest('clients that stop sending', async t => {
   await host.add(t, 'forms.example', { pool: 'app' })
   await host.beside(t, async () => {
     const visitors = await crowd(

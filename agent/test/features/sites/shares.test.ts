@@ -7,15 +7,20 @@ import { CacheDirectories } from '../../../src/compiler/process/cache-directorie
 import { CapacityKeeper, spaceAfter } from '../../../src/compiler/process/capacity-keeper.ts'
 import type { Survey } from '../../../src/compiler/process/configuration.ts'
 import type { Generation } from '../../../src/compiler/process/generations.ts'
-import { capacityWarnings, type HostCapacity } from '../../../src/model/gateways/capacity.ts'
+import {
+  capacityWarnings,
+  type HostCapacity,
+  RAISED_LIMITS,
+} from '../../../src/model/gateways/capacity.ts'
 import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
 import { renderFixture } from '../compiler/render-fixture.ts'
 
 t.setTimeout(180_000)
 
 const DEBIAN: HostCapacity = { workers: 2, connections: 768, openFiles: 1_024, temporaryMb: 20_000 }
+const RAISED = { ...RAISED_LIMITS, isRaised: true }
 const PROXY = { to: ['10.0.0.8:80'] }
-const REQUESTS = /(?<=limit_conn raft_)(?:site|all)_requests \d+/g
+const REQUESTS = /(?<=limit_conn raft_)site_\w+ \d+/g
 const UPLOADS = /(?<=limit_conn raft_uploads_)\w+ \d+|(?<=client_max_body_size )\w+/g
 
 interface Case {
@@ -37,67 +42,58 @@ function found(pattern: RegExp, site: object, given?: Case): string {
 
 t.test('requests at a time', async t => {
   const others = { 'b.example': PROXY }
-  const large = { connections: 4_096, openFiles: 8_192 }
-  const hung = (length: number) => ({
-    hungSites: Array.from({ length }, (_, at) => `${'abcdef'[at]}.example`),
-  })
+  const host = RAISED
   const redirect = { 'b.example': { redirect: 'https://a.example/' } }
+  const own = { connections: 4_096, openFiles: 8_192 }
   for (const [name, site, given, expected] of [
-    ['the only site', PROXY, {}, 'all_requests 344'],
-    ['beside a redirect', PROXY, { others: redirect }, 'all_requests 344'],
-    ['one of two', PROXY, { others }, 'site_requests 326, all_requests 344'],
-    ['cached', { ...PROXY, cache: true }, { others }, 'site_requests 304, all_requests 344'],
-    ['larger limits', PROXY, { others, host: large }, 'site_requests 1763, all_requests 1856'],
-    ['too few files', PROXY, { host: { connections: 4_096 } }, 'all_requests 480'],
-    ['only files', { directory: '/var/www/a' }, {}, 'all_requests 480'],
-    ['its own share', { ...PROXY, connectionShare: 10 }, {}, 'site_requests 34, all_requests 344'],
-    ['it hangs', PROXY, { others, host: hung(1) }, 'site_requests 86, all_requests 344'],
-    ['six hang', PROXY, { others, host: hung(6) }, 'site_requests 28, all_requests 344'],
-    [
-      'another hangs',
-      PROXY,
-      { others, host: { hungSites: ['b.example'] } },
-      'site_requests 326, all_requests 344',
-    ],
-    ['no share', { ...PROXY, connectionShare: false }, { others }, ''],
-    ['a redirect', { redirect: 'https://b.example/' }, { others }, ''],
+    ['one of two', PROXY, { others, host }, 'site_requests 2449'],
+    ['the only site', PROXY, { host }, 'site_requests 7424'],
+    ['beside a redirect', PROXY, { others: redirect, host }, 'site_requests 7424'],
+    ['HTTP/3', { ...PROXY, http3: true }, { others, host }, 'site_requests 2449, site_http3 408'],
+    ["Debian's limits", PROXY, { others }, ''],
+    ['too few files', PROXY, { others, host: { ...host, openFiles: 1_024 } }, ''],
+    ["the operator's limits, as in 1.3.0", PROXY, { others, host: own }, 'site_requests 1763'],
+    ['only files', { directory: '/var/www/a' }, { host: own }, 'site_requests 3712'],
+    ['its own share', { ...PROXY, connectionShare: 10 }, {}, 'site_requests 34'],
+    ['no share', { ...PROXY, connectionShare: false }, { others, host }, ''],
+    ['a redirect', { redirect: 'https://b.example/' }, { others, host }, ''],
   ] as const)
     t.equal(found(REQUESTS, site, given), expected, name)
   const huge = { connections: 1e6, openFiles: 2e6 }
-  t.equal(found(REQUESTS, PROXY, { host: huge }), 'all_requests 65535', 'the most that nginx takes')
+  t.equal(
+    found(REQUESTS, PROXY, { host: huge }),
+    'site_requests 65535',
+    'the most that nginx takes',
+  )
 })
 
 t.test('uploads at a time, after the largest body', async t => {
   const any = { ...PROXY, bodySize: '0' }
   const filling = { temporaryMb: 8_000, isDiskFilling: true }
+  const small = { temporaryMb: 80 }
+  const own = { ...PROXY, diskShare: 5 }
   for (const [name, site, host, expected] of [
-    ['the default', PROXY, {}, '100m, 30m 629, 100m 180'],
-    ['a large disk', PROXY, { temporaryMb: 80_000 }, '100m'],
-    ['small bodies cannot fill the disk', { ...PROXY, bodySize: '20m' }, {}, '20m'],
-    ['any size', any, {}, '20000m, 30m 629, 100m 171, 300m 62, 1g 18, 3g 6, 10g 1, 30g 1'],
-    ['not buffered', { ...any, bufferRequests: false }, {}, '0'],
-    ['gRPC', { to: ['grpc://10.0.0.8:80'] }, {}, '0'],
-    ['a disk that fills', PROXY, filling, '100m, 3m 419, 10m 125, 30m 41, 100m 12, unknown 12'],
+    ['the default', PROXY, {}, '100m'],
+    ['any size', any, {}, '20000m'],
+    ['not buffered', { ...any, bufferRequests: false }, filling, '0'],
+    ['gRPC', { to: ['grpc://10.0.0.8:80'] }, filling, '0'],
     [
-      'a small disk',
+      'a disk that fills',
       PROXY,
-      { temporaryMb: 80 },
-      '80m, 1m 12, 3m 4, 10m 1, 30m 1, 100m 1, unknown 1',
+      filling,
+      '100m, 1m 1258, 3m 419, 10m 125, 30m 41, 100m 12, unknown 12',
     ],
-    [
-      'its own share',
-      { ...PROXY, diskShare: 5 },
-      {},
-      '100m, 1m 174, 3m 58, 10m 17, 30m 5, 100m 1, unknown 1',
-    ],
+    ['a small disk', PROXY, small, '80m, 1m 12, 3m 4, 10m 1, 30m 1, 100m 1, unknown 1'],
+    ['its own share', own, {}, '100m, 1m 174, 3m 58, 10m 17, 30m 5, 100m 1, unknown 1'],
     ['no share', { ...any, diskShare: false }, filling, '0'],
   ] as const)
     t.equal(found(UPLOADS, site, { host }), expected, name)
   t.match(found(UPLOADS, { ...any, diskShare: 5 }), /^1000m,/, 'a share also bounds one body')
+  t.notMatch(rendered(PROXY), /rn_body_class|raft_uploads|_cache_path/, 'nothing unused is defined')
 })
 
 t.test('the class of a body', async t => {
-  const entries = [...rendered(PROXY).matchAll(/"~(\\D0\*\S+)" (\S+);/g)]
+  const entries = [...rendered({ ...PROXY, diskShare: 5 }).matchAll(/"~(\\D0\*\S+)" (\S+);/g)]
   const classOf = (bytes: number | string) =>
     entries.find(([, regex = '']) => new RegExp(regex).test(`PUT${bytes}`))?.[2]
   const sizes = [
@@ -140,10 +136,9 @@ t.test('the disk is filling from when temporary files take half of it', async t 
 t.test('files for responses', async t => {
   const size = (given: Case) =>
     found(/(?<=max_temp_file_size )\w+/g, { ...PROXY, bufferResponses: true }, given)
-  t.equal(size({}), '3m')
-  t.equal(size({ host: { temporaryMb: 1_000 } }), '0')
-  t.equal(size({ nginx: 'proxy_max_temp_file_size 1m;' }), '', "the operator's smaller size stays")
-  t.equal(size({ nginx: 'proxy_buffer_size 8m; proxy_buffers 4 8m;' }), '0')
+  t.equal(size({ host: { temporaryMb: 1_000 } }), '', "nginx's own limit")
+  t.equal(size({ host: { temporaryMb: 300 } }), '0')
+  t.equal(size({ host: { isDiskFilling: true } }), '0')
 })
 
 t.test('each site has its own cache', async t => {
@@ -164,27 +159,22 @@ t.test('each site has its own cache', async t => {
 
 t.test("the operator's limits are repeated without a need for their definitions", async t => {
   const nginx = 'map $host $who { } limit_conn_zone $who zone=own:2m; limit_conn own 7;'
-  const text = rendered(PROXY, { nginx })
+  const text = rendered(PROXY, { nginx, host: RAISED })
   t.match(
     text,
     /limit_conn_zone \$who zone=(raft_inherited\w+):2m;.*set \$who "";.*limit_conn \1 7;/s,
   )
-  t.notMatch(rendered(PROXY, { nginx: `${nginx} limit_conn_dry_run on;` }), 'raft_inherited')
+  const dryRun = { nginx: `${nginx} limit_conn_dry_run on;`, host: RAISED }
+  t.notMatch(rendered(PROXY, dryRun), 'raft_inherited')
 })
 
 t.test('limits that are too low have a remedy', async t => {
   const warnings = (host: Partial<HostCapacity>) => capacityWarnings({ ...DEBIAN, ...host }).join()
-  t.match(
-    warnings({}),
-    /only 768 connections.*"worker_connections 4096;".*"worker_rlimit_nofile 8192;"/,
-  )
-  t.match(warnings({ connections: 4_096 }), /only 1,024 files.*Set "worker_rlimit_nofile 8192;"/)
-  t.match(warnings({ connections: 1_024, temporaryMb: 300 }), /^only 300 MiB are free/)
-  t.match(
-    warnings({ connections: 1_024, isDiskFilling: true }),
-    /have left only.*--buffer-requests/,
-  )
-  t.equal(warnings({ connections: 1_024 }), '')
+  t.match(warnings({}), /only 768 connections.*: sudo raft-nginx host refresh --raise-limits$/)
+  t.match(warnings({ ...RAISED, openFiles: 4_096 }), /only 4,096 files.*LimitNOFILE=32768/)
+  t.match(warnings({ ...RAISED, temporaryMb: 300 }), /^only 300 MiB are free/)
+  t.match(warnings({ ...RAISED, isDiskFilling: true }), /have left only.*--buffer-requests/)
+  t.equal(warnings(RAISED), '')
 })
 
 t.test('a small change of the free space changes no limit', async t => {

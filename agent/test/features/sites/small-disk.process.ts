@@ -7,6 +7,7 @@ import { until } from '../../../../scripts/lib/until.ts'
 import { inside, isInside } from '../../../../scripts/net/inside.ts'
 import { run } from '../../../../scripts/net/tools.ts'
 import { temporaryDirectory } from '../../cluster/harness.ts'
+import { succeed } from '../certificates/sites.ts'
 import { countWith, Host, type Visitor } from './isolation/host.ts'
 
 const DISK_BYTES = 200 * 2 ** 20
@@ -67,6 +68,8 @@ async function tests(): Promise<void> {
     })
     t.equal(countWith(visitors, 100), 1 + 1 + 3 + 11 + 35 + 1, 'of each class, and the small one')
     t.equal(countWith(visitors, 503), 54)
+    const logs = () => succeed([host.gateway.node], 'site', 'logs', 'uploads.example')
+    await until('the logs name the cause', async () => /disk space for uploads/.test(await logs()))
     t.ok(usedBytes() > DISK_BYTES / 2 && usedBytes() < 0.9 * DISK_BYTES, `${usedBytes()} bytes`)
     const other = { tls: 'off', redirect: 'https://there.example/' } as const
     await host.gateway.write({ 'site/other.example': other })

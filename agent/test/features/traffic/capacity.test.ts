@@ -18,9 +18,9 @@ const CAPACITY = {
 }
 
 /** The sites have the backends A, B and C. */
-function gatewayWith(buffersResponses = false): FakeGateway {
+function gatewayWith(hasCache = false): FakeGateway {
   const gateway = new FakeGateway()
-  const site = { demand: { connectionShare: undefined, buffersResponses } }
+  const site = { connectionShare: 95, hasCache }
   const parts = Object.entries({ [SHOP]: A, [API]: B, [BLOG]: C }).map(([name, address]) =>
     catalogWith([name], { site, pool: { servers: [serverOf(address)] } }),
   )
@@ -68,16 +68,16 @@ t.test('a cached site logs nothing while nginx waits for visitors who have left'
   const gateway = gatewayWith(true)
   hold(gateway, { [A]: 100, [B]: 2 })
   t.strictSame(await gateway.after(20), [], 'these may be WebSockets')
-  hold(gateway, { [A]: 304, [B]: 2 }, 304)
+  hold(gateway, { [A]: 330, [B]: 2 }, 330)
   gateway.count(countsOf(500, 503), { refusal: 'none' })
   const problems = await gateway.after(1)
   t.equal(problems.length, 1)
-  t.match(problems[0], /site shop.example hangs on node0: 304 visitors.* further requests get 503/)
+  t.match(problems[0], /site shop.example hangs on node0: 330 visitors.* further requests get 503/)
 })
 
 t.test('sites that share a backend hang only if none of them responds', async t => {
   const gateway = gatewayWith(true)
-  const site = { demand: { connectionShare: undefined, buffersResponses: true } }
+  const site = { hasCache: true }
   gateway.catalog = catalogWith([SHOP, API], { site })
   hold(gateway, { [A]: 50 }, 50)
   visit(gateway, 'succeededGet', 1, 5)
@@ -95,7 +95,7 @@ t.test('a site that nears its share, and one that has used it up', async t => {
   t.strictSame(await gateway.after(5), [
     'RaftNginxCapacity: site shop.example has 300 requests open in a worker of node0, and may have 330',
   ])
-  t.match(gateway.monitor.problems[0]?.remedy, /"worker_connections 4096;".*--connection-share/)
+  t.match(gateway.monitor.problems[0]?.remedy, /--connection-share.*host refresh --raise-limits/)
   t.strictSame(gateway.monitor.siteHealth(), {}, 'its visitors are served')
   hold(gateway, { [A]: 330 })
   t.match(await gateway.after(10), [/SiteErrors: site shop.example has 330 .* get 503/])
@@ -104,43 +104,15 @@ t.test('a site that nears its share, and one that has used it up', async t => {
 
 t.test('two sites that fill the gateway are named, and the third is excused', async t => {
   const gateway = gatewayWith()
-  hold(gateway, { [A]: 177, [B]: 170, [C]: 1 })
+  hold(gateway, { [A]: 190, [B]: 180, [C]: 1 })
   gateway.count(countsOf(50, 503), { site: BLOG, refusal: 'none' })
   const [full, victim] = await gateway.after(10)
-  t.match(full, /Capacity: the sites have 348 requests .* mostly shop.example, api.example$/)
+  t.match(
+    full,
+    /Capacity: a worker of node0 uses 742 of its 768 connections, mostly for shop.example, api.example$/,
+  )
   t.match(victim, /site blog.example answers errors: .* because other sites have used up/)
 })
-
-t.test(
-  'sites that hang are restricted when others need their connections, until they respond',
-  async t => {
-    const gateway = gatewayWith(true)
-    gateway.rules = {
-      ...SETTLED,
-      reloaded: 1,
-      capacity: { ...CAPACITY, requests: 348, connectionShare: 95 },
-    }
-    hold(gateway, { [A]: 170, [B]: 170, [C]: 8 })
-    await gateway.after(20)
-    t.strictSame(gateway.restricted, [], 'these may be WebSockets')
-    hold(gateway, { [A]: 304, [C]: 2 }, 304)
-    await gateway.after(20)
-    t.strictSame(gateway.restricted, [], 'its share leaves enough')
-    hold(gateway, { [A]: 170, [B]: 178 }, 348)
-    await gateway.after(1)
-    t.strictSame(gateway.restricted, [API, SHOP])
-    hold(gateway, {})
-    for (let minutes = 0; minutes < 5; minutes++) await gateway.after(60)
-    t.match(await gateway.after(1), [/shop.example hangs.*fewer connections/, /api.example hangs/])
-    t.strictSame(gateway.restricted, [API, SHOP], 'although the new workers hold nothing')
-    visit(gateway, 'succeededGet', 1, 5)
-    await gateway.after(1)
-    t.strictSame(gateway.restricted, [API])
-    gateway.catalog = catalogWith([API], { pool: { servers: [serverOf(C)] } })
-    await gateway.after(1)
-    t.strictSame(gateway.restricted, [], 'it has another backend')
-  },
-)
 
 t.test('connections that belong to no site', async t => {
   const gateway = gatewayWith()

@@ -100,7 +100,6 @@ export class FakeGateway {
   nginx: NginxVerdict = { state: 'up', cause: '' }
   rules: GatewayReport | null = null
   usage: WorkerUsage | undefined
-  restricted: readonly string[] = []
   serversAccept = false
   refusal = 'connection refused'
   readonly store = new Store(null, 2 ** 25)
@@ -127,9 +126,6 @@ export class FakeGateway {
       catalog: async () => this.catalog,
       rules: () => this.rules,
       usage: () => this.usage,
-      restrict: sites => {
-        this.restricted = sites
-      },
       lookAtNginx: async () => this.nginx,
       probe: this.connectChecks.probe,
     })

@@ -191,6 +191,10 @@ t.test('the causes of refusals, and of lines of 1.2', async t => {
       { status: '429', limitConn: 'REJECTED' },
       'over the connection limit of the client or the site',
     ],
+    [
+      { status: '503', limitConn: 'REJECTED2026-01-31' },
+      "over the site's share of disk space for uploads",
+    ],
     [{ status: '503', server: 'raft_no_server', upstreamStatus: '502' }, 'no healthy backend'],
     [{ ...REFUSED, status: '504', upstreamStatus: '504' }, 'timeout while connecting'],
     [{ ...SERVED, status: '009' }, "the backend's response is not HTTP"],

@@ -1,24 +1,22 @@
 /**
- * How many requests a gateway processes at a time: of all sites, of one site, of one address, and with a large body.
+ * How many requests a gateway processes at a time: of one site, of one address, and with a large body.
  *
  * nginx applies the `limit_conn` lines of only one location to a request, and holds the count until the request ends. That
  * includes the time in which it fills a cache for a visitor who has left. A refusal has `$limit_conn_status` REJECTED.
  */
 import { hash } from 'node:crypto'
 import {
+  comment,
   directive,
+  entry,
   ifBlock,
+  map,
   type Statements,
   set,
   when,
 } from '../../../compiler/output/directives.ts'
-import { template, type Value, verbatim } from '../../../compiler/output/values.ts'
-import {
-  demandOf,
-  holdsConnections,
-  hungLimitOf,
-  requestLimitOf,
-} from '../../../model/gateways/capacity.ts'
+import { template, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
+import { asLimit, holdsConnections, requestLimitOf } from '../../../model/gateways/capacity.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import type { SiteScope } from './context.ts'
 import { uploadLimits } from './temporary-files.ts'
@@ -30,13 +28,27 @@ const NEVER = settable('rn_never')
 /** For some 60,000 keys that have a request running. Only the pages in use take memory. */
 const ZONE_SIZE = '8m'
 
-/** `worker_connections` is a limit of each worker, so each counts by itself. The counts of a killed worker then do no harm. */
-const OF_SITE = limitZone('raft_site_requests', template`$pid:$server_name`, ZONE_SIZE)
-const OF_ALL_SITES = limitZone('raft_all_requests', template`$pid`, '1m')
+const OF_SITE = limitZone('raft_site_requests', template`$pid:$server_name`, ZONE_SIZE, [
+  comment(
+    "Counts a site's open requests in each worker, so that it cannot take all worker_connections.",
+  ),
+])
+
+const HTTP3_KEY = variable('rn_h3_site', [
+  map('$server_protocol', 'rn_h3_site', [entry('HTTP/3.0', template`$pid:$server_name`)]),
+])
+const OF_HTTP3 = limitZone('raft_site_http3', HTTP3_KEY, ZONE_SIZE, [
+  comment(
+    'Each stream of HTTP/3 takes a connection, so one request may take eight instead of two.',
+  ),
+])
+/** Such requests then take at most half as many connections again as the site's share. */
+const HTTP3_PART = 1 / 6
 
 /** A location that gets no line inherits those of the operator's `http {}`. */
 export function connectionLimits(location: ResolvedLocation, scope: SiteScope): Statements {
   const { inherited, operatorLimits } = scope
+  // The traffic log tells an upload limit from the others only because nginx checks it last.
   const shares = [...requestLimits(location, scope), ...uploadLimits(location, scope)]
   const enforced = when(inherited.has('limit_conn_dry_run'), directive('limit_conn_dry_run', 'off'))
   // One location has one status for all its limits.
@@ -58,17 +70,14 @@ export function limitVariables({ operatorLimits: { variables } }: SiteScope): St
   return when(declarations.length > 0, ifBlock([NEVER], declarations))
 }
 
-function requestLimits(
-  location: ResolvedLocation,
-  { site, budget, names: [id = ''] }: SiteScope,
-): Statements {
+function requestLimits(location: ResolvedLocation, { site, budget, http3 }: SiteScope): Statements {
   if (budget === null || !holdsConnections(location)) return []
-  const share = requestLimitOf(demandOf(site), budget)
-  if (share === null) return []
-  const limit = Math.min(share, hungLimitOf(id, budget))
+  const limit = requestLimitOf(site.connectionShare, budget)
+  if (limit === null) return []
+  const ofHttp3 = directive('limit_conn', OF_HTTP3, asLimit(limit * HTTP3_PART))
   return [
-    ...when(limit < budget.requests, directive('limit_conn', OF_SITE, limit)),
-    directive('limit_conn', OF_ALL_SITES, budget.requests),
+    directive('limit_conn', OF_SITE, limit),
+    ...when(http3 !== null && budget.isRaised, ofHttp3),
   ]
 }
 

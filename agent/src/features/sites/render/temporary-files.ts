@@ -1,11 +1,11 @@
 /**
- * Keeps a site's temporary files within its share of the disk. nginx cannot count bytes, but it can count requests. So the
- * bodies are sorted into classes by their announced length.
+ * Limits a site's temporary files if the disk is short, or if the site has `diskShare`. Otherwise nginx's own limits apply.
  *
- * While the disk has room, each class may take the whole share: a request is refused only if its class alone could fill the disk.
- * When space is short, or the site has `diskShare`, the classes get equal parts, so that no mix of sizes exceeds the share.
+ * nginx cannot count bytes, but it can count requests. So bodies are sorted into classes by their announced length. The classes
+ * get equal parts of the share, so that no mix of sizes exceeds it.
  */
 import {
+  comment,
   directive,
   entry,
   map,
@@ -43,13 +43,14 @@ const CLASSES: readonly (BodyClass & { readonly digits: string })[] = [
   { name: '30g', digits: String.raw`[12]\d{10}`, fromBytes: 1e10, toBytes: 3e10 },
   { name: 'more', digits: String.raw`\d+`, fromBytes: 3e10, toBytes: Infinity },
 ]
-/** Most such bodies are tiny, so they count only with equal parts. As larger ones, a site that allows any size could take only one. */
+/** Most such bodies are tiny. If they counted as larger ones, a site that allows any size could take only one. */
 const UNKNOWN_LENGTH: BodyClass = { name: 'unknown', fromBytes: 0, toBytes: 1.1e8 }
-/** nginx's default of `proxy_max_temp_file_size`. */
-const RESPONSE_FILE_BYTES = 2 ** 30
 
 /** Most requests have no body, and cost one lookup in a hash table. */
 const BODY_CLASS = variable('rn_body_class', [
+  comment(
+    'Sorts uploads by size. A limit_conn for each size keeps a site within its share of the disk.',
+  ),
   map(template`$request_method$http_content_length$http_transfer_encoding`, 'rn_body_class', [
     entry('GET', ''),
     entry('HEAD', ''),
@@ -59,8 +60,13 @@ const BODY_CLASS = variable('rn_body_class', [
   ]),
 ])
 
-/** A worker that is killed never gives its counts back. So they begin anew each day. */
-const TODAY = variable('rn_today', [map('$time_iso8601', 'rn_today', [entry('~^([^T]+)', '$1')])])
+/** The traffic log has `$rn_upload_day`, which is set only if nginx has checked an upload limit. */
+const TODAY = variable('rn_today', [
+  comment(
+    'The counts begin anew each day, because a worker that is killed never releases its counts.',
+  ),
+  map('$time_iso8601', 'rn_today', [entry('~^(?<rn_upload_day>[^T]+)', '$rn_upload_day')]),
+])
 
 /** What the site asks for; `0`: any size. */
 export function bodySizeOf(location: ResolvedLocation): string {
@@ -77,32 +83,30 @@ export function bodySize(location: ResolvedLocation, scope: SiteScope): Statemen
 
 /** The locations of a site share the counts. A limit that the site's requests cannot reach is left out. */
 export function uploadLimits(location: ResolvedLocation, scope: SiteScope): Statements {
-  if (!buffersBodies(location, scope)) return []
+  const { site, budget } = scope
+  if (budget === null || !buffersBodies(location, scope)) return []
+  if (site.diskShare === undefined && !isDiskShort(budget)) return []
   const largest = largestBodyOf(scope)
-  const isDivided = isShareDivided(scope)
-  const part = isDivided ? partBytesOf(scope) : shareBytesOf(scope)
-  const counted = classesOf(largest).filter(each => isDivided || each !== UNKNOWN_LENGTH)
-  return counted.flatMap(({ name, toBytes }) => {
-    const count = part / Math.min(toBytes, largest)
-    const isReachable = count < Math.min(requestsOf(scope), LIMIT_MAX)
+  const classes = [...CLASSES, UNKNOWN_LENGTH].filter(({ fromBytes }) => fromBytes <= largest)
+  return classes.flatMap(({ name, toBytes }) => {
+    const count = shareBytesOf(scope) / classes.length / Math.min(toBytes, largest)
+    const isReachable = count < Math.min(budget.connections * budget.workers, LIMIT_MAX)
     return when(isReachable, directive('limit_conn', zoneOf(name), asLimit(count)))
   })
 }
 
-/** For a location that buffers responses. Once the file is full, nginx reads only as fast as the client does. */
-export function responseFileSize(location: ResolvedLocation, scope: SiteScope): Statements {
-  if (!buffersResponses(location)) return []
+/** Without a temporary file, nginx reads from the backend only as fast as the visitor downloads. */
+export function responseFileSize(
+  location: ResolvedLocation,
+  { site, budget }: SiteScope,
+): Statements {
   const module = moduleOf(location)
-  const inherited = (name: string, position = 0): number | undefined => {
-    const size = scope.inherited.get(`${module}_${name}`)?.[position]
-    return size === undefined ? undefined : bytesOfSize(size)
-  }
-  const megabytes = Math.floor(partBytesOf(scope) / requestsOf(scope) / MIB)
-  if (megabytes * MIB >= (inherited('max_temp_file_size') ?? RESPONSE_FILE_BYTES)) return []
-  // nginx refuses a file that is smaller than a buffer.
-  const buffer = Math.max(inherited('buffer_size') ?? 0, inherited('buffers', 1) ?? 0)
-  const size = megabytes * MIB > buffer ? `${megabytes}m` : '0'
-  return [directive(`${module}_max_temp_file_size`, verbatim(size))]
+  if (budget === null || location.pool === undefined || module === 'grpc') return []
+  if (!isDiskShort(budget) || site.diskShare === false) return []
+  return [
+    comment('The disk for temporary files is nearly full.'),
+    directive(`${module}_max_temp_file_size`, 0),
+  ]
 }
 
 /** Infinite if the site has no limit. */
@@ -116,23 +120,6 @@ export function shareBytesOf({ site, budget }: SiteScope): number {
 function roomForBodyOf(scope: SiteScope): number {
   const { site, budget } = scope
   return budget && site.diskShare === undefined ? budget.temporaryMb * MIB : shareBytesOf(scope)
-}
-
-function isShareDivided({ site, budget }: SiteScope): boolean {
-  return site.diskShare !== undefined || (budget !== null && isDiskShort(budget))
-}
-
-function partBytesOf(scope: SiteScope): number {
-  const forResponses = Number(scope.locations.some(buffersResponses))
-  return shareBytesOf(scope) / (classesOf(largestBodyOf(scope)).length + forResponses)
-}
-
-function requestsOf({ budget }: SiteScope): number {
-  return budget === null ? LIMIT_MAX : budget.requests * budget.workers
-}
-
-function classesOf(largest: number): BodyClass[] {
-  return [...CLASSES, UNKNOWN_LENGTH].filter(({ fromBytes }) => fromBytes <= largest)
 }
 
 function largestBodyOf(scope: SiteScope): number {
@@ -151,11 +138,6 @@ function buffersBodies(location: ResolvedLocation, { locations, inherited }: Sit
   if (locations.some(each => each.bufferRequests !== undefined))
     return location.bufferRequests !== false
   return inherited.get(`${module}_request_buffering`)?.[0] !== 'off'
-}
-
-function buffersResponses(location: ResolvedLocation): boolean {
-  const { pool, cache, bufferResponses } = location
-  return pool !== undefined && moduleOf(location) !== 'grpc' && Boolean(cache || bufferResponses)
 }
 
 function classOfUnknownLength(): Value {

@@ -25,8 +25,16 @@ export function settable(name: string): Value {
   return variable(name, [map('', name, [])])
 }
 
-/** The name of a zone for `limit_conn`. A request whose key is empty is not counted. */
-export function limitZone(name: string, key: Value, size: string): Value {
-  const statements = [directive('limit_conn_zone', key, verbatim(`zone=${name}:${size}`))]
-  return { source: name, definitions: [{ name, statements }] }
+/**
+ * The name of a zone for `limit_conn`. A request whose key is empty is not counted.
+ * @param comments are printed before the zone's definition
+ */
+export function limitZone(
+  name: string,
+  key: Value,
+  size: string,
+  comments: Statements = [],
+): Value {
+  const zone = directive('limit_conn_zone', key, verbatim(`zone=${name}:${size}`))
+  return { source: name, definitions: [{ name, statements: [...comments, zone] }] }
 }

@@ -27,8 +27,8 @@ export interface Details {
   readonly isShort: boolean
   /** `$upstream_connect_time`; null in a line of 1.2. */
   readonly connectTimes: string | null
-  /** The directive of nginx's own that has refused the request. */
-  readonly limitedBy: 'limit_conn' | 'limit_req' | null
+  /** The limit in nginx that has refused the request. */
+  readonly limitedBy: 'limit_conn' | 'limit_req' | 'upload space' | null
 }
 
 const NO_DETAILS: Details = {
@@ -53,8 +53,13 @@ export function detailsOf(field: string): Details {
     hasVisitorLeft: completion !== 'OK',
     isShort: method !== 'HEAD' && completion === 'OK' && lacksEnd(values),
     connectTimes,
-    limitedBy: connections === 'REJECTED' ? 'limit_conn' : ofRate,
+    limitedBy: connections?.startsWith('REJECTED') ? connectionLimitOf(connections) : ofRate,
   }
+}
+
+/** A date follows the status if the `limit_conn` is one for uploads. */
+function connectionLimitOf(status: string): Details['limitedBy'] {
+  return /\d/.test(status) ? 'upload space' : 'limit_conn'
 }
 
 /** The last fields of a log line: rule hits, host name and method. Consecutive requests mostly have the same ones. */

@@ -32,6 +32,8 @@ interface Holding {
 }
 
 const NEARLY = 0.8
+/** From here on nginx closes idle connections. */
+const FULL = 15 / 16
 /** Longer than a backend's idle connections stay, and than two looks at the workers take. */
 const LASTING_MS = 10_000
 /** A site hangs if so many visitors have given up, and it has not responded for so long. */
@@ -44,31 +46,10 @@ export function capacitySuspicions(facts: CapacityFacts): Suspicion[] {
     const holding = holdings.get(name) ?? NOTHING
     return hung(facts, name, site, holding) ?? crowded(facts, name, site, holding) ?? []
   })
-  return [...ofSites, ...crowdedGateway(facts, holdings)]
-}
-
-/**
- * The sites that hang while the gateway is nearly full and others need it, and those that were restricted before.
- * Each comes with the number of its visitors who have given up.
- */
-export function sitesToRestrict(facts: CapacityFacts): [name: string, gaveUp: number][] {
-  const { budget, unanswered } = facts
-  const all = heldByAll(facts)
-  const isNearlyFull = budget !== undefined && all >= NEARLY * budget.requests
-  const holdings = isNearlyFull ? holdingsOf(facts) : new Map<string, Holding>()
-  return proxyingSites(facts).flatMap(([name, site]) => {
-    const { isRestricted, gaveUp } = unanswered.of(name)
-    if (isRestricted) return [[name, gaveUp]]
-    const held = holdings.get(name)
-    if (budget === undefined || held === undefined) return []
-    const limit = limitOf(facts, site)
-    // Its usual limit leaves the others a reserve. As long as that is ample, nginx is spared the reload.
-    const reserve = budget.requests * (1 - budget.connectionShare / 100)
-    const areOthersShort = reserve > 0 && all - Math.min(held.most, limit) >= reserve / 2
-    const visitors = abandoning(facts, name, site, held)
-    const isDue = areOthersShort && Number.isFinite(limit) && visitors >= HUNG.visitors
-    return isDue ? [[name, visitors]] : []
-  })
+  // A site that is named for its share explains the full worker too.
+  return ofSites.length > 0 && !isGatewayFull(facts)
+    ? ofSites
+    : [...ofSites, ...crowdedGateway(facts, holdings)]
 }
 
 function proxyingSites({ catalog }: CapacityFacts): [string, KnownSite][] {
@@ -77,9 +58,11 @@ function proxyingSites({ catalog }: CapacityFacts): [string, KnownSite][] {
   )
 }
 
-/** Whether all sites get 503, also those that hold nothing. */
+/** Whether nginx may refuse the visitors of any site, because sites hold all its connections. */
 export function isGatewayFull(facts: CapacityFacts): boolean {
-  return facts.budget !== undefined && heldByAll(facts) >= facts.budget.requests
+  const { budget, usage } = facts
+  if (budget === undefined || usage === undefined) return false
+  return usage.sockets >= FULL * budget.connections && heldByAll(facts) >= budget.requests / 2
 }
 
 /** The visitors who have given up on a site that has not responded for long; 0 if it has. */
@@ -87,9 +70,9 @@ function abandoning(facts: CapacityFacts, name: string, site: KnownSite, held: H
   const isSilent = (each: string) =>
     facts.second - facts.unanswered.of(each).answeredAt >= HUNG.seconds
   if (!isSilent(name)) return 0
-  const { gaveUp, isRestricted } = facts.unanswered.of(name)
+  const { gaveUp } = facts.unanswered.of(name)
   // nginx goes on waiting for a response that it may cache, and logs nothing until then.
-  const mayBeHeld = !isRestricted && site.demand?.buffersResponses && held.sites.every(isSilent)
+  const mayBeHeld = site.hasCache && held.sites.every(isSilent)
   return gaveUp + (mayBeHeld ? Math.min(held.total, facts.usage?.abandoned ?? 0) : 0)
 }
 
@@ -101,9 +84,8 @@ function hung(
 ): Suspicion | null {
   const visitors = abandoning(facts, name, site, held)
   if (visitors < HUNG.visitors) return null
-  const refusing = facts.unanswered.of(name).isRestricted
-    ? '. Until they do, the site gets fewer connections, so that the other sites are served'
-    : isAtLimit(facts, site, held)
+  const refusing =
+    held.most >= limitOf(facts, site)
       ? '. It has used up its share of the connections, so further requests get 503'
       : ''
   const problem = `its backends do not respond${refusing}`
@@ -127,8 +109,11 @@ function crowded(
   const limit = limitOf(facts, site)
   if (budget === undefined || held.sites.length > 1 || held.most < NEARLY * limit) return null
   const use = `site ${name} has ${Math.min(held.most, limit)} requests open in a worker of ${node}, and may have ${limit}`
-  const larger = limit < budget.requests ? ', or give the site more with --connection-share' : ''
-  const remedy = `Check whether the site's backends are slow. If the site needs so many connections: ${connectionRemedy(budget)}${larger}`
+  const larger =
+    limit < budget.requests
+      ? 'raise its --connection-share, or the limits of nginx. '
+      : 'raise the limits of nginx. '
+  const remedy = `Check whether the site's backends are slow. If the site needs so many connections, ${larger}${connectionRemedy(budget)}`
   const common = { site: name, remedy, waitMs: LASTING_MS }
   if (held.most < limit) return { ...common, alert: 'RaftNginxCapacity', detail: use }
   const problem = 'it has used up its share of the connections, so further requests get 503'
@@ -143,32 +128,20 @@ function crowdedGateway(facts: CapacityFacts, holdings: ReadonlyMap<string, Hold
   const found = (detail: string): Suspicion[] => [
     { alert: 'RaftNginxCapacity', detail, remedy: connectionRemedy(budget), waitMs: LASTING_MS },
   ]
-  const held = heldByAll(facts)
-  const largest = Math.max(
-    0,
-    ...[...holdings.values()].map(each => (each.sites.length > 1 ? 0 : each.most)),
-  )
-  // A single site has its own problem.
-  if (largest >= NEARLY * held && largest >= budget.requests / 2) return []
-  if (held >= NEARLY * budget.requests)
+  if (usage.sockets >= NEARLY * budget.connections) {
+    const mostly =
+      heldByAll(facts) >= usage.sockets / 4 ? `, mostly for ${largestOf(holdings)}` : ''
     return found(
-      `the sites have ${Math.min(held, budget.requests)} requests open in a worker of ${node}, and may have ${budget.requests}; mostly ${largestOf(holdings)}`,
+      `a worker of ${node} uses ${usage.sockets} of its ${budget.connections} connections${mostly}`,
     )
-  if (usage.sockets >= NEARLY * budget.connections)
-    return found(
-      `a worker of ${node} uses ${usage.sockets} of its ${budget.connections} connections`,
-    )
+  }
   if (usage.descriptors >= NEARLY * budget.openFiles)
     return found(`a worker of ${node} has ${usage.descriptors} of ${budget.openFiles} files open`)
   return []
 }
 
-function isAtLimit(facts: CapacityFacts, site: KnownSite, { most }: Holding): boolean {
-  return most >= limitOf(facts, site)
-}
-
-function limitOf({ budget }: CapacityFacts, { demand }: KnownSite): number {
-  return (budget && demand && requestLimitOf(demand, budget)) ?? Number.POSITIVE_INFINITY
+function limitOf({ budget }: CapacityFacts, { connectionShare }: KnownSite): number {
+  return (budget && requestLimitOf(connectionShare, budget)) ?? Number.POSITIVE_INFINITY
 }
 
 /** Only the sites that have any. */

@@ -17,7 +17,6 @@ import type { ByPath } from '../by-path.ts'
 import { type Catalog, type KnownServer, NO_CATALOG } from '../catalog.ts'
 import type { Tally } from '../collect/tally.ts'
 import type { SiteProbes } from '../probes/site-probes.ts'
-import { sitesToRestrict } from './capacity.ts'
 import { type NginxVerdict, UNKNOWN } from './nginx-watch.ts'
 import { PathFailures } from './path-failures.ts'
 import { type Facts, suspicionsOf } from './problems.ts'
@@ -37,8 +36,6 @@ export interface MonitorOptions {
   rules(): GatewayReport | null
   /** undefined: no compiler tells */
   usage?(): WorkerUsage | undefined
-  /** Gets the sites that are to have fewer connections, after each judgement. */
-  restrict?(hungSites: readonly string[]): void
   lookAtNginx(): Promise<NginxVerdict>
   readonly probe: Probe
   readonly byPath: Pick<ByPath, 'counts'>
@@ -174,9 +171,6 @@ export class Monitor {
       unanswered: this.#unanswered,
       isAskedFor: pool => this.#askedFor.has(pool),
     }
-    for (const [site, gaveUp] of sitesToRestrict({ ...facts, budget: facts.rules?.capacity }))
-      this.#unanswered.restrict(site, second, gaveUp, catalog)
-    this.#options.restrict?.(this.#unanswered.restricted)
     this.#keepLasting(suspicionsOf(facts), at)
   }
 

@@ -1,6 +1,5 @@
 /** Tells which sites have stopped responding, by their latest requests on this gateway. Times are Unix seconds. */
 
-import { HUNG_SITES_MAX } from '../../../model/gateways/capacity.ts'
 import type { Catalog } from '../catalog.ts'
 import type { Outcome } from '../collect/by-path-tally.ts'
 import { bucketOf } from '../collect/latency.ts'
@@ -18,8 +17,6 @@ export interface Silence {
   readonly answeredAt: number
   /** visitors who have given up waiting since then */
   readonly gaveUp: number
-  /** It has fewer connections, until it responds or is changed. */
-  readonly isRestricted?: boolean
 }
 
 export class Unanswered {
@@ -36,19 +33,6 @@ export class Unanswered {
       this.#bySite.set(site, { at, version, answeredAt: at, gaveUp: 0 })
     else if (waited > 0)
       this.#bySite.set(site, { ...known, at, version, gaveUp: known.gaveUp + waited })
-  }
-
-  /** @param gaveUp also those whom nginx has not logged: after the reload, only old workers have them */
-  restrict(site: string, at: number, gaveUp: number, catalog: Catalog): void {
-    const version = versionOf(site, catalog)
-    this.#bySite.set(site, { ...this.of(site), at, version, gaveUp, isRestricted: true })
-  }
-
-  get restricted(): string[] {
-    const sites = [...this.#bySite].flatMap(([site, { isRestricted }]) =>
-      isRestricted ? site : [],
-    )
-    return sites.sort().slice(0, HUNG_SITES_MAX)
   }
 
   of(site: string): Silence {

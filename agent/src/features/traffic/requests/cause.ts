@@ -37,6 +37,7 @@ export function causeOf(line: ParsedLine, outcome: Outcome, facts: BackendFacts)
   const { status, attempts, rule } = line
   if (rule !== null) return ofRule(rule.kind, rule.id)
   if (line.limitedBy === 'limit_req') return 'over a limit_req of nginx'
+  if (line.limitedBy === 'upload space') return "over the site's share of disk space for uploads"
   // A location has one status for all its connection limits.
   if (line.limitedBy === 'limit_conn')
     return `over the connection limit of the ${status === 429 ? 'client or the ' : ''}site`

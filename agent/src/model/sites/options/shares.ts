@@ -1,7 +1,7 @@
 import { type OptionGroup, option } from './option.ts'
 import { integer, orOff, SIZE } from './value-types.ts'
 
-export const DEFAULT_SHARES = { connections: 95, disk: 90 } as const
+export const DEFAULT_SHARES = { connections: 33, disk: 90 } as const
 
 const PERCENT = orOff(integer(({ z }) => z.int().min(1).max(100)))
 
@@ -15,10 +15,10 @@ export const SHARES = {
       type: PERCENT,
       flag: '--connection-share <percent>',
       help: 'of the requests that a gateway processes at a time; further ones get 503',
-      default: `${DEFAULT_SHARES.connections}; 100 for the only site`,
+      default: `${DEFAULT_SHARES.connections} if nginx's limits are raised; 100 for the only site`,
       negation: 'do not count the requests of this site',
       admin: share => `the connection share ${share || 'off'}`,
-      form: { label: 'Percent of the connections', placeholder: '95', isHalf: true },
+      form: { label: 'Percent of the connections', placeholder: '33', isHalf: true },
       example: 25,
     }),
     diskShare: option({
@@ -26,8 +26,8 @@ export const SHARES = {
       since: '1.3',
       type: PERCENT,
       flag: '--disk-share <percent>',
-      help: "of a gateway's free disk space, for buffered uploads and responses",
-      default: `${DEFAULT_SHARES.disk}, applied strictly only when space is short`,
+      help: "of a gateway's free disk space, for buffered uploads",
+      default: `${DEFAULT_SHARES.disk}, applied only when space is short`,
       negation: 'do not limit the temporary files of this site',
       admin: share => `the disk share ${share || 'off'}`,
       form: { label: 'Percent of the free disk', placeholder: '90', isHalf: true },

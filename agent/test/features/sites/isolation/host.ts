@@ -1,4 +1,4 @@
-/** A gateway with the limits of Debian's nginx.conf, a backend that misbehaves on request, and a healthy site beside it. */
+/** A gateway with few connections, a backend that misbehaves on request, and a healthy site beside it. */
 import { once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
 import http from 'node:http'
@@ -30,7 +30,7 @@ export class Host {
   hungUrl = ''
   readonly #visitors = new Set<Socket>()
   /** of the pool `hung` */
-  #state: 'down' | 'hanging' | 'well' = 'down'
+  #state: 'down' | 'hanging' = 'down'
 
   constructor(gateway: Served, limits: Limits) {
     this.gateway = gateway
@@ -46,7 +46,6 @@ export class Host {
     const hung = createServer(socket => {
       host.waiting.add(socket.resume())
       if (host.#state === 'down') socket.destroy()
-      if (host.#state === 'well') socket.end('HTTP/1.0 200 OK\r\n\r\n')
       socket.on('error', () => {}).on('close', () => host.waiting.delete(socket))
     })
     t.teardown(() => host.release())
@@ -55,7 +54,6 @@ export class Host {
       text
         .replace(/worker_processes \d+/, `worker_processes ${limits.workers}`)
         .replace(/worker_connections \d+/, `worker_connections ${limits.connections}`)
-        .replace(/worker_rlimit_nofile \d+/, 'worker_rlimit_nofile 1024')
         .replace('http {', '$& client_body_timeout 10m; send_timeout 10m;')
         .replace(/\S+(?=\/tmp\/(?:body|proxy);)/g, prefix => limits.directory ?? prefix),
     )
@@ -122,12 +120,6 @@ export class Host {
     t.strictSame([...statuses].sort(), ['site 200', 'store 200'], 'the others lose no request')
     const log = readFileSync(gatewayErrorLog(this.gateway.node), 'utf8')
     t.notMatch(log, /worker_connections are not enough|Too many open files|No space left/)
-  }
-
-  /** The pool `hung` responds from now on. */
-  recover(): void {
-    this.#state = 'well'
-    this.release()
   }
 
   release(): void {
