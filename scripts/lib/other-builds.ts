@@ -1,7 +1,7 @@
 /** Other builds that a node can run (see builds.ts), for tests of upgrades. */
 
 import { spawnSync } from 'node:child_process'
-import { cpSync, existsSync, mkdirSync, mkdtempSync } from 'node:fs'
+import { cpSync, existsSync, mkdirSync, mkdtempSync, realpathSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { RELEASES as ALL_RELEASES, type Release } from '../../agent/src/lib/releases.ts'
 import { ROOT } from './layout.ts'
@@ -47,20 +47,20 @@ mv "$root.unfinished" "$root"
 /**
  * Builds a commit of this repository without checking its types, unless that was done before. If another process is
  * building the same commit, waits for its result.
- * @returns the root of the build
+ * @returns the root of the build, without symbolic links: through a link, the program that renders nginx's files does nothing
  * @throws Error if the commit is not in this repository, or cannot be built
  */
 export function buildOfCommit(name: string): string {
   const commit = resolveCommit(name)
   const root = join(BUILDS, 'commits', commit)
-  if (existsSync(root)) return root
+  if (existsSync(root)) return realpathSync(root)
   mkdirSync(dirname(root), { recursive: true })
   const command = [`${root}.lock`, 'sh', '-c', BUILD, 'sh', root, commit]
   const made = spawnSync('flock', command, { cwd: ROOT, encoding: 'utf8', timeout: BUILD_MS_MAX })
   if (made.status !== 0) {
     throw new Error(`cannot build ${name}: ${made.error?.message ?? made.stderr.trim()}`)
   }
-  return root
+  return realpathSync(root)
 }
 
 function resolveCommit(name: string): string {

@@ -1,7 +1,7 @@
 /** `npm run pin-release [-- CHECKOUT]` writes the interface of a built checkout, by default this one, into a folder for its version. */
 
-import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { join, resolve } from 'node:path'
+import { existsSync, mkdirSync, readdirSync, readFileSync, realpathSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { ROOT } from '../../../scripts/lib/layout.ts'
 import type { Owner } from '../cluster/harness.ts'
 import type { Facts } from './facts.ts'
@@ -13,7 +13,7 @@ const LINE_LENGTH = 160
 /** Left out of the files, unless a field has such a name. */
 const WORDING = ['description', 'summary', 'title', 'examples', 'x-examples', 'tags', 'info']
 
-const root = resolve(process.argv[2] ?? ROOT)
+const root = realpathSync(process.argv[2] ?? ROOT)
 const { version } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
 const folder = join(import.meta.dirname, version)
 if (existsSync(folder)) {
