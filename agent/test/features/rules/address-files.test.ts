@@ -279,6 +279,36 @@ t.test('what is not understood is named', async t => {
   t.strictSame((await readAddresses(noted, 'deny', { ignoreColumn: ['path'] })).warnings, [])
 })
 
+t.test('a column whose values cannot decide anything is ignored with a warning', async t => {
+  for (const [text, id] of [
+    [`cidr,size\n${NET},256`, NET],
+    ['ip,prefix,size\n192.0.2.0,24,256', NET],
+    [`ip,size\n${ONE},large`, ONE],
+    [`ip,size\n${ONE},5121`, ONE],
+    [`ip,network\n${ONE},office`, ONE],
+    [`network,ip\nAS64500 Example,${ONE}`, ONE],
+    [`ip,network\n${ONE},198.51.100.0/24`, ONE],
+    [`ip,expires_note\n${ONE},review in 2030`, ONE],
+    [`ip,until\n${ONE},further notice`, ONE],
+    [`ip,length\n${ONE},long`, ONE],
+    [`ip,excluded_by\n${ONE},ann`, ONE],
+    [`ip,language\n${ONE},de`, ONE],
+  ] as const) {
+    const { entries, warnings } = await readAddresses(text, 'deny')
+    t.equal(await read(text), id, text)
+    t.match([...warnings, entries[0]?.warning].join(), 'ignored', text)
+  }
+  for (const text of [
+    'ip,size\n192.0.2.0,256',
+    `ip,network\n192.0.2.0,${NET}`,
+    `ip,network\nunknown,${NET}`,
+    `ip,expires_note\n${ONE},3 March 2030`,
+    `ip,expires\n${ONE},tomorrow`,
+    `ip,until\n${ONE},31.01.2030`,
+  ])
+    t.match(await read(text), /^! /, text)
+})
+
 t.test('--where', async t => {
   for (const [text, condition, id] of [
     [AWS, 'service=cloudfront,S3', SIX],

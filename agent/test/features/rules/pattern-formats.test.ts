@@ -47,7 +47,7 @@ t.test('files as people save them', async t => {
 })
 
 t.test('an unknown column refuses the file until it is named', async t => {
-  const file = 'from,to,Valid in,to\n/a,/b,,\n/c,/d,de,/e'
+  const file = 'from,to,Valid in,to\n/a,/b,,\n/c,/d,de.example,/e'
   const refused = await check(file, ['--skip-invalid'])
   t.match(refused, {
     code: 1,
@@ -59,11 +59,46 @@ t.test('an unknown column refuses the file until it is named', async t => {
   t.match((await check('[{"source":"/a","destination":"/b","locale":false}]')).said, /locale/)
 })
 
+t.test('only the values of an unknown column make it a reason to refuse the file', async t => {
+  const withColumn = (pair: string) => {
+    const [title, value] = pair.split(':')
+    return check(`from,to,${title}\n/a,/b,${value}`)
+  }
+  for (const pair of [
+    'language:de',
+    'country:DE',
+    'action:keep',
+    'site:Main shop',
+    'store:outlet',
+    'expires_note:ask Ann in 2030',
+    'start:campaign',
+    'method:manual',
+    'position:footer',
+    'published:2024-01-31',
+  ])
+    t.match(
+      await withColumn(pair),
+      { code: 0, rules: /^\/a 301 \/b$/, said: /warning: .*ignored/ },
+      pair,
+    )
+  for (const pair of [
+    'site:shop.example',
+    'expires:2030-01-31',
+    'valid until:31 Jan 2030',
+    'is_live:false',
+    'match:prefix',
+    'method:POST',
+    'cookie:beta=1',
+    'action:302',
+  ])
+    t.match(await withColumn(pair), { code: 1, said: /--ignore-column/ }, pair)
+})
+
 t.test('files of headers', async t => {
   const read = (file: string) => check(file, [], 'header')
   const file = 'path,header,value,host,enabled\n/a,X-A,1,shop.example,true\n/b,X-B,2,,false'
   t.equal((await read(file)).rules, 'shop.example/a {"X-A":"1"}')
-  t.match((await read('from,name,value,action\n/a,X-A,1,remove')).said, /--ignore-column action/)
+  t.match((await read('from,name,value,action\n/a,X-A,1,review')).said, /warning: .*"action"/)
   t.match(await read('/a,X-A,$host'), {
     code: 0,
     said: /warning: line 1: .*\$host .* not replaced/,

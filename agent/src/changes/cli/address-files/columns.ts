@@ -1,5 +1,8 @@
 /** What the columns of address lists mean. Keys of JSON objects are columns too. */
 
+import { mayBeLength, mayBeSwitch, mayBeTime } from '../cell-values.ts'
+import { startsWithAddress } from './spellings.ts'
+
 /** One line, row or object of a list. */
 export interface Item {
   /** such as `line 7` */
@@ -71,11 +74,21 @@ export function roleOf(title: string): Role | null {
   return role
 }
 
-/** Whether the title of an unknown column suggests that it says which addresses are meant, or until when. */
-export function mayDecide(title: string): boolean {
-  return /mask|prefix|cidr|expir|until|ttl$|enabled|disabled|except|exclu|negat|invert|^(?:bits|size|upto)$/.test(
-    wordOf(title),
-  )
+/** Whether a cell of an unknown column may say which addresses are meant, or until when: its title suggests so, and its value fits. */
+export function mayDecide([title, value]: Cell, { cells }: Item): boolean {
+  const word = wordOf(title)
+  // Beside a network, a number only repeats its size.
+  if (/^(?:bits|size)$/.test(word)) return mayBeLength(value) && !cells.some(isNetwork)
+  if (/mask|prefix|cidr|^upto$/.test(word)) return mayBeLength(value) || startsWithAddress(value)
+  if (/expir|until|ttl$/.test(word)) return mayBeTime(value) || mayBeSwitch(value)
+  const isCondition = /enabled|disabled|except|exclu|negat|invert/.test(word)
+  return isCondition && (mayBeSwitch(value) || startsWithAddress(value))
+}
+
+function isNetwork([title, value]: Cell): boolean {
+  const role = roleOf(title)
+  if (role === 'last' || role === 'length') return true
+  return role === 'address' && (startsWithAddress(value) ? /[/-]/.test(value) : mayBeLength(value))
 }
 
 /** Values of the columns, in lower case. */

@@ -1,8 +1,9 @@
 /** Turns the cells of one item into networks and the fields of their rule. */
 
 import { parseDays } from '../../../lib/duration.ts'
-import type { Network } from '../../../model/network.ts'
+import { contains, type Network } from '../../../model/network.ts'
 import type { RuleFields } from '../../../model/rules/api-types.ts'
+import { mayBeLength, mayBeTime } from '../cell-values.ts'
 import { reasonField } from '../input.ts'
 import { type Cell, type Item, type Role, roleOf, WORDS } from './columns.ts'
 import { isNetmask, networksOf, startsWithAddress } from './spellings.ts'
@@ -20,6 +21,8 @@ type Roles = Partial<Record<Role, Cell[]>>
 
 /** cscli writes `Ip:192.0.2.1` and `Country:FR`. The first group of an IPv6 address has no letter after f. */
 const SCOPED = /^([a-f]*[g-z][a-z]*):(.*)$/is
+/** Nobody writes notes under these titles, so a value such as `tomorrow` is a mistake. */
+const ONLY_END = /^(?:duration|expiration|expires|for)$/i
 const DATE = /^\d{4}-\d\d-\d\d(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?) ?(Z|UTC|[+-]\d\d:?\d\d)?)?$/
 
 /** Null: it has ended, is switched off, is about no address, or is not meant for this list. @throws Error */
@@ -31,7 +34,7 @@ export function meaningOf(
   let warning: string | undefined
   for (const cell of item.cells) {
     const role = roleOf(cell[0]) ?? 'describes'
-    if (isRemark(role, cell))
+    if (isRemark(role, cell, item))
       warning ??= `${quoted(cell[1])} in the column ${quoted(cell[0])} is not understood and was ignored`
     else if (role !== 'describes') roles[role] = [...(roles[role] ?? []), cell]
   }
@@ -57,12 +60,38 @@ export function meaningOf(
 }
 
 /** Lists also use these titles for notes, such as the status "confirmed", or the person whom a report is "from". */
-function isRemark(role: Role, [title, value]: Cell): boolean {
+function isRemark(role: Role, [title, value]: Cell, item: Item): boolean {
+  const word = value.toLowerCase()
   if (/^from$/i.test(title)) return !/\d|:/.test(value)
+  // Text such as #N/A is a spreadsheet's error in place of the real value.
+  if (value.startsWith('#') && role !== 'status') return false
+  if (role === 'length') return !/\d/.test(value)
+  if (role === 'end') return !ONLY_END.test(title) && !mayBeTime(value) && !WORDS.never.test(word)
+  if (role === 'address') return isAboutAddress([title, value], item)
   if (role !== 'status' && !/^(?:mode|policy)$/i.test(title)) return false
   const { listed, unlisted, deny, allow, otherAction, family, no } = WORDS
   const known = [listed, unlisted, deny, allow, otherAction, family, no]
-  return !known.some(words => words.test(value.toLowerCase()))
+  return !known.some(words => words.test(word))
+}
+
+/** Whether a further column of addresses only describes the address: it has a name, or the network around the address. */
+function isAboutAddress([title, value]: Cell, { cells }: Item): boolean {
+  const addresses = cells.filter(([other]) => roleOf(other) === 'address')
+  const [[firstTitle, first] = [title, value]] = addresses
+  if (!startsWithAddress(value)) {
+    const isName = /\p{L}/u.test(value) && !value.includes(':') && !mayBeLength(value)
+    const isFurther = title !== firstTitle || /^network$/i.test(title)
+    return isName && isFurther && addresses.some(([, other]) => startsWithAddress(other))
+  }
+  // Beside the network's own first address, the network may be what is meant.
+  if (title === firstTitle || !value.includes('/') || value.startsWith(`${first}/`)) return false
+  try {
+    const [around] = networksOf(value, true)
+    const isInside = (own: Network) => around && own.bits > around.bits && contains(around, own)
+    return networksOf(first, false).every(isInside)
+  } catch {
+    return false
+  }
 }
 
 export function quoted(text: string): string {

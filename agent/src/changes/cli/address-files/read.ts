@@ -79,7 +79,7 @@ export async function readAddresses(
     title => !roleOf(title) && !ignored.has(title) && !chosen.includes(title),
   )
   const hasAddresses = titles.some(title => ['address', 'first'].includes(roleOf(title) ?? ''))
-  refuseUnknown(hasAddresses ? unknown.filter(mayDecide) : unknown)
+  refuseUnknown(hasAddresses ? decidingOf(all, unknown) : unknown)
   const warnings = unknown.length > 0 ? [`unknown columns were ignored: ${named(unknown)}`] : []
   const items = all.filter(item => item.fault || conditions.every(({ holds }) => holds(item)))
   const heeded = (item: Item): Item => ({
@@ -137,6 +137,16 @@ function titlesOf(items: readonly Item[]): string[] {
 
 function named(names: readonly string[]): string {
   return `${names.slice(0, NAMES_SHOWN).map(quoted).join(', ')}${names.length > NAMES_SHOWN ? ', …' : ''}`
+}
+
+/** Those of the unknown columns that may change what an item means. */
+function decidingOf(items: readonly Item[], unknown: readonly string[]): string[] {
+  const open = new Set(unknown)
+  for (const item of open.size === 0 ? [] : items) {
+    for (const cell of item.cells)
+      if (open.has(cell[0]) && mayDecide(cell, item)) open.delete(cell[0])
+  }
+  return unknown.filter(title => !open.has(title))
 }
 
 function refuseUnknown(titles: readonly string[]): void {

@@ -5,7 +5,13 @@ import { messageOf } from '../../../lib/error-message.ts'
 import { parsePattern } from '../pattern.ts'
 import { type FileOptions, readAnyFormat } from '../pattern-formats/formats.ts'
 import { isMap, readMapValues } from '../pattern-formats/nginx-map.ts'
-import { FROM, isSwitchedOff, SCOPE_COLUMNS, scopeOf } from '../pattern-formats/plain.ts'
+import {
+  FROM,
+  isSwitchedOff,
+  SCOPE_COLUMNS,
+  SCOPE_VALUES,
+  scopeOf,
+} from '../pattern-formats/plain.ts'
 import { isUrl, type Line, type Reading, type Redirect } from '../pattern-formats/redirect.ts'
 import { bind, readCsv } from '../pattern-formats/sheet.ts'
 import { headerPlaceholder, patternPlaceholder, targetPlaceholder } from '../placeholders.ts'
@@ -149,7 +155,7 @@ export async function readHeaders(
     ...HEADER_COLUMNS,
     ...(sheet.titles && SCOPE_COLUMNS),
   } as typeof HEADER_COLUMNS & typeof SCOPE_COLUMNS
-  const { rowOf, notes, warnings } = bind(sheet, { columns }, ignoreColumn)
+  const { rowOf, notes, warnings } = bind(sheet, { columns, holds: SCOPE_VALUES }, ignoreColumn)
   const off: string[] = []
   const entries = sheet.rows.flatMap((each): Entry[] => {
     const { place, fault } = each

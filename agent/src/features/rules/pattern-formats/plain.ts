@@ -20,6 +20,10 @@ export const SCOPE_COLUMNS = {
   ignoreCase: /^(?:ignorecase|caseinsensitive)$/,
   caseSensitive: /^(?:is)?casesensitive$/,
 }
+/** A column `published` may also have the date of a page. */
+export const SCOPE_VALUES = {
+  enabled: (value: string): boolean => !/\d[-./]\d+[-./]\d/.test(value),
+}
 type ScopeRow = Row<keyof typeof SCOPE_COLUMNS | 'from'>
 
 const STATES = new Map([
@@ -116,6 +120,7 @@ function plainFormat(hasTitles: boolean) {
       keepQuery: /^(?:keep|pass|preserve)query(?:string|param(?:eter)?s)?$/,
       order: /^(?:order|position)$/,
     },
+    holds: { ...SCOPE_VALUES, order: value => Number.isInteger(Number(value)) },
     isOff: row =>
       isSwitchedOff(row) || MIXED.some(role => STATES.get(row.text(role).toLowerCase()) === false),
     read(row) {

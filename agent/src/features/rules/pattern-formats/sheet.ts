@@ -1,5 +1,6 @@
 /** CSV and JSON as rows with titled columns. A filled column without a role gives a warning, or refuses the file. */
 
+import { mayBeHost, mayBeSwitch, mayBeTime } from '../../../changes/cli/cell-values.ts'
 import { findTitles, readRecords, titleWord } from '../../../changes/cli/input.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { codeIn, quoted } from './redirect.ts'
@@ -111,20 +112,26 @@ export function sheetOf(entries: readonly unknown[], lines: WeakMap<object, numb
 const BOOKKEEPING =
   /^(?:[ur]?id|no\.?|hits?|hitcount|count|clicks|last(?:hit|access|accessed|used)(?:on|at)?|(?:date)?(?:created|updated|modified)(?:at|on|by)?|author|owner|ticket|title|description|notes?|comments?|remarks?|category|group)$/
 
-/** Titles of columns that may say when a row applies, or what it does. */
-const DECIDING =
-  /condition|cookie|countr|lang|locale|device|useragent|method|query|param|match|wildcard|regex|expir|until|^valid(?:in|from|to|for)?$|^(?:start|end)s?(?:at|date|time)?$|enabled|disabled|^(?:is)?(?:live|on|off|action|scheme|protocol|role|site|store|force|case)$/
-
-/** Values of a column about matching that change nothing: the default, or the score of a tool that pairs old and new URLs. */
-const HARMLESS_MATCH = /^(?:exact|\d+[.,]\d{1,6} ?%?|\d+ ?%)$/i
+/** Titles of columns that may say when a row applies, or what it does, each with the values by which it would. */
+const DECIDING: readonly (readonly [title: RegExp, decides: (value: string) => boolean])[] = [
+  [/^(?:site|store|valid(?:in|for))$/, mayBeHost],
+  [/expir|until|^valid(?:from|to|for)?$|^(?:start|end)s?(?:at|date|time)?$/, mayBeTime],
+  [/expir|match|query|param|wildcard|regex|enabled|disabled/, mayBeSwitch],
+  [/^(?:is)?(?:valid|live|on|off|force|case)$/, mayBeSwitch],
+  [/condition|cookie|query|param/, value => /^\S+=/.test(value)],
+  [/^(?:scheme|protocol)$/, value => /^https?$/i.test(value)],
+  [/method/, value => /^(?:GET|HEAD|POST|PUT|PATCH|DELETE)\b/.test(value)],
+  [/match|wildcard|regex|^case$/, value => WAY_OF_MATCHING.test(value)],
+]
+const WAY_OF_MATCHING = /prefix|wildcard|glob|regex|^(?:start|begin|end)s|^contain|insensitive/i
 
 /** Whether ignoring an unknown column could activate a row that is switched off, or change its status or scope. */
 function mayDecide(title: string, values: readonly string[]): boolean {
-  if (/match/i.test(title) && values.every(value => HARMLESS_MATCH.test(value))) return false
+  const word = titleWord(title)
   const isStatus = (value: string): boolean =>
     [302, 303, 307, 308, 410].includes(codeIn(value) ?? 0)
   return (
-    DECIDING.test(titleWord(title)) ||
+    DECIDING.some(([titles, decides]) => titles.test(word) && values.some(decides)) ||
     values.some(value => /^(?:disabled|inactive|deactivated|off)$/i.test(value)) ||
     (values.some(isStatus) && values.every(value => isStatus(value) || codeIn(value) === 301))
   )
@@ -201,6 +208,8 @@ export interface Layout<Role extends string> {
   readonly columns: Columns<Role>
   /** the tool's own columns that have no effect on a request */
   readonly bookkeeping?: RegExp
+  /** Titles that people also give to notes. A column has such a role only if one of its values passes this test. */
+  readonly holds?: Readonly<Record<string, (value: string) => boolean>>
 }
 
 /**
@@ -210,7 +219,7 @@ export interface Layout<Role extends string> {
  */
 export function bind<Role extends string>(
   { titles, rows, isCsv }: Sheet,
-  { columns, bookkeeping }: Layout<Role>,
+  { columns, bookkeeping, holds = {} }: Layout<Role>,
   ignored: readonly string[],
 ): { rowOf(row: SheetRow): Row<Role>; notes: string[]; warnings: string[] } {
   const roles = Object.keys(columns) as Role[]
@@ -222,14 +231,15 @@ export function bind<Role extends string>(
     const title = titles?.[at] || String(at + 1)
     const word = titleWord(title)
     if (ignoredWords.has(word) || ignoredWords.has(String(at + 1))) continue
-    const role = titles
-      ? roles.find(each => !bound.has(each) && columns[each].test(word))
-      : roles[at]
+    const values = rows.flatMap(({ cells }) => cells[at] || [])
+    const fits = (role: Role): boolean =>
+      columns[role].test(word) &&
+      (!isCsv || values.length === 0 || values.some(holds[role] ?? Boolean))
+    const role = titles ? roles.find(each => !bound.has(each) && fits(each)) : roles[at]
     const filled = rows.find(({ cells }) => cells[at])
     if (role !== undefined) bound.set(role, [at, title])
     else if (filled !== undefined) {
       const column = `the column ${quoted(title)}, with ${quoted(String(filled.cells[at]))}`
-      const values = rows.flatMap(({ cells }) => cells[at] || [])
       const isNote = isCsv === true && titles !== null && !mayDecide(title, values)
       others.push({ title, example: `${filled.place}: ${column}, is not understood`, isNote })
     }
