@@ -187,6 +187,15 @@ t.test('a field that is indented like an entry', async t => {
     code: 1,
     stderr: ':4: balance is a field of a pool',
   })
+  for (const text of [
+    'pools:\n  api: [10.0.0.8:80]\n  servers: [10.0.0.9:80]',
+    'pools:\n  servers: [10.0.0.9:80]',
+    'pools:\n  api: {servers: [10.0.0.8:80]}\n  servers: [10.0.0.9:80]',
+    'rules:\n  limit:\n    login: 1/s\n    rate: 10/s',
+    'sites:\n  cache: 10m',
+  ])
+    t.hasStrict(await check(text), { code: 0, stderr: '' }, text)
+  t.match(await below('redirect: http://10.0.0.9'), { code: 0, stderr: advice })
   t.match(await below('  headers:\n      X-A: b\n      bodySize: 20m'), {
     code: 0,
     stderr: 'line 6: headers.bodySize is sent as a header',

@@ -121,8 +121,10 @@ class FileReader {
     const items = tree.is === 'list' ? tree.items : [tree]
     const fields =
       tree.is === 'map' ? tree.fields : items.flatMap(item => this.#item(section, item))
+    let above: Field | undefined
     for (const field of fields) {
-      const misplaced = tree.is === 'map' ? misplacedField(section, field) : null
+      const misplaced = tree.is === 'map' ? misplacedField(section, field, above) : null
+      if (misplaced === null) above = field
       const known = this.mistakes.length
       this.#entry(section, field, misplaced)
       // Its mistakes as an entry would only mislead.

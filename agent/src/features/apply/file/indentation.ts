@@ -3,7 +3,7 @@ import { z } from 'zod'
 import type { RuleFields } from '../../../model/rules/api-types.ts'
 import { locationsOf } from '../../../model/sites/parts.ts'
 import type { Section } from './sections.ts'
-import type { Field } from './tree.ts'
+import type { Field, Tree } from './tree.ts'
 import { shapeOf, TypedReader } from './typed.ts'
 
 /** An entry that seems to be a field of the entry above it. */
@@ -13,10 +13,17 @@ export interface MisplacedField {
   readonly text: string
 }
 
-/** Null if the entry is not named like a field, or if its value does not fit that field. */
-export function misplacedField(section: Section, field: Field): MisplacedField | null {
+/**
+ * Null if the entry is not named like a field, if its value does not fit that field, or if the entry above cannot take it.
+ * @param above the nearest earlier entry that is not itself a misplaced field
+ */
+export function misplacedField(
+  section: Section,
+  field: Field,
+  above: Field | undefined,
+): MisplacedField | null {
   const { key, line } = field
-  if (!isField(section, key)) return null
+  if (!isField(section, key) || !canTake(section, above, key)) return null
   const isCamelCase = key !== key.toLowerCase()
   if (field.value.is === 'map' && isValid(section, field.value.fields)) return null
   if (!isCamelCase && !fits(section, field)) return null
@@ -28,7 +35,7 @@ export function misplacedField(section: Section, field: Field): MisplacedField |
   const { name } = section.kind
   const { short = 'name' } = section.shape
   return {
-    isCertain: !takesAnyName,
+    isCertain: !takesAnyName && key !== short && !isAddress(field.value),
     text: `${key} is a field of a ${name}, but is indented like a ${name} of its own; indent it further. For a ${name} of that name, write "${key}: {${short}: …}"`,
   }
 }
@@ -45,6 +52,20 @@ export function fieldsAmongHeaders(section: Section, site: RuleFields): Map<stri
   return new Map(
     paths.map(path => [path, `${path} is sent as a header; if you mean the field, indent it less`]),
   )
+}
+
+/** An entry in its short form, such as `api: [10.0.0.8:80]`, already has its short field. */
+function canTake({ shape }: Section, entry: Field | undefined, name: string): boolean {
+  if (entry === undefined) return false
+  const { value } = entry
+  if (value.is === 'map') return value.fields.every(({ key }) => key !== name)
+  return value.is === 'empty' || name !== shape.short
+}
+
+/** Such a value may be the backend of the entry, while `off` or `20m` would only pass for a host name. */
+function isAddress(value: Tree): boolean {
+  if (value.is === 'list') return value.items.every(isAddress)
+  return value.is === 'text' && /\w\.\w|:\d|^unix:/.test(value.text)
 }
 
 function isField({ shape }: Section, name: string): boolean {
