@@ -1,17 +1,15 @@
 /** `client.sites` */
+
 import type { Bodies, Replies } from './api-types.ts'
 import { type Call, nullIfMissing, type OperationOptions } from './operations.ts'
+import type { StoredSite, WrittenSite } from './site-paths.ts'
 
 type Put = Bodies['PUT /v1/sites/{name}']
 type Removal = Bodies['DELETE /v1/sites/{name}']
 
 /** A site as it is written, here and in a file for `raft-nginx apply`. */
-export type SiteSpec = Put['spec']
-type SpecPath = NonNullable<SiteSpec['paths']>[number]
-/** As the cluster returns it: each entry of `paths` has its `path`. */
-type StoredSpec = Omit<SiteSpec, 'paths'> & {
-  readonly paths?: readonly (SpecPath & { readonly path: string })[] | undefined
-}
+export type SiteSpec = WrittenSite<Put['spec']>
+type StoredSpec = StoredSite<Put['spec']>
 export type SiteStatus = Replies['GET /v1/sites']['sites'][number]
 export type SiteInfo = Omit<Replies['GET /v1/sites/{name}'], 'spec'> & { readonly spec: StoredSpec }
 export type SiteChanged = Omit<Replies['PUT /v1/sites/{name}'], 'before' | 'site'> & {
@@ -49,7 +47,7 @@ export class Sites {
   }
 
   /** Adds or replaces a site. `lacking` in the result names the gateways that do not serve it yet. */
-  set(name: string, spec: SiteSpec, options: SiteOptions = {}): Promise<SiteChanged> {
+  set(name: string, spec: SiteSpec | Put['spec'], options: SiteOptions = {}): Promise<SiteChanged> {
     const { signal, timeoutMs, repeatable, message, ...rest } = options
     return this.#call('PUT /v1/sites/{name}', { name, json: { ...rest, spec } }, options)
   }

@@ -17,6 +17,26 @@ void cluster.sites.set('a.example', { tls: 'on' })
 void cluster.rules.set('redirect', '/a', { rate: '1/s' })
 void cluster.pools.setCanary('a', { percent: 5 })
 void cluster.certificates.issue({ names: 'a.example' })
+void cluster.sites.set('a.example', { paths: [{ path: 5 }] })
+`
+
+/** Uses of the types that have compiled with 1.2.0, then some that have compiled with 1.3.0. */
+const RELEASED = `import { connect, type RuleInput, type SiteSpec } from 'raft-nginx-client'
+const cluster = connect('localhost:1')
+interface OwnPath { path: string; strip?: boolean }
+export const steps = (spec: SiteSpec) => spec.paths?.map(({ path }) => path.split('/').filter(step => step !== ''))
+export const first = (spec: SiteSpec): string => spec.paths![0]!.path
+export const ofRule = (rule: RuleInput<'site'>) => rule.paths?.some(({ path }) => path.startsWith('/api'))
+export const own = (paths: OwnPath[]): SiteSpec => ({ paths })
+export const read = async (): Promise<SiteSpec> => (await cluster.sites.get('a.example'))!.spec
+export const stripped = (spec: SiteSpec): SiteSpec => ({ ...spec, paths: spec.paths?.map(each => ({ ...each, strip: true })) })
+
+export const assets: SiteSpec = { paths: [{ suffixes: ['.css'], cache: true }, { pattern: '^/a' }, { path: '/b' }] }
+export const asRule: RuleInput<'site'> = { paths: [{ suffixes: ['.css'], cache: true }] }
+export const keys = assets.paths?.map(each => each.path ?? each.pattern ?? each.suffixes?.join())
+export const optional = (paths: { path?: string; pattern: string }[]): SiteSpec => ({ paths })
+export const set = (path?: string) => cluster.sites.set('a.example', { paths: [{ path, suffixes: ['.css'] }] })
+export const again = () => cluster.sites.set('a.example', assets)
 `
 
 t.test("the manual's examples compile and run with nothing else installed", async t => {
@@ -41,15 +61,16 @@ t.test("the manual's examples compile and run with nothing else installed", asyn
   const program = OPERATING.join('\n').replace(/connect\(\[.*\]/, `connect(['${base}']`)
   writeFileSync(join(project, 'right.ts'), program)
   writeFileSync(join(project, 'wrong.ts'), WRONG)
+  writeFileSync(join(project, 'released.ts'), RELEASED)
   const options =
-    '--strict --module nodenext --target es2022 --skipDefaultLibCheck right.ts wrong.ts'
+    '--strict --module nodenext --target es2022 --skipDefaultLibCheck right.ts wrong.ts released.ts'
   const tsc = join(ROOT, 'node_modules/typescript/bin/tsc')
   const checked = await run(process.execPath, tsc, ...options.split(' ')).catch(
     (error: { stdout: string }) => error,
   )
   t.strictSame(
     checked.stdout.match(/^\S+\(\d+/gm),
-    [3, 4, 5, 6].map(line => `wrong.ts(${line}`),
+    [3, 4, 5, 6, 7].map(line => `wrong.ts(${line}`),
     checked.stdout,
   )
 
