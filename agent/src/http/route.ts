@@ -77,6 +77,8 @@ interface JsonRoute<Service, Body, Schema extends z.ZodType>
   readonly on?: 'leader'
   /** The response if the leader lacks this route. Default: 404. */
   readonly ifLeaderIsOlder?: Refusal
+  /** Rewords the response of a leader that may be of an older release. */
+  readonly fromLeader?: (service: Service, request: Request<Body>, reply: Reply) => Reply | Refusal
   readonly handle: (
     service: Service,
     request: Request<Body>,
@@ -184,8 +186,12 @@ function jsonHandler<Service, Body, Schema extends z.ZodType>(
     if (isRefusal(read)) return read
     const early = off ?? (spec.barrier ? await awaitConsistency(api, LINEARIZABLE) : null)
     if (early !== null) return early
-    const forward = async () =>
-      spec.on ? leaderReply(api, exchange, read.text, spec.ifLeaderIsOlder) : null
+    const forward = async (): Promise<Reply | Refusal | null> => {
+      if (spec.on === undefined) return null
+      const reply = await leaderReply(api, exchange, read.text, spec.ifLeaderIsOlder)
+      if (reply === null || isRefusal(reply)) return reply
+      return spec.fromLeader?.(service, { ...request, body: read.body }, reply) ?? reply
+    }
     const forwarded = await forward()
     if (forwarded !== null) return forwarded
     const own = await handle({ ...request, body: read.body })

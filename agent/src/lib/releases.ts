@@ -15,6 +15,12 @@ export type Release = keyof typeof RELEASES
 /** The release that this source becomes. */
 export const THIS_RELEASE = Object.keys(RELEASES).at(-1) as Release
 
+/** The release of a version such as `1.3.0`. Null: the table lacks it, so it is a later one. */
+export function releaseOf(version: string): Release | null {
+  const release = version.split('.', 2).join('.')
+  return Object.hasOwn(RELEASES, release) ? (release as Release) : null
+}
+
 /** A cluster has this level once all of its members and edges run the release, or a later one. */
 export function featureLevelOf(release: Release): number {
   return RELEASES[release].featureLevel

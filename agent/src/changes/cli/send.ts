@@ -4,6 +4,7 @@ import { randomUUID } from 'node:crypto'
 import { answerError, jsonRequest, parseBody } from '../../cli/client.ts'
 import { CommandError, EXIT } from '../../cli/command-error.ts'
 import type { Context } from '../../cli/context.ts'
+import { explainedError, newPartsIn } from '../../legacy/changes/unknown-parts.ts'
 import {
   CHANGES_MAX,
   IMPORTS_PATH,
@@ -55,16 +56,18 @@ export async function sendChanges(
 
 /** The body of the response; of a guard's refusal only the findings. */
 async function post<Reply>(
-  { client, checks, preview }: Context,
+  context: Context,
   path: string,
-  body: object,
+  body: { readonly changes: readonly RuleChange[]; readonly [field: string]: unknown },
 ): Promise<Reply | { readonly refusal: readonly Finding[] }> {
+  const { client, checks, preview, ruleKinds } = context
   const request = jsonRequest('POST', checks.pathOf(path), body)
   const sender = preview ? client.with({ mayWrite: true }) : client
   const answer = await sender.send({ ...request, repeatable: true })
   if (answer.status === 200) return parseBody<Reply>(answer)
   const error = answerError(answer)
-  if (error.code !== GUARD_REFUSED) throw error
+  if (error.code !== GUARD_REFUSED)
+    throw await explainedError(context, error, () => newPartsIn(ruleKinds, body.changes))
   return { refusal: parseBody<{ findings: Finding[] }>(answer).findings }
 }
 

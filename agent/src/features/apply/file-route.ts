@@ -3,10 +3,12 @@
 import { once } from 'node:events'
 import { writeRules } from '../../changes/requests.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
+import { uncachedJson } from '../../http/exchange.ts'
 import { THROUGH_GATEWAY } from '../../http/operation.ts'
 import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, type Request, type RouteOf, route } from '../../http/route.ts'
 import { WITH_STRICT_MODE } from '../../http/strict-mode.ts'
+import { featureLevelOf, THIS_RELEASE } from '../../lib/releases.ts'
 import { CHANGES_MAX, type RuleFields } from '../../model/rules/api-types.ts'
 import { startWorkerThread } from '../../os/worker-files.ts'
 import { type FileAnswer, type FileQuestion, fileAnswer, fileQuestion } from './api-types.ts'
@@ -56,8 +58,22 @@ export const FILE_ROUTE: RouteOf<Service> = route('POST /v1/apply', {
       status: 200,
     },
   ],
+  fromLeader: withUpgradeAdvice,
   handle: applyFile,
 })
+
+/** An older leader lists a newer field among the mistakes. Only a thread may read the file, so the advice is conditional. */
+function withUpgradeAdvice(_: Service, { api }: Request<FileQuestion>, reply: Reply): Reply {
+  const isUpgraded = api.node.status().featureLevel >= featureLevelOf(THIS_RELEASE)
+  if (isUpgraded || reply.status !== 200) return reply
+  const answer = JSON.parse(String(reply.body)) as FileAnswer
+  const advice = `. If it is new in version ${THIS_RELEASE}, finish the upgrade first`
+  const mistakes = answer.mistakes.map(({ line, text }) => ({
+    line,
+    text: /unknown field|not a valid value/.test(text) ? text + advice : text,
+  }))
+  return uncachedJson(api, { ...answer, mistakes })
+}
 
 function tooMany(what: string): Refusal {
   return refuse(413, 'TOO_LARGE', `${what}; run "raft-nginx apply"`)

@@ -17,6 +17,7 @@ import {
   route,
 } from '../../http/route.ts'
 import { WITH_STRICT_MODE } from '../../http/strict-mode.ts'
+import { explainedReply, newPartsIn } from '../../legacy/changes/unknown-parts.ts'
 import { featureLevelOf } from '../../lib/releases.ts'
 import {
   CHANGES_MAX,
@@ -25,6 +26,7 @@ import {
   type ImportProgress,
   importPart,
   importProgress,
+  type RuleChange,
   type RuleList,
   ruleChange,
   ruleChanges,
@@ -90,6 +92,7 @@ function changeRoute(kinds: readonly RuleKind[]): RouteOf<RuleBook> {
       { name: 'deny a network', body: ban('203.0.113.0/24'), status: 200 },
       { name: 'a typing error', body: ban('203.0.113.0/42'), status: 400 },
     ],
+    fromLeader: withUpgradeAdvice,
     handle: (book: RuleBook, request) => writeRules(book, request),
   })
 }
@@ -116,6 +119,7 @@ const PREVIEW_ROUTE: RouteOf<RuleBook> = route('POST /v1/rules/preview', {
     { name: 'deny a network', body: ban('192.0.2.0/24'), status: 200 },
     { name: 'a typing error', body: ban('192.0.2.0/42'), status: 400 },
   ],
+  fromLeader: withUpgradeAdvice,
   handle: (book: RuleBook, request) => writeRules(book, request, { preview: true }),
 })
 
@@ -147,6 +151,7 @@ const IMPORT_ROUTE: RouteOf<RuleBook> = route(`POST ${IMPORTS_PATH}`, {
     },
     { name: 'without its first part', body: { id: 'e5f6a7b8', part: 1, changes: [] }, status: 409 },
   ],
+  fromLeader: withUpgradeAdvice,
   handle: importRules,
 })
 
@@ -179,6 +184,16 @@ const LIST_ROUTE: RouteOf<RuleBook> = route('GET /v1/rules', {
   examples: [{ name: 'the deny list', target: '/v1/rules?kind=deny', status: 200 }],
   handle: getRules,
 })
+
+function withUpgradeAdvice(
+  { kinds }: RuleBook,
+  { api, body }: Request<{ readonly changes: readonly RuleChange[] }>,
+  reply: Reply,
+): Reply | Refusal {
+  return explainedReply(reply, api.node.status().featureLevel, () =>
+    newPartsIn(kinds, body.changes),
+  )
+}
 
 async function getRules(book: RuleBook, request: Request): Promise<RuleList | Refusal> {
   const { api, target, caller } = request

@@ -13,6 +13,7 @@ import {
   route,
 } from '../../http/route.ts'
 import { WITH_STRICT_MODE } from '../../http/strict-mode.ts'
+import { explainedReply, newPartsOfSpec } from '../../legacy/changes/unknown-parts.ts'
 import {
   SITES_PATH,
   type SiteInfo,
@@ -99,6 +100,10 @@ export const SITE_ROUTES: readonly RouteOf<Sites>[] = [
         status: 400,
       },
     ],
+    fromLeader: (_: Sites, { api, body }, reply) =>
+      explainedReply(reply, api.node.status().featureLevel, () =>
+        newPartsOfSpec([SITE], body.spec),
+      ),
     handle: (sites: Sites, request) =>
       writeSite(sites, request, {
         ...request.body,

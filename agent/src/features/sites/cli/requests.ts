@@ -1,7 +1,9 @@
 /** The commands' requests to `/v1/sites`. */
+
 import { answerError, jsonRequest, parseBody } from '../../../cli/client.ts'
 import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
+import { explainedError, newPartsOfSpec } from '../../../legacy/changes/unknown-parts.ts'
 import {
   type FieldError,
   SITES_PATH,
@@ -65,7 +67,9 @@ export async function writeSite(
     const isOld = changed.rollout !== undefined && changed.site !== null
     return isOld ? { ...changed, site: await readSite(context, name) } : changed
   }
-  const error = answerError(answer)
+  const error = await explainedError(context, answerError(answer), () =>
+    newPartsOfSpec(context.ruleKinds, body.spec),
+  )
   if (error.code !== 'BAD_SITE') throw error
   const lines = parseBody<{ errors: FieldError[] }>(answer).errors.map(
     ({ field, message }) => optionOf(field, body.spec ?? {}) + message,
