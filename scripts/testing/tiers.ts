@@ -160,6 +160,7 @@ export const RELEASED_DATA = [
   { version: '1.0.0', program: '../shared/released/open.sh', archives: ['kv-killed'] },
   { version: '1.1.0', program: '../shared/released/1.1.0/open.sh', archives: ['kv-killed'] },
   { version: '1.2.0', program: '../shared/released/1.2.0/open.sh', archives: ['kv-killed'] },
+  { version: '1.3.0', program: '../shared/released/1.3.0/open.sh', archives: ['killed'] },
 ] as const
 
 /** The TAP comment that stands for a test which only `--long` runs. */

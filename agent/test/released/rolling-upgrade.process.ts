@@ -1,5 +1,5 @@
 /**
- * Three voters and an edge of the last release are upgraded one by one, as the Debian package does it. Meanwhile clients
+ * Three voters and an edge of an earlier release are upgraded one by one, as the Debian package does it. Meanwhile clients
  * write through every gateway, and visitors come to a site and to files that the release has printed for `site show --nginx`.
  */
 
@@ -34,11 +34,18 @@ import { VERSION } from '../../src/os/package-files.ts'
 import { run } from '../cli/harness.ts'
 import { CALM, startCluster, type TestCluster } from '../cluster/harness.ts'
 import { type Load, statusesText } from '../cluster/load.ts'
-import { cli, succeed } from '../features/certificates/sites.ts'
+import { succeed } from '../features/certificates/sites.ts'
 import { Served, startServers } from '../features/sites/served.ts'
 import { withoutMemory } from '../nginx-program.ts'
 import { longTest, sized } from '../tier.ts'
 import { compareFacts, type Facts, metricsIn } from './facts.ts'
+import {
+  applyByCommand,
+  previewFile,
+  previewRule,
+  previewSite,
+  siteNewerThan,
+} from './newer-site.ts'
 import { checkPastedSites, pasteSiteFiles } from './pasted-sites.ts'
 import { PRINTED_SITES } from './site-files.ts'
 import { type Expectation, faultOf, Visitors } from './visitors.ts'
@@ -59,13 +66,18 @@ const VISITS: readonly Expectation[] = [
   { url: 'https://taken.example/', status: 200, headers: { 'x-price': '$5' } },
 ]
 
+type Version = keyof typeof RELEASES
+
+/** Those with edges and sites. The default tier starts only from the last. */
+const VERSIONS = (Object.keys(RELEASES) as Version[]).slice(2)
+
 interface Fleet {
   readonly cluster: TestCluster
   readonly edge: NodePlace
   readonly gateways: readonly Served[]
 }
 
-t.setTimeout(TIMEOUT_MS)
+t.setTimeout(VERSIONS.length * TIMEOUT_MS)
 
 async function startFleet(t: Test, build: string): Promise<Fleet> {
   const cluster = await startCluster(t, { peers: 'tls', relay: true, compiler: 'auto' }, node => {
@@ -86,7 +98,7 @@ async function everywhere({ gateways }: Fleet, expectation: Expectation): Promis
 }
 
 /** Stores the sites, and takes some over as agent/docs/topics/sites.md says. */
-async function serveSites(t: Test, fleet: Fleet): Promise<void> {
+async function serveSites(t: Test, fleet: Fleet, version: Version): Promise<void> {
   const { cluster, gateways } = fleet
   const servers = await startServers(t)
   const pool = (address: string) => ({ servers: [{ address }] })
@@ -103,7 +115,7 @@ async function serveSites(t: Test, fleet: Fleet): Promise<void> {
     'deny/127.0.0.9': {},
   })
   await everywhere(fleet, { url: 'https://taken.example/', status: 200 })
-  for (const gateway of gateways) pasteSiteFiles(gateway, LAST_RELEASE, servers.app)
+  for (const gateway of gateways) pasteSiteFiles(gateway, version, servers.app)
   await Promise.all(gateways.map(({ node }) => loadCompiled(node)))
   await succeed(cluster.nodes, 'site', 'remove', 'taken.example', '--keep')
   for (const visit of VISITS) await everywhere(fleet, visit)
@@ -138,8 +150,13 @@ async function changeRule(fleet: Fleet, member: NodePlace, path: string): Promis
   await everywhere(fleet, { url: `https://shop.example/${path}`, status: 301 })
 }
 
-/** A backup by a service user at an upgraded member, while `old` runs the last release. */
-async function refusedJob(t: Test, upgraded: NodePlace, old: NodePlace): Promise<void> {
+/** A backup by a service user at an upgraded member, while `old` runs this older version. */
+async function refusedJob(
+  t: Test,
+  upgraded: NodePlace,
+  old: NodePlace,
+  version: Version,
+): Promise<void> {
   const curl = [
     '-qs',
     '-o',
@@ -161,7 +178,8 @@ async function refusedJob(t: Test, upgraded: NodePlace, old: NodePlace): Promise
     )
   t.ok(await named(), 'status --json has it')
   t.match(await fleetAt(upgraded), command, 'the page has it')
-  t.notMatch(await fleetAt(old), 'RaftNginxCallerRefused', 'the older page gets no unknown alert')
+  if (version === '1.2.0')
+    t.notMatch(await fleetAt(old), 'RaftNginxCallerRefused', 'the older page gets no unknown alert')
   t.match(await run(command.split(' ')), { code: 0 })
   t.notOk(await named(), 'the report has ended')
   t.equal(await backUp(), '200')
@@ -185,11 +203,23 @@ function failedCount({ statuses }: Load): number {
 
 const options = { skip: withoutMemory(), timeout: TIMEOUT_MS }
 
-t.test(`a rolling upgrade from ${LAST_RELEASE} under traffic`, options, async t => {
-  const released = buildOfCommit(RELEASES[LAST_RELEASE])
+/** The leader and `old` still run the older release. */
+async function refusedOption(t: Test, site: object, upgraded: NodePlace, old: NodePlace) {
+  const advice = /needs version \S+ on all members: finish the upgrade/
+  t.match(await previewRule(agentUrl(upgraded), site), advice)
+  t.match(await previewSite(agentUrl(upgraded), site), advice)
+  t.match(await previewFile(agentUrl(upgraded), site), 'finish the upgrade')
+  t.match(await applyByCommand(agentUrl(upgraded), site), advice)
+  t.match(await applyByCommand(agentUrl(old), site), advice)
+  t.match(await previewSite(agentUrl(upgraded), { ...site, tsl: 'off' }), 'unknown field')
+}
+
+async function upgradeUnderTraffic(t: Test, from: Version): Promise<void> {
+  const released = buildOfCommit(RELEASES[from])
+  const newerSite = siteNewerThan(from)
   const fleet = await startFleet(t, released)
   const { cluster, edge, gateways } = fleet
-  await serveSites(t, fleet)
+  await serveSites(t, fleet, from)
   const checkPasted = async (when: string) => {
     for (const gateway of sized(gateways.slice(0, 1), gateways))
       await t.test(`pasted files at ${gateway.node.id}, ${when}`, t => checkPastedSites(t, gateway))
@@ -201,7 +231,7 @@ t.test(`a rolling upgrade from ${LAST_RELEASE} under traffic`, options, async t 
   const atMembers = cluster.load({ prefix: 'member', writersPerUrl: WRITERS })
   const atEdge = cluster.load({ prefix: 'edge', writersPerUrl: WRITERS, urls: [gatewayUrl(edge)] })
   const step = async (node: NodePlace, build: string): Promise<number> => {
-    const version = build === ROOT ? VERSION : LAST_RELEASE
+    const version = build === ROOT ? VERSION : from
     visitors.phase = `${node.id} gets ${version}`
     const downMs = await install(cluster, node, build)
     t.equal(await versionOf(node), version, visitors.phase)
@@ -225,7 +255,10 @@ t.test(`a rolling upgrade from ${LAST_RELEASE} under traffic`, options, async t 
   await step(first, ROOT)
   await changeRule(fleet, first, 'old-leader')
   const skip = process.getuid?.() !== 0 && 'only root can send a request as another user'
-  await t.test('a refused backup job is reported', { skip }, t => refusedJob(t, first, second))
+  await t.test('a refused backup job is reported', { skip }, t =>
+    refusedJob(t, first, second, from),
+  )
+  if (newerSite) await t.test('a new option', t => refusedOption(t, newerSite, first, second))
   await step(first, released)
   await changeRule(fleet, first, 'gone-back')
   await step(first, ROOT)
@@ -233,6 +266,11 @@ t.test(`a rolling upgrade from ${LAST_RELEASE} under traffic`, options, async t 
   if ((await cluster.leader()).id === third.id) await succeed([third], 'leader', 'set', second.id)
   await changeRule(fleet, third, 'new-leader')
   await step(third, ROOT)
+  if (newerSite) {
+    const isAccepted = async () => (await previewRule(agentUrl(third), newerSite)).startsWith('200')
+    await until('the feature level rises', isAccepted, 60_000)
+    await changeRule(fleet, third, 'new-level')
+  }
   const lostMetrics = async () => compareFacts(releasedMetrics, await metricsOf(fleet))
   await poll(async () => (await lostMetrics()).length === 0, 60_000)
   t.strictSame(await lostMetrics(), [], `${Object.keys(releasedMetrics).length} metrics stay`)
@@ -260,57 +298,66 @@ t.test(`a rolling upgrade from ${LAST_RELEASE} under traffic`, options, async t 
       `nginx of ${node.id} has no fault`,
     )
   }
-})
+}
 
-longTest(
-  `an edge of ${LAST_RELEASE} gets changes after the last member is upgraded`,
-  async t => {
-    const released = buildOfCommit(RELEASES[LAST_RELEASE])
-    const cluster = await startCluster(t, { peers: 'tls' }, node => {
-      useBuild(node, released)
-      return { ...CALM, tree: { address: feedAddress(node) } }
-    })
-    const addOldEdge = (at: number): Promise<NodePlace> => {
-      useBuild(nodePlace(cluster.place.directory, cluster.place.shape, at), released)
-      return cluster.addEdge(`node${at}`)
-    }
-    const old = await addOldEdge(3)
-    const other = await addOldEdge(4)
-    const restart = async (node: NodePlace, build: string): Promise<void> => {
-      useBuild(node, build)
-      await stop(node)
-      await start(seenBy(cluster.place, node), node)
-    }
-    const [member] = cluster.nodes as [NodePlace]
-    const setStrict = () => cli([member], 'strict', 'set', 'on')
-    const heldBackBy = (names: string) => {
-      const isNamed = async () => (await setStrict()).stderr.includes(`unreachable: ${names}. `)
-      return until(`the refusal names ${names}`, isNamed, 60_000)
-    }
-    const reachesOldEdge = async (value: string): Promise<void> => {
-      await succeed([member], 'kv', 'set', 'release', value)
-      const read = async () => (await fetch(`${agentUrl(old)}/v1/kv/release?raw&stale`)).text()
-      await until(`the old edge has ${value}`, async () => (await read()) === value)
-      t.equal(await versionOf(old), LAST_RELEASE, value)
-    }
+async function upgradeEdgesLast(t: Test, from: Version, newerSite: object): Promise<void> {
+  const released = buildOfCommit(RELEASES[from])
+  const cluster = await startCluster(t, { peers: 'tls' }, node => {
+    useBuild(node, released)
+    return { ...CALM, tree: { address: feedAddress(node) } }
+  })
+  const addOldEdge = (at: number): Promise<NodePlace> => {
+    useBuild(nodePlace(cluster.place.directory, cluster.place.shape, at), released)
+    return cluster.addEdge(`node${at}`)
+  }
+  const old = await addOldEdge(3)
+  const other = await addOldEdge(4)
+  const restart = async (node: NodePlace, build: string): Promise<void> => {
+    useBuild(node, build)
+    await stop(node)
+    await start(seenBy(cluster.place, node), node)
+  }
+  const [member] = cluster.nodes as [NodePlace]
+  const preview = () => previewRule(agentUrl(member), newerSite)
+  const heldBackBy = (names: string) => {
+    const isNamed = async () => (await preview()).includes(`unreachable: ${names}. `)
+    return until(`the refusal names ${names}`, isNamed, 60_000)
+  }
+  const reachesOldEdge = async (value: string): Promise<void> => {
+    await succeed([member], 'kv', 'set', 'release', value)
+    const read = async () => (await fetch(`${agentUrl(old)}/v1/kv/release?raw&stale`)).text()
+    await until(`the old edge has ${value}`, async () => (await read()) === value)
+    t.equal(await versionOf(old), from, value)
+  }
 
-    for (const node of cluster.nodes) await restart(node, ROOT)
-    await heldBackBy('node3, node4')
-    await reachesOldEdge('members-upgraded')
-    await restart(other, ROOT)
-    await heldBackBy('node3')
-    await restart(other, released)
-    await heldBackBy('node3, node4')
-    await restart(other, ROOT)
-    await heldBackBy('node3')
-    await reachesOldEdge('other-edge-upgraded')
+  for (const node of cluster.nodes) await restart(node, ROOT)
+  await heldBackBy('node3, node4')
+  await reachesOldEdge('members-upgraded')
+  await restart(other, ROOT)
+  await heldBackBy('node3')
+  await restart(other, released)
+  await heldBackBy('node3, node4')
+  await restart(other, ROOT)
+  await heldBackBy('node3')
+  await reachesOldEdge('other-edge-upgraded')
 
-    await stop(other)
-    await restart(await cluster.leader(), ROOT)
-    await restart(old, ROOT)
-    await until('the level rises', async () => (await setStrict()).code === 0, 60_000)
-    await start(seenBy(cluster.place, other), other)
-    await cluster.settled()
-  },
-  { timeout: TIMEOUT_MS },
-)
+  await stop(other)
+  await restart(await cluster.leader(), ROOT)
+  await restart(old, ROOT)
+  await until('the level rises', async () => (await preview()).startsWith('200'), 60_000)
+  await start(seenBy(cluster.place, other), other)
+  await cluster.settled()
+}
+
+for (const from of VERSIONS) {
+  const title = `a rolling upgrade from ${from} under traffic`
+  if (from === LAST_RELEASE) t.test(title, options, t => upgradeUnderTraffic(t, from))
+  else longTest(title, t => upgradeUnderTraffic(t, from), options)
+  const site = siteNewerThan(from)
+  if (site === undefined) continue
+  longTest(
+    `an edge of ${from} gets changes after the last member is upgraded`,
+    t => upgradeEdgesLast(t, from, site),
+    { timeout: TIMEOUT_MS },
+  )
+}

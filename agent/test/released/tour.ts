@@ -139,6 +139,7 @@ export const ENDING: readonly string[] = [
   'site show store.example',
   'site show store.example --nginx',
   'explain http://store.example/',
+  'site logs store.example',
   'site remove store.example --yes',
   'apply @/team.yaml --check',
   'apply @/team.yaml --preview',
@@ -155,4 +156,8 @@ export const ENDING: readonly string[] = [
   'operators list --config @/host/etc/raft-nginx/agent.json',
   'rotate status',
   'backups status',
+  'strict set on',
+  'strict show',
+  'strict set off',
+  'webhook show',
 ]

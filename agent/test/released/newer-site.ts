@@ -1,0 +1,43 @@
+/** A site that an older release cannot read, and the ways in which users send it. */
+
+import { featureLevelOf, releaseOf } from '../../src/lib/releases.ts'
+import { FIELDS } from '../../src/model/sites/options/table.ts'
+import { siteSpec } from '../../src/model/sites/site.ts'
+import { run } from '../cli/harness.ts'
+
+const NAME = 'newer.example'
+
+/** Undefined: no option of sites has been added since that version. */
+export function siteNewerThan(version: string): object | undefined {
+  const level = featureLevelOf(releaseOf(version) ?? '1.0')
+  return FIELDS.filter(({ path, option, top }) => {
+    const isPlain = !path.includes('.') && top.scope === 'inherited' && !option.exampleWith
+    return isPlain && featureLevelOf(option.since) > level
+  })
+    .map(({ path, option }) => ({ respond: { status: 204 }, tls: 'off', [path]: option.example }))
+    .find(site => siteSpec.safeParse(site).success)
+}
+
+async function send(url: string, method: string, body: object): Promise<string> {
+  const response = await fetch(url, { method, body: JSON.stringify(body) })
+  return `${response.status} ${await response.text()}`
+}
+
+export function previewRule(endpoint: string, rule: object): Promise<string> {
+  const changes = [{ kind: 'site', id: NAME, rule }]
+  return send(`${endpoint}/v1/rules/preview`, 'POST', { changes })
+}
+
+export function previewSite(endpoint: string, spec: object): Promise<string> {
+  return send(`${endpoint}/v1/sites/${NAME}`, 'PUT', { spec, preview: true })
+}
+
+export function previewFile(endpoint: string, site: object): Promise<string> {
+  const text = JSON.stringify({ sites: { [NAME]: site } })
+  return send(`${endpoint}/v1/apply`, 'POST', { text, preview: true })
+}
+
+export async function applyByCommand(endpoint: string, site: object): Promise<string> {
+  const stdin = JSON.stringify({ sites: { [NAME]: site } })
+  return (await run(['--endpoint', endpoint, 'apply', '-'], { stdin })).stderr
+}
