@@ -85,6 +85,7 @@ export const report = z.object({
   workers: z.object({
     verified: z.array(z.int().min(1)).max(4_096).readonly(),
     isMismatch: z.boolean(),
+    cachedMarkers: z.array(z.string()).readonly().optional(),
   }),
   /** when nginx has loaded its configuration, ms since boot; null: unknown */
   loadedAt: z.number().nullish(),

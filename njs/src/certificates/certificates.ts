@@ -1,5 +1,5 @@
 /** `raft_site.more.rare.tls`, and a script of its own for configurations that 1.1.0 has rendered. */
 
-import { chain, challenge } from './rows.ts'
+import { chain, challenge, route } from './rows.ts'
 
-export default { chain, challenge }
+export default { chain, challenge, route }

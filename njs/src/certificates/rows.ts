@@ -16,6 +16,8 @@ import { tableRow } from '../rules/table.ts'
 
 declare const raft_keys: ((name: string) => string | undefined) | undefined
 
+const UNKNOWN = 'there is no such challenge\n'
+
 function liveRow(key: string): string {
   return (ngx.shared?.raft_certificates as NgxSharedDict<string> | undefined)?.get(key) || ''
 }
@@ -57,18 +59,40 @@ export function chain(r: NginxHTTPRequest): string {
  * A gateway that is cut off does not learn new tokens, and would fail every validation that reaches it. So it computes
  * the response (RFC 8555, 8.1), which is of use only to the holder of the account key.
  */
-export function challenge(r: NginxHTTPRequest): void {
+function responseTo(r: NginxHTTPRequest): string {
   const cutOffMs = 500
   const token = r.uri.slice('/.well-known/acme-challenge/'.length)
   const isCutOff = Math.abs(Date.now() - Number(liveRow('#current'))) > cutOffMs
   const account = isCutOff && /^[\w-]{1,128}$/.test(token) && row(r, 'account')
-  const answer = liveRow(`token ${token}`) || (account && `${token}.${account}`)
+  return liveRow(`token ${token}`) || (account ? `${token}.${account}` : '')
+}
+
+export function challenge(r: NginxHTTPRequest): void {
+  const answer = responseTo(r)
   // Only a status without a body reaches the error_page of acme-site.conf.
   if (!answer && r.variables.rn_site && r.variables.rn_ax === '') {
     r.return(404)
     return
   }
+  setHeaders(r)
+  r.return(answer ? 200 : 404, answer || UNKNOWN)
+}
+
+/**
+ * Where a challenge goes in a plain site: see agent/src/compiler/rules/site-gate.ts. A request that has passed a rule only as a
+ * challenge must not reach the site. Without shared memory, acme-site.conf asks the agent.
+ */
+export function route(r: NginxHTTPRequest): string {
+  if (!ngx.shared?.raft_certificates) return ''
+  const answer = responseTo(r)
+  if (!answer && r.variables.rn_ax === '') return r.uri
+  setHeaders(r)
+  r.variables.raft_verdict = answer ? '200' : '404'
+  r.variables.raft_location = answer || UNKNOWN
+  return 'raft-gate'
+}
+
+function setHeaders(r: NginxHTTPRequest): void {
   r.headersOut['Content-Type'] = 'text/plain'
   r.headersOut['Cache-Control'] = 'no-store'
-  r.return(answer ? 200 : 404, answer || 'there is no such challenge\n')
 }

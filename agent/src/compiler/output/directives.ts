@@ -7,11 +7,13 @@ import type {
   Slot,
   SlotContent,
   SlotKey,
+  Statement,
   Statements,
 } from '../../model/rules/directives.ts'
+import { COMPILED_LINK } from '../../nginx/config/includes.ts'
 import { type Argument, type Checked, type CheckedList, verbatim } from './values.ts'
 
-export type { Directive, Statements }
+export type { Directive, Statement, Statements }
 
 type Arguments = readonly Argument[]
 
@@ -86,6 +88,14 @@ export function include(path: string): Directive {
   return build('include', [path])
 }
 
+/** Includes lines that many sites have. The generation gets the file if some site does. */
+export function sharedFile(name: string, statements: Statements): Directive {
+  return {
+    ...include(`${COMPILED_LINK}/${name}`),
+    definitions: [{ name, statements, isFile: true }],
+  }
+}
+
 /**
  * For a file that may be large. certbot parses each file that it finds, which is slow, and may rewrite it. It takes the
  * quotes for a part of the path, and so finds none.
@@ -144,7 +154,7 @@ function addDefinitions(definitions: readonly Definition[], found: Map<string, D
 }
 
 export function statementsOf(definitions: ReadonlyMap<string, Definition>): Statements {
-  return [...definitions.values()].flatMap(({ statements }) => statements)
+  return [...definitions.values()].flatMap(({ statements, isFile }) => (isFile ? [] : statements))
 }
 
 function build(name: string, given: Arguments, block?: Statements): Directive {

@@ -1,11 +1,14 @@
-/** `sites.conf` before it is a file. nginx reads it after the operator's own servers. */
-import type { CompiledSite } from '../../model/rules/compiled.ts'
-import { block, contains, type Statements } from './directives.ts'
+/** The files of the sites, before they are written. nginx reads `sites.conf`, which includes the others, after the operator's servers. */
+import { COMPILED_LINK, type CompiledSite } from '../../model/rules/compiled.ts'
+import { block, contains, include, type Statements } from './directives.ts'
 import { fill, type Printed, print, printWithSlots, type SlotContents } from './print.ts'
+
+export const SITES = 'sites.conf'
 
 /** A second such line would stop nginx. */
 export const VARIABLES_SIZE = { name: 'variables_hash_max_size', value: 4_096 } as const
 
+const INCLUDE = new RegExp(`^ *include ${COMPILED_LINK}/(\\S+);\\n`, 'gm')
 const COUNTER_ZONE = /^(limit_conn_zone .* zone=[\w.-]+:)(\d+)([km]?);$/gim
 const KIB_PER_UNIT: Readonly<Record<string, number>> = { k: 1, m: 1024 }
 
@@ -14,6 +17,8 @@ export interface GatewayConfig {
   readonly nameSizes: Statements
   /** caches, maps and upstream blocks */
   readonly http: Statements
+  /** what several sites include, by file name */
+  readonly shared: ReadonlyMap<string, Statements>
   /** The default server is the first, or the second after a catch-all site. */
   readonly servers: readonly PrintedServer[]
 }
@@ -23,7 +28,9 @@ export interface PrintedServer {
   readonly text: Printed
   /** the folder in the generation's `certificates/` that it includes */
   readonly certificates?: string | undefined
-  /** missing: it has no slot for checks */
+  /** missing: it is in `sites.conf` */
+  readonly file?: string
+  /** missing: it has no slot for the gate */
   readonly site?: CompiledSite | undefined
 }
 
@@ -32,6 +39,8 @@ export interface PrintedGateway {
   /** missing: they are in `http`, as before 1.3.0 */
   readonly nameSizes?: string
   readonly http: Printed
+  /** missing before 1.4.0 */
+  readonly shared?: Readonly<Record<string, string>>
   readonly servers: readonly PrintedServer[]
   /** whether it has the line of `VARIABLES_SIZE` */
   readonly sizesVariables: boolean
@@ -42,18 +51,39 @@ export function printServer(statements: Statements, certificates?: string): Prin
   return { text: printWithSlots([block('server', [], statements)]), certificates }
 }
 
-export function printGateway({ nameSizes, http, servers }: GatewayConfig): PrintedGateway {
+export function printGateway({ nameSizes, http, shared, servers }: GatewayConfig): PrintedGateway {
   const sizesVariables = contains(http, VARIABLES_SIZE.name)
-  return { nameSizes: print(nameSizes), http: printWithSlots(http), servers, sizesVariables }
+  return {
+    nameSizes: print(nameSizes),
+    http: printWithSlots(http),
+    shared: Object.fromEntries(Array.from(shared, ([name, lines]) => [name, print(lines)])),
+    servers,
+    sizesVariables,
+  }
 }
 
 export function compiledSitesOf(gateway: Pick<GatewayConfig, 'servers'> | null): CompiledSite[] {
   return gateway?.servers.flatMap(({ site }) => site ?? []) ?? []
 }
 
-/** The text of `sites.conf`. */
-export function gatewayText({ http, servers }: PrintedGateway, slots: SlotContents): string {
-  return [fill(http, slots), ...servers.map(({ text }) => fill(text, slots))].join('\n')
+/** By name. */
+export function gatewayFiles(gateway: PrintedGateway, slots: SlotContents): Map<string, string> {
+  const files = new Map(Object.entries(gateway.shared ?? {}))
+  const main = [fill(gateway.http, slots)]
+  for (const { text, file } of gateway.servers) {
+    if (file !== undefined) files.set(file, fill(text, slots))
+    main.push(file ? print([include(`${COMPILED_LINK}/${file}`)]) : `\n${fill(text, slots)}\n`)
+  }
+  return files.set(SITES, main.join(''))
+}
+
+/** The same as one `sites.conf`, for a test by nginx. */
+export function gatewayText(
+  { http, shared, servers }: PrintedGateway,
+  slots: SlotContents,
+): string {
+  const text = [http, ...servers.map(each => each.text)].map(each => fill(each, slots)).join('\n')
+  return text.replace(INCLUDE, (line, name: string) => shared?.[name] ?? line)
 }
 
 /** The same with each `limit_conn_zone` one page larger. On a reload, nginx empties a zone whose size has changed. */

@@ -11,8 +11,9 @@ import { PLAIN_SURROUNDINGS } from '../operator/surroundings.ts'
 import { directive, include, when } from '../output/directives.ts'
 import {
   compiledSitesOf,
-  gatewayText,
+  gatewayFiles,
   type PrintedGateway,
+  SITES,
   VARIABLES_SIZE,
   withResizedCounters,
 } from '../output/gateway-config.ts'
@@ -30,7 +31,6 @@ import {
   type Part,
   PRINTED_SITES,
   SERVED_SITES,
-  SITES,
   type SitesPart,
 } from './generations.ts'
 import { minimalMain } from './minimal-main.ts'
@@ -191,10 +191,14 @@ export class Builder {
     const optional = reloadFileOf(paths).replace(/\.conf$/, '*.conf')
     const main = `${own.get(MAIN)}${sizes}${part.http}${print([include(optional)])}`
     const hasLogs = !logs.needsSite || gateway !== null
-    const files = new Map([...own, ...(hasLogs ? logs.files : []), [MAIN, main]])
+    const files = new Map([
+      ...own,
+      ...(hasLogs ? logs.files : []),
+      ...this.#siteFiles(gateway, slots),
+      [MAIN, main],
+    ])
     const hasResizedCounters = this.#resizesCounters()
-    if (gateway !== null)
-      files.set(SITES, this.#sitesText(gateway, slots)).set(SERVED_SITES, served)
+    if (gateway !== null) files.set(SERVED_SITES, served)
     const { length: count, 0: first } = rules.faults
     if (first)
       omissions.push(`${count} rules are left out: ${first.kind} ${first.id}: ${first.fault}`)
@@ -230,8 +234,9 @@ export class Builder {
     return this.#hasResizedCounters ?? this.#options.generations.active?.hasResizedCounters ?? false
   }
 
-  #sitesText(gateway: PrintedGateway, slots: SlotContents): string {
-    return gatewayText(this.#resizesCounters() ? withResizedCounters(gateway) : gateway, slots)
+  #siteFiles(gateway: PrintedGateway | null, slots: SlotContents): Files {
+    if (gateway === null) return new Map()
+    return gatewayFiles(this.#resizesCounters() ? withResizedCounters(gateway) : gateway, slots)
   }
 
   #sitesIndex(index: number, changes: number, isNew: boolean): number {

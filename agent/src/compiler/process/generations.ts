@@ -4,7 +4,8 @@
  *   /etc/nginx/raft-compiled -> /var/lib/raft-nginx-compiled/generations/17-<id>/
  *                                 http.conf         includes the other files
  *                                 sites.conf        nginx reads it after the operator's own servers
- *                                 printed.json      the same with open slots, in case the next generation must keep it
+ *                                 sites/NAME.conf   the `server` block of one site
+ *                                 printed.json      all sites with open slots, in case the next generation must keep it
  *                                 sites.json        the versions of the sites in it, in case later ones are faulty
  *                                 generation.json   what it was made from
  *                                 certificates -> ../../parts/<key>/certificates
@@ -60,12 +61,13 @@ export interface SitesPart {
   readonly caches?: readonly string[]
 }
 
-/** `id`, `testKey`, `reloadKey` and `servers` are those of `RenderedRules`. */
+/** `id`, `testKey`, `reloadKey`, `cachedMarkers` and `servers` are those of `RenderedRules`. */
 export interface Description {
   readonly id: string
   readonly index: number
   readonly testKey: string
   readonly reloadKey?: string
+  readonly cachedMarkers?: string
   readonly servers: readonly string[]
   readonly grpcServers?: readonly string[]
   readonly surroundings: Surroundings
@@ -94,7 +96,6 @@ interface StoredDescription extends Omit<Description, 'part'> {
 export type Files = ReadonlyMap<string, string>
 
 export const MAIN = 'http.conf'
-export const SITES = 'sites.conf'
 export const PRINTED_SITES = 'printed.json'
 export const SERVED_SITES = 'sites.json'
 const DESCRIPTION = 'generation.json'

@@ -2,10 +2,11 @@
 import { join } from 'node:path'
 import type { LinkPaths } from '../../nginx/mirrored-test.ts'
 import { findJsModule, runNginx } from '../../nginx/nginx-binary.ts'
-import { type Files, MAIN, PRINTED_SITES, SERVED_SITES, SITES } from './generations.ts'
+import { type Files, MAIN } from './generations.ts'
 
 const OUR_VARIABLES = /(?<=\$\{?)(?:raft|rn)_\w+/g
-const SITE_FILES = [SITES, PRINTED_SITES, SERVED_SITES]
+/** This test leaves the sites out. */
+const SITE_FILE = /^(?:sites|site-defaults|defaults\/|printed)/
 const TEMP_PATHS = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi']
 
 /**
@@ -21,7 +22,7 @@ export function minimalMain(paths: LinkPaths, files: Files, dump: string): strin
   // The snippets define some of these. nginx lets the generation define the others again.
   const variables = new Set(
     [...files].flatMap(
-      ([name, text]) => (!SITE_FILES.includes(name) && text.match(OUR_VARIABLES)) || [],
+      ([name, text]) => (!SITE_FILE.test(name) && text.match(OUR_VARIABLES)) || [],
     ),
   )
   return [

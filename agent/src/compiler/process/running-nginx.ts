@@ -137,9 +137,11 @@ export class RunningNginx {
     const { candidates } = this
     const fits = (each: Generation | null) => JSON.stringify(each?.surroundings) === loaded
     if (loaded === undefined) return { verified: [], isMismatch: false }
+    const cachedMarkers = candidates.flatMap(each => each?.cachedMarkers ?? [])
     return {
       verified: candidates.length > 0 && candidates.every(fits) ? (this.#load?.pids ?? []) : [],
       isMismatch: candidates.some(each => each !== null && !fits(each)),
+      ...(cachedMarkers.length > 0 && { cachedMarkers }),
     }
   }
 

@@ -3,7 +3,7 @@
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import type { Config } from '../../config/config.ts'
-import { readReleasedSites } from '../../legacy/compiler/released-sites.ts'
+import { readReleasedSites, withReleasedChecks } from '../../legacy/compiler/released-sites.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import type { Finding } from '../../model/rules/findings.ts'
 import type { Site } from '../../model/sites/site.ts'
@@ -17,7 +17,7 @@ import {
 } from '../../nginx/sites-line.ts'
 import { certificateFolderOf } from '../generation-part.ts'
 import { Neighbours } from '../operator/neighbours.ts'
-import { gatewayText, type PrintedGateway, printGateway } from '../output/gateway-config.ts'
+import { gatewayText, type PrintedGateway, printGateway, SITES } from '../output/gateway-config.ts'
 import type { RuleFiles } from '../rules/rule-files.ts'
 import type { HostFacts, RenderedSites, SiteRenderer, SiteSelection } from '../site-renderer.ts'
 import { CACHE_PREFIX, CacheDirectories, SITE_CACHES } from './cache-directories.ts'
@@ -29,7 +29,6 @@ import {
   type Part,
   PRINTED_SITES,
   SERVED_SITES,
-  SITES,
   type SitesPart,
 } from './generations.ts'
 import { hostFacts } from './host-facts.ts'
@@ -213,7 +212,7 @@ export class SiteBuilder {
     const stored: PrintedGateway | null = parsedOrNull(() =>
       JSON.parse(activeFiles.get(PRINTED_SITES) ?? ''),
     )
-    const gateway = stored ?? readReleasedSites(text)
+    const gateway = stored ? withReleasedChecks(stored) : readReleasedSites(text)
     const served = activeFiles.get(SERVED_SITES) ?? '[]'
     return { part: active?.sites, gateway, printed: JSON.stringify(gateway), served }
   }

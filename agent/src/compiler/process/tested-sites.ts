@@ -6,10 +6,10 @@
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { mirrorDirectory, type NginxOutput } from '../../nginx/nginx-binary.ts'
-import { gatewayText, type PrintedGateway } from '../output/gateway-config.ts'
+import { gatewayText, type PrintedGateway, SITES } from '../output/gateway-config.ts'
 import { fill, type SlotContents } from '../output/print.ts'
 import { digestOf } from './configuration.ts'
-import { type Part, SITES } from './generations.ts'
+import type { Part } from './generations.ts'
 
 interface Subject {
   /** of the generation */

@@ -4,7 +4,7 @@
  *
  *     each kind's `native`   upstream blocks, `geo`, headers; and which requests its rules may concern
  *     triggers.ts            `$raft_native`: the kinds that may concern this request. Empty for most, which then run no njs
- *     site-checks.ts         the part of all this that one site needs
+ *     site-gate.ts           how a plain site applies all this
  *     output/tables.ts       the rows that njs reads for the other requests, the same as those in nginx's memory
  *     versions.ts, ways.ts   whether the generation is still current, for each kind
  *
@@ -38,7 +38,7 @@ import {
 import { print, type SlotContents } from '../output/print.ts'
 import { computed, rowTable } from '../output/tables.ts'
 import { verbatim } from '../output/values.ts'
-import { siteChecks, siteCheckVariables } from './site-checks.ts'
+import { GATE, GATE_FILE, gateOfSite, gateVariables } from './site-gate.ts'
 import { compileTriggers, type KindTrigger } from './triggers.ts'
 
 export interface RenderRequest {
@@ -64,6 +64,8 @@ export interface RenderedRules {
   readonly testKey: string
   /** Changes with what needs a reload. Missing: there is nothing of that sort. */
   readonly reloadKey?: string
+  /** The directory of markers whose removal its sites notice up to a second late. Missing: it has no plain site. */
+  readonly cachedMarkers?: string
   /** addresses of the servers of pools */
   readonly servers: readonly string[]
   /** see `NativePart` */
@@ -99,7 +101,11 @@ const FILTER_WITHOUT_EXPRESSIONS = map('$raft_behind$raft_weight$raft_native', '
  * rules-base.conf includes these. Compiling scripts leaves thousands of small gaps in a worker's heap, which make each
  * `malloc` of nginx's default of 4 kB slow. One larger block for a request saves about 5 % of its time.
  */
-const SERVER_LINES = print([directive('request_pool_size', '12k')])
+const SERVER_LINES = print([
+  comment('One block of memory suffices for most requests.'),
+  directive('request_pool_size', '12k'),
+])
+const GATE_TEXT = print(GATE)
 
 /**
  * The defaults of our snippets that 1.2.0 lacks. A host that goes back loads this generation with the older snippets, and
@@ -182,8 +188,8 @@ export class RuleFiles {
       ),
     )
     const triggersLook = triggers.looks.forAll + triggers.looks.forSome
-    const checks = this.#once('checks', `${from} ${extra} ${parts.map(part => part.look)}`, () =>
-      printChecks(request.sites ?? [], parts, triggers),
+    const gate = this.#once('gate', `${from} ${extra} ${parts.map(part => part.look)}`, () =>
+      printGate(request.sites ?? [], parts, triggers),
     )
     const rows = () => [
       ...tabled.flatMap(part => part.rows ?? [...rules.rowsOf(part.kind).rows]),
@@ -192,15 +198,15 @@ export class RuleFiles {
     const files = new Map([
       ...parts.flatMap(({ kind, text }) => (text ? [[`${kind.name}.conf`, text] as const] : [])),
       ['triggers.conf', triggers.text],
-      ...when(checks.text, ['site-checks.conf', checks.text] as const),
+      ...when(gate.text, ['gate.conf', gate.text] as const),
       ['rows.conf', this.#once('rows', from, () => print(rowTable('raft_row', 'rn_r', rows())))],
     ])
     const { versions } = rules
     const id = digestOf(`${versions} ${around} ${agentSocket} ${extra}`)
     const look = [...parts.map(part => part.look ?? ''), triggersLook].join('')
-    const hasMarkers = PLAIN_PATH.test(agentSocket ?? '') && !surroundings.cachesFiles
+    const hasMarkers = PLAIN_PATH.test(agentSocket ?? '')
     const markers = markerDirectory(agentSocket ?? '', versions)
-    const marker = hasMarkers ? `${markers}/$pid.$raft_sample` : ''
+    const marker = hasMarkers && !surroundings.cachesFiles ? `${markers}/$pid.$raft_sample` : ''
     const lookOfMost = parts.map(part => part.lookOfMost ?? part.look ?? '').join('')
     const main = [
       comment(
@@ -211,7 +217,7 @@ export class RuleFiles {
       jsVar('raft_marker', verbatim(marker)),
       ...computed('raft_native', verbatim(look)),
       jsVar('rn_n0', verbatim(lookOfMost + triggersLook)),
-      ...when(checks.slots.size > 0, ...siteCheckVariables(hasMarkers ? `${markers}/$pid` : '')),
+      ...when(gate.text, jsVar('raft_current', verbatim(hasMarkers ? `${markers}/$pid` : ''))),
       ...NEWER_VARIABLES,
       ...when(surroundings.needsCaptures, FILTER_WITHOUT_EXPRESSIONS),
       ...[...files.keys()].map(name => quotedInclude(`{{dir}}/${name}`)),
@@ -222,13 +228,15 @@ export class RuleFiles {
       ...[surroundings.poolHeaders, surroundings.poolUses].map(each => JSON.stringify(each) ?? ''),
     ].join('')
     for (const [name, text] of parts.flatMap(part => part.files)) files.set(name, text)
+    if (gate.text) files.set(GATE_FILE, GATE_TEXT)
     if (!surroundings.sizesRequestPools) files.set('server.conf', SERVER_LINES)
     return {
       id,
       ...(reloaded !== '' && { reloadKey: digestOf(reloaded) }),
+      ...(gate.text !== '' && { cachedMarkers: markers }),
       files: files.set('http.conf', print(main)),
       testKey: digestOf(`${from} ${extra}`),
-      slots: new Map([...parts.flatMap(({ slots = [] }) => slots), ...checks.slots]),
+      slots: new Map([...parts.flatMap(({ slots = [] }) => slots), ...gate.slots]),
       servers: parts.flatMap(({ servers = [] }) => servers),
       grpcServers: parts.flatMap(({ grpcServers = [] }) => grpcServers),
     }
@@ -282,20 +290,21 @@ function printTriggers(
 }
 
 /** @returns the contents of the sites' slots, and what they need at http level */
-function printChecks(
+function printGate(
   sites: readonly CompiledSite[],
   parts: readonly PrintedPart[],
   { looks, reach }: PrintedTriggers,
 ): { readonly text: string; readonly slots: SlotContents } {
-  const ofKinds = parts.map(
-    ({ ofSites, look = '' }) => ofSites?.(sites) ?? sites.map(() => ({ look })),
-  )
+  const ofKinds = parts.map(({ ofSites }) => ofSites?.(sites) ?? [])
+  const ofAll = [
+    ...parts.flatMap(({ ofSites, look = '' }) => (ofSites ? [] : look)),
+    ...when(looks.forAll, '$raft_for_all'),
+  ]
   const slots: SlotContents = new Map(
     sites.map((site, at) => [
-      `checks ${site.id}`,
-      siteChecks([
+      `gate ${site.id}`,
+      gateOfSite([
         ...ofKinds.map(needs => needs[at] ?? {}),
-        ...when(looks.forAll, { look: '$raft_for_all' }),
         ...when(reach.concerns(site), { look: '$raft_for_host' }),
       ]),
     ]),
@@ -304,6 +313,7 @@ function printChecks(
     ...when(looks.forAll, ...computed('raft_for_all', verbatim(looks.forAll))),
     ...when(looks.forSome, ...computed('raft_for_host', verbatim(looks.forSome))),
     ...statementsOf(definitionsOf([...slots.values()].flatMap(each => statementsFor(each)))),
+    ...gateVariables(ofAll.join('')),
   ]
   return { text: sites.length === 0 ? '' : print(http), slots }
 }

@@ -15,6 +15,7 @@ import {
   type CompiledSite,
   LIMIT_MARK,
   type NativePart,
+  ONE_LIMIT,
   type Surroundings,
   type Trigger,
   WORD_BYTES_MAX,
@@ -31,7 +32,7 @@ const HOST = /^(?:\*\.)?[\w-]+(?:\.[\w-]+)*$/
 const FIELDS_MAX = 4
 /** Of the names in one expression. */
 const NAMES_BYTES_MAX = 600
-/** `LIMIT_MARK` in the server of a site with one limit. */
+/** It is `on` in the server of a site with one limit. */
 const HAS_ONE_LIMIT = 'raft_one_limit'
 
 export function nativeLimits(
@@ -68,7 +69,7 @@ export function nativeLimits(
     triggers.filter(each => each.fields?.some(([name]) => name !== SITE_VARIABLE)),
   )
   const lookOf = (site: CompiledSite): string =>
-    (only !== null || ofSites.has(site.id) ? LIMIT_MARK : '') +
+    (only !== null || ofSites.has(site.id) ? ONE_LIMIT : '') +
     (rare.size > 0 || withFields.concerns(site) ? spelled : '')
   const slots = [...ofSites].map(
     ([site, limit]) => [`site ${site}`, siteDirectives(limit)] as const,
@@ -86,7 +87,11 @@ export function nativeLimits(
 /** What tells that a request has one known limit, and the directives for that. */
 function markOf(only: CompiledLimit | null, hasSites: boolean): [mark: string, ...Statements] {
   if (only !== null) return [LIMIT_MARK, ...variablesOf(only)]
-  const variables = [jsVar(HAS_ONE_LIMIT), jsVar(SITE_LIMIT_VARIABLE, variable(HAS_ONE_LIMIT))]
+  const variables = [
+    jsVar(HAS_ONE_LIMIT),
+    map(variable(HAS_ONE_LIMIT), 'rn_limit_mark', [entry('on', LIMIT_MARK)]),
+    jsVar(SITE_LIMIT_VARIABLE, '$rn_limit_mark'),
+  ]
   return hasSites ? [`\${${SITE_LIMIT_VARIABLE}}`, ...variables] : ['']
 }
 
@@ -113,7 +118,7 @@ function siteDirectives(limit: CompiledLimit): Statements {
     ),
     set('raft_bucket', bucketOf(limit)),
     set('raft_rate', rateOf(limit)),
-    set(HAS_ONE_LIMIT, LIMIT_MARK),
+    set(HAS_ONE_LIMIT, 'on'),
   ]
 }
 

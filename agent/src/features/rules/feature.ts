@@ -71,6 +71,7 @@ function serveNginx(
     agentSocket: config.server.socket,
     exactHitsBelow: filler === null ? 0 : config.rules.exactHitsBelow,
     setRow: text => filler?.setVersions(text),
+    inMemory: () => filler?.inForce ?? null,
     clock,
     logger,
   })
@@ -85,7 +86,7 @@ function serveNginx(
   rules.nginx = {
     isTrusted: () => knowledge === 'current',
     filled: async () => filler?.filled(),
-    inForce: () => filler?.inForce ?? null,
+    inForce: () => ways.inForce,
     setWorkers: workers => ways.setWorkers(workers),
     countRequests: requests => ways.countRequests(requests),
   }

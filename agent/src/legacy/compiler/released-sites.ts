@@ -17,3 +17,23 @@ export function readReleasedSites(text: string): PrintedGateway {
   })
   return { http, servers: [], sizesVariables: text.includes(`\n${VARIABLES_SIZE.name} `) }
 }
+
+/** The lines of rules.conf that a site of 1.3.0 lacks without its slot `checks NAME`. */
+const CHECKS = [
+  'if (-f $raft_marker) { set $raft_weight 0; }',
+  'set $raft_headers $raft_do_all$raft_cell;',
+]
+
+/** The sites in a generation of 1.3.0 apply the rules as the operator's servers do, until they are rendered anew. */
+export function withReleasedChecks(gateway: PrintedGateway): PrintedGateway {
+  if (gateway.shared !== undefined) return gateway
+  const servers = gateway.servers.map(({ text, certificates }) => ({
+    certificates,
+    text: text.map(part =>
+      typeof part !== 'string' && part.key.startsWith('checks ')
+        ? CHECKS.map(line => `${part.indent}${line}\n`).join('')
+        : part,
+    ),
+  }))
+  return { ...gateway, servers }
+}

@@ -16,6 +16,9 @@ export const ROW_BYTES_MAX = 256 * WORD_BYTES_MAX
 /** In a look: the request has one known limit. A `map` ignores case, so the kind's name alone could not tell that. */
 export const LIMIT_MARK = 'LIMIT!'
 
+/** The same in the look of a plain site. */
+export const ONE_LIMIT = 'one-limit'
+
 /** One page of the changes that bring the compiler's rules up to those of the agent. */
 export interface RulesSince {
   /** asks for the changes after these */
@@ -94,6 +97,8 @@ export interface Workers {
   readonly verified: readonly number[]
   /** The workers' configuration has other surroundings. All rules are then dynamic, if nginx has shared memory. */
   readonly isMismatch: boolean
+  /** The `cachedMarkers` of the generations that they may run. Missing: none. */
+  readonly cachedMarkers?: readonly string[] | undefined
 }
 
 /** Some requests, among which are all that a rule concerns. Every given part must hold. */
@@ -114,7 +119,7 @@ export interface PathTrigger {
   readonly skipsParameters?: boolean
 }
 
-/** A site whose server has only the checks that it needs: see compiler/rules/site-checks.ts. */
+/** A site in the plain form: see compiler/rules/site-gate.ts. */
 export interface CompiledSite {
   readonly id: string
   readonly names: readonly string[]
@@ -139,7 +144,7 @@ export interface NativePart {
   readonly look?: string
   /** The same for a request that counts no hits, if that is cheaper. */
   readonly lookOfMost?: string
-  /** In the order of the sites. Default: `look` for each. */
+  /** In the order of the sites. Missing: `look` applies to all. */
   readonly ofSites?: (sites: readonly CompiledSite[]) => readonly SiteNeeds[]
   /** directives at http level */
   readonly http?: Statements

@@ -34,7 +34,7 @@ t.test('sites define no variable that the rules or the snippets define', async t
   const generated = files
     .filter(name => name.endsWith('.conf'))
     .flatMap(name => readFileSync(join(FOLDER, name), 'utf8').split(/^### /m))
-  const isOfSites = (text: string) => text.startsWith('sites.conf')
+  const isOfSites = (text: string) => /^(?:site|defaults)/.test(text)
   const ofSites = definedIn(generated.filter(isOfSites))
   const others = generated.filter(text => !isOfSites(text))
   const ofOthers = definedIn([...others, ...readTemplates().values()])

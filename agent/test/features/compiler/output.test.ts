@@ -101,7 +101,12 @@ t.test('the slots of stored sites get the contents of each generation', async t 
     location({ exact: '/a b' }, [slot('pool p'), slot('pool q')]),
   ])
   const stored = JSON.stringify(
-    printGateway({ nameSizes: [], http: [block('types', [], [])], servers: [server] }),
+    printGateway({
+      nameSizes: [],
+      http: [block('types', [], [])],
+      shared: new Map(),
+      servers: [server],
+    }),
   )
   const expected = `types { }
 

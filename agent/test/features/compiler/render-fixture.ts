@@ -1,5 +1,6 @@
 /** Runs the compiler's rendering steps for one fixture, without nginx and without looking at this host. */
 
+import { isDeepStrictEqual } from 'node:util'
 import { parse } from 'yaml'
 import { z } from 'zod'
 import { repeatedLogs } from '../../../src/compiler/operator/access-logs.ts'
@@ -7,7 +8,7 @@ import { Neighbours } from '../../../src/compiler/operator/neighbours.ts'
 import { surroundingsOf } from '../../../src/compiler/operator/surroundings.ts'
 import {
   compiledSitesOf,
-  gatewayText,
+  gatewayFiles,
   printGateway,
 } from '../../../src/compiler/output/gateway-config.ts'
 import { print } from '../../../src/compiler/output/print.ts'
@@ -75,12 +76,23 @@ const SHARED_MEMORY = {
 const VERSION_LINES = /^(js_var \$raft_(?:compiled|built|marker|current)) (?!"").+;$/gm
 
 const WITHOUT_RULES = generate(fixtureSchema.parse({}))
+const SMALLEST_SITE = { 'shop.example': { to: ['10.0.0.8:80', '10.0.0.9:80'] } }
+const WITH_SMALLEST_SITE = generate(fixtureSchema.parse({ sites: SMALLEST_SITE }))
+/** All sites share these. */
+const SHARED_FILES = ['site-defaults.conf', 'fleet-rules.conf', 'gate.conf']
 
-/** The generated files as one text. Files that are the same without any rule are shown only by a fixture without rules. */
+/**
+ * The generated files as one text. Files that are the same without any rule are shown only by a fixture without rules,
+ * and the usual shared files only by that of the smallest site.
+ */
 export function renderFixture(yaml: string): string {
   const fixture = fixtureSchema.parse(parse(yaml) ?? {})
   const hasRules = Object.keys({ ...fixture.sites, ...fixture.rules }).length > 0
+  const isUsual = (name: string, text: string) =>
+    SHARED_FILES.includes(name) && WITH_SMALLEST_SITE.get(name) === text
+  const isSmallest = isDeepStrictEqual(fixture, fixtureSchema.parse({ sites: SMALLEST_SITE }))
   return [...generate(fixture)]
+    .filter(([name, text]) => isSmallest || !isUsual(name, text))
     .filter(([name, text]) => text !== '' && !(hasRules && WITHOUT_RULES.get(name) === text))
     .map(([name, text]) => `### ${name}\n${text.trimEnd()}\n`)
     .join('\n')
@@ -116,7 +128,7 @@ function generate(fixture: Fixture): Map<string, string> {
   return new Map([
     ['problems', problems.join('\n')],
     ['end of http.conf', print(sites.config?.nameSizes ?? [])],
-    ['sites.conf', sites.config ? gatewayText(printGateway(sites.config), slots) : ''],
+    ...(sites.config ? gatewayFiles(printGateway(sites.config), slots) : []),
     ...[...sites.files].map(([name, text]) => [`${PATHS.files}/${name}`, text] as const),
     ...[...files].map(([name, text]) => [name, text.replace(VERSION_LINES, '$1 "…";')] as const),
     ...logs.files,

@@ -1,8 +1,8 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { gatewayText } from '../../../src/compiler/output/gateway-config.ts'
-import { NO_PART, SITES } from '../../../src/compiler/process/generations.ts'
+import { gatewayText, SITES } from '../../../src/compiler/output/gateway-config.ts'
+import { NO_PART } from '../../../src/compiler/process/generations.ts'
 import { TestedSites } from '../../../src/compiler/process/tested-sites.ts'
 
 t.test('nginx tests only new servers, also if the http level has grown', async t => {

@@ -10,7 +10,7 @@ const VERIFIED = { verified: [11, 12], isMismatch: false }
 
 function setUp(t: Test, exactHitsBelow: number, folder = '') {
   const agentSocket = join(t.testdir({ file: '' }), folder, 'agent.sock')
-  const seen = { now: 0, row: '', warnings: 0, onRow: () => {} }
+  const seen = { now: 0, index: 1, row: '', warnings: 0, onRow: () => {} }
   const ways = new Ways({
     agentSocket,
     exactHitsBelow,
@@ -18,7 +18,8 @@ function setUp(t: Test, exactHitsBelow: number, folder = '') {
       seen.row = text
       seen.onRow()
     },
-    clock: { now: () => seen.now },
+    inMemory: () => seen.index,
+    clock: { now: () => seen.now, wallMs: () => 5_300 + seen.now },
     logger: { warn: () => seen.warnings++ } as unknown as Logger,
   })
   const markers = (versions: string, pattern: RegExp): string => {
@@ -57,6 +58,25 @@ t.test('verified workers have markers, for the newest versions only', async t =>
   ways.setWorkers({ verified: [13], isMismatch: true })
   t.equal(marked('a=2'), '')
   t.notMatch(seen.row, 'a=2', 'with other surroundings no kind is current')
+})
+
+t.test('a change is active once sites have forgotten their marker', async t => {
+  const { agentSocket, ways, seen } = setUp(t, 0)
+  const change = (index: number): void => {
+    ways.setVersions(`a=${index}`, false)
+    seen.index = index
+  }
+  change(1)
+  ways.setWorkers({ ...VERIFIED, cachedMarkers: [markerDirectory(agentSocket, 'a=1')] })
+  t.ok(statSync(join(markerDirectory(agentSocket, 'a=1'), '11')).isDirectory())
+  change(2)
+  seen.now = 699
+  change(3)
+  t.equal(ways.inForce, 1, 'nginx caches it until the next whole second')
+  seen.now = 750
+  t.equal(ways.inForce, 3)
+  change(4)
+  t.equal(ways.inForce, 4, 'no site has used the markers in between')
 })
 
 t.test('another user can open a marker, whatever the umask', async t => {
@@ -122,7 +142,7 @@ t.test('sites have their markers at any load', async t => {
   ways.setVersions('a=1', true)
   t.equal(forSites('a=1'), '11,12')
   t.equal(seen.row, 'a=1 ||', "the operator's servers count exactly")
-  const marker = join(markerDirectory(agentSocket, 'a=1'), '11')
+  const marker = join(markerDirectory(agentSocket, 'a=1'), '11', 'proof')
   writeFileSync(marker, 'the same file')
   for (const requests of [10_000, 0, 0]) {
     pass(3000, requests)

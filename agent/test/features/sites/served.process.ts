@@ -440,7 +440,7 @@ t.test('the maintenance page', async t => {
 })
 
 t.test('the direct way to a pool retries, and follows a change at once', async t => {
-  const file = join(gateway.node.prefix, 'raft-compiled/sites.conf')
+  const file = join(gateway.node.prefix, 'raft-compiled/sites/half.example.conf')
   t.match(readFileSync(file, 'utf8'), 'proxy_pass http://half.raft;')
   for (let turn = 0; turn < 6; turn++) {
     const { url } = await gateway.seen('http://half.example/a%2Fb?c', { method: 'POST', body: 'x' })

@@ -7,6 +7,7 @@
  */
 
 import {
+  comment,
   type Directive,
   directive,
   entry,
@@ -90,7 +91,11 @@ export function nativeHeaders({ rules, surroundings }: NativeInput<Rule>): Nativ
   const reach = new SiteReach(plain.map(({ id, rule }) => patternTrigger(id, rule)))
   const needs = {
     look: lookOfMost,
-    directives: [set('raft_headers', '$raft_cell'), set('raft_hits', 'pool $raft_cell_ids')],
+    directives: [
+      comment('These choose the headers that rules add to this response, and count their hits.'),
+      set('raft_headers', '$raft_cell'),
+      set('raft_hits', 'pool $raft_cell_ids'),
+    ],
   }
   const ofSites: NativePart['ofSites'] = sites =>
     sites.map(site => (reach.concerns(site) ? needs : {}))

@@ -4,6 +4,7 @@
  * finds the generation (njs/src/rules/handlers/generation.ts).
  */
 import {
+  comment,
   type Directive,
   entry,
   jsVar,
@@ -46,6 +47,7 @@ const NEEDS_SCRIPT = /\?|%EF%BF%BD/
 const NOT_PURGED = 'none'
 const ANY_HOST = '[^/]*'
 const BY_SCRIPT = verbatim('')
+const NOTE = comment('The newest purge of this URL is a part of the cache key.')
 
 /** @param rules without the tags. The script remembers the tags of each page, so with any of them it runs in all caches. */
 export function nativePurges(rules: ReadonlyMap<string, Rule>, hasTags: boolean): NativePart {
@@ -77,7 +79,7 @@ function needsOf(sites: readonly CompiledSite[], reach: SiteReach<Purge>): SiteN
     return maps.get(content) ?? BY_SCRIPT
   }
   return sites.map(site => ({
-    directives: site.hasCache ? [set('raft_purge', purgeOf(site))] : [],
+    directives: site.hasCache ? [NOTE, set('raft_purge', purgeOf(site))] : [],
   }))
 }
 

@@ -6,12 +6,21 @@
  * A marker saves a worker that question: it is a file with the worker's process id, in a directory that is named
  * after all versions. A change renames the directory before any row is sent.
  *
- * Sites look for the bare process id, which is there at any load: the traffic log has their hits. In the operator's servers
+ * Plain sites look for a directory with the bare process id, which is there at any load: the traffic log has their hits. They cache
+ * the result until the next whole second, and for a file that would cost each of them a descriptor. In the operator's servers
  * only njs can count hits. So with few requests they get no markers, and with many they count a sample: a marker's name
  * ends in `$raft_sample`, and the sample is the requests that find none. A script that runs seldom finds the processor's
  * caches cold and costs as much as 15 requests, so a very busy gateway takes a thinner sample.
  */
-import { chmodSync, mkdirSync, readdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  chmodSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
 import { join } from 'node:path'
 import { markerDirectory, markersOf } from '../../../changes/active/versions.ts'
 import type { Logger } from '../../../lib/logger.ts'
@@ -25,7 +34,9 @@ export interface WaysOptions {
   readonly exactHitsBelow: number
   /** Sets the row `#versions`. */
   readonly setRow: (text: string) => void
-  readonly clock: Pick<Clock, 'now'>
+  /** The log index of the rules that nginx's memory has. */
+  readonly inMemory: () => number | null
+  readonly clock: Pick<Clock, 'now' | 'wallMs'>
   readonly logger: Logger
 }
 
@@ -38,6 +49,8 @@ const SAMPLES_ENOUGH = 20
 const STAYS = 0.25
 /** requests a second */
 const THIN_FROM = 2_000
+/** A worker's clock lags by as long as one turn of its event loop. */
+const CLOCK_LAG_MS = 25
 
 /** From exact hits to the thin sample. `marked`: the values of `$raft_sample` that have a marker. */
 const LEVELS = [
@@ -57,6 +70,8 @@ export class Ways {
   /** of the markers; null: unknown, and an earlier agent may have left some */
   #directory: string | null = null
   #hasFailed = false
+  /** Until this time, sites may act on a marker that is gone. They have at least the rules of this index. */
+  #lag: { readonly until: number; readonly index: number | null } = { until: 0, index: null }
 
   constructor(options: WaysOptions) {
     this.#options = options
@@ -65,9 +80,33 @@ export class Ways {
 
   /** @param hasSampledRules whether some rule has hits that only njs would count */
   setVersions(versions: string, hasSampledRules: boolean): void {
+    const before = this.#versions
+    const mayBeCached = this.#mayBeCached(before)
     this.#versions = versions
     this.#hasSampledRules = hasSampledRules
     this.#publish()
+    if (before !== versions && mayBeCached) this.#beginLag()
+  }
+
+  /** The log index of the rules that every request meets; null: unknown. */
+  get inForce(): number | null {
+    const { clock, inMemory } = this.#options
+    const index = inMemory()
+    return index !== null && clock.now() < this.#lag.until ? this.#lag.index : index
+  }
+
+  /** Whether sites use the markers of these versions. @param versions null: those that an earlier agent has left */
+  #mayBeCached(versions: string | null): boolean {
+    const { agentSocket } = this.#options
+    if (agentSocket === null) return false
+    if (versions === null) return existsSync(markersOf(agentSocket))
+    return this.#workers.cachedMarkers?.includes(markerDirectory(agentSocket, versions)) === true
+  }
+
+  #beginLag(): void {
+    const { clock } = this.#options
+    const until = clock.now() + 1000 - (clock.wallMs() % 1000) + CLOCK_LAG_MS
+    this.#lag = { until, index: this.inForce }
   }
 
   setWorkers(workers: Workers): void {
@@ -148,11 +187,14 @@ export class Ways {
     }
     this.#directory = directory
     const present = readdirSync(directory)
-    for (const name of present.filter(each => !names.includes(each))) rmSync(join(directory, name))
+    for (const name of present.filter(each => !names.includes(each)))
+      rmSync(join(directory, name), { recursive: true })
     for (const name of names.filter(each => !present.includes(each))) {
-      writeFileSync(join(directory, name), '')
-      // With `disable_symlinks`, nginx opens it.
-      chmodSync(join(directory, name), 0o644)
+      const isFile = name.includes('.')
+      if (isFile) writeFileSync(join(directory, name), '')
+      else mkdirSync(join(directory, name))
+      // With `open_file_cache` or `disable_symlinks`, nginx opens it.
+      chmodSync(join(directory, name), isFile ? 0o644 : 0o755)
     }
   }
 }

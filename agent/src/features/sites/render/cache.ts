@@ -35,6 +35,7 @@ import { cacheBytesOf } from './cache-zones.ts'
 import { errorPageFlags } from './changed-path.ts'
 import { certificateCredentials } from './client-certificates.ts'
 import type { SiteContext, SiteScope } from './context.ts'
+import { PROXY_HOST } from './host-header.ts'
 import { type Module, moduleOf } from './protocols.ts'
 import { hindersStreams } from './proxy.ts'
 import { identityVariable } from './request-headers.ts'
@@ -110,7 +111,7 @@ export function cacheDirectives(location: SiteLocation, scope: SiteScope): State
   // What was stored under another definition of credentials, also by an earlier release, may be personal. It is never found again.
   const policy = hash('sha256', [credentials, ...identityHeaders].join()).slice(0, 8)
   // The backends may build links from the port in `Host`, which `$host` does not have, or from the host that a trusted proxy has named.
-  const url = template`$raft_scheme://$host$request_uri $http_host $rn_fa`
+  const url = template`$raft_scheme://$host$request_uri $http_host ${PROXY_HOST}`
   // An error page, or what a backend has chosen for one visitor, must not be the cached response of the URL, nor take its place.
   const detours = [...errorPageFlags(scope), REDIRECTED]
   // Only proxy_pass turns HEAD into GET. The others would store its empty body for both.

@@ -7,6 +7,7 @@ import type { SiteBudget } from '../../../model/gateways/capacity.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import type { Ports } from '../../../model/sites/ports.ts'
 import type { Site } from '../../../model/sites/site.ts'
+import type { Defaults } from './defaults.ts'
 import type { Module } from './protocols.ts'
 
 export interface SiteContext {
@@ -14,6 +15,10 @@ export interface SiteContext {
   readonly names: readonly string[]
   /** `listen`, and what belongs to it */
   readonly listen: Statements
+  /** the versions of HTTP and TLS */
+  readonly protocols: Statements
+  /** null: it shares no lines with other sites */
+  readonly defaults: Defaults | null
   /** what follows the host in the redirect from HTTP; null: there is no redirect */
   readonly httpsPort: Value | null
   /** the gateway's ports, if the site has HTTP/3 there */

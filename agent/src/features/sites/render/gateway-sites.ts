@@ -21,11 +21,12 @@ import { SITES_LINE } from '../../../nginx/sites-line.ts'
 import { cachingModules } from './cache.ts'
 import { zoneNameOf } from './cache-zones.ts'
 import type { SiteContext } from './context.ts'
+import type { Defaults } from './defaults.ts'
 import { lengthFault } from './hash-sizes.ts'
 import { type Endpoint, Listeners } from './listeners.ts'
 import { type Module, moduleOf } from './protocols.ts'
 import { poolUseOf } from './proxy.ts'
-import { hasOwnChecks, serverDirectives } from './server.ts'
+import { defaultsOf, hasOwnChecks, serverDirectives } from './server.ts'
 import { type Rivals, type SiteListeners, siteListeners } from './site-listeners.ts'
 import { certificateDirective, httpsPortOf } from './tls.ts'
 
@@ -57,13 +58,26 @@ const TOO_MANY_LOGS = condition(
   `only ${SITE_LOGS_MAX} sites of a gateway can have an access log of their own: run "site set" with --unset access-log for some sites`,
 )
 
+/** The context of the lines that depend on no site. */
+const NO_SITE = {
+  names: [],
+  listen: [],
+  defaults: null,
+  httpsPort: null,
+  http3: null,
+  accessLog: null,
+  cacheZoneOf: () => '',
+  file: () => '',
+}
+
 export class GatewaySites {
   readonly gateway: Gateway
   readonly listeners: Listeners
   readonly shared: Omit<
     SiteContext,
-    'names' | 'listen' | 'httpsPort' | 'http3' | 'file' | 'accessLog' | 'cacheZoneOf'
+    'names' | 'listen' | 'httpsPort' | 'http3' | 'file' | 'accessLog' | 'cacheZoneOf' | 'defaults'
   >
+  readonly #defaults: Defaults
   readonly #rendered = new WeakMap<Site, { readonly from: string; readonly served: ServedSite }>()
 
   constructor(gateway: Gateway, budget: SiteBudget) {
@@ -73,6 +87,7 @@ export class GatewaySites {
     this.listeners = new Listeners(gateway, inherited)
     this.shared = {
       inherited,
+      protocols: this.listeners.protocols,
       hasTraffic: host.hasTraffic,
       hasSiteSnippets: host.hasSiteSnippets,
       isGenerated: true,
@@ -91,6 +106,7 @@ export class GatewaySites {
       addressOf: name => (Object.hasOwn(host.addresses, name) ? host.addresses[name] : undefined),
       mayServe: directory => host.directories[directory] !== 'outside',
     }
+    this.#defaults = defaultsOf({ ...this.shared, ...NO_SITE })
   }
 
   /**
@@ -143,6 +159,7 @@ export class GatewaySites {
     const context: SiteContext = {
       ...this.shared,
       names,
+      defaults: this.#defaults,
       accessLog: rivals.hasAllLogs ? null : accessLog,
       sharesTlsWithProxy: this.sharesTlsWithProxy(listeners.endpoints),
       listen: [
@@ -175,6 +192,7 @@ export class GatewaySites {
       listeners,
       server: {
         ...printServer(statements, certificates),
+        file: fileOf(id),
         site: hasOwnChecks(context) ? compiled : undefined,
       },
       definitions,
@@ -182,7 +200,8 @@ export class GatewaySites {
       logs,
       poolUses: locations.flatMap(each => (each.pool ? poolUseOf(each, context) : [])),
       cachingModules: caching,
-      hasOwnVariables: definitions.length > 0 || contains(statements, 'auth_request'),
+      hasOwnVariables:
+        definitions.some(({ isFile }) => !isFile) || contains(statements, 'auth_request'),
       problems: [
         ...refusedAliases,
         ...listeners.problems,
@@ -225,6 +244,12 @@ export class GatewaySites {
     const message = `the directory ${directory} is not below ${roots}: move it, or change the setting sites.roots`
     return condition('directory-forbidden', message, [directory])
   }
+}
+
+/** A file's name has at most 255 bytes. */
+function fileOf(id: string): string {
+  const name = certificateFolderOf(id)
+  return `sites/${name.length > 250 ? name.slice(0, 180) + hash('sha256', id) : name}.conf`
 }
 
 function argumentsByName(directives: Neighbours['http']): Map<string, string[]> {

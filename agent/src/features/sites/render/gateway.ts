@@ -4,6 +4,7 @@
  *     gateway.ts          which version of each site is served, and what they share at http level
  *     gateway-sites.ts    one site on this gateway: its names, its problems (site-listeners.ts, listeners.ts, sockets.ts)
  *     server.ts           its `server` block (tls.ts, client-certificates.ts, http3.ts, spellings.ts, maintenance.ts)
+ *     defaults.ts         the lines that sites share, as files
  *     locations.ts        its `location` blocks, and their targets (proxy.ts, cgi.ts, cache.ts, files.ts, php.ts, redirect.ts)
  *     settings.ts         what they inherit (access.ts, compression.ts, request-headers.ts, response-headers.ts, backend-tls.ts)
  *
@@ -136,6 +137,9 @@ class Rendering {
         // They come last: nginx searches all zones for that of each `limit_conn`.
         ...caches.map(cachePath),
       ],
+      shared: new Map(
+        definitions.flatMap(each => (each.isFile ? [[each.name, each.statements]] : [])),
+      ),
       servers: [
         // The first server of a socket is its default. With `default_server`, the operator could no longer add one.
         ...served.flatMap(({ listeners, server }) => when(listeners.isCatchAll, server)),

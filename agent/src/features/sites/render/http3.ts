@@ -3,6 +3,7 @@ import { directive, entry, map, type Statements } from '../../../compiler/output
 import { template, text, type Value, variable } from '../../../compiler/output/values.ts'
 import { isForwarded, type Ports } from '../../../model/sites/ports.ts'
 import type { SiteContext } from './context.ts'
+import { FORWARDED_HOST, HOST, PROXY_HOST } from './host-header.ts'
 
 const REMEMBERED_SECONDS = 86_400
 
@@ -12,7 +13,9 @@ const LOST_PORT = variable('rn_h3_port', [
 ])
 /** The same, unless a trusted proxy has named the host. */
 const LOST_FORWARDED_PORT = variable('rn_h3_fwd_port', [
-  map('$server_protocol$http_host$rn_fa', 'rn_h3_fwd_port', [entry('HTTP/3.0', ':$server_port')]),
+  map(template`$server_protocol$http_host${PROXY_HOST}`, 'rn_h3_fwd_port', [
+    entry('HTTP/3.0', ':$server_port'),
+  ]),
 ])
 
 export function http3Offer({ http3 }: SiteContext): Statements {
@@ -38,7 +41,7 @@ function losesPort({ http3 }: SiteContext): boolean {
 
 /** The host as the visitor has named it, with every version of HTTP. */
 export function visitedHost(context: SiteContext): Value {
-  return losesPort(context) ? template`$raft_pool_host${LOST_PORT}` : variable('raft_pool_host')
+  return losesPort(context) ? template`${HOST}${LOST_PORT}` : HOST
 }
 
 /** They replace the usual ones. */
@@ -46,6 +49,6 @@ export function http3Headers(context: SiteContext): [name: string, value: Value]
   if (!losesPort(context)) return []
   return [
     ['Host', visitedHost(context)],
-    ['X-Forwarded-Host', template`$rn_fwd_host${LOST_FORWARDED_PORT}`],
+    ['X-Forwarded-Host', template`${FORWARDED_HOST}${LOST_FORWARDED_PORT}`],
   ]
 }

@@ -71,19 +71,22 @@ export class Listeners {
    * @param hasOptions exactly one server has the options of our sockets
    */
   directives(endpoints: readonly Endpoint[], hasOptions = false): Statements {
-    const { host, paths } = this.#gateway
     return [
       ...endpoints.flatMap(endpoint => this.lines(endpoint, hasOptions)),
       ...when(
         endpoints.includes(this.quic) && this.#inherited.has('http3'),
         directive('http3', 'on'),
       ),
-      ...when(host.http2 === 'server', include(`${paths.http2}*`)),
-      ...when(
-        endpoints.some(({ isTls }) => isTls),
-        ...tlsVersions(this.#inherited),
-      ),
       ...this.#addressGuard(endpoints),
+    ]
+  }
+
+  /** The versions of HTTP and TLS. They are the same in all servers, and those of TLS do nothing in a server without it. */
+  get protocols(): Statements {
+    const { host, paths } = this.#gateway
+    return [
+      ...when(host.http2 === 'server', include(`${paths.http2}*`)),
+      ...tlsVersions(this.#inherited),
     ]
   }
 

@@ -1,6 +1,6 @@
 /** The headers that the backends get. */
 
-import { directive, type Statements, when } from '../../../compiler/output/directives.ts'
+import { comment, directive, type Statements, when } from '../../../compiler/output/directives.ts'
 import { text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
@@ -10,6 +10,7 @@ import { certificateHeaders } from './client-certificates.ts'
 import type { SiteScope } from './context.ts'
 import { otherSpellings } from './header-names.ts'
 import { sourcedHeaders } from './header-sources.ts'
+import { FORWARDED_HOST, HOST } from './host-header.ts'
 import { http3Headers } from './http3.ts'
 import { type Module, moduleOf } from './protocols.ts'
 import { upgradeHeaders } from './upgrades.ts'
@@ -36,19 +37,26 @@ const OTHER_FORWARDING = [
   'CF-Connecting-IP',
 ]
 
+const SPELLINGS_NOTE = comment(
+  'Many frameworks read _ in a name as -. These lines remove the spellings by which a visitor could forge the headers above.',
+)
+
 /** The last value of each name wins, in whichever case it is written. header-names.ts explains the other spellings. */
 export function setHeaders(module: Module, headers: readonly Header[]): Statements {
   const own = byName(headers)
   const spellings = when(module === 'proxy', ...own.keys()).flatMap(otherSpellings)
   const removed = spellings.filter(name => !own.has(name)).map((name): Header => [name, REMOVED])
-  const all = [...own.values(), ...byName(removed).values()]
+  const others = [...byName(removed).values()]
+  const lineOf = ([name, value]: Header) => directive(`${module}_set_header`, verbatim(name), value)
   return [
     // With the usual size, a bucket holds one name.
     ...when(
       module === 'proxy',
-      directive('proxy_headers_hash_bucket_size', bucketBytes(all.length)),
+      directive('proxy_headers_hash_bucket_size', bucketBytes(own.size + others.length)),
     ),
-    ...all.map(([name, value]) => directive(`${module}_set_header`, verbatim(name), value)),
+    ...[...own.values()].map(lineOf),
+    ...when(others.length > 0, SPELLINGS_NOTE),
+    ...others.map(lineOf),
   ]
 }
 
@@ -76,8 +84,8 @@ function headersOf(location: SiteLocation, scope: SiteScope): Header[] {
     ...texts.map(([name, value]): Header => [name, text(value)]),
   ]
   return [
-    ['Host', variable('raft_pool_host')],
-    ['X-Forwarded-Host', variable('rn_fwd_host')],
+    ['Host', HOST],
+    ['X-Forwarded-Host', FORWARDED_HOST],
     ...when(module === 'proxy', ...upgradeHeaders(location)),
     ['X-Real-IP', variable('remote_addr')],
     ['X-Forwarded-For', variable('rn_fwd_for')],

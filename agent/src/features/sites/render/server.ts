@@ -2,14 +2,16 @@
 
 import {
   BLANK_LINE,
+  comment,
   directive,
-  include,
+  type Statement,
   type Statements,
   set,
+  sharedFile,
   slot,
+  when,
 } from '../../../compiler/output/directives.ts'
 import { verbatim } from '../../../compiler/output/values.ts'
-import { COMPILED_LINK } from '../../../model/rules/compiled.ts'
 import { resolveLocations } from '../../../model/sites/locations.ts'
 import { SITE_VARIABLE } from '../../../model/sites/own-rules.ts'
 import type { Site } from '../../../model/sites/site.ts'
@@ -21,9 +23,11 @@ import {
   missingCertificateGuard,
   verifyClients,
 } from './client-certificates.ts'
+import { compression } from './compression.ts'
 import { limitVariables } from './connection-limit.ts'
 import { type SiteContext, type SiteScope, snippet } from './context.ts'
 import { siteCors } from './cors.ts'
+import { Defaults } from './defaults.ts'
 import { errorLocations, serverErrorPages } from './error-pages.ts'
 import { fileTypes } from './file-types.ts'
 import { acceptedHeaders, longNameGuards } from './header-names.ts'
@@ -31,29 +35,32 @@ import { locationBlocks } from './locations.ts'
 import { maintenanceLocation } from './maintenance.ts'
 import { pathLengthGuard } from './matchers.ts'
 import { probeLocation, probeRewrite } from './probe.ts'
-import { proxyDefaults } from './proxy.ts'
+import { proxyDefaults, timeouts } from './proxy.ts'
+import { requestHeaders } from './request-headers.ts'
 import { Settings } from './settings.ts'
 import { spellingGuards } from './spellings.ts'
 import { httpsRedirect } from './tls.ts'
 
 /** What is between the braces. @throws Error with a message for the operator */
 export function serverDirectives(site: Site, context: SiteContext): Statements {
-  const scope: SiteScope = { ...context, site, locations: resolveLocations(site) }
+  const scope = scopeOf(site, context)
   const settings = new Settings(scope)
+  const lines = [
+    ...basics(scope),
+    ...serverErrorPages(scope),
+    ...accessDirectives(scope.locations[0].access, undefined, scope),
+    ...sharedTypes(scope),
+    ...proxyDefaults(scope),
+    ...settings.ofServer,
+  ]
   return [
     ...scope.listen,
     ...verifyClients(scope),
     directive('server_name', ...scope.names.map(verbatim)),
     BLANK_LINE,
-    ...beforeLocations(scope),
+    ...(scope.defaults?.share(lines) ?? lines),
     BLANK_LINE,
-    directive('absolute_redirect', 'off'),
-    ...acceptedHeaders(scope, site.tls !== 'off'),
-    ...serverErrorPages(scope),
-    ...accessDirectives(scope.locations[0].access, undefined, scope),
-    ...fileTypes(scope),
-    ...proxyDefaults(scope),
-    ...settings.ofServer,
+    ...beforeLocations(scope),
     ...locationBlocks(scope, settings),
     ...serviceLocations(scope),
     ...errorLocations(scope),
@@ -62,39 +69,91 @@ export function serverDirectives(site: Site, context: SiteContext): Statements {
   ]
 }
 
+/** The lines of a proxy without options. */
+export function defaultsOf(context: SiteContext): Defaults {
+  const scope = scopeOf({ pool: 'any' }, context)
+  const [location] = scope.locations
+  return new Defaults([
+    {
+      name: 'basics',
+      title: 'Protocols, limits for headers, and logs.',
+      statements: basics(scope),
+    },
+    {
+      name: 'proxying',
+      title: 'Connections to the backends.',
+      statements: [...proxyDefaults(scope), ...timeouts(location)],
+    },
+    {
+      name: 'forwarding-headers',
+      title: 'The headers that backends get.',
+      statements: requestHeaders(location, scope),
+    },
+    { name: 'compression', title: 'Compression.', statements: compression(location) },
+  ])
+}
+
+function scopeOf(site: Site, context: SiteContext): SiteScope {
+  return { ...context, site, locations: resolveLocations(site) }
+}
+
+/** They are the same in all sites that serve files. */
+function sharedTypes(scope: SiteScope): Statements {
+  const types = fileTypes(scope)
+  return scope.defaults && types.length > 0 ? [sharedFile('defaults/types.conf', types)] : types
+}
+
+function basics(scope: SiteScope): Statements {
+  return [
+    ...scope.protocols,
+    directive('absolute_redirect', 'off'),
+    ...acceptedHeaders(scope, scope.site.tls !== 'off'),
+    ...accessLogs(scope),
+  ]
+}
+
 /** Otherwise the server applies the rules as one of the operator's does. Its own checks leave hits to the traffic log. */
 export function hasOwnChecks({ isGenerated, hasTraffic, hasSiteSnippets }: SiteContext): boolean {
   return isGenerated && hasTraffic && hasSiteSnippets
 }
 
-/** compiler/rules/site-checks.ts fills the slot. The rest is as in rules.conf. */
-function ownChecks(id: string): Statements {
-  return [
-    slot(`checks ${id}`),
-    snippet('rules-answer'),
-    snippet('rules-pools-server'),
-    include(`${COMPILED_LINK}/server*.conf`),
-  ]
-}
-
-/** nginx runs these in order, before it chooses a location. */
+/** nginx runs these in order, before it chooses a location. A challenge skips those after the rules. */
 function beforeLocations(scope: SiteScope): Statements {
   const [id = ''] = scope.names
   return [
     ...probeRewrite(scope),
-    set(SITE_VARIABLE, verbatim(id)),
-    slot(`site ${id}`),
     ...siteCors(scope),
-    ...(hasOwnChecks(scope) ? ownChecks(id) : [snippet('rules')]),
-    ...accessLogs(scope),
     ...limitVariables(scope),
     ...longNameGuards(scope),
     ...pathLengthGuard(scope),
     ...foreignCertificateGuard(scope),
-    // nginx skips a pattern that matches no file. So it still accepts this server if the host goes back to 1.2.0.
-    snippet(scope.hasSiteSnippets ? 'acme-site*' : 'acme-challenge'),
+    slot(`site ${id}`),
+    ...(hasOwnChecks(scope) ? gate(id, scope) : releasedSnippets(id, scope)),
     ...httpsRedirect(scope),
     ...missingCertificateGuard(scope),
     ...spellingGuards(scope),
+  ]
+}
+
+/** compiler/rules/site-gate.ts fills the slot. */
+function gate(id: string, { inherited }: SiteScope): Statements {
+  const zones = inherited.get('js_shared_dict_zone') ?? []
+  return [
+    slot(`gate ${id}`),
+    snippet('rules-pools-server'),
+    ...when<Statement>(
+      !zones.some(zone => zone.startsWith('zone=raft_certificates:')),
+      comment('This nginx has no shared memory, so it asks the agent about ACME challenges.'),
+      snippet('acme-site'),
+    ),
+  ]
+}
+
+function releasedSnippets(id: string, { hasSiteSnippets }: SiteScope): Statements {
+  return [
+    set(SITE_VARIABLE, verbatim(id)),
+    snippet('rules'),
+    // nginx skips a pattern that matches no file. So it still accepts this server if the host goes back to 1.2.0.
+    snippet(hasSiteSnippets ? 'acme-site*' : 'acme-challenge'),
   ]
 }

@@ -1,7 +1,7 @@
 /** The directives that a location inherits from its server. A location repeats a group of them only if its own differ. */
 
 import { isDeepStrictEqual } from 'node:util'
-import type { Statements } from '../../../compiler/output/directives.ts'
+import { directive, type Statements, when } from '../../../compiler/output/directives.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import { accessDirectives } from './access.ts'
 import { queryLogging } from './access-log.ts'
@@ -63,7 +63,8 @@ export class Settings {
       ...(access === outer ? [] : accessDirectives(access, outer, this.#scope)),
       ...(hasPassed ? [] : signInErrorPage(location)),
       ...locationErrorPages(location, this.#scope),
-      ...differing,
+      ...(this.#scope.defaults?.share(differing) ?? differing),
+      ...when(opensFiles(location) && this.#scope.isGenerated, directive('open_file_cache', 'off')),
       ...queryLogging(location, this.#scope),
       ...connectionLimits(location, this.#scope),
     ]
@@ -81,4 +82,9 @@ export class Settings {
   #render({ render, needsPool }: Group, location: ResolvedLocation): Statements {
     return needsPool && location.pool === undefined ? [] : render(location, this.#scope)
   }
+}
+
+/** The server has `open_file_cache` for its marker. With that, a changed file would be served wrongly for a second. */
+function opensFiles({ directory, cache }: ResolvedLocation): boolean {
+  return directory !== undefined || Boolean(cache)
 }

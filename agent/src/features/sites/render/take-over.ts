@@ -62,6 +62,8 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
   const context: SiteContext = {
     names: namesOf(id, site),
     listen: listenDirectives(id, site, settings),
+    protocols: [],
+    defaults: null,
     httpsPort: hasTls && !site.keepHttp ? httpsPortOf(settings) : null,
     http3: site.http3 ? settings : null,
     hasSessionCache: false,

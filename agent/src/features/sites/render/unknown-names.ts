@@ -39,6 +39,7 @@ export function defaultServer(sites: GatewaySites, served: readonly ServedSite[]
   const sharesTlsWithProxy = sites.sharesTlsWithProxy(endpoints)
   const statements = [
     ...sites.listeners.directives(endpoints, true),
+    ...sites.listeners.protocols,
     directive('server_name', 'no-site.invalid'),
     // For the headers of a site's requests that come before Host.
     ...acceptedHeaders({ ...sites.shared, sharesTlsWithProxy }, secure.length > 0),

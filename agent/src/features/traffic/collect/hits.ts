@@ -1,4 +1,4 @@
-/** The hits of rules that act in a site without a script. compiler/rules/site-checks.ts puts them into the traffic log. */
+/** The hits of rules that act in a site without a script. compiler/rules/site-gate.ts puts them into the traffic log. */
 import type { Count } from '../../../model/njs-types.ts'
 import { SEPARATOR } from './details.ts'
 import { plain } from './plain.ts'

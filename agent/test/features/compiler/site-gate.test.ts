@@ -1,4 +1,4 @@
-/** The server of a site has only the checks that it needs. */
+/** The server of a site has the shared gate, and only the lookups that it needs. */
 import t from 'tap'
 import { stringify } from 'yaml'
 import type { CompiledSite, Trigger } from '../../../src/model/rules/compiled.ts'
@@ -27,8 +27,8 @@ function rulesFor(host: string): Record<string, object> {
 
 const ALONE = blogWith({})
 
-t.test('a site without rules looks for the marker, and for nothing else', async t => {
-  t.match(ALONE, 'if (-f $raft_current)')
+t.test('a site without rules includes the gate, and looks up nothing', async t => {
+  t.match(ALONE, 'include raft-compiled/fleet-rules.conf;')
   t.notMatch(ALONE, /\$raft_(?:concerns|cell|purges)/)
 })
 
@@ -37,12 +37,12 @@ t.test("another site's rules leave its server as it is", async t => {
   t.equal(blogWith(rulesFor('shop.example'), { limits, maintenance: { on: true } }), ALONE)
 })
 
-t.test('its own rules, and those for all sites, add lookups', async t => {
-  const forAll = {
-    'redirect//old': { to: '/new' },
-    'deny/192.0.2.1': {},
-    'limit/all': { rate: '1/s' },
-  }
+t.test('so do bans and redirects for all sites', async t => {
+  t.equal(blogWith({ 'redirect//old': { to: '/new' }, 'deny/192.0.2.1': {} }), ALONE)
+})
+
+t.test('its own rules, and a limit for all sites, add lookups', async t => {
+  const forAll = { 'limit/all': { rate: '1/s' } }
   for (const [name, rule] of Object.entries({ ...rulesFor('blog.example'), ...forAll }))
     t.match(blogWith({ [name]: rule }), /\$raft_(?:concerns|cell|purges1)/, name)
 })

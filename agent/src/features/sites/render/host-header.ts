@@ -1,0 +1,31 @@
+/** The host that backends are told. */
+import { comment, entry, jsVar, map, VOLATILE } from '../../../compiler/output/directives.ts'
+import { type Value, variable } from '../../../compiler/output/values.ts'
+
+const WITH_PORT = variable('rn_host_with_port', [
+  comment(
+    "A cached response is for all visitors, so its request may name no port but this server's.",
+  ),
+  map('$http_host/$upstream_cache_status/$server_port', 'rn_host_with_port', [
+    VOLATILE,
+    entry(String.raw`~:(\d{1,5})//`, '$host:$1'),
+    entry(String.raw`~:(\d{1,5})/\w+/\1$`, '$host:$1'),
+    entry('default', '$host'),
+  ]),
+])
+
+export const HOST: Value = variable('rn_host', [
+  comment('$host, with the port that the visitor has named.'),
+  map('$http_host', 'rn_host', [VOLATILE, entry('~:', WITH_PORT), entry('default', '$host')]),
+])
+
+export const PROXY_HOST: Value = variable('rn_proxy_host', [
+  comment(
+    'The host that a trusted proxy has named, if any. rules-http.conf has it by its older name.',
+  ),
+  jsVar('rn_proxy_host', '$rn_fa'),
+])
+
+export const FORWARDED_HOST: Value = variable('rn_first_host', [
+  map(PROXY_HOST, 'rn_first_host', [entry('', HOST), entry('default', PROXY_HOST)]),
+])
