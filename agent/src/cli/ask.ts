@@ -9,7 +9,7 @@ export interface YesOption {
 
 export const YES_OPTION = ['--yes', 'do not ask at a terminal'] as const
 
-/** For commands of 1.1.0, which asked nothing: a script under `ssh -t` has a terminal too. They ask in strict mode only. */
+/** For commands that were released without a question: a script under `ssh -t` has a terminal too. They ask in strict mode only. */
 export async function askIfStrict(
   context: Context,
   question: string,

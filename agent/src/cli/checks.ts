@@ -87,7 +87,7 @@ export class Checks {
   async #isClusterStrict(): Promise<boolean> {
     const request = { method: 'GET', path: STRICT_PATH, repeatable: true } as const
     const answer = await this.#options.client.send(request)
-    // The agent is older than version 1.3.
+    // The agent is too old to have strict mode.
     if (answer.status === 404) return false
     if (answer.status !== 200) throw answerError(answer)
     return parseBody<StrictSetting>(answer).strict

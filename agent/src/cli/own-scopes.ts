@@ -7,7 +7,7 @@ import type { Context } from './context.ts'
 export async function ownScopes({ client }: Context): Promise<Scopes | null> {
   if (client.token === null) return null
   const caller = await client.get<CallerJson>(CALLER_PATH).catch((error: unknown) => {
-    // The agent is older than version 1.2.
+    // The agent is too old to have scopes.
     if (error instanceof CommandError && error.status === 404) return null
     throw error
   })

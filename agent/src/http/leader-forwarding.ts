@@ -1,3 +1,4 @@
+import { TOO_OLD_FOR } from '../legacy/model/upgrade-messages.ts'
 import { featureLevelOf } from '../lib/releases.ts'
 import { STAGING_HEADER } from '../model/rollouts/api-types.ts'
 import type { Proof } from '../node/node-api.ts'
@@ -28,7 +29,6 @@ const VALUE_REPLY_HEADERS = [...FORWARDED_REPLY_HEADERS, 'ETag', 'X-Raft-Index']
 const NO_ROUTE = /there is no such resource|no route has this path/
 /** What version 1.1 says about a site or a group. */
 const NO_KIND = /is no kind of rule/
-const NEWER_KINDS = 'Newer kinds need version 1.2 on all members'
 /** Status and code are the leader's: by them, `config-sync push` knows that it has to write plain keys. */
 const OLDER_LEADER = refuse(
   404,
@@ -64,7 +64,7 @@ export async function leaderReply(
     NO_KIND.test(String(reply.body))
   ) {
     const { code, detail } = JSON.parse(String(reply.body)) as Pick<Refusal, 'code' | 'detail'>
-    return refuse(400, code, `${detail}. ${NEWER_KINDS}`)
+    return refuse(400, code, `${detail}. ${TOO_OLD_FOR.newerKinds}`)
   }
   const isUnknown = reply.status === 404 && NO_ROUTE.test(String(reply.body))
   return isUnknown ? ifLeaderIsOlder : reply

@@ -91,7 +91,7 @@ const OF_CLUSTER: ReadonlySet<string> = new Set([
 ])
 /** The same, but each gateway judges by its own requests. So the entry names the gateways. */
 const OF_TRAFFIC: ReadonlySet<string> = new Set(['RaftNginxPoolDown', 'RaftNginxSiteErrors'])
-/** Version 1.2 reports several of these without a `subject`. */
+/** An older member reports several of these without a `subject`. */
 const WITH_SUBJECTS: ReadonlySet<string> = new Set([
   'RaftNginxTakeover',
   'RaftNginxOpening',
@@ -178,7 +178,7 @@ function joined<Problem extends ReportedProblem>(
   return { ...first, node: null, detail, ...(times.length > 0 && { since: Math.min(...times) }) }
 }
 
-/** A member of version 1.2 reports a problem of the cluster in the same words as the others, but without a `subject`. */
+/** An older member reports a problem of the cluster in the same words as the others, but without a `subject`. */
 function withoutOlderCopies<Problem extends ReportedProblem>(
   problems: readonly Problem[],
 ): Problem[] {

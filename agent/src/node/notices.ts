@@ -2,7 +2,7 @@ export { NOTICE_BYTES_MAX } from '../peers/transport.ts'
 
 /**
  * First byte of each kind of notice that nodes send to each other outside of the Raft log. Every part of the node sees all
- * notices and ignores those of other kinds, as release 1.0.0 does with those that it does not know.
+ * notices and ignores those of other kinds, as every release does with those that it does not know.
  */
 export const NOTICE = {
   stateHashReport: 1,

@@ -265,7 +265,7 @@ export async function leaveCluster(options: LeaveOptions): Promise<void> {
     for (const address of agents) {
       const failure = await requestRemoval(options, address)
       if (failure === null) return
-      // The manuals of 1.1 and 1.2 search the journal for "let go".
+      // Released manuals search the journal for "let go".
       if (failure !== lastFailure)
         log.warn(
           {},

@@ -110,7 +110,7 @@ export async function removeRules(
   return changeRules(context, changes, { unlessRemoved: noSuchRule(kind, ids) })
 }
 
-/** Replaces an id that no rule has by the id under which release 1.1.0 has stored that rule, if it exists. */
+/** Replaces an id that no rule has by the id under which an older release has stored that rule, if it exists. */
 export async function storedIds(
   context: Context,
   kind: string,

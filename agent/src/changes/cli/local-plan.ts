@@ -124,7 +124,7 @@ async function withGroups(
   return [...rules, ...(await Promise.all(more)).flat()]
 }
 
-/** An agent of 1.1.0 lacks some kinds, and a token may not read all. */
+/** An older agent lacks some kinds, and a token may not read all. */
 function listIfKnown(context: Context, query: Query): Promise<ListedRule[]> {
   return listRules(context, query).catch((error: unknown) => {
     const isUnknown = error instanceof CommandError && [400, 403].includes(error.status ?? 0)

@@ -8,7 +8,7 @@ import { membersFor, type RuleVersion } from '../../model/rules/groups.ts'
 const NO_NGINX = 'the agent has no nginx, because server.socket is not set'
 const NO_SITES = 'no site includes rules.conf or pool.conf, and rules.reload is manual'
 
-/** Null: the agent is older than version 1.2, or outside the groups of these rules. */
+/** Null: the agent is too old to report this, or outside the groups of these rules. */
 export function ownReport(
   fleet: FleetRules | undefined,
   versions: readonly RuleVersion[] = [],

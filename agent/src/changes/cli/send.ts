@@ -1,5 +1,6 @@
 /** Sends changes to the leader, which makes all of them or none. */
 
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { randomUUID } from 'node:crypto'
 import { answerError, jsonRequest, parseBody } from '../../cli/client.ts'
 import { CommandError, EXIT } from '../../cli/command-error.ts'
@@ -49,7 +50,7 @@ export async function sendChanges(
     const hasNoImports = error instanceof CommandError && error.status === 404
     if (!hasNoImports || guards !== undefined) throw error
   }
-  const note = 'an agent runs a version before 1.2, so the changes take effect in several steps'
+  const note = TOO_OLD_FOR.imports
   if (!context.json) context.stderr.write(`warning: ${note}\n`)
   return sendInSteps(context, changes)
 }

@@ -32,7 +32,7 @@ export interface GuardChoice {
   readonly wait?: { readonly reasons: readonly string[]; readonly ms: number }
   /** In strict mode, a terminal is asked about findings of the severity `confirm`. */
   readonly ask?: YesOption
-  /** The features' guards that the command has run itself in version 1.2: see older-leader.ts. */
+  /** The features' guards that the command runs itself if the leader is too old for them: see older-leader.ts. */
   readonly forOlderLeader?: readonly Guard[]
 }
 

@@ -23,7 +23,7 @@ export interface ZoneSizesOptions {
 const NOTICE_BYTES = 10
 const KIB = 1024
 const ASK_AGAIN_MS = 10_000
-/** A member that is down, or of 1.1.0, does not respond. */
+/** A member that is down, or too old for this question, does not respond. */
 const RESPONSE_MS = 300
 /** Smaller changes of the free space are no news. */
 const NEWS_SHARE = 0.005

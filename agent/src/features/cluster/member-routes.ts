@@ -260,7 +260,7 @@ function momentOf({ ledger }: Api): Moment {
   return { lines: ledger, isOpen, votersReturn, nowMs: Date.now() }
 }
 
-/** A follower checks the request before it forwards it, since a leader of release 1.1.0 would not. */
+/** A follower checks the request before it forwards it, since an older leader might not. */
 async function join(request: Request<NewMember>): Promise<MemberList | Reply | Refusal> {
   const { api, incoming, head, body } = request
   const sender = senderOf(api, request)

@@ -1,5 +1,6 @@
 /** Asks the gateways about their rules, and passes on the order to compile. */
 
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import type { OwnServer } from '../../compiler/operator/own-servers.ts'
 import type { ProbeSocket } from '../../compiler/site-probe.ts'
 import { failureFields } from '../../legacy/model/older-agents.ts'
@@ -77,7 +78,6 @@ const LOST_MS = 300
 /** A member that was left out is asked again after this time, while nobody waits for it. */
 const RECHECK_MS = 2_000
 
-const TOO_OLD = 'it runs a version before 1.2: upgrade it'
 const NOT_REACHED = 'not known here, because this edge does not reach it'
 
 /** `token` is a client's. Only agents that do not authenticate each other ask for it. */
@@ -266,7 +266,7 @@ function failureText({ reason, status, detail }: Silence): string {
         ? `its agent is down or overloaded (${detail}): check that host`
         : `its agent is down (${detail}): start it`
     case 'agent-too-old':
-      return TOO_OLD
+      return TOO_OLD_FOR.gatewayReport
     case 'agent-error':
       return status === null ? detail : `its agent responds with ${status}: ${detail}`
     case 'not-reachable':

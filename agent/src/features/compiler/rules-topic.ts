@@ -5,7 +5,7 @@ import { type SiteHealth, serving, siteFaults } from '../../model/traffic/proble
 import type { GatewayRequest, Topic } from '../../platform/gather/topic.ts'
 
 export interface RulesReport extends SiteHealth {
-  /** Null: the agent runs a version before 1.2. */
+  /** Null: the agent is too old to report this. */
   readonly rules: GatewayReport | null
 }
 

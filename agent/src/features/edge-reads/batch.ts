@@ -50,14 +50,14 @@ export interface Batch extends BatchHeader {
   readonly ops: readonly RowUpdate[]
 }
 
-/** nginx's response to a batch that it has applied. Scripts of 1.1.0 send only the sizes, in bytes. */
+/** nginx's response to a batch that it has applied. Older scripts send only the sizes, in bytes. */
 export interface Accepted {
   readonly free: number
   readonly capacity: number
   readonly noted?: boolean
   /** the greatest log index that edge reads wait for; 0: none */
   readonly pending?: number
-  /** nginx reads rows that follow the JSON: see `encodeBatch`. Scripts of 1.2.0 do not. */
+  /** nginx reads rows that follow the JSON: see `encodeBatch`. Older scripts do not. */
   readonly appendix?: boolean
 }
 

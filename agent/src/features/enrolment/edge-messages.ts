@@ -16,7 +16,7 @@ const applicant = z.object({
   key: edgeKey,
   /** where it will feed other edges */
   address: feedAddress.nullable(),
-  /** the highest feature level that it can read; release 1.2.0 sends none */
+  /** the highest feature level that it can read; the first release with edges sends none */
   level: z.int().min(0).max(1_000).optional(),
 })
 export type Applicant = z.infer<typeof applicant>

@@ -101,7 +101,7 @@ export const welcome = z.object({
   members: z.array(z.object({ id: z.string(), address: z.string(), raftBind: z.string() })),
   /** `certificates.key_file`, encrypted for the applicant; only in the step `join` */
   keyFile: z.object({ publicKey: z.string(), encrypted: z.string() }).nullish(),
-  /** Missing: a member is older than version 1.2, and the labels were dropped. */
+  /** Missing: a member is too old for labels, and the labels were dropped. */
   takesLabels: z.boolean().optional(),
   /** for `agent.json` */
   settings: z.record(z.string(), z.unknown()),

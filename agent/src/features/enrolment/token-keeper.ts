@@ -1,5 +1,6 @@
 /** Applies the rules of `admission.ts` on the leader. It needs no key of the CA, which a new leader may lack. */
 
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { noteMemberChange } from '../../changes/history/members.ts'
 import { recordAfterwards } from '../../changes/history/record.ts'
@@ -171,7 +172,7 @@ export class TokenKeeper {
 }
 
 export const NO_LEDGER =
-  'join tokens can have a role, or be listed and revoked, only when every member runs release 1.2.0 or later. Until then use a plain "join-token"'
+  TOO_OLD_FOR.joinTokenRoles
 
 /** A cluster of one runs this release, so it has its ledger within a second. */
 export function noLedger({ members }: Pick<ClusterState, 'members'>): EnrolmentRefused {

@@ -33,7 +33,7 @@ export const HEALTH_ALERTS: ReadonlySet<AlertName> = new Set([
   'RaftNginxConfigSync',
 ])
 
-/** Version 1.0 does not tell the optional ones. */
+/** An older member does not tell the optional ones. */
 export interface Facts {
   readonly notReady: string
   readonly quarantine: string | null
@@ -92,7 +92,7 @@ function detailsOfRules(rules: GatewayReport): readonly Detail[] {
   return [[alert, true, detail]]
 }
 
-/** `detail` keeps the form of version 1.2, so that the reports of a mixed cluster can be joined. */
+/** `detail` keeps its released form, so that the reports of a mixed cluster can be joined. */
 function detailOfFeature(source: ProblemSource, problem: FeatureProblem): Detail {
   const { name, subject = name, risk, remedy } = problem
   const alert = featureAlert(source, name)

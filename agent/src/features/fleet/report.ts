@@ -35,7 +35,7 @@ export const report = recording.extend({
   lags: z.array(z.object({ peer: z.string(), lag: z.number() })),
 })
 
-/** The report between agents. The page of 1.2.0 fails on an alert that it does not know, and its agent ignores this field. */
+/** The report between agents. An older page fails on an alert that it does not know, and its agent ignores this field. */
 export const sentReport = report.extend({
   newerConditions: z
     .array(condition)

@@ -1,5 +1,6 @@
 /** Turns versions on and off for a prefix. */
 
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { recordAfterwards } from '../../changes/history/record.ts'
 import type { Api } from '../../http/exchange.ts'
 import { checkKey } from '../../http/key-names.ts'
@@ -25,7 +26,7 @@ import {
 const OLDER_MEMBERS = refuse(
   409,
   'CONFLICT',
-  'versions of keys need release 1.2.0 on all members: finish the upgrade, or remove the older members, and try again a few seconds after all members are up',
+  TOO_OLD_FOR.keyVersions,
 )
 const TOO_MANY = refuse(
   409,

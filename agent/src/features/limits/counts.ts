@@ -10,7 +10,7 @@
  * use up the same allowance before they hear of each other. The excess stays in the bucket and delays the next request.
  *
  * Notices travel on the connections that carry Raft, at most once. An agent that may have missed some gets the greatest
- * debts instead. Agents of 1.0 ignore them, and count as silent. Without rules nothing runs and nothing is sent.
+ * debts instead. Agents from before rate limits ignore them, and count as silent. Without rules nothing runs and nothing is sent.
  *
  * Edges take no part in this exchange. Their counts go through the tree: `tree-counts.ts` and `edge-hits.ts`.
  *

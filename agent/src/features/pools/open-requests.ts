@@ -1,5 +1,6 @@
 /** Whether the requests of some servers have ended. Each member and each edge answers for its own gateway. */
 
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import { namesText } from '../../model/gateways/progress-text.ts'
@@ -139,7 +140,7 @@ function rowsOf(response: GatewayResponse<readonly GatewayRequests[]>): readonly
   if (silence === null) return value
   const obstacle =
     silence.reason === 'agent-too-old'
-      ? 'it runs a version before 1.2'
+      ? TOO_OLD_FOR.openRequests
       : `its agent does not answer (${silence.detail}), and its nginx may still send requests`
   return nodes.map(node => ({ node, ...blocked(obstacle) }))
 }

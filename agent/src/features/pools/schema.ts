@@ -157,7 +157,7 @@ export type Findings = z.infer<typeof findingsSchema>
 export type Verdict = z.infer<typeof verdict>
 export type Health = z.infer<typeof healthSchema>
 
-/** For an agent of 1.2.0, which refuses the field `request`. */
+/** For an older agent, which refuses the field `request`. */
 export function withoutRequest({ request, ...check }: SiteCheck): Check {
   return check
 }

@@ -1,5 +1,6 @@
 /** The routes that change single servers: registering, leaving, and draining. All run on the leader. */
 
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { authorOf, writeRules } from '../../changes/requests.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { THROUGH_GATEWAY } from '../../http/operation.ts'
@@ -40,7 +41,7 @@ const ON_LEADER = {
   ifLeaderIsOlder: refuse(
     409,
     'CONFLICT',
-    'the leader runs a version before 1.2; upgrade it first',
+    TOO_OLD_FOR.poolServers,
   ),
   tag: 'cluster',
   responses: {

@@ -21,7 +21,7 @@ import {
 } from './outcomes.ts'
 import { boundsOf, fractionOf, type Share } from './statistics.ts'
 
-/** Of the gateways that tell them; those of version 1.2 do not. */
+/** Of the gateways that tell them; older gateways do not. */
 export interface OutcomeSides {
   readonly changed: readonly OutcomeReading[]
   readonly unchanged: readonly OutcomeReading[]

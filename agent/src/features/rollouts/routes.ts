@@ -1,5 +1,6 @@
 /** The routes below `/v1/rollouts`. See `rollouts.ts`. */
 
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { z } from 'zod'
 import { recordChange } from '../../changes/history/record.ts'
 import { query, THROUGH_GATEWAY } from '../../http/operation.ts'
@@ -172,7 +173,7 @@ async function setDefault(request: Request<StagingDefault>) {
   const { api, body } = request
   await catchUp(api.node)
   if (body.staged && !(await hasLevelSoon(api.node, featureLevelOf('1.2'))))
-    return refuse(409, 'CONFLICT', 'stages need version 1.2 on all members')
+    return refuse(409, 'CONFLICT', TOO_OLD_FOR.stages)
   const before = await readDefault(api.node)
   if (before.staged === body.staged && before.seconds === body.seconds) return body
   const objects = [{ kind: 'rollout-default', id: 'cluster', before, after: body }]

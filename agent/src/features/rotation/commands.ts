@@ -1,4 +1,5 @@
 /** `rotate`, `rotate status`, `rotate revoke`, `rotate confirm`, `rotate cancel`. The agents do the work; these only ask and watch. */
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Argument, Option } from 'commander'
 import { countOf, did, firstLines, reportChange } from '../../cli/changes.ts'
@@ -199,7 +200,7 @@ async function follow(context: Context, first: RotationStatus, { within }: Optio
 async function ask({ client }: Context, request: ClientRequest): Promise<RotationStatus> {
   const answer = await client.expect(request).catch(error => {
     if (!(error instanceof CommandError) || error.status !== 404) throw error
-    throw failure('this agent runs a release before 1.2.0: upgrade every member first')
+    throw failure(TOO_OLD_FOR.clusterCommand)
   })
   return parseBody<RotationStatus>(answer)
 }

@@ -17,6 +17,7 @@
  * alone count until that CA is gone, and no secret travels before then. It has the old key file, so the new keys of the
  * account and of sites are made only when that is out of use.
  */
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '../../lib/error-message.ts'
@@ -68,7 +69,7 @@ const MEMBER_MS = 8_000
 const LEVEL_MS = 3_000
 
 export const OLD_MEMBER =
-  'secrets are replaced only when every member runs release 1.2.0 or later, and has been up since: see "raft-nginx status"'
+  TOO_OLD_FOR.rotation
 
 /** Its methods for operators run on the leader, and throw `LedgerRefused` or `WriteFailed`. */
 export class Rotator {

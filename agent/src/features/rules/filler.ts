@@ -262,7 +262,7 @@ export class RuleFiller {
   }
 
   /**
-   * Rows come before heads, then deletions, so that no head refers to a row that is not there: a script of 1.1.0 shows each row
+   * Rows come before heads, then deletions, so that no head refers to a row that is not there: an older script shows each row
    * at once. The rows that make requests read an empty memory come last.
    */
   *#inOrder(changes: Changes): Work<RowUpdate[]> {

@@ -1,5 +1,6 @@
 /** `secure`, `secure list`, `secure close`, `secure open` */
 
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { did, reportChange } from '../../cli/changes.ts'
 import { jsonRequest } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
@@ -77,7 +78,7 @@ export function problemsText(problems: readonly OpeningProblem[]): string[] {
 async function fetchOpenings({ client }: Context): Promise<ClusterOpenings> {
   return client.get<ClusterOpenings>(OPENINGS_PATH).catch(error => {
     if (!(error instanceof CommandError) || error.status !== 404) throw error
-    throw failure('this agent runs a release before 1.2.0: upgrade every member first')
+    throw failure(TOO_OLD_FOR.clusterCommand)
   })
 }
 

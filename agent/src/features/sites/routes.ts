@@ -1,5 +1,6 @@
 /** `/v1/sites`: sites with their own pools, and how they are doing. */
 
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { z } from 'zod'
 import { index, query, THROUGH_GATEWAY } from '../../http/operation.ts'
 import { checkPermission } from '../../http/permissions.ts'
@@ -53,7 +54,7 @@ const WRITE = {
   ifLeaderIsOlder: refuse(
     409,
     'CONFLICT',
-    'sites need version 1.2 on all members, and the leader is older',
+    TOO_OLD_FOR.sites,
   ),
   reply: { description: 'The change is committed, unless it is a preview.', schema: siteChanged },
 } as const

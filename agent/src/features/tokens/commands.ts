@@ -1,3 +1,4 @@
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { InvalidArgumentError } from 'commander'
 import { did, differences, reportChange, stateBefore } from '../../cli/changes.ts'
 import { jsonRequest, parseBody } from '../../cli/client.ts'
@@ -302,12 +303,12 @@ function tokenBody({ name, role, ttl, rule, allow }: TokenOptions): object {
   }
 }
 
-/** Release 1.1.0 refuses a body with scopes, and lists the fields that it knows. */
+/** An older agent refuses a body with scopes, and lists the fields that it knows. */
 function explainScopes({ allow }: TokenOptions): (error: unknown) => never {
   return error => {
     const isRefused = error instanceof CommandError && error.code === 'BAD_BODY'
     if (allow === undefined || !isRefused || /allow|scope/.test(error.message)) throw error
-    throw failure('tokens with scopes need release 1.2.0 on every member; nothing was changed')
+    throw failure(TOO_OLD_FOR.scopesCommand)
   }
 }
 

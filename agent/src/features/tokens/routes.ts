@@ -2,6 +2,7 @@
  * `/v1/cluster/acl`: switches tokens on and off, and manages them. `checkPermission` has already decided whether the
  * caller may do so.
  */
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { z } from 'zod'
 import { inPath, type Responses } from '../../http/operation.ts'
 import { originOf } from '../../http/origin.ts'
@@ -79,7 +80,7 @@ const LAST = {
 const OLDER_MEMBERS = refuse(
   409,
   'CONFLICT',
-  'scopes need version 1.2 on all members: finish the upgrade, or remove the older members, and try again a few seconds after all members are up',
+  TOO_OLD_FOR.scopes,
 )
 
 /** The body, with its scopes in their one spelling. */

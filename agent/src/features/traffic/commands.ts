@@ -1,4 +1,5 @@
 /** `top` and `site logs` */
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { setTimeout as pause } from 'node:timers/promises'
 import { Option } from 'commander'
 import { parseBody } from '../../cli/client.ts'
@@ -114,7 +115,7 @@ async function fetchTraffic(
         !subject?.gateway &&
         !subject?.group
       throw isOld
-        ? failure('this agent runs a release before 1.2.0, which counts no traffic')
+        ? failure(TOO_OLD_FOR.trafficCommand)
         : error
     })
   if (subject === null) {

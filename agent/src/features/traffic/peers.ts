@@ -1,4 +1,5 @@
 /** What the questions about traffic to other gateways share. */
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import type { Silence } from '../../platform/gather/topic.ts'
 
 /** The query of a URL. */
@@ -16,7 +17,7 @@ export function parametersOf({
 
 export function silenceText({ reason, status, detail }: Silence): string {
   if (reason === 'edge-offline') return 'off, cut off from the core, or too slow'
-  if (reason === 'agent-too-old') return 'it runs a version before 1.2, which counts no traffic'
+  if (reason === 'agent-too-old') return TOO_OLD_FOR.traffic
   if (reason !== 'agent-error') return `its agent does not answer: ${detail}`
   return status === null ? detail : `it answers ${status}: ${detail}`
 }

@@ -168,7 +168,7 @@ export class Lookout {
   async #findingAbout(voter: RemovedVoter): Promise<TakeoverProblem[]> {
     const { agent, ask } = this.#options
     const answer = await ask(voter)
-    // An agent of release 1.1.0 cannot say which data it has.
+    // An older agent cannot say which data it has.
     if (answer === null || (answer.standing?.data ?? voter.data) !== voter.data) return []
     const { id, address } = agent.node.status()
     const home = { node: id, address, takesTokens: agent.config.caKey !== undefined }

@@ -9,7 +9,7 @@ import { STANDING_PATH, type Standing, standing } from './api-types.ts'
 const QUESTION = { path: STANDING_PATH, timeoutMs: 1_500, parse: standing.parse }
 
 export interface Answer {
-  /** null: an agent answers, but not this question, such as one of release 1.1.0 */
+  /** null: an agent answers, but not this question, because it is too old */
   readonly standing: Standing | null
   /** It came by the way that agents use among themselves. */
   readonly isFromPeer: boolean

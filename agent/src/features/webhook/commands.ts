@@ -1,4 +1,5 @@
 /** `raft-nginx webhook` */
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { InvalidArgumentError } from 'commander'
 import { readSecretLine } from '../../cli/ask.ts'
 import { did, reportChange } from '../../cli/changes.ts'
@@ -71,7 +72,7 @@ function parseDelay(text: string): number {
 function fetchStatus({ client }: Context): Promise<WebhookStatus> {
   return client.get<WebhookStatus>(WEBHOOK_PATH).catch((error: unknown) => {
     if (!(error instanceof CommandError) || error.status !== 404) throw error
-    throw failure('this agent runs a release before 1.3.0, which has no webhook: upgrade it first')
+    throw failure(TOO_OLD_FOR.webhookCommand)
   })
 }
 

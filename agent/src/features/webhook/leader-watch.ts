@@ -1,4 +1,4 @@
-/** Notices a leader of a release before 1.3.0, which posts nothing. One voter reports that, so that it is listed once. */
+/** Notices a leader of a release without the webhook, which posts nothing. One voter reports that, so that it is listed once. */
 import { isReason } from '../../model/gateways/reasons.ts'
 import type { Poster } from './poster.ts'
 

@@ -1,4 +1,5 @@
 /** The routes below `/v1/webhook`. See `webhook.ts`. */
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { z } from 'zod'
 import { THROUGH_GATEWAY } from '../../http/operation.ts'
 import { originOf } from '../../http/origin.ts'
@@ -27,7 +28,7 @@ const ON_LEADER = {
   ifLeaderIsOlder: refuse(
     409,
     'BAD_CHANGE',
-    'the leader runs a release before 1.3.0, which does not support webhooks: upgrade the leader',
+    TOO_OLD_FOR.webhook,
   ),
   responses: {
     ...THROUGH_GATEWAY,

@@ -1,4 +1,4 @@
-/** What the cluster stores of its webhook. Members of version 1.2 keep these records without reading them. */
+/** What the cluster stores of its webhook. Older members keep these records without reading them. */
 import { z } from 'zod'
 import { Records } from '../../platform/records.ts'
 import type { AlertName } from '../fleet/feature.ts'

@@ -33,7 +33,7 @@ const VISITS_MAX = 20_000
 /** nginx counts each of these in the path. If there are more, every character counts. */
 const FORKS_MAX = 16
 
-/** Exceeds every budget, so the engine never gets such an expression. Scripts of 1.2.0 skip it. */
+/** Exceeds every budget, so the engine never gets such an expression. Scripts without the bounded matcher skip it. */
 export const UNBOUNDED: ExpressionCost = [1e12, 0, 0, '']
 
 /** Ends the analysis. */

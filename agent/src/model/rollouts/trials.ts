@@ -1,4 +1,4 @@
-/** What features/rollouts needs of config sync to drive its trial pushes. Config sync stores them itself, as release 1.1 does. */
+/** What features/rollouts needs of config sync to drive its trial pushes. Config sync stores them itself, as older releases do. */
 
 /** Whether a gateway runs a change. stuck: something is in its way, which may pass. */
 export type Condition =

@@ -6,7 +6,7 @@ import { z } from 'zod'
 import type { AgentLink, Delivery, RelayedRequest } from './agent-link.ts'
 import { type KnownMember, knownMember } from './member-file.ts'
 
-/** An agent's response to `GET /readyz?noleader`. That route needs no token, and agents of 1.0 have it too. */
+/** An agent's response to `GET /readyz?noleader`. That route needs no token, and agents of all releases have it. */
 export interface Report {
   /** it is not quarantined, and has caught up with its leader if it knows one */
   readonly servesReads: boolean

@@ -111,7 +111,7 @@ export const probeReply = z.object({
   problem: z.string().nullable(),
   seesMarker: z.boolean(),
   isOnDataDisk: z.boolean(),
-  /** Release 1.2.0 sends none. */
+  /** An older agent sends none. */
   warnings: z.array(z.string()).optional(),
 })
 

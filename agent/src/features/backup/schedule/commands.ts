@@ -1,4 +1,5 @@
 /** `backups set`, `backups status`, `backups list`, `backups now`, `backups off` */
+import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { InvalidArgumentError } from 'commander'
 import { askTerminal, YES_OPTION, type YesOption } from '../../../cli/ask.ts'
@@ -104,7 +105,7 @@ function parseRecipient(text: string): string {
 async function fetchStatus({ client }: Context): Promise<BackupsStatus> {
   return client.get<BackupsStatus>(BACKUPS_PATH).catch(error => {
     if (!(error instanceof CommandError) || error.status !== 404) throw error
-    throw failure('this agent runs a release before 1.2.0: upgrade every member first')
+    throw failure(TOO_OLD_FOR.clusterCommand)
   })
 }
 

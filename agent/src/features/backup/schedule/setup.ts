@@ -1,4 +1,5 @@
 /** Sets the schedule, after every voter has proved that it can write to the place: each may become the leader. */
+import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
 import { randomBytes } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import { isRefusal, type Refusal, refuse } from '../../../http/reply.ts'
@@ -27,7 +28,7 @@ import { type Uploader, UploaderProcess } from './uploader.ts'
 /** For the leader's probe, and again for those of the others. A follower waits 15 s for the leader's reply. */
 const PROBE_MS = 6_000
 const LOAD_MS = 60_000
-export const OLD_MEMBER = 'scheduled backups need release 1.2.0 on every member: upgrade them first'
+export const OLD_MEMBER = TOO_OLD_FOR.scheduledBackups
 
 /** On the leader. @param token of the caller, for agents that do not authenticate each other */
 export async function setSchedule(

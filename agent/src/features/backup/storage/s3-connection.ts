@@ -113,7 +113,7 @@ export class S3Connection {
       return isAddress ? null : { ...route, bucketUrl }
     }
     if (route.proxy === null || this.#wasReached) return null
-    // Release 1.2.0 used no proxy, so a host may name one that does not reach its storage.
+    // Older releases used no proxy, so a host may name one that does not reach its storage.
     const direct = { ...route, proxy: null }
     if (!(await this.#respondsDirectly(direct))) return null
     this.#warn(

@@ -44,29 +44,29 @@ export interface Status {
   readonly links?: readonly { peer: string; refused: boolean; lastError: string }[]
   /** state of config sync; null or missing if it is off */
   readonly structure?: ConfigSyncState | null
-  /** missing before version 1.2 */
+  /** missing from an older member */
   readonly rules?: GatewayReport | null
-  /** missing before version 1.2; empty through a gateway */
+  /** missing from an older member; empty through a gateway */
   readonly openings?: Partial<OwnOpenings> | null
-  /** missing before version 1.3 */
+  /** missing from an older member */
   readonly operators?: { readonly problems: readonly RefusedCaller[] } | null
-  /** missing before version 1.2 */
+  /** missing from an older member */
   readonly secrets?: { readonly problems: readonly SecretsProblem[] } | null
-  /** missing before version 1.2 */
+  /** missing from an older member */
   readonly rollouts?: { readonly problems: readonly RolloutProblem[] } | null
-  /** missing before version 1.2 */
+  /** missing from an older member */
   readonly backups?: { readonly problems: readonly SecretsProblem[] } | null
-  /** missing before version 1.2 */
+  /** missing from an older member */
   readonly takeover?: { readonly problems: readonly SecretsProblem[] } | null
-  /** missing before version 1.2 */
+  /** missing from an older member */
   readonly serving?: Serving | null
-  /** missing before version 1.3 */
+  /** missing from an older member */
   readonly webhook?: { readonly problems: readonly FeatureProblem[] } | null
-  /** missing before version 1.3 */
+  /** missing from an older member */
   readonly certificates?: { readonly problems: readonly FeatureProblem[] } | null
-  /** missing before version 1.3 */
+  /** missing from an older member */
   readonly health?: { readonly problems: readonly Condition[] } | null
-  /** missing before version 1.2 */
+  /** missing from an older member */
   readonly tree?: TreeStatus | null
 }
 

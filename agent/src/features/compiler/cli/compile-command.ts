@@ -1,4 +1,5 @@
 /** `rules compile`: one gateway after another, so that never two of them reload at the same moment. */
+import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
 import { PREVIEW_NOTICE } from '../../../cli/changes.ts'
 import { jsonRequest, parseBody } from '../../../cli/client.ts'
 import type { Command } from '../../../cli/command.ts'
@@ -74,7 +75,7 @@ function readFleet({ client }: Context, path: string): Promise<FleetRules> {
   return client.get<FleetRules>(path).catch((error: unknown) => {
     if (!(error instanceof CommandError && error.status === 404)) throw error
     throw failure(
-      'this agent runs a version before 1.2: upgrade it, or ask another with --endpoint',
+      TOO_OLD_FOR.gatewayCommand,
     )
   })
 }

@@ -1,5 +1,6 @@
 /** The requests that the commands of `config-sync` share. */
 
+import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
 import { randomUUID } from 'node:crypto'
 import { answerError, type ClientRequest, jsonRequest, parseBody } from '../../../cli/client.ts'
 import { failure } from '../../../cli/command-error.ts'
@@ -12,7 +13,7 @@ import type { RollbackRequest } from '../revisions/requests.ts'
 import type { ConfigSyncStatus } from '../status.ts'
 
 export const NO_REVISIONS =
-  "revisions need an agent's own port as endpoint. That agent and the leader must run version 1.1 or later, with structure.enabled set to true"
+  TOO_OLD_FOR.revisions
 
 export interface MemberStatus {
   readonly id: string

@@ -72,7 +72,7 @@ export class LocalAgent implements SyncAgent {
     const client = new Client({ endpoints: [endpoint], timeoutMs: waitMs * 1.1 + EXTRA_WAIT_MS })
     const path = `/v1/structure/release${waits ? `?after=${after}&wait_ms=${ms}` : ''}`
     const answer = await client.send({ method: 'GET', path, repeatable: true, signal })
-    // An agent of version 1.0 lacks this route, and has no trial pushes.
+    // An older agent lacks this route, and has no trial pushes.
     const block = waits ? `&index=${after}&wait=${ms}ms` : ''
     const keys =
       answer.status === 404 ? await readPrefix(client, prefix, { block, signal }) : rowsOf(answer)

@@ -16,7 +16,7 @@ export interface Push {
  * What the revision has to say about changes that its author has not seen.
  *
  * A push without a base, such as that of a pipeline's fresh checkout, cannot tell an edit from an outdated file. It may
- * replace files, as in version 1.0, but not delete them.
+ * replace files, as before there were revisions, but not delete them.
  * @throws ConfigSyncRefusal
  */
 export async function checkConflicts(

@@ -1,5 +1,6 @@
 /** Asks the gateways which configuration their nginx runs. */
 
+import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
 import { namesText } from '../../../model/gateways/progress-text.ts'
 import type { Gather } from '../../../platform/gather/gather.ts'
 import type { Query, Role } from '../../../platform/gather/topic.ts'
@@ -50,7 +51,7 @@ export class Gateways {
     const [chosen] = named.find(report => isUp(report) && report.runsCanaries)?.nodes ?? []
     if (chosen !== undefined) return chosen
     const reasons = named.map(
-      each => `${namesText(each.nodes)}: ${isUp(each) ? 'older than version 1.1' : each.state}`,
+      each => `${namesText(each.nodes)}: ${isUp(each) ? TOO_OLD_FOR.revisionReport : each.state}`,
     )
     throw new ConfigSyncRefusal(
       'CONFLICT',

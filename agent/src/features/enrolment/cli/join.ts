@@ -1,3 +1,4 @@
+import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
 import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import type { Config } from '../../../config/config.ts'
@@ -37,7 +38,7 @@ import {
 
 interface JoinOptions extends EdgeOptions {
   readonly replica?: boolean
-  /** the name of `--replica` in release 1.1.0 */
+  /** the earlier name of `--replica` */
   readonly edge?: boolean
 }
 
@@ -140,7 +141,7 @@ async function enrol(
   }
   const offer = await apply(contact, { ...application, step: 'check' })
   if (options.label && !offer.takesLabels)
-    throw failure('--label needs version 1.2 on all members. Nothing was changed')
+    throw failure(TOO_OLD_FOR.labels)
   await checkRaftPort(offer)
   const welcome = host.dryRun ? offer : await apply(contact, { ...application, step: 'join' })
   const { cluster, node, members } = welcome

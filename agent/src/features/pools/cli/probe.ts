@@ -5,7 +5,7 @@ import { probeServers, type ServerProbe } from '../probe.ts'
 import { PROBE_PATH, type SiteCheck, withoutRequest } from '../schema.ts'
 
 /**
- * This host asks if the agent is of 1.1.0, if the token is no admin's, and in a preview, unless only a group reaches the servers.
+ * This host asks if the agent is too old to ask, if the token is no admin's, and in a preview, unless only a group reaches the servers.
  */
 export async function probe(
   context: Context,

@@ -31,7 +31,7 @@ export function parseServers(
   ]
 }
 
-/** By pool. An agent of 1.1.0 does not know the kind, and a token for a site may not read it. */
+/** By pool. An older agent does not know the kind, and a token for a site may not read it. */
 export async function listRegistered(
   context: Context,
   id?: string,

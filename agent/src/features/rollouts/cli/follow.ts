@@ -1,4 +1,5 @@
 /** Waiting for the end of a rollout, and the exit status of each of its states. */
+import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
 import {
   gatewayLines,
   printWarnings,
@@ -31,7 +32,7 @@ export const NO_AGENT = 'no agent answers'
 export async function readRollouts({ client }: Follower): Promise<RolloutList> {
   return client.get<RolloutList>(ROLLOUTS_PATH).catch((error: unknown) => {
     if (!(error instanceof CommandError) || error.status !== 404) throw error
-    throw failure('stages need version 1.2 on all members; nothing was changed')
+    throw failure(TOO_OLD_FOR.stagedCommand)
   })
 }
 

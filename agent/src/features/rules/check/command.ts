@@ -19,7 +19,7 @@ const INTENDED = 'If a line is intended, end it with the comment "# raft-nginx: 
 
 export async function checkStored(context: Context): Promise<void> {
   const site = await settledFindings(context).catch((error: unknown) => {
-    // The agent is older than version 1.2.
+    // The agent is too old for this route.
     if (error instanceof CommandError && error.status === 404) return null
     throw error
   })
@@ -35,7 +35,7 @@ export async function checkStored(context: Context): Promise<void> {
   const cause = (behind ?? ownProblem(own, nginx)) || (needsReload && site?.lack)
   if (cause) problems.unshift(`this agent's nginx does not have all rules: ${cause}`)
   const findings = site?.findings ?? []
-  // The other findings concern lines that release 1.1.0 asked for or accepted.
+  // The other findings concern lines that an older release asked for or accepted.
   const defeatsRules = ({ topic }: Finding): boolean =>
     topic === 'placement' || (topic === 'proxy' && Boolean(counts[topic]))
   const isRefused =
@@ -57,7 +57,7 @@ export async function checkStored(context: Context): Promise<void> {
   )
 }
 
-/** Null: the agent is older than version 1.2. */
+/** Null: the agent is too old for this route. */
 async function awaitOwnGateway(context: Context): Promise<Outcome | null> {
   const read = () => readWithoutMemory(context)
   const first = await read()

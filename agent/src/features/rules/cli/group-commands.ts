@@ -101,7 +101,7 @@ async function readFleet(context: Context): Promise<Fleet> {
   }
 }
 
-/** An agent before version 1.2 has none, and a token with scopes may not list them. */
+/** An older agent has none, and a token with scopes may not list them. */
 async function readEdges({ client }: Context): Promise<string[]> {
   const { edges } = await client.get<{ edges: { name: string }[] }>('/v1/edges').catch(error => {
     if (error instanceof CommandError && [403, 404].includes(error.status ?? 0))

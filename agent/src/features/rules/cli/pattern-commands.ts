@@ -49,7 +49,7 @@ export function addPatternCommands(program: Command): void {
   addPurgeCommands(program.command('purge'))
 }
 
-/** `add`, `set` and `show` are no commands here: since 1.1.0 they are host names, like any word but `list` and `remove`. */
+/** `add`, `set` and `show` are no commands here: released scripts use them as host names, like any word but `list` and `remove`. */
 function addPurgeCommands(parent: Command): void {
   withCommonOptions(parent)
     .description("make every gateway's cache fetch pages again")

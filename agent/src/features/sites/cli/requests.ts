@@ -1,5 +1,6 @@
 /** The commands' requests to `/v1/sites`. */
 
+import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
 import { answerError, jsonRequest, parseBody } from '../../../cli/client.ts'
 import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
@@ -42,7 +43,7 @@ export async function readSite(
     if (!(error instanceof CommandError) || error.status !== 404) throw error
     if (error.code === 'NO_SITE') return null
     throw failure(
-      'this agent runs a version before 1.2: upgrade it, or ask another with --endpoint',
+      TOO_OLD_FOR.gatewayCommand,
     )
   })
 }

@@ -1,4 +1,5 @@
 /** `raft-nginx site logs` */
+import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
 import { setTimeout as pause } from 'node:timers/promises'
 import { parseBody } from '../../../cli/client.ts'
 import type { Command } from '../../../cli/command.ts'
@@ -149,7 +150,7 @@ async function fetchRequests(
     .catch((error: unknown) => {
       if (!(error instanceof CommandError) || error.status !== 404) throw error
       throw failure(
-        'this agent or its leader runs a version before 1.3: upgrade it, or ask another with --endpoint',
+        TOO_OLD_FOR.requestsCommand,
       )
     })
   return parseBody<SiteRequests>(answer)

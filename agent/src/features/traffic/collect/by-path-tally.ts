@@ -6,7 +6,7 @@ import { copyOf, plain, withoutParameters } from './plain.ts'
 export const OUTCOMES = [
   /** a GET with 2xx or 304, and complete */
   'succeededGet',
-  /** the same with another method, an upgrade to WebSocket, or a line of 1.2, which has no method */
+  /** the same with another method, an upgrade to WebSocket, or a line of the older format, which has no method */
   'succeededOther',
   /** the other 3xx */
   'redirects',

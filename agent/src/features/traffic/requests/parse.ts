@@ -7,7 +7,7 @@ export interface Attempt {
   readonly backend: string
   /** nginx's own, 502 or 504, if no header has come. NaN: the visitor has left. */
   readonly status: number
-  /** Null in a line of 1.2. */
+  /** Null in a line of the older format. */
   readonly wasConnected: boolean | null
   readonly hasHeader: boolean
 }
