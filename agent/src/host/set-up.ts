@@ -1,5 +1,6 @@
 /** Makes a host a node, or brings it up to date. An overview is in host.ts. */
 
+import { tunnelsStep } from '../legacy/host/old-relay.ts'
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import type { Config } from '../config/config.ts'
@@ -48,7 +49,6 @@ import {
   type ServiceInput,
   serviceSteps,
   startAdvice,
-  tunnelsStep,
   waitUntilReady,
   writtenFiles,
 } from './services.ts'

@@ -1,18 +1,12 @@
 /** The options with which a host was set up. They are kept in host.json, so that an upgrade need not repeat them. */
 
+import { optionsOfFirstRelease } from '../legacy/host/first-options.ts'
 import { existsSync, readFileSync } from 'node:fs'
-import { join } from 'node:path'
 import { z } from 'zod'
-import {
-  COMPANION_UNIT,
-  CONF,
-  type InstallationPaths,
-  SNIPPETS,
-  UNIT,
-} from '../config/installation-paths.ts'
+import type { InstallationPaths } from '../config/installation-paths.ts'
 import { messageOf } from '../lib/error-message.ts'
 import { decodeText } from '../os/files.ts'
-import { bytesAsText, fileStep } from './file-steps.ts'
+import { fileStep } from './file-steps.ts'
 import type { Step } from './steps.ts'
 
 const schema = z.object({
@@ -56,7 +50,10 @@ export function settingsStep(places: InstallationPaths, settings: HostSettings):
 
 /** @throws Error if host.json is damaged */
 export function installedSettings(places: InstallationPaths): HostSettings | null {
-  if (!existsSync(places.settings)) return settingsOfFirstRelease(places)
+  if (!existsSync(places.settings)) {
+    const options = optionsOfFirstRelease(places)
+    return options && mergeSettings(options)
+  }
   try {
     return schema.parse(JSON.parse(decodeText(readFileSync(places.settings))))
   } catch (error) {
@@ -65,17 +62,3 @@ export function installedSettings(places: InstallationPaths): HostSettings | nul
   }
 }
 
-/** Version 1.0 wrote no host.json, so its options are read from the files that it rendered. */
-function settingsOfFirstRelease({ nginx, units }: InstallationPaths): HostSettings | null {
-  if (!existsSync(join(units, UNIT)) || !existsSync(join(nginx, CONF))) return null
-  const find = (name: string, pattern: RegExp) => pattern.exec(bytesAsText(join(nginx, name)))?.[1]
-  const hasEdgeReads = find(CONF, /^(include) \S+edge-http\.conf/m) !== undefined
-  return mergeSettings({
-    writeMode: find(`${SNIPPETS}/server.conf`, /^set \$raft_write_mode (\w+);/m),
-    writeRate: find(CONF, /zone=raft_writes:\w+ rate=(\d+)/) ?? '0',
-    edgeReads: hasEdgeReads
-      ? find(`${SNIPPETS}/edge-http.conf`, /^js_shared_dict_zone zone=\w+:(\d+m)/m)
-      : 'off',
-    structure: existsSync(join(units, COMPANION_UNIT)),
-  })
-}

@@ -1,5 +1,4 @@
-import { TOO_OLD_FOR } from '../legacy/model/upgrade-messages.ts'
-import { featureLevelOf } from '../lib/releases.ts'
+import { refusalOfOlderLeader } from '../legacy/http/unknown-routes.ts'
 import { STAGING_HEADER } from '../model/rollouts/api-types.ts'
 import type { Proof } from '../node/node-api.ts'
 import type { AgentResponse } from '../platform/agent-client.ts'
@@ -25,10 +24,6 @@ const FORWARDED_REPLY_HEADERS = ['Content-Type', 'Cache-Control', 'Retry-After',
 /** With the index of its write, the client can wait for this node to apply it. */
 const VALUE_REPLY_HEADERS = [...FORWARDED_REPLY_HEADERS, 'ETag', 'X-Raft-Index']
 
-/** What versions 1.0 and later say about a path that they do not know. */
-const NO_ROUTE = /there is no such resource|no route has this path/
-/** What version 1.1 says about a site or a group. */
-const NO_KIND = /is no kind of rule/
 /** Status and code are the leader's: by them, `config-sync push` knows that it has to write plain keys. */
 const OLDER_LEADER = refuse(
   404,
@@ -58,16 +53,7 @@ export async function leaderReply(
   if (role === 'leader' || leader === null) return null
   const reply = await forwardToLeader(api, exchange, body)
   if (reply === null) return outcomeReply({ kind: 'not-leader', leader }, node)
-  if (
-    reply.status === 400 &&
-    node.featureLevel < featureLevelOf('1.2') &&
-    NO_KIND.test(String(reply.body))
-  ) {
-    const { code, detail } = JSON.parse(String(reply.body)) as Pick<Refusal, 'code' | 'detail'>
-    return refuse(400, code, `${detail}. ${TOO_OLD_FOR.newerKinds}`)
-  }
-  const isUnknown = reply.status === 404 && NO_ROUTE.test(String(reply.body))
-  return isUnknown ? ifLeaderIsOlder : reply
+  return refusalOfOlderLeader(reply, node.featureLevel, ifLeaderIsOlder) ?? reply
 }
 
 /**
