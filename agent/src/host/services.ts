@@ -144,7 +144,6 @@ export function relayStep(agentSocket: string): Step {
   )
 }
 
-
 /** Gives up silently if the service is slow. @throws Error with its last words if it exits */
 async function waitUntilListening(unit: Unit, socket: Listener): Promise<void> {
   const deadline = performance.now() + START_MS

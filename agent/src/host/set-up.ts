@@ -1,6 +1,5 @@
 /** Makes a host a node, or brings it up to date. An overview is in host.ts. */
 
-import { tunnelsStep } from '../legacy/host/old-relay.ts'
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import type { Config } from '../config/config.ts'
@@ -15,6 +14,7 @@ import {
   type Unit,
 } from '../config/installation-paths.ts'
 import { isEdge } from '../config/tree.ts'
+import { tunnelsStep } from '../legacy/host/old-relay.ts'
 import { messageOf } from '../lib/error-message.ts'
 import { LEFT_OUT } from '../nginx/render-main.ts'
 import { parseHostPort } from '../os/sockets.ts'

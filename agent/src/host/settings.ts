@@ -1,9 +1,9 @@
 /** The options with which a host was set up. They are kept in host.json, so that an upgrade need not repeat them. */
 
-import { optionsOfFirstRelease } from '../legacy/host/first-options.ts'
 import { existsSync, readFileSync } from 'node:fs'
 import { z } from 'zod'
 import type { InstallationPaths } from '../config/installation-paths.ts'
+import { optionsOfFirstRelease } from '../legacy/host/first-options.ts'
 import { messageOf } from '../lib/error-message.ts'
 import { decodeText } from '../os/files.ts'
 import { fileStep } from './file-steps.ts'
@@ -61,4 +61,3 @@ export function installedSettings(places: InstallationPaths): HostSettings | nul
     throw new Error(`${places.settings} is invalid; correct or delete it: ${reason}`)
   }
 }
-

@@ -1,11 +1,11 @@
 /** Sends changes to the leader, which makes all of them or none. */
 
-import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { randomUUID } from 'node:crypto'
 import { answerError, jsonRequest, parseBody } from '../../cli/client.ts'
 import { CommandError, EXIT } from '../../cli/command-error.ts'
 import type { Context } from '../../cli/context.ts'
 import { explainedError, newPartsIn } from '../../legacy/changes/unknown-parts.ts'
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import {
   CHANGES_MAX,
   IMPORTS_PATH,

@@ -1,6 +1,7 @@
 /** The JSON of `/v1/edges`, for the agent and the command line. */
-import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
+
 import { z } from 'zod'
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import type { Json } from '../../lib/json-type.ts'
 import { parseHostPort } from '../../os/sockets.ts'
 import { NODE_ID } from '../../raft/types.ts'
@@ -10,8 +11,7 @@ export const EDGES_PATH = '/v1/edges'
 export const EDGES_PER_REQUEST_MAX = 1_000
 /** How the line `tree` of `/readyz?verbose` begins on an edge that is up to date. `join` waits for it. */
 export const FOLLOWS = 'follows the cluster'
-export const NEEDS_UPGRADE =
-  TOO_OLD_FOR.edges
+export const NEEDS_UPGRADE = TOO_OLD_FOR.edges
 
 export const edgeName = z.string().regex(NODE_ID, 'must be 1 to 64 letters, digits, ., _ or -')
 export const edgeKey = z

@@ -1,9 +1,9 @@
 /** Asks the gateways about their rules, and passes on the order to compile. */
 
-import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import type { OwnServer } from '../../compiler/operator/own-servers.ts'
 import type { ProbeSocket } from '../../compiler/site-probe.ts'
 import { failureFields } from '../../legacy/model/older-agents.ts'
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import type { WorkerUsage } from '../../model/gateways/capacity-schema.ts'
 import { condition } from '../../model/gateways/reasons.ts'
 import {

@@ -1,6 +1,5 @@
 /** Applies the rules of `admission.ts` on the leader. It needs no key of the CA, which a new leader may lack. */
 
-import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { noteMemberChange } from '../../changes/history/members.ts'
 import { recordAfterwards } from '../../changes/history/record.ts'
@@ -8,6 +7,7 @@ import { writeLabels } from '../../changes/labels.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { EdgesRefused, type RosterDraft } from '../../edges/roster/draft.ts'
 import type { EdgeRegistry } from '../../edges/roster/registry.ts'
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import type { ChangedObject, Origin } from '../../model/history/api-types.ts'
 import type { MembershipChange } from '../../node/node-api.ts'
 import { catchUp, type RecordReader, WriteFailed } from '../../platform/records.ts'
@@ -171,8 +171,7 @@ export class TokenKeeper {
   }
 }
 
-export const NO_LEDGER =
-  TOO_OLD_FOR.joinTokenRoles
+export const NO_LEDGER = TOO_OLD_FOR.joinTokenRoles
 
 /** A cluster of one runs this release, so it has its ledger within a second. */
 export function noLedger({ members }: Pick<ClusterState, 'members'>): EnrolmentRefused {

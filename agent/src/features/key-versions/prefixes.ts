@@ -1,6 +1,5 @@
 /** Turns versions on and off for a prefix. */
 
-import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { recordAfterwards } from '../../changes/history/record.ts'
 import type { Api } from '../../http/exchange.ts'
 import { checkKey } from '../../http/key-names.ts'
@@ -9,6 +8,7 @@ import { originOf } from '../../http/origin.ts'
 import { quote, type Refusal, refuse } from '../../http/reply.ts'
 import { includesReserved } from '../../http/reserved-keys.ts'
 import type { Request } from '../../http/route.ts'
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { encodeCommand, type KvCommand } from '../../machine/kv/command.ts'
 import { type KeepResult, VERSIONED_PREFIXES_MAX } from '../../machine/kv/versions/writer.ts'
 import type { WriteOutcome } from '../../node/node-api.ts'
@@ -23,11 +23,7 @@ import {
   type VersionedPrefix,
 } from './api-types.ts'
 
-const OLDER_MEMBERS = refuse(
-  409,
-  'CONFLICT',
-  TOO_OLD_FOR.keyVersions,
-)
+const OLDER_MEMBERS = refuse(409, 'CONFLICT', TOO_OLD_FOR.keyVersions)
 const TOO_MANY = refuse(
   409,
   'CONFLICT',

@@ -1,7 +1,7 @@
 /** Whether the requests of some servers have ended. Each member and each edge answers for its own gateway. */
 
-import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import { namesText } from '../../model/gateways/progress-text.ts'
 import type { GatewayReport } from '../../model/gateways/report.ts'

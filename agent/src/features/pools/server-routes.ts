@@ -1,11 +1,11 @@
 /** The routes that change single servers: registering, leaving, and draining. All run on the leader. */
 
-import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { authorOf, writeRules } from '../../changes/requests.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { THROUGH_GATEWAY } from '../../http/operation.ts'
 import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, type Request, type RouteOf, route } from '../../http/route.ts'
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import {
   DEREGISTER_PATH,
   deregistered,
@@ -38,11 +38,7 @@ const ON_LEADER = {
   permission: 'scoped',
   needsKeys: true,
   on: 'leader',
-  ifLeaderIsOlder: refuse(
-    409,
-    'CONFLICT',
-    TOO_OLD_FOR.poolServers,
-  ),
+  ifLeaderIsOlder: refuse(409, 'CONFLICT', TOO_OLD_FOR.poolServers),
   tag: 'cluster',
   responses: {
     ...THROUGH_GATEWAY,

@@ -1,6 +1,5 @@
 /** The routes below `/v1/rollouts`. See `rollouts.ts`. */
 
-import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { z } from 'zod'
 import { recordChange } from '../../changes/history/record.ts'
 import { query, THROUGH_GATEWAY } from '../../http/operation.ts'
@@ -16,6 +15,7 @@ import {
   type RouteOf,
   route,
 } from '../../http/route.ts'
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { featureLevelOf } from '../../lib/releases.ts'
 import {
   ABORT_PATH,

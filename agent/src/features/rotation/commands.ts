@@ -1,5 +1,5 @@
 /** `rotate`, `rotate status`, `rotate revoke`, `rotate confirm`, `rotate cancel`. The agents do the work; these only ask and watch. */
-import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Argument, Option } from 'commander'
 import { countOf, did, firstLines, reportChange } from '../../cli/changes.ts'
@@ -7,6 +7,7 @@ import { type ClientRequest, jsonRequest, parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
 import { CommandError, EXIT, failure } from '../../cli/command-error.ts'
 import { type Context, printResult, secondsOption } from '../../cli/context.ts'
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import {
   type Item,
   KINDS,

@@ -17,9 +17,10 @@
  * alone count until that CA is gone, and no secret travels before then. It has the old key file, so the new keys of the
  * account and of sites are made only when that is out of use.
  */
-import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
+
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import {
@@ -68,8 +69,7 @@ const MEMBER_MS = 8_000
 /** A new cluster reaches its feature level within this time. */
 const LEVEL_MS = 3_000
 
-export const OLD_MEMBER =
-  TOO_OLD_FOR.rotation
+export const OLD_MEMBER = TOO_OLD_FOR.rotation
 
 /** Its methods for operators run on the leader, and throw `LedgerRefused` or `WriteFailed`. */
 export class Rotator {

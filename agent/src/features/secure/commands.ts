@@ -1,11 +1,11 @@
 /** `secure`, `secure list`, `secure close`, `secure open` */
 
-import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { did, reportChange } from '../../cli/changes.ts'
 import { jsonRequest } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
 import { CommandError, EXIT, failure } from '../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../cli/context.ts'
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { OPENING_NAMES } from '../../platform/openings.ts'
 import { waitFor } from '../../platform/wait.ts'
 import {

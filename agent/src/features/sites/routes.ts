@@ -1,6 +1,5 @@
 /** `/v1/sites`: sites with their own pools, and how they are doing. */
 
-import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { z } from 'zod'
 import { index, query, THROUGH_GATEWAY } from '../../http/operation.ts'
 import { checkPermission } from '../../http/permissions.ts'
@@ -15,6 +14,7 @@ import {
 } from '../../http/route.ts'
 import { WITH_STRICT_MODE } from '../../http/strict-mode.ts'
 import { explainedReply, newPartsOfSpec } from '../../legacy/changes/unknown-parts.ts'
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import {
   SITES_PATH,
   type SiteInfo,
@@ -51,11 +51,7 @@ const WRITE = {
   parameters: [...ONE.parameters, ...WITH_STRICT_MODE.parameters],
   guard: (sites: Sites | null, request: Request) =>
     checkScope(sites, request) ?? WITH_STRICT_MODE.guard(sites, request),
-  ifLeaderIsOlder: refuse(
-    409,
-    'CONFLICT',
-    TOO_OLD_FOR.sites,
-  ),
+  ifLeaderIsOlder: refuse(409, 'CONFLICT', TOO_OLD_FOR.sites),
   reply: { description: 'The change is committed, unless it is a preview.', schema: siteChanged },
 } as const
 const NONE = { 404: { description: 'There is no such site.' } }

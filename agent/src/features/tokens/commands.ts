@@ -1,10 +1,10 @@
-import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { InvalidArgumentError } from 'commander'
 import { did, differences, reportChange, stateBefore } from '../../cli/changes.ts'
 import { jsonRequest, parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
 import { CommandError, failure } from '../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../cli/context.ts'
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { parseDuration } from '../../lib/duration.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import {

@@ -2,13 +2,14 @@
  * `/v1/cluster/acl`: switches tokens on and off, and manages them. `checkPermission` has already decided whether the
  * caller may do so.
  */
-import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
+
 import { z } from 'zod'
 import { inPath, type Responses } from '../../http/operation.ts'
 import { originOf } from '../../http/origin.ts'
 import { accessorOf, checkPermission } from '../../http/permissions.ts'
 import { isRefusal, type Refusal, refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, type JsonBody, type Request, type RouteOf, route } from '../../http/route.ts'
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
 import type { Acl } from './acl.ts'
@@ -77,11 +78,7 @@ const LAST = {
     'No admin token would be left, or another request changed the token at the same time.',
 }
 
-const OLDER_MEMBERS = refuse(
-  409,
-  'CONFLICT',
-  TOO_OLD_FOR.scopes,
-)
+const OLDER_MEMBERS = refuse(409, 'CONFLICT', TOO_OLD_FOR.scopes)
 
 /** The body, with its scopes in their one spelling. */
 async function withScopes<Body extends { readonly allow?: string[] | undefined }>(

@@ -1,11 +1,12 @@
 /** `top` and `site logs` */
-import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
+
 import { setTimeout as pause } from 'node:timers/promises'
 import { Option } from 'commander'
 import { parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
 import { CommandError, failure, usageError } from '../../cli/command-error.ts'
 import { type Context, parseSeconds } from '../../cli/context.ts'
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { harmless } from '../../lib/harmless.ts'
 import {
   BREAKDOWNS,
@@ -114,9 +115,7 @@ async function fetchTraffic(
         error.status === 404 &&
         !subject?.gateway &&
         !subject?.group
-      throw isOld
-        ? failure(TOO_OLD_FOR.trafficCommand)
-        : error
+      throw isOld ? failure(TOO_OLD_FOR.trafficCommand) : error
     })
   if (subject === null) {
     const json = parseBody<TrafficOverview>(answer)

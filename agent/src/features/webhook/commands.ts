@@ -1,5 +1,5 @@
 /** `raft-nginx webhook` */
-import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
+
 import { InvalidArgumentError } from 'commander'
 import { readSecretLine } from '../../cli/ask.ts'
 import { did, reportChange } from '../../cli/changes.ts'
@@ -7,6 +7,7 @@ import { jsonRequest, parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
 import { CommandError, failure, usageError } from '../../cli/command-error.ts'
 import { type Context, printResult } from '../../cli/context.ts'
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { durationText, parseDuration } from '../../lib/duration.ts'
 import {
   DELAY_MS,

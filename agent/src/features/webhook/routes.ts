@@ -1,10 +1,11 @@
 /** The routes below `/v1/webhook`. See `webhook.ts`. */
-import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
+
 import { z } from 'zod'
 import { THROUGH_GATEWAY } from '../../http/operation.ts'
 import { originOf } from '../../http/origin.ts'
 import { refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, FOR_MONITORS, type RouteOf, route } from '../../http/route.ts'
+import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import {
   SELF_PATH,
   SELF_TEST_PATH,
@@ -25,11 +26,7 @@ const COMMON = { ...FOR_ADMINS, name: 'webhook', needsKeys: true, tag: 'health' 
 const ON_LEADER = {
   ...COMMON,
   on: 'leader',
-  ifLeaderIsOlder: refuse(
-    409,
-    'BAD_CHANGE',
-    TOO_OLD_FOR.webhook,
-  ),
+  ifLeaderIsOlder: refuse(409, 'BAD_CHANGE', TOO_OLD_FOR.webhook),
   responses: {
     ...THROUGH_GATEWAY,
     409: { description: 'Refused; `detail` says why.' },

@@ -1,6 +1,12 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { COMPANION_UNIT, CONF, type InstallationPaths, SNIPPETS, UNIT } from '../../config/installation-paths.ts'
+import {
+  COMPANION_UNIT,
+  CONF,
+  type InstallationPaths,
+  SNIPPETS,
+  UNIT,
+} from '../../config/installation-paths.ts'
 import { bytesAsText } from '../../host/file-steps.ts'
 
 /** Version 1.0 wrote no host.json, so its options are read from the files that it rendered. */

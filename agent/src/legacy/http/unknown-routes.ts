@@ -8,7 +8,11 @@ const NO_ROUTE = /there is no such resource|no route has this path/
 const NO_KIND = /is no kind of rule/
 
 /** What to tell the client if the leader does not know the route, or the kind of rule. Null: the leader has understood the request. */
-export function refusalOfOlderLeader(reply: Reply, featureLevel: number, ifRouteIsUnknown: Refusal): Refusal | null {
+export function refusalOfOlderLeader(
+  reply: Reply,
+  featureLevel: number,
+  ifRouteIsUnknown: Refusal,
+): Refusal | null {
   if (
     reply.status === 400 &&
     featureLevel < featureLevelOf('1.2') &&

@@ -1,5 +1,5 @@
 /** `backups set`, `backups status`, `backups list`, `backups now`, `backups off` */
-import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import { InvalidArgumentError } from 'commander'
 import { askTerminal, YES_OPTION, type YesOption } from '../../../cli/ask.ts'
@@ -8,6 +8,7 @@ import { jsonRequest, parseBody } from '../../../cli/client.ts'
 import type { Command } from '../../../cli/command.ts'
 import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
+import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
 import { durationText, parseDays } from '../../../lib/duration.ts'
 import type { FullBackup } from '../archive/names.ts'
 import { accessOf, addPlaceOptions, type PlaceOptions } from '../storage/place-options.ts'

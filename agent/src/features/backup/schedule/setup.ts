@@ -1,8 +1,9 @@
 /** Sets the schedule, after every voter has proved that it can write to the place: each may become the leader. */
-import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
+
 import { randomBytes } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import { isRefusal, type Refusal, refuse } from '../../../http/reply.ts'
+import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { sendToOperatorPort } from '../../../platform/agent-client.ts'
 import { hasLevelSoon } from '../../../platform/feature-level.ts'

@@ -1,10 +1,11 @@
 /** `rules compile`: one gateway after another, so that never two of them reload at the same moment. */
-import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
+
 import { PREVIEW_NOTICE } from '../../../cli/changes.ts'
 import { jsonRequest, parseBody } from '../../../cli/client.ts'
 import type { Command } from '../../../cli/command.ts'
 import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'
 import { type Context, printResult, secondsOption } from '../../../cli/context.ts'
+import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
 import {
   COMPILE_MS_DEFAULT,
   COMPILE_MS_MAX,
@@ -74,9 +75,7 @@ async function compile(
 function readFleet({ client }: Context, path: string): Promise<FleetRules> {
   return client.get<FleetRules>(path).catch((error: unknown) => {
     if (!(error instanceof CommandError && error.status === 404)) throw error
-    throw failure(
-      TOO_OLD_FOR.gatewayCommand,
-    )
+    throw failure(TOO_OLD_FOR.gatewayCommand)
   })
 }
 

@@ -1,10 +1,10 @@
 /** The requests that the commands of `config-sync` share. */
 
-import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
 import { randomUUID } from 'node:crypto'
 import { answerError, type ClientRequest, jsonRequest, parseBody } from '../../../cli/client.ts'
 import { failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
+import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
 import { fetchMemberStatuses } from '../../cluster/commands.ts'
 import type { ChangeResult, FleetStatus } from '../api-types.ts'
 import { type KvRow, readPrefix } from '../companion/agent.ts'
@@ -12,8 +12,7 @@ import type { Files } from '../revisions/files.ts'
 import type { RollbackRequest } from '../revisions/requests.ts'
 import type { ConfigSyncStatus } from '../status.ts'
 
-export const NO_REVISIONS =
-  TOO_OLD_FOR.revisions
+export const NO_REVISIONS = TOO_OLD_FOR.revisions
 
 export interface MemberStatus {
   readonly id: string

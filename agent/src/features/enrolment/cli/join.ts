@@ -1,4 +1,3 @@
-import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
 import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import type { Config } from '../../../config/config.ts'
@@ -7,6 +6,7 @@ import { hostOf } from '../../../host/commands.ts'
 import type { Host } from '../../../host/host.ts'
 import { FailedAfterStart } from '../../../host/set-up.ts'
 import { gatewayOptionIn } from '../../../host/without-nginx.ts'
+import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { createKeyPair, keyText } from '../../../os/key-pairs.ts'
 import { type HostPort, parseHostPort } from '../../../os/sockets.ts'
@@ -140,8 +140,7 @@ async function enrol(
     publicKey: keyText(publicKey),
   }
   const offer = await apply(contact, { ...application, step: 'check' })
-  if (options.label && !offer.takesLabels)
-    throw failure(TOO_OLD_FOR.labels)
+  if (options.label && !offer.takesLabels) throw failure(TOO_OLD_FOR.labels)
   await checkRaftPort(offer)
   const welcome = host.dryRun ? offer : await apply(contact, { ...application, step: 'join' })
   const { cluster, node, members } = welcome

@@ -1,5 +1,5 @@
 /** Waiting for the end of a rollout, and the exit status of each of its states. */
-import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
+
 import {
   gatewayLines,
   printWarnings,
@@ -9,6 +9,7 @@ import {
 import { awaitVerdict, type Outcome } from '../../../changes/cli/wait.ts'
 import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
+import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { POLICIES, type Policy } from '../../../model/gateways/policies.ts'
 import { reasonLines } from '../../../model/gateways/progress-text.ts'

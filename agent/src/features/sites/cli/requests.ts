@@ -1,10 +1,10 @@
 /** The commands' requests to `/v1/sites`. */
 
-import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
 import { answerError, jsonRequest, parseBody } from '../../../cli/client.ts'
 import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { explainedError, newPartsOfSpec } from '../../../legacy/changes/unknown-parts.ts'
+import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
 import {
   type FieldError,
   SITES_PATH,
@@ -42,9 +42,7 @@ export async function readSite(
   return client.get<SiteInfo>(pathOf(name) + query).catch((error: unknown) => {
     if (!(error instanceof CommandError) || error.status !== 404) throw error
     if (error.code === 'NO_SITE') return null
-    throw failure(
-      TOO_OLD_FOR.gatewayCommand,
-    )
+    throw failure(TOO_OLD_FOR.gatewayCommand)
   })
 }
 

@@ -1,11 +1,12 @@
 /** `raft-nginx site logs` */
-import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
+
 import { setTimeout as pause } from 'node:timers/promises'
 import { parseBody } from '../../../cli/client.ts'
 import type { Command } from '../../../cli/command.ts'
 import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { withQuery } from '../../../client/encoding.ts'
+import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
 import { harmless } from '../../../lib/harmless.ts'
 import { normalName } from '../../../model/host-names.ts'
 import {
@@ -149,9 +150,7 @@ async function fetchRequests(
     .expect({ method: 'GET', path, repeatable: true, ...(signal && { signal }) })
     .catch((error: unknown) => {
       if (!(error instanceof CommandError) || error.status !== 404) throw error
-      throw failure(
-        TOO_OLD_FOR.requestsCommand,
-      )
+      throw failure(TOO_OLD_FOR.requestsCommand)
     })
   return parseBody<SiteRequests>(answer)
 }
