@@ -5,7 +5,8 @@ x-frames: &frames
 sites:
   magento.example:
     directory: /var/www/magento/pub
-    php: [unix:/run/php/php-fpm.sock]
+    # A php-fpm pool of its own, because other sites of the pool would get its PHP_VALUE.
+    php: [unix:/run/php/magento-php-fpm.sock]
     scripts:
       [
         /index.php,

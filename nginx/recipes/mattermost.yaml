@@ -6,5 +6,4 @@ sites:
     check: /api/v4/system/ping
     bodySize: 100m
     cache: true
-    requestHeaders: { X-Frame-Options: SAMEORIGIN }
     headers: { Strict-Transport-Security: max-age=15768000 }

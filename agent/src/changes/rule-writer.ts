@@ -13,7 +13,7 @@ import {
   type RuleRoom,
   type RulesChanged,
 } from '../model/rules/api-types.ts'
-import type { Finding, GuardRequest } from '../model/rules/guards.ts'
+import type { Finding } from '../model/rules/guards.ts'
 import type { WriteOutcome } from '../node/node-api.ts'
 import type { Clock } from '../os/clock.ts'
 import { oneAtATime } from '../os/one-at-a-time.ts'
@@ -22,7 +22,7 @@ import { catchUp, commit, type RecordNode, WriteFailed } from '../platform/recor
 import { firstWarnings, ROUTE_OVERRIDE, strictRefusal } from '../platform/strict.ts'
 import type { RuleSet } from './active/rule-set.ts'
 import type { Guard } from './guards/guard.ts'
-import { GuardRun } from './guards/guard-run.ts'
+import { GuardRun, type GuardSelection } from './guards/guard-run.ts'
 import { commitChange, type PreparedChange } from './history/record.ts'
 import { type Recorded, RuleRecorder } from './history/recording.ts'
 import { ChangePlan } from './plan/change-plan.ts'
@@ -101,7 +101,7 @@ export interface Author extends Recorded {
   /** The write commits the staged change, with these further operations. Its rules are complete. */
   readonly commits?: readonly Operation[]
   /** Missing: no guard runs. */
-  readonly guards?: GuardRequest | undefined
+  readonly guards?: GuardSelection | undefined
   /** Whether warnings refuse its write. Missing: they do not. */
   isStrict?(): Promise<boolean>
   /** At this moment. Null: all. @throws Forbidden */

@@ -1,5 +1,5 @@
 /** What the page wants of the leader's guards, and what it does with their findings. */
-import { NEW_BACKENDS_DOWN } from '../../src/model/pools/reasons.ts'
+import { NEW_BACKENDS_DOWN, SITE_BACKENDS_DOWN } from '../../src/model/pools/reasons.ts'
 import { GUARD_REFUSED, type GuardRequest, severitiesOf } from '../../src/model/rules/guards.ts'
 import { Overridable } from '../forms/faults.ts'
 import { codeOf, messageOf } from '../lib/api.ts'
@@ -7,6 +7,11 @@ import { codeOf, messageOf } from '../lib/api.ts'
 const GUARDS: GuardRequest = {
   severities: severitiesOf(NEW_BACKENDS_DOWN, 'refuse'),
   confirm: true,
+}
+
+/** The reader may still be typing an address, so a preview does not wait for backends that replace others. */
+export const PREVIEW_GUARDS: GuardRequest = {
+  severities: severitiesOf([...NEW_BACKENDS_DOWN, SITE_BACKENDS_DOWN], 'off'),
 }
 
 interface Guarding {

@@ -11,7 +11,7 @@ import { capitalize, commandWith, formatNumber, plural } from '../lib/format.ts'
 import type { Done } from '../parts/actions.tsx'
 import { Notice } from '../parts/basics.tsx'
 import { DifferenceLines } from '../parts/difference.tsx'
-import { withGuards } from '../rules/guards.ts'
+import { PREVIEW_GUARDS, withGuards } from '../rules/guards.ts'
 import { GROUP } from '../rules/rule-draft.ts'
 
 const MISTAKES_SHOWN = 100
@@ -64,7 +64,10 @@ function commandOf(values: Values, isForced: boolean): string {
 export function ApplyForm(): JSX.Element {
   const shown = useRef<FileAnswer | null>(null)
   const preview = async (values: Values, signal?: AbortSignal): Promise<JSX.Element> => {
-    const answer = await askJson<FileAnswer>('/v1/apply', { ...values, preview: true }, signal)
+    const ask = (more: object): Promise<FileAnswer> =>
+      askJson('/v1/apply?strict=false', { ...values, preview: true, ...more }, signal)
+    // An older leader rejects `guards`, and a refusal must not hide the difference.
+    const answer = await ask({ guards: PREVIEW_GUARDS }).catch(() => ask({}))
     if (!signal?.aborted) shown.current = answer
     const { text, allowRemoval } = values
     if (answer.mistakes.length > 0) return <Mistakes {...answer} text={String(text)} />
@@ -126,7 +129,7 @@ function Mistakes({ mistakes, text }: FileAnswer & { readonly text: string }): J
 }
 
 function Plan(answer: FileAnswer): JSX.Element {
-  const { difference, notes, doubt, adopted, name } = answer
+  const { difference, notes, doubt, adopted, name, findings } = answer
   const all = [
     ...(name === null ? ['the file has no name, so it owns nothing, and removes nothing'] : []),
     ...(adopted > 0 ? [`the file will own ${formatNumber(adopted)} that exist already`] : []),
@@ -142,6 +145,11 @@ function Plan(answer: FileAnswer): JSX.Element {
           If it is complete and the right file, confirm that below “What the file owns”.
         </Notice>
       )}
+      {messagesOf(findings).map(line => (
+        <p key={line} class="warn toned">
+          {capitalize(line)}
+        </p>
+      ))}
       {lines.length > 0 && <DifferenceLines lines={lines} />}
       {all.slice(0, NOTES_SHOWN).map(note => (
         <small key={note}>{capitalize(note)}.</small>

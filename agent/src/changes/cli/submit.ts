@@ -11,6 +11,7 @@ import {
 import type { PlannedChange, RuleChange, RulesChanged } from '../../model/rules/api-types.ts'
 import {
   type Finding,
+  findingText,
   GUARD_REFUSED,
   type GuardRequest,
   messagesOf,
@@ -32,12 +33,15 @@ export interface GuardChoice {
   readonly wait?: { readonly reasons: readonly string[]; readonly ms: number }
   /** In strict mode, a terminal is asked about findings of the severity `confirm`. */
   readonly ask?: YesOption
+  /** Words a finding for the command's user. Default: `findingText`. */
+  readonly describe?: (finding: Finding) => string
   /** The features' guards that the command runs itself if the leader is too old for them: see older-leader.ts. */
   readonly forOlderLeader?: readonly Guard[]
 }
 
 export interface Receipt {
   readonly counts: RulesChanged
+  readonly findings?: readonly Finding[]
   /** Missing for an import. */
   readonly planned?: readonly PlannedChange[] | undefined
 }
@@ -54,7 +58,7 @@ export async function submitChanges(
   local?: LocalPlan | null,
 ): Promise<Receipt> {
   const { checks } = context
-  const { severities, ask = { yes: true }, forOlderLeader = [] } = choice
+  const { severities, ask = { yes: true }, forOlderLeader = [], describe = findingText } = choice
   const send = senderFor(context, changes, forOlderLeader, local)
   const patience = new Patience(context, choice.wait)
   let confirm = mayAsk(context, ask) && (await checks.isStrict())
@@ -63,8 +67,8 @@ export async function submitChanges(
     const request = { severities: { ...severities, ...severitiesOf(awaited, 'refuse') }, confirm }
     const { counts, planned, findings = [] } = await send(request)
     if (counts !== undefined) {
-      checks.warn(messagesOf(findings))
-      return { counts, planned }
+      checks.warn(findings.map(describe))
+      return { counts, planned, findings }
     }
     const refusing = findings.filter(({ refuses }) => refuses)
     const lasting = refusing.filter(({ reason }) => !awaited.includes(reason))
@@ -132,7 +136,7 @@ function senderFor(
 
 function refusalOf(
   findings: readonly Finding[],
-  { severities = {}, wait }: GuardChoice,
+  { severities = {}, wait, describe = findingText }: GuardChoice,
 ): CommandError {
   const firm = findings.filter(({ severity }) => severity === 'refuse')
   const [first] = firm.length > 0 ? firm : findings
@@ -142,7 +146,7 @@ function refusalOf(
   if (firm.length === 0)
     return new CommandError(
       EXIT.failed,
-      strictRefusal(messagesOf(findings), override ?? '--no-strict'),
+      strictRefusal(findings.map(describe), override ?? '--no-strict'),
       answer,
     )
   const causes = messagesOf(firm.filter(each => each.reason === reason)).join('\n')

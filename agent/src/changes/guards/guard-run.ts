@@ -15,12 +15,17 @@ import {
 
 /** Less than a command waits for a response by default. */
 export const SLOW_GUARD_MS = 9_000
-/** Of each reason. */
+/** The findings that a request gets for each reason. */
 const FINDINGS_MAX = 20
+
+export interface GuardSelection extends GuardRequest {
+  /** Only the reasons in `severities` are checked. */
+  readonly isExclusive?: boolean
+}
 
 export interface GuardRunOptions {
   readonly guards: readonly Guard[]
-  readonly request: GuardRequest
+  readonly request: GuardSelection
   readonly clock: Pick<Clock, 'after'>
   isStrict(): Promise<boolean>
   gateways(): readonly string[]
@@ -50,7 +55,7 @@ export class GuardRun {
     const findings: Finding[] = []
     let isComplete = true
     for (const [guard, changes] of concerned) {
-      const found = changes.length > 0 ? this.#observe(guard, changes, plan) : []
+      const found = changes.length > 0 ? await this.#observe(guard, changes, plan) : []
       if (found === null) isComplete = false
       else findings.push(...(await this.#judge(guard, found)))
     }
@@ -62,12 +67,17 @@ export class GuardRun {
     for (const check of this.#slowChecks.values()) check.found = await check.result
   }
 
-  #observe(guard: Guard, changes: readonly RuleDiff[], plan: ChangePlan): Observation[] | null {
+  async #observe(
+    guard: Guard,
+    changes: readonly RuleDiff[],
+    plan: ChangePlan,
+  ): Promise<Observation[] | null> {
     const earlier = this.#slowChecks.get(guard)
     if (earlier && earlier.basis === basisOf(changes)) return earlier.found
     const deadline = new AbortController()
     const found = guard.check(changes, this.#contextOf(plan, deadline.signal))
     if (Array.isArray(found)) return found
+    if (!(found instanceof Promise)) return finishInTurns(found)
     const late: Observation = {
       reason: this.#reasonsOf(guard)[0] ?? '',
       subjects: changes.slice(0, FINDINGS_MAX).map(subjectOf),
@@ -92,6 +102,7 @@ export class GuardRun {
       before: (kind, id) => plan.before(kind.name, id) as never,
       after: (kind, id) => plan.after(kind.name, id) as never,
       rules: plan,
+      isRestoring: plan.isRestoring,
       gateways: this.#options.gateways,
       signal,
     }
@@ -101,16 +112,12 @@ export class GuardRun {
     const findings: Finding[] = []
     for (const reason of this.#reasonsOf(guard)) {
       const own = found.filter(each => each.reason === reason)
-      if (own.length === 0) continue
       const severity = this.#severityOf(guard, reason)
-      const refuses = await this.#refuses(severity)
-      for (const { ifRefused, ...observation } of own.slice(0, FINDINGS_MAX)) {
-        const message = (refuses && ifRefused) || observation.message
-        findings.push({ ...observation, message, severity, refuses })
-      }
-      const more = own.length - FINDINGS_MAX
-      if (more > 0)
-        findings.push({ reason, subjects: [], message: `and ${more} more`, severity, refuses })
+      const isWaived = ({ isAccepted }: Observation) => isAccepted === true && severity === 'warn'
+      const fresh = own.filter(each => !isWaived(each))
+      if (fresh.length > 0)
+        findings.push(...findingsOf(fresh, severity, await this.#refuses(severity)))
+      findings.push(...findingsOf(own.filter(isWaived), 'inform', false))
     }
     return findings
   }
@@ -121,14 +128,31 @@ export class GuardRun {
     return severity === 'refuse'
   }
 
-  /** Those that are not off. */
+  /** The guard's reasons that are not off. */
   #reasonsOf(guard: Guard): string[] {
     return Object.keys(guard.reasons).filter(reason => this.#severityOf(guard, reason) !== 'off')
   }
 
   #severityOf(guard: Guard, reason: string): Severity {
-    return this.#options.request.severities?.[reason] ?? guard.reasons[reason] ?? 'off'
+    const { severities, isExclusive } = this.#options.request
+    return severities?.[reason] ?? (isExclusive ? 'off' : (guard.reasons[reason] ?? 'off'))
   }
+}
+
+/** @param found all with one reason */
+function findingsOf(
+  found: readonly Observation[],
+  severity: Severity,
+  refuses: boolean,
+): Finding[] {
+  const findings = found.slice(0, FINDINGS_MAX).map(({ ifRefused, isAccepted, ...observation }) => {
+    const message = (refuses && ifRefused) || observation.message
+    return { ...observation, message, severity, refuses }
+  })
+  const { reason } = found[FINDINGS_MAX] ?? {}
+  if (reason === undefined) return findings
+  const message = `and ${found.length - FINDINGS_MAX} more`
+  return [...findings, { reason, subjects: [], message, severity, refuses }]
 }
 
 function basisOf(changes: readonly RuleDiff[]): string {

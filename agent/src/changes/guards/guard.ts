@@ -8,8 +8,9 @@
  *
  * What must never happen: a write waits for the slow guard of another; a change is stored on findings about older rules.
  */
+import type { Work } from '../../lib/work.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'
-import type { Severity } from '../../model/rules/guards.ts'
+import type { Finding, Severity } from '../../model/rules/guards.ts'
 import type { RuleKind, RuleView } from '../../model/rules/kind.ts'
 
 /** A rule that the request adds, changes or removes. Null: it does not exist. */
@@ -28,6 +29,8 @@ export interface GuardContext {
   after<Rule extends CommonFields>(kind: RuleKind<Rule>, id: string): Rule | undefined
   /** The rules that will be active. */
   readonly rules: RuleView
+  /** The request is an undo or a rollback. */
+  readonly isRestoring: boolean
   /** The names of all members and edges. */
   gateways(): readonly string[]
   /** Aborted when a slow guard has had its time. */
@@ -35,15 +38,11 @@ export interface GuardContext {
 }
 
 /** A finding as a guard reports it. The request decides whether it refuses. */
-export interface Observation {
-  readonly reason: string
-  /** `kind/id` */
-  readonly subjects: readonly string[]
-  readonly message: string
+export interface Observation extends Omit<Finding, 'severity' | 'refuses'> {
   /** In place of `message` if the change is refused. */
   readonly ifRefused?: string
-  /** The option of a command that accepts it, such as `--force`. */
-  readonly override?: string
+  /** The stored rule has the same mistake, so strict mode does not refuse the change. */
+  readonly isAccepted?: boolean
 }
 
 export interface Guard {
@@ -52,10 +51,13 @@ export interface Guard {
   /** Called for every rule of an import, so it must be quick. */
   concerns(change: RuleDiff): boolean
   /**
-   * A guard that does I/O returns a promise. Other writes go on meanwhile.
-   * @param changes those that concern it; at least one
+   * A guard that does I/O returns a promise. Other writes go on meanwhile. A guard that computes for long returns `Work`.
+   * @param changes the changes that concern the guard; at least one
    */
-  check(changes: readonly RuleDiff[], context: GuardContext): Observation[] | Promise<Observation[]>
+  check(
+    changes: readonly RuleDiff[],
+    context: GuardContext,
+  ): Observation[] | Work<Observation[]> | Promise<Observation[]>
 }
 
 export function subjectOf({ kind, id }: Pick<RuleDiff, 'kind' | 'id'>): string {

@@ -12,6 +12,8 @@ export interface Review {
   /** The rules that would be written, as they would be stored. */
   readonly after: readonly RuleChange[]
   readonly faults: readonly RuleFault[]
+  /** For guards. It lacks the changes that were refused. */
+  readonly plan: ChangePlan
 }
 
 /** Each round of a reviewer reads all changes, and finds one refusal. */
@@ -41,7 +43,7 @@ export function reviewChanges(
     const reviewer = active.size > 0 && finish(rules.reviewerOf(kind))
     if (reviewer) faults.push(...reviewed(kind, reviewer, active))
   }
-  return { after, faults }
+  return { after, faults, plan }
 }
 
 function refusalOf(plan: ChangePlan, kind: RuleKind, change: RuleChange): RuleFault[] {

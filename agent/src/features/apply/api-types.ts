@@ -55,7 +55,10 @@ export const fileAnswer = z.strictObject({
   rollout: z.int().optional().describe('The change is staged, and goes out with this rollout.'),
   notes: z.array(z.string()),
   warnings: z.array(z.string()).optional().describe('Written rules that look like mistakes.'),
-  findings: z.array(finding).optional().describe('With `guards`: what they have found.'),
+  findings: z
+    .array(finding)
+    .optional()
+    .describe('What the checks of sites have found. `guards` adds those that contact backends.'),
   doubt: z.string().nullable().describe('Why the file may be cut off, or the wrong one.'),
   pools: z
     .array(z.strictObject({ id: z.string(), before: pool, after: pool }))

@@ -6,6 +6,7 @@ import { type GuardChoice, submitChanges } from '../../changes/cli/submit.ts'
 import { countOf, firstLines } from '../../cli/changes.ts'
 import { CommandError, failure } from '../../cli/command-error.ts'
 import { type Context, printResult } from '../../cli/context.ts'
+import { type Finding, findingText } from '../../model/rules/guards.ts'
 import { storedOf } from './declared.ts'
 import { type Difference, differenceOf, idleNotes } from './difference.ts'
 import { limitedTo, readEntries } from './file/entries.ts'
@@ -13,6 +14,7 @@ import { inOrder, type Mistake } from './file/mistakes.ts'
 import { sectionsOf } from './file/sections.ts'
 import { FILE_MIB_MAX } from './file/tree.ts'
 import {
+  checkOffline,
   guardLeader,
   guardRemovals,
   guardsOfFile,
@@ -22,6 +24,7 @@ import {
 import { ownerOf } from './owner.ts'
 import { type Input, type Plan, planFile } from './plan.ts'
 import { report, totalsOf } from './report.ts'
+import { nameOf } from './wanted.ts'
 
 export interface ApplyOptions extends RemovalOptions {
   readonly name?: string
@@ -54,18 +57,19 @@ export async function applyFile(
     // The mistakes are named also if no agent answers.
     const asks = !options.check && entries.length > 0
     const stored = asks ? await listRules(context, {}).then(storedOf, () => null) : null
-    const { mistakes, notes } = planFile({ ...source, stored, nowMs: Date.now() })
-    refuseMistakes(context, source, mistakes)
+    const plan = planFile({ ...source, stored, nowMs: Date.now() })
+    refuseMistakes(context, source, plan.mistakes)
     if (entries.length === 0 && !options.allowRemoval)
       throw failure(
         `${label} has no sites, pools or rules. To remove all entries that it owns, add --allow-removal`,
       )
     if (options.check) {
-      printNotes(context, notes)
+      printNotes(context, plan.notes)
+      const findings = await checkOffline(context, plan, describerOf(source))
       const read = entries.map(({ section, id }) => ({ kind: section.kind.name, id }))
       return printResult(
         context,
-        { valid: true, entries: read },
+        { valid: true, entries: read, findings },
         `${label} is valid: ${totalsOf(entries)}`,
       )
     }
@@ -89,8 +93,13 @@ export async function applyFile(
   await guardRemovals(context, plan, source.text, options)
   if (!context.preview)
     refuseMistakes(context, source, await tlsMistakes(context, plan, entries, false))
-  await write(context, source, plan, guardsOfFile(context, options))
-  await report(context, { name: source.owner.name, plan, difference, notes }, options.wait)
+  const guards = { ...guardsOfFile(context, options), describe: describerOf(source) }
+  const findings = await write(context, source, plan, guards)
+  await report(
+    context,
+    { name: source.owner.name, plan, difference, notes, findings },
+    options.wait,
+  )
 }
 
 async function readSource(context: Context, file: string, options: ApplyOptions): Promise<Source> {
@@ -146,15 +155,15 @@ async function write(
   source: Source,
   first: Plan,
   guards: GuardChoice,
-): Promise<void> {
+): Promise<readonly Finding[]> {
   const textOf = (plan: Plan): string =>
     differenceOf(plan)
       .map(({ line }) => line)
       .join('\n')
   for (let plan = first, attempt = 1; plan.changes.length > 0; attempt++) {
     try {
-      await submitChanges(context, plan.changes, guards)
-      return
+      const { findings = [] } = await submitChanges(context, plan.changes, guards)
+      return findings
     } catch (error) {
       if (!(error instanceof CommandError && error.code === 'CONFLICT')) throw error
     }
@@ -164,6 +173,17 @@ async function write(
       throw failure(
         'nothing was changed: somebody else has changed these rules meanwhile. Run the command again to see the new difference',
       )
+  }
+  return []
+}
+
+/** Puts the file and the line before a finding about a field. */
+function describerOf({ label, entries }: Source): (finding: Finding) => string {
+  const byName = new Map(entries.map(entry => [nameOf(entry), entry]))
+  return finding => {
+    const { subjects, field } = finding
+    const line = field === undefined ? undefined : byName.get(subjects[0] ?? '')?.lineOf(field)
+    return (line === undefined ? '' : `${label}:${line}: `) + findingText(finding)
   }
 }
 

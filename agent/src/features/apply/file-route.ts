@@ -1,6 +1,7 @@
 /** `POST /v1/apply`: what the command does with a file, for the web page, which cannot plan by itself. */
 
 import { once } from 'node:events'
+import type { GuardSelection } from '../../changes/guards/guard-run.ts'
 import { writeRules } from '../../changes/requests.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { uncachedJson } from '../../http/exchange.ts'
@@ -10,7 +11,9 @@ import { FOR_ADMINS, type Request, type RouteOf, route } from '../../http/route.
 import { WITH_STRICT_MODE } from '../../http/strict-mode.ts'
 import { featureLevelOf, THIS_RELEASE } from '../../lib/releases.ts'
 import { CHANGES_MAX, type RuleFields } from '../../model/rules/api-types.ts'
+import { severitiesOf } from '../../model/rules/guards.ts'
 import { startWorkerThread } from '../../os/worker-files.ts'
+import { offlineSiteGuard } from '../sites/feature.ts'
 import { type FileAnswer, type FileQuestion, fileAnswer, fileQuestion } from './api-types.ts'
 import type { Held } from './declared.ts'
 import { isTransient } from './export.ts'
@@ -27,6 +30,12 @@ const OUTDATED = refuse(
   'CONFLICT',
   'nothing was changed: somebody else has changed these rules meanwhile, so the planned changes are out of date',
 )
+
+/** A request without `guards` gets these findings. They contact no backend and never refuse. */
+const ONLY_OFFLINE_CHECKS: GuardSelection = {
+  severities: severitiesOf(Object.keys(offlineSiteGuard().reasons), 'inform'),
+  isExclusive: true,
+}
 
 let threads = 0
 
@@ -101,12 +110,15 @@ async function applyFile(
     text: `site ${name}: ${fault}`,
   }))
   const { preview, guards } = body
-  const isDone = changes.length === 0 || (preview && guards === undefined)
-  if (mistakes.length > 0 || isDone) return { ...answer, mistakes }
-  const written = await writeRules(book, { ...request, body: { changes, guards } }, { preview })
-  if (!('written' in written)) return written
+  if (mistakes.length > 0 || changes.length === 0) return { ...answer, mistakes }
+  const selection = guards ?? ONLY_OFFLINE_CHECKS
+  const change = { ...request, body: { changes, guards: selection } }
+  const written = await writeRules(book, change, { preview })
+  // A preview without `guards` shows the difference, also if the leader would refuse the change.
+  const isOnlyDifference = preview && guards === undefined
+  if (!('written' in written)) return isOnlyDifference ? answer : written
   const { rollout, warnings, findings } = written
-  return { ...answer, rollout, warnings, findings }
+  return isOnlyDifference ? { ...answer, findings } : { ...answer, rollout, warnings, findings }
 }
 
 function refusalOfWrite(body: FileQuestion, { digest, doubt }: FileAnswer): Refusal | null {

@@ -1,6 +1,7 @@
 /** What must hold before a plan is written. Each guard throws a CommandError, and nothing is changed then. */
 
 import type { GuardChoice } from '../../changes/cli/submit.ts'
+import { GuardRun } from '../../changes/guards/guard-run.ts'
 import { askTerminal } from '../../cli/ask.ts'
 import { countOf } from '../../cli/changes.ts'
 import { jsonRequest, parseBody } from '../../cli/client.ts'
@@ -8,9 +9,12 @@ import { failure } from '../../cli/command-error.ts'
 import type { Context } from '../../cli/context.ts'
 import { SOME_BACKENDS_DOWN } from '../../model/pools/reasons.ts'
 import { CHANGES_MAX, type RulesChanged } from '../../model/rules/api-types.ts'
+import type { Finding } from '../../model/rules/guards.ts'
 import type { Site } from '../../model/sites/site.ts'
+import { SystemClock } from '../../os/clock.ts'
 import { type GuardOptions, whenReplacing } from '../pools/commands.ts'
 import type { Pool } from '../pools/feature.ts'
+import { offlineSiteGuard } from '../sites/commands.ts'
 import { TLS_PATH, TLS_SITES_MAX, type TlsFaults, type TlsQuestion } from './api-types.ts'
 import type { Entry } from './file/entries.ts'
 import type { Mistake } from './file/mistakes.ts'
@@ -82,7 +86,29 @@ export function changedPools(plan: Plan): { id: string; before: Pool; after: Poo
 
 /** As `pool set`, but every new backend must answer. */
 export function guardsOfFile(context: Context, options: GuardOptions): GuardChoice {
-  return whenReplacing(context, { ...options, yes: true }, { [SOME_BACKENDS_DOWN]: 'refuse' })
+  const more = { [SOME_BACKENDS_DOWN]: 'refuse' } as const
+  const choice = whenReplacing(context, { ...options, yes: true }, more)
+  return { ...choice, forOlderLeader: [...(choice.forOlderLeader ?? []), offlineSiteGuard()] }
+}
+
+/** Runs the checks of sites that need no cluster, and prints their findings. Only `--strict` lets them refuse. */
+export async function checkOffline(
+  { checks }: Context,
+  { reviewed }: Plan,
+  describe: (finding: Finding) => string,
+): Promise<Finding[]> {
+  checks.ignoreCluster()
+  const run = new GuardRun({
+    guards: [offlineSiteGuard()],
+    request: {},
+    clock: new SystemClock(),
+    isStrict: () => checks.isStrict(),
+    gateways: () => [],
+  })
+  const findings = (await run.check(reviewed)) ?? []
+  await checks.warnOrRefuse(findings.filter(({ refuses }) => refuses).map(describe))
+  checks.warn(findings.map(describe))
+  return findings
 }
 
 /** The sites with TLS that change. */

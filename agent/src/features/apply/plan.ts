@@ -8,6 +8,7 @@
  * unasked; a second run writes anything.
  */
 
+import type { ChangePlan } from '../../changes/plan/change-plan.ts'
 import { reviewChanges } from '../../changes/plan/review.ts'
 import type { RuleChange, RuleFields } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
@@ -42,6 +43,8 @@ export interface Plan extends Findings {
   readonly steps: readonly Step[]
   readonly before: Stored
   readonly after: Stored
+  /** The changes as the leader would plan them, for the guards of `--check`. */
+  readonly reviewed: ChangePlan
   /** Empty if nothing is to be written. Otherwise with a guard for each rule that stays. */
   readonly changes: readonly RuleChange[]
   /** Entries that this file has owned. */
@@ -65,7 +68,7 @@ export function planFile(input: Input): Plan {
     ...[...wanted.values()].map(({ kind, id, rule }) => ({ kind, id, rule })),
     ...gone.map(({ section, id }) => ({ kind: section.kind.name, id, rule: null })),
   ]
-  drafts.push(...unusedPools(drafts, named, before, findings))
+  drafts.push(...unusedPools(drafts, named, before))
   const review = reviewChanges(kinds, drafts, before, nowMs)
   const after = overlay(before, review.after)
   findings.mistakes.push(
@@ -97,6 +100,7 @@ export function planFile(input: Input): Plan {
     steps: [...entries.map(stepOf), ...gone.map((each): Step => ({ ...each, action: 'remove' }))],
     before,
     after,
+    reviewed: review.plan,
     changes: writes ? drafts.map(draft => changeOf(draft, differs(draft), marks, before)) : [],
     owned: own.size,
     adopted: written.filter(

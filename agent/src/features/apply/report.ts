@@ -4,19 +4,13 @@ import { confirmChanges } from '../../changes/cli/confirm.ts'
 import { reportAndConfirm } from '../../changes/cli/verdict-text.ts'
 import { countOf, did, firstLines, LINES_MAX, reportChange } from '../../cli/changes.ts'
 import type { Context } from '../../cli/context.ts'
+import type { Finding } from '../../model/rules/guards.ts'
 import type { SiteStatus } from '../../model/sites/api-types.ts'
 import { areAllOff, namesBehind, siteVerdict } from '../../model/sites/gateways.ts'
 import { poolsOf } from '../../model/sites/parts.ts'
 import { probe, SiteRequests } from '../pools/commands.ts'
 import type { Pool } from '../pools/feature.ts'
-import {
-  awaitRemoval,
-  awaitSites,
-  deadPoolWarnings,
-  partLines,
-  requireActive,
-  viewOf,
-} from '../sites/commands.ts'
+import { awaitRemoval, awaitSites, partLines, requireActive, viewOf } from '../sites/commands.ts'
 import type { Difference } from './difference.ts'
 import type { Section } from './file/sections.ts'
 import type { Plan } from './plan.ts'
@@ -27,6 +21,7 @@ export interface Outcome {
   readonly plan: Plan
   readonly difference: readonly Difference[]
   readonly notes: readonly string[]
+  readonly findings: readonly Finding[]
 }
 
 export function totalsOf(entries: readonly { readonly section: Section }[]): string {
@@ -43,7 +38,7 @@ export async function report(
   outcome: Outcome,
   waitMs: number | undefined,
 ): Promise<void> {
-  const { name, plan, difference, notes } = outcome
+  const { name, plan, difference, notes, findings } = outcome
   const changed = new Set(difference.flatMap(({ kind, id }) => (kind === 'site' ? id : [])))
   const sites = context.preview ? [] : await siteStatuses(context, plan, changed, waitMs)
   const shown = sites.filter(site => changed.has(site.name))
@@ -64,7 +59,7 @@ export async function report(
       : []),
   ]
   const excused = excusedSites(sites, changed)
-  const warnings = [...shown.flatMap(deadPoolWarnings), ...excused.map(offWarning)]
+  const warnings = excused.map(offWarning)
   const owns = context.preview ? 'would own' : 'now owns'
   const remarks = [
     ...firstLines(warnings).map(line => `warning: ${line}`),
@@ -82,6 +77,7 @@ export async function report(
     adopted: plan.adopted,
     notes,
     warnings,
+    findings,
     sites,
   }
   if (context.preview) return reportChange(context, { summary, json })

@@ -5,20 +5,16 @@ import { isPoolNameOf } from '../../model/sites/pool-names.ts'
 import { overlay, type Stored } from './declared.ts'
 import type { Entry } from './file/entries.ts'
 import type { OwnRule } from './marks.ts'
-import { type Findings, nameOf } from './wanted.ts'
+import { nameOf } from './wanted.ts'
 
-/** The pools that sites and canaries use, each with one of its users. */
-function usersOf(stored: Stored): Map<string, string> {
-  const sites = [...stored('site').values()].flatMap(({ id, rule }) =>
-    poolsOf(rule).map(pool => [pool, `the site ${id} uses it`] as const),
-  )
-  const canaries = [...stored('canary').values()].flatMap(({ id, rule: { to } }) =>
-    [id, String(to)].map(pool => [pool, `the canary ${id} uses it`] as const),
-  )
-  const registered = [...stored('registered').keys()].map(
-    pool => [pool, 'backends are registered in it'] as const,
-  )
-  return new Map([...registered, ...canaries, ...sites])
+/** The pools that sites, canaries or registered backends use. */
+function usedPools(stored: Stored): Set<string> {
+  const ofSites = [...stored('site').values()].flatMap(({ rule }) => poolsOf(rule))
+  const ofCanaries = [...stored('canary').values()].flatMap(({ id, rule: { to } }) => [
+    id,
+    String(to),
+  ])
+  return new Set([...ofSites, ...ofCanaries, ...stored('registered').keys()])
 }
 
 /** A pool that the file has had below `pools:` becomes a site's own if the site now names the servers. */
@@ -36,14 +32,13 @@ export function freedPools(
   })
 }
 
-/** Those that no site has any more go, unless something else uses them. @param named `kind/id` of all that the file has */
+/** Deletes a site's own pools once nothing refers to them. @param named `kind/id` of all that the file has */
 export function unusedPools(
   drafts: readonly RuleChange[],
   named: ReadonlySet<string>,
   before: Stored,
-  { notes }: Findings,
 ): RuleChange[] {
-  const users = usersOf(overlay(before, drafts))
+  const used = usedPools(overlay(before, drafts))
   const sites = new Map(
     drafts.flatMap(({ kind, id, rule }) => (kind === 'site' ? [[id, rule]] : [])),
   )
@@ -52,8 +47,6 @@ export function unusedPools(
     const wasUsed =
       now !== undefined && poolsOf(before('site').get(String(site))?.rule ?? {}).includes(id)
     if (!wasUsed || applied || named.has(`pool/${id}`) || poolsOf(now ?? {}).includes(id)) return []
-    if (!users.has(id)) return { kind: 'pool', id, rule: null }
-    notes.push(`pool ${id} stays: ${users.get(id)}`)
-    return []
+    return used.has(id) ? [] : { kind: 'pool', id, rule: null }
   })
 }

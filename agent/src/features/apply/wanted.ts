@@ -3,13 +3,7 @@
 import { serialAt } from '../../changes/plan/change-plan.ts'
 import type { RuleFields } from '../../model/rules/api-types.ts'
 import type { SiteSpec } from '../../model/sites/site.ts'
-import {
-  BadSite,
-  limitWarnings,
-  planSite,
-  scriptWarnings,
-  variableWarnings,
-} from '../sites/commands.ts'
+import { BadSite, planSite } from '../sites/commands.ts'
 import type { Server, Stored } from './declared.ts'
 import type { Entry } from './file/entries.ts'
 import { fieldsAmongHeaders } from './file/indentation.ts'
@@ -125,9 +119,7 @@ function siteRules(entry: Entry, stored: Stored, findings: Findings): Omit<Wante
       ...withMaintenance(entry, stored, findings),
       ...impliedTls(entry, stored, findings),
     }
-    const { changes, site } = planSite(entry.id, spec, stored)
-    const warnings = [...scriptWarnings(site), ...variableWarnings(site), ...limitWarnings(site)]
-    findings.notes.push(...warnings.map(text => `${titleOf(entry)}: ${text}`))
+    const { changes } = planSite(entry.id, spec, stored)
     // Which pools go is decided when all changes are known.
     return changes.flatMap(({ kind, id, rule }) => (rule === null ? [] : { kind, id, rule }))
   } catch (error) {

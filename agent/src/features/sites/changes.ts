@@ -18,12 +18,10 @@ import {
 import { hashPassword } from '../../model/sites/passwords.ts'
 import { poolNameOf } from '../../model/sites/pool-names.ts'
 import { type Site, type SiteSpec, siteSchema, siteSpec } from '../../model/sites/site.ts'
-import type { Pool } from '../pools/feature.ts'
-import { limitWarnings } from './limit-warnings.ts'
+import { CANARY, type Pool, REGISTERED } from '../pools/feature.ts'
+import { SITE } from './kind.ts'
 import { poolFor, serverFieldsOf } from './own-pools.ts'
 import { renderingFault } from './render/take-over.ts'
-import { protocolWarnings, scriptWarnings } from './script-warnings.ts'
-import { variableWarnings } from './variable-warnings.ts'
 
 /** The stored rules of a kind by id, also those that are off. The kinds site, pool, canary and registered are read. */
 export type Stored = (
@@ -37,7 +35,6 @@ export interface SitePlan {
   readonly site: Site | null
   /** its own, by name */
   readonly pools: ReadonlyMap<string, Pool>
-  readonly warnings: readonly string[]
 }
 
 export class BadSite extends Error {
@@ -76,10 +73,12 @@ function errorOf(issue: z.core.$ZodIssue): FieldError {
   return { field: issue.path.join('.'), message: (inner ?? issue).message }
 }
 
-/** The rules that are not switched off. */
-export function viewOf(stored: Stored): RuleView {
-  const all = ({ name }: { readonly name: string }) =>
-    new Map([...stored(name)].flatMap(([id, { rule }]) => (rule.off ? [] : [[id, rule] as const])))
+/** @param withOff also the rules that are switched off */
+export function viewOf(stored: Stored, withOff = false): RuleView {
+  const all = ({ name }: { readonly name: string }) => {
+    const rules = [...stored(name)].map(([id, { rule }]) => [id, rule] as const)
+    return new Map(rules.filter(([, rule]) => withOff || !rule.off))
+  }
   return { all } as RuleView
 }
 
@@ -101,8 +100,17 @@ export function indexOf(name: string, stored: Stored): number {
 
 /** The site with the servers of its own pools. `planSite` makes the same rules of it. */
 export function specOf(name: string, site: Site, stored: Stored): SiteSpec {
+  return specWith(name, site, pool => storedPool(pool, stored))
+}
+
+/** Like `specOf`, for pools that are not stored yet. */
+export function specWith(
+  name: string,
+  site: Site,
+  poolNamed: (name: string) => Pool | undefined,
+): SiteSpec {
   const withServers = <Own extends SiteLocation>(location: Own): Own => {
-    const pool = storedPool(location.pool ?? '', stored)
+    const pool = poolNamed(location.pool ?? '')
     if (pool?.site !== name || location.pool !== poolNameOf(name, pathKey(location)))
       return location
     return { ...location, pool: undefined, ...serverFieldsOf(pool, location) }
@@ -129,7 +137,7 @@ export function planSite(
   const used = poolsOf(site ?? {})
   const left = (keepsPools ? [] : poolsOf(old ?? {}))
     .filter(pool => !used.includes(pool) && storedPool(pool, stored)?.site === name)
-    .map(pool => ({ pool, user: userOf(pool, name, stored) }))
+    .filter(pool => userOfPool(pool, name, viewOf(stored, true)) === null)
   const change = (kind: string, id: string, rule: CommonFields | null): RuleChange => ({
     kind,
     id,
@@ -140,17 +148,10 @@ export function planSite(
     changes: [
       ...[...pools].map(([id, pool]) => change('pool', id, pool)),
       change('site', name, site),
-      ...left.flatMap(({ pool, user }) => (user === null ? change('pool', pool, null) : [])),
+      ...left.map(pool => change('pool', pool, null)),
     ],
     site,
     pools,
-    warnings: [
-      ...left.flatMap(({ pool, user }) => (user ? `the pool ${pool} stays: ${user}` : [])),
-      ...scriptWarnings(site),
-      ...protocolWarnings(spec),
-      ...variableWarnings(site),
-      ...limitWarnings(site),
-    ],
   }
 }
 
@@ -223,14 +224,14 @@ function accessOf({ access }: SpecLocation, before: SiteLocation): SiteLocation[
 }
 
 /** What keeps a site's pool when the site no longer uses it. */
-function userOf(pool: string, site: string, stored: Stored): string | null {
-  for (const [id, { rule }] of stored('site')) {
+export function userOfPool(pool: string, site: string, rules: RuleView): string | null {
+  for (const [id, rule] of rules.all(SITE)) {
     if (id !== site && poolsOf(rule).includes(pool)) return `the site ${id} uses it`
   }
-  for (const [id, { rule }] of stored('canary')) {
-    if (id === pool || ('to' in rule && rule.to === pool)) return `the canary ${id} uses it`
+  for (const [id, { to }] of rules.all(CANARY)) {
+    if (id === pool || to === pool) return `the canary ${id} uses it`
   }
-  return stored('registered').has(pool) ? 'backends are registered in it' : null
+  return rules.all(REGISTERED).has(pool) ? 'backends are registered in it' : null
 }
 
 /** Without the fields that are undefined. */

@@ -19,11 +19,9 @@ import { addSetCommand } from './cli/set-command.ts'
 import { awaitGateways, awaitRemoval } from './cli/wait.ts'
 
 export { BadSite, planSite } from './changes.ts'
-export { deadPoolWarnings, partLines } from './cli/report.ts'
+export { offlineSiteGuard } from './checks/list.ts'
+export { partLines } from './cli/report.ts'
 export { awaitRemoval, awaitSites, requireActive } from './cli/wait.ts'
-export { limitWarnings } from './limit-warnings.ts'
-export { scriptWarnings } from './script-warnings.ts'
-export { variableWarnings } from './variable-warnings.ts'
 
 export function addSiteCommands(program: Command): Command {
   const site = program.command('site').description('serve host names on all gateways')

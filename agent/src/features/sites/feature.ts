@@ -9,6 +9,7 @@ import { POOL, type Prober } from '../pools/feature.ts'
 import type { Acl } from '../tokens/feature.ts'
 import type { FleetTraffic } from '../traffic/feature.ts'
 import { BadSite } from './changes.ts'
+import { siteGuards } from './checks/list.ts'
 import { droppedTrafficGuard } from './dropped-traffic.ts'
 import { movedLocationGuard } from './guard.ts'
 import { SITE } from './kind.ts'
@@ -16,6 +17,7 @@ import { SITE_ROUTES } from './routes.ts'
 import { Sites } from './sites.ts'
 
 export { planSite, specOf } from './changes.ts'
+export { offlineSiteGuard } from './checks/list.ts'
 export { asUrl } from './render/escapes.ts'
 export { bodySizeOf } from './render/temporary-files.ts'
 export { SITE }
@@ -41,7 +43,7 @@ export const SITES: Feature<Sites, Needs> = {
       settings: agent.config.sites,
       ownHealth: () => traffic?.monitor.siteHealth() ?? {},
     })
-    rules.addGuards([movedLocationGuard(prober)])
+    rules.addGuards([movedLocationGuard(prober), ...siteGuards(sites)])
     if (traffic) rules.addGuards([droppedTrafficGuard(names => traffic.usage(names))])
     tokens.siteOfPool = name => rules.all(POOL).get(name)?.site
     // So that it sees each change that needs a reload. The rule book logs why it cannot read.

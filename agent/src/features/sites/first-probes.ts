@@ -35,16 +35,28 @@ export function probeChanged(
   const requests = new SiteRequests(
     viewOf(kind => (kind === 'site' ? new Map(sites) : stored(kind))),
   )
-  const results = [...pools].flatMap(([name, pool]) => {
-    const old = storedPool(name, stored)
-    const isSame =
-      JSON.stringify([upOf(old), old?.check, old?.group]) ===
-      JSON.stringify([upOf(pool), pool.check, pool.group])
-    // Each gateway has its own socket.
-    const asked = upOf(pool).filter(address => !address.startsWith('unix:/'))
-    return isSame
-      ? []
-      : probe(prober, asked, requests.addedTo(name, pool)).then(probes => [name, probes] as const)
+  const results = [...pools].map(async ([name, after]) => {
+    const change = { name, before: storedPool(name, stored), after }
+    return [name, await probeIfChanged(prober, change, requests)] as const
   })
   return Promise.all(results).then(entries => new Map(entries))
+}
+
+interface PoolChange {
+  readonly name: string
+  readonly before: Pool | undefined
+  readonly after: Pool
+}
+
+/** Empty if the stored results of the health check still apply. Never rejects. */
+export async function probeIfChanged(
+  prober: Prober,
+  { name, before, after }: PoolChange,
+  requests: SiteRequests,
+): Promise<readonly ServerProbe[]> {
+  const checked = (pool?: Pool): string => JSON.stringify([upOf(pool), pool?.check, pool?.group])
+  if (checked(before) === checked(after)) return []
+  // Each gateway has its own socket.
+  const asked = upOf(after).filter(address => !address.startsWith('unix:/'))
+  return probe(prober, asked, requests.addedTo(name, after))
 }

@@ -12,10 +12,11 @@ import {
   REMAINING_BACKENDS_DOWN,
   SITE_BACKENDS_DOWN,
 } from '../../model/pools/reasons.ts'
-import { type GuardRequest, severitiesOf } from '../../model/rules/guards.ts'
+import { type GuardRequest, type Severities, severitiesOf } from '../../model/rules/guards.ts'
 import { locationsOf, pathKey } from '../../model/sites/parts.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { failingBackends, POOL, type Prober, SiteRequests, upOf } from '../pools/feature.ts'
+import { EDGES_LOSE_CERTIFICATE, POOL_KEPT } from './checks/leftovers.ts'
 import { TRAFFIC_DROPPED } from './dropped-traffic.ts'
 import { SITE } from './kind.ts'
 
@@ -26,15 +27,21 @@ export const BACKEND_REASONS: readonly string[] = [
   SITE_BACKENDS_DOWN,
 ]
 
+const TAKE_OVER: Severities = {
+  [TRAFFIC_DROPPED]: 'off',
+  [POOL_KEPT]: 'off',
+  [EDGES_LOSE_CERTIFICATE]: 'inform',
+}
+
 /**
  * @param checksBackends false: working backends may leave for some that do not answer
  * @param isTakenOver a server of the operator's has its names
  */
 export function siteGuardRequest(checksBackends: boolean, isTakenOver = false): GuardRequest {
-  const ofTraffic = severitiesOf(isTakenOver ? [TRAFFIC_DROPPED] : [], 'off')
+  const ofTakeOver = isTakenOver ? TAKE_OVER : {}
   const ofBackends = severitiesOf(BACKEND_REASONS, checksBackends ? 'refuse' : 'off')
   // The response has the state of each pool.
-  return { severities: { ...ofBackends, ...ofTraffic, [NO_BACKEND_UP]: 'off' } }
+  return { severities: { ...ofBackends, ...ofTakeOver, [NO_BACKEND_UP]: 'off' } }
 }
 
 interface Move {

@@ -1,7 +1,7 @@
 /**
  * Sites: host names that all gateways serve. A site is a rule (kind.ts), and the servers that it names are ordinary pools.
  *
- *     PUT /v1/sites/{name} ─► leader: writer.ts ─► changes.ts makes the rules, guards ask new backends ─► one log entry
+ *     PUT /v1/sites/{name} ─► leader: writer.ts ─► changes.ts makes the rules, guards and checks/ judge them ─► one log entry
  *     each compiler ─► compiled/ ─► `server` blocks ─► a reload       the leader ─► features/certificates/sites/
  *     GET /v1/sites ─► this file asks the gateways once for all sites ─► status.ts
  *
@@ -24,6 +24,7 @@ import type { SiteHealth } from '../../model/traffic/problems.ts'
 import type { Gateways, Reports } from '../compiler/feature.ts'
 import {
   HEALTH,
+  type Pool,
   type Prober,
   REGISTERED,
   type ServerProbe,
@@ -137,7 +138,7 @@ export class Sites {
         paths: locationsOf(site).flatMap(([, place]) =>
           place.pool === pool ? pathKey(place) || '/' : [],
         ),
-        servers: this.#serversOf(pool, survey),
+        servers: this.serversOf(pool, storedPool(pool, stored), survey.probes?.get(pool)),
       })),
       certificate: this.certificates.stateOf(name, site),
       gateways: {
@@ -169,15 +170,19 @@ export class Sites {
     }
   }
 
-  #serversOf(name: string, { stored, probes }: Survey): SiteStatus['pools'][number]['servers'] {
-    const pool = storedPool(name, stored)
+  /** @param probes stand in for verdicts that the checker has not stored yet */
+  serversOf(
+    name: string,
+    pool: Pool | undefined,
+    probes: readonly ServerProbe[] = [],
+  ): SiteStatus['pools'][number]['servers'] {
     if (pool === undefined) return []
     const health = this.book.all(HEALTH).get(name)
     const registered = this.book.all(REGISTERED).get(name)
     return serverStatuses({ pool, health, registered }).map(server => {
       const { state, healthy, detail } = server
       const address = server.address ?? server.name
-      const probe = probes?.get(name)?.find(each => each.address === server.name)
+      const probe = probes.find(each => each.address === server.name)
       if (probe && state === 'up')
         return { name: server.name, address, state, healthy: probe.passed, detail: probe.detail }
       const isUnknown = server.address === null && health !== undefined

@@ -5,17 +5,10 @@ import type { RuleWrite } from '../../changes/rule-writer.ts'
 import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import type { Request } from '../../http/route.ts'
 import { featureLevelOf, newestPart } from '../../lib/releases.ts'
-import { namesText } from '../../model/gateways/progress-text.ts'
-import { messagesOf } from '../../model/rules/guards.ts'
+import { adviceOf, type Finding } from '../../model/rules/guards.ts'
 import type { SiteChanged, SitePut, SiteRemoval } from '../../model/sites/api-types.ts'
 import { changeLines, settingLines } from '../../model/sites/command-words.ts'
-import {
-  locationsOf,
-  namesOf,
-  pathKey,
-  pathsAround,
-  type SpecLocation,
-} from '../../model/sites/parts.ts'
+import { locationsOf, namesOf } from '../../model/sites/parts.ts'
 import { isPoolNameOf } from '../../model/sites/pool-names.ts'
 import type { Site, SiteSpec } from '../../model/sites/site.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
@@ -31,11 +24,8 @@ import {
   storedSite,
 } from './changes.ts'
 import { probeChanged } from './first-probes.ts'
-import { grpcWarnings } from './grpc-hint.ts'
 import { BACKEND_REASONS, siteGuardRequest } from './guard.ts'
 import { newPartsOf } from './kind.ts'
-import { indexWarnings } from './script-warnings.ts'
-import { trustWarnings } from './server-trust.ts'
 import type { Sites } from './sites.ts'
 
 export type SiteWrite = Omit<SitePut, 'spec'> &
@@ -84,36 +74,23 @@ export async function writeSite(
   if (planned.kind === 'refused') checkUse(name, spec, stored)
   if (planned.kind !== 'changed') return failureOf(planned, api)
   const probes = probeChanged(sites.prober, plan, stored)
-  const ofServers = Promise.all([
-    trustWarnings(name, plan),
-    grpcWarnings(name, plan, stored),
-    indexWarnings(plan.site),
-  ])
   const checked = await checkOutside(sites, asker, { write, plan, old })
-  if (!('warnings' in checked)) return checked
+  if (!Array.isArray(checked)) return checked
   const after = withPlan(stored, plan)
   const now = plan.site && specOf(name, plan.site, after)
   const report = {
     name,
     result: resultOf(before, now, planned.counts.written + planned.counts.removed),
     changes: before && now ? changeLines(before, now) : settingLines(now ?? {}),
-    warnings: [
-      ...plan.warnings,
-      ...checked.warnings,
-      ...accessWarnings(before, now),
-      ...loopWarnings(now, sites.settings),
-      ...(await keepWarnings(sites, write)),
-    ],
+    warnings: checked.map(adviceOf),
+    findings: checked,
     before,
   }
   const foreseen = async () => {
     const survey = { ...(await sites.survey(asker.head.token)), probes: await probes }
     return { site: sites.infoOf(name, { ...survey, stored: after }, true), lacking: [] }
   }
-  if (preview) {
-    report.warnings.push(...(await ofServers).flat())
-    return { ...report, ...(await foreseen()) }
-  }
+  if (preview) return { ...report, ...(await foreseen()) }
   const written = await sites.book.write(plan.changes, [], api.node, authorOf(asker))
   if (written.kind !== 'changed') return failureOf(written, api)
   const { rollout } = written.counts
@@ -121,7 +98,7 @@ export async function writeSite(
     rollout === undefined
       ? await awaitActivation(sites, asker, { ...write, old }, probes)
       : { ...(await foreseen()), rollout }
-  return { ...report, warnings: [...report.warnings, ...(await ofServers).flat()], ...arrived }
+  return { ...report, ...arrived }
 }
 
 function levelFor(spec: SiteSpec | null): number {
@@ -171,7 +148,7 @@ async function checkOutside(
   { certificates, book }: Sites,
   asker: Asker,
   { write, plan, old }: Attempt,
-): Promise<{ readonly warnings: readonly string[] } | Reply | Refusal> {
+): Promise<Finding[] | Reply | Refusal> {
   const { name, force, preview, binding } = write
   const { site } = plan
   const rights = asker.caller.rights()
@@ -184,14 +161,15 @@ async function checkOutside(
   if (site === null && write.keep && !preview) await certificates.keep(name)
   const failure = preview || site === null ? null : await certificates.prepare(name, site, binding)
   if (failure !== null) throw badTls(failure)
-  return { warnings: messagesOf(judged.counts.findings) }
+  return [...(judged.counts.findings ?? [])]
 }
 
 /** Backends that do not answer have their own code here, by which clients know that they may wait. */
 function silenceOf(written: RuleWrite): Refusal | null {
   const findings = written.kind === 'guarded' ? written.findings : []
   const silent = findings.find(({ reason }) => BACKEND_REASONS.includes(reason))
-  return silent ? refuse(409, 'SERVERS_SILENT', `nothing was changed: ${silent.message}`) : null
+  if (silent === undefined) return null
+  return { ...refuse(409, 'SERVERS_SILENT', `nothing was changed: ${silent.message}`), findings }
 }
 
 /** @param text may begin with its field */
@@ -208,47 +186,4 @@ function withPlan(stored: Stored, { changes }: SitePlan): Stored {
     else kinds.get(kind)?.set(id, { rule, index })
   }
   return kind => kinds.get(kind) ?? stored(kind)
-}
-
-/** Whoever adds an address list to a path does not expect that this ends the site's password there. */
-function accessWarnings(before: SiteSpec | null, after: SiteSpec | null): string[] {
-  const lines = (spec: SiteSpec | null): string[] =>
-    (spec?.paths ?? []).flatMap((path, _, paths) => {
-      const outer = pathsAround(paths, path).findLast(({ access }) => access)
-      const own = Object.keys(path.access ?? {})
-      const lost = Object.keys((outer ?? spec)?.access ?? {}).filter(field => !own.includes(field))
-      if (own.length === 0 || lost.length === 0) return []
-      return `${pathKey(path)} has its own access settings, so the access settings of ${outer?.path ?? 'the site'} (${lost.join(', ')}) do not apply there`
-    })
-  return lines(after).filter(line => !lines(before).includes(line))
-}
-
-/** Not refused, because the operator's own server may be meant for the members only. */
-async function keepWarnings({ certificates }: Sites, write: SiteWrite): Promise<string[]> {
-  const { name, spec, keep } = write
-  const edges = spec === null && keep ? await certificates.edgesDependingOn(name) : []
-  if (edges.length === 0) return []
-  const edge = edges.length === 1 ? edges[0] : 'EDGE'
-  return [
-    `HTTPS for ${name} stops on ${namesText(edges)}: no site uses the certificate any more, so only edges with a label get it. For each edge that has your own server, run: raft-nginx gateway label ${edge} certificates=without-site`,
-  ]
-}
-
-/** Not refused, because another program may have that port. */
-function loopWarnings(
-  spec: SiteSpec | null,
-  { http, https, address }: Sites['settings'],
-): string[] {
-  const own = [http, https].map(port => `${address ?? '127.0.0.1'}:${port}`)
-  const keepsHost = (place: SpecLocation): boolean =>
-    !Object.keys({ ...spec?.requestHeaders, ...place.requestHeaders }).some(name =>
-      /^host$/i.test(name),
-    )
-  return locationsOf(spec ?? {})
-    .flatMap(([, place]) => (keepsHost(place) ? (place.to ?? []) : []))
-    .filter(word => own.includes(word.replace(/\*\d+$/, '')))
-    .map(
-      word =>
-        `${word} is where the gateway itself serves sites, so requests may loop: name the application's port`,
-    )
 }

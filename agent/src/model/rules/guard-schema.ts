@@ -27,7 +27,9 @@ export const finding = z
   .strictObject({
     reason: z.string().describe('For programs, such as BACKENDS_DOWN.'),
     subjects: z.array(z.string()).describe('KIND/ID of the rules that it is about.'),
+    field: z.string().optional().describe('The field of the first subject, such as paths.0.to.1.'),
     message: z.string(),
+    remedy: z.string().optional().describe('What to change.'),
     severity,
     refuses: z.boolean().describe('Nothing was changed because of it.'),
     override: z.string().optional().describe('The option of a command that accepts it.'),

@@ -11,6 +11,18 @@ export function severitiesOf(reasons: readonly string[], given: Severity): Sever
   return Object.fromEntries(reasons.map(each => [each, given]))
 }
 
+/** The message with its remedy. */
+export function adviceOf({ message, remedy }: Pick<Finding, 'message' | 'remedy'>): string {
+  return remedy === undefined ? message : `${message}; ${remedy}`
+}
+
+/** For a request that may change several rules: `site shop.example: paths.0.to: ADVICE`. */
+export function findingText(finding: Finding): string {
+  const { subjects, field } = finding
+  const place = field === undefined ? '' : `${subjects[0]?.replace('/', ' ')}: ${field}: `
+  return place + adviceOf(finding)
+}
+
 export function messagesOf(findings: readonly Finding[] = []): string[] {
-  return findings.map(({ message }) => message)
+  return findings.map(findingText)
 }

@@ -3,6 +3,7 @@
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
 import { reasonCode } from '../gateways/condition-schema.ts'
+import { finding } from '../rules/guard-schema.ts'
 import { accountBinding, siteCertificate } from './certificate.ts'
 import { type SiteSpec, siteSpec } from './site.ts'
 
@@ -106,7 +107,8 @@ export const siteChanged = z
     name: z.string(),
     result: z.enum(['added', 'changed', 'unchanged', 'removed']),
     changes: texts.describe('One line for each field that differs.'),
-    warnings: texts,
+    warnings: texts.describe('The findings as sentences.'),
+    findings: z.array(finding).optional().describe('Missing if the leader is older than 1.4.'),
     before: shownSpec.nullable().describe('Puts the site back as it was.'),
     site: siteInfo.nullable().describe('null after a removal. In a preview: as it would be.'),
     lacking: z.array(lackingGateway).describe('Gateways that do not have the change yet.'),

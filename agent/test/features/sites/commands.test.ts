@@ -1,8 +1,4 @@
 /** The commands and routes of sites, on an agent without nginx. site-set.process.ts has real gateways. */
-import { writeFileSync } from 'node:fs'
-import { createServer } from 'node:http2'
-import type { AddressInfo } from 'node:net'
-import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { RuleSet } from '../../../src/changes/active/rule-set.ts'
 import type { Caller } from '../../../src/http/permissions.ts'
@@ -14,9 +10,7 @@ import { commandWords } from '../../../src/model/sites/command-words.ts'
 import { hashPassword } from '../../../src/model/sites/passwords.ts'
 import { isPoolNameOf, poolNameOf } from '../../../src/model/sites/pool-names.ts'
 import type { SiteSpec } from '../../../src/model/sites/site.ts'
-import { listen } from '../../../src/os/sockets.ts'
 import { run, speaker } from '../../cli/harness.ts'
-import { temporaryDirectory } from '../../cluster/harness.ts'
 import { realAgent } from '../../http/real-agent.ts'
 import { longTest } from '../../tier.ts'
 import { startServers } from './served.ts'
@@ -56,21 +50,13 @@ await cli('site set one.example www.one.example --to :1 --no-tls')
 await cli('pool set taken.example 127.0.0.1:1')
 
 t.test('the slips of a newcomer are named with their remedy', async t => {
-  const application = temporaryDirectory(t)
-  writeFileSync(join(application, 'index.php'), '')
   for (const [line, stderr] of [
     ['localhost:3000', /write --to localhost:3000/],
     ['--root /srv/a', /served by --directory/],
     [
-      '--directory /srv/a --fallback /index.php --preview',
-      /warning: the fallback \/index.php is a script/,
-    ],
-    [`--directory ${application} --preview`, /warning: .* has index.php, but no index.html/],
-    [
       '--to :1 --cache --credential-header X:Y',
       /--credential-header.*must be the name of a header/,
     ],
-    ['--to localhost --preview', /127\.0\.0\.1:80 is where the gateway itself serves sites/],
   ] as const)
     t.match(await cli(`site set slip.example ${line}`), { stderr }, line)
 })
@@ -254,17 +240,6 @@ longTest('mistakes name their option or field, and change nothing', async t => {
     { status: 409 },
     'a changed pool is a conflict',
   )
-})
-
-t.test('a gRPC server without grpc:// gets a hint', async t => {
-  const grpc = createServer()
-  await listen(grpc, { host: '127.0.0.1', port: 0 })
-  t.teardown(() => void grpc.close())
-  const server = `127.0.0.1:${(grpc.address() as AddressInfo).port}`
-  const preview = (to: string) => cli(`site set rpc.example --no-tls --preview --to ${to}`)
-  t.match(await preview(server), { stderr: `write grpc://${server}` })
-  t.notMatch(await preview(`grpc://${server}`), { stderr: 'HTTP/2' })
-  t.notMatch(await preview(new URL(base).host), { stderr: 'HTTP/2' })
 })
 
 t.test('working servers and used pools are guarded', async t => {

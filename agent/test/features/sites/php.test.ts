@@ -38,7 +38,6 @@ t.test('the backends become a pool, and come back as they are read', async t => 
     specOf(NAME, site ?? {}, () => pools),
     { ...SPEC, php: ['unix:/run/php.sock', 'fpm:9000*2', '127.0.0.1:9001'] },
   )
-  t.match(plan({ to: ['unix:/run/php/php-fpm.sock'] }).warnings, [/FastCGI.*--php/])
 })
 
 t.test('mistakes', async t => {

@@ -141,25 +141,6 @@ t.test("a path's limit also counts the paths that are rewritten to it", async t 
   }
 })
 
-t.test('a rewrite around a limit, and a fallback with a dot, get a warning', async t => {
-  const warningsOf = (spec: object) =>
-    planSite('shop.example', parseSpec(spec), () => new Map()).warnings.join('\n')
-  const withLimits = (rewrite: string, ...paths: string[]) =>
-    warningsOf({
-      to,
-      paths: [{ path: '/en', pattern: '^/en/(.*)', rewrite }],
-      limits: paths.map(path => ({ rate: '5/m', path })),
-    })
-  for (const rewrite of ['/$1', '/login', '/login/$1'])
-    t.match(withLimits(rewrite, '/login'), /^~\S+ in \/en can be rewritten to \/login, whose limit/)
-  t.equal(withLimits('/docs/$1', '/login'), '')
-  t.equal(withLimits('/$1', '/login', '/en'), '')
-  t.equal(withLimits('/$1', '/login', '/en/login'), '')
-  const limits = [{ rate: '5/m', path: '/login' }]
-  t.equal(warningsOf({ to, paths: [{ path: '/en', rewrite: '/$1' }], limits }), '', 'it counts')
-  t.match(warningsOf({ directory, fallback: '/.env' }), /the fallback \/.env is not used/)
-})
-
 t.test('the command and the form make and change them', async t => {
   const specs: SiteSpec[] = [
     { to, check: '/health' },

@@ -16,6 +16,7 @@ import {
   STAGING_HEADER,
   type Staging,
 } from '../../../model/rollouts/api-types.ts'
+import { type Finding, messagesOf } from '../../../model/rules/guards.ts'
 import { awaitCompleted, follow, readRollouts, requireCompleted } from './follow.ts'
 import { stateText } from './text.ts'
 
@@ -119,7 +120,7 @@ export function stagedWrites(
 
 interface Written {
   readonly rollout?: unknown
-  readonly findings?: readonly { readonly message: string }[]
+  readonly findings?: readonly Finding[]
   /** of a site */
   readonly warnings?: readonly string[]
   /** of an import */
@@ -131,6 +132,6 @@ function rolloutIn(body: Buffer): { id: number; warnings: readonly string[] } | 
   const json = parsedOrNull(() => JSON.parse(body.toString()) as Written)
   const id = json?.rollout ?? json?.counts?.rollout
   const findings = json?.findings ?? json?.counts?.findings ?? []
-  const warnings = json?.warnings ?? findings.map(({ message }) => message)
+  const warnings = json?.warnings ?? messagesOf(findings)
   return typeof id === 'number' ? { id, warnings } : null
 }

@@ -68,18 +68,6 @@ function serversText({ name, servers }: SiteStatus['pools'][number], withCauses:
   return `${[isChecked ? count : `${up.length} up`, ...firstLines(notes)].join('; ')} (pool ${name})`
 }
 
-export function deadPoolWarnings({ state, pools }: SiteStatus): string[] {
-  const dead = pools.filter(({ servers }) =>
-    servers.every(each => each.healthy === false || each.state !== 'up'),
-  )
-  return state === 'off'
-    ? []
-    : dead.map(
-        ({ name }) =>
-          `no backend of the pool ${name} is healthy, so visitors may get errors until a backend recovers`,
-      )
-}
-
 export function siteTable(sites: readonly SiteStatus[]): string {
   const rows = sites.map(({ name, names, state, pools, certificate, gateways, summary }) => {
     const servers = pools.flatMap(pool => pool.servers)

@@ -5,23 +5,20 @@ import { CommandError, EXIT, failure, usageError } from '../../../cli/command-er
 import type { Context } from '../../../cli/context.ts'
 import { explainedError, newPartsOfSpec } from '../../../legacy/changes/unknown-parts.ts'
 import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
+import type { Answer } from '../../../cli/endpoint.ts'
+import { adviceOf, type Finding, GUARD_REFUSED } from '../../../model/rules/guards.ts'
 import {
   type FieldError,
   SITES_PATH,
   type SiteChanged,
   type SiteInfo,
 } from '../../../model/sites/api-types.ts'
-import { valueAt } from '../../../model/sites/options/option.ts'
-import { FLAGS, VALUE_FIELDS } from '../../../model/sites/options/table.ts'
 import { siteName } from '../../../model/sites/site.ts'
+import { strictRefusal } from '../../../platform/strict.ts'
+import { flagPrefix } from './flag-names.ts'
 
 /** The leader asks servers and waits for the gateways before it responds. */
 const WRITE_MS = 10_000
-const OPTIONS = [
-  ...[...FLAGS].map(([name, { path }]) => [name, path] as const),
-  ['user', 'access.passwords'] as const,
-]
-const MAPS = VALUE_FIELDS.flatMap(({ path, option }) => (option.type.kind === 'map' ? path : []))
 
 export function parseName(text: string): string {
   const { data, error } = siteName.safeParse(text)
@@ -69,29 +66,30 @@ export async function writeSite(
   const error = await explainedError(context, answerError(answer), () =>
     newPartsOfSpec(context.ruleKinds, body.spec),
   )
-  if (error.code !== 'BAD_SITE') throw error
-  const lines = parseBody<{ errors: FieldError[] }>(answer).errors.map(
-    ({ field, message }) => optionOf(field, body.spec ?? {}) + message,
-  )
+  const lines = refusalLines(error.code, answer, body.spec ?? {})
+  if (lines === null) throw error
   throw new CommandError(EXIT.failed, lines.join('\n'), { status: answer.status, code: error.code })
 }
 
-/** `paths.0.to.1` → `--path /api --to: ` */
-function optionOf(whole: string, spec: object): string {
-  const [, holder = '', field = ''] = /^(?:((?:paths|limits)\.\d+)\.)?(.*)$/s.exec(whole) ?? []
-  if (/^(?:name|aliases)/.test(whole)) return ''
-  const path = holder && valueAt(spec, `${holder}.path`)
-  const [option = field.replace('rate', 'limit')] =
-    OPTIONS.find(([, own]) => `${field}.`.startsWith(`${own}.`) || own.startsWith(`${field}.`)) ??
-    []
-  const value = valueAt(spec, whole)
-  const isShown = typeof value === 'string' && value.length <= 80 && !/^(?:to|backup)\b/.test(field)
-  const map = MAPS.find(own => field.startsWith(`${own}.`))
-  const key = map === undefined ? undefined : field.slice(map.length + 1)
-  const words = [
-    path && `--path ${path}`,
-    option !== 'path' && `--${option}`,
-    key ?? (isShown && option !== 'path' && value),
-  ]
-  return `${words.filter(Boolean).join(' ')}: `
+/** Each line begins with the flag that it concerns. Null: the response names no fields. */
+function refusalLines(code: string | null, answer: Answer, spec: object): string[] | null {
+  if (code === 'BAD_SITE') {
+    const { errors } = parseBody<{ errors: FieldError[] }>(answer)
+    return errors.map(({ field, message }) => flagPrefix(field, spec, true) + message)
+  }
+  if (code !== GUARD_REFUSED) return null
+  const refusing = parseBody<{ findings: Finding[] }>(answer).findings.filter(each => each.refuses)
+  if (refusing.some(({ severity }) => severity !== 'warn')) return null
+  const lines = refusing.map(finding => findingLine(finding, spec))
+  return [strictRefusal(lines, '--no-strict')]
+}
+
+/** Each line begins with the flag that it concerns, unless the leader is older than 1.4. */
+export function warningLines({ findings, warnings, site }: SiteChanged): readonly string[] {
+  return findings?.map(finding => findingLine(finding, site?.spec ?? {})) ?? warnings
+}
+
+function findingLine(finding: Finding, spec: object): string {
+  const { field } = finding
+  return (field === undefined ? '' : flagPrefix(field, spec, false)) + adviceOf(finding)
 }

@@ -15,8 +15,8 @@ import type { SiteSpec } from '../../../model/sites/site.ts'
 import { editSpec } from './edit.ts'
 import { readInputs } from './inputs.ts'
 import { type Step, withSiteOptions } from './options.ts'
-import { deadPoolWarnings, partLines } from './report.ts'
-import { parseName, readSite, writeSite } from './requests.ts'
+import { partLines } from './report.ts'
+import { parseName, readSite, warningLines, writeSite } from './requests.ts'
 import { awaitGateways, awaitSites, requireActive } from './wait.ts'
 
 interface Options extends YesOption {
@@ -166,16 +166,16 @@ async function conclude(context: Context, changed: SiteChanged, { wait }: Option
   const [status] = preview ? [] : await awaitSites(context, [name], wait, [changed.site])
   // The leader has just asked the servers.
   const site = { ...changed.site, ...status, pools: changed.site.pools }
-  const warnings = [...changed.warnings, ...deadPoolWarnings(site)]
   const undo =
     !preview && before && losesServers(before, site.spec)
       ? [`to undo this: ${commandLine(name, before, site.spec)}`]
       : []
   const summary = [...headOf(context, changed), ...partLines(site, { isPreview: preview }), ...undo]
-  if (!context.json) for (const line of warnings) context.stderr.write(`warning: ${line}\n`)
+  if (!context.json)
+    for (const line of warningLines(changed)) context.stderr.write(`warning: ${line}\n`)
   reportChange(context, {
     summary,
-    json: { ...changed, site, warnings, lacking: preview ? [] : site.gateways.lacking },
+    json: { ...changed, site, lacking: preview ? [] : site.gateways.lacking },
   })
   if (preview) return
   requireActive([site])

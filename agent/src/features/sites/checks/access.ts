@@ -1,0 +1,160 @@
+/** Checks who gets in. */
+import { meantBy } from '../../../lib/nearest.ts'
+import { contains, parseNetwork } from '../../../model/network.ts'
+import { pathKey, pathsAround, type SpecLocation } from '../../../model/sites/parts.ts'
+import { inEachLocation, locationAt, ownPathOf, type Remark, type SiteCheck } from './site-check.ts'
+
+const METHODS = ['GET', 'HEAD', 'POST', 'PUT', 'PATCH', 'DELETE', 'OPTIONS']
+/** Real methods that look like a misspelling of a common one. */
+const RARE_METHODS = ['BATCH', 'SEARCH']
+/** The parts that the User-Agent headers of the common browsers have. */
+const BROWSER_AGENT =
+  'mozilla/5.0 (windows nt 10.0; win64; x64) applewebkit/537.36 (khtml, like gecko) chrome/ safari/537.36 firefox/ macintosh; intel mac os x; linux; android; iphone; mobile'
+/** So many of the widest denied networks are compared with each allowed one. */
+const COMPARED_MAX = 8
+/** A browser makes at least so many requests at a time for one page. */
+const BROWSER_REQUESTS = 6
+
+/** Whoever adds an address list to a path does not expect that this ends the site's password there. */
+const REPLACED_ACCESS: SiteCheck = {
+  reason: 'ACCESS_REPLACED',
+  severity: 'inform',
+  isReportedOnce: true,
+  *check({ spec }) {
+    const { paths = [] } = spec
+    for (const [at, path] of paths.entries()) {
+      const outer = pathsAround(paths, path).findLast(({ access }) => access)
+      const own = Object.keys(path.access ?? {})
+      const lost = Object.keys((outer ?? spec).access ?? {}).filter(field => !own.includes(field))
+      if (own.length === 0 || lost.length === 0) continue
+      yield {
+        field: `paths.${at}.access.${own[0]}`,
+        message: `${pathKey(path)} has its own access settings, so the access settings of ${outer?.path ?? 'the site'} (${lost.join(', ')}) do not apply there`,
+        remedy: 'to keep them, repeat them on the path',
+      }
+    }
+  },
+}
+
+/** In nginx, `deny all` follows the `allow` lines. Here the deny list comes first. */
+const DENY_OVER_ALLOW: SiteCheck = {
+  reason: 'ALLOW_OVERRULED',
+  severity: 'warn',
+  check: inEachLocation(function* ({ access: { allow = [], deny = [] } = {} }) {
+    if (allow.length === 0 || deny.length === 0) return
+    const allowed = allow.map(text => parseNetwork(text))
+    const widest = deny
+      .map((text, at) => ({ at, network: parseNetwork(text) }))
+      .sort((a, b) => a.network.bits - b.network.bits)
+      .slice(0, COMPARED_MAX)
+    const overruling = widest.find(({ network }) => allowed.some(each => contains(network, each)))
+    if (overruling === undefined) return
+    yield {
+      field: `access.deny.${overruling.at}`,
+      message: `the denied network ${deny[overruling.at]} contains allowed addresses, which are refused too`,
+      remedy: 'remove it: an allow list already refuses all other addresses',
+    }
+  }),
+}
+
+const REFUSED_VISITORS: SiteCheck = {
+  reason: 'VISITORS_REFUSED',
+  severity: 'inform',
+  isReportedOnce: true,
+  check: inEachLocation(function* (own) {
+    const { access, denyUserAgents = [] } = own
+    for (const [at, address] of (access?.allow ?? []).entries()) {
+      if (!/^(?:[\d.]+\.0|::)$/.test(address)) continue
+      yield {
+        field: `access.allow.${at}`,
+        message: `${address} admits only this one address, and no network`,
+        remedy: `for a network, add the length of its prefix, as in ${address}/${/^[0.:]+$/.test(address) ? 0 : 24}`,
+      }
+    }
+    for (const [at, text] of denyUserAgents.entries()) {
+      if (!BROWSER_AGENT.includes(text.toLowerCase())) continue
+      yield {
+        field: `denyUserAgents.${at}`,
+        message: `common browsers get 403, because their User-Agent contains ${text}`,
+        remedy: 'give a part that only the unwanted client sends',
+      }
+    }
+    // A path may well be closed, or only for uploads or hooks.
+    if (own.path === undefined) yield* refusalsOfSite(own)
+  }),
+}
+
+function* refusalsOfSite(site: SpecLocation): Generator<Remark> {
+  const { access, methods, connectionsPerClient, protocol = '' } = site
+    const everybody = access?.allow ? -1 : (access?.deny?.indexOf('0.0.0.0/0') ?? -1)
+    if (everybody >= 0)
+      yield {
+        field: `access.deny.${everybody}`,
+        message: 'all visitors with IPv4 get 403',
+        remedy: 'to admit only some addresses, use allow (--allow) alone',
+      }
+    if (protocol.startsWith('grpc')) return
+    if (methods && !methods.includes('GET'))
+      yield {
+        field: 'methods',
+        message: `every page gets 405, because GET is not among the methods ${methods.join(', ')}`,
+        remedy: 'list all methods that are allowed',
+      }
+    if (connectionsPerClient && connectionsPerClient < BROWSER_REQUESTS)
+      yield {
+        field: 'connectionsPerClient',
+        message: `a browser makes more than ${connectionsPerClient} requests at a time, so parts of a page get 429`,
+        remedy: 'raise the limit, or set it on a path',
+      }
+}
+
+const UNKNOWN_METHOD: SiteCheck = {
+  reason: 'METHOD_UNKNOWN',
+  severity: 'warn',
+  check: inEachLocation(function* ({ methods = [], cors }) {
+    const lists = { methods, 'cors.methods': cors?.methods ?? [] }
+    for (const [field, list] of Object.entries(lists)) {
+      for (const [at, method] of list.entries()) {
+        if ([...METHODS, ...RARE_METHODS].includes(method)) continue
+        const meant = meantBy(method, METHODS)
+        if (meant === null && !['ALL', 'ANY'].includes(method)) continue
+        yield {
+          field: `${field}.${at}`,
+          message: `${method} is not an HTTP method`,
+          remedy: meant === null ? 'name each method, or leave the option out' : `write ${meant}`,
+        }
+      }
+    }
+  }),
+}
+
+const SIGN_IN: SiteCheck = {
+  reason: 'SIGN_IN_UNREACHABLE',
+  severity: 'warn',
+  check: inEachLocation(function* ({ access }, site) {
+    const { url, signIn } = access?.service ?? {}
+    if (signIn !== undefined && !/^(?:\/|https?:\/\/)/i.test(signIn))
+      yield {
+        field: 'access.service.signIn',
+        message: `${signIn} is neither a URL nor a path, so visitors cannot sign in`,
+        remedy: 'begin it with https:// or /',
+      }
+    for (const [field, target] of Object.entries({ url, signIn })) {
+      const path = target?.includes('/') ? ownPathOf(site, target) : null
+      if (path === null || locationAt(site, path)?.access?.service === undefined) continue
+      yield {
+        field: `access.service.${field}`,
+        message: `${target} asks the access service itself, so requests loop`,
+        remedy: `make ${path} a path that admits everybody (--public)`,
+      }
+    }
+  }),
+}
+
+export const ACCESS_CHECKS: readonly SiteCheck[] = [
+  REPLACED_ACCESS,
+  DENY_OVER_ALLOW,
+  REFUSED_VISITORS,
+  UNKNOWN_METHOD,
+  SIGN_IN,
+]

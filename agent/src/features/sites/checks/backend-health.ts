@@ -1,0 +1,53 @@
+/** Names a pool of which no backend is healthy. The guards of pools refuse that only if working backends are replaced. */
+import type { GuardContext } from '../../../changes/guards/guard.ts'
+import { locationsOf, poolsOf } from '../../../model/sites/parts.ts'
+import { POOL, SiteRequests } from '../../pools/feature.ts'
+import { probeIfChanged } from '../first-probes.ts'
+import type { Sites } from '../sites.ts'
+import type { CheckedSite, Remark, SlowSiteCheck } from './site-check.ts'
+
+/** Building the index of a request's sites takes a pass over all sites. */
+const requestsByContext = new WeakMap<GuardContext, SiteRequests>()
+
+export function deadBackendsCheck(sites: Pick<Sites, 'prober' | 'serversOf'>): SlowSiteCheck {
+  const checkPool = async (
+    site: CheckedSite,
+    name: string,
+    context: GuardContext,
+  ): Promise<Remark[]> => {
+    const pool = context.after(POOL, name)
+    if (pool === undefined) return []
+    const requests = requestsByContext.get(context) ?? new SiteRequests(context.rules)
+    requestsByContext.set(context, requests)
+    const change = { name, before: context.before(POOL, name), after: pool }
+    const servers = sites.serversOf(
+      name,
+      pool,
+      await probeIfChanged(sites.prober, change, requests),
+    )
+    if (servers.some(({ healthy, state }) => healthy !== false && state === 'up')) return []
+    return [
+      {
+        field: fieldOfPool(site, name),
+        message: `no backend of the pool ${name} is healthy, so visitors may get errors until a backend recovers`,
+        remedy: 'start the backends, or correct their addresses or their health check',
+      },
+    ]
+  }
+  return {
+    reason: 'NO_HEALTHY_BACKEND',
+    severity: 'inform',
+    check({ after }, context) {
+      const pools = poolsOf(after?.stored ?? {})
+      if (after === null || after.spec.off || pools.length === 0) return []
+      const remarks = pools.map(pool => checkPool(after, pool, context))
+      return Promise.all(remarks).then(all => all.flat())
+    },
+  }
+}
+
+function fieldOfPool({ spec, stored }: CheckedSite, pool: string): string {
+  const at = locationsOf(stored).findIndex(([, own]) => own.pool === pool)
+  const [prefix = '', own] = locationsOf(spec)[at] ?? []
+  return prefix + (own?.php ? 'php' : own?.to ? 'to' : 'pool')
+}

@@ -1,0 +1,88 @@
+/** Checks the addresses of backends, without contacting them. */
+import { namesOf, protocolOf, type SpecLocation } from '../../../model/sites/parts.ts'
+import { type CheckedSite, inEachLocation, type SiteCheck } from './site-check.ts'
+
+/** Where the gateways serve sites. */
+export interface Listeners {
+  readonly http: number | null
+  readonly https: number | null
+  readonly address?: string | null | undefined
+}
+
+/** The finding does not refuse, because another program may have that port. */
+export function loopCheck({ http, https, address }: Listeners): SiteCheck {
+  return {
+    reason: 'BACKEND_IS_GATEWAY',
+    severity: 'inform',
+    check: inEachLocation(function* (own, site) {
+      if (setsHost(own, site)) return
+      const ports = [http, https, ...(site.spec.ports ?? [])]
+      const hosts = [address ?? '127.0.0.1', ...namesOf(site.name, site.spec)]
+      const gateway = hosts.flatMap(host => ports.map(port => `${host}:${port}`))
+      for (const [field, backend] of addressesIn(own, 'to')) {
+        if (!gateway.includes(backend)) continue
+        yield {
+          field,
+          message: `${backend} is where the gateway itself serves sites, so requests may loop`,
+          remedy: "name the application's port",
+        }
+      }
+    }),
+  }
+}
+
+export const PROTOCOL_CHECK: SiteCheck = {
+  reason: 'BACKEND_PROTOCOL',
+  severity: 'inform',
+  check: inEachLocation(function* (own) {
+    const protocol = protocolOf(own) ?? 'http'
+    for (const [field, backend] of addressesIn(own, own.php ? 'php' : 'to')) {
+      const mismatch = MISMATCHES.find(
+        each => each.given === protocol && each.address.test(backend),
+      )
+      if (mismatch === undefined) continue
+      yield { field, message: `${backend} ${mismatch.problem}`, remedy: mismatch.remedy }
+    }
+  }),
+}
+
+/** Addresses that suggest another protocol than the given one. */
+const MISMATCHES = [
+  {
+    given: 'http',
+    address: /^unix:.*(?:fpm|fcgi|fastcgi)[^/]*$/,
+    problem: 'seems to speak FastCGI, but gets HTTP',
+    remedy: 'for PHP, use --directory with --php in place of --to',
+  },
+  {
+    given: 'http',
+    address: /:8?443$/,
+    problem: 'has a port for HTTPS, but gets plain HTTP',
+    remedy: 'put https:// before the address',
+  },
+  {
+    given: 'https',
+    address: /:80$/,
+    problem: 'has the port of plain HTTP, but gets HTTPS',
+    remedy: 'use http://, or the port for HTTPS',
+  },
+  {
+    given: 'fastcgi',
+    address: /:(?:80|443|8080)$/,
+    problem: 'has the port of a web server, but gets FastCGI',
+    remedy: 'name the address of php-fpm, or reach the web server with --to',
+  },
+] as const
+
+/** The backends of this list and the backups, without weights, each with its field. */
+function addressesIn(own: SpecLocation, list: 'to' | 'php'): (readonly [string, string])[] {
+  return ([list, 'backup'] as const).flatMap(field =>
+    (own[field] ?? []).map((word, at) => [`${field}.${at}`, word.replace(/\*\d+$/, '')] as const),
+  )
+}
+
+/** With another Host header, the gateway passes the request to another site. */
+function setsHost(own: SpecLocation, { spec }: CheckedSite): boolean {
+  const names = Object.keys({ ...spec.requestHeaders, ...own.requestHeaders })
+  return names.some(name => name.toLowerCase() === 'host')
+}

@@ -1,0 +1,106 @@
+/** Names options that are valid, but have no effect on any request of their site or path. */
+import type { ResolvedLocation } from '../../../model/sites/locations.ts'
+import { valueAt } from '../../../model/sites/options/option.ts'
+import { barePath, covers, type SpecLocation } from '../../../model/sites/parts.ts'
+import { runsPhp } from '../../../model/sites/php.ts'
+import type { SiteSpec } from '../../../model/sites/site.ts'
+import { inEachLocation, type Remark, type SiteCheck } from './site-check.ts'
+
+interface Need {
+  readonly fields: readonly string[]
+  /** Completes "has no effect without …". */
+  readonly what: string
+  isMet(location: ResolvedLocation): boolean
+}
+
+const NEEDS: readonly Need[] = [
+  {
+    fields: [
+      ...['cache', 'requestHeaders', 'requestHeadersFrom', 'forwardedFor', 'interceptErrors'],
+      ...['timeout', 'connectTimeout', 'bufferResponses'],
+    ],
+    what: 'backends (--to, --pool or --php)',
+    // The service of `access` is asked like a backend.
+    isMet: ({ pool, access }) => pool !== undefined || access?.service !== undefined,
+  },
+  {
+    fields: ['upgrades', 'rewriteLocation', 'cookieFlags'],
+    what: 'backends that speak HTTP',
+    isMet: ({ pool, protocol = 'http' }) => pool !== undefined && protocol.startsWith('http'),
+  },
+  {
+    fields: ['serveScripts', 'extensions', 'listing', 'precompressed'],
+    what: 'a directory (--directory)',
+    isMet: ({ directory }) => directory !== undefined,
+  },
+  { fields: ['frontController'], what: 'php (--php)', isMet: runsPhp },
+  {
+    fields: ['cacheShared', 'credentialHeaders', 'cacheSize'],
+    what: 'cache (--cache)',
+    isMet: ({ cache }) => Boolean(cache),
+  },
+  {
+    fields: ['interceptErrors'],
+    what: 'errorPages (--error-page)',
+    isMet: ({ errorPages = {} }) => Object.keys(errorPages).length > 0,
+  },
+  { fields: ['keepRedirects'], what: 'strip (--strip)', isMet: ({ strip }) => strip === true },
+  {
+    fields: ['respond.type'],
+    what: 'a body (--body)',
+    isMet: ({ respond }) => respond?.body !== undefined,
+  },
+  {
+    fields: ['errorPages.404'],
+    what: "interceptErrors (--intercept-errors), because the 404 is the backend's own",
+    isMet: ({ pool, directory, interceptErrors, internal }) =>
+      pool === undefined || Boolean(interceptErrors || internal || directory),
+  },
+]
+
+export const EFFECT_CHECK: SiteCheck = {
+  reason: 'NO_EFFECT',
+  severity: 'inform',
+  isReportedOnce: true,
+  check: inEachLocation(function* (own, { spec, locations }) {
+    const reached = locations.filter(location => mayGet(location, own))
+    // A rewritten request goes on in another location.
+    if (reached.some(({ rewrite }) => rewrite !== undefined)) return
+    for (const { fields, what, isMet } of NEEDS) {
+      const given = fields.filter(field => isOn(valueAt(own, field)))
+      if (given.length === 0 || reached.some(isMet)) continue
+      const place = own.path === undefined ? '' : ` in ${own.path}`
+      for (const field of given)
+        yield {
+          field,
+          message: `${field}${place} has no effect without ${what}`,
+          remedy: 'add what is missing, or remove the option',
+        }
+    }
+    yield* certificateSources(own, spec)
+  }),
+}
+
+/** Whether the location may inherit the options of this entry. */
+function mayGet(location: ResolvedLocation, own: SpecLocation): boolean {
+  const path = barePath(own)
+  return own.exact ? location.path === path : covers({ path }, location.path)
+}
+
+function isOn(value: unknown): boolean {
+  return typeof value === 'object' ? Object.keys(value ?? {}).length > 0 : Boolean(value)
+}
+
+function* certificateSources(own: SpecLocation, spec: SiteSpec): Generator<Remark> {
+  if (spec.clientCertificates !== undefined) return
+  for (const field of ['headersFrom', 'requestHeadersFrom'] as const) {
+    for (const [name, source] of Object.entries(own[field] ?? {})) {
+      if (!source.startsWith('client-certificate')) continue
+      yield {
+        field: `${field}.${name}`,
+        message: `${name} gets no certificate, because the site asks visitors for none`,
+        remedy: 'add clientCertificates (--client-ca)',
+      }
+    }
+  }
+}

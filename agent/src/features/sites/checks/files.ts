@@ -1,0 +1,168 @@
+/** Checks directories, and the options that name files in them. */
+import { access } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { ResolvedLocation } from '../../../model/sites/locations.ts'
+import { covers, pathKey, type SpecLocation } from '../../../model/sites/parts.ts'
+import { isHiddenName, isHiddenScript } from '../../../model/sites/scripts.ts'
+import {
+  type CheckedSite,
+  fieldIn,
+  inEachLocation,
+  locationAt,
+  type Remark,
+  type SiteCheck,
+  type SlowSiteCheck,
+  within,
+} from './site-check.ts'
+
+const SCRIPT_REMEDY =
+  'a directory does not run scripts, and does not serve their source. To run PHP, add --php with the address of php-fpm; run other applications as backends and use --to; to publish the source, use --serve-scripts'
+const INDEX_FILES = ['index.html', 'index.php', 'index.phtml', 'index.cgi', 'index.jsp']
+const DISK_FOLDER = /^\/(?:var\/www|usr\/share|etc\/nginx|srv\/[^/]+|opt\/[^/]+)\//
+const GATEWAY_ERRORS = ['502', '504']
+/** The directory may be on a share that hangs. */
+const LOOK_MS = 500
+
+const HIDDEN_FILE: SiteCheck = {
+  reason: 'FILE_NOT_SERVED',
+  severity: 'inform',
+  *check(site) {
+    for (const location of plainDirectoriesOf(site)) {
+      const { fallback, exact, path, owner } = location
+      const field = fieldIn(site, owner, 'fallback')
+      if (exact && isHiddenScript(path, location))
+        yield {
+          field: fieldIn(site, location, 'path'),
+          message: `${pathKey(location)} is a script`,
+          remedy: SCRIPT_REMEDY,
+        }
+      else if (fallback !== undefined && isHiddenName(fallback))
+        yield {
+          field,
+          message: `the fallback ${fallback} is not used: names that begin with a dot are not served`,
+          remedy: 'rename the file',
+        }
+      else if (fallback !== undefined && isHiddenScript(fallback, location))
+        yield {
+          field,
+          message: `the fallback ${fallback} is a script, so it is not used`,
+          remedy: SCRIPT_REMEDY,
+        }
+    }
+  },
+}
+
+/** These options name a path of the site, where nginx's own directives often have one on the disk. */
+const PATH_ON_DISK: SiteCheck = {
+  reason: 'PATH_ON_DISK',
+  severity: 'warn',
+  check: inEachLocation(function* (own, { locations }) {
+    const directories = locations
+      .flatMap(({ directory, phpRoot }) => [directory, phpRoot])
+      .filter(directory => directory !== undefined)
+      .map(directory => directory.replace(/\/$/, ''))
+      // A short name such as /app is as likely to be a folder of the site.
+      .filter(directory => directory.lastIndexOf('/') > 0)
+    for (const [field, path] of sitePathsOf(own)) {
+      const directory = directories.find(each => path.startsWith(`${each}/`))
+      if (directory === undefined && !DISK_FOLDER.test(path)) continue
+      // A path of the site may have the name of its directory.
+      if (locations.some(each => each.owner && each.path !== '/' && covers(each, path))) continue
+      yield {
+        field,
+        message: `${path} looks like a path on the disk, but is looked up as a path of the site`,
+        remedy: directory
+          ? `write ${path.slice(directory.length)}`
+          : 'give the path at which the site serves the file, such as /404.html',
+      }
+    }
+  }),
+}
+
+function sitePathsOf(own: SpecLocation): (readonly [field: string, path: string])[] {
+  const { errorPages = {}, scripts = [], fallback, frontController, rewrite, redirect } = own
+  const all = [
+    ...Object.entries(errorPages).map(([status, path]) => [`errorPages.${status}`, path] as const),
+    ...scripts.map((path, at) => [`scripts.${at}`, path] as const),
+    ...Object.entries({ fallback, frontController, rewrite, redirect }),
+  ]
+  return all.filter((entry): entry is [string, string] => typeof entry[1] === 'string')
+}
+
+/** Only the flag `--maintenance-page` reads a file. */
+const NAME_AS_CONTENT: SiteCheck = {
+  reason: 'FILE_NAME_AS_TEXT',
+  severity: 'inform',
+  check: inEachLocation(function* (own, { spec }) {
+    const page = own === spec ? spec.maintenance?.page : undefined
+    const texts = { 'respond.body': own.respond?.body, 'maintenance.page': page }
+    for (const [field, text = ''] of Object.entries(texts)) {
+      if (!/^@?[\w./-]+\.(?:html?|txt|json)$/.test(text)) continue
+      yield {
+        field,
+        message: `visitors get the text ${text}, and not the file of that name`,
+        remedy: "give the file's content",
+      }
+    }
+  }),
+}
+
+const UNSERVED_ERROR_PAGE: SiteCheck = {
+  reason: 'ERROR_PAGE_NOT_SERVED',
+  severity: 'inform',
+  check: inEachLocation(function* (own, site) {
+    const failing = locationAt(site, own.path ?? '/')?.pool
+    for (const [status, path] of Object.entries(own.errorPages ?? {})) {
+      const location = locationAt(site, path)
+      if (location === undefined || location.rewrite !== undefined) continue
+      const { pool, directory, respond } = location
+      const needsFailingPool = pool === failing && GATEWAY_ERRORS.includes(status)
+      if (directory !== undefined || respond !== undefined) continue
+      if (pool !== undefined && !needsFailingPool) continue
+      const cause = pool ? 'comes from the backends that have just failed' : 'leads to no file'
+      yield {
+        field: `errorPages.${status}`,
+        message: `the page ${path} for ${status} ${cause}, so visitors do not get it`,
+        remedy: `give ${path} a directory: --exact-path ${path} --directory DIRECTORY`,
+      }
+    }
+  }),
+}
+
+export const FILE_CHECKS: readonly SiteCheck[] = [
+  HIDDEN_FILE,
+  PATH_ON_DISK,
+  NAME_AS_CONTENT,
+  UNSERVED_ERROR_PAGE,
+]
+
+/** Names a directory whose only index file is a script, as far as the leader's host can see it. */
+export const INDEX_CHECK: SlowSiteCheck = {
+  reason: 'INDEX_IS_SCRIPT',
+  severity: 'inform',
+  check({ after }) {
+    if (after === null) return []
+    const fields = new Map<string, string>()
+    for (const { directory = '', serveScripts, fallback, owner } of plainDirectoriesOf(after))
+      if (!serveScripts && !fallback) fields.set(directory, fieldIn(after, owner, 'directory'))
+    if (fields.size === 0) return []
+    const remarks = [...fields].map(([directory, field]) => checkIndex(directory, field))
+    return Promise.all(remarks).then(all => all.flat())
+  },
+}
+
+async function checkIndex(directory: string, field: string): Promise<Remark[]> {
+  const found = await Promise.all(INDEX_FILES.map(name => exists(join(directory, name))))
+  const index = INDEX_FILES[found.indexOf(true)]
+  if (index === undefined || index === 'index.html') return []
+  return [{ field, message: `${directory} has ${index}, but no index.html`, remedy: SCRIPT_REMEDY }]
+}
+
+function plainDirectoriesOf({ locations }: CheckedSite): ResolvedLocation[] {
+  return locations.filter(({ directory, pool }) => directory !== undefined && pool === undefined)
+}
+
+async function exists(file: string): Promise<boolean> {
+  const look = access(file).then(() => true, () => false)
+  return (await within(LOOK_MS, look)) ?? false
+}

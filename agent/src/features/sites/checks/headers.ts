@@ -1,0 +1,202 @@
+/** Checks the values of headers, and the options that change the backends' headers. */
+import { meantBy } from '../../../lib/nearest.ts'
+import { inEachLocation, type Remark, type SiteCheck } from './site-check.ts'
+
+/** The response directives of RFC 9111, 8246 and 5861, and two that old configurations copy. */
+const WITH_SECONDS = ['max-age', 's-maxage', 'stale-while-revalidate', 'stale-if-error']
+const DIRECTIVES = [
+  ...WITH_SECONDS,
+  ...['public', 'private', 'no-cache', 'no-store', 'no-transform', 'immutable'],
+  ...['must-revalidate', 'proxy-revalidate', 'must-understand', 'pre-check', 'post-check'],
+]
+/** The units of nginx's `expires`. */
+const UNIT_SECONDS: Readonly<Record<string, number>> = {
+  '': 1,
+  s: 1,
+  m: 60,
+  h: 3_600,
+  d: 86_400,
+  w: 604_800,
+  M: 2_592_000,
+  y: 31_536_000,
+}
+
+const ONLY_IN_RESPONSES =
+  /^(?:strict-transport-security|content-security-policy|x-frame-options|x-content-type-options|referrer-policy|permissions-policy|x-robots-tag|access-control-(?:allow|expose)-.*)$/i
+const ONLY_IN_REQUESTS = /^(?:host|x-real-ip|x-forwarded-(?:for|proto|host|port|prefix|ssl))$/i
+
+/** Values that the receiver of a header ignores or rejects. Each has the pattern of the right values. */
+const RESPONSE_FORMS = [
+  [/^strict-transport-security$/i, /(?:^|;)\s*max-age="?\d+"?\s*(?:;|$)/i, 'max-age=31536000'],
+  [/^x-frame-options$/i, /^(?:deny|sameorigin|allowall)$/i, 'DENY or SAMEORIGIN'],
+  [/^x-content-type-options$/i, /^nosniff$/i, 'nosniff'],
+  [
+    /^expires$/i,
+    /^(?:0|-1|\w{3}, .*)$/,
+    'a date, or set a lifetime with cacheControl (--cache-control)',
+  ],
+  [
+    /^access-control-allow-origin$/i,
+    /^(?:\*|null|[\w+.-]+:\/\/[^\s,/*]+)$/,
+    'one origin such as https://app.example, or name several with cors (--cors-origin)',
+  ],
+] as const
+
+type Problem = Omit<Remark, 'field'>
+
+const CACHE_CONTROL: SiteCheck = {
+  reason: 'CACHE_CONTROL_INVALID',
+  severity: 'warn',
+  check: inEachLocation(function* ({ cacheControl, headers = {} }) {
+    const values = Object.entries(headers)
+      .filter(([name]) => name.toLowerCase() === 'cache-control')
+      .map(([name, value]) => [`headers.${name}`, value] as const)
+    for (const [field, value] of [['cacheControl', cacheControl] as const, ...values]) {
+      const remedy = value && cacheControlRemedy(value)
+      if (remedy)
+        yield { field, message: `browsers do not understand Cache-Control: ${value}`, remedy }
+    }
+  }),
+}
+
+/** Null if the value has an effect. Unknown directives beside known ones are extensions. */
+function cacheControlRemedy(value: string): string | null {
+  const [, withoutName] = /^cache-control\s*:\s*(.*)/i.exec(value) ?? []
+  if (withoutName !== undefined) return `leave out the header's name: write ${withoutName}`
+  const parts = value
+    .replace(/=\s*"([^"]*)"/g, (_, inner) => `=${inner.replace(/[\s,]/g, '')}`)
+    .split(',')
+  const directives = parts.map(part => part.trim()).filter(Boolean)
+  for (const directive of directives) {
+    const remedy = directiveRemedy(directive)
+    if (remedy !== null) return remedy
+  }
+  const isKnown = (each: string) => DIRECTIVES.includes(each.replace(/=.*/, '').toLowerCase())
+  return directives.some(isKnown) ? null : 'write directives such as max-age=3600 or no-store'
+}
+
+function directiveRemedy(directive: string): string | null {
+  const asTime = secondsOf(directive)
+  if (asTime !== null) return `write max-age=${asTime}`
+  if (/[\s;:"']/.test(directive))
+    return 'separate the directives with commas, as in public, max-age=3600'
+  const [given = '', argument = ''] = directive.split('=')
+  const name = given.toLowerCase()
+  if (WITH_SECONDS.includes(name) && !/^\d+$/.test(argument))
+    return `give the time in seconds: write ${name}=${secondsOf(argument) ?? 3_600}`
+  const meant = DIRECTIVES.includes(name) ? null : meantBy(name, DIRECTIVES)
+  return meant && `write ${meant} in place of ${given}`
+}
+
+function secondsOf(time: string): number | null {
+  const [, count, unit = ''] = /^(\d{1,9}) ?([smhdwMy]?)$/.exec(time) ?? []
+  return count === undefined ? null : Number(count) * (UNIT_SECONDS[unit] ?? 1)
+}
+
+const HEADER_VALUE: SiteCheck = {
+  reason: 'HEADER_INVALID',
+  severity: 'warn',
+  check: inEachLocation(function* ({ headers = {}, requestHeaders = {}, pool, to }) {
+    for (const [name, value] of Object.entries(headers)) {
+      const problem = value === '' ? null : responseProblem(name, value)
+      if (problem) yield { field: `headers.${name}`, ...problem }
+    }
+    for (const [name, value] of Object.entries(requestHeaders)) {
+      const isHttp = (pool ?? to) !== undefined
+      if (name.toLowerCase() !== 'host' || (value === '' ? !isHttp : !/[\s/]/.test(value))) continue
+      yield {
+        field: `requestHeaders.${name}`,
+        message: `backends respond with 400 to a request ${value === '' ? 'without Host' : `with Host: ${value}`}`,
+        remedy: 'give only a host name, such as app.internal',
+      }
+    }
+  }),
+}
+
+function responseProblem(name: string, value: string): Problem | null {
+  // The check of Cache-Control and that of variables name these values.
+  if (name.toLowerCase() === 'cache-control' || value.includes('$')) return null
+  const [, bare] = /^(.*\S)\s+always;?$/.exec(value) ?? /^(".*");$/.exec(value) ?? []
+  if (bare !== undefined)
+    return {
+      message: `the header ${name} is sent with nginx's syntax in its value, ${value}`,
+      remedy: `write ${bare.replace(/^"(.*)"$/, '$1')}`,
+    }
+  const [, form, example] = RESPONSE_FORMS.find(([names]) => names.test(name)) ?? []
+  if (form === undefined || form.test(value)) return null
+  return { message: `browsers do not understand ${name}: ${value}`, remedy: `write ${example}` }
+}
+
+const HEADER_DIRECTION: SiteCheck = {
+  reason: 'HEADER_DIRECTION',
+  severity: 'inform',
+  isReportedOnce: true,
+  check: inEachLocation(function* ({ headers = {}, requestHeaders = {} }) {
+    for (const [name, value] of Object.entries(headers)) {
+      if (value === '' || !ONLY_IN_REQUESTS.test(name)) continue
+      yield {
+        field: `headers.${name}`,
+        message: `${name} is sent to visitors, but only backends read it`,
+        remedy: 'use requestHeaders (--request-header)',
+      }
+    }
+    for (const [name, value] of Object.entries(requestHeaders)) {
+      if (value === '' || !ONLY_IN_RESPONSES.test(name)) continue
+      yield {
+        field: `requestHeaders.${name}`,
+        message: `${name} is sent to the backends, but only visitors read it`,
+        remedy: 'use headers (--header)',
+      }
+    }
+  }),
+}
+
+/** nginx replaces exactly the given beginning, so a slash on one side only is doubled or lost. */
+const LOCATION_SLASH: SiteCheck = {
+  reason: 'LOCATION_SLASH',
+  severity: 'warn',
+  check: inEachLocation(function* ({ rewriteLocation = {} }) {
+    for (const [from, to] of Object.entries(rewriteLocation)) {
+      if (from.endsWith('/') === to.endsWith('/') || from.endsWith('//')) continue
+      const rest = from.endsWith('/') ? 'cart' : '/cart'
+      const [left, right] = [from, to].map(url => url.replace(/\/?$/, '/'))
+      yield {
+        field: `rewriteLocation.${from}`,
+        message: `a redirect to ${from}${rest} becomes one to ${to}${rest}`,
+        remedy: `end both sides with a slash: ${left}=${right}`,
+      }
+    }
+  }),
+}
+
+const REJECTED_COOKIE: SiteCheck = {
+  reason: 'COOKIE_REJECTED',
+  severity: 'inform',
+  isReportedOnce: true,
+  check: inEachLocation(function* ({ cookieFlags = {} }, { spec }) {
+    const common = cookieFlags['*'] ?? spec.cookieFlags?.['*'] ?? []
+    for (const [name, flags] of Object.entries(cookieFlags)) {
+      const field = `cookieFlags.${name}`
+      if (flags.includes('secure') && spec.tls === 'off')
+        yield {
+          field,
+          message: `browsers drop the secure cookie ${name} over HTTP, and this site has no TLS`,
+          remedy: 'remove the flag, unless a load balancer in front serves HTTPS',
+        }
+      else if (flags.includes('samesite=none') && ![...flags, ...common].includes('secure'))
+        yield {
+          field,
+          message: `browsers drop the cookie ${name} with samesite=none unless it is secure`,
+          remedy: 'add the flag secure',
+        }
+    }
+  }),
+}
+
+export const HEADER_CHECKS: readonly SiteCheck[] = [
+  CACHE_CONTROL,
+  HEADER_VALUE,
+  HEADER_DIRECTION,
+  LOCATION_SLASH,
+  REJECTED_COOKIE,
+]

@@ -1,0 +1,42 @@
+/** Names what stays behind, or ends, when a site or one of its paths is removed. */
+import { namesText } from '../../../model/gateways/progress-text.ts'
+import type { SiteCertificates } from '../../../model/sites/certificate.ts'
+import { poolsOf } from '../../../model/sites/parts.ts'
+import { POOL } from '../../pools/feature.ts'
+import { userOfPool } from '../changes.ts'
+import type { SlowSiteCheck } from './site-check.ts'
+
+export const POOL_KEPT = 'POOL_KEPT'
+export const EDGES_LOSE_CERTIFICATE = 'EDGES_LOSE_CERTIFICATE'
+
+export const KEPT_POOL_CHECK: SlowSiteCheck = {
+  reason: POOL_KEPT,
+  severity: 'inform',
+  check({ name, before, after }, context) {
+    const used = poolsOf(after?.stored ?? {})
+    return poolsOf(before?.stored ?? {})
+      .filter(pool => !used.includes(pool) && context.after(POOL, pool)?.site === name)
+      .map(pool => ({ pool, user: userOfPool(pool, name, context.rules) }))
+      .filter(({ user }) => user !== null)
+      .map(({ pool, user }) => ({ message: `the pool ${pool} stays: ${user}` }))
+  },
+}
+
+/** A removal with `keep` turns it on. It does not refuse, because the operator's own server may be meant for the members only. */
+export function keptCertificateCheck(certificates: SiteCertificates): SlowSiteCheck {
+  return {
+    reason: EDGES_LOSE_CERTIFICATE,
+    severity: 'off',
+    async check({ name, after }) {
+      const edges = after === null ? await certificates.edgesDependingOn(name) : []
+      if (edges.length === 0) return []
+      const edge = edges.length === 1 ? edges[0] : 'EDGE'
+      return [
+        {
+          message: `HTTPS for ${name} stops on ${namesText(edges)}: no site uses the certificate any more, so only edges with a label get it`,
+          remedy: `for each edge that has your own server, run: raft-nginx gateway label ${edge} certificates=without-site`,
+        },
+      ]
+    },
+  }
+}

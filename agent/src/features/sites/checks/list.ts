@@ -1,0 +1,43 @@
+/** All checks of a site. site-check.ts has the overview, and strict.md the table of reasons. */
+import type { Guard } from '../../../changes/guards/guard.ts'
+import type { Sites } from '../sites.ts'
+import { ACCESS_CHECKS } from './access.ts'
+import { deadBackendsCheck } from './backend-health.ts'
+import { TRUST_CHECK } from './backend-trust.ts'
+import { type Listeners, loopCheck, PROTOCOL_CHECK } from './backends.ts'
+import { EFFECT_CHECK } from './effect.ts'
+import { FILE_CHECKS, INDEX_CHECK } from './files.ts'
+import { GRPC_CHECK } from './grpc.ts'
+import { HEADER_CHECKS } from './headers.ts'
+import { KEPT_POOL_CHECK, keptCertificateCheck } from './leftovers.ts'
+import { PHP_CHECKS } from './php.ts'
+import { ROUTING_CHECKS } from './routing.ts'
+import { siteGuard, slowSiteGuard } from './site-check.ts'
+import { VARIABLE_CHECK } from './variables.ts'
+
+/** The checks that need no cluster. @param listeners by default the usual ports */
+export function offlineSiteGuard(listeners: Listeners = { http: 80, https: 443 }): Guard {
+  return siteGuard([
+    ...ACCESS_CHECKS,
+    loopCheck(listeners),
+    PROTOCOL_CHECK,
+    ...FILE_CHECKS,
+    ...HEADER_CHECKS,
+    ...PHP_CHECKS,
+    ...ROUTING_CHECKS,
+    EFFECT_CHECK,
+    VARIABLE_CHECK,
+  ])
+}
+
+export function siteGuards(sites: Sites): Guard[] {
+  const slow = [
+    KEPT_POOL_CHECK,
+    keptCertificateCheck(sites.certificates),
+    INDEX_CHECK,
+    TRUST_CHECK,
+    GRPC_CHECK,
+    deadBackendsCheck(sites),
+  ]
+  return [offlineSiteGuard(sites.settings), ...slow.map(slowSiteGuard)]
+}

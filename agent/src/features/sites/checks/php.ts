@@ -1,0 +1,122 @@
+/** Checks the parameters that a site sends to php-fpm. */
+import type { GuardContext } from '../../../changes/guards/guard.ts'
+import { locationsOf, type SiteLocation } from '../../../model/sites/parts.ts'
+import { runsPhp } from '../../../model/sites/php.ts'
+import { POOL } from '../../pools/feature.ts'
+import { SITE } from '../kind.ts'
+import { inEachLocation, type Remark, type SiteCheck } from './site-check.ts'
+
+/** php-fpm applies these to its worker process, which keeps them for the requests of other sites. */
+const INI_PARAMS = ['PHP_VALUE', 'PHP_ADMIN_VALUE']
+const INI_SETTING =
+  /^(?:memory_limit|upload_max_filesize|post_max_size|max_execution_time|max_input_(?:vars|time)|display_errors|error_reporting|open_basedir|(?:date|session|opcache)\.\w+)$/
+/** Without these, php-fpm runs no script. */
+const REQUIRED_PARAMS = ['SCRIPT_FILENAME', 'REQUEST_METHOD']
+
+interface Use {
+  readonly site: string
+  readonly group: string | undefined
+  readonly params: SiteLocation['params']
+}
+
+type UsesByAddress = ReadonlyMap<string, readonly Use[]>
+
+/** For all changed sites of one request. */
+const usesByContext = new WeakMap<GuardContext, UsesByAddress>()
+
+const SHARED_SETTINGS: SiteCheck = {
+  reason: 'PHP_SETTINGS_SHARED',
+  severity: 'inform',
+  isReportedOnce: true,
+  *check({ name, spec, stored }, context) {
+    for (const [at, [prefix, own]] of locationsOf(stored).entries()) {
+      const { php } = locationsOf(spec)[at]?.[1] ?? {}
+      const addresses = php?.map(word => word.replace(/\*\d+$/, '')) ?? addressesOf(own, context)
+      const use = { site: name, group: stored.group, params: own.params }
+      const remark = addresses.map(address => leakAt(address, use, context)).find(Boolean)
+      if (remark) yield { ...remark, field: prefix + (remark.field ?? (php ? 'php' : 'pool')) }
+    }
+  },
+}
+
+/** The first setting that this use of a php-fpm passes to another site, or gets from one. */
+function leakAt(address: string, own: Use, context: GuardContext): Remark | undefined {
+  const remedy =
+    'give each site a php-fpm pool with its own address, or put the settings into a .user.ini file'
+  for (const other of usesOf(context).get(address) ?? []) {
+    const isApart = own.group && other.group && own.group !== other.group
+    const param = INI_PARAMS.find(
+      name => (own.params?.[name] ?? '') !== (other.params?.[name] ?? ''),
+    )
+    if (other.site === own.site || isApart || param === undefined) continue
+    const [from, to] = own.params?.[param] ? [own, other] : [other, own]
+    const message = `${param} of ${from.site} also changes ${to.site}, because php-fpm at ${address} keeps such settings for later requests`
+    return from === own ? { field: `params.${param}`, message, remedy } : { message, remedy }
+  }
+  return undefined
+}
+
+/** Of the sites with equal settings at one address, two are listed: one of them is not the checked site. */
+function usesOf(context: GuardContext): UsesByAddress {
+  const known = usesByContext.get(context)
+  if (known) return known
+  const uses = new Map<string, Use[]>()
+  const listed = new Map<string, Set<string>>()
+  for (const [site, rule] of context.rules.all(SITE)) {
+    const { group } = rule
+    for (const [, own] of locationsOf(rule)) {
+      for (const address of addressesOf(own, context)) {
+        const key = JSON.stringify([address, group, INI_PARAMS.map(name => own.params?.[name])])
+        const sites = listed.get(key) ?? new Set()
+        if (sites.size === 2 || sites.has(site)) continue
+        listed.set(key, sites.add(site))
+        const atAddress = uses.get(address) ?? []
+        atAddress.push({ site, group, params: own.params })
+        uses.set(address, atAddress)
+      }
+    }
+  }
+  usesByContext.set(context, uses)
+  return uses
+}
+
+function addressesOf(own: SiteLocation, context: GuardContext): string[] {
+  if (!runsPhp(own)) return []
+  return context.after(POOL, own.pool ?? '')?.servers.map(({ address }) => address) ?? []
+}
+
+const PARAM_VALUE: SiteCheck = {
+  reason: 'PARAM_INVALID',
+  severity: 'warn',
+  check: inEachLocation(function* (own) {
+    if (own.php === undefined && !runsPhp(own)) return
+    for (const [name, value] of Object.entries(own.params ?? {})) {
+      const problem = paramProblem(name, value)
+      if (problem) yield { field: `params.${name}`, ...problem }
+    }
+  }),
+}
+
+function paramProblem(name: string, value: string): Omit<Remark, 'field'> | null {
+  if (REQUIRED_PARAMS.includes(name) && value === '')
+    return { message: `php-fpm runs no script without ${name}`, remedy: 'remove this entry' }
+  if (INI_SETTING.test(name))
+    return {
+      message: `PHP does not read its setting ${name} from a parameter of that name`,
+      remedy: `write PHP_VALUE=${name}=${value}`,
+    }
+  if (!INI_PARAMS.includes(name) || value.split('\n').every(isIniLine)) return null
+  return {
+    message: `PHP does not apply all settings of ${name}`,
+    remedy: "write each as NAME=VALUE on a line of its own; in a shell, $'a=1\\nb=2' has two lines",
+  }
+}
+
+/** A second setting on a line is a syntax error, or after a semicolon a comment. */
+function isIniLine(line: string): boolean {
+  const bare = line.replace(/"[^"]*"/g, '""').trim()
+  if (bare === '' || bare.startsWith(';')) return true
+  return /^[\w.[\]-]+\s*=[^=]*$/.test(bare)
+}
+
+export const PHP_CHECKS: readonly SiteCheck[] = [SHARED_SETTINGS, PARAM_VALUE]

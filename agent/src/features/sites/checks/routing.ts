@@ -1,0 +1,134 @@
+/** Checks paths, patterns, rewrites and redirects. */
+import type { GuardContext } from '../../../changes/guards/guard.ts'
+import { literalStart } from '../../../model/expressions/expression.ts'
+import { SiteNames } from '../../../model/sites/names.ts'
+import { barePath, covers, pathKey, type SpecLocation } from '../../../model/sites/parts.ts'
+import { mayMatchIn } from '../../../model/sites/patterns.ts'
+import { rewritesTo } from '../../../model/sites/rewritten-limits.ts'
+import { SITE } from '../kind.ts'
+import { fieldIn, inEachLocation, type SiteCheck } from './site-check.ts'
+
+/** Browsers give up after about so many redirects. */
+const REDIRECTS_MAX = 20
+/** For all changed sites of one request. */
+const namesByContext = new WeakMap<GuardContext, SiteNames>()
+
+const BYPASSED_LIMIT: SiteCheck = {
+  reason: 'LIMIT_BYPASSED',
+  severity: 'inform',
+  *check(site) {
+    const { paths = [], limits = [] } = site.stored
+    const limited = [...new Set(limits.map(({ path = '/' }) => path))].filter(path => path !== '/')
+    // With limits for both `/login` and `/en/login`, the operator has thought of it.
+    const single = limited.filter(path => !limited.some(other => isVariant(path, other)))
+    for (const path of single) {
+      for (const entry of rewritesTo(path, paths).uncounted) {
+        if (limited.some(other => covers({ path: other }, barePath(entry)))) continue
+        yield {
+          field: fieldIn(site, entry, 'rewrite'),
+          message: `${pathKey(entry)} can be rewritten to ${path}, whose limit does not count such requests`,
+          remedy: 'also limit the path that visitors send, or use a redirect',
+        }
+      }
+    }
+  },
+}
+
+function isVariant(one: string, other: string): boolean {
+  return one !== other && (one.endsWith(other) || other.endsWith(one))
+}
+
+const UNMATCHED_PATTERN: SiteCheck = {
+  reason: 'PATTERN_NEVER_MATCHES',
+  severity: 'warn',
+  check: inEachLocation(function* (own) {
+    const remedy = patternRemedy(own)
+    if (remedy)
+      yield { field: 'pattern', message: `${own.pattern} matches no ordinary path`, remedy }
+  }),
+}
+
+/** Null if the pattern can match. */
+function patternRemedy(own: SpecLocation): string | null {
+  const { pattern } = own
+  if (pattern === undefined) return null
+  if (/^~(?:\*|\^|\\\.)/.test(pattern))
+    return "leave out nginx's ~ or ~*; ignoreCase (--ignore-case) does what ~* does"
+  if (/^\/\^|\$\/i?$/.test(pattern)) return 'leave out the slashes around the expression'
+  if (/^[^/]/.test(literalStart(pattern))) return 'a path begins with a slash, so begin with ^/'
+  if (/\\\?[\w.(]/.test(pattern)) return 'a pattern sees only the path, without the query'
+  const path = barePath(own)
+  if (path === '/' || mayMatchIn(own, path)) return null
+  return `a pattern sees the whole path, so begin with ^${path}`
+}
+
+const PLACEHOLDER_IN_PATH: SiteCheck = {
+  reason: 'PATH_IS_LITERAL',
+  severity: 'inform',
+  isReportedOnce: true,
+  check: inEachLocation(function* ({ path = '' }) {
+    const [text] = /(?<=\/):[a-z]\w*|\{\w+\}|\(.*\|.*\)|\[.*\]\+|\\[d.]|\$$/i.exec(path) ?? []
+    if (text === undefined) return
+    yield {
+      field: 'path',
+      message: `${text} in ${path} is matched as plain text`,
+      remedy: 'a path covers all below it; for a regular expression, use pattern (--pattern)',
+    }
+  }),
+}
+
+const OPEN_MAINTENANCE: SiteCheck = {
+  reason: 'MAINTENANCE_OPEN',
+  severity: 'warn',
+  *check({ spec }) {
+    const at = spec.maintenance?.except?.indexOf('/') ?? -1
+    if (at < 0) return
+    yield {
+      field: `maintenance.except.${at}`,
+      message: 'the exception / covers all paths, so maintenance closes nothing',
+      remedy: 'name the paths that stay open',
+    }
+  },
+}
+
+/** A loop within one site is invalid. This check follows the sites that redirect as a whole. */
+const REDIRECT_LOOP: SiteCheck = {
+  reason: 'REDIRECT_LOOP',
+  severity: 'warn',
+  *check({ name, stored }, context) {
+    const visited = [name]
+    let { redirect } = stored
+    while (redirect !== undefined && visited.length < REDIRECTS_MAX) {
+      const next = siteAt(redirect, context)
+      const site = next === undefined ? undefined : context.rules.all(SITE).get(next)
+      if (next === undefined || site === undefined || site.paths !== undefined) return
+      visited.push(next)
+      if (next === name) {
+        const message = `the redirects form a loop: ${visited.join(' to ')}`
+        yield {
+          field: 'redirect',
+          message,
+          remedy: 'give one of these sites backends or a directory',
+        }
+        return
+      }
+      redirect = site.redirect
+    }
+  },
+}
+
+function siteAt(url: string, context: GuardContext): string | undefined {
+  const parsed = URL.parse(url)
+  if (parsed?.port !== '') return undefined
+  const names = namesByContext.get(context) ?? new SiteNames(context.rules.all(SITE))
+  namesByContext.set(context, names)
+  return names.siteOf(parsed.hostname)
+}
+
+export const ROUTING_CHECKS: readonly SiteCheck[] = [
+  BYPASSED_LIMIT,
+  UNMATCHED_PATTERN,
+  PLACEHOLDER_IN_PATH,
+  OPEN_MAINTENANCE,
+  REDIRECT_LOOP,
+]

@@ -1,0 +1,208 @@
+/**
+ * The checks of a valid site. They are guards, so flags, files, the page, the API and undo all get the same findings.
+ *
+ *     changed sites and own pools ─► SiteChange ─► SiteCheck, SlowSiteCheck ─► findings with a reason, a field and a remedy
+ *
+ * A `SiteCheck` reads only rules, so `apply --check` runs it too. A `SlowSiteCheck` does I/O. list.ts lists both.
+ *
+ * What must never happen: a mistake that the stored site already has refuses a change, or an undo.
+ */
+import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises'
+import {
+  type Guard,
+  type GuardContext,
+  type Observation,
+  type RuleDiff,
+  subjectOf,
+} from '../../../changes/guards/guard.ts'
+import type { Work } from '../../../lib/work.ts'
+import {
+  locationFor,
+  type ResolvedLocation,
+  resolveLocations,
+} from '../../../model/sites/locations.ts'
+import {
+  locationsOf,
+  namesOf,
+  pathKey,
+  type Selector,
+  type SpecLocation,
+} from '../../../model/sites/parts.ts'
+import type { Site, SiteSpec } from '../../../model/sites/site.ts'
+import { POOL, type Pool } from '../../pools/feature.ts'
+import { specWith } from '../changes.ts'
+import { SITE } from '../kind.ts'
+
+/** Slow checks look at so many sites of one request. */
+const SLOW_SITES_MAX = 100
+
+/** One version of a site. */
+export interface CheckedSite {
+  readonly name: string
+  /** The site as people write it, with its backends. */
+  readonly spec: SiteSpec
+  /** The site as it is stored, with pools. Its paths have the positions of those in `spec`. */
+  readonly stored: Site
+  readonly locations: readonly [ResolvedLocation, ...ResolvedLocation[]]
+}
+
+export interface SiteChange {
+  readonly name: string
+  /** Null for a new site. */
+  readonly before: CheckedSite | null
+  /** Null for a removal. */
+  readonly after: CheckedSite | null
+}
+
+/** What a check reports. `field` is a path in the spec, such as `paths.0.to.1`. */
+export type Remark = Pick<Observation, 'field' | 'message' | 'remedy'>
+
+interface Declaration {
+  readonly reason: string
+  /** `warn` refuses in strict mode, and is for values that cannot work. `inform` is for values that may be intended. */
+  readonly severity: 'warn' | 'inform' | 'off'
+}
+
+export interface SiteCheck extends Declaration {
+  /** The finding is left out if the stored site has it too, because its operator has decided. */
+  readonly isReportedOnce?: boolean
+  check(site: CheckedSite, context: GuardContext): Iterable<Remark>
+}
+
+export interface SlowSiteCheck extends Declaration {
+  /**
+   * Runs for all changed sites at the same time, and must not reject. Without a need for I/O, return a list: a promise makes the
+   * leader plan the request twice. Read `context` before the first `await`, because later writes change it.
+   */
+  check(change: SiteChange, context: GuardContext): Remark[] | Promise<Remark[]>
+}
+
+/** Makes a check of one that looks at the site itself and at each of its paths, and names fields within them. */
+export function inEachLocation(
+  check: (own: SpecLocation, site: CheckedSite, context: GuardContext) => Iterable<Remark>,
+): SiteCheck['check'] {
+  return function* (site, context) {
+    for (const [prefix, own] of locationsOf(site.spec)) {
+      for (const remark of check(own, site, context))
+        yield { ...remark, field: prefix + remark.field }
+    }
+  }
+}
+
+/** The full name of a field of this entry of `paths`, or of the site itself. */
+export function fieldIn(
+  { stored }: CheckedSite,
+  entry: Selector | undefined,
+  field: string,
+): string {
+  const at = entry && stored.paths?.findIndex(each => pathKey(each) === pathKey(entry))
+  return at === undefined || at < 0 ? field : `paths.${at}.${field}`
+}
+
+/** The location that gets this path. Undefined if the site has patterns, which the leader does not run for a check. */
+export function locationAt({ locations }: CheckedSite, path: string): ResolvedLocation | undefined {
+  const hasPatterns = locations.some(({ pattern }) => pattern !== undefined)
+  return hasPatterns ? undefined : locationFor(locations, Buffer.from(path))
+}
+
+/** The path of a URL that leads to this site. Null if it leads elsewhere. */
+export function ownPathOf({ name, spec }: CheckedSite, url: string): string | null {
+  const parsed = URL.parse(url, 'https://own.invalid')
+  const isOwn =
+    parsed?.port === '' && ['own.invalid', ...namesOf(name, spec)].includes(parsed.hostname)
+  return isOwn ? parsed.pathname : null
+}
+
+/** Undefined if the result takes longer. A result that has arrived while the agent was busy is still in time. */
+export function within<Result>(ms: number, result: Promise<Result>): Promise<Result | undefined> {
+  const late = pause(ms, undefined, { ref: false }).then(() => nextTurn(undefined))
+  return Promise.race([result, late])
+}
+
+export function siteGuard(checks: readonly SiteCheck[]): Guard {
+  return {
+    reasons: Object.fromEntries(checks.map(({ reason, severity }) => [reason, severity])),
+    concerns: change => siteNameOf(change) !== undefined,
+    *check(changes, context): Work<Observation[]> {
+      const found: Observation[] = []
+      for (const change of siteChangesOf(changes, context)) {
+        for (const check of checks) {
+          found.push(...observe(check, change, context))
+          yield change.after?.locations.length ?? 1
+        }
+      }
+      return found
+    },
+  }
+}
+
+export function slowSiteGuard({ reason, severity, check }: SlowSiteCheck): Guard {
+  return {
+    reasons: { [reason]: severity },
+    concerns: change => siteNameOf(change) !== undefined,
+    check(changes, context) {
+      const sites = [...siteChangesOf(changes, context, SLOW_SITES_MAX)]
+      const results = sites.map(change => check(change, context))
+      const observationsOf = (remarks: readonly Remark[][]): Observation[] =>
+        sites.flatMap(({ name }, at) =>
+          (remarks[at] ?? []).map(remark => observationOf(reason, name, remark)),
+        )
+      return results.every(result => Array.isArray(result))
+        ? observationsOf(results)
+        : Promise.all(results).then(observationsOf)
+    },
+  }
+}
+
+function observe(
+  { reason, check, isReportedOnce }: SiteCheck,
+  { name, before, after }: SiteChange,
+  context: GuardContext,
+): Observation[] {
+  if (after === null || after.spec.off) return []
+  const byText = (site: CheckedSite): Map<string, Remark> =>
+    new Map([...check(site, context)].map(each => [`${each.field} ${each.message}`, each]))
+  const remarks = [...byText(after).values()]
+  if (remarks.length === 0) return []
+  // The position of a path may have changed, so only messages are compared.
+  const known = new Set(before && [...check(before, context)].map(({ message }) => message))
+  return remarks
+    .filter(({ message }) => !(isReportedOnce && known.has(message)))
+    .map(remark => ({
+      ...observationOf(reason, name, remark),
+      isAccepted: context.isRestoring || known.has(remark.message),
+    }))
+}
+
+function observationOf(reason: string, name: string, remark: Remark): Observation {
+  return { reason, subjects: [subjectOf({ kind: SITE.name, id: name })], ...remark }
+}
+
+/** A change of a site's own pool is a change of the site. */
+function siteNameOf({ kind, id, after }: RuleDiff): string | undefined {
+  if (kind === SITE.name) return id
+  return kind === POOL.name ? (after as Pool | null)?.site : undefined
+}
+
+/** Leaves out the sites whose spec stays as it is, as when a backend is drained. */
+function* siteChangesOf(
+  changes: readonly RuleDiff[],
+  context: GuardContext,
+  countMax = Infinity,
+): Generator<SiteChange> {
+  const names = new Set(changes.map(siteNameOf).filter(name => name !== undefined))
+  const written = new Set(changes.filter(({ kind }) => kind === SITE.name).map(({ id }) => id))
+  for (const name of [...names].slice(0, countMax)) {
+    const before = checkedSite(name, context.before)
+    const after = checkedSite(name, context.after)
+    if (written.has(name) || JSON.stringify(before?.spec) !== JSON.stringify(after?.spec))
+      yield { name, before, after }
+  }
+}
+
+function checkedSite(name: string, ruleOf: GuardContext['after']): CheckedSite | null {
+  const stored = ruleOf(SITE, name)
+  if (stored === undefined) return null
+  const spec = specWith(name, stored, pool => ruleOf(POOL, pool))
+  return { name, spec, stored, locations: resolveLocations(stored) }
+}

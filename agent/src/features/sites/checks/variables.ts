@@ -1,0 +1,69 @@
+/** Names nginx's variables in a site. Users' text stays text, which surprises whoever comes from an nginx file. */
+import type { SpecLocation } from '../../../model/sites/parts.ts'
+import { inEachLocation, type SiteCheck } from './site-check.ts'
+
+const FAMILIES =
+  'http|upstream|ssl|arg|cookie|remote|request|server|proxy|fastcgi|document|realpath|content|time|sent_http|geoip2?'
+const NAMES = 'host|hostname|https|scheme|uri|args|is_args|query_string|connection_upgrade|msec'
+const VARIABLE = new RegExp(String.raw`\$\{?((?:${FAMILIES})_\w+|${NAMES})\b`)
+
+type Text = readonly [field: string, subject: string, text: string | undefined, remedy: string]
+
+const LITERAL = 'write the value itself'
+
+export const VARIABLE_CHECK: SiteCheck = {
+  reason: 'NGINX_VARIABLE',
+  severity: 'inform',
+  check: inEachLocation(function* (own) {
+    for (const [field, subject, text = '', remedy] of textsOf(own)) {
+      const [, name] = VARIABLE.exec(text) ?? []
+      if (name === undefined) continue
+      yield {
+        field,
+        message: `${subject} has the text $${name}, which is not replaced: site options do not support nginx variables`,
+        remedy,
+      }
+    }
+  }),
+}
+
+function textsOf(own: SpecLocation): Text[] {
+  const entries = (
+    field: 'headers' | 'requestHeaders' | 'params' | 'errorPages' | 'rewriteLocation',
+    noun: string,
+    remedy: string,
+  ): Text[] =>
+    Object.entries(own[field] ?? {}).map(([name, text]) => [
+      `${field}.${name}`,
+      `${noun} ${name}`,
+      field === 'rewriteLocation' ? `${name} ${text}` : text,
+      remedy,
+    ])
+  const { service } = own.access ?? {}
+  return [
+    ['redirect', 'the redirect', own.redirect, 'keepPath (--keep-path) appends the path'],
+    ['directory', 'the directory', own.directory, LITERAL],
+    ['phpRoot', 'the directory for php-fpm', own.phpRoot, LITERAL],
+    ['fallback', 'the fallback', own.fallback, LITERAL],
+    ['respond.body', 'the body', own.respond?.body, LITERAL],
+    ['access.service.url', 'the URL', service?.url, 'the service gets the URL in X-Original-URL'],
+    ['access.service.signIn', 'the URL', service?.signIn, 'the URL of the request is appended'],
+    ...entries('headers', 'the header', 'headersFrom (--header-from) offers values of the request'),
+    ...entries(
+      'requestHeaders',
+      'the request header',
+      'the forwarding headers are set automatically, and requestHeadersFrom (--request-header-from) offers other values',
+    ),
+    ...entries(
+      'params',
+      'the parameter',
+      'remove it: the standard parameters, such as SCRIPT_FILENAME, are set automatically',
+    ),
+    ...entries('errorPages', 'the error page for', LITERAL),
+    ...entries(
+      'rewriteLocation',
+      'the replacement of',
+      "a value that begins with / keeps the visitor's host",
+    ),
+  ]
+}
