@@ -63,7 +63,10 @@ export function knownMistakes({ backends, application }: Surroundings): Mistake[
     ['SIGN_IN_UNREACHABLE access.service.signIn', { to, access: asking('login.example') }],
     ['SIGN_IN_UNREACHABLE access.service.signIn', { to, access: asking('/login') }],
     ['', { to, access: asking('/login'), paths: [{ path: '/login', access: {} }] }],
-    ['BACKEND_IS_GATEWAY to.0', { to: [backends.http], ports: [Number(backends.http.split(':')[1])] }],
+    [
+      'BACKEND_IS_GATEWAY to.0',
+      { to: [backends.http], ports: [Number(backends.http.split(':')[1])] },
+    ],
     ['BACKEND_PROTOCOL to.0', { to: [`unix:${application}/php-fpm.sock`] }],
     ['BACKEND_ONLY_HTTP2 to', { to: [backends.grpc] }],
     ['', { to: [backends.grpc], protocol: 'grpc' }],

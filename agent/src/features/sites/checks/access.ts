@@ -86,26 +86,26 @@ const REFUSED_VISITORS: SiteCheck = {
 
 function* refusalsOfSite(site: SpecLocation): Generator<Remark> {
   const { access, methods, connectionsPerClient, protocol = '' } = site
-    const everybody = access?.allow ? -1 : (access?.deny?.indexOf('0.0.0.0/0') ?? -1)
-    if (everybody >= 0)
-      yield {
-        field: `access.deny.${everybody}`,
-        message: 'all visitors with IPv4 get 403',
-        remedy: 'to admit only some addresses, use allow (--allow) alone',
-      }
-    if (protocol.startsWith('grpc')) return
-    if (methods && !methods.includes('GET'))
-      yield {
-        field: 'methods',
-        message: `every page gets 405, because GET is not among the methods ${methods.join(', ')}`,
-        remedy: 'list all methods that are allowed',
-      }
-    if (connectionsPerClient && connectionsPerClient < BROWSER_REQUESTS)
-      yield {
-        field: 'connectionsPerClient',
-        message: `a browser makes more than ${connectionsPerClient} requests at a time, so parts of a page get 429`,
-        remedy: 'raise the limit, or set it on a path',
-      }
+  const everybody = access?.allow ? -1 : (access?.deny?.indexOf('0.0.0.0/0') ?? -1)
+  if (everybody >= 0)
+    yield {
+      field: `access.deny.${everybody}`,
+      message: 'all visitors with IPv4 get 403',
+      remedy: 'to admit only some addresses, use allow (--allow) alone',
+    }
+  if (protocol.startsWith('grpc')) return
+  if (methods && !methods.includes('GET'))
+    yield {
+      field: 'methods',
+      message: `every page gets 405, because GET is not among the methods ${methods.join(', ')}`,
+      remedy: 'list all methods that are allowed',
+    }
+  if (connectionsPerClient && connectionsPerClient < BROWSER_REQUESTS)
+    yield {
+      field: 'connectionsPerClient',
+      message: `a browser makes more than ${connectionsPerClient} requests at a time, so parts of a page get 429`,
+      remedy: 'raise the limit, or set it on a path',
+    }
 }
 
 const UNKNOWN_METHOD: SiteCheck = {

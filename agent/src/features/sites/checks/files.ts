@@ -163,6 +163,9 @@ function plainDirectoriesOf({ locations }: CheckedSite): ResolvedLocation[] {
 }
 
 async function exists(file: string): Promise<boolean> {
-  const look = access(file).then(() => true, () => false)
+  const look = access(file).then(
+    () => true,
+    () => false,
+  )
   return (await within(LOOK_MS, look)) ?? false
 }
