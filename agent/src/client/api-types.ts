@@ -442,7 +442,10 @@ type SiteChanged = {
   readonly result: 'added' | 'changed' | 'unchanged' | 'removed'
   /** One line for each field that differs. */
   readonly changes: ReadonlyArray<string>
+  /** The findings as sentences. */
   readonly warnings: ReadonlyArray<string>
+  /** Missing if the leader is older than 1.4. */
+  readonly findings?: ReadonlyArray<GuardFinding> | undefined
   /** Puts the site back as it was. */
   readonly before: Readonly<Record<string, unknown>> | null
   /** null after a removal. In a preview: as it would be. */
@@ -1590,7 +1593,11 @@ type GuardFinding = {
   readonly reason: string
   /** KIND/ID of the rules that it is about. */
   readonly subjects: ReadonlyArray<string>
+  /** The field of the first subject, such as paths.0.to.1. */
+  readonly field?: string | undefined
   readonly message: string
+  /** What to change. */
+  readonly remedy?: string | undefined
   /** refuse: always. warn: refuses in strict mode. confirm: refuses a request with `confirm`. inform: never refuses. off: not checked. */
   readonly severity: 'refuse' | 'warn' | 'confirm' | 'inform' | 'off'
   /** Nothing was changed because of it. */

@@ -109,7 +109,7 @@ t.test('a finding names the flag, or the line of the file', async t => {
   const flags = `site set a.example --no-tls --to ${http} --path /a --cache-control 30d --preview`
   t.match(await cli(flags.split(' ')), {
     code: 0,
-    stderr: /^warning: --path \/a --cache-control: .* max-age=2592000$/m,
+    stderr: /^warning: .* max-age=2592000 \[--path \/a --cache-control\]$/m,
   })
   const text = `sites:\n  a.example:\n    to: ${http}\n    cacheControl: 30d\n`
   t.match(await cli(['apply', '-', '--check'], text), {

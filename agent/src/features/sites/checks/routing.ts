@@ -3,7 +3,7 @@ import type { GuardContext } from '../../../changes/guards/guard.ts'
 import { literalStart } from '../../../model/expressions/expression.ts'
 import { SiteNames } from '../../../model/sites/names.ts'
 import { barePath, covers, pathKey, type SpecLocation } from '../../../model/sites/parts.ts'
-import { mayMatchIn } from '../../../model/sites/patterns.ts'
+import { prefixTestOf } from '../../../model/sites/patterns.ts'
 import { rewritesTo } from '../../../model/sites/rewritten-limits.ts'
 import { SITE } from '../kind.ts'
 import { fieldIn, inEachLocation, type SiteCheck } from './site-check.ts'
@@ -58,7 +58,7 @@ function patternRemedy(own: SpecLocation): string | null {
   if (/^[^/]/.test(literalStart(pattern))) return 'a path begins with a slash, so begin with ^/'
   if (/\\\?[\w.(]/.test(pattern)) return 'a pattern sees only the path, without the query'
   const path = barePath(own)
-  if (path === '/' || mayMatchIn(own, path)) return null
+  if (path === '/' || prefixTestOf(own)(path)) return null
   return `a pattern sees the whole path, so begin with ^${path}`
 }
 

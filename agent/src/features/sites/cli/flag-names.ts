@@ -20,8 +20,8 @@ const MAPS = VALUE_FIELDS.filter(({ option }) => option.type.kind === 'map').map
 /** The messages about these fields quote the value. */
 const QUOTED = /^(?:to|php|backup)\b/
 
-/** `paths.0.to.1` → `--path /api --to: `. Empty if the field has no flag. */
-export function flagPrefix(whole: string, spec: object, withValue: boolean): string {
+/** `paths.0.to.1` → `--path /api --to`. Empty if the field has no flag. */
+export function flagsOf(whole: string, spec: object, withValue: boolean): string {
   const [, holder = '', field = ''] = /^(?:((?:paths|limits)\.\d+)\.)?(.*)$/s.exec(whole) ?? []
   const words = holder === '' ? [] : selectorWords(valueAt(spec, holder) ?? {}, field)
   const [, flag] =
@@ -34,7 +34,7 @@ export function flagPrefix(whole: string, spec: object, withValue: boolean): str
   if (map !== undefined) words.push(field.slice(map.length + 1))
   else if (withValue && flag !== undefined && isShort(value) && !QUOTED.test(field))
     words.push(String(value))
-  return words.length === 0 ? '' : `${words.join(' ')}: `
+  return words.join(' ')
 }
 
 /** The flags that select a path, apart from the flag of `field` itself. */

@@ -15,7 +15,7 @@ import {
 } from '../../../model/sites/api-types.ts'
 import { siteName } from '../../../model/sites/site.ts'
 import { strictRefusal } from '../../../platform/strict.ts'
-import { flagPrefix } from './flag-names.ts'
+import { flagsOf } from './flag-names.ts'
 
 /** The leader asks servers and waits for the gateways before it responds. */
 const WRITE_MS = 10_000
@@ -71,11 +71,13 @@ export async function writeSite(
   throw new CommandError(EXIT.failed, lines.join('\n'), { status: answer.status, code: error.code })
 }
 
-/** Each line begins with the flag that it concerns. Null: the response names no fields. */
+/** Each line names the flag that it concerns. Null: the response names no fields. */
 function refusalLines(code: string | null, answer: Answer, spec: object): string[] | null {
   if (code === 'BAD_SITE') {
     const { errors } = parseBody<{ errors: FieldError[] }>(answer)
-    return errors.map(({ field, message }) => flagPrefix(field, spec, true) + message)
+    return errors.map(({ field, message }) =>
+      [flagsOf(field, spec, true), message].filter(Boolean).join(': '),
+    )
   }
   if (code !== GUARD_REFUSED) return null
   const refusing = parseBody<{ findings: Finding[] }>(answer).findings.filter(each => each.refuses)
@@ -84,12 +86,13 @@ function refusalLines(code: string | null, answer: Answer, spec: object): string
   return [strictRefusal(lines, '--no-strict')]
 }
 
-/** Each line begins with the flag that it concerns, unless the leader is older than 1.4. */
+/** Each line ends with the flag that it concerns, unless the leader is older than 1.4. */
 export function warningLines({ findings, warnings, site }: SiteChanged): readonly string[] {
   return findings?.map(finding => findingLine(finding, site?.spec ?? {})) ?? warnings
 }
 
 function findingLine(finding: Finding, spec: object): string {
   const { field } = finding
-  return (field === undefined ? '' : flagPrefix(field, spec, false)) + adviceOf(finding)
+  const flags = field === undefined ? '' : flagsOf(field, spec, false)
+  return flags === '' ? adviceOf(finding) : `${adviceOf(finding)} [${flags}]`
 }
