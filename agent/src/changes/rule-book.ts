@@ -49,6 +49,7 @@ import { ChangeJournal } from './active/change-journal.ts'
 import { Groups } from './active/groups.ts'
 import { RuleReader } from './active/rule-reader.ts'
 import { RuleSet } from './active/rule-set.ts'
+import type { RowsOfKind } from './active/versions.ts'
 import type { Guard } from './guards/guard.ts'
 import { REACH_GUARDS } from './guards/reach.ts'
 import { URGENT_CHANGES_MAX } from './plan/room.ts'
@@ -185,6 +186,11 @@ export class RuleBook implements RuleView {
   /** Log index of the rules in nginx's memory; null: it has no memory, no rules, or lacks some. */
   inForce(): number | null {
     return this.nginx?.inForce() ?? null
+  }
+
+  /** The rows of a kind on this gateway. */
+  rowsOf(name: string): RowsOfKind {
+    return this.#rules.rowsOfKind(name)
   }
 
   setWorkers(workers: Workers): void {

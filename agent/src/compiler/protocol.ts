@@ -75,6 +75,13 @@ export const report = z.object({
   siteProblems: z.array(siteProblem).readonly().optional(),
   /** of the generation that nginx runs; missing: unknown */
   probeSockets: z.array(probeSocket).readonly().optional(),
+  /** `SiteForms` of the generation that nginx runs; null or missing: unknown */
+  forms: z
+    .object({
+      plainPools: z.record(z.string(), z.string()),
+      snippetSites: z.record(z.string(), z.string()),
+    })
+    .nullish(),
   /** the edition that nginx is up to date with; null: it is behind */
   settled: word,
   isNginxRunning: z.boolean(),

@@ -1,6 +1,7 @@
 /** How the compiler gets the configuration of sites. features/sites/render has the renderer, and main/ hands it over. */
 import type { Config } from '../config/config.ts'
 import type { HostCapacity, SiteBudget } from '../model/gateways/capacity.ts'
+import type { Routes } from '../model/pools/route.ts'
 import type { PoolUse, SiteProblem } from '../model/rules/compiled.ts'
 import type { Finding } from '../model/rules/findings.ts'
 import type { Site } from '../model/sites/site.ts'
@@ -8,6 +9,7 @@ import type { Http2Way } from '../nginx/http2-file.ts'
 import type { SiteLog } from '../nginx/site-logs.ts'
 import type { Neighbours } from './operator/neighbours.ts'
 import type { GatewayConfig } from './output/gateway-config.ts'
+import type { PlainPools } from './plain-pools.ts'
 import type { ProbeSocket } from './site-probe.ts'
 
 /** Pure. It runs as root. */
@@ -77,6 +79,8 @@ export interface Gateway {
 
 export interface SiteSelection {
   readonly sites: ReadonlyMap<string, Site>
+  /** missing: each site with a pool uses the snippets */
+  readonly routes?: Routes
   /** By id: why the stored version of a site cannot be served. */
   readonly refused: ReadonlyMap<string, string>
   /** By id: the version that the gateway has served so far. It stays if the stored one is faulty. */
@@ -85,7 +89,15 @@ export interface SiteSelection {
   readonly certificates?: ReadonlySet<string> | undefined
 }
 
-export interface RenderedSites {
+/** See features/sites/render/form.ts. */
+export interface SiteForms {
+  /** For each pool that a plain site names, the digest of its route. */
+  readonly plainPools: PlainPools
+  /** By id: why a site uses the snippets. */
+  readonly snippetSites: Readonly<Record<string, string>>
+}
+
+export interface RenderedSites extends SiteForms {
   /** null: no site is served */
   readonly config: GatewayConfig | null
   /** by name in `paths.files` */
@@ -100,7 +112,7 @@ export interface RenderedSites {
   readonly names: readonly (readonly string[])[]
   readonly sockets: readonly BoundAddress[]
   readonly probeSockets: readonly ProbeSocket[]
-  /** those of the operator too */
+  /** of the operator's servers, and of the sites that use the snippets */
   readonly poolUses: readonly PoolUse[]
   readonly budget: SiteBudget
   /** the names of the caches' directories */

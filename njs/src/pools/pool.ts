@@ -2,8 +2,8 @@
  * Pools in nginx (pool-choice.conf, rules-pools-http.conf, rules-pools-server.conf).
  *
  * In the static configuration the first attempt needs no script: `$raft_chosen` names the pool, and its `upstream` block chooses
- * the server. A site also follows canaries and cookies by itself (agent/src/features/pools/native-sites.ts). All else comes
- * here, such as new cookies, slow starts, further attempts, a second location or subrequest with a pool, and dynamic rules:
+ * the server. Plain sites never come here (agent/src/features/sites/render/form.ts). All else does,
+ * such as canaries, cookies, slow starts, further attempts, a second location or subrequest with a pool, and dynamic rules:
  *
  *     rewrite phase    pool-choose.ts   canary (canary-pool.ts), then the server (pool-server.ts, unless they just take turns)
  *     proxy_pass       pool-target.ts   the way to that server: an upstream block of its own, or a new connection

@@ -15,6 +15,7 @@ export interface Visit {
   /** the client's address, in 127.0.0.0/8 */
   readonly from?: string
   readonly method?: string
+  readonly body?: string
   readonly headers?: Readonly<Record<string, string>>
 }
 
@@ -110,7 +111,7 @@ export function fetchPage(port: number, path: string, visit: Visit): Promise<Pag
       const head = { status: answer.statusCode ?? 0, headers: answer.headers }
       text(answer).then(body => resolve({ ...head, body }), reject)
     })
-    request.on('error', reject).end()
+    request.on('error', reject).end(visit.body)
   })
 }
 

@@ -1,4 +1,5 @@
 /** The parsed rules in an agent's memory: those of the whole cluster, and in `here` those that its gateway applies. */
+
 import { messageOf } from '../../lib/error-message.ts'
 import type { Work } from '../../lib/work.ts'
 import type { CommonFields, RuleFault } from '../../model/rules/api-types.ts'
@@ -8,6 +9,7 @@ import { kindNamed, parseRule, splitName } from '../plan/validation.ts'
 import type { Staged } from '../staging/stored-stage.ts'
 import { ActiveRules, type CompiledRules, type RowsChanged } from './active-rules.ts'
 import { GatewayView } from './gateway-view.ts'
+import { KindRows, type RowsOfKind } from './versions.ts'
 
 export interface StoredRule {
   readonly rule: CommonFields
@@ -82,6 +84,12 @@ export class RuleSet implements RuleView {
   /** Of this gateway, as of the last `compile`. */
   rowsOf(kind: RuleKind): ReturnType<CompiledRules['rowsOf']> {
     return this.#view.here.rowsOf(kind)
+  }
+
+  /** The same by the kind's name. An unknown kind has no rows. */
+  rowsOfKind(name: string): RowsOfKind {
+    const kind = this.kinds.find(each => each.name === name)
+    return kind ? this.rowsOf(kind) : new KindRows()
   }
 
   /** What the rules of all groups together would take of nginx's memory. */

@@ -32,6 +32,9 @@ export class KindRows {
   }
 }
 
+/** For readers. */
+export type RowsOfKind = Pick<KindRows, 'rows' | 'version'>
+
 /** njs allocates a node with the name, and the text. */
 export function rowBytes(name: string, text: string | null): number {
   if (text === null) return 0

@@ -29,6 +29,9 @@ import {
 } from './verdict-text.ts'
 import { awaitVerdict, type Change, memberReports, type Outcome, QUICK_MS } from './wait.ts'
 
+/** Plain sites get a change of these by a reload. */
+const BACKEND_KINDS = ['site', 'pool', 'canary', 'registered', 'health']
+
 /** Waits until the gateways run the changes, and fails if they do not. @param versions of their rules, before and after */
 export async function confirmChanges(
   context: Counting,
@@ -40,8 +43,12 @@ export async function confirmChanges(
   const inFiles = changes.filter(({ kind }) =>
     context.ruleKinds.some(({ name, needsReload }) => needsReload && name === kind),
   )
-  const change = { versions, isLastWriteOnly: hasWritten && !isImport }
-  const { hasEdges } = await confirmOnMembers(context, change, { hasWritten, isImport })
+  const ignoresBackends = changes.every(
+    ({ kind }) => !BACKEND_KINDS.includes(kind) && !isMembershipKind(kind),
+  )
+  const change = { versions, isLastWriteOnly: hasWritten && !isImport, ignoresBackends }
+  const firstMs = ignoresBackends && !isImport ? QUICK_MS : context.client.timeoutMs
+  const { hasEdges } = await confirmOnMembers(context, change, { hasWritten, isImport, firstMs })
   const checkFiles = () => confirmFiles(context, inFiles, versions)
   const regroups = async () =>
     changes.some(({ kind }) => isMembershipKind(kind)) && hasLimitedFiles(context)
@@ -59,11 +66,18 @@ export async function confirmChanges(
   await confirmWithEdges(context, { ...change, nodes, needsReload }, policy, checkFiles)
 }
 
+interface Wait {
+  readonly hasWritten: boolean
+  readonly isImport: boolean
+  /** see `memberReports` */
+  readonly firstMs: number
+}
+
 /** Prints the warnings. In a cluster without edges it also waits for the members, and fails if one stays behind. */
 async function confirmOnMembers(
   context: Context,
   change: Change,
-  { hasWritten, isImport }: { readonly hasWritten: boolean; readonly isImport: boolean },
+  { hasWritten, isImport, firstMs }: Wait,
 ): Promise<{ readonly hasEdges: boolean }> {
   const warnings: string[] = []
   const warnOfError = (error: unknown): null => {
@@ -72,7 +86,7 @@ async function confirmOnMembers(
   }
   // The rules are stored, so the command has succeeded whatever these requests do.
   const [reports, list] = await Promise.all([
-    memberReports(context, isImport ? context.client.timeoutMs : QUICK_MS).catch(warnOfError),
+    memberReports(context, firstMs).catch(warnOfError),
     hasWritten && !context.json ? rulePage(context, { limit: '0' }).catch(() => null) : null,
   ])
   const hasEdges = reports?.first.hasEdges === true

@@ -12,7 +12,8 @@ import { waitFor } from '../../platform/wait.ts'
 type Asker = Pick<Context, 'client'>
 
 /** A receipt without its indexes: the first report after the write gives them, so later writes of others do not count. */
-export interface Change extends Pick<Receipt, 'versions' | 'nodes' | 'isLastWriteOnly'> {
+export interface Change
+  extends Pick<Receipt, 'versions' | 'nodes' | 'isLastWriteOnly' | 'ignoresBackends'> {
   readonly needsReload?: boolean | undefined
 }
 

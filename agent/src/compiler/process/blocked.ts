@@ -1,7 +1,9 @@
 /** Turns a reload that stays held, for whatever reason, into a problem. Pure; all times are in ms. */
 import { type Condition, isReason } from '../../model/gateways/reasons.ts'
+import { when } from '../output/directives.ts'
 import type { Description } from './generations.ts'
 import { reloadBlocked, WORKERS_UNSTEADY } from './messages.ts'
+import { replacedPools } from './reload-causes.ts'
 
 /** Time for an operator to finish an edit, and to reload. */
 export const BLOCKED_MS = 60_000
@@ -31,7 +33,11 @@ export class BlockedReload {
     const { waiting } = held
     // Nobody knows what nginx runs during a binary upgrade, and a stopped one starts with the newest files.
     const isUnknown = isReason(waiting, 'nginx-upgrading', 'nginx-stopped')
-    const missing = isUnknown ? [] : missingWithoutReload(held)
+    const lacksBackends =
+      held.newest !== null && replacedPools(held.running, held.newest).length > 0
+    const missing = isUnknown
+      ? []
+      : [...missingWithoutReload(held), ...when(lacksBackends, 'backends')]
     const isHeld = isReason(waiting, 'reload-manual', 'old-workers')
     const isBlocked =
       isReason(waiting, 'config-edited', 'nginx-upgrading') ||
@@ -47,7 +53,7 @@ export class BlockedReload {
   }
 }
 
-/** The changes that visitors get only by a reload. */
+/** The changes that visitors get only by a reload, and for which old workers may be retired. */
 export function missingWithoutReload({ running, newest, hasLiveWay, reload }: Loaded): string[] {
   if (newest === null) return []
   const certificates = running?.part.key ?? ''

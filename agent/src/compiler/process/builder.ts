@@ -182,7 +182,7 @@ export class Builder {
     } = rules.render({
       index,
       agentSocket,
-      extra: `${VERSION} ${part.key}${logs.files}${reloaded}${sizes}`,
+      extra: `${VERSION} ${part.key}${logs.files}${sites?.textKey ?? reloaded}${reloaded}${sizes}`,
       reloaded,
       surroundings: withSites(surroundings, sites),
       sites: compiledSitesOf(gateway),
@@ -329,15 +329,20 @@ function variablesLine(survey: Survey | null, gateway: PrintedGateway | null): s
 /** Sites change nothing else for the operator's servers. A generation's description has the operator's surroundings alone. */
 export function withSites(
   surroundings: Surroundings,
-  sites?: Pick<SitesPart, 'poolUses'>,
+  sites?: Pick<SitesPart, 'poolUses' | 'plainPools'>,
 ): Surroundings {
   const poolUses = [...(surroundings.poolUses ?? []), ...(sites?.poolUses ?? [])]
   const isPlain = poolUses.every(({ tls, isGrpc }) => tls === '' && !isGrpc)
   const fastCgiPools = [
     ...new Set(poolUses.filter(use => use.isFastCgi).map(use => use.pool)),
   ].sort()
+  const scripted = new Set(poolUses.map(({ pool }) => pool))
+  const poolsOfPlainSites = Object.keys(sites?.plainPools ?? {}).filter(
+    pool => !scripted.has(pool) && !scripted.has('*'),
+  )
   return {
     ...surroundings,
+    ...(poolsOfPlainSites.length > 0 && { poolsOfPlainSites }),
     ...(!isPlain && { poolUses }),
     ...(fastCgiPools.length > 0 && { fastCgiPools }),
   }

@@ -7,6 +7,7 @@
  *     site-builder.ts      its sites
  *     cpu-budget.ts        spaces that out under a stream of changes
  *     reload-policy.ts     decides when nginx is reloaded (reloader.ts), by what its workers lack (reload-causes.ts)
+ *     backend-reloads.ts   bounds the reloads for the backends of plain sites
  *     running-nginx.ts     finds out what the workers run, whoever has started them
  *     old-workers.ts       retires the oldest workers when a reload is needed, and they exceed their memory
  *     blocked.ts           reports a reload that stays held
@@ -26,9 +27,11 @@ import { NginxControl } from '../../nginx/nginx-control.ts'
 import { timesOf } from '../../nginx/nginx-processes.ts'
 import { codeOf } from '../../os/files.ts'
 import { ownServersOf } from '../operator/own-servers.ts'
+import { PoolRoutes } from '../plain-pools.ts'
 import { compilerSocketPath, ONLY_LOOK, type Report } from '../protocol.ts'
 import { RuleFiles } from '../rules/rule-files.ts'
 import { AgentLink, type Known } from './agent-link.ts'
+import { BackendReloads } from './backend-reloads.ts'
 import { BlockedReload, type Loaded, missingWithoutReload } from './blocked.ts'
 import { Builder, type BuilderOptions, type Built } from './builder.ts'
 import { Configuration } from './configuration.ts'
@@ -37,8 +40,8 @@ import { type CrashPoint, Generations } from './generations.ts'
 import { LogKeeper, type LogKeeperOptions } from './log-keeper.ts'
 import * as say from './messages.ts'
 import { OldWorkers, type Surplus } from './old-workers.ts'
-import { ReloadCauseTimes, reloadCauseOf } from './reload-causes.ts'
-import { decide, type ReloadCause, type Situation } from './reload-policy.ts'
+import { ReloadCauseTimes, reloadCauseOf, replacedPools } from './reload-causes.ts'
+import { decide, isNeeded, type ReloadCause, type Situation } from './reload-policy.ts'
 import { Reloader } from './reloader.ts'
 import { reportOf } from './report-of.ts'
 import { RunningNginx } from './running-nginx.ts'
@@ -84,6 +87,8 @@ export class Compiler {
   readonly #nginx: RunningNginx
   readonly #reloader: Reloader
   readonly #logs: LogKeeper
+  readonly #routes: PoolRoutes
+  readonly #backendReloads: BackendReloads
   readonly #usage = new UsageWatch()
   readonly #budget = new CpuBudget()
   readonly #blocked = new BlockedReload()
@@ -93,7 +98,7 @@ export class Compiler {
   /** Since when the files lack a change; null: they do not. */
   #dirtyAt: number | null = null
   #isFlushDue = false
-  #build = { at: -NEVER, survey: '', failure: '', sites: 0 }
+  #build = { at: -NEVER, survey: '', failure: '', sites: 0, pools: '' }
   #reload = { at: -NEVER, refusals: 0, refusal: '' }
   /** The newest index for which a running generation had the right files. */
   #reached: { readonly id: string; readonly index: number } | null = null
@@ -102,6 +107,8 @@ export class Compiler {
   #audit: Report['audit']
   #waiting: Condition | null = null
   #isHeld = false
+  /** Whether the reload that is due may cost the connections of old workers. */
+  #isNeeded = false
   #logged = ''
   #wake: (() => void) | null = null
   #isWoken = false
@@ -117,7 +124,11 @@ export class Compiler {
     this.#control = control
     this.#configuration = configuration
     this.#generations = generations
-    const parts = { ...options, rules, generations, configuration }
+    const routes = new PoolRoutes(() => rules.rowsOf('pool'))
+    const backendReloads = new BackendReloads(routes)
+    this.#routes = routes
+    this.#backendReloads = backendReloads
+    const parts = { ...options, rules, routes, backendReloads, generations, configuration }
     this.#sites = new SiteBuilder(parts)
     this.#builder = new Builder({ ...parts, sites: this.#sites })
     this.#nginx = new RunningNginx({ control, configuration, generations, directory })
@@ -161,6 +172,7 @@ export class Compiler {
     if (order === null && this.#audit?.servers) this.#audit = { ...this.#audit, servers: undefined }
     await this.#nginx.look()
     this.#oldWorkers.update(this.#nginx.oldWorkerPids, performance.now())
+    this.#lookAtBackends()
     await this.#lookAtFiles(isOrdered, isAsked)
     const isDue =
       isOrdered || (isAsked && this.#dirtyAt !== null) || this.#compileAt() <= performance.now()
@@ -195,6 +207,19 @@ export class Compiler {
     return NEVER
   }
 
+  #lookAtBackends(): void {
+    if (this.#agent.known === null) return
+    const { generation, lingering } = this.#nginx
+    const given = {
+      ...this.#agent.settings,
+      hasLiveWay: this.#hasLiveWay(),
+      lingering,
+      isMemoryShort: () => this.#surplus(0.5) !== null,
+    }
+    const outdated = this.#routes.outdated(generation?.sites?.plainPools)
+    this.#backendReloads.update(outdated, given, performance.now())
+  }
+
   async #lookAtFiles(isOrdered: boolean, isAsked: boolean): Promise<void> {
     const configuration = this.#configuration
     const intervalMs = Math.max(FILES_MS, FILES_MS_EACH * configuration.fileCount)
@@ -214,7 +239,7 @@ export class Compiler {
 
   #surveyKey(): string {
     const { survey, refusal } = this.#configuration
-    return `${survey?.digest} ${refusal} ${this.#sites.hostKey}`
+    return `${survey?.digest} ${refusal} ${this.#sites.hostKey} ${this.#backendReloads.key}`
   }
 
   #compileAt(): number {
@@ -227,10 +252,19 @@ export class Compiler {
     }
     if (this.#isFlushDue) return 0
     if (failure !== '') return Math.max(at + ONLY_WAY_GAP_MS, this.#budget.freeAt)
-    if (this.#build.sites !== this.#sites.changes) return at + SITES_GAP_MS
+    if (this.#build.sites !== this.#sites.changes || this.#hasNewBackends())
+      return at + SITES_GAP_MS
     const isPressing = !this.#hasLiveWay() && !this.#isHeld && this.#nginx.state !== 'stopped'
     if (isPressing && this.#agent.settings.reload === 'auto') return at + ONLY_WAY_GAP_MS
     return this.#budget.freeAt
+  }
+
+  /** Whether a plain site of the newest files needs other backends, and no build has tried that. */
+  #hasNewBackends(): boolean {
+    const { plainPools } = this.#generations.active?.sites ?? {}
+    return (
+      this.#build.pools !== this.#routes.version && this.#routes.outdated(plainPools).length > 0
+    )
   }
 
   async #compile(): Promise<void> {
@@ -244,10 +278,17 @@ export class Compiler {
     if (hasLostLine) await this.#nginx.lookAtRest()
     await this.#sites.prepare(this.#control.masterPid())
     if (hasLostLine) this.#nginx.forgetGeneration()
+    this.#lookAtBackends()
     const changedAt = this.#dirtyAt ?? begin
     this.#dirtyAt = null
     this.#isFlushDue = false
-    this.#build = { at: begin, survey: this.#surveyKey(), failure: '', sites: this.#sites.changes }
+    this.#build = {
+      at: begin,
+      survey: this.#surveyKey(),
+      failure: '',
+      sites: this.#sites.changes,
+      pools: this.#routes.version,
+    }
     // Reading all rules once is no stream of changes.
     const isFree = this.#built === null
     try {
@@ -268,7 +309,7 @@ export class Compiler {
     if (state === 'changing') return performance.now() + LOOK_AGAIN_MS
     const first = this.#dueAt(isOrdered)
     if (first > performance.now()) return first
-    const mayRetire = this.#surplus() !== null
+    const mayRetire = this.#isNeeded && this.#surplus() !== null
     const hasReset = mayRetire && this.#builder.resetCounters(this.#nginx.generation)
     const isOutdated = !isCompiled && this.#dirtyAt !== null && this.#hasLiveWay()
     if (hasReset || isOutdated) await this.#compile()
@@ -283,10 +324,15 @@ export class Compiler {
     })
   }
 
-  #surplus(): Surplus | null {
+  #surplus(share = 1): Surplus | null {
     const { masterPid } = this.#nginx
     if (masterPid === null) return null
-    return this.#oldWorkers.surplus(masterPid, this.#agent.settings.oldWorkersMb, performance.now())
+    return this.#oldWorkers.surplus(
+      masterPid,
+      this.#agent.settings.oldWorkersMb,
+      performance.now(),
+      share,
+    )
   }
 
   #retire(master: number, surplus: Surplus): void {
@@ -340,6 +386,7 @@ export class Compiler {
       editedFile,
     }
     const decision = decide(situation)
+    this.#isNeeded = isNeeded(situation)
     const isGuess = decision.kind === 'held' && this.#isCurrent()
     this.#waiting = isGuess && decision.by === 'manual' ? null : say.waitingFor(decision, situation)
     this.#isHeld = decision.kind === 'held'
@@ -370,6 +417,7 @@ export class Compiler {
     const { masterPid } = this.#nginx
     if (active === null || masterPid === null) return NEVER
     if (surplus?.blocksReload) this.#retire(masterPid, surplus)
+    const pools = replacedPools(this.#nginx.generation, active)
     const begin = performance.now()
     const cpuOfMaster = () => timesOf(masterPid)?.cpuMs ?? 0
     const cpuBefore = cpuOfMaster()
@@ -388,6 +436,7 @@ export class Compiler {
     await this.#nginx.look(result.kind === 'reloaded' ? active : undefined)
     if (result.kind === 'reloaded') {
       this.#options.log(`reloaded nginx with index ${active.index}`)
+      if (pools.length > 0) this.#backendReloads.noteReload(pools, begin)
       if (surplus && !surplus.blocksReload) this.#retire(masterPid, surplus)
     }
     this.#dueAt(false)

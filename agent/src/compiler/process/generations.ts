@@ -24,7 +24,7 @@ import type { LinkPaths } from '../../nginx/mirrored-test.ts'
 import { bootId, uptimeMs } from '../../nginx/nginx-processes.ts'
 import type { SiteLog } from '../../nginx/site-logs.ts'
 import type { ProbeSocket } from '../site-probe.ts'
-import type { BoundAddress } from '../site-renderer.ts'
+import type { BoundAddress, SiteForms } from '../site-renderer.ts'
 
 /** Steps after which a crash must do no harm. Tests end the process there. */
 export const CRASH_POINTS = ['writing', 'written', 'checked', 'linked', 'reloading'] as const
@@ -43,9 +43,11 @@ export interface Part {
 }
 
 /** See `RenderedSites`. */
-export interface SitesPart {
-  /** digest of `sites.conf` with open slots; empty: there is none */
+export interface SitesPart extends Partial<SiteForms> {
+  /** Changes with the text of the sites, unless only pools or forms have changed it. Empty: there is none. */
   readonly key: string
+  /** Digest of the text with open slots. Before 1.4.0 it is `key`. */
+  readonly textKey?: string
   readonly names: readonly (readonly string[])[]
   readonly sockets: readonly BoundAddress[]
   /** missing: version 1.2 has written it */

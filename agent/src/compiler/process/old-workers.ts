@@ -83,8 +83,9 @@ export class OldWorkers {
   /**
    * Null: they are within the bound.
    * @param limitMb missing: a quarter of the memory of this host or container, or what a reload leaves of it if that is less
+   * @param share of the bound that they may take
    */
-  surplus(master: number, limitMb: number | undefined, now: number): Surplus | null {
+  surplus(master: number, limitMb: number | undefined, now: number, share = 1): Surplus | null {
     const newestFirst = [...this.#entries.values()]
       .filter(({ isRetired }) => !isRetired)
       .sort((a, b) => b.startedAt - a.startedAt)
@@ -96,7 +97,7 @@ export class OldWorkers {
     let bytes = 0
     const workers = newestFirst.filter((entry, at) => {
       bytes += this.#bytesOf(entry, now)
-      return bytes > limit * MIB || at >= OLD_WORKERS_MAX
+      return bytes > share * limit * MIB || at >= share * OLD_WORKERS_MAX
     })
     if (workers.length === 0) return null
     const retirableAt = Math.max(...workers.map(({ oldSince }) => oldSince)) + FINISH_MS

@@ -2,7 +2,14 @@
 import type { Description } from './generations.ts'
 import type { ReloadCause, Situation } from './reload-policy.ts'
 
-const BY_URGENCY: readonly ReloadCause[] = ['addresses', 'rules', 'urgent', 'grpc', 'sites']
+const BY_URGENCY: readonly ReloadCause[] = [
+  'addresses',
+  'rules',
+  'urgent',
+  'grpc',
+  'backends',
+  'sites',
+]
 
 /** Null: nothing. @param running null: no generation, or an unknown one */
 export function reloadCauseOf(
@@ -10,6 +17,7 @@ export function reloadCauseOf(
   newest: Description,
 ): ReloadCause | null {
   if ((running?.sites?.key ?? '') !== (newest.sites?.key ?? '')) return 'sites'
+  if (replacedPools(running, newest).length > 0) return 'backends'
   const known = new Set(running?.grpcServers)
   if (newest.grpcServers?.some(server => !known.has(server))) return 'grpc'
   if (running === null) return 'urgent'
@@ -19,9 +27,19 @@ export function reloadCauseOf(
   const isUrgent =
     running.part.key !== newest.part.key ||
     running.reloadKey !== newest.reloadKey ||
+    running.sites?.textKey !== newest.sites?.textKey ||
     JSON.stringify(running.surroundings) !== JSON.stringify(newest.surroundings) ||
     newest.servers.some(server => !servers.has(server))
   return isUrgent ? 'urgent' : 'rules'
+}
+
+/** The pools for which the plain sites of the running generation have other backends than the newest generation. */
+export function replacedPools(
+  running: Pick<Description, 'sites'> | null,
+  newest: Pick<Description, 'sites'>,
+): string[] {
+  const before = running?.sites?.plainPools ?? {}
+  return Object.keys(before).filter(pool => before[pool] !== newest.sites?.plainPools?.[pool])
 }
 
 /** A stream of bans must not prolong the quiet period of a more urgent change, so each sort has its own times. */

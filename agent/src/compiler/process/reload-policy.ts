@@ -10,6 +10,8 @@ export type ReloadCause =
   | 'urgent'
   /** a server of a pool with gRPC: only an upstream block can repeat a call that a server has refused */
   | 'grpc'
+  /** a plain site has other backends, and a command may wait */
+  | 'backends'
   /** they cannot be dynamic, and a command waits */
   | 'sites'
 
@@ -67,6 +69,8 @@ const PACES: Readonly<Record<ReloadCause | 'ordered' | 'onlyWay', Pace>> = {
   rules: { quiet: 5_000, longest: 60_000, gap: 30_000, spread: 6_000, lingeringMax: 3 },
   urgent: { quiet: 1_000, longest: 5_000, gap: 10_000, spread: 3_000, lingeringMax: LINGERING_MAX },
   grpc: { quiet: 50, longest: 200, gap: 1_000, spread: 300, lingeringMax: LINGERING_MAX },
+  // backend-reloads.ts bounds these reloads and their old workers.
+  backends: { quiet: 0, longest: 0, gap: 250, spread: 100, lingeringMax: Number.POSITIVE_INFINITY },
   sites: { quiet: 0, longest: 0, gap: 250, spread: 100, lingeringMax: 16 },
   onlyWay: { quiet: 50, longest: 200, gap: 1_000, spread: 300, lingeringMax: 16 },
   ordered: { quiet: 0, longest: 0, gap: 1_000, spread: 300, lingeringMax: 16 },
@@ -77,11 +81,11 @@ const RETRY_MS = 5_000
 const RETRY_MS_MAX = 300_000
 
 function paceOf({ lack, isOrdered, hasLiveWay }: Situation): Pace {
-  if (lack === 'sites') return PACES.sites
+  if (lack === 'sites' || (lack === 'backends' && hasLiveWay)) return PACES[lack]
   return PACES[isOrdered ? 'ordered' : hasLiveWay ? lack : 'onlyWay']
 }
 
-/** False: the changes are active already, and the reload only makes requests cheaper. */
+/** Whether the reload may cost the connections of old workers. */
 export function isNeeded({ lack, isOrdered, hasLiveWay, isAwaited }: Situation): boolean {
   return lack === 'sites' || isOrdered || !hasLiveWay || isAwaited
 }
@@ -89,13 +93,14 @@ export function isNeeded({ lack, isOrdered, hasLiveWay, isAwaited }: Situation):
 function waitsForWorkers(situation: Situation): boolean {
   const { oldWorkers, retirableAt, lingering } = situation
   if (isNeeded(situation) && oldWorkers === 'retire') return false
+  if (situation.lack === 'backends') return false
   return retirableAt !== null || lingering >= paceOf(situation).lingeringMax
 }
 
 export function decide(situation: Situation): Decision {
   const { now, since, changedAt, reloadedAt, refusals, isOrdered } = situation
   const pace = paceOf(situation)
-  const isAsked = isOrdered || situation.lack === 'sites'
+  const isAsked = isOrdered || situation.lack === 'sites' || situation.lack === 'backends'
   if (!isAsked && situation.reload === 'manual') return { kind: 'held', by: 'manual' }
   if (!isOrdered && situation.editedFile !== null) return { kind: 'held', by: 'edit' }
   if (waitsForWorkers(situation)) return { kind: 'held', by: 'workers' }
@@ -106,7 +111,7 @@ export function decide(situation: Situation): Decision {
   const at = Math.max(
     settledAt + situation.turn * pace.spread,
     reloadedAt + Math.max(pace.gap, retryMs),
-    situation.retirableAt ?? Number.NEGATIVE_INFINITY,
+    (isNeeded(situation) ? situation.retirableAt : null) ?? Number.NEGATIVE_INFINITY,
   )
   return now >= at ? { kind: 'reload' } : { kind: 'later', at }
 }

@@ -40,6 +40,10 @@ export function reportOf(facts: Facts): { report: Omit<Report, 'done'>; part: Ru
     compiled,
     ...ofSites(facts),
     probeSockets: generation && !generation.sites ? [] : generation?.sites?.probeSockets,
+    forms: generation && {
+      plainPools: generation.sites?.plainPools ?? {},
+      snippetSites: generation.sites?.snippetSites ?? {},
+    },
     settled: isCurrent && isWhole && !workers.isMismatch ? built.known.edition : null,
     isNginxRunning: nginx.state !== 'stopped',
     hasMemory: survey === null ? null : survey.fillSocket !== null,

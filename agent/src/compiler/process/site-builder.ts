@@ -18,8 +18,10 @@ import {
 import { certificateFolderOf } from '../generation-part.ts'
 import { Neighbours } from '../operator/neighbours.ts'
 import { gatewayText, type PrintedGateway, printGateway, SITES } from '../output/gateway-config.ts'
+import type { PoolRoutes } from '../plain-pools.ts'
 import type { RuleFiles } from '../rules/rule-files.ts'
 import type { HostFacts, RenderedSites, SiteRenderer, SiteSelection } from '../site-renderer.ts'
+import type { BackendReloads } from './backend-reloads.ts'
 import { CACHE_PREFIX, CacheDirectories, SITE_CACHES } from './cache-directories.ts'
 import { CapacityKeeper } from './capacity-keeper.ts'
 import { type Configuration, digestOf, type Survey } from './configuration.ts'
@@ -43,6 +45,8 @@ export interface SiteBuilderOptions {
   readonly agentPorts: HostFacts['agentPorts']
   readonly siteRenderer: SiteRenderer
   readonly rules: RuleFiles
+  readonly routes: PoolRoutes
+  readonly backendReloads: BackendReloads
   readonly generations: Generations
   readonly configuration: Configuration
 }
@@ -91,6 +95,7 @@ export class SiteBuilder {
   readonly #printed = new WeakMap<RenderedSites, GenerationSites>()
   /** The sites of the active generation. */
   #served: { readonly text: string; readonly sites: ReadonlyMap<string, Site> } | null = null
+  #key: { readonly from: string; readonly value: string } | null = null
   #lookedAt = -1
   #siftings = 0
   #sifted = ''
@@ -226,7 +231,9 @@ export class SiteBuilder {
     if (this.#isEmpty) return NO_SITES
     if (survey?.includesLink !== true || refusal !== null || this.#nginx === null) return null
     if (this.#lookedAt !== this.changes) this.#lookAtFiles(this.#nginx)
-    const from = `${this.changes} ${survey.digest} ${this.hostKey} ${this.#siftings}`
+    const { routes, backendReloads } = this.#options
+    const own = `${this.changes} ${survey.digest} ${this.hostKey} ${this.#siftings}`
+    const from = `${own} ${routes.version} ${backendReloads.key}`
     if (this.#last?.from !== from) this.#last = { from, rendered: this.#render(survey, {}) }
     const present = certificates && new Set(Object.keys(certificates.folders ?? {}))
     const lacks = ([id = '']: readonly string[]) => present?.has(certificateFolderOf(id)) === false
@@ -237,7 +244,26 @@ export class SiteBuilder {
     this.#createLogs(rendered.logs)
     const sites = this.#printed.get(rendered) ?? printSites(rendered)
     this.#printed.set(rendered, sites)
-    return sites
+    return this.#withKey(
+      sites,
+      `${own} ${rendered === this.#last.rendered || [...(present ?? [])]}`,
+    )
+  }
+
+  /**
+   * A new `key` means that commands wait for a reload, which may retire old workers. So it stays if only pools or forms change.
+   * @param from all else from which the sites were rendered
+   */
+  #withKey(sites: GenerationSites, from: string): GenerationSites {
+    const { part } = sites
+    if (!part?.textKey) return sites
+    const active = this.#options.generations.active?.sites
+    const known = [
+      this.#key?.from === from && this.#key.value,
+      (active?.textKey ?? active?.key) === part.textKey && active?.key,
+    ]
+    this.#key = { from, value: known.find(Boolean) || part.textKey }
+    return { ...sites, part: { ...part, key: this.#key.value } }
   }
 
   /** Only the new ones: log-keeper.ts must notice that one of the others is missing, because nginx then has to reopen it. */
@@ -340,7 +366,10 @@ export class SiteBuilder {
       }
     }
     const earlier = new Map([...this.#earlier].filter(([, site]) => !this.#verdicts.has(site)))
-    return this.#renderer.render({ sites: this.#sites, refused: this.#refused(), earlier, ...own })
+    const routes = (pool: string) =>
+      this.#options.backendReloads.obstacleOf(pool) ?? this.#options.routes.of(pool)
+    const refused = this.#refused()
+    return this.#renderer.render({ sites: this.#sites, routes, refused, earlier, ...own })
   }
 
   #refused(): Map<string, string> {
@@ -372,6 +401,7 @@ function quoteSitesLine(path: string): void {
 function printSites({ config, files, served, findings, ...rest }: RenderedSites): GenerationSites {
   const gateway = config && printGateway(config)
   const printed = gateway === null ? '' : JSON.stringify(gateway)
-  const part = { ...rest, key: printed && digestOf(printed), files: [...files.keys()] }
+  const textKey = printed && digestOf(printed)
+  const part = { ...rest, key: textKey, textKey, files: [...files.keys()] }
   return { part, gateway, printed, served: JSON.stringify([...served]) }
 }

@@ -14,7 +14,7 @@
  */
 
 import { RuleSet } from '../../changes/active/rule-set.ts'
-import { digestOf, markerDirectory } from '../../changes/active/versions.ts'
+import { digestOf, markerDirectory, type RowsOfKind } from '../../changes/active/versions.ts'
 import { parseId } from '../../changes/plan/validation.ts'
 import type { CommonFields, RuleFault } from '../../model/rules/api-types.ts'
 import type { CompiledSite, NativePart, Surroundings } from '../../model/rules/compiled.ts'
@@ -161,6 +161,13 @@ export class RuleFiles {
   all<Rule extends CommonFields>(name: string): ReadonlyMap<string, Rule> {
     const kind = this.#rules.kinds.find(each => each.name === name)
     return (kind ? this.#rules.all(kind) : new Map()) as ReadonlyMap<string, Rule>
+  }
+
+  /** The rows of a kind, as nginx's memory has them. */
+  rowsOf(name: string): RowsOfKind {
+    const rules = this.#rules
+    for (const work = rules.compile(); !work.next().done; );
+    return rules.rowsOfKind(name)
   }
 
   /** Takes time only for the kinds that have changed. @throws Error if the rules do not fit into nginx's syntax */

@@ -3,6 +3,7 @@
 import { hash, randomUUID } from 'node:crypto'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { PartSource } from '../../compiler/generation-part.ts'
+import { PoolRoutes } from '../../compiler/plain-pools.ts'
 import {
   type News,
   ONLY_LOOK,
@@ -32,6 +33,7 @@ export interface CompilerServiceOptions {
     | 'current'
     | 'inForce'
     | 'inNginx'
+    | 'rowsOf'
     | 'setWorkers'
   >
   readonly part: PartSource | null
@@ -74,6 +76,12 @@ export class CompilerService {
   readonly #startedAt: number
   #report: Report | null = null
   #hasSites: boolean | null = null
+
+  readonly #routes: PoolRoutes
+  /** nginx keeps them when the compiler stops. */
+  #forms: Report['forms']
+  /** The newest index that was seen to be active with its backends. */
+  #backendsIndex = 0
   #heardAt = 0
   #openPolls = 0
   #answeredAt = 0
@@ -85,6 +93,7 @@ export class CompilerService {
 
   constructor(options: CompilerServiceOptions) {
     this.#options = options
+    this.#routes = new PoolRoutes(() => options.rules.rowsOf('pool'))
     this.#startedAt = options.clock.now()
   }
 
@@ -97,7 +106,7 @@ export class CompilerService {
     const inMemory = hasMemory && report?.isNginxRunning !== false ? rules.inForce() : null
     const crowdedLimits = [...rules.crowdedLimits()]
     return {
-      inForce: inMemory ?? compiled,
+      ...this.#activeIndexes(inMemory, compiled),
       compiled,
       written: report?.written ?? null,
       ...sitesOf(report),
@@ -112,6 +121,26 @@ export class CompilerService {
       ...(report?.capacity && { capacity: report.capacity }),
       conditions: this.#conditions(report),
     }
+  }
+
+  /** Plain sites get new backends only by a reload, so until then the rules are not active as a whole. */
+  #activeIndexes(
+    inMemory: number | null,
+    compiled: number | null,
+  ): Pick<GatewayRules, 'inForce' | 'exceptBackends'> {
+    if (inMemory === null) return { inForce: compiled }
+    if (this.#routes.outdated(this.#forms?.plainPools).length === 0) {
+      this.#backendsIndex = inMemory
+      return { inForce: inMemory }
+    }
+    const inForce = Math.min(inMemory, Math.max(this.#backendsIndex, compiled ?? 0))
+    return { inForce, exceptBackends: inMemory }
+  }
+
+  /** Why the running nginx serves this site by the snippets. Null: the site is plain. Undefined: that is unknown. */
+  snippetReason(site: string): string | null | undefined {
+    const reasons = this.#forms?.snippetSites
+    return reasons && (Object.hasOwn(reasons, site) ? reasons[site] : null)
   }
 
   usage(): Report['usage'] {
@@ -219,6 +248,7 @@ export class CompilerService {
     const { rules, clock } = this.#options
     this.#report = report
     this.#hasSites = report.hasSites ?? this.#hasSites
+    this.#forms = report.forms ?? this.#forms
     this.#heardAt = clock.now()
     rules.setWorkers(report.workers)
     if (this.#orderers > 0) this.wake()

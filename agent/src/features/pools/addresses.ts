@@ -84,8 +84,3 @@ export function parseServerWord(word: string): { address: string; weight: number
   if (host === undefined) return null
   return { address: spelled(/:[^\]]*$/.test(host) ? host : `${host}:80`), weight: Number(weight) }
 }
-
-/** For a `server` line. nginx refuses an IPv6 address in which `::` stands for the last group alone. */
-export function upstreamAddress(address: string): string {
-  return address.replace(/(?<=^\[(?:\w+:){7}):\]/, '0]')
-}

@@ -8,28 +8,21 @@ import { hash } from 'node:crypto'
 import {
   type Directive,
   directive,
-  entry,
-  map,
   type Statements,
   when,
 } from '../../compiler/output/directives.ts'
-import { type Value, variable, verbatim } from '../../compiler/output/values.ts'
+import {
+  AVOID_AFTER_FAILURE as AVOID,
+  hashKey,
+  KEEPALIVE,
+  NO_KEEPALIVE,
+  serverLine,
+  upstreamAddress,
+} from '../../compiler/output/upstreams.ts'
+import type { Value } from '../../compiler/output/values.ts'
 import type { PoolRow, ServerGroup } from '../../model/njs-types.ts'
 import { blockKey } from '../../model/pools/block-key.ts'
 import type { PoolUse } from '../../model/rules/compiled.ts'
-import { upstreamAddress } from './addresses.ts'
-
-/** Nothing tells an idle connection from a busy one, so `pool drain --wait` needs the idle ones to close soon. */
-export const KEEPALIVE: Statements = [
-  directive('keepalive', 64),
-  directive('keepalive_requests', 100_000),
-  directive('keepalive_timeout', '4s'),
-]
-/** As `AVOID_MS` in njs/src/pools/balancer.ts. */
-const AVOID = ['max_fails=1', 'fail_timeout=5s']
-const RAW_PATH = variable('rn_raw_path', [
-  map('$request_uri', 'rn_raw_path', [entry('~^([^?]*)', '$1')]),
-])
 
 /** An `upstream` block without its name and its zone. */
 export interface Upstream {
@@ -96,13 +89,8 @@ export function upstreamDirectives(
     ...when(countsConnections, directive('least_conn')),
     ...(key ? [directive('hash', key, 'consistent')] : []),
     ...servers,
-    ...when(keepsAlive, ...KEEPALIVE),
+    ...(keepsAlive ? KEEPALIVE : NO_KEEPALIVE),
   ]
-}
-
-/** As hash-key.inner.ts in njs/src/pools/handlers. */
-export function hashKey(name: string): Value {
-  return name === 'request_uri' ? RAW_PATH : variable(name)
 }
 
 /**
@@ -114,10 +102,6 @@ export function ringUpstream({ servers, weights, balance }: PoolRow): Upstream {
     serverLine(server, `weight=${weights[at]}`, 'max_fails=0'),
   )
   return { servers: lines, countsConnections: false, key: hashKey(balance?.hash ?? '') }
-}
-
-export function singleUpstream(server: string): Upstream {
-  return { servers: [serverLine(server)], countsConnections: false }
 }
 
 /** A block with all servers of a pool. @param home the pool of which it is the canary */
@@ -133,9 +117,9 @@ export function wholeUpstream(pool: PoolRow, home: PoolRow = pool): Upstream {
   return { servers, countsConnections: isLeast(pool) }
 }
 
-/** Whether all locations with these pools may share connections. */
-export function isUniform(names: readonly string[], uses: readonly PoolUse[] = []): boolean {
-  return mannerOf(names.flatMap(name => usesOf(name, uses))) !== null
+/** Whether all locations with this pool may share connections. */
+export function isUniform(name: string, uses: readonly PoolUse[] = []): boolean {
+  return mannerOf(usesOf(name, uses)) !== null
 }
 
 export function serverBlocks(
@@ -205,7 +189,7 @@ function mannerOf(uses: readonly PoolUse[]): string | null {
 
 function addServer({ blocks }: ServerBlocks, server: string, owner: string): string {
   const block = blockOf(owner + server)
-  blocks.set(block, singleUpstream(server))
+  blocks.set(block, { servers: [serverLine(server)], countsConnections: false })
   return block
 }
 
@@ -231,10 +215,6 @@ function addWholes(
     rows.push([row, text])
     if (isLeast(pool)) leastKeys.push(text)
   }
-}
-
-function serverLine(server: string, ...parameters: readonly string[]): Directive {
-  return directive('server', ...[upstreamAddress(server), ...parameters].map(verbatim))
 }
 
 function blockOf(key: string): string {

@@ -28,7 +28,6 @@ import {
   upstreamDirectives,
   wholeUpstream,
 } from './native-servers.ts'
-import { siteSlots, stickyBlocks } from './native-sites.ts'
 
 const ZONE_KB_MIN = 1024
 /** Room for a TLS session too. */
@@ -43,16 +42,20 @@ const FEW_MAX = 24
 const KEY_BYTES_MAX = 12
 
 export function nativePools({ rows, surroundings }: NativeInput<unknown>): NativePart {
-  const pools: Pools = [...rows]
+  const all: Pools = [...rows]
     .filter(([row]) => row.startsWith('pool '))
     .map(([row, text]) => [row.slice('pool '.length), JSON.parse(text)])
+  // Their rows stay, so that a location which the operator adds works at once.
+  const unscripted = new Set(surroundings.poolsOfPlainSites)
+  for (const [name, { canary }] of all)
+    if (canary && !unscripted.has(name)) unscripted.delete(canary.to)
+  const pools = all.filter(([name]) => !unscripted.has(name))
   const servers = [...new Set(pools.flatMap(([, pool]) => serversOf(pool)))]
   const { poolUses, skipsPoolChoice } = surroundings
   const headers = nativeHeaders(surroundings)
-  const shared = skipsPoolChoice ? [] : pools.filter(([name]) => isUniform([name], poolUses))
-  const balanced = balancedByNginx(shared, pools, surroundings)
-  // For these, pool-choice.conf needs no script either.
-  const plain = balanced.filter(([, { canary }]) => canary === undefined)
+  const shared = skipsPoolChoice ? [] : pools.filter(([name]) => isUniform(name, poolUses))
+  // For these, pool-choice.conf needs no script.
+  const plain = balancedByNginx(shared, pools, surroundings)
   const names = plain.map(([name]) => name)
   const isFew = names.length <= FEW_MAX
   const blockOf = (name: string): string => `${isFew ? name : labelled(name)}.raft`
@@ -61,10 +64,8 @@ export function nativePools({ rows, surroundings }: NativeInput<unknown>): Nativ
   const upstream = `${isFew ? '' : '$rn_u.'}$raft_chosen.raft`
   const closing = closingServers(pools, surroundings.fastCgiPools)
   const lines = [
-    // These come first, because nginx searches the blocks for them.
-    ...upstreams([], stickyBlocks(shared), closing),
     ...upstreams(
-      balanced.map(([name, pool]) => [
+      plain.map(([name, pool]) => [
         blockOf(name),
         pool.ring ? ringUpstream(pool) : wholeUpstream(pool),
       ]),
@@ -81,14 +82,12 @@ export function nativePools({ rows, surroundings }: NativeInput<unknown>): Nativ
       entry('default', verbatim(upstream)),
     ]),
   ]
-  const blocks = new Map(balanced.map(([name]) => [name, blockOf(name)]))
   return {
     http: [...headers.http, ...(pools.length === 0 ? [] : lines)],
     files: headers.files,
     rows: [...rows, ...scripted.rows],
     grpcServers: scripted.grpcServers,
     servers: [...servers, ...scripted.leastKeys],
-    slots: siteSlots(shared, blocks, poolUses),
   }
 }
 
@@ -103,6 +102,7 @@ function balancedByNginx(some: Pools, all: Pools, { poolsNeedCaptures }: Surroun
     ([name, pool]) =>
       pool.total > 0 &&
       pool.ramp === undefined &&
+      pool.canary === undefined &&
       (pool.ids === undefined || isHashed(pool)) &&
       users.get(name.toLowerCase()) === 1,
   )

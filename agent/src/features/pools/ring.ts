@@ -3,8 +3,8 @@
  * as an upstream block. It follows ngx_http_upstream_init_chash.
  */
 import { crc32 } from 'node:zlib'
+import { upstreamAddress } from '../../compiler/output/upstreams.ts'
 import type { ServerGroup } from '../../model/njs-types.ts'
-import { upstreamAddress } from './addresses.ts'
 
 /** For all servers of a pool together. The ring then has 410 kB, and fits into a row. */
 export const RING_WEIGHT_MAX = 256

@@ -12,7 +12,7 @@ export function readReleasedSites(text: string): PrintedGateway {
   const http = text.split('\n').flatMap((line): Printed => {
     const [, indent = '', site, pool] = SLOT_LINE.exec(line) ?? []
     if (site) return [`${indent}set $rn_site ${site};\n`, { key: `site ${site}`, indent }]
-    if (pool) return [`${indent}set $raft_pool ${pool};\n`, { key: `pool ${pool}`, indent }]
+    if (pool) return [`${indent}set $raft_pool ${pool};\n`]
     return [`${line}\n`]
   })
   return { http, servers: [], sizesVariables: text.includes(`\n${VARIABLES_SIZE.name} `) }

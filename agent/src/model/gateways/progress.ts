@@ -26,6 +26,8 @@ export interface Target {
   readonly site?: string | undefined
   /** It is enough that the last write fits into nginx's memory, even if earlier rules do not. */
   readonly isLastWriteOnly?: boolean | undefined
+  /** The change concerns no pool, so it does not wait for the backends of plain sites. */
+  readonly ignoresBackends?: boolean | undefined
 }
 
 /** What keeps a change from being active on a gateway. A policy says what each one means for a command. */
@@ -118,13 +120,21 @@ function siteFinding(report: GatewayReport, { site, reloadIndex = 0 }: Target): 
   return { obstacle: main.isServed ? 'partial' : 'refused', reason: main.reason, why }
 }
 
+function hasRules(report: GatewayReport, target: Target): boolean {
+  const { index, isLastWriteOnly, ignoresBackends } = target
+  return (
+    hasApplied(report, index) ||
+    (ignoresBackends === true && (report.exceptBackends ?? -1) >= index) ||
+    (isLastWriteOnly === true && (report.fitted ?? -1) >= index)
+  )
+}
+
 function indexFindings(report: GatewayReport, target: Target): Finding[] {
-  const { index, reloadIndex = 0, isLastWriteOnly } = target
+  const { index, reloadIndex = 0 } = target
   const hasFiles = (reloadedIndex(report) ?? 0) >= reloadIndex
-  const hasRules =
-    hasApplied(report, index) || (isLastWriteOnly === true && (report.fitted ?? -1) >= index)
-  if (hasRules) return hasFiles ? [] : [reloadFinding(report, reloadIndex)]
+  if (hasRules(report, target)) return hasFiles ? [] : [reloadFinding(report, reloadIndex)]
   const ofReload = reloadFinding(report, hasFiles ? index : reloadIndex)
+  if ((report.exceptBackends ?? -1) >= index) return [ofReload]
   if (report.fitted !== undefined) return [finding('memory-full', MEMORY_FULL)]
   if (!report.hasMemory)
     return report.reload === 'manual' ? [manualFinding(ofReload), ofReload] : [ofReload]

@@ -55,6 +55,8 @@ export interface Surroundings {
   readonly realIp?: OwnRealIp
   /** How locations reach the servers of pools. Missing: none has TLS or gRPC. */
   readonly poolUses?: readonly PoolUse[]
+  /** The pools that only plain sites name, which have their own upstream blocks. Missing: none. */
+  readonly poolsOfPlainSites?: readonly string[]
   /** The pools to which sites speak FastCGI. Sorted. Missing: none. */
   readonly fastCgiPools?: readonly string[]
   /** The operator's lines that pool.conf hides. Missing: none. */
@@ -182,6 +184,9 @@ export type SiteProblem = Json<typeof siteProblem>
 export const gatewayRules = z
   .strictObject({
     inForce: index.describe('Log index of the rules that visitors meet. null: none, or unknown.'),
+    exceptBackends: index
+      .optional()
+      .describe('The same for all rules but pools, while sites await a reload for their backends.'),
     compiled: index.describe('The same for the files that nginx runs.'),
     written: index.describe('The same for the files with which nginx would start.'),
     reloaded: index.optional().describe('The same for the sites and all else that needs a reload.'),

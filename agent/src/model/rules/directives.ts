@@ -42,8 +42,8 @@ export interface Slot {
 /** A function gets the argument of each slot. What it needs at http level must not depend on that. */
 export type SlotContent = Statements | ((argument?: string) => Statements)
 
-/** In a site's server, `site NAME` comes before the rules and `gate NAME` applies them. `pool NAME`: in a location that may skip pool-choice.conf. */
-export type SlotKey = `${'site' | 'gate' | 'pool'} ${string}`
+/** In a site's server, `site NAME` comes before the rules and `gate NAME` applies them. */
+export type SlotKey = `${'site' | 'gate'} ${string}`
 
 /** Directives at http level, such as a `map`. They are printed once, and only if an argument uses them. */
 export interface Definition {

@@ -19,6 +19,7 @@ import { parseSpec, planSite } from '../../../src/features/sites/changes.ts'
 import { SITE_RENDERER } from '../../../src/features/sites/render/gateway.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
 import { RAISED_LIMITS } from '../../../src/model/gateways/capacity.ts'
+import { routeOf } from '../../../src/model/pools/route.ts'
 import type { Site } from '../../../src/model/sites/site.ts'
 import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
 import { readTemplates } from '../../../src/nginx/render/gather.ts'
@@ -31,6 +32,7 @@ const fixtureSchema = z.strictObject({
   sites: fields.default({}).describe('By name, as in a file for `apply`.'),
   rules: z.record(z.string(), fields).default({}).describe('Other stored rules, by `kind/id`.'),
   nginx: z.string().default('').describe("The operator's lines in `http {}`."),
+  obstacle: z.string().optional().describe('Why the gateway cannot reload for backends.'),
   sharedMemory: z.boolean().default(true),
   settings: fields.default({}).describe('Overrides SETTINGS.'),
   host: fields.default({}).describe('Overrides HOST.'),
@@ -112,7 +114,8 @@ function generate(fixture: Fixture): Map<string, string> {
     host: { ...HOST, ...fixture.host },
     paths: PATHS,
   })
-  const sites = renderSites({ sites: rules.all<Site>('site'), refused: new Map() })
+  const routes = (pool: string) => fixture.obstacle ?? routeOf(pool, rules.rowsOf('pool').rows)
+  const sites = renderSites({ sites: rules.all<Site>('site'), routes, refused: new Map() })
   const surroundings = withSites(surroundingsOf(nginx), sites)
   const { files, slots } = rules.render({
     index: 1,

@@ -1,5 +1,8 @@
 /** Where nginx chooses a backend by itself, it must choose as the script does. */
+import { once } from 'node:events'
+import { createServer } from 'node:http'
 import t, { type Test } from 'tap'
+import { freePort } from '../../../../njs/test/gateway/mock-cluster.ts'
 import { App } from '../../../../njs/test/pools/applications.ts'
 import { fetchPage, type Visit } from '../../../../njs/test/rules/fleet.ts'
 import { until } from '../../../../scripts/lib/until.ts'
@@ -14,7 +17,7 @@ const SHOWS_SCRIPT = `map $raft_pool_try $is_scripted { "" ""; default 1; }
   add_header X-Scripted $is_scripted always;`
 const HASHES = { ip: 'ip', user: 'header:X-User', path: 'path' }
 const CANARIES = {
-  asked: { header: 'X-Side=$new', cookie: 'try.it' },
+  asked: { header: 'X-Side=$new', cookie: 'try_it' },
   numbered: { percent: 12.34, sticky: true },
   hashed: { percent: 50 },
   random: { percent: 50 },
@@ -34,7 +37,13 @@ t.setTimeout(300_000)
 t.test('nginx and the script choose alike', { timeout: 300_000 }, async t => {
   const apps = await Promise.all([...'abcn'].map(name => App.start(t, name, name === 'c')))
   const [, b, c, n] = apps
-  const { port, log } = await serveFixture(t, { ...sitesFor(apps), nginx: SHOWS_SCRIPT })
+  const faulty = await faultyBackends(t)
+  const { sites, rules } = sitesFor(apps)
+  const { port, log } = await serveFixture(t, {
+    sites: { ...sites, ...faulty.sites },
+    rules,
+    nginx: SHOWS_SCRIPT,
+  })
   const ask: Ask = async (url, visit) => {
     const [pool, ...path] = url.split('/')
     const { body, headers } = await fetchPage(port, `/${path.join('/')}`, {
@@ -45,13 +54,14 @@ t.test('nginx and the script choose alike', { timeout: 300_000 }, async t => {
     return { backend: body, isScripted: 'x-scripted' in headers, cookies }
   }
   const options = { timeout: 120_000 }
+  await t.test('further attempts', options, t => retries(t, port, faulty))
   await t.test('canaries', options, t => canaries(t, ask, () => n?.stop()))
   await t.test('hashes', options, t => hashes(t, ask, () => c?.stop()))
   await t.test('sticky sessions', options, t => stickySessions(t, ask, () => b?.stop()))
   t.notMatch(log(), /js exception|\[alert\]|variables_hash/)
 })
 
-/** Each pool has a site. A hash without a check takes the script, and so do canaries below `/script`. */
+/** Each pool has a plain site, and one that uses the snippets because it also names a missing pool. */
 function sitesFor(apps: readonly App[]): { sites: object; rules: object } {
   const serversOf = (names: string): object[] =>
     apps
@@ -75,11 +85,8 @@ function sitesFor(apps: readonly App[]): { sites: object; rules: object } {
   }
   for (const [pool, rule] of Object.entries(pools)) {
     rules[`pool/${pool}`] = rule
-    sites[`${pool}.example`] = {
-      tls: 'off',
-      pool,
-      paths: [{ path: '/script', pool, strip: true }],
-    }
+    sites[`${pool}.example`] = { tls: 'off', pool }
+    sites[`${pool}-snippets.example`] = { tls: 'off', pool, paths: [{ path: '/x', pool: 'none' }] }
   }
   return { sites, rules }
 }
@@ -138,10 +145,10 @@ async function canaries(t: Test, ask: Ask, stopCanary: () => void): Promise<void
   const sidesOf = async (pool: string, headers: (key: number) => Record<string, string>) => {
     const at = (path: string) => (key: number) => ask(pool + path, { headers: headers(key) })
     const sides = await backendsOf(t, 'nginx', at('/'))
-    t.equal(await backendsOf(t, 'the script', at('/script/')), sides, pool)
+    t.equal(await backendsOf(t, 'the script', at('-snippets/')), sides, pool)
     return sides
   }
-  const asking = [{ 'X-Side': '$new' }, { 'X-Side': 'old' }, { Cookie: 'try.it=0' }]
+  const asking = [{ 'X-Side': '$new' }, { 'X-Side': 'old' }, { Cookie: 'try_it=0' }]
   t.equal(await sidesOf('asked', key => asking[key % 3] ?? {}), 'nan'.repeat(KEYS / 3))
 
   const numbered = await sidesOf('numbered', key => ({
@@ -160,4 +167,66 @@ async function canaries(t: Test, ask: Ask, stopCanary: () => void): Promise<void
   stopCanary()
   const { backend } = await ask('asked/', { headers: { 'X-Side': '$new' } })
   t.equal(backend, 'a', 'the stable pool serves for a dead canary')
+}
+
+/** They close the connection for `/close`, never respond to `/hang`, and otherwise send back what they have got. */
+async function faultyBackends(t: Test) {
+  const seen: string[] = []
+  const start = async (): Promise<string> => {
+    const server = createServer(async (request, response) => {
+      const line = `${request.method} ${request.url} ${(await request.toArray()).join('')}`.trim()
+      seen.push(line)
+      if (request.url === '/close') request.socket.destroy()
+      else if (request.url !== '/hang') response.end(line)
+    })
+    await once(server.listen(0, '127.0.0.1'), 'listening')
+    t.teardown(() => void server.close().closeAllConnections())
+    return `127.0.0.1:${server.address().port}`
+  }
+  const one = await start()
+  const other = await start()
+  const dead = `127.0.0.1:${await freePort()}`
+  const site = (to: string[], more = {}) => ({ tls: 'off', check: false, to, ...more })
+  const page = { path: '/sorry', respond: { status: 200, body: 'sorry' } }
+  const sites = {
+    'sole.example': site([one], { timeout: '1s' }),
+    'two.example': site([one, other], { timeout: '1s' }),
+    'paged.example': site([dead], { errorPages: { 502: '/sorry' }, paths: [page] }),
+    ...Object.fromEntries(
+      ['put', 'post'].map(name => [`${name}.example`, site([`${dead}*9`, one])]),
+    ),
+    'strip.example': site([one], {
+      paths: [{ path: '/a', to: [`${dead}*9`, one], strip: true, check: false }],
+    }),
+  }
+  return { sites, seen }
+}
+
+async function retries(t: Test, port: number, { seen }: { seen: string[] }): Promise<void> {
+  const send = async (line: string): Promise<string> => {
+    const [site, method, path = '', body] = line.split(' ')
+    const headers = body ? { 'Content-Length': `${body.length}` } : {}
+    seen.length = 0
+    const got = await fetchPage(port, path, { host: `${site}.example`, method, headers, body })
+    t.notOk(got.headers['x-scripted'])
+    return `${got.status}, sent ${seen.length}${got.body.startsWith('<') ? '' : `: ${got.body}`}`
+  }
+  for (const [line, expected] of [
+    ['put PUT /a%2Fb?c body', '200, sent 1: PUT /a%2Fb?c body'],
+    ['post POST / body', '200, sent 1: POST / body'],
+    ['strip DELETE /a/a/b%2Fc', '200, sent 1: DELETE /a/b%2Fc'],
+    ['paged GET /', '502, sent 0: sorry'],
+    ['sole GET /', '200, sent 1: GET /'],
+    ['sole PUT /close body', '502, sent 1'],
+    ['sole GET /close', '502, sent 2'],
+    ['sole GET /hang', '504, sent 1'],
+    ['two PUT /close body', '502, sent 1'],
+    ['two DELETE /close', '502, sent 1'],
+    // nginx now counts both backends as failed.
+    ['two GET /', '200, sent 1: GET /'],
+    ['two POST /close body', '502, sent 1'],
+    ['two PUT /hang body', '504, sent 1'],
+    ['two GET /close', '502, sent 3'],
+  ])
+    t.equal(await send(line), expected, line)
 }

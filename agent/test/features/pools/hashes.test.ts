@@ -2,10 +2,10 @@
 import t from 'tap'
 import serverOnRing from '../../../../njs/src/pools/handlers/pool-ring.ts'
 import { POOL } from '../../../src/features/pools/kinds.ts'
-import { numbersBelow } from '../../../src/features/pools/native-canary.ts'
 import { ringOf } from '../../../src/features/pools/ring.ts'
 import { poolRows } from '../../../src/features/pools/rows.ts'
 import { type Pool, poolSchema } from '../../../src/features/pools/schema.ts'
+import { numbersBelow } from '../../../src/features/sites/render/canary.ts'
 
 const SERVERS = ['10.0.0.8:80', '10.0.0.9:80', '10.0.0.10:80']
 

@@ -121,7 +121,7 @@ t.test('which locations share connections', async t => {
     [`server_name *.example; ${location('a', 'proxy_ssl_name $host;')}`, false],
     [location('a', '', 'proxy_pass $scheme'), false],
   ] as const) {
-    t.equal(isUniform(['a'], usesOf(lines)), shares, lines)
+    t.equal(isUniform('a', usesOf(lines)), shares, lines)
   }
   const row = { servers: ['10.0.0.1:443'], weights: [1], total: 1, stride: 1 }
   const blocksOf = (lines: string): number =>

@@ -47,7 +47,7 @@ function numberOf(r: NginxHTTPRequest, canary: CanaryRow): number {
   return number
 }
 
-/** agent/src/features/pools/native-canary.ts lets `split_clients` draw the same. */
+/** agent/src/features/sites/render/canary.ts lets `split_clients` draw the same. */
 function drawnNumber(r: NginxHTTPRequest, canary: CanaryRow): number {
   const by = canary.by
   const key = by && canary.splits && keyOf(r, by)

@@ -8,8 +8,8 @@ import {
   VOLATILE,
 } from '../../../compiler/output/directives.ts'
 import { print } from '../../../compiler/output/print.ts'
+import { KEEPALIVE } from '../../../compiler/output/upstreams.ts'
 import { verbatim } from '../../../compiler/output/values.ts'
-import { KEEPALIVE } from '../native-servers.ts'
 
 /** Configuration by which nginx keeps its connections to these servers. */
 export function declaredUpstreams(addresses: readonly string[]): string {

@@ -1,10 +1,7 @@
 /** Passing requests to FastCGI and uwsgi backends. */
 import { directive, type Statements, when } from '../../../compiler/output/directives.ts'
-import type { ResolvedLocation } from '../../../model/sites/locations.ts'
-import { runsPhp } from '../../../model/sites/php.ts'
 import { responseBuffers } from './buffers.ts'
 import type { SiteScope } from './context.ts'
-import { phpPass } from './php.ts'
 import { moduleOf } from './protocols.ts'
 
 const MODULES = ['fastcgi', 'uwsgi'] as const
@@ -35,9 +32,4 @@ export function cgiDefaults(scope: SiteScope): Statements {
       when(scope.inherited.has(`${module}_${name}`), directive(`${module}_${name}`, value)),
     ),
   ])
-}
-
-export function cgiPass(location: ResolvedLocation): Statements {
-  const pass = [directive(`${moduleOf(location)}_pass`, '$raft_pool_pass')]
-  return runsPhp(location) ? phpPass(location, pass) : pass
 }

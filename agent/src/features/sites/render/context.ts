@@ -8,11 +8,13 @@ import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import type { Ports } from '../../../model/sites/ports.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import type { Defaults } from './defaults.ts'
+import type { SiteForm } from './form.ts'
 import type { Module } from './protocols.ts'
 
 export interface SiteContext {
   /** those that the gateway leaves to it; the first one is its id */
   readonly names: readonly string[]
+  readonly form: SiteForm
   /** `listen`, and what belongs to it */
   readonly listen: Statements
   /** the versions of HTTP and TLS */

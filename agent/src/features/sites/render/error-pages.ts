@@ -23,7 +23,7 @@ type Pages = Readonly<Record<string, string>>
 
 /** The position in `pageSetsOf`. Empty before a location has the request. */
 const PAGE_SET = variable('rn_error_pages', [map('', 'rn_error_pages', [])])
-/** pool-choice.conf takes these for another attempt. */
+/** A location with a pool takes these for another attempt. */
 const RETRIED = ['502', '504']
 /** Those of connection-limit.ts. */
 const REFUSALS = ['429', '503']
@@ -49,6 +49,13 @@ export function locationErrorPages(location: ResolvedLocation, scope: SiteScope)
       directive(`${moduleOf(location)}_intercept_errors`, 'on'),
     ),
   ]
+}
+
+/** For the location of a pool's last attempt. */
+export function failurePages(scope: SiteScope): Statements {
+  return statusesOf(scope)
+    .filter(status => RETRIED.includes(status))
+    .map(errorPage)
 }
 
 export function errorLocations(scope: SiteScope): Statements {

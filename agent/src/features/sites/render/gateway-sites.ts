@@ -10,6 +10,7 @@ import type { Value } from '../../../compiler/output/values.ts'
 import type { Gateway } from '../../../compiler/site-renderer.ts'
 import type { SiteBudget } from '../../../model/gateways/capacity.ts'
 import { type Condition, condition } from '../../../model/gateways/reasons.ts'
+import type { Routes } from '../../../model/pools/route.ts'
 import { COMPILED_LINK, type PoolUse } from '../../../model/rules/compiled.ts'
 import type { Definition } from '../../../model/rules/directives.ts'
 import type { Finding } from '../../../model/rules/findings.ts'
@@ -22,6 +23,7 @@ import { cachingModules } from './cache.ts'
 import { zoneNameOf } from './cache-zones.ts'
 import type { SiteContext } from './context.ts'
 import type { Defaults } from './defaults.ts'
+import { formOf, type SiteForm } from './form.ts'
 import { lengthFault } from './hash-sizes.ts'
 import { type Endpoint, Listeners } from './listeners.ts'
 import { type Module, moduleOf } from './protocols.ts'
@@ -34,6 +36,7 @@ export interface ServedSite {
   readonly site: Site
   /** those that the gateway leaves to it; the first one is its id */
   readonly names: readonly string[]
+  readonly form: SiteForm
   readonly listeners: SiteListeners
   readonly server: PrintedServer
   /** what it needs at http level */
@@ -49,6 +52,18 @@ export interface ServedSite {
   readonly findings: readonly Finding[]
 }
 
+interface Placement {
+  /** see `certificateDirective` */
+  readonly certificates: string | undefined
+  readonly rivals: Rivals
+}
+
+interface Rendered {
+  readonly from: string
+  readonly locations: readonly ResolvedLocation[]
+  readonly served: ServedSite
+}
+
 const CACHE_ZONE = 'raft_sites'
 /** The fleet's header rules: see features/rules/compiled/native-headers.ts. */
 const FLEET_HEADERS = [include(`${COMPILED_LINK}/plain-headers*.conf`)]
@@ -60,6 +75,7 @@ const TOO_MANY_LOGS = condition(
 
 /** The context of the lines that depend on no site. */
 const NO_SITE = {
+  form: { isPlain: true, routes: [] } as const,
   names: [],
   listen: [],
   defaults: null,
@@ -75,10 +91,18 @@ export class GatewaySites {
   readonly listeners: Listeners
   readonly shared: Omit<
     SiteContext,
-    'names' | 'listen' | 'httpsPort' | 'http3' | 'file' | 'accessLog' | 'cacheZoneOf' | 'defaults'
+    | 'names'
+    | 'form'
+    | 'listen'
+    | 'httpsPort'
+    | 'http3'
+    | 'file'
+    | 'accessLog'
+    | 'cacheZoneOf'
+    | 'defaults'
   >
   readonly #defaults: Defaults
-  readonly #rendered = new WeakMap<Site, { readonly from: string; readonly served: ServedSite }>()
+  readonly #rendered = new WeakMap<Site, Rendered>()
 
   constructor(gateway: Gateway, budget: SiteBudget) {
     const { neighbours, host } = gateway
@@ -111,15 +135,16 @@ export class GatewaySites {
 
   /**
    * Takes time only for a site that has changed.
-   * @param certificates see `certificateDirective`
    * @throws Error if the site cannot be served
    */
-  serve(id: string, site: Site, certificates: string | undefined, rivals: Rivals): ServedSite {
+  serve(id: string, site: Site, placement: Placement, routes: Routes): ServedSite {
     const known = this.#rendered.get(site)
-    const from = JSON.stringify([id, certificates, rivals])
+    const locations = known?.locations ?? resolveLocations(site)
+    const form = formOf(id, locations, { ...this.shared, routes })
+    const from = JSON.stringify([id, placement, form])
     if (known?.from === from) return known.served
-    const served = this.#render(id, site, certificates, rivals)
-    this.#rendered.set(site, { from, served })
+    const served = this.#render(id, site, placement, form)
+    this.#rendered.set(site, { from, locations, served })
     return served
   }
 
@@ -140,7 +165,7 @@ export class GatewaySites {
     )
   }
 
-  #render(id: string, site: Site, certificates: string | undefined, rivals: Rivals): ServedSite {
+  #render(id: string, site: Site, { certificates, rivals }: Placement, form: SiteForm): ServedSite {
     const { settings, paths, neighbours } = this.gateway
     const hasTls = site.tls !== 'off'
     const redirects = hasTls && !site.keepHttp
@@ -160,6 +185,7 @@ export class GatewaySites {
       ...this.shared,
       names,
       defaults: this.#defaults,
+      form,
       accessLog: rivals.hasAllLogs ? null : accessLog,
       sharesTlsWithProxy: this.sharesTlsWithProxy(listeners.endpoints),
       listen: [
@@ -189,6 +215,7 @@ export class GatewaySites {
     return {
       site,
       names,
+      form,
       listeners,
       server: {
         ...printServer(statements, certificates),
@@ -198,7 +225,9 @@ export class GatewaySites {
       definitions,
       files,
       logs,
-      poolUses: locations.flatMap(each => (each.pool ? poolUseOf(each, context) : [])),
+      poolUses: locations.flatMap(each =>
+        each.pool && !form.isPlain ? poolUseOf(each, context) : [],
+      ),
       cachingModules: caching,
       hasOwnVariables:
         definitions.some(({ isFile }) => !isFile) || contains(statements, 'auth_request'),

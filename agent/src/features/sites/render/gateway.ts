@@ -3,6 +3,7 @@
  *
  *     gateway.ts          which version of each site is served, and what they share at http level
  *     gateway-sites.ts    one site on this gateway: its names, its problems (site-listeners.ts, listeners.ts, sockets.ts)
+ *     form.ts             whether it is plain (upstreams.ts, canary.ts, retry.ts), or uses the snippets
  *     server.ts           its `server` block (tls.ts, client-certificates.ts, http3.ts, spellings.ts, maintenance.ts)
  *     defaults.ts         the lines that sites share, as files
  *     locations.ts        its `location` blocks, and their targets (proxy.ts, cgi.ts, cache.ts, files.ts, php.ts, redirect.ts)
@@ -19,9 +20,11 @@ import { isDeepStrictEqual } from 'node:util'
 import { certificateFolderOf } from '../../../compiler/generation-part.ts'
 import { comment, statementsOf, when } from '../../../compiler/output/directives.ts'
 import type { GatewayConfig } from '../../../compiler/output/gateway-config.ts'
+import { digestOfRoute } from '../../../compiler/plain-pools.ts'
 import type {
   HostQuestions,
   RenderedSites,
+  SiteForms,
   SiteRenderer,
   SiteSelection,
 } from '../../../compiler/site-renderer.ts'
@@ -60,6 +63,15 @@ function hostQuestions(sites: readonly Site[]): HostQuestions {
     directories: locations.flatMap(({ directory }) => directory ?? []),
     hostNames: [...urls].map(url => new URL(url).hostname),
     ports: sites.flatMap(({ ports = [] }) => ports),
+  }
+}
+
+function formsOf(sites: ReadonlyMap<string, ServedSite>): SiteForms {
+  const routes = [...sites.values()].flatMap(({ form }) => (form.isPlain ? form.routes : []))
+  const reasons = [...sites].flatMap(([id, { form }]) => (form.isPlain ? [] : [[id, form.reason]]))
+  return {
+    plainPools: Object.fromEntries(routes.map(route => [route.pool, digestOfRoute(route)])),
+    snippetSites: Object.fromEntries(reasons),
   }
 }
 
@@ -105,6 +117,7 @@ class Rendering {
       sockets,
       probeSockets: probeSocketsOf(endpointsOf(served), this.#sites.gateway.settings.address),
       poolUses: [...this.#sites.gateway.neighbours.poolUses, ...distinctUses.values()],
+      ...formsOf(this.#served),
       budget: this.#budget,
       caches: caches.map(({ directory }) => basename(directory)),
     }
@@ -156,7 +169,9 @@ class Rendering {
     const hasFolder = site.tls !== 'off' && this.#selection.certificates?.has(folder) !== false
     try {
       const rivals = this.#claims.rivalsOf(site)
-      const served = this.#sites.serve(id, site, hasFolder ? folder : undefined, rivals)
+      const { routes = () => 'its pools are unknown' } = this.#selection
+      const certificates = hasFolder ? folder : undefined
+      const served = this.#sites.serve(id, site, { certificates, rivals }, routes)
       this.#served.set(id, served)
       this.#claims.add(id, served.listeners, served.logs.length)
       for (const problem of served.problems) this.#note(id, true, problem)

@@ -23,9 +23,11 @@ import { locationCors } from './cors.ts'
 import { needsLookup, otherFiles, tryFile, withoutFile } from './file-lookup.ts'
 import { directoryDirectives } from './files.ts'
 import { fixedResponse } from './fixed-response.ts'
+import { routeFor } from './form.ts'
 import { regexOf } from './matchers.ts'
 import { phpDirectives, scriptGuard } from './php.ts'
-import { hindersStreams, passToPool } from './proxy.ts'
+import { moduleOf } from './protocols.ts'
+import { hindersStreams, passAgain, passToPool } from './proxy.ts'
 import { redirectDirectives } from './redirect.ts'
 import { ALLOWED_METHODS } from './response-headers.ts'
 import { rewriteDirectives } from './rewrites.ts'
@@ -118,8 +120,7 @@ class Locations {
 
   /** WebSockets and event streams go to a location without the cache, the buffering and the timeout. */
   #pool(location: ResolvedLocation): Statements {
-    const pass = passToPool(location, this.#scope)
-    if (!hindersStreams(location)) return pass
+    if (!hindersStreams(location)) return this.#pass(location, 'retry')
     const plain = this.#settings.of({ ...location, cache: false, timeout: undefined })
     // A backend's own 418 is intercepted too, and must not send the request a second time.
     const once = when(
@@ -130,8 +131,13 @@ class Locations {
       ...plain,
       ...once,
       ...when(runsPhp(location), scriptGuard()),
-      ...pass,
+      ...this.#pass(location, 'stream-retry', plain),
     ])
+    const buffering = [
+      ...cacheDirectives(location, this.#scope),
+      ...responseBuffering(location),
+      ...responseFileSize(location, this.#scope),
+    ]
     const upgrade = allowedUpgrade(location)
     return [
       directive('error_page', 418, '=', stream),
@@ -139,11 +145,29 @@ class Locations {
         directive('return', 418),
       ]),
       ifBlock(['$http_accept', '~', 'text/event-stream'], [directive('return', 418)]),
-      ...cacheDirectives(location, this.#scope),
-      ...responseBuffering(location),
-      ...responseFileSize(location, this.#scope),
-      ...pass,
+      ...buffering,
+      ...this.#pass(location, 'retry', [...this.#settings.of(location), ...buffering]),
     ]
+  }
+
+  /**
+   * A plain site gets a named location for further attempts. Only nginx itself can repeat a gRPC call.
+   * @param settings of that location
+   */
+  #pass(
+    location: ResolvedLocation,
+    purpose: string,
+    settings = this.#settings.of(location),
+  ): Statements {
+    const route = routeFor(location, this.#scope.form)
+    if (route === undefined || moduleOf(location) === 'grpc')
+      return passToPool(location, this.#scope)
+    const retry = this.#addNamed(location, purpose, [
+      ...settings,
+      ...when(runsPhp(location), scriptGuard()),
+      ...passAgain(route, location, this.#scope),
+    ])
+    return passToPool(location, this.#scope, retry)
   }
 
   /** nginx runs `return` before it checks the access, and `try_files` after it. */

@@ -1,21 +1,44 @@
 /** Passing requests to the backends of a pool. */
 
-import { directive, type Statements, set, slot, when } from '../../../compiler/output/directives.ts'
-import { template, verbatim } from '../../../compiler/output/values.ts'
+import {
+  comment,
+  type Directive,
+  directive,
+  type Statements,
+  set,
+  when,
+} from '../../../compiler/output/directives.ts'
+import {
+  concat,
+  template,
+  text,
+  type Value,
+  variable,
+  verbatim,
+} from '../../../compiler/output/values.ts'
+import type { Route } from '../../../model/pools/route.ts'
 import type { PoolUse } from '../../../model/rules/compiled.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
-import { frontControllerOf, runsPhp, usesCgi } from '../../../model/sites/php.ts'
+import { runsPhp, usesCgi } from '../../../model/sites/php.ts'
 import { backendTls } from './backend-tls.ts'
 import { grpcBuffer, responseBuffers } from './buffers.ts'
-import { cgiDefaults, cgiPass } from './cgi.ts'
+import { canaryCookie, chosenPool } from './canary.ts'
+import { cgiDefaults } from './cgi.ts'
 import { type SiteContext, type SiteScope, snippet } from './context.ts'
+import { failurePages } from './error-pages.ts'
+import { routeFor } from './form.ts'
+import { phpPass } from './php.ts'
 import { moduleOf } from './protocols.ts'
 import { responseRewriting } from './response-rewriting.ts'
+import { onFailure, retryDirectives } from './retry.ts'
 import { stripDirectives, strippedTarget } from './strip.ts'
+import { stickyCookie, transportOf, upstreamOf } from './upstreams.ts'
 
 /** WebSockets, event streams and gRPC calls may be idle for so long. */
 const IDLE = '1h'
+/** For the logs and the cache key. */
+const POOL_NAME = 'raft_pool_name'
 
 /** For the whole site. Responses pass as they come, so that no stream stalls. */
 export function proxyDefaults(scope: SiteScope): Statements {
@@ -45,28 +68,75 @@ export function timeouts(location: SiteLocation): Statements {
   ]
 }
 
-export function passToPool(location: ResolvedLocation, context: SiteScope): Statements {
-  const { pool = '', protocol = 'http', timeout = IDLE } = location
+/** @param retry the location for further attempts, if the site is plain */
+export function passToPool(
+  location: ResolvedLocation,
+  scope: SiteScope,
+  retry?: Value,
+): Statements {
+  const { pool = '', timeout = IDLE } = location
   const module = moduleOf(location)
-  const target = template`${protocol}://$raft_pool_pass${strippedTarget(location)}`
+  const route = routeFor(location, scope.form)
+  const upstream = route ? firstUpstream(route, location, scope) : variable('raft_pool_pass')
   return [
-    set('raft_pool', verbatim(pool)),
-    ...when(maySkipChoice(location, context), slot(`pool ${pool}`, module)),
-    snippet('pool-choice'),
+    ...(route ? poolName(route) : [set('raft_pool', verbatim(pool)), snippet('pool-choice')]),
+    ...(route ? (retry ? onFailure(module, retry) : failurePages(scope)) : []),
     ...responseRewriting(location),
-    ...(runsPhp(location) ? [] : stripDirectives(location, context)),
+    ...(runsPhp(location) ? [] : stripDirectives(location, scope)),
     // A call may be a stream of requests.
     ...when(module === 'grpc', directive('client_body_timeout', verbatim(timeout))),
-    ...(usesCgi(location) ? cgiPass(location) : [directive(`${module}_pass`, target)]),
+    ...(runsPhp(location)
+      ? phpPass(location, [passTo(upstream, location)])
+      : [passTo(upstream, location)]),
   ]
 }
 
-/** A retry could not undo a rewrite, a subrequest would overwrite its notes, and TLS would cost a second context for each location. */
-function maySkipChoice(location: ResolvedLocation, { inherited }: SiteContext): boolean {
-  const { protocol = 'http', strip, access } = location
-  const hasSubrequests = access?.service || inherited.has('auth_request') || inherited.has('mirror')
-  const isRewritten = runsPhp(location) ? frontControllerOf(location)?.query : strip
-  return (protocol === 'http' || usesCgi(location)) && !isRewritten && !hasSubrequests
+/** For the location of further attempts. The request has been rewritten already, and a canary's goes to the stable pool. */
+export function passAgain(route: Route, location: ResolvedLocation, scope: SiteScope): Statements {
+  const ofStrip = runsPhp(location) ? [] : stripDirectives(location, scope)
+  return [
+    ...failurePages(scope),
+    ...retryDirectives(route, moduleOf(location)),
+    ...when(route.canary, set(POOL_NAME, text(route.pool))),
+    ...responseRewriting(location),
+    ...ofStrip.filter(each => each.type === 'directive' && each.name.startsWith('proxy_')),
+    passTo(upstreamOf(route, transportOf(location, scope)), location),
+  ]
+}
+
+/** The cookies of sticky sessions and of a canary. In the snippet form a script sets them. */
+export function poolCookies(location: SiteLocation, scope: SiteScope): Statements {
+  const route = routeFor(location, scope.form)
+  if (route === undefined) return []
+  const sticky = route.balance?.cookie ? [stickyCookie(route, transportOf(location, scope))] : []
+  const cookies = route.canary ? canaryCookie(route.canary.rule) : sticky
+  return cookies.map(cookie => directive('add_header', 'Set-Cookie', cookie, 'always'))
+}
+
+function poolName({ pool, canary }: Route): Statements {
+  if (canary === undefined) return [set(POOL_NAME, text(pool))]
+  return [
+    set(POOL_NAME, chosenPool(pool, canary.rule)),
+    comment('For the traffic log: the stable pool, and the chosen one.'),
+    set('rn_id', template`${pool} ${variable(POOL_NAME)}`),
+  ]
+}
+
+function firstUpstream(route: Route, location: SiteLocation, scope: SiteScope): Value {
+  const transport = transportOf(location, scope)
+  const stable = upstreamOf(route, transport)
+  if (route.canary === undefined) return stable
+  const { definitions } = concat([stable, upstreamOf(route.canary.backends, transport)])
+  return {
+    ...template`${variable(POOL_NAME)}${transport.suffix}`,
+    ...(definitions && { definitions }),
+  }
+}
+
+function passTo(upstream: Value, location: ResolvedLocation): Directive {
+  const { protocol = 'http' } = location
+  const target = template`${protocol}://${upstream}${strippedTarget(location)}`
+  return directive(`${moduleOf(location)}_pass`, usesCgi(location) ? upstream : target)
 }
 
 /** Whether WebSockets and event streams need a location of their own. */

@@ -10,6 +10,7 @@ import { corsHeaders, corsHeadersOf } from './cors.ts'
 import { sourcedHeaders } from './header-sources.ts'
 import { http3Offer } from './http3.ts'
 import { moduleOf } from './protocols.ts'
+import { poolCookies } from './proxy.ts'
 import { byName, type Header } from './request-headers.ts'
 import { mapped, settable } from './variables.ts'
 
@@ -39,6 +40,7 @@ export function responseHeaders(location: SiteLocation, scope: SiteScope): State
       directive('add_header', 'Allow', ALLOWED_METHODS, 'always'),
     ),
     ...when(location.access?.service, SERVICE_COOKIE),
+    ...poolCookies(location, scope),
     ...when(!names.has('alt-svc'), ...http3Offer(scope)),
     ...when(
       usesCache(location) && !names.has('x-cache'),

@@ -113,8 +113,8 @@ function basics(scope: SiteScope): Statements {
 }
 
 /** Otherwise the server applies the rules as one of the operator's does. Its own checks leave hits to the traffic log. */
-export function hasOwnChecks({ isGenerated, hasTraffic, hasSiteSnippets }: SiteContext): boolean {
-  return isGenerated && hasTraffic && hasSiteSnippets
+export function hasOwnChecks({ form, hasTraffic }: SiteContext): boolean {
+  return form.isPlain && hasTraffic
 }
 
 /** nginx runs these in order, before it chooses a location. A challenge skips those after the rules. */
@@ -140,7 +140,6 @@ function gate(id: string, { inherited }: SiteScope): Statements {
   const zones = inherited.get('js_shared_dict_zone') ?? []
   return [
     slot(`gate ${id}`),
-    snippet('rules-pools-server'),
     ...when<Statement>(
       !zones.some(zone => zone.startsWith('zone=raft_certificates:')),
       comment('This nginx has no shared memory, so it asks the agent about ACME challenges.'),

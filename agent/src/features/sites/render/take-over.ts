@@ -61,6 +61,7 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
   const files = new Map<string, string>()
   const context: SiteContext = {
     names: namesOf(id, site),
+    form: { isPlain: false, reason: "it is in a file of the operator's" },
     listen: listenDirectives(id, site, settings),
     protocols: [],
     defaults: null,

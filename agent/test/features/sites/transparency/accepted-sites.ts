@@ -85,7 +85,17 @@ async function complaintAbout(
       logs: folder,
     },
   })
-  const { config, files, problems } = render({ sites, refused: new Map(), certificates: new Set() })
+  const routes = (pool: string) => ({
+    pool,
+    servers: ['127.0.0.1:9', '127.0.0.1:10'],
+    weights: [1, 1],
+  })
+  const { config, files, problems } = render({
+    sites,
+    routes,
+    refused: new Map(),
+    certificates: new Set(),
+  })
   const leftOut = problems.filter(({ isServed }) => !isServed)
   if (config === null || leftOut.length > 0) return JSON.stringify(leftOut)
   const printed = printGateway(config)

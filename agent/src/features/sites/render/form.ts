@@ -1,0 +1,59 @@
+/**
+ * Which of two forms a site has on a gateway. In the plain form its backends are `upstream` blocks, which change by a reload.
+ * Whatever that form cannot promise uses the snippets for rules and pools, as a server of the operator's does.
+ */
+import type { Route, Routes } from '../../../model/pools/route.ts'
+import type { ResolvedLocation } from '../../../model/sites/locations.ts'
+import type { SiteContext } from './context.ts'
+import { moduleOf } from './protocols.ts'
+
+export type SiteForm =
+  | { readonly isPlain: true; readonly routes: readonly Route[] }
+  | { readonly isPlain: false; readonly reason: string }
+
+type Facts = Pick<SiteContext, 'hasSiteSnippets' | 'inherited'> & { readonly routes: Routes }
+
+export function formOf(id: string, locations: readonly ResolvedLocation[], facts: Facts): SiteForm {
+  if (!facts.hasSiteSnippets)
+    return { isPlain: false, reason: 'the snippets on this host are of an older version' }
+  const routes = new Map<string, Route>()
+  for (const location of locations) {
+    if (location.pool === undefined) continue
+    const route = facts.routes(location.pool)
+    if (typeof route === 'string') return { isPlain: false, reason: route }
+    const reason = obstacleOf(id, location, route, facts)
+    if (reason !== null) return { isPlain: false, reason }
+    routes.set(route.pool, route)
+  }
+  return { isPlain: true, routes: [...routes.values()] }
+}
+
+/** Undefined in the snippet form, and for a location without a pool. */
+export function routeFor({ pool }: { readonly pool?: string | undefined }, form: SiteForm) {
+  return form.isPlain ? form.routes.find(route => route.pool === pool) : undefined
+}
+
+/** Whether a failed request has another backend to go to. */
+export function hasAlternative({ servers, backups, canary }: Route): boolean {
+  return servers.length > 1 || backups !== undefined || canary !== undefined
+}
+
+function obstacleOf(
+  id: string,
+  location: ResolvedLocation,
+  route: Route,
+  { inherited }: Facts,
+): string | null {
+  const { protocol, serverTls, bufferRequests } = location
+  const module = moduleOf(location)
+  // An upstream block would resume the TLS session of one name for another.
+  if (protocol?.endsWith('s') && (serverTls?.name ?? id).startsWith('*'))
+    return 'the name for TLS to its backends depends on the request'
+  if (module === 'grpc') return route.canary ? 'it has gRPC with a canary' : null
+  const isBuffered =
+    bufferRequests ?? !inherited.get(`${module}_request_buffering`)?.includes('off')
+  // Only a script can tell whether nginx still has the body for another attempt.
+  return !isBuffered && hasAlternative(route)
+    ? 'it passes unbuffered request bodies to several backends'
+    : null
+}

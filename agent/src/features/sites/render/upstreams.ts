@@ -1,0 +1,125 @@
+/** The `upstream` blocks of plain sites, and the cookie of sticky sessions. Sites that use a pool in the same way share a block. */
+import { hash } from 'node:crypto'
+import {
+  block,
+  comment,
+  directive,
+  entry,
+  type Statements,
+  VOLATILE,
+  when,
+} from '../../../compiler/output/directives.ts'
+import {
+  AVOID_AFTER_FAILURE,
+  hashKey,
+  KEEPALIVE,
+  NO_KEEPALIVE,
+  serverLine,
+} from '../../../compiler/output/upstreams.ts'
+import { template, text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
+import type { ServerGroup } from '../../../model/njs-types.ts'
+import type { Backends } from '../../../model/pools/route.ts'
+import type { SiteLocation } from '../../../model/sites/parts.ts'
+import { backendTls } from './backend-tls.ts'
+import type { SiteContext } from './context.ts'
+import { escapeRegex } from './escapes.ts'
+import { moduleOf } from './protocols.ts'
+import { mapped, namedMap } from './variables.ts'
+
+/** What the backends of a location speak. */
+export interface Transport {
+  /** It follows the pool's name in the name of the block. */
+  readonly suffix: string
+  readonly keepalive: Statements
+}
+
+/** With it, all workers share turns, failures and numbers of connections. Only the pages in use take memory. */
+const ZONE = directive('zone', 'raft_backends', '32m')
+const NEVER_AVOID = 'max_fails=0'
+const CLOSING = [comment('An idle connection would hold a worker of the backend.'), ...NO_KEEPALIVE]
+/** A form that another site posts, as after a sign-in, must reach the same backend. */
+const SAME_SITE = namedMap('rn_same_site', variable('raft_scheme'), [
+  entry('https', '; Secure; SameSite=None'),
+])
+
+/**
+ * A block gives its connections and TLS sessions to every location that names it, so each protocol and each set of TLS settings
+ * has its own. The suffix also keeps the name from hiding a host name in the operator's `proxy_pass`.
+ */
+export function transportOf(location: SiteLocation, context: SiteContext): Transport {
+  const { protocol = 'http' } = location
+  const tls = backendTls(location, context).map(({ args }) => args)
+  const settings = when(tls.length > 0, hash('sha256', JSON.stringify(tls)).slice(0, 16))
+  return {
+    suffix: `.${[...when(protocol !== 'http', protocol), ...settings, 'pool'].join('-')}`,
+    keepalive: ['proxy', 'grpc'].includes(moduleOf(location)) ? KEEPALIVE : CLOSING,
+  }
+}
+
+/** The name of the block that gets a request; with sticky sessions, a variable. */
+export function upstreamOf(backends: Backends, transport: Transport): Value {
+  const whole = upstream(backends.pool, transport, linesOf(backends))
+  const cookie = backends.balance?.cookie
+  if (cookie === undefined) return whole
+  const { pool, servers, ids = [] } = backends
+  const byCookie = servers.map((server, at) => {
+    const others = [...servers.slice(at + 1), ...servers.slice(0, at)].slice(0, 2)
+    const own = upstream(`${pool}.${ids[at]}`, transport, [
+      serverLine(server, NEVER_AVOID),
+      ...others.map(other => serverLine(other, 'backup', NEVER_AVOID)),
+    ])
+    return entry(`~(?:^|; *)${escapeRegex(cookie)}=${ids[at]}(?:;|$)`, own)
+  })
+  return mapped('sticky', variable('http_cookie'), [
+    comment('The cookie names the backend of a visitor. New visitors take turns.'),
+    ...byCookie,
+    entry('default', whole),
+  ])
+}
+
+/** The value of `Set-Cookie`. It is empty unless the response has come from another backend than the visitor's cookie names. */
+export function stickyCookie(backends: Backends, transport: Transport): Value {
+  const { pool, servers, ids = [], balance } = backends
+  const subject = template`$raft_pool_name ${upstreamOf(backends, transport)} $upstream_addr`
+  const cookies = servers.map((server, at) =>
+    entry(
+      `~^${escapeRegex(pool)} (?!${escapeRegex(`${pool}.${ids[at]}.`)}).* ${escapeRegex(server)}$`,
+      template`${text(`${balance?.cookie}=${ids[at]}`)}; Path=/; HttpOnly${SAME_SITE}`,
+    ),
+  )
+  return mapped('cookie', subject, [
+    comment('A visitor gets a new cookie if its cookie does not name the backend that responded.'),
+    VOLATILE,
+    ...cookies,
+  ])
+}
+
+function upstream(start: string, { suffix, keepalive }: Transport, lines: Statements): Value {
+  const name = start + suffix
+  const statements = [block('upstream', [verbatim(name)], [...lines, ...keepalive])]
+  return { source: name, definitions: [{ name: `upstream ${name}`, statements }] }
+}
+
+function linesOf(backends: Backends): Statements {
+  const { servers, backups, balance } = backends
+  if (servers.length === 1 && backups === undefined) return serverLines(backends)
+  // nginx would count a timeout as a failure, and move all clients of that backend. The health check takes a dead one out.
+  if (balance?.hash)
+    return [
+      directive('hash', hashKey(balance.hash), 'consistent'),
+      ...serverLines(backends, NEVER_AVOID),
+    ]
+  return [
+    ZONE,
+    ...when(balance?.least, directive('least_conn')),
+    ...serverLines(backends, ...AVOID_AFTER_FAILURE),
+    ...when(!backups, comment('If all have just failed, nginx tries them anyway.')),
+    ...serverLines(backups ?? backends, 'backup', NEVER_AVOID),
+  ]
+}
+
+function serverLines({ servers, weights }: ServerGroup, ...flags: readonly string[]): Statements {
+  return servers.map((server, at) =>
+    serverLine(server, ...when(weights[at] !== 1, `weight=${weights[at]}`), ...flags),
+  )
+}
