@@ -1,21 +1,24 @@
 /** A site that an older release cannot read, and the ways in which users send it. */
 
+import { SITE } from '../../src/features/sites/kind.ts'
 import { featureLevelOf, releaseOf } from '../../src/lib/releases.ts'
 import { FIELDS } from '../../src/model/sites/options/table.ts'
-import { siteSpec } from '../../src/model/sites/site.ts'
+import type { Site } from '../../src/model/sites/site.ts'
 import { run } from '../cli/harness.ts'
 
 const NAME = 'newer.example'
+const PLAIN_SITE = { directory: '/var/www/shop', tls: 'off' }
 
 /** Undefined: no option of sites has been added since that version. */
 export function siteNewerThan(version: string): object | undefined {
   const level = featureLevelOf(releaseOf(version) ?? '1.0')
-  return FIELDS.filter(({ path, option, top }) => {
-    const isPlain = !path.includes('.') && top.scope === 'inherited' && !option.exampleWith
-    return isPlain && featureLevelOf(option.since) > level
-  })
-    .map(({ path, option }) => ({ respond: { status: 204 }, tls: 'off', [path]: option.example }))
-    .find(site => siteSpec.safeParse(site).success)
+  const newer = FIELDS.filter(
+    ({ option, top }) =>
+      option === top && top.scope === 'inherited' && featureLevelOf(option.since) > level,
+  )
+  return newer
+    .map(({ path, option }) => ({ ...PLAIN_SITE, ...option.exampleWith, [path]: option.example }))
+    .find(site => SITE.schema.safeParse(site).success && SITE.fault?.(site as Site, NAME) === null)
 }
 
 async function send(url: string, method: string, body: object): Promise<string> {

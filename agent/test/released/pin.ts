@@ -1,6 +1,13 @@
 /** `npm run pin-release [-- CHECKOUT]` writes the interface of a built checkout, by default this one, into a folder for its version. */
 
-import { existsSync, mkdirSync, readdirSync, readFileSync, realpathSync, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  realpathSync,
+  writeFileSync,
+} from 'node:fs'
 import { join } from 'node:path'
 import { ROOT } from '../../../scripts/lib/layout.ts'
 import type { Owner } from '../cluster/harness.ts'
