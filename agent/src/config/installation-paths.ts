@@ -111,6 +111,7 @@ export type Unit = (typeof UNITS)[number]
 export const CONF = 'conf.d/raft-nginx.conf'
 export const EARLY_CONF = 'conf.d/0-raft-nginx.conf'
 export const OWN_SERVER = 'conf.d/raft-nginx-server.conf'
+export const CONFIG_SYNC_CONF = 'conf.d/raft-structure.conf'
 export const SNIPPETS = 'snippets/raft-nginx'
 
 /** Whether `path` is `folder` or lies below it. */

@@ -35,7 +35,7 @@ export function addHostCommands(program: Command): void {
     )
     .writes((context, options: SetUpOptions) =>
       report(context, options, host =>
-        refreshHost(host, { settings: options, waitMs: options.wait }),
+        refreshHost(host, { settings: options, waitMs: options.wait }, context.client),
       ),
     )
   withSetUpOptions(refresh)
@@ -79,7 +79,11 @@ export function withSetUpOptions(command: Command): Command {
       "raise nginx's worker_connections and worker_rlimit_nofile, so that sites are isolated (default: on a new host)",
     )
     .option('--no-raise-limits', 'leave these limits as they are')
-    .option('--structure', 'run the companion of config sync')
+    .option(
+      '--config-sync',
+      'turn config sync on: whoever may push files is then root on this host',
+    )
+    .option('--structure', 'only run the companion of config sync')
     .option('--no-structure', 'do not run the companion')
     .addOption(
       secondsOption(

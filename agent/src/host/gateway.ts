@@ -24,8 +24,8 @@ export interface GatewayInput {
   readonly program: Program
   /** text of agent.json */
   readonly config: string
-  /** steps that raise the limits in nginx.conf */
-  readonly limits: readonly Step[]
+  /** further changes of nginx's files */
+  readonly edits: readonly Step[]
 }
 
 export interface GatewaySteps {
@@ -50,7 +50,7 @@ export async function gatewaySteps(host: Host, input: GatewayInput): Promise<Gat
       ? [ownServer].filter(existsSync).map(takeFileStep)
       : [fileStep(ownServer, ownServerText(listen, lateAddressOf(host.places, listen)?.file))]),
     ...(site === undefined ? [] : [siteStep(host, site, serverName)]),
-    ...input.limits,
+    ...input.edits,
   ]
   // If a run is interrupted between writing and reloading, this file tells the next one.
   const pending = host.places.reloadPending

@@ -7,6 +7,7 @@ import {
   COMPANION_UNIT,
   COMPILER_UNIT,
   CONF,
+  CONFIG_SYNC_CONF,
   EARLY_CONF,
   isWithin,
   OWN_SERVER,
@@ -125,7 +126,7 @@ function checkNoDependents(host: Host, { purge, copy }: Removal, { files }: Befo
     ...(copy === undefined
       ? ['build', 'nginx'].map(name => join(runningProgram().root, name))
       : []),
-    ...(purge ? [...stateOf(host), configSyncLink] : []),
+    ...(purge ? [...stateOf(host), configSyncLink, join(nginx, CONFIG_SYNC_CONF)] : []),
   ]
   const dependents = dependentsOf({ folder: nginx, files }, doomed)
   if (dependents.length > 0)
@@ -153,7 +154,7 @@ function retreat(host: Host, { purge, site }: Removal, { files, fault }: Before)
       join(places.nginx, EARLY_CONF),
       join(places.nginx, CONF),
       ...[...sites].filter(file => basename(file) === SITES_LINE_FILE && isWithin(file, host.root)),
-      ...(keepsLink ? [] : [places.configSyncLink]),
+      ...(keepsLink ? [] : [join(places.nginx, CONFIG_SYNC_CONF), places.configSyncLink]),
     ]
       .filter(isThere)
       .map(takeFileStep),

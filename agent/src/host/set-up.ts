@@ -2,6 +2,7 @@
 
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
+import type { Client } from '../cli/client.ts'
 import type { Config } from '../config/config.ts'
 import {
   COMPANION_UNIT,
@@ -29,6 +30,7 @@ import {
   readConfigText,
 } from './agent-files.ts'
 import { forgetFirstRunStep, generationStep, reloadNotes } from './compiled-files.ts'
+import { checkKeysAreSafe, includeSteps, withConfigSync } from './config-sync.ts'
 import { bytesAsText, fileStep, removeStep } from './file-steps.ts'
 import {
   type GatewaySteps,
@@ -158,10 +160,11 @@ async function setUpGateway(host: Host, request: SetUp): Promise<Outcome> {
   return { ...outcomeOf(done, notes), ...readiness, gateway: url }
 }
 
-/** Applies a new version, an edited agent.json or other settings. */
+/** Applies a new version, an edited agent.json or other settings. @param client of this host's agent */
 export async function refreshHost(
   host: Host,
   request: Pick<SetUp, 'settings' | 'waitMs'>,
+  client?: Client,
 ): Promise<Outcome> {
   if (!existsSync(host.places.config))
     return outcomeOf(
@@ -176,7 +179,12 @@ export async function refreshHost(
     )
   // An upgrade must not bring back a node that the operator has turned off.
   const staysStopped = host.installed !== null && hasGateway(host) && host.systemd.isTurnedOff(UNIT)
-  return await setUpHost(host, { ...request, staysStopped })
+  if (!request.settings?.configSync) return await setUpHost(host, { ...request, staysStopped })
+  const text = readConfigText(host.places.config)
+  const before = parseConfig(host, text)
+  const warnings = client && host.root === '' ? await checkKeysAreSafe(client, before) : []
+  const outcome = await setUpHost(host, { ...request, staysStopped, config: withConfigSync(text) })
+  return { ...outcome, notes: [...outcome.notes, ...warnings] }
 }
 
 interface Plan {
@@ -206,8 +214,11 @@ async function prepare(host: Host, request: SetUp): Promise<Plan> {
   })
   const raisesLimits =
     request.settings?.raiseLimits ?? (host.installed === null || !hasGateway(host))
-  const limits = raisesLimits ? await limitSteps(host) : []
-  const gateway = await gatewaySteps(host, { settings, program, config: text, limits })
+  const edits = [
+    ...(raisesLimits ? await limitSteps(host) : []),
+    ...(request.settings?.configSync ? await includeSteps(host, config) : []),
+  ]
+  const gateway = await gatewaySteps(host, { settings, program, config: text, edits })
   const services = {
     places,
     program,
@@ -291,6 +302,7 @@ async function completeSettings(
   return mergeSettings(earlier, given, {
     listen: await parseListen(listen, nodeHost),
     site: given.site === undefined ? undefined : resolve(given.site),
+    structure: given.configSync,
     nginx: host.nginx,
     created: hasGateway(host) ? undefined : missing,
   })

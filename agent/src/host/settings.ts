@@ -36,6 +36,8 @@ export type GivenSettings = {
 } & {
   /** It is not kept in host.json. Default: only on a host that has no gateway yet. */
   readonly raiseLimits?: boolean | undefined
+  /** Implies `structure`, and includes the pushed files in nginx. */
+  readonly configSync?: boolean | undefined
 }
 
 /** Later sources take precedence. Other fields than settings are dropped. */

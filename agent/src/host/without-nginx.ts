@@ -28,6 +28,7 @@ const GATEWAY_OPTIONS = [
   'edgeReads',
   'structure',
   'raiseLimits',
+  'configSync',
 ] as const
 
 /** The first of these options that only a gateway can use, as it is typed; null if there is none. */

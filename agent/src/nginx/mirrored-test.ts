@@ -4,7 +4,7 @@
  * to the original, except that one name.
  */
 
-import { mkdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { mirrorDirectory, type NginxOutput, runNginxAsync } from './nginx-binary.ts'
 import { type NginxPaths, SEVERE } from './nginx-control.ts'
@@ -22,7 +22,7 @@ export interface MirroredTest {
   /** `-T` also prints each file that nginx has read */
   readonly flag: '-t' | '-T'
   /** Texts that nginx reads in place of files, by their paths relative to the main file's directory. */
-  readonly replaced?: ReadonlyMap<string, string>
+  readonly replaced?: ReadonlyMap<string, string | Uint8Array>
 }
 
 /** Long, because nginx looks up host names while it tests, and each one that is not found takes a while. */
@@ -43,9 +43,11 @@ export async function testMirrored(
     symlinkSync(directory, join(mirror, linkName))
     for (const [name, text] of replaced) {
       mkdirSync(dirname(join(mirror, name)), { recursive: true })
-      writeFileSync(join(mirror, name), text)
+      // It may be a private key.
+      writeFileSync(join(mirror, name), text, { mode: 0o600 })
     }
-    for (const folder of new Set(['.', ...[...replaced.keys()].flatMap(foldersAbove)]))
+    const folders = new Set(['.', ...[...replaced.keys()].flatMap(foldersAbove)])
+    for (const folder of [...folders].filter(each => existsSync(join(original, each))))
       mirrorDirectory(join(original, folder), join(mirror, folder), name => name === linkName)
     const { ok, stdout, stderr } = await testInPlace({ ...paths, mainFile: mirroredMain }, flag)
     const restored = (text: string) => text.replaceAll(`${mirror}/`, () => `${original}/`)

@@ -17,6 +17,7 @@ export type Shell = (command: PageCommand) => Promise<readonly Ran[]>
 export const GUIDE = {
   'try-it.md': 'demo',
   'install.md': 'hosts',
+  'your-own-files.md': 'hosts with files',
   'keys.md': 'demo',
   'first-site.md': 'hosts',
   'real-applications.md': 'hosts',
@@ -35,7 +36,7 @@ const REPORTS = /raft-nginx (?:log|diff|undo|top|site logs)\b/
 const FAILED = 'it has failed'
 const DATE = /\d{4}-\d\d-\d\d/g
 
-export function guidePages(place: 'demo' | 'hosts'): readonly string[] {
+export function guidePages(place: (typeof GUIDE)[keyof typeof GUIDE]): readonly string[] {
   return Object.entries(GUIDE).flatMap(([name, where]) =>
     where === place ? [`agent/docs/guide/${name}`] : [],
   )

@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import type { BackupSource } from '../../src/features/backup/backup-writer.ts'
 import { openBackups } from '../../src/features/backup/feature.ts'
 import { SiteFollower } from '../../src/features/certificates/sites/site-certificates.ts'
+import { FileCheck } from '../../src/features/config-sync/file-check.ts'
 import { Revisions } from '../../src/features/config-sync/revisions/revisions.ts'
 import type { ConfigSyncTracker } from '../../src/features/config-sync/status.ts'
 import type { EdgeCacheStatus } from '../../src/features/edge-reads/status.ts'
@@ -143,6 +144,7 @@ export async function serve(
       configSync: {
         tokens,
         tracker: configSync,
+        fileCheck: new FileCheck(gather),
         revisions: new Revisions(configSync.prefix, {
           node,
           gather,

@@ -117,9 +117,39 @@ export const changeResult = z.strictObject({
 /** A preview and a trial push have no revision, so `replaced` stands here too. */
 export const pushResult = changeResult.extend({ replaced })
 
-/** The response to a report of the companion. */
-export const reportReply = z.strictObject({ prefix: text })
+const PATHS_MAX = 5_000
+const path = text.max(4_096)
+const paths = z.array(path).max(PATHS_MAX)
 
+export const fileQuestion = z.object({
+  needed: paths.describe('Paths that must exist.'),
+  added: z
+    .array(z.strictObject({ path, sha256: text.max(64) }))
+    .max(PATHS_MAX)
+    .describe(
+      'Files that a push brings. For a symbolic link, the hash is that of its target path.',
+    ),
+})
+
+export const fileAnswer = z.object({
+  lacks: paths,
+  differs: paths.describe('Of `added`, those that exist with another content.'),
+  error: text.max(400).nullable().describe('Why the gateway could not look.'),
+})
+
+export const fileCheckReply = z.strictObject({
+  gateways: z.array(fileAnswer.extend({ nodes: z.array(text) })),
+})
+
+/** The response to a report of the companion. */
+export const reportReply = z.strictObject({
+  prefix: text,
+  question: fileQuestion.extend({ id: index }).optional().describe('The next report answers it.'),
+})
+
+export type FileQuestion = Json<typeof fileQuestion>
+export type FileAnswer = Json<typeof fileAnswer>
+export type FileCheckReply = Json<typeof fileCheckReply>
 export type ReportReply = Json<typeof reportReply>
 export type FileChange = Json<typeof change>
 export type FileDiff = Json<typeof fileDiff>

@@ -14,7 +14,8 @@ const EPILOGUE = `
 "push" stores a directory with nginx configuration in the cluster. On each host,
 "raft-nginx companion" writes the files again, tests them, and reloads nginx.
 
-The directory may contain:
+Give it /etc/nginx, and all gateways get the files that this host's nginx uses, at
+the same paths. Any other directory may contain:
 
   http.d/NAME.conf       servers and other directives for the http block
   stream.d/NAME.conf     the same for the stream block
@@ -27,8 +28,9 @@ export function addConfigSyncCommands(program: Command): void {
   const configSync = program
     .command('config-sync')
     .alias('structure')
-    .description('distribute server names, certificates and upstreams to the nginx of every node')
+    .description('keep your own nginx files equal on all gateways')
     .examples(
+      'sudo raft-nginx config-sync push /etc/nginx',
       'raft-nginx config-sync check ./site --main /etc/nginx/nginx.conf',
       'raft-nginx config-sync push ./site --wait',
       'raft-nginx config-sync status',
@@ -64,10 +66,16 @@ function addPush(configSync: Command): void {
     .command('set')
     .alias('push')
     .description('push a directory: store it in the cluster, in one transaction')
-    .argument('<dir>', 'directory with nginx configuration; hidden files are skipped')
+    .argument(
+      '<dir>',
+      '/etc/nginx, or a directory with nginx configuration, whose hidden files are skipped',
+    )
     .option('--delete', 'delete keys that have no file in the directory')
     .optionAlias('--dry-run', '--preview')
-    .option('--force', 'also overwrite what others have changed; the log says so')
+    .option(
+      '--force',
+      'also overwrite what others have changed, which the log then says, or push files that refer to what a gateway lacks',
+    )
     .option(
       '--base <index>',
       'index that the files started from (default: that of the last push or pull of the directory)',

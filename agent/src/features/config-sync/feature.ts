@@ -6,6 +6,7 @@ import { cameThroughGateway } from '../../http/access.ts'
 import { refuse } from '../../http/reply.ts'
 import type { Metrics } from '../../platform/metrics.ts'
 import type { Feature } from '../feature.ts'
+import { FileCheck } from './file-check.ts'
 import { ConfigSyncRefusal } from './revisions/requests.ts'
 import { Revisions } from './revisions/revisions.ts'
 import { RevisionUpkeep } from './revisions/upkeep.ts'
@@ -31,16 +32,17 @@ export const CONFIG_SYNC: Feature<ConfigSyncService, Pick<ConfigSyncService, 'to
     if (!enabled) return null
     const tracker = new ConfigSyncTracker(prefix)
     const revisions = new Revisions(prefix, { node, gather, ownReport: () => tracker.status() })
+    const service = { tracker, revisions, tokens, fileCheck: new FileCheck(gather) }
     if (machine.kind === 'keys')
       new RevisionUpkeep({ revisions, node, feed: machine.changes, log }).run(stopping)
-    if (!tree.isEdge) return { tracker, revisions, tokens, withoutNginx: config.withoutNginx }
+    if (!tree.isEdge) return { ...service, withoutNginx: config.withoutNginx }
     // A new edge passes through configurations that are long over.
     let hasData = node.status().appliedIndex > 0
     const edgeHasData = () => {
       hasData ||= node.status().ready
       return hasData
     }
-    return { tracker, revisions, tokens, edgeHasData }
+    return { ...service, edgeHasData }
   },
   serving({ revisions }, api) {
     api.onReservedWrite.add((index, origin) => revisions.plainWriters.note(index, origin))
@@ -48,7 +50,7 @@ export const CONFIG_SYNC: Feature<ConfigSyncService, Pick<ConfigSyncService, 'to
   off: refuse(
     409,
     'STRUCTURE_OFF',
-    "structure.enabled is false on this agent, so config sync is off. Set it to true in this agent's configuration",
+    'structure.enabled is false on this agent, so config sync is off. Set it to true in this agent\'s configuration, as "sudo raft-nginx host refresh --config-sync" does',
   ),
   replyFor: error =>
     error instanceof ConfigSyncRefusal

@@ -20,12 +20,15 @@ import {
 import { awaitConsistency, LINEARIZABLE } from '../../http/read-write.ts'
 import { isRefusal, quote, type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import { checkReservedKeys } from '../../http/reserved-keys.ts'
-import { FOR_KEYS, type Request, type RouteOf, route } from '../../http/route.ts'
+import { FOR_ADMINS, FOR_KEYS, type Request, type RouteOf, route } from '../../http/route.ts'
 import { restoredIndex } from '../../platform/restored.ts'
 import type { Acl } from '../tokens/feature.ts'
 import {
   changeResult,
   type FileChange,
+  fileAnswer,
+  fileCheckReply,
+  fileQuestion,
   fleetStatus,
   pushResult,
   type Revision,
@@ -33,6 +36,7 @@ import {
   revisionDiff,
   revisionList,
 } from './api-types.ts'
+import { FILE_CHECK_PATH, type FileCheck } from './file-check.ts'
 import {
   type PushRequest,
   pushRequest,
@@ -47,6 +51,7 @@ export interface ConfigSyncService {
   readonly withoutNginx?: true | undefined
   readonly tracker: ConfigSyncTracker
   readonly revisions: Revisions
+  readonly fileCheck: FileCheck
   readonly tokens: Pick<Acl, 'tokens'>
   /** Missing on a member. The companion of an edge gets the edge's own data, so that it needs no leader and costs it nothing. */
   readonly edgeHasData?: () => boolean
@@ -111,7 +116,7 @@ export const CONFIG_SYNC_ROUTES: readonly RouteOf<ConfigSyncService>[] = [
     summary:
       'Report how far the configuration keys have become nginx configuration. Used by the companion process.',
     body: {
-      schema: configSyncReport,
+      schema: configSyncReport.extend({ answer: fileAnswer.extend({ id: index }).optional() }),
       checksType: true,
       expected: 'the body is not a config sync report',
     },
@@ -133,9 +138,28 @@ export const CONFIG_SYNC_ROUTES: readonly RouteOf<ConfigSyncService>[] = [
       { name: 'refused through a gateway', headers: { 'X-Raft-Hop': '1' }, body: {}, status: 403 },
     ],
     guard: (service, request) => checkReadAll(request, Buffer.from(service?.tracker.prefix ?? '')),
-    handle({ tracker }, { body }) {
-      tracker.report(body)
-      return { prefix: tracker.prefix }
+    handle({ tracker, fileCheck }, { body: { answer, ...report } }) {
+      tracker.report(report)
+      if (answer !== undefined) fileCheck.answer(answer)
+      const question = fileCheck.next
+      return { prefix: tracker.prefix, ...(question && { question }) }
+    },
+  }),
+  route(`POST ${FILE_CHECK_PATH}`, {
+    ...FOR_ADMINS,
+    name: 'structure-check',
+    tag: 'cluster',
+    forPeers: true,
+    summary:
+      'Which of these files each gateway lacks, or has with another content. Changes nothing.',
+    parameters: [query('own', 'Only this gateway. Has no value.')],
+    body: { ...BODY, schema: fileQuestion },
+    reply: { description: 'Gateways that do not answer have an error.', schema: fileCheckReply },
+    responses: REFUSED,
+    examples: [{ name: 'no paths', body: {}, status: 400 }],
+    async handle({ fileCheck }, { api, body, target, head }) {
+      if (!target.query.has('own')) return fileCheck.all(body, head.token)
+      return { gateways: [{ ...(await fileCheck.own(body)), nodes: [api.node.status().id] }] }
     },
   }),
   route('POST /v1/structure/push', {

@@ -69,7 +69,7 @@ t.test('a hung backend of a cached site, whose visitors have left', async t => {
   t.equal(await stateOf(HEALTHY), 'live')
   const status = await succeed([gateway.node], 'status')
   t.match(status, /site shop.example hangs on node0: .*further requests get 503/)
-  t.match(status, `only ${limits.connections} connections`)
+  t.match(status, 'only 4,096 connections')
   t.notMatch(status, HEALTHY)
   host.release()
   const again = () => host.visit('shop.example', 'GET /')

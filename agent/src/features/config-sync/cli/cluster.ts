@@ -8,6 +8,7 @@ import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
 import { fetchMemberStatuses } from '../../cluster/commands.ts'
 import type { ChangeResult, FleetStatus } from '../api-types.ts'
 import { type KvRow, readPrefix } from '../companion/agent.ts'
+import { isHostName } from '../companion/release-files.ts'
 import type { Files } from '../revisions/files.ts'
 import type { RollbackRequest } from '../revisions/requests.ts'
 import type { ConfigSyncStatus } from '../status.ts'
@@ -39,14 +40,16 @@ export async function fetchMembers({
 export function requirePrefix(members: readonly MemberStatus[]): string {
   for (const { status } of members) if (status?.structure) return status.structure.prefix
   throw failure(
-    'config sync is off: structure.enabled is false on every node. Set it to true in the configuration of each agent',
+    'config sync is off: structure.enabled is false on every node. Run on each host: sudo raft-nginx host refresh --config-sync',
   )
 }
 
-export async function fetchStored(context: Context): Promise<Stored> {
+/** @param ofHost the files of a pushed /etc/nginx instead of the others. A command never touches both kinds */
+export async function fetchStored(context: Context, ofHost = false): Promise<Stored> {
   const prefix = requirePrefix(await fetchMembers(context))
   const { index, rows } = await readPrefix(context.client, prefix)
-  const files = new Map(rows.map(({ key, value }) => [key.slice(prefix.length), value]))
+  const all = rows.map(({ key, value }) => [key.slice(prefix.length), value] as const)
+  const files = new Map(all.filter(([name]) => isHostName(name) === ofHost))
   return { prefix, index, rows, files }
 }
 

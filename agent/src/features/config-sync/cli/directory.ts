@@ -7,8 +7,9 @@ import { failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { codeOf, decodeText } from '../../../os/files.ts'
-import { layOutRelease, type ReleaseLayout } from '../companion/release-files.ts'
+import { isHostName, layOutRelease, type ReleaseLayout } from '../companion/release-files.ts'
 import type { Files, Manifest } from '../revisions/files.ts'
+import { isNginxFolder } from './nginx-folder.ts'
 
 const BASE_FILE = '.raft-nginx-base.json'
 
@@ -30,11 +31,17 @@ export function isHidden(name: string): boolean {
 
 /** All files except hidden ones. */
 export function readFiles(directory: string): Files {
+  if (isNginxFolder(directory))
+    throw failure(
+      `${directory} is the folder of an nginx: only "push" and "diff" take it, and the companion keeps it up to date`,
+    )
   try {
     const isFile = (name: string) =>
       statSync(join(directory, name), { throwIfNoEntry: false })?.isFile()
     const names = readdirSync(directory, { recursive: true, encoding: 'utf8' }).sort()
     const visible = names.filter(name => !isHidden(name) && isFile(name))
+    const misplaced = visible.find(isHostName)
+    if (misplaced !== undefined) throw new Error(`${misplaced}: push /etc/nginx itself instead`)
     return new Map(visible.map(name => [name, readFileSync(join(directory, name))]))
   } catch (error) {
     throw failure(`cannot read ${resolve(directory)}: ${messageOf(error)}`)

@@ -31,6 +31,8 @@ import {
   sendRollback,
 } from './cluster.ts'
 import { type Base, layoutOf, readBase, readFiles, writeBase } from './directory.ts'
+import { checkGatewayFiles } from './gateway-files.ts'
+import { isNginxFolder, type NginxFolder, readNginxFolder } from './nginx-folder.ts'
 import { writeKeys } from './plain-push.ts'
 import { awaitResults, followTrial, reportResults } from './progress.ts'
 import { type ChangeOptions, replacedLines } from './revisions.ts'
@@ -56,6 +58,8 @@ interface Plan {
   readonly edits: Edits
   readonly diff: readonly FileDiff[]
   readonly base: Base | null
+  /** null: the directory is not the folder of an nginx */
+  readonly source: NginxFolder | null
   /** null: the endpoint keeps no revisions */
   readonly status: FleetStatus | null
 }
@@ -69,6 +73,7 @@ export async function push(
   const options = isUnguarded(command, given) ? { ...given, force: true } : given
   const plan = await makePlan(context, directory, options)
   const { prefix } = plan.stored
+  await checkGatewayFiles(context, plan, options.force === true)
   const result = await send(context, plan)
   describe(context, plan)
   for (const line of replacedLines(result.replaced))
@@ -96,21 +101,34 @@ export async function push(
     needsNewReports: changes.length === 0,
     begunAt: performance.now(),
   }
+  // The folder of an nginx has no base file, and its push is never undone: that would undo the operator's edits too.
+  const members = plan.source
+    ? await awaitResults(context, wait)
+    : await settle(context, plan, { ...result, revision }, wait)
+  if (revision && !context.json) context.stderr.write(`stored as revision ${revision.number}\n`)
+  if (options.wait || plan.source) return reportResults(context, members, wait)
+  const json = { index, changes, revision: revision?.number, summary, preview: false }
+  printResult(context, json, `${changes.length} changes, index ${index}`)
+}
+
+/** Notes the directory's new base, and undoes a push that takes a name of a host's own site. @throws CommandError then */
+async function settle(
+  context: Context,
+  plan: Plan,
+  { history, revision }: PushResult,
+  wait: Parameters<typeof awaitResults>[1],
+): Promise<readonly MemberStatus[]> {
+  const { index } = wait
   const note = (files: Base['files']) =>
-    writeBase(context, directory, result.history, { index, files })
+    writeBase(context, plan.directory, history, { index, files })
   note(knownAfter(plan))
-  const members = options.wait
+  const members = plan.options.wait
     ? await awaitResults(context, wait)
     : await awaitNameCheck(context, plan, index)
   const objection = revision && (await undoIfNameIsTaken(context, revision, members))
-  if (objection) {
-    note(knownAfterUndo(plan))
-    throw failure(objection)
-  }
-  if (revision && !context.json) context.stderr.write(`stored as revision ${revision.number}\n`)
-  if (options.wait) return reportResults(context, members, wait)
-  const json = { index, changes, revision: revision?.number, summary, preview: false }
-  printResult(context, json, `${changes.length} changes, index ${index}`)
+  if (!objection) return members
+  note(knownAfterUndo(plan))
+  throw failure(objection)
 }
 
 /**
@@ -125,22 +143,47 @@ async function makePlan(context: Context, directory: string, options: PushOption
   if (options.canary === undefined && (options.probe || options.healthyFor)) {
     throw usageError('--probe and --healthy-for need --canary')
   }
-  const stored = await fetchStored(context)
-  const local = readFiles(directory)
+  const isFolder = isNginxFolder(directory)
+  const stored = await fetchStored(context, isFolder)
+  const source = isFolder ? await readNginxFolder(directory, stored.files.keys()) : null
+  const local = source?.files ?? readFiles(directory)
   // Refuses invalid files before anything is written.
   layoutOf(local, stored.prefix)
-  const wanted = options.delete ? local : withEdits(stored.files, local)
+  // The folder of an nginx is pushed whole: a site that was disabled there must not stay on the other hosts.
+  const wanted = options.delete || isFolder ? local : withEdits(stored.files, local)
   const status = await fetchFleetStatus(context)
   return {
     directory,
     options,
     stored,
     local,
+    source,
     edits: editsBetween(stored.files, wanted),
     diff: await diffFiles(stored.files, wanted),
-    base: readBase(directory, status?.history ?? null),
+    base: isFolder
+      ? await runningBase(context, stored, options)
+      : readBase(directory, status?.history ?? null),
     status,
   }
+}
+
+/** The companion keeps the folder of an nginx up to date, so its base is what that companion has installed. */
+async function runningBase(
+  { client }: Context,
+  stored: Stored,
+  { canary }: PushOptions,
+): Promise<Base> {
+  const { me, structure } = await client.get<MemberStatus['status'] & { me: { id: string } }>(
+    '/status',
+  )
+  if (canary === true || canary === me.id)
+    throw usageError(
+      '--canary must name another gateway: a withdrawn trial would undo your edits on this one',
+    )
+  const index = structure?.index ?? 0
+  const known = stored.rows.filter(({ modifyIndex }) => modifyIndex <= index)
+  const files = known.map(({ key, value }) => [key.slice(stored.prefix.length), value] as const)
+  return { index, files: manifestOf(new Map(files)) }
 }
 
 async function send(context: Context, plan: Plan): Promise<PushResult> {

@@ -16,6 +16,7 @@ import type {
 import { diffFiles, formatDiff, printable } from '../revisions/files.ts'
 import { fetchStored, requireRevisions, sendRollback } from './cluster.ts'
 import { readFiles } from './directory.ts'
+import { isNginxFolder, readNginxFolder } from './nginx-folder.ts'
 import { awaitResults, reportResults, trialText } from './progress.ts'
 
 /** Options of both `push` and `rollback`. */
@@ -87,7 +88,9 @@ async function fetchDiff(
       throw usageError(
         'give a directory, or one or two revisions, but not a directory and a revision together',
       )
-    return diffFiles((await fetchStored(context)).files, readFiles(first))
+    const { files } = await fetchStored(context, isNginxFolder(first))
+    if (!isNginxFolder(first)) return diffFiles(files, readFiles(first))
+    return diffFiles(files, (await readNginxFolder(first, files.keys())).files)
   }
   const query = second === undefined ? `?to=${first}` : `?from=${first}&to=${second}`
   return (await requireRevisions<RevisionDiff>(context, `diff${first === undefined ? '' : query}`))

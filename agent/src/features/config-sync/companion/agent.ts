@@ -5,6 +5,7 @@ import { oneAtATime } from '../../../os/one-at-a-time.ts'
 import type { ReportReply } from '../api-types.ts'
 import type { ConfigSyncReport } from '../status.ts'
 import type { ConfigKeys } from './config-sync.ts'
+import { lookAt } from './host-files.ts'
 import type { SyncAgent } from './sync-loop.ts'
 
 /** A row of `GET /v1/kv/<prefix>?recurse`. */
@@ -87,7 +88,7 @@ export class LocalAgent implements SyncAgent {
     return this.#inTurn(() => this.#send(this.#latestReport ?? report))
   }
 
-  async #send(report: ConfigSyncReport): Promise<void> {
+  async #send(report: ConfigSyncReport & { readonly answer?: object }): Promise<void> {
     const { endpoint, signal } = this.#options
     const client = new Client({ endpoints: [endpoint], timeoutMs: REPORT_MS })
     const request = jsonRequest('PUT', '/v1/cluster/structure', report)
@@ -98,8 +99,10 @@ export class LocalAgent implements SyncAgent {
       this.#refusal = error.message
       throw error
     }
-    this.#prefix = parseBody<ReportReply>(answer).prefix
+    const { prefix, question } = parseBody<ReportReply>(answer)
+    this.#prefix = prefix
     this.#onPrefixKnown()
+    if (question) await this.#send({ ...report, answer: { id: question.id, ...lookAt(question) } })
   }
 }
 

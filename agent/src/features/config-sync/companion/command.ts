@@ -53,7 +53,7 @@ For each change it creates the configuration files, tests them with nginx -t, an
 reloads nginx. If the test fails, nginx keeps running the last good files, and
 "config-sync status" shows the error.
 
-Before you start it:
+On an installed host, "sudo raft-nginx host refresh --config-sync" sets it up. Elsewhere:
   - Add "structure": { "enabled": true } to the configuration of every agent.
   - Add "include raft-structure/http.conf;" to the http block of nginx.conf. The
     path must be relative.

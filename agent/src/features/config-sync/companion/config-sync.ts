@@ -7,6 +7,7 @@
  *       release-files.ts   turns keys into files, or lists what is wrong with them
  *       upstream-addresses.ts   replaces host names by addresses, so that nginx starts without DNS
  *       release-store.ts   writes releases to disk, switches the link
+ *       host-files.ts      installs the files of a pushed /etc/nginx at their own paths
  *       release-nginx.ts   tests a release with nginx -T, reloads nginx
  *       taken-names.ts     finds servers that would take a name of this host's own sites
  *
@@ -38,6 +39,8 @@ export interface ConfigKeys {
 /** The nginx on this host. */
 export interface NginxProcess {
   check(directory: string): Promise<CheckResult>
+  /** Puts the release's files of /etc/nginx in place. @returns a function that undoes that */
+  install?(directory: string): Promise<() => Promise<void>>
   reload(): Promise<ReloadResult>
   signalReload(): void
   /** Runs the task while the compiler does not reload nginx. */
@@ -253,12 +256,14 @@ export class ConfigSync {
 
   async #switchTo(release: Release, { index, previous, warning }: Activation): Promise<void> {
     const { store, nginx, onCrashPoint } = this.#options
+    const undoInstall = await nginx.install?.(release.directory)
     store.activate(release)
     onCrashPoint('linked')
     const reload = await nginx.reload()
     onCrashPoint('reloaded')
     if (reload.kind === 'refused') {
       if (previous !== null && previous.name !== release.name) store.activate(previous)
+      await undoInstall?.()
       onCrashPoint('returned')
       // nginx may still have loaded the new release after the timeout. Another reload makes sure that it runs the old
       // one.

@@ -1,6 +1,7 @@
 /** Turns configuration keys into the files of a release. Pure. */
 
 import { createHash } from 'node:crypto'
+import { join } from 'node:path'
 import { messageOf } from '../../../lib/error-message.ts'
 import { decodeText } from '../../../os/files.ts'
 import { upstreamBlock } from './upstream.ts'
@@ -29,6 +30,14 @@ export const LIMITS = { files: 2_000, bytes: 8 * 1024 * 1024, segments: 8, nameB
 
 /** No leading dot or dash, so that no file is hidden or mistaken for an option. */
 const NAME = /^[A-Za-z0-9_][A-Za-z0-9._-]*$/
+
+/** The folders of a pushed /etc/nginx, for its files and for its symbolic links. See host-files.ts. */
+export const HOST_FOLDERS = ['etc', 'links'] as const
+const HOST_NAME =
+  /^(?:etc\/(?:nginx|letsencrypt)|links\/nginx)(?:\/(?!\.\.?(?:\/|$))[^/\p{Cc}]{1,200}){1,8}$/u
+/** What raft-nginx writes into nginx's folder differs from host to host. */
+const GENERATED =
+  /^(?:raft-(?:compiled|structure)|snippets\/raft-nginx)(?:\/|$)|(?:^|\/)(?:(?:0-|zzz-)?raft-nginx(?:-server|-sites)?|raft-structure)\.conf$/
 
 const PUBLIC = 0o644
 /** Only root can read private keys. nginx's master reads them before it starts the workers. */
@@ -59,7 +68,7 @@ export function layOutRelease(rows: readonly ConfigKey[], prefix: string): Relea
     const name = key.slice(prefix.length)
     // Consul's UI creates a folder as an empty key that ends in a slash.
     if ((name === '' || name.endsWith('/')) && value.length === 0) continue
-    const placed = place(name.split('/'), value)
+    const placed = place(name, value)
     bytes += value.length
     if ('fault' in placed) faults.push(`${key}: ${placed.fault}`)
     else if (files.has(placed.path)) {
@@ -75,7 +84,35 @@ export function layOutRelease(rows: readonly ConfigKey[], prefix: string): Relea
   return { kind: 'files', files: sorted, digest: digestOf(sorted) }
 }
 
-function place(names: readonly string[], value: Buffer): Placed {
+export function isHostName(name: string): boolean {
+  return HOST_FOLDERS.some(folder => name.startsWith(`${folder}/`))
+}
+
+/** @param name relative to nginx's folder */
+export function isGenerated(name: string): boolean {
+  return GENERATED.test(name)
+}
+
+/** @param folder of nginx's main file. certbot's folder is beside it */
+export function hostPathOf(name: string, folder: string): string {
+  const [, top = '', ...rest] = name.split('/')
+  return join(folder, top === 'nginx' ? '.' : `../${top}`, ...rest)
+}
+
+/** The release keeps a copy that only root can read. The value of a link is its target; an empty one removes the link. */
+function hostFile(name: string, bytes: Buffer): Placed {
+  if (!HOST_NAME.test(name))
+    return {
+      fault: 'must be a path of at most 8 names below etc/nginx, etc/letsencrypt or links/nginx',
+    }
+  if (isGenerated(name.split('/').slice(2).join('/')))
+    return { fault: 'is a file that raft-nginx writes on each host' }
+  return { path: name, file: { bytes, mode: PRIVATE, hasPlaceholders: false } }
+}
+
+function place(path: string, value: Buffer): Placed {
+  if (isHostName(path)) return hostFile(path, value)
+  const names = path.split('/')
   const invalid = names.find(name => !NAME.test(name) || name.length > LIMITS.nameBytes)
   if (invalid !== undefined) {
     return {
@@ -136,6 +173,9 @@ function certificateFile([name = '']: readonly string[], value: Buffer): Placed 
 function pathConflicts(paths: readonly string[], prefix: string): string[] {
   const known = new Set(paths)
   return paths.flatMap(path => {
+    const twin = path.replace(/^links\//, 'etc/')
+    if (twin !== path && known.has(twin))
+      return [`${prefix}${path}: ${prefix}${twin} has the same path`]
     const names = path.split('/')
     const parents = names.map((_, at) => names.slice(0, at).join('/'))
     const file = parents.find(parent => known.has(parent))

@@ -1,5 +1,6 @@
 /** The nginx that runs the releases of config sync: it can also test a release without activating it. */
 
+import { dirname } from 'node:path'
 import {
   type LinkPaths,
   linesMatching,
@@ -7,6 +8,7 @@ import {
   testMirrored,
 } from '../../../nginx/mirrored-test.ts'
 import { NginxControl } from '../../../nginx/nginx-control.ts'
+import { HostFiles } from './host-files.ts'
 import { takenNames } from './taken-names.ts'
 
 export type CheckResult =
@@ -22,15 +24,25 @@ export type CheckResult =
 
 export class ReleaseNginx extends NginxControl {
   readonly #paths: LinkPaths
+  readonly #hostFiles: HostFiles
 
   constructor(paths: LinkPaths) {
     super(paths)
     this.#paths = paths
+    this.#hostFiles = new HostFiles(dirname(paths.mainFile), paths.workDirectory)
+  }
+
+  /** Puts the release's files of /etc/nginx in place. @returns a function that undoes that */
+  install(directory: string): Promise<() => Promise<void>> {
+    return this.#hostFiles.install(this.#hostFiles.plan(directory))
   }
 
   /** Tests nginx's whole configuration as if this release were active. */
   async check(directory: string): Promise<CheckResult> {
-    const output = await testMirrored(this.#paths, { directory, flag: '-T' })
+    const plan = this.#hostFiles.plan(directory)
+    if (plan.conflicts.length > 0) return { kind: 'refused', message: plan.conflicts.join('\n') }
+    const replaced = this.#hostFiles.mirrored(plan)
+    const output = await testMirrored(this.#paths, { directory, flag: '-T', replaced })
     if (!output.ok) return { kind: 'refused', message: refusalOf(output) }
     if (!output.isIncluded) return { kind: 'unincluded' }
     const taken = takenNames(output.stdout, directory)

@@ -145,7 +145,7 @@ function beginRestored(context: Context, from: string, options: InitOptions): Be
           origin: originFile({ from, at: options.at }),
         },
       }
-      const structure = options.structure ?? recovered.hadConfigSync
+      const structure = options.configSync ?? options.structure ?? recovered.hadConfigSync
       if (structure === null) throw usageError(UNKNOWN_CONFIG_SYNC)
       const outcome = await create(host, beginning, { ...options, structure })
       const notes = [
@@ -191,16 +191,23 @@ async function create(
     options,
   )
   const { secure } = settings
-  const notes = [...outcome.notes, ...(secure === true ? [] : [NOT_SECURE])]
+  const notes = [
+    ...outcome.notes,
+    ...(secure === true ? [] : [NOT_SECURE]),
+    ...(options.configSync && options.from === undefined ? ['add --config-sync to each join'] : []),
+  ]
   return { ...outcome, steps: [step, ...outcome.steps], notes }
 }
 
-function withOptions(settings: RawSettings, { label, structure }: InitOptions): RawSettings {
+function withOptions(
+  settings: RawSettings,
+  { label, structure, configSync }: InitOptions,
+): RawSettings {
   const group = (name: string) => (isObject(settings[name]) ? settings[name] : {})
   return {
     ...settings,
     rules: { ...AUTO_RELOAD.rules, ...group('rules'), first_labels: label },
-    ...(structure && { structure: { ...group('structure'), enabled: true } }),
+    ...((structure || configSync) && { structure: { ...group('structure'), enabled: true } }),
   }
 }
 

@@ -1,0 +1,247 @@
+/**
+ * The keys below `etc/` and `links/` are files and symbolic links of a pushed /etc/nginx. They are installed at their own paths
+ * on the host, and not behind the link to the release, so that they need no change and certbot still finds them.
+ *
+ * What must never happen: a file that exists only on this host is lost. So the first version that a push replaces is kept, and a
+ * later edit on this host makes the gateway reject a change of that file.
+ */
+
+import {
+  existsSync,
+  lstatSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  readlinkSync,
+  renameSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+} from 'node:fs'
+import { dirname, join, relative, resolve } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
+import { isWithin } from '../../../config/installation-paths.ts'
+import { fileStep, filesBelow, takeFileStep } from '../../../host/file-steps.ts'
+import { performAll, type Step } from '../../../host/steps.ts'
+import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
+import { writeDurable } from '../../../nginx/linked-directories.ts'
+import type { FileAnswer, FileQuestion } from '../api-types.ts'
+import { hashOf, hasPrivateKey } from '../revisions/files.ts'
+import { HOST_FOLDERS, hostPathOf } from './release-files.ts'
+
+/** What is at a path; null: nothing. */
+type Entry = { readonly base64: string } | { readonly link: string } | null
+
+interface Known {
+  /** what the host had before config sync */
+  readonly original: Entry
+  readonly installed: Entry
+}
+
+export interface HostPlan {
+  /** by path, what has to change */
+  readonly edits: ReadonlyMap<string, Entry>
+  /** a message for each file that was changed both on this host and in the cluster */
+  readonly conflicts: readonly string[]
+  /** by path, the state after the edits */
+  readonly known: Readonly<Record<string, Known>>
+}
+
+/** nginx reads whatever is in these folders, so a file that leaves the cluster must leave them. */
+const ENABLING_FOLDERS = /\/(?:sites-enabled|conf\.d)\/[^/]+$/
+/** A directive with an absolute path, which nginx would resolve beside its main file if it were relative. */
+const NAMES_FILE = /(\b(?:include|\w*ssl_\w+|js_import(?:\s+\w+\s+from)?)\s+["']?)(\/[^\s;"']+)/g
+const CONFIG_BYTES_MAX = 2 ** 20
+
+export class HostFiles {
+  readonly #folder: string
+  readonly #stateFile: string
+
+  /** @param folder of nginx's main file @param directory of the companion */
+  constructor(folder: string, directory: string) {
+    this.#folder = folder
+    this.#stateFile = join(directory, 'host-files.json')
+  }
+
+  /** @param release its directory */
+  plan(release: string): HostPlan {
+    const wanted = this.#entriesOf(release)
+    const before = this.#read()
+    const paths = [...new Set([...wanted.keys(), ...Object.keys(before)])]
+    const files = paths.flatMap(path => {
+      const local = entryAt(path)
+      const { original, installed } = before[path] ?? { original: local, installed: local }
+      // A file that leaves the cluster gives way to the host's own, unless that would enable a site again.
+      const isRestored = wanted.size === 0 || (local !== null && !ENABLING_FOLDERS.test(path))
+      const left = isRestored ? original : null
+      const target = wanted.has(path) ? (wanted.get(path) ?? null) : left
+      return isCertbotLink(path, local) ? [] : { path, local, original, installed, target }
+    })
+    const changing = files.filter(
+      ({ local, installed, target }) =>
+        !isDeepStrictEqual(target, installed) && !isDeepStrictEqual(target, local),
+    )
+    const edited = changing.filter(
+      ({ local, installed }) => local !== null && !isDeepStrictEqual(local, installed),
+    )
+    const kept = files.filter(({ path }) => wanted.has(path))
+    return {
+      edits: new Map(changing.map(({ path, target }) => [path, target])),
+      conflicts: edited.map(
+        ({ path }) =>
+          `${path} was changed on this host and in the cluster. Move it away, or push it from this host with --force`,
+      ),
+      known: Object.fromEntries(
+        kept.map(({ path, original, target }) => [path, { original, installed: target }]),
+      ),
+    }
+  }
+
+  /** @returns a function that undoes the installation */
+  async install({ edits, known }: HostPlan): Promise<() => Promise<void>> {
+    const before = this.#read()
+    if (Object.keys({ ...before, ...known }).length === 0) return async () => {}
+    // The originals are on disk before they are replaced, and the plan is the same again after a crash.
+    const originals = Object.entries(known).map(([path, { original }]) => [
+      path,
+      { original, installed: original },
+    ])
+    this.#write({ ...Object.fromEntries(originals), ...before })
+    const steps = [...edits]
+      .sort(([a, one], [b, other]) => this.#turnOf(a, one) - this.#turnOf(b, other))
+      .flatMap(([path, entry]) => stepsFor(path, entry))
+    const done = await performAll(steps, { dryRun: false, say: () => {} })
+    this.#write(known)
+    return async () => {
+      for (const step of done.reverse()) await step.undo()
+      this.#write(before)
+    }
+  }
+
+  /**
+   * What nginx must read to test the plan in a mirror of its folder, by relative name. Absolute paths become relative, so
+   * that they lead into the mirror. A deleted file is empty there.
+   */
+  mirrored({ edits }: HostPlan): Map<string, Buffer> {
+    const texts = new Map<string, Buffer>()
+    if (edits.size === 0) return texts
+    const nameOf = (path: string): string => {
+      if (isWithin(path, this.#folder)) return relative(this.#folder, path)
+      return edits.has(path) ? `.outside${path}` : path
+    }
+    for (const path of new Set([...edits.keys(), ...configFilesIn(this.#folder)])) {
+      const { bytes, isEdited } = contentAfter(path, edits)
+      const text = bytes.toString('latin1')
+      const moved = text.replace(NAMES_FILE, (_, start, named) => start + nameOf(named))
+      if (isEdited || moved !== text) texts.set(nameOf(path), Buffer.from(moved, 'latin1'))
+    }
+    return texts
+  }
+
+  /** After a crash in between, nginx should find what its files include: so these come last, and deletions after them. */
+  #turnOf(path: string, entry: Entry): number {
+    if (entry === null) return 3
+    if (dirname(path) === this.#folder && path.endsWith('/nginx.conf')) return 2
+    return ENABLING_FOLDERS.test(path) ? 1 : 0
+  }
+
+  #entriesOf(release: string): Map<string, Entry> {
+    const files = HOST_FOLDERS.flatMap(folder => filesBelow(join(release, folder)))
+    return new Map(
+      files.map(file => {
+        const name = relative(release, file)
+        const bytes = readFileSync(file)
+        const link = bytes.length === 0 ? null : { link: bytes.toString() }
+        const entry = name.startsWith('links/') ? link : { base64: bytes.toString('base64') }
+        return [hostPathOf(name, this.#folder), entry]
+      }),
+    )
+  }
+
+  #read(): Record<string, Known> {
+    return existsSync(this.#stateFile) ? JSON.parse(readFileSync(this.#stateFile, 'utf8')) : {}
+  }
+
+  #write(known: HostPlan['known']): void {
+    writeDurable(`${this.#stateFile}.new`, JSON.stringify(known), 0o600)
+    renameSync(`${this.#stateFile}.new`, this.#stateFile)
+  }
+}
+
+/** Answers the question that precedes a push. */
+export function lookAt({ needed, added }: FileQuestion): FileAnswer {
+  const differs = added.filter(({ path, sha256 }) => {
+    const entry = parsedOrNull(() => entryAt(path))
+    if (entry === null || isCertbotLink(path, entry)) return false
+    const bytes = 'link' in entry ? Buffer.from(entry.link) : Buffer.from(entry.base64, 'base64')
+    return hashOf(bytes) !== sha256
+  })
+  const lacks = needed.filter(path => !existsSync(path))
+  return { lacks, differs: differs.map(({ path }) => path), error: null }
+}
+
+/** Such a link belongs to this host's own certbot, which stops renewing if it becomes a file. */
+function isCertbotLink(path: string, entry: Entry): boolean {
+  return entry !== null && 'link' in entry && path.includes('/letsencrypt/live/')
+}
+
+function entryAt(path: string): Entry {
+  const stats = lstatSync(path, { throwIfNoEntry: false })
+  if (stats?.isSymbolicLink()) return { link: readlinkSync(path) }
+  return stats?.isFile() ? { base64: readFileSync(path, 'base64') } : null
+}
+
+function stepsFor(path: string, entry: Entry): Step[] {
+  if (entry === null) return [takeFileStep(path)]
+  if ('link' in entry) return [takeFileStep(path), linkStep(path, entry.link)]
+  const bytes = Buffer.from(entry.base64, 'base64')
+  const isPrivate = hasPrivateKey(path, bytes)
+  // A new file must get neither the mode of a readable one, nor be written through a link.
+  const stats = lstatSync(path, { throwIfNoEntry: false })
+  const startsAnew = stats?.isSymbolicLink() || (isPrivate && ((stats?.mode ?? 0) & 0o004) !== 0)
+  const write = fileStep(path, bytes, isPrivate ? 0o600 : 0o644)
+  return startsAnew ? [takeFileStep(path), write] : [write]
+}
+
+function linkStep(path: string, target: string): Step {
+  return {
+    what: '',
+    holds: () => false,
+    perform: () => {
+      mkdirSync(dirname(path), { recursive: true })
+      symlinkSync(target, path)
+    },
+    undo: () => {
+      rmSync(path)
+      return null
+    },
+  }
+}
+
+/** Follows symbolic links as they will be. */
+function contentAfter(
+  path: string,
+  edits: HostPlan['edits'],
+  linksLeft = 8,
+): { readonly bytes: Buffer; readonly isEdited: boolean } {
+  const isEdited = edits.has(path)
+  const entry = isEdited ? (edits.get(path) ?? null) : entryAt(path)
+  if (entry !== null && 'base64' in entry)
+    return { bytes: Buffer.from(entry.base64, 'base64'), isEdited }
+  if (entry === null && isEdited) return { bytes: Buffer.alloc(0), isEdited }
+  // nginx could not open the file, so the test must fail too.
+  if (entry === null || linksLeft === 0)
+    return { bytes: Buffer.from(`include "${path}";`), isEdited }
+  const target = contentAfter(resolve(dirname(path), entry.link), edits, linksLeft - 1)
+  return { bytes: target.bytes, isEdited: isEdited || target.isEdited }
+}
+
+/** Small files and the links to them. Links to directories, such as that to the release, are not followed. */
+function configFilesIn(folder: string): string[] {
+  return readdirSync(folder, { withFileTypes: true }).flatMap(entry => {
+    const path = join(folder, entry.name)
+    if (entry.isDirectory()) return configFilesIn(path)
+    const stats = statSync(path, { throwIfNoEntry: false })
+    return stats?.isFile() && stats.size <= CONFIG_BYTES_MAX ? [path] : []
+  })
+}

@@ -1,0 +1,80 @@
+/**
+ * Before a push of /etc/nginx: which files does each gateway lack, and which of its own would be replaced? Only root can look,
+ * so each agent hands the question to its companion, in the reply to the companion's next report.
+ */
+import { z } from 'zod'
+import type { Gather } from '../../platform/gather/gather.ts'
+import type { Query } from '../../platform/gather/topic.ts'
+import {
+  type FileAnswer,
+  type FileCheckReply,
+  type FileQuestion,
+  fileAnswer,
+  fileQuestion,
+} from './api-types.ts'
+
+export const FILE_CHECK_PATH = '/v1/structure/check'
+
+/** The companion reports every 5 s. */
+const ANSWER_MS = 8_000
+const TIMEOUT_MS = ANSWER_MS + 2_000
+const NO_ANSWER: FileAnswer = { lacks: [], differs: [], error: 'its companion does not answer' }
+
+interface Waiting {
+  readonly question: FileQuestion
+  answer(answer: FileAnswer): void
+}
+
+export class FileCheck {
+  readonly #query: Query<FileQuestion, FileAnswer>
+  readonly #waiting = new Map<number, Waiting>()
+  #lastId = 0
+
+  constructor(gather: Gather) {
+    const path = `${FILE_CHECK_PATH}?own`
+    const parse = (json: unknown) =>
+      z.object({ gateways: z.tuple([fileAnswer.loose()]) }).parse(json).gateways[0]
+    this.#query = gather.topic<FileQuestion, FileAnswer>({
+      own: question => this.own(question),
+      members: { request: body => ({ method: 'POST', path, body, timeoutMs: TIMEOUT_MS, parse }) },
+      edges: {
+        name: 'config-sync-files',
+        timeoutMs: TIMEOUT_MS,
+        question: json => fileQuestion.parse(json),
+        value: json => fileAnswer.parse(json),
+      },
+    })
+  }
+
+  /** The question that the companion should answer next. */
+  get next(): (FileQuestion & { readonly id: number }) | undefined {
+    const [first] = this.#waiting
+    return first && { id: first[0], ...first[1].question }
+  }
+
+  answer({ id, ...answer }: FileAnswer & { readonly id: number }): void {
+    this.#waiting.get(id)?.answer(answer)
+  }
+
+  own(question: FileQuestion): Promise<FileAnswer> {
+    const id = ++this.#lastId
+    return new Promise(resolve => {
+      const answer = (given: FileAnswer): void => {
+        clearTimeout(timer)
+        this.#waiting.delete(id)
+        resolve(given)
+      }
+      const timer = setTimeout(answer, ANSWER_MS, NO_ANSWER).unref()
+      this.#waiting.set(id, { question, answer })
+    })
+  }
+
+  async all(question: FileQuestion, token: string | null): Promise<FileCheckReply> {
+    const { responses } = await this.#query(question, { token })
+    const gateways = responses.map(({ nodes, value, silence }) => {
+      const error = silence?.reason === 'agent-too-old' ? 'it is older than 1.4' : silence?.detail
+      return { ...(value ?? { ...NO_ANSWER, error: error ?? null }), nodes: [...nodes] }
+    })
+    return { gateways }
+  }
+}

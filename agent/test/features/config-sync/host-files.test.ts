@@ -1,0 +1,127 @@
+/** A pushed /etc/nginx, with a real `nginx -T`. One folder plays both hosts. package/own-files.process.ts has real ones. */
+import { existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import t from 'tap'
+import { NGINX, temporaryFolder } from '../../../../njs/test/gateway/mock-cluster.ts'
+import { layoutOf } from '../../../src/features/config-sync/cli/directory.ts'
+import { readNginxFolder } from '../../../src/features/config-sync/cli/nginx-folder.ts'
+import { ReleaseNginx } from '../../../src/features/config-sync/companion/release-nginx.ts'
+import { ReleaseStore } from '../../../src/features/config-sync/companion/release-store.ts'
+import type { Files } from '../../../src/features/config-sync/revisions/files.ts'
+
+const root = temporaryFolder(t)
+const folder = join(root, 'etc/nginx')
+const at = (name: string) => join(folder, name)
+const put = (name: string, text: string): void => {
+  mkdirSync(dirname(at(name)), { recursive: true })
+  writeFileSync(at(name), text)
+}
+const read = (name: string) => (existsSync(at(name)) ? readFileSync(at(name), 'utf8') : null)
+const TEMPORARY = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map(
+  name => `${name}_temp_path ${root}/${name};`,
+)
+const DEFAULT = `server { listen unix:${root}/socket default_server; }`
+const SHOP = `server { listen unix:${root}/socket default_server; root ${root}/www; auth_basic_user_file .htpasswd;
+  include ${folder}/snippets/a.conf; include ${root}/etc/letsencrypt/options.conf; }`
+
+function newHost(enabled: string): void {
+  rmSync(join(root, 'etc'), { recursive: true, force: true })
+  put('../raft-nginx/host.json', JSON.stringify({ nginx: NGINX }))
+  put(
+    'nginx.conf',
+    `pid ${root}/pid; error_log stderr; events {}
+    http { access_log off; ${TEMPORARY.join(' ')} include conf.d/*.conf; include ${folder}/sites-enabled/*; }`,
+  )
+  put('conf.d/raft-structure.conf', 'include raft-structure/http*.conf;')
+  put('sites-available/default', DEFAULT)
+  mkdirSync(at('sites-enabled'))
+  symlinkSync(at(`sites-available/${enabled}`), at(`sites-enabled/${enabled}`))
+}
+
+const work = join(root, 'companion')
+const store = new ReleaseStore(work, join(root, 'link'))
+const nginx = new ReleaseNginx({
+  binary: NGINX,
+  mainFile: at('nginx.conf'),
+  prefix: null,
+  pidFile: null,
+  linkName: 'raft-structure',
+  workDirectory: work,
+})
+store.open()
+
+/** @returns nginx's objection, or `installed` */
+async function arrive(files: Files): Promise<string> {
+  const layout = layoutOf(files, '')
+  const { directory } = store.write(layout.files, { index: 1, digest: layout.digest })
+  const result = await nginx.check(directory)
+  if (result.kind !== 'passed') return result.kind === 'refused' ? result.message : result.kind
+  await nginx.install(directory)
+  return 'installed'
+}
+
+newHost('shop')
+put('sites-available/shop', SHOP)
+put('sites-available/unused', '')
+put('snippets/a.conf', '# one')
+put('.htpasswd', 'ann:x')
+put('../letsencrypt/options.conf', '')
+put('../../www/index.html', '')
+const { files, needs } = await readNginxFolder(folder, [])
+const withSnippet = (text: string) =>
+  new Map(files).set('etc/nginx/snippets/a.conf', Buffer.from(text))
+
+t.test('a push has what nginx uses, and needs what is elsewhere', async t => {
+  t.strictSame(
+    [...files.keys()],
+    [
+      'etc/letsencrypt/options.conf',
+      'etc/nginx/.htpasswd',
+      'etc/nginx/nginx.conf',
+      'etc/nginx/sites-available/shop',
+      'etc/nginx/snippets/a.conf',
+      'links/nginx/sites-enabled/default',
+      'links/nginx/sites-enabled/shop',
+    ],
+  )
+  t.strictSame(needs.get('etc/nginx/sites-available/shop'), [`${root}/www`])
+  const again = await readNginxFolder(folder, ['etc/nginx/sites-available/unused'])
+  t.ok(again.files.has('etc/nginx/sites-available/unused'), 'a disabled site keeps its file')
+})
+
+t.test(
+  'another host tests the files before it installs them, and loses none of its own',
+  async t => {
+    newHost('default')
+    put('snippets/a.conf', '# of this host')
+    t.match(
+      await arrive(withSnippet('wrong;')),
+      `unknown directive "wrong" in ${at('snippets/a.conf')}:1`,
+    )
+    t.equal(read('sites-enabled/shop'), null)
+    t.equal(await arrive(files), 'installed')
+    const names = ['sites-enabled/shop', 'sites-enabled/default', 'snippets/a.conf']
+    t.strictSame(names.map(read), [SHOP, null, '# one'])
+    put('snippets/a.conf', '# edited here')
+    t.match(
+      await arrive(withSnippet('# two')),
+      'a.conf was changed on this host and in the cluster',
+    )
+    put('snippets/a.conf', '# one')
+    t.equal(await arrive(withSnippet('# two')), 'installed')
+    t.equal(await arrive(new Map()), 'installed')
+    t.strictSame(names.map(read), [null, DEFAULT, '# of this host'])
+  },
+)
+
+t.test('a key cannot name any other file', async t => {
+  for (const name of [
+    'etc/passwd',
+    'etc/nginx/../passwd',
+    'etc/nginx//a',
+    'links/letsencrypt/a',
+    'etc/nginx/conf.d/raft-nginx.conf',
+    'etc/nginx/raft-compiled/sites.conf',
+  ])
+    t.throws(() => layoutOf(new Map([[name, Buffer.from('a')]]), ''), { message: name })
+})
