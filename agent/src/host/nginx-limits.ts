@@ -5,14 +5,9 @@
 
 import { realpathSync } from 'node:fs'
 import { isWithin } from '../config/installation-paths.ts'
-import { diskWarnings, RAISED_LIMITS } from '../model/gateways/capacity.ts'
+import { RAISED_LIMITS } from '../model/gateways/capacity.ts'
 import { childrenOf, type Directive, named, parseDirectives } from '../nginx/config/syntax.ts'
-import {
-  freeMbIn,
-  openFilesMaxOf,
-  RAISED_COMMENT,
-  temporaryDirectory,
-} from '../nginx/host-capacity.ts'
+import { openFilesMaxOf, RAISED_COMMENT } from '../nginx/host-capacity.ts'
 import { bytesAsText, fileStep } from './file-steps.ts'
 import type { Host } from './host.ts'
 import { mainFileOf, runningNginx, testNginx } from './nginx.ts'
@@ -105,12 +100,6 @@ export function withFormerLimits(text: string): string {
   return text
     .replace(ADDED, edit => (isOurs(edit) ? '' : edit.replace(` ${WAS} not set`, '')))
     .replace(CHANGED, (edit, name, value, former) => `${name}${isOurs(edit) ? former : value};`)
-}
-
-/** Warns of a disk that is too small for nginx's temporary files. */
-export async function diskNotes(host: Host): Promise<string[]> {
-  const main = parseDirectives(bytesAsText(mainFileOf(host)))
-  return diskWarnings({ temporaryMb: await freeMbIn(temporaryDirectory(main, host.nginx, null)) })
 }
 
 function find(text: string, name: string): Directive | undefined {

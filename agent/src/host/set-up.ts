@@ -41,7 +41,7 @@ import {
 } from './gateway.ts'
 import type { Host } from './host.ts'
 import { checkNginx, isAmong, testNginx, workerGroup } from './nginx.ts'
-import { diskNotes, limitSteps } from './nginx-limits.ts'
+import { limitSteps } from './nginx-limits.ts'
 import { firstOperatorSteps } from './operators.ts'
 import { checkPortIsFree, defaultListen, parseListen } from './own-server.ts'
 import { checkProgram, fingerprint, type Program, runningProgram } from './program.ts'
@@ -237,8 +237,6 @@ async function prepare(host: Host, request: SetUp): Promise<Plan> {
     ...movedGatewayNotes(host, settings, own?.gateway ?? null),
     ...(gateway.hasEdgeReads || settings.edgeReads === 'off' ? [] : [LEFT_OUT]),
     ...reloadNotes(host, config),
-    // Later, `status` tells it.
-    ...(host.installed === null ? await diskNotes(host) : []),
   ]
   return { settings, files, gateway, services, notes }
 }

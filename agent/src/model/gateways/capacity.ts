@@ -103,27 +103,26 @@ export function asLimit(count: number): number {
 
 /** Limits that are too low for a gateway, each with its remedy. */
 export function capacityWarnings(host: HostCapacity): string[] {
-  const { connections, openFiles } = host
-  if (Math.min(connections, openFiles) >= RAISED_LIMITS.connections) return diskWarnings(host)
-  const cause =
-    openFiles < connections
-      ? `may open only ${thousands(openFiles)} files`
-      : `has only ${thousands(connections)} connections`
-  return [
-    `each worker of nginx ${cause}, so a site in trouble can crowd out the others. ${connectionRemedy(host)}`,
-    ...diskWarnings(host),
-  ]
-}
-
-export function diskWarnings({ temporaryMb, isDiskFilling }: Space): string[] {
+  const { connections, openFiles, temporaryMb, isDiskFilling } = host
+  const warnings: string[] = []
+  if (Math.min(connections, openFiles) < RAISED_LIMITS.connections) {
+    const cause =
+      openFiles < connections
+        ? `may open only ${thousands(openFiles)} files`
+        : `has only ${thousands(connections)} connections`
+    warnings.push(
+      `each worker of nginx ${cause}, so a site in trouble can crowd out the others. ${connectionRemedy(host)}`,
+    )
+  }
   if (isDiskFilling)
-    return [
+    warnings.push(
       `nginx's temporary files have left only ${thousands(temporaryMb)} MiB of their disk, so sites accept few uploads at a time. Look for a site whose backends hang, or set --buffer-requests off on a site with large uploads`,
-    ]
-  if (temporaryMb >= LOW_DISK_MB) return []
-  return [
-    `only ${temporaryMb} MiB are free for nginx's temporary files, so sites accept few large uploads at a time. Free some space, or move client_body_temp_path to a larger disk`,
-  ]
+    )
+  else if (temporaryMb < LOW_DISK_MB)
+    warnings.push(
+      `only ${temporaryMb} MiB are free for nginx's temporary files, so sites accept few large uploads at a time. Free some space, or move client_body_temp_path to a larger disk`,
+    )
+  return warnings
 }
 
 export function connectionRemedy({ connections, openFiles, isRaised }: HostCapacity): string {

@@ -6,7 +6,6 @@ import { networkInterfaces, userInfo } from 'node:os'
 import path from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { PACKAGE_ROOT } from '../../os/package-files.ts'
-import { openFilesMaxOf } from '../host-capacity.ts'
 import {
   findJsModule,
   hasCertificateCache,
@@ -53,7 +52,6 @@ export async function inputFrom(line: CommandLine, binary: string): Promise<Rend
     modules: optionalModules(binary),
     user: workerUser(line),
     workers: line.workers === 'auto' ? 'auto' : Number(line.workers),
-    openFilesMax: openFilesMaxOf(process.pid),
     writeRate: writeRateOf(line['write-rate'] ?? (isDropIn ? '1000' : '0')),
     writesInFlight: Number(line['writes-in-flight']),
     keepalive: 256,

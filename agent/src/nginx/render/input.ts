@@ -37,8 +37,6 @@ export interface RenderOptions {
   /** user of the workers; null: nginx is not started by root, so it cannot change the user */
   readonly user: string | null
   readonly workers: number | 'auto'
-  /** the most files that this host lets a worker open; default: any number */
-  readonly openFilesMax?: number
   /** writes per second for each client address; null: no limit */
   readonly writeRate: number | null
   /** concurrent writes of all clients; further ones get 503 from nginx */

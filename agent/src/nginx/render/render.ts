@@ -16,6 +16,7 @@ import { isIPv6 } from 'node:net'
 import { dirname, join } from 'node:path'
 import { RAISED_LIMITS } from '../../model/gateways/capacity.ts'
 import { forwarderSocketPath, notedFilePath, relaySocketPath, signsPath } from '../../os/sockets.ts'
+import { openFilesMaxOf } from '../host-capacity.ts'
 import {
   type GatewayMember,
   parseAddress,
@@ -100,7 +101,7 @@ function valuesOf(input: RenderInput): ReadonlyMap<string, string> {
     ['user', options.user === null ? '' : `user ${options.user};`],
     ['workers', String(options.workers)],
     ['connections', String(RAISED_LIMITS.connections)],
-    ['open_files', String(Math.min(RAISED_LIMITS.openFiles, options.openFilesMax ?? Infinity))],
+    ['open_files', String(Math.min(RAISED_LIMITS.openFiles, openFilesMaxOf(process.pid)))],
     ['multi_accept', options.workers === 1 ? 'on' : 'off'],
     ['prefix', options.prefix],
     ['sites', options.sites],

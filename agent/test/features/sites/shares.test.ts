@@ -160,10 +160,8 @@ t.test('each site has its own cache', async t => {
 t.test("the operator's limits are repeated without a need for their definitions", async t => {
   const nginx = 'map $host $who { } limit_conn_zone $who zone=own:2m; limit_conn own 7;'
   const text = rendered(PROXY, { nginx, host: RAISED })
-  t.match(
-    text,
-    /limit_conn_zone \$who zone=(raft_inherited\w+):2m;.*set \$who "";.*limit_conn \1 7;/s,
-  )
+  const [, zone] = /limit_conn_zone \$who zone=(raft_inherited\w+):2m;/.exec(text) ?? []
+  t.match(text, new RegExp(`set \\$who "";.*limit_conn ${zone} 7;`, 's'))
   const dryRun = { nginx: `${nginx} limit_conn_dry_run on;`, host: RAISED }
   t.notMatch(rendered(PROXY, dryRun), 'raft_inherited')
 })

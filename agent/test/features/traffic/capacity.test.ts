@@ -10,8 +10,8 @@ const BLOG = 'blog.example'
 const C = '127.0.0.1:83'
 const CAPACITY = {
   workers: 2,
-  connections: 768,
-  openFiles: 1_024,
+  connections: 1_024,
+  openFiles: 2_048,
   temporaryMb: 20_000,
   requests: 348,
   connectionShare: 95,
@@ -102,22 +102,21 @@ t.test('a site that nears its share, and one that has used it up', async t => {
   t.hasStrict(gateway.monitor.siteHealth().siteFaults, [{ site: SHOP, isDown: false }])
 })
 
-t.test('two sites that fill the gateway are named, and the third is excused', async t => {
+t.test('two sites that fill the gateway are named', async t => {
   const gateway = gatewayWith()
-  hold(gateway, { [A]: 190, [B]: 180, [C]: 1 })
-  gateway.count(countsOf(50, 503), { site: BLOG, refusal: 'none' })
-  const [full, victim] = await gateway.after(10)
+  hold(gateway, { [A]: 230, [B]: 220, [C]: 1 })
+  await gateway.after(1)
+  const [full] = await gateway.after(10)
   t.match(
     full,
-    /Capacity: a worker of node0 uses 742 of its 768 connections, mostly for shop.example, api.example$/,
+    /Capacity: a worker of node0 uses 902 of its 1024 connections, mostly for shop.example, api.example$/,
   )
-  t.match(victim, /site blog.example answers errors: .* because other sites have used up/)
 })
 
 t.test('connections that belong to no site', async t => {
   const gateway = gatewayWith()
-  gateway.usage = { sockets: 700, descriptors: 710, abandoned: 0, backends: [] }
+  gateway.usage = { sockets: 900, descriptors: 910, abandoned: 0, backends: [] }
   t.strictSame(await gateway.after(10), [
-    'RaftNginxCapacity: a worker of node0 uses 700 of its 768 connections',
+    'RaftNginxCapacity: a worker of node0 uses 900 of its 1024 connections',
   ])
 })

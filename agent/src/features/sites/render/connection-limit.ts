@@ -10,17 +10,16 @@ import {
   directive,
   entry,
   ifBlock,
-  map,
   type Statements,
   set,
   when,
 } from '../../../compiler/output/directives.ts'
-import { template, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
+import { template, type Value, verbatim } from '../../../compiler/output/values.ts'
 import { asLimit, holdsConnections, requestLimitOf } from '../../../model/gateways/capacity.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import type { SiteScope } from './context.ts'
 import { uploadLimits } from './temporary-files.ts'
-import { limitZone, settable } from './variables.ts'
+import { limitZone, namedMap, settable } from './variables.ts'
 
 /** Tells the counts of sites and paths apart. */
 const COUNT = settable('rn_client_key')
@@ -34,8 +33,8 @@ const OF_SITE = limitZone('raft_site_requests', template`$pid:$server_name`, ZON
   ),
 ])
 
-const HTTP3_KEY = variable('rn_h3_site', [
-  map('$server_protocol', 'rn_h3_site', [entry('HTTP/3.0', template`$pid:$server_name`)]),
+const HTTP3_KEY = namedMap('rn_h3_site', template`$server_protocol`, [
+  entry('HTTP/3.0', template`$pid:$server_name`),
 ])
 const OF_HTTP3 = limitZone('raft_site_http3', HTTP3_KEY, ZONE_SIZE, [
   comment(

@@ -20,7 +20,7 @@ import { bytesOfSize, MIB } from '../../../model/sites/sizes.ts'
 import { HAS_UNKNOWN_LENGTH } from './buffering.ts'
 import type { SiteScope } from './context.ts'
 import { moduleOf } from './protocols.ts'
-import { limitZone } from './variables.ts'
+import { limitZone, namedMap } from './variables.ts'
 
 interface BodyClass {
   readonly name: string
@@ -56,7 +56,7 @@ const BODY_CLASS = variable('rn_body_class', [
     entry('HEAD', ''),
     entry(String.raw`~\D0*\d{1,5}$`, ''),
     ...CLASSES.map(({ name, digits }) => entry(String.raw`~\D0*(?:${digits})$`, verbatim(name))),
-    entry('default', classOfUnknownLength()),
+    entry('default', namedMap('rn_no_size', HAS_UNKNOWN_LENGTH, [entry('1', 'unknown')])),
   ]),
 ])
 
@@ -140,18 +140,9 @@ function buffersBodies(location: ResolvedLocation, { locations, inherited }: Sit
   return inherited.get(`${module}_request_buffering`)?.[0] !== 'off'
 }
 
-function classOfUnknownLength(): Value {
-  const name = 'rn_unknown_body_class'
-  return variable(name, [
-    map(HAS_UNKNOWN_LENGTH, name, [entry('1', verbatim(UNKNOWN_LENGTH.name))]),
-  ])
-}
-
 /** All workers count together, because they share the disk. */
 function zoneOf(bodyClass: string): Value {
-  const name = `rn_upload_${bodyClass}`
-  const key = variable(name, [
-    map(BODY_CLASS, name, [entry(bodyClass, template`${TODAY}:$server_name`)]),
-  ])
+  const entries = [entry(bodyClass, template`${TODAY}:$server_name`)]
+  const key = namedMap(`rn_upload_${bodyClass}`, BODY_CLASS, entries)
   return limitZone(`raft_uploads_${bodyClass}`, key, '1m')
 }

@@ -32,8 +32,6 @@ interface Holding {
 }
 
 const NEARLY = 0.8
-/** From here on nginx closes idle connections. */
-const FULL = 15 / 16
 /** Longer than a backend's idle connections stay, and than two looks at the workers take. */
 const LASTING_MS = 10_000
 /** A site hangs if so many visitors have given up, and it has not responded for so long. */
@@ -46,23 +44,13 @@ export function capacitySuspicions(facts: CapacityFacts): Suspicion[] {
     const holding = holdings.get(name) ?? NOTHING
     return hung(facts, name, site, holding) ?? crowded(facts, name, site, holding) ?? []
   })
-  // A site that is named for its share explains the full worker too.
-  return ofSites.length > 0 && !isGatewayFull(facts)
-    ? ofSites
-    : [...ofSites, ...crowdedGateway(facts, holdings)]
+  return [...ofSites, ...crowdedGateway(facts, holdings)]
 }
 
 function proxyingSites({ catalog }: CapacityFacts): [string, KnownSite][] {
   return [...catalog.sites].filter(
     ([, { isOff, isClosed, pools }]) => !isOff && !isClosed && pools.length > 0,
   )
-}
-
-/** Whether nginx may refuse the visitors of any site, because sites hold all its connections. */
-export function isGatewayFull(facts: CapacityFacts): boolean {
-  const { budget, usage } = facts
-  if (budget === undefined || usage === undefined) return false
-  return usage.sockets >= FULL * budget.connections && heldByAll(facts) >= budget.requests / 2
 }
 
 /** The visitors who have given up on a site that has not responded for long; 0 if it has. */
@@ -109,11 +97,7 @@ function crowded(
   const limit = limitOf(facts, site)
   if (budget === undefined || held.sites.length > 1 || held.most < NEARLY * limit) return null
   const use = `site ${name} has ${Math.min(held.most, limit)} requests open in a worker of ${node}, and may have ${limit}`
-  const larger =
-    limit < budget.requests
-      ? 'raise its --connection-share, or the limits of nginx. '
-      : 'raise the limits of nginx. '
-  const remedy = `Check whether the site's backends are slow. If the site needs so many connections, ${larger}${connectionRemedy(budget)}`
+  const remedy = `Check whether the site's backends are slow. If the site needs so many connections, raise its --connection-share, or the limits of nginx. ${connectionRemedy(budget)}`
   const common = { site: name, remedy, waitMs: LASTING_MS }
   if (held.most < limit) return { ...common, alert: 'RaftNginxCapacity', detail: use }
   const problem = 'it has used up its share of the connections, so further requests get 503'
@@ -125,19 +109,17 @@ function crowded(
 function crowdedGateway(facts: CapacityFacts, holdings: ReadonlyMap<string, Holding>): Suspicion[] {
   const { budget, usage, node } = facts
   if (budget === undefined || usage === undefined) return []
-  const found = (detail: string): Suspicion[] => [
-    { alert: 'RaftNginxCapacity', detail, remedy: connectionRemedy(budget), waitMs: LASTING_MS },
-  ]
-  if (usage.sockets >= NEARLY * budget.connections) {
-    const mostly =
-      heldByAll(facts) >= usage.sockets / 4 ? `, mostly for ${largestOf(holdings)}` : ''
-    return found(
-      `a worker of ${node} uses ${usage.sockets} of its ${budget.connections} connections${mostly}`,
-    )
-  }
-  if (usage.descriptors >= NEARLY * budget.openFiles)
-    return found(`a worker of ${node} has ${usage.descriptors} of ${budget.openFiles} files open`)
-  return []
+  const isShortOfSockets = usage.sockets >= NEARLY * budget.connections
+  if (!isShortOfSockets && usage.descriptors < NEARLY * budget.openFiles) return []
+  const use = isShortOfSockets
+    ? `uses ${usage.sockets} of its ${budget.connections} connections`
+    : `has ${usage.descriptors} of ${budget.openFiles} files open`
+  // A site holds two connections for each request. Those with a tenth of all are named.
+  const holders = [...holdings].filter(([, { most }]) => 2 * most >= usage.sockets / 10)
+  const names = namesText(holders.map(([name]) => name))
+  const detail = `a worker of ${node} ${use}${holders.length > 0 ? `, mostly for ${names}` : ''}`
+  const remedy = connectionRemedy(budget)
+  return [{ alert: 'RaftNginxCapacity', detail, remedy, waitMs: LASTING_MS }]
 }
 
 function limitOf({ budget }: CapacityFacts, { connectionShare }: KnownSite): number {
@@ -157,10 +139,6 @@ function holdingsOf(facts: CapacityFacts): Map<string, Holding> {
   return holdings
 }
 
-function heldByAll(facts: CapacityFacts): number {
-  return backendsOf(facts).reduce((sum, { most }) => sum + most, 0)
-}
-
 /** Those that belong to a site. */
 function backendsOf({ usage, catalog }: CapacityFacts) {
   if (usage === undefined || usage.backends.length === 0) return []
@@ -171,12 +149,4 @@ function backendsOf({ usage, catalog }: CapacityFacts) {
   return usage.backends
     .map(backend => ({ ...backend, sites: [...(sitesOf.get(backend.address) ?? [])] }))
     .filter(({ sites }) => sites.length > 0)
-}
-
-/** Such as `a.example, b.example`. */
-function largestOf(holdings: ReadonlyMap<string, Holding>): string {
-  const sorted = [...holdings].sort(([, a], [, b]) => b.most - a.most)
-  const top = sorted[0]?.[1].most ?? 0
-  const names = sorted.filter(([, { most }]) => most >= top / 4).map(([name]) => name)
-  return namesText(names)
 }

@@ -11,7 +11,7 @@ import { alertOf, obstacleOf } from '../../../model/gateways/state.ts'
 import { problemId } from '../../../model/problems.ts'
 import type { KnownPool, KnownServer } from '../catalog.ts'
 import type { Unreachable } from '../probes/site-probes.ts'
-import { type CapacityFacts, capacitySuspicions, isGatewayFull } from './capacity.ts'
+import { type CapacityFacts, capacitySuspicions } from './capacity.ts'
 import type { NginxVerdict } from './nginx-watch.ts'
 import type { PathFailure } from './path-failures.ts'
 import type { ServerFailures } from './server-failures.ts'
@@ -49,7 +49,7 @@ export function suspicionsOf(facts: Facts): Suspicion[] {
     ([name, pool]) => poolDown(facts, name, pool) ?? [],
   )
   const capacity = { ...facts, budget: facts.rules?.capacity }
-  const errors = [...siteErrors(facts, pools, isGatewayFull(capacity)), ...failingPaths(facts)]
+  const errors = [...siteErrors(facts, pools), ...failingPaths(facts)]
   // A site that answers errors is a problem at once.
   const ofCapacity = capacitySuspicions(capacity).map(each =>
     each.fault && facts.siteErrors.has(each.site ?? '') ? { ...each, waitMs: 0 } : each,
@@ -132,14 +132,13 @@ function listOf(servers: readonly KnownServer[], causeOf: (server: KnownServer) 
   return named.map(one => `${one.address ?? one.name} (${causeOf(one)})`).join(', ') + more
 }
 
-function siteErrors(facts: Facts, poolsDown: readonly Suspicion[], isFull: boolean): Suspicion[] {
+function siteErrors(facts: Facts, poolsDown: readonly Suspicion[]): Suspicion[] {
   const down = new Set(poolsDown.map(({ pool }) => pool))
   return [...facts.siteErrors].flatMap(([site, { requests, errors }]): Suspicion[] => {
     const known = facts.catalog.sites.get(site)
     if (known?.isOff || known?.isClosed) return []
     const pool = known?.pools.find(name => down.has(name))
     const share = `${errors} of its last ${requests} requests on ${facts.node} got a 5xx status or broke off`
-    if (isFull && pool === undefined) return [crowdedOut(site, share)]
     const cause = pool === undefined ? '' : `, and its pool ${pool} has no healthy backend`
     const remedy =
       pool === undefined
@@ -149,14 +148,6 @@ function siteErrors(facts: Facts, poolsDown: readonly Suspicion[], isFull: boole
     const causedBy = pool && problemId({ alert: 'RaftNginxPoolDown', node: null, pool })
     return [{ alert: 'RaftNginxSiteErrors', site, detail, remedy, ...(causedBy && { causedBy }) }]
   })
-}
-
-/** It does not name the other sites: a token may be limited to this one. */
-function crowdedOut(site: string, share: string): Suspicion {
-  const detail = `site ${site} answers errors: ${share}, because other sites have used up the gateway's connections`
-  const remedy =
-    '"raft-nginx status" names those sites. Fix their backends, or lower their --connection-share'
-  return { alert: 'RaftNginxSiteErrors', site, detail, remedy }
 }
 
 /** Too few of the site's requests for `siteErrors`. */
