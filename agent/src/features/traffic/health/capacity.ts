@@ -127,9 +127,15 @@ function limitOf({ budget }: CapacityFacts, { connectionShare }: KnownSite): num
 }
 
 /** Only the sites that have any. */
-function holdingsOf(facts: CapacityFacts): Map<string, Holding> {
+function holdingsOf({ usage, catalog }: CapacityFacts): Map<string, Holding> {
   const holdings = new Map<string, Holding>()
-  for (const { total, most, sites } of backendsOf(facts)) {
+  if (usage === undefined || usage.backends.length === 0) return holdings
+  const sitesOf = new Map(usage.backends.map(({ address }) => [address, new Set<string>()]))
+  for (const { servers, sites } of catalog.pools.values())
+    for (const { address } of servers)
+      for (const site of sites) sitesOf.get(address ?? '')?.add(site)
+  for (const { address, total, most } of usage.backends) {
+    const sites = [...(sitesOf.get(address) ?? [])]
     for (const site of sites) {
       const known = holdings.get(site) ?? NOTHING
       const all = known.sites.length > sites.length ? known.sites : sites
@@ -137,16 +143,4 @@ function holdingsOf(facts: CapacityFacts): Map<string, Holding> {
     }
   }
   return holdings
-}
-
-/** Those that belong to a site. */
-function backendsOf({ usage, catalog }: CapacityFacts) {
-  if (usage === undefined || usage.backends.length === 0) return []
-  const sitesOf = new Map(usage.backends.map(({ address }) => [address, new Set<string>()]))
-  for (const { servers, sites } of catalog.pools.values())
-    for (const { address } of servers)
-      for (const site of sites) sitesOf.get(address ?? '')?.add(site)
-  return usage.backends
-    .map(backend => ({ ...backend, sites: [...(sitesOf.get(backend.address) ?? [])] }))
-    .filter(({ sites }) => sites.length > 0)
 }
