@@ -21,7 +21,6 @@ import { pino } from 'pino'
 import { isEdge } from './config/tree.ts'
 import { configFromCommandLine, errorMessage, plannedCrash } from './main/process.ts'
 import { SystemClock } from './os/clock.ts'
-import { optimizeEarly } from './os/early-optimization.ts'
 import { createFilesPrivately } from './os/files.ts'
 import { letSmallHeapGrow, saveMemory } from './os/heap-growth.ts'
 import { journalHooks } from './os/journal.ts'
@@ -51,7 +50,6 @@ async function main(): Promise<void> {
   try {
     const { runAgent } = await import('./main/agent.ts')
     await runAgent(config, { clock, logger, reach })
-    if (!isEdge(config)) optimizeEarly()
   } catch (error) {
     logger.fatal({ err: error }, `cannot start: ${errorMessage(error)}`)
     process.exit(1)

@@ -11,6 +11,7 @@ import type { Agent } from '../features/feature.ts'
 import { HostUsers } from '../http/host-users.ts'
 import { startHttp } from '../http/server.ts'
 import { type Leadership, Signs } from '../nginx/signs.ts'
+import { optimizeEarly, whenStoreIsUsed } from '../os/early-optimization.ts'
 import { operatorsFileOf } from '../os/operators-file.ts'
 import { notedFilePath } from '../os/sockets.ts'
 import { AcknowledgedWrites } from '../platform/acknowledged-writes.ts'
@@ -85,6 +86,7 @@ export async function runAgent(config: Config, { clock, logger, reach }: Process
   let signs = lateSocket === null ? showSigns() : null
   running.serve(http)
   logServing(agent)
+  if (!isEdge(config)) whenStoreIsUsed(clock, () => core.node.status().appliedIndex, optimizeEarly)
   stopOnSignal({ clock, logger }, async () => {
     stopping.abort()
     signs?.remove()
