@@ -9,11 +9,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import t, { type Test } from 'tap'
 import { useBuild } from '../../../scripts/lib/builds.ts'
-import {
-  compilerServer,
-  loadCompiled,
-  startCompiler,
-} from '../../../scripts/lib/compiler-server.ts'
+import { loadCompiled } from '../../../scripts/lib/compiler-server.ts'
 import { gatewayErrorLog } from '../../../scripts/lib/gateway-server.ts'
 import {
   agentUrl,
@@ -25,10 +21,8 @@ import {
   seenBy,
 } from '../../../scripts/lib/layout.ts'
 import { tailOf } from '../../../scripts/lib/log-tail.ts'
-import { GRACE_MS, reloadGateway, start, stop } from '../../../scripts/lib/operations.ts'
+import { start, stop } from '../../../scripts/lib/operations.ts'
 import { buildOfCommit, LAST_RELEASE, RELEASES } from '../../../scripts/lib/other-builds.ts'
-import { endServer } from '../../../scripts/lib/processes.ts'
-import { relayServer } from '../../../scripts/lib/relay-server.ts'
 import { poll, until } from '../../../scripts/lib/until.ts'
 import { VERSION } from '../../src/os/package-files.ts'
 import { run } from '../cli/harness.ts'
@@ -39,6 +33,7 @@ import { Served, startServers } from '../features/sites/served.ts'
 import { withoutMemory } from '../nginx-program.ts'
 import { longTest, sized } from '../tier.ts'
 import { compareFacts, type Facts, metricsIn } from './facts.ts'
+import { install } from './install.ts'
 import {
   applyByCommand,
   previewFile,
@@ -119,25 +114,6 @@ async function serveSites(t: Test, fleet: Fleet, version: Version): Promise<void
   await Promise.all(gateways.map(({ node }) => loadCompiled(node)))
   await succeed(cluster.nodes, 'site', 'remove', 'taken.example', '--keep')
   for (const visit of VISITS) await everywhere(fleet, visit)
-}
-
-/**
- * In the order of host/set-up.ts: relay, nginx, agent, compiler.
- * @returns for how long the agent was down, ms
- */
-async function install({ place }: TestCluster, node: NodePlace, build: string): Promise<number> {
-  const own = seenBy(place, node)
-  useBuild(node, build)
-  await endServer(relayServer(node), GRACE_MS)
-  await reloadGateway(own, node)
-  const stoppedAt = performance.now()
-  await stop(node)
-  await start(own, node)
-  const downMs = performance.now() - stoppedAt
-  await endServer(compilerServer(node), GRACE_MS)
-  await startCompiler(own, node)
-  await loadCompiled(node)
-  return downMs
 }
 
 async function versionOf(node: NodePlace): Promise<string> {

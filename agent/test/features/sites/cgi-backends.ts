@@ -62,8 +62,12 @@ export async function startPhp(t: Test, gateway: Served): Promise<{ tcp: string;
 }
 
 /** @returns its address */
-export async function startUwsgi(t: Test, application: string): Promise<string> {
+export async function startUwsgi(
+  t: Test,
+  application: string,
+  options: readonly string[] = [],
+): Promise<string> {
   const address = await freeAddress()
-  await run(t, address, UWSGI ?? '', ['--socket', address, '--wsgi-file', application])
+  await run(t, address, UWSGI ?? '', ['--socket', address, '--wsgi-file', application, ...options])
   return address
 }

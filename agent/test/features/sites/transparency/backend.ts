@@ -44,22 +44,38 @@ export function digestOf(body: Buffer): string {
 
 export class Backend {
   readonly calls = new Map<string, Call>()
-  readonly #server = http.createServer({ maxHeaderSize: HEADER_BYTES_MAX }, (request, response) => {
-    this.#respond(request, response).catch(() => response.destroy())
-  })
+  readonly #owner: Owner
+  #port = 0
+
+  private constructor(owner: Owner) {
+    this.#owner = owner
+  }
 
   static async start(owner: Owner): Promise<Backend> {
-    const backend = new Backend()
-    const server = backend.#server
-    // nginx must not meet a connection that is just being closed.
-    server.keepAliveTimeout = 0
-    await listen(server, { host: '127.0.0.1', port: 0 })
-    owner.teardown(() => server.close().closeAllConnections())
+    const backend = new Backend(owner)
+    backend.#port = await backend.#listen([])
     return backend
   }
 
   get port(): number {
-    return (this.#server.address() as AddressInfo).port
+    return this.#port
+  }
+
+  /** Listens on a further port. What it receives there has the header `X-Listener: NAME`. @returns the address */
+  async listenAs(name: string): Promise<string> {
+    return `127.0.0.1:${await this.#listen(['X-Listener', name])}`
+  }
+
+  async #listen(addedHeaders: readonly string[]): Promise<number> {
+    const server = http.createServer({ maxHeaderSize: HEADER_BYTES_MAX }, (request, response) => {
+      request.rawHeaders.push(...addedHeaders)
+      this.#respond(request, response).catch(() => response.destroy())
+    })
+    // nginx must not meet a connection that is just being closed.
+    server.keepAliveTimeout = 0
+    await listen(server, { host: '127.0.0.1', port: 0 })
+    this.#owner.teardown(() => server.close().closeAllConnections())
+    return (server.address() as AddressInfo).port
   }
 
   async #respond(request: http.IncomingMessage, response: http.ServerResponse): Promise<void> {

@@ -115,7 +115,7 @@ const REPLY: Reply = {
   bodyBytes: 2_000,
   framing: 'length',
 }
-const PLAIN: Exchange = {
+export const PLAIN: Exchange = {
   method: 'GET',
   target: '/a',
   headers: [],
