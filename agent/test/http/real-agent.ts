@@ -11,6 +11,7 @@ import { KvStateMachine } from '../../src/machine/kv/kv-state-machine.ts'
 import { mountFeatures, startFeatures } from '../../src/main/features.ts'
 import { RaftNode } from '../../src/node/node.ts'
 import { SystemClock } from '../../src/os/clock.ts'
+import { VERSION } from '../../src/os/package-files.ts'
 import { NO_TREE } from '../../src/platform/gather/tree.ts'
 import { Ledger } from '../../src/platform/ledger.ts'
 import { asNodeId } from '../../src/raft/types.ts'
@@ -67,7 +68,7 @@ export async function realAgent(
   const mounted = mountFeatures(
     await startFeatures({
       config: configIn(directory),
-      version: '1.2.3',
+      version: VERSION,
       clock,
       logger: silent,
       identity,
@@ -95,7 +96,7 @@ export async function realAgent(
     changeFeed: stateMachine.changes,
     server: { listen: '127.0.0.1:0', socket: null, socketMode: 0o660 },
     limits: { closeGraceMs: 100, closeDrainMs: 0 },
-    version: '1.2.3',
+    version: VERSION,
     log: silent,
   })
   t.teardown(async () => {

@@ -83,7 +83,8 @@ function newRouting(site: SiteSpec, location: SpecLocation): string | null {
   if (hasMatcher(location)) return 'a path by suffix or pattern'
   if (targetsOf(location).length === 0 && targetPathAround(site.paths ?? [], location))
     return 'a path that has the target of another path'
-  if (targetsOf(location).length > 1) return 'a directory together with servers'
+  if (location.directory !== undefined && targetsOf(location).length > 1)
+    return 'a directory together with servers'
   return null
 }
 
