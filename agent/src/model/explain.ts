@@ -32,7 +32,7 @@ export const explainRequest = z.strictObject({
 const step = z.strictObject({
   stage: z
     .string()
-    .describe('site, server, certificate, path, access, servers, or the kind of a rule.'),
+    .describe('site, form, server, certificate, path, access, servers, or the kind of a rule.'),
   rule: z.strictObject({ kind: z.string(), id: z.string() }).nullable(),
   effect: z
     .enum(['passes', 'may-answer', 'answers'])

@@ -223,7 +223,7 @@ const RULES: Readonly<Record<string, string>> = {
     constantIn('features/pools', 'RING_WEIGHT_MAX'),
   ),
   'backends of a sticky pool whose cookie a site reads without a script': count(
-    constantIn('features/pools', 'STICKY_SERVERS_MAX'),
+    constantIn('model/pools', 'STICKY_BACKENDS_MAX'),
   ),
   'backends of one SRV name': count(SERVERS_MAX),
   'lifetime of a registered backend': `${time(TTL_MS.minValue ?? 0)} to ${time(TTL_MS.maxValue ?? 0)}`,

@@ -68,7 +68,13 @@ export class BackendReloads {
 
   /** nginx has been reloaded for these pools. */
   noteReload(pools: readonly string[], now: number): void {
-    this.#reloads.push({ at: now, pools })
+    if (pools.length > 0) this.#reloads.push({ at: now, pools })
+  }
+
+  /** The pools of the last reload, if that was less than `ms` ago. */
+  reloadedWithin(ms: number, now: number): readonly string[] {
+    const last = this.#reloads.at(-1)
+    return last !== undefined && now - last.at < ms ? last.pools : []
   }
 
   #hasUsedUp(pool: string): boolean {

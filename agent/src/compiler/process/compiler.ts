@@ -72,8 +72,8 @@ const ONLY_WAY_GAP_MS = 1_000
 const SITES_GAP_MS = 100
 /** A test binds nginx's ports for a moment, which would delay an nginx that starts at the same boot. */
 const BOOT_MS = 3_000
-/** `keepalive_min_timeout`. Without dynamic rules, an old worker applies old rules for so long. */
-const KEEP_SECONDS = { live: 5, only: 1 }
+/** `keepalive_min_timeout`. For so long, an old worker uses the old backends of plain sites, and without dynamic rules the old rules. */
+const KEEP_SECONDS = { long: 5, short: 1 }
 const NEVER = Number.POSITIVE_INFINITY
 
 export class Compiler {
@@ -421,7 +421,8 @@ export class Compiler {
     const begin = performance.now()
     const cpuOfMaster = () => timesOf(masterPid)?.cpuMs ?? 0
     const cpuBefore = cpuOfMaster()
-    const seconds = this.#hasLiveWay() ? KEEP_SECONDS.live : KEEP_SECONDS.only
+    const isDynamic = this.#hasLiveWay() && Object.keys(active.sites?.plainPools ?? {}).length === 0
+    const seconds = isDynamic ? KEEP_SECONDS.long : KEEP_SECONDS.short
     const keep = this.#configuration.survey?.hasMinTimeout ? null : seconds
     const result = await this.#reloader.reload(masterPid, keep, () =>
       this.#options.onCrashPoint('reloading'),
@@ -433,10 +434,10 @@ export class Compiler {
       return NEVER
     }
     this.#reload = { at: begin, refusals: 0, refusal: '' }
+    if (result.kind === 'reloaded') this.#backendReloads.noteReload(pools, performance.now())
     await this.#nginx.look(result.kind === 'reloaded' ? active : undefined)
     if (result.kind === 'reloaded') {
       this.#options.log(`reloaded nginx with index ${active.index}`)
-      if (pools.length > 0) this.#backendReloads.noteReload(pools, begin)
       if (surplus && !surplus.blocksReload) this.#retire(masterPid, surplus)
     }
     this.#dueAt(false)
@@ -462,6 +463,12 @@ export class Compiler {
     return index > written ? null : index
   }
 
+  /** The pools for which an old worker may still take a request on a kept connection, and send it to the old backends. */
+  #lingeringPools(): readonly string[] {
+    if (!this.#reloader.keepsConnections || this.#nginx.oldWorkerPids.length === 0) return []
+    return this.#backendReloads.reloadedWithin(1000 * KEEP_SECONDS.short, performance.now())
+  }
+
   #report(): void {
     const { active } = this.#generations
     const built = active === null ? null : this.#built
@@ -485,6 +492,7 @@ export class Compiler {
       failure: this.#build.failure,
       reloadRefusal: this.#reload.refusal,
       usage: this.#usage.usage,
+      lingeringPools: this.#lingeringPools(),
     })
     const { problem } = report
     const order = { done: this.#done, ...(this.#audit && { audit: this.#audit }) }

@@ -24,6 +24,11 @@ export class Reloader {
     this.#control = control
   }
 
+  /** Whether the nginx of the last reload has the directive. */
+  get keepsConnections(): boolean {
+    return this.#master.hasDirective
+  }
+
   /** Removes what a crash during a reload has left. */
   cleanUp(): void {
     rmSync(reloadFileOf(this.#paths), { force: true })

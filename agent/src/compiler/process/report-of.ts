@@ -24,6 +24,8 @@ interface Facts extends Pick<Report, 'written' | 'compiled' | 'usage'> {
   /** of the last build; empty: none */
   readonly failure: string
   readonly reloadRefusal: string
+  /** Old workers may still send new requests to the former backends of these pools. */
+  readonly lingeringPools: readonly string[]
 }
 
 export function reportOf(facts: Facts): { report: Omit<Report, 'done'>; part: RunningPart } {
@@ -35,13 +37,15 @@ export function reportOf(facts: Facts): { report: Omit<Report, 'done'>; part: Ru
   const hasSamePart = built !== null && generation?.part.key === active?.part.key
   const part = hasSamePart ? built.part : generation?.part
   const status = statusFields(conditionsFrom(facts))
+  // No route has this digest, so the agent counts these pools as outdated.
+  const lingering = Object.fromEntries(facts.lingeringPools.map(pool => [pool, 'lingering']))
   const report = {
     written,
     compiled,
     ...ofSites(facts),
     probeSockets: generation && !generation.sites ? [] : generation?.sites?.probeSockets,
     forms: generation && {
-      plainPools: generation.sites?.plainPools ?? {},
+      plainPools: { ...generation.sites?.plainPools, ...lingering },
       snippetSites: generation.sites?.snippetSites ?? {},
     },
     settled: isCurrent && isWhole && !workers.isMismatch ? built.known.edition : null,

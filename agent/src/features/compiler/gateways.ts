@@ -38,6 +38,8 @@ export interface LocalGateway {
   latestIndex(): Promise<number>
   /** What nginx's workers have open; undefined: unknown. */
   usage?(): WorkerUsage | undefined
+  /** By id: why a site that nginx runs uses the snippets. The others are plain. Undefined: unknown. */
+  snippetSites?(): Readonly<Record<string, string>> | undefined
   /** The id of the staged change, if there is one. */
   rollout?(): number | undefined
   /** Resolves when nginx runs that index, when it cannot, or when the signal aborts. */

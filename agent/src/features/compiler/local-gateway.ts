@@ -41,6 +41,7 @@ export function localGateway(
     },
     probeSockets: () => service.probeSockets() ?? null,
     latestIndex: () => rules.current().then(() => rules.index),
+    snippetSites: () => service.forms()?.snippetSites,
     usage: () => service.usage(),
     rollout: () => rules.staged.current?.id,
     compile: (index, signal) => service.compileNow(index, signal),

@@ -137,10 +137,9 @@ export class CompilerService {
     return { inForce, exceptBackends: inMemory }
   }
 
-  /** Why the running nginx serves this site by the snippets. Null: the site is plain. Undefined: that is unknown. */
-  snippetReason(site: string): string | null | undefined {
-    const reasons = this.#forms?.snippetSites
-    return reasons && (Object.hasOwn(reasons, site) ? reasons[site] : null)
+  /** Of the sites that nginx runs; null or undefined: unknown. */
+  forms(): Report['forms'] {
+    return this.#forms
   }
 
   usage(): Report['usage'] {

@@ -160,6 +160,7 @@ function route(request: Request, trail: Trail): Outcome {
   trail.note('site', `${server.id} on port ${port.number}${by}`, {
     rule: { kind: 'site', id: server.id },
   })
+  noteForm(world, server.id, trail)
   for (const { problem } of problemsOf(world, server.id)) trail.note('site', problem)
   return (
     checkClientCertificate(server.site, visit, trail) ??
@@ -248,4 +249,12 @@ function explainOwn({ world, scene, trail }: Arrival, server: OwnServer): Outcom
     'own-server',
     `no backend of the pool ${pool} takes requests, so $raft_pool_fallback applies`,
   )
+}
+
+function noteForm({ snippetSites: reasons }: World, site: string, trail: Trail): void {
+  if (reasons === undefined) return
+  const text = Object.hasOwn(reasons, site)
+    ? `snippets, so a script may choose the backend: ${reasons[site]}`
+    : "plain: nginx's own directives serve it, and its backends change by a reload"
+  trail.note('form', text)
 }

@@ -124,6 +124,7 @@ async function worldOf({ agent, rules, gateway, certificates, buckets }: Service
     groups: rules.groups.groupsOf(nodeId),
     rollout: staged && { id: staged.id, isHere: staged.gateways.includes(nodeId) },
     siteProblems: report.siteProblems ?? [],
+    snippetSites: gateway.snippetSites?.(),
     lag: isBehind
       ? `this result is based on the stored rules, which nginx may not have yet: ${cause}`
       : null,

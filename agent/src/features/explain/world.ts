@@ -20,6 +20,8 @@ export interface World {
   /** the one that runs, and whether its change has reached this gateway */
   readonly rollout?: { readonly id: number; readonly isHere: boolean } | null
   readonly siteProblems: readonly SiteProblem[]
+  /** By id: why a site uses the snippets. Missing: the forms of sites are unknown. */
+  readonly snippetSites?: Readonly<Record<string, string>> | undefined
   /** A string says why they are not known. */
   readonly ownServers: readonly OwnServer[] | string
   /** Why nginx may act otherwise for now; null: it has all that is stored. */

@@ -14,6 +14,7 @@ export interface CgiRequest {
 export interface CgiResponse {
   readonly status: number
   readonly location: string | undefined
+  readonly cookies: readonly string[]
 }
 
 /** The backend was reached, or could not have been asked. The message is for the operator. */
@@ -87,9 +88,10 @@ export function sendCgi(request: CgiRequest): Promise<CgiResponse> {
 
 /** As nginx reads it: a status line, or else CGI's header `Status`. */
 function responseOf(head: string): CgiResponse {
+  const cookies = head.match(/(?<=^set-cookie:).*/gim)?.map(line => line.trim()) ?? []
   const location = /^location:[ \t]*(.*)/im.exec(head)?.[1]
   const status = (/^HTTP\/\S+ (\d{3})/.exec(head) ?? /^status:[ \t]*(\d{3})/im.exec(head))?.[1]
-  return { status: Number(status ?? (location === undefined ? 200 : 302)), location }
+  return { status: Number(status ?? (location === undefined ? 200 : 302)), location, cookies }
 }
 
 function record(type: number, content: Buffer): Buffer {

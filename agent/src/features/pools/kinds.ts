@@ -11,6 +11,7 @@ import { serviceOf, socketPathOf } from './addresses.ts'
 import { poolFindings } from './findings.ts'
 import { nativePools } from './native.ts'
 import { poolCompiler } from './pool-compiler.ts'
+import { hasRoomOnRing } from './ring.ts'
 import {
   type Canary,
   canarySchema,
@@ -160,13 +161,17 @@ export const HEALTH: RuleKind<Health> = {
  * A pool keeps its hash function, so that no client moves. One that gets a new hash once all gateways know the ring is marked
  * by a salt, which 1.2.0 gave only to sticky pools. The commands of 1.2.0 would refuse to edit a pool with a new field.
  */
-function saltOf({ balance }: Pool, old: Pool | undefined, level: number): string | undefined {
+function saltOf(
+  { balance, servers }: Pool,
+  old: Pool | undefined,
+  level: number,
+): string | undefined {
   if (balance === 'sticky')
     return (old?.balance === 'sticky' && old.salt) || randomBytes(16).toString('hex')
   if (balance === undefined || balance === 'round-robin' || balance === 'least-conn')
     return undefined
   if (balance === old?.balance) return old.salt
-  return level >= featureLevelOf('1.3') ? RING_MARK : undefined
+  return level >= featureLevelOf('1.3') && hasRoomOnRing(servers) ? RING_MARK : undefined
 }
 
 /** What the pool has besides a list of servers with addresses. */

@@ -126,16 +126,30 @@ async function probeHttp(http: HttpProbe, request: SiteRequest | undefined): Pro
     return { status: 0, refusal: causeOf(error) }
   })
   const first = resultOf(response, check)
-  if (first.passed || (response.status >= 500 && check.status === undefined)) return first
+  if (first.passed) return first
+  if (response.status >= 500 && check.status === undefined)
+    return (await probeByOwnName(http, request)) ?? first
   const plain = await sendPlain(http)
   const proves = plain.status < 300 || check.status !== undefined || request.mayRedirect
   const second = resultOf(plain, check)
   return second.passed && proves ? second : first
 }
 
+/** A backend may have its health path only under its own address. It passes if that responds, and the site's start page works. */
+async function probeByOwnName(http: HttpProbe, request: SiteRequest): Promise<ProbeResult | null> {
+  const { Host: siteName } = request.headers
+  if (http.check.path === '/' || http.check.host === siteName) return null
+  const plain = await sendPlain(http).catch(() => null)
+  if (plain === null || plain.status >= 300) return null
+  const start = await sendOnce(http, request, '/').catch(() => null)
+  return start !== null && start.status < 500 ? resultOf(plain, http.check) : null
+}
+
 interface CheckResponse {
   readonly status: number
   readonly location?: string | undefined
+  /** the values of `Set-Cookie` */
+  readonly cookies?: readonly string[] | undefined
   /** Why it does not pass, whatever its status. */
   readonly refusal?: string
 }
@@ -175,13 +189,27 @@ function sendOnce(http: HttpProbe, request: SiteRequest, path: string): Promise<
   })
 }
 
-async function sendAsVisitor(http: HttpProbe, request: SiteRequest): Promise<CheckResponse> {
+async function sendAsVisitor(
+  http: HttpProbe,
+  request: SiteRequest,
+  hasCookie = false,
+): Promise<CheckResponse> {
   const { path, status } = http.check
   const response = await sendOnce(http, request, path)
   if (status !== undefined || response.status < 300 || response.status >= 400) return response
   const own = urlOf(request, path)
   const target = parsedOrNull(() => new URL(response.location ?? '#none', own).href)
-  if (target === own) return { ...response, refusal: `redirects to itself (${response.status})` }
+  if (target === own) {
+    const cookie = response.cookies?.map(line => line.split(';')[0]).join('; ')
+    // An application may start a session, and send the visitor back to the same page.
+    if (cookie && !hasCookie)
+      return sendAsVisitor(
+        http,
+        { ...request, headers: { ...request.headers, Cookie: cookie } },
+        true,
+      )
+    return { ...response, refusal: `redirects to itself (${response.status})` }
+  }
   const withSlash = path.replace(/\?|$/, '/$&')
   if (target !== urlOf(request, withSlash)) return response
   // Frameworks add a missing slash before they do any work.
@@ -212,5 +240,5 @@ async function send(
   })
   // The signal cuts off a body that does not end.
   const { statusCode: status = 0, headers } = response.resume()
-  return { status, location: headers.location }
+  return { status, location: headers.location, cookies: headers['set-cookie'] }
 }

@@ -10,6 +10,14 @@ import type { ServerGroup } from '../../model/njs-types.ts'
 export const RING_WEIGHT_MAX = 256
 const POINTS_PER_WEIGHT = 160
 
+/** A pool that outgrew the ring would change its hash, and move most clients. So it needs room for eight more of its heaviest server. */
+export function hasRoomOnRing(servers: readonly { readonly weight: number }[]): boolean {
+  const weights = servers.map(({ weight }) => weight)
+  return (
+    weights.reduce((sum, weight) => sum + weight, 8 * Math.max(0, ...weights)) <= RING_WEIGHT_MAX
+  )
+}
+
 /** Each point is eight hexadecimal digits, followed by two for the position of its server. They are sorted. */
 export function ringOf({ servers, weights }: ServerGroup): string {
   const points = servers.flatMap((server, at) =>

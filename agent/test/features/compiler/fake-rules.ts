@@ -45,6 +45,7 @@ export class FakeRules {
         current: async () => undefined as never,
         inForce: () => (fillsMemory ? this.index : null),
         inNginx: () => ({ state: fillsMemory ? 'following' : 'off', detail: '' }),
+        rowsOf: () => ({ rows: new Map(), version: '0' }),
         setWorkers: workers => {
           this.workers = workers
         },

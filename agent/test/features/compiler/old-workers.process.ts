@@ -5,10 +5,12 @@ import type { Socket } from 'node:net'
 import t, { type Test } from 'tap'
 import { compilerLog } from '../../../../scripts/lib/compiler-server.ts'
 import { gatewayPid } from '../../../../scripts/lib/gateway-server.ts'
+import { agentUrl } from '../../../../scripts/lib/layout.ts'
 import { until } from '../../../../scripts/lib/until.ts'
 import { hasReason } from '../../../src/model/gateways/state.ts'
 import type { Site } from '../../../src/model/sites/site.ts'
 import { memoryOf, workersOf } from '../../../src/nginx/nginx-processes.ts'
+import { run, speaker } from '../../cli/harness.ts'
 import { Served, startServers } from '../sites/served.ts'
 
 t.setTimeout(1_800_000)
@@ -64,6 +66,26 @@ class Shop {
     return workers.filter(({ isDraining }) => isDraining).map(({ pid }) => memoryOf(pid) / MIB)
   }
 
+  async moveTo(address: string): Promise<void> {
+    const endpoint = ['-e', agentUrl(this.gateway.node), '--timeout', '60']
+    const { code, stderr } = await run([...endpoint, 'pool', 'set', 'app', address, '--force'])
+    if (code !== 0) throw new Error(stderr)
+  }
+
+  async isPlain(): Promise<boolean> {
+    const { stdout } = await run([
+      '-e',
+      agentUrl(this.gateway.node),
+      'explain',
+      `${SITE}:${this.gateway.ports.http}/`,
+    ])
+    return /\bform +plain/.test(stdout)
+  }
+
+  reloads(): number {
+    return this.log().split('reloaded nginx').length - 1
+  }
+
   log(): string {
     return readFileSync(compilerLog(this.gateway.node), 'utf8')
   }
@@ -103,8 +125,7 @@ t.test(`${CHANGES} changes arrive, and old workers stay within their memory`, as
   t.equal(report.problem, '')
   t.match(shop.log(), /retired old workers of nginx/)
 
-  const reloads = (): number => shop.log().split('reloaded nginx').length
-  const before = reloads()
+  const before = shop.reloads()
   await shop.change(CHANGES)
   await gateway.write({
     'deny/192.0.2.9': {},
@@ -113,7 +134,7 @@ t.test(`${CHANGES} changes arrive, and old workers stay within their memory`, as
   await until('the reload is left out', async () =>
     hasReason(await gateway.report(), 'old-workers'),
   )
-  t.equal(reloads(), before, 'changes that need no reload retire nothing')
+  t.equal(shop.reloads(), before, 'changes that need no reload retire nothing')
 
   await shop.change(CHANGES, { paths: [{ path: '/admin', access: { allow: ['192.0.2.1'] } }] })
   t.equal(await gateway.status(`${SITE}/admin`), 403)
@@ -133,3 +154,38 @@ t.test('with "wait", a change waits until a socket is closed', async t => {
   await changing
   t.equal(await shop.version(), 2)
 })
+
+t.test(
+  'changes of backends are active at once, close no socket, and cause few reloads',
+  async t => {
+    const shop = await Shop.start(t, { old_workers_mb: 1 })
+    const { gateway, sockets } = shop
+    const statuses = [201, 202]
+    const backends = await Promise.all(
+      statuses.map(status => speaker(t, (_, answer) => answer(status))),
+    )
+    const swap = async (times: number): Promise<void> => {
+      for (let turn = 0; turn < times; turn++) {
+        await shop.moveTo(backends[turn % 2].name)
+        t.equal(await gateway.status(SITE), statuses[turn % 2])
+      }
+    }
+    t.ok(await shop.isPlain())
+    await shop.openSocket()
+    const before = shop.reloads()
+    await swap(6)
+    t.equal(
+      shop.reloads() - before,
+      2,
+      'one exceeds the bound of old workers, and one loads the snippets',
+    )
+    t.notOk(await shop.isPlain())
+    t.equal(sockets[0]?.closed, false)
+
+    sockets[0]?.destroy()
+    await until('the site is plain again', () => shop.isPlain())
+    await swap(14)
+    t.ok(shop.reloads() - before <= 14, `${shop.reloads() - before} reloads`)
+    t.notOk(await shop.isPlain(), 'a pool that keeps changing uses the snippets')
+  },
+)

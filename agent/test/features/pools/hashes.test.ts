@@ -34,9 +34,22 @@ t.test('an upgrade changes the hash of no pool', async t => {
   t.not(written({ balance: 'sticky' }, 5, fresh).salt, fresh.salt, 'cookies get a secret one')
 })
 
+t.test('a pool with heavy servers keeps its hash when it grows', async t => {
+  const heavy = (count: number) => ({
+    balance: 'header:X-User',
+    servers: SERVERS.slice(0, count).map(address => ({ address, weight: 100 })),
+  })
+  const two = written(heavy(2), 5)
+  t.equal(hasRing(two), hasRing(written(heavy(3), 5, two)))
+})
+
 t.test('pools that nginx cannot hash', async t => {
   const weighing = (weight: number) =>
-    written({ balance: 'ip', servers: [{ address: SERVERS[0], weight }] }, 5)
+    written(
+      { balance: 'ip', servers: [{ address: SERVERS[0], weight }] },
+      5,
+      written({ balance: 'ip' }, 5),
+    )
   t.equal(hasRing(weighing(256)), true)
   t.equal(hasRing(weighing(257)), false)
   t.equal(hasRing(written({ balance: 'cookie:connect.sid' }, 5)), false)

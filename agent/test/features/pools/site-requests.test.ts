@@ -14,7 +14,9 @@ import type { RuleView } from '../../../src/model/rules/kind.ts'
 import { listen } from '../../../src/os/sockets.ts'
 
 type Rules = Readonly<Record<string, Readonly<Record<string, object>>>>
-type Application = (request: http.IncomingMessage) => readonly [status: number, location?: string]
+type Application = (
+  request: http.IncomingMessage,
+) => readonly [status: number, location?: string, cookie?: string]
 
 const SHOP = { site: { 'shop.example': { pool: 'shop' } } }
 const TO_HTTPS = [301, 'https://shop.example/up'] as const
@@ -32,8 +34,9 @@ let application: Application = () => [200]
 let requests: http.IncomingHttpHeaders[] = []
 
 function respond(request: http.IncomingMessage, response: http.ServerResponse): void {
-  const [status, location] = application(request)
+  const [status, location, cookie] = application(request)
   requests.push(request.headers)
+  if (cookie) response.setHeader('Set-Cookie', cookie)
   response.writeHead(status, location ? { location } : {}).end()
 }
 
@@ -81,6 +84,23 @@ t.test('the request', async t => {
   t.ok(checkOf({ ...SHOP, canary: { shop: { to: 'next' } } }, {}, 'next').request, 'of a canary')
   const shared = { site: { ...SHOP.site, 'blog.example': { pool: 'shop' } } }
   t.equal(checkOf(shared).request, undefined, 'a shared pool speaks for no site')
+})
+
+t.test('backends that passed the plain check of 1.2.0 still pass', async t => {
+  const check = checkOf(SHOP)
+  const session =
+    (status: number): Application =>
+    ({ headers }) =>
+      headers.cookie === 'id=1' ? [status, '/up', 'id=1'] : [302, '/up', 'id=1; Path=/']
+  t.equal(await resultOf(session(200), check), 'passes: status 200')
+  t.equal(await resultOf(session(500), check), 'fails: status 500')
+  t.equal(await resultOf(session(302), check), 'fails: redirects to itself (302)')
+  const byOwnName =
+    (ofStartPage: number): Application =>
+    ({ url, headers }) =>
+      headers.host === address ? [200] : [url === '/' ? ofStartPage : 503]
+  t.equal(await resultOf(byOwnName(200), check), 'passes: status 200')
+  t.equal(await resultOf(byOwnName(500), check), 'fails: status 503', 'unless the site is broken')
 })
 
 t.test('a broken release does not pass by a redirect', async t => {
