@@ -79,3 +79,8 @@ export function trafficGroupOf(socket: string): number | null {
   if (process.getuid?.() !== 0) return null
   return statSync(dirname(socket), { throwIfNoEntry: false })?.gid ?? null
 }
+
+/** The directory with a marker for each site whose successful requests nginx samples. */
+export function busyMarkersOf(agentSocket: string): string {
+  return `${agentSocket}.busy`
+}

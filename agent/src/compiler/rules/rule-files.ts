@@ -21,6 +21,7 @@ import type { CompiledSite, NativePart, Surroundings } from '../../model/rules/c
 import type { Finding } from '../../model/rules/findings.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
 import { isForAllSites, SiteReach } from '../../model/rules/site-reach.ts'
+import { busyMarkersOf } from '../../nginx/traffic-logs.ts'
 import { findingsOf } from '../audit/findings.ts'
 import {
   comment,
@@ -38,7 +39,7 @@ import {
 import { print, type SlotContents } from '../output/print.ts'
 import { computed, rowTable } from '../output/tables.ts'
 import { verbatim } from '../output/values.ts'
-import { GATE, GATE_FILE, gateOfSite, gateVariables } from './site-gate.ts'
+import { GATE, GATE_FILE, gateMarkers, gateOfSite, gateVariables } from './site-gate.ts'
 import { compileTriggers, type KindTrigger } from './triggers.ts'
 
 export interface RenderRequest {
@@ -213,6 +214,7 @@ export class RuleFiles {
     const look = [...parts.map(part => part.look ?? ''), triggersLook].join('')
     const hasMarkers = PLAIN_PATH.test(agentSocket ?? '')
     const markers = markerDirectory(agentSocket ?? '', versions)
+    const busy = busyMarkersOf(agentSocket ?? '')
     const marker = hasMarkers && !surroundings.cachesFiles ? `${markers}/$pid.$raft_sample` : ''
     const lookOfMost = parts.map(part => part.lookOfMost ?? part.look ?? '').join('')
     const main = [
@@ -224,7 +226,7 @@ export class RuleFiles {
       jsVar('raft_marker', verbatim(marker)),
       ...computed('raft_native', verbatim(look)),
       jsVar('rn_n0', verbatim(lookOfMost + triggersLook)),
-      ...when(gate.text, jsVar('raft_current', verbatim(hasMarkers ? `${markers}/$pid` : ''))),
+      ...when(gate.text, ...gateMarkers(hasMarkers ? { current: markers, busy } : null)),
       ...NEWER_VARIABLES,
       ...when(surroundings.needsCaptures, FILTER_WITHOUT_EXPRESSIONS),
       ...[...files.keys()].map(name => quotedInclude(`{{dir}}/${name}`)),

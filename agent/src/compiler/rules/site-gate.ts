@@ -39,12 +39,17 @@ export const GATE: Statements = [
   include(`${COMPILED_LINK}/server*.conf`),
   BLANK_LINE,
   comment(
-    'The agent removes this directory when a rule changes. From then until the next reload, a script reads the rules',
-    'from shared memory. nginx looks once a second. Locations that open files turn this cache off.',
+    'The agent signals by two directories. nginx looks for them once a second. Locations that open files turn this cache off.',
   ),
   directive('open_file_cache', 'max=4'),
   directive('open_file_cache_valid', '1s'),
+  directive('open_file_cache_errors', 'on'),
+  comment(
+    'This one goes when a rule changes. From then until the next reload, a script reads the rules from shared memory.',
+  ),
   ifBlock(['-d', '$raft_current'], [set('raft_weight', 0)]),
+  comment('With this one, the traffic log has only a sample of the successful requests.'),
+  ifBlock(['-d', '$raft_busy_dir'], [set('raft_busy', 'on')]),
   BLANK_LINE,
   ifBlock(
     ['$raft_gate'],
@@ -69,6 +74,14 @@ export const GATE: Statements = [
     directive('js_content', 'raft_site.more.variables.answer'),
   ]),
 ]
+
+/** @param directories of the markers for current workers, and of those for busy sites; null: there are none */
+export function gateMarkers(directories: { current: string; busy: string } | null): Statements {
+  return [
+    jsVar('raft_current', verbatim(directories ? `${directories.current}/$pid` : '')),
+    jsVar('raft_busy_dir', verbatim(directories ? `${directories.busy}/$server_name` : '')),
+  ]
+}
 
 /** @param look of the rules that may concern any site */
 export function gateVariables(look: string): Statements {

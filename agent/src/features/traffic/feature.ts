@@ -10,6 +10,7 @@ import type { Agent, Feature } from '../feature.ts'
 import { probeServers } from '../pools/feature.ts'
 import { ByPath } from './by-path.ts'
 import { catalogOf } from './catalog.ts'
+import { BusySites } from './collect/busy-sites.ts'
 import { FleetTraffic, isVisible } from './fleet-traffic.ts'
 import { Monitor, type MonitorOptions } from './health/monitor.ts'
 import { NginxWatch } from './health/nginx-watch.ts'
@@ -69,6 +70,7 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
     if (needs.rules)
       needs.rules.failingPools = () => monitor.failingServers().map(({ pool }) => pool)
     const { directory } = config.traffic
+    const { socket } = config.server
     return new FleetTraffic({
       ...shared,
       gather,
@@ -76,6 +78,7 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
       intake: new Intake({
         ...shared,
         directory,
+        busySites: socket === null ? null : new BusySites(socket, clock),
         onHits: hits => needs.rules?.addHits(hits),
         logger,
       }),

@@ -5,6 +5,7 @@ import type { Count } from '../../model/njs-types.ts'
 import type { Clock } from '../../os/clock.ts'
 import type { ByPath } from './by-path.ts'
 import { type Catalog, NO_CATALOG } from './catalog.ts'
+import type { BusySites } from './collect/busy-sites.ts'
 import { Collector } from './collect/collector.ts'
 import type { Batch, Tally } from './collect/tally.ts'
 import type { Monitor } from './health/monitor.ts'
@@ -24,6 +25,8 @@ export interface IntakeOptions {
   readonly byPath: ByPath
   readonly recent: RecentLines
   readonly connectChecks: Pick<ConnectChecks, 'add'>
+  /** null: nginx cannot reach this agent */
+  readonly busySites: BusySites | null
   readonly onHits?: (hits: readonly Count[]) => void
   catalog(): Promise<Catalog>
   readonly clock: Clock
@@ -64,6 +67,7 @@ export class Intake {
   async close(): Promise<void> {
     await this.#started
     await this.#collector?.close()
+    this.#options.busySites?.clear()
     await this.#commit().catch(() => {})
     await this.#options.history.close()
   }
@@ -82,6 +86,7 @@ export class Intake {
 
   async #take({ tallies, gaps, position }: Batch): Promise<void> {
     const { history, monitor, totals, byPath, recent, connectChecks, clock } = this.#options
+    this.#options.busySites?.add(tallies)
     if (tallies.length + gaps.length > 0) {
       const catalog = await this.#options.catalog()
       const entries = tallies.flatMap(tally => {

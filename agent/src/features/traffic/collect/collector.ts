@@ -3,7 +3,7 @@
  *
  *     nginx ─► 0.log, 1.log ─► log-file.ts ─► lines.ts ─► second.ts ─► onBatch ─► stored with its position ─► release
  *
- * nginx buffers a line for each request (traffic-http.conf), and appends them to two logs that take turns of 2.5 s. A log cannot
+ * nginx buffers a line for each request, or for a sample of them (busy-sites.ts), and appends them to two logs that take turns of 2.5 s. A log cannot
  * be emptied without loss while workers append to it. So the collector empties the one that has no turn, once all its lines are
  * stored. While no agent does that, a sample of the requests runs a script that empties a log which has grown too large
  * (njs/src/traffic). The log's new first line says so, and becomes a gap.

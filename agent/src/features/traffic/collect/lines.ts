@@ -86,7 +86,7 @@ export class LineCounter {
     const details = text.slice(detailsAt, this.#at - 1)
     const counter = addOutcome(cell, text.slice(start + TIME_CHARS, pathEnd), details)
     counter.keep(text.slice(start, end))
-    cell.site.addresses.add(address)
+    cell.site.addresses.add(address, cell.weight)
     return time
   }
 
@@ -129,7 +129,7 @@ export class LineCounter {
 function addOutcome(cell: Cell, path: string, details: string): OutcomeCounter {
   const { name, isGet } = cell.addEnding(details)
   const counter = cell.addOutcome(isGet, cell.hasBackendBody && isShort(details))
-  if (path !== '') counter.paths.add(path)
-  if (name !== '') counter.names.add(name)
+  if (path !== '') counter.paths.add(path, cell.weight)
+  if (name !== '') counter.names.add(name, cell.weight)
   return counter
 }

@@ -21,7 +21,7 @@ import {
   type Tally,
 } from './tally.ts'
 
-const FIELDS = /^([^\t]*)\t(\d{3})\t([^\t]*)\t([^\t]*)\t([^\t]*)\t([^\t]*)\t([-\d, :]*)$/
+const FIELDS = /^([^\t]*)\t(\d{3}(?:x\d{1,3})?)\t([^\t]*)\t([^\t]*)\t([^\t]*)\t([^\t]*)\t([-\d, :]*)$/
 /** Those of nginx's own modules, which a site's passwords, address lists and auth service use. They have no id. */
 const OWN_REFUSALS = new Map([
   [401, 'login '],
@@ -105,6 +105,8 @@ type PoolOf = (pool: string, side: string) => { counts: Counts; servers: Map<str
 export class Cell {
   readonly site: Site
   readonly attempts: number
+  /** For how many requests each line counts: 20 if its status is `200x20`. */
+  readonly weight: number
   /** nginx has waited for the visitor's request, which is no latency of the site. */
   readonly isMalformed: boolean
   readonly hasBackendBody: boolean
@@ -122,11 +124,13 @@ export class Cell {
 
   constructor(
     site: Site,
-    [, status, rule = '', id = '', pool = '', addresses = '', statuses = '']: readonly string[],
+    [, weighted = '', rule = '', id = '', pool = '', addresses = '', statuses = '']: readonly string[],
   ) {
     const ofAttempts = statuses.split(ATTEMPTS)
     this.site = site
+    const [status, weight = 1] = weighted.split('x')
     this.#status = Number(status)
+    this.weight = Number(weight)
     this.#rule = rule
     this.#id = id
     this.#pool = pool
@@ -158,7 +162,7 @@ export class Cell {
     if (!this.#ending?.text || !details.endsWith(this.#ending.text))
       this.#ending = endingOf(details)
     const { hits } = this.#ending
-    this.#hits.set(hits, (this.#hits.get(hits) ?? 0) + 1)
+    this.#hits.set(hits, (this.#hits.get(hits) ?? 0) + this.weight)
     return this.#ending
   }
 
@@ -168,9 +172,9 @@ export class Cell {
   }
 
   add(bytesIn: number, bytesOut: number, ms: number): void {
-    this.#counts.bytesIn += bytesIn
-    this.#counts.bytesOut += bytesOut
-    addRequest(this.#counts, ms)
+    this.#counts.bytesIn += this.weight * bytesIn
+    this.#counts.bytesOut += this.weight * bytesOut
+    addRequest(this.#counts, ms, this.weight)
   }
 
   /** @param headerMs negative if no response has come */
@@ -238,13 +242,13 @@ export class Cell {
   }
 }
 
-function addRequest(counts: Counts, ms: number): void {
+function addRequest(counts: Counts, ms: number, weight = 1): void {
   const { latency } = counts
   const bucket = bucketOf(ms)
   while (latency.length <= bucket) latency.push(0)
-  latency[bucket] = (latency[bucket] as number) + 1
-  counts.latencyMs += ms
-  counts.requests++
+  latency[bucket] = (latency[bucket] as number) + weight
+  counts.latencyMs += weight * ms
+  counts.requests += weight
 }
 
 /** No status at all counts as 4xx, like nginx's 499. */

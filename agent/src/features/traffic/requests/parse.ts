@@ -51,7 +51,7 @@ export function parseLine(line: string): ParsedLine {
     time: Math.round(1000 * Number(start.slice(0, TIME_CHARS))) || 0,
     path: withoutParameters(plain(start.slice(TIME_CHARS))),
     client,
-    status: Number(status),
+    status: Number.parseInt(status ?? '', 10),
     duration: Number(duration) || 0,
     bytes: Number(bytes) || 0,
     rule: kind === '' ? null : { kind, id },

@@ -1,0 +1,71 @@
+/**
+ * Tells nginx which sites are so busy that it should log only a sample of their successful requests (traffic-http.conf). Each has a
+ * marker, which the gate of a plain site looks for. Quiet sites stay exact: a sample would distort their share of errors.
+ */
+import { chmodSync, mkdirSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
+import { busyMarkersOf } from '../../../nginx/traffic-logs.ts'
+import type { Clock } from '../../../os/clock.ts'
+import type { Tally } from './tally.ts'
+
+/** Requests a second. A site stays busy down to half of this. */
+const BUSY_FROM = 2_000
+const STAYS_MS = 10_000
+/** The lines of one second come in several batches. */
+const OPEN_SECONDS = 3
+/** A server of the operator's may have any text as its name. */
+const SITE_NAME = /^[\w*][\w.-]{0,252}$/
+
+export class BusySites {
+  readonly #directory: string
+  readonly #clock: Pick<Clock, 'now'>
+  /** By second, then by site. */
+  readonly #requests = new Map<number, Map<string, number>>()
+  readonly #busyUntil = new Map<string, number>()
+
+  constructor(agentSocket: string, clock: Pick<Clock, 'now'>) {
+    this.#directory = busyMarkersOf(agentSocket)
+    this.#clock = clock
+    this.clear()
+  }
+
+  /** Call it for each batch, also an empty one. */
+  add(tallies: readonly Tally[]): void {
+    for (const tally of tallies) this.#count(tally)
+    for (const [name, until] of this.#busyUntil) {
+      if (this.#clock.now() < until) continue
+      this.#busyUntil.delete(name)
+      parsedOrNull(() => rmSync(join(this.#directory, name), { recursive: true }))
+    }
+  }
+
+  clear(): void {
+    this.#busyUntil.clear()
+    parsedOrNull(() => rmSync(this.#directory, { recursive: true }))
+  }
+
+  #count({ second, sites }: Tally): void {
+    const sums = this.#requests.get(second) ?? new Map<string, number>()
+    this.#requests.set(second, sums)
+    for (const other of this.#requests.keys())
+      if (Math.abs(other - second) > OPEN_SECONDS) this.#requests.delete(other)
+    for (const [name, { counts }] of sites) {
+      const sum = (sums.get(name) ?? 0) + counts.requests
+      sums.set(name, sum)
+      const isMarked = this.#busyUntil.has(name)
+      if (sum < (isMarked ? BUSY_FROM / 2 : BUSY_FROM) || !SITE_NAME.test(name)) continue
+      this.#busyUntil.set(name, this.#clock.now() + STAYS_MS)
+      // Without the marker, nginx merely logs every request.
+      if (!isMarked) parsedOrNull(() => this.#mark(name))
+    }
+  }
+
+  #mark(name: string): void {
+    const marker = join(this.#directory, name)
+    mkdirSync(marker, { recursive: true })
+    // nginx's workers are another user, whom the agent's umask would keep out.
+    chmodSync(this.#directory, 0o711)
+    chmodSync(marker, 0o755)
+  }
+}
