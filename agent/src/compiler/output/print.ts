@@ -28,8 +28,11 @@ const WORD_BYTES_MAX = 4_095
 const INDENT = '    '
 const BARE = /^[\w/.:*=@+,$%!?~^[\]-]+$/
 const MAY_NEED_ESCAPES = /["\\\t\r\n]/
-/** nginx keeps a backslash before any other character, so a regular expression stays as it is. */
-const ESCAPED = /["\t\r\n]|\\(?=["'\\trn\t\r\n]|$)/g
+/**
+ * nginx keeps a backslash before any other character, so a regular expression stays as it is. Both backslashes of a pair are
+ * doubled, as people and other parsers expect.
+ */
+const ESCAPED = /["\t\r\n]|\\(?=["'\\trn\t\r\n]|$)|(?<=\\)\\/g
 const ESCAPES: Readonly<Record<string, string>> = { '\t': 't', '\r': 'r', '\n': 'n' }
 /** These blocks have an empty line before them. */
 const SET_APART = new Set(['server', 'location', 'upstream'])
