@@ -96,7 +96,7 @@ export async function startNginx(
 worker_processes 1;
 pid ${prefix}/nginx.pid;
 error_log ${logFile};
-events { worker_connections 4096; }
+events { worker_connections 16384; }
 http {
   ${http.includes('access_log ') ? '' : 'access_log off;'}
   ${debianHttpLines().join(' ')}

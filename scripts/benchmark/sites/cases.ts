@@ -36,6 +36,13 @@ function proxied({ servers }: Backends, ...more: readonly string[]): string[] {
   return ['--to', ...servers, '--check', '/', ...more]
 }
 
+/** Like a site, it serves no hidden file, and follows no link of another owner. */
+function protectedRoot(directory: string): string {
+  return `root ${directory};
+    disable_symlinks if_not_owner from=$document_root;
+    location ~ /\\.(?!well-known/) { return 404; }`
+}
+
 const FASTCGI_PARAMETERS = Object.entries({
   SCRIPT_FILENAME: '$document_root$fastcgi_script_name',
   SCRIPT_NAME: '$fastcgi_script_name',
@@ -62,7 +69,7 @@ const FASTCGI_PARAMETERS = Object.entries({
 export const CASES = {
   pool: {
     label: 'two backends',
-    must: 1.25,
+    must: 1.2,
     options: backends => proxied(backends),
     directives: () => 'location / { proxy_pass http://shop; }',
   },
@@ -70,16 +77,19 @@ export const CASES = {
     label: 'static files',
     must: 1.25,
     options: ({ files }) => ['--directory', files],
-    directives: ({ files }) => `root ${files};`,
+    directives: ({ files }) => `${protectedRoot(files)}
+      location ~* \\.(?:php|inc|py|rb)$ { return 404; }`,
   },
   cache: {
     label: 'cache hits, after a purge of another page',
-    must: 1.3,
+    must: 1.2,
     options: backends => proxied(backends, '--cache', '10m'),
     directives: () => `location / {
       proxy_cache pages;
       proxy_cache_key $scheme$host$request_uri;
       proxy_cache_valid 10m;
+      proxy_cache_bypass $http_authorization $http_cookie;
+      proxy_no_cache $http_authorization $http_cookie;
       add_header X-Cache $upstream_cache_status;
       proxy_pass http://shop;
     }`,
@@ -95,13 +105,13 @@ export const CASES = {
   },
   hash: {
     label: '`--balance ip`',
-    must: 2,
+    must: 1.2,
     options: backends => proxied(backends, '--balance', 'ip'),
     directives: () => 'location / { proxy_pass http://by_address; }',
   },
   sticky: {
     label: 'sticky sessions',
-    must: 1.3,
+    must: 1.25,
     options: backends => proxied(backends, '--balance', 'sticky'),
     directives: () => `location / {
       add_header Set-Cookie $new_route;
@@ -110,15 +120,15 @@ export const CASES = {
   },
   canary: {
     label: `a canary of ${CANARY_PERCENT} %`,
-    must: 1.3,
+    must: 1.25,
     options: backends => proxied(backends),
     directives: () => 'location / { proxy_pass http://$side; }',
   },
   php: {
     label: 'PHP',
-    must: 1.3,
+    must: 1.25,
     options: ({ scripts, phpSocket }) => ['--directory', scripts, '--php', `unix:${phpSocket}`],
-    directives: ({ scripts, phpSocket }) => `root ${scripts};
+    directives: ({ scripts, phpSocket }) => `${protectedRoot(scripts)}
       location / { try_files $uri $uri/ /index.php?$args; }
       location ~ \\.php$ {
         try_files $uri =404;

@@ -61,6 +61,7 @@ export async function startPlain(
       }`,
     ),
   )
+  // `limit_conn` is a site's share of the connections.
   // With a temporary file for what the client has not yet read, a download would measure the disk.
   const http = `server_tokens off;
     access_log ${join(session.directory, `access-${port}.log`)} combined buffer=64k;
@@ -69,6 +70,8 @@ export async function startPlain(
     ssl_certificate ${content.pemFile};
     ssl_certificate_key ${content.pemFile};
     proxy_max_temp_file_size 0;
+    limit_conn_zone $server_name zone=of_site:1m;
+    limit_conn of_site 2000;
     ${FORWARDING}
     ${sharedDirectives(content, join(session.directory, `cache-${port}`))}
     ${servers.join('\n')}

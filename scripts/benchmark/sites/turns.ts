@@ -61,8 +61,8 @@ interface Cost {
   readonly busy: number
 }
 
-/** A gateway needs about a second of load until it stops counting each hit. */
-const WARM_UP_SECONDS = { gateway: 2, other: 0.3 }
+/** A gateway needs up to 3 s of load until it notices that a site is busy. */
+const WARM_UP_SECONDS = { gateway: 3, other: 0.3 }
 /** Under full load, so that the worker has work while the client reads. */
 export const STEPS_AT_ONCE = 3
 const IDLE_MS = 2_000

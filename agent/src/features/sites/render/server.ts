@@ -107,6 +107,8 @@ function basics(scope: SiteScope): Statements {
   return [
     ...scope.protocols,
     directive('absolute_redirect', 'off'),
+    // With `merge` a path could replace no header, and with `off` it would lose those of its site.
+    ...when(scope.inherited.has('add_header_inherit'), directive('add_header_inherit', 'on')),
     ...acceptedHeaders(scope, scope.site.tls !== 'off'),
     ...accessLogs(scope),
   ]
