@@ -45,8 +45,10 @@ export async function serveFixture(
   for (const [name, text] of own)
     save(name, name === 'nginx.conf' ? asOnInstalledHost(text, given.nginx) : text)
   for (const [name, text] of generated) {
-    // Any file that exists will do as the marker.
-    const current = text.replace(/(?<=^js_var \$raft_marker ).*/m, `${main};`)
+    // Any file or directory that exists will do as the marker.
+    const current = text
+      .replace(/(?<=^js_var \$raft_marker ).*/m, `${main};`)
+      .replace(/(?<=^js_var \$raft_current ).*/m, `${prefix};`)
     save(`raft-compiled/${name}`, current.replaceAll('{{dir}}', 'raft-compiled'))
   }
   save('sites/operator.conf', given.nginx)

@@ -64,7 +64,7 @@ function writeSite(gateway: Gateway, backend: string): void {
     gateway.path('sites/shop.conf'),
     `limit_conn_zone $server_name zone=of_site:64k;
     upstream none { server ${backend} down; }
-    upstream half { server unix:${gateway.path('dead')}; server ${backend} backup; }
+    upstream half { server unix:${gateway.path('dead')} max_fails=0; server ${backend} backup; }
     server {
       listen unix:${gateway.path('h1')}; listen unix:${gateway.path('h2')} http2;
       server_name ${SITE} *.${SITE};

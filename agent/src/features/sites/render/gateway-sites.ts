@@ -28,7 +28,7 @@ import { lengthFault } from './hash-sizes.ts'
 import { type Endpoint, Listeners } from './listeners.ts'
 import { type Module, moduleOf } from './protocols.ts'
 import { poolUseOf } from './proxy.ts'
-import { defaultsOf, hasOwnChecks, serverDirectives } from './server.ts'
+import { defaultsOf, serverDirectives } from './server.ts'
 import { type Rivals, type SiteListeners, siteListeners } from './site-listeners.ts'
 import { certificateDirective, httpsPortOf } from './tls.ts'
 
@@ -220,7 +220,7 @@ export class GatewaySites {
       server: {
         ...printServer(statements, certificates),
         file: fileOf(id),
-        site: hasOwnChecks(context) ? compiled : undefined,
+        site: context.form.isPlain ? compiled : undefined,
       },
       definitions,
       files,

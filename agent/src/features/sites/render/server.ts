@@ -114,11 +114,6 @@ function basics(scope: SiteScope): Statements {
   ]
 }
 
-/** Otherwise the server applies the rules as one of the operator's does. Its own checks leave hits to the traffic log. */
-export function hasOwnChecks({ form, hasTraffic }: SiteContext): boolean {
-  return form.isPlain && hasTraffic
-}
-
 /** nginx runs these in order, before it chooses a location. A challenge skips those after the rules. */
 function beforeLocations(scope: SiteScope): Statements {
   const [id = ''] = scope.names
@@ -130,7 +125,7 @@ function beforeLocations(scope: SiteScope): Statements {
     ...pathLengthGuard(scope),
     ...foreignCertificateGuard(scope),
     slot(`site ${id}`),
-    ...(hasOwnChecks(scope) ? gate(id, scope) : releasedSnippets(id, scope)),
+    ...(scope.form.isPlain ? gate(id, scope) : releasedSnippets(id, scope)),
     ...httpsRedirect(scope),
     ...missingCertificateGuard(scope),
     ...spellingGuards(scope),
