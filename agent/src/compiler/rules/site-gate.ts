@@ -133,6 +133,7 @@ export function gateOfSite(needs: readonly SiteNeeds[]): Statements {
     ...when<Statement>(
       look !== '',
       comment('These rules may concern this site, beside those for all sites.'),
+      set(SITE_VARIABLE, '$server_name'),
       set('raft_concerns', verbatim(look)),
     ),
     include(`${COMPILED_LINK}/${GATE_FILE}`),
