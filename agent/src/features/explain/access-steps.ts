@@ -17,7 +17,18 @@ export function checkAccess(
   address: string | null,
   trail: Trail,
 ): Outcome | null {
-  const refusal = checkAddress(access, address, trail) ?? checkUser(access, visit, trail)
+  const byAddress = checkAddress(access, address, trail)
+  const isEither = access.satisfy === 'any'
+  if (isEither)
+    trail.note(
+      'access',
+      byAddress
+        ? 'the address is not allowed, so a password is needed'
+        : 'this address needs no password',
+    )
+  const refusal = isEither
+    ? byAddress && checkUser(access, visit, trail)
+    : (byAddress ?? checkUser(access, visit, trail))
   if (refusal !== null) return trail.end('access', refusal)
   if (service !== undefined) {
     const other = service.signIn ? `401 leads to ${service.signIn}` : '401 and 403 refuse it'

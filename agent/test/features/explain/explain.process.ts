@@ -93,6 +93,7 @@ const RULES: Record<string, Record<string, object>> = {
         { path: '/docs', redirect: 'https://docs.test/v2/', keepPath: true },
         { path: '/files', directory: www, access: { deny: ['127.0.2.0/24'] } },
         { path: '/dead', pool: 'empty', access: { users } },
+        { path: '/either', access: { allow: ['127.0.1.0/24'], users, satisfy: 'any' } },
         { path: '/ü b', pool: 'api', cache: true, credentialHeaders: ['X-Customer'] },
       ],
     },
@@ -140,7 +141,7 @@ const basic = (text: string) => `Authorization: Basic ${btoa(text)}`
 const CHOICES = {
   hosts: `shop.test shop.test shop.test SHOP.test. a.shop.test a.b.shop.test www.shop.test closed.shop.test plain.test bare.test
     off.test own.test all.test a.all.test taken.test mail.test 7.test 8.test other.test`,
-  starts: `/ /api /api /%61pi /apix /admin /admin /docs /DOCS /docs/old /files /dead /old /login /item-7 /%C3%BC%20b
+  starts: `/ /api /api /%61pi /apix /admin /admin /docs /DOCS /docs/old /files /dead /either /old /login /item-7 /%C3%BC%20b
     /.well-known/acme-challenge/t`,
   rests: '/ /x /x /a.pdf /A.PDF // /. /.. /../admin /%2e%2e /%2Fx /.git /%25 /%ff /%zz ;p=1 /\\',
   queries: '? ?a=1 ?A=%31 ?k=a+b ?k=a%20b&z ?x=/../y',

@@ -112,6 +112,13 @@ const SITES: Readonly<Record<string, Site>> = {
       { path: '/away', redirect: '/there' },
     ],
   }),
+  'either.example': plain({
+    access: { allow: ['127.0.0.0/24'], users: { ann: hashPassword('pw') }, satisfy: 'any' },
+    paths: [
+      { path: '/users', access: { users: { ann: hashPassword('pw') } } },
+      { path: '/away', redirect: '/there' },
+    ],
+  }),
   'sso.example': plain({
     access: { service: { ...service, signIn: 'https://login.example/start' } },
     paths: [
@@ -384,6 +391,21 @@ t.test('address lists and passwords', async t => {
   t.equal(await statusOf('/open', 'x:y', '127.0.1.1'), 200)
   for (const path of ['/open/../', '/open/..;/', '/a/..%2Fopen'])
     t.equal(await statusOf(path, 'x:y'), 400, path)
+})
+
+t.test('an allowed address or a password', async t => {
+  const statusOf = (path: string, login: string, from: string) =>
+    gateway.status(`http://either.example${path}`, { ...basic(login), from })
+  t.equal(await statusOf('/', 'x:y', '127.0.0.1'), 200)
+  t.equal(await statusOf('/', 'ann:pw', '127.0.1.1'), 200)
+  t.equal(await statusOf('/', 'ann:no', '127.0.1.1'), 401)
+  t.equal(await statusOf('/away', 'ann:no', '127.0.1.1'), 401)
+  t.equal(await statusOf('/users', 'ann:no', '127.0.0.1'), 401, 'a path does not inherit "any"')
+  const { headers } = await gateway.seen('http://either.example/', basic('ann:no'))
+  t.equal(headers['x-forwarded-user'], undefined, 'an unchecked name is not passed on')
+  await gateway.write({ 'deny/127.0.0.77': {} })
+  t.equal(await statusOf('/', 'ann:pw', '127.0.0.77'), 403, 'a ban applies')
+  await gateway.write({ 'deny/127.0.0.77': null })
 })
 
 t.test('no spelling gets around the access of a path', async t => {

@@ -25,7 +25,8 @@ const REPLACED_ACCESS: SiteCheck = {
     for (const [at, path] of paths.entries()) {
       const outer = pathsAround(paths, path).findLast(({ access }) => access)
       const own = Object.keys(path.access ?? {})
-      const lost = Object.keys((outer ?? spec).access ?? {}).filter(field => !own.includes(field))
+      const { satisfy, ...around } = (outer ?? spec).access ?? {}
+      const lost = Object.keys(around).filter(field => !own.includes(field))
       if (own.length === 0 || lost.length === 0) continue
       yield {
         field: `paths.${at}.access.${own[0]}`,

@@ -1,4 +1,4 @@
-/** Who gets in: by address, by password, or as another service says (access-service.ts). All that are given must agree. */
+/** Who gets in: by address, by password, or as another service says (access-service.ts). All must agree, except with `satisfy any`. */
 import { directive, type Statements, when } from '../../../compiler/output/directives.ts'
 import { verbatim } from '../../../compiler/output/values.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
@@ -20,7 +20,7 @@ export function accessDirectives(
   const { users, service } = access ?? {}
   const addresses = addressList(access)
   return [
-    ...when(scope.inherited.has('satisfy') && isGuarded(access), directive('satisfy', 'all')),
+    ...satisfy(access, outer, scope),
     ...addresses,
     ...when(addresses.length === 0 && addressList(outer).length > 0, directive('allow', 'all')),
     ...(users ? passwords(users, scope) : when(outer?.users, directive('auth_basic', 'off'))),
@@ -28,6 +28,25 @@ export function accessDirectives(
       ? askService(service, scope)
       : when(outer?.service, directive('auth_request', 'off'))),
   ]
+}
+
+function satisfy(
+  access: Access | undefined,
+  outer: Access | undefined,
+  { inherited }: SiteScope,
+): Statements {
+  if (access?.satisfy === 'any') {
+    // An inherited service would be a third way in.
+    const service = when(inherited.has('auth_request'), directive('auth_request', 'off'))
+    return [directive('satisfy', 'any'), ...(outer?.service ? [] : service)]
+  }
+  const mayInheritAny = inherited.has('satisfy') || outer?.satisfy === 'any'
+  return when(mayInheritAny && isGuarded(access), directive('satisfy', 'all'))
+}
+
+/** With `satisfy any`, nginx skips the password for an allowed address, and `$remote_user` is whatever the visitor sends. */
+export function knowsUser(access: Access | undefined): boolean {
+  return access?.users !== undefined && access.satisfy !== 'any'
 }
 
 function addressList({ allow, deny = [] }: Access = {}): Statements {

@@ -13,6 +13,7 @@ import {
 import { template, text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
 import { fileBaseOf, type ResolvedLocation } from '../../../model/sites/locations.ts'
 import { headerParam, runsPhp } from '../../../model/sites/php.ts'
+import { knowsUser } from './access.ts'
 import { requestTarget } from './changed-path.ts'
 import type { SiteScope } from './context.ts'
 import { moduleOf } from './protocols.ts'
@@ -85,7 +86,7 @@ function requestParams({ access }: ResolvedLocation, scope: SiteScope): Param[] 
     ['REMOTE_ADDR', variable('remote_addr')],
     ['REMOTE_PORT', variable('remote_port')],
     // Without a check of the password, nginx has whatever name the visitor has sent.
-    ...when<Param>(access?.users, ['REMOTE_USER', variable('remote_user')]),
+    ...when<Param>(knowsUser(access), ['REMOTE_USER', variable('remote_user')]),
   ]
 }
 

@@ -5,6 +5,7 @@ import { text, type Value, variable, verbatim } from '../../../compiler/output/v
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
 import { usesCgi } from '../../../model/sites/php.ts'
+import { knowsUser } from './access.ts'
 import { cgiParams } from './cgi-params.ts'
 import { certificateHeaders } from './client-certificates.ts'
 import type { SiteScope } from './context.ts'
@@ -121,11 +122,8 @@ function identityHeaders({ access }: SiteLocation, { locations }: SiteScope): He
   ])
   return [
     ...ofSite.filter(name => !/^authorization$/i.test(name)).map((name): Header => [name, REMOVED]),
-    ...when<Header>(
-      access?.users,
-      ['Authorization', REMOVED],
-      ['X-Forwarded-User', variable('remote_user')],
-    ),
+    ...when<Header>(access?.users, ['Authorization', REMOVED]),
+    ...when<Header>(knowsUser(access), ['X-Forwarded-User', variable('remote_user')]),
     ...(access?.service?.headers ?? []).map((name, at): Header => [name, identityVariable(at)]),
   ]
 }

@@ -1,9 +1,19 @@
 import { hideValues } from '../secrets.ts'
 import { type Fields, type OptionGroup, objectOption, option, valueAt } from './option.ts'
-import { HEADER_NAME, list, map, NETWORK, scalar } from './value-types.ts'
+import { choice, HEADER_NAME, list, map, NETWORK, scalar } from './value-types.ts'
 
 /** Those with a hash and those with a password together. */
 export const USERS_MAX = 1000
+
+const EXAMPLE_USERS = { ann: '$apr1$abcdefgh$h9FWgUz3n9YxylKLlR5SQ/' }
+
+function faultOfAny({ allow, deny, users, passwords, service }: Fields): string | false {
+  if (allow === undefined || (users ?? passwords) === undefined)
+    return 'needs both allow (--allow) and a user (--user)'
+  if (deny !== undefined)
+    return 'cannot be combined with deny, because a password would admit a denied address: ban it with "raft-nginx deny add"'
+  return service !== undefined && 'cannot be combined with an access service'
+}
 
 function asksService(values: Fields): boolean {
   return valueAt(values, 'access.service.url') !== undefined
@@ -116,9 +126,28 @@ export const ACCESS = {
             label: 'Users with a hash',
             hint: 'Lines of a htpasswd file. Delete a line to remove its user.',
           },
-          example: { ann: '$apr1$abcdefgh$h9FWgUz3n9YxylKLlR5SQ/' },
+          example: EXAMPLE_USERS,
         }),
         service,
+        satisfy: option({
+          since: '1.4',
+          type: choice('all', 'any'),
+          flag: '--satisfy <all|any>',
+          help: 'any: an address of --allow needs no password, and a user may come from any address',
+          description: 'any: an allowed address or a password is enough.',
+          default: 'all',
+          unsetBy: ['all'],
+          fault: (mode, { access }) => mode === 'any' && faultOfAny(access as Fields),
+          form: {
+            label: 'Visitors need',
+            options: [
+              [undefined, 'All of these'],
+              ['any', 'An allowed address or a password'],
+            ],
+          },
+          example: 'any',
+          exampleWith: { access: { allow: ['10.0.0.0/8'], users: EXAMPLE_USERS } },
+        }),
       },
     }),
   },
