@@ -5,6 +5,7 @@ import { accessorOf } from '../http/permissions.ts'
 import { isRefusal, outcomeReply, type Refusal, type Reply, refuse } from '../http/reply.ts'
 import type { Request } from '../http/route.ts'
 import { isStrict } from '../http/strict-mode.ts'
+import { OUTDATED_INDEX } from '../model/field-errors.ts'
 import { STAGING_HEADER } from '../model/rollouts/api-types.ts'
 import type { RuleChanges, RulesChanged } from '../model/rules/api-types.ts'
 import {
@@ -80,14 +81,20 @@ export function failureOf(
       return refuse(403, 'FORBIDDEN', written.why)
     case 'refused': {
       const edges = written.needsLevel === undefined ? [] : api.edgesBelow(written.needsLevel)
-      return refuse(400, 'BAD_RULE', withOlderEdges(written.why, edges))
+      return {
+        ...refuse(400, 'BAD_RULE', withOlderEdges(written.why, edges)),
+        errors: written.errors,
+      }
     }
     case 'conflict':
-      return refuse(
-        409,
-        'CONFLICT',
-        'the rule was changed meanwhile; nothing was written, try again',
-      )
+      return {
+        ...refuse(
+          409,
+          'CONFLICT',
+          'the rule was changed meanwhile; nothing was written, try again',
+        ),
+        errors: [OUTDATED_INDEX],
+      }
     default:
       return outcomeReply(written.outcome, api.node.status())
   }

@@ -6,6 +6,7 @@
 import { featureLevelOf } from '../lib/releases.ts'
 import type { Work } from '../lib/work.ts'
 import type { Operation } from '../machine/kv/transaction.ts'
+import type { FieldError } from '../model/field-errors.ts'
 import { BY_THE_CLUSTER } from '../model/history/api-types.ts'
 import {
   CHANGES_MAX,
@@ -84,7 +85,12 @@ export type RuleWrite =
   /** Some of the findings refuse it. */
   | { readonly kind: 'guarded'; readonly findings: readonly Finding[] }
   /** `needsLevel`: only because the cluster does not have that feature level */
-  | { readonly kind: 'refused'; readonly why: string; readonly needsLevel?: number }
+  | {
+      readonly kind: 'refused'
+      readonly why: string
+      readonly needsLevel?: number
+      readonly errors?: readonly FieldError[]
+    }
   | { readonly kind: 'forbidden'; readonly why: string }
   | { readonly kind: 'no-room'; readonly why: string }
   | { readonly kind: 'rollout-running'; readonly why: string }
@@ -450,5 +456,7 @@ export function outcomeOf(error: unknown): RuleWrite {
   if (error instanceof NeedsLevel)
     return { kind: 'refused', why: error.message, needsLevel: error.level }
   if (error instanceof Forbidden) return { kind: 'forbidden', why: error.message }
-  return { kind: error instanceof NoRoom ? 'no-room' : 'refused', why: error.message }
+  if (error instanceof NoRoom) return { kind: 'no-room', why: error.message }
+  const { message: why, errors } = error
+  return errors.length === 0 ? { kind: 'refused', why } : { kind: 'refused', why, errors }
 }

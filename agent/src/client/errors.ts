@@ -1,8 +1,19 @@
+import type { Replies } from './api-types.ts'
 import { decodeText } from './encoding.ts'
 import type { Answer } from './transport.ts'
 
+interface FieldError {
+  /** A path in the request, such as `paths.0.to.1`. */
+  readonly field: string
+  readonly message: string
+}
+
+type Findings = NonNullable<Replies['POST /v1/rules']['findings']>
+
 interface Details {
   readonly code: string
+  readonly errors?: readonly FieldError[] | undefined
+  readonly findings?: Findings | undefined
   readonly status?: number
   readonly inDoubt?: boolean
 }
@@ -19,9 +30,15 @@ export class ClientError extends Error {
   readonly status: number | null
   /** An attempt was left unanswered or got a 500, so a write may have taken effect, or still may. False: it has not, and never will. */
   readonly inDoubt: boolean
+  /** The mistakes by field, if the response names them. */
+  readonly errors?: readonly FieldError[]
+  /** What the guards have found, if they have refused the change. */
+  readonly findings?: Findings
 
-  constructor(message: string, { code, status, inDoubt = false }: Details) {
+  constructor(message: string, { code, status, inDoubt = false, errors, findings }: Details) {
     super(message)
+    if (errors) this.errors = errors
+    if (findings) this.findings = findings
     this.code = code
     this.status = status ?? null
     this.inDoubt = inDoubt
@@ -40,18 +57,22 @@ export function withPortHint(error: ClientError): ClientError {
 export function refusalOf({ status, headers, body, inDoubt }: Answer): ClientError {
   const type = headers['content-type'] ?? ''
   const text = type.includes('html') ? '' : decodeText(body).trim()
-  const { code, detail } = type.includes('json') ? parseProblem(text) : { code: '', detail: text }
+  const { detail, ...problem } = type.includes('json')
+    ? parseProblem(text)
+    : { code: '', detail: text }
   return new ClientError(detail || `HTTP ${status}`, {
-    code,
+    ...problem,
     status,
     inDoubt: inDoubt || status === 500,
   })
 }
 
-function parseProblem(text: string): { code: string; detail: string } {
+function parseProblem(text: string): Details & { detail: string } {
   try {
-    const { code, detail } = JSON.parse(text) as { code?: unknown; detail?: unknown }
-    return { code: String(code ?? ''), detail: String(detail ?? '') }
+    const { code, detail, errors, findings } = JSON.parse(text) as Partial<Details> & {
+      detail?: unknown
+    }
+    return { code: String(code ?? ''), detail: String(detail ?? ''), errors, findings }
   } catch {
     return { code: '', detail: text }
   }

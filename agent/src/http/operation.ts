@@ -80,11 +80,13 @@ export const problem = z
     errors: z
       .array(z.strictObject({ field: z.string(), message: z.string() }))
       .optional()
-      .describe('For a site: the mistakes by field.'),
+      .describe(
+        'The mistakes by field. The field `index`: the rule or site was changed meanwhile.',
+      ),
     findings: z
       .array(finding)
       .optional()
-      .describe('With GUARD_REFUSED: what the guards have found.'),
+      .describe('With GUARD_REFUSED and SERVERS_SILENT: what the guards have found.'),
     leader: z.strictObject({ id: z.string(), address: z.string() }).nullable(),
     retryable: z.boolean().describe('Nothing was changed, so the same request can be sent again.'),
   })

@@ -2,6 +2,7 @@
 
 import { STATUS_CODES } from 'node:http'
 import { unreachable } from '../lib/assert.ts'
+import type { FieldError } from '../model/field-errors.ts'
 import type { Finding } from '../model/rules/guards.ts'
 import type { NodeStatus, WriteOutcome } from '../node/node-api.ts'
 
@@ -91,7 +92,7 @@ export interface Problem {
   readonly status: number
   readonly code: string
   readonly detail: string
-  readonly errors?: readonly { readonly field: string; readonly message: string }[] | undefined
+  readonly errors?: readonly FieldError[] | undefined
   /** Why guards refuse a change of rules. */
   readonly findings?: readonly Finding[] | undefined
   /** Nothing was changed, so the client may send the same request again. */

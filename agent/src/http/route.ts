@@ -12,9 +12,11 @@
  * A request for `handle` passes, in this order: `admission.ts`, `guard`, the body's schema, the check that the feature is on,
  * `barrier`, and the leader. If the log does not take a write of the handler (`WriteFailed`), the reply says why.
  */
+
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { z } from 'zod'
 import type { Json } from '../lib/json-type.ts'
+import { fieldErrorOf, IN_PLAIN_WORDS } from '../model/field-errors.ts'
 import { WriteFailed } from '../platform/records.ts'
 import { checkBodyHeaders, readJsonBody } from './body.ts'
 import {
@@ -212,9 +214,11 @@ async function parseBody<Body>(
     (await readJsonBody(incoming, { budget: api.bodyBudget, bytesMax }))
   if (isRefusal(read)) return read
   const { value = {} } = read
-  const parsed = spec.schema.safeParse(value)
+  const parsed = spec.schema.safeParse(value, IN_PLAIN_WORDS)
   if (parsed.success) return { body: parsed.data, text: JSON.stringify(value) }
-  return refuse(400, 'BAD_BODY', spec.expected ?? firstFault(parsed.error))
+  if (spec.expected !== undefined) return refuse(400, 'BAD_BODY', spec.expected)
+  const errors = parsed.error.issues.slice(0, 1).map(fieldErrorOf)
+  return { ...refuse(400, 'BAD_BODY', firstFault(parsed.error)), errors }
 }
 
 /** Parameters that the schema does not name are ignored. */
@@ -223,7 +227,7 @@ export function parseQuery<Schema extends z.ZodObject>(
   query: ReadonlyMap<string, string>,
 ): z.ZodSafeParseResult<z.output<Schema>> {
   const given = Object.keys(schema.shape).map(name => [name, query.get(name)])
-  return schema.safeParse(Object.fromEntries(given))
+  return schema.safeParse(Object.fromEntries(given), IN_PLAIN_WORDS)
 }
 
 /** `files.0.name: must not be empty` */

@@ -52,6 +52,11 @@ export function doubtAbout({ node, key, issuer }: Proof, lines: Lines): string |
   return `this key of ${node} is unknown, and a removed voter could have signed its certificate`
 }
 
+/** For a name that no member has. */
+function isRevoked({ node, key }: Proof, lines: Lines): boolean {
+  return everyKeyOf(lines, node).includes(key) || revocationsIn(lines).keys.includes(key)
+}
+
 /** Like `doubtAbout`, for a name that no member has. */
 export function doubtAboutNewcomer(proof: Proof, lines: Lines): string | null {
   const { node, key } = proof
@@ -133,7 +138,7 @@ export class Trust {
   /** The peer may be a voter that has joined since. Removing that one would be the wrong cure. */
   #doubtAboutUnknown(proof: Proof): string | null {
     const doubt = doubtAboutNewcomer(proof, this.#lines)
-    if (doubt === null || !this.#mayBeStale || !doubt.includes('is unknown')) return doubt
+    if (doubt === null || !this.#mayBeStale || isRevoked(proof, this.#lines)) return doubt
     return `${doubt}. If ${proof.node} is a member, the node that refuses it was down when it joined: start a voter that this node knows, or see "Replace a node" in the manual's troubleshooting for this node`
   }
 

@@ -56,17 +56,17 @@ t.test('each kind of rule that people write has a form', async t => {
 
 t.test("the API's errors stand at their fields", async t => {
   const fields = placedFields(siteSections(true), valuesOf(WHOLE_SITE))
-  const placed = (message: string) => Object.fromEntries(faultsOf(message, fields))
-  t.strictSame(placed('paths.0.to.1: is no server; give HOST:PORT; limits.0.rate: too high'), {
-    'paths.0.to': 'Is no server; give HOST:PORT',
+  const placed = (errors: Record<string, string>) => {
+    const list = Object.entries(errors).map(([field, message]) => ({ field, message }))
+    return Object.fromEntries(faultsOf('the whole', list, fields))
+  }
+  t.strictSame(placed({ 'paths.0.to.1': 'is no server; give one', 'limits.0.rate': 'too high' }), {
+    'paths.0.to': 'Is no server; give one',
     'limits.0.rate': 'Too high',
   })
-  t.strictSame(placed('site "a; \\"b": bodySize "20m": too small; reason is missing'), {
-    bodySize: 'Too small',
-    reason: 'This is missing',
-  })
-  t.strictSame(placed('"X-Empty": is no name'), { headers: '"X-Empty": is no name' })
-  t.strictSame(placed('to reach it, wait'), { '': 'To reach it, wait' })
+  t.strictSame(placed({ 'headers.X-Empty': 'is no name' }), { headers: '"X-Empty": is no name' })
+  t.strictSame(placed({ index: 'is old', reason: 'x' }), { '': 'The whole', reason: 'X' })
+  t.strictSame(placed({}), { '': 'The whole' })
 })
 
 t.test('a pool is green only if a server is up and healthy, and none fails', async t => {

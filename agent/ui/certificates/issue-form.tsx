@@ -2,7 +2,7 @@
 import type { JSX } from 'preact'
 import { fieldsOf, optionsOf, type Section, type Values } from '../forms/fields.ts'
 import { Form } from '../forms/form.tsx'
-import { messageOf, postJson } from '../lib/api.ts'
+import { postJson } from '../lib/api.ts'
 import { commandWith } from '../lib/format.ts'
 import type { Done } from '../parts/actions.tsx'
 
@@ -84,13 +84,7 @@ function commandOf(values: Values): string {
 }
 
 async function issue(values: Values): Promise<Done> {
-  const { name } = await postJson<{ name: string }>('/v1/certificates/issue', values).catch(
-    (error: unknown) => {
-      const [, terms] =
-        /^(read the CA's terms .*) and add --agree-tos$/.exec(messageOf(error)) ?? []
-      throw terms ? new Error(`agreeToTerms: ${terms}, and agree`) : error
-    },
-  )
+  const { name } = await postJson<{ name: string }>('/v1/certificates/issue', values)
   return { message: `Ordering a certificate for ${name}` }
 }
 

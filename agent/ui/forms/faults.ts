@@ -1,45 +1,44 @@
 /** Puts the API's errors at the fields that they name. */
+import type { FieldError } from '../../src/model/field-errors.ts'
 import { capitalize } from '../lib/format.ts'
 import type { PlacedField } from './fields.ts'
 
 /** By the path of the field. The path '' has what concerns no single field. */
 export type Faults = ReadonlyMap<string, string>
 
-/** `limit "login": ` */
-const SUBJECT = /^\w+ "(?:[^"\\]|\\.)*["…]: /
-/** `rate: …`, `rate "5": …` or `rate is missing` */
-const NAMED = /^([\w.-]+)(?::\s*| (?=is missing|["\d[{-]|true:|false:))(.*)$/s
-const QUOTED = /^"(?:[^"\\]|\\.)*"/
-
-export function faultsOf(message: string, fields: readonly PlacedField[]): Faults {
+/** @param message the error as a whole, which is shown unless each of its parts has a field */
+export function faultsOf(
+  message: string,
+  errors: readonly FieldError[],
+  fields: readonly PlacedField[],
+): Faults {
   const faults = new Map<string, string>()
-  let path = ''
-  for (const part of message.replace(SUBJECT, '').split('; ')) {
-    // A part that names no field continues the one before it.
-    const [own = path, text = part] = placeOf(part, fields) ?? []
-    path = own
-    faults.set(path, faults.has(path) ? `${faults.get(path)}; ${text}` : capitalize(text))
+  if (errors.length === 0) faults.set('', capitalize(message))
+  for (const error of errors) {
+    const field = fieldOf(error, fields)
+    if (field === undefined) {
+      faults.set('', capitalize(message))
+      continue
+    }
+    const text = withEntryName(error, field)
+    const earlier = faults.get(field.path)
+    faults.set(field.path, earlier === undefined ? capitalize(text) : `${earlier}; ${text}`)
   }
   return faults
 }
 
-function placeOf(part: string, fields: readonly PlacedField[]): [string, string] | null {
-  const [, name = '', text = ''] = NAMED.exec(part) ?? []
-  const named =
-    fields.findLast(({ path }) => `${name}.`.startsWith(`${path}.`)) ??
-    fields.find(({ path }) => path.startsWith(`${name}.`))
-  if (named) return [named.path, text === 'is missing' ? 'this is missing' : plain(text, named)]
-  const [quoted] = QUOTED.exec(part) ?? []
-  const holder = quoted && fields.findLast(({ value }) => JSON.stringify(value)?.includes(quoted))
-  return holder ? [holder.path, part] : null
+/** The innermost field around the error's, or else the first field within it. */
+function fieldOf({ field }: FieldError, fields: readonly PlacedField[]): PlacedField | undefined {
+  return (
+    fields.findLast(({ path }) => `${field}.`.startsWith(`${path}.`)) ??
+    fields.find(({ path }) => path.startsWith(`${field}.`))
+  )
 }
 
-/** The reader sees the value above the message. */
-function plain(text: string, { value }: PlacedField): string {
-  const repeated = `${JSON.stringify(value)}: `
-  return (text.startsWith(repeated) ? text.slice(repeated.length) : text)
-    .replace(/^Invalid input: expected number.*/, 'must be a number')
-    .replace(/^Invalid input: expected int.*/, 'must be a whole number')
+/** One field has all entries of a map, such as the headers. */
+function withEntryName({ field, message }: FieldError, { path, value }: PlacedField): string {
+  const name = field.startsWith(`${path}.`) && !Array.isArray(value) && field.slice(path.length + 1)
+  return name ? `"${name}": ${message}` : message
 }
 
 /** A valid change that looks like a mistake. The form offers to make it anyway. */

@@ -1,7 +1,7 @@
 /** A form in a dialog. While the reader types, the API's preview checks it, and the equal command follows. */
 import type { ComponentChildren, JSX } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
-import { describeError, isOutdated, messageOf } from '../lib/api.ts'
+import { describeError, errorsOf, isOutdated, messageOf } from '../lib/api.ts'
 import type { Intent } from '../lib/intent.ts'
 import { type Done, useAction, useDialog } from '../parts/actions.tsx'
 import { Button, Notice, type Parent } from '../parts/basics.tsx'
@@ -84,7 +84,9 @@ export function Form(props: FormProps): JSX.Element {
     if (checked.isFinal)
       attributes.ref.current?.querySelector<HTMLElement>('[aria-invalid=true]')?.focus()
   }, [checked])
-  const faults: Faults = checked.error ? faultsOf(messageOf(checked.error), fields) : new Map()
+  const faults: Faults = checked.error
+    ? faultsOf(messageOf(checked.error), errorsOf(checked.error), fields)
+    : new Map()
   const verdict = <Verdict {...checked} text={faults.get('')} reopen={reopen} />
   const onKeyDown = (event: KeyboardEvent): void => {
     const isFirstEscape =

@@ -9,6 +9,8 @@ import {
 } from '../../src/client/client.ts'
 import { expectSuccess } from '../../src/client/errors.ts'
 import { indexOf } from '../../src/client/requests.ts'
+import { BadFields, type FieldError, OUTDATED_INDEX } from '../../src/model/field-errors.ts'
+import type { Finding } from '../../src/model/rules/guards.ts'
 import { capitalize } from './format.ts'
 import { headersOf, type Intent } from './intent.ts'
 import { Store } from './store.ts'
@@ -94,7 +96,19 @@ export function codeOf(error: unknown): string {
 
 /** Whether a write has named the index of a rule or site that has another one by now. */
 export function isOutdated(error: unknown): boolean {
-  return codeOf(error) === 'CONFLICT' && messageOf(error).includes('meanwhile')
+  return (
+    codeOf(error) === 'CONFLICT' &&
+    errorsOf(error).some(({ field }) => field === OUTDATED_INDEX.field)
+  )
+}
+
+/** Empty if the error names no fields. */
+export function errorsOf(error: unknown): readonly FieldError[] {
+  return error instanceof ClientError || error instanceof BadFields ? (error.errors ?? []) : []
+}
+
+export function findingsOf(error: unknown): readonly Finding[] {
+  return error instanceof ClientError ? (error.findings ?? []) : []
 }
 
 export function describeError(error: unknown): string {

@@ -1,8 +1,9 @@
 /** Gives a pool the servers of its canary, as `canary remove --promote` does. */
 import type { JSX } from 'preact'
 import type { ListedRule } from '../../src/model/rules/api-types.ts'
+import { messagesOf } from '../../src/model/rules/guards.ts'
 import { Overridable } from '../forms/faults.ts'
-import { askJson, statusOf } from '../lib/api.ts'
+import { askJson, findingsOf, statusOf } from '../lib/api.ts'
 import { capitalize, commandLine } from '../lib/format.ts'
 import { ask, Confirm, type Done } from '../parts/actions.tsx'
 import { Notice } from '../parts/basics.tsx'
@@ -49,7 +50,8 @@ export async function askToPromote(name: string): Promise<void> {
     () => null,
     (error: unknown) => {
       if (!(error instanceof Overridable)) throw error
-      return capitalize(error.message.replace('nothing was changed: ', ''))
+      const refusing = findingsOf(error.cause).filter(({ refuses }) => refuses)
+      return capitalize(messagesOf(refusing).join('; ') || error.message)
     },
   )
   ask(<Promotion canary={canary} stable={stable} next={next} warning={warning} />)

@@ -30,7 +30,7 @@ export async function withGuards<Result>(
   try {
     return await send({ guards: GUARDS })
   } catch (error) {
-    if (codeOf(error) === GUARD_REFUSED) throw new Overridable(messageOf(error))
+    if (codeOf(error) === GUARD_REFUSED) throw new Overridable(messageOf(error), { cause: error })
     // An agent before 1.3 rejects the field.
     if (codeOf(error) !== 'BAD_BODY') throw error
     if (!changesBackends) return send({})

@@ -1,6 +1,7 @@
 /** From the values of a form to the change of a rule, and to the command that makes the same change. */
 
 import { parseDuration } from '../../src/lib/duration.ts'
+import { badField } from '../../src/model/field-errors.ts'
 import type { ListedRule, RuleChange } from '../../src/model/rules/api-types.ts'
 import { LEADERS_FIELDS } from '../../src/model/rules/leaders-fields.ts'
 import {
@@ -156,5 +157,5 @@ function commonFields({ isLasting }: KindForm, stored: Stored | null): FieldSpec
 function endOf(lifetime: string, now: number): string {
   const ms = parseDuration(lifetime.replace(/^(\d+)d/, (_, days) => `${24 * days}h`)) ?? 0
   if (ms >= 1000 && ms <= 3650 * 86_400_000) return new Date(now + ms).toISOString()
-  throw new Error('for: must be a duration from 1s to 3650d, such as 30m, 2h or 7d')
+  throw badField('for', 'must be a duration from 1s to 3650d, such as 30m, 2h or 7d')
 }

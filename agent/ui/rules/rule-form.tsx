@@ -2,6 +2,7 @@
 
 import type { JSX } from 'preact'
 import { withQuery } from '../../src/client/encoding.ts'
+import { badField } from '../../src/model/field-errors.ts'
 import type {
   ListedRule,
   RuleChange,
@@ -11,7 +12,7 @@ import type {
 import { messagesOf } from '../../src/model/rules/guards.ts'
 import type { Values } from '../forms/fields.ts'
 import { Form } from '../forms/form.tsx'
-import { askJson, codeOf, getJson, isOutdated, messageOf, postJson, statusOf } from '../lib/api.ts'
+import { askJson, getJson, isOutdated, postJson, statusOf } from '../lib/api.ts'
 import { ask, attempt, type Done, useDialog } from '../parts/actions.tsx'
 import { Button, Notice } from '../parts/basics.tsx'
 import { ReloadNote } from './gateways.tsx'
@@ -66,18 +67,14 @@ function RuleForm({ draft, title, stored, given, reopen }: RuleFormProps): JSX.E
         return []
       },
     )
-  /** The API names no field for a bad id. It is the id if even the removal gets the same error. */
-  const blameId = async (error: unknown, change: RuleChange): Promise<never> => {
-    if (reopen) throw error
-    if (isOutdated(error)) throw new Error(`id: this ${kind} exists; edit it in the list`)
-    const other = await preview({ ...change, rule: null }).catch(messageOf)
-    const message = messageOf(error)
-    const isId = codeOf(error) === 'BAD_RULE' && other === message
-    throw isId ? new Error(message.replace(/^\w+ ".*?["…]: /, 'id: ')) : error
+  /** A new rule expects that no rule has its id. */
+  const explainConflict = (error: unknown): never => {
+    if (reopen || !isOutdated(error)) throw error
+    throw badField('id', `this ${kind} exists; edit it in the list`)
   }
   const save = async (values: Values, isForced: boolean): Promise<Done> => {
     const change = draft.change(values)
-    await preview(change).catch(error => blameId(error, change))
+    await preview(change).catch(explainConflict)
     const changesBackends = kind === 'pool' && stored !== null
     const { warnings = [], findings } = await withGuards({ isForced, changesBackends }, fields =>
       postJson<RulesChanged>('/v1/rules', { changes: [change], ...fields }),
@@ -95,7 +92,7 @@ function RuleForm({ draft, title, stored, given, reopen }: RuleFormProps): JSX.E
       command={(values, isForced) => draft.command(values, isForced)}
       preview={async (values, signal) => {
         const change = draft.change(values)
-        const warnings = await preview(change, signal).catch(error => blameId(error, change))
+        const warnings = await preview(change, signal).catch(explainConflict)
         const lines = [draft.form.warning?.(values), ...warnings].filter(Boolean)
         return (
           lines.length > 0 &&

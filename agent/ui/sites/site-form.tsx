@@ -1,6 +1,7 @@
 /** Creates and edits a site. */
 
 import type { JSX } from 'preact'
+import { badField } from '../../src/model/field-errors.ts'
 import type { SiteChanged, SiteInfo, SitePut } from '../../src/model/sites/api-types.ts'
 import { behindOf, namesBehind } from '../../src/model/sites/gateways.ts'
 import { Overridable } from '../forms/faults.ts'
@@ -58,7 +59,7 @@ function SiteForm({ stored, file }: SiteFormProps): JSX.Element {
     const json = { spec: specOf(values), index: stored?.index ?? 0, binding, ...options } as SitePut
     return putSite(String(name), json, signal).catch((error: unknown) => {
       if (codeOf(error) === 'SERVERS_SILENT') throw new Overridable(messageOf(error))
-      if (isOutdated(error) && !stored) throw new Error('name: this site exists; edit it there')
+      if (isOutdated(error) && !stored) throw badField('name', 'this site exists; edit it there')
       throw error
     })
   }

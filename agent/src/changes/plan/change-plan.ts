@@ -226,14 +226,21 @@ export class ChangePlan implements RuleView {
     throw new NeedsLevel(featureLevelOf(part.since), aboutRule(kind, id, needsUpgrade(part)))
   }
 
+  /** The first rule that this rule requires, and that will not be active. */
+  missingFor(kind: RuleKind, rule: CommonFields): { kind: string; id: string } | undefined {
+    const { kinds } = this.#rules
+    const required = kind.requires?.(rule) ?? []
+    const missing = required.find(([of, other]) => !this.all(kindNamed(kinds, of)).has(other))
+    return missing && { kind: missing[0], id: missing[1] }
+  }
+
   /** What this rule requires and lacks; for a removal, which rule requires it. */
   #unmet(kind: RuleKind, id: string, rule: CommonFields | null): string | null {
     const { kinds } = this.#rules
     if (rule !== null) {
-      const [name, missing] =
-        kind.requires?.(rule).find(([of, other]) => !this.all(kindNamed(kinds, of)).has(other)) ??
-        []
-      return name ? `there is no ${name} ${missing}; create it with "raft-nginx ${name} set"` : null
+      const missing = this.missingFor(kind, rule)
+      if (missing === undefined) return null
+      return `there is no ${missing.kind} ${missing.id}; create it with "raft-nginx ${missing.kind} set"`
     }
     this.#required ??= requiredIn(kinds, this)
     const user = this.#required.get(`${kind.name}/${id}`)

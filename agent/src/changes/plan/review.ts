@@ -6,12 +6,17 @@ import type { Reviewer, RuleKind } from '../../model/rules/kind.ts'
 import type { StoredRule } from '../active/rule-set.ts'
 import { ChangePlan } from './change-plan.ts'
 import { snapshotOf } from './snapshot.ts'
-import { BadRule, badRule, kindNamed } from './validation.ts'
+import { BadRule, kindNamed } from './validation.ts'
+
+export interface ReviewFault extends RuleFault {
+  /** The rule is refused because it requires this one. */
+  readonly missing?: { readonly kind: string; readonly id: string } | undefined
+}
 
 export interface Review {
   /** The rules that would be written, as they would be stored. */
   readonly after: readonly RuleChange[]
-  readonly faults: readonly RuleFault[]
+  readonly faults: readonly ReviewFault[]
   /** For guards. It lacks the changes that were refused. */
   readonly plan: ChangePlan
 }
@@ -28,7 +33,9 @@ export function reviewChanges(
 ): Review {
   const rules = snapshotOf(kinds, stored)
   const plan = new ChangePlan(rules, 0, nowMs)
-  const faults = changes.flatMap(change => refusalOf(plan, kindNamed(kinds, change.kind), change))
+  const faults: ReviewFault[] = changes.flatMap(change =>
+    refusalOf(plan, kindNamed(kinds, change.kind), change),
+  )
   const after = changes.flatMap(({ kind, id }) => {
     const rule = plan.writes.get(`${kind}/${id}`)
     return rule === undefined ? [] : { kind, id, rule: rule && { ...rule } }
@@ -38,7 +45,10 @@ export function reviewChanges(
     const active = new Map(own.map(({ id, rule }) => [id, rule?.off ? null : rule]))
     for (const [id, rule] of active) {
       const fault = plan.conflictOf(kind, id, rule)
-      if (fault !== null) faults.push({ kind: kind.name, id, fault })
+      if (fault === null) continue
+      const isUnmet = rule && !kind.conflict?.(id, rule, plan)
+      const missing = isUnmet ? plan.missingFor(kind, rule) : undefined
+      faults.push({ kind: kind.name, id, fault, missing })
     }
     const reviewer = active.size > 0 && finish(rules.reviewerOf(kind))
     if (reviewer) faults.push(...reviewed(kind, reviewer, active))
@@ -52,8 +62,7 @@ function refusalOf(plan: ChangePlan, kind: RuleKind, change: RuleChange): RuleFa
     return []
   } catch (error) {
     if (!(error instanceof BadRule)) throw error
-    const fault = error.message.replace(badRule(kind, change.id, '').message, '')
-    return [{ kind: kind.name, id: change.id, fault }]
+    return [{ kind: kind.name, id: change.id, fault: error.fault }]
   }
 }
 

@@ -1,12 +1,23 @@
 /** Checks one rule: before the command line sends it, before the leader stores it, and when an agent reads it. */
 import type { z } from 'zod'
 import { meantBy } from '../../lib/nearest.ts'
+import { type FieldError, fieldErrorOf, IN_PLAIN_WORDS } from '../../model/field-errors.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
 
 /** The message names the rule and its mistake. */
 export class BadRule extends Error {
   override readonly name = 'BadRule'
+  /** The message without the rule's name. */
+  readonly fault: string
+  /** For forms; empty if the mistake is not that of a field. The rule's id is the field `id`. */
+  readonly errors: readonly FieldError[]
+
+  constructor(message: string, fault = message, errors: readonly FieldError[] = []) {
+    super(message)
+    this.fault = fault
+    this.errors = errors
+  }
 }
 
 /** A write needs a feature level that the cluster does not have. */
@@ -29,6 +40,7 @@ export class RolloutRunning extends BadRule {
 }
 
 const SHOWN_CHARS_MAX = 100
+const ERRORS_MAX = 20
 
 function shown(value: unknown): string {
   const text = JSON.stringify(value)
@@ -39,8 +51,13 @@ export function aboutRule(kind: RuleKind, id: string, text: string): string {
   return `${kind.name} ${shown(id)}: ${text}`
 }
 
-export function badRule(kind: RuleKind, id: string, fault: string): BadRule {
-  return new BadRule(aboutRule(kind, id, fault))
+export function badRule(
+  kind: RuleKind,
+  id: string,
+  fault: string,
+  errors?: readonly FieldError[],
+): BadRule {
+  return new BadRule(aboutRule(kind, id, fault), fault, errors)
 }
 
 /** @param name `kind/id` */
@@ -59,9 +76,10 @@ export function kindNamed(kinds: readonly RuleKind[], name: string): RuleKind {
 
 /** The id in its one spelling. @throws BadRule */
 export function parseId(kind: RuleKind, id: string): string {
-  const parsed = kind.id.safeParse(id)
+  const parsed = kind.id.safeParse(id, IN_PLAIN_WORDS)
   if (parsed.success) return parsed.data
-  throw badRule(kind, id, parsed.error.issues[0]?.message ?? 'invalid id')
+  const message = parsed.error.issues[0]?.message ?? 'invalid id'
+  throw badRule(kind, id, message, [{ field: 'id', message }])
 }
 
 /** Checks new fields, before `parseRule` gives them their one spelling. @throws BadRule */
@@ -84,8 +102,12 @@ export function warningsOf(
 export function parseRule(kind: RuleKind, id: string, fields: unknown): CommonFields {
   const parsed = kind.schema.safeParse(fields)
   if (!parsed.success) {
-    const { error = parsed.error } = kind.schema.safeParse(fields, { reportInput: true })
-    throw badRule(kind, id, error.issues.map(issue => issueText(kind, issue)).join('; '))
+    const { error = parsed.error } = kind.schema.safeParse(fields, {
+      ...IN_PLAIN_WORDS,
+      reportInput: true,
+    })
+    const text = error.issues.map(issue => issueText(kind, issue)).join('; ')
+    throw badRule(kind, id, text, error.issues.slice(0, ERRORS_MAX).map(fieldErrorOf))
   }
   const fault = kind.fault?.(parsed.data, id) ?? null
   if (fault !== null) throw badRule(kind, id, fault)
@@ -100,7 +122,7 @@ function issueText({ schema }: RuleKind, issue: z.core.$ZodIssue): string {
     return `unknown field ${shown(name)}${meant === null ? '' : `, did you mean ${meant}?`}`
   }
   if (field === '') return issue.message
-  if (issue.code === 'invalid_key') return `${shown(issue.input)}: ${issue.issues[0]?.message}`
+  if (issue.code === 'invalid_key') return `${shown(issue.input)}: ${issue.message}`
   if (issue.input === undefined) return `${field} is missing`
   return `${field} ${shown(issue.input)}: ${issue.message}`
 }

@@ -20,7 +20,9 @@ export const tlsQuestion = z.strictObject({
 })
 
 export const tlsFaults = z.strictObject({
-  faults: z.array(z.strictObject({ name: z.string(), fault: z.string() })),
+  faults: z.array(
+    z.strictObject({ name: z.string(), fault: z.string(), field: z.string().optional() }),
+  ),
 })
 
 export const exportedFile = z.strictObject({

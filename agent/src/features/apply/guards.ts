@@ -137,10 +137,10 @@ export async function tlsMistakes(
     const { faults } = parseBody<TlsFaults>(
       await client.with({ mayWrite: true }).expect({ ...request, repeatable: true }),
     )
-    for (const { name, fault } of faults) {
+    for (const { name, fault, field = 'tls' } of faults) {
       const entry = entries.find(({ section, id }) => section.kind.name === 'site' && id === name)
       mistakes.push({
-        line: entry?.lineOf(fault.split(':')[0] ?? '') ?? 1,
+        line: entry?.lineOf(field) ?? 1,
         text: `site ${name}: ${fault}`,
       })
     }

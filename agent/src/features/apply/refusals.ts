@@ -1,5 +1,5 @@
 /** What the leader would refuse, each at its line of the file. */
-import type { RuleFault } from '../../model/rules/api-types.ts'
+import type { ReviewFault } from '../../changes/plan/review.ts'
 import type { SiteSpec } from '../../model/sites/site.ts'
 import type { Stored } from './declared.ts'
 import type { Entry } from './file/entries.ts'
@@ -16,7 +16,7 @@ interface Situation {
 }
 
 export function mistakesOf(
-  faults: readonly RuleFault[],
+  faults: readonly ReviewFault[],
   { entries, wanted, after, isOffline }: Situation,
 ): Mistake[] {
   // Such a pool is missing only because of a mistake that is named already.
@@ -28,23 +28,30 @@ export function mistakesOf(
   const poolProblem = (pool: string): string | null => {
     if (after('pool').has(pool)) return `the pool ${pool} is off`
     if (isOffline || inFile.has(`pool/${pool}`) || inFile.has(`site/${pool}`)) return null
-    const meant = didYouMean(pool, [...after('pool').keys()])
-    return `there is no pool ${pool}${meant.startsWith(',') ? meant : '; add it below pools:'}`
+    return `there is no pool ${pool}${didYouMean(pool, [...after('pool').keys()], 'add it below pools:')}`
   }
-  return faults.flatMap(({ kind, id, fault }) => {
+  return faults.flatMap(({ kind, id, fault, missing }) => {
     const entry = wanted.get(`${kind}/${id}`)?.entry
     if (entry === undefined)
       return {
         line: 1,
         text: `${kind} ${id} is no longer in the file, but cannot be removed: ${fault}`,
       }
-    const [, pool] = /^there is no pool (\S+);/.exec(fault) ?? []
+    const pool = missing?.kind === 'pool' ? missing.id : missingOfCanary(kind, id, after)
     if (pool === undefined) return { line: entry.lineOf(''), text: `${titleOf(entry)}: ${fault}` }
     const problem = poolProblem(pool)
     return problem === null
       ? []
       : { line: lineOfPool(entry, pool), text: `${titleOf(entry)}: ${problem}` }
   })
+}
+
+/** A canary needs the pool of its id too. One that is invalid is not in `after`. */
+function missingOfCanary(kind: string, id: string, after: Stored): string | undefined {
+  const canary = kind === 'canary' ? after(kind).get(id)?.rule : undefined
+  const isMissing = (pool: string) => !after('pool').has(pool) || after('pool').get(pool)?.rule.off
+  const { to } = canary ?? {}
+  return canary && [id, String(to)].find(isMissing)
 }
 
 function lineOfPool(entry: Entry, pool: string): number {

@@ -3,6 +3,7 @@
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { isRefusal, type Refusal, refuse } from '../../http/reply.ts'
 import type { Request } from '../../http/route.ts'
+import { errorText, type FieldError } from '../../model/field-errors.ts'
 import type { SiteCertificates } from '../../model/sites/certificate.ts'
 import { namesOf } from '../../model/sites/parts.ts'
 import type { TlsFaults, TlsQuestion } from './api-types.ts'
@@ -13,6 +14,10 @@ export const NO_SITES: Refusal = refuse(501, 'NO_KEYS', 'sites need the key-valu
 export interface Service {
   readonly rules: RuleBook | null
   readonly certificates: SiteCertificates | null
+}
+
+function tlsFaultOf(name: string, error: FieldError): TlsFaults['faults'][number] {
+  return { name, fault: errorText([error]), field: error.field }
 }
 
 export async function checkTls(
@@ -30,13 +35,13 @@ export async function checkTls(
   await certificates.refresh()
   const faults = body.sites.flatMap(site => {
     const fault = certificates.fault(site.name, site, !unrestricted)
-    return fault === null ? [] : { name: site.name, fault }
+    return fault === null ? [] : tlsFaultOf(site.name, fault)
   })
   // Only admins choose CAs. The leader's job does all that the other sites need.
   if (faults.length > 0 || body.preview || !unrestricted) return { faults }
   for (const site of body.sites) {
     const fault = await certificates.prepare(site.name, site)
-    if (fault !== null) return { faults: [{ name: site.name, fault }] }
+    if (fault !== null) return { faults: [tlsFaultOf(site.name, fault)] }
   }
   return { faults }
 }

@@ -3,6 +3,7 @@
 import { randomUUID } from 'node:crypto'
 import { featureLevelOf } from '../../lib/releases.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
+import { BadFields } from '../../model/field-errors.ts'
 import { isWildcard } from '../../model/host-names.ts'
 import { ownKey, type StoreKey } from '../../platform/key-file.ts'
 import { ROUTE_OVERRIDE, strictRefusal } from '../../platform/strict.ts'
@@ -296,7 +297,9 @@ export async function register(
   const signal = AbortSignal.timeout(CA_MS)
   const { meta } = await new Acme({ authority, key: '', signal }).directory()
   if (meta.termsOfService && !known && !request.agreeToTerms) {
-    throw new Error(`read the CA's terms at ${meta.termsOfService} and add --agree-tos`)
+    const advice = `read the CA's terms at ${meta.termsOfService}`
+    const error = { field: 'agreeToTerms', message: `${advice}, and agree` }
+    throw new BadFields([error], `${advice} and add --agree-tos`)
   }
   checkProfile(profile, Object.keys(meta.profiles ?? {}))
   const { acme } = await openAccount(

@@ -1,4 +1,5 @@
 /** `/v1/certificates`, and the responses to ACME challenges. `certificates.ts` has the overview. */
+
 import { X509Certificate } from 'node:crypto'
 import { z } from 'zod'
 import { index, inPath, query, TEXT } from '../../http/operation.ts'
@@ -9,6 +10,7 @@ import { contentReply, noStore, type Refusal, refuse } from '../../http/reply.ts
 import { FOR_ADMINS, type Request, type RouteOf, route } from '../../http/route.ts'
 import { isStrict, WITH_STRICT_MODE } from '../../http/strict-mode.ts'
 import { messageOf } from '../../lib/error-message.ts'
+import { BadFields } from '../../model/field-errors.ts'
 import { normalName } from '../../model/host-names.ts'
 import { keyFromFile } from '../../platform/key-file.ts'
 import { commit, WriteFailed } from '../../platform/records.ts'
@@ -328,5 +330,6 @@ function writeOf({ store }: Certificates, request: Request<unknown>, summary?: s
 function refused(error: unknown): Refusal {
   if (error instanceof WriteFailed) throw error
   if (error instanceof Forbidden) return refuse(403, 'FORBIDDEN', error.message)
-  return refuse(409, 'CERTIFICATE_REFUSED', messageOf(error))
+  const errors = error instanceof BadFields ? error.errors : undefined
+  return { ...refuse(409, 'CERTIFICATE_REFUSED', messageOf(error)), errors }
 }

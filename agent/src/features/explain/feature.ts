@@ -4,6 +4,7 @@ import type { RuleBook } from '../../changes/rule-book.ts'
 import { type Refusal, refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, route } from '../../http/route.ts'
 import { EXPLAIN_PATH, type Explanation, explainRequest, explanation } from '../../model/explain.ts'
+import { BadFields } from '../../model/field-errors.ts'
 import { hasReached } from '../../model/gateways/progress.ts'
 import { obstacleOf } from '../../model/gateways/state.ts'
 import type { Site } from '../../model/sites/site.ts'
@@ -12,7 +13,7 @@ import type { SiteFollower } from '../certificates/feature.ts'
 import type { LocalGateway } from '../compiler/feature.ts'
 import type { Agent, Feature } from '../feature.ts'
 import { serversOfPool } from '../pools/feature.ts'
-import { BadQuestion, visitOf } from './visit.ts'
+import { visitOf } from './visit.ts'
 import type { World } from './world.ts'
 
 const BARRIER_MS = 1_000
@@ -63,7 +64,8 @@ export const EXPLAIN: Feature<Service, { [Name in keyof Needs]: Needs[Name] | nu
             const { explain } = await import('./explain.ts')
             return explain(await worldOf(service), visit)
           } catch (error) {
-            if (error instanceof BadQuestion) return refuse(400, 'BAD_REQUEST', error.message)
+            if (error instanceof BadFields)
+              return { ...refuse(400, 'BAD_REQUEST', error.message), errors: error.errors }
             throw error
           }
         },

@@ -1,10 +1,8 @@
 /** The request to explain, as nginx would have parsed it. */
 import { isIP } from 'node:net'
 import type { ExplainRequest } from '../../model/explain.ts'
+import { badField } from '../../model/field-errors.ts'
 import { formatNetwork, parseNetwork } from '../../model/network.ts'
-
-/** Begins with the field. */
-export class BadQuestion extends Error {}
 
 export interface Visit {
   /** Whether its server accepts underscores in the names of headers, as a site does. */
@@ -38,7 +36,7 @@ export function visitOf({ url, from, method = 'GET', headers = [] }: ExplainRequ
   const scheme = { ws: 'http', wss: 'https' }[given.toLowerCase()] ?? given.toLowerCase()
   const origin = hostAndPort === '' ? null : URL.parse(`${scheme}://${hostAndPort}`)
   if (origin === null || (scheme !== 'http' && scheme !== 'https'))
-    throw new BadQuestion('url: must be a URL such as https://shop.example/login')
+    throw badField('url', 'must be a URL such as https://shop.example/login')
   const target = rest.replace(/^(?!\/)/, '/').replace(/[^!-~]+/g, escaped)
   const mark = target.indexOf('?')
   const lines = headers.map(headerOf)
@@ -80,13 +78,13 @@ function hostOf(hostAndPort: string): string {
 function headerOf(line: string, at: number): [string, string] {
   const [, name, value = ''] = HEADER.exec(line) ?? []
   if (name !== undefined) return [name, value.trimEnd()]
-  throw new BadQuestion(`headers.${at}: must be a line such as "Cookie: beta=1"`)
+  throw badField(`headers.${at}`, 'must be a line such as "Cookie: beta=1"')
 }
 
 function addressOf(text: string): string {
   const bare = text.trim().replace(/^\[(.*)\]$/, '$1')
   if (isIP(bare) !== 0 && !bare.includes('%')) return formatNetwork(parseNetwork(bare))
-  throw new BadQuestion('from: must be an address such as 203.0.113.9 or 2001:db8::9')
+  throw badField('from', 'must be an address such as 203.0.113.9 or 2001:db8::9')
 }
 
 /** As `ngx_http_parse_complex_uri`: escapes are decoded once, and then count as dots and slashes. */

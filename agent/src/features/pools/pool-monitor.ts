@@ -1,11 +1,11 @@
 /** Finds out the health of one pool, round after round. */
 
 import { isDeepStrictEqual } from 'node:util'
+import { isRedirectDetail } from '../../legacy/model/check-details.ts'
 import type { ProbeResult } from './probe.ts'
 import type { Check, Findings, Health, Pool, Verdict } from './schema.ts'
 import { servingServers } from './servers.ts'
 import { Lookout, type Sighting } from './sighting.ts'
-import { isRedirect } from './site-requests.ts'
 
 export class PoolMonitor {
   readonly #lookout: Lookout
@@ -71,7 +71,7 @@ export class PoolMonitor {
     if (!stands) return { healthy: passed, since: new Date().toISOString(), detail }
     // A pool's check is lenient while a verdict names a redirect: see probe.ts.
     const hasLeftRedirect =
-      verdict.healthy && passed && isRedirect(verdict.detail) && !isRedirect(detail)
+      verdict.healthy && passed && isRedirectDetail(verdict.detail) && !isRedirectDetail(detail)
     return hasLeftRedirect ? { ...verdict, detail } : verdict
   }
 }

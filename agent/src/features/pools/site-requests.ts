@@ -1,4 +1,5 @@
 /** What a site adds to its visitors' requests, so that a health check of its pool can look like one of them. Pure. */
+import { isRedirectDetail } from '../../legacy/model/check-details.ts'
 import type { RuleKind, RuleView } from '../../model/rules/kind.ts'
 import { type ResolvedLocation, resolveLocations } from '../../model/sites/locations.ts'
 import type { HeaderSource } from '../../model/sites/options/header-sources.ts'
@@ -76,13 +77,8 @@ export class SiteRequests {
 
   #passesByRedirect(pool: string): boolean {
     const verdicts = Object.values(this.#rules.all(HEALTH).get(pool)?.servers ?? {})
-    return verdicts.some(({ healthy, detail }) => healthy && isRedirect(detail))
+    return verdicts.some(({ healthy, detail }) => healthy && isRedirectDetail(detail))
   }
-}
-
-/** @param detail of a check's result */
-export function isRedirect(detail: string): boolean {
-  return detail.startsWith('status 3')
 }
 
 interface Use {

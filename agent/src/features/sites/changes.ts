@@ -1,10 +1,16 @@
 /** Between a site as people write it, and the rules that store it: the site and its own pools. Pure. */
 import type { z } from 'zod'
 import { meantBy } from '../../lib/nearest.ts'
+import {
+  BadFields,
+  errorText,
+  type FieldError,
+  fieldErrorOf,
+  IN_PLAIN_WORDS,
+} from '../../model/field-errors.ts'
 import type { CommonFields, RuleChange } from '../../model/rules/api-types.ts'
 import type { RuleView } from '../../model/rules/kind.ts'
-import type { FieldError } from '../../model/sites/api-types.ts'
-import { errorText, faultsOf } from '../../model/sites/faults.ts'
+import { faultsOf } from '../../model/sites/faults.ts'
 import { OPTIONS } from '../../model/sites/options/table.ts'
 import {
   backendsOf,
@@ -37,13 +43,11 @@ export interface SitePlan {
   readonly pools: ReadonlyMap<string, Pool>
 }
 
-export class BadSite extends Error {
+export class BadSite extends BadFields {
   override readonly name = 'BadSite'
-  readonly errors: readonly FieldError[]
 
   constructor(errors: readonly FieldError[]) {
-    super(errorText(errors))
-    this.errors = errors
+    super(errors, errorText(errors, 'the site'))
   }
 }
 
@@ -54,7 +58,7 @@ const FIELD_NAMES = [
 
 /** @throws BadSite */
 export function parseSpec(fields: unknown): SiteSpec {
-  const parsed = siteSpec.safeParse(fields)
+  const parsed = siteSpec.safeParse(fields, IN_PLAIN_WORDS)
   if (parsed.success) return parsed.data
   throw new BadSite(parsed.error.issues.slice(0, ERRORS_MAX).map(errorOf))
 }
@@ -69,8 +73,7 @@ function errorOf(issue: z.core.$ZodIssue): FieldError {
     const message = `unknown field${meant === null ? '' : `, did you mean ${meant}?`}`
     return { field: [...issue.path, name].join('.'), message }
   }
-  const [inner] = issue.code === 'invalid_key' ? issue.issues : []
-  return { field: issue.path.join('.'), message: (inner ?? issue).message }
+  return fieldErrorOf(issue)
 }
 
 /** @param withOff also the rules that are switched off */

@@ -2,8 +2,9 @@
 
 import { hash } from 'node:crypto'
 import type { NewPart } from '../../lib/releases.ts'
+import { errorText } from '../../model/field-errors.ts'
 import type { Compiler, RuleKind } from '../../model/rules/kind.ts'
-import { errorText, faultsOf } from '../../model/sites/faults.ts'
+import { faultsOf } from '../../model/sites/faults.ts'
 import { hasOwnListeners, listenerConflict } from '../../model/sites/listener-conflicts.ts'
 import { fieldsSetIn, targetsOf } from '../../model/sites/options/table.ts'
 import { maskSecrets } from '../../model/sites/options/values.ts'
@@ -43,7 +44,7 @@ export const SITE: RuleKind<Site> = {
   fault: (site, id) =>
     site.dryRun
       ? 'a site cannot be count-only; only rules can'
-      : errorText(faultsOf(site, id)) || null,
+      : errorText(faultsOf(site, id), 'the site') || null,
   conflict(id, site, after) {
     for (const name of site === null ? [] : namesOf(id, site)) {
       const other = ownersIn(after.all(SITE))

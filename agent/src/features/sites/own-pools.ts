@@ -1,6 +1,6 @@
 /** Between the servers that a spec names for one place, and the pool that holds them. Pure. */
 import { isIP } from 'node:net'
-import type { FieldError } from '../../model/sites/api-types.ts'
+import { type FieldError, IN_PLAIN_WORDS } from '../../model/field-errors.ts'
 import { protocolOf, type SpecLocation, schemeOf } from '../../model/sites/parts.ts'
 import { POOL, type Pool, type PoolServer, parseServerWord } from '../pools/feature.ts'
 
@@ -52,14 +52,17 @@ export function poolFor(
   const transport = { protocol: protocol === 'http' ? undefined : protocol, serverTls }
   const { old, site } = context
   const states = new Map(old?.servers.map(({ address, state }) => [address, state]))
-  const parsed = POOL.schema.safeParse({
-    ...old,
-    site,
-    servers: servers.map(server => ({ ...server, state: states.get(server.address) ?? 'up' })),
-    check: checkFor(place.check, transport, context),
-    balance: place.balance === 'round-robin' ? undefined : place.balance,
-    slowStartMs: place.slowStart === undefined ? undefined : millisecondsOf(place.slowStart),
-  })
+  const parsed = POOL.schema.safeParse(
+    {
+      ...old,
+      site,
+      servers: servers.map(server => ({ ...server, state: states.get(server.address) ?? 'up' })),
+      check: checkFor(place.check, transport, context),
+      balance: place.balance === 'round-robin' ? undefined : place.balance,
+      slowStartMs: place.slowStart === undefined ? undefined : millisecondsOf(place.slowStart),
+    },
+    IN_PLAIN_WORDS,
+  )
   if (parsed.success) return { pool: parsed.data, transport }
   return parsed.error.issues.map(({ path: [field, at], message }) => {
     if (field === 'slowStartMs') return { field: 'slowStart', message: 'must be at most 1h' }

@@ -5,6 +5,7 @@ import type { RuleWrite } from '../../changes/rule-writer.ts'
 import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import type { Request } from '../../http/route.ts'
 import { featureLevelOf, newestPart } from '../../lib/releases.ts'
+import { OUTDATED_INDEX } from '../../model/field-errors.ts'
 import { adviceOf, type Finding } from '../../model/rules/guards.ts'
 import type { SiteChanged, SitePut, SiteRemoval } from '../../model/sites/api-types.ts'
 import { changeLines, settingLines } from '../../model/sites/command-words.ts'
@@ -37,11 +38,14 @@ export type SiteWrite = Omit<SitePut, 'spec'> &
 
 type Asker = Pick<Request, 'api' | 'caller' | 'incoming' | 'head' | 'target'>
 
-const CHANGED_MEANWHILE = refuse(
-  409,
-  'CONFLICT',
-  'the site was changed meanwhile; nothing was written. Read the site again, and repeat your change',
-)
+const CHANGED_MEANWHILE: Refusal = {
+  ...refuse(
+    409,
+    'CONFLICT',
+    'the site was changed meanwhile; nothing was written. Read the site again, and repeat your change',
+  ),
+  errors: [OUTDATED_INDEX],
+}
 
 export function noSuchSite(name: string): Refusal {
   return refuse(404, 'NO_SITE', `there is no site ${name}; see "raft-nginx site list"`)
@@ -154,13 +158,13 @@ async function checkOutside(
   const rights = asker.caller.rights()
   if (isRefusal(rights)) return rights
   const fault = site && certificates.fault(name, site, !rights.unrestricted)
-  if (fault !== null) throw badTls(fault)
+  if (fault !== null) throw new BadSite([fault])
   const author = checkedAuthorOf(asker, siteGuardRequest(!force && !old?.off, write.keep))
   const judged = await book.preview(plan.changes, asker.api.node, author)
   if (judged.kind !== 'changed') return silenceOf(judged) ?? failureOf(judged, asker.api)
   if (site === null && write.keep && !preview) await certificates.keep(name)
   const failure = preview || site === null ? null : await certificates.prepare(name, site, binding)
-  if (failure !== null) throw badTls(failure)
+  if (failure !== null) throw new BadSite([failure])
   return [...(judged.counts.findings ?? [])]
 }
 
@@ -169,13 +173,10 @@ function silenceOf(written: RuleWrite): Refusal | null {
   const findings = written.kind === 'guarded' ? written.findings : []
   const silent = findings.find(({ reason }) => BACKEND_REASONS.includes(reason))
   if (silent === undefined) return null
-  return { ...refuse(409, 'SERVERS_SILENT', `nothing was changed: ${silent.message}`), findings }
-}
-
-/** @param text may begin with its field */
-function badTls(text: string): BadSite {
-  const [, field = 'tls', message = text] = /^(tls|acme[\w.]*): (.*)$/s.exec(text) ?? []
-  return new BadSite([{ field, message }])
+  return {
+    ...refuse(409, 'SERVERS_SILENT', `nothing was changed: ${silent.message}`),
+    findings: [silent],
+  }
 }
 
 /** The rules as they will be. */

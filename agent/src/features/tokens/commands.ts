@@ -2,9 +2,9 @@ import { InvalidArgumentError } from 'commander'
 import { did, differences, reportChange, stateBefore } from '../../cli/changes.ts'
 import { jsonRequest, parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
-import { CommandError, failure } from '../../cli/command-error.ts'
+import { failure } from '../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../cli/context.ts'
-import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
+import { explainScopes } from '../../legacy/cli/token-scopes.ts'
 import { parseDuration } from '../../lib/duration.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import {
@@ -300,15 +300,6 @@ function tokenBody({ name, role, ttl, rule, allow }: TokenOptions): object {
     ttl,
     ...(allow !== undefined && { allow: allow || [] }),
     ...(rule !== undefined && { rules: rule }),
-  }
-}
-
-/** An older agent refuses a body with scopes, and lists the fields that it knows. */
-function explainScopes({ allow }: TokenOptions): (error: unknown) => never {
-  return error => {
-    const isRefused = error instanceof CommandError && error.code === 'BAD_BODY'
-    if (allow === undefined || !isRefused || /allow|scope/.test(error.message)) throw error
-    throw failure(TOO_OLD_FOR.scopesCommand)
   }
 }
 

@@ -119,13 +119,6 @@ export const siteChanged = z
   })
   .meta({ id: 'SiteChanged' })
 
-/** The problem of a 400 has them as `errors`. */
-export interface FieldError {
-  /** such as `paths.0.to.1`; `name` for the site's name */
-  readonly field: string
-  readonly message: string
-}
-
 export type SiteStatus = Json<typeof siteStatus>
 export type SiteList = Json<typeof siteList>
 export type SiteInfo = Omit<Json<typeof siteInfo>, 'spec'> & { readonly spec: SiteSpec }

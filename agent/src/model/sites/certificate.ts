@@ -1,6 +1,7 @@
 /** What the feature of sites and the page know of a site's certificate. `features/certificates/sites/` provides it. */
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
+import type { FieldError } from '../field-errors.ts'
 import type { Site } from './site.ts'
 
 const textOrNull = z.string().nullable()
@@ -46,12 +47,12 @@ export interface SiteCertificates {
    * Why the site cannot have the TLS that it asks for; null if it can. For a preview too.
    * @param isLimited the caller is no admin, and so may not choose a CA
    */
-  fault(id: string, site: SiteTls, isLimited: boolean): string | null
+  fault(id: string, site: SiteTls, isLimited: boolean): FieldError | null
   /**
    * On the leader, after `fault` and before the write: makes the key file, the cluster's CA, or the account at a CA that the site names.
    * @returns why that has failed; null if it has not
    */
-  prepare(id: string, site: SiteTls, binding?: AccountBinding): Promise<string | null>
+  prepare(id: string, site: SiteTls, binding?: AccountBinding): Promise<FieldError | null>
   /** On the leader, before a site is removed: its certificate becomes the operator's, and is renewed as before. */
   keep(id: string): Promise<void>
   /** The edges that get a certificate only because of this site. `keep` does not keep it for them. */

@@ -1,7 +1,7 @@
 /** The mistakes of a site that no single field shows. */
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
+import type { FieldError } from '../field-errors.ts'
 import { RUNS_RULES } from '../rules/limit-fields.ts'
-import type { FieldError } from './api-types.ts'
 import { locationFor, pathLimitOf, resolveLocations } from './locations.ts'
 import { USERS_MAX } from './options/access.ts'
 import type { Fields, Option } from './options/option.ts'
@@ -58,10 +58,6 @@ export function faultsOf(site: SiteSpec, name: string): FieldError[] {
   return [...own, ...phpFaults(site)]
 }
 
-export function errorText(errors: readonly FieldError[]): string {
-  return errors.map(({ field, message }) => `${field || 'the site'}: ${message}`).join('; ')
-}
-
 function ofSite(site: SiteSpec, name: string): Candidate[] {
   const { aliases = [], limits = [] } = site
   const isEmpty = locationsOf(site).every(([, location]) => targetsOf(location).length === 0)
@@ -115,7 +111,11 @@ function ofMissingTarget({ scope, targets }: Option, location: Fields): string |
 
 function ofEntries(option: Option, value: unknown): string | false {
   const max = 'type' in option ? option.type.entriesMax : undefined
-  return max !== undefined && Object.keys(value as Fields).length > max && `the limit is ${max}`
+  return (
+    max !== undefined &&
+    Object.keys(value as Fields).length > max &&
+    `must have at most ${max} entries`
+  )
 }
 
 function ofLoop(site: SiteSpec, name: string, location: SpecLocation): Candidate {

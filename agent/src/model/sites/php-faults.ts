@@ -1,5 +1,5 @@
 /** The mistakes of a location with FastCGI or uwsgi. */
-import type { FieldError } from './api-types.ts'
+import type { FieldError } from '../field-errors.ts'
 import { type ResolvedLocation, resolveLocations } from './locations.ts'
 import { locationsOf, pathKey, protocolOf, type SpecLocation } from './parts.ts'
 import { checkedScript, frontControllerOf, isListed, runsPhp } from './php.ts'

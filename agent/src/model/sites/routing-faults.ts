@@ -1,5 +1,5 @@
 /** The mistakes in a site's suffixes, patterns and rewrites. */
-import type { FieldError } from './api-types.ts'
+import type { FieldError } from '../field-errors.ts'
 import { locationFor, pathLimitOf, resolveLocations } from './locations.ts'
 import { hasMatcher, pathKey, type SpecPath } from './parts.ts'
 import { patternFault } from './patterns.ts'

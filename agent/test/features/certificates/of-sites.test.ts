@@ -80,7 +80,8 @@ class Leader extends LockHolder {
   }
 
   fault(id: string, site: SiteTls, asker = ADMIN): string | null {
-    return faultOf(new Stock(this.state, Date.now()), id, site, asker)
+    const fault = faultOf(new Stock(this.state, Date.now()), id, site, asker)
+    return fault && `${fault.field}: ${fault.message}`
   }
 
   /** The error of a client that trusts this root; null if it has none. */

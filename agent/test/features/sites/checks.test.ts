@@ -5,6 +5,7 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import t from 'tap'
 import { stringify } from 'yaml'
+import { type ClientError, connect } from '../../../src/client/client.ts'
 import type { Finding } from '../../../src/model/rules/guards.ts'
 import { commandWords } from '../../../src/model/sites/command-words.ts'
 import type { SiteSpec } from '../../../src/model/sites/site.ts'
@@ -117,6 +118,38 @@ t.test('a finding names the flag, or the line of the file', async t => {
     stderr: /^warning: standard input:4: site a.example: cacheControl: /,
   })
   t.equal((await cli(['apply', '-', '--check', '--strict'], text)).code, 1)
+})
+
+t.test('a refusal names the flag as it was typed, and the limit', async t => {
+  const paths = Array.from({ length: 65 }, (_, at) => `--path /${at} --respond 204`).join(' ')
+  for (const [flags, stderr] of [
+    ['--suffix jpg --header A:1', /--suffix jpg: must be a dot/],
+    ['--exact-path /a --body-size big', /--exact-path \/a --body-size big: must be a size/],
+    ['--connection-share half', /--connection-share half: must be a number, or off/],
+    ['--access-log /var/log/a', /--access-log \/var\/log\/a: must be combined or json/],
+    ['--path /a --limit 5/m --burst x', /--path \/a --burst x: must be a number/],
+    [`--body ${'a'.repeat(8_193)}`, /--body: must have at most 8192 characters, but has 8193/],
+    [paths, /--path: must have at most 64 entries, but has 65/],
+    ['--satisfy any --allow 10.0.0.0/8', /--satisfy any: needs both/],
+  ] as const) {
+    const words = `site set a.example --respond 200 --preview ${flags}`.split(' ')
+    t.match(await cli(words), { code: 1, stderr }, flags.slice(0, 60))
+  }
+  const dollars = `site set a.example --no-tls --respond 200 --preview --body ${'$'.repeat(8_192)}`
+  t.match(await cli(dollars.split(' ')), { code: 0 }, 'any body within the limit fits')
+})
+
+t.test('a refusal of the API names the field', async t => {
+  const errorsOf = async (change: object) => {
+    const error = await connect(base)
+      .request('POST', '/v1/rules', { json: { changes: [change] } })
+      .catch(e => e)
+    return (error as ClientError).errors?.map(({ field }) => field)
+  }
+  t.strictSame(await errorsOf({ kind: 'deny', id: 'x', rule: {} }), ['id'])
+  t.strictSame(await errorsOf({ kind: 'redirect', id: '/a', rule: { to: 1 } }), ['to'])
+  t.strictSame(await errorsOf({ kind: 'deny', id: '192.0.2.1', index: 9, rule: {} }), ['index'])
+  t.strictSame(await errorsOf({ kind: 1 }), ['changes.0.kind'])
 })
 
 t.test('strict mode refuses only a new value that cannot work', async t => {

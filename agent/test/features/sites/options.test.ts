@@ -7,7 +7,7 @@ import { z } from 'zod'
 import { readEntries } from '../../../src/features/apply/file/entries.ts'
 import { sectionsOf } from '../../../src/features/apply/file/sections.ts'
 import { listedOptions } from '../../../src/features/explain/site-steps.ts'
-import { parseSpec, planSite } from '../../../src/features/sites/changes.ts'
+import { BadSite, parseSpec, planSite } from '../../../src/features/sites/changes.ts'
 import { newPartsOf, versionOf } from '../../../src/features/sites/kind.ts'
 import { needsOf } from '../../../src/features/sites/rights.ts'
 import { featureLevelOf, newestPart } from '../../../src/lib/releases.ts'
@@ -24,6 +24,7 @@ import {
   VALUE_FIELDS,
 } from '../../../src/model/sites/options/table.ts'
 import { type Site, type SiteSpec, siteSchema } from '../../../src/model/sites/site.ts'
+import { withValue } from '../../../ui/forms/fields.ts'
 import { specOf, valuesOf } from '../../../ui/sites/site-fields.ts'
 import { renderFixture } from '../compiler/render-fixture.ts'
 import { afterEqualCommand, afterFlags } from './flags.ts'
@@ -106,6 +107,27 @@ for (const field of VALUE_FIELDS) {
     })
   }
 }
+
+t.test('an invalid value of any option is refused in plain words', async t => {
+  const wrong = ['', 'x y', 'x'.repeat(70_000), -1, 1.5, true, null, [], [''], [1], {}, { '': 1 }]
+  const tooMany = Array.from({ length: 1_001 }, () => 'x')
+  const unclear = new Set<string>()
+  for (const { path } of VALUE_FIELDS) {
+    for (const value of [...wrong, tooMany]) {
+      try {
+        parseSpec(withValue({}, path, value))
+      } catch (error) {
+        if (!(error instanceof BadSite)) throw error
+        const { errors } = error
+        if (
+          errors.some(({ message }) => /Invalid|Too |expected|not valid|wrong form/.test(message))
+        )
+          unclear.add(error.message.slice(0, 200))
+      }
+    }
+  }
+  t.strictSame([...unclear], [])
+})
 
 t.test('the declarations fit together', async t => {
   const names = GROUPS.flatMap(({ options }) => Object.keys(options))

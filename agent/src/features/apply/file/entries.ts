@@ -1,5 +1,6 @@
 /** Reads a file into entries, each checked by itself. It needs no cluster. */
 import type { z } from 'zod'
+import { IN_PLAIN_WORDS } from '../../../model/field-errors.ts'
 import type { RuleFields } from '../../../model/rules/api-types.ts'
 import { ALL_GATEWAYS, isMembershipKind } from '../../../model/rules/groups.ts'
 import { readValues } from '../../../model/sites/options/values.ts'
@@ -152,7 +153,7 @@ class FileReader {
 
   #entry(section: Section, { key, line, value }: Field, misplaced: MisplacedField | null): void {
     const { kind } = section
-    const id = kind.id.safeParse(key)
+    const id = kind.id.safeParse(key, IN_PLAIN_WORDS)
     const subject = `${kind.name} ${id.data ?? quoted(key)}`
     const reader = new TypedReader(subject, line, this.mistakes)
     if (id.error) reader.refuse('#id', id.error.issues[0]?.message ?? 'invalid name', line)
@@ -193,7 +194,9 @@ function checked(
 ): RuleFields | null {
   const whole = completed(kind.name, given)
   const { data } = schema.safeParse(whole)
-  const issues = data ? [] : (schema.safeParse(whole, { reportInput: true }).error?.issues ?? [])
+  const issues = data
+    ? []
+    : (schema.safeParse(whole, { ...IN_PLAIN_WORDS, reportInput: true }).error?.issues ?? [])
   for (const issue of issues) {
     const path = issue.path.join('.')
     if (!reader.hasRefused(path)) reader.refuse(path, issueText(path, issue))
@@ -240,7 +243,7 @@ function completed(kind: string, given: RuleFields): RuleFields {
 }
 
 function issueText(path: string, issue: z.core.$ZodIssue): string {
-  if (issue.code === 'invalid_key') return `${path}: ${issue.issues[0]?.message}`
+  if (issue.code === 'invalid_key') return `${path}: ${issue.message}`
   if (issue.input === undefined) return `${path} is missing`
   // Neither a password nor a page belongs into the log of a pipeline.
   const isShown = typeof issue.input !== 'object' && !/\b(?:users|passwords|ca)\b/.test(path)

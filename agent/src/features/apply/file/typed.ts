@@ -25,11 +25,20 @@ const SYNONYMS: readonly (readonly [RegExp, readonly string[]])[] = [
   [/^code$/, ['status']],
 ]
 
-export function didYouMean(word: string, known: readonly string[]): string {
+function meantFor(word: string, known: readonly string[]): string | null {
   const bare = word.toLowerCase().replace(/[-_ ]/g, '')
   const synonyms = SYNONYMS.flatMap(([pattern, meant]) => (pattern.test(bare) ? meant : []))
-  const meant = synonyms.find(name => known.includes(name)) ?? meantBy(bare.slice(0, 40), known)
-  return meant === null ? `; there are ${known.join(', ')}` : `, did you mean ${meant}?`
+  return synonyms.find(name => known.includes(name)) ?? meantBy(bare.slice(0, 40), known)
+}
+
+/** @param otherwise the advice if no known word is similar */
+export function didYouMean(
+  word: string,
+  known: readonly string[],
+  otherwise = `there are ${known.join(', ')}`,
+): string {
+  const meant = meantFor(word, known)
+  return meant === null ? `; ${otherwise}` : `, did you mean ${meant}?`
 }
 
 function adviceFor(field: string, known: readonly string[]): string {
@@ -128,7 +137,7 @@ export class TypedReader {
   #unknown(key: string, line: number, around: string, known: readonly string[]): void {
     const isPath = key.startsWith('/') && known.includes('path')
     const advice = isPath ? `; paths are a list: write "- path: ${key}"` : adviceFor(key, known)
-    const meant = isPath ? 'path' : (/did you mean (\w+)/.exec(advice)?.[1] ?? key)
+    const meant = isPath ? 'path' : (meantFor(key, known) ?? key)
     // The field that was meant is not reported as missing too.
     const path = around === '' ? meant : `${around}.${meant}`
     this.refuse(path, `unknown field ${quoted(key)}${around && ` in ${around}`}${advice}`, line)

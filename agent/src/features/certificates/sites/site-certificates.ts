@@ -12,6 +12,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '../../../lib/error-message.ts'
 import type { Operation } from '../../../machine/kv/transaction.ts'
+import type { FieldError } from '../../../model/field-errors.ts'
 import type { SiteProblem } from '../../../model/rules/compiled.ts'
 import type {
   AccountBinding,
@@ -150,12 +151,12 @@ export class SiteFollower implements SiteCertificates {
     return found && { name: found.record.name, issuer: found.issuer, notAfter: found.notAfter }
   }
 
-  fault(id: string, site: SiteTls, isLimited: boolean): string | null {
+  fault(id: string, site: SiteTls, isLimited: boolean): FieldError | null {
     const hasDnsHook = this.#certificates.options.settings.dnsHook !== null
     return faultOf(this.#stockOf(), id, site, { isLimited, hasDnsHook })
   }
 
-  async prepare(id: string, site: SiteTls, binding?: AccountBinding): Promise<string | null> {
+  async prepare(id: string, site: SiteTls, binding?: AccountBinding): Promise<FieldError | null> {
     const state = await this.#certificates.store.read()
     const { wanted, key } = needOf(this.#stockOf(state), id, site)
     if (wanted === null || site.off) return null
@@ -174,7 +175,7 @@ export class SiteFollower implements SiteCertificates {
     } catch (error) {
       // An election is no fault of the site. The route's reply lets the client try again.
       if (error instanceof WriteFailed) throw error
-      return `tls: ${messageOf(error)}`
+      return { field: 'tls', message: messageOf(error) }
     }
   }
 

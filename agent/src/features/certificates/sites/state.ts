@@ -1,5 +1,7 @@
 /** What operators are told about the certificate of a site, before and after its write. No I/O. */
+
 import { messageOf } from '../../../lib/error-message.ts'
+import type { FieldError } from '../../../model/field-errors.ts'
 import { isWildcard } from '../../../model/host-names.ts'
 import type { SiteCertificate, SiteTls } from '../../../model/sites/certificate.ts'
 import { NO_DNS_HOOK } from '../dns-hook.ts'
@@ -155,24 +157,26 @@ export interface Asker {
   readonly hasDnsHook: boolean
 }
 
-/** Why the site cannot have the TLS that it asks for; null if it can. Begins with the field. */
-export function faultOf(stock: Stock, id: string, site: SiteTls, asker: Asker): string | null {
+/** Why the site cannot have the TLS that it asks for; null if it can. */
+export function faultOf(stock: Stock, id: string, site: SiteTls, asker: Asker): FieldError | null {
   if (site.tls === 'off' || site.off) return null
   const need = needOf(stock, id, site)
   const { names, wanted } = need
   if (need.directory === null || names.length === 0) {
     const missing = names.filter(name => !stock.operators(name) && !stock.ordered(name))
-    return missing.length > 0 || names.length === 0 ? `tls: ${notImported(missing)}` : null
+    return missing.length > 0 || names.length === 0
+      ? { field: 'tls', message: notImported(missing) }
+      : null
   }
   try {
     if (site.acme?.ca !== undefined) certificatesIn(site.acme.ca)
   } catch (error) {
-    return `acme.ca: ${messageOf(error)}`
+    return { field: 'acme.ca', message: messageOf(error) }
   }
   if (wanted === null) return null
   const isAcme = wanted.settings.directory !== OWN_CA
   const fault = obstacleOf(stock, need) ?? (isAcme ? acmeFault(stock, wanted, site, asker) : null)
-  return fault && `tls: ${fault}`
+  return fault === null ? null : { field: 'tls', message: fault }
 }
 
 function acmeFault({ state }: Stock, wanted: Wanted, site: SiteTls, asker: Asker): string | null {

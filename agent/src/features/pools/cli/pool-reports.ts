@@ -4,6 +4,7 @@ import { modeOf } from '../../../changes/cli/change-text.ts'
 import { listRules } from '../../../changes/cli/list-rules.ts'
 import { failure } from '../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
+import { isRefusalDetail } from '../../../legacy/model/check-details.ts'
 import type { ServerStatus } from '../../../model/pools/api-types.ts'
 import { socketPathOf } from '../addresses.ts'
 import { hostOf } from '../probe.ts'
@@ -68,7 +69,7 @@ function hintsOf({ pool, health, registered }: PoolReport): string[] {
   if (servers.some(({ address }) => socketPathOf(address) !== null)) return []
   const verdicts = Object.values(health?.servers ?? {})
   if (!check || verdicts.length === 0 || verdicts.some(({ healthy }) => healthy)) return []
-  const isRefused = verdicts.some(({ detail }) => /^(?:status 4|TLS|ERR_SSL)/.test(detail))
+  const isRefused = verdicts.some(({ detail }) => isRefusalDetail(detail))
   const host = hostOf(servers[0]?.address ?? '', check)
   return [
     'all backends fail their checks, so requests go to every backend that is not drained or down',

@@ -24,9 +24,10 @@ const QUOTED = /^(?:to|php|backup)\b/
 export function flagsOf(whole: string, spec: object, withValue: boolean): string {
   const [, holder = '', field = ''] = /^(?:((?:paths|limits)\.\d+)\.)?(.*)$/s.exec(whole) ?? []
   const words = holder === '' ? [] : selectorWords(valueAt(spec, holder) ?? {}, field)
+  const isSet = (own: string) => valueAt(spec, holder ? `${holder}.${own}` : own) !== undefined
   const [, flag] =
     FLAG_NAMES.find(([own]) => `${field}.`.startsWith(`${own}.`)) ??
-    FLAG_NAMES.find(([own]) => own.startsWith(`${field}.`)) ??
+    FLAG_NAMES.find(([own]) => own.startsWith(`${field}.`) && isSet(own)) ??
     []
   if (flag !== undefined) words.push(`--${flag}`)
   const map = MAPS.find(own => field.startsWith(`${own}.`))

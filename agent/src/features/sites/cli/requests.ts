@@ -3,22 +3,31 @@
 import { answerError, jsonRequest, parseBody } from '../../../cli/client.ts'
 import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
+import type { Answer } from '../../../cli/endpoint.ts'
 import { explainedError, newPartsOfSpec } from '../../../legacy/changes/unknown-parts.ts'
 import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
-import type { Answer } from '../../../cli/endpoint.ts'
+import type { FieldError } from '../../../model/field-errors.ts'
 import { adviceOf, type Finding, GUARD_REFUSED } from '../../../model/rules/guards.ts'
-import {
-  type FieldError,
-  SITES_PATH,
-  type SiteChanged,
-  type SiteInfo,
-} from '../../../model/sites/api-types.ts'
+import { SITES_PATH, type SiteChanged, type SiteInfo } from '../../../model/sites/api-types.ts'
 import { siteName } from '../../../model/sites/site.ts'
 import { strictRefusal } from '../../../platform/strict.ts'
 import { flagsOf } from './flag-names.ts'
 
 /** The leader asks servers and waits for the gateways before it responds. */
 const WRITE_MS = 10_000
+
+/** The leader has refused a change because its new backends do not answer. */
+export class SilentBackends extends CommandError {
+  /** Which backends do not answer, and why. */
+  readonly finding: string
+
+  constructor({ message, code }: CommandError, answer: Answer) {
+    super(EXIT.failed, message, { status: answer.status, code })
+    // A leader before 1.4 sends no findings.
+    const { findings } = parseBody<{ findings?: Finding[] }>(answer)
+    this.finding = findings?.[0]?.message ?? message
+  }
+}
 
 export function parseName(text: string): string {
   const { data, error } = siteName.safeParse(text)
@@ -66,6 +75,7 @@ export async function writeSite(
   const error = await explainedError(context, answerError(answer), () =>
     newPartsOfSpec(context.ruleKinds, body.spec),
   )
+  if (error.code === 'SERVERS_SILENT') throw new SilentBackends(error, answer)
   const lines = refusalLines(error.code, answer, body.spec ?? {})
   if (lines === null) throw error
   throw new CommandError(EXIT.failed, lines.join('\n'), { status: answer.status, code: error.code })

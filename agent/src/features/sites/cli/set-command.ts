@@ -16,7 +16,7 @@ import { editSpec } from './edit.ts'
 import { readInputs } from './inputs.ts'
 import { type Step, withSiteOptions } from './options.ts'
 import { partLines } from './report.ts'
-import { parseName, readSite, warningLines, writeSite } from './requests.ts'
+import { parseName, readSite, SilentBackends, warningLines, writeSite } from './requests.ts'
 import { awaitGateways, awaitSites, requireActive } from './wait.ts'
 
 interface Options extends YesOption {
@@ -114,7 +114,7 @@ async function write(context: Context, wish: Wish, options: Options): Promise<Si
     if (!(result instanceof CommandError)) return result
     if (result.code === 'CONFLICT' && ++conflicts < CONFLICTS_MAX)
       await pause(randomInt(20 * conflicts))
-    else if (result.code !== 'SERVERS_SILENT') throw result
+    else if (!(result instanceof SilentBackends)) throw result
     else
       await awaitServers(context, result, {
         isOver: performance.now() >= end,
@@ -126,7 +126,7 @@ async function write(context: Context, wish: Wish, options: Options): Promise<Si
 
 async function awaitServers(
   context: Context,
-  { message, code }: CommandError,
+  { message, code, finding }: SilentBackends,
   {
     isOver,
     isFirst,
@@ -136,9 +136,7 @@ async function awaitServers(
   const remedy = 'Fix these backends, wait longer with --wait, or add --force'
   if (isOver) throw new CommandError(EXIT.failed, `${message}. ${remedy}`, { status: 409, code })
   if (isFirst && !context.json)
-    context.stderr.write(
-      `waiting up to ${waitMs / 1000} s: ${message.replace('nothing was changed: ', '')}\n`,
-    )
+    context.stderr.write(`waiting up to ${waitMs / 1000} s: ${finding}\n`)
   await pause(PAUSE_MS)
 }
 

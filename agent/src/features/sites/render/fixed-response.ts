@@ -2,8 +2,8 @@
 import { block, directive, type Statements, set } from '../../../compiler/output/directives.ts'
 import { template, verbatim } from '../../../compiler/output/values.ts'
 
-/** Each must fit into one word, and escaping makes a character up to 8 bytes. */
-const BODY_PART = /.{1,480}/gsu
+/** Each must fit into one word, and escaping makes a character up to 8 bytes, and a dollar sign 12. */
+const BODY_PART = /.{1,320}/gsu
 
 export interface FixedResponse {
   readonly status: number

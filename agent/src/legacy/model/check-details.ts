@@ -1,0 +1,16 @@
+/** Since 1.1.0, the stored result of a health check has its HTTP status only in its text, as `status 302`. All members read that form. */
+
+/** Null if the check got no HTTP response. */
+function statusInDetail(detail: string): number | null {
+  const [, status] = /^status (\d{3})/.exec(detail) ?? []
+  return status === undefined ? null : Number(status)
+}
+
+export function isRedirectDetail(detail: string): boolean {
+  return Math.floor((statusInDetail(detail) ?? 0) / 100) === 3
+}
+
+/** Whether the backend has refused the check's request or its handshake, as it does for a name that it does not serve. */
+export function isRefusalDetail(detail: string): boolean {
+  return Math.floor((statusInDetail(detail) ?? 0) / 100) === 4 || /^(?:TLS|ERR_SSL)/.test(detail)
+}
