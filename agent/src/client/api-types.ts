@@ -1733,6 +1733,8 @@ type SiteRuleAccess = {
   /** Basic authentication: the hash of each password, as in a htpasswd file. */
   readonly users?: Readonly<Record<string, string>> | undefined
   readonly service?: SiteRuleAccessService | undefined
+  /** any: an allowed address or a password is enough. Default: all. */
+  readonly satisfy?: 'all' | 'any' | undefined
 }
 
 type SiteRuleCors = {
