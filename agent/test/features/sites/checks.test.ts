@@ -130,13 +130,23 @@ t.test('a refusal names the flag as it was typed, and the limit', async t => {
     ['--path /a --limit 5/m --burst x', /--path \/a --burst x: must be a number/],
     [`--body ${'a'.repeat(8_193)}`, /--body: must have at most 8192 characters, but has 8193/],
     [paths, /--path: must have at most 64 entries, but has 65/],
-    ['--satisfy any --allow 10.0.0.0/8', /--satisfy any: needs both/],
   ] as const) {
     const words = `site set a.example --respond 200 --preview ${flags}`.split(' ')
     t.match(await cli(words), { code: 1, stderr }, flags.slice(0, 60))
   }
   const dollars = `site set a.example --no-tls --respond 200 --preview --body ${'$'.repeat(8_192)}`
   t.match(await cli(dollars.split(' ')), { code: 0 }, 'any body within the limit fits')
+})
+
+t.test('satisfy any needs addresses and users, and nothing else', async t => {
+  const allow = ['10.0.0.0/8']
+  const passwords = { ann: 'pw' }
+  for (const access of [{ allow }, { passwords }, { allow, passwords, deny: ['10.0.0.1'] }]) {
+    const json = { spec: { to: [http], access: { ...access, satisfy: 'any' } }, preview: true }
+    await t.rejects(connect(base).request('PUT', '/v1/sites/a.example', { json }), {
+      errors: [{ field: 'access.satisfy' }],
+    })
+  }
 })
 
 t.test('a refusal of the API names the field', async t => {
