@@ -4,4 +4,6 @@ sites:
   bookstack.example:
     directory: /var/www/bookstack/public
     php: [unix:/run/php/php-fpm.sock]
+    followLinks: true
+    bufferResponses: true
     scripts: [/index.php]

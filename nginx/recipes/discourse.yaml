@@ -15,6 +15,7 @@ sites:
   discourse.example:
     directory: /var/www/discourse/public
     pool: discourse
+    followLinks: true
     bodySize: 10m
     requestHeaders: { X-Sendfile-Type: "", X-Accel-Mapping: "", Client-Ip: "" }
     requestHeadersFrom: { X-Request-Start: request-start }

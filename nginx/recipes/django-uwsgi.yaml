@@ -3,6 +3,8 @@
 sites:
   django-uwsgi.example:
     to: [uwsgi://127.0.0.1:3031]
+    followLinks: true
+    bufferResponses: true
     bodySize: 75m
     paths:
       - { path: /static, directory: /srv/django-uwsgi/static }

@@ -4,5 +4,7 @@ sites:
   laravel.example:
     directory: /srv/laravel/public
     php: [unix:/run/php/php-fpm.sock]
+    followLinks: true
+    bufferResponses: true
     scripts: [/index.php]
     headers: { X-Frame-Options: SAMEORIGIN, X-Content-Type-Options: nosniff, X-Powered-By: "" }

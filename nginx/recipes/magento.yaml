@@ -7,6 +7,8 @@ sites:
     directory: /var/www/magento/pub
     # A php-fpm pool of its own, because other sites of the pool would get its PHP_VALUE.
     php: [unix:/run/php/magento-php-fpm.sock]
+    followLinks: true
+    bufferResponses: true
     scripts:
       [
         /index.php,

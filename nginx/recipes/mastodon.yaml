@@ -4,6 +4,7 @@ sites:
   mastodon.example:
     directory: /srv/mastodon/live/public
     to: [127.0.0.1:3000]
+    followLinks: true
     check: /health
     bodySize: 99m
     cache: true

@@ -4,6 +4,8 @@ sites:
   matomo.example:
     directory: /var/www/matomo
     php: [unix:/run/php/php-fpm.sock]
+    followLinks: true
+    bufferResponses: true
     frontController: false
     scripts:
       [

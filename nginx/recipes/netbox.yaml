@@ -3,6 +3,7 @@
 sites:
   netbox.example:
     to: [127.0.0.1:8001]
+    followLinks: true
     bodySize: 25m
     bufferResponses: true
     paths:

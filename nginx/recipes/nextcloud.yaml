@@ -5,6 +5,8 @@ sites:
   nextcloud.example:
     directory: /var/www/nextcloud
     php: [unix:/run/php/php-fpm.sock]
+    followLinks: true
+    bufferResponses: true
     scripts:
       - /index.php
       - /remote.php

@@ -18,6 +18,7 @@ x-large: &large
 sites:
   peertube.example:
     pool: peertube
+    followLinks: true
     bodySize: 100k
     paths:
       - pattern: "^/api/v1/(videos/upload|videos/[^/]+/source/replace|users/[^/]+/imports/import)-resumable$"

@@ -4,6 +4,7 @@ sites:
   rails-puma.example:
     directory: /srv/rails-puma/current/public
     to: [unix:/srv/rails-puma/shared/puma.sock]
+    followLinks: true
     extensions: [html]
     paths:
       - { pattern: "^/rails/", to: [unix:/srv/rails-puma/shared/puma.sock] } # Active Storage, whose URLs end like files

@@ -4,6 +4,8 @@ sites:
   symfony.example:
     directory: /var/www/symfony/current/public
     php: [unix:/run/php/php-fpm.sock]
+    followLinks: true
+    bufferResponses: true
     scripts: [/index.php]
     paths:
       - { path: /index.php, internal: true }

@@ -4,6 +4,8 @@ sites:
   wordpress.example:
     directory: /var/www/wordpress
     php: [unix:/run/php/php-fpm.sock]
+    followLinks: true
+    bufferResponses: true
     scripts: [/*.php, /wp-admin/**, /wp-includes/**, /wp-content/plugins/**, /wp-content/themes/**]
     paths:
       - suffixes: [.css, .gif, .ico, .jpeg, .jpg, .js, .png]

@@ -9,6 +9,7 @@ import { importGraph } from './bundles.ts'
 import type { Output } from './report.ts'
 import { changedFiles, isProcessTest, testFiles, testsOfChange, testsOfPart } from './selection.ts'
 import {
+  ALSO_NEWEST_LONG,
   ALSO_OLDEST,
   ALSO_OLDEST_LONG,
   CALM,
@@ -83,6 +84,7 @@ export async function planOf(wishes: Wishes): Promise<Stage[]> {
   const files = [...new Set(chosen)].filter(isNamed)
   const isForOldest = (file: string) =>
     isIn(ALSO_OLDEST, file) || (!isShort(wishes) && isIn(ALSO_OLDEST_LONG, file))
+  const isForNewest = (file: string) => !isShort(wishes) && isIn(ALSO_NEWEST_LONG, file)
   const programs = parts.length === 0 ? [checkStage(), ...releasedStages(!isShort(wishes))] : []
   const stages = matrix
     ? matrixStages(files.filter(file => file.startsWith('njs/') && isProcessTest(file)))
@@ -90,6 +92,7 @@ export async function planOf(wishes: Wishes): Promise<Stage[]> {
         ...programs.filter(({ name }) => isNamed(name)),
         ...files.map(fileStage),
         ...stagesOn('the oldest nginx', oldestNginx, files.filter(isForOldest)),
+        ...stagesOn('sid', () => nginxOf('sid'), files.filter(isForNewest)),
       ]
   return inOrder(stages)
 }

@@ -52,6 +52,7 @@ export const LONG_ONLY: readonly string[] = [
   'limits/evasion.process.ts',
   'rollouts/generated.process.ts',
   'traffic/probes.process.ts',
+  'sites/hand-written.process.ts',
   'sites/http3.process.ts',
   'sites/site-set.process.ts',
   'sites/small-disk.process.ts',
@@ -102,11 +103,15 @@ export const ALSO_OLDEST_LONG: readonly string[] = [
   'install.process.ts',
   'proxies.process.ts',
   'recipes/recipes.process.ts',
+  'sites/hand-written.process.ts',
   'sites/served.process.ts',
   'sites/transparency.process.ts',
   'tls-and-tokens.process.ts',
   'traffic/logs.process.ts',
 ]
+
+/** Run once more with `--long`, on the nginx of Debian sid. */
+export const ALSO_NEWEST_LONG: readonly string[] = ['sites/hand-written.process.ts']
 
 /**
  * Run at the end, while the cores are not busy: benchmarks measure, fault runs must only see the faults that they have

@@ -579,6 +579,8 @@ type SiteRule = {
   readonly listing?: boolean | undefined
   /** Send app.js.gz for app.js, if it exists and the visitor accepts gzip. Default: off. */
   readonly precompressed?: boolean | undefined
+  /** Also follow symbolic links whose target has another owner, such as a link to uploads. Default: off. */
+  readonly followLinks?: boolean | undefined
   readonly respond?: SiteRuleRespond | undefined
   /** Respond with 405 to all other methods; GET includes HEAD. Default: all. */
   readonly methods?: ReadonlyArray<string> | undefined
@@ -628,7 +630,7 @@ type SiteRule = {
   readonly compress?: boolean | undefined
   /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
   readonly bufferRequests?: boolean | undefined
-  /** Read a response ahead, so that a slow client does not hold up the backend. Default: off. */
+  /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site was created before 1.4.0. */
   readonly bufferResponses?: boolean | undefined
   /** Requests of one address that each gateway processes at a time; further ones get 429. */
   readonly connectionsPerClient?: number | false | undefined
@@ -664,6 +666,8 @@ type SiteRule = {
     readonly strip?: boolean | undefined
     /** With strip: the path is not put before the backends' redirects and cookie paths. */
     readonly keepRedirects?: boolean | undefined
+    /** With strip: the backends get the normalised path, with / for %2F and for //. */
+    readonly normalizePath?: boolean | undefined
     /** Serve this path instead; $1 is the pattern's first group, or the rest of the path. */
     readonly rewrite?: string | undefined
     /** The suffixes or the pattern ignore case. */
@@ -693,6 +697,8 @@ type SiteRule = {
     readonly listing?: boolean | undefined
     /** Send app.js.gz for app.js, if it exists and the visitor accepts gzip. Default: off. */
     readonly precompressed?: boolean | undefined
+    /** Also follow symbolic links whose target has another owner, such as a link to uploads. Default: off. */
+    readonly followLinks?: boolean | undefined
     readonly respond?: SiteRuleRespond | undefined
     /** Respond with 405 to all other methods; GET includes HEAD. Default: all. */
     readonly methods?: ReadonlyArray<string> | undefined
@@ -742,7 +748,7 @@ type SiteRule = {
     readonly compress?: boolean | undefined
     /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
     readonly bufferRequests?: boolean | undefined
-    /** Read a response ahead, so that a slow client does not hold up the backend. Default: off. */
+    /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site was created before 1.4.0. */
     readonly bufferResponses?: boolean | undefined
     /** Requests of one address that each gateway processes at a time; further ones get 429. */
     readonly connectionsPerClient?: number | false | undefined
@@ -755,6 +761,8 @@ type SiteRule = {
     /** All visitors share the cache, whatever their cookies and credentials. Default: off. */
     readonly cacheShared?: boolean | undefined
   }> | undefined
+  /** The release whose defaults the site got when it was created. Missing: an earlier one. */
+  readonly defaults?: '1.4' | undefined
 }
 
 /** The servers to which a location passes its requests. */
@@ -1025,6 +1033,8 @@ type SiteRuleInput = {
   readonly listing?: boolean | undefined
   /** Send app.js.gz for app.js, if it exists and the visitor accepts gzip. Default: off. */
   readonly precompressed?: boolean | undefined
+  /** Also follow symbolic links whose target has another owner, such as a link to uploads. Default: off. */
+  readonly followLinks?: boolean | undefined
   readonly respond?: SiteRuleRespond | undefined
   /** Respond with 405 to all other methods; GET includes HEAD. Default: all. */
   readonly methods?: ReadonlyArray<string> | undefined
@@ -1074,7 +1084,7 @@ type SiteRuleInput = {
   readonly compress?: boolean | undefined
   /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
   readonly bufferRequests?: boolean | undefined
-  /** Read a response ahead, so that a slow client does not hold up the backend. Default: off. */
+  /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site was created before 1.4.0. */
   readonly bufferResponses?: boolean | undefined
   /** Requests of one address that each gateway processes at a time; further ones get 429. */
   readonly connectionsPerClient?: number | false | undefined
@@ -1110,6 +1120,8 @@ type SiteRuleInput = {
     readonly strip?: boolean | undefined
     /** With strip: the path is not put before the backends' redirects and cookie paths. */
     readonly keepRedirects?: boolean | undefined
+    /** With strip: the backends get the normalised path, with / for %2F and for //. */
+    readonly normalizePath?: boolean | undefined
     /** Serve this path instead; $1 is the pattern's first group, or the rest of the path. */
     readonly rewrite?: string | undefined
     /** The suffixes or the pattern ignore case. */
@@ -1139,6 +1151,8 @@ type SiteRuleInput = {
     readonly listing?: boolean | undefined
     /** Send app.js.gz for app.js, if it exists and the visitor accepts gzip. Default: off. */
     readonly precompressed?: boolean | undefined
+    /** Also follow symbolic links whose target has another owner, such as a link to uploads. Default: off. */
+    readonly followLinks?: boolean | undefined
     readonly respond?: SiteRuleRespond | undefined
     /** Respond with 405 to all other methods; GET includes HEAD. Default: all. */
     readonly methods?: ReadonlyArray<string> | undefined
@@ -1188,7 +1202,7 @@ type SiteRuleInput = {
     readonly compress?: boolean | undefined
     /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
     readonly bufferRequests?: boolean | undefined
-    /** Read a response ahead, so that a slow client does not hold up the backend. Default: off. */
+    /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site was created before 1.4.0. */
     readonly bufferResponses?: boolean | undefined
     /** Requests of one address that each gateway processes at a time; further ones get 429. */
     readonly connectionsPerClient?: number | false | undefined
@@ -1201,6 +1215,8 @@ type SiteRuleInput = {
     /** All visitors share the cache, whatever their cookies and credentials. Default: off. */
     readonly cacheShared?: boolean | undefined
   }> | undefined
+  /** The release whose defaults the site got when it was created. Missing: an earlier one. */
+  readonly defaults?: '1.4' | undefined
 }
 
 /** The servers to which a location passes its requests. */
@@ -1381,6 +1397,8 @@ type SiteSpecInput = {
   readonly listing?: boolean | undefined
   /** Send app.js.gz for app.js, if it exists and the visitor accepts gzip. Default: off. */
   readonly precompressed?: boolean | undefined
+  /** Also follow symbolic links whose target has another owner, such as a link to uploads. Default: off. */
+  readonly followLinks?: boolean | undefined
   readonly respond?: SiteRuleRespond | undefined
   /** Respond with 405 to all other methods; GET includes HEAD. Default: all. */
   readonly methods?: ReadonlyArray<string> | undefined
@@ -1430,7 +1448,7 @@ type SiteSpecInput = {
   readonly compress?: boolean | undefined
   /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
   readonly bufferRequests?: boolean | undefined
-  /** Read a response ahead, so that a slow client does not hold up the backend. Default: off. */
+  /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site was created before 1.4.0. */
   readonly bufferResponses?: boolean | undefined
   /** Requests of one address that each gateway processes at a time; further ones get 429. */
   readonly connectionsPerClient?: number | false | undefined
@@ -1478,6 +1496,8 @@ type SiteSpecInput = {
     readonly strip?: boolean | undefined
     /** With strip: the path is not put before the backends' redirects and cookie paths. */
     readonly keepRedirects?: boolean | undefined
+    /** With strip: the backends get the normalised path, with / for %2F and for //. */
+    readonly normalizePath?: boolean | undefined
     /** Serve this path instead; $1 is the pattern's first group, or the rest of the path. */
     readonly rewrite?: string | undefined
     /** The suffixes or the pattern ignore case. */
@@ -1507,6 +1527,8 @@ type SiteSpecInput = {
     readonly listing?: boolean | undefined
     /** Send app.js.gz for app.js, if it exists and the visitor accepts gzip. Default: off. */
     readonly precompressed?: boolean | undefined
+    /** Also follow symbolic links whose target has another owner, such as a link to uploads. Default: off. */
+    readonly followLinks?: boolean | undefined
     readonly respond?: SiteRuleRespond | undefined
     /** Respond with 405 to all other methods; GET includes HEAD. Default: all. */
     readonly methods?: ReadonlyArray<string> | undefined
@@ -1556,7 +1578,7 @@ type SiteSpecInput = {
     readonly compress?: boolean | undefined
     /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
     readonly bufferRequests?: boolean | undefined
-    /** Read a response ahead, so that a slow client does not hold up the backend. Default: off. */
+    /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site was created before 1.4.0. */
     readonly bufferResponses?: boolean | undefined
     /** Requests of one address that each gateway processes at a time; further ones get 429. */
     readonly connectionsPerClient?: number | false | undefined

@@ -4,7 +4,17 @@ import answer from './handlers/answer.ts'
 import generation from './handlers/generation.ts'
 import hostAndPort from './handlers/host-and-port.ts'
 import noteTags from './handlers/note-tags.ts'
+import preventGzip from './handlers/prevent-gzip.ts'
 import signIn from './handlers/sign-in.ts'
 import visitorPort from './handlers/visitor-port.ts'
 
-export default { hostAndPort, visitorPort, allowed, generation, noteTags, answer, signIn }
+export default {
+  hostAndPort,
+  visitorPort,
+  allowed,
+  generation,
+  noteTags,
+  answer,
+  signIn,
+  preventGzip,
+}

@@ -313,8 +313,8 @@ export class ChangePlan implements RuleView {
         stored,
       }) ?? rule
     if (!this.isRestoring) return whole
-    const { site, httpOnly } = rule as RuleFields
-    const recorded = { site, httpOnly }
+    const { site, httpOnly, defaults } = rule as RuleFields
+    const recorded = { site, httpOnly, defaults }
     return { ...whole, ...recorded }
   }
 }

@@ -31,7 +31,7 @@ import {
   isOddSpelling,
   needsFinalSlash,
   needsLookup,
-  PAGE_REQUEST,
+  pageRequestOf,
 } from '../sites/feature.ts'
 import { checkAccess } from './access-steps.ts'
 import { lacksClientCertificate, NO_CLIENT_CERTIFICATE } from './certificate-steps.ts'
@@ -71,6 +71,8 @@ const ODD_SPELLING: Outcome = refused(
 )
 
 const NO_SOURCE = 'the source of scripts is not served without --serve-scripts'
+const FOREIGN_LINKS =
+  'without --follow-links, a file behind a link whose target has another owner is not served'
 const DOT_NAME: Outcome = refused('no-path', 404, 'names that begin with a dot are not served')
 const SCRIPT_SOURCE: Outcome = refused('no-path', 404, NO_SOURCE)
 
@@ -130,9 +132,7 @@ function explainPath(arrival: Arrival, id: string, site: Site, isRewritten: bool
   if (options.length > 0) trail.note('options', options.join(', '))
   const internal = isRewritten ? null : internalRefusal(location)
   if (internal !== null) return trail.end('path', internal)
-  const runsScripts = runsPhp(location) && !rootFault(arrival.world, id, location)
-  const php = runsScripts ? phpRouteOf(location, locations, String(path)) : null
-  const outcome = explainLocation(arrival, id, location, php)
+  const outcome = explainLocation(arrival, id, location, locations)
   if (outcome !== null) {
     noteErrorPage(location, outcome, trail)
     return outcome
@@ -162,23 +162,39 @@ function explainLocation(
   arrival: Arrival,
   id: string,
   location: ResolvedLocation,
-  php: PhpRoute | null,
+  all: readonly ResolvedLocation[],
 ): Outcome | null {
   const { world, scene, visitor, trail } = arrival
   const { pool, directory, rewrite, access = {} } = location
   const answer = checkProxying(location, scene.visit, trail)
   if (answer !== null) return answer
-  const early = beforeAccess(arrival, id, location)
+  const early = beforeAccess(arrival, id, location, all)
   if (early !== null) return trail.end('path', early)
+  const php = phpRouteFor(arrival, id, location, all)
   const hasPool = pool !== undefined && !(directory && rootFault(world, id, location))
   const choice = hasPool && php?.mayRunScript !== false ? choosePool(scene, pool) : null
   const refusal = checkAccess(access, scene.visit, visitor.address, trail)
   if (refusal !== null || rewrite !== undefined) return refusal
+  noteLinks(location, trail)
   if (choice === null) return php ? withoutScript(php, trail) : ownAnswer(arrival, id, location)
   if (php) notePhp(php, trail)
   else if (directory !== undefined) noteFile(arrival, location)
   if (location.cache) noteCache(arrival, id, location)
   return explainPool(world, choice, trail)
+}
+
+function phpRouteFor(
+  { world, scene }: Arrival,
+  id: string,
+  location: ResolvedLocation,
+  all: readonly ResolvedLocation[],
+): PhpRoute | null {
+  const runsScripts = runsPhp(location) && !rootFault(world, id, location)
+  return runsScripts ? phpRouteOf(location, all, String(scene.visit.path ?? '')) : null
+}
+
+function noteLinks({ directory, followLinks }: ResolvedLocation, trail: Trail): void {
+  if (directory !== undefined && !followLinks) trail.note('path', FOREIGN_LINKS)
 }
 
 /** Those that hold for this location, also by inheritance. */
@@ -218,6 +234,7 @@ function beforeAccess(
   { world, scene: { visit } }: Arrival,
   id: string,
   place: ResolvedLocation,
+  all: readonly ResolvedLocation[],
 ): Outcome | null {
   const size = bodySizeOf(place)
   const bytes = bytesOfSize(size)
@@ -226,7 +243,7 @@ function beforeAccess(
   const refusal =
     userAgentRefusal(place, headerValue(visit, 'user-agent')) ?? methodRefusal(place, visit.method)
   if (refusal !== null) return refusal
-  const isPage = new RegExp(PAGE_REQUEST).test(
+  const isPage = new RegExp(pageRequestOf(all)).test(
     `${visit.method}${headerValue(visit, 'upgrade') ?? ''} ${headerValue(visit, 'accept') ?? ''}`,
   )
   if (isPage && needsFinalSlash(place) && String(visit.path) === place.base) return withSlash(visit)

@@ -118,7 +118,7 @@ export function specWith(
       return location
     return { ...location, pool: undefined, ...serverFieldsOf(pool, location) }
   }
-  const { applied, dryRun, ...fields } = site
+  const { applied, dryRun, defaults, ...fields } = site
   return withoutGaps({ ...withServers(fields), paths: site.paths?.map(withServers) })
 }
 

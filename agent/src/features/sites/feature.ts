@@ -62,4 +62,4 @@ export const SITES: Feature<Sites, Needs> = {
 export { needsLength } from './render/buffering.ts'
 export { needsLookup } from './render/file-lookup.ts'
 export { isOddSpelling } from './render/spellings.ts'
-export { needsFinalSlash, PAGE_REQUEST } from './render/strip.ts'
+export { needsFinalSlash, pageRequestOf } from './render/strip.ts'

@@ -1,7 +1,7 @@
 /** A site is a rule, whose id is its first name. It becomes `server` blocks, so only its limits and maintenance can be dynamic. */
 
 import { hash } from 'node:crypto'
-import type { NewPart } from '../../lib/releases.ts'
+import { featureLevelOf, type NewPart } from '../../lib/releases.ts'
 import { errorText } from '../../model/field-errors.ts'
 import type { Compiler, RuleKind } from '../../model/rules/kind.ts'
 import { faultsOf } from '../../model/sites/faults.ts'
@@ -32,7 +32,16 @@ export const SITE: RuleKind<Site> = {
     description: 'Host names that all gateways serve. /v1/sites writes a site with its pools.',
   }),
   needsReload: true,
-  newParts: newPartsOf,
+  newParts: site => [
+    ...newPartsOf(site),
+    ...(site.defaults ? [{ since: site.defaults, what: 'a site with its defaults' }] : []),
+  ],
+  // A site keeps the defaults with which it was created, so no upgrade changes what its visitors get.
+  complete({ defaults: _, ...site }, { old, featureLevel }) {
+    const isNew = old === undefined && featureLevel >= featureLevelOf('1.4')
+    const defaults = isNew ? '1.4' : old?.defaults
+    return defaults === undefined ? site : { ...site, defaults }
+  },
   summary(site) {
     const { paths = [] } = site
     const own = paths.flatMap(path =>

@@ -7,6 +7,7 @@ import {
   covers,
   hasMatcher,
   pathsAround,
+  poolsOf,
   type SiteLocation,
   type SitePath,
   targetPathAround,
@@ -23,10 +24,14 @@ export interface ResolvedLocation extends SiteLocation {
   readonly base: string
   /** The entry of `paths` whose target it has. Undefined: the site's. */
   readonly owner?: SitePath | undefined
+  /** Its directory is neither in front of backends nor the root of a site that has some, so it holds no application of the site. */
+  readonly hasDownloads?: boolean | undefined
 }
 
 /** So many are fast enough for the longest path that nginx accepts. */
 const CHEAP_SUFFIX_LISTS = 16
+/** php-fpm and uWSGI have few workers, and expect nginx to take a response off them. */
+const BUFFERED: readonly unknown[] = ['fastcgi', 'uwsgi']
 const INHERITED = [...OPTIONS].filter(([, { scope }]) => scope === 'inherited')
 const OF_TARGET = [...OPTIONS].filter(([, { scope, isStored }]) => scope === 'target' && isStored)
 
@@ -95,7 +100,17 @@ function resolveAll(site: Site): Resolved {
       const { suffixes, pattern, ignoreCase } = entry
       return { ...outer, suffixes, pattern, ignoreCase }
     })
-  return [whole, ...paths, ...entries.filter(hasMatcher).flatMap(variantsOf)]
+  const others = [...paths, ...entries.filter(hasMatcher).flatMap(variantsOf)]
+  const hasBackends = poolsOf(site).length > 0
+  const complete = (location: ResolvedLocation): ResolvedLocation => ({
+    ...location,
+    ...(site.defaults &&
+      BUFFERED.includes(location.protocol) && {
+        bufferResponses: location.bufferResponses ?? true,
+      }),
+    hasDownloads: location.pool === undefined && !(hasBackends && location.base === ''),
+  })
+  return [complete(whole), ...others.map(complete)]
 }
 
 /** The beginning of a request's path that a directory leaves out. An exact path with its own directory names a file in it. */

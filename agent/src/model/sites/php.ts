@@ -10,8 +10,8 @@ const DEFAULT_SCRIPTS = ['/*.php', '/wp-admin/**']
 const DECIDING = ['access', 'internal', 'methods', 'pool', 'directory'] as const
 export const INDEX_SCRIPT = '/index.php'
 
-/** A script ends with the first name that ends with `.php`. The rest is PATH_INFO. */
-export const SCRIPT_AND_PATH_INFO = String.raw`^([\s\S]*?\.php)(?![^/])([\s\S]*)`
+/** For a whole path, with the flag `s`. A script ends with the first name that ends with `.php`. The rest is PATH_INFO. */
+export const SCRIPT_AND_PATH_INFO = String.raw`(.*?\.php)(/.*)?`
 /** In any case: if no script runs and no file has this path, it gets 404 and not the front controller. */
 export const REFUSED_PATH = String.raw`${HIDDEN_NAME}|\.php(?![^/])`
 
@@ -34,23 +34,23 @@ export function scriptsOf({ scripts = DEFAULT_SCRIPTS }: SiteLocation): readonly
   return scripts
 }
 
-/** Matches a script that may run. No name on the way to it begins with a dot. */
+/** With the flag `s`, matches a script that may run. No name on the way to it begins with a dot. */
 export function listedScripts(location: SiteLocation): string {
   const sourceOf = (pattern: string): string =>
     pattern
       .replace(/[.+]/g, '\\$&')
-      .replace(/\*\*?/g, stars => (stars === '*' ? '[^/]*' : String.raw`[\s\S]*\.php`))
+      .replace(/\*\*?/g, stars => (stars === '*' ? '[^/]*' : String.raw`.*\.php`))
   const sources = scriptsOf(location).map(sourceOf)
-  return String.raw`^(?![\s\S]*/\.)(?:${sources.join('|')})(?![\s\S])`
+  return String.raw`^(?!.*/\.)(?:${sources.join('|')})$`
 }
 
 export function isListed(script: string, location: SiteLocation): boolean {
-  return new RegExp(listedScripts(location)).test(script)
+  return new RegExp(listedScripts(location), 's').test(script)
 }
 
 /** The script that a path names, or else the index of the folder that it names. @param path in the directory */
 export function namedScript(path: string): ScriptCall {
-  const [, script, pathInfo = ''] = new RegExp(SCRIPT_AND_PATH_INFO).exec(path) ?? []
+  const [, script, pathInfo = ''] = new RegExp(`^${SCRIPT_AND_PATH_INFO}$`, 's').exec(path) ?? []
   return { script: script ?? path.replace(/\/$/, '') + INDEX_SCRIPT, pathInfo }
 }
 

@@ -110,6 +110,12 @@ export const siteSchema = z.strictObject({
     .array(z.strictObject({ ...PATH_FIELDS, ...pathShape('stored') }))
     .max(PATHS_MAX)
     .optional(),
+  defaults: z
+    .enum(['1.4'])
+    .optional()
+    .describe(
+      'The release whose defaults the site got when it was created. Missing: an earlier one.',
+    ),
 })
 
 const { dryRun, applied, ...FIELDS_OF_ALL_RULES } = COMMON_FIELDS

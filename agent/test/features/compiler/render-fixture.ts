@@ -30,6 +30,7 @@ import { asNodeId } from '../../../src/raft/types.ts'
 const fields = z.record(z.string(), z.unknown())
 const fixtureSchema = z.strictObject({
   sites: fields.default({}).describe('By name, as in a file for `apply`.'),
+  earlier: z.array(z.string()).default([]).describe('The sites that were created before 1.4.0.'),
   rules: z.record(z.string(), fields).default({}).describe('Other stored rules, by `kind/id`.'),
   nginx: z.string().default('').describe("The operator's lines in `http {}`."),
   obstacle: z.string().optional().describe('Why the gateway cannot reload for backends.'),
@@ -143,7 +144,9 @@ function storedRules(fixture: Fixture): RuleFiles {
   const rules = new RuleFiles(RULE_KINDS)
   for (const [name, spec] of Object.entries(fixture.sites)) {
     const { changes } = planSite(name, parseSpec(spec), () => new Map())
-    for (const { kind, id, rule } of changes) rules.put(`${kind}/${id}`, rule)
+    const isNew = !fixture.earlier.includes(name)
+    for (const { kind, id, rule } of changes)
+      rules.put(`${kind}/${id}`, kind === 'site' && isNew ? { ...rule, defaults: '1.4' } : rule)
   }
   for (const [name, rule] of Object.entries(fixture.rules)) rules.put(name, rule)
   if (rules.faults.length > 0) throw new Error(`invalid rules: ${JSON.stringify(rules.faults)}`)

@@ -1,5 +1,5 @@
 /** Each known mistake gets the same finding from flags, a file, the page's form and the API. */
-import { writeFileSync } from 'node:fs'
+import { lchownSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http2'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
@@ -23,7 +23,8 @@ const { base } = await realAgent(t)
 /** The site is stored, but this cluster has no gateway. */
 const STORED = 3
 /** These checks contact backends or read the leader's disk. */
-const ONLINE = /^(?:BACKEND_ONLY_HTTP2|BACKEND_NOT_TRUSTED|NO_HEALTHY_BACKEND|INDEX_IS_SCRIPT)/
+const ONLINE =
+  /^(?:BACKEND_ONLY_HTTP2|BACKEND_NOT_TRUSTED|NO_HEALTHY_BACKEND|LINK_NOT_FOLLOWED|INDEX_IS_SCRIPT)/
 /** These checks compare a site with the stored ones. */
 const WITH_NEIGHBOURS = /^(?:REDIRECT_LOOP|PHP_SETTINGS_SHARED)/
 
@@ -41,6 +42,9 @@ closed.close()
 t.teardown(grpc.close)
 const application = temporaryDirectory(t)
 writeFileSync(join(application, 'index.php'), '')
+mkdirSync(join(application, 'linked'))
+symlinkSync('/', join(application, 'linked/uploads'))
+if (process.getuid?.() === 0) lchownSync(join(application, 'linked/uploads'), 1500, 1500)
 const surroundings = { application, backends: { http, grpc: grpc.address, closed: closed.address } }
 
 function cli(words: readonly string[], stdin = '') {

@@ -6,7 +6,7 @@ export type Mistake = readonly [finding: string, spec: SiteSpec]
 export interface Surroundings {
   /** A backend that responds, one that speaks only HTTP/2, and a closed port. */
   readonly backends: Readonly<Record<'http' | 'grpc' | 'closed', string>>
-  /** It has only an index.php. */
+  /** It has an index.php, and in the folder `linked` a link whose target has another owner. */
   readonly application: string
 }
 
@@ -73,6 +73,8 @@ export function knownMistakes({ backends, application }: Surroundings): Mistake[
     ['BACKEND_NOT_TRUSTED to', { to: [backends.http], protocol: 'https' }],
     ['NO_HEALTHY_BACKEND paths.0.to', { to, paths: [{ path: '/a', to: [backends.closed] }] }],
     ['INDEX_IS_SCRIPT directory', { directory: application }],
+    ['LINK_NOT_FOLLOWED directory', { directory: `${application}/linked` }],
+    ['', { directory: `${application}/linked`, followLinks: true }],
     ['FILE_NOT_SERVED fallback', { directory, fallback: '/index.php' }],
     ['FILE_NOT_SERVED fallback', { directory, fallback: '/.env' }],
     ['PATH_ON_DISK errorPages.404', { directory, errorPages: { 404: `${directory}/404.html` } }],

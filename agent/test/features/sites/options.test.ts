@@ -155,7 +155,7 @@ t.test('the declarations fit together', async t => {
 t.test('exactly the fields of 1.2.0 pass as such, and keep their order', async t => {
   const json = z.toJSONSchema(siteSchema, { io: 'input' })
   const isNew = (path: string): boolean =>
-    ['suffixes', 'pattern'].includes(path) ||
+    ['suffixes', 'pattern', 'defaults'].includes(path) ||
     FIELDS.some(field => field.path === path && field.option.since !== '1.2')
   const namesIn = (schema: unknown, prefix: string): string =>
     Object.keys(valueAt(schema as object, 'properties') as object)

@@ -1,7 +1,9 @@
 /** Suffixes, patterns, rewrites, error pages and files on the nginx of `NGINX_PROGRAM`. `explain` must name the same refusals. */
 
-import { writeFileSync } from 'node:fs'
+import { lchownSync, symlinkSync, writeFileSync } from 'node:fs'
+import { connect } from 'node:http2'
 import { dirname, join } from 'node:path'
+import { text } from 'node:stream/consumers'
 import { gzipSync } from 'node:zlib'
 import t, { type Test } from 'tap'
 import { agentUrl } from '../../../../scripts/lib/layout.ts'
@@ -14,11 +16,15 @@ t.setTimeout(300_000)
 
 const [gateway, servers] = await Promise.all([Served.start(t), startServers(t)])
 const FILES = `index.html about.html about/team.html docs/index.html app.js 404.html down.html other.html secret.html
-  admin/a.js admin.html private/report.pdf pub/a.txt pub/b.css pub/.env pub/config.php config.php .env lone.sql.gz`
+  admin/a.js admin.html private/report.pdf pub/a.txt pub/b.css pub/.env pub/config.php config.php .env lone.sql.gz
+  pub/setup.py`
 const www = dirname(gateway.save('www/$a b/index.html', ''))
 for (const name of FILES.split(/\s+/)) gateway.save(`www/$a b/${name}`, name)
 for (const name of ['app.js', 'config.php', '.env'])
   writeFileSync(join(www, `${name}.gz`), gzipSync(name))
+const isRoot = process.getuid?.() === 0
+symlinkSync('pub', join(www, 'uploads'))
+if (isRoot) lchownSync(join(www, 'uploads'), 1500, 1500)
 // nginx's default root is `html` in its prefix.
 gateway.save(`${gateway.node.id}/nginx/html-old/leak.txt`, 'leak')
 
@@ -138,6 +144,31 @@ const SITES: Readonly<Record<string, Site>> = {
       { path: '/slow', timeout: '9s', methods: ['POST'] },
       { path: '/member', access: { service } },
       { path: '/me', headers: { 'Cache-Control': 'no-store', 'Access-Control-Allow-Origin': '' } },
+    ],
+  },
+  refusing: {
+    directory: www,
+    pool: 'app',
+    bodySize: '1k',
+    methods: ['POST'],
+    denyUserAgents: ['ExampleBot'],
+    errorPages: { 403: '/other.html', 405: '/down.html', 413: '/404.html' },
+  },
+  staff: {
+    directory: www,
+    access: CLOSED,
+    errorPages: { 403: '/pub/a.txt' },
+    paths: [
+      { path: '/pub', internal: true },
+      { path: '/docs', errorPages: { 403: '/secret.html' } },
+    ],
+  },
+  linked: {
+    directory: www,
+    pool: 'app',
+    paths: [
+      { path: '/own', directory: www },
+      { path: '/any', directory: www, followLinks: true },
     ],
   },
   passing: { pool: 'app', errorPages: { 401: '/none' } },
@@ -375,6 +406,7 @@ t.test('error pages', async t => {
     ['/admin', '403 app /refused'],
     ['/admin', '200 app /admin', { from: '127.0.0.2' }],
     ['/admin', '403 app /refused'],
+    ['/admin', '403 app /refused', { headers: { Authorization: 'Bearer a' } }],
   ])
   await check(t, 'passing', [['/check', '401']])
   await check(t, 'closed', [
@@ -386,6 +418,49 @@ t.test('error pages', async t => {
   ])
   await check(t, 'paused', [['/', '503 down.html']])
 })
+
+t.test('an error page is not refused for the same reason as the request', async t => {
+  await check(t, 'refusing', [
+    ['/', '403 other.html', { ...POST, headers: { 'User-Agent': 'ExampleBot' } }],
+    ['/', '405 down.html'],
+  ])
+  t.equal(await gateway.status('http://refusing.test/.error-page/other.html'), 404)
+  await check(t, 'staff', [
+    ['/', '403 pub/a.txt'],
+    ['/docs/', '403'],
+  ])
+  const session = connect(`http://${gateway.node.host}:${gateway.ports.http}`)
+  t.teardown(() => session.destroy())
+  const headers = { ':authority': 'refusing.test', ':method': 'POST', 'content-length': 2_000 }
+  t.equal(await text(session.request(headers).end('x'.repeat(2_000))), '404.html', 'HTTP/2')
+})
+
+t.test('downloads, and links to the files of another owner', async t => {
+  await check(t, 'linked', [
+    ['/pub/setup.py', '200 app /pub/setup.py'],
+    ['/own/pub/setup.py', '200 pub/setup.py'],
+    ['/own/config.php', '404'],
+    ['/own/uploads/a.txt', isRoot ? '403' : '200 pub/a.txt'],
+    ['/any/uploads/a.txt', '200 pub/a.txt'],
+  ])
+})
+
+t.test(
+  'a request for the whole of a film fills the cache, and one for a part does not',
+  async t => {
+    const ask = async (path: string, Range: string) => {
+      const { headers, body } = await gateway.visit(`http://cached.test${path}`, {
+        headers: { Range },
+      })
+      return [headers['x-cache'], JSON.parse(body).headers.range]
+    }
+    for (const range of ['bytes=0-1', 'bytes=5-', 'bytes=0-1'])
+      t.strictSame(await ask('/film', range), ['MISS', range])
+    t.strictSame(await ask('/film', 'bytes=0-'), ['MISS', undefined])
+    t.strictSame(await ask('/film', 'bytes=0-'), ['HIT', undefined])
+    t.strictSame(await ask('/film', 'bytes=0-99999'), ['HIT', undefined])
+  },
+)
 
 t.test('a rewrite counts in the limit of its new path', async t => {
   const statuses: number[] = []

@@ -17,3 +17,12 @@ t.test('scripts and their backups are hidden, and similar names are not', async 
   t.strictSame(hidden(OTHERS), [])
   t.strictSame(hidden(SCRIPTS, { serveScripts: true }), [])
 })
+
+t.test("among downloads, only what could be an application's source is hidden", async t => {
+  const hidden = (names: string) =>
+    names.split(/\s+/).filter(name => isHiddenScript(`/sub/${name}`, { hasDownloads: true }))
+  const sources = `a.php a.php.bak a.jsp db.inc a.inc~ a.pyc settings.py settings.py. Settings.PY.orig
+    settings/live.py config/boot.rb wsgi.py app.py`
+  t.strictSame(hidden(sources), sources.split(/\s+/))
+  t.strictSame(hidden('setup.py get-pip.py a.rb tool.phar tool.phar.sha256 acme.inc.zip'), [])
+})

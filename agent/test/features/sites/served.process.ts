@@ -9,6 +9,7 @@ import { hashPassword } from '../../../src/model/sites/passwords.ts'
 import type { Site } from '../../../src/model/sites/site.ts'
 import { runNginx } from '../../../src/nginx/nginx-binary.ts'
 import { NGINX } from '../../nginx-program.ts'
+import { IS_SHORT_RUN } from '../../tier.ts'
 import {
   besideOwnServers,
   faultyChange,
@@ -18,6 +19,7 @@ import {
   unrelatedChange,
 } from './beside.ts'
 import { PHP_FPM, UWSGI } from './cgi-backends.ts'
+import { compareWithHandWritten } from './hand-written/comparison.ts'
 import { exactHits, purgesOnBothWays } from './own-checks.ts'
 import { deletedLogs, logFormats, logRotation } from './own-logs.ts'
 import { testPhp, testUwsgi } from './php.ts'
@@ -482,4 +484,6 @@ t.test('it comes back after it was deleted', t => deletedLogs(t, gateway))
 t.test('a site can be taken over', t => takingOver(t, gateway))
 t.test('PHP', { skip: !PHP_FPM && 'php-fpm is not installed' }, t => testPhp(t, gateway))
 t.test('uwsgi', { skip: !UWSGI && 'uWSGI is not installed' }, t => testUwsgi(t, gateway))
+if (IS_SHORT_RUN && PHP_FPM && UWSGI)
+  t.test('beside hand-written blocks', t => compareWithHandWritten(t, gateway))
 t.test("beside the operator's servers", t => besideOwnServers(t, gateway))

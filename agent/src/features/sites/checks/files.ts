@@ -3,7 +3,7 @@ import { access } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import { covers, pathKey, type SpecLocation } from '../../../model/sites/parts.ts'
-import { isHiddenName, isHiddenScript } from '../../../model/sites/scripts.ts'
+import { fallbackOf, isHiddenName, isHiddenScript } from '../../../model/sites/scripts.ts'
 import {
   type CheckedSite,
   fieldIn,
@@ -42,7 +42,7 @@ const HIDDEN_FILE: SiteCheck = {
           message: `the fallback ${fallback} is not used: names that begin with a dot are not served`,
           remedy: 'rename the file',
         }
-      else if (fallback !== undefined && isHiddenScript(fallback, location))
+      else if (fallback !== undefined && fallbackOf(location) === undefined)
         yield {
           field,
           message: `the fallback ${fallback} is a script, so it is not used`,

@@ -10,6 +10,7 @@ import { FILE_CHECKS, INDEX_CHECK } from './files.ts'
 import { GRPC_CHECK } from './grpc.ts'
 import { HEADER_CHECKS } from './headers.ts'
 import { KEPT_POOL_CHECK, keptCertificateCheck } from './leftovers.ts'
+import { LINK_CHECK } from './links.ts'
 import { PHP_CHECKS } from './php.ts'
 import { ROUTING_CHECKS } from './routing.ts'
 import { siteGuard, slowSiteGuard } from './site-check.ts'
@@ -35,6 +36,7 @@ export function siteGuards(sites: Sites): Guard[] {
     KEPT_POOL_CHECK,
     keptCertificateCheck(sites.certificates),
     INDEX_CHECK,
+    LINK_CHECK,
     TRUST_CHECK,
     GRPC_CHECK,
     deadBackendsCheck(sites),

@@ -1,8 +1,10 @@
 /** Whether nginx collects a body before it passes it on. For gRPC it never does. */
 import {
+  comment,
   directive,
   entry,
   ifBlock,
+  type Statement,
   type Statements,
   when,
 } from '../../../compiler/output/directives.ts'
@@ -38,8 +40,17 @@ export function lengthGuard(location: SiteLocation): Statements {
   return when(needsLength(location), ifBlock([HAS_UNKNOWN_LENGTH], [directive('return', 411)]))
 }
 
-/** The server has it off. The cache turns it on by itself. */
-export function responseBuffering(location: SiteLocation): Statements {
-  const { bufferResponses, cache } = location
-  return when(bufferResponses && !cache, directive(`${moduleOf(location)}_buffering`, 'on'))
+/** The server has it off. For a location without the cache, which turns it on by itself. */
+export function responseBuffering(location: SiteLocation, { form }: SiteScope): Statements {
+  if (!location.bufferResponses) return []
+  const module = moduleOf(location)
+  return [
+    directive(`${module}_buffering`, 'on'),
+    // The upstream block of a plain site keeps no idle connection, which would hold a worker of php-fpm.
+    ...when<Statement>(
+      module === 'fastcgi' && form.isPlain,
+      comment('With this, nginx passes on what PHP flushes, and does not wait for a full buffer.'),
+      directive('fastcgi_keep_conn', 'on'),
+    ),
+  ]
 }

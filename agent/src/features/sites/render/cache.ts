@@ -9,6 +9,7 @@
  */
 import { hash } from 'node:crypto'
 import {
+  comment,
   directive,
   entry,
   map,
@@ -30,7 +31,9 @@ import {
   hasUnnamedVisitors,
   UNCACHED_HEADERS,
 } from '../../../model/sites/credentials.ts'
+import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
+import { usesCgi } from '../../../model/sites/php.ts'
 import { cacheBytesOf } from './cache-zones.ts'
 import { errorPageFlags } from './changed-path.ts'
 import { certificateCredentials } from './client-certificates.ts'
@@ -38,6 +41,7 @@ import type { SiteContext, SiteScope } from './context.ts'
 import { PROXY_HOST } from './host-header.ts'
 import { type Module, moduleOf } from './protocols.ts'
 import { hindersStreams } from './proxy.ts'
+import { rangeDirectives } from './ranges.ts'
 import { identityVariable } from './request-headers.ts'
 import { shareBytesOf } from './temporary-files.ts'
 import { namedMap, settable } from './variables.ts'
@@ -66,24 +70,18 @@ const NOT_STORED = variable('rn_no_store', [
   map('', CREDENTIALS, []),
   map(variable(CREDENTIALS), 'rn_has_creds', [VOLATILE, entry('', ''), entry('default', 1)]),
   map(template`${HAS_CREDENTIALS}|${RESPONSE}`, 'rn_no_store', [
+    comment(
+      'Not stored: a response to credentials that is not public, and an endless event stream.',
+    ),
     VOLATILE,
     entry(NOT_PUBLIC, 1),
     entry(BARE_EVENT_STREAM, 1),
   ]),
 ])
 
-const OWN_ZONE = 'rn_own_cache'
-const ZONE = variable('rn_cache_zone', [
-  map('', OWN_ZONE, []),
-  map(verbatim(variablesOf(UNCACHED_HEADERS)), 'rn_cache_zone', [
-    // An error page or X-Accel-Redirect may lead to another protocol, which has another zone.
-    VOLATILE,
-    entry('', variable(OWN_ZONE)),
-    entry('default', 'off'),
-  ]),
-])
-const STATUS = variable('rn_x_cache', [
-  map(ZONE, 'rn_x_cache', [entry('off', 'BYPASS'), entry('default', '$upstream_cache_status')]),
+const STATUS = namedMap('rn_cache_state', verbatim(variablesOf(UNCACHED_HEADERS)), [
+  entry('', '$upstream_cache_status'),
+  entry('default', 'BYPASS'),
 ])
 
 export function usesCache(location: SiteLocation): boolean {
@@ -120,14 +118,18 @@ export function cacheDirectives(location: SiteLocation, scope: SiteScope): State
   const never = when(!cacheShared, variable('http_authorization'))
   const unstored = [...never, ...detours, NOT_STORED, tooLarge(scope)]
   return [
+    comment('Requests with credentials have entries of their own, and only for public responses.'),
     set(CREDENTIALS, verbatim(credentials)),
+    comment('What a backend has chosen by X-Accel-Redirect is not stored.'),
     directive('set', REDIRECTED, template`${REDIRECTED}$upstream_http_x_accel_redirect`),
     directive(`${module}_buffering`, 'on'),
-    ...(cacheShared ? [directive(`${module}_cache`, verbatim(zone))] : zoneByRequest(module, zone)),
+    directive(`${module}_cache`, verbatim(zone)),
+    comment('A purge changes $raft_cache_generation.'),
     directive(`${module}_cache_key`, key),
     ...(time === null ? [] : [directive(`${module}_cache_valid`, verbatim(time))]),
     ...overrides(module, inherited, time !== null),
     ...ageDirectives(module, inherited),
+    ...rangeDirectives(location),
     directive(`${module}_no_cache`, ...unstored, '$raft_cache_tags'),
   ]
 }
@@ -139,6 +141,7 @@ function tooLarge(scope: SiteScope): Value {
   const sameLength = first === '9' ? '' : String.raw`[${Number(first) + 1}-9]\d{${zeros.length}}|`
   const regex = String.raw`~^0*(?:${sameLength}[1-9]\d{${zeros.length + 1},})$`
   return namedMap(`rn_over_${first}e${zeros.length}`, variable('upstream_http_content_length'), [
+    comment('A response of this length is too large for the cache.'),
     VOLATILE,
     entry(regex, 1),
   ])
@@ -149,13 +152,29 @@ export function cacheStatus({ cacheShared }: SiteLocation): Value {
   return cacheShared ? variable('upstream_cache_status') : STATUS
 }
 
-/** To fill its cache, nginx turns HEAD into GET, and removes conditions and ranges. Where they matter, it must not try. */
-function zoneByRequest(module: Module, zone: string): Statements {
-  return [
-    set(OWN_ZONE, verbatim(zone)),
-    directive(`${module}_cache`, ZONE),
-    directive(`${module}_cache_max_range_offset`, 0),
-  ]
+/** Not empty for a request that must reach the backend as it is. To fill its cache, nginx turns HEAD into GET, and removes conditions. */
+export function skipsCache({ cacheShared }: SiteLocation, scope: SiteScope): Value {
+  const name = cacheShared ? 'rn_is_write' : 'rn_skip_cache'
+  const headers = verbatim(cacheShared ? '' : variablesOf(UNCACHED_HEADERS))
+  const skips = namedMap(name, template`$request_method:${headers}`, [
+    VOLATILE,
+    entry('GET:', ''),
+    entry('HEAD:', ''),
+    entry('default', 1),
+  ])
+  const [isErrorPage] = errorPageFlags(scope)
+  if (isErrorPage === undefined) return skips
+  return namedMap(`${name}_e`, isErrorPage, [
+    comment('An error page cannot be handed to another location. It is never stored.'),
+    VOLATILE,
+    entry('', skips),
+  ])
+}
+
+/** For the requests that skip the cache. PHP and uwsgi still need their responses buffered. */
+export function withoutCache(location: ResolvedLocation): ResolvedLocation {
+  const bufferResponses = location.bufferResponses || (usesCache(location) && usesCgi(location))
+  return location.cache ? { ...location, cache: false, bufferResponses } : location
 }
 
 /**

@@ -4,10 +4,12 @@
  * are spelled with `-` or `_`.
  */
 import {
+  comment,
   directive,
   entry,
   map,
   type Statements,
+  sharedFile,
   when,
 } from '../../../compiler/output/directives.ts'
 import { template, text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
@@ -26,8 +28,8 @@ export const PATH_INFO = 'rn_path_info'
 export const REAL_ROOT = 'rn_real_root'
 
 const NONE = text('')
-/** Applications expect these even if they are empty. */
-const ALWAYS_SENT = ['QUERY_STRING', 'CONTENT_TYPE', 'CONTENT_LENGTH']
+/** Applications take an empty one of these for set. */
+const OPTIONAL = /^(?:HTTPS$|HTTP_|PATH_INFO$|REMOTE_(?:PORT|USER)$)/
 
 const HTTPS = variable('rn_cgi_https', [
   map('$raft_scheme', 'rn_cgi_https', [entry('https', 'on')]),
@@ -35,11 +37,37 @@ const HTTPS = variable('rn_cgi_https', [
 /** The one that the visitor has used. Behind a proxy or in a container, nginx listens on another. */
 const PORT = variable('rn_cgi_port', [
   map('$raft_scheme:$http_host', 'rn_cgi_port', [
-    entry(String.raw`~:.*:(\d{1,5})$`, '$1'),
+    comment('The port that the visitor has used.'),
+    entry(String.raw`~^\w+:.*:(\d{1,5})$`, '$1'),
     entry('~^https:', 443),
     entry('default', 80),
   ]),
 ])
+
+const OF_REQUEST: readonly Param[] = [
+  ['REQUEST_METHOD', variable('request_method')],
+  ['QUERY_STRING', variable('args')],
+  ['REQUEST_SCHEME', variable('raft_scheme')],
+  ['HTTPS', HTTPS],
+  ['CONTENT_TYPE', variable('content_type')],
+  ['CONTENT_LENGTH', variable('content_length')],
+  ['SERVER_PROTOCOL', variable('server_protocol')],
+  ['SERVER_NAME', variable('host')],
+  ['SERVER_PORT', PORT],
+  ['REMOTE_ADDR', variable('remote_addr')],
+  ['REMOTE_PORT', variable('remote_port')],
+  // Libraries take HTTP_PROXY for the proxy of their own requests (httpoxy).
+  ['HTTP_PROXY', NONE],
+  // nginx has decoded the body.
+  ['HTTP_TRANSFER_ENCODING', NONE],
+]
+const OF_SERVER: readonly Param[] = [
+  ['GATEWAY_INTERFACE', text('CGI/1.1')],
+  // WordPress offers permalinks without index.php only to servers that it knows.
+  ['SERVER_SOFTWARE', template`nginx/$nginx_version`],
+  ['SERVER_ADDR', variable('server_addr')],
+  ['REDIRECT_STATUS', text('200')],
+]
 
 /** @param headers those that the site sets or removes */
 export function cgiParams(
@@ -47,47 +75,34 @@ export function cgiParams(
   headers: readonly Param[],
   scope: SiteScope,
 ): Statements {
+  const module = moduleOf(location)
+  const standard = new Map([...OF_REQUEST, ...when(runsPhp(location), ...OF_SERVER)])
   const params = new Map<string, Value>([
     ...headers.map(([name, value]): Param => [headerParam(name), value]),
-    // Libraries take HTTP_PROXY for the proxy of their own requests (httpoxy).
-    ['HTTP_PROXY', NONE],
-    // nginx has decoded the body.
-    ['HTTP_TRANSFER_ENCODING', NONE],
-    ...requestParams(location, scope),
+    ...standard,
+    ['REQUEST_URI', requestTarget(scope)],
+    // Without a check of the password, nginx has whatever name the visitor has sent.
+    ...when<Param>(knowsUser(location.access), ['REMOTE_USER', variable('remote_user')]),
     ...(runsPhp(location) ? scriptParams(location, scope) : uwsgiParams(location)),
     ...Object.entries(location.params ?? {}).map(([name, value]): Param => [name, text(value)]),
   ])
-  return [...params].map(([name, value]) =>
+  const lineOf = ([name, value]: Param) =>
     directive(
-      `${moduleOf(location)}_param`,
+      `${module}_param`,
       verbatim(name),
       value,
       ...when(mayBeLeftOut(name, value), verbatim('if_not_empty')),
-    ),
-  )
+    )
+  const isStandard = [...standard].every(([name, value]) => params.get(name) === value)
+  if (!scope.defaults || !isStandard) return [...params].map(lineOf)
+  return [
+    sharedFile(`defaults/${module}-params.conf`, [...standard].map(lineOf)),
+    ...[...params].filter(([name]) => !standard.has(name)).map(lineOf),
+  ]
 }
 
 function mayBeLeftOut(name: string, { source }: Value): boolean {
-  return source === '' || (source.startsWith('$') && !ALWAYS_SENT.includes(name))
-}
-
-function requestParams({ access }: ResolvedLocation, scope: SiteScope): Param[] {
-  return [
-    ['REQUEST_METHOD', variable('request_method')],
-    ['REQUEST_URI', requestTarget(scope)],
-    ['QUERY_STRING', variable('args')],
-    ['REQUEST_SCHEME', variable('raft_scheme')],
-    ['HTTPS', HTTPS],
-    ['CONTENT_TYPE', variable('content_type')],
-    ['CONTENT_LENGTH', variable('content_length')],
-    ['SERVER_PROTOCOL', variable('server_protocol')],
-    ['SERVER_NAME', variable('host')],
-    ['SERVER_PORT', PORT],
-    ['REMOTE_ADDR', variable('remote_addr')],
-    ['REMOTE_PORT', variable('remote_port')],
-    // Without a check of the password, nginx has whatever name the visitor has sent.
-    ...when<Param>(knowsUser(access), ['REMOTE_USER', variable('remote_user')]),
-  ]
+  return source === '' || (source.startsWith('$') && OPTIONAL.test(name))
 }
 
 function scriptParams(location: ResolvedLocation, scope: SiteScope): Param[] {
@@ -97,11 +112,6 @@ function scriptParams(location: ResolvedLocation, scope: SiteScope): Param[] {
   const root = phpRoot === undefined ? variable(REAL_ROOT) : text(phpRoot.replace(/\/+$/, ''))
   const name = template`${fileBaseOf(location)}${variable(SCRIPT)}`
   return [
-    ['GATEWAY_INTERFACE', text('CGI/1.1')],
-    // WordPress offers permalinks without index.php only to servers that it knows.
-    ['SERVER_SOFTWARE', template`nginx/$nginx_version`],
-    ['SERVER_ADDR', variable('server_addr')],
-    ['REDIRECT_STATUS', text('200')],
     ['DOCUMENT_ROOT', root],
     ['DOCUMENT_URI', template`${name}${variable(PATH_INFO)}`],
     ['SCRIPT_FILENAME', template`${root}${variable(SCRIPT)}`],

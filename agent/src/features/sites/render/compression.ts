@@ -1,5 +1,14 @@
-import { directive, type Statements } from '../../../compiler/output/directives.ts'
+import {
+  comment,
+  directive,
+  entry,
+  map,
+  type Statements,
+  when,
+} from '../../../compiler/output/directives.ts'
+import { variable } from '../../../compiler/output/values.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
+import type { SiteContext } from './context.ts'
 
 /** Not text/event-stream. nginx always includes text/html. */
 const TYPES = [
@@ -23,6 +32,24 @@ const GZIP: Statements = [
   directive('gzip_types', ...TYPES),
 ]
 
-export function compression({ compress = true }: SiteLocation): Statements {
-  return compress ? GZIP : [directive('gzip', 'off')]
+/** gzip makes the ETag weak, which `If-Match` does not accept. No directive turns it off for a single response. */
+const NO_TRANSFORM = variable('rn_no_transform', [
+  comment(
+    'gzip ignores "Cache-Control: no-transform", so a script exempts those responses.',
+    '"expires" reads this variable just before gzip decides. Its value is always "off".',
+  ),
+  directive('js_set', '$rn_skip_gzip', 'raft_site.more.variables.preventGzip'),
+  map('$upstream_http_cache_control', 'rn_no_transform', [
+    entry('~*no-transform', '$rn_skip_gzip'),
+    entry('default', 'off'),
+  ]),
+])
+
+export function compression(location: SiteLocation, { inherited }: SiteContext): Statements {
+  const { compress = true } = location
+  // The operator's own line must keep its effect.
+  const maySet = !inherited.has('expires')
+  return compress
+    ? [...GZIP, ...when(maySet, directive('expires', NO_TRANSFORM))]
+    : [directive('gzip', 'off'), ...when(maySet, directive('expires', 'off'))]
 }

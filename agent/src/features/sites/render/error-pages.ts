@@ -5,6 +5,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import {
+  comment,
   directive,
   ifBlock,
   location as locationBlock,
@@ -16,6 +17,7 @@ import { text, variable, verbatim } from '../../../compiler/output/values.ts'
 import { locationFor, type ResolvedLocation } from '../../../model/sites/locations.ts'
 import { markRewritten } from './changed-path.ts'
 import type { SiteScope } from './context.ts'
+import { PageFiles, type SettingsOf } from './error-page-files.ts'
 import { maintenanceErrorPage } from './maintenance.ts'
 import { moduleOf } from './protocols.ts'
 
@@ -58,17 +60,23 @@ export function failurePages(scope: SiteScope): Statements {
     .map(errorPage)
 }
 
-export function errorLocations(scope: SiteScope): Statements {
+export function errorLocations(scope: SiteScope, settings: SettingsOf): Statements {
   const [ofSite = {}, ...others] = pageSetsOf(scope)
-  return statusesOf(scope).map(status => {
+  const files = new PageFiles(scope, settings)
+  const choices = statusesOf(scope).map(status => {
     const fail = directive('return', Number(status))
     const maintenance = status === '503' ? maintenanceErrorPage(scope) : []
     // Without a page, the inherited `error_page` leads here once more, and then nginx sends its own.
     const sendPage = (page: string | undefined): Statements => [
-      directive('error_page', Number(status), page ? text(page) : verbatim(nameOf(status))),
+      directive(
+        'error_page',
+        Number(status),
+        page ? text(files.pathOf(page, status)) : verbatim(nameOf(status)),
+      ),
       fail,
     ]
     return locationBlock({ named: nameOf(status) }, [
+      comment('If the page fails too, nginx sends its own.'),
       directive('recursive_error_pages', 'off'),
       ...markRewritten('error', scope),
       ...when(
@@ -88,6 +96,7 @@ export function errorLocations(scope: SiteScope): Statements {
       ...sendPage(ofSite[status]),
     ])
   })
+  return [...choices, ...files.locations]
 }
 
 /** nginx checks `limit_conn` once for each request. A refused one would reach the backends by its error page, uncounted. */

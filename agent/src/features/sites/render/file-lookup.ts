@@ -2,52 +2,77 @@
  * A directory in which a missing file is not the end, or which a regular expression serves, where `alias` has another meaning.
  * The location tries only the file itself. All else happens in a named location, after the access was checked. Another file is
  * reached by a rewrite, so that the rules for its own path apply too.
+ *
+ * Files from `site show --nginx` define the variables of their release too, so a new meaning needs a new name.
  */
 import { posix } from 'node:path'
 import {
+  comment,
+  type Directive,
   directive,
   entry,
   ifBlock,
   map,
   type Statements,
-  set,
   VOLATILE,
   when,
 } from '../../../compiler/output/directives.ts'
 import { template, text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
 import { fileBaseOf, type ResolvedLocation } from '../../../model/sites/locations.ts'
 import { hasMatcher } from '../../../model/sites/parts.ts'
-import { fallbackOf, HIDDEN_NAME, SCRIPT_PATH } from '../../../model/sites/scripts.ts'
+import { runsPhp } from '../../../model/sites/php.ts'
+import {
+  fallbackOf,
+  HIDDEN_NAME,
+  hiddenScriptsOf,
+  isHiddenName,
+} from '../../../model/sites/scripts.ts'
+import { escapeRegex } from './escapes.ts'
 import { rootDirectives } from './files.ts'
+import { mapped, namedMap, settable } from './variables.ts'
 
-/** A method, a space, and the beginning of the path that the directory leaves out. */
-const REQUEST = 'rn_file_base'
+/** The request's path in the directory. */
+export const PATH = settable('rn_path')
 /** With its final slash, it is no file. */
-const NO_FILE = '/.raft-none/'
+const NO_FILE = '/.no-file/'
 
-const PUBLIC_FILE = fileVariable('rn_public_file', [HIDDEN_NAME, `(?i)${SCRIPT_PATH}`])
-const FILE_OR_SCRIPT = fileVariable('rn_any_file', [HIDDEN_NAME])
-/** As the visitor has sent it, without a final slash. A second slash at its beginning would name another host. */
-const BARE_PATH = variable('rn_bare_path', [
-  map('$request_uri', 'rn_bare_path', [entry(String.raw`~^[/\\]*([^?]*[^?/])`, '/$1')]),
+/** A second slash at its beginning would name another host. */
+const BARE_PATH = namedMap('rn_bare_path', variable('request_uri'), [
+  comment('The path as the visitor has escaped it, without a final slash.'),
+  entry(String.raw`~^[/\\]*([^?/\\](?:[^?]*[^?/])?)`, '/$1'),
 ])
 
-/** The path in the directory; `NO_FILE` if it is hidden, or if the method reads no file. */
-function fileVariable(name: string, hidden: readonly string[]): Value {
-  // The compiler may test these lines without the sites that set the variable.
-  const request = variable(REQUEST, [map('', REQUEST, [])])
-  return variable(name, [
-    map(template`${request}?$uri`, name, [
-      VOLATILE,
-      entry('default', NO_FILE),
-      ...hidden.map(regex => entry(`~${regex}`, NO_FILE)),
-      entry(String.raw`~(?s)^(?:GET|HEAD) ([^?]*)\?\1(/.*)`, '$2'),
-    ]),
+/** The path in the directory, or `NO_FILE` if the request cannot get a file. */
+function fileOf(location: ResolvedLocation): Value {
+  const { pool, serveScripts, hasDownloads } = location
+  if (!runsPhp(location) && isHiddenName(`${fileBaseOf(location)}/`)) return text(NO_FILE)
+  const kind = hasDownloads ? 'rn_download' : 'rn_static'
+  const name = serveScripts ? 'rn_file' : kind
+  const file = namedMap(name, PATH, [
+    comment(`The file to serve. Dotfiles${serveScripts ? '' : ' and scripts'} count as missing.`),
+    VOLATILE,
+    entry('default', PATH),
+    entry('', NO_FILE),
+    entry(`~${HIDDEN_NAME}`, NO_FILE),
+    ...hiddenScriptsOf(location).map(regex => entry(`~*(?s)${regex}`, NO_FILE)),
+  ])
+  if (pool === undefined || runsPhp(location)) return file
+  return namedMap(`${name}_get`, variable('request_method'), [
+    comment('Other methods go to the backends.'),
+    VOLATILE,
+    entry('default', NO_FILE),
+    entry('GET', file),
+    entry('HEAD', file),
   ])
 }
 
-function fileOf({ serveScripts }: ResolvedLocation): Value {
-  return serveScripts ? FILE_OR_SCRIPT : PUBLIC_FILE
+/** Not `set` with a capture: nginx would escape that. */
+function pathBelow(base: string): Value {
+  if (base === '') return variable('uri')
+  const entries = [VOLATILE, entry(`~(?s)^${escapeRegex(base)}(/.*)`, '$1')]
+  return /^\/[a-z\d]{1,16}$/.test(base)
+    ? namedMap(`rn_in_${base.slice(1)}`, variable('uri'), entries)
+    : mapped('path', variable('uri'), entries)
 }
 
 /** Whether files.ts cannot serve it. A `.gz` file must not be sent for a file that does not exist, so that needs a look too. */
@@ -61,12 +86,9 @@ export function needsLookup(location: ResolvedLocation): boolean {
 
 /** @param next the named location for a missing file */
 export function tryFile(location: ResolvedLocation, next: Value): Statements {
-  const { pool } = location
-  // Without backends, nginx itself refuses to post to a file.
-  const method = pool === undefined ? text('GET') : variable('request_method')
   return [
     ...rootDirectives(location),
-    set(REQUEST, template`${method} ${fileBaseOf(location)}`),
+    directive('set', PATH, pathBelow(fileBaseOf(location))),
     directive('try_files', fileOf(location), next),
   ]
 }
@@ -83,8 +105,15 @@ export function otherFiles(location: ResolvedLocation): Statements {
         [directive('rewrite', '^', template`$uri.${extension}`, 'last')],
       ),
     ),
+    ...indexPage(location),
+  ]
+}
+
+export function indexPage(location: ResolvedLocation): Statements {
+  return [
+    comment('A folder gets its index.html, or first its final slash.'),
     ifBlock(
-      ['-f', template`${file}/index.html`],
+      ['-f', template`${onDisk(location, fileOf(location))}/index.html`],
       [directive('rewrite', '/\\z', template`$uri${'index.html'}`, 'last'), redirectTo('/')],
     ),
   ]
@@ -120,7 +149,8 @@ export function withoutFile(location: ResolvedLocation): Statements {
 
 /** `NO_FILE` unless the path ends with a slash. */
 function withoutSlash(file: Value): Value {
-  const name = `${file.source.slice(1)}p`
+  if (file.source === NO_FILE) return file
+  const name = `${file.source.slice(1)}_page`
   return variable(name, [
     map(file, name, [VOLATILE, entry('default', NO_FILE), entry(String.raw`~(?s)^(.+)/\z`, '$1')]),
   ])
@@ -130,6 +160,7 @@ function onDisk({ directory = '' }: ResolvedLocation, file: Value): Value {
   return template`${posix.join(directory, '/').slice(0, -1)}${file}`
 }
 
-function redirectTo(end: '/' | ''): Statements[number] {
+/** Redirects to the request's own URL, with or without a final slash. */
+export function redirectTo(end: '/' | ''): Directive {
   return directive('return', 301, template`${BARE_PATH}${end}$is_args$args`)
 }

@@ -1,19 +1,23 @@
 /** Serving the files of a directory. */
 import { posix } from 'node:path'
-import { directive, ifBlock, type Statements, when } from '../../../compiler/output/directives.ts'
+import {
+  comment,
+  directive,
+  ifBlock,
+  type Statements,
+  when,
+} from '../../../compiler/output/directives.ts'
 import { template, text, verbatim } from '../../../compiler/output/values.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import {
   fallbackOf,
   HIDDEN_NAME,
+  hiddenScriptsOf,
   isHiddenName,
   isHiddenScript,
-  SCRIPT_PATH,
 } from '../../../model/sites/scripts.ts'
 import { asUrl } from './escapes.ts'
 
-/** An upload must not lead out of the directory. */
-const OWN_LINKS = directive('disable_symlinks', 'if_not_owner', 'from=$document_root')
 const NOT_FOUND = directive('return', 404)
 
 /** @param isFolder the block is for a prefix that ends with a slash */
@@ -39,21 +43,26 @@ export function rootDirectives(location: ResolvedLocation): Statements {
   const { directory = '', precompressed, compress } = location
   return [
     directive('root', text(posix.join(directory, '/'))),
-    OWN_LINKS,
+    ...linkGuard(location),
     ...when(precompressed, directive('gzip_static', 'on')),
     ...when(precompressed && compress === false, directive('gzip_vary', 'on')),
   ]
 }
 
 function wholeFolder(location: ResolvedLocation): Statements {
-  const { directory = '', base, serveScripts, listing } = location
+  const { directory = '', base, listing } = location
   const fallbacks = fallbacksOf(location)
+  const scripts = hiddenScriptsOf(location)
   return [
     ifBlock(['$uri', '~', verbatim(HIDDEN_NAME)], [NOT_FOUND]),
-    // With a final slash, the name matches no file. A folder with that name, or the fallback, still responds.
-    ...when(!serveScripts, directive('rewrite', verbatim(`(?i)${SCRIPT_PATH}`), '$uri/', 'last')),
+    // A folder with that name, or the fallback, still responds.
+    ...when(
+      scripts.length > 0,
+      comment('Hides scripts: with a final slash, a name matches no file.'),
+    ),
+    ...scripts.map(regex => directive('rewrite', verbatim(`(?is)${regex}`), '$uri/', 'last')),
     directive(base === '' ? 'root' : 'alias', text(posix.join(directory, '/'))),
-    OWN_LINKS,
+    ...linkGuard(location),
     directive('index', 'index.html', ...(listing ? [] : fallbacks.map(file => text(base + file)))),
     ...when(listing, directive('autoindex', 'on')),
     ...when(
@@ -61,6 +70,11 @@ function wholeFolder(location: ResolvedLocation): Statements {
       directive('try_files', '$uri', '$uri/', ...fallbacks.map(text), '=404'),
     ),
   ]
+}
+
+/** An upload must not lead out of the directory. */
+function linkGuard({ followLinks }: ResolvedLocation): Statements {
+  return when(!followLinks, directive('disable_symlinks', 'if_not_owner', 'from=$document_root'))
 }
 
 /** None or one. */

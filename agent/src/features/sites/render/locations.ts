@@ -2,6 +2,7 @@
 
 import {
   block,
+  contains,
   type Directive,
   directive,
   ifBlock,
@@ -17,13 +18,14 @@ import { runsPhp } from '../../../model/sites/php.ts'
 import { accelRedirectGuard } from './accel-redirect.ts'
 import { isGuarded } from './access.ts'
 import { lengthGuard, responseBuffering } from './buffering.ts'
-import { cacheDirectives } from './cache.ts'
+import { cacheDirectives, skipsCache, usesCache, withoutCache } from './cache.ts'
 import type { SiteScope } from './context.ts'
 import { locationCors } from './cors.ts'
 import { needsLookup, otherFiles, tryFile, withoutFile } from './file-lookup.ts'
 import { directoryDirectives } from './files.ts'
 import { fixedResponse } from './fixed-response.ts'
 import { routeFor } from './form.ts'
+import { handOverStreams, handOverUncached } from './handover.ts'
 import { regexOf } from './matchers.ts'
 import { phpDirectives, scriptGuard } from './php.ts'
 import { moduleOf } from './protocols.ts'
@@ -34,7 +36,6 @@ import { rewriteDirectives } from './rewrites.ts'
 import type { Settings } from './settings.ts'
 import { finalSlashRedirect } from './strip.ts'
 import { responseFileSize } from './temporary-files.ts'
-import { allowedUpgrade } from './upgrades.ts'
 
 /**
  * A backend's X-Accel-Redirect may lack the first slash. nginx would append it to a `root`, and so reach the siblings of that
@@ -87,7 +88,10 @@ class Locations {
       ...userAgentGuard(location),
       ...methodGuard(location),
       ...lengthGuard(location),
-      ...when('exact' in match && match.exact === location.base, ...finalSlashRedirect(location)),
+      ...when(
+        'exact' in match && match.exact === location.base,
+        ...finalSlashRedirect(location, this.#scope),
+      ),
       ...this.#target(location, match),
     ]
   }
@@ -105,48 +109,51 @@ class Locations {
   }
 
   #directory(location: ResolvedLocation, match: LocationMatch): Statements {
-    if (runsPhp(location)) return [...phpDirectives(location, this.#scope), ...this.#pool(location)]
     const { pool, base, exact } = location
-    const lacksSlash = 'exact' in match && !exact && match.exact === base && pool === undefined
+    const isPhp = runsPhp(location)
+    const lacksSlash = 'exact' in match && !exact && match.exact === base && (isPhp || !pool)
     if (lacksSlash || !needsLookup(location))
       return directoryDirectives(location, 'prefix' in match)
-    const missing = this.#addNamed(location, 'missing', [
+    const missing = this.#addNamed(location, isPhp ? 'php' : 'missing', [
       ...this.#settings.of(location, true),
-      ...otherFiles(location),
+      ...(isPhp ? phpDirectives(location, this.#scope) : otherFiles(location)),
       ...(pool === undefined ? withoutFile(location) : this.#pool(location)),
     ])
     return tryFile(location, missing)
   }
 
-  /** WebSockets and event streams go to a location without the cache, the buffering and the timeout. */
+  /** Streams, and requests that cannot use the cache, go to locations of their own. */
   #pool(location: ResolvedLocation): Statements {
     if (!hindersStreams(location)) return this.#pass(location, 'retry')
-    const plain = this.#settings.of({ ...location, cache: false, timeout: undefined })
-    // A backend's own 418 is intercepted too, and must not send the request a second time.
-    const once = when(
-      location.interceptErrors,
-      ifBlock(['$upstream_status', '~', '418$'], [directive('return', 418)]),
-    )
-    const stream = this.#addNamed(location, 'stream', [
-      ...plain,
-      ...once,
-      ...when(runsPhp(location), scriptGuard()),
-      ...this.#pass(location, 'stream-retry', plain),
-    ])
+    const own = withoutCache(location)
     const buffering = [
-      ...cacheDirectives(location, this.#scope),
-      ...responseBuffering(location),
-      ...responseFileSize(location, this.#scope),
+      ...responseBuffering(own, this.#scope),
+      ...responseFileSize(own, this.#scope),
     ]
-    const upgrade = allowedUpgrade(location)
+    const settings = this.#settings.of(location)
+    const addRoute = (purpose: string, lines: Statements): Value =>
+      this.#addNamed(location, purpose, [
+        ...lines,
+        ...when(runsPhp(location), scriptGuard()),
+        ...this.#pass(location, `${purpose}-retry`, lines),
+      ])
+    const uncached = usesCache(location) ? addRoute('uncached', [...settings, ...buffering]) : null
+    const stream =
+      uncached && !hindersStreams(own)
+        ? uncached
+        : addRoute('stream', this.#settings.of({ ...own, timeout: undefined }))
+    const lines = uncached
+      ? [...cacheDirectives(location, this.#scope), ...responseFileSize(location, this.#scope)]
+      : buffering
+    const pass = this.#pass(location, 'retry', [...settings, ...lines])
+    // The other location may need an error page too. The snippets and further attempts allow that already.
+    const needsRecursion = this.#scope.form.isPlain && !contains(pass, 'recursive_error_pages')
     return [
-      directive('error_page', 418, '=', stream),
-      ifBlock(upgrade ? [upgrade] : ['$http_upgrade', '~*', 'websocket'], [
-        directive('return', 418),
-      ]),
-      ifBlock(['$http_accept', '~', 'text/event-stream'], [directive('return', 418)]),
-      ...buffering,
-      ...this.#pass(location, 'retry', [...this.#settings.of(location), ...buffering]),
+      ...handOverStreams(location, stream),
+      ...(uncached ? handOverUncached(skipsCache(location, this.#scope), uncached) : []),
+      ...when(needsRecursion, directive('recursive_error_pages', 'on')),
+      ...lines,
+      ...pass,
     ]
   }
 

@@ -28,7 +28,7 @@ import { cgiDefaults } from './cgi.ts'
 import { type SiteContext, type SiteScope, snippet } from './context.ts'
 import { failurePages } from './error-pages.ts'
 import { routeFor } from './form.ts'
-import { phpPass } from './php.ts'
+import { frontControllerQuery } from './php.ts'
 import { moduleOf } from './protocols.ts'
 import { responseRewriting } from './response-rewriting.ts'
 import { onFailure, retryDirectives } from './retry.ts'
@@ -82,12 +82,10 @@ export function passToPool(
     ...(route ? poolName(route) : [set('raft_pool', verbatim(pool)), snippet('pool-choice')]),
     ...(route ? (retry ? onFailure(module, retry) : failurePages(scope)) : []),
     ...responseRewriting(location),
-    ...(runsPhp(location) ? [] : stripDirectives(location, scope)),
+    ...(runsPhp(location) ? frontControllerQuery(location) : stripDirectives(location, scope)),
     // A call may be a stream of requests.
     ...when(module === 'grpc', directive('client_body_timeout', verbatim(timeout))),
-    ...(runsPhp(location)
-      ? phpPass(location, [passTo(upstream, location)])
-      : [passTo(upstream, location)]),
+    passTo(upstream, location),
   ]
 }
 

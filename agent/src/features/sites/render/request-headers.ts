@@ -14,6 +14,7 @@ import { sourcedHeaders } from './header-sources.ts'
 import { FORWARDED_HOST, HOST } from './host-header.ts'
 import { http3Headers } from './http3.ts'
 import { type Module, moduleOf } from './protocols.ts'
+import { rangeHeaders } from './ranges.ts'
 import { upgradeHeaders } from './upgrades.ts'
 
 export type Header = readonly [name: string, value: Value]
@@ -97,6 +98,7 @@ function headersOf(location: SiteLocation, scope: SiteScope): Header[] {
       'X-Forwarded-Prefix',
       text(encodeURI(path)),
     ]),
+    ...rangeHeaders(location),
     ...http3Headers(scope),
     ...certificateHeaders(scope),
     ...identityHeaders(location, scope),

@@ -39,7 +39,7 @@ import { proxyDefaults, timeouts } from './proxy.ts'
 import { requestHeaders } from './request-headers.ts'
 import { Settings } from './settings.ts'
 import { spellingGuards } from './spellings.ts'
-import { httpsRedirect } from './tls.ts'
+import { httpsRedirect, tlsCiphers } from './tls.ts'
 
 /** What is between the braces. @throws Error with a message for the operator */
 export function serverDirectives(site: Site, context: SiteContext): Statements {
@@ -55,6 +55,7 @@ export function serverDirectives(site: Site, context: SiteContext): Statements {
   ]
   return [
     ...scope.listen,
+    ...tlsCiphers(scope),
     ...verifyClients(scope),
     directive('server_name', ...scope.names.map(verbatim)),
     BLANK_LINE,
@@ -63,7 +64,7 @@ export function serverDirectives(site: Site, context: SiteContext): Statements {
     ...beforeLocations(scope),
     ...locationBlocks(scope, settings),
     ...serviceLocations(scope),
-    ...errorLocations(scope),
+    ...errorLocations(scope, settings),
     ...maintenanceLocation(scope),
     ...probeLocation(scope),
   ]
@@ -89,7 +90,7 @@ export function defaultsOf(context: SiteContext): Defaults {
       title: 'The headers that backends get.',
       statements: requestHeaders(location, scope),
     },
-    { name: 'compression', title: 'Compression.', statements: compression(location) },
+    { name: 'compression', title: 'Compression.', statements: compression(location, scope) },
   ])
 }
 

@@ -1,5 +1,6 @@
 /** An application below a path that it does not know: it gets the rest of the path, and its redirects stay below the path. */
 import {
+  comment,
   directive,
   entry,
   ifBlock,
@@ -12,48 +13,61 @@ import {
 import { template, text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
 import { isWildcard } from '../../../model/host-names.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
+import { targetsOf } from '../../../model/sites/options/table.ts'
 import { rewriteCause } from './changed-path.ts'
 import type { SiteScope } from './context.ts'
 import { asUrl, escapeRegex } from './escapes.ts'
 import { moduleOf } from './protocols.ts'
+import { namedMap } from './variables.ts'
 
 /** The path to strip, as in a URL. */
 const BASE = 'rn_strip_base'
 const NO_DOT_SEGMENT = String.raw`(?![^?]*(?:/|%2f)(?:\.|%2e){1,2}(?:[/?]|%2f|$))`
 
 /**
- * The rest of the target as the visitor has sent it, so that `%2F` stays. Empty if the path is spelled in another way, or has `..`:
- * the backends then get the rest of the normalised path, by which nginx has chosen the location.
+ * The rest of the target as the visitor has sent it, so that `%2F` stays. Empty if the path is spelled in another way, has `..`, or
+ * if the rest begins with `//`, which URL parsers take for a host. The backends then get the rest of the normalised path, by which
+ * nginx has chosen the location.
  */
-const REST = variable('rn_strip_rest', [
+const REST = variable('rn_stripped', [
   // The compiler may test these lines without the sites that set the variable.
   map('', BASE, []),
-  map(template`${variable(BASE)} $request_uri`, 'rn_strip_rest', [
+  map(template`${variable(BASE)} $request_uri`, 'rn_stripped', [
+    comment('The URL without that prefix, as it was sent. Empty: nginx sends the normalised path.'),
     VOLATILE,
-    entry(String.raw`~*^(\S+) ${NO_DOT_SEGMENT}\1(/.*)`, '$2'),
+    entry(String.raw`~*^(\S+) ${NO_DOT_SEGMENT}\1(/(?!/).*)`, '$2'),
   ]),
 ])
 
 /** For the method, `Upgrade`, a space and `Accept`. Clients of an API have no use for a redirect, and may not follow it. */
-export const PAGE_REQUEST = String.raw`^(?:GET|HEAD) (?:\*/\*$|.*text/html)`
+const PAGE_REQUEST = '^(?:GET|HEAD) .*text/html'
+/** The same, or from a client that accepts anything. */
+const ANY_READER = String.raw`^(?:GET|HEAD) (?:\*/\*$|.*text/html)`
+const REQUEST = template`$request_method$http_upgrade $http_accept`
 
-const IS_PAGE = variable('rn_is_page', [
-  map('$request_method$http_upgrade $http_accept', 'rn_is_page', [entry(`~${PAGE_REQUEST}`, 1)]),
-])
+/** Matches the requests that `needsFinalSlash` applies to. A site that serves nothing else is taken for one web application. */
+export function pageRequestOf(all: readonly ResolvedLocation[]): string {
+  const targets = all.filter(each => targetsOf({ ...each }).length > 0).map(({ owner }) => owner)
+  return new Set(targets).size > 1 ? PAGE_REQUEST : ANY_READER
+}
 
 export function isStripped({ strip, base }: ResolvedLocation): boolean {
   return Boolean(strip) && base !== ''
 }
 
-/** Whether `/app` leads to `/app/`, without which relative links leave the path. Only for a `PAGE_REQUEST`. */
+/** Whether `/app` leads to `/app/`, without which relative links leave the path. */
 export function needsFinalSlash(location: ResolvedLocation): boolean {
   return isStripped(location) && !location.exact && location.pool !== undefined && isHttp(location)
 }
 
 /** For the block of the path itself. */
-export function finalSlashRedirect(location: ResolvedLocation): Statements {
+export function finalSlashRedirect(location: ResolvedLocation, scope: SiteScope): Statements {
+  if (!needsFinalSlash(location)) return []
+  const regex = pageRequestOf(scope.locations)
+  const name = regex === PAGE_REQUEST ? 'rn_wants_html' : 'rn_is_page'
+  const isPage = namedMap(name, REQUEST, [entry(`~${regex}`, 1)])
   const target = template`${asUrl(location.base)}/$is_args$args`
-  return when(needsFinalSlash(location), ifBlock([IS_PAGE], [directive('return', 301, target)]))
+  return [ifBlock([isPage], [directive('return', 301, target)])]
 }
 
 /** It ends the rewrite directives of its location. */
@@ -63,7 +77,7 @@ export function stripDirectives(location: ResolvedLocation, scope: SiteScope): S
   // After a rewrite or a backend's X-Accel-Redirect, the visitor's target is no longer the path, and must not match.
   const start = template`${rewriteCause(scope)}${asUrl(base)}$upstream_http_x_accel_redirect`
   return [
-    ...when(isHttp(location), set(BASE, start)),
+    ...when(keepsSpelling(location), set(BASE, start)),
     directive('rewrite', verbatim(`(?s)^${escapeRegex(base)}/?(.*)`), '/$1', 'break'),
     ...(isHttp(location) && !keepRedirects ? responsesBelow(asUrl(base), scope.names) : []),
   ]
@@ -71,7 +85,11 @@ export function stripDirectives(location: ResolvedLocation, scope: SiteScope): S
 
 /** What follows the upstream in `proxy_pass`. */
 export function strippedTarget(location: ResolvedLocation): Value {
-  return isStripped(location) && isHttp(location) ? REST : text('')
+  return isStripped(location) && keepsSpelling(location) ? REST : text('')
+}
+
+function keepsSpelling(location: ResolvedLocation): boolean {
+  return isHttp(location) && !location.normalizePath
 }
 
 function isHttp(location: ResolvedLocation): boolean {
@@ -83,6 +101,7 @@ function responsesBelow(base: string, names: readonly string[]): Statements {
   const outside = `(?!${escapeRegex(base)}(?:[/?#]|$))`
   const origin = String.raw`(?i:https?://(?:${names.map(hostPattern).join('|')})(?::\d+)?)`
   return [
+    comment("The backends' redirects and cookie paths get the prefix, unless they have it."),
     directive(
       'proxy_redirect',
       verbatim(`~^(${origin}|(?!//))${outside}(/.*)`),

@@ -9,10 +9,16 @@ import {
   type Statements,
   when,
 } from '../../../compiler/output/directives.ts'
-import { template, text, type Value, variable } from '../../../compiler/output/values.ts'
+import { template, text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
 import { COMPILED_LINK } from '../../../model/rules/compiled.ts'
 import { isForwarded, type Ports } from '../../../model/sites/ports.ts'
-import { type SiteContext, snippet } from './context.ts'
+import { type SiteContext, type SiteScope, snippet } from './context.ts'
+
+/** For TLS 1.2. None of them works with an earlier version. */
+const CIPHERS = ['AES128-GCM-SHA256', 'AES256-GCM-SHA384', 'CHACHA20-POLY1305'].flatMap(cipher => [
+  `ECDHE-ECDSA-${cipher}`,
+  `ECDHE-RSA-${cipher}`,
+])
 
 export const REJECT_HANDSHAKE = directive('ssl_reject_handshake', 'on')
 
@@ -24,6 +30,12 @@ export function certificateDirective(folder: string | undefined): Directive {
 
 export function tlsVersions(inherited: SiteContext['inherited']): Statements {
   return when(!inherited.has('ssl_protocols'), directive('ssl_protocols', 'TLSv1.2', 'TLSv1.3'))
+}
+
+/** Mozilla's intermediate profile. Older sites keep nginx's default, which their visitors may need, and the operator's own line wins. */
+export function tlsCiphers({ site, inherited }: SiteScope): Statements {
+  const isWanted = site.defaults && site.tls !== 'off' && !inherited.has('ssl_ciphers')
+  return when(isWanted, directive('ssl_ciphers', verbatim(CIPHERS.join(':'))))
 }
 
 /** What follows the host in a URL. Behind forwarded ports, it names a port only if the visitor has. */

@@ -195,5 +195,17 @@ export const BACKENDS = {
       exampleWith: { strip: true },
       example: true,
     }),
+    normalizePath: option({
+      scope: 'path',
+      since: '1.4',
+      targets: ['to', 'pool'],
+      type: SWITCH,
+      flag: '--normalize-path [on|off]',
+      help: 'with --strip: the backends get the path as nginx has normalised it, with / for %2F and for //',
+      description: 'With strip: the backends get the normalised path, with / for %2F and for //.',
+      form: { label: 'Normalise the path', isHalf: true },
+      exampleWith: { strip: true },
+      example: true,
+    }),
   },
 } satisfies OptionGroup

@@ -76,7 +76,7 @@ export const FILES = {
       help: 'with html, /about finds about.html; "none" ends that for a path',
       description: 'With html, /about finds about.html.',
       fault(extensions) {
-        const script = extensions.find(each => isHiddenScript(`.${each}`, {}))
+        const script = extensions.find(each => isHiddenScript(`/a.${each}`, {}))
         return script !== undefined && `${script} is the extension of scripts`
       },
       form: { label: 'Extensions to try', placeholder: 'html', isHalf: true },
@@ -102,6 +102,18 @@ export const FILES = {
       help: 'send app.js.gz for app.js, if it exists and the visitor accepts gzip',
       default: 'off',
       form: { label: 'Precompressed files', isHalf: true },
+      example: true,
+      exampleWith: { directory: '/var/www/shop' },
+    }),
+    followLinks: option({
+      scope: 'inherited',
+      since: '1.4',
+      type: SWITCH,
+      flag: '--follow-links [on|off]',
+      help: 'also follow symbolic links whose target has another owner, such as a link to uploads',
+      default: 'off',
+      admin: isOn => isOn && 'following links to files of another owner',
+      form: { label: 'Follow links of any owner', isHalf: true },
       example: true,
       exampleWith: { directory: '/var/www/shop' },
     }),

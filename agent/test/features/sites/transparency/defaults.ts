@@ -1,5 +1,7 @@
 /** The behaviour of sites that a comparison with the bare backend does not show. */
+import { once } from 'node:events'
 import { dirname } from 'node:path'
+import { connect } from 'node:tls'
 import type { Test } from 'tap'
 import type { Site } from '../../../../src/model/sites/site.ts'
 import { succeed } from '../../certificates/sites.ts'
@@ -20,17 +22,19 @@ export async function testDefaults(t: Test, gateway: Served): Promise<void> {
     'plain.example': { pool: 'app', tls: 'off', requestHeaders: { 'X-A-B-C-D-E': 'ours' } },
     'login.example': { pool: 'app', tls: 'off', paths: [{ path: '/in', access: { service } }] },
     'stored.example': { pool: 'app', tls: 'off', cache: '10m' },
-    'secure.example': { pool: 'app' },
+    'secure.example': { pool: 'app', paths: [{ path: '/events', cache: true }] },
     'types.example': { directory, tls: 'off' },
     'mail.example': {
       redirect: 'https://other.example',
       paths: [{ path: '/.well-known/acme-challenge', pool: 'app' }],
     },
+    'only.example': { tls: 'off', paths: [{ path: '/app', pool: 'app', strip: true }] },
     'below.example': {
       tls: 'off',
       paths: [
         { path: '/app', pool: 'app', strip: true },
         { path: '/kept', pool: 'app', strip: true, keepRedirects: true },
+        { path: '/normal', pool: 'app', strip: true, normalizePath: true },
         { path: '/é', pool: 'app', strip: true },
       ],
     },
@@ -49,6 +53,9 @@ export async function testDefaults(t: Test, gateway: Served): Promise<void> {
   await t.test('no spelling impersonates a header of the site', t => spellings(t, gateway))
   await t.test('behind a trusted proxy', t => behindProxy(t, gateway))
   await t.test('below a stripped path', t => stripped(t, gateway))
+  await t.test('a new site has no cipher with CBC', t => ciphers(t, gateway))
+  await t.test('no-transform prevents compression', t => noTransform(t, gateway))
+  await t.test('a cache holds back no stream that it could not store', t => streams(t, gateway))
   await t.test("a backend's own ACME challenges", t => challenges(t, gateway))
   await t.test("beside the operator's lines", t => operatorLines(t, gateway))
 }
@@ -92,8 +99,14 @@ async function stripped(t: Test, gateway: Served): Promise<void> {
   const site = 'http://below.example'
   const urlOf = async (path: string, method = 'GET') =>
     (await gateway.seen(site + path, { method })).url
-  for (const Accept of ['text/html,application/xhtml+xml,*/*;q=0.8', '*/*'])
-    t.equal(await gateway.redirect(`${site}/app?a=1`, { headers: { Accept } }), '301 /app/?a=1')
+  const ofBrowser = { headers: { Accept: 'text/html,application/xhtml+xml,*/*;q=0.8' } }
+  const ofCurl = { headers: { Accept: '*/*' } }
+  t.equal(await gateway.redirect(`${site}/app?a=1`, ofBrowser), '301 /app/?a=1')
+  t.equal((await gateway.seen(`${site}/app?a=1`, ofCurl)).url, '/?a=1')
+  t.equal(await gateway.redirect('http://only.example/app', ofCurl), '301 /app/')
+  t.equal(await urlOf('/app//a%2Fb'), '/a/b')
+  t.equal(await urlOf('/app/a//b%2Fc'), '/a//b%2Fc')
+  t.equal(await urlOf('/normal/a//b%2Fc'), '/a/b/c')
   const ofApi = { headers: { Accept: 'application/json, text/plain, */*' } }
   t.equal((await gateway.seen(`${site}/app?a=1`, ofApi)).url, '/?a=1')
   t.equal(await urlOf('/app?a=1'), '/?a=1', 'without Accept')
@@ -109,6 +122,46 @@ async function stripped(t: Test, gateway: Served): Promise<void> {
   t.equal(await gateway.redirect(`${site}/kept/`, { headers }), '200 /next')
   const inner = { headers: { 'Reply-X-Accel-Redirect': '/app/no-replies' } }
   t.equal((await gateway.seen(`${site}/app/a`, inner)).url, '/no-replies')
+}
+
+async function ciphers(t: Test, gateway: Served): Promise<void> {
+  await gateway.awaitCertificates(['secure.example'])
+  const shakeHands = (cipher: string) => {
+    const socket = connect({
+      host: gateway.node.host,
+      port: gateway.ports.https,
+      servername: 'secure.example',
+      rejectUnauthorized: false,
+      maxVersion: 'TLSv1.2',
+      ciphers: `ECDHE-ECDSA-${cipher}`,
+    })
+    return once(socket, 'secureConnect').finally(() => socket.destroy())
+  }
+  await t.resolves(shakeHands('AES128-GCM-SHA256'))
+  await t.rejects(shakeHands('AES128-SHA'), /handshake failure/)
+}
+
+async function noTransform(t: Test, gateway: Served): Promise<void> {
+  const ask = async (site: string, control: string) => {
+    const reply = { 'Reply-Cache-Control': control, 'Reply-ETag': '"v1"' }
+    const visit = { headers: { 'Accept-Encoding': 'gzip', ...reply } }
+    const { headers } = await gateway.visit(`http://${site}/${control.length}`, visit)
+    return [headers['content-encoding'], headers.etag, headers['cache-control']]
+  }
+  t.strictSame(await ask('plain.example', 'public'), ['gzip', 'W/"v1"', 'public'])
+  const control = 'max-age=60, no-transform'
+  for (const site of ['plain.example', 'stored.example', 'stored.example'])
+    t.strictSame(await ask(site, control), ['identity', '"v1"', control], site)
+}
+
+/** Over TLS, buffered output of HTTP/1.1 would wait for a full record. */
+async function streams(t: Test, gateway: Served): Promise<void> {
+  for (const visit of [{ method: 'POST' }, { headers: { Authorization: 'Bearer a' } }]) {
+    const request = gateway.open('https://secure.example/events', visit).end()
+    const [response] = await once(request, 'response')
+    t.match(`${await once(response, 'data')}`, /^data: \d+/)
+    response.destroy()
+  }
 }
 
 async function challenges(t: Test, gateway: Served): Promise<void> {

@@ -1,0 +1,88 @@
+/**
+ * nginx fetches an error page with the headers of the refused request, so the page's own location may refuse it for the same
+ * reason. Such a page, if it is a file, gets an internal location without those checks.
+ */
+import {
+  comment,
+  type Directive,
+  directive,
+  ifBlock,
+  location as locationBlock,
+  type Statements,
+} from '../../../compiler/output/directives.ts'
+import { text } from '../../../compiler/output/values.ts'
+import { fileBaseOf, locationFor, type ResolvedLocation } from '../../../model/sites/locations.ts'
+import { isHiddenName, isHiddenScript } from '../../../model/sites/scripts.ts'
+import { isGuarded } from './access.ts'
+import { rewriteCause } from './changed-path.ts'
+import type { SiteScope } from './context.ts'
+import { rootDirectives } from './files.ts'
+
+export interface SettingsOf {
+  /** @param hasPassed no access rule applies */
+  of(location: ResolvedLocation, hasPassed: boolean): Statements
+}
+
+/** Further pages are fetched by their own paths. */
+const LOCATIONS_MAX = 32
+const FOR_STRANGERS = ['401', '403']
+
+export class PageFiles {
+  readonly #scope: SiteScope
+  readonly #settings: SettingsOf
+  readonly #byPath = new Map<string, Directive>()
+
+  constructor(scope: SiteScope, settings: SettingsOf) {
+    this.#scope = scope
+    this.#settings = settings
+  }
+
+  /** For the paths that `pathOf` has given. */
+  get locations(): Statements {
+    return [...this.#byPath.values()]
+  }
+
+  /** The path for `error_page`. */
+  pathOf(page: string, status: string): string {
+    const location = locationFor(this.#scope.locations, Buffer.from(page))
+    const isOpen = this.#isForStrangers(location, status)
+    const path = `/.error-page${isOpen ? '-open' : ''}${page}`
+    if (this.#byPath.has(path)) return path
+    const isNeeded = isOpen || status === '413' || this.#mayRefuse(location)
+    if (!isNeeded || !this.#isFile(page, location) || this.#byPath.size >= LOCATIONS_MAX)
+      return page
+    this.#byPath.set(path, locationBlock({ exact: path }, this.#serve(page, location, isOpen)))
+    return path
+  }
+
+  /** Only an internal path, which has no access rules of its own: any other page may be what the rules protect. */
+  #isForStrangers({ internal, access }: ResolvedLocation, status: string): boolean {
+    const isOfSite = access === this.#scope.locations[0].access
+    return FOR_STRANGERS.includes(status) && internal === true && isOfSite && isGuarded(access)
+  }
+
+  /** Over HTTP/2, nginx compares the length of the body again, which another path may have allowed. */
+  #mayRefuse({ denyUserAgents = [], methods, bodySize }: ResolvedLocation): boolean {
+    const hasOtherSizes = this.#scope.locations.some(other => other.bodySize !== bodySize)
+    return denyUserAgents.length > 0 || methods?.includes('GET') === false || hasOtherSizes
+  }
+
+  #isFile(page: string, location: ResolvedLocation): boolean {
+    const { directory } = location
+    const isHidden = isHiddenName(page) || isHiddenScript(page, location)
+    const mayBeFile = !isHidden && !page.endsWith('/') && page !== fileBaseOf(location)
+    return directory !== undefined && this.#scope.mayServe(directory) && mayBeFile
+  }
+
+  #serve(page: string, location: ResolvedLocation, isOpen: boolean): Statements {
+    const forFile = { ...location, pool: undefined, cache: false as const, bodySize: '0' }
+    return [
+      comment('The error page, without the checks that may have refused the request.'),
+      directive('internal'),
+      ifBlock([rewriteCause(this.#scope), '!=', 'error'], [directive('return', 404)]),
+      ...this.#settings.of(forFile, isOpen),
+      ...rootDirectives(location),
+      directive('try_files', text(page.slice(fileBaseOf(location).length)), text(page)),
+    ]
+  }
+}
