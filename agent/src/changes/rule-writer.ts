@@ -30,6 +30,7 @@ import { ChangePlan } from './plan/change-plan.ts'
 import { refuseOwnSockets } from './plan/own-sockets.ts'
 import { Forbidden, type RuleRights } from './plan/rights.ts'
 import { checkRoom, isUrgent, NoRoom, URGENT_CHANGES_MAX } from './plan/room.ts'
+import { refuseLargeRules } from './plan/slow-checks.ts'
 import { BadRule, NeedsLevel, RolloutRunning } from './plan/validation.ts'
 import { ImportStore, type WritingNode } from './store/import-store.ts'
 import { type Head, headOperations, ruleOperations } from './store/storage.ts'
@@ -264,12 +265,25 @@ export class RuleWriter {
     author: Author,
     attempt: (submission: Submission) => Promise<Attempt>,
   ): Promise<RuleWrite> {
+    const refusal = await this.#checkSizes(changes, author)
+    if (refusal !== null) return refusal
     const guards = this.#guardsFor(author)
     for (let attempts = 1; ; attempts++) {
       const outcome = await attempt({ changes, node, author, guards }).catch(outcomeOf)
       if (outcome.kind !== 'guards-running') return outcome
       if (attempts === ATTEMPTS_MAX) return CONFLICT
       await guards?.settled()
+    }
+  }
+
+  /** An undo and the end of a rollout bring rules that were accepted before. */
+  async #checkSizes(changes: readonly RuleChange[], author: Author): Promise<RuleWrite | null> {
+    if (author.reverts !== undefined || author.commits !== undefined) return null
+    try {
+      await refuseLargeRules(changes, this.#options.rules, author.rights())
+      return null
+    } catch (error) {
+      return outcomeOf(error)
     }
   }
 

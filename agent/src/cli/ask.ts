@@ -19,6 +19,25 @@ export async function askIfStrict(
     await askTerminal(context, question, options)
 }
 
+/**
+ * For a command that changes all keys with a prefix. An empty one is mostly a variable that a script has not set.
+ * @param verb such as `Remove` @throws CommandError in strict mode, or unless the operator agrees
+ */
+export async function confirmEmptyPrefix(
+  context: Context,
+  prefix: string,
+  verb: string,
+  options: YesOption,
+): Promise<void> {
+  if (prefix !== '' || options.yes) return
+  const warning =
+    'the prefix is empty, so this covers all keys; is a variable of your shell not set?'
+  await context.checks.warnOrRefuse([warning], '--yes')
+  await askTerminal(context, `${verb} all keys?`, options)
+}
+
+export const ALL_KEYS_OPTION = ['--yes', 'accept an empty prefix, which covers all keys'] as const
+
 export function mayAsk({ stdin, stderr, preview }: Context, { yes }: YesOption): boolean {
   return !yes && !preview && stdin.isTTY === true && stderr.isTTY === true
 }

@@ -15,6 +15,9 @@ type Action<Args extends unknown[]> = (context: Context, ...args: Args) => Promi
 /** What a command may ask of agents. */
 export type Access = 'none' | 'read' | 'write'
 
+const EMPTY_ENDPOINT =
+  'the value of --endpoint is empty, so the command goes to the default cluster; is a variable of your shell not set?'
+
 /** What becomes of an empty value that is no error. */
 type EmptyValue = 'accept' | 'warn'
 
@@ -97,7 +100,11 @@ export class Command extends Commander {
   #does<Args extends unknown[]>(effect: Effect, action: Action<Args>): this {
     this.effect = effect
     return this.action(async (...args) => {
-      const options = this.optsWithGlobals<{ preview?: boolean; config?: string }>()
+      const options = this.optsWithGlobals<{
+        preview?: boolean
+        config?: string
+        endpoint?: string[]
+      }>()
       if (effect === 'runs' && options.preview)
         throw usageError(`"${this.name()}" runs a service and has no --preview`)
       const access = effect === 'reads' || options.preview ? 'read' : 'write'
@@ -107,7 +114,11 @@ export class Command extends Commander {
         this.#isOffline ? 'none' : access,
         isForHost,
       )
-      await context.checks.warnOrRefuse(this.#warnings)
+      const lacksEndpoint = effect === 'writes' && options.endpoint?.length === 0
+      await context.checks.warnOrRefuse([
+        ...this.#warnings,
+        ...(lacksEndpoint ? [EMPTY_ENDPOINT] : []),
+      ])
       return action(context, ...(args as Args))
     })
   }

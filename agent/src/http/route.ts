@@ -202,6 +202,9 @@ function jsonHandler<Service, Body, Schema extends z.ZodType>(
   }
 }
 
+/** A body may have half a million faults. zod has this flag for `validate`, and its types omit it for `safeParse`. */
+const UNTIL_FIRST_FAULT: object = { abortEarly: true }
+
 /** `text` is the body for the leader. */
 async function parseBody<Body>(
   { api, head, incoming }: Request,
@@ -214,7 +217,7 @@ async function parseBody<Body>(
     (await readJsonBody(incoming, { budget: api.bodyBudget, bytesMax }))
   if (isRefusal(read)) return read
   const { value = {} } = read
-  const parsed = spec.schema.safeParse(value, IN_PLAIN_WORDS)
+  const parsed = spec.schema.safeParse(value, { ...IN_PLAIN_WORDS, ...UNTIL_FIRST_FAULT })
   if (parsed.success) return { body: parsed.data, text: JSON.stringify(value) }
   if (spec.expected !== undefined) return refuse(400, 'BAD_BODY', spec.expected)
   const errors = parsed.error.issues.slice(0, 1).map(fieldErrorOf)

@@ -1,4 +1,4 @@
-/** The environment variables that say how to reach S3 and a webhook: through which proxy, and which CAs to trust. */
+/** The environment variables that say how to reach S3, a CA and a webhook: through which proxy, and which CAs to trust. */
 import { readFileSync } from 'node:fs'
 import { parseEnv } from 'node:util'
 import { parsedOrNull } from '../lib/parsed-or-null.ts'

@@ -19,6 +19,7 @@ export const ENTRY_POINTS = [
   'machine/sqlite/checkpoint-worker',
   'machine/sqlite/snapshot-worker',
   'main/apply-worker',
+  'main/job-worker',
 ] as const
 
 export type EntryPoint = (typeof ENTRY_POINTS)[number]

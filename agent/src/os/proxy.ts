@@ -28,15 +28,25 @@ export function proxyFor(endpoint: string, warn: (warning: string) => void): URL
   return null
 }
 
-/** For requests to `endpoint`. It trusts the CAs of `trusted-roots.ts`. @param proxy null: it connects directly */
-export function agentFor(endpoint: string, proxy: URL | null): HttpAgent {
-  const usesTls = endpoint.startsWith('https:') || proxy?.protocol === 'https:'
-  const tls = usesTls ? { secureContext: trustedRoots() } : {}
-  const options = { keepAlive: true, timeout: IDLE_MS, ...tls }
+interface AgentSettings {
+  /** The endpoint's roots, as PEM. By default, and for the proxy, the agent trusts the CAs of `trusted-roots.ts`. */
+  readonly ca?: string | null
+  readonly idleMs?: number
+}
+
+/** For requests to `endpoint`. @param proxy null: it connects directly */
+export function agentFor(
+  endpoint: string,
+  proxy: URL | null,
+  { ca = null, idleMs = IDLE_MS }: AgentSettings = {},
+): HttpAgent {
+  const ofProxy = proxy?.protocol === 'https:' ? { secureContext: trustedRoots() } : {}
+  const options = { keepAlive: true, timeout: idleMs, ...ofProxy }
   if (endpoint.startsWith('http:')) {
     return proxy === null ? new HttpAgent(options) : new HttpProxyAgent(proxy, options)
   }
-  if (proxy === null) return new HttpsAgent(options)
+  const tls = ca === null ? { secureContext: trustedRoots() } : { ca }
+  if (proxy === null) return new HttpsAgent({ ...options, ...tls })
   const agent = new HttpsProxyAgent(proxy, options)
   // The constructor's options are for the connection to the proxy, and these for the connection through it.
   // Without `secureEndpoint` the agent guesses from the call stack, and never reuses a tunnel.

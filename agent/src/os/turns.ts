@@ -1,7 +1,10 @@
-import { runWork, type Work } from '../lib/work.ts'
+import type { Work } from '../lib/work.ts'
 
 /** Work for one request does about this many rows in a turn of the event loop: some milliseconds. */
 const ROWS_PER_TURN = 256
+
+/** A row may be expensive, as a site with many paths is. So a turn also ends after this time. */
+const TURN_MS = 20
 
 const waiting: (() => void)[] = []
 
@@ -31,9 +34,33 @@ export async function finishInTurns<Result>(
   signal?: AbortSignal,
 ): Promise<Awaited<Result>> {
   for (;;) {
-    const step = runWork(work, ROWS_PER_TURN)
+    const step = runTurn(work)
     if (step.done === true) return await step.value
     await nextTurn()
     signal?.throwIfAborted()
   }
+}
+
+function runTurn<Result>(work: Work<Result>): IteratorResult<number, Result> {
+  const end = performance.now() + TURN_MS
+  for (let rows = 0; ; ) {
+    const step = work.next()
+    if (step.done === true) return step
+    rows += step.value
+    if (rows >= ROWS_PER_TURN || performance.now() >= end) return step
+  }
+}
+
+/** Calls `act` for each item, in as many turns as that needs. */
+export function forEachInTurns<Item>(
+  items: Iterable<Item>,
+  act: (item: Item) => void,
+): Promise<void> {
+  function* work(): Work<void> {
+    for (const item of items) {
+      act(item)
+      yield 1
+    }
+  }
+  return finishInTurns(work())
 }

@@ -45,6 +45,8 @@ function bundleSource(file: string): string | null {
     banner: {
       js: `globalThis.require = require('node:module').createRequire(${JSON.stringify(file)})`,
     },
+    // CommonJS has no `import.meta`. The files that read it are in this folder.
+    define: { 'import.meta.url': JSON.stringify(import.meta.url) },
     write: false,
   })
   const code = outputFiles[0]?.text ?? ''

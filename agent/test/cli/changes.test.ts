@@ -52,6 +52,44 @@ t.test('changes of keys go to stderr, with values only on a terminal', async t =
   t.equal((await cli('kv show a')).stdout, '1')
 })
 
+t.test('an empty prefix warns, asks at a terminal, and is refused in strict mode', async t => {
+  const cli = await commandLine(t)
+  const EMPTY = 'the prefix is empty, so this covers all keys'
+  await cli('kv set a 1')
+  // Two spaces are an empty argument.
+  for (const line of ['kv remove  --recurse', 'kv rollback  --to 1']) {
+    t.match(await cli(`${line} --strict`), { code: 1, stderr: EMPTY }, line)
+    t.match(
+      await cli(line, { terminal: true, stdin: 'n\n' }),
+      { code: 1, stderr: 'all keys? [y/N]' },
+      line,
+    )
+  }
+  t.equal((await cli('kv show a')).stdout, '1')
+  t.match(await cli('kv remove  --recurse'), { code: 0, stderr: `warning: ${EMPTY}` })
+  await cli('kv set a 1')
+  t.strictSame(await cli('kv remove  --recurse --strict --yes', { terminal: true }), {
+    code: 0,
+    stdout: '',
+    stderr: 'removed key "a"\n',
+  })
+})
+
+t.test('control characters reach a pipe, but no terminal', async t => {
+  const cli = await commandLine(t)
+  const text = 'a\x1b[2J\x9b\u202e\r!'
+  const { stderr } = await cli(`kv set ${text} ${text}`)
+  t.notMatch(stderr.trimEnd(), /[\p{Cc}\u202e]/u)
+  for (const line of ['kv list', `kv show ${text}`]) {
+    t.equal((await cli(line)).stdout.trimEnd(), text, line)
+    t.equal(
+      (await cli(line, { terminal: true })).stdout,
+      'a\\u001b[2J\\u009b\\u202e\\u000d!\n',
+      line,
+    )
+  }
+})
+
 t.test('changes of rules and pools say what they were', async t => {
   const cli = await commandLine(t)
   for (const [line, says] of [

@@ -25,6 +25,11 @@ t.test('an empty argument of a rule command is an error, and no agent is asked',
       t.ok(code === 2 && stderr.includes(what) && stderr.includes('is empty'), line, { stderr })
     }
   }
+  const env = { RAFT_NGINX_ENDPOINT: agent.name }
+  t.match(await run(['-e', '', '--strict', 'kv', 'remove', 'a'], { env }), {
+    code: 1,
+    stderr: '--endpoint is empty',
+  })
   t.strictSame(agent.seen, [])
   await run(['-e', agent.name, 'deny', 'add', '192.0.2.1', '--reason', ''])
   t.not(agent.seen.length, 0, 'a note may be empty')

@@ -304,6 +304,18 @@ const SITES: Readonly<Record<string, string>> = {
     constantIn('nginx/site-logs.ts', 'SITE_LOGS_MAX'),
   ),
   'paths of one site': count(constantIn('model/sites/site.ts', 'PATHS_MAX')),
+  'headers, error pages and cookie flags of a site, counted again for each path and suffix or pattern that inherits them': `${constantIn('model/sites/size.ts', 'REPEATED_BYTES_MAX') / 1e6} MB`,
+  'nginx configuration of one site': `${constantIn('features/sites/site-text.ts', 'TEXT_BYTES_MAX') / 1e6} MB`,
+  'characters of all patterns of a site, with counts in `{ }` written out': count(
+    constantIn('model/sites/size.ts', 'PATTERN_STEPS_MAX'),
+  ),
+  'passwords in one change of a site': count(constantIn('model/sites/size.ts', 'PASSWORDS_MAX')),
+  'values in one rule or site, where an object counts as 10': count(
+    constantIn('model/rules/value-count.ts', 'VALUES_MAX'),
+  ),
+  'time to check a large site or an imported certificate': time(
+    constantIn('os/job-thread.ts', 'JOB_MS'),
+  ),
   'characters of a path': count(numberIn(SCHEMAS, 'such as /api, of at most ')),
   'limits of one site': count(numberIn('model/sites/options/limits.ts', '\\.max\\(')),
   "paths that stay open during a site's maintenance": count(

@@ -1,6 +1,7 @@
 /** Brings a `RuleSet` up to the records of this node. It stops only between two writes, so no gateway gets a part of one. */
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { CommonFields } from '../../model/rules/api-types.ts'
+import { forEachInTurns } from '../../os/turns.ts'
 import type { RecordReader, Stored } from '../../platform/records.ts'
 import { readStaged } from '../staging/stored-stage.ts'
 import { type Head, RULES, readHead, readJournal } from '../store/storage.ts'
@@ -47,7 +48,7 @@ export class RuleReader {
       if (entry.import !== undefined && (await this.#readParts()) !== entry.import) return false
       while (entry.names.length > 0) {
         const records = await RULES.getMany(this.#node, entry.names.splice(0, RULES_PER_TURN))
-        for (const [name, record] of records) this.#put(name, record)
+        await forEachInTurns(records, ([name, record]) => this.#put(name, record))
         await nextTurn()
       }
     }
@@ -62,10 +63,10 @@ export class RuleReader {
     for (let number = 0; number < parts; number++) {
       const part = await readPart(this.#node, id, number)
       if (part === null && read === undefined) return null
-      for (const [name, rule] of part?.rules ?? []) {
+      await forEachInTurns(part?.rules ?? [], ([name, rule]) => {
         this.#rules.put(name, rule && { index: packed.index, json: () => rule })
         read?.add(name)
-      }
+      })
       await nextTurn()
     }
     return id
@@ -77,10 +78,10 @@ export class RuleReader {
     const packed = new Set<string>()
     await this.#readParts(packed)
     for await (const records of RULES.pages(this.#node)) {
-      for (const record of records) {
+      await forEachInTurns(records, record => {
         if (!packed.has(record.id)) this.#put(record.id, record)
         gone.delete(record.id)
-      }
+      })
       await nextTurn()
     }
     for (const name of gone) if (!packed.has(name)) this.#rules.put(name, null)

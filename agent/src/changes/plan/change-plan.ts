@@ -294,7 +294,12 @@ export class ChangePlan implements RuleView {
     // A rule that is replaced still belongs to its file, unless `applied` is null.
     const { applied = old?.applied, ...fields } = change.rule ?? {}
     const replaced = applied ? { ...fields, applied } : fields
-    const rule = parseRule(kind, id, merge ? Object.fromEntries(merged()) : replaced)
+    const rule = parseRule(
+      kind,
+      id,
+      merge ? Object.fromEntries(merged()) : replaced,
+      this.isRestoring ? undefined : { old },
+    )
     if (rule.expires !== undefined && Date.parse(rule.expires) < this.#nowMs - JUST_ENDED_MS) {
       const now = new Date(this.#nowMs).toISOString()
       throw badRule(

@@ -4,6 +4,7 @@ import { meantBy } from '../../lib/nearest.ts'
 import { type FieldError, fieldErrorOf, IN_PLAIN_WORDS } from '../../model/field-errors.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
+import { valueCountFault } from '../../model/rules/value-count.ts'
 
 /** The message names the rule and its mistake. */
 export class BadRule extends Error {
@@ -84,7 +85,7 @@ export function parseId(kind: RuleKind, id: string): string {
 
 /** Checks new fields, before `parseRule` gives them their one spelling. @throws BadRule */
 export function checkTyped(kind: RuleKind, id: string, fields: object | null): void {
-  const fault = kind.typedFault?.({ ...fields }, id) ?? null
+  const fault = valueCountFault(fields) ?? kind.typedFault?.({ ...fields }, id) ?? null
   if (fault !== null) throw badRule(kind, id, fault)
 }
 
@@ -98,18 +99,25 @@ export function warningsOf(
   return kind.warnings?.(rule, id).map(warning => aboutRule(kind, id, warning)) ?? []
 }
 
-/** The rule with its defaults. @throws BadRule */
-export function parseRule(kind: RuleKind, id: string, fields: unknown): CommonFields {
+/** The rule with its defaults. @param write for a new version: the one that it replaces @throws BadRule */
+export function parseRule(
+  kind: RuleKind,
+  id: string,
+  fields: unknown,
+  write?: { readonly old: CommonFields | undefined },
+): CommonFields {
   const parsed = kind.schema.safeParse(fields)
   if (!parsed.success) {
     const { error = parsed.error } = kind.schema.safeParse(fields, {
       ...IN_PLAIN_WORDS,
       reportInput: true,
     })
-    const text = error.issues.map(issue => issueText(kind, issue)).join('; ')
-    throw badRule(kind, id, text, error.issues.slice(0, ERRORS_MAX).map(fieldErrorOf))
+    const issues = error.issues.slice(0, ERRORS_MAX)
+    const text = issues.map(issue => issueText(kind, issue)).join('; ')
+    throw badRule(kind, id, text, issues.map(fieldErrorOf))
   }
-  const fault = kind.fault?.(parsed.data, id) ?? null
+  const fault =
+    (write && kind.sizeFault?.(parsed.data, write.old)) ?? kind.fault?.(parsed.data, id) ?? null
   if (fault !== null) throw badRule(kind, id, fault)
   return parsed.data
 }

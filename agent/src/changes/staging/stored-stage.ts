@@ -11,6 +11,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { Origin } from '../../model/history/api-types.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
+import { forEachInTurns } from '../../os/turns.ts'
 import { type RecordReader, Records, type Stored } from '../../platform/records.ts'
 import { kindNamed, parseRule, splitName } from '../plan/validation.ts'
 import type { RuleWrites } from '../store/stored-import.ts'
@@ -63,7 +64,9 @@ async function readWrites(
   for (let number = 0; number < parts; number++) {
     const part = (await STAGED_PARTS.get(node, `${number}`))?.json()
     if (part?.id !== id) return null
-    for (const [name, rule] of part.rules) writes.set(name, rule && checked(kinds, name, rule))
+    await forEachInTurns(part.rules, ([name, rule]) =>
+      writes.set(name, rule && checked(kinds, name, rule)),
+    )
     await nextTurn()
   }
   return writes

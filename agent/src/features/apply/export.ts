@@ -1,11 +1,15 @@
 /** The stored sites, pools and rules as a file that `apply` finds nothing to do with. */
+import { basename } from 'node:path'
 import { countOf } from '../../cli/changes.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import type { RuleFields } from '../../model/rules/api-types.ts'
+import type { RuleKind } from '../../model/rules/kind.ts'
 import type { SiteSpec } from '../../model/sites/site.ts'
 import { planSite, specOf } from '../sites/feature.ts'
-import { canonical, formOf, type Held, type Stored } from './declared.ts'
+import { canonical, formOf, type Held, type Stored, storedOf } from './declared.ts'
+import { SCHEMA_FILE } from './file/json-schema.ts'
 import type { Section } from './file/sections.ts'
+import { sectionsOf } from './file/sections.ts'
 import { type Shape, shapeOf } from './file/typed.ts'
 import { byOrder } from './order.ts'
 
@@ -74,6 +78,14 @@ export function exportOf(
       : `left out ${countOf(left, `${kind} rule`)} that came from an import or will expire; --all has them too`,
   )
   return { document, notes }
+}
+
+/** For `GET /v1/export`, which runs it in the job thread. */
+export function exportText(
+  kinds: readonly RuleKind[],
+  rules: Parameters<typeof storedOf>[0],
+): Promise<string> {
+  return yamlOf(exportOf(sectionsOf(kinds), storedOf(rules), {}).document, basename(SCHEMA_FILE))
 }
 
 /** Only if that file owns all: under its name the export would adopt the rest, which the real file would then delete. */

@@ -1,21 +1,21 @@
 /** What `apply` and `export` need of an agent besides `/v1/rules`. `plan.ts` has the overview. */
-import { basename } from 'node:path'
 import { z } from 'zod'
 import { THROUGH_GATEWAY } from '../../http/operation.ts'
 import { refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, route } from '../../http/route.ts'
 import type { RuleFields } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
+import { inJobThread } from '../../os/job-thread.ts'
 import type { Feature } from '../feature.ts'
 import { exportedFile, TLS_PATH, tlsFaults, tlsQuestion } from './api-types.ts'
-import { type Held, storedOf } from './declared.ts'
-import { exportOf, isTransient, yamlOf } from './export.ts'
-import { fileSchema, SCHEMA_FILE } from './file/json-schema.ts'
+import type { Held } from './declared.ts'
+import { isTransient } from './export.ts'
+import { fileSchema } from './file/json-schema.ts'
 import { sectionsOf } from './file/sections.ts'
 import { FILE_ROUTE } from './file-route.ts'
 import { checkTls, NO_SITES, type Service } from './service.ts'
 
-/** The agent does nothing else while it writes the text. */
+/** The agent does nothing else while it copies them to the job thread. */
 const EXPORTED_MAX = 1_500
 
 export type { Service }
@@ -96,10 +96,9 @@ async function exportAll({ rules: book }: Service) {
         )
     }
   }
-  const { document } = exportOf(sections, storedOf(rules), {})
   const notes =
     transient > 0
       ? [`left out: ${transient} addresses that came from an import or will expire`]
       : []
-  return { text: await yamlOf(document, basename(SCHEMA_FILE)), notes }
+  return { text: await inJobThread<(all: typeof rules) => string>('exportText', rules), notes }
 }

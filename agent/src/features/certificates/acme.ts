@@ -6,7 +6,7 @@
  */
 // Before acme-client, which loads the X.509 library too.
 import '../../os/x509.ts'
-import { Agent } from 'node:https'
+import type { Agent } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import axios from 'acme-client/src/axios.js'
 import acmeCrypto from 'acme-client/src/crypto/index.js'
@@ -14,7 +14,8 @@ import HttpClient, { type Response } from 'acme-client/src/http.js'
 import { z } from 'zod'
 import { messageOf } from '../../lib/error-message.ts'
 import { codeOf } from '../../os/files.ts'
-import { isUnknownCa, trustedRoots } from '../../os/trusted-roots.ts'
+import { agentFor, proxyFor } from '../../os/proxy.ts'
+import { isUnknownCa } from '../../os/trusted-roots.ts'
 import { AuthorityKeyIdentifierExtension, X509Certificate } from '../../os/x509.ts'
 import { AcmeProblem, nullIfFinal } from './acme-problem.ts'
 import type { CaAddress } from './store.ts'
@@ -29,6 +30,9 @@ const BAD_NONCES_MAX = 30
 /** One request is repeated for this long. Longer waits go into the store. */
 const REPEAT_MS = 8_000
 const FIRST_PAUSE_MS = 250
+/** Some servers close an unused connection after 5 s. */
+const IDLE_MS = 4_000
+const PROXY_REFUSED = 407
 
 const directorySchema = z.object({
   newNonce: z.string(),
@@ -53,23 +57,28 @@ export interface AcmeOptions {
   readonly signal: AbortSignal
 }
 
+interface Route {
+  readonly agent: Agent
+  /** Which proxy is used, or why none is. Error messages end with it. */
+  readonly note: string
+}
+
 /** Sends one request at a time. */
 export class Acme extends HttpClient {
   readonly authority: CaAddress
   /** The account's URL. While it is null, requests carry the public key. */
   account: string | null = null
   readonly #signal: AbortSignal
-  readonly #agent: Agent
+  /** by origin */
+  readonly #routes = new Map<string, Route>()
   /** from the last response */
   #nonce: string | null = null
 
   constructor({ authority, key, signal }: AcmeOptions) {
-    const { directory, ca } = authority
+    const { directory } = authority
     super(directory, key)
     this.authority = authority
     this.#signal = signal
-    const trust = ca === null ? { secureContext: trustedRoots() } : { ca }
-    this.#agent = new Agent({ keepAlive: true, timeout: 4_000, ...trust })
   }
 
   /** A request without a signature. @throws AcmeProblem */
@@ -142,15 +151,31 @@ export class Acme extends HttpClient {
   async #send(url: string, method: string, data?: object): Promise<Response> {
     const signal = this.#signal
     const limits = { timeout: REQUEST_MS, maxContentLength: RESPONSE_BYTES_MAX, maxRedirects: 0 }
-    const options = { data, ...limits, signal, httpsAgent: this.#agent }
+    const { agent, note } = this.#routeTo(new URL(url).origin)
+    // The library would read the variables for proxies in its own way.
+    const options = { data, ...limits, signal, proxy: false, httpAgent: agent, httpsAgent: agent }
     const response = await super.request(url, method, options).catch(error => {
       const reason = signal.aborted ? 'no response in time' : messageOf(error) || codeOf(error)
       const advice = isUnknownCa(error) ? '. Give its root certificate with --directory-ca' : ''
-      throw new Error(`cannot reach ${url}: ${reason}${advice}`)
+      throw new Error(`cannot reach ${url}: ${reason}${advice}${note}`)
     })
+    if (response.status === PROXY_REFUSED)
+      throw new Error(`cannot reach ${url}: the user or password in HTTPS_PROXY was refused${note}`)
     this.#nonce = response.headers['replay-nonce'] ?? this.#nonce
     if (response.status >= 300) throw new AcmeProblem(response)
     return response
+  }
+
+  #routeTo(origin: string): Route {
+    const known = this.#routes.get(origin)
+    if (known) return known
+    const notes: string[] = []
+    const proxy = proxyFor(origin, warning => notes.push(warning))
+    if (proxy !== null) notes.push(`through the proxy ${proxy.host}`)
+    const agent = agentFor(origin, proxy, { ca: this.authority.ca, idleMs: IDLE_MS })
+    const route = { agent, note: notes.map(note => ` (${note})`).join('') }
+    this.#routes.set(origin, route)
+    return route
   }
 }
 

@@ -66,8 +66,9 @@ async function newOrder(context: OrderContext): Promise<Pick<PlacedOrder, 'url' 
   const identifiers = wanted.names.map(value => ({ type: 'dns', value }))
   const send = (more: object) =>
     acme.post<{ expires?: string }>(url, { identifiers, ...(profile && { profile }), ...more })
-  // The CA refuses `replaces` if an earlier attempt has used it, or if another account has ordered that certificate.
-  const response = (replaces && (await send({ replaces }).catch(nullIfFinal))) || (await send({}))
+  // `replaces` is only a hint. A CA refuses it if an earlier attempt has used it, or if another account has ordered that
+  // certificate, and Pebble answers 500 for some serial numbers.
+  const response = (replaces && (await send({ replaces }).catch(() => null))) || (await send({}))
   const expires = Date.parse(response.data.expires ?? '')
   return { url: locationOf(response), ...(expires > 0 && { expires }) }
 }

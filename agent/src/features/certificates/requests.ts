@@ -5,12 +5,14 @@ import { featureLevelOf } from '../../lib/releases.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
 import { BadFields } from '../../model/field-errors.ts'
 import { isWildcard } from '../../model/host-names.ts'
+import { inJobThread } from '../../os/job-thread.ts'
 import { ownKey, type StoreKey } from '../../platform/key-file.ts'
 import { ROUTE_OVERRIDE, strictRefusal } from '../../platform/strict.ts'
 import type { ImportedName, RemovedName, RevokedName, TrialInfo } from './api-types.ts'
 import type { Certificates } from './certificates.ts'
 import { choiceFor, chooseByHost } from './choice.ts'
 import { NO_DNS_HOOK } from './dns-hook.ts'
+import type { readPem } from './import/import.ts'
 import type { IssueRequest, RemoveRequest, RevokeRequest } from './messages.ts'
 import { distrustOf, parseNameList } from './name-lists.ts'
 import { certificatesIn, encryptKeyPair } from './pem.ts'
@@ -147,8 +149,8 @@ export const importPair: Action<{ pem: string; isStrict?: boolean }, ImportedNam
   if (pem.length > PEM_BYTES_MAX)
     throw new Error('pem is larger than 256 KiB; import one certificate at a time')
   const { store } = certificates
-  const { completed, readImport } = await import('./import/import.ts')
-  const given = readImport([{ name: 'pem', bytes: Buffer.from(pem) }], Date.now())
+  const { completed } = await import('./import/import.ts')
+  const given = await inJobThread<typeof readPem>('readPem', pem, Date.now())
   if (isStrict && given.strictWarnings.length > 0)
     throw new Error(strictRefusal(given.strictWarnings, ROUTE_OVERRIDE))
   const { names, fingerprint } = given.pair

@@ -1,7 +1,9 @@
 /** `kv log`, `kv rollback`, `kv versions`, and `--at` of `kv show` and `kv list`. */
+
 import { isUtf8 } from 'node:buffer'
 import { randomUUID } from 'node:crypto'
 import { InvalidArgumentError, Option } from 'commander'
+import { ALL_KEYS_OPTION, confirmEmptyPrefix, type YesOption } from '../../cli/ask.ts'
 import { countOf, did, reportChange } from '../../cli/changes.ts'
 import { jsonRequest, parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
@@ -56,6 +58,7 @@ export function addVersionCommands(kv: Command): void {
     )
     .argument('<prefix>', 'what the keys begin with')
     .requiredOption('--to <when>', WHEN, parseWhen)
+    .option(...ALL_KEYS_OPTION)
     .examples(
       'raft-nginx kv rollback app/ --to 14:05 --preview',
       'raft-nginx kv rollback app/ --to 5120',
@@ -148,7 +151,13 @@ function valueText({ value, session }: KeptVersion): string {
   return session === '' ? text : `${text}, locked`
 }
 
-async function rollback(context: Context, prefix: string, { to }: { to: Moment }): Promise<void> {
+async function rollback(
+  context: Context,
+  prefix: string,
+  options: YesOption & { readonly to: Moment },
+): Promise<void> {
+  await confirmEmptyPrefix(context, prefix, 'Roll back', options)
+  const { to } = options
   const { client, preview } = context
   const path = `${VERSIONS_PATH}/rollback`
   const post = jsonRequest('POST', path, { prefix, to })

@@ -1,6 +1,7 @@
 import { isUtf8 } from 'node:buffer'
 import { buffer } from 'node:stream/consumers'
 import { Argument } from 'commander'
+import { ALL_KEYS_OPTION, confirmEmptyPrefix, type YesOption } from '../../cli/ask.ts'
 import { countOf, did, firstLines, reportChange, stateBefore } from '../../cli/changes.ts'
 import { commandErrorOf } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
@@ -122,6 +123,7 @@ function addWriteCommands(kv: Command): void {
     .argument('<key>')
     .option('--recurse', 'remove all keys that begin with <key>')
     .option('--cas <index>', 'remove only if the key still has this modify index', parseIndex)
+    .option(...ALL_KEYS_OPTION)
     .writes(remove)
   deleteCommand.examples('raft-nginx kv remove user1', 'raft-nginx kv remove users/ --recurse')
 }
@@ -143,10 +145,9 @@ async function getPast(context: Context, key: string, at: Moment): Promise<void>
   else printValue(context, content.bytes)
 }
 
-/** Writes the exact bytes, so that a redirected file is identical. On a terminal a line end follows. */
+/** Writes the exact bytes, so that a redirected file is identical. A terminal gets text, with a final line end. */
 function printValue({ stdout }: Context, value: Uint8Array): void {
-  stdout.write(value)
-  if (stdout.isTTY === true && value.at(-1) !== 0x0a) stdout.write('\n')
+  stdout.write(stdout.isTTY ? `${bufferOf(value).toString().replace(/\n$/, '')}\n` : value)
 }
 
 async function put(
@@ -219,8 +220,10 @@ function valueText({ preview, stderr, json }: Context, bytes: Uint8Array): strin
 async function remove(
   context: Context,
   key: string,
-  { cas, recurse }: { readonly cas?: number; readonly recurse?: boolean },
+  options: YesOption & { readonly cas?: number; readonly recurse?: boolean },
 ): Promise<void> {
+  const { cas, recurse } = options
+  if (recurse) await confirmEmptyPrefix(context, key, 'Remove', options)
   const doomed = await stateBefore(context, ({ client }) =>
     client.withKeys(key, async keys => {
       if (recurse) return (await keys.keys(key)).keys.map(name => ({ key: name, modifyIndex: 0 }))

@@ -1,6 +1,7 @@
 /** Between a site as people write it, and the rules that store it: the site and its own pools. Pure. */
 import type { z } from 'zod'
 import { meantBy } from '../../lib/nearest.ts'
+import { finish, type Work } from '../../lib/work.ts'
 import {
   BadFields,
   errorText,
@@ -10,6 +11,7 @@ import {
 } from '../../model/field-errors.ts'
 import type { CommonFields, RuleChange } from '../../model/rules/api-types.ts'
 import type { RuleView } from '../../model/rules/kind.ts'
+import { valueCountFault } from '../../model/rules/value-count.ts'
 import { faultsOf } from '../../model/sites/faults.ts'
 import { OPTIONS } from '../../model/sites/options/table.ts'
 import {
@@ -20,10 +22,12 @@ import {
   poolsOf,
   type SiteLocation,
   type SpecLocation,
+  type SpecPath,
 } from '../../model/sites/parts.ts'
 import { hashPassword } from '../../model/sites/passwords.ts'
 import { poolNameOf } from '../../model/sites/pool-names.ts'
 import { type Site, type SiteSpec, siteSchema, siteSpec } from '../../model/sites/site.ts'
+import { sizeFault } from '../../model/sites/size.ts'
 import { CANARY, type Pool, REGISTERED } from '../pools/feature.ts'
 import { SITE } from './kind.ts'
 import { poolFor, serverFieldsOf } from './own-pools.ts'
@@ -58,9 +62,15 @@ const FIELD_NAMES = [
 
 /** @throws BadSite */
 export function parseSpec(fields: unknown): SiteSpec {
+  refuseSite(valueCountFault(fields))
   const parsed = siteSpec.safeParse(fields, IN_PLAIN_WORDS)
   if (parsed.success) return parsed.data
   throw new BadSite(parsed.error.issues.slice(0, ERRORS_MAX).map(errorOf))
+}
+
+/** @param fault of the whole site; null: it has none @throws BadSite */
+export function refuseSite(fault: string | null | undefined): void {
+  if (fault) throw new BadSite([{ field: '', message: fault }])
 }
 
 function errorOf(issue: z.core.$ZodIssue): FieldError {
@@ -160,6 +170,7 @@ export function planSite(
 
 /** @param pools gets the site's own @throws BadSite */
 function siteFor(name: string, spec: SiteSpec, stored: Stored, pools: Map<string, Pool>): Site {
+  checkSize(name, spec, stored)
   const errors: FieldError[] = []
   const oldLocations = locationsOf(storedSite(name, stored) ?? {}).map(([, location]) => location)
   const [own, ...paths] = locationsOf(spec).map(([prefix, location]): SpecLocation => {
@@ -169,7 +180,7 @@ function siteFor(name: string, spec: SiteSpec, stored: Stored, pools: Map<string
     const fields = {
       ...storedFieldsOf(location),
       ...(path && { path }),
-      access: accessOf(location, before),
+      access: finish(accessOf(location, before)),
     }
     if (backendsOf(location) === undefined) return fields
     const id = poolNameOf(name, key)
@@ -195,9 +206,34 @@ function siteFor(name: string, spec: SiteSpec, stored: Stored, pools: Map<string
   const site = siteSchema.parse(
     withoutGaps({ ...own, paths: paths.length > 0 ? paths : undefined }),
   )
-  const fault = renderingFault(name, site)
-  if (fault !== null) throw new BadSite([{ field: '', message: fault }])
+  refuseSite(renderingFault(name, site))
   return site
+}
+
+/** If the stored site is too large already, the rule's kind decides which changes it may get. @throws BadSite */
+function checkSize(name: string, spec: SiteSpec, stored: Stored): void {
+  const fault = sizeFault(spec)
+  const old = storedSite(name, stored)
+  if (fault !== null && (old === undefined || sizeFault(old) !== fault)) refuseSite(fault)
+}
+
+/** The spec with hashes in place of its passwords, for an agent, which must pause between two hashes. @throws BadSite */
+export function* withHashes(
+  name: string,
+  spec: SiteSpec | null,
+  stored: Stored,
+): Work<SiteSpec | null> {
+  if (spec === null) return null
+  checkSize(name, spec, stored)
+  const old = locationsOf(storedSite(name, stored) ?? {}).map(([, location]) => location)
+  const hashed: SpecLocation[] = []
+  for (const [, location] of locationsOf(spec)) {
+    const before = old.find(each => pathKey(each) === pathKey(location)) ?? {}
+    const access = yield* accessOf(location, before)
+    hashed.push(access === location.access ? location : { ...location, access })
+  }
+  const [own, ...paths] = hashed
+  return { ...own, ...(spec.paths && { paths: paths as SpecPath[] }) }
 }
 
 /** nginx refuses such a URL. The schema does not, because stored sites may have it. */
@@ -215,14 +251,15 @@ function storedFieldsOf(location: SpecLocation): SpecLocation {
 }
 
 /** A password that is already stored keeps its hash, so the same spec changes nothing. */
-function accessOf({ access }: SpecLocation, before: SiteLocation): SiteLocation['access'] {
+function* accessOf({ access }: SpecLocation, before: SiteLocation): Work<SiteLocation['access']> {
   if (access?.passwords === undefined) return access
   const { passwords, ...rest } = access
   const known = new Map(Object.entries(before.access?.users ?? {}))
-  const hashed = Object.entries(passwords).map(([user, text]) => [
-    user,
-    hashPassword(text, known.get(user)),
-  ])
+  const hashed: [string, string][] = []
+  for (const [user, text] of Object.entries(passwords)) {
+    hashed.push([user, hashPassword(text, known.get(user))])
+    yield 1
+  }
   return { ...rest, users: { ...access.users, ...Object.fromEntries(hashed) } }
 }
 

@@ -20,7 +20,9 @@ import {
   targetPathAround,
 } from '../../model/sites/parts.ts'
 import { type Site, type SiteSpec, siteName, siteSchema } from '../../model/sites/site.ts'
+import { sizeFault } from '../../model/sites/size.ts'
 import { needsOf, servicesOf } from './rights.ts'
+import { renderedSizeFault } from './site-text.ts'
 
 const PATHS_SHOWN = 3
 
@@ -54,6 +56,9 @@ export const SITE: RuleKind<Site> = {
     site.dryRun
       ? 'a site cannot be count-only; only rules can'
       : errorText(faultsOf(site, id), 'the site') || null,
+  sizeFault: (site, stored) => (isServedAlike(site, stored) ? null : sizeFault(site)),
+  slowSizeFault: async (site, id, stored) =>
+    isServedAlike(site, stored) ? null : renderedSizeFault(id, site),
   conflict(id, site, after) {
     for (const name of site === null ? [] : namesOf(id, site)) {
       const other = ownersIn(after.all(SITE))
@@ -147,6 +152,12 @@ export function versionOf({
   ...rest
 }: Site): string {
   return hash('sha256', JSON.stringify([rest, maintenance?.page]), 'base64url').slice(0, 16)
+}
+
+/** A stored site that exceeds a newer limit can still be switched off and on, and get maintenance and rate limits. */
+function isServedAlike(site: Site, stored: Site | undefined): boolean {
+  const whileOn = (each: Site): string => versionOf({ ...each, off: undefined })
+  return stored !== undefined && whileOn(site) === whileOn(stored)
 }
 
 /** No script reads the rows. They give the kind its version. */

@@ -28,7 +28,7 @@ import {
 import { namesOf } from '../../model/sites/parts.ts'
 import { type Site, siteName } from '../../model/sites/site.ts'
 import { bufferOf } from '../../os/buffers.ts'
-import { BadSite, parseSpec } from './changes.ts'
+import { BadSite, parseSpec, storedSite } from './changes.ts'
 import { SITE } from './kind.ts'
 import type { Sites } from './sites.ts'
 import { noSuchSite, ownerOf, writeSite } from './writer.ts'
@@ -224,12 +224,10 @@ async function showSite(sites: Sites, request: Request): Promise<SiteInfo | Refu
   if (name === undefined) return noSuchSite(asked)
   const lack = lackFor(request, name)
   if (lack !== null && !readsAll(request)) return lack
-  return (
-    sites.infoOf(
-      name,
-      await sites.survey(request.head.token),
-      lack === null,
-      request.target.query.get('nginx') === '1',
-    ) ?? noSuchSite(asked)
-  )
+  const survey = await sites.survey(request.head.token)
+  const site = storedSite(name, survey.stored)
+  const info = sites.infoOf(name, survey, lack === null)
+  if (site === undefined || info === null) return noSuchSite(asked)
+  if (request.target.query.get('nginx') !== '1') return info
+  return { ...info, nginx: await sites.nginxText(name, site, lack === null) }
 }

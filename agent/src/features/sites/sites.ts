@@ -32,7 +32,7 @@ import {
 } from '../pools/feature.ts'
 import { BadSite, indexOf, type Stored, specOf, storedPool, storedSite } from './changes.ts'
 import { SITE, versionOf } from './kind.ts'
-import { takeOverText } from './render/take-over.ts'
+import { siteTextSoon } from './site-text.ts'
 import { stateOf, visitorFindings } from './status.ts'
 
 /** What is known at one moment. */
@@ -152,19 +152,22 @@ export class Sites {
     return { name, names, summary, index: indexOf(name, stored), ...state, ...parts }
   }
 
-  /** Null if there is no such site. @param asNginx with a configuration for this gateway's ports */
-  infoOf(name: string, survey: Survey, mayChange: boolean, asNginx = false): SiteInfo | null {
+  /** Null if there is no such site. */
+  infoOf(name: string, survey: Survey, mayChange: boolean): SiteInfo | null {
     const site = storedSite(name, survey.stored)
     if (site === undefined) return null
     const shown = mayChange ? site : maskSecrets(site)
-    const info = {
+    return {
       ...this.statusOf(name, site, survey),
       spec: specOf(name, shown, survey.stored),
       mayChange,
     }
-    if (!asNginx) return info
+  }
+
+  /** The site as a configuration for this gateway's ports. @throws BadSite */
+  async nginxText(name: string, site: Site, mayChange: boolean): Promise<string> {
     try {
-      return { ...info, nginx: takeOverText(name, shown, this.settings) }
+      return await siteTextSoon(name, mayChange ? site : maskSecrets(site), this.settings)
     } catch (error) {
       throw new BadSite([{ field: '', message: messageOf(error) }])
     }

@@ -1,5 +1,6 @@
 /** The leader's part of PUT and DELETE: checks, writes, and waits for the gateways. */
 
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import { authorOf, checkedAuthorOf, failureOf } from '../../changes/requests.ts'
 import type { RuleWrite } from '../../changes/rule-writer.ts'
 import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
@@ -12,6 +13,7 @@ import { changeLines, settingLines } from '../../model/sites/command-words.ts'
 import { locationsOf, namesOf } from '../../model/sites/parts.ts'
 import { isPoolNameOf } from '../../model/sites/pool-names.ts'
 import type { Site, SiteSpec } from '../../model/sites/site.ts'
+import { finishInTurns } from '../../os/turns.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
 import { catchUp } from '../../platform/records.ts'
 import { awaitActivation } from './activation.ts'
@@ -19,14 +21,16 @@ import {
   BadSite,
   indexOf,
   planSite,
+  refuseSite,
   type SitePlan,
   type Stored,
   specOf,
   storedSite,
+  withHashes,
 } from './changes.ts'
 import { probeChanged } from './first-probes.ts'
 import { BACKEND_REASONS, siteGuardRequest } from './guard.ts'
-import { newPartsOf } from './kind.ts'
+import { newPartsOf, SITE } from './kind.ts'
 import type { Sites } from './sites.ts'
 
 export type SiteWrite = Omit<SitePut, 'spec'> &
@@ -63,10 +67,13 @@ export async function writeSite(
   asker: Asker,
   write: SiteWrite,
 ): Promise<SiteChanged | Reply | Refusal> {
-  const { name, spec, preview } = write
+  const { name, preview } = write
   const { api } = asker
-  await hasLevelSoon(api.node, levelFor(spec))
+  await hasLevelSoon(api.node, levelFor(write.spec))
   await catchUp(api.node)
+  // Parsing, planning and the rule book each read the whole site, so each gets a turn of its own.
+  await nextTurn()
+  const spec = await finishInTurns(withHashes(name, write.spec, await sites.stored()))
   await sites.certificates.refresh()
   const stored = await sites.stored()
   const old = storedSite(name, stored)
@@ -74,6 +81,7 @@ export async function writeSite(
   if (old === undefined && spec === null) return noSuchSite(name)
   const before = old === undefined ? null : specOf(name, old, stored)
   const plan = planSite(name, spec, stored, write.keep)
+  await checkRendering(name, plan, old)
   const planned = await sites.book.preview(plan.changes, api.node, authorOf(asker))
   if (planned.kind === 'refused') checkUse(name, spec, stored)
   if (planned.kind !== 'changed') return failureOf(planned, api)
@@ -103,6 +111,16 @@ export async function writeSite(
       ? await awaitActivation(sites, asker, { ...write, old }, probes)
       : { ...(await foreseen()), rollout }
   return { ...report, ...arrived }
+}
+
+/** The rule book refuses such a site too, but as a bad rule. @throws BadSite */
+async function checkRendering(
+  name: string,
+  { site }: SitePlan,
+  old: Site | undefined,
+): Promise<void> {
+  await nextTurn()
+  if (site !== null) refuseSite(await SITE.slowSizeFault?.(site, name, old))
 }
 
 function levelFor(spec: SiteSpec | null): number {

@@ -73,6 +73,16 @@ export function costOf(
   ]
 }
 
+/** About how many steps `costOf` takes, which counts in braces and nested repetitions multiply. */
+export function analysisSteps(node: Node): number {
+  if (node.type === 'repeat')
+    return (node.max > COPIES_MAX ? 2 : node.max) * analysisSteps(node.body)
+  if (node.type !== 'group') return 1
+  // Each two branches are compared.
+  const pairs = node.branches.length ** 2 / 16
+  return node.branches.flat().reduce((steps, each) => steps + analysisSteps(each), 1 + pairs)
+}
+
 /**
  * A repetition of these characters before `rest`.
  * @param steps for one character @param isAfter whether `rest` is tried after each of them, and not at each

@@ -52,6 +52,10 @@ export interface RuleKind<Rule extends CommonFields = CommonFields> {
   fault?(rule: Rule, id: string): string | null
   /** Why fields are refused as a user has typed them; null if they are not. Stored rules are not asked. */
   typedFault?(fields: Readonly<Record<string, unknown>>, id: string): string | null
+  /** Why a new version is too large to check or to serve; null if it is not. It comes before `fault`. Stored rules are not asked. */
+  sizeFault?(rule: Rule, stored: Rule | undefined): string | null
+  /** The same, where finding out may take seconds. Other writes go on meanwhile. */
+  slowSizeFault?(rule: Rule, id: string, stored: Rule | undefined): Promise<string | null>
   /** Why a valid rule looks like a mistake: see platform/strict.ts. */
   warnings?(rule: Rule, id: string): readonly string[]
   /** The id under which release 1.1.0 stored a rule that was given this id; null if it is the same. */

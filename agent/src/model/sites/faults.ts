@@ -22,6 +22,8 @@ import type { SiteSpec } from './site.ts'
 
 /** nginx must write these itself. */
 const FRAMING = /^(?:content-length|transfer-encoding|connection|upgrade)$/i
+/** Longer targets of redirects are not matched against patterns, which could take too long for all paths together. */
+const MATCHED_BYTES_MAX = 200
 const HEADER_FIELDS = [
   ['headers', 'headersFrom'],
   ['requestHeaders', 'requestHeadersFrom'],
@@ -134,7 +136,7 @@ function ofLoop(site: SiteSpec, name: string, location: SpecLocation): Candidate
 
 function leadsTo(site: SiteSpec, path: Buffer, location: SpecLocation): boolean {
   const locations = resolveLocations(site)
-  if (path.length > (pathLimitOf(locations) ?? path.length)) return false
+  if (pathLimitOf(locations) !== null && path.length > MATCHED_BYTES_MAX) return false
   const found = locationFor(locations, path)
   return location === site ? found === locations[0] : found.owner === location
 }

@@ -12,7 +12,7 @@ import {
   type SitePath,
   targetPathAround,
 } from './parts.ts'
-import { matchOf, pathLimitFor, prefixTestOf } from './patterns.ts'
+import { matchOf, PATH_LIMIT_MIN, pathLimitFor, prefixTestOf } from './patterns.ts'
 import { fallbackOf } from './scripts.ts'
 import type { Site } from './site.ts'
 
@@ -28,8 +28,10 @@ export interface ResolvedLocation extends SiteLocation {
   readonly hasDownloads?: boolean | undefined
 }
 
-/** So many are fast enough for the longest path that nginx accepts. */
+/** A site with no pattern and at most this many lists of suffixes for one request is never too slow. */
 const CHEAP_SUFFIX_LISTS = 16
+/** This many comparisons at each dot are fast enough for the longest path that nginx accepts. */
+const CHEAP_COMPARISONS = 120
 /** php-fpm and uWSGI have few workers, and expect nginx to take a response off them. */
 const BUFFERED: readonly unknown[] = ['fastcgi', 'uwsgi']
 const INHERITED = [...OPTIONS].filter(([, { scope }]) => scope === 'inherited')
@@ -150,12 +152,32 @@ export function locationFor(
 
 /** The bytes that a request's path may have, so that the patterns stay fast. Null: any. 0: they are too slow for any limit. */
 export function pathLimitOf(locations: readonly ResolvedLocation[]): number | null {
-  const variants = locations.filter(hasMatcher)
+  if (!knownLimits.has(locations))
+    knownLimits.set(locations, limitFor(locations.filter(hasMatcher)))
+  return knownLimits.get(locations) ?? null
+}
+
+const knownLimits = new WeakMap<object, number | null>()
+
+function limitFor(variants: readonly ResolvedLocation[]): number | null {
   const prefixes = [...new Set(variants.map(({ path }) => path))]
   const tried = prefixes.map(path => variants.filter(each => covers(each, path)))
-  const isCheap = (entries: readonly ResolvedLocation[]): boolean =>
+  const hasFewLists = (entries: readonly ResolvedLocation[]): boolean =>
     entries.length <= CHEAP_SUFFIX_LISTS && entries.every(({ pattern }) => pattern === undefined)
-  return tried.every(isCheap) ? null : Math.min(...tried.map(pathLimitFor))
+  const limit = (): number => Math.min(...tried.map(pathLimitFor))
+  if (!tried.every(hasFewLists)) return limit()
+  const isCheap = tried.every(entries => comparisonsOf(entries) <= CHEAP_COMPARISONS)
+  return isCheap ? null : Math.max(PATH_LIMIT_MIN, limit())
+}
+
+/** For each dot in a path. A suffix with several dots is compared from each of them. */
+function comparisonsOf(entries: readonly ResolvedLocation[]): number {
+  return (
+    entries
+      .flatMap(({ suffixes = [] }) => suffixes)
+      .join('')
+      .split('.').length - 1
+  )
 }
 
 function targetFieldsOf(site: Fields): SiteLocation {

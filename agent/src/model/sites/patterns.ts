@@ -3,7 +3,8 @@
  * short enough for the site's patterns. nginx and `explain` use the same expressions, on the bytes of a path.
  */
 import { messageOf } from '../../lib/error-message.ts'
-import { costOf, stepsOf, UNBOUNDED } from '../expressions/cost.ts'
+import { parsedOrNull } from '../../lib/parsed-or-null.ts'
+import { analysisSteps, costOf, stepsOf, UNBOUNDED } from '../expressions/cost.ts'
 import { checkExpression, isAnchored, literalStart, tokensOf } from '../expressions/expression.ts'
 import { fitsPcre, plainSource } from '../expressions/portable.ts'
 import { type Group, parseExpression } from '../expressions/syntax.ts'
@@ -18,7 +19,8 @@ const STEPS_MAX = 4_000_000
 const SOURCE_CHARS_MAX = 1500
 /** In bytes. A site with patterns gets the first of these that `STEPS_MAX` allows. */
 const PATH_LIMITS = [4096, 2048, 1024, 512]
-const KNOWN_COSTS_MAX = 1000
+export const PATH_LIMIT_MIN = Math.min(...PATH_LIMITS)
+const KNOWN_MAX = 1000
 
 /** Null if nginx can run it. */
 export function patternFault(pattern: string): string | null {
@@ -37,15 +39,34 @@ export function patternFault(pattern: string): string | null {
   }
 }
 
+/** 0 for an entry without a pattern, and for a pattern that `patternFault` refuses by itself. */
+export function analysisStepsOf({ pattern }: Entry): number {
+  if (pattern === undefined) return 0
+  return (
+    parsedOrNull(() => {
+      checkExpression(pattern)
+      const tree = treeOf({ pattern })
+      return fitsPcre(tree) ? analysisSteps(tree) : 0
+    }) ?? 0
+  )
+}
+
 /** An expression that matches from the beginning of a path. `$` ends the path, and a dot is any byte. */
 export function sourceOf(entry: Entry): string {
   const tree = treeOf(entry)
-  return `^${isAnchored(tree) ? '' : String.raw`[\s\S]*?`}(?:${plainSource(tree)})`
+  const source = plainSource(tree)
+  if (isAnchored(tree) && tree.branches.length === 1) return source
+  return `^${isAnchored(tree) ? '' : String.raw`[\s\S]*?`}(?:${source})`
 }
 
 /** @param path decoded @returns the captures, as bytes */
 export function matchOf(entry: Entry, path: Buffer): RegExpExecArray | null {
-  return new RegExp(sourceOf(entry), entry.ignoreCase ? 'i' : '').exec(path.toString('latin1'))
+  const regex = remembered(
+    knownRegexes,
+    entry,
+    () => new RegExp(sourceOf(entry), entry.ignoreCase ? 'i' : ''),
+  )
+  return regex.exec(path.toString('latin1'))
 }
 
 /** A test that is false for a prefix in which the entry matches nothing. */
@@ -72,19 +93,24 @@ export function pathLimitFor(tried: readonly Entry[]): number {
   return PATH_LIMITS.find(length => stepsFor(length) <= STEPS_MAX) ?? 0
 }
 
-/** The checks and the renderer ask for each several times. */
+/** The checks and the renderer ask for each entry several times. */
 const knownCosts = new Map<string, ExpressionCost>()
+const knownRegexes = new Map<string, RegExp>()
 
-function costFor(entry: Entry): ExpressionCost {
+function remembered<Value>(known: Map<string, Value>, entry: Entry, make: () => Value): Value {
   const { pattern, suffixes, ignoreCase = false } = entry
   const key = `${ignoreCase} ${suffixes} ${pattern}`
-  const known = knownCosts.get(key)
-  if (known) return known
-  const tree = treeOf(entry)
-  const cost = costOf(tree, ignoreCase, isAnchored(tree) ? 'text' : 'anywhere')
-  if (knownCosts.size >= KNOWN_COSTS_MAX) knownCosts.clear()
-  knownCosts.set(key, cost)
-  return cost
+  const value = known.get(key) ?? make()
+  if (known.size >= KNOWN_MAX) known.clear()
+  known.set(key, value)
+  return value
+}
+
+function costFor(entry: Entry): ExpressionCost {
+  return remembered(knownCosts, entry, () => {
+    const tree = treeOf(entry)
+    return costOf(tree, entry.ignoreCase ?? false, isAnchored(tree) ? 'text' : 'anywhere')
+  })
 }
 
 function treeOf({ pattern, suffixes = [] }: Entry): Group {

@@ -239,13 +239,18 @@ test('Boulder: a certificate that stays missing is downloaded by a later attempt
   t.strictSame([count('/order-plz'), count('/finalize')], [1, 1])
 })
 
-test('Boulder: alreadyReplaced leads to a plain order', async t => {
+test('any failure of an order with "replaces" leads to a plain order', async t => {
   await order('ari.test')
-  pebble.intercept = async (_path, forward, payload) =>
-    payload.includes('replaces') ? problem(409, 'alreadyReplaced', 'it has an order') : forward()
-  const advice = { id: 'a.b', window: '', askAt: Date.now() + 3_600_000 }
-  await edit('ari.test', before => ({ ...before, advice }))
-  t.equal(await renew('ari.test'), null)
+  for (const answer of [
+    problem(409, 'alreadyReplaced', 'it has an order'),
+    problem(500, 'serverInternal', 'no such serial'),
+  ]) {
+    pebble.intercept = async (_path, forward, payload) =>
+      payload.includes('replaces') ? answer : forward()
+    const advice = { id: 'a.b', window: '', askAt: Date.now() + 3_600_000 }
+    await edit('ari.test', before => ({ ...before, advice }))
+    t.equal(await renew('ari.test'), null)
+  }
 })
 
 test('step-ca: a failed validation that stays pending ends with its cause', async t => {

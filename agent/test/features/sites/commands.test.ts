@@ -1,6 +1,7 @@
 /** The commands and routes of sites, on an agent without nginx. site-set.process.ts has real gateways. */
 import t, { type Test } from 'tap'
 import { RuleSet } from '../../../src/changes/active/rule-set.ts'
+import { SITE } from '../../../src/features/sites/kind.ts'
 import type { Caller } from '../../../src/http/permissions.ts'
 import { visibleReport } from '../../../src/http/visible-report.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
@@ -310,6 +311,73 @@ t.test("the scope site: covers the site and its own pools, and nothing of others
     t.match((await cli(line, own)).stdout, HASH, line)
     t.match((await cli(line, monitor)).stdout, /^(?!.*apr1).*"ann":"\(hidden\)"/s, line)
   }
+})
+
+t.test('the products of limits have limits, by each route', async t => {
+  const range = <Item>(count: number, make: (at: number) => Item) =>
+    Array.from({ length: count }, (_, at) => make(at))
+  const named = (count: number, value: string) =>
+    Object.fromEntries(range(count, at => [`X-H${at}`, value]))
+  const paths = (count: number, fields: object) =>
+    range(count, at => ({ path: `/p${at}`, ...fields }))
+  const suffixes = (fields: object) => range(8, at => ({ suffixes: [`.e${at}`], ...fields }))
+  const combined = (fields: object) => [...paths(15, { compress: false }), ...suffixes(fields)]
+  const branches = range(40, at => `${at}z`).join('|')
+  const patterns = range(16, at => ({
+    pattern: `^/${at}(?:(?:${branches}){4}b){4}`,
+    compress: false,
+  }))
+  for (const [fields, fault] of [
+    [
+      { requestHeaders: named(64, 'a'.repeat(2_000)), paths: combined({ compress: true }) },
+      /its headers would take 20\.4 MB/,
+    ],
+    [
+      { paths: combined({ respond: { status: 200, body: '$a'.repeat(4_000) } }) },
+      /its nginx configuration would have [\d.]+ MB/,
+    ],
+    [{ paths: combined({ headers: { A: '$'.repeat(2_000) } }) }, /is too long for nginx/],
+    [{ paths: patterns }, /its patterns are too large together/],
+    [{ paths: range(100_000, () => ({})) }, /more than 25,000 values/],
+  ] as const) {
+    const rule = { pool: 'taken.example', tls: 'off', ...fields }
+    const changes = [{ kind: 'site', id: 'large.example', rule }]
+    t.match(await send('PUT', '/v1/sites/large.example', { spec: rule }), {
+      status: 400,
+      json: { detail: fault },
+    })
+    t.match(await send('POST', '/v1/rules', { changes }), { status: 400, json: { detail: fault } })
+  }
+  const spec = {
+    pool: 'taken.example',
+    tls: 'off',
+    paths: paths(3, { access: { passwords: named(1_000, 'a') } }),
+  }
+  t.match(await send('PUT', '/v1/sites/large.example', { spec }), {
+    json: { detail: /more than 2,000 passwords/ },
+  })
+  await send('PUT', '/v1/sites/large.example', {
+    spec: { ...spec, paths: paths(20, { compress: false }) },
+    wait: false,
+  })
+  t.match((await send('GET', '/v1/sites/large.example?nginx=1')).json.nginx, 'location /p19/ {')
+  await send('DELETE', '/v1/sites/large.example', { wait: false })
+})
+
+t.test('a stored site beyond these limits stays, and can be closed', async t => {
+  const headers = Object.fromEntries(
+    Array.from({ length: 64 }, (_, at) => [`X-H${at}`, 'a'.repeat(2_000)]),
+  )
+  const site = {
+    pool: 'a',
+    headers,
+    paths: Array.from({ length: 64 }, (_, at) => ({ path: `/p${at}` })),
+  }
+  const rules = new RuleSet(RULE_KINDS)
+  rules.put('site/a.example', { index: 1, json: () => site })
+  t.strictSame([...rules.faults], [])
+  t.equal(SITE.sizeFault?.({ ...site, off: true, maintenance: { on: true } }, site), null)
+  t.match(SITE.sizeFault?.({ ...site, cache: true }, site), 'its headers would take')
 })
 
 t.test('limits and maintenance come and go with their site, and are not stored', async t => {

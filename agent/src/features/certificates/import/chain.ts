@@ -30,7 +30,8 @@ export function chainFrom(
   const chain = new Map([[leaf.fingerprint256, leaf]])
   for (const child of chain.values()) {
     for (const each of all) {
-      if (chain.size < CHAIN_MAX && isIssuedBy(child, each)) chain.set(each.fingerprint256, each)
+      const isWanted = chain.size < CHAIN_MAX && !chain.has(each.fingerprint256)
+      if (isWanted && isIssuedBy(child, each)) chain.set(each.fingerprint256, each)
     }
   }
   return [...chain.values()]

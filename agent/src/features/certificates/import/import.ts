@@ -57,6 +57,11 @@ export function readImport(
   return { pair, warnings, strictWarnings: strictWarningsOf(leaf) }
 }
 
+/** For the API. The caller chooses how long this takes, as by the rounds of a PKCS #12 file, so it runs in the job thread. */
+export function readPem(pem: string, now: number): ReadImport {
+  return readImport([{ name: 'pem', bytes: Buffer.from(pem) }], now)
+}
+
 /**
  * Adds missing intermediates from the stored certificates, as a renewal often comes without them.
  * @param stored the chains of all certificates

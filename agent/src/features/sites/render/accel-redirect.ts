@@ -8,11 +8,24 @@ import {
 } from '../../../compiler/output/directives.ts'
 import type { SiteScope } from './context.ts'
 
-/** For the start of a location whose name is no path. nginx would enter it without the checks of the location that leads there. */
-export function accelRedirectGuard({ locations }: SiteScope): Statements {
+/** For the server. A value without the first slash matches no location, and nginx would append it to the `root` of `http {}`. */
+export function emptyServerRoot(scope: SiteScope): Statements {
   return when<Statements[number]>(
-    locations.some(({ pool }) => pool !== undefined),
+    hasBackends(scope),
+    comment('An X-Accel-Redirect that matches no location must find no file.'),
+    directive('root', '/dev/null'),
+  )
+}
+
+/** For the start of a location whose name is no path. nginx would enter it without the checks of the location that leads there. */
+export function accelRedirectGuard(scope: SiteScope): Statements {
+  return when<Statements[number]>(
+    hasBackends(scope),
     comment('A backend must not send a request here by name.'),
     ifBlock(['$upstream_http_x_accel_redirect', '~', '^[^/]'], [directive('return', 404)]),
   )
+}
+
+function hasBackends({ locations }: SiteScope): boolean {
+  return locations.some(({ pool }) => pool !== undefined)
 }

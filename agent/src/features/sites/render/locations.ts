@@ -1,7 +1,6 @@
 /** Routing: which `location` blocks a site has, and which target serves each. */
 
 import {
-  block,
   contains,
   type Directive,
   directive,
@@ -15,7 +14,7 @@ import { type Value, verbatim } from '../../../compiler/output/values.ts'
 import { locationFor, type ResolvedLocation } from '../../../model/sites/locations.ts'
 import { hasMatcher, methodsOf } from '../../../model/sites/parts.ts'
 import { runsPhp } from '../../../model/sites/php.ts'
-import { accelRedirectGuard } from './accel-redirect.ts'
+import { accelRedirectGuard, emptyServerRoot } from './accel-redirect.ts'
 import { isGuarded } from './access.ts'
 import { lengthGuard, responseBuffering } from './buffering.ts'
 import { cacheDirectives, skipsCache, usesCache, withoutCache } from './cache.ts'
@@ -37,12 +36,6 @@ import type { Settings } from './settings.ts'
 import { finalSlashRedirect } from './strip.ts'
 import { responseFileSize } from './temporary-files.ts'
 
-/**
- * A backend's X-Accel-Redirect may lack the first slash. nginx would append it to a `root`, and so reach the siblings of that
- * directory. Any path with the slash finds a longer prefix.
- */
-const WITHOUT_SLASH = block('location', ['^~', ''], [directive('return', 404)])
-
 export function locationBlocks(scope: SiteScope, settings: Settings): Statements {
   return new Locations(scope, settings).all()
 }
@@ -61,8 +54,7 @@ class Locations {
     const blocks = this.#scope.locations.flatMap(location =>
       this.#matchesOf(location).map(match => locationBlock(match, this.#content(location, match))),
     )
-    const hasBackends = this.#scope.locations.some(({ pool }) => pool !== undefined)
-    return [...blocks, ...when(hasBackends, WITHOUT_SLASH), ...this.#named.values()]
+    return [...emptyServerRoot(this.#scope), ...blocks, ...this.#named.values()]
   }
 
   /** `/api` covers `/api` and `/api/…`, but not `/apis`. That takes two blocks. */

@@ -6,6 +6,7 @@ import {
   type Statements,
 } from '../../../compiler/output/directives.ts'
 import { verbatim } from '../../../compiler/output/values.ts'
+import { literalStart } from '../../../model/expressions/expression.ts'
 import { pathLimitOf } from '../../../model/sites/locations.ts'
 import { hasMatcher, type SiteLocation } from '../../../model/sites/parts.ts'
 import { sourceOf } from '../../../model/sites/patterns.ts'
@@ -16,7 +17,26 @@ import { escapeRegex } from './escapes.ts'
 export function regexOf(entry: SiteLocation): string {
   const prefix = escapeRegex((entry.path ?? '').replace(/\/$/, ''))
   if (!hasMatcher(entry)) return `(?s)^${prefix}/?(.*)`
-  return String.raw`^(?=${prefix}(?:/|\z))${entry.ignoreCase ? '(?i)' : ''}${sourceOf(entry)}`
+  const { path = '', pattern, suffixes = [], ignoreCase } = entry
+  const flag = ignoreCase ? '(?i)' : ''
+  const inPath = String.raw`^(?=${prefix}(?:/|\z))`
+  if (pattern === undefined) {
+    const endings = suffixes.map(suffix => escapeRegex(suffix.slice(1))).join('|')
+    // A path with a dot may itself end with a suffix.
+    const start = path.includes('.') ? inPath : `^${prefix}/`
+    return String.raw`(?s)${start}.*${flag}\.(?:${endings})\z`
+  }
+  const start = literalStart(pattern)
+  const isInPath = start.startsWith(path.replace(/\/?$/, '/')) && (!ignoreCase || prefix === '')
+  return `(?s)${isInPath ? '' : inPath}${flag}${readable(sourceOf(entry))}`
+}
+
+/** `sourceOf` writes only what JavaScript reads too. With `(?s)`, PCRE has the usual spellings. */
+function readable(source: string): string {
+  return source
+    .replaceAll(String.raw`(?![\s\S])`, String.raw`\z`)
+    .replaceAll(String.raw`[\s\S]`, '.')
+    .replace(/\\x(2[bde])/g, (_, code) => `\\${String.fromCharCode(Number.parseInt(code, 16))}`)
 }
 
 /** Must run before nginx tries the patterns. */

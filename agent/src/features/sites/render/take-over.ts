@@ -21,6 +21,7 @@ import { resolveLocations } from '../../../model/sites/locations.ts'
 import { SITE_LIMIT_VARIABLE } from '../../../model/sites/own-rules.ts'
 import { namesOf, poolsOf } from '../../../model/sites/parts.ts'
 import type { Site } from '../../../model/sites/site.ts'
+import { isSmall } from '../../../model/sites/size.ts'
 import { ROOT_FILES } from '../../../os/trusted-roots.ts'
 import { cachingModules } from './cache.ts'
 import { cacheBytesOf, cachePath } from './cache-zones.ts'
@@ -40,11 +41,17 @@ const USUAL_LOG = `${LOG_FOLDER}/access.log`
 
 /** Escapes make a text up to nine times as long, so no word of a shorter site can be too long for nginx. */
 const SAFE_CHARS_MAX = 400
-const ANY_SETTINGS: Config['sites'] = { http: 80, https: 443, address: null, roots: [], cacheMb: 1 }
+export const ANY_SETTINGS: Config['sites'] = {
+  http: 80,
+  https: 443,
+  address: null,
+  roots: [],
+  cacheMb: 1,
+}
 
-/** Null unless a text of the site is too long for nginx once it is escaped. */
+/** Null unless a text of a small site is too long for nginx once it is escaped. site-text.ts checks the other sites. */
 export function renderingFault(id: string, site: Site): string | null {
-  if (JSON.stringify(site).length < SAFE_CHARS_MAX) return null
+  if (JSON.stringify(site).length < SAFE_CHARS_MAX || !isSmall(site)) return null
   try {
     takeOverText(id, site, ANY_SETTINGS)
     return null

@@ -41,7 +41,7 @@ const CLASSES: readonly (BodyClass & { readonly digits: string })[] = [
   { name: '3g', digits: String.raw`[12]\d{9}`, fromBytes: 1e9, toBytes: 3e9 },
   { name: '10g', digits: String.raw`\d{10}`, fromBytes: 3e9, toBytes: 1e10 },
   { name: '30g', digits: String.raw`[12]\d{10}`, fromBytes: 1e10, toBytes: 3e10 },
-  { name: 'more', digits: String.raw`\d+`, fromBytes: 3e10, toBytes: Infinity },
+  { name: 'more', digits: String.raw`[1-9]\d*`, fromBytes: 3e10, toBytes: Infinity },
 ]
 /** Most such bodies are tiny. If they counted as larger ones, a site that allows any size could take only one. */
 const UNKNOWN_LENGTH: BodyClass = { name: 'unknown', fromBytes: 0, toBytes: 1.1e8 }

@@ -85,7 +85,7 @@ export class Screen {
     const output = stdout as Terminal
     const draw = (): void => this.#draw()
     const onData = (chunk: Buffer): void => this.#onKeys(chunk.toString())
-    stdout.write(ENTER)
+    stdout.write(Buffer.from(ENTER))
     output.on?.('resize', draw)
     input.setRawMode?.(true)
     if (stdin.isTTY) stdin.on('data', onData)
@@ -95,7 +95,7 @@ export class Screen {
       input.setRawMode?.(false)
       stdin.off('data', onData).pause()
       output.off?.('resize', draw)
-      stdout.write(LEAVE)
+      stdout.write(Buffer.from(LEAVE))
     }
   }
 
@@ -165,7 +165,7 @@ export class Screen {
     })
     const help = { text: `${HELP}  ${this.#choice.subject ? 'Esc back' : 'Enter detail'}` }
     const lines = [...head, ...body, help].slice(0, height).map(line => this.#paint(line, width))
-    stdout.write(`\x1b[H${lines.join('\r\n')}`)
+    stdout.write(Buffer.from(`\x1b[H${lines.join('\r\n')}`))
   }
 
   #paint({ text, tone }: Line, width: number): string {

@@ -1,0 +1,43 @@
+/** Runs `RuleKind.slowSizeFault` before a write waits for its turn, so that a large site holds up no ban. */
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import type { CommonFields, RuleChange } from '../../model/rules/api-types.ts'
+import type { RuleKind } from '../../model/rules/kind.ts'
+import { forEachInTurns } from '../../os/turns.ts'
+import type { StoredRules } from './change-plan.ts'
+import type { RuleRights } from './rights.ts'
+import { badRule, checkTyped } from './validation.ts'
+
+/** It leaves all other mistakes to the plan. @param rights null: all @throws BadRule */
+export async function refuseLargeRules(
+  changes: readonly RuleChange[],
+  rules: StoredRules,
+  rights: RuleRights | null,
+): Promise<void> {
+  for (const kind of rules.kinds.filter(({ slowSizeFault }) => slowSizeFault)) {
+    const written = new Map<string, CommonFields>()
+    const storedOf = (id: string) => rules.stored(kind).get(id)?.rule
+    await forEachInTurns(changes, change => {
+      const id = change.kind === kind.name && kind.id.safeParse(change.id).data
+      const rule = id && ruleAfter(kind, change, written.get(id) ?? storedOf(id))
+      if (id && rule && (rights?.owns(kind, id, rule) ?? true)) written.set(id, rule)
+    })
+    for (const [id, rule] of written) {
+      const fault = await kind.slowSizeFault?.(rule, id, storedOf(id))
+      if (fault) throw badRule(kind, id, fault)
+      await nextTurn()
+    }
+  }
+}
+
+function ruleAfter(
+  kind: RuleKind,
+  { id, rule, merge }: RuleChange,
+  old: CommonFields | undefined,
+): CommonFields | undefined {
+  if (rule === null) return undefined
+  checkTyped(kind, id, rule)
+  const fields = Object.entries({ ...(merge && old), ...rule }).filter(
+    ([, value]) => value !== null,
+  )
+  return kind.schema.safeParse(Object.fromEntries(fields)).data
+}

@@ -1,0 +1,45 @@
+/** A site as nginx's configuration, for `site show --nginx` and to check a new version. A large site is rendered in the job thread. */
+import { hash } from 'node:crypto'
+import type { Config } from '../../config/config.ts'
+import { messageOf } from '../../lib/error-message.ts'
+import { patternFaults } from '../../model/sites/routing-faults.ts'
+import type { Site } from '../../model/sites/site.ts'
+import { isSmall, megabytes, sizeFault } from '../../model/sites/size.ts'
+import { inJobThread } from '../../os/job-thread.ts'
+import { ANY_SETTINGS, takeOverText } from './render/take-over.ts'
+
+const TEXT_BYTES_MAX = 5_000_000
+const PASSED_MAX = 1_000
+
+/** Digests of the sites that `renderedSizeFault` has passed. One write asks several times. */
+const passed = new Set<string>()
+
+/** @throws Error if nginx cannot hold the site, or if the text is too large */
+export function siteText(id: string, site: Site, settings: Config['sites']): string {
+  const text = takeOverText(id, site, settings)
+  const bytes = Buffer.byteLength(text)
+  if (bytes <= TEXT_BYTES_MAX) return text
+  throw new Error(
+    `its nginx configuration would have ${megabytes(bytes)}, and the limit is ${megabytes(TEXT_BYTES_MAX)}: use fewer suffixes and patterns, or give each a path`,
+  )
+}
+
+/** `siteText`, without holding up the agent. */
+export async function siteTextSoon(...args: Parameters<typeof siteText>): Promise<string> {
+  return isSmall(args[1]) ? siteText(...args) : inJobThread<typeof siteText>('siteText', ...args)
+}
+
+/** Null for a small site, which `renderingFault` checks, and for one that quicker checks refuse. */
+export async function renderedSizeFault(id: string, site: Site): Promise<string | null> {
+  if (isSmall(site) || sizeFault(site) !== null || patternFaults(site).length > 0) return null
+  const digest = hash('sha256', JSON.stringify([id, { ...site, applied: undefined }]))
+  if (passed.has(digest)) return null
+  try {
+    await siteTextSoon(id, site, ANY_SETTINGS)
+  } catch (error) {
+    return messageOf(error)
+  }
+  if (passed.size >= PASSED_MAX) passed.clear()
+  passed.add(digest)
+  return null
+}
