@@ -29,7 +29,7 @@ const ownSources: Plugin = {
 const AUTHOR = 'machine/author'
 const PROGRAMS = ENTRY_POINTS.filter(name => name !== AUTHOR)
 /** The modules that a start of the command line, the compiler or the agent loads. */
-const WARM = ['cli/program', 'cli/compiler-program', 'agent'].map(
+const WARM = ['cli/program', 'cli/short-programs', 'cli/compiler-program', 'agent'].map(
   name => `agent/src/main/${name}.ts`,
 )
 

@@ -1,7 +1,6 @@
-/** The list of commands, in the order of `--help-all`. No other file of cli/ imports a feature. */
+/** The list of commands, in the order of `--help-all`. short-programs.ts loads the frequent ones alone. */
 
 import type { Command } from '../../cli/command.ts'
-import { addApplyCommands } from '../../features/apply/commands.ts'
 import {
   addBackupCommands,
   addScheduleCommands,
@@ -9,55 +8,32 @@ import {
 } from '../../features/backup/commands.ts'
 import { addCertCommands } from '../../features/certificates/commands.ts'
 import { addClusterCommands } from '../../features/cluster/commands.ts'
-import { addCompileCommand } from '../../features/compiler/commands.ts'
 import { addConfigSyncCommands } from '../../features/config-sync/commands.ts'
 import { addContextCommands } from '../../features/contexts/commands.ts'
 import { addEdgeCommands } from '../../features/edges/commands.ts'
 import { addEnrolCommands, addTlsCommands } from '../../features/enrolment/commands.ts'
-import { addExplainCommand } from '../../features/explain/commands.ts'
 import { addHistoryCommands } from '../../features/history/commands.ts'
 import { addKvCommands } from '../../features/keys/commands.ts'
-import { addLimitCommands } from '../../features/limits/commands.ts'
-import { addPoolCommands } from '../../features/pools/commands.ts'
-import { addProxyCommands } from '../../features/proxies/commands.ts'
-import { addRolloutCommands, addStagingOptions } from '../../features/rollouts/commands.ts'
 import { addRotateCommands } from '../../features/rotation/commands.ts'
-import { addRuleCommands } from '../../features/rules/commands.ts'
 import { addSecureCommands } from '../../features/secure/commands.ts'
-import { addSiteCommands } from '../../features/sites/commands.ts'
-import { addStrictCommands } from '../../features/strict/commands.ts'
 import { addAclCommands } from '../../features/tokens/commands.ts'
-import { addLogsCommand, addTopCommand } from '../../features/traffic/commands.ts'
+import { addTopCommand } from '../../features/traffic/commands.ts'
 import { addTakeoverCommands } from '../../features/two-hosts/commands.ts'
 import { addWebhookCommands } from '../../features/webhook/commands.ts'
 import { addAgentCommands, type Services } from '../../host/agent-commands.ts'
 import { addHostCommands } from '../../host/commands.ts'
 import { addNginxCommands } from '../../host/nginx-commands.ts'
 import { addOperatorCommands } from '../../host/operators.ts'
-import { RULE_KINDS } from '../rule-kinds.ts'
 import { addCompiler } from './compiler-program.ts'
+import { addRulesSection } from './rules-section.ts'
 
-const RULES = 'Sites and rules for all gateways:'
 const FOR_HOST =
   /^(?:init|join|join-token|restore|tls|nginx|companion|host|operators|agent|relay|dev|config)$/
 
 export function addCommands(program: Command, services: Services): void {
   program.commandsGroup('Keys:')
   addKvCommands(program)
-  program.commandsGroup(RULES)
-  addLogsCommand(addSiteCommands(program))
-  addCompileCommand(addRuleCommands(program, RULE_KINDS))
-  addPoolCommands(program)
-  addLimitCommands(program)
-  addProxyCommands(program)
-  addExplainCommand(program)
-  addApplyCommands(program)
-  addStagingOptions(
-    program,
-    program.subcommands.filter(each => each.helpGroup() === RULES),
-  )
-  addRolloutCommands(program)
-  addStrictCommands(program)
+  addRulesSection(program)
   program.commandsGroup('History:')
   addHistoryCommands(program)
   program.commandsGroup('Cluster:')
@@ -84,8 +60,5 @@ export function addCommands(program: Command, services: Services): void {
   program.commandsGroup('Agents:')
   addHostCommands(program)
   addAgentCommands(program, services)
-  for (const command of program.subcommands) {
-    if (command.helpGroup() === RULES) command.refuseEmptyArguments()
-    if (FOR_HOST.test(command.name())) command.onThisHost()
-  }
+  for (const command of program.subcommands) if (FOR_HOST.test(command.name())) command.onThisHost()
 }

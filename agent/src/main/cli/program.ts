@@ -11,6 +11,8 @@
  *                                    client.ts      retries, finds the leader
  *                                    endpoint.ts    one HTTP request to an agent or gateway; tls.ts verifies the server
  *
+ * The frequent commands take a shorter way, through short-programs.ts.
+ *
  * The verbs are `set`, `add`, `remove`, `list` and `show`; other verbs for the same action are aliases.
  *
  * Most commands only send HTTP requests, so they run on any host. The others work on local files: `restore`, `tls`,

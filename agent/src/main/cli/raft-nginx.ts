@@ -26,7 +26,7 @@ async function main(): Promise<void> {
   const isCompiler = process.argv[2] === 'compiler'
   const { runProgram } = await (isCompiler
     ? import('./compiler-program.ts')
-    : import('./program.ts'))
+    : import('./short-programs.ts'))
   process.exitCode = await runProgram(
     process.argv.slice(2),
     {
