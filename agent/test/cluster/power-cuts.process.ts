@@ -10,7 +10,7 @@ import { text } from 'node:stream/consumers'
 import t from 'tap'
 import type { CounterReport } from '../../../scripts/faults/counter.ts'
 import { ROOT } from '../../../scripts/lib/layout.ts'
-import { sized } from '../tier.ts'
+import { longTest, sized } from '../tier.ts'
 
 t.setTimeout(600_000)
 
@@ -32,7 +32,7 @@ t.test('acknowledged increments survive power cuts of one disk and of all disks'
   t.ok(report.acknowledged > 50, 'clients got answers')
 })
 
-t.test('the test detects agents that do not wait for their disks', async t => {
+longTest('the test detects agents that do not wait for their disks', async t => {
   const { status, report } = await powerCuts('--cuts', '6', '--nodes', '1', '--planted')
   if ('notRun' in report) {
     t.pass('not run', { skip: report.notRun })
