@@ -4,9 +4,10 @@ import type { GuardChoice } from '../../changes/cli/submit.ts'
 import { GuardRun } from '../../changes/guards/guard-run.ts'
 import { askTerminal } from '../../cli/ask.ts'
 import { countOf } from '../../cli/changes.ts'
-import { jsonRequest, parseBody } from '../../cli/client.ts'
+import { answerError, jsonRequest, parseBody } from '../../cli/client.ts'
 import { failure } from '../../cli/command-error.ts'
 import type { Context } from '../../cli/context.ts'
+import { explainedError, newPartsIn } from '../../legacy/changes/unknown-parts.ts'
 import { SOME_BACKENDS_DOWN } from '../../model/pools/reasons.ts'
 import { CHANGES_MAX, type RulesChanged } from '../../model/rules/api-types.ts'
 import type { Finding } from '../../model/rules/guards.ts'
@@ -58,7 +59,8 @@ export async function guardRemovals(
 }
 
 /** Before the difference is shown: the leader knows the token's rights, the members' versions and the room. It judges a larger plan as it arrives. */
-export async function guardLeader({ client, checks }: Context, plan: Plan): Promise<void> {
+export async function guardLeader(context: Context, plan: Plan): Promise<void> {
+  const { client, checks, ruleKinds } = context
   const changes = plan.changes.filter(
     ({ merge, rule }) => !merge || Object.keys(rule ?? {}).length > 0,
   )
@@ -71,7 +73,9 @@ export async function guardLeader({ client, checks }: Context, plan: Plan): Prom
     request.body.length > PREVIEW_BYTES_MAX
   )
     return
-  const answer = await client.with({ mayWrite: true }).expect({ ...request, repeatable: true })
+  const answer = await client.with({ mayWrite: true }).send({ ...request, repeatable: true })
+  if (answer.status !== 200)
+    throw await explainedError(context, answerError(answer), () => newPartsIn(ruleKinds, changes))
   checks.warn(parseBody<RulesChanged>(answer).warnings)
 }
 
