@@ -77,7 +77,7 @@ export class Rules {
   set<Kind extends RuleKind>(
     kind: Kind,
     id: string,
-    rule: RuleInput<Kind> | RuleInputs[Kind],
+    rule: RuleInput<Kind>,
     options: RuleOptions = {},
   ): Promise<RulesChanged> {
     return this.change([{ kind, id, rule, index: options.index } as RuleChange], options)

@@ -1,7 +1,6 @@
 /**
- * The `paths` of a site that a program writes. An entry with `suffixes` or `pattern` may leave `path` out, and yet released
- * programs read `path` as a string. An optional field would be read as `string | undefined`, so such an entry has an index
- * signature in its place.
+ * The `paths` of a site. An entry with `suffixes` or `pattern` may leave `path` out when it is written, and yet released programs
+ * read `path` as a string. Only the type `any` allows both.
  */
 
 interface HasPaths {
@@ -11,14 +10,13 @@ interface HasPaths {
 type PathOf<Site extends HasPaths> = NonNullable<Site['paths']>[number]
 type WithPaths<Site, Path> = Omit<Site, 'paths'> & { readonly paths?: readonly Path[] | undefined }
 type FullPath<Site extends HasPaths> = PathOf<Site> & { readonly path: string }
-type PathByMatcher<Site extends HasPaths> = Omit<PathOf<Site>, 'path'> & {
-  readonly [path: `path${string}`]: string
+type WrittenPath<Site extends HasPaths> = Omit<PathOf<Site>, 'path'> & {
+  /** A string. */
+  // biome-ignore lint/suspicious/noExplicitAny: the head of this file gives the reason
+  readonly path?: any
 }
 
 /** As the cluster returns it: each entry of `paths` has its `path`. */
 export type StoredSite<Site extends HasPaths> = WithPaths<Site, FullPath<Site>>
 
-export type WrittenSite<Site extends HasPaths> = WithPaths<
-  Site,
-  FullPath<Site> | PathByMatcher<Site>
->
+export type WrittenSite<Site extends HasPaths> = WithPaths<Site, WrittenPath<Site>>

@@ -47,7 +47,7 @@ export class Sites {
   }
 
   /** Adds or replaces a site. `lacking` in the result names the gateways that do not serve it yet. */
-  set(name: string, spec: SiteSpec | Put['spec'], options: SiteOptions = {}): Promise<SiteChanged> {
+  set(name: string, spec: SiteSpec, options: SiteOptions = {}): Promise<SiteChanged> {
     const { signal, timeoutMs, repeatable, message, ...rest } = options
     return this.#call('PUT /v1/sites/{name}', { name, json: { ...rest, spec } }, options)
   }

@@ -17,14 +17,14 @@ void cluster.sites.set('a.example', { tls: 'on' })
 void cluster.rules.set('redirect', '/a', { rate: '1/s' })
 void cluster.pools.setCanary('a', { percent: 5 })
 void cluster.certificates.issue({ names: 'a.example' })
-void cluster.sites.set('a.example', { paths: [{ path: 5 }] })
+void cluster.sites.set('a.example', { paths: [{ path: '/a', strip: 5 }] })
 `
 
 /** Uses of the types that have compiled with 1.2.0, then some that have compiled with 1.3.0. */
 const RELEASED = `import { connect, type RuleInput, type SiteSpec } from 'raft-nginx-client'
 const cluster = connect('localhost:1')
 interface OwnPath { path: string; strip?: boolean }
-export const steps = (spec: SiteSpec) => spec.paths?.map(({ path }) => path.split('/').filter(step => step !== ''))
+export const steps = (spec: SiteSpec) => spec.paths?.map(({ path }) => path.split('/').length)
 export const first = (spec: SiteSpec): string => spec.paths![0]!.path
 export const ofRule = (rule: RuleInput<'site'>) => rule.paths?.some(({ path }) => path.startsWith('/api'))
 export const own = (paths: OwnPath[]): SiteSpec => ({ paths })
@@ -36,6 +36,7 @@ export const asRule: RuleInput<'site'> = { paths: [{ suffixes: ['.css'], cache: 
 export const keys = assets.paths?.map(each => each.path ?? each.pattern ?? each.suffixes?.join())
 export const optional = (paths: { path?: string; pattern: string }[]): SiteSpec => ({ paths })
 export const set = (path?: string) => cluster.sites.set('a.example', { paths: [{ path, suffixes: ['.css'] }] })
+export const maybe = (path?: string): SiteSpec => ({ paths: [{ path, suffixes: ['.css'] }] })
 export const again = () => cluster.sites.set('a.example', assets)
 `
 

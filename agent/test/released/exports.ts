@@ -123,15 +123,8 @@ class Converter {
     if (signatures.length > 0) return { anyOf: signatures.map(one => this.#function(one)) }
     const fields = type.getProperties().filter(isOwnAndPublic)
     const others = type.getStringIndexType()
-    const own = this.#fields(fields.map(field => [field.name, field]))
-    // A signature for keys with a prefix, as in client/site-paths.ts, stands for an optional field.
-    const prefixed = this.#checker.getIndexInfosOfType(type).flatMap(({ keyType, type: value }) => {
-      const [name] = (keyType as ts.TemplateLiteralType).texts ?? []
-      return name ? [[name, this.schemaOf(value)]] : []
-    })
     return {
-      ...own,
-      properties: { ...Object.fromEntries(prefixed), ...own.properties },
+      ...this.#fields(fields.map(field => [field.name, field])),
       ...(others && { additionalProperties: this.schemaOf(others) }),
     }
   }
