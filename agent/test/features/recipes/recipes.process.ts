@@ -1,14 +1,19 @@
 /** Every recipe is valid, and a real compiler and nginx accept them all together. No agent runs, so no backend is contacted. */
-import { existsSync, mkdirSync, readFileSync } from 'node:fs'
+import { execFileSync } from 'node:child_process'
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import t from 'tap'
+import t, { type Test } from 'tap'
+import { ensureGixy, gixyFindings } from '../../../../scripts/lib/gixy.ts'
 import { ROOT } from '../../../../scripts/lib/layout.ts'
 import { readEntries } from '../../../src/features/apply/file/entries.ts'
 import { sectionsOf } from '../../../src/features/apply/file/sections.ts'
 import { ownerOf } from '../../../src/features/apply/owner.ts'
 import { type Plan, planFile } from '../../../src/features/apply/plan.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
-import { renderedGateway } from '../compiler/gateway.ts'
+import { NGINX } from '../../nginx-program.ts'
+import { IS_SHORT_RUN } from '../../tier.ts'
+import { type Gateway, renderedGateway } from '../compiler/gateway.ts'
+import { isExplained } from './gixy-findings.ts'
 import { movedTo, RECIPE_NAMES, readRecipe } from './recipes.ts'
 
 t.setTimeout(300_000)
@@ -28,6 +33,25 @@ async function planOf(name: string, text: string): Promise<Plan> {
     nowMs: Date.now(),
   })
   return { ...plan, mistakes: [...mistakes, ...plan.mistakes] }
+}
+
+async function checkWithGixy(t: Test, gateway: Gateway): Promise<void> {
+  const missing = ensureGixy()
+  await t.test('gixy reads them', { skip: missing ?? false }, async t => {
+    const args = ['-T', '-q', '-p', gateway.node.prefix, '-c', gateway.path('nginx.conf')]
+    const dump = gateway.path('dump.txt')
+    writeFileSync(dump, execFileSync(NGINX, args, { maxBuffer: 2 ** 26, stdio: 'pipe' }))
+    const findings = gixyFindings(dump)
+    t.ok(
+      findings.some(({ config }) => config.includes('wordpress.example')),
+      'with the files of the sites',
+    )
+    const unexplained = findings.filter(each => !isExplained(each))
+    t.strictSame(
+      unexplained.map(({ plugin, reason }) => `${plugin}: ${reason}`),
+      [],
+    )
+  })
 }
 
 t.test('the recipes load', { timeout: 240_000 }, async t => {
@@ -53,6 +77,7 @@ t.test('the recipes load', { timeout: 240_000 }, async t => {
     [],
   )
   t.ok(gateway.passesTest(), 'nginx -t')
+  if (!IS_SHORT_RUN) await checkWithGixy(t, gateway)
 })
 
 t.test('the manual and each recipe say what it lacks and whether it was run', async t => {

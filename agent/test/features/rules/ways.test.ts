@@ -77,6 +77,18 @@ t.test('a change is active once sites have forgotten their marker', async t => {
   t.equal(ways.inForce, 3)
   change(4)
   t.equal(ways.inForce, 4, 'no site has used the markers in between')
+  ways.setWorkers({ ...VERIFIED, cachedMarkers: [markerDirectory(agentSocket, 'a=4')] })
+  ways.setWorkers({ verified: [], isMismatch: false })
+  change(5)
+  t.equal(ways.inForce, 4, 'also if the markers went just before the change')
+  seen.now = 5_000
+  ways.setVersions('a=5 pool=1', false)
+  ways.setWorkers({ ...VERIFIED, cachedMarkers: [markerDirectory(agentSocket, 'a=5 pool=1')] })
+  ways.setVersions('a=5 pool=2', false)
+  seen.index = 6
+  t.equal(ways.inForce, 6, 'the marker does not decide about pools')
+  change(7)
+  t.equal(ways.inForce, 6, 'but a ban right after that waits')
 })
 
 t.test('another user can open a marker, whatever the umask', async t => {

@@ -51,6 +51,8 @@ const STAYS = 0.25
 const THIN_FROM = 2_000
 /** A worker's clock lags by as long as one turn of its event loop. */
 const CLOCK_LAG_MS = 25
+/** The versions of the kinds that reach a plain site by a reload, whatever its marker says. */
+const BY_RELOAD = /\b(?:site|pool|registered|canary|health)=\w+/g
 
 /** From exact hits to the thin sample. `marked`: the values of `$raft_sample` that have a marker. */
 const LEVELS = [
@@ -70,7 +72,9 @@ export class Ways {
   /** of the markers; null: unknown, and an earlier agent may have left some */
   #directory: string | null = null
   #hasFailed = false
-  /** Until this time, sites may act on a marker that is gone. They have at least the rules of this index. */
+  /** Until this time, sites may act on a marker that is gone. */
+  #cachedUntil = 0
+  /** Until then, sites may lack the rules after this index. */
   #lag: { readonly until: number; readonly index: number | null } = { until: 0, index: null }
 
   constructor(options: WaysOptions) {
@@ -85,7 +89,9 @@ export class Ways {
     this.#versions = versions
     this.#hasSampledRules = hasSampledRules
     this.#publish()
-    if (before !== versions && mayBeCached) this.#beginLag()
+    if (before !== versions && mayBeCached) this.#noteRemoval()
+    if (before?.replace(BY_RELOAD, '') !== versions.replace(BY_RELOAD, ''))
+      this.#lag = { until: this.#cachedUntil, index: this.inForce }
   }
 
   /** The log index of the rules that every request meets; null: unknown. */
@@ -103,15 +109,18 @@ export class Ways {
     return this.#workers.cachedMarkers?.includes(markerDirectory(agentSocket, versions)) === true
   }
 
-  #beginLag(): void {
+  #noteRemoval(): void {
     const { clock } = this.#options
-    const until = clock.now() + 1000 - (clock.wallMs() % 1000) + CLOCK_LAG_MS
-    this.#lag = { until, index: this.inForce }
+    this.#cachedUntil = clock.now() + 1000 - (clock.wallMs() % 1000) + CLOCK_LAG_MS
   }
 
   setWorkers(workers: Workers): void {
+    const { verified } = this.#workers
+    const losesMarker = workers.isMismatch || verified.some(pid => !workers.verified.includes(pid))
+    const mayBeCached = verified.length > 0 && this.#mayBeCached(this.#versions)
     this.#workers = workers
     this.#publish()
+    if (losesMarker && mayBeCached) this.#noteRemoval()
   }
 
   /** Call after each collection of hits. */
