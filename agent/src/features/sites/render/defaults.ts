@@ -22,13 +22,14 @@ export class Defaults {
   readonly #sections: readonly { readonly keys: readonly string[]; readonly file: Statement }[]
   readonly #whole: Statement
 
-  constructor(sections: readonly Section[]) {
+  /** @param suffix of the files' names */
+  constructor(suffix: string, sections: readonly Section[]) {
     const contentOf = ({ title, statements }: Section) => [comment(title), ...statements]
     this.#sections = sections.map(section => ({
       keys: section.statements.map(keyOf),
-      file: sharedFile(`defaults/${section.name}.conf`, contentOf(section)),
+      file: sharedFile(`defaults/${section.name}${suffix}.conf`, contentOf(section)),
     }))
-    this.#whole = sharedFile('site-defaults.conf', [
+    this.#whole = sharedFile(`site-defaults${suffix}.conf`, [
       comment('What a site has unless its options say otherwise.'),
       ...sections.flatMap(section => [BLANK_LINE, ...contentOf(section)]),
     ])

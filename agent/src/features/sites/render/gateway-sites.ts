@@ -101,7 +101,8 @@ export class GatewaySites {
     | 'cacheZoneOf'
     | 'defaults'
   >
-  readonly #defaults: Defaults
+  /** Sites that were created before 1.4.0 keep the defaults of their time. */
+  readonly #defaults: { readonly current: Defaults; readonly earlier: Defaults }
   readonly #rendered = new WeakMap<Site, Rendered>()
 
   constructor(gateway: Gateway, budget: SiteBudget) {
@@ -130,7 +131,8 @@ export class GatewaySites {
       addressOf: name => (Object.hasOwn(host.addresses, name) ? host.addresses[name] : undefined),
       mayServe: directory => host.directories[directory] !== 'outside',
     }
-    this.#defaults = defaultsOf({ ...this.shared, ...NO_SITE })
+    const context = { ...this.shared, ...NO_SITE }
+    this.#defaults = { current: defaultsOf(context, '1.4'), earlier: defaultsOf(context, undefined) }
   }
 
   /**
@@ -184,7 +186,7 @@ export class GatewaySites {
     const context: SiteContext = {
       ...this.shared,
       names,
-      defaults: this.#defaults,
+      defaults: site.defaults ? this.#defaults.current : this.#defaults.earlier,
       form,
       accessLog: rivals.hasAllLogs ? null : accessLog,
       sharesTlsWithProxy: this.sharesTlsWithProxy(listeners.endpoints),

@@ -55,7 +55,6 @@ export function serverDirectives(site: Site, context: SiteContext): Statements {
   ]
   return [
     ...scope.listen,
-    ...tlsCiphers(scope),
     ...verifyClients(scope),
     directive('server_name', ...scope.names.map(verbatim)),
     BLANK_LINE,
@@ -70,11 +69,11 @@ export function serverDirectives(site: Site, context: SiteContext): Statements {
   ]
 }
 
-/** The lines of a proxy without options. */
-export function defaultsOf(context: SiteContext): Defaults {
-  const scope = scopeOf({ pool: 'any' }, context)
+/** The lines of a proxy without options. @param defaults of the sites that share them */
+export function defaultsOf(context: SiteContext, defaults: Site['defaults']): Defaults {
+  const scope = scopeOf({ pool: 'any', ...(defaults && { defaults }) }, context)
   const [location] = scope.locations
-  return new Defaults([
+  return new Defaults(defaults ? '' : '-1.3', [
     {
       name: 'basics',
       title: 'Protocols, limits for headers, and logs.',
@@ -107,6 +106,7 @@ function sharedTypes(scope: SiteScope): Statements {
 function basics(scope: SiteScope): Statements {
   return [
     ...scope.protocols,
+    ...tlsCiphers(scope),
     directive('absolute_redirect', 'off'),
     // With `merge` a path could replace no header, and with `off` it would lose those of its site.
     ...when(scope.inherited.has('add_header_inherit'), directive('add_header_inherit', 'on')),
