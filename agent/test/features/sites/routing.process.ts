@@ -371,7 +371,14 @@ t.test('a capture reaches no internal path, suffix or pattern', async t => {
 })
 
 t.test('a backend cannot name a location', async t => {
-  for (const name of ['@missing-2', '@answer-3', '@stream-4', '@sign-in', 'raft-access-1'])
+  for (const name of [
+    '@missing-2',
+    '@answer-3',
+    '@stream-4',
+    '@sign-in',
+    'raft-access-1',
+    'raft-gate',
+  ])
     await check(t, 'named', [['/', '404', { headers: { 'Reply-X-Accel-Redirect': name } }]])
 })
 

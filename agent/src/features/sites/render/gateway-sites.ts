@@ -132,7 +132,10 @@ export class GatewaySites {
       mayServe: directory => host.directories[directory] !== 'outside',
     }
     const context = { ...this.shared, ...NO_SITE }
-    this.#defaults = { current: defaultsOf(context, '1.4'), earlier: defaultsOf(context, undefined) }
+    this.#defaults = {
+      current: defaultsOf(context, '1.4'),
+      earlier: defaultsOf(context, undefined),
+    }
   }
 
   /**

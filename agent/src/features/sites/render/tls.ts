@@ -35,7 +35,8 @@ export function tlsVersions(inherited: SiteContext['inherited']): Statements {
 /** Mozilla's intermediate profile. Older sites keep nginx's default, which their visitors may need, and the operator's own line wins. */
 export function tlsCiphers({ site, inherited, defaults }: SiteScope): Statements {
   // A site without TLS has the line too if it can then share the defaults of the others.
-  const isWanted = site.defaults && (site.tls !== 'off' || defaults) && !inherited.has('ssl_ciphers')
+  const isWanted =
+    site.defaults && (site.tls !== 'off' || defaults) && !inherited.has('ssl_ciphers')
   return when(isWanted, directive('ssl_ciphers', verbatim(CIPHERS.join(':'))))
 }
 
