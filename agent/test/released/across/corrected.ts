@@ -18,4 +18,13 @@ export interface Correction {
   covers(difference: Difference): boolean
 }
 
-export const CORRECTED: readonly Correction[] = []
+export const CORRECTED: readonly Correction[] = [
+  {
+    reason: 'A directory without a backend serves downloads such as setup.py, as in 1.2.0.',
+    covers: ({ spec, exchange, field, before }) =>
+      field === 'status' &&
+      before.status === '404' &&
+      exchange.target.endsWith('/setup.py') &&
+      !/"(?:php|to|pool)":/.test(spec),
+  },
+]
