@@ -183,7 +183,7 @@ const rules = z.strictObject({
   old_workers_mb: whole(1, 1e7)
     .optional()
     .describe(
-      'Memory for the old workers of nginx, MiB. Default: a quarter of the memory of this host or container, or less if a reload needs it.',
+      'Memory for the old workers of nginx, MiB. Default: a quarter of the memory of this host or container; less if a reload needs it, and up to half while that is free.',
     ),
   exact_hits_below: whole(0, 1e9)
     .default(500)

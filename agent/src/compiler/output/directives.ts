@@ -5,7 +5,6 @@ import type {
   Directive,
   Rows,
   Slot,
-  SlotContent,
   SlotKey,
   Statement,
   Statements,
@@ -113,12 +112,8 @@ export function comment(...lines: readonly string[]): Comment {
   return { type: 'comment', lines }
 }
 
-export function slot(key: SlotKey, argument?: string): Slot {
-  return { type: 'slot', key, argument }
-}
-
-export function statementsFor(content: SlotContent, argument?: string): Statements {
-  return typeof content === 'function' ? content(argument) : content
+export function slot(key: SlotKey): Slot {
+  return { type: 'slot', key }
 }
 
 export function when<Item>(condition: unknown, ...items: readonly Item[]): readonly Item[] {

@@ -3,23 +3,20 @@ import type {
   Comment,
   Directive,
   Rows,
-  SlotContent,
   SlotKey,
   Statement,
   Statements,
 } from '../../model/rules/directives.ts'
-import { statementsFor } from './directives.ts'
 
 /** Printed text with its slots still open. It is JSON. */
 export type Printed = readonly (string | OpenSlot)[]
 /** What other kinds of rule add to sites. */
-export type SlotContents = ReadonlyMap<SlotKey, SlotContent>
+export type SlotContents = ReadonlyMap<SlotKey, Statements>
 
 export class WordTooLong extends Error {}
 
 interface OpenSlot {
   readonly key: SlotKey
-  readonly argument?: string | undefined
   readonly indent: string
 }
 
@@ -52,7 +49,7 @@ export function printWithSlots(statements: Statements, indent = ''): Printed {
 export function fill(printed: Printed, slots: SlotContents): string {
   const texts = printed.map(part => {
     if (typeof part === 'string') return part
-    const statements = statementsFor(slots.get(part.key) ?? [], part.argument)
+    const statements = slots.get(part.key) ?? []
     return fill(printWithSlots(statements, part.indent), new Map())
   })
   return texts.join('')
@@ -85,7 +82,7 @@ class Printer {
       if (statement.type === 'directive') this.#addDirective(statement, indent)
       else if (statement.type === 'rows') this.#addRows(statement, indent)
       else if (statement.type === 'comment') this.#addComment(statement, indent)
-      else this.#addSlot({ key: statement.key, argument: statement.argument, indent })
+      else this.#addSlot({ key: statement.key, indent })
     }
   }
 

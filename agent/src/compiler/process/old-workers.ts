@@ -33,6 +33,8 @@ export interface Processes {
   /** Of this master, and of its children that are no old workers. */
   servingBytesOf(master: number): number
   hostBytes(): number
+  /** What programs could still get now. */
+  availableBytes(): number
   /** @returns whether it was still an old worker of this master, and has got the signal */
   end(master: number, worker: OldWorker): boolean
 }
@@ -42,6 +44,8 @@ const HOST_PROCESSES: Processes = {
   bytesOf: memoryOf,
   servingBytesOf: servingMemoryOf,
   hostBytes: hostMemoryBytes,
+  // Node.js has it from 20.13.
+  availableBytes: () => process.availableMemory?.() ?? 0,
   end: (master, { pid, startedAt }) => endOldWorker(master, pid, startedAt),
 }
 
@@ -82,7 +86,7 @@ export class OldWorkers {
 
   /**
    * Null: they are within the bound.
-   * @param limitMb missing: a quarter of the memory of this host or container, or what a reload leaves of it if that is less
+   * @param limitMb missing: see `#bounds`
    * @param share of the bound that they may take
    */
   surplus(master: number, limitMb: number | undefined, now: number, share = 1): Surplus | null {
@@ -90,10 +94,9 @@ export class OldWorkers {
       .filter(({ isRetired }) => !isRetired)
       .sort((a, b) => b.startedAt - a.startedAt)
     if (newestFirst.length === 0) return null
-    const hostBytes = this.#processes.hostBytes()
-    // During a reload, nginx has its configuration and its processes twice.
-    const room = Math.max(0, hostBytes - RESERVED_BYTES - 2 * this.#servingBytes(master, now))
-    const limit = limitMb ?? Math.floor(Math.min(hostBytes / 4, room) / MIB)
+    const oldBytes = newestFirst.reduce((sum, entry) => sum + this.#bytesOf(entry, now), 0)
+    const { bound, room } = this.#bounds(master, oldBytes, now)
+    const limit = limitMb ?? Math.floor(bound / MIB)
     let bytes = 0
     const workers = newestFirst.filter((entry, at) => {
       bytes += this.#bytesOf(entry, now)
@@ -121,6 +124,23 @@ export class OldWorkers {
   /** For the gateway's report. */
   notice(now: number): Condition | null {
     return this.#retired && now - this.#retired.at < NOTICE_MS ? this.#retired.notice : null
+  }
+
+  /**
+   * By default, old workers get a quarter of the memory of this host or container, or what a reload leaves of it if that is less.
+   * While more is free in fact, they get up to half.
+   * @returns `room`: what they may take if a reload is to succeed
+   */
+  #bounds(master: number, oldBytes: number, now: number): { bound: number; room: number } {
+    const hostBytes = this.#processes.hostBytes()
+    const serving = this.#servingBytes(master, now)
+    // During a reload, nginx has its configuration and its processes twice.
+    const planned = Math.max(0, hostBytes - RESERVED_BYTES - 2 * serving)
+    const free = oldBytes + this.#processes.availableBytes() - 2 * serving - hostBytes / 8
+    return {
+      bound: Math.max(Math.min(hostBytes / 4, planned), Math.min(hostBytes / 2, free)),
+      room: Math.max(planned, free),
+    }
   }
 
   #newEntry(pid: number, now: number): Entry | null {

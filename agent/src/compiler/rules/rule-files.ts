@@ -31,7 +31,6 @@ import {
   jsVar,
   map,
   quotedInclude,
-  statementsFor,
   statementsOf,
   VOLATILE,
   when,
@@ -270,9 +269,7 @@ export class RuleFiles {
 }
 
 function printPart({ http = [], files = [], ...rest }: NativePart): PrintedPart {
-  const elsewhere = [...files, ...(rest.slots ?? [])].flatMap(([, content]) =>
-    statementsFor(content),
-  )
+  const elsewhere = [...files, ...(rest.slots ?? [])].flatMap(([, content]) => content)
   const definitions = statementsOf(definitionsOf([...http, ...elsewhere]))
   return {
     ...rest,
@@ -321,7 +318,7 @@ function printGate(
   const http = [
     ...when(looks.forAll, ...computed('raft_for_all', verbatim(looks.forAll))),
     ...when(looks.forSome, ...computed('raft_for_host', verbatim(looks.forSome))),
-    ...statementsOf(definitionsOf([...slots.values()].flatMap(each => statementsFor(each)))),
+    ...statementsOf(definitionsOf([...slots.values()].flat())),
     ...gateVariables(ofAll.join('')),
   ]
   return { text: sites.length === 0 ? '' : print(http), slots }

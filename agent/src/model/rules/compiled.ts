@@ -4,7 +4,7 @@ import type { Json } from '../../lib/json-type.ts'
 import { siteBudgetSchema } from '../gateways/capacity-schema.ts'
 import { conditionList, reasonCode, subjectList } from '../gateways/condition-schema.ts'
 import type { CommonFields } from './api-types.ts'
-import type { SlotContent, SlotKey, Statements } from './directives.ts'
+import type { SlotKey, Statements } from './directives.ts'
 
 export { COMPILED_LINK } from '../../nginx/config/includes.ts'
 
@@ -159,7 +159,7 @@ export interface NativePart {
   /** The same for pools with gRPC, each with the name of its pool. */
   readonly grpcServers?: readonly string[]
   /** Directives for the `server` blocks of sites. Changing them neither changes the site nor triggers a reload. */
-  readonly slots?: readonly (readonly [key: SlotKey, content: SlotContent])[]
+  readonly slots?: readonly (readonly [key: SlotKey, content: Statements])[]
   /** Further files of the generation, which snippets include. */
   readonly files?: readonly (readonly [name: string, directives: Statements])[]
 }

@@ -35,12 +35,7 @@ export interface Comment {
 export interface Slot {
   readonly type: 'slot'
   readonly key: SlotKey
-  /** for its content */
-  readonly argument?: string | undefined
 }
-
-/** A function gets the argument of each slot. What it needs at http level must not depend on that. */
-export type SlotContent = Statements | ((argument?: string) => Statements)
 
 /** In a site's server, `site NAME` comes before the rules and `gate NAME` applies them. */
 export type SlotKey = `${'site' | 'gate'} ${string}`

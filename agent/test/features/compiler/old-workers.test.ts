@@ -15,13 +15,18 @@ const MIB = 1024 * 1024
 const MASTER = 1
 
 /** Each has 30 MiB, and the lower id is the older one. */
-function fakeWorkers(hostMb = 8_192, servingMb = 50): { workers: OldWorkers; ended: number[] } {
+function fakeWorkers(
+  hostMb = 8_192,
+  servingMb = 50,
+  availableMb = 0,
+): { workers: OldWorkers; ended: number[] } {
   const ended: number[] = []
   const workers = new OldWorkers({
     startOf: pid => pid,
     bytesOf: () => 30 * MIB,
     servingBytesOf: () => servingMb * MIB,
     hostBytes: () => hostMb * MIB,
+    availableBytes: () => availableMb * MIB,
     end: (_, { pid }) => ended.push(pid) > 0,
   })
   return { workers, ended }
@@ -65,6 +70,17 @@ t.test('by default they get a quarter of the memory, unless a reload needs it', 
   t.strictSame(surplusOf(4, 512, 110), [36, 3, true], 'on a small host with many sites')
   t.strictSame(surplusOf(1, 512, 200), [0, 1, true])
   t.equal(surplusOf(4, 512, 110, 120), null, 'the setting comes first')
+})
+
+t.test('they get up to half while that memory is free', async t => {
+  const surplusOf = (count: number, availableMb: number) => {
+    const { workers } = fakeWorkers(512, 50, availableMb)
+    workers.update([...Array(count).keys()], 0)
+    return workers.surplus(MASTER, undefined, 0)?.workers.length ?? 0
+  }
+  t.equal(surplusOf(8, 170), 0)
+  t.equal(surplusOf(8, 140), 1, 'a reload needs 100 MiB, and an eighth stays free')
+  t.equal(surplusOf(9, 200), 1)
 })
 
 t.test('their number is bounded too', async t => {

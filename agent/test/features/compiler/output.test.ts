@@ -92,13 +92,13 @@ t.test('a word that nginx cannot read is refused', async t => {
 
 const SLOTS: SlotContents = new Map([
   ['site a', [set('limit', 2)]],
-  ['pool p', [ifBlock(['$fast'], [directive('break')])]],
+  ['gate p', [ifBlock(['$fast'], [directive('break')])]],
 ])
 
 t.test('the slots of stored sites get the contents of each generation', async t => {
   const server = printServer([
     slot('site a'),
-    location({ exact: '/a b' }, [slot('pool p'), slot('pool q')]),
+    location({ exact: '/a b' }, [slot('gate p'), slot('gate q')]),
   ])
   const stored = JSON.stringify(
     printGateway({
@@ -146,8 +146,6 @@ server {
       'set $limit 2',
       'location /p',
       'set $raft_pool p',
-      'if ($fast)',
-      'break',
       'location /tls',
       'set $raft_pool p',
     ],

@@ -16,7 +16,12 @@ import { fixtureFiles, ownFiles } from './render-fixture.ts'
 /** @param given as in a fixture's file @returns the port for HTTP, and a function that reads the error log */
 export async function serveFixture(
   t: Test,
-  given: { readonly sites: object; readonly rules: object; readonly nginx: string },
+  given: {
+    readonly sites: object
+    readonly rules: object
+    readonly nginx: string
+    readonly earlier?: string[]
+  },
 ): Promise<{ readonly port: number; readonly log: () => string }> {
   const prefix = mkdtempSync(join(tmpdir(), 'fixture-'))
   const port = await freePort()

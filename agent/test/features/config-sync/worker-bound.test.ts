@@ -13,6 +13,7 @@ function gatewayWith(oldWorkersMb: number) {
     bytesOf: () => WORKER_BYTES,
     servingBytesOf: () => 2 * WORKER_BYTES,
     hostBytes: () => 2 ** 33,
+    availableBytes: () => 0,
     end: (_, { pid }) => {
       state.pids = state.pids.filter(each => each !== pid)
       return true

@@ -41,6 +41,7 @@ t.test('nginx and the script choose alike', { timeout: 300_000 }, async t => {
   const { sites, rules } = sitesFor(apps)
   const { port, log } = await serveFixture(t, {
     sites: { ...sites, ...faulty.sites },
+    earlier: Object.keys(faulty.sites).filter(name => !name.startsWith('new')),
     rules,
     nginx: SHOWS_SCRIPT,
   })
@@ -191,6 +192,9 @@ async function faultyBackends(t: Test) {
   const sites = {
     'sole.example': site([one], { timeout: '1s' }),
     'two.example': site([one, other], { timeout: '1s' }),
+    'new.example': site([one, other], { timeout: '4s', connectTimeout: '1s' }),
+    'new-put.example': site([`${dead}*9`, one]),
+    'new-paged.example': site([dead], { errorPages: { 502: '/sorry' }, paths: [page] }),
     'paged.example': site([dead], { errorPages: { 502: '/sorry' }, paths: [page] }),
     ...Object.fromEntries(
       ['put', 'post'].map(name => [`${name}.example`, site([`${dead}*9`, one])]),
@@ -215,6 +219,12 @@ async function retries(t: Test, port: number, { seen }: { seen: string[] }): Pro
     ['put PUT /a%2Fb?c body', '200, sent 1: PUT /a%2Fb?c body'],
     ['post POST / body', '200, sent 1: POST / body'],
     ['strip DELETE /a/a/b%2Fc', '200, sent 1: DELETE /a/b%2Fc'],
+    ['new-put PUT / body', '200, sent 1: PUT / body'],
+    ['new-paged GET /', '502, sent 0: sorry'],
+    ['new PUT /close body', '502, sent 3'],
+    ['new POST /close body', '502, sent 1'],
+    ['new GET /hang', '504, sent 1'],
+    ['new GET /', '200, sent 1: GET /'],
     ['paged GET /', '502, sent 0: sorry'],
     ['sole GET /', '200, sent 1: GET /'],
     ['sole PUT /close body', '502, sent 1'],

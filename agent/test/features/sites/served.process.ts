@@ -463,9 +463,9 @@ t.test('the maintenance page', async t => {
   t.equal(await gateway.status('http://closed.example/health'), 200)
 })
 
-t.test('the direct way to a pool retries, and follows a change at once', async t => {
+t.test('a plain site retries, and follows a change of its pool', async t => {
   const file = join(gateway.node.prefix, 'raft-compiled/sites/half.example.conf')
-  t.match(readFileSync(file, 'utf8'), 'proxy_pass http://half.raft;')
+  t.match(readFileSync(file, 'utf8'), 'proxy_pass http://half.pool;')
   for (let turn = 0; turn < 6; turn++) {
     const { url } = await gateway.seen('http://half.example/a%2Fb?c', { method: 'POST', body: 'x' })
     t.equal(url, '/a%2Fb?c')

@@ -3,6 +3,7 @@ import { directive, type Statements, when } from '../../../compiler/output/direc
 import { responseBuffers } from './buffers.ts'
 import type { SiteScope } from './context.ts'
 import { moduleOf } from './protocols.ts'
+import { attemptLimits } from './retry.ts'
 
 const MODULES = ['fastcgi', 'uwsgi'] as const
 /** With the values that a site needs, whatever the operator's `http {}` has. An idle connection would hold a worker of php-fpm. */
@@ -20,8 +21,10 @@ export function cgiDefaults(scope: SiteScope): Statements {
   const used = MODULES.filter(module => scope.locations.some(each => moduleOf(each) === module))
   return used.flatMap(module => [
     directive(`${module}_buffering`, 'off'),
-    // The pool decides on a further attempt. nginx would send PUT and DELETE a second time.
-    directive(`${module}_next_upstream`, 'off'),
+    // With the snippets, a script decides on a further attempt.
+    ...(scope.form.isPlain
+      ? attemptLimits(module, scope)
+      : [directive(`${module}_next_upstream`, 'off')]),
     ...responseBuffers(module, scope),
     // PHP would read X.Real.IP as X-Real-IP.
     ...when(

@@ -4,6 +4,7 @@
  */
 import type { Route, Routes } from '../../../model/pools/route.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
+import type { Site } from '../../../model/sites/site.ts'
 import type { SiteContext } from './context.ts'
 import { moduleOf } from './protocols.ts'
 
@@ -11,7 +12,10 @@ export type SiteForm =
   | { readonly isPlain: true; readonly routes: readonly Route[] }
   | { readonly isPlain: false; readonly reason: string }
 
-type Facts = Pick<SiteContext, 'hasSiteSnippets' | 'inherited'> & { readonly routes: Routes }
+type Facts = Pick<SiteContext, 'hasSiteSnippets' | 'inherited'> & {
+  readonly site: Site
+  readonly routes: Routes
+}
 
 export function formOf(id: string, locations: readonly ResolvedLocation[], facts: Facts): SiteForm {
   if (!facts.hasSiteSnippets)
@@ -33,6 +37,15 @@ export function routeFor({ pool }: { readonly pool?: string | undefined }, form:
   return form.isPlain ? form.routes.find(route => route.pool === pool) : undefined
 }
 
+/**
+ * See retry.ts. nginx alone would not go from a canary to the stable pool, and would move a sticky session for a keepalive
+ * connection that was just closed. But only nginx can repeat a gRPC call.
+ */
+export function needsRetryLocation(route: Route, location: ResolvedLocation, site: Site): boolean {
+  const isSpecial = route.canary !== undefined || route.balance?.cookie !== undefined
+  return moduleOf(location) !== 'grpc' && (site.defaults === undefined || isSpecial)
+}
+
 /** Whether a failed request has another backend to go to. */
 export function hasAlternative({ servers, backups, canary }: Route): boolean {
   return servers.length > 1 || backups !== undefined || canary !== undefined
@@ -42,7 +55,7 @@ function obstacleOf(
   id: string,
   location: ResolvedLocation,
   route: Route,
-  { inherited }: Facts,
+  { inherited, site }: Facts,
 ): string | null {
   const { protocol, serverTls, bufferRequests } = location
   const module = moduleOf(location)
@@ -50,6 +63,7 @@ function obstacleOf(
   if (protocol?.endsWith('s') && (serverTls?.name ?? id).startsWith('*'))
     return 'the name for TLS to its backends depends on the request'
   if (module === 'grpc') return route.canary ? 'it has gRPC with a canary' : null
+  if (!needsRetryLocation(route, location, site)) return null
   const isBuffered =
     bufferRequests ?? !inherited.get(`${module}_request_buffering`)?.includes('off')
   // Only a script can tell whether nginx still has the body for another attempt.

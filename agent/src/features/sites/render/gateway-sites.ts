@@ -145,7 +145,7 @@ export class GatewaySites {
   serve(id: string, site: Site, placement: Placement, routes: Routes): ServedSite {
     const known = this.#rendered.get(site)
     const locations = known?.locations ?? resolveLocations(site)
-    const form = formOf(id, locations, { ...this.shared, routes })
+    const form = formOf(id, locations, { ...this.shared, site, routes })
     const from = JSON.stringify([id, placement, form])
     if (known?.from === from) return known.served
     const served = this.#render(id, site, placement, form)

@@ -23,11 +23,10 @@ import { locationCors } from './cors.ts'
 import { needsLookup, otherFiles, tryFile, withoutFile } from './file-lookup.ts'
 import { directoryDirectives } from './files.ts'
 import { fixedResponse } from './fixed-response.ts'
-import { routeFor } from './form.ts'
+import { needsRetryLocation, routeFor } from './form.ts'
 import { handOverStreams, handOverUncached } from './handover.ts'
 import { regexOf } from './matchers.ts'
 import { phpDirectives, scriptGuard } from './php.ts'
-import { moduleOf } from './protocols.ts'
 import { hindersStreams, passAgain, passToPool } from './proxy.ts'
 import { redirectDirectives } from './redirect.ts'
 import { ALLOWED_METHODS } from './response-headers.ts'
@@ -150,7 +149,7 @@ class Locations {
   }
 
   /**
-   * A plain site gets a named location for further attempts. Only nginx itself can repeat a gRPC call.
+   * Adds the named location for further attempts, if the site needs one.
    * @param settings of that location
    */
   #pass(
@@ -159,7 +158,7 @@ class Locations {
     settings = this.#settings.of(location),
   ): Statements {
     const route = routeFor(location, this.#scope.form)
-    if (route === undefined || moduleOf(location) === 'grpc')
+    if (route === undefined || !needsRetryLocation(route, location, this.#scope.site))
       return passToPool(location, this.#scope)
     const retry = this.#addNamed(location, purpose, [
       ...settings,

@@ -31,7 +31,7 @@ import { routeFor } from './form.ts'
 import { frontControllerQuery } from './php.ts'
 import { moduleOf } from './protocols.ts'
 import { responseRewriting } from './response-rewriting.ts'
-import { onFailure, retryDirectives } from './retry.ts'
+import { attemptLimits, CONNECT_TIMEOUT, onFailure, retryDirectives } from './retry.ts'
 import { stripDirectives, strippedTarget } from './strip.ts'
 import { stickyCookie, transportOf, upstreamOf } from './upstreams.ts'
 
@@ -46,6 +46,7 @@ export function proxyDefaults(scope: SiteScope): Statements {
   return [
     directive('proxy_http_version', '1.1'),
     directive('proxy_buffering', 'off'),
+    ...attemptLimits('proxy', scope),
     ...responseBuffers('proxy', scope),
     ...when(
       scope.locations.some(each => moduleOf(each) === 'grpc'),
@@ -59,7 +60,7 @@ export function proxyDefaults(scope: SiteScope): Statements {
 }
 
 export function timeouts(location: SiteLocation): Statements {
-  const { timeout = IDLE, connectTimeout = '2s' } = location
+  const { timeout = IDLE, connectTimeout = CONNECT_TIMEOUT } = location
   const module = moduleOf(location)
   return [
     directive(`${module}_connect_timeout`, verbatim(connectTimeout)),

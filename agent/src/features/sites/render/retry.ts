@@ -1,6 +1,7 @@
 /**
- * Further attempts in a plain site. nginx's `proxy_next_upstream` would repeat a PUT or DELETE that a backend may have carried
- * out. So the first attempt has it off, and a failure leads to a named location, which has it on and admits only safe requests.
+ * Further attempts in a plain site. A new site leaves them to nginx's `proxy_next_upstream`. That repeats a PUT or DELETE which a
+ * backend may have carried out, and sites from before 1.4.0 never do. So their first attempt has it off, and a failure leads to a
+ * named location, which has it on and admits only safe requests.
  */
 import {
   comment,
@@ -9,13 +10,18 @@ import {
   ifBlock,
   type Statements,
   VOLATILE,
+  when,
 } from '../../../compiler/output/directives.ts'
-import { template, type Value } from '../../../compiler/output/values.ts'
+import { template, type Value, verbatim } from '../../../compiler/output/values.ts'
+import { parseDays } from '../../../lib/duration.ts'
 import type { Route } from '../../../model/pools/route.ts'
+import type { SiteScope } from './context.ts'
 import { hasAlternative } from './form.ts'
 import type { Module } from './protocols.ts'
 import { namedMap } from './variables.ts'
 
+export const CONNECT_TIMEOUT = '2s'
+const ATTEMPTS = 3
 const READS = '^(?:GET|HEAD|OPTIONS) '
 /** Both are empty if the request may be sent again. Otherwise they end in the status for the visitor. */
 const FAILURE = namedMap('rn_failure', template`$request_method $upstream_bytes_sent`, [
@@ -35,6 +41,22 @@ const FAILURE_OF_SOLE = namedMap(
   ],
 )
 
+/** For the whole site. The time suffices for backends that accept no connection, and a slow request is not repeated. */
+export function attemptLimits(module: Module, { locations, inherited }: SiteScope): Statements {
+  const connectMs = locations.map(
+    ({ connectTimeout = CONNECT_TIMEOUT }) => parseDays(connectTimeout) ?? 0,
+  )
+  const seconds = Math.ceil((ATTEMPTS * Math.max(...connectMs)) / 1000)
+  return [
+    ...when(
+      inherited.has(`${module}_next_upstream`),
+      directive(`${module}_next_upstream`, 'error', 'timeout'),
+    ),
+    directive(`${module}_next_upstream_tries`, ATTEMPTS),
+    directive(`${module}_next_upstream_timeout`, verbatim(`${seconds}s`)),
+  ]
+}
+
 /** For the location of the first attempt. @param retry the name of the location for the others */
 export function onFailure(module: Module, retry: Value): Statements {
   return [
@@ -53,6 +75,7 @@ export function retryDirectives(route: Route, module: Module): Statements {
     ifBlock([failure], [directive('return', 502)]),
     directive(`${module}_next_upstream`, 'error', 'timeout'),
     // A hash or a cookie leads once more to the backend that has failed.
-    directive(`${module}_next_upstream_tries`, route.ids ? 3 : 2),
+    directive(`${module}_next_upstream_tries`, route.ids ? ATTEMPTS : ATTEMPTS - 1),
+    directive(`${module}_next_upstream_timeout`, 0),
   ]
 }
