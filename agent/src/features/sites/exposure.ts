@@ -1,4 +1,4 @@
-/** Which files the options `listing` and `serveScripts` show. A token must not widen that, by whichever option or path. */
+/** Which files the options `listing`, `serveScripts` and `followLinks` show. A token must not widen that, by whichever option or path. */
 import { posix } from 'node:path'
 import { fileBaseOf, type ResolvedLocation, resolveLocations } from '../../model/sites/locations.ts'
 import {
@@ -13,7 +13,7 @@ import {
 import { fallbackOf } from '../../model/sites/scripts.ts'
 import type { Site } from '../../model/sites/site.ts'
 
-type Switch = 'listing' | 'serveScripts'
+type Switch = 'listing' | 'serveScripts' | 'followLinks'
 
 interface Files {
   /** a folder or a file on the gateway */

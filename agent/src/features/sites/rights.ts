@@ -36,6 +36,7 @@ function widenings(site: Site, stored: Site | undefined): string[] {
   return [
     ...newlyShown('listing', site, stored).map(folder => `listing the folders of ${folder}`),
     ...newlyShown('serveScripts', site, stored).map(path => `the source of the scripts in ${path}`),
+    ...newlyShown('followLinks', site, stored).map(path => `following all links in ${path}`),
     ...removed.map(name => `removing ${name}`),
   ]
 }

@@ -5,7 +5,7 @@ import type { SitePath } from '../../../src/model/sites/parts.ts'
 import type { Site } from '../../../src/model/sites/site.ts'
 import { needsAdmin } from './needs-admin.ts'
 
-for (const option of ['listing', 'serveScripts']) {
+for (const option of ['listing', 'serveScripts', 'followLinks']) {
   t.test(`a token cannot widen ${option}`, async t => {
     const on = { [option]: true }
     const off = { [option]: false }

@@ -112,7 +112,6 @@ export const FILES = {
       flag: '--follow-links [on|off]',
       help: 'also follow symbolic links whose target has another owner, such as a link to uploads',
       default: 'off',
-      admin: isOn => isOn && 'following links to files of another owner',
       form: { label: 'Follow links of any owner', isHalf: true },
       example: true,
       exampleWith: { directory: '/var/www/shop' },
