@@ -1,4 +1,4 @@
-/** Which files the options `listing`, `serveScripts` and `followLinks` show. A token must not widen that, by whichever option or path. */
+/** Which files the options `listing`, `serveScripts` and `followLinks` show, and which programs are downloads. A token must not widen that, by whichever option or path. */
 import { posix } from 'node:path'
 import { fileBaseOf, type ResolvedLocation, resolveLocations } from '../../model/sites/locations.ts'
 import {
@@ -13,7 +13,7 @@ import {
 import { fallbackOf } from '../../model/sites/scripts.ts'
 import type { Site } from '../../model/sites/site.ts'
 
-type Switch = 'listing' | 'serveScripts' | 'followLinks'
+type Switch = 'listing' | 'serveScripts' | 'followLinks' | 'hasDownloads'
 
 interface Files {
   /** a folder or a file on the gateway */
@@ -36,7 +36,9 @@ export function newlyShown(option: Switch, site: Site, stored: Site = {}): strin
 }
 
 function shownBy(option: Switch, site: Site): Shown[] {
-  const turnedOff = (site.paths ?? []).filter(entry => entry[option] === false)
+  const turnedOff = (site.paths ?? []).filter(
+    entry => option !== 'hasDownloads' && entry[option] === false,
+  )
   const showing = resolveLocations(site).filter(each => each[option] && each.directory)
   return showing.flatMap(location => {
     const { path, exact, directory = '' } = location

@@ -1,5 +1,6 @@
 /** What the scope `site:HOST` does not give. changes/plan/rights.ts applies it. */
 import { hash } from 'node:crypto'
+import { posix } from 'node:path'
 import type { Need } from '../../model/rules/kind.ts'
 import { resolveLocations } from '../../model/sites/locations.ts'
 import type { Fields } from '../../model/sites/options/option.ts'
@@ -32,11 +33,18 @@ export function needsOf(site: Site, stored?: Site): Need[] {
 
 /** What a change gives the site although it may set no option, as by removing one, or by inheriting it. */
 function widenings(site: Site, stored: Site | undefined): string[] {
+  const directories = locationsOf(stored ?? {}).flatMap(([, { directory }]) =>
+    directory === undefined ? [] : posix.join(directory, '/'),
+  )
   const removed = SHARES.filter(name => stored?.[name] && site[name] === undefined)
   return [
     ...newlyShown('listing', site, stored).map(folder => `listing the folders of ${folder}`),
     ...newlyShown('serveScripts', site, stored).map(path => `the source of the scripts in ${path}`),
     ...newlyShown('followLinks', site, stored).map(path => `following all links in ${path}`),
+    // A new directory needs an administrator anyway.
+    ...newlyShown('hasDownloads', site, stored)
+      .filter(path => directories.some(directory => `${path}/`.startsWith(directory)))
+      .map(path => `serving the programs in ${path}`),
     ...removed.map(name => `removing ${name}`),
   ]
 }
