@@ -133,6 +133,21 @@ t.test('a new host gets higher limits, and an older one on request', async t => 
   t.equal((await refresh({ raiseLimits: true })).changed, false)
 })
 
+t.test('one option turns config sync on', async t => {
+  const { folder, setUp, refresh, remove, read } = await createHost(t)
+  const before = snapshot(folder)
+  await t.rejects(setUp({ configSync: true }), /config sync is off in this cluster/)
+  await setUp({})
+  await refresh({ configSync: true })
+  t.equal(JSON.parse(read('../raft-nginx/agent.json')).structure.enabled, true)
+  t.match(read('conf.d/raft-structure.conf'), 'include raft-structure/http*.conf;')
+  t.match(read('../systemd/system/raft-nginx-companion.service'), ' companion ')
+  t.equal((await refresh({ configSync: true })).changed, false)
+  t.equal((await refresh()).changed, false)
+  await remove()
+  t.strictSame(snapshot(folder), before)
+})
+
 t.test('the edit of a limit can be undone', async t => {
   const raised = (text: string) =>
     withLimit(withLimit(text, 'worker_rlimit_nofile', 32_768), 'worker_connections', 16_384)

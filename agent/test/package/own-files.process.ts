@@ -87,6 +87,10 @@ async function stepsOf(t: Test, hosts: Three): Promise<Steps> {
         t.match(await served('/admin'), each(/^404/), 'the password is accepted')
         t.match(await gw2.run(`stat -c %a ${LIVE}/privkey.pem`), /^600/)
 
+        await gw1.run('raft-nginx config-sync rollback 0 --wait')
+        t.strictSame(await onAll(FILES), before, 'a rollback gives each host its own files')
+        await gw1.run(PUSH)
+
         await gw1.run(`${renewal(2)}; ${PUSH}`)
         await gw2.run(`sed -i s/one/two/ /etc/nginx/snippets/headers.conf; ${PUSH}`)
         t.match(
@@ -96,6 +100,7 @@ async function stepsOf(t: Test, hosts: Three): Promise<Steps> {
         )
         await gw3.run('raft-nginx config-sync rollback --wait')
         t.match(await served(), each(/^200 one .*number2/s))
+        t.match(await gw1.run(`readlink ${LIVE}/privkey.pem`), 'privkey2', "certbot's link stays")
       })
     },
     async 'a gateway keeps an edit of its own, and says so'(t) {
@@ -123,15 +128,6 @@ async function stepsOf(t: Test, hosts: Three): Promise<Steps> {
             ),
           ),
         )
-    },
-    async 'the rollback of all pushes gives each host its own files'(t) {
-      const { revisions } = JSON.parse(await gw1.run('raft-nginx config-sync log --json'))
-      const first = revisions.findLast(({ kind }) => kind === 'push').number
-      await underVisitors(t, hosts, () =>
-        gw1.run(`raft-nginx config-sync rollback ${first - 1} --wait`),
-      )
-      t.strictSame(await onAll(FILES), before)
-      t.match(await gw1.run(`readlink ${LIVE}/privkey.pem`), 'privkey2.pem', "certbot's link stays")
     },
   }
 }

@@ -39,8 +39,7 @@ export async function checkGatewayFiles(
   const lacking = reply.gateways.flatMap(({ nodes, lacks, differs, error }) => {
     const names = namesText(nodes)
     if (error !== null) warn(`the files of ${names} were not checked: ${error}`)
-    for (const path of differs)
-      warn(`this push replaces ${path} on ${names}; a rollback restores it`)
+    for (const path of differs) warn(`this push replaces ${path} on ${names}`)
     return lacks.map(path => `${names} lacks ${path}`)
   })
   if (lacking.length > 0 && !isForced)
