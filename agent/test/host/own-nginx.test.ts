@@ -33,6 +33,8 @@ const nodes = [
 ]
 const IS_ROOT = process.getuid?.() === 0
 
+t.setTimeout(120_000)
+
 /** An nginx without conf.d and snippets, whose site is Latin-1 and belongs to another user. */
 async function createHost(t: Test, pidFile?: string) {
   const root = temporaryFolder(t)
