@@ -130,6 +130,8 @@ t.test('a refusal names the flag as it was typed, and the limit', async t => {
     ['--suffix jpg --header A:1', /--suffix jpg: must be a dot/],
     ['--exact-path /a --body-size big', /--exact-path \/a --body-size big: must be a size/],
     ['--connection-share half', /--connection-share half: must be a number, or off/],
+    ['--cookie-flags id=secure;strict', /--cookie-flags id: must be secure, /],
+    ['--disk-share 101%', /--disk-share 101: must be at most 100/],
     ['--access-log /var/log/a', /--access-log \/var\/log\/a: must be combined or json/],
     ['--path /a --limit 5/m --burst x', /--path \/a --burst x: must be a number/],
     [`--body ${'a'.repeat(8_193)}`, /--body: must have at most 8192 characters, but has 8193/],

@@ -335,7 +335,7 @@ function valueAfter(
 function withEntry(name: string, field: ValueField, line: string, entries: unknown): Fields {
   const [pattern, form] = field.option.type.keysHaveColons
     ? [/^([^=]+?)\s*=\s*(.*?)\s*$/s, 'FROM=TO']
-    : [/^([^:=]+?)\s*[:=]\s*(.*?)\s*$/s, '"NAME: VALUE", in quotes']
+    : [/^([^:=]+?)\s*[:=]\s*(.*?)\s*$/s, '"NAME: VALUE", in quotes, or as NAME=VALUE']
   const [, key, value] = pattern.exec(line) ?? []
   if (key === undefined) throw usageError(`--${name} ${line}: write it as ${form}`)
   // An entry that is set again keeps its position.

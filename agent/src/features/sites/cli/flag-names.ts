@@ -31,8 +31,10 @@ export function flagsOf(whole: string, spec: object, withValue: boolean): string
     []
   if (flag !== undefined) words.push(`--${flag}`)
   const map = MAPS.find(own => field.startsWith(`${own}.`))
+  const entry = field.slice(`${map}.`.length)
+  const isInList = Array.isArray(valueAt(spec, whole.replace(/\.\d+$/, '')))
   const value = valueAt(spec, whole)
-  if (map !== undefined) words.push(field.slice(map.length + 1))
+  if (map !== undefined) words.push(isInList ? entry.replace(/\.\d+$/, '') : entry)
   else if (withValue && flag !== undefined && isShort(value) && !QUOTED.test(field))
     words.push(String(value))
   return words.join(' ')
