@@ -96,7 +96,10 @@ const PATH_FIELDS = {
     .describe('Only paths that end with one of these. The first entry that matches wins.'),
   pattern: z
     .string()
-    .regex(/^[!-~]{1,300}$/, "must be 1 to 300 ASCII characters, without nginx's ~ or ~* before them; write \\s for a space")
+    .regex(
+      /^[!-~]{1,300}$/,
+      "must be 1 to 300 ASCII characters, without nginx's ~ or ~* before them; write \\s for a space",
+    )
     .optional()
     .describe(
       'Only paths in which this regular expression matches. The first entry that matches wins.',

@@ -42,7 +42,8 @@ const FLAG_LIST = list(choice(...COOKIE_FLAGS), { max: 3, ifEmpty: 'needs a flag
 /** A flag of the command and a line of the form give the list as one text, perhaps with the semicolons of Set-Cookie. */
 const FLAGS_OF_COOKIE: ValueType<CookieFlag[]> = {
   ...FLAG_LIST,
-  read: given => FLAG_LIST.read([typeof given === 'string' ? given.replaceAll(';', ',') : given].flat()),
+  read: given =>
+    FLAG_LIST.read([typeof given === 'string' ? given.replaceAll(';', ',') : given].flat()),
 }
 
 /** nginx has these directives for no other protocol. */

@@ -5,7 +5,10 @@ export const DEFAULT_SHARES = { connections: 33, disk: 90 } as const
 
 const WHOLE = integer(({ z }) => z.int().min(1).max(100))
 /** Also reads `50%`. */
-const PERCENT = orOff({ ...WHOLE, read: given => WHOLE.read(String(given).replace(/(?<=\d)%$/, '')) })
+const PERCENT = orOff({
+  ...WHOLE,
+  read: given => WHOLE.read(String(given).replace(/(?<=\d)%$/, '')),
+})
 
 /** A larger share comes at the cost of other sites, so only an administrator sets one. */
 export const SHARES = {
