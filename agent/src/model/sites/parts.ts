@@ -49,6 +49,11 @@ export function methodsOf({ methods }: SiteLocation): string[] | undefined {
   return methods && [...new Set(methods.flatMap(each => (each === 'GET' ? [each, 'HEAD'] : each)))]
 }
 
+/** With `satisfy any`, nginx skips the password for an allowed address, and `$remote_user` is whatever the visitor sends. */
+export function knowsUser(access: SiteLocation['access']): boolean {
+  return access?.users !== undefined && access.satisfy !== 'any'
+}
+
 /** The fields that say which requests an entry of `paths` gets. */
 export type Selector = Pick<SiteLocation, 'path' | 'exact' | 'suffixes' | 'pattern'>
 

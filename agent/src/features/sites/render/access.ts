@@ -44,11 +44,6 @@ function satisfy(
   return when(mayInheritAny && isGuarded(access), directive('satisfy', 'all'))
 }
 
-/** With `satisfy any`, nginx skips the password for an allowed address, and `$remote_user` is whatever the visitor sends. */
-export function knowsUser(access: Access | undefined): boolean {
-  return access?.users !== undefined && access.satisfy !== 'any'
-}
-
 function addressList({ allow, deny = [] }: Access = {}): Statements {
   return [
     ...deny.map(network => directive('deny', verbatim(network))),
