@@ -105,6 +105,12 @@ const SERVER_LINES = print([
   comment('One block of memory suffices for most requests.'),
   directive('request_pool_size', '12k'),
 ])
+const ROWS_NOTE = comment(
+  'A hash table for the scripts: split_clients turns the name of a rule into an address, under which geo has its data.',
+)
+const TRIGGERS_NOTE = comment(
+  'These maps find the kinds of rule that may concern a request. A script then decides; other requests run none.',
+)
 const GATE_TEXT = print(GATE)
 
 /**
@@ -206,7 +212,7 @@ export class RuleFiles {
       ...parts.flatMap(({ kind, text }) => (text ? [[`${kind.name}.conf`, text] as const] : [])),
       ['triggers.conf', triggers.text],
       ...when(gate.text, ['gate.conf', gate.text] as const),
-      ['rows.conf', this.#once('rows', from, () => print(rowTable('raft_row', 'rn_r', rows())))],
+      ['rows.conf', this.#once('rows', from, () => print([ROWS_NOTE, ...rowTable('raft_row', 'rn_r', rows())]))],
     ])
     const { versions } = rules
     const id = digestOf(`${versions} ${around} ${agentSocket} ${extra}`)
@@ -220,6 +226,7 @@ export class RuleFiles {
       comment(
         `The rules of raft-nginx at index ${Math.trunc(index)}. Do not edit: change the rules instead.`,
       ),
+      comment('snippets/raft-nginx/rules-http.conf explains these variables, and gives them their defaults.'),
       jsVar('raft_compiled', verbatim(`${id} ${Math.trunc(index)}`)),
       jsVar('raft_built', verbatim(versions)),
       jsVar('raft_marker', verbatim(marker)),
@@ -289,7 +296,7 @@ function printTriggers(
   const forAll = compile(all.filter(isForAllSites), 'rn_')
   const forSome = compile(named, 'rn_n')
   return {
-    text: print([...forAll.http, ...forSome.http]),
+    text: print([...when(all.length > 0, TRIGGERS_NOTE), ...forAll.http, ...forSome.http]),
     looks: { forAll: forAll.look, forSome: forSome.look },
     reach: new SiteReach(named),
   }
@@ -316,6 +323,7 @@ function printGate(
     ]),
   )
   const http = [
+    ...when(looks.forAll + looks.forSome, comment('The results of triggers.conf: for all hosts, and for named ones.')),
     ...when(looks.forAll, ...computed('raft_for_all', verbatim(looks.forAll))),
     ...when(looks.forSome, ...computed('raft_for_host', verbatim(looks.forSome))),
     ...statementsOf(definitionsOf([...slots.values()].flat())),

@@ -78,6 +78,7 @@ export const GATE: Statements = [
 /** @param directories of the markers for current workers, and of those for busy sites; null: there are none */
 export function gateMarkers(directories: { current: string; busy: string } | null): Statements {
   return [
+    comment(`The directories that ${GATE_FILE} looks for.`),
     jsVar('raft_current', verbatim(directories ? `${directories.current}/$pid` : '')),
     jsVar('raft_busy_dir', verbatim(directories ? `${directories.busy}/$server_name` : '')),
   ]

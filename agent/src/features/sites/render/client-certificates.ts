@@ -22,6 +22,8 @@ import type { SiteScope } from './context.ts'
 const INTERMEDIATES_MAX = 4
 const LACKS_CERTIFICATE = ['$ssl_client_verify', '!=', 'SUCCESS'] as const
 
+const ONLY_OUR_CHALLENGES = comment('This keeps unknown ACME challenges from the backends.')
+
 /** 1 for a certificate from a handshake that may have been another server's. @param reused matches `$ssl_session_reused` */
 function foreignCertificate(name: string, reused: string): Value {
   return variable(name, [
@@ -57,7 +59,7 @@ export function foreignCertificateGuard(scope: SiteScope): Statements {
   return [
     comment('Refuses a client certificate from a TLS session that another server has verified.'),
     ifBlock([scope.hasSessionCache ? FOREIGN : FOREIGN_OR_RESUMED], [directive('return', 421)]),
-    ...when(isRequired(scope), ifBlock(LACKS_CERTIFICATE, [set('rn_ax', 'exempt')])),
+    ...when(isRequired(scope), ifBlock(LACKS_CERTIFICATE, [ONLY_OUR_CHALLENGES, set('rn_ax', 'exempt')])),
   ]
 }
 

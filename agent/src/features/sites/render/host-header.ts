@@ -27,5 +27,6 @@ export const PROXY_HOST: Value = variable('rn_proxy_host', [
 ])
 
 export const FORWARDED_HOST: Value = variable('rn_first_host', [
+  comment('The host that the visitor has named, also behind a trusted proxy.'),
   map(PROXY_HOST, 'rn_first_host', [entry('', HOST), entry('default', PROXY_HOST)]),
 ])

@@ -1,6 +1,6 @@
 /** What the agent's probes need of nginx: where to connect, and a response that no rule, log or backend takes part in. */
 import { isIP } from 'node:net'
-import { directive, location, type Statements, when } from '../../../compiler/output/directives.ts'
+import { comment, directive, location, type Statements } from '../../../compiler/output/directives.ts'
 import { text, verbatim } from '../../../compiler/output/values.ts'
 import {
   PROBE_PATH,
@@ -18,7 +18,11 @@ const PATTERN = `^${PROBE_PATH.replaceAll('.', '\\.')}\\z`
 
 /** Before the rules. */
 export function probeRewrite(scope: SiteScope): Statements {
-  return when(isProbed(scope), directive('rewrite', verbatim(PATTERN), NAME, 'last'))
+  if (!isProbed(scope)) return []
+  return [
+    comment('The agent asks for this path to see that nginx serves the site.'),
+    directive('rewrite', verbatim(PATTERN), NAME, 'last'),
+  ]
 }
 
 /** `return` comes before limits and passwords, and with a text it uses no error page. */

@@ -76,7 +76,7 @@ export function defaultsOf(context: SiteContext, defaults: Site['defaults']): De
   return new Defaults(defaults ? '' : '-1.3', [
     {
       name: 'basics',
-      title: 'Protocols, limits for headers, and logs.',
+      title: 'Protocols, limits for headers, and logs. traffic.conf counts requests for "raft-nginx top".',
       statements: basics(scope),
     },
     {
@@ -86,7 +86,10 @@ export function defaultsOf(context: SiteContext, defaults: Site['defaults']): De
     },
     {
       name: 'forwarding-headers',
-      title: 'The headers that backends get.',
+      title: [
+        'The headers that backends get. Behind a trusted proxy, the host, the address and the scheme are those that it reports;',
+        'otherwise $rn_fwd_for is $proxy_add_x_forwarded_for, and $raft_scheme is $scheme. Only WebSockets may upgrade.',
+      ].join('\n'),
       statements: requestHeaders(location, scope),
     },
     { name: 'compression', title: 'Compression.', statements: compression(location, scope) },
