@@ -61,8 +61,8 @@ interface Cost {
   readonly busy: number
 }
 
-/** A gateway needs up to 3 s of load until it notices that a site is busy. */
-const WARM_UP_SECONDS = { gateway: 3, other: 0.3 }
+/** A gateway needs up to 3 s of full load until it samples the log of a busy site. */
+const WARM_UP_SECONDS = { full: 3, gateway: 0.5, other: 0.3 }
 /** Under full load, so that the worker has work while the client reads. */
 export const STEPS_AT_ONCE = 3
 const IDLE_MS = 2_000
@@ -72,6 +72,7 @@ const CORES = /^Cpus_allowed_list:\s*(\S+)$/m.exec(STATUS)?.[1] ?? '0'
 const LAST_CORE = /\d+$/.exec(CORES)?.[0] ?? '0'
 
 export async function compare(gateway: Gateway, turns: Turns): Promise<Comparison> {
+  await underFullLoad(gateway, WARM_UP_SECONDS.full)
   const [plain, ours] = (await inTurns([gateway], turns, WARM_UP_SECONDS.gateway)) as [Cost, Cost]
   const full = await underFullLoad(gateway, turns.seconds)
   const idle = gateway.flood ? await idleShareOf(gateway) : 0

@@ -212,7 +212,10 @@ export class RuleFiles {
       ...parts.flatMap(({ kind, text }) => (text ? [[`${kind.name}.conf`, text] as const] : [])),
       ['triggers.conf', triggers.text],
       ...when(gate.text, ['gate.conf', gate.text] as const),
-      ['rows.conf', this.#once('rows', from, () => print([ROWS_NOTE, ...rowTable('raft_row', 'rn_r', rows())]))],
+      [
+        'rows.conf',
+        this.#once('rows', from, () => print([ROWS_NOTE, ...rowTable('raft_row', 'rn_r', rows())])),
+      ],
     ])
     const { versions } = rules
     const id = digestOf(`${versions} ${around} ${agentSocket} ${extra}`)
@@ -226,7 +229,9 @@ export class RuleFiles {
       comment(
         `The rules of raft-nginx at index ${Math.trunc(index)}. Do not edit: change the rules instead.`,
       ),
-      comment('snippets/raft-nginx/rules-http.conf explains these variables, and gives them their defaults.'),
+      comment(
+        'snippets/raft-nginx/rules-http.conf explains these variables, and gives them their defaults.',
+      ),
       jsVar('raft_compiled', verbatim(`${id} ${Math.trunc(index)}`)),
       jsVar('raft_built', verbatim(versions)),
       jsVar('raft_marker', verbatim(marker)),
@@ -323,7 +328,10 @@ function printGate(
     ]),
   )
   const http = [
-    ...when(looks.forAll + looks.forSome, comment('The results of triggers.conf: for all hosts, and for named ones.')),
+    ...when(
+      looks.forAll + looks.forSome,
+      comment('The results of triggers.conf: for all hosts, and for named ones.'),
+    ),
     ...when(looks.forAll, ...computed('raft_for_all', verbatim(looks.forAll))),
     ...when(looks.forSome, ...computed('raft_for_host', verbatim(looks.forSome))),
     ...statementsOf(definitionsOf([...slots.values()].flat())),

@@ -59,7 +59,10 @@ export function foreignCertificateGuard(scope: SiteScope): Statements {
   return [
     comment('Refuses a client certificate from a TLS session that another server has verified.'),
     ifBlock([scope.hasSessionCache ? FOREIGN : FOREIGN_OR_RESUMED], [directive('return', 421)]),
-    ...when(isRequired(scope), ifBlock(LACKS_CERTIFICATE, [ONLY_OUR_CHALLENGES, set('rn_ax', 'exempt')])),
+    ...when(
+      isRequired(scope),
+      ifBlock(LACKS_CERTIFICATE, [ONLY_OUR_CHALLENGES, set('rn_ax', 'exempt')]),
+    ),
   ]
 }
 

@@ -1,6 +1,11 @@
 /** What the agent's probes need of nginx: where to connect, and a response that no rule, log or backend takes part in. */
 import { isIP } from 'node:net'
-import { comment, directive, location, type Statements } from '../../../compiler/output/directives.ts'
+import {
+  comment,
+  directive,
+  location,
+  type Statements,
+} from '../../../compiler/output/directives.ts'
 import { text, verbatim } from '../../../compiler/output/values.ts'
 import {
   PROBE_PATH,

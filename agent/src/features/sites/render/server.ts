@@ -76,7 +76,8 @@ export function defaultsOf(context: SiteContext, defaults: Site['defaults']): De
   return new Defaults(defaults ? '' : '-1.3', [
     {
       name: 'basics',
-      title: 'Protocols, limits for headers, and logs. traffic.conf counts requests for "raft-nginx top".',
+      title:
+        'Protocols, limits for headers, and logs. traffic.conf counts requests for "raft-nginx top".',
       statements: basics(scope),
     },
     {
