@@ -18,7 +18,7 @@ const DETAILS = [
   '$upstream_response_length',
   '$request_completion',
   '$upstream_connect_time',
-  '$limit_conn_status$rn_upload_day',
+  '$limit_conn_status$rn_upload_date',
   '$limit_req_status',
   '$raft_hits',
   '$raft_purged',

@@ -60,12 +60,12 @@ const BODY_CLASS = variable('rn_body_class', [
   ]),
 ])
 
-/** The traffic log has `$rn_upload_day`, which is set only if nginx has checked an upload limit. */
+/** The traffic log has `$rn_upload_date`, which is set only if nginx has checked an upload limit. */
 const TODAY = variable('rn_today', [
   comment(
     'The counts begin anew each day, because a worker that is killed never releases its counts.',
   ),
-  map('$time_iso8601', 'rn_today', [entry('~^(?<rn_upload_day>[^T]+)', '$rn_upload_day')]),
+  map('$time_iso8601', 'rn_today', [entry('~^(?<rn_upload_date>[^T]+)', '$rn_upload_date')]),
 ])
 
 /** What the site asks for; `0`: any size. */
