@@ -74,9 +74,10 @@ async function complaintAbout(
   writeFileSync(main, own)
   const settings = { ...gateway.ports, address: null, roots: ['/'], cacheMb: 10 }
   const facts = hostFacts(SITE_RENDERER.hostQuestions([...sites.values()]), settings, prefix)
+  const dump = (await nginx('-T')).stdout
   const render = SITE_RENDERER.forGateway({
     settings,
-    neighbours: new Neighbours(new HostNginx((await nginx('-T')).stdout)),
+    neighbours: new Neighbours(new HostNginx(dump)),
     host: { ...facts, listeners: [], agentPorts: [], capacity: CAPACITY, ...protocolsOf(NGINX) },
     paths: {
       files: folder,
@@ -101,7 +102,9 @@ async function complaintAbout(
   const printed = printGateway(config)
   const text = `${printed.nameSizes}${gatewayText(printed, new Map())}`
   for (const [name, content] of files) writeFileSync(join(folder, name), content)
-  writeFileSync(sitesFile, text)
+  // The running generation has no sites, so it may have this line itself.
+  const size = /^variables_hash_max_size .*/m
+  writeFileSync(sitesFile, size.test(dump) ? text.replace(size, '') : text)
   writeFileSync(main, own.replace(include, `include ${sitesFile};`))
   const { stderr } = await nginx('-t')
   const [, line] = new RegExp(`${basename(sitesFile)}:(\\d+)`).exec(stderr) ?? []

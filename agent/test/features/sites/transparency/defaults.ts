@@ -58,6 +58,9 @@ export async function testDefaults(t: Test, gateway: Served): Promise<void> {
   await t.test('a cache holds back no stream that it could not store', t => streams(t, gateway))
   await t.test("a backend's own ACME challenges", t => challenges(t, gateway))
   await t.test("beside the operator's lines", t => operatorLines(t, gateway))
+  // Later tests need temporary files.
+  gateway.save('node0/nginx/sites/own.conf', '')
+  await succeed([gateway.node], 'rules', 'compile')
 }
 
 async function spellings(t: Test, gateway: Served): Promise<void> {
