@@ -1,4 +1,4 @@
-/** Rules that are active, with those that derive from them, and their compilation into rows for nginx. */
+/** Holds the active rules, including derived rules, and compiles them into rows for nginx. */
 import { messageOf } from '../../lib/error-message.ts'
 import type { Work } from '../../lib/work.ts'
 import type { CommonFields, RuleFault } from '../../model/rules/api-types.ts'
@@ -24,7 +24,10 @@ export class ActiveRules implements RuleView {
     return (this.#byKind.get(kind.name) ?? new Map()) as Map<string, Rule>
   }
 
-  /** @param rule null ends it @returns whether anything has changed */
+  /**
+   * Adds or replaces a rule. A null `rule` removes it.
+   * @returns whether anything has changed
+   */
   set(kind: RuleKind, id: string, rule: CommonFields | null): boolean {
     const old = this.all(kind).get(id) ?? null
     if (old === rule) return false
@@ -44,7 +47,7 @@ export class ActiveRules implements RuleView {
 
 export interface RowsChanged {
   readonly kinds: ReadonlySet<string>
-  /** null: deleted */
+  /** The changed rows by name. A deleted row is null. */
   readonly rows: ReadonlyMap<string, string | null>
 }
 
@@ -62,12 +65,15 @@ export class CompiledRules {
     })
   }
 
-  /** As of the last `compile`. */
+  /** Returns the rows of a kind as of the last `compile`. */
   rowsOf(kind: RuleKind): Pick<KindRows, 'rows' | 'version' | 'bytes'> {
     return this.#of(kind).rows
   }
 
-  /** What has changed since the last call. A kind that fails to compile keeps its rows, and gets an entry in `faults`. */
+  /**
+   * Returns the kinds and rows that have changed since the last call. A kind that fails to compile
+   * keeps its rows, and gets an entry in `faults`.
+   */
   *compile(faults: Map<string, RuleFault>): Work<RowsChanged> {
     const kinds = this.#changedKinds
     this.#changedKinds = new Set()

@@ -1,7 +1,13 @@
-/** The names of the rules in the order of their last change, from which the compiler gets what it lacks. */
+/**
+ * Keeps the names of rules in the order of their last change, so that the compiler can fetch only
+ * what has changed.
+ */
 import { randomUUID } from 'node:crypto'
 
-/** Names of removed rules that are kept, beyond one for each rule. Then the compiler reads all rules again. */
+/**
+ * The journal keeps one name of a removed rule per existing rule, plus this many. Beyond that it
+ * starts over, and the compiler reads all rules again.
+ */
 const SPARE_NAMES = 10_000
 
 export interface NamesSince {

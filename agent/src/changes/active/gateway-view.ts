@@ -13,7 +13,10 @@ import { GATEWAY, GROUP } from './group-kinds.ts'
 
 export interface GatewayViewOptions {
   readonly kinds: readonly RuleKind[]
-  /** null: every rule is for it, as for the compiler, whose agent has chosen them */
+  /**
+   * The gateway's name. Null selects every rule: the compiler gets rules that its agent has already
+   * selected.
+   */
   readonly node: string | null
   stored(kind: RuleKind): ReadonlyMap<string, { readonly rule: CommonFields }>
   /** Called after each change of a rule of this gateway, with its `kind/id`. */
@@ -30,9 +33,12 @@ export class GatewayView {
   #groups: ReadonlySet<string> = new Set()
   #mayHaveOtherGroups = false
   #staged = NO_WRITES
-  /** by `kind/id`: rules that this gateway has made for itself */
+  /** The gateway's local overrides of rules, by `kind/id`. */
   readonly #own = new Map<string, CommonFields>()
-  /** `kind/id` of rules that were or are staged or overruled, and wait for the next `compile` */
+  /**
+   * The `kind/id` of each rule whose staged version or override has changed since the last
+   * `compile`.
+   */
   readonly #due = new Set<string>()
 
   constructor(options: GatewayViewOptions) {
@@ -41,7 +47,9 @@ export class GatewayView {
     this.elsewhere = new CompiledRules(options.kinds)
   }
 
-  /** @param writes null: no staged change has reached this gateway */
+  /**
+   * Sets the writes of the staged change. Pass null if no staged change has reached this gateway.
+   */
   setStaged(writes: RuleWriteMap | null): void {
     const old = this.#staged
     const next = writes ?? NO_WRITES
@@ -51,14 +59,14 @@ export class GatewayView {
     this.#staged = next
   }
 
-  /** @param rule null: the stored one applies again */
+  /** Overrides a rule on this gateway only. With a null `rule`, the stored rule applies again. */
   overrule(name: string, rule: CommonFields | null): void {
     if (rule === null) this.#own.delete(name)
     else this.#own.set(name, rule)
     this.#due.add(name)
   }
 
-  /** Call it after each change of a stored rule. */
+  /** Files a rule under `here` or `elsewhere`. Call this after each change of a stored rule. */
   place(kind: RuleKind, id: string): void {
     if (isMembershipKind(kind.name)) {
       this.#mayHaveOtherGroups = true
@@ -73,7 +81,7 @@ export class GatewayView {
       this.#options.onChange(`${kind.name}/${id}`, isHere && rule !== null)
   }
 
-  /** @returns the rows of this gateway, and the kinds of all groups */
+  /** Returns the changed rows of this gateway, and the changed kinds of all groups. */
   *compile(faults: Map<string, RuleFault>): Work<RowsChanged> {
     yield* this.#placeStaged()
     if (this.#mayHaveOtherGroups) yield* this.#regroup()

@@ -1,4 +1,7 @@
-/** The labels of a gateway, and a group: see model/rules/groups.ts. nginx gets neither. */
+/**
+ * Defines the rule kinds for a gateway's labels and for groups (see model/rules/groups.ts). Neither
+ * is sent to nginx.
+ */
 
 import { z } from 'zod'
 import { LABELS } from '../../config/labels.ts'
@@ -31,7 +34,7 @@ export const GROUP: RuleKind<CommonFields & z.output<typeof groupSchema>> = {
     id: 'GroupRule',
     description: 'The gateways that have certain labels. Other rules can be limited to them.',
   }),
-  // Any of their rules may be limited to a group.
+  // Rules of these kinds may be limited to a group, so their authors may read groups.
   readers: 'site pool canary limit ban deny allow redirect header maintenance purge proxy'.split(
     ' ',
   ),

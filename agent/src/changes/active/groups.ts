@@ -1,4 +1,4 @@
-/** Which gateway is in which group, by the stored rules. */
+/** Tells from the stored rules which gateway is in which group. */
 import { type Labels, selects } from '../../model/rules/groups.ts'
 import type { RuleView } from '../../model/rules/kind.ts'
 import { GATEWAY, GROUP } from './group-kinds.ts'
@@ -14,18 +14,18 @@ export class Groups {
     return this.#rules.all(GATEWAY).get(node)?.labels ?? {}
   }
 
-  /** Sorted. */
+  /** Returns the sorted names of the node's groups. */
   groupsOf(node: string): string[] {
     return [...this.#rules.all(GROUP).keys()].filter(group => this.isIn(node, group)).sort()
   }
 
-  /** For reports; empty without labels. */
+  /** Returns the node's labels and groups for a report, or an empty object if it has no labels. */
   membershipOf(node: string): { labels?: Labels; groups?: string[] } {
     const labels = this.#rules.all(GATEWAY).get(node)?.labels
     return labels ? { labels, groups: this.groupsOf(node) } : {}
   }
 
-  /** @param group of a rule; missing: the rule is for all gateways */
+  /** Whether the node is in a rule's group. A rule without a group is for all gateways. */
   isIn(node: string, group: string | null | undefined): boolean {
     if (group === undefined || group === null) return true
     const select = this.#rules.all(GROUP).get(group)?.select

@@ -1,4 +1,7 @@
-/** Brings a `RuleSet` up to the records of this node. It stops only between two writes, so no gateway gets a part of one. */
+/**
+ * Updates a `RuleSet` from this node's records. It stops only between two writes, so no gateway
+ * gets a part of one.
+ */
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { CommonFields } from '../../model/rules/api-types.ts'
 import { forEachInTurns } from '../../os/turns.ts'
@@ -14,7 +17,7 @@ const WHOLE_READS_MAX = 3
 
 export class RuleReader {
   head: Head = { version: 0, serial: 0, index: 0 }
-  /** False after a read has failed half-way. */
+  /** This is false during a read, and after a read that has failed half-way. */
   isWhole = true
   readonly #node: RecordReader
   readonly #rules: RuleSet
@@ -24,7 +27,10 @@ export class RuleReader {
     this.#rules = rules
   }
 
-  /** A record may show a write that came after the head was read. So this goes on until the head stays as it is. */
+  /**
+   * Reads until the head stops changing, because a record may show a write that came after the head
+   * was read.
+   */
   async read(): Promise<void> {
     for (let wholeReads = 0; wholeReads < WHOLE_READS_MAX; ) {
       const head = await readHead(this.#node)
@@ -40,7 +46,10 @@ export class RuleReader {
     this.isWhole = true
   }
 
-  /** False if the journal does not lead from the known version to this one. */
+  /**
+   * Applies the journal up to the given head. Returns false if the journal does not cover all
+   * versions in between.
+   */
   async #readJournal({ version: last }: Head): Promise<boolean> {
     for (let version = this.head.version + 1; version <= last; version++) {
       const entry = await readJournal(this.#node, version)
@@ -55,7 +64,11 @@ export class RuleReader {
     return last > this.head.version
   }
 
-  /** @param read gets the names of their rules @returns the id of the import; null if some parts are unpacked already */
+  /**
+   * Reads the rules of an import that is still packed.
+   * @param read collects the names of these rules
+   * @returns the id of the import; null if some parts are unpacked already
+   */
   async #readParts(read?: Set<string>): Promise<string | null> {
     const packed = await readPacked(this.#node)
     if (packed === null) return null
@@ -72,7 +85,10 @@ export class RuleReader {
     return id
   }
 
-  /** The parts come first: one that is unpacked meanwhile is then found among the records. */
+  /**
+   * Reads all rules. Packed parts come first, so that a part that is unpacked meanwhile is found
+   * among the records.
+   */
   async #readAll(): Promise<void> {
     const gone = this.#rules.names()
     const packed = new Set<string>()

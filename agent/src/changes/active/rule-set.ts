@@ -1,4 +1,7 @@
-/** The parsed rules in an agent's memory: those of the whole cluster, and in `here` those that its gateway applies. */
+/**
+ * Holds the parsed rules of the whole cluster in an agent's memory. `here` has the subset that the
+ * agent's gateway applies.
+ */
 
 import { messageOf } from '../../lib/error-message.ts'
 import type { Work } from '../../lib/work.ts'
@@ -13,27 +16,30 @@ import { KindRows, type RowsOfKind } from './versions.ts'
 
 export interface StoredRule {
   readonly rule: CommonFields
-  /** log index of its last change */
+  /** The log index of the rule's last change. */
   readonly index: number
 }
 
 interface OfKind {
   readonly stored: Map<string, StoredRule>
   reviewer?: Reviewer<CommonFields> | undefined
-  /** the ids at the last listing, and those that have changed since */
+  /** The sorted ids at the last listing, and the ids that have changed since. */
   listed?: { readonly ids: readonly string[]; readonly changed: Set<string> } | undefined
 }
 
 export class RuleSet implements RuleView {
   readonly kinds: readonly RuleKind[]
-  /** Rules that are left out, by `kind/id`. A newer agent may have written them. */
+  /**
+   * The rules that could not be parsed or compiled, by `kind/id`. A newer agent may have written
+   * them.
+   */
   readonly faults = new Map<string, RuleFault>()
   /** No rule expires before this time, Unix ms. */
   nextExpiryMs = Number.POSITIVE_INFINITY
   readonly #byKind = new Map<string, OfKind>()
-  /** Unix ms, by `kind/id` */
+  /** The expiry time of each rule in Unix ms, by `kind/id`. */
   readonly #expiries = new Map<string, number>()
-  /** those that are not switched off, and those that derive from other rules */
+  /** The stored rules that are not switched off, and the rules derived from them. */
   readonly #active: ActiveRules
   readonly #view: GatewayView
   readonly #node: string | null
@@ -62,7 +68,7 @@ export class RuleSet implements RuleView {
     return this.#staged
   }
 
-  /** It takes effect with the next `compile`. */
+  /** Sets the staged change, which takes effect with the next `compile`. */
   setStaged(staged: Staged | null): void {
     if (staged === this.#staged) return
     if (staged?.writes !== this.#staged?.writes) this.nextExpiryMs = 0
@@ -71,39 +77,41 @@ export class RuleSet implements RuleView {
     this.#view.setStaged(staged && isReached ? staged.writes : null)
   }
 
-  /** It takes effect with the next `compile`. @param name `kind/id` */
+  /** Overrides the rule `kind/id` on this gateway, from the next `compile` on. */
   overrule(name: string, rule: CommonFields | null): void {
     this.#view.overrule(name, rule)
   }
 
-  /** As of the last `compile`: `deny=1f… pool=0 …` */
+  /** The version of each kind as of the last `compile`, such as `deny=1f… pool=0 …`. */
   get versions(): string {
     return this.kinds.map(kind => `${kind.name}=${this.rowsOf(kind).version}`).join(' ')
   }
 
-  /** Of this gateway, as of the last `compile`. */
+  /** Returns this gateway's rows as of the last `compile`. */
   rowsOf(kind: RuleKind): ReturnType<CompiledRules['rowsOf']> {
     return this.#view.here.rowsOf(kind)
   }
 
-  /** The same by the kind's name. An unknown kind has no rows. */
+  /** Like `rowsOf`, but takes the kind's name. An unknown kind has no rows. */
   rowsOfKind(name: string): RowsOfKind {
     const kind = this.kinds.find(each => each.name === name)
     return kind ? this.rowsOf(kind) : new KindRows()
   }
 
-  /** What the rules of all groups together would take of nginx's memory. */
+  /**
+   * Returns the bytes of nginx's memory that the kind's rules of all groups would take together.
+   */
   bytesOf(kind: RuleKind): number {
     return this.rowsOf(kind).bytes + this.#view.elsewhere.rowsOf(kind).bytes
   }
 
-  /** @param name `kind/id` @returns null unless this gateway applies it */
+  /** Returns the rule `kind/id`, or null if this gateway does not apply it. */
   activeRule(name: string): CommonFields | null {
     const [kind, id] = splitName(name)
     return this.#view.here.active.all({ name: kind }).get(id) ?? null
   }
 
-  /** Of all groups, without the staged change. */
+  /** Returns the active rules of all groups, without the staged change. */
   all<Rule extends CommonFields>(kind: RuleKind<Rule>): ReadonlyMap<string, Rule> {
     return this.#active.all(kind)
   }
@@ -115,12 +123,15 @@ export class RuleSet implements RuleView {
     return yield* introduce(rules.reviewer, this.all(kind))
   }
 
-  /** By id, with the rules that are switched off. */
+  /** Returns the stored rules by id, including rules that are switched off. */
   stored(kind: RuleKind): ReadonlyMap<string, StoredRule> {
     return this.#of(kind).stored
   }
 
-  /** Sorting 100,000 ids takes long, but not if nearly all are in order from the last time. */
+  /**
+   * Returns the sorted ids. It starts from the previous order, because sorting 100,000 ids from
+   * scratch is slow.
+   */
   sortedIds(kind: RuleKind): readonly string[] {
     const rules = this.#of(kind)
     const { ids, changed } = rules.listed ?? { ids: [], changed: rules.stored }
@@ -136,7 +147,7 @@ export class RuleSet implements RuleView {
     return rules.listed.ids
   }
 
-  /** `kind/id` of all rules, valid or not. */
+  /** Returns the `kind/id` of all rules, valid or not. */
   names(): Set<string> {
     const names = new Set(this.faults.keys())
     for (const [kind, { stored }] of this.#byKind) {
@@ -145,7 +156,7 @@ export class RuleSet implements RuleView {
     return names
   }
 
-  /** @param name `kind/id` @param record null: deleted */
+  /** Updates the rule `kind/id` from its record. A null `record` deletes the rule. */
   put(name: string, record: Pick<Stored<CommonFields>, 'index' | 'json'> | null): void {
     const [kindName, id] = splitName(name)
     this.#remove(kindName, id)
@@ -173,7 +184,7 @@ export class RuleSet implements RuleView {
     this.#expireStaged(nowMs)
   }
 
-  /** The kinds and rows of this gateway that have changed since the last call. */
+  /** Returns the kinds and rows of this gateway that have changed since the last call. */
   compile(): Work<RowsChanged> {
     return this.#view.compile(this.faults)
   }

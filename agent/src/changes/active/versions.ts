@@ -11,17 +11,17 @@ const PAGE_BYTES = 4096
 
 export class KindRows {
   readonly rows = new Map<string, string>()
-  /** what the rows take of nginx's memory */
+  /** The bytes that the rows take in nginx's shared memory. */
   bytes = 0
-  /** of the rows' hashes, so their order does not matter */
+  /** The sum of the rows' hashes, which does not depend on their order. */
   #sum = 0
 
-  /** `0` without rows. */
+  /** The digest of the rows, or `0` if there are none. */
   get version(): string {
     return this.#sum.toString(16)
   }
 
-  /** @param text null deletes */
+  /** Sets a row. A null `text` deletes it. */
   set(name: string, text: string | null): void {
     const old = this.rows.get(name) ?? null
     if (old === text) return
@@ -32,16 +32,22 @@ export class KindRows {
   }
 }
 
-/** For readers. */
+/** A read-only view of `KindRows`. */
 export type RowsOfKind = Pick<KindRows, 'rows' | 'version'>
 
-/** njs allocates a node with the name, and the text. */
+/**
+ * Returns a row's size in shared memory. njs allocates one node that includes the name, and the
+ * text separately.
+ */
 export function rowBytes(name: string, text: string | null): number {
   if (text === null) return 0
   return slabBytes(NODE_BYTES + Buffer.byteLength(name)) + slabBytes(Buffer.byteLength(text))
 }
 
-/** nginx's allocator gives powers of two from 8 bytes, and above half a page whole pages. */
+/**
+ * Rounds up as nginx's slab allocator does: to a power of two from 8 bytes, and above half a page
+ * to whole pages.
+ */
 export function slabBytes(bytes: number): number {
   if (bytes > PAGE_BYTES / 2) return Math.ceil(bytes / PAGE_BYTES) * PAGE_BYTES
   return bytes === 0 ? 0 : 2 ** (32 - Math.clz32(Math.max(8, bytes) - 1))

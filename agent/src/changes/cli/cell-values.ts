@@ -1,6 +1,7 @@
 /**
- * What a cell of an imported file can be. A title such as `site` or `expires_note` may head notes as well as conditions, so an
- * import refuses a column that it does not understand only if the values could change what a row means.
+ * Guesses the type of a cell in an imported file. A title such as `site` or `expires_note` may head
+ * notes as well as conditions, so an import refuses a column that it does not understand only if
+ * the values could change what a row means.
  */
 
 const MONTH = String.raw`(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*\.?`
@@ -8,18 +9,21 @@ const WEEKDAY = '(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*'
 const UNIT = '(?:[smhdwy]|ms|mo|hrs?|(?:sec|second|min|minute|hour|day|week|month|year)s?)'
 const TIME_WORD = new RegExp(`^(?:${MONTH}|${WEEKDAY}|${UNIT}|p|pt|t|z|utc|gmt|[ap]m|st|nd|rd|th)$`)
 
-/** A date, a time of day, a duration or a number, in any usual spelling. */
+/** Whether the text may be a date, a time of day, a duration or a number, in any usual notation. */
 export function mayBeTime(text: string): boolean {
   const words = text.toLowerCase().match(/\p{L}+/gu) ?? []
   return /\d/.test(text) && words.every(word => TIME_WORD.test(word))
 }
 
-/** A name with a dot, an address or a URL. A single word is more often a label, such as `blog`. */
+/**
+ * Whether the text may be a host: a name with a dot, an address or a URL. A single word is more
+ * often a label, such as `blog`.
+ */
 export function mayBeHost(text: string): boolean {
   return /^(?:https?:\/\/|\[|localhost\b)/i.test(text) || /^[^\s./]*\.[^\s.]\S*$/.test(text)
 }
 
-/** A prefix length, a netmask, or the number of addresses in a network. */
+/** Whether the text may be a prefix length, a netmask, or the number of addresses in a network. */
 export function mayBeLength(text: string): boolean {
   if (/^\/?\d+(?:\.0)?$/.test(text)) {
     const number = Number(text.replace('/', ''))

@@ -1,10 +1,13 @@
-/** Says in words what changes of rules do. */
+/** Describes changes of rules in words, for a command's output. */
 import { countOf, did, differences, firstLines, LINES_MAX } from '../../cli/changes.ts'
 import type { Context } from '../../cli/context.ts'
 import type { CommonFields, PlannedChange, RulesChanged } from '../../model/rules/api-types.ts'
 import { kindNamed } from '../plan/validation.ts'
 
-/** A command's own line for a rule that changes. Null: the usual line. Empty: none. */
+/**
+ * Returns a command's own line for a changed rule. Null selects the usual line, and an empty string
+ * prints none.
+ */
 export type Wording = (change: PlannedChange) => string | null
 
 interface Outcome {
@@ -14,14 +17,16 @@ interface Outcome {
   readonly wording: Wording | undefined
 }
 
-/** The agent keeps these fields for itself. */
+/** These fields are internal or are shown as the mode, so they are not listed. */
 const UNSHOWN = ['serial', 'previous', 'salt', 'off', 'dryRun', 'applied']
 
 export function modeOf({ off, dryRun }: CommonFields): string {
   return off ? 'off' : dryRun ? 'count-only' : 'on'
 }
 
-/** A line for each rule; for many rules, the first changes and the totals. */
+/**
+ * Returns a line for each rule. For many rules, it returns only the first changes and the totals.
+ */
 export function summaryOf(
   context: Context,
   { planned, counts, notes, wording }: Outcome,
@@ -41,7 +46,8 @@ export function summaryOf(
     ...firstLines(notes),
   ]
   const { written, removed, unchanged } = counts
-  // The command has planned by itself, and another client has written since; or a staged rule was removed.
+  // The counts differ if another client wrote after the command made its own plan, or if a staged
+  // rule was removed.
   if (written + removed !== changed.length) {
     lines.push(`the leader counts ${written} written, ${removed} removed, ${unchanged} unchanged`)
   }
@@ -80,7 +86,7 @@ export function usualLine(context: Context, change: PlannedChange): string {
   return shown.length === 0 ? start : `${start}: ${shown.join(', ')}`
 }
 
-/** The fields of a rule as texts. Those of an inner object are named like `check.path`. */
+/** Returns the fields of a rule as strings. Nested fields get names such as `check.path`. */
 export function fieldTexts(rule: CommonFields): Record<string, string> {
   const fields = Object.entries({ ...rule, expires: rule.expires && timeText(rule.expires) })
   const shown = fields.filter(([name]) => !UNSHOWN.includes(name))

@@ -21,7 +21,7 @@ const PAUSE_MS_MAX = 200
 
 interface Stored<Rule> {
   readonly rule: Rule
-  /** for `RuleChange.index` */
+  /** The log index of the rule's last change, to pass as `RuleChange.index`. */
   readonly index: number
 }
 
@@ -50,11 +50,11 @@ export function noSuchRule(kind: string, ids: readonly string[]): CommandError {
 
 interface ChangeOptions {
   readonly wording?: Wording | undefined
-  /** all rules that the changes touch, if the caller has read them */
+  /** All rules that the changes touch, if the caller has already read them. */
   readonly existing?: readonly ListedRule[]
-  /** lines about rules that were left as they are */
+  /** Lines to print about rules that were left unchanged. */
   readonly notes?: readonly string[]
-  /** thrown instead of a report if no rule is removed */
+  /** The error to throw, instead of printing a report, if no rule is removed. */
   readonly unlessRemoved?: CommandError
   readonly guards?: GuardChoice | undefined
 }
@@ -77,14 +77,18 @@ export async function changeRules(
   const summary = summaryOf(context, { planned, counts, notes, wording })
   const report = { summary, json: { ...counts, changes: listed } }
   await reportAndConfirm(context, report, async counting => {
-    // Also if nothing has changed: this may be the repetition of a command that ended unsettled.
+    // Confirm even if nothing has changed: the user may be repeating a command that ended with exit
+    // status 3.
     if (context.preview) return
     const versions = planned.flatMap(({ before, after }) => [before, after])
     await confirmChanges(counting, changes, counts.written > 0, versions)
   })
 }
 
-/** For a command that replaces whole rules. It refuses a count-only rule in place of an active one: that would change responses. */
+/**
+ * Like `changeRules`, for a command that replaces whole rules. It refuses to replace an active rule
+ * with a count-only rule, because that would change responses.
+ */
 export function setRules(
   context: Context,
   changes: readonly RuleChange[],
@@ -94,13 +98,16 @@ export function setRules(
   return changeRules(context, changes, { ...options, guards: { severities } })
 }
 
-/** For a command with `--group`: a limited rule goes to all gateways only by `--group all`. */
+/**
+ * Returns the guard severities for a command with `--group`: only `--group all` extends a group's
+ * rule to all gateways.
+ */
 export function keepingGroups(changes: readonly RuleChange[]): Severities {
   const namesGroup = changes.some(({ rule }) => rule !== null && 'group' in rule)
   return namesGroup ? {} : { GROUP_WIDENED: 'refuse' }
 }
 
-/** Fails if none of the rules exists. */
+/** Removes rules, and fails if none of them exists. */
 export async function removeRules(
   context: Context,
   kind: string,
@@ -136,8 +143,8 @@ export async function storedIds(
 }
 
 /**
- * Makes the changes that `changesNow` returns, and asks it again if a rule has changed meanwhile: two operators who drain
- * two servers at once must both succeed.
+ * Makes the changes that `changesNow` returns, and calls it again if another client has changed a
+ * rule meanwhile. Two operators who drain two backends at once must both succeed.
  */
 export async function updateRules(
   context: Context,

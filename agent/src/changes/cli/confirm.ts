@@ -29,10 +29,13 @@ import {
 } from './verdict-text.ts'
 import { awaitVerdict, type Change, memberReports, type Outcome, QUICK_MS } from './wait.ts'
 
-/** Plain sites get a change of these by a reload. */
+/** A change of these kinds reaches plain sites only with a reload. */
 const BACKEND_KINDS = ['site', 'pool', 'canary', 'registered', 'health']
 
-/** Waits until the gateways run the changes, and fails if they do not. @param versions of their rules, before and after */
+/**
+ * Waits until the gateways have applied the changes, and fails if they do not.
+ * @param versions the changed rules, before and after
+ */
 export async function confirmChanges(
   context: Counting,
   changes: readonly RuleChange[],
@@ -69,7 +72,7 @@ export async function confirmChanges(
 interface Wait {
   readonly hasWritten: boolean
   readonly isImport: boolean
-  /** see `memberReports` */
+  /** The timeout of the first report: see `memberReports`. */
   readonly firstMs: number
 }
 
@@ -102,7 +105,10 @@ async function confirmOnMembers(
   return { hasEdges }
 }
 
-/** For a cluster without edges. @throws CommandError unless the verdict is `active` */
+/**
+ * Checks the outcome in a cluster without edges.
+ * @throws CommandError unless the verdict is `active`
+ */
 export function requireMembers({ failures, fleet }: Outcome): void {
   if (failures.length === 0) return
   const failing = new Set(failures.flatMap(({ nodes }) => nodes))
@@ -113,7 +119,10 @@ export function requireMembers({ failures, fleet }: Outcome): void {
   throw unsettled(title, ...gatewayLines(failures))
 }
 
-/** Waits for members and edges, and prints their count. @param check a last one, before it says that all is well */
+/**
+ * Waits for members and edges, and prints how many have the change.
+ * @param check runs last, before success is reported
+ */
 export async function confirmWithEdges(
   context: Counting,
   change: Change,
@@ -139,7 +148,10 @@ function ownWarnings(
     : [`stored, but this agent's nginx does not have all rules: ${problem}`]
 }
 
-/** Whoever applies an earlier file again, and reads "unchanged", must not think that this has ended the rollout. */
+/**
+ * Warns that a rollout is still running. A user who applies an earlier file again and reads
+ * "unchanged" might think that this has ended it.
+ */
 function rolloutWarnings(fleet: FleetRules | undefined): string[] {
   if (fleet?.rollout === undefined) return []
   return [`rollout ${fleet.rollout} is still running; "raft-nginx rollout abort" ends it`]
@@ -154,7 +166,10 @@ async function confirmRegrouped(context: Context, changes: readonly RuleChange[]
   if (failures.length > 0) throw unsettled(NOT_ON_EVERY_GATEWAY, ...gatewayLines(failures))
 }
 
-/** The gateways that a change of labels and groups concerns. Undefined: it changes other rules too. */
+/**
+ * Returns the gateways that a change of labels or groups affects, or undefined if other rules
+ * change too.
+ */
 async function regroupedBy(
   context: Context,
   changes: readonly RuleChange[],

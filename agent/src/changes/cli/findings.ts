@@ -17,7 +17,10 @@ import { NOT_ON_EVERY_GATEWAY, unsettled } from './verdict-text.ts'
 
 const POLL_MS = 400
 
-/** When the gateway's compiler has no reload to come. @param query without `?` */
+/**
+ * Returns a gateway's findings once its compiler has no reload pending.
+ * @param query the query string, without `?`
+ */
 export async function settledFindings({ client }: Context, query = ''): Promise<MemberFindings> {
   const patient = client.with({ timeoutMs: client.timeoutMs + FINDINGS_MS })
   const read = () => patient.get<MemberFindings>(FINDINGS_PATH + (query && `?${query}`))
@@ -29,7 +32,11 @@ export async function settledFindings({ client }: Context, query = ''): Promise<
   })
 }
 
-/** Fails unless all members run these changes, and none of the operator's lines is in their way. @param changes of kinds that need a reload */
+/**
+ * Fails unless all members have loaded the changes and no line of the operator's own configuration
+ * defeats them.
+ * @param changes changes of kinds that need a reload
+ */
 export async function confirmFiles(
   context: Context,
   changes: readonly RuleChange[],

@@ -1,4 +1,7 @@
-/** The part of `import` that is the same for all kinds: the whole file is checked before the first rule is written. */
+/**
+ * Implements the part of `import` that all kinds share. The whole file is checked before the first
+ * rule is written.
+ */
 
 import { firstLines } from '../../cli/changes.ts'
 import type { Command } from '../../cli/command.ts'
@@ -35,23 +38,35 @@ export interface ImportOptions extends CommonOptions {
   readonly check?: boolean
 }
 
-/** By id, in the order of the file. */
+/** Rules by id, in the order of the file. */
 export type Rules = ReadonlyMap<string, RuleFields>
 
 export interface Importer {
   readonly kind: string
-  /** The file is whole, and of bans that come and go, like CrowdSec's. It may be empty, and remove any rule that would end anyway. */
+  /**
+   * Whether the file is a complete list of short-lived bans, like CrowdSec's. Such a file may be
+   * empty, and may remove any number of rules that have an expiry time.
+   */
   readonly isTransient?: boolean
-  /** The rules of the file that may be imported. `existing` is null for `--check`. @throws CommandError */
+  /**
+   * Returns the rules of the file that may be imported. `existing` is null for `--check`.
+   * @throws CommandError
+   */
   admit?(rules: Rules, existing: readonly ListedRule[] | null): Promise<Rules>
-  /** The rule for an id that the file has twice. @throws Error if the two contradict each other */
+  /**
+   * Merges two rules with the same id.
+   * @throws Error if they contradict each other
+   */
   combine(first: RuleFields, second: RuleFields): RuleFields
-  /** The rules to write, given those that exist. */
+  /** Returns the rules to write, given the stored rules. */
   arrange(rules: Rules, existing: readonly ListedRule[]): Rules
 }
 
 const FAULTS_SHOWN = 20
-/** So many rules may go unless none is left: a list of one or two changes wholly by an ordinary edit. */
+/**
+ * An import may remove this many rules without a warning, unless it leaves none. An ordinary edit
+ * can replace all of a list of one or two rules.
+ */
 const FREE_REMOVALS = 2
 
 export function addImportCommand(parent: Command): Command {
@@ -89,7 +104,7 @@ export async function importRules(
         source !== undefined && source === options.source && !rules.has(id),
     )
     .map(({ id }) => ({ kind, id, rule: null }))
-  // An import switches no rule back on, and --count-only takes none out of force.
+  // An import never switches a rule back on, and --count-only never deactivates an active rule.
   const kept = new Set(
     existing
       .filter(({ rule }) => rule.off || (options.countOnly && !rule.dryRun))
@@ -115,7 +130,10 @@ export async function importRules(
   await changeRules(context, made, how)
 }
 
-/** Prints the warnings. In strict mode they are faults. @throws CommandError for a fault, unless `--skip-invalid` is given */
+/**
+ * Returns the valid rules and prints the warnings. In strict mode, warnings count as errors.
+ * @throws CommandError for an invalid entry, unless `--skip-invalid` is given
+ */
 async function validRules(
   context: Context,
   importer: Importer,
@@ -137,7 +155,10 @@ async function validRules(
   return rules
 }
 
-/** Why the changes look like those of a download that was cut off, or of the wrong file; null if they do not. */
+/**
+ * Returns a warning if the import removes so many rules that the file may be truncated or the wrong
+ * one, and otherwise null.
+ */
 function massRemoval(
   { isTransient }: Importer,
   changes: readonly RuleChange[],
@@ -152,7 +173,10 @@ function massRemoval(
   return `the import removes ${gone.size} of the ${own.length} rules of the source ${name}; check that the file is complete and the right one`
 }
 
-/** Half of a row would be a rule that the file does not have. */
+/**
+ * Removes all rules of these rows: importing half of a row would store something that the file does
+ * not say.
+ */
 function dropRows(
   rules: Map<string, RuleFields>,
   origins: ReadonlyMap<string, Entry>,
@@ -179,7 +203,7 @@ function reviewAlone(
     faults.push(`${origin?.place}: ${badRule(kind, ...refusal).message}`)
     rules.delete(refusal[0])
     dropRows(rules, origins, new Set([origin?.row]))
-    // Each round reads all rules.
+    // Each round reads all rules, so the number of rounds is limited.
     if (faults.length > FAULTS_SHOWN)
       throw failure(`nothing was imported; correct these entries first\n${faultLines(faults)}`)
   }

@@ -7,15 +7,15 @@ import { messageOf } from '../../lib/error-message.ts'
 import type { RuleFields } from '../../model/rules/api-types.ts'
 import { decodeText } from '../../os/files.ts'
 
-/** A rule as a file has it, not checked yet. */
+/** A rule as read from a file, before validation. */
 export interface Entry {
-  /** such as `line 7` */
+  /** The entry's position in the file, such as `line 7`. */
   readonly place: string
   readonly id: string
   readonly rule: RuleFields
-  /** why the entry cannot be read */
+  /** The reason why the entry cannot be read. */
   readonly fault?: string | undefined
-  /** why it looks like a mistake; in strict mode this is a fault */
+  /** The reason why the entry looks like a mistake. In strict mode it counts as an error. */
   readonly warning?: string | undefined
   /** Entries with the same row are imported together or not at all. */
   readonly row?: number | undefined
@@ -78,15 +78,19 @@ export async function readInput<Content>(
 }
 
 const DELIMITERS = ['\t', ',', ';', '|']
-/** Lines in which the titles of the columns are looked for. */
+/** The number of lines that are searched for the column titles. */
 const TOP_LINES = 30
 
-/** `Status Code`, `status_code` and `statusCode` are one title. */
+/** Normalizes a title, so that `Status Code`, `status_code` and `statusCode` are equal. */
 export function titleWord(title: string): string {
   return title.toLowerCase().replace(/[\s"_-]/g, '')
 }
 
-/** The line with the titles of the columns, and its delimiter. Null if there is none above the data. @param known one of the titles, as `titleWord` spells it */
+/**
+ * Finds the line with the column titles, and its delimiter. Returns null if there is none above the
+ * data.
+ * @param known matches a title as `titleWord` spells it
+ */
 export function findTitles(text: string, known: RegExp) {
   for (const [line, content] of text.split('\n', TOP_LINES).entries()) {
     const delimiter = commonest([content])
@@ -99,7 +103,7 @@ export function findTitles(text: string, known: RegExp) {
   return null
 }
 
-/** The delimiter that most lines have; a space if they have none. */
+/** Returns the delimiter that most lines have, or a space if they have none. */
 function commonest(lines: readonly string[]): string {
   const bare = lines
     .filter(line => !line.startsWith('#'))
@@ -142,7 +146,7 @@ export async function readRecords(
   return { records, delimiter }
 }
 
-/** Text from a file as the `reason` of a rule. */
+/** Turns text from a file into the `reason` of a rule: one line of at most 200 characters. */
 export function reasonField(text: unknown): RuleFields {
   const line = String(text ?? '')
     .replace(/[\s\p{Cc}]+/gu, ' ')

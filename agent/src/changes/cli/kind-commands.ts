@@ -1,4 +1,4 @@
-/** What the commands of all kinds of rules share. */
+/** Defines the options and subcommands that the commands of all rule kinds share. */
 
 import { InvalidArgumentError } from 'commander'
 import { firstLines } from '../../cli/changes.ts'
@@ -16,7 +16,7 @@ import { listRules, type Query, rulePage } from './list-rules.ts'
 const DAY_MS = 86_400_000
 
 export interface CommonOptions {
-  /** ms */
+  /** The rule's lifetime in ms. */
   readonly for?: number
   readonly reason?: string
   readonly group?: string

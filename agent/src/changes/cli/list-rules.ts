@@ -16,7 +16,10 @@ export function rulePage({ client }: Context, query: Query): Promise<RuleList> {
   return client.get(`${RULES}?${given.join('&')}`)
 }
 
-/** All pages. Unless `query.hits` says otherwise, no edge is asked, so a slow one delays no change. */
+/**
+ * Reads all pages of a listing. By default no edge is asked for its hits, so a slow edge delays no
+ * change.
+ */
 export async function listRules(context: Context, query: Query): Promise<ListedRule[]> {
   const rules: ListedRule[] = []
   for (;;) {

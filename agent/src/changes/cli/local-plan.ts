@@ -1,4 +1,7 @@
-/** Plans changes in the command, with the leader's code: to describe an import, and for older-leader.ts. */
+/**
+ * Plans changes inside the command, with the leader's code. This serves to describe an import, and
+ * older-leader.ts uses it.
+ */
 import { CommandError, EXIT, failure } from '../../cli/command-error.ts'
 import type { Context } from '../../cli/context.ts'
 import { ownScopes } from '../../cli/own-scopes.ts'
@@ -13,7 +16,9 @@ import { snapshotOf } from '../plan/snapshot.ts'
 import { BadRule, kindNamed, parseId } from '../plan/validation.ts'
 import { listRules, type Query, rulePage } from './list-rules.ts'
 
-/** For more changes, all rules of their kind are read. */
+/**
+ * Up to this many rules are read one by one. For more changes, all rules of their kind are read.
+ */
 const SINGLE_READS_MAX = 20
 
 export interface LocalPlan {
@@ -22,9 +27,11 @@ export interface LocalPlan {
 }
 
 /**
- * Null if the changes look invalid: the leader decides then, since it may be of another version.
+ * Returns the plan, or null if the changes look invalid. The leader then decides, since it may run
+ * another version.
  * @param existing all rules that the changes touch, if the caller has read them
- * @throws CommandError instead in a preview, and if they do not fit into nginx's memory
+ * @throws CommandError for invalid changes in a preview, and for changes that do not fit into
+ * nginx's memory
  */
 export async function planLocally(
   context: Context,
@@ -55,11 +62,13 @@ async function planOf(
     .map(change => ({ ...change, id: parseId(kindNamed(kinds, change.kind), change.id) }))
   const rights = preview ? await ownRights(context) : null
   const listed = await withGroups(context, valid, existing ?? (await readTouched(context, valid)))
-  // Lists leave out the rules of others, but a request for one of them is refused.
+  // A listing silently omits rules that the token may not read, but a request for one such rule is
+  // refused.
   for (const { kind, id } of rights ? valid.slice(0, SINGLE_READS_MAX) : [])
     await rulePage(context, { kind, id })
   const snapshot = snapshotOf(kinds, byKind(listed), faults)
-  // The leader reviews a write, with all rules of its kind.
+  // Only a preview runs the reviewers here. For a write, the leader runs them with all rules of the
+  // kind.
   const stored: StoredRules = preview ? snapshot : { ...snapshot, reviewerOf: noReviewer }
   const plan = new ChangePlan(stored, 0, Date.now(), rights)
   for (const change of changes) plan.add(change)
@@ -77,7 +86,7 @@ function* noReviewer(): Work<undefined> {
   yield 0
 }
 
-/** Null: no scopes limit the command's token. */
+/** Returns the rights of the command's token, or null if no scopes limit it. */
 async function ownRights(context: Context): Promise<RuleRights | null> {
   const scopes = await ownScopes(context)
   if (scopes === null) return null
@@ -87,7 +96,10 @@ async function ownRights(context: Context): Promise<RuleRights | null> {
   return new RuleRights(scopes, members)
 }
 
-/** The rules that the changes name, those with which they could conflict, and those that guards read. */
+/**
+ * Reads the rules that the changes name, the rules with which they could conflict, and the rules
+ * that guards need.
+ */
 async function readTouched(
   context: Context,
   changes: readonly RuleChange[],
@@ -110,7 +122,10 @@ async function readTouched(
   return (await Promise.all(queries.map(query => listIfKnown(context, query)))).flat()
 }
 
-/** Adds the groups and labels if a rule is limited. A preview of a group's removal needs all rules, which may be limited to it. */
+/**
+ * Adds the groups and labels if a rule is limited to a group. A preview of a group's removal needs
+ * all rules, which may be limited to it.
+ */
 async function withGroups(
   context: Context,
   changes: readonly RuleChange[],
@@ -124,7 +139,7 @@ async function withGroups(
   return [...rules, ...(await Promise.all(more)).flat()]
 }
 
-/** An older agent lacks some kinds, and a token may not read all. */
+/** Treats a kind as empty if an older agent does not know it, or if the token may not read it. */
 function listIfKnown(context: Context, query: Query): Promise<ListedRule[]> {
   return listRules(context, query).catch((error: unknown) => {
     const isUnknown = error instanceof CommandError && [400, 403].includes(error.status ?? 0)

@@ -1,4 +1,4 @@
-/** What commands say about the nginx of the agent that they ask. */
+/** Describes the state of the nginx beside the agent that a command talks to. */
 
 import type { FleetRules, GatewayReport } from '../../model/gateways/report.ts'
 import { obstacleOf } from '../../model/gateways/state.ts'
@@ -8,7 +8,10 @@ import { membersFor, type RuleVersion } from '../../model/rules/groups.ts'
 const NO_NGINX = 'the agent has no nginx, because server.socket is not set'
 const NO_SITES = 'no site includes rules.conf or pool.conf, and rules.reload is manual'
 
-/** Null: the agent is too old to report this, or outside the groups of these rules. */
+/**
+ * Returns the agent's own report, or null if the agent is too old to send one or is outside the
+ * groups of these rules.
+ */
 export function ownReport(
   fleet: FleetRules | undefined,
   versions: readonly RuleVersion[] = [],
@@ -18,8 +21,9 @@ export function ownReport(
 }
 
 /**
- * Why this nginx does not apply rules, apart from a reload that is due. Empty if it applies them.
- * @param memory the state of its shared memory
+ * Returns why this nginx does not apply rules, or an empty string if it does. A pending reload is
+ * no problem.
+ * @param memory the state of nginx's shared memory
  */
 export function ownProblem(own: GatewayReport | null, memory: RuleList['nginx']): string {
   if (own === null || own.hasMemory) return memory.detail

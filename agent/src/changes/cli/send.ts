@@ -16,28 +16,37 @@ import {
 } from '../../model/rules/api-types.ts'
 import { type Finding, GUARD_REFUSED, type GuardRequest } from '../../model/rules/guards.ts'
 
-/** An agent does nothing else while it applies one log entry, so more changes are an import. */
+/**
+ * The maximum number of changes in one request; more are sent as an import. An agent does nothing
+ * else while it applies one log entry.
+ */
 export const STEP_CHANGES_MAX = 250
-/** Half of what an agent accepts. */
+/** This is half of the largest request body that an agent accepts. */
 const BATCH_BYTES_MAX = 512 * 1024
-/** A new leader lacks the parts that the previous one had received. */
+/**
+ * An import starts over after an election, because the new leader does not have the parts that were
+ * already sent.
+ */
 const IMPORT_ATTEMPTS = 4
 
 /** The leader's response. */
 export interface Outcome {
-  /** Missing: a finding refuses the changes. */
+  /** The counts are missing if a finding refuses the changes. */
   readonly counts?: RulesChanged
   readonly findings?: readonly Finding[] | undefined
   readonly planned?: readonly PlannedChange[] | undefined
 }
 
-/** Whether they are too many for one request. */
+/** Whether the changes are too many or too large for one request. */
 export function isImport(changes: readonly RuleChange[]): boolean {
   const [first = []] = batchesOf(changes, STEP_CHANGES_MAX)
   return first.length < changes.length
 }
 
-/** In a preview the leader only checks them. @param guards missing: none runs, and agents of all versions understand it */
+/**
+ * Sends the changes. In a preview the leader only checks them.
+ * @param guards if missing, no guard runs, and agents of all versions understand the request
+ */
 export async function sendChanges(
   context: Context,
   changes: readonly RuleChange[],
@@ -55,7 +64,10 @@ export async function sendChanges(
   return sendInSteps(context, changes)
 }
 
-/** The body of the response; of a guard's refusal only the findings. */
+/**
+ * Posts a request and returns the response body, or only the findings if a guard refuses the
+ * changes.
+ */
 async function post<Reply>(
   context: Context,
   path: string,

@@ -1,4 +1,7 @@
-/** A command's call to the leader, and what it does with the findings: print them, wait, ask, or fail. */
+/**
+ * Submits a command's changes to the leader and handles the findings: it prints them, waits, asks
+ * the user, or fails.
+ */
 import { setTimeout as pause } from 'node:timers/promises'
 import { askTerminal, mayAsk, type YesOption } from '../../cli/ask.ts'
 import { CommandError, EXIT } from '../../cli/command-error.ts'
@@ -25,13 +28,16 @@ import { type Outcome, sendChanges } from './send.ts'
 
 const PAUSE_MS = 250
 
-/** What a command wants of the guards. Without it they only warn, and refuse in strict mode. */
+/** A command's settings for the guards. By default guards only warn, and refuse in strict mode. */
 export interface GuardChoice {
-  /** By reason. Naming one also says that the command has the option which overrides it. */
+  /**
+   * The severities by reason. Listing a reason also declares that the command has the option that
+   * overrides it.
+   */
   readonly severities?: Severities
-  /** Tries again for this time while there are findings with these reasons. */
+  /** The command retries for `ms` while there are findings with these reasons. */
   readonly wait?: { readonly reasons: readonly string[]; readonly ms: number }
-  /** In strict mode, a terminal is asked about findings of the severity `confirm`. */
+  /** In strict mode, the user at a terminal is asked about findings of the severity `confirm`. */
   readonly ask?: YesOption
   /** Words a finding for the command's user. Default: `findingText`. */
   readonly describe?: (finding: Finding) => string
@@ -42,7 +48,7 @@ export interface GuardChoice {
 export interface Receipt {
   readonly counts: RulesChanged
   readonly findings?: readonly Finding[]
-  /** Missing for an import. */
+  /** The planned changes, which the leader does not return for an import. */
   readonly planned?: readonly PlannedChange[] | undefined
 }
 
@@ -84,9 +90,9 @@ export async function submitChanges(
   }
 }
 
-/** The time for which a command waits until findings go away. */
+/** Tracks how long a command still waits for findings to go away. */
 class Patience {
-  /** Those that the command still waits for. */
+  /** The reasons that the command still waits on. The list is empty once the time is up. */
   reasons: readonly string[]
   readonly #context: Context
   readonly #ms: number
@@ -110,7 +116,10 @@ class Patience {
   }
 }
 
-/** Asks the leader, unless that has turned out to be impossible. */
+/**
+ * Returns a function that sends the changes for the leader to judge. If the leader cannot, the
+ * function runs the guards locally from then on.
+ */
 function senderFor(
   context: Context,
   changes: readonly RuleChange[],

@@ -1,4 +1,7 @@
-/** What a command says about a verdict. In a cluster with edges it ends with a count, such as "active on 998 of 1,000". */
+/**
+ * Prints the verdict on a change. In a cluster with edges the output ends with a count, such as
+ * "active on 998 of 1,000".
+ */
 
 import { type Report, reportChange } from '../../cli/changes.ts'
 import { CommandError, EXIT } from '../../cli/command-error.ts'
@@ -25,7 +28,10 @@ export interface Counting extends Context {
 export const NOT_EVERYWHERE = 'stored, but not active everywhere:'
 export const NOT_ON_EVERY_GATEWAY = 'stored, but not active on every gateway:'
 
-/** Reports a change, and then confirms it. `--json` prints one object, so that waits for the count, also if the command fails. */
+/**
+ * Reports a change, and then confirms it. `--json` prints one object, so its output waits for the
+ * count, even if the command fails.
+ */
 export async function reportAndConfirm(
   context: Context,
   report: Report,
@@ -46,17 +52,17 @@ export async function reportAndConfirm(
   }
 }
 
-/** An error with exit status 3. */
+/** Returns an error with exit status 3. */
 export function unsettled(...lines: readonly string[]): CommandError {
   return new CommandError(EXIT.unsettled, lines.join('\n'), null)
 }
 
-/** One for each gateway. */
+/** Returns one line for each gateway that is behind. */
 export function gatewayLines(behind: readonly NodesBehind[]): string[] {
   return behind.flatMap(({ nodes, why }) => nodes.map(node => `${node}: ${why}`))
 }
 
-/** For members that do not answer, and do not fail the command. */
+/** Returns warnings about members that do not respond. Such members do not fail the command. */
 export function unreachableWarnings({ behind }: Verdict): string[] {
   return behind
     .filter(({ obstacle }) => obstacle === 'unreachable')
@@ -70,8 +76,8 @@ export function printWarnings({ stderr }: Pick<Context, 'stderr'>, lines: readon
 }
 
 /**
- * For a cluster with edges: says on how many gateways the change is active.
- * @param check a last one, before it says that all is well
+ * Prints on how many gateways the change is active, in a cluster with edges.
+ * @param check runs last, before success is reported
  * @throws CommandError unless the verdict is `active`
  */
 export async function reportCount(

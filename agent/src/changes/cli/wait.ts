@@ -1,4 +1,4 @@
-/** A command asks the gateways until their verdict on its change is final. */
+/** Polls the gateways until the verdict on a command's change is final. */
 
 import { CommandError } from '../../cli/command-error.ts'
 import type { Context } from '../../cli/context.ts'
@@ -29,14 +29,17 @@ export interface Reports {
 
 const POLL_MS = 50
 const EDGES_POLL_MS = 150
-/** Edges that take so long have used up their time, so they may be busy and not off. */
+/**
+ * If the first report takes this long, some edges have timed out. They may be busy rather than
+ * down, so they are asked again.
+ */
 const SLOW_MS = 1_000
 /** A member that hangs delays each command by this time. */
 export const QUICK_MS = 400
 
 /**
- * Waits for the policy's timeout or the client's, whichever is longer.
- * @param reports default: those of all members and edges
+ * Polls for at most the policy's timeout or the client's, whichever is longer.
+ * @param reports by default, the reports of all members and edges
  * @throws CommandError if the gateways cannot be asked at all
  */
 export async function awaitVerdict(
@@ -86,7 +89,7 @@ export async function awaitVerdict(
   }
 }
 
-/** For a change that is still on its way, and no gateway says why. */
+/** Adds the time waited to the reason of a gateway on which the change is merely pending. */
 function withDuration(behind: Behind, waitedMs: number): Behind {
   if (behind.obstacle !== 'pending') return behind
   const rest = `${Math.round(waitedMs / 1000)} s; see "raft-nginx status"`
@@ -96,9 +99,11 @@ function withDuration(behind: Behind, waitedMs: number): Behind {
 }
 
 /**
- * The reports for a change of rules, which must not take long because one member hangs. They include the agent that is asked
- * and every member without shared memory. Null: the agent is older than version 1.2.
- * @param firstMs the members with shared memory are left out of the first report unless all answer in this time
+ * Reads the members' reports on a change of rules without waiting long for a member that hangs. The
+ * reports always include the agent that is asked and every member without shared memory. Returns
+ * null if the agent is older than version 1.2.
+ * @param firstMs the members with shared memory are left out of the first report unless all respond
+ * in this time
  */
 export async function memberReports({ client }: Asker, firstMs: number): Promise<Reports | null> {
   const read = async (timeoutMs: number): Promise<FleetRules | null> => {
@@ -120,7 +125,10 @@ export async function memberReports({ client }: Asker, firstMs: number): Promise
   return first && { first, read: () => read(client.timeoutMs) }
 }
 
-/** The agent that is asked, and the members without shared memory. Null: the agent is older than version 1.2. */
+/**
+ * Reads the reports of the agent that is asked and of the members without shared memory. Returns
+ * null if the agent is older than version 1.2.
+ */
 export function readWithoutMemory({ client }: Asker): Promise<FleetRules | null> {
   return client.get<FleetRules>(`${GATEWAYS_PATH}?only=without-memory`).catch((error: unknown) => {
     if (error instanceof CommandError && error.status === 404) return null

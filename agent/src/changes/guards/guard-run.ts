@@ -13,9 +13,9 @@ import {
   subjectOf,
 } from './guard.ts'
 
-/** Less than a command waits for a response by default. */
+/** The time limit of a guard that does I/O. It is shorter than a command's default timeout. */
 export const SLOW_GUARD_MS = 9_000
-/** The findings that a request gets for each reason. */
+/** The maximum number of findings that are returned for each reason. */
 const FINDINGS_MAX = 20
 
 export interface GuardSelection extends GuardRequest {
@@ -32,10 +32,10 @@ export interface GuardRunOptions {
 }
 
 interface SlowCheck {
-  /** The stored rules that it has judged. */
+  /** A fingerprint of the stored rules that the check was started with. */
   readonly basis: string
   readonly result: Promise<Observation[]>
-  /** Null while it runs. */
+  /** The result, or null while the check runs. */
   found: Observation[] | null
 }
 
@@ -49,7 +49,10 @@ export class GuardRun {
     this.#guards = options.guards.filter(guard => this.#reasonsOf(guard).length > 0)
   }
 
-  /** Waits for no I/O of a guard. Null: slow guards have begun; after `settled`, call it with a new plan. */
+  /**
+   * Runs the guards without waiting for their I/O. Returns null if a slow guard is still running:
+   * await `settled`, then call this again with a new plan.
+   */
   async check(plan: ChangePlan): Promise<Finding[] | null> {
     const concerned = await finishInTurns(changesByGuard(this.#guards, plan))
     const findings: Finding[] = []
@@ -91,7 +94,7 @@ export class GuardRun {
       })
       found.then(resolve, reject).finally(cancel)
     })
-    // `settled` reports the error, but may be called after it has come.
+    // `settled` reports the error, but may be called only after the promise has been rejected.
     result.catch(() => {})
     this.#slowChecks.set(guard, { basis: basisOf(changes), result, found: null })
     return null
@@ -128,7 +131,7 @@ export class GuardRun {
     return severity === 'refuse'
   }
 
-  /** The guard's reasons that are not off. */
+  /** Returns the guard's reasons that are not switched off. */
   #reasonsOf(guard: Guard): string[] {
     return Object.keys(guard.reasons).filter(reason => this.#severityOf(guard, reason) !== 'off')
   }
@@ -139,7 +142,7 @@ export class GuardRun {
   }
 }
 
-/** @param found all with one reason */
+/** @param found observations that all have the same reason */
 function findingsOf(
   found: readonly Observation[],
   severity: Severity,

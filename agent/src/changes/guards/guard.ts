@@ -13,7 +13,10 @@ import type { CommonFields } from '../../model/rules/api-types.ts'
 import type { Finding, Severity } from '../../model/rules/guards.ts'
 import type { RuleKind, RuleView } from '../../model/rules/kind.ts'
 
-/** A rule that the request adds, changes or removes. Null: it does not exist. */
+/**
+ * A rule that the request adds, changes or removes. A side is null if the rule does not exist
+ * there.
+ */
 export interface RuleDiff {
   readonly kind: string
   readonly id: string
@@ -21,34 +24,40 @@ export interface RuleDiff {
   readonly after: CommonFields | null
 }
 
-/** The rules around a change. */
+/** Gives a guard the rules before and after a request. */
 export interface GuardContext {
-  /** The stored rule, also if it is off. */
+  /** Returns the stored rule, even if it is switched off. */
   before<Rule extends CommonFields>(kind: RuleKind<Rule>, id: string): Rule | undefined
-  /** The same, after the whole request. */
+  /** Returns the rule as it will be after the whole request, even if it is switched off. */
   after<Rule extends CommonFields>(kind: RuleKind<Rule>, id: string): Rule | undefined
   /** The rules that will be active. */
   readonly rules: RuleView
-  /** The request is an undo or a rollback. */
+  /** Whether the request is an undo or a rollback. */
   readonly isRestoring: boolean
   /** The names of all members and edges. */
   gateways(): readonly string[]
-  /** Aborted when a slow guard has had its time. */
+  /** This signal aborts when a slow guard runs out of time. */
   readonly signal: AbortSignal
 }
 
 /** A finding as a guard reports it. The request decides whether it refuses. */
 export interface Observation extends Omit<Finding, 'severity' | 'refuses'> {
-  /** In place of `message` if the change is refused. */
+  /** This text replaces `message` if the change is refused. */
   readonly ifRefused?: string
   /** The stored rule has the same mistake, so strict mode does not refuse the change. */
   readonly isAccepted?: boolean
 }
 
 export interface Guard {
-  /** Its reason codes with their default severities. None is `refuse`: a released command must ask for that. */
+  /**
+   * The guard's reason codes with their default severities. None is `refuse`: a released command
+   * must ask for that.
+   */
   readonly reasons: Readonly<Record<string, Exclude<Severity, 'refuse'>>>
-  /** Called for every rule of an import, so it must be quick. */
+  /**
+   * Whether the guard checks this change. It is called for every rule of an import, so it must be
+   * quick.
+   */
   concerns(change: RuleDiff): boolean
   /**
    * A guard that does I/O returns a promise. Other writes go on meanwhile. A guard that computes for long returns `Work`.

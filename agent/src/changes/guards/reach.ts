@@ -1,9 +1,15 @@
-/** One id has one rule, whatever its group or mode. These guards notice a change that alters where and whether it applies. */
+/**
+ * These guards notice a change that alters where or whether a rule applies. An id has only one
+ * rule, so writing it with another group or mode replaces the old rule.
+ */
 import { ALL_GATEWAYS } from '../../model/rules/groups.ts'
 import { Groups } from '../active/groups.ts'
 import { type Guard, type RuleDiff, subjectOf } from './guard.ts'
 
-/** Off by default, since `rules count-only` does just that. */
+/**
+ * Reports a count-only rule that replaces an active one. It is off by default, since `rules
+ * count-only` does just that.
+ */
 const COUNT_ONLY_GUARD: Guard = {
   reasons: { REPLACED_BY_COUNT_ONLY: 'off' },
   concerns: ({ before, after }) =>
@@ -16,7 +22,10 @@ const COUNT_ONLY_GUARD: Guard = {
     })),
 }
 
-/** Off by default: only a command knows whether `--group` was left out. A ban must not fail, so it is exempt. */
+/**
+ * Reports a group's rule that is extended to all gateways. It is off by default, because only a
+ * command knows whether `--group` was left out. Bans are exempt, since a ban must not fail.
+ */
 const WIDENING_GUARD: Guard = {
   reasons: { GROUP_WIDENED: 'off' },
   concerns: ({ kind, before, after }) =>
@@ -61,7 +70,10 @@ const EMPTY_GROUP_GUARD: Guard = {
   },
 }
 
-/** A site's own pools follow their site, so one finding is enough. */
+/**
+ * Whether the rule is limited to a group. A site's own pools are skipped, because the site's
+ * finding covers them.
+ */
 function isLimited({ after }: RuleDiff): boolean {
   return after?.group !== undefined && !('site' in after && after.site)
 }

@@ -1,27 +1,34 @@
 /**
- * A change of the members is an entry of Raft's own, and cannot carry a record. So whoever proposes one first leaves its
- * origin here, and the leader of the moment records each difference (features/cluster/member-history.ts). That also works if
- * a leader removes itself, or fails.
+ * Notes who proposes a membership change. Such a change is a Raft configuration entry and cannot
+ * carry a history record. So the proposer first stores its origin here, and the current leader
+ * records each difference (features/cluster/member-history.ts). That also works if a leader removes
+ * itself or fails.
  */
 
 import type { Origin } from '../../model/history/api-types.ts'
 import type { MemberStatus, MembershipChange, NodeStatus } from '../../node/node-api.ts'
 import { commit, type RecordNode, Records } from '../../platform/records.ts'
 
-/** by ID */
+/** The members by ID. */
 export type KnownMembers = Readonly<
   Record<string, { readonly role: string; readonly raftBind: string }>
 >
 
-/** The members as the history has them. Missing before their first change. */
+/**
+ * The members as last recorded in the history. The record is missing before the first membership
+ * change.
+ */
 export const KNOWN_MEMBERS = new Records<KnownMembers>('history-members')
-/** by `VERB/ID`, such as `removed/gw2` */
+/** The origins of proposed membership changes, by `VERB/ID`, such as `removed/gw2`. */
 export const MEMBER_ORIGINS = new Records<Origin>('history-member-origins/')
 
-/** The origin of a change that was refused ends by itself. */
+/** Origins expire, so that a refused change leaves nothing behind. */
 const ORIGIN_TTL_MS = 60_000
 
-/** Call it directly before `changeMembership`. It does not wait, since the change may be what brings a majority back. */
+/**
+ * Stores the origin of a membership change. Call it directly before `changeMembership`. It does not
+ * wait for the commit, since the change may be what brings a majority back.
+ */
 export function noteMemberChange(
   node: Pick<RecordNode, 'propose'> & { status(): NodeStatus },
   change: MembershipChange,
@@ -32,7 +39,7 @@ export function noteMemberChange(
   if (role !== 'leader' || ids.length === 0) return
   const first = KNOWN_MEMBERS.set('', knownMembersOf(members), { ifIndex: 0 })
   const origins = ids.map(id => MEMBER_ORIGINS.set(id, origin, { ttlMs: ORIGIN_TTL_MS }))
-  // If they fail, the change is recorded without its author.
+  // If these writes fail, the change is recorded without its author.
   for (const operations of [[first], origins]) commit(node, operations).catch(() => false)
 }
 

@@ -1,35 +1,48 @@
-/** What the history needs for objects that are no rules: a feature's own way back, or the reason why there is none. */
+/**
+ * Defines how the history undoes objects other than rules: a feature supplies its own undo, or the
+ * user is told why there is none.
+ */
 import type { Operation } from '../../machine/kv/transaction.ts'
 import type { ChangedObject, Origin } from '../../model/history/api-types.ts'
 
 /** The client of a request to the history. */
 export interface Asker {
   readonly origin: Origin
-  /** Whether it may read or write this key of a client, also one of config sync. */
+  /** Whether the client may read or write this key, which may be a key of config sync. */
   may(access: 'read' | 'write', key: string): boolean
 }
 
 export interface WayBack {
-  /** For the transaction that records the new change. Their conditions fail if the objects change meanwhile. */
+  /**
+   * The operations for the transaction that records the undo. Their conditions fail if the objects
+   * change meanwhile.
+   */
   readonly operations: readonly Operation[]
-  /** What they change. */
+  /** The objects that the operations change. */
   readonly objects: readonly ChangedObject[]
-  /** What stays as it is, and why; one sentence each. */
+  /** One sentence for each object that stays unchanged, with the reason. */
   readonly left: readonly string[]
 }
 
 export interface OtherKind {
   readonly kind: string
   /**
-   * Plans to bring each object from `after` back to `before`; writes nothing. Also runs for a preview.
-   * @returns a text: why it is not possible now
+   * Plans to bring each object from `after` back to `before`; writes nothing. Also runs for a
+   * preview.
+   * @returns the plan, or a string that says why the undo is not possible now
    */
   planBack(objects: readonly ChangedObject[], asker: Asker): Promise<WayBack | string>
-  /** Adds to the objects of a difference what the history does not store, as far as the client may see it. */
+  /**
+   * Adds the details that the history does not store to the objects of a diff, as far as the client
+   * may see them.
+   */
   reveal(objects: readonly ChangedObject[], asker: Asker): Promise<ChangedObject[]>
 }
 
-/** Why undo and rollback leave an object of a kind that has no way back, and what an operator can do. */
+/**
+ * Explains why undo and rollback skip an object whose kind cannot be undone, and what an operator
+ * can do instead.
+ */
 export function whyLeft({ kind, id, before, after }: ChangedObject): string {
   const advice = ADVICE[kind]?.(id) ?? NO_ADVICE
   const { name: given } = after ?? before ?? {}

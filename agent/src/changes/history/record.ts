@@ -1,10 +1,13 @@
 /**
- * How a feature records a change: in the transaction that makes it, so there is never one without the other.
+ * Records a change in the transaction that makes it, so that neither exists without the other.
  *
- *     const objects = [{ kind: 'token', id: name, before: null, after: { role } }]       // no secret in them
- *     const number = await recordChange(node, { origin: originOf(request), objects }, [TOKENS.set(…)])
+ *     const objects = [{ kind: 'token', id: name, before: null, after: { role } }]       // no
+ * secret in them
+ *     const number = await recordChange(node, { origin: originOf(request), objects },
+ * [TOKENS.set(…)])
  *
- * It takes the place of `commit`. features/history reads, bounds and undoes what is recorded, and writes the journal's lines.
+ * `recordChange` takes the place of `commit`. features/history reads, bounds and undoes what is
+ * recorded, and writes the journal's lines.
  */
 import { randomBytes } from 'node:crypto'
 import { deflateRawSync } from 'node:zlib'
@@ -20,11 +23,11 @@ import { ENTRIES, type Entry, HEAD, OPEN, PARTS, type RecordedObject, readHead }
 
 export interface Draft extends Pick<Change, 'automatic' | 'undoes' | 'rollsBackTo'> {
   readonly origin: Origin
-  /** Each at most once. */
+  /** The changed objects, each listed at most once. */
   readonly objects: readonly RecordedObject[]
-  /** Default: made from the objects. */
+  /** By default, the summary is made from the objects. */
   readonly summary?: string
-  /** Default: now. */
+  /** By default, the current time is used. */
   readonly timeMs?: number
 }
 
@@ -38,9 +41,9 @@ export interface PreparedChange {
 
 type Node = Pick<RecordNode, 'query' | 'propose'>
 
-/** An agent does nothing else while it packs or reads one part. */
+/** The maximum size of one part. An agent does nothing else while it packs or reads a part. */
 const PART_BYTES_MAX = 256 * 1024
-/** The keys of a change, and its number and time. */
+/** The estimated bytes for a change's keys, number and time. */
 const OVERHEAD_BYTES = 200
 
 /**
@@ -57,8 +60,8 @@ export async function recordChange(
 }
 
 /**
- * For a change that cannot be part of a transaction, such as one of the members. It is active already, so a failure to
- * record it fails no request: the journal gets the change instead.
+ * Records a change that cannot be part of a transaction, such as a membership change. The change is
+ * active already, so a failure to record it fails no request: the journal gets the change instead.
  */
 export async function recordAfterwards(
   { node, log }: { readonly node: Node; readonly log: Logger },
@@ -75,7 +78,11 @@ export async function recordAfterwards(
   }
 }
 
-/** The slow half of `recordChange`, for a caller that holds up others during the second half. @throws WriteFailed */
+/**
+ * Does the slow first half of `recordChange`. It is separate for callers that block other writes
+ * during the second half.
+ * @throws WriteFailed
+ */
 export async function prepareChange(node: Node, draft: Draft): Promise<PreparedChange> {
   const { origin, objects: all, summary, timeMs = Date.now(), ...marks } = draft
   const change = { ...origin, ...outlineOf(all), ...(summary && { summary }), ...marks }
@@ -90,7 +97,9 @@ export async function prepareChange(node: Node, draft: Draft): Promise<PreparedC
   return { change, parts, bytes, operations: [OPEN.delete(parts.id)] }
 }
 
-/** The second half of `recordChange`. */
+/**
+ * Does the second half of `recordChange`: it numbers the change and commits it with the operations.
+ */
 export async function commitChange(
   node: Node,
   { change, parts, bytes, operations: own }: PreparedChange,
@@ -115,7 +124,8 @@ export async function commitChange(
       ],
     })
     if (outcome.kind === 'rows') return last
-    // Otherwise only the head has failed: another change has taken the number.
+    // If no operation of the caller failed, another change has taken the number, and the loop tries
+    // again.
     if (outcome.failures.some(({ operationIndex }) => operationIndex < operations.length))
       return null
   }

@@ -1,4 +1,4 @@
-/** What the history gets of a write of rules. restoring.ts is the way back. */
+/** Records a write of rules in the history. restoring.ts does the reverse. */
 import type { Work } from '../../lib/work.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
 import type { Change, Origin } from '../../model/history/api-types.ts'
@@ -13,14 +13,17 @@ import { FORMER_SECRETS, FORMER_SECRETS_DAYS, type Split, splitSecrets } from '.
 import type { RecordedObject } from './storage.ts'
 
 export interface Recorded {
-  /** for the history */
+  /** The author of the change, and the author's notes. */
   readonly origin: Origin
-  /** What the history gets in place of the changes of rules. */
+  /** The objects to record in place of the changed rules. */
   readonly recordedAs?: readonly RecordedObject[]
-  /** An undo or rollback. It is never staged, and drops a staged change that is in its way. */
+  /**
+   * This is set for an undo or rollback, which is never staged and drops a staged change that is in
+   * its way.
+   */
   readonly reverts?: {
     readonly marks: Pick<Change, 'undoes' | 'rollsBackTo'>
-    /** what the same transaction does to things other than rules */
+    /** The objects other than rules that the same transaction changes. */
     readonly objects: readonly RecordedObject[]
     readonly operations: readonly Operation[]
   }
@@ -32,9 +35,11 @@ export type Registered = CommonFields & {
 }
 type Writes = Iterable<readonly [name: string, rule: CommonFields | null]>
 
-/** In place of a rule that could not be read. */
+/** This is recorded in place of a rule that could not be read. */
 export const UNREADABLE = { unreadable: true }
-/** The leader makes these anew when a rule is restored. */
+/**
+ * These fields are not recorded, because the leader generates them again when a rule is restored.
+ */
 const FLEETING = ['serial', 'generation', 'previous', 'salt']
 const SECRETS_TTL_MS = FORMER_SECRETS_DAYS * 86_400_000
 const SECRETS_PER_ENTRY = 50
@@ -48,7 +53,8 @@ export class RuleRecorder {
   }
 
   /**
-   * Call it before the writes are stored; `commitChange` takes the result. Null: they are no change.
+   * Prepares the record for `commitChange`, or returns null if the writes change nothing. Call it
+   * before the writes are stored.
    * @throws WriteFailed
    */
   async prepare(
@@ -90,7 +96,7 @@ export class RuleRecorder {
           secrets.push(FORMER_SECRETS.set(before.digest, before.secrets, { ttlMs: SECRETS_TTL_MS }))
       }
     }
-    // The first server that registers creates its pool.
+    // The first backend that registers creates its pool.
     return { objects, secrets, isRegistration: hasNewServers && objects.length === 1 }
   }
 }
@@ -104,7 +110,10 @@ export function storedRule(
   return kind && rules.stored(kind).get(id)
 }
 
-/** @param name `kind/id` */
+/**
+ * Returns the rule `kind/id` as the history records it: without generated fields, and with its
+ * secrets split off.
+ */
 export function recordedState(name: string, rule: object | null): Split | null {
   if (rule === null) return null
   const lasting = Object.entries(rule).filter(
@@ -119,7 +128,7 @@ function objectOf(
   before: Split | null,
   after: Split | null,
 ): RecordedObject[] {
-  // The cache is purged again, though only the generation changes.
+  // A repeated purge is recorded, although only its generation changes.
   if (kind !== 'purge' && JSON.stringify(before) === JSON.stringify(after)) return []
   const digests = (before?.digest ?? after?.digest) && {
     digests: { before: before?.digest, after: after?.digest },
@@ -127,7 +136,10 @@ function objectOf(
   return [{ kind, id, before: before?.open ?? null, after: after?.open ?? null, ...digests }]
 }
 
-/** Registered servers come and go by themselves. Only the state that an operator gives one is a change; its id is `POOL ADDRESS`. */
+/**
+ * Returns the state changes that an operator made to registered backends, with ids of the form
+ * `POOL ADDRESS`. Backends that merely come and go are not recorded.
+ */
 function changedStates(
   pool: string,
   before: Registered | null,

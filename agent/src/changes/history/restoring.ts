@@ -1,4 +1,4 @@
-/** The rules as the history sees them: who may see and restore a recorded one, and the changes that bring it back. */
+/** Decides who may see and restore a recorded rule, and plans the changes that restore it. */
 import { isDeepStrictEqual } from 'node:util'
 import type { Work } from '../../lib/work.ts'
 import type { RuleChange, RuleFields } from '../../model/rules/api-types.ts'
@@ -20,11 +20,14 @@ export type Side = 'before' | 'after'
 
 interface Restoration {
   readonly changes: RuleChange[]
-  /** from the active rules to the restored ones */
+  /** The differences from the active rules to the restored ones. */
   readonly objects: RecordedObject[]
 }
 
-/** Whether a token owns the rule, or with `read` may list it, both before and after. False for what is no rule. */
+/**
+ * Whether a token owns the rule, or with `read` may list it, both before and after. Returns false
+ * for an object that is not a rule.
+ */
 export function mayAccess(
   kinds: readonly RuleKind[],
   rights: RuleRights,
@@ -54,7 +57,10 @@ export class RuleRestorer {
     return this.#rules.kinds.some(({ name }) => name === kind)
   }
 
-  /** Why the rule cannot be restored, for a sentence that names it; null if it can. */
+  /**
+   * Returns why the rule cannot be restored, as a clause for an error message, or null if it can
+   * be.
+   */
   obstacle(object: RecordedObject): string | null {
     if (object.kind === 'purge') return 'a cache purge cannot be undone'
     if (isDeepStrictEqual(object.before, UNREADABLE)) return 'it was invalid'
@@ -62,7 +68,7 @@ export class RuleRestorer {
     return isGone ? 'the server is no longer registered' : null
   }
 
-  /** Whether the stored rule is as on that side of the change. */
+  /** Whether the stored rule equals the given side of the change. */
   isAs(object: RecordedObject, side: Side): boolean {
     const now = this.#now(object)
     const then = this.#then(object, side)
@@ -71,9 +77,10 @@ export class RuleRestorer {
   }
 
   /**
-   * The changes that give each rule its `before`. They fail if one of the rules changes meanwhile.
-   * @param secrets where the former ones are; null: the caller must not get them
-   * @returns a text: why it is not possible
+   * Plans the changes that restore each rule to its `before`. They fail if one of the rules changes
+   * meanwhile.
+   * @param secrets the store of former secrets; null if the caller must not get them
+   * @returns the plan, or a string that says why restoring is not possible
    */
   async plan(
     objects: readonly RecordedObject[],
@@ -108,7 +115,8 @@ export class RuleRestorer {
       objects.push({ kind, id, before: now?.open ?? null, after, digests })
       if (kind === 'registered') continue
       const secrets = former.get(digests.after ?? '') ?? now?.secrets ?? []
-      // A write keeps the mark of a file unless it is null.
+      // A write keeps the stored `applied` (the file that owns the rule) unless it sets that field
+      // to null.
       const rule = after && ({ applied: null, ...joinSecrets(after, secrets) } as object)
       const index = storedRule(this.#rules, kind, id)?.index ?? 0
       changes.push({ kind, id, rule: rule as RuleFields | null, index })
@@ -140,7 +148,7 @@ export class RuleRestorer {
     return recordedState(id, server ? { state: server.state } : null)
   }
 
-  /** A rule that would have expired by now counts as none. */
+  /** Returns one side of a recorded change, or null if that rule would have expired by now. */
   #then(object: RecordedObject, side: Side): RecordedObject['before'] {
     const { expires } = object[side] ?? {}
     return typeof expires === 'string' && Date.parse(expires) <= this.#nowMs ? null : object[side]

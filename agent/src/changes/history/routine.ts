@@ -4,19 +4,22 @@
  */
 import type { ChangedObject, Origin } from '../../model/history/api-types.ts'
 
-/** So many such changes in a minute, all with the same author and notes, are no person's. */
+/**
+ * More bans or purges than this in one minute, all with the same author and notes, are taken to
+ * come from a program.
+ */
 const PER_MINUTE_MAX = 10
 const ADDRESSES_MAX = 10
-/** One visitor: an address, or an IPv6 network of at least 64 bits. */
+/** Matches one visitor: an address, or an IPv6 network with a prefix of at least 64 bits. */
 const ONE_VISITOR = /^[^/]+$|\/(?:6[4-9]|[7-9]\d|1\d\d)$/
 
 export class RoutineJudge {
   #minute = 0
-  /** in this minute and the one before, by origin */
+  /** The number of changes by origin, in this minute and in the previous one. */
   #counts = new Map<string, number>()
   #earlier = new Map<string, number>()
 
-  /** @param isScoped the author is a token with scopes */
+  /** @param isScoped whether the author is a token with scopes */
   isRoutine(
     objects: readonly ChangedObject[],
     origin: Origin,

@@ -1,11 +1,14 @@
 /**
- * The secrets in rules, which the history must not hold: hashes of passwords, values of headers with names such as
- * `Authorization`, also in conditions, URLs with credentials, and the queries of health checks.
+ * Separates a rule from its secrets, which the history must not hold: hashes of passwords, values
+ * of headers with names such as `Authorization`, also in conditions, URLs with credentials, and the
+ * queries of health checks.
  *
- * The history has a rule with `(hidden)` in their places, and a digest of them all. To restore that rule, undo takes the
- * secrets from the active rule if they have that digest. Otherwise it looks among the former secrets, which no route returns:
+ * The history has a rule with `(hidden)` in their places, and a digest of them all. To restore that
+ * rule, undo takes the secrets from the active rule if they have that digest. Otherwise it looks
+ * among the former secrets, which no route returns:
  *
- *     \0rules-former-secrets/DIGEST    ["$6$…","Bearer …"]    for 7 days after a change has replaced them
+ *     \0rules-former-secrets/DIGEST    ["$6$…","Bearer …"]    for 7 days after a change has
+ * replaced them
  */
 import { hash } from 'node:crypto'
 import { HIDDEN, SECRET_HEADER } from '../../model/sites/secrets.ts'
@@ -14,7 +17,7 @@ import { Records } from '../../platform/records.ts'
 export const FORMER_SECRETS = new Records<readonly string[]>('rules-former-secrets/')
 export const FORMER_SECRETS_DAYS = 7
 
-/** The fields of canaries and limits with `NAME=VALUE`. */
+/** These fields of canaries and limits have the form `NAME=VALUE`. */
 const CONDITIONS = ['header', 'cookie', 'match']
 
 type Fields = Readonly<Record<string, unknown>>
@@ -22,11 +25,11 @@ type Fields = Readonly<Record<string, unknown>>
 export interface Split {
   readonly open: Fields
   readonly secrets: readonly string[]
-  /** Missing: the rule has none. */
+  /** The digest of the secrets, or undefined if the rule has none. */
   readonly digest: string | undefined
 }
 
-/** @param name `kind/id` */
+/** Replaces the secrets of the rule `kind/id` with `HIDDEN`, and returns them separately. */
 export function splitSecrets(name: string, rule: Fields): Split {
   const secrets: string[] = []
   const open = withSecrets(rule, '', secret => {
@@ -43,7 +46,10 @@ export function joinSecrets(open: Fields, secrets: readonly string[]): Fields {
   return withSecrets(open, '', () => rest.next().value ?? HIDDEN)
 }
 
-/** @param field the name under which `fields` stands */
+/**
+ * Copies `fields`, passing each secret through `replace`.
+ * @param field the key of `fields` in its parent object
+ */
 function withSecrets(fields: Fields, field: string, replace: (secret: string) => string): Fields {
   const copy = (value: unknown, name: string): unknown => {
     if (typeof value === 'string') {
@@ -56,7 +62,10 @@ function withSecrets(fields: Fields, field: string, replace: (secret: string) =>
   return Object.fromEntries(Object.entries(fields).map(([name, each]) => [name, copy(each, name)]))
 }
 
-/** The open beginning of a text whose rest is a secret, or `HIDDEN` in its place. Null: it has no secret. */
+/**
+ * Returns the public prefix of a text whose rest is a secret (or `HIDDEN`), or null if the text has
+ * no secret.
+ */
 function beforeSecret(outer: string, name: string, text: string): string | null {
   if (outer === 'users') return ''
   if (outer === 'headers' || outer === 'requestHeaders' || outer === 'params')

@@ -1,13 +1,16 @@
 /**
  * The records of the history:
  *
- *     \0history-head              {"last":412,"timeMs":…,"people":{"first":0,"next":97,"bytes":…},"programs":{…}}
+ *     \0history-head
+ * {"last":412,"timeMs":…,"people":{"first":0,"next":97,"bytes":…},"programs":{…}}
  *     \0history/people/96         the change with the number 412, without its objects
- *     \0history-parts/ID/0        its objects before and after, compressed; a large change has many parts
+ *     \0history-parts/ID/0        its objects before and after, compressed; a large change has many
+ * parts
  *     \0history-open/ID           parts are being written, and no change has them yet
  *
- * There are two lanes, each with its own bound, so the routine of programs pushes out nothing that people have done. A lane
- * has no gaps, and numbers and times rise along it.
+ * Changes are kept in two lists, called lanes: one for people and one for programs. Each has its
+ * own size limit, so routine changes by programs never push out changes by people. A lane has no
+ * gaps, and numbers and times rise along it.
  */
 
 import type { Change, ChangedObject } from '../../model/history/api-types.ts'
@@ -17,16 +20,19 @@ export const LANES = ['people', 'programs'] as const
 export type LaneName = (typeof LANES)[number]
 
 export interface Lane {
-  /** positions of its oldest change, and of the next one */
+  /**
+   * `first` is the position of the lane's oldest change, and `next` the position for the next
+   * change.
+   */
   readonly first: number
   readonly next: number
   readonly bytes: number
-  /** The newest change that it has dropped. */
+  /** The newest change that the lane has dropped. */
   readonly forgotten?: Pick<Change, 'number' | 'time'>
 }
 
 export interface Head extends Readonly<Record<LaneName, Lane>> {
-  /** number and time of the last change */
+  /** The number of the last change. `timeMs` is its time. */
   readonly last: number
   readonly timeMs: number
 }
@@ -34,28 +40,28 @@ export interface Head extends Readonly<Record<LaneName, Lane>> {
 export interface Entry {
   readonly change: Change
   readonly parts: { readonly id: string; readonly count: number }
-  /** with its parts */
+  /** The size of the entry, including its parts. */
   readonly bytes: number
 }
 
 export interface RecordedObject extends ChangedObject {
-  /** Of the secrets that `before` and `after` leave out. No route returns them. */
+  /** The digests of the secrets that `before` and `after` leave out. No route returns them. */
   readonly digests?: Partial<Record<'before' | 'after', string | undefined>>
 }
 
 export const HEAD = new Records<Head>('history-head')
-/** by `LANE/POSITION` */
+/** The changes, by `LANE/POSITION`. */
 export const ENTRIES = new Records<Entry>('history/')
-/** by `ID/NUMBER`: a list of `RecordedObject` as JSON, deflated */
+/** The parts of changes, by `ID/NUMBER`. Each is a deflated JSON list of `RecordedObject`. */
 export const PARTS = new Records<Buffer>('history-parts/')
-/** by ID */
+/** The sets of parts that are still being written, by ID. */
 export const OPEN = new Records<{ readonly timeMs: number; readonly count: number }>(
   'history-open/',
 )
 
 const EMPTY: Lane = { first: 0, next: 0, bytes: 0 }
 
-/** `index` is that of the record; 0: there was no change yet. */
+/** Reads the head and the log index of its record. The index is 0 before the first change. */
 export async function readHead(node: RecordReader): Promise<{ head: Head; index: number }> {
   const record = await HEAD.get(node)
   const head = record?.json() ?? { last: 0, timeMs: 0, people: EMPTY, programs: EMPTY }

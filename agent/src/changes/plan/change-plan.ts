@@ -31,28 +31,36 @@ import {
 /** A rule may end while a long import is under way. An earlier end is a mistake, or shows a wrong clock. */
 const JUST_ENDED_MS = 300_000
 
-/** Serials follow the time, so that a cluster that was restored from a backup uses no generation of a cache again. */
+/**
+ * Returns the first serial for a time. Serials follow the clock, so that a cluster restored from a
+ * backup never reuses a cache generation.
+ */
 export function serialAt(unixMs: number): number {
   return unixMs * CHANGES_MAX
 }
 
-/** Without an agent's `RuleSet`, `snapshotOf` makes them of a list. */
+/**
+ * The stored rules that a plan reads: an agent's `RuleSet`, or what `snapshotOf` builds from a
+ * list.
+ */
 export type StoredRules = Pick<RuleSet, 'kinds' | 'faults' | 'stored' | 'all' | 'reviewerOf'>
 
 export class ChangePlan implements RuleView {
-  /** by `kind/id`; null deletes */
+  /** The rules to write, by `kind/id`. Null deletes a rule. */
   readonly writes = new Map<string, CommonFields | null>()
   /** The unix sockets to which the written rules send visitors. */
   readonly sockets: NamedSocket[] = []
-  /** What looks like a mistake: see platform/strict.ts. Complete after `finish`. */
+  /**
+   * Warnings about likely mistakes (see platform/strict.ts). The list is complete after `finish`.
+   */
   readonly warnings: string[] = []
-  /** A rule no longer has the `index` that its change names. */
+  /** Whether a rule no longer has the `index` that its change expects. */
   isOutdated = false
-  /** The rules were stored once, and come back as they were. */
+  /** Whether the plan restores rules exactly as they were once stored. */
   isRestoring = false
-  /** of the cluster */
+  /** The cluster's feature level. */
   featureLevel: number = featureLevelOf(THIS_RELEASE)
-  /** of the next change */
+  /** The serial for the next change. */
   serial: number
   readonly #rules: StoredRules
   readonly #nowMs: number
@@ -63,7 +71,7 @@ export class ChangePlan implements RuleView {
   #unchanged = 0
   #required: ReadonlyMap<string, string> | undefined
 
-  /** @param rights null: all */
+  /** @param rights the author's rights; null if they are unlimited */
   constructor(rules: StoredRules, serial: number, nowMs: number, rights: RuleRights | null = null) {
     this.#rights = rights
     this.#rules = rules
@@ -93,7 +101,10 @@ export class ChangePlan implements RuleView {
     this.#put(kind, id, rule, old)
   }
 
-  /** What the stored rule already has blocks no write. */
+  /**
+   * Collects a rule's warnings, except those that the stored rule already has: they must not block
+   * a write.
+   */
   #noteWarnings(
     kind: RuleKind,
     id: string,
@@ -104,7 +115,8 @@ export class ChangePlan implements RuleView {
     const known = found.length > 0 ? warningsOf(kind, id, old && { ...old, off: false }) : []
     this.warnings.push(...found.filter(warning => !known.includes(warning)))
     const former = rule === null && old === undefined && kind.formerId?.(id)
-    // It is not removed instead: a client may repeat a removal whose response was lost.
+    // The rule with the former id is not removed instead, because a client may repeat a removal
+    // whose response was lost.
     if (
       former &&
       this.#rules.stored(kind).has(former) &&
@@ -115,7 +127,9 @@ export class ChangePlan implements RuleView {
       )
   }
 
-  /** For a rule that an earlier plan has completed and allowed. @param name `kind/id` */
+  /**
+   * Adds the rule `kind/id` without checks, because an earlier plan has completed and allowed it.
+   */
   addAsIs(name: string, rule: CommonFields | null): void {
     if (rule === null && this.#rules.faults.has(name)) {
       this.writes.set(name, null)
@@ -152,7 +166,10 @@ export class ChangePlan implements RuleView {
     return { written: this.writes.size - removed, removed, unchanged: this.#unchanged }
   }
 
-  /** Why a change does not fit the rules as they will be; null if it does. @param rule null: removed, or off */
+  /**
+   * Returns why a change conflicts with the planned rules, or null if it does not.
+   * @param rule null if the rule is removed or switched off
+   */
   conflictOf(kind: RuleKind, id: string, rule: CommonFields | null): string | null {
     return (
       kind.conflict?.(id, rule, this) ??
@@ -172,19 +189,22 @@ export class ChangePlan implements RuleView {
     }
   }
 
-  /** The stored rule, also if it is off. */
+  /** Returns the stored rule, even if it is switched off. */
   before(kindName: string, id: string): CommonFields | undefined {
     const kind = this.#rules.kinds.find(({ name }) => name === kindName)
     return kind && this.#rules.stored(kind).get(id)?.rule
   }
 
-  /** The same, once the plan is written. */
+  /** Returns the rule as it will be once the plan is written. */
   after(kindName: string, id: string): CommonFields | undefined {
     const written = this.writes.get(`${kindName}/${id}`)
     return written === undefined ? this.before(kindName, id) : (written ?? undefined)
   }
 
-  /** What happens to each rule that these changes name. @param changes that were added */
+  /**
+   * Describes what happens to each rule that the changes name. The changes must have been added to
+   * the plan.
+   */
   describe(changes: readonly RuleChange[]): PlannedChange[] {
     const described = new Map<string, PlannedChange>()
     for (const { kind, id: given, rule } of changes) {
@@ -226,7 +246,7 @@ export class ChangePlan implements RuleView {
     throw new NeedsLevel(featureLevelOf(part.since), aboutRule(kind, id, needsUpgrade(part)))
   }
 
-  /** The first rule that this rule requires, and that will not be active. */
+  /** Returns the first rule that this rule requires, and that will not be active. */
   missingFor(kind: RuleKind, rule: CommonFields): { kind: string; id: string } | undefined {
     const { kinds } = this.#rules
     const required = kind.requires?.(rule) ?? []
@@ -234,7 +254,10 @@ export class ChangePlan implements RuleView {
     return missing && { kind: missing[0], id: missing[1] }
   }
 
-  /** What this rule requires and lacks; for a removal, which rule requires it. */
+  /**
+   * Returns an error message if the rule requires a missing rule, or if a removed rule is still
+   * required.
+   */
   #unmet(kind: RuleKind, id: string, rule: CommonFields | null): string | null {
     const { kinds } = this.#rules
     if (rule !== null) {
@@ -257,7 +280,7 @@ export class ChangePlan implements RuleView {
 
   #requireStored(rights: RuleRights | null, kind: RuleKind, id: string): void {
     if (rights === null) return
-    // Nobody knows whose a rule is that cannot be read.
+    // The owner of an unreadable rule is unknown, so the rights must cover its id.
     if (this.#rules.faults.has(`${kind.name}/${id}`)) rights.requireId(kind.name, id)
     rights.requireStored(kind, id, this.#rules.stored(kind).get(id)?.rule)
   }
@@ -329,7 +352,7 @@ function actionOf(before: object | null, after: object | null): PlannedChange['a
   return before === null ? 'add' : 'change'
 }
 
-/** By `kind/id`: a rule that requires it. */
+/** Maps the `kind/id` of each required rule to one rule that requires it. */
 function requiredIn(kinds: readonly RuleKind[], view: RuleView): Map<string, string> {
   const users = new Map<string, string>()
   for (const kind of kinds.filter(({ requires }) => requires)) {

@@ -1,13 +1,16 @@
-/** What the columns of address lists mean. Keys of JSON objects are columns too. */
+/**
+ * Recognizes the columns of an address list by their titles. The keys of JSON objects count as
+ * columns too.
+ */
 
 import { mayBeLength, mayBeSwitch, mayBeTime } from '../cell-values.ts'
 import { startsWithAddress } from './spellings.ts'
 
 /** One line, row or object of a list. */
 export interface Item {
-  /** such as `line 7` */
+  /** The item's position in the file, such as `line 7`. */
   readonly place: string
-  /** without empty ones; a column may have several values */
+  /** The cells that are not empty. A column may have several values. */
   readonly cells: readonly Cell[]
   readonly fault?: string | undefined
   readonly warning?: string | undefined
@@ -42,7 +45,10 @@ const ROLES = {
   scope: either('scope'),
   simulated: either('simulated'),
   iocType: either('ioctype'),
-  /** They say who has an address, or why and since when it is listed. None changes which addresses are meant. */
+  /**
+   * These columns say who has an address, or why and since when it is listed. None changes which
+   * addresses are meant.
+   */
   describes: either(`
     id uuid (?:alert|ioc)id source origin machine name label set tags? categor(?:y|ies) e?mail owner org(?:anization)? isp
     country(?:code|name)? cc alpha2code continent region(?:id)? city postal(?:code)? zip(?:code)? rir registry
@@ -56,7 +62,7 @@ const ROLES = {
 
 export type Role = keyof typeof ROLES
 
-/** `First Seen`, `first_seen` and `firstSeen` are one title. */
+/** Normalizes a title, so that `First Seen`, `first_seen` and `firstSeen` are equal. */
 export function wordOf(title: string): string {
   return title.toLowerCase().replace(/[^\p{L}\p{N}]/gu, '')
 }
@@ -64,7 +70,7 @@ export function wordOf(title: string): string {
 const known = new Map<string, Role | null>()
 const KNOWN_MAX = 1000
 
-/** Null: the column is not understood. */
+/** Returns the role of a column, or null if its title is unknown. */
 export function roleOf(title: string): Role | null {
   const found = known.get(title)
   if (found !== undefined) return found
@@ -91,15 +97,15 @@ function isNetwork([title, value]: Cell): boolean {
   return role === 'address' && (startsWithAddress(value) ? /[/-]/.test(value) : mayBeLength(value))
 }
 
-/** Values of the columns, in lower case. */
+/** The known values of columns, in lower case. */
 export const WORDS = {
   deny: either(
     'ban(?:ned)? den(?:y|ied) block(?:ed)? drop reject (?:black|block|deny)_?list(?:ed)?',
   ),
   allow: either('allow(?:ed)? accept permit (?:white|allow)_?list(?:ed)?'),
-  /** what other products do in place of a ban */
+  /** Other products take these actions in place of a ban. */
   otherAction: either('captcha (?:js_|managed_)?challenge throttle log count monitor'),
-  /** a `type` that is no action */
+  /** These values of a `type` column name a form of address, not an action. */
   family: either('ip(?:v[46])? cidr range network address'),
   yes: either('true yes y on 1'),
   no: either('false no n off 0'),

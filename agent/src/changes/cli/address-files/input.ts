@@ -18,7 +18,10 @@ export async function readList(
   return read
 }
 
-/** The networks of a file, each once and in its one spelling. @throws CommandError unless there are some, and all are valid */
+/**
+ * Returns the networks of a file, normalized and without duplicates.
+ * @throws CommandError if the file has no networks, or an invalid one
+ */
 export async function readNetworks(
   context: Context,
   file: string,

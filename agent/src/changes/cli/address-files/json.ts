@@ -1,12 +1,17 @@
-/** Lists in JSON, and in JSON Lines. One walk serves all publishers: an address inherits the columns of the objects around it. */
+/**
+ * Reads lists in JSON and JSON Lines. One walk serves all publishers: an address inherits the
+ * columns of the objects around it.
+ */
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import { type Cell, type Item, roleOf, WORDS, wordOf } from './columns.ts'
 import { startsWithAddress } from './spellings.ts'
 
-/** Keys that only wrap the entries. ThreatFox has numbers. */
+/** These keys only wrap the entries. ThreatFox uses numbers as such keys. */
 const WRAPPERS =
   /^(?:values|properties|regions|results?|data|items|entries|list|new|ipset|configuration|\d+)$/
-/** Keys beside the entries that are not about any of them. `deleted` has CrowdSec's ended decisions. */
+/**
+ * These keys describe the response, not its entries. `deleted` has CrowdSec's expired decisions.
+ */
 const ENVELOPE = /^(?:meta(?:data)?|messages|resultinfo|deleted)$/
 const DEPTH_MAX = 16
 
@@ -23,7 +28,7 @@ export function looksLikeJson(text: string): boolean {
   return /^\s*(?:\{|\[(?![\da-f]*:)|null\s*$)/i.test(text)
 }
 
-/** @throws Error */
+/** @throws Error if the text is not valid JSON or is nested too deeply */
 export function readJson(text: string): JsonList {
   const json = parseDocuments(text)
   const items: Item[] = []
@@ -92,7 +97,9 @@ function isDecision(object: JsonObject): boolean {
   return 'value' in object && ('duration' in object || ('scope' in object && 'type' in object))
 }
 
-/** Each of its services is a key, beside SSH keys and domains. */
+/**
+ * Recognizes GitHub's list, which has a key for each service, beside keys for SSH keys and domains.
+ */
 function isGitHub(object: JsonObject): boolean {
   return 'verifiable_password_authentication' in object || 'hooks' in object
 }

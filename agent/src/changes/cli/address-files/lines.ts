@@ -1,4 +1,6 @@
-/** Lists without titles. Each line is read alone, so joined files may mix the formats. */
+/**
+ * Reads lists without column titles. Each line is read alone, so joined files may mix the formats.
+ */
 import { type Cell, type Item, WORDS } from './columns.ts'
 import { type List, quoted } from './meaning.ts'
 import { mayBeLength, readPlain } from './plain-line.ts'
@@ -12,16 +14,17 @@ const RANGE = `${ADDRESS}${DASH}${ADDRESS}`
 
 const NOTHING: readonly RegExp[] = [
   /^(?:[#;]|\/\/|[ ,"]*$|"?sep=)/,
-  // Tor's exit-addresses
+  // Tor's exit-addresses file has these lines around each address.
   /^(?:ExitNode|Published|LastStatus|Downloaded|@type) /,
-  // ipset save
+  // `ipset save` begins a set with this line.
   /^create \S+ (?:hash|bitmap):/,
-  // a registry's version, sums and AS numbers
+  // An address registry's file has lines for its version, totals and AS numbers.
   /^(?:[\d.]+\|[a-z]+\||[a-z]+\|\*\||[a-z]+\|\w*\|asn\|)/,
   /^real_ip_(?:header|recursive) /,
-  // nginx's geo, whose entries with 0 are refused as possible exceptions
+  // These lines frame nginx's `geo` block. Entries with the value 0 are refused, since they may be
+  // exceptions.
   /^(?:geo (?:\$(?:binary_)?remote_addr )?\$\w+ ?\{|default 0;|\})$/,
-  // Apache. Lines for the other list are refused, so their order does not count.
+  // Apache's ordering does not matter here, because lines for the opposite list are refused.
   /^(?:order (?:allow, ?deny|deny, ?allow)|<\/?require(?:all|any)>)$/i,
 ]
 
@@ -36,15 +39,15 @@ const FORMATS: readonly Format[] = [
     /^require all (granted|denied)$/i,
     ([, word = ''], list) => accessRule(/^g/i.test(word) ? 'allow' : 'deny', ['all'], '', list),
   ],
-  // nginx's geo
+  // This is an entry of nginx's `geo` block.
   [/^([\da-f.:/-]+) 1; ?(?:#(.*))?$/i, ([, address = '', note = '']) => noted([address], note)],
-  // the rules of Emerging Threats for Suricata and Snort
+  // This is an Emerging Threats rule for Suricata or Snort.
   [/^(?:alert|drop) \w+ \[([^\]]*)\] any -> (?:.*?msg: ?"([^"]*)")?/, signature],
-  // eMule's ipfilter.dat
+  // This is a line of eMule's ipfilter.dat.
   [new RegExp(String.raw`^(${RANGE}) ?, ?(\d{1,3}) ?,(.*)$`, 'i'), filterLine],
-  // PeerGuardian's P2P
+  // This is PeerGuardian's P2P format.
   [/^(.*):([\d.]{7,15} ?- ?[\d.]{7,15})$/, ([, name = '', range = '']) => noted([range], name)],
-  // a geofeed, RFC 8805
+  // This is a geofeed (RFC 8805).
   [
     new RegExp(String.raw`^(${ADDRESS}(?:/\d+)?),([A-Z]{2}|),([^,]*),([^,]*)(?:,[^,]*)?$`, 'i'),
     geofeed,
@@ -73,7 +76,10 @@ function readLine(content: string, list: List, hasCounts: boolean): Found[] {
   return readPlain(content, hasCounts)
 }
 
-/** IPsum and many scripts write a count behind each address. They are no lengths of prefixes if most of them cannot be. */
+/**
+ * Whether the numbers after the addresses are counts, as IPsum and many scripts write them. That is
+ * assumed if most of them cannot be prefix lengths.
+ */
 function isCounted(lines: readonly string[]): boolean {
   const rows = lines.slice(0, 1000).flatMap(line => {
     const [, address, number] = /^([\d.]+)[\t ,;|]+(\d+)\s*$/.exec(line) ?? []
@@ -171,7 +177,7 @@ function signature([, addresses = '', message = '']: readonly string[]): Found[]
   return noted(addresses.split(/ ?, ?/), message)
 }
 
-/** Levels from 128 on are let through. */
+/** Reads a line of ipfilter.dat, in which a level of 128 or more allows the range. */
 function filterLine([, range = '', level, name = '']: readonly string[]): Found[] {
   return noted([range], name, [['action', Number(level) < 128 ? 'deny' : 'allow']])
 }

@@ -13,7 +13,7 @@ export type List = 'deny' | 'allow'
 export interface Reading {
   readonly list: List
   readonly isCrowdSec: boolean
-  /** lifetimes count from here */
+  /** The time from which durations are counted. */
   readonly nowMs: number
 }
 
@@ -25,7 +25,11 @@ const SCOPED = /^([a-f]*[g-z][a-z]*):(.*)$/is
 const ONLY_END = /^(?:duration|expiration|expires|for)$/i
 const DATE = /^\d{4}-\d\d-\d\d(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?) ?(Z|UTC|[+-]\d\d:?\d\d)?)?$/
 
-/** Null: it has ended, is switched off, is about no address, or is not meant for this list. @throws Error */
+/**
+ * Returns the networks and rule fields of an item. Returns null if the item has expired, is
+ * disabled, is not about an address, or belongs to another list.
+ * @throws Error if a cell is not understood
+ */
 export function meaningOf(
   item: Item,
   reading: Reading,
@@ -59,7 +63,10 @@ export function meaningOf(
   return { networks, rule, warning }
 }
 
-/** Lists also use these titles for notes, such as the status "confirmed", or the person whom a report is "from". */
+/**
+ * Whether a cell is only a note despite its title, such as the status "confirmed", or the person
+ * whom a report is "from".
+ */
 function isRemark(role: Role, [title, value]: Cell, item: Item): boolean {
   const word = value.toLowerCase()
   if (/^from$/i.test(title)) return !/\d|:/.test(value)
@@ -136,7 +143,7 @@ function isMeant(roles: Roles, { list, isCrowdSec }: Reading): boolean {
   )
 }
 
-/** Unix time in ms; undefined: never. A time without a zone is UTC. */
+/** Returns the expiry time in Unix ms, or undefined for "never". A time without a zone is UTC. */
 function endOf(cell: Cell, nowMs: number): number | undefined {
   const [, text] = cell
   if (WORDS.never.test(text.toLowerCase())) return undefined
@@ -153,7 +160,7 @@ function endOf(cell: Cell, nowMs: number): number | undefined {
   throw unknownValue(cell, 'a duration such as 4h or 7d, or a time such as 2030-01-31T12:00Z')
 }
 
-/** The addresses of an item, each as one text. */
+/** Joins an item's address, range and length cells into one text per address or range. */
 function textsOf({ address = [], first = [], last = [], length = [] }: Roles): string[] {
   // A column `prefix` or `cidr` has a network in one file, and only its length in another.
   const isLength = ([, value]: Cell) => !startsWithAddress(value) || isNetmask(value)

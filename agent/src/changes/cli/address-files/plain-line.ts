@@ -1,4 +1,7 @@
-/** A line that begins with its address. What follows is a note, unless it could change which addresses are meant. */
+/**
+ * Reads a line that begins with an address. The rest of the line is a note, unless it could change
+ * which addresses are meant.
+ */
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import { isOneAddress, parseNetwork } from '../../../model/network.ts'
 import { type Cell, type Item, WORDS } from './columns.ts'
@@ -10,17 +13,20 @@ type Found = Omit<Item, 'place'>
 const GAP = String.raw`[\s,;|]`
 const MASK = String.raw`255(?:\.\d{1,3}){3}`
 const END = `(?=${GAP}|$)`
-/** Each gives the address in a spelling of `networksOf`. The first that matches counts. */
+/**
+ * Each pattern rewrites the start of a line into a form that `networksOf` reads. The first match
+ * wins.
+ */
 const STARTS: readonly (readonly [RegExp, string])[] = [
   [`(${ADDRESS})${DASH}(${ADDRESS})`, '$1-$2'],
-  // DShield: first, last and the length of the prefix
+  // DShield writes the first address, the last address and the prefix length.
   [String.raw`(${ADDRESS})\s(${ADDRESS})\s\d{1,2}(?:\s\d+)?`, '$1-$2'],
   [`(${ADDRESS})(?:${GAP}{1,2}(?:(?:net)?mask )?| ?/ ?)(${MASK})`, '$1/$2'],
   [String.raw`(${ADDRESS})${GAP}{0,2}/ ?(\d{1,3})`, '$1/$2'],
   [String.raw`([^\s,;|]*)`, '$1'],
 ].map(([source, spelling = '']) => [new RegExp(`^${source}${END}`, 'i'), spelling])
 
-/** @param hasCounts a number behind an address is a score in this file */
+/** @param hasCounts whether a number after an address is a score in this file */
 export function readPlain(line: string, hasCounts: boolean): Found[] {
   const [, data = '', comment = ''] = /^(.*?)(?:(?:#|\s\/\/)(.*))?$/s.exec(line) ?? []
   const bare = data
@@ -59,13 +65,16 @@ export function readPlain(line: string, hasCounts: boolean): Found[] {
   return [{ cells: [['address', address], ...switches, ['reason', reason]], warning }]
 }
 
-/** Whether the address with this length would be a network. That of `192.0.2.2` and 17 would have bits beyond its prefix. */
+/**
+ * Whether the number could be the address's prefix length. For `192.0.2.2`, 17 could not: host bits
+ * would be set.
+ */
 export function mayBeLength(address: string, number: string): boolean {
   const network = parsedOrNull(() => parseNetwork(`${address}/${number}`))
   return network !== null && number !== '0' && !isOneAddress(network)
 }
 
-/** For a note such as `24 failed logins`. */
+/** Warns about a note that starts with a possible prefix length, such as `24 failed logins`. */
 function lengthWarning(address: string, note: string): string | undefined {
   const [, number] = /^(\d+) /.exec(note) ?? []
   if (number === undefined || !mayBeLength(address, number)) return undefined
@@ -81,7 +90,10 @@ function switchOf(cell: string): Cell[] {
     : []
 }
 
-/** Why the cells behind an address are no mere note; null if they are. */
+/**
+ * Returns an error message if the cells after an address may be more than a note, and otherwise
+ * null.
+ */
 function faultOf(address: string, rest: readonly string[]): string | null {
   const [next = ''] = rest
   const titled = (titles: string) => `or begin the file with titles such as "${titles}"`

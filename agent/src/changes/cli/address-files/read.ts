@@ -17,29 +17,29 @@ import { readLines } from './lines.ts'
 import { type List, meaningOf, quoted, type Reading } from './meaning.ts'
 import { readTitled } from './table.ts'
 
-/** One range of IPv6 can be 254 of them. */
+/** The maximum number of networks in a file. One IPv6 range can expand to 254 networks. */
 const NETWORKS_MAX = 2_000_000
 const NAMES_SHOWN = 12
-/** What cscli lists, and what it imports. */
+/** The columns of cscli's listing, and of its import format. */
 const CROWDSEC_TITLES = [
   ['ip', 'expiration', 'simulated'],
   ['scope', 'value'],
 ]
 
 export interface ListOptions {
-  /** conditions such as `service=EC2,S3`, which must all hold */
+  /** The conditions that an entry must all meet, such as `service=EC2,S3`. */
   readonly where?: readonly string[] | undefined
   readonly ignoreColumn?: readonly string[] | undefined
 }
 
 export interface AddressFile {
-  /** with ids in their one spelling */
+  /** The entries, with normalized ids. */
   readonly entries: readonly Entry[]
-  /** for the operator */
+  /** Notes to print for the operator. */
   readonly notes: readonly string[]
-  /** about the file as a whole */
+  /** Warnings about the file as a whole. */
   readonly warnings: readonly string[]
-  /** It has all of CrowdSec's decisions, however few. */
+  /** Whether the file is a complete list of CrowdSec's decisions, even if it is short or empty. */
   readonly isAllDecisions: boolean
 }
 
@@ -139,7 +139,7 @@ function named(names: readonly string[]): string {
   return `${names.slice(0, NAMES_SHOWN).map(quoted).join(', ')}${names.length > NAMES_SHOWN ? ', …' : ''}`
 }
 
-/** Those of the unknown columns that may change what an item means. */
+/** Returns the unknown columns whose values may change what an item means. */
 function decidingOf(items: readonly Item[], unknown: readonly string[]): string[] {
   const open = new Set(unknown)
   for (const item of open.size === 0 ? [] : items) {
@@ -171,7 +171,10 @@ function conditionOf(text: string, titles: readonly string[]) {
   return { columns, holds }
 }
 
-/** A cloud's file has the addresses of its CDN beside those that anyone can rent. */
+/**
+ * Returns a note if the column has several values: a cloud's file lists its CDN beside addresses
+ * that anyone can rent.
+ */
 function mixtureOf(items: readonly Item[], column: string): string[] {
   const values = new Set<string>()
   for (const { cells } of items)

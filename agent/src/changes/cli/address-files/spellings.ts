@@ -1,11 +1,14 @@
-/** The ways in which lists write a set of addresses. */
+/** Parses the notations in which lists write a set of addresses. */
 import { type Network, parseNetwork } from '../../../model/network.ts'
 
 const IPV4 = String.raw`\d{1,3}(?:\.(?:\d{1,3}|\*)){3}`
 const IPV6 = '[0-9a-f]{0,4}:[0-9a-f]{0,4}:[0-9a-f:.]{0,40}'
-/** Source of an expression for what looks like an address. It needs the flag `i`. */
+/**
+ * The source of a regular expression for anything that looks like an address. It needs the flag
+ * `i`.
+ */
 export const ADDRESS = `(?:${IPV4}|${IPV6})`
-/** Between the ends of a range. */
+/** Matches the separator between the ends of a range. */
 export const DASH = '(?: ?[-–] ?| to )'
 
 const STARTS_WITH_ADDRESS = new RegExp(
@@ -15,7 +18,7 @@ const STARTS_WITH_ADDRESS = new RegExp(
 const RANGE = new RegExp(String.raw`^(${ADDRESS})${DASH}(${ADDRESS}|\d{1,3})$`, 'i')
 const WITH_PORT = /^(?:([\d.]+):\d{1,5}|\[(.+)\](?::\d{1,5})?)$/
 
-/** A time of day or a MAC address does not. */
+/** Whether the text starts with an IP address. A time of day or a MAC address does not match. */
 export function startsWithAddress(text: string): boolean {
   return STARTS_WITH_ADDRESS.test(text)
 }
@@ -60,7 +63,7 @@ function numberOf({ bytes }: Network): bigint {
   return BigInt(`0x${Buffer.from(bytes).toString('hex')}`)
 }
 
-/** The fewest networks that have exactly these addresses. */
+/** Returns the fewest networks that cover exactly this range. */
 function networksBetween(first: Network, last: Network): Network[] {
   const { bits: width } = first
   if (last.bits !== width) throw new Error('the ends of a range must both be IPv4, or both IPv6')

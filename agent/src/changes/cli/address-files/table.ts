@@ -1,20 +1,20 @@
-/** Lists with a row of titles. abuse.ch and IPsum write that row as a comment. */
+/** Reads lists that have a row of column titles. abuse.ch and IPsum write that row as a comment. */
 import { readRecords } from '../input.ts'
 import { type Cell, type Item, roleOf } from './columns.ts'
 import { startsWithAddress } from './spellings.ts'
 
 const DELIMITERS = ['\t', ',', ';', '|', ' ']
-/** Lines in which the titles are looked for. */
+/** The number of lines that are searched for the titles. */
 const TOP_LINES = 200
 
 interface Head {
-  /** from 0 */
+  /** The line number, counted from 0. */
   readonly line: number
   readonly delimiter: string
   readonly titles: readonly string[]
 }
 
-/** Null: the text has no titles above its first address. */
+/** Returns the rows as items, or null if the text has no titles above its first address. */
 export async function readTitled(text: string): Promise<Item[] | null> {
   const head = findHead(text.split('\n', TOP_LINES))
   if (head === null) return null
@@ -29,7 +29,7 @@ export async function readTitled(text: string): Promise<Item[] | null> {
     .map(({ line, cells }) => ({
       place: `line ${line}`,
       cells: titles.flatMap((title, at): Cell[] => {
-        // Without a mark, a row is not enabled.
+        // An empty cell in the column `enabled` means "no".
         const cell = cells[at] || (roleOf(title) === 'enabled' ? 'no' : '')
         return cell === '' ? [] : [[title || String(at + 1), cell]]
       }),
