@@ -1,4 +1,7 @@
-/** Between a route and the writer: who writes, and which response each outcome gets. */
+/**
+ * Connects routes to the rule writer: identifies the author, and turns each outcome into a
+ * response.
+ */
 
 import { originOf } from '../http/origin.ts'
 import { accessorOf } from '../http/permissions.ts'
@@ -37,7 +40,7 @@ export function authorOf(request: Pick<Request, 'api' | 'caller' | 'incoming'>):
 
 type Sender = Pick<Request, 'api' | 'caller' | 'incoming' | 'target'>
 
-/** For a route with strict mode. @param guards missing: none runs */
+/** Returns the author for a route that supports strict mode. Without `guards`, no guard runs. */
 export function checkedAuthorOf(request: Sender, guards?: GuardRequest): Author {
   return { ...authorOf(request), guards, isStrict: () => isStrict(request.api, request.target) }
 }

@@ -63,19 +63,19 @@ import { SlowLane } from './store/slow-lane.ts'
 export interface RuleBookOptions {
   readonly kinds: readonly RuleKind[]
   readonly node: WritingNode
-  /** This member's id. Missing: it applies the rules of all groups. */
+  /** This member's id. If it is missing, the rules of all groups apply. */
   readonly gateway?: string
   /** The names of all members and edges. */
   readonly gateways?: () => readonly string[]
   readonly feed: RecordFeed
   readonly zones: Pick<ZoneSizes, 'ask' | 'smallest'>
-  /** Paths of the sockets of this agent and its nginx. No rule may send visitors there. */
+  /** The paths of the sockets of this agent and its nginx. No rule may send visitors there. */
   readonly ownSockets?: readonly string[]
   readonly clock: Clock
   readonly logger: Logger
 }
 
-/** @param rows for nginx's memory; null: deleted */
+/** @param rows the changed rows for nginx's memory; a deleted row is null */
 type Listener = (kinds: ReadonlySet<string>, rows: ReadonlyMap<string, string | null>) => void
 
 /** How often expired rules are dropped. */
@@ -84,11 +84,13 @@ const CHANGES_PER_PAGE = 2_000
 
 /** The nginx of this host, as feature.ts connects it. */
 export interface LocalNginx {
-  /** False while the rules of this node may be empty, or older than those that the gateway has. */
+  /** Returns false while this node's rules may be empty, or older than the rules that nginx has. */
   isTrusted(): boolean
   /** Resolves when the changes so far were offered to nginx's memory. */
   filled(): Promise<unknown>
-  /** Log index of the rules in nginx's memory; null: it has none, or lacks some. */
+  /**
+   * Returns the log index of the rules in nginx's memory, or null if nginx has none or lacks some.
+   */
   inForce(): number | null
   setWorkers(workers: Workers): void
   countRequests(requests: number): void
@@ -97,23 +99,23 @@ export interface LocalNginx {
 export type HitsOf = (kind: string, id: string) => number
 
 export class RuleBook implements RuleView {
-  /** On this gateway and all members. */
+  /** Returns a rule's hits on this gateway and all other members. */
   hitsOf: HitsOf = () => 0
-  /** Those that no script has counted, by `KIND ID`. */
+  /** Adds hits that no njs script has counted. They are named `KIND ID`. */
   addHits: (hits: readonly Count[]) => void = () => {}
-  /** By `KIND ID`. */
+  /** Returns the hits on the edges, by `KIND ID`. */
   hitsOfEdges: () => Promise<ReadonlyMap<string, number>> = async () => new Map()
   silentMembers: () => readonly string[] = () => []
   /** The rate limits that have lately had no room for a new visitor. */
   crowdedLimits: () => readonly string[] = () => []
-  /** The pools with a server on which this gateway's requests fail. */
+  /** The pools with a backend on which this gateway's requests fail. */
   failingPools: () => readonly string[] = () => []
   inNginx: () => RulesInNginx = () => ({
     state: 'off',
     detail: 'the agent has no edge.socket, so changes reach nginx by a reload only',
   })
   nginx: LocalNginx | null = null
-  /** Process ids of some workers of this host's nginx, as the compiler has last seen them. */
+  /** The process ids of some workers of this host's nginx, as the compiler has last seen them. */
   workers: readonly number[] = []
   readonly groups: Groups
   readonly staged: StagedWriter
@@ -173,17 +175,20 @@ export class RuleBook implements RuleView {
     return this.#options.kinds
   }
 
-  /** Log index of the last write of rules that this node has read; 0: none. */
+  /** The log index of the last write of rules that this node has read, or 0 if there was none. */
   get index(): number {
     return this.#compiled.index
   }
 
-  /** Changes whenever a row does, also when a rule expires. */
+  /** The versions of all kinds. The text changes whenever a row does, also when a rule expires. */
   get versions(): string {
     return this.#compiled.versions
   }
 
-  /** Log index of the rules in nginx's memory; null: it has no memory, no rules, or lacks some. */
+  /**
+   * Returns the log index of the rules in nginx's memory, or null if nginx has no shared memory or
+   * lacks rules.
+   */
   inForce(): number | null {
     return this.nginx?.inForce() ?? null
   }
@@ -199,8 +204,9 @@ export class RuleBook implements RuleView {
   }
 
   /**
-   * For the compiler. nginx's memory gets each change first, so it is never older than a generation.
-   * @param cursor of the previous page
+   * Returns a page of changed rules for the compiler. nginx's memory gets each change first, so it
+   * is never older than a generation.
+   * @param cursor the cursor of the previous page
    * @returns null while this node's rules cannot be trusted
    */
   async changesSince(cursor: string | null): Promise<RulesSince | null> {
@@ -244,7 +250,10 @@ export class RuleBook implements RuleView {
     return this.#rules.here
   }
 
-  /** This gateway alone applies `rule` in place of the stored one, until its agent stops. Null ends that. */
+  /**
+   * Makes this gateway alone apply `rule` in place of the stored one, until its agent stops. A null
+   * `rule` ends the override.
+   */
   overrule<Rule extends CommonFields>(kind: RuleKind<Rule>, id: string, rule: Rule | null): void {
     this.#reading(async () => {
       this.#rules.overrule(`${kind.name}/${id}`, rule)
@@ -257,7 +266,7 @@ export class RuleBook implements RuleView {
     return this.#rules.all(kind)
   }
 
-  /** For the `start` of a feature. */
+  /** Adds guards. A feature calls this from its `start`. */
   addGuards(guards: readonly Guard[]): void {
     this.#guards.push(...guards)
   }
@@ -267,12 +276,12 @@ export class RuleBook implements RuleView {
     return () => this.#listeners.delete(listener)
   }
 
-  /** The rules, with every change that this node has applied. */
+  /** Returns the rules, once they include every change that this node has applied. */
   current(): Promise<Pick<RuleSet, 'kinds' | 'stored' | 'sortedIds' | 'faults' | 'rowsOf'>> {
     return this.#reading(() => this.#read()).then(() => this.#rules)
   }
 
-  /** What the rules take of the smallest gateway's memory. */
+  /** Returns how much of the smallest gateway's memory the rules take. */
   room(): RuleRoom {
     const { kinds, zones } = this.#options
     const sum = (of: (kind: RuleKind) => number) => kinds.reduce((all, kind) => all + of(kind), 0)
@@ -298,7 +307,7 @@ export class RuleBook implements RuleView {
       : this.write(changes, [], node, author)
   }
 
-  /** What `write` would return. Nothing is written. */
+  /** Returns what `write` would return, but writes nothing. */
   preview(changes: readonly RuleChange[], node: RecordNode, author: Author): Promise<RuleWrite> {
     return this.#writer.preview(changes, node, author)
   }
@@ -308,7 +317,10 @@ export class RuleBook implements RuleView {
     return this.#slowLane.add(change, condition)
   }
 
-  /** Takes one part of any number of changes, and after the last makes all or none. Works on the leader only. */
+  /**
+   * Receives one part of an import. After the last part, it makes all changes or none. Works on the
+   * leader only.
+   */
   async import(
     part: ImportPart,
     node: RecordNode,
@@ -318,12 +330,12 @@ export class RuleBook implements RuleView {
       part.preview
         ? this.#writer.preview(changes, node, author)
         : this.#writer.import(part.id, changes, node, author)
-    // Nobody adds parts to the import of another token.
+    // The id includes the token, so that nobody can add parts to another token's import.
     const id = `${author.accessor}/${part.id}`
     const progress = await this.#uploads.add({ ...part, id }, store)
     if (progress.kind !== 'unknown') return progress
     try {
-      // The previous leader may have stored it.
+      // The previous leader may have stored this import.
       const counts = await this.#writer.countsOf(part.id)
       return counts === null ? progress : { kind: 'changed', counts }
     } catch (error) {

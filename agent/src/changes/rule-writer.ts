@@ -1,6 +1,7 @@
 /**
- * The leader's writes of rules: plan, guards, then stage or commit. A preview takes the same steps and stores nothing.
- * Writes run one at a time, but no import, slow guard or health verdict holds up a ban.
+ * Writes rules on the leader: it plans a change, runs the guards, and then stages or commits it. A
+ * preview takes the same steps and stores nothing. Writes run one at a time, but no import, slow
+ * guard or health verdict holds up a ban.
  */
 
 import { featureLevelOf } from '../lib/releases.ts'
@@ -40,9 +41,9 @@ export interface RuleWriterOptions {
   readonly node: WritingNode
   readonly rules: RuleSet
   readonly ownSockets: readonly string[]
-  /** Brings `rules` up to this node's records. */
+  /** Updates `rules` from this node's records. */
   readonly read: () => Promise<Head>
-  /** @param mayWait for the members to tell their sizes */
+  /** @param mayWait whether to wait for the members to report their zone sizes */
   readonly room: (mayWait: boolean) => Promise<RuleRoom>
   readonly clock: Clock
   readonly stages: () => Stages
@@ -61,11 +62,11 @@ export interface CheckedWrite {
   readonly author: Author
 }
 
-/** See staged-writer.ts. */
+/** The hooks for staged changes, which staged-writer.ts implements. */
 export interface Stages {
   /**
-   * Stages a write if that is wanted; else null.
-   * @param lastStep gets the step that stores the change. Null: a preview
+   * Stages a write if a rollout is wanted, and otherwise returns null.
+   * @param lastStep runs the step that stores the change; null in a preview
    * @throws BadRule
    */
   divert(
@@ -74,18 +75,21 @@ export interface Stages {
     conditions: readonly Operation[],
     lastStep: InTurn | null,
   ): Promise<RuleWrite | null>
-  /** For a write that takes effect at once: what its transaction must do to the staged change. @throws RolloutRunning */
+  /**
+   * Returns the operations that an unstaged write must apply to the staged change.
+   * @throws RolloutRunning
+   */
   makeWay(write: CheckedWrite): Promise<readonly Operation[]>
-  /** Its counts, with the removals of rules that are only staged. */
+  /** Returns the write's counts, including removals of rules that are only staged. */
   countsOf(write: CheckedWrite): RulesChanged
 }
 
 export type RuleWrite =
-  /** `change`: the number of an undo or rollback in the history */
+  /** The write has succeeded. `change` is the number of an undo or rollback in the history. */
   | { readonly kind: 'changed'; readonly counts: RulesChanged; readonly change?: number }
-  /** Some of the findings refuse it. */
+  /** At least one finding refuses the write. */
   | { readonly kind: 'guarded'; readonly findings: readonly Finding[] }
-  /** `needsLevel`: only because the cluster does not have that feature level */
+  /** The write is invalid. `needsLevel` is set if the only cause is the cluster's feature level. */
   | {
       readonly kind: 'refused'
       readonly why: string
@@ -99,19 +103,25 @@ export type RuleWrite =
   | { readonly kind: 'conflict' }
   | { readonly kind: 'failed'; readonly outcome: WriteOutcome }
 
-/** Who writes. */
+/** The author of a write. */
 export interface Author extends Recorded {
-  /** of its token; null: it has none */
+  /** The accessor of the author's token, or null without a token. */
   readonly accessor: string | null
-  /** What the request says about stages, for the stager; unchecked. */
+  /** The request's staging header, which the stager validates. */
   readonly staging?: string | undefined
-  /** The write commits the staged change, with these further operations. Its rules are complete. */
+  /**
+   * If set, the write commits the staged change with these further operations, and its rules need
+   * no completing.
+   */
   readonly commits?: readonly Operation[]
-  /** Missing: no guard runs. */
+  /** The guards to run. If this is missing, none runs. */
   readonly guards?: GuardSelection | undefined
-  /** Whether warnings refuse its write. Missing: they do not. */
+  /** Whether warnings refuse the write. By default they do not. */
   isStrict?(): Promise<boolean>
-  /** At this moment. Null: all. @throws Forbidden */
+  /**
+   * Returns the author's current rights, or null if they are unlimited.
+   * @throws Forbidden
+   */
   rights(): RuleRights | null
 }
 
@@ -123,7 +133,7 @@ interface Planned extends CheckedWrite {
 }
 
 interface Ready extends Planned {
-  /** null: no change for the history */
+  /** The history entry, or null if there is nothing to record. */
   readonly entry: PreparedChange | null
 }
 
@@ -137,15 +147,20 @@ interface Submission {
   readonly changes: readonly RuleChange[]
   readonly node: RecordNode
   readonly author: Author
-  /** Null: the request has not asked for guards. */
+  /** This is null if the request has not asked for guards. */
   readonly guards: GuardRun | null
 }
 
-/** The first starts the slow guards. Each further one is needed only if a rule that they judge has changed meanwhile. */
+/**
+ * The first attempt starts the slow guards, and the second uses their results. Another is needed
+ * only if a rule that they judge has changed meanwhile.
+ */
 const ATTEMPTS_MAX = 3
 
 export const CONFLICT: RuleWrite = { kind: 'conflict' }
-/** Members read an import faster from its parts than from the records, so they get time for that. */
+/**
+ * Unpacking is delayed, because members read an import faster from its parts than from the records.
+ */
 const UNPACK_AFTER_MS = 5_000
 
 export class RuleWriter {
@@ -153,12 +168,15 @@ export class RuleWriter {
   readonly #store: ImportStore
   readonly #recorder: RuleRecorder
   readonly #writing = oneAtATime()
-  /** Runs a step while no write does. */
+  /** Runs a step while no write is running. */
   readonly inTurn: InTurn = this.#writing
   readonly #importing = oneAtATime()
-  /** Writes of these kinds wait for the running import, whose checks they could make wrong. */
+  /**
+   * The running import. Writes of its `kinds` wait for it, because they could invalidate its
+   * checks.
+   */
   #running: { readonly kinds: ReadonlySet<string>; readonly ended: Promise<unknown> } | null = null
-  /** When the store may have parts of an import to tidy; monotonic ms. */
+  /** The next time to look for leftover parts of an import, in monotonic ms. */
   #tidyAt = 0
   #unpackAt = 0
 
@@ -193,7 +211,7 @@ export class RuleWriter {
     })
   }
 
-  /** What `write` or `import` would return. Nothing is written. */
+  /** Returns what `write` or `import` would return, but writes nothing. */
   preview(changes: readonly RuleChange[], node: RecordNode, author: Author): Promise<RuleWrite> {
     const inTurn = changes.length > CHANGES_MAX ? this.#importing : this.#writing
     const foresee = async (planned: Planned): Promise<RuleWrite> => {
@@ -214,7 +232,7 @@ export class RuleWriter {
     author: Author,
   ): Promise<RuleWrite> {
     const attempt = async (submission: Submission): Promise<Attempt> => {
-      // Writes that are under way have not seen `#running`.
+      // Wait for the writes that started before `#running` was set.
       await this.#writing(async () => {})
       return this.#attempt(submission, planned => this.#storeImport(id, planned, node))
     }
@@ -231,7 +249,10 @@ export class RuleWriter {
     )
   }
 
-  /** The counts of this import, if it was the last one that was committed. @throws WriteFailed */
+  /**
+   * Returns the counts of this import if it was the last one committed, and otherwise null.
+   * @throws WriteFailed
+   */
   async countsOf(id: string): Promise<RulesChanged | null> {
     const { node } = this.#options
     await catchUp(node)
@@ -239,12 +260,15 @@ export class RuleWriter {
     return (stored?.id === id && stored.counts) || null
   }
 
-  /** Some leader may have stored an import. */
+  /** Schedules a look for packed parts, because some leader may have stored an import. */
   expectParts(): void {
     this.#tidyAt = Math.min(this.#tidyAt, this.#options.clock.now() + this.#unpackDelayMs())
   }
 
-  /** Call it regularly, on every member. */
+  /**
+   * Unpacks or drops leftover parts of an import when that is due. Call it regularly, on every
+   * member.
+   */
   tick(): void {
     const { node, clock } = this.#options
     if (clock.now() < this.#tidyAt) return
@@ -258,7 +282,10 @@ export class RuleWriter {
       .then(isDone => isDone || this.expectParts())
   }
 
-  /** Waits for slow guards between the attempts, so that they hold up no other write. */
+  /**
+   * Runs the attempts of a write. It waits for slow guards between attempts, so that they hold up
+   * no other write.
+   */
   async #submit(
     changes: readonly RuleChange[],
     node: RecordNode,
@@ -276,7 +303,10 @@ export class RuleWriter {
     }
   }
 
-  /** An undo and the end of a rollout bring rules that were accepted before. */
+  /**
+   * Refuses rules that are too large. An undo and the commit of a rollout are exempt, since their
+   * rules were accepted before.
+   */
   async #checkSizes(changes: readonly RuleChange[], author: Author): Promise<RuleWrite | null> {
     if (author.reverts !== undefined || author.commits !== undefined) return null
     try {
@@ -294,7 +324,10 @@ export class RuleWriter {
     return new GuardRun({ guards, request: author.guards, gateways, clock, isStrict })
   }
 
-  /** The pipeline: plan, guards, and `store`, which stages or commits. @throws BadRule */
+  /**
+   * Plans the changes, runs the guards, and calls `store`, which stages or commits.
+   * @throws BadRule
+   */
   async #attempt(
     { changes, node, author, guards }: Submission,
     store: (planned: Planned) => Promise<RuleWrite>,
@@ -342,7 +375,10 @@ export class RuleWriter {
     })
   }
 
-  /** Address lists and maintenance go on, since their rules do not depend on each other. */
+  /**
+   * Returns the kinds whose writes must wait for this import. Address lists and maintenance need
+   * not wait, since their rules do not depend on each other.
+   */
   #heldKinds(changes: readonly RuleChange[]): Set<string> {
     const { kinds } = this.#options.rules
     const names = new Set(changes.map(({ kind }) => kind))
@@ -356,7 +392,10 @@ export class RuleWriter {
     return new Set(held.map(({ name }) => name))
   }
 
-  /** Null if a rule lacks the `index` of its change. @throws BadRule */
+  /**
+   * Plans the changes. Returns null if a rule no longer has the `index` that its change expects.
+   * @throws BadRule
+   */
   async #plan(
     changes: readonly RuleChange[],
     node: RecordNode,
@@ -432,7 +471,9 @@ export class RuleWriter {
     if (term !== planned) throw new WriteFailed({ kind: 'not-leader', leader })
   }
 
-  /** A member of 1.1.0 gets the rules only as they are unpacked. */
+  /**
+   * There is no delay while a member may run 1.1.0, which sees the rules only as they are unpacked.
+   */
   #unpackDelayMs(): number {
     return this.#options.node.status().featureLevel < featureLevelOf('1.2') ? 0 : UNPACK_AFTER_MS
   }

@@ -1,10 +1,16 @@
-/** What the leader checks about groups. A gateway that applies a rule must also get the rules that it requires. */
+/**
+ * Checks changes against the groups, on the leader. A gateway that applies a rule must also get the
+ * rules that it requires.
+ */
 import type { CommonFields } from '../../model/rules/api-types.ts'
 import type { RuleKind, RuleView } from '../../model/rules/kind.ts'
 import { GROUP } from '../active/group-kinds.ts'
 import { kindNamed } from './validation.ts'
 
-/** Why a change does not fit the groups; null if it does. @param rule null: removed, or off */
+/**
+ * Returns why a change conflicts with the groups, or null if it does not.
+ * @param rule null if the rule is removed or switched off
+ */
 export function groupConflict(
   kinds: readonly RuleKind[],
   [kind, id, rule]: readonly [RuleKind, string, CommonFields | null],
@@ -34,10 +40,10 @@ function userOfGroup(kinds: readonly RuleKind[], group: string, after: RuleView)
   return null
 }
 
-/** One plan asks for each of its rules. */
+/** Caches `widerUsers` per plan, because a plan calls it for each of its rules. */
 const known = new WeakMap<RuleView, ReadonlyMap<string, string>>()
 
-/** By `kind/id` of a limited rule: a rule that requires it, and is not limited to the same group. */
+/** Maps the `kind/id` of a required rule to a rule that requires it and has a different group. */
 function widerUsers(kinds: readonly RuleKind[], after: RuleView): ReadonlyMap<string, string> {
   const cached = known.get(after)
   if (cached) return cached

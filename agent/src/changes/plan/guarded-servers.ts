@@ -1,4 +1,7 @@
-/** The servers to which only an admin may send visitors, since a gateway reaches there what they cannot reach by themselves. */
+/**
+ * Recognizes the backends to which only an admin may send visitors, because a gateway can reach
+ * them and visitors normally cannot.
+ */
 import { BlockList, isIP } from 'node:net'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import { parseHostPort } from '../../os/sockets.ts'
@@ -13,13 +16,16 @@ const OWN_HOST = new BlockList()
 OWN_HOST.addSubnet('0.0.0.0', 8)
 OWN_HOST.addSubnet('127.0.0.0', 8)
 OWN_HOST.addSubnet('::', 127, 'ipv6')
-/** Clouds hand out a host's credentials there. */
+/** Cloud providers serve a host's credentials at link-local addresses. */
 const LINK_LOCAL = new BlockList()
 LINK_LOCAL.addSubnet('169.254.0.0', 16)
 LINK_LOCAL.addSubnet('fe80::', 10, 'ipv6')
 const LOCALHOST = /(?:^|\.)(?:localhost|localhost\.localdomain|ip6-localhost|ip6-loopback)\.?$/i
 
-/** Why `HOST:PORT` is such a server, or null. Any name may stand for a member's host, so there the port decides. */
+/**
+ * Returns why only an admin may use this backend, or null if anyone may. Any host name could
+ * resolve to a member, so the members' ports are guarded on all hosts.
+ */
 export function whyGuarded(server: string, members: readonly MemberAddresses[]): string | null {
   const address = parseHostPort(server)
   if (address === null)
@@ -35,7 +41,10 @@ export function whyGuarded(server: string, members: readonly MemberAddresses[]):
   return LINK_LOCAL.check(host, family) ? 'at a link-local address' : null
 }
 
-/** Null also for the default ports of HTTP and HTTPS, on which most servers of pools listen. */
+/**
+ * Returns the port of a member's store URL, or null if it has none. Ports 80 and 443 also give
+ * null, because most backends listen on them.
+ */
 function storePortOf(gateway: string | null): number | null {
   const port = Number(parsedOrNull(() => new URL(gateway ?? '').port))
   return [0, 80, 443].includes(port) ? null : port

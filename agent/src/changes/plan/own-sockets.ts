@@ -1,4 +1,7 @@
-/** No rule may send visitors to a socket of ours, whatever the settings call it and whichever link leads there. */
+/**
+ * Refuses rules that send visitors to one of raft-nginx's own sockets, also through a symbolic
+ * link.
+ */
 import { realpath } from 'node:fs/promises'
 import type { CommonFields } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
@@ -16,7 +19,10 @@ export function socketsOf(kind: RuleKind, id: string, rule: CommonFields): Named
     .map(server => ({ kind, id, path: server.slice('unix:'.length) }))
 }
 
-/** @param own those of the leader's host. Further sockets have such a path and a suffix. @throws BadRule */
+/**
+ * @param own the socket paths on the leader's host; such a path with a suffix counts too
+ * @throws BadRule
+ */
 export async function refuseOwnSockets(
   named: readonly NamedSocket[],
   own: readonly string[],

@@ -1,4 +1,7 @@
-/** Plans the changes of a file and goes on after a refusal, so that all its mistakes are named at once. Needs no agent. */
+/**
+ * Plans the changes of a file and goes on after a refusal, so that all its mistakes are named at
+ * once. It needs no agent.
+ */
 
 import { finish } from '../../lib/work.ts'
 import type { CommonFields, RuleChange, RuleFault } from '../../model/rules/api-types.ts'
@@ -9,7 +12,7 @@ import { snapshotOf } from './snapshot.ts'
 import { BadRule, kindNamed } from './validation.ts'
 
 export interface ReviewFault extends RuleFault {
-  /** The rule is refused because it requires this one. */
+  /** The missing rule that the refused rule requires. */
   readonly missing?: { readonly kind: string; readonly id: string } | undefined
 }
 
@@ -17,14 +20,20 @@ export interface Review {
   /** The rules that would be written, as they would be stored. */
   readonly after: readonly RuleChange[]
   readonly faults: readonly ReviewFault[]
-  /** For guards. It lacks the changes that were refused. */
+  /** The plan for the guards, without the changes that were refused. */
   readonly plan: ChangePlan
 }
 
-/** Each round of a reviewer reads all changes, and finds one refusal. */
+/**
+ * The number of rounds is limited, because each round of a reviewer reads all changes and finds
+ * only one refusal.
+ */
 const ROUNDS_MAX = 20
 
-/** @param changes with ids in their one spelling, each once @param stored the rules of a kind by id */
+/**
+ * @param changes changes with normalized ids, each id at most once
+ * @param stored returns the rules of a kind by id
+ */
 export function reviewChanges(
   kinds: readonly RuleKind[],
   changes: readonly RuleChange[],

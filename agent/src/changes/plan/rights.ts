@@ -1,9 +1,10 @@
 /**
- * What a token with scopes may do with rules. A rule is the token's own if it has the scope `KIND:ID`, or all that
- * `RuleKind.scope` names: a redirect of shop.example belongs to `site:shop.example`.
+ * Decides what a token with scopes may do with rules. A rule is the token's own if it has the scope
+ * `KIND:ID`, or all that `RuleKind.scope` names: a redirect of shop.example belongs to
+ * `site:shop.example`.
  *
- * What must never happen: a token writes unless the rule is its own both as it is stored and as it will be; its rule moves
- * ahead of somebody else's.
+ * What must never happen: a token writes unless the rule is its own both as it is stored and as it
+ * will be; its rule moves ahead of somebody else's.
  */
 import type { Work } from '../../lib/work.ts'
 import { CHANGES_MAX, type CommonFields } from '../../model/rules/api-types.ts'
@@ -19,9 +20,12 @@ type Entry = readonly [id: string, rule: Placed]
 /** All rules of one kind, by id. */
 type Stored = ReadonlyMap<string, { readonly rule: Placed }>
 
-/** Of rules whose patterns are compared. Beyond it, any two count as rivals. */
+/**
+ * The maximum number of rule pairs whose patterns are compared. Beyond it, any two rules are
+ * assumed to overlap.
+ */
 const PAIRS_MAX = 10_000_000
-/** Five minutes: see `serialAt`. */
+/** Five minutes, expressed in serials (see `serialAt`). */
 const CLOCK_SKEW_SERIALS = 300_000 * CHANGES_MAX
 
 export class RuleRights {
@@ -37,7 +41,7 @@ export class RuleRights {
     return this.#scopes.list.length > 0
   }
 
-  /** Whether it owns the rule with this id, whatever its fields. */
+  /** Whether the token owns the rule with this id, whatever its fields. */
   ownsId(kind: string, id: string): boolean {
     return this.#scopes.covers(kind, id)
   }
@@ -50,7 +54,9 @@ export class RuleRights {
     return names.length > 0 && names.every(name => this.#scopes.covers(scope.kind, name))
   }
 
-  /** `some`: `mayRead` decides. */
+  /**
+   * Returns which rules of a kind the token may read. For `some`, `mayRead` decides for each rule.
+   */
   readableOf({ name, scope, readers = [] }: RuleKind): 'all' | 'some' | 'none' {
     const has = (kind: string): boolean => this.#scopes.hasKind(kind)
     if (readers.some(has)) return 'all'
@@ -63,7 +69,11 @@ export class RuleRights {
     return this.owns(kind, id, rule) || kind.scope?.isShared?.(id) === true
   }
 
-  /** "There is no such rule" would mislead a command that is about to write it. @throws Forbidden */
+  /**
+   * Refuses to read a rule that the token may not see. Saying "there is no such rule" would mislead
+   * a command that is about to write it.
+   * @throws Forbidden
+   */
   requireReadable(kind: RuleKind, id: string, stored: CommonFields | undefined): void {
     if (stored && !this.mayRead(kind, id, stored)) this.requireStored(kind, id, stored)
   }
@@ -99,7 +109,11 @@ export class RuleRights {
     }
   }
 
-  /** What an admin has put into the rule may stay. @throws Forbidden */
+  /**
+   * Checks the further rights that a rule's fields need. Whatever the stored rule already has may
+   * stay, since an admin put it there.
+   * @throws Forbidden
+   */
   requireNeeds(
     kind: RuleKind,
     [rule, old]: readonly [rule: CommonFields, stored: CommonFields | undefined],
@@ -113,15 +127,19 @@ export class RuleRights {
     }
   }
 
-  /** What an admin has put into one of the token's pools may move to another, as when a canary is promoted. */
+  /**
+   * Returns the backends in the token's own rules. A backend that an admin has put into one of its
+   * pools may move to another, as when a canary is promoted.
+   */
   #ownServers(kind: RuleKind, stored: Stored): ReadonlySet<string> {
     const own = [...stored].filter(([id, { rule }]) => this.owns(kind, id, rule))
     return new Set(own.flatMap(([, { rule }]) => kind.servers?.(rule) ?? []))
   }
 
   /**
-   * Refuses a rule that would newly take requests from somebody else's.
-   * @param last the order of a rule that is added now. A rule with a higher one is meant to give way to all others
+   * Refuses a rule that would move ahead of somebody else's rule and take its requests.
+   * @param last the order that a rule added now would get. A rule with a higher order is meant to
+   * come after all others
    * @throws Forbidden
    */
   *requirePlaces(
@@ -134,7 +152,8 @@ export class RuleRights {
     const early = changes.filter(([, { order = last }]) => order < last)
     if (rivals === undefined || early.length === 0 || this.ownsId(kind.name, '*')) return
     const first = early.reduce((lowest, [, { order = last }]) => Math.min(lowest, order), last)
-    // `--first` takes minus the time. An admin who types it later must still come first.
+    // `--first` uses the negated time as the order. An admin who uses it later must still come
+    // first.
     if (first < -last - CLOCK_SKEW_SERIALS)
       throw this.#lacking(`${kind.name}:* for the order ${first}`)
     const others: Entry[] = []

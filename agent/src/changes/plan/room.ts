@@ -1,4 +1,7 @@
-/** Whether a change fits into the memory of the smallest gateway. The leader asks before it stores anything. */
+/**
+ * Checks that a change fits into the shared memory of the smallest gateway, before the leader
+ * stores anything.
+ */
 
 import { thousands } from '../../lib/thousands.ts'
 import type { Work } from '../../lib/work.ts'
@@ -8,20 +11,22 @@ import type { RowChanges, RuleKind, RuleView } from '../../model/rules/kind.ts'
 import { rowBytes, slabBytes } from '../active/versions.ts'
 import { BadRule } from './validation.ts'
 
-/** For a cluster in which no gateway has shared memory: that of `--edge-reads 64m`. */
+/**
+ * The capacity that is assumed if no gateway has shared memory. It is that of `--edge-reads 64m`.
+ */
 export const DEFAULT_CAPACITY = 128 * 1024 * 1024
 const RULES_MAX = 1_000_000
 export const URGENT_CHANGES_MAX = 50
 
-/** Shares of the zone that all rules may take after a change. */
+/** The share of the zone that all rules may take after a change, by the type of change. */
 const SHARES = { bulk: 0.7, other: 0.8, urgent: 0.95 } as const
-/** The same while the old rows are still there. */
+/** The share that the old and the new rows may take together during a change. */
 const SHARE_WHILE_CHANGING = 0.85
 /** An urgent change also fits if nginx reports that this share stays free. */
 const LAST_SHARE = 0.01
-/** Bulk kinds that leave no more than this are urgent when they come one by one. */
+/** A small change is urgent unless its kind's `leavesFree` is above this share. */
 const URGENT_LEAVES_FREE = 0.05
-/** What a history adds to a row besides the earlier text. */
+/** The bytes that a row's history adds, besides the earlier text. */
 const HISTORY_BYTES = 12
 /** As JSON, a row must fit into one request to the fill socket. */
 const LIVE_ROW_BYTES_MAX = 3_000_000
@@ -33,20 +38,23 @@ type Writes = ReadonlyMap<string, CommonFields | null>
 
 export interface Before extends RuleView {
   readonly kinds: readonly RuleKind[]
-  /** The command line does not know the rows. */
+  /** Returns the compiled rows of a kind. It is missing in the command line, which has no rows. */
   rowsOf?(kind: RuleKind): { readonly rows: Rows }
 }
 
 interface Growth {
-  /** bytes; negative if the rules shrink */
+  /** The growth in bytes after the change. It is negative if the rules shrink. */
   lasting: number
-  /** bytes while nginx has both the old and the new rows */
+  /** The growth in bytes while nginx has both the old and the new rows. */
   passing: number
   rules: number
   isBulk: boolean
 }
 
-/** Bans and allows by hand, maintenance, purges, pools and limits: imports leave room for them. */
+/**
+ * Whether the writes may use the room that imports leave free. That holds for a few bans, allows,
+ * purges, pools, limits or maintenance rules.
+ */
 export function isUrgent(kinds: readonly RuleKind[], writes: Writes): boolean {
   if (writes.size > URGENT_CHANGES_MAX) return false
   const slow = kinds.filter(({ leavesFree = 0 }) => leavesFree > URGENT_LEAVES_FREE)
@@ -54,7 +62,10 @@ export function isUrgent(kinds: readonly RuleKind[], writes: Writes): boolean {
   return !slow.some(kind => names.some(name => name.startsWith(`${kind.name}/`)))
 }
 
-/** @param writes by `kind/id`; null deletes @throws NoRoom */
+/**
+ * @param writes the rules by `kind/id`; null deletes a rule
+ * @throws NoRoom
+ */
 export function* checkRoom(before: Before, writes: Writes, room: RuleRoom): Work<void> {
   if ([...writes.values()].every(rule => rule === null || rule.off)) return
   const growth: Growth = { lasting: 0, passing: 0, rules: 0, isBulk: false }
@@ -88,7 +99,10 @@ function mebibytes(bytes: number): string {
   return `${(bytes / 2 ** 20).toFixed(2)} MiB`
 }
 
-/** Compiles the changed rules alone, as they are and as they will be. That errs upwards where they share a row with others. */
+/**
+ * Estimates the growth by compiling only the changed rules, before and after. The estimate is too
+ * high where they share a row with other rules.
+ */
 function* addGrowth(growth: Growth, kind: RuleKind, before: Before, writes: Writes): Work<void> {
   const prefix = `${kind.name}/`
   const old = kind.compiler()
@@ -138,7 +152,10 @@ function* addRows(growth: Growth, oldRows: Rows, rows: Rows): Work<void> {
   }
 }
 
-/** @param stored the kind's rows with all its rules */
+/**
+ * Refuses a change that makes a row too long.
+ * @param stored the kind's rows, compiled from all its rules
+ */
 function checkLengths(kind: RuleKind, oldRows: Rows, rows: Rows, stored: Rows): void {
   const bytesIn = (some: Rows, name: string): number => Buffer.byteLength(some.get(name) ?? '')
   for (const name of rows.keys()) {

@@ -7,7 +7,11 @@ import type { StoredRules } from './change-plan.ts'
 import type { RuleRights } from './rights.ts'
 import { badRule, checkTyped } from './validation.ts'
 
-/** It leaves all other mistakes to the plan. @param rights null: all @throws BadRule */
+/**
+ * Refuses rules that are too large, and leaves all other mistakes to the plan.
+ * @param rights null if they are unlimited
+ * @throws BadRule
+ */
 export async function refuseLargeRules(
   changes: readonly RuleChange[],
   rules: StoredRules,

@@ -1,10 +1,13 @@
-/** Rules that were read from a list, in the form that a plan needs. */
+/** Wraps listed rules in the interface that a plan needs. */
 import type { CommonFields, RuleFault } from '../../model/rules/api-types.ts'
 import { introduce, type RuleKind } from '../../model/rules/kind.ts'
 import type { StoredRule } from '../active/rule-set.ts'
 import type { StoredRules } from './change-plan.ts'
 
-/** @param stored the rules of a kind by id @param faults the rules that cannot be read */
+/**
+ * @param stored returns the rules of a kind by id
+ * @param faults the rules that cannot be read
+ */
 export function snapshotOf(
   kinds: readonly RuleKind[],
   stored: (kind: string) => ReadonlyMap<string, StoredRule>,

@@ -6,12 +6,15 @@ import type { CommonFields } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
 import { valueCountFault } from '../../model/rules/value-count.ts'
 
-/** The message names the rule and its mistake. */
+/** An error whose message names the rule and its mistake. */
 export class BadRule extends Error {
   override readonly name = 'BadRule'
   /** The message without the rule's name. */
   readonly fault: string
-  /** For forms; empty if the mistake is not that of a field. The rule's id is the field `id`. */
+  /**
+   * The errors by field, for forms. The list is empty if no single field is at fault. The rule's id
+   * counts as the field `id`.
+   */
   readonly errors: readonly FieldError[]
 
   constructor(message: string, fault = message, errors: readonly FieldError[] = []) {
@@ -61,7 +64,7 @@ export function badRule(
   return new BadRule(aboutRule(kind, id, fault), fault, errors)
 }
 
-/** @param name `kind/id` */
+/** Splits `kind/id` at the first slash. */
 export function splitName(name: string): readonly [kind: string, id: string] {
   const slash = name.indexOf('/')
   return [name.slice(0, slash), name.slice(slash + 1)]
@@ -75,7 +78,10 @@ export function kindNamed(kinds: readonly RuleKind[], name: string): RuleKind {
   throw new BadRule(`${shown(name)} is not a kind of rule; the kinds are ${names.join(', ')}`)
 }
 
-/** The id in its one spelling. @throws BadRule */
+/**
+ * Returns the normalized id.
+ * @throws BadRule
+ */
 export function parseId(kind: RuleKind, id: string): string {
   const parsed = kind.id.safeParse(id, IN_PLAIN_WORDS)
   if (parsed.success) return parsed.data
@@ -83,13 +89,16 @@ export function parseId(kind: RuleKind, id: string): string {
   throw badRule(kind, id, message, [{ field: 'id', message }])
 }
 
-/** Checks new fields, before `parseRule` gives them their one spelling. @throws BadRule */
+/**
+ * Checks new fields as the user typed them, before `parseRule` normalizes them.
+ * @throws BadRule
+ */
 export function checkTyped(kind: RuleKind, id: string, fields: object | null): void {
   const fault = valueCountFault(fields) ?? kind.typedFault?.({ ...fields }, id) ?? null
   if (fault !== null) throw badRule(kind, id, fault)
 }
 
-/** Each names the rule. */
+/** Returns a rule's warnings, each prefixed with the rule's name. */
 export function warningsOf(
   kind: RuleKind,
   id: string,
@@ -99,7 +108,11 @@ export function warningsOf(
   return kind.warnings?.(rule, id).map(warning => aboutRule(kind, id, warning)) ?? []
 }
 
-/** The rule with its defaults. @param write for a new version: the one that it replaces @throws BadRule */
+/**
+ * Validates a rule and fills in its defaults.
+ * @param write given for a new write, with the rule that it replaces
+ * @throws BadRule
+ */
 export function parseRule(
   kind: RuleKind,
   id: string,

@@ -1,4 +1,7 @@
-/** How large the zone for rules is on each gateway. Members tell each other when theirs changes, and when they are asked. */
+/**
+ * Tracks the size of the shared memory zone for rules on each gateway. A member tells the others
+ * when its zone changes, and when it is asked.
+ */
 
 import type { RuleRoom } from '../../model/rules/api-types.ts'
 import { NOTICE } from '../../node/notices.ts'
@@ -6,7 +9,7 @@ import type { Clock } from '../../os/clock.ts'
 import type { NodeId } from '../../raft/types.ts'
 import { DEFAULT_CAPACITY } from './room.ts'
 
-/** In bytes. A capacity of 0: the member knows of no zone. */
+/** The size of a zone in bytes. A capacity of 0 means that the member knows of no zone. */
 export interface Zone {
   readonly capacity: number
   readonly free: number
@@ -14,7 +17,7 @@ export interface Zone {
 
 export interface ZoneSizesOptions {
   readonly id: NodeId
-  /** the other voters */
+  /** Returns the other voters. */
   readonly peers: () => readonly NodeId[]
   readonly notify: (to: NodeId, notice: Uint8Array) => void
   readonly clock: Pick<Clock, 'now' | 'after'>
@@ -23,9 +26,12 @@ export interface ZoneSizesOptions {
 const NOTICE_BYTES = 10
 const KIB = 1024
 const ASK_AGAIN_MS = 10_000
-/** A member that is down, or too old for this question, does not respond. */
+/**
+ * The time to wait for a response. A member that is down, or too old for this question, never sends
+ * one.
+ */
 const RESPONSE_MS = 300
-/** Smaller changes of the free space are no news. */
+/** A change of the free space is announced only if it reaches this share of the capacity. */
 const NEWS_SHARE = 0.005
 
 export class ZoneSizes {
@@ -56,7 +62,10 @@ export class ZoneSizes {
     if (notice[1] === 1) this.#tell(from, false)
   }
 
-  /** Notices may be lost. Resolves when the members that were not asked lately have responded, or soon. */
+  /**
+   * Asks the members that were not asked lately, because notices may be lost. Resolves when they
+   * have responded, or after `RESPONSE_MS`.
+   */
   ask(): Promise<unknown> {
     const { peers, clock } = this.#options
     const isDue = (peer: string): boolean =>

@@ -45,26 +45,32 @@ import { partsOf, type RuleWrites } from '../store/stored-import.ts'
 import type { RolloutStart, RuleWriteMap, Stager } from './staged.ts'
 import { STAGED, STAGED_PARTS, type Staged, type StagedRecord } from './stored-stage.ts'
 
-/** A write of only these passes at once. Withdrawing a purge would bring the purged pages back. */
+/**
+ * A write of only these kinds is never staged. Withdrawing a staged purge would bring the purged
+ * pages back.
+ */
 const NEVER_STAGED: readonly string[] = ['health', 'registered', 'purge', GATEWAY_KIND]
-/** Their rules do not depend on each other, so one can leave a staged change. */
+/**
+ * Rules of these kinds do not depend on each other, so a later write can take one out of a staged
+ * change.
+ */
 const OVERTAKING: readonly string[] = ['deny', 'allow', ...NEVER_STAGED]
-/** Beyond it, the staged change is dropped. */
+/** If more rules than this are taken out of a staged change, the change is dropped. */
 const SKIPPED_MAX = 1_000
 const NO_WRITES: RuleWriteMap = new Map()
 
 export interface StagedWriterOptions {
   readonly node: WritingNode
   readonly rules: RuleSet
-  /** Brings `rules` up to this node's records. */
+  /** Updates `rules` from this node's records. */
   read(): Promise<Head>
-  /** Runs a step while no other write of rules does. */
+  /** Runs a step while no other write of rules is running. */
   readonly inTurn: InTurn
   import(id: string, changes: readonly RuleChange[], author: Author): Promise<RuleWrite>
 }
 
 export class StagedWriter implements Stages {
-  /** Null: nothing is staged. */
+  /** The stager decides which writes are staged. While it is null, none is. */
   stager: Stager<Author> | null = null
   readonly #options: StagedWriterOptions
   #isStarting = false
@@ -74,7 +80,7 @@ export class StagedWriter implements Stages {
     this.#options = options
   }
 
-  /** As this member has read it. `index`: of its last change. */
+  /** The staged change as this member has read it, with the log index of its last update. */
   get current(): (StagedRecord & { readonly index: number }) | null {
     const { staged } = this.#options.rules
     return staged && { ...staged.change, index: staged.record.index }
@@ -88,7 +94,7 @@ export class StagedWriter implements Stages {
   readonly before = (name: string): CommonFields | null =>
     storedRule(this.#options.rules, ...splitName(name))?.rule ?? null
 
-  /** Of the staged rules of a kind, also removals. */
+  /** Returns the ids of the staged rules of a kind, including removals. */
   idsOf(kind: string): readonly string[] {
     const { writes } = this
     if (this.#ids?.writes !== writes) this.#ids = { writes, byKind: new Map() }
@@ -99,7 +105,10 @@ export class StagedWriter implements Stages {
     return ids
   }
 
-  /** @param gateways all that apply it from now on */
+  /**
+   * Extends the staged change to more gateways.
+   * @param gateways all gateways that apply it from now on
+   */
   widen(id: number, gateways: readonly string[], more: readonly Operation[]): Promise<RuleWrite> {
     return this.#change(id, ({ change, record }) => [
       ...more,
@@ -111,7 +120,10 @@ export class StagedWriter implements Stages {
     return this.#change(id, staged => [...more, ...removal(staged)])
   }
 
-  /** Stores its rules as the gateways have tried them, as one change of its author. They are checked again. */
+  /**
+   * Stores the staged rules exactly as the gateways have tried them, as one change by their author.
+   * The rules are checked again.
+   */
   async commit(id: number, more: readonly Operation[]): Promise<RuleWrite> {
     try {
       const staged = await this.#read(id)
@@ -194,7 +206,10 @@ export class StagedWriter implements Stages {
     return { ...counts, removed: counts.removed + length, unchanged: counts.unchanged - length }
   }
 
-  /** The parts come first, so that a ban waits for one of them at most. */
+  /**
+   * Stores a staged change. Only its last part is written in turn with other writes, so a ban waits
+   * for one part at most.
+   */
   async #start(
     { plan, counts, author }: CheckedWrite,
     { id, gateways, operations }: RolloutStart,
@@ -230,7 +245,10 @@ export class StagedWriter implements Stages {
     }).catch(outcomeOf)
   }
 
-  /** Null if another change is staged, or none. @throws WriteFailed */
+  /**
+   * Reads the staged change, or returns null unless it has this id.
+   * @throws WriteFailed
+   */
   async #read(id: number): Promise<Staged | null> {
     const { node, read, rules } = this.#options
     await catchUp(node)
@@ -238,7 +256,7 @@ export class StagedWriter implements Stages {
     return rules.staged?.change.id === id ? rules.staged : null
   }
 
-  /** Commits them with a new head, so that all members read the staged change again. */
+  /** Commits the operations with a new head, so that all members read the staged change again. */
   async #announce(node: RecordNode, operations: Operation[], serial = 0): Promise<boolean> {
     const head = await this.#options.read()
     const next = headOperations({ ...head, serial: Math.max(head.serial, serial) }, { names: [] })
@@ -255,7 +273,7 @@ function removal({ record }: Staged): Operation[] {
 function mayBeStaged({ author, plan }: CheckedWrite): boolean {
   if (author === THE_CLUSTER || author.reverts || author.commits) return false
   const kinds = new Set(Array.from(plan.writes.keys(), name => splitName(name)[0]))
-  // A server that registers may also create its pool, and renews at once.
+  // A backend that registers may also create its pool, and it renews its registration at once.
   return !kinds.has('registered') && [...kinds].some(kind => !NEVER_STAGED.includes(kind))
 }
 
@@ -284,7 +302,10 @@ function nameOf({ kinds }: RuleSet, { kind, id }: RuleChange): string {
   return `${kind}/${parsedOrNull(() => parseId(kindNamed(kinds, kind), id)) ?? id}`
 }
 
-/** Also where a change leaves the stored rule as it is: its author would believe that this rule is active everywhere. */
+/**
+ * Returns the staged rules that the changes also name. A change that leaves the stored rule as it
+ * is counts too: its author would believe that this rule is active everywhere.
+ */
 function* sharedNames(
   rules: RuleSet,
   changes: readonly RuleChange[],
@@ -299,7 +320,10 @@ function* sharedNames(
   return [...names]
 }
 
-/** Why the staged rules would not fit the stored ones after these writes; null if they would. */
+/**
+ * Returns why the staged rules would conflict with the stored ones after these writes, or null if
+ * they would not.
+ */
 async function breakage(
   rules: RuleSet,
   writes: RuleWriteMap,

@@ -4,7 +4,8 @@
  *     \0rules-staged            {"id":7,"gateways":["node2"],"parts":1,…}
  *     \0rules-staged-parts/0    {"id":7,"rules":[[name, rule], …]}
  *
- * Each write of the first also raises the head of the rules, so gateways read it like any change, and report it as active.
+ * Each write of `rules-staged` also raises the head of the rules, so gateways read it like any
+ * change, and report it as active.
  */
 
 import { setImmediate as nextTurn } from 'node:timers/promises'
@@ -19,7 +20,7 @@ import type { RuleWriteMap, StagedChange } from './staged.ts'
 
 export interface StagedRecord extends StagedChange {
   readonly parts: number
-  /** of the request, to recognize it if it is sent again */
+  /** The digest of the request, to recognize it if it is sent again. */
   readonly digest: string
   /** Who has made the change and why, for the history. */
   readonly origin: Origin
@@ -31,11 +32,14 @@ export const STAGED_PARTS = new Records<{ id: number; rules: RuleWrites }>('rule
 export interface Staged {
   readonly record: Stored<StagedRecord>
   readonly change: StagedRecord
-  /** without the skipped ones */
+  /** The staged writes, without the skipped ones. */
   readonly writes: RuleWriteMap
 }
 
-/** Null if there is none. @param known its parts are not read again */
+/**
+ * Reads the staged change, or returns null if there is none.
+ * @param known the previous result, whose parts are not read again
+ */
 export async function readStaged(
   node: RecordReader,
   kinds: readonly RuleKind[],
@@ -54,7 +58,7 @@ export async function readStaged(
   return { record, change, writes }
 }
 
-/** Null if the change has ended meanwhile. */
+/** Reads the parts of a staged change. Returns null if the change has ended meanwhile. */
 async function readWrites(
   node: RecordReader,
   kinds: readonly RuleKind[],

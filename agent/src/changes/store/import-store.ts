@@ -1,4 +1,7 @@
-/** The leader's part of stored-import.ts. The caller lets only one write of rules run at a time, except for `writeParts`. */
+/**
+ * Writes and unpacks imports on the leader, in the format of stored-import.ts. The caller lets only
+ * one write of rules run at a time, except for `writeParts`.
+ */
 import { featureLevelOf } from '../../lib/releases.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
 import type { NodeStatus } from '../../node/node-api.ts'
@@ -13,7 +16,10 @@ export type WritingNode = RecordNode & {
 export class ImportStore {
   readonly #node: WritingNode
   readonly #nowMs: () => number
-  /** The part of each rule of a committed import. It may be unpacked by now. */
+  /**
+   * The number of the part that has each rule of the committed import. A part may have been
+   * unpacked since.
+   */
   #packed: { readonly id: string; readonly parts: ReadonlyMap<string, number> } | null = null
 
   constructor(node: WritingNode, nowMs: () => number) {
@@ -21,7 +27,10 @@ export class ImportStore {
     this.#nowMs = nowMs
   }
 
-  /** The previous import must be tidied. @returns the index that the import's record must have at the commit; null: conflict */
+  /**
+   * Stores the parts of an import. The previous import must have been tidied.
+   * @returns the index that the import's record must have at the commit, or null after a conflict
+   */
   async writeParts(
     node: RecordNode,
     id: string,
@@ -39,7 +48,9 @@ export class ImportStore {
     return record.index
   }
 
-  /** Unpacks the parts that have any of these rules. False if another leader has interfered. */
+  /**
+   * Unpacks the parts that have any of these rules. Returns false if another leader has interfered.
+   */
   async makeWayFor(names: Iterable<string>): Promise<boolean> {
     const record = await readPacked(this.#node)
     if (record === null) {

@@ -12,7 +12,7 @@ export type Progress =
   | RuleWrite
   | { readonly kind: 'receiving' }
   | { readonly kind: 'storing' }
-  /** This leader lacks an earlier part. */
+  /** This leader has not received an earlier part. */
   | { readonly kind: 'unknown' }
   | { readonly kind: 'busy'; readonly why: string }
 
@@ -21,18 +21,18 @@ type Store = (changes: readonly RuleChange[]) => Promise<RuleWrite>
 interface Upload {
   changes: RuleChange[]
   parts: number
-  /** 0 once it has ended */
+  /** The size of the changes. It is 0 once the import has ended. */
   bytes: number
   result: Promise<RuleWrite> | null
   cancelTimer: Cancel
 }
 
-/** Of all imports that are under way. */
+/** The maximum size of all imports in progress together. */
 const BYTES_MAX = 256 * 1024 * 1024
 const UPLOADS_MAX = 100
-/** An import whose client is silent for so long is forgotten. */
+/** An import whose client is silent for this long is forgotten. */
 const IDLE_MS = 60_000
-/** A request waits so long for the result; then the client asks again. */
+/** A request waits this long for the result. Then the client asks again. */
 const WAIT_MS = 1_000
 
 export class ImportUploads {
@@ -43,7 +43,10 @@ export class ImportUploads {
     this.#clock = clock
   }
 
-  /** A part that comes again changes nothing. @param store called once, with all changes */
+  /**
+   * Adds a part. A repeated part changes nothing.
+   * @param store called once, with all changes
+   */
   async add({ id, part, changes, isLast }: ImportPart, store: Store): Promise<Progress> {
     if (part === 0 && !this.#uploads.has(id)) {
       if ([...this.#uploads.values()].filter(({ bytes }) => bytes > 0).length >= UPLOADS_MAX)
@@ -64,7 +67,7 @@ export class ImportUploads {
     }
     if (upload.result === null) return { kind: 'receiving' }
     const progress = await this.#soon(upload.result)
-    // The client that asks again must learn from the store what has become of it.
+    // A client that asks again must learn the import's outcome from the store, not from memory.
     if (progress.kind === 'failed') this.#forget(id)
     return progress
   }

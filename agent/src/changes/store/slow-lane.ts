@@ -1,4 +1,7 @@
-/** Writes that the cluster makes by itself, such as health verdicts. They share log entries, and give way to operators. */
+/**
+ * Queues the writes that the cluster makes by itself, such as health verdicts. They share log
+ * entries, and operators' writes go first.
+ */
 import type { Operation } from '../../machine/kv/transaction.ts'
 import type { RuleChange } from '../../model/rules/api-types.ts'
 import type { Clock } from '../../os/clock.ts'
@@ -17,12 +20,13 @@ type Write = (
 ) => Promise<RuleWrite>
 
 /**
- * An operator's write waits for one batch at most. Each write takes every agent time for all pools, so a long queue goes in
- * batches as large as an urgent write may be.
+ * Batches are small, because an operator's write may have to wait for one. But each write costs
+ * every agent time for all pools, so a long queue goes in larger batches, up to the size of an
+ * urgent write.
  */
 const BATCH = { usual: 10, partOfQueue: 1 / 10, charsMax: 256 * 1024 } as const
 const PAUSE_MS = 25
-/** After an operator's write, which is seldom alone. */
+/** The pause after an operator's write, since more of them usually follow. */
 const LONG_PAUSE_MS = 250
 
 export class SlowLane {
@@ -44,7 +48,7 @@ export class SlowLane {
     })
   }
 
-  /** An operator writes. */
+  /** Notes that an operator is writing, so that the queue pauses longer. */
   giveWay(): void {
     this.#wasPassed = this.#isRunning
   }

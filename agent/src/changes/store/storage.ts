@@ -12,7 +12,7 @@ import type { Operation } from '../../machine/kv/transaction.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'
 import { type RecordReader, Records } from '../../platform/records.ts'
 
-/** by `kind/id` */
+/** The rules, by `kind/id`. */
 export const RULES = new Records<CommonFields>('rules/')
 const HEAD = new Records<Omit<Head, 'index'>>('rules-head')
 const JOURNAL = new Records<JournalEntry & { version: number }>('rules-journal/')
@@ -24,18 +24,18 @@ export function recordsOfKind<Rule>(kind: string): Records<Rule> {
 }
 
 interface JournalEntry {
-  /** of the rules that the write has changed */
+  /** The `kind/id` of each rule that the write has changed. */
   readonly names: string[]
-  /** id of the import that it has committed */
+  /** The id of the import that the write has committed. */
   readonly import?: string
 }
 
 export interface Head {
-  /** number of writes so far */
+  /** The number of writes so far. */
   readonly version: number
-  /** greater than that of every change so far: see `RuleKind.complete` */
+  /** A serial greater than that of every change so far (see `RuleKind.complete`). */
   readonly serial: number
-  /** of the record; 0: no rule was ever written */
+  /** The log index of the head record, or 0 if no rule was ever written. */
   readonly index: number
 }
 
@@ -44,7 +44,7 @@ export async function readHead(node: RecordReader): Promise<Head> {
   return head === null ? { version: 0, serial: 0, index: 0 } : { ...head.json(), index: head.index }
 }
 
-/** Null if the journal no longer has that version. */
+/** Returns the journal's entry for a version, or null if it has been overwritten. */
 export async function readJournal(
   node: RecordReader,
   version: number,
@@ -53,7 +53,10 @@ export async function readJournal(
   return entry?.version === version ? entry : null
 }
 
-/** The beginning of a transaction that changes rules. It fails if another one was applied since `head` was read. */
+/**
+ * Returns the first operations of a transaction that changes rules. They fail if another such
+ * transaction was applied since `head` was read.
+ */
 export function headOperations(head: Head, entry: JournalEntry): Operation[] {
   const version = head.version + 1
   return [
@@ -63,8 +66,8 @@ export function headOperations(head: Head, entry: JournalEntry): Operation[] {
 }
 
 /**
- * @param rules by `kind/id`; null deletes
- * @param index of their change, if that is not this transaction
+ * @param rules the rules by `kind/id`; null deletes a rule
+ * @param index the log index of their change, if that is not this transaction
  */
 export function ruleOperations(
   rules: Iterable<readonly [name: string, rule: CommonFields | null]>,

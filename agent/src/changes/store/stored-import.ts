@@ -1,10 +1,12 @@
 /**
- * Changes that are too many for one log entry, and still take effect at once:
+ * An import is too large for one log entry, but still takes effect atomically:
  *
  *     write     \0rules-import    {"id":"…","parts":400}          nothing has changed yet
  *               \0rules-parts/0   {"id":"…","rules":[[name, rule], …]}, one log entry for each part
- *     commit    \0rules-import    {"id":"…","parts":400,"counts":…}, with a new head. The parts now override the rules' records
- *     unpack    one log entry moves the rules of one part into their records, and deletes it. Any leader can go on with that
+ *     commit    \0rules-import    {"id":"…","parts":400,"counts":…}, with a new head. The parts now
+ * override the rules' records
+ *     unpack    one log entry moves the rules of one part into their records, and deletes it. Any
+ * leader can go on with that
  *
  * A later write of a rule first unpacks the part that has it.
  */
@@ -14,13 +16,13 @@ import { type RecordReader, Records, type Stored } from '../../platform/records.
 
 export interface ImportRecord {
   readonly id: string
-  /** 0: all are unpacked or dropped */
+  /** The number of parts. It is 0 once all are unpacked or dropped. */
   readonly parts: number
-  /** Missing: it is not committed. */
+  /** The counts are missing until the import is committed. */
   readonly counts?: RulesChanged | undefined
 }
 
-/** `kind/id`; null deletes */
+/** Pairs of `kind/id` and rule. Null deletes a rule. */
 export type RuleWrites = readonly (readonly [name: string, rule: CommonFields | null])[]
 
 export interface Part {
@@ -31,11 +33,14 @@ export interface Part {
 export const IMPORT = new Records<ImportRecord>('rules-import')
 export const PARTS = new Records<Part>('rules-parts/')
 
-/** An agent does nothing else while it applies one log entry. */
+/** Parts are small, because an agent does nothing else while it applies one log entry. */
 const PART_RULES_MAX = 250
 const PART_BYTES_MAX = 512 * 1024
 
-/** Null if that part is gone. `isThere` fails a transaction unless it still is as it was read. */
+/**
+ * Reads a part, or returns null if it is gone. The operation `isThere` fails a transaction if the
+ * part has changed since.
+ */
 export async function readPart(
   node: RecordReader,
   id: string,
@@ -47,7 +52,10 @@ export async function readPart(
   return { rules: part.rules, isThere: PARTS.check(record) }
 }
 
-/** Null unless the last import is committed, and not wholly unpacked. */
+/**
+ * Returns the record of the last import if it is committed and not yet fully unpacked, and
+ * otherwise null.
+ */
 export async function readPacked(node: RecordReader): Promise<Stored<ImportRecord> | null> {
   const record = await IMPORT.get(node)
   const { parts = 0, counts } = record?.json() ?? {}
