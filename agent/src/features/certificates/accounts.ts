@@ -1,8 +1,10 @@
 /**
- * The cluster's account at a CA: finds or creates it, stores its URL, and moves it to a new account key.
+ * Manages the cluster's account at a CA: finds or creates it, stores its URL, and moves it to a new
+ * account key.
  *
- * To change the account key, `replacing.ts` first stores the new key beside the former ones. Only then is the CA asked which
- * key it knows, and told to change it. So a crash at any point loses no account.
+ * To change the account key, `replacing.ts` first stores the new key beside the former ones. Only
+ * then is the CA asked which key it knows, and told to change it. So a crash at any point loses no
+ * account.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { assert } from '../../lib/assert.ts'
@@ -31,22 +33,28 @@ export interface AccountContext {
 
 export interface Session {
   readonly acme: Acme
-  /** of the key with which `acme` signs */
+  /** The thumbprint of the key with which `acme` signs. */
   readonly thumbprint: string
 }
 
 export interface AccountOptions {
-  /** default: the stored one */
+  /** The CA's address. By default the stored one is used. */
   readonly address?: CaAddress
   readonly binding?: { readonly kid: string; readonly hmacKey: string } | undefined
-  /** Ask the CA whether it still knows the stored URL. */
+  /** Whether to ask the CA if it still knows the stored account URL. */
   readonly isDoubted?: boolean
 }
 
-/** By directory. Two tasks must not create or move one account at the same time. */
+/**
+ * One queue per directory URL, because two tasks must not create or move one account at the same
+ * time.
+ */
 const turns = new Map<string, ReturnType<typeof oneAtATime>>()
 
-/** Sends no request if the URL is stored and no roll-over is under way. */
+/**
+ * Opens the account at a CA. It sends no request if the URL is stored and no roll-over is under
+ * way.
+ */
 export async function openAccount(
   context: AccountContext,
   directory: string,
@@ -115,13 +123,17 @@ async function signIn(
     if (acme.account === null && (await changeKey(old, acme))) continue
     // step-ca has no key change. A new account makes the former key as useless, once the old one is closed.
     if (!(await find(acme, acme.account))) await create(acme, binding)
-    // The same URL: an earlier change has succeeded, and the CA still has the former key in its cache.
+    // If the URLs are equal, an earlier key change has succeeded, and the CA still has the former
+    // key in its cache.
     if (acme.account !== old.account) await old.post(old.account ?? '', { status: 'deactivated' })
   }
   if (acme.account === null && !(await find(acme, url))) await create(acme, binding)
 }
 
-/** Sets `acme.account`. @returns whether the CA has an account for the key: at `url`, or else at another */
+/**
+ * Looks for the key's account, first at `url`, and sets `acme.account`.
+ * @returns whether the CA has an account for the key
+ */
 async function find(acme: Acme, url: string | null): Promise<boolean> {
   acme.account = url
   if (url !== null && (await acme.post(url, null, false).catch(nullIfFinal))) return true
@@ -132,7 +144,10 @@ async function find(acme: Acme, url: string | null): Promise<boolean> {
   return acme.account !== null
 }
 
-/** Also finds an account at a CA that refuses a bare look-up (RFC 8555, 7.3.1). */
+/**
+ * Creates the account. This also finds an existing account at a CA that refuses a bare look-up (RFC
+ * 8555, 7.3.1).
+ */
 async function create(acme: Acme, binding: AccountOptions['binding']): Promise<void> {
   const { newAccount, meta } = await acme.directory()
   const externalAccountBinding =
@@ -155,7 +170,10 @@ async function create(acme: Acme, binding: AccountOptions['binding']): Promise<v
   acme.account = locationOf(created)
 }
 
-/** RFC 8555, 7.3.5. @returns false if the CA does not offer it, or refuses */
+/**
+ * Moves an account to a new key (RFC 8555, 7.3.5).
+ * @returns false if the CA does not offer key changes, or refuses
+ */
 async function changeKey(old: Acme, next: Acme): Promise<boolean> {
   const { keyChange } = await old.directory()
   if (!keyChange) return false

@@ -16,7 +16,7 @@ declare module 'acme-client/src/http.js' {
     request(url: string, method: string, options?: object): Promise<HttpClient.Response>
     getDirectory(): Promise<unknown>
     getJwk(): object
-    /** Without `kid` the header has the public key. */
+    /** Signs a request. Without `kid`, the header carries the public key. */
     createSignedBody(
       url: string,
       payload: object | null,

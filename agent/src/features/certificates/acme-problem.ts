@@ -1,13 +1,13 @@
-/** What the error responses of ACME CAs mean (RFC 8555, 6.7). */
+/** Interprets the error responses of ACME CAs (RFC 8555, 6.7). */
 import type { Response } from 'acme-client/src/http.js'
 
 const RETRY_AFTER_MS_MAX = 8 * 86_400_000
 
-/** The CA has answered with an error. */
+/** An error response from the CA. */
 export class AcmeProblem extends Error {
   override readonly name = 'AcmeProblem'
   readonly status: number
-  /** such as `rateLimited` */
+  /** The ACME error type without its prefix, such as `rateLimited`. */
   readonly type: string
   readonly retryAfterMs: number | null
 
@@ -23,7 +23,10 @@ export class AcmeProblem extends Error {
     return isBusy || this.status === 429 || this.type === 'rateLimited'
   }
 
-  /** Only the text tells the limit of an account from those of a name. These are Boulder's words. */
+  /**
+   * Whether the rate limit is for the whole account rather than for a name. Only the message tells;
+   * the pattern matches Boulder's wording.
+   */
   get isAccountLimit(): boolean {
     return this.isRateLimit && /too many (new )?orders(?! (\(\d+\) )?for)/i.test(this.message)
   }
@@ -34,7 +37,10 @@ export class AcmeProblem extends Error {
     return isRefused && this.status !== 408 && !this.isRateLimit && this.type !== 'badNonce'
   }
 
-  /** Boulder reads from replicas, and caches the keys of accounts: for some seconds it may not know what it has just done. */
+  /**
+   * Whether the error may be due to lag inside the CA. Boulder reads from replicas, and caches the
+   * keys of accounts: for some seconds it may not know what it has just done.
+   */
   get mayBeLag(): boolean {
     const isUnknown = this.status === 404 || this.type === 'accountDoesNotExist'
     return isUnknown || this.message.endsWith('JWS verification error')
@@ -46,14 +52,17 @@ export function nullIfFinal(error: unknown): null {
   throw error
 }
 
-/** With the details for single names, and the page that the operator is asked to visit. */
+/**
+ * Returns a problem's detail, with the details for single names and the URL that the operator is
+ * asked to visit.
+ */
 export function detailOf(problem: unknown): string | null {
   const { detail, subproblems, instance } = Object(problem)
   const more = Array.isArray(subproblems) ? subproblems.map(each => Object(each).detail) : []
   return [detail, instance, ...more].filter(text => typeof text === 'string').join('; ') || null
 }
 
-/** A date is compared with the CA's own clock. */
+/** Returns `Retry-After` in ms. A date is compared with the CA's own clock. */
 export function retryAfterMs({ headers }: Response): number | null {
   const text = headers['retry-after'] ?? ''
   const now = Date.parse(headers.date ?? '') || Date.now()

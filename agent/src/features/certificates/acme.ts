@@ -1,8 +1,9 @@
 /// <reference path="./acme-client.d.ts" />
 /**
- * Requests to an ACME CA (RFC 8555). The library `acme-client` signs them, and makes signing requests. Its
- * ready-made flow is not used: that cannot be resumed by another process, hides `Retry-After`, and fetches a nonce for
- * each request. Loading takes long, so this file is imported only when it is needed.
+ * Sends requests to an ACME CA (RFC 8555). The library `acme-client` signs them, and makes signing
+ * requests. Its ready-made flow is not used: that cannot be resumed by another process, hides
+ * `Retry-After`, and fetches a nonce for each request. Loading takes long, so this file is imported
+ * only when it is needed.
  */
 // Before acme-client, which loads the X.509 library too.
 import '../../os/x509.ts'
@@ -52,7 +53,9 @@ const directorySchema = z.object({
 
 export interface AcmeOptions {
   readonly authority: CaAddress
-  /** PEM: the account's key, or that of a certificate which it revokes */
+  /**
+   * The signing key in PEM: the account's key, or the key of a certificate that is being revoked.
+   */
   readonly key: string
   readonly signal: AbortSignal
 }
@@ -63,15 +66,15 @@ interface Route {
   readonly note: string
 }
 
-/** Sends one request at a time. */
+/** An ACME client that sends one request at a time. */
 export class Acme extends HttpClient {
   readonly authority: CaAddress
   /** The account's URL. While it is null, requests carry the public key. */
   account: string | null = null
   readonly #signal: AbortSignal
-  /** by origin */
+  /** The routes by origin. */
   readonly #routes = new Map<string, Route>()
-  /** from the last response */
+  /** The nonce from the last response. */
   #nonce: string | null = null
 
   constructor({ authority, key, signal }: AcmeOptions) {
@@ -81,7 +84,10 @@ export class Acme extends HttpClient {
     this.#signal = signal
   }
 
-  /** A request without a signature. @throws AcmeProblem */
+  /**
+   * Sends an unsigned request.
+   * @throws AcmeProblem
+   */
   override request(url: string, method: string): Promise<Response> {
     return this.#repeating(
       () => this.#send(url, method),
@@ -99,8 +105,9 @@ export class Acme extends HttpClient {
   }
 
   /**
-   * @param payload null reads the resource
-   * @param mayLag false: a refusal is believed at once
+   * Sends a signed request.
+   * @param payload null reads the resource (POST-as-GET)
+   * @param mayLag whether to retry a refusal that may be due to lag inside the CA
    * @throws AcmeProblem
    */
   async post<Body>(
@@ -108,7 +115,7 @@ export class Acme extends HttpClient {
     payload: object | null = null,
     mayLag = this.account !== null,
   ): Promise<Response<Body>> {
-    // After another error the CA may have acted on the request.
+    // Only these errors are safe to retry. After any other, the CA may have acted on the request.
     const isSafe = ({ status, mayBeLag }: AcmeProblem) =>
       (mayLag && mayBeLag) || (payload === null && status >= 500 && status !== 501)
     return (await this.#repeating(() => this.#sendSigned(url, payload), isSafe)) as Response<Body>
@@ -184,13 +191,13 @@ export function locationOf({ headers: { location } }: Response): string {
   return location
 }
 
-/** PEM */
+/** Returns a new private key in PEM. */
 export async function newPrivateKey(type: 'ecdsa' | 'rsa'): Promise<string> {
   const key = type === 'rsa' ? acmeCrypto.createPrivateRsaKey() : acmeCrypto.createPrivateEcdsaKey()
   return String(await key)
 }
 
-/** DER in base64url */
+/** Returns a certificate signing request as DER in base64url. */
 export async function signingRequest(names: readonly string[], key: string): Promise<string> {
   // A common name has at most 64 characters.
   const commonName = names.find(name => name.length <= 64)

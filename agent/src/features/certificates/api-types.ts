@@ -1,4 +1,7 @@
-/** The JSON of `/v1/certificates`. Times are in ISO 8601. Imports nothing of Node, so that the page can use the types. */
+/**
+ * The JSON of `/v1/certificates`. Times are in ISO 8601. This file imports nothing from Node, so
+ * that the page can use the types.
+ */
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
 

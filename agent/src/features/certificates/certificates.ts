@@ -1,17 +1,23 @@
 /**
- * The certificates of the sites that the gateways serve. (Those of the agents themselves are in `enrolment/`.)
+ * The certificates of the sites that the gateways serve. (The agents' own certificates are in
+ * `enrolment/`.)
  *
  *     raft-nginx cert ──► requests.ts ────┐
- *     a key with names ─► name-lists.ts ──┼─► store.ts ─► local-gateway.ts ─► filler.ts ─► nginx's memory
+ *     a key with names ─► name-lists.ts ──┼─► store.ts ─► local-gateway.ts ─► filler.ts ─► nginx's
+ * memory
  *     the stored sites ─► sites/ ─────────┤
- *     CA ◄─► orderer.ts ◄─► tasks.ts ─────┘               (on every member) ├► compiled/ ─► the compiler ─► a generation
- *            (on the member that holds the lock)                          └► the companion ─► files of config sync
+ *     CA ◄─► orderer.ts ◄─► tasks.ts ─────┘               (on every member) ├► compiled/ ─► the
+ * compiler ─► a generation
+ *            (on the member that holds the lock)                          └► the companion ─► files
+ * of config sync
  *
- * A request only stores that a certificate is wanted. The holder of the lock orders what is due (`order.ts`), side by
- * side. It also revokes (`revoker.ts`), and keeps the accounts (`accounts.ts`). Edges lack the key file: see `edges/sharer.ts`.
+ * A request only stores that a certificate is wanted. The holder of the lock orders what is due
+ * (`order.ts`), side by side. It also revokes (`revoker.ts`), and keeps the accounts
+ * (`accounts.ts`). Edges lack the key file: see `edges/sharer.ts`.
  *
  * What must never happen: a private key enters the log, a log line or a response without encryption
- * (`platform/key-file.ts`); a crash causes a second certificate; a failed renewal takes the old certificate away.
+ * (`platform/key-file.ts`); a crash causes a second certificate; a failed renewal takes the old
+ * certificate away.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ChangeFeed } from '../../machine/kv/change-feed.ts'
@@ -49,7 +55,10 @@ import { errorOf, nextOrderAt } from './schedule.ts'
 import { accountOf, type Certificate, CertificateStore, type State, type Write } from './store.ts'
 import { changeTask, dueTasks, runTasks, type Task } from './tasks.ts'
 
-/** Half of the time after which nginx takes its agent for cut off: see njs/src/certificates/rows.ts. */
+/**
+ * This is half of the time after which nginx considers its agent cut off (see
+ * njs/src/certificates/rows.ts).
+ */
 const UPDATE_MS = 250
 const REPORT_MS = 3_000
 const CUT_OFF_MS = 1_700
@@ -68,7 +77,7 @@ const NO_REPORTS: Reports = { responses: [], isCutOff: false }
 export class Certificates {
   readonly options: CertificatesOptions
   readonly store: CertificateStore
-  /** What the nginx of this host gets. */
+  /** The certificates that this host's nginx gets. */
   readonly local: LocalStore
   readonly gateway: LocalGateway
   readonly trust: KeyTrust
@@ -76,7 +85,7 @@ export class Certificates {
   readonly #lists: NameLists
   readonly #query: Query<ReportQuestion, GatewayReport, EdgeReport>
   readonly #stops: Cancel[] = []
-  /** The thumbprint from which the connected edges are known to compute responses. */
+  /** The account thumbprint that the connected edges are known to use for challenge responses. */
   #accountOnEdges: string | null = null
 
   constructor(options: CertificatesOptions, feed: ChangeFeed, trust: KeyTrust) {
@@ -116,7 +125,7 @@ export class Certificates {
     })
   }
 
-  /** The members report them for the edges. */
+  /** Returns the certificates' problems. An edge returns none, because the members report them. */
   problems(): FeatureProblem[] {
     if (this.options.edgeKey) return []
     return certificateProblems(this.store.state.certificates.values(), Date.now())
@@ -139,7 +148,10 @@ export class Certificates {
     for (const stop of this.#stops) stop()
   }
 
-  /** @throws while the tokens cannot be read */
+  /**
+   * Whether names are taken from a store key that anybody may write.
+   * @throws while the tokens cannot be read
+   */
   followsOpenKey(): boolean {
     return [...this.store.state.lists.keys()].some(key => this.trust.isOpen(key))
   }
@@ -153,12 +165,15 @@ export class Certificates {
     return this.#query({ index, sites: sites.slice(0, SITES_MAX) }, scope)
   }
 
-  /** @param members default: those that are gateways */
+  /** @param members selects the members to ask; by default, all members that are gateways */
   async memberReports(members?: Scope['members']): Promise<MemberReport[]> {
     return memberReportsIn(await this.reports({ withEdges: false, ...(members && { members }) }))
   }
 
-  /** The edges, also those that are off, that would lose a certificate if this site were removed. */
+  /**
+   * Returns the edges, including offline ones, that would lose a certificate if this site were
+   * removed.
+   */
   async edgesDependingOn(id: string): Promise<string[]> {
     const { gather, placement } = this.options
     const edges = gather.names('edge').sort()
@@ -208,11 +223,11 @@ export class Certificates {
     const recorded = recordingWrite(this.options.node, this.store, OWN_WORK)
     const write: Write = async operations => {
       if (await recorded([lease.guard, ...operations])) return true
-      // Throws if it was the lock that has failed.
+      // This empty write throws if the cause of the failure was a lost lock.
       await lease.write([])
       return false
     }
-    // Changes at the same time would only make each other plan again.
+    // Changes run one at a time, because concurrent ones would only force each other to plan again.
     const inTurn = oneAtATime()
     const orderer: Omit<Orderer, 'signal'> = {
       store: this.store,
@@ -228,12 +243,15 @@ export class Certificates {
         return edges.flatMap(({ value }) => value ?? [])
       },
     }
-    // In turn too, so that no tasks start while the store cannot keep up.
+    // The refresh uses the same queue, so that no tasks start while the store cannot keep up.
     const refresh = () => inTurn(() => this.#refresh())
     return runTasks(orderer, refresh, () => this.#dueTasks())
   }
 
-  /** A gateway that has just been cut off needs a moment until it answers challenges by itself. */
+  /**
+   * Waits until the gateways can answer the stored challenges. A gateway that has just been cut off
+   * needs a moment until it answers challenges by itself.
+   */
   async #publish(): Promise<void> {
     const started = performance.now()
     const account = accountOf(await this.store.read())

@@ -1,9 +1,15 @@
-/** Which certificate a host name gets. njs/src/certificates/rows.ts looks names up in the same way as `choiceFor`. */
+/**
+ * Chooses the certificate for a host name. njs/src/certificates/rows.ts looks names up in the same
+ * way as `choiceFor`.
+ */
 import type { Issued } from './store.ts'
 
 type Candidate = Pick<Issued, 'names' | 'notAfter' | 'storedAt'>
 
-/** For each name the newest certificate that has not expired. An expired one also gives way to a wildcard. */
+/**
+ * Maps each name to its newest certificate, preferring valid ones. A name with only an expired
+ * certificate is left out if a valid wildcard covers it.
+ */
 export function chooseByHost<Each extends Candidate>(
   all: readonly Each[],
   now: number,

@@ -31,10 +31,9 @@ import { type IssueRequest, ROOT_PATH, revokeRequest } from './messages.ts'
 import { servedText } from './served-text.ts'
 import { isStaging } from './staging.ts'
 
-// For the commands of sites.
+// The site commands use this.
 export { awaitAllServed } from './cli/cluster.ts'
-// For the compiler.
-// For the companion of config sync.
+// The compiler and the companion of config sync use these.
 export { FILES_PATH, type FilesReply } from './messages.ts'
 export { storedCertificates } from './store.ts'
 
@@ -62,7 +61,7 @@ The page "Certificates" of the manual has a form with faster handshakes.
 Save the file certificates.key of one host, usually in /etc/raft-nginx/tls: the
 private keys in a backup cannot be read without it.`
 
-/** `cert add`, `import`, `list`, `show`, `root`, `renew`, `revoke`, `remove` */
+/** Adds `cert add`, `import`, `list`, `show`, `root`, `renew`, `revoke` and `remove`. */
 export function addCertCommands(program: Command): void {
   const cert = program
     .command('cert')
@@ -249,7 +248,7 @@ async function importFiles(
   if (stored === null) throw notShown(name)
   const list = await awaitReloads(stored, () => fetchOne(context, name))
   const [after] = list.certificates
-  // Another client has removed it already.
+  // Another client has already removed the certificate.
   if (after === undefined) return report(context, `imported a certificate for ${name}`, list)
   const before = certificates.find(each => each.name === name)
   report(

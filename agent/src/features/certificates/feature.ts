@@ -78,7 +78,7 @@ export const CERTIFICATES: Feature<CertificateService, Needs> = {
 }
 
 function addMetrics(into: Metrics, { store, local, gateway, options }: Certificates): void {
-  // An edge has no fault if it lacks what it cannot open. The members tell of orders that fail.
+  // An edge reports only the certificates that it can decrypt. The members report failed orders.
   const all = options.edgeKey
     ? [...local.state.certificates.values()].filter(({ issued }) => issued !== null)
     : [...store.state.certificates.values()]

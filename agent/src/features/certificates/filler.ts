@@ -1,6 +1,7 @@
 /**
- * The rows of nginx's zone `raft_certificates`, and how they get there. On the other side, njs/src/certificates/
- * has certificates-fill.ts, which stores them, and rows.ts, which reads them and lists their kinds.
+ * Builds the rows of nginx's zone `raft_certificates`, and sends them to nginx. On the other side,
+ * njs/src/certificates/ has certificates-fill.ts, which stores them, and rows.ts, which reads them
+ * and lists their kinds.
  */
 import { randomUUID } from 'node:crypto'
 import type { CertificatesRequest } from '../../model/njs-types.ts'
@@ -10,11 +11,17 @@ import { FillRefused, MemoryFiller, type Send, splitUpdates } from '../../platfo
 import { chooseByHost } from './choice.ts'
 import { accountOf, type Issued, issuedIn, type State } from './store.ts'
 
-/** null: this host cannot decrypt the row, so nginx keeps what it has, or uses its compiled table */
+/**
+ * Rows by name. A row is null if this host cannot decrypt it; nginx then keeps what it has, or uses
+ * its compiled table.
+ */
 export type NginxRows = ReadonlyMap<string, string | null>
 
 const TIMEOUT_MS = 2_000
-/** Far below the size at which nginx would write a body, and so private keys, to a temporary file. */
+/**
+ * A batch stays far below the size at which nginx would write a body, and so private keys, to a
+ * temporary file.
+ */
 const ROWS_PER_BATCH = 100
 const OTHER_WATERMARK = 409
 
@@ -22,7 +29,7 @@ export class CertificateFiller {
   readonly #filler: MemoryFiller<CertificatesRequest>
   #wanted: NginxRows = new Map()
   #isCurrent = false
-  /** what nginx holds if it still has `#watermark`; null: unknown */
+  /** The rows that nginx holds if it still has `#watermark`, or null if they are unknown. */
   #sent: NginxRows | null = null
   #watermark = ''
 
@@ -101,7 +108,7 @@ export function nginxRows(
   for (const [host, { name }] of chooseByHost(all, now)) rows.set(`host ${host}`, name)
   for (const [token, value] of httpChallenges(state)) rows.set(`token ${token}`, value)
   if (state.authorities.size > 0) rows.set('account', accountOf(state))
-  // Rows are sent in this order.
+  // `#complete` is added last, because rows are sent in this order.
   return rows.set('#complete', isComplete ? '1' : null)
 }
 

@@ -1,14 +1,20 @@
-/** A hook that edits a zone has it to itself for a while. Hooks that hang must not hold up the others. */
+/**
+ * The time for which a DNS hook may run alone, since hooks edit shared zones. After it the next
+ * hook starts, so one that hangs does not block the others.
+ */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { oneAtATime } from '../../os/one-at-a-time.ts'
 
 const TURN_MS = 1_000
-/** Orders start more slowly, so the queue cannot grow. */
+/** Orders start less often than this, so the queue cannot grow. */
 const TURN_MS_MIN = 25
 
 type Call = () => Promise<void>
 
-/** A call starts when the one before it has ended or used up its turn. That halves the turns of those that wait. */
+/**
+ * Returns a queue for hook calls. A call starts when the previous one has ended or used up its
+ * turn. Each turn that is used up halves the turns of the waiting calls.
+ */
 export function hookTurns(
   pause = (ms: number): Promise<void> => sleep(ms, undefined, { ref: false }),
 ): (call: Call) => Promise<void> {

@@ -26,9 +26,15 @@ const KEY_REQUEST_MS = 3_000
 const KEY_RETRY_MS = 1_000
 /** Rows are built again this often, because certificates expire. */
 const REBUILD_MS = 60_000
-/** Shorter than the orderer waits for a gateway. */
+/**
+ * A node counts as cut off once its data is this stale. This is shorter than the time that the
+ * orderer waits for a gateway.
+ */
 const CURRENT_MS = 1_000
-/** Without a CA, nginx needs no sign of life, and is only asked whether it is still there. */
+/**
+ * Without an ACME CA, nginx needs no heartbeat. The agent only checks at this interval that nginx
+ * is still there.
+ */
 const CONFIRM_MS = 900
 const APPLY_MS = 2_000
 const COMPANION_LOST_MS = 15_000
@@ -38,23 +44,26 @@ const COMPANION_NAME_MAX = 96
 export interface LocalOptions {
   readonly settings: Config['certificates']
   readonly node: NodeApi<KvQuery, KvAnswer>
-  /** null: agents do not authenticate each other */
+  /** This is null if the agents do not authenticate each other. */
   readonly sendToPeer: SendToAgent | null
-  /** Makes nginx's zone hold these rows; null: nginx has no shared memory. @throws Error for the operator */
+  /**
+   * Makes nginx's zone hold these rows. It is null if nginx has no shared memory.
+   * @throws Error for the operator
+   */
   readonly fill: ((rows: NginxRows, isCurrent: boolean) => Promise<void>) | null
-  /** Set on an edge: its private key. */
+  /** The edge's private key. It is set only on an edge. */
   readonly edgeKey?: KeyObject | undefined
   readonly clock: Clock
   readonly logger: Logger
 }
 
-/** On an edge it has only the certificates that the edge can open. */
+/** The certificates of this host. On an edge, these are only the ones that the edge can decrypt. */
 export type LocalStore = Pick<CertificateStore, 'read' | 'state'>
 
 interface BuiltRows {
   readonly from: string
   readonly rows: NginxRows
-  /** of the certificates whose keys this host can decrypt */
+  /** The fingerprints of the certificates whose keys this host can decrypt. */
   readonly fingerprints: readonly string[]
 }
 
@@ -66,7 +75,7 @@ export class LocalGateway {
   #keyProblem: string | null = null
   #keyTried = { id: '', at: 0 }
   #built: BuiltRows = { from: '', rows: new Map(), fingerprints: [] }
-  /** what nginx's memory holds */
+  /** The rows that nginx's memory holds. */
   #filled: BuiltRows | null = null
   #confirmAt = 0
   #wasCurrent = false
@@ -80,7 +89,7 @@ export class LocalGateway {
     this.source = new CertificateSource(options.settings.keyFile)
   }
 
-  /** Since this agent has started, an error has kept all certificates from the compiler. */
+  /** Whether an error has kept all certificates from the compiler since this agent started. */
   get isStuck(): boolean {
     return this.#problem !== null && this.source.digest() === null
   }
@@ -112,7 +121,7 @@ export class LocalGateway {
     await this.update()
   }
 
-  /** The report after nginx was given the log up to `index`. */
+  /** Returns the report, once nginx has been given the log up to `index`. */
   async reportAt(index: number): Promise<GatewayReport> {
     const isApplied = await this.#options.node.waitApplied(asLogIndex(index), APPLY_MS)
     await this.#running
@@ -135,7 +144,10 @@ export class LocalGateway {
     return { ...found, hasKey, problem: this.#problem ?? found.problem, ...(sites && { sites }) }
   }
 
-  /** Why nginx's memory, the compiler's files or the companion's lack a stored certificate; null if none does. */
+  /**
+   * Returns why nginx's memory, the compiler's files or the companion's files lack a stored
+   * certificate, or null if none does.
+   */
   async outdated(): Promise<string | null> {
     const { served, problem } = await this.reportAt(0)
     const { fill, settings } = this.#options
@@ -155,7 +167,10 @@ export class LocalGateway {
     return inNginx ? (problem ?? `nginx does not have the certificate ${inNginx} yet`) : null
   }
 
-  /** Fetches a key from another member, unless the key file has it. @returns whether it has it now */
+  /**
+   * Fetches a key from another member, unless the key file has it. @returns whether the key file
+   * has the key now
+   */
   async obtainKey(id: string): Promise<boolean> {
     const { settings, node, sendToPeer, logger } = this.#options
     if (readKeyFile(settings.keyFile).some(key => key.id === id)) return true
@@ -168,7 +183,10 @@ export class LocalGateway {
     return true
   }
 
-  /** For an nginx without shared memory; njs/src/certificates/rows.ts does the same for the others. */
+  /**
+   * Returns the response to an HTTP challenge for an nginx without shared memory. With shared
+   * memory, njs/src/certificates/rows.ts does this.
+   */
   async challenge(token: string): Promise<string | null> {
     const state = await this.#store.read()
     const isCutOff = state.authorities.size > 0 && !this.#isCurrent()
@@ -191,7 +209,8 @@ export class LocalGateway {
 
   async #update(): Promise<void> {
     const { fill, clock, node, edgeKey } = this.#options
-    // Until then, the store of a restarted or emptied node may be older than the files that nginx has.
+    // Until the node has been current once, its store may be older than nginx's files, as after a
+    // restart or a reset.
     this.#wasCurrent ||= edgeKey ? node.status().ready : this.#isCurrent()
     const state = await this.#store.read()
     const id = secretsOf(state)?.keyId
@@ -235,7 +254,10 @@ export class LocalGateway {
     }
   }
 
-  /** An edge never counts as current. So it computes the responses to challenges, and no order waits for it. */
+  /**
+   * Whether this node is in contact with the leader. An edge never counts as current. So it
+   * computes the responses to challenges, and no order waits for it.
+   */
   #isCurrent(): boolean {
     if (this.#options.edgeKey) return false
     const { stalenessMs } = this.#options.node.status()
@@ -243,7 +265,10 @@ export class LocalGateway {
   }
 }
 
-/** Null if no member has the key. @param send over encrypted connections only */
+/**
+ * Fetches a key from any member that has it, or returns null.
+ * @param send must use encrypted connections only
+ */
 function fetchStoreKey(
   send: SendToAgent,
   members: readonly MemberStatus[],

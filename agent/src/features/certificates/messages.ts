@@ -1,4 +1,7 @@
-/** Bodies of the requests about certificates, from operators, other agents and the companion. */
+/**
+ * Defines the bodies of the requests about certificates, from operators, other agents and the
+ * companion.
+ */
 import { z } from 'zod'
 import { hostName, hostNames } from '../../model/host-names.ts'
 import { accountBinding } from '../../model/sites/certificate.ts'

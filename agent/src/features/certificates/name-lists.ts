@@ -1,4 +1,7 @@
-/** Keys that list names: one certificate for each line, or for each element of a JSON array. */
+/**
+ * Follows store keys that list host names. There is one certificate for each line, or for each
+ * element of a JSON array.
+ */
 import { isDeepStrictEqual } from 'node:util'
 import { messageOf } from '../../lib/error-message.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
@@ -19,7 +22,7 @@ const CHANGES_MAX = 20
 const FAULTS_MAX = 10
 
 export interface Listed {
-  /** by first name */
+  /** The names of each certificate, by its first name. */
   readonly names: ReadonlyMap<string, readonly string[]>
   readonly faults: readonly string[]
 }
@@ -27,14 +30,17 @@ export interface Listed {
 export interface KeyTrust {
   /** Whether a request without a token may write this key. @throws while the tokens cannot be read */
   isOpen(key: string): boolean
-  /** False once the opening `followed-keys` is closed. */
+  /**
+   * Whether keys that anybody may write are followed. It is false once the legacy permission
+   * `followed-keys` is closed.
+   */
   followsOpenKeys(): boolean
 }
 
-/** In place of the index of a key that is not followed. */
+/** This replaces the index of a key that is not followed. */
 const UNTRUSTED = -1
 
-/** Why the key is not followed; null: it is. */
+/** Returns why the key is not followed, or null if it is. */
 export function distrustOf(trust: KeyTrust, key: string): string | null {
   if (trust.followsOpenKeys() || !trust.isOpen(key)) return null
   return 'anybody may write this store key, so no certificates are ordered for the names in it. Require a token to write it (raft-nginx acl bootstrap), or run: raft-nginx secure open followed-keys'
@@ -44,7 +50,7 @@ export class NameLists {
   readonly #trust: KeyTrust
   readonly #store: CertificateStore
   readonly #parsed = new Map<string, Listed & { readonly index: number }>()
-  /** a state that needs no changes */
+  /** The last state that needed no changes. */
   #settled: State | null = null
 
   constructor(store: CertificateStore, trust: KeyTrust) {
@@ -92,7 +98,10 @@ export class NameLists {
     return [...dropped, ...added].slice(0, CHANGES_MAX)
   }
 
-  /** A list with a mistake ends no renewal: the mistake may hide the name. */
+  /**
+   * Whether a certificate's list no longer has its name. A list with a mistake drops nothing,
+   * because the mistake may hide the name.
+   */
   #isDropped({ name, wanted }: Certificate, { lists }: State): boolean {
     if (!wanted?.list) return false
     const listed = this.#parsed.get(wanted.list)

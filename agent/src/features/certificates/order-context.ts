@@ -1,4 +1,4 @@
-/** What the tasks of the lock's holder and the steps of an order share. */
+/** Defines what the lock holder's tasks and the steps of an order share. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '../../lib/error-message.ts'
@@ -12,7 +12,10 @@ import type { Order, Wanted } from './store.ts'
 
 /** After this long the attempt counts as failed, so that operators see it. The order is kept. */
 const PATIENCE_MS = 120_000
-/** Some CAs ask for a day between two polls, and issue within a minute. */
+/**
+ * The pauses between polls. `Retry-After` is capped, because some CAs ask for a day and then issue
+ * within a minute.
+ */
 const POLL_MS = { first: 100, max: 5_000, askedMax: 60_000 }
 
 interface Resource {
@@ -43,7 +46,7 @@ export interface Authorization extends Resource {
 /** The order cannot succeed any more: the next attempt needs a new one. */
 export class OrderFailed extends Error {
   override readonly name = 'OrderFailed'
-  /** those whose validation has failed */
+  /** The names whose validation has failed. */
   readonly names: readonly string[]
 
   constructor(message: string, names: readonly string[] = []) {
@@ -52,22 +55,24 @@ export class OrderFailed extends Error {
   }
 }
 
-/** @property key PEM */
+/** An order with its private key decrypted, in PEM. */
 export type OpenOrder = Omit<Order, 'encryptedKey'> & { readonly key: string }
 
 export interface OrderContext {
-  /** with the account's URL */
+  /** The ACME client, with the account's URL set. */
   readonly acme: Acme
   readonly wanted: Wanted
-  /** renewal id of the certificate that the new one replaces */
+  /** The renewal id of the certificate that the new one replaces. */
   readonly replaces: string | null
   readonly thumbprint: string
   readonly dnsHook: string | null
-  /** The attempt is no longer wanted, or the lock is lost. */
+  /** This signal aborts when the attempt is no longer wanted, or the lock is lost. */
   readonly signal: AbortSignal
   readonly lockLost: AbortSignal
   readonly logger: Logger
-  /** For a trial, which is never resumed: gets the names that the CA validates. */
+  /**
+   * Collects the names that the CA validates. It is set only for a trial, which is never resumed.
+   */
   readonly validated?: Set<string>
   /** @throws if this member has lost the lock, or the certificate is no longer wanted */
   save(order: OpenOrder): Promise<void>
@@ -75,19 +80,25 @@ export interface OrderContext {
   publish(): Promise<unknown>
 }
 
-/** What a task works with. */
+/** The context of a task. */
 export interface Orderer
   extends AccountContext,
     Pick<OrderContext, 'dnsHook' | 'lockLost' | 'logger' | 'publish'> {
-  /** Apart from those of the edges, because only members may hold up a revocation. */
+  /**
+   * Returns the members' reports. They are separate from the edges' reports, because only members
+   * may hold up a revocation.
+   */
   reports(): Promise<MemberReport[]>
-  /** The distinct reports of those that are connected. */
+  /** Returns the distinct reports of the connected edges. */
   edgeReports(): Promise<EdgeReport[]>
 }
 
 export type PlacedOrder = OpenOrder & { readonly url: string }
 
-/** @param check null: the resource is as it should be; a text: what it waits for */
+/**
+ * Polls a resource until it is ready.
+ * @param check returns null if the resource is ready, and otherwise says what is still awaited
+ */
 export async function poll<Body>(
   { acme, signal }: OrderContext,
   url: string,

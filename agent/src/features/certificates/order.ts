@@ -30,7 +30,7 @@ export async function completeOrder(
   const order = await place(context, begun)
   await validate(context, order)
   const { data: chain } = await context.acme.post(await finalize(context, order))
-  // An error page, or a part of the chain. The next attempt downloads it again.
+  // The response was an error page or an incomplete chain. The next attempt downloads it again.
   if (!/END CERTIFICATE-----(?!.*-----BEGIN)/s.test(String(chain))) {
     throw new Error('the download of the certificate is incomplete')
   }
@@ -73,7 +73,7 @@ async function newOrder(context: OrderContext): Promise<Pick<PlacedOrder, 'url' 
   return { url: locationOf(response), ...(expires > 0 && { expires }) }
 }
 
-/** An open order for the same names, whose sender died before it could store the URL. */
+/** Finds an open order for the same names, whose sender died before it could store the URL. */
 async function findLostOrder({ acme, wanted }: OrderContext): Promise<string | null> {
   const list = (await acme.post<{ orders?: string }>(acme.account ?? '')).data.orders || null
   const urls: string[] = []
@@ -103,7 +103,7 @@ async function finalize(context: OrderContext, order: PlacedOrder): Promise<stri
     if (remote.status === 'invalid') throw new OrderFailed(await whyInvalid(acme, remote))
     if (remote.status === 'ready' && !isSent) {
       const csr = await signingRequest(wanted.names, order.key)
-      // The last check of the lock before the request that counts against rate limits.
+      // This save is the last check of the lock before the request that counts against rate limits.
       await context.save({ ...order, challenges: [] })
       isSent = await sendSigningRequest(acme, order.url, remote, csr)
     }
@@ -112,7 +112,10 @@ async function finalize(context: OrderContext, order: PlacedOrder): Promise<stri
   return certificate
 }
 
-/** @returns false if the CA does not take the order for ready: it lags, or it has the request of a member that has died */
+/**
+ * @returns false if the CA says that the order is not ready: the CA lags, or already has the
+ * request of a member that has died
+ */
 async function sendSigningRequest(
   acme: Acme,
   url: string,

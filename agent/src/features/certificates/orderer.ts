@@ -23,7 +23,7 @@ import { type Certificate, type Order, put, type State, type Trial, type Wanted 
 
 export { revoke } from './revoker.ts'
 
-/** For a rate limit without `Retry-After`. */
+/** The wait after a rate limit without `Retry-After`. */
 const LIMITED_MS = 3_600_000
 /** An order that the CA has refused to show for this long is lost: no replica lags as much. */
 const REFUSED_MS = 900_000
@@ -45,7 +45,10 @@ export async function orderCertificate(orderer: Orderer, certificate: Certificat
   }
 }
 
-/** Tries once more if the CA knows the key under another URL than the stored one, or has lost the account. */
+/**
+ * Runs `act` with the CA's account. It tries once more if the CA knows the key under another URL
+ * than the stored one, or has lost the account.
+ */
 async function withAccount<Result>(
   orderer: Orderer,
   { settings: { directory } }: Wanted,
@@ -63,7 +66,10 @@ async function withAccount<Result>(
   }
 }
 
-/** Keys are encrypted inside the plans of changes, because the key file may be replaced during an order. */
+/**
+ * Completes an order and stores its certificate. Keys are encrypted only when a change is planned,
+ * because the key file may be replaced during an order.
+ */
 async function obtain(
   orderer: Orderer,
   session: Session,
@@ -136,7 +142,10 @@ async function recordFailure(
   await update(orderer, certificate, failed, holdNewOrders)
 }
 
-/** An order is given up only if it cannot succeed: the CA may have issued its certificate. */
+/**
+ * Returns the order to keep after an error, or null to give it up. An order is given up only if it
+ * cannot succeed, because the CA may have issued its certificate.
+ */
 export function orderAfter(order: Order, error: unknown, now: number): Order | null {
   if (error instanceof OrderFailed) return null
   const { refusedSince = now, ...rest } = order
@@ -224,7 +233,10 @@ export async function runTrial(orderer: Orderer, trial: Trial): Promise<void> {
     await change({ challenges: [], result: { ...result, at: Date.now() } })
 }
 
-/** A CA remembers a validation for weeks, and the next trial would prove nothing. Those of real certificates stay. */
+/**
+ * Deactivates a trial's authorizations. A CA remembers them for weeks, so the next trial would
+ * prove nothing. Authorizations that a real certificate shares are kept.
+ */
 async function forgetValidations(
   { store }: Orderer,
   { acme }: Session,

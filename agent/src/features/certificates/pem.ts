@@ -20,7 +20,7 @@ export interface KeyPair extends Omit<Issued, 'encryptedKey' | 'storedAt' | 'ori
 
 /**
  * @param text PEM blocks in any order, with any text between them
- * @param withAddresses its IP addresses count as names
+ * @param withAddresses whether the certificate's IP addresses count as names
  * @throws Error for the operator, which quotes nothing of the key
  */
 export function readKeyPair(text: string, withAddresses = false): KeyPair {
@@ -36,7 +36,7 @@ export function readKeyPair(text: string, withAddresses = false): KeyPair {
   return pairOf(leaf, chain, key, namesIn(leaf, withAddresses))
 }
 
-/** For a certificate that this agent has just signed, and that needs no check. */
+/** Builds the pair for a certificate that this agent has just signed, without checking it. */
 export function ownPair(chain: string, key: KeyObject, names: readonly string[]): KeyPair {
   return pairOf(new X509Certificate(chain), chain, key, names)
 }
@@ -68,7 +68,10 @@ export function encryptKeyPair(
   return { ...rest, encryptedKey: storeKey.encrypt(quickText(key)), storedAt: Date.now(), origin }
 }
 
-/** OpenSSL 3 reads SEC 1 a little faster than PKCS #8, and nginx may do that in each handshake. */
+/**
+ * Returns a key as PEM, using SEC 1 for EC keys. OpenSSL 3 reads SEC 1 a little faster than PKCS
+ * #8, and nginx may do that in each handshake.
+ */
 export function quickText(key: KeyObject): string {
   if (key.asymmetricKeyType !== 'ec') return keyText(key)
   return key.export({ type: 'sec1', format: 'pem' }).toString()
@@ -130,7 +133,7 @@ function checkUsable(chain: string, key: KeyObject): void {
     )
   }
   try {
-    // The security level of Debian's OpenSSL: RSA from 2048 bits, no SHA-1.
+    // This is the security level of Debian's OpenSSL: RSA needs 2048 bits, and SHA-1 is refused.
     createSecureContext({ cert: chain, key: keyText(key), ciphers: 'DEFAULT:@SECLEVEL=2' })
   } catch (error) {
     throw new Error(`nginx would refuse this certificate: ${messageOf(error).split(':').at(-1)}`)

@@ -1,4 +1,7 @@
-/** The certificates that cannot be ordered or expire soon, for `status`, the page and the webhook. Pure. */
+/**
+ * Lists the certificates that cannot be ordered or expire soon, for `status`, the page and the
+ * webhook. It does no I/O.
+ */
 import { z } from 'zod'
 import { type FeatureProblem, FURTHER } from '../../model/problems.ts'
 import type { Certificate } from './store.ts'
@@ -19,9 +22,12 @@ export const ownCertificates = z.object({
 
 type Facts = Pick<Certificate, 'name' | 'wanted' | 'issued' | 'failure' | 'isLeftOver'>
 
-/** Of each kind. The rest become one summary entry. */
+/** The maximum number of problems listed per kind. The rest become one summary entry. */
 const LISTED_MAX = 10
-/** As in the alert `RaftNginxSiteCertificateExpires`: the last sixth of the lifetime, and 30 days at most. */
+/**
+ * A certificate counts as expiring in the last sixth of its lifetime, for at most 30 days, as in
+ * the alert `RaftNginxSiteCertificateExpires`.
+ */
 const LAST_SHARE = 1 / 6
 const LAST_MS_MAX = 30 * 86_400_000
 const LIST = '"raft-nginx cert list"'

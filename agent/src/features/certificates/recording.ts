@@ -1,4 +1,7 @@
-/** Certificates in the history: names, settings and what is public of the issued one. No key, not even an encrypted one. */
+/**
+ * Records certificates in the history: their names, settings and public facts. No private key is
+ * recorded, not even an encrypted one.
+ */
 
 import { type Draft, recordChange } from '../../changes/history/record.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
@@ -14,12 +17,16 @@ import {
 
 type Node = Pick<RecordNode, 'query' | 'propose'>
 
-/** Orders, renewals and what sites ask for. */
+/**
+ * The origin of the cluster's own changes: orders, renewals and the certificates that sites ask
+ * for.
+ */
 export const OWN_WORK = { origin: BY_THE_CLUSTER, automatic: true } as const
 
 /**
- * Writes, and records what that changes for an operator. The steps of an order change nothing of it.
- * @param signed with a `summary`, it also records a certificate that looks the same afterwards
+ * Returns a write function that also records the changes that an operator would see. The steps of
+ * an order are not recorded.
+ * @param signed if it has a `summary`, even a certificate that looks unchanged is recorded
  */
 export function recordingWrite(
   node: Node,
@@ -39,7 +46,10 @@ export function recordingWrite(
   }
 }
 
-/** `CertificateStore.change` fails the write unless `state` is still the stored one. */
+/**
+ * Returns the history object for an operation. `state` is reliable here, because
+ * `CertificateStore.change` fails the write if the stored state has changed.
+ */
 function objectOf(state: State, operation: Operation): ChangedObject | null {
   const certificate = recordIn('certificates', operation)
   if (certificate !== null) {
@@ -85,7 +95,9 @@ function stateOf(certificate: Certificate | null): ChangedObject['after'] {
   }
 }
 
-/** Such as `renewed certificate shop.example`; null: the usual words do. */
+/**
+ * Returns a summary such as `renewed certificate shop.example`, or null to use the default summary.
+ */
 function summaryOf([object, other]: readonly ChangedObject[]): string | null {
   const { fingerprint, source } = object?.after ?? {}
   const { fingerprint: old } = object?.before ?? {}

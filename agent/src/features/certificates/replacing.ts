@@ -21,7 +21,7 @@ import {
   secretsOf,
 } from './store.ts'
 
-/** Those of RFC 5280, 5.3.1 that the CAs of browsers accept from a subscriber. */
+/** The revocation reasons of RFC 5280, 5.3.1 that public CAs accept from a subscriber. */
 export const REASON_CODES = {
   unspecified: 0,
   keyCompromise: 1,
@@ -40,7 +40,10 @@ export function newSecrets(storeKey: StoreKey): Secrets {
   }
 }
 
-/** The stored account, or the record for one that has none yet. It has the address that an operator gave last. */
+/**
+ * Returns the stored account at a CA, or a blank one. It has the contact and roots that an operator
+ * gave last.
+ */
 export function accountAt({ accounts, authorities }: State, directory: string): Account {
   const stored = accounts.get(directory)
   const { email = null, ca = null } = authorities.get(directory) ?? stored ?? {}
@@ -69,9 +72,9 @@ export function accountKeyChange(state: State, storeKey: StoreKey): Operation[] 
 
 export interface RevocationOptions {
   readonly reason: keyof typeof REASON_CODES
-  /** Do not wait for the replacement. */
+  /** Whether to revoke without waiting for the replacement. */
   readonly now?: boolean | undefined
-  /** the CA, if the operator names it */
+  /** The CA, if the operator names it. */
   readonly authority?: CaAddress | undefined
 }
 
@@ -112,7 +115,10 @@ export function revocationOf(
   return [put('revocations', fingerprint, revocation), ...renewal]
 }
 
-/** Without their roots, which `accountAt` has. */
+/**
+ * Returns the CAs that may have issued the certificate. Their roots are left out, since `accountAt`
+ * has them.
+ */
 function possibleIssuers(state: State, { issued, wanted }: Certificate): CaAddress[] {
   const likely = [
     wanted?.settings.directory,

@@ -1,4 +1,7 @@
-/** What operators ask for. Runs on the leader. All functions throw errors that are meant for the operator. */
+/**
+ * Carries out operators' requests about certificates, on the leader. All functions throw errors
+ * that are meant for the operator.
+ */
 
 import { randomUUID } from 'node:crypto'
 import { featureLevelOf } from '../../lib/releases.ts'
@@ -33,7 +36,10 @@ import {
   type Write,
 } from './store.ts'
 
-/** Less than a follower waits for the leader's response. */
+/**
+ * The timeout for the CA. It is shorter than the time that a follower waits for the leader's
+ * response.
+ */
 const CA_MS = 11_000
 const PEM_BYTES_MAX = 256 * 1024
 const TRIALS_MAX = 100
@@ -205,7 +211,10 @@ export const remove: Action<RemoveRequest, RemovedName> = async (certificates, w
   }
 }
 
-/** Whoever removes all certificates to get rid of known keys must not get the same key file and account key again. */
+/**
+ * Marks the key file and the account key as spent when the last certificate is removed. An operator
+ * who removes all certificates to get rid of leaked keys must not get the same keys again.
+ */
 function spentBy(state: State, name: string): Operation[] {
   const secrets = secretsOf(state)
   const [last, other] = issuedIn(state)
@@ -275,7 +284,10 @@ function isKnown({ authorities, accounts }: State, directory: string): boolean {
   return authorities.has(directory) || accounts.has(directory)
 }
 
-/** Creates the account now: mistakes show at once, and the secret of a binding need not be stored. */
+/**
+ * Creates the account at the CA during the request, so that mistakes show at once and the secret of
+ * a binding need not be stored.
+ */
 export async function register(
   certificates: Certificates,
   write: Write,
@@ -323,7 +335,10 @@ function checkProfile(profile: string | null, offered: readonly string[]): void 
   throw new Error(`the CA has no profile ${profile}; it has ${offered.join(', ') || 'none'}`)
 }
 
-/** The cluster's key, once a majority has it: data is only as durable as the key that opens it. */
+/**
+ * Returns the key file's key once a majority of the voters has it, because data is only as durable
+ * as the key that decrypts it.
+ */
 export async function sharedKey(certificates: Certificates, write: Write): Promise<StoreKey> {
   const { store, gateway } = certificates
   if ((await store.read()).certificates.size > 0) return gateway.storeKey()
@@ -338,7 +353,10 @@ export async function sharedKey(certificates: Certificates, write: Write): Promi
   )
 }
 
-/** Only while there are no certificates. So a cluster that has lost its key can remove them and start anew. */
+/**
+ * Creates the cluster's secrets, but only while there are no certificates. So a cluster that has
+ * lost its key can remove them and start anew.
+ */
 async function createSecrets({ store, options }: Certificates, write: Write): Promise<void> {
   const key = await ownKey(options.settings.keyFile)
   const secrets = newSecrets(key)

@@ -1,4 +1,4 @@
-/** Has a CA revoke a certificate (RFC 8555, 7.6), and stores the result. */
+/** Asks a CA to revoke a certificate (RFC 8555, 7.6), and stores the result. */
 import { X509Certificate } from 'node:crypto'
 import { POLICIES } from '../../model/gateways/policies.ts'
 import { waitFor } from '../../platform/wait.ts'
@@ -40,7 +40,10 @@ export async function revoke(orderer: Orderer, revocation: Revocation): Promise<
   })
 }
 
-/** A gateway that does not answer is not waited for. */
+/**
+ * Waits until the gateways serve the replacement. It does not wait for a gateway that does not
+ * respond.
+ */
 async function awaitReplacement(
   orderer: Orderer,
   { name, fingerprint }: Revocation,
@@ -69,7 +72,10 @@ async function awaitReplacement(
   if (isReplaced) await awaitEdges(orderer, name)
 }
 
-/** Only for a moment, and whatever they say: the key may be revoked because an edge was stolen. */
+/**
+ * Waits briefly for the edges, and goes on whatever they report: the key may be revoked because an
+ * edge was stolen.
+ */
 async function awaitEdges({ edgeReports, signal }: Orderer, name: string): Promise<void> {
   await waitFor({
     first: await edgeReports(),
@@ -104,7 +110,11 @@ async function askAuthorities(orderer: Orderer, revocation: Revocation): Promise
   throw errors[0]
 }
 
-/** Boulder takes every request that is signed with the certificate's key for a report of its theft, and bans the key. */
+/**
+ * Returns the ways to sign a revocation, in the order to try. The certificate's key comes first
+ * only for a key compromise, because Boulder takes any request signed with it as a report of theft,
+ * and bans the key.
+ */
 function signersAt(
   orderer: Orderer,
   { fingerprint, reason }: Revocation,

@@ -1,6 +1,7 @@
 /**
- * What a token with scopes may do with certificates: change those whose names all lie in its `site:` and `cert:` scopes, before
- * and after the change. The CAs and their accounts belong to all sites, so it orders only where an admin has ordered.
+ * Limits what a token with scopes may do with certificates. It may change a certificate only if its
+ * `site:` and `cert:` scopes cover all the names, before and after the change. CAs and their
+ * accounts are shared by all sites, so it may order only from a CA that an admin has used.
  */
 import type { Caller } from '../../http/permissions.ts'
 import { isRefusal } from '../../http/reply.ts'
@@ -18,7 +19,10 @@ import {
 
 export class Forbidden extends Error {}
 
-/** Null: the caller may do everything. @throws Forbidden */
+/**
+ * Returns the caller's scopes, or null if the caller may do everything.
+ * @throws Forbidden
+ */
 function scopesOf(caller: Caller): Scopes | null {
   const rights = caller.rights()
   if (isRefusal(rights)) throw new Forbidden(rights.detail)
@@ -36,7 +40,10 @@ function namesOf(certificate: Certificate | undefined): string[] {
   return [name, ...(wanted?.names ?? []), ...(issued?.names ?? [])]
 }
 
-/** Runs before the leader sends anything to a CA. @throws Forbidden */
+/**
+ * Checks the caller's right to order, before the leader sends anything to a CA.
+ * @throws Forbidden
+ */
 export function checkOrder(caller: Caller, state: State, request: IssueRequest): void {
   const scopes = scopesOf(caller)
   if (scopes === null) return
@@ -72,12 +79,15 @@ export function checkedWrite(caller: Caller, store: CertificateStore, write: Wri
       const before = store.state.certificates.get(written.id)
       requireNames(scopes, [...namesOf(before), ...namesOf(written.record ?? undefined)])
     }
-    // Its order does not make a CA the default.
+    // An order by such a token does not make its CA the default.
     return write(operations.filter(each => recordIn('authorities', each) === null))
   }
 }
 
-/** A monitor sees all certificates; another token those that have one of its names. */
+/**
+ * Filters the list for the caller. A client token sees only the certificates that have one of its
+ * names, and other roles see all.
+ */
 export function visibleTo(caller: Caller, list: CertificateList): CertificateList {
   const rights = caller.rights()
   if (!isRefusal(rights) && rights.role !== 'client') return list

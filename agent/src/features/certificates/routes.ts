@@ -1,4 +1,7 @@
-/** `/v1/certificates`, and the responses to ACME challenges. `certificates.ts` has the overview. */
+/**
+ * Serves `/v1/certificates` and the responses to ACME challenges. `certificates.ts` has the
+ * overview.
+ */
 
 import { X509Certificate } from 'node:crypto'
 import { z } from 'zod'
@@ -59,7 +62,7 @@ import { rootOf, secretsOf } from './store.ts'
 export interface CertificateService {
   readonly certificates: Certificates
   readonly sites: SiteFollower
-  /** The companion has the right to read the keys with this prefix. Null: config sync is off. */
+  /** The prefix of the keys that the companion may read, or null if config sync is off. */
   readonly configPrefix: string | null
 }
 
@@ -81,7 +84,7 @@ const CHANGE = {
 const UNKNOWN = { name: 'an unknown name', body: { name: 'shop.example' }, status: 409 }
 
 export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
-  // Without a leader it shows what this node knows, unless `?consistent` is given.
+  // Without a leader this route shows what this node knows, unless `?consistent` is given.
   route(`GET ${CERTIFICATES_PATH}`, {
     ...ADMIN,
     name: 'certificates',

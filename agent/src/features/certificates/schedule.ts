@@ -1,4 +1,4 @@
-/** When a certificate is ordered. */
+/** Decides when a certificate is ordered. */
 import { randomInt, randomUUID } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import { messageOf } from '../../lib/error-message.ts'
@@ -6,7 +6,10 @@ import type { Certificate, Issued, Retry, State, Wanted } from './store.ts'
 
 const MINUTE_MS = 60_000
 const HOUR_MS = 3_600_000
-/** Leaves room for the link with which Let's Encrypt unpauses an account. */
+/**
+ * The maximum length of a stored error. It leaves room for the link with which Let's Encrypt
+ * unpauses an account.
+ */
 const MESSAGE_CHARS = 1_500
 
 export function emptyCertificate(name: string): Certificate {
@@ -31,7 +34,10 @@ export function dueNow(certificate: Certificate): Certificate {
   return { ...certificate, orderAt: certificate.failure?.limitedUntil ?? 0 }
 }
 
-/** Due now, and no order that has begun goes on: its private key may be known. */
+/**
+ * Makes a certificate due now and abandons any order in progress, whose private key may have
+ * leaked.
+ */
 export function withNewKey(certificate: Certificate): Certificate {
   return { ...dueNow(certificate), round: randomUUID(), order: null }
 }
@@ -46,7 +52,10 @@ export function isSameAttempt(current: Certificate | undefined, begun: Certifica
   )
 }
 
-/** Infinity: never. An account's limit of orders does not hold renewals: Let's Encrypt exempts them. */
+/**
+ * Returns the time of the next order, or Infinity for never. An account's rate limit does not delay
+ * renewals, because Let's Encrypt exempts them.
+ */
 export function nextOrderAt(certificate: Certificate, { accounts }: State): number {
   const { wanted, issued, order, orderAt } = certificate
   if (wanted === null) return Number.POSITIVE_INFINITY
@@ -56,25 +65,34 @@ export function nextOrderAt(certificate: Certificate, { accounts }: State): numb
   return isRenewal ? orderAt : limitedUntil
 }
 
-/** After two thirds of the lifetime; later if the CA has backdated the certificate by much. */
+/**
+ * Returns the time of renewal: after two thirds of the lifetime, or later if the CA has backdated
+ * the certificate by much.
+ */
 export function renewalTime({ notBefore, notAfter, storedAt }: Issued): number {
   const usual = notBefore + ((notAfter - notBefore) * 2) / 3
   return Math.round(Math.max(usual, storedAt + (notAfter - storedAt) / 3))
 }
 
-/** A random time in the CA's window (RFC 9773, 4.2). A wrong window causes neither a loop nor an expiry. */
+/**
+ * Picks a random time in the CA's window (RFC 9773, 4.2). A wrong window causes neither a loop nor
+ * an expiry.
+ */
 export function timeInWindow({ storedAt, notAfter }: Issued, start: number, end: number): number {
   const left = notAfter - storedAt
   const chosen = Math.max(start + (randomInt(1e6) / 1e6) * (end - start), storedAt + MINUTE_MS)
   return Math.round(Math.min(chosen, notAfter - left / 20))
 }
 
-/** 15 s, 1, 4, 16 and 64 minutes, then 4 hours: at most five attempts in any hour. */
+/**
+ * Returns the wait after a failure: 15 s, then 1, 4, 16 and 64 minutes, then 4 hours. That allows
+ * at most five attempts in any hour.
+ */
 export function backOffMs(failures: number): number {
   return Math.min(15_000 * 4 ** (failures - 1), 4 * HOUR_MS)
 }
 
-/** @param error its `retryAfterMs` is obeyed */
+/** @param error the failure; its `retryAfterMs`, if any, is obeyed */
 export function nextRetry(last: Retry | null, error: unknown): Retry {
   // An attempt before its time does not lengthen the wait.
   const count = (last?.count ?? 0) + (last !== null && last.at > Date.now() ? 0 : 1)
@@ -82,7 +100,7 @@ export function nextRetry(last: Retry | null, error: unknown): Retry {
   return { message: shortMessage(error), count, at: Date.now() + waitMs }
 }
 
-/** For the store. The text may come from a CA or a hook. */
+/** Cleans and shortens an error message for the store, since it may come from a CA or a hook. */
 export function shortMessage(error: unknown): string {
   return messageOf(error)
     .replace(/\p{Cc}+/gu, ' ')
@@ -93,7 +111,7 @@ export function adviceIntervalMs(retryAfterMs: number | null): number {
   return Math.min(Math.max(retryAfterMs ?? 6 * HOUR_MS, MINUTE_MS), 24 * HOUR_MS)
 }
 
-/** For the operator. */
+/** Returns what is wrong with a certificate, in words for the operator, or null. */
 export function errorOf(certificate: Certificate, state: State, now: number): string | null {
   const { wanted, issued, failure, orderAt } = certificate
   const isRevoked = state.revocations.get(issued?.fingerprint ?? '')?.state === 'revoked'

@@ -1,11 +1,14 @@
-/** Which certificates the visitors of this gateway get, from all the ways by which they reach its nginx. */
+/**
+ * Works out which certificates this gateway's visitors get, from all the ways in which certificates
+ * reach its nginx.
+ */
 import type { RunningGeneration } from './compiled/source.ts'
 import type { GatewayReport } from './messages.ts'
 
 export interface Ways {
-  /** fingerprints in nginx's memory; null: it has none */
+  /** The fingerprints in nginx's shared memory, or null if nginx has no shared memory. */
   readonly memory: readonly string[] | null
-  /** fingerprints in the files of config sync; null: no companion reports */
+  /** The fingerprints in the files of config sync, or null if no companion reports. */
   readonly companion: string[] | null
   readonly generation: RunningGeneration | null
 }

@@ -24,7 +24,7 @@ import {
   secretsOf,
 } from './store.ts'
 
-/** Records per log entry. */
+/** The maximum number of records per log entry. */
 const BATCH = 32
 const REPLACED_MAX = 2_000
 
@@ -38,7 +38,7 @@ interface Progress {
   readonly accounts: readonly Item[]
   readonly orders: readonly Item[]
   readonly revocations: readonly Item[]
-  /** Fingerprints of replaced certificates that are valid, and that no revocation has begun for. */
+  /** The fingerprints of replaced certificates that are still valid and not yet being revoked. */
   readonly revocable: readonly string[]
 }
 
@@ -58,7 +58,10 @@ export class SiteSecrets {
     return key.id
   }
 
-  /** Fetches a key for this host's key file. @returns why it is not there; null if it is */
+  /**
+   * Fetches a key for this host's key file. @returns why the key is still missing, or null if the
+   * file has it
+   */
   async receiveKey(id: string): Promise<string | null> {
     if (await this.#certificates.gateway.obtainKey(id)) return null
     return this.#certificates.options.sendToPeer === null
@@ -80,7 +83,7 @@ export class SiteSecrets {
     })
   }
 
-  /** Null: the cluster has no account key. */
+  /** Returns the thumbprint of the account key, or null if the cluster has none. */
   async thumbprint(): Promise<string | null> {
     return secretsOf(await this.#read())?.thumbprint ?? null
   }
@@ -94,7 +97,10 @@ export class SiteSecrets {
     )
   }
 
-  /** Notes every certificate as one whose key may be known, and has it ordered again. @param round of this rotation */
+  /**
+   * Marks the key of every certificate as possibly leaked, and has the certificate ordered again.
+   * @param round identifies this rotation
+   */
   async replaceSiteKeys(round: string): Promise<void> {
     const { store, gateway, options } = this.#certificates
     const write = recordingWrite(options.node, store, OWN_WORK)
@@ -140,7 +146,7 @@ export class SiteSecrets {
     }
   }
 
-  /** Call it once no gateway serves these certificates. */
+  /** Starts to revoke replaced certificates. Call it once no gateway serves them. */
   async revoke(fingerprints: readonly string[]): Promise<void> {
     await this.#inBatches(state =>
       fingerprints.flatMap(id => {
@@ -170,7 +176,10 @@ export class SiteSecrets {
       }))
   }
 
-  /** What clients trust. @param round of the rotation; null: it has not replaced the root yet */
+  /**
+   * Returns a warning about the old root, which clients still trust.
+   * @param round identifies the rotation; null if it has not replaced the root yet
+   */
   async formerRoot(round: string | null): Promise<Item[]> {
     const root = rootOf(await this.#read())
     if (root === null || (round !== null && root.round !== round)) return []
@@ -179,12 +188,18 @@ export class SiteSecrets {
     return [{ what: "the former root of the cluster's CA for sites", why }]
   }
 
-  /** Why the nginx of this host, or a file for it, lacks a stored certificate; null if none does. */
+  /**
+   * Returns why this host's nginx, or a file for it, lacks a stored certificate, or null if nothing
+   * is missing.
+   */
   gatewayProblem(): Promise<string | null> {
     return this.#certificates.gateway.outdated()
   }
 
-  /** Whether an operator has removed the last certificate that key file and account key were used for. */
+  /**
+   * Whether an operator has removed the last certificate that the key file and the account key were
+   * used for.
+   */
   async areSpent(): Promise<boolean> {
     return secretsOf(await this.#read())?.isSpent === true
   }
@@ -213,7 +228,10 @@ export class SiteSecrets {
   }
 }
 
-/** Every encrypted field of a record has the name `encryptedKey`. What no key of the file opens stays as it is. */
+/**
+ * Returns the next writes that re-encrypt records with this key. Every encrypted field is named
+ * `encryptedKey`. A value that no key of the file decrypts stays as it is.
+ */
 function reencryptions(state: State, key: StoreKey): Operation[][] {
   const found: Operation[][] = []
   const renewed = (name: string, value: unknown) =>
@@ -235,7 +253,10 @@ function note({ name, issued }: Certificate): Operation[] {
   return [put('replaced', fingerprint, replaced)]
 }
 
-/** The notes on certificates that have expired, or expire first if there are too many. */
+/**
+ * Returns the ids of the `replaced` records to delete: those of expired certificates, and those
+ * that expire first if there are too many.
+ */
 function forgettable(state: State): string[] {
   const inUse = fingerprintsIn(state)
   const excess = state.replaced.size - REPLACED_MAX

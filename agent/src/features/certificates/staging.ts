@@ -6,12 +6,12 @@ import { type Certificate, issuedIn, OWN_CA, type State, type Wanted } from './s
 export const LETS_ENCRYPT = 'https://acme-v02.api.letsencrypt.org/directory'
 const LETS_ENCRYPT_STAGING = 'https://acme-staging-v02.api.letsencrypt.org/directory'
 
-/** Let's Encrypt, Google Trust Services, Buypass */
+/** The staging hosts of Let's Encrypt, Google Trust Services and Buypass. */
 const STAGING_HOSTS =
   /^(acme-staging[\w-]*\.api\.letsencrypt\.org|.*\.test-api\.pki\.goog|api\.test4\.buypass\.no)\.?$/
 const STAGING_ISSUERS = /\(STAGING\)|^Fake LE /
 
-/** Let's Encrypt, Google Trust Services, ZeroSSL, Buypass, SSL.com, Actalis */
+/** The hosts of Let's Encrypt, Google Trust Services, ZeroSSL, Buypass, SSL.com and Actalis. */
 const PUBLIC_HOSTS =
   /(^|\.)(letsencrypt\.org|pki\.goog|zerossl\.com|buypass\.(com|no)|ssl\.com|actalis\.com)\.?$/
 
@@ -19,7 +19,7 @@ export function isPublicCa(directory: string): boolean {
   return PUBLIC_HOSTS.test(URL.parse(directory)?.hostname ?? '')
 }
 
-/** Null: the CA has none, or has not been asked yet. */
+/** Returns the URL of a CA's terms, or null if the CA has none or has not been asked yet. */
 export function termsOf({ accounts }: State, directory: string): string | null {
   const isLetsEncrypt = [LETS_ENCRYPT, LETS_ENCRYPT_STAGING].includes(directory)
   const standing = isLetsEncrypt ? 'https://letsencrypt.org/repository/' : null
@@ -30,13 +30,15 @@ export function isStaging(directory: string): boolean {
   return STAGING_HOSTS.test(URL.parse(directory)?.hostname ?? '')
 }
 
-/** Where a trial for this CA takes place. */
+/** Returns the directory that a trial order for this CA uses. */
 export function trialDirectory(directory: string): string {
   const isLetsEncrypt = new URL(directory).hostname === new URL(LETS_ENCRYPT).hostname
   return isLetsEncrypt ? LETS_ENCRYPT_STAGING : directory
 }
 
-/** The CA that was chosen last. A staging CA only in a cluster that has no other. */
+/**
+ * Returns the CA that was chosen last. A staging CA is returned only if the cluster has no other.
+ */
 export function defaultDirectory({ authorities }: Pick<State, 'authorities'>): string {
   const chosen = [...authorities.values()].filter(({ isOfSites }) => !isOfSites)
   const lastFirst = chosen.sort((a, b) => b.usedAt - a.usedAt)
@@ -45,8 +47,9 @@ export function defaultDirectory({ authorities }: Pick<State, 'authorities'>): s
 }
 
 /**
- * @param issuer of the new certificate, once it is known. It reveals a staging CA behind another URL
- * @returns why the certificate must not be stored; null: it may
+ * Returns why a staging certificate must not be stored, or null if it may be.
+ * @param issuer the new certificate's issuer, once it is known. It reveals a staging CA behind
+ * another URL
  */
 export function stagingConflict(
   state: State,
@@ -67,7 +70,7 @@ function isLive(certificate: Certificate | undefined): boolean {
   if (notAfter <= Date.now() || STAGING_ISSUERS.test(issuer) || directory === OWN_CA) return false
   if (origin === 'imported') {
     const [leaf] = certificatesIn(chain)
-    // A self-signed one is a placeholder.
+    // A self-signed certificate is only a placeholder.
     return leaf?.issuer !== leaf?.subject
   }
   // 1.1.0 has stored the CA with the request only, which may have changed since.

@@ -1,4 +1,4 @@
-/** How the commands send a change, and wait for its result. */
+/** Sends a command's change of certificates, and waits for its result. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { jsonRequest, parseBody } from '../../../cli/client.ts'
 import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
@@ -8,7 +8,10 @@ import { CERTIFICATES_PATH } from '../messages.ts'
 import { awaitReloads, checkReloaded } from './reloads.ts'
 
 export const POLL_MS = 300
-/** The leader may have to ask the CA and all members first. */
+/**
+ * The timeout for a change is long, because the leader may have to ask the CA and all members
+ * first.
+ */
 const CHANGE_MS = 20_000
 
 export interface WaitOptions {
@@ -53,7 +56,7 @@ async function awaitOrder(
   throw new CommandError(EXIT.unsettled, message, null)
 }
 
-/** @returns the name as the cluster writes it */
+/** Sends a change to the cluster. The reply has the certificate's normalized name. */
 export async function change<Reply = ImportedName>(
   { client, checks }: Context,
   action: string,
@@ -73,7 +76,10 @@ export function fetchList({ client }: Context, query = ''): Promise<CertificateL
   return client.get(CERTIFICATES_PATH + query)
 }
 
-/** After a change: a follower that lags must not show the state before it. Null: no node can answer that now. */
+/**
+ * Fetches one certificate with a consistent read, so that a lagging follower cannot show the state
+ * before a change. Returns null if no node can respond now.
+ */
 export async function fetchOne(context: Context, name: string): Promise<CertificateList | null> {
   const all = await fetchList(context, '?consistent').catch(nullIfUnsettled)
   if (all === null) return null

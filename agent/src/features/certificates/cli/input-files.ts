@@ -10,7 +10,7 @@ export function readText(file: string): string {
   return decodeAsciiText(readBytes(file))
 }
 
-/** The certificates of a file in any format, as PEM. */
+/** Reads the certificates of a file in any supported format, and returns them as PEM. */
 export async function readCertificates(name: string): Promise<string> {
   const { contentsOf } = await import('../import/contents.ts')
   const { certificates } = orFailure(() => contentsOf({ name, bytes: readBytes(name) }))
@@ -18,7 +18,7 @@ export async function readCertificates(name: string): Promise<string> {
   return certificates.join('')
 }
 
-/** @param passphraseFile its first line opens locked keys and PKCS #12 */
+/** @param passphraseFile a file whose first line unlocks encrypted keys and PKCS #12 */
 export async function readImportFiles(
   names: readonly string[],
   passphraseFile?: string,
@@ -38,7 +38,10 @@ function orFailure<Result>(read: () => Result): Result {
   }
 }
 
-/** The file may be a pipe, which has no size. */
+/**
+ * Reads a file of at most 1 MiB. It does not rely on the file's size, because the file may be a
+ * pipe.
+ */
 function readBytes(file: string): Buffer {
   const buffer = Buffer.alloc(FILE_BYTES_MAX + 1)
   let length = 0

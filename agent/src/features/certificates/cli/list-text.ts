@@ -9,7 +9,7 @@ const HEAD = ['names', 'state', 'issuer', 'days left', 'next order', 'served by'
 const NAMES_SHOWN = 4
 const REASONS_SHOWN = 10
 
-/** A table, and below it everything that needs attention. */
+/** Formats the certificates as a table, followed by everything that needs attention. */
 export function listText(list: CertificateList): string {
   const { certificates, gateways, lists, revocations = [] } = list
   return [

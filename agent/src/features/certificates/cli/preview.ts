@@ -1,4 +1,7 @@
-/** `cert … --preview`: refuses what the leader would refuse, as far as that is known without asking a CA. */
+/**
+ * Implements `cert … --preview`, which refuses what the leader would refuse, as far as that is
+ * known without asking a CA.
+ */
 import type { z } from 'zod'
 import { did, reportChange } from '../../../cli/changes.ts'
 import { failure } from '../../../cli/command-error.ts'
@@ -12,7 +15,7 @@ import type { KeyPair } from '../pem.ts'
 import { isStaging } from '../staging.ts'
 import { importText, orderText } from './list-text.ts'
 
-/** @throws CommandError if there is none */
+/** @throws CommandError if there is no such certificate */
 export function certificateNamed({ certificates }: CertificateList, name: string): CertificateInfo {
   const found = certificates.find(each => each.name === normalName(name))
   if (found === undefined)

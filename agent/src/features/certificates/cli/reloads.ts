@@ -1,4 +1,7 @@
-/** Gateways that serve certificates from files have a change only after a reload, and edges a moment after the members. */
+/**
+ * Waits for gateways that get a certificate late: those that serve files need a reload, and edges
+ * follow a moment after the members.
+ */
 import { gatewayLines, unsettled } from '../../../changes/cli/verdict-text.ts'
 import { POLICIES } from '../../../model/gateways/policies.ts'
 import { countNodes, reasonLines } from '../../../model/gateways/progress-text.ts'
@@ -8,7 +11,10 @@ import type { CertificateList } from '../api-types.ts'
 
 const POLL_MS = 300
 
-/** Waits for those that reload by themselves. @param fetchAgain null: no node can answer now */
+/**
+ * Waits for the gateways that reload by themselves.
+ * @param fetchAgain returns null if no node can respond now
+ */
 export function awaitReloads(
   stored: CertificateList,
   fetchAgain: () => Promise<CertificateList | null>,
@@ -30,7 +36,9 @@ export function checkReloaded(list: CertificateList): void {
   throw unsettled('the change is stored, but not active on every gateway', ...lines)
 }
 
-/** Only of the gateways that need a reload, or are about to get a certificate. */
+/**
+ * Returns a verdict on only those gateways that need a reload or are about to get a certificate.
+ */
 function certificateVerdict({ gateways, certificates }: CertificateList): Verdict {
   const reloads = gateways.flatMap(({ node, problem, reload }): Behind[] => {
     if (reload === undefined) return []

@@ -1,4 +1,4 @@
-/** `cert revoke` */
+/** Implements `cert revoke`. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { did, reportChange } from '../../../cli/changes.ts'
 import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
@@ -69,7 +69,9 @@ async function awaitRevoked(
   throw new CommandError(EXIT.unsettled, message, null)
 }
 
-/** @throws CommandError if the revocation has failed, or the renewal for which it waits */
+/**
+ * @throws CommandError if the revocation has failed, or if the renewal that it waits for has failed
+ */
 function isRevoked(list: CertificateList, stored: RevokedName, now: boolean): boolean {
   const { state, error } = list.revocations?.find(({ serial }) => serial === stored.serial) ?? {}
   if (state === 'revoked') return true

@@ -1,4 +1,4 @@
-/** `cert add --trial` */
+/** Implements `cert add --trial`. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { reportChange } from '../../../cli/changes.ts'
 import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'

@@ -1,8 +1,9 @@
 /**
- * In the compiler: the files of a generation that hold certificates.
+ * Renders the certificate files of a generation, in the compiler.
  *
  *     certificate-store/table.conf   the rows of njs/src/certificates/rows.ts, without private keys
- *     certificate-store/keys.js      the private keys; in a script, because `nginx -T` prints all that is included
+ *     certificate-store/keys.js      the private keys; in a script, because `nginx -T` prints all
+ * that is included
  *     certificate-store/pairs.json   what the next generation falls back on
  *     certificates/HOST/             for servers that include the files of this folder
  *
@@ -61,7 +62,8 @@ export const renderCertificateFiles: PartRenderer = (json, context) => {
     ),
     ...sites.map(names => [certificateFolderOf(names[0] ?? ''), names] as const),
   ])
-  // Where nothing reloads nginx, only its memory brings a renewal to the visitors.
+  // If nothing reloads nginx, renewals reach visitors only through shared memory, so no certificate
+  // is fixed in a file.
   const mayFix = context.reload === 'auto' || !context.dump.includes('zone=raft_certificates:')
   const fixed: GenerationReport['fixed'] = []
   for (const [folder, hosts] of folders) {
@@ -81,7 +83,10 @@ export const renderCertificateFiles: PartRenderer = (json, context) => {
   return { files, http: print(http), report }
 }
 
-/** Undefined if the names of a site have different certificates, or wait for one: nginx then chooses by the name that the client sends. */
+/**
+ * Returns the one certificate that all names of a site share. Returns undefined if they have
+ * different certificates or still wait for one: nginx then chooses by SNI.
+ */
 function onlyPair(chosen: ReadonlyMap<string, Pair>, hosts: readonly string[]): Pair | undefined {
   const named = hosts.filter(host => !isIP(host) || hosts.every(isIP))
   const all = new Set(named.map(host => choiceFor(chosen, host)))
@@ -101,7 +106,7 @@ function previousPairs({ previous }: PartContext): readonly Pair[] {
   }
 }
 
-/** A function, because njs would build an object anew for each request. */
+/** Renders the private keys as a function, because njs would rebuild an object for each request. */
 function keysScript(pairs: readonly Pair[]): string {
   const cases = pairs.map(
     ({ name, key }) => `case ${JSON.stringify(name)}: return ${JSON.stringify(key)};\n`,
@@ -122,7 +127,10 @@ function foldersIn(dump: string): (readonly [folder: string, host: string])[] {
     .slice(0, FOLDERS_MAX)
 }
 
-/** Without a pair, the server gets the snippet: nginx starts, and serves a certificate as soon as its memory has one. */
+/**
+ * Renders a host's folder. Without a certificate it includes the snippet, so that nginx starts and
+ * serves a certificate as soon as its memory has one.
+ */
 function filesOfFolder(folder: string, pair: Pair | undefined): [name: string, text: string][] {
   if (pair === undefined) return [[`${folder}/tls.conf`, print([include(SNIPPET)])]]
   const pem = verbatim(`raft-compiled/${folder}/tls.pem`)

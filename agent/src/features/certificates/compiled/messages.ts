@@ -1,4 +1,4 @@
-/** What the agent and the compiler tell each other about certificates. */
+/** Defines the messages about certificates between the agent and the compiler. */
 import { hash } from 'node:crypto'
 import { z } from 'zod'
 import { CERTIFICATES_MAX } from '../store.ts'
@@ -11,11 +11,14 @@ export const storedPair = z.object({
 })
 export type StoredPair = z.infer<typeof storedPair>
 
-/** From the agent. The private keys stay encrypted: the compiler reads the key file itself. */
+/**
+ * The agent's message to the compiler. The private keys stay encrypted: the compiler reads the key
+ * file itself.
+ */
 export const content = z.object({
   keyFile: z.string(),
   keyId: z.string(),
-  /** thumbprint of the account key; null: the cluster has no CA */
+  /** The thumbprint of the account key, or null if the cluster uses no ACME CA. */
   account: z
     .string()
     .regex(/^[\w-]{43}$/)
@@ -24,22 +27,25 @@ export const content = z.object({
 })
 export type Content = z.infer<typeof content>
 
-/** From the compiler, about the generation that nginx runs. */
+/** The compiler's report on the generation that nginx runs. */
 export const generationReport = z.object({
-  /** fingerprints of its certificates */
+  /** The fingerprints of the generation's certificates. */
   served: z.array(z.string()),
-  /** Host names whose servers have a certificate as a file, which nginx's memory cannot replace, and its fingerprint. */
+  /**
+   * Pairs of host name and fingerprint for the servers that read their certificate from a file.
+   * nginx's memory cannot replace such a certificate.
+   */
   fixed: z.array(z.tuple([z.string(), z.string()])),
-  /** whether any server of this nginx takes certificates from the store */
+  /** Whether any server of this nginx takes certificates from the store. */
   isUsed: z.boolean(),
   reload: z.enum(['auto', 'manual']),
   problem: z.string().nullable(),
-  /** `siteDigest` of each site with TLS: of its id, and of its names */
+  /** Two `siteDigest` values for each site with TLS: one of its id, and one of all its names. */
   sites: z.array(z.string()).optional(),
 })
 export type GenerationReport = z.infer<typeof generationReport>
 
-/** Stands for the names of a site in reports, which anybody may read. */
+/** Returns a digest that replaces a site's names in reports, because anybody may read those. */
 export function siteDigest(names: readonly string[]): string {
   return hash('sha256', [...new Set(names)].sort().join(' '), 'base64url').slice(0, 12)
 }

@@ -1,4 +1,7 @@
-/** In the compiler: decrypts and checks what the agent has sent. Only what OpenSSL has parsed and written again goes on. */
+/**
+ * Decrypts and checks the certificates that the agent has sent to the compiler. Only what OpenSSL
+ * has parsed and re-encoded is passed on.
+ */
 import { createHash } from 'node:crypto'
 import { isIPv4 } from 'node:net'
 import { messageOf } from '../../../lib/error-message.ts'
@@ -14,17 +17,18 @@ export interface Pair {
   readonly fingerprint: string
   readonly notAfter: number
   readonly storedAt: number
-  /** PEM */
+  /** The certificate chain in PEM. */
   readonly chain: string
-  /** PEM */
+  /** The private key in PEM. */
   readonly key: string
-  /** digest of what it was made from */
+  /** The digest of the stored pair that this one was made from. */
   readonly source: string
 }
 
 /**
- * A certificate that cannot be read keeps its previous pair, if it has one.
- * @returns also the names of those certificates, by the cause
+ * Decrypts and checks the certificates. One that cannot be read keeps its previous pair, if it has
+ * one.
+ * @returns the pairs, and the names of the unreadable certificates by cause
  */
 export function checkedPairs(
   { certificates, keyFile, keyId }: Content,

@@ -1,4 +1,7 @@
-/** In the agent: offers the certificates to the compiler, and learns which of them nginx runs. */
+/**
+ * Runs in the agent. It offers the certificates to the compiler, and learns which of them nginx
+ * runs.
+ */
 import { createHash } from 'node:crypto'
 import type { PartContent, PartSource } from '../../../compiler/generation-part.ts'
 import type { Cancel } from '../../../os/clock.ts'
@@ -7,11 +10,14 @@ import { accountOf, issuedIn, type State, secretsOf } from '../store.ts'
 import { type Content, type GenerationReport, generationReport } from './messages.ts'
 
 export interface RunningGeneration extends GenerationReport {
-  /** It was made from other certificates than the store has now. */
+  /** Whether the generation was made from other certificates than the store has now. */
   readonly isBehind: boolean
-  /** Fingerprints of certificates in place of which a server has an older file; '' if the store has none for it. */
+  /**
+   * The fingerprints of the certificates that a server misses because it has an older file. An
+   * empty string means that the store has none for that server.
+   */
   readonly displaced: readonly string[]
-  /** false: the compiler does not report now, and this is what it has said last */
+  /** Whether the compiler is reporting now. Otherwise this is its last report. */
   readonly isFresh: boolean
 }
 
@@ -23,14 +29,19 @@ export class CertificateSource implements PartSource {
   #chosen: ReadonlyMap<string, { readonly fingerprint: string }> = new Map()
   #running: { readonly digest: string; readonly report: GenerationReport } | null = null
   #isFresh = false
-  /** Each report of this gateway needs it. Null: the offer or the generation has changed. */
+  /**
+   * Caches `displaced`, which every report of this gateway needs. It is reset when the offer or the
+   * generation changes.
+   */
   #displaced: readonly string[] | null = null
 
   constructor(keyFile: string) {
     this.#keyFile = keyFile
   }
 
-  /** @param hasKeyFile when the file arrives, the compiler tries again */
+  /**
+   * @param hasKeyFile is part of the digest, so that the compiler tries again when the file arrives
+   */
   offer(state: State, hasKeyFile: boolean, now: number): void {
     const all = issuedIn(state)
     const json: Content = {
@@ -83,7 +94,10 @@ export class CertificateSource implements PartSource {
     return running?.report.isUsed === true && running.digest !== (this.digest() ?? running.digest)
   }
 
-  /** Null: no compiler has reported since this agent has started. */
+  /**
+   * Returns the generation that nginx runs, or null if no compiler has reported since this agent
+   * started.
+   */
   running(): RunningGeneration | null {
     if (this.#running === null) return null
     const { digest, report } = this.#running

@@ -3,18 +3,24 @@ import { Resolver } from 'node:dns/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { codeOf } from '../../../os/files.ts'
 
-/** Names go into the commands of a tool, also those that a name server has sent. */
+/**
+ * Names are validated, because they go into a tool's commands, even names that a name server has
+ * sent.
+ */
 export const DNS_NAME = /^(?=.{1,253}$)\w[\w-]*(?:\.\w[\w-]*)+$/
 
 const QUERY = { timeout: 2_000, tries: 2 }
 const NO_RECORD = ['ENODATA', 'ENOTFOUND']
 const ALIASES_MAX = 8
 const POLL_MS = 1_000
-/** A CA tries another server when one is silent. Such a server is asked this often, since it may only be slow. */
+/**
+ * A name server that does not respond is asked this many times, since it may only be slow. After
+ * that it is ignored, because a CA would try another one.
+ */
 const SILENT_ROUNDS = 3
 
 export interface DnsRecord {
-  /** after all aliases, without the last dot */
+  /** The record's name after following all CNAMEs, without the final dot. */
   readonly name: string
   readonly zone: string
   readonly servers: readonly { readonly host: string; readonly address: string }[]
@@ -55,7 +61,10 @@ export async function findRecord(challenge: string, via: string | null): Promise
 
 type Look = (type: 'CNAME' | 'NS' | 'A' | 'AAAA', name: string) => Promise<string[]>
 
-/** A CA follows a CNAME, so the record belongs at its target. The CNAME of a wildcard ends once the name has a record. */
+/**
+ * Follows CNAMEs as a CA does, since the record belongs at their target. A wildcard CNAME is
+ * ignored, because it stops applying once the name has a record.
+ */
 async function followAliases(look: Look, challenge: string): Promise<string> {
   let name = challenge
   for (let count = 0; count <= ALIASES_MAX; count++) {
@@ -79,7 +88,7 @@ async function addressesOf(look: Look, host: string): Promise<DnsRecord['servers
 interface Answers {
   readonly having: readonly string[]
   readonly lacking: readonly string[]
-  /** servers that answer at none of their addresses */
+  /** The name servers that respond at none of their addresses. */
   readonly silent: readonly string[]
 }
 
@@ -103,7 +112,11 @@ export async function serversWith({ name, servers }: DnsRecord, value: string): 
   return { having, lacking, silent }
 }
 
-/** @param cause what the tool has reported, if it has failed @throws Error for the operator */
+/**
+ * Waits until the name servers have the value.
+ * @param cause the tool's error message, if it has failed
+ * @throws Error for the operator
+ */
 export async function waitForValue(
   record: DnsRecord,
   value: string,

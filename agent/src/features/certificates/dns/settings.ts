@@ -1,4 +1,7 @@
-/** The file of the DNS hook: lines of `NAME=value`. Its errors never repeat a line, which may hold a credential. */
+/**
+ * Reads the DNS hook's settings file, which has lines of `NAME=value`. Errors never repeat a line,
+ * which may hold a credential.
+ */
 import { isIP } from 'node:net'
 import { userInfo } from 'node:os'
 import { codeOf, decodeAsciiText, readPrivately } from '../../../os/files.ts'
@@ -7,19 +10,19 @@ import { parseHostPort } from '../../../os/sockets.ts'
 const DEFAULT_FILE = '/etc/raft-nginx/dns-hook.env'
 const SETTINGS_BYTES_MAX = 64 * 1024
 const WAIT_SECONDS = 300
-/** With the time of the tool, this fits into the time that the agent gives a hook. */
+/** This wait and the tool's timeout together fit into the time that the agent gives a hook. */
 const WAIT_SECONDS_MAX = 450
 const OWN_PREFIX = 'DNS_HOOK_'
 const LINE = /^(?:export\s+)?([A-Za-z_]\w*)\s*=\s*(?:"(.*)"|'(.*)'|([^"'].*|))$/
 
 export interface Settings {
   readonly file: string
-  /** `dns_cf`: one of acme.sh; `cloudflare`: one of lexicon */
+  /** The DNS provider, such as `dns_cf` for acme.sh or `cloudflare` for lexicon. */
   readonly provider: string
-  /** null: the system's */
+  /** The resolver's address, or null for the system's resolver. */
   readonly resolver: string | null
   readonly waitMs: number
-  /** for the tool */
+  /** The environment variables for the tool. */
   readonly variables: Readonly<Record<string, string>>
 }
 

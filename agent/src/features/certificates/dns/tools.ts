@@ -1,4 +1,7 @@
-/** Has acme.sh (Debian 13) or lexicon (Debian 12) add or delete one value of a TXT record. Credentials go by the environment. */
+/**
+ * Runs acme.sh (Debian 13) or lexicon (Debian 12) to add or delete one value of a TXT record.
+ * Credentials are passed in the environment.
+ */
 import { spawnSync } from 'node:child_process'
 import { existsSync, mkdtempSync, realpathSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -11,7 +14,7 @@ const TOOL_SECONDS = 120
 const TIMED_OUT = [124, 137]
 /** The agent keeps the last 300 characters of a hook's output. */
 const REASON_CHARS = 220
-/** Shorter values are no credentials, and are parts of ordinary words. */
+/** Shorter values are not hidden: they are not credentials, and they occur in ordinary words. */
 const SECRET_CHARS = 5
 
 /**
@@ -55,7 +58,10 @@ touch "$ACCOUNT_CONF_PATH" "$DOMAIN_CONF"
 
 type Action = 'present' | 'cleanup'
 
-/** @returns why the tool has failed; null if it has not @throws Error if it is not installed */
+/**
+ * @returns why the tool has failed, or null if it has succeeded
+ * @throws Error if the tool is not installed
+ */
 export function runTool(
   settings: Settings,
   action: Action,
@@ -90,7 +96,7 @@ export function runTool(
     const lines = hideValues(error?.message ?? stderr, variables)
       .trim()
       .split(/\s*\n\s*/)
-    // Python ends with the cause; acme.sh begins with it.
+    // lexicon prints the cause last, and acme.sh prints it first.
     const reason = (isAcmeSh ? lines : lines.slice(-1)).join(' ').slice(0, REASON_CHARS)
     return `${tool}: ${reason || `exit status ${status}`}`
   } finally {
@@ -99,7 +105,7 @@ export function runTool(
 }
 
 interface Call {
-  /** as in `PATH` */
+  /** The search path for programs, as in `PATH`. */
   readonly path: string
   readonly provider: string
   readonly action: Action
@@ -121,7 +127,7 @@ function lexiconCommand({ path, provider, action, record, value }: Call): string
   const verb = action === 'present' ? 'create' : 'delete'
   // Without --delegated, lexicon takes the registered domain for the zone.
   const lexicon = [requireProgram('lexicon', path, other), `--delegated=${record.zone}`]
-  // With `=`, because a value may begin with a dash.
+  // These options use `=`, because a value may begin with a dash.
   const options = [`--name=${record.name}.`, `--content=${value}`]
   return [...lexicon, provider, verb, record.zone, 'TXT', ...options]
 }

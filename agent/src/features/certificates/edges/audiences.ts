@@ -1,6 +1,7 @@
 /**
- * Which edge gets the private key of which certificate. An audience is a set of edges that share keys: a group, all edges, or
- * those that get the certificates which no site uses. No I/O.
+ * Decides which edge gets the private key of which certificate. An audience is a set of edges that
+ * share keys: a group, all edges, or the edges that get the certificates which no site uses. This
+ * file does no I/O.
  */
 import { ALL_GATEWAYS, type Labels, selects } from '../../../model/rules/groups.ts'
 import type { Site } from '../../../model/sites/site.ts'
@@ -8,17 +9,20 @@ import { choiceFor, chooseByHost } from '../choice.ts'
 import { namesOf } from '../sites/needs.ts'
 import { issuedIn, type State } from '../store.ts'
 
-/** No group can have this name. It is stored data. */
+/**
+ * The audience for certificates that no site uses. No group can have this name. It is stored, so it
+ * must not change.
+ */
 export const WITHOUT_SITE = 'without site'
 const WITHOUT_SITE_LABEL: Labels = { certificates: 'without-site' }
 
 /** What the rules say about sites and groups. */
 export interface Placement {
-  /** By id. A site whose change is staged occurs twice. */
+  /** Pairs of id and site. A site with a staged change occurs twice. */
   readonly sites: readonly (readonly [string, Pick<Site, 'aliases' | 'tls' | 'group'>])[]
-  /** the selector of each group */
+  /** The selector of each group. */
   readonly groups: ReadonlyMap<string, Labels>
-  /** by gateway */
+  /** The labels of each gateway. */
   readonly labels: ReadonlyMap<string, Labels>
 }
 
@@ -28,7 +32,10 @@ export function audiencesOfEdge({ groups, labels }: Placement, edge: string): st
   return all.flatMap(([name, select]) => (selects(select, own) ? name : []))
 }
 
-/** By the name of each issued certificate, sorted. A site uses the certificate that its visitors get. */
+/**
+ * Returns the sorted audiences of each issued certificate, by its name. A site counts as using the
+ * certificate that its visitors get.
+ */
 export function audiencesOfCertificates(
   { sites }: Placement,
   state: State,

@@ -1,8 +1,9 @@
 /**
- * On an edge: the store as if it had only the certificates that this edge can open. `sharer.ts` has the overview.
+ * Gives an edge a view of the store with only the certificates that it can decrypt. `sharer.ts` has
+ * the overview.
  *
- * Their private keys are encrypted with a key that the edge has made for itself, in its own key file. So compiler and companion
- * get them as on a member.
+ * Their private keys are encrypted with a key that the edge has made for itself, in its own key
+ * file. So compiler and companion get them as on a member.
  */
 import type { KeyObject } from 'node:crypto'
 import { publicKeyText } from '../../../edges/roster/keys.ts'
@@ -31,7 +32,10 @@ export class OpenedCertificates {
   #shared = NOTHING_SHARED
   #from: { readonly stored: State; readonly shared: string } | null = null
   #localKey: StoreKey | null = null
-  /** By the copy's encrypted key. The compiler checks a pair again whenever its encrypted key changes. */
+  /**
+   * The re-encrypted private keys, by the copy's encrypted key. They are cached, because the
+   * compiler checks a pair again whenever its encrypted key changes.
+   */
   #encrypted = new Map<string, string>()
 
   constructor(options: OpenerOptions) {
@@ -87,7 +91,7 @@ export class OpenedCertificates {
   }
 }
 
-/** By id. */
+/** Returns the audience keys that were granted to this edge, by key id. */
 export function grantedKeys(
   { grants, audiences }: Shared,
   edge: string,

@@ -7,7 +7,10 @@ import type { Placement } from './audiences.ts'
 
 const SITE_KIND = 'site'
 
-/** @returns reads it, with all that this node has applied. The same object while none of these rules has changed. */
+/**
+ * Returns a function that reads the placement, including everything that this node has applied. It
+ * returns the same object until one of these rules changes.
+ */
 export function placementIn(rules: RuleBook): () => Promise<Placement> {
   const all = <Rule>(name: string): [string, Rule][] => {
     const kind = rules.kinds.find(each => each.name === name)

@@ -1,4 +1,7 @@
-/** The leader's next write of audiences, grants and copies. No I/O. `sharer.ts` has the overview. */
+/**
+ * Plans the leader's next write of audiences, grants and copies, without I/O. `sharer.ts` has the
+ * overview.
+ */
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import type { Operation } from '../../../machine/kv/transaction.ts'
 import { parseKeyFile, StoreKey } from '../../../platform/key-file.ts'
@@ -15,13 +18,15 @@ import {
 } from './records.ts'
 import { seal } from './sealing.ts'
 
-/** Records per log entry. Sealing takes the leader about 0.4 ms for each edge. */
+/**
+ * The maximum number of records per log entry. Sealing takes the leader about 0.4 ms for each edge.
+ */
 const BATCH = 50
 
 export interface Situation {
   readonly shared: Shared
   readonly storeKey: StoreKey
-  /** by name, with its public key */
+  /** The edges by name, each with its public key and audiences. */
   readonly edges: ReadonlyMap<
     string,
     { readonly key: string; readonly audiences: readonly string[] }
@@ -33,8 +38,9 @@ export interface Situation {
 }
 
 /**
- * One transaction; empty if all is in order. No copy is made before all grants are right. So an edge can open its copies after
- * every transaction, and each edge that has left is noticed before a key that it knows is used again.
+ * Returns the next transaction, which is empty if everything is up to date. No copy is made before
+ * all grants are right. So an edge can open its copies after every transaction, and each edge that
+ * has left is noticed before a key that it knows is used again.
  */
 export function nextWrite(situation: Situation): Operation[] {
   const { shared } = situation
@@ -47,7 +53,10 @@ export function nextWrite(situation: Situation): Operation[] {
   return changes.length > 0 ? [guardOf(shared, true), ...changes] : []
 }
 
-/** Whoever has an old key file may know the keys that it has encrypted. */
+/**
+ * Replaces the audience keys that an old key file has encrypted, because anyone with that file may
+ * know them.
+ */
 function afterKeyFile(situation: Situation): Operation[] {
   return [...situation.shared.audiences]
     .filter(([, { keyFileId }]) => keyFileId !== situation.storeKey.id)
@@ -55,7 +64,10 @@ function afterKeyFile(situation: Situation): Operation[] {
     .map(([name]) => withNewKey(situation, name))
 }
 
-/** @returns also the marks on the audiences that these edges have left */
+/**
+ * Returns the changed grants, and the operations that mark as spent each audience that one of these
+ * edges has left.
+ */
 function grantChanges(situation: Situation): { marks: Operation[]; grants: Operation[] } {
   const { shared, edges } = situation
   const changes: Operation[] = []
@@ -88,7 +100,10 @@ function grantChange({ shared, edges, storeKey }: Situation, name: string): Oper
   return GRANTS.set(name, { ...sealed, publicKey: edge.key, keyIds } satisfies Grant)
 }
 
-/** The audiences whose present key the holder of this grant knows, and to which it no longer belongs. */
+/**
+ * Returns the audiences that an edge no longer belongs to, but whose current key its grant
+ * contains.
+ */
 function leftBy({ shared, edges }: Situation, name: string): string[] {
   const grant = shared.grants.get(name)
   const edge = edges.get(name)
@@ -98,7 +113,10 @@ function leftBy({ shared, edges }: Situation, name: string): string[] {
   )
 }
 
-/** A spent key is replaced only when it would be used: a new key is a write for each of its edges. */
+/**
+ * Creates, renews and deletes audiences. A spent key is replaced only when it would be used,
+ * because a new key costs a write for each edge of the audience.
+ */
 function audienceChanges(situation: Situation): Operation[] {
   const { shared, edges, certificates } = situation
   const peopled = new Set([...edges.values()].flatMap(({ audiences }) => audiences))
@@ -114,7 +132,10 @@ function audienceChanges(situation: Situation): Operation[] {
   ]
 }
 
-/** Copies keep their keys: whoever has left knows what is in them. */
+/**
+ * Gives an audience a new key. Existing copies keep their old keys, since an edge that has left
+ * already knows their content.
+ */
 function withNewKey({ shared, storeKey }: Situation, name: string): Operation {
   const old = shared.audiences.get(name)
   const key = new StoreKey()
@@ -167,7 +188,7 @@ function copyChange(situation: Situation, name: string): Operation | null {
   return keys.length === 0 ? COPIES.delete(name) : COPIES.set(name, { issued, keys })
 }
 
-/** Those of the stored copy that are right as they are. */
+/** Returns the encrypted keys of the stored copy that need no change. */
 function keptKeys({ shared, certificates }: Situation, name: string): Copy['keys'] {
   const copy = shared.copies.get(name)
   const certificate = certificates.get(name)
@@ -185,7 +206,7 @@ function keyOf({ encryptedKey }: Audience, storeKey: StoreKey): StoreKey {
   return new StoreKey(storeKey.decrypt(encryptedKey))
 }
 
-/** A key of an audience, and the earlier ones that it opens. */
+/** Returns a key of an audience, and the earlier keys that it decrypts. */
 export function keysOf({ formerKeys }: Audience, key: StoreKey): StoreKey[] {
   const encrypted = formerKeys[key.id]
   return [key, ...(encrypted ? parseKeyFile(key.decrypt(encrypted), 'the keys of a group') : [])]

@@ -1,4 +1,6 @@
-/** The records by which edges get private keys, and how they are read. `sharer.ts` has the overview. */
+/**
+ * Defines and reads the records through which edges get private keys. `sharer.ts` has the overview.
+ */
 import type { Operation } from '../../../machine/kv/transaction.ts'
 import { type RecordReader, Records } from '../../../platform/records.ts'
 import type { Issued } from '../store.ts'
@@ -7,20 +9,23 @@ import type { Sealed } from './sealing.ts'
 /** `\0edge-keys/audiences/<audience>`: the key that its edges share. */
 export interface Audience {
   readonly keyId: string
-  /** for the members: encrypted with this key of the key file */
+  /** The audience's key for the members, encrypted with the key `keyFileId` of the key file. */
   readonly encryptedKey: string
   readonly keyFileId: string
-  /** An edge that had the key has left. Nothing more is encrypted with it. */
+  /** Whether an edge that had the key has left. Nothing more is encrypted with a spent key. */
   readonly isSpent: boolean
-  /** Its earlier keys that copies still have. */
+  /** The ids of the audience's earlier keys that copies still use. */
   readonly formerIds: readonly string[]
-  /** The lines of those keys, by the id of the key that encrypts them: `keyId`, and those that grants still have. */
+  /**
+   * The earlier keys as encrypted lines of a key file, by the id of the encrypting key. There is an
+   * entry for `keyId`, and for each key that a grant still has.
+   */
   readonly formerKeys: Readonly<Record<string, string>>
 }
 
 /** `\0edge-keys/grants/<edge>`: the keys of its audiences, as lines of a key file. Only the edge can open them. */
 export interface Grant extends Sealed {
-  /** the edge's, as in the roster */
+  /** The edge's public key, as in the roster. */
   readonly publicKey: string
   readonly keyIds: readonly (readonly [audience: string, keyId: string])[]
 }
@@ -28,7 +33,7 @@ export interface Grant extends Sealed {
 /** `\0edge-keys/copies/<certificate>`. It has its own chain, so an edge serves the old pair until it has all of the new one. */
 export interface Copy {
   readonly issued: Omit<Issued, 'encryptedKey'>
-  /** its private key, once for each audience */
+  /** The certificate's private key, encrypted once for each audience. */
   readonly keys: readonly {
     readonly audience: string
     readonly keyId: string
@@ -40,13 +45,14 @@ export const AUDIENCES = new Records<Audience>('edge-keys/audiences/')
 export const GRANTS = new Records<Grant>('edge-keys/grants/')
 export const COPIES = new Records<Copy>('edge-keys/copies/')
 /**
- * Written with every change. `version` counts the changes of audiences and copies, which concern every edge. `after` is its
- * previous log index: a record keeps its index unless its value changes.
+ * This record is written with every change. `version` counts the changes of audiences and copies,
+ * which concern every edge. `after` is its previous log index: a record keeps its index unless its
+ * value changes.
  */
 const HEAD = new Records<{ readonly version: number; readonly after: number }>('edge-keys/head')
 
 export interface Shared {
-  /** log index of the last change; 0: there was none */
+  /** The log index of the last change, or 0 if there was none. */
   readonly index: number
   readonly version: number
   readonly audiences: ReadonlyMap<string, Audience>
@@ -63,8 +69,8 @@ export const NOTHING_SHARED: Shared = {
 }
 
 /**
- * As of one log index. Returns `known` if nothing has changed.
- * @param edge reads only its grant; missing: all grants
+ * Reads all records as of one log index. Returns `known` if nothing has changed.
+ * @param edge if given, only this edge's grant is read
  */
 export async function readShared(
   node: RecordReader,
@@ -85,7 +91,10 @@ export async function readShared(
   }
 }
 
-/** Fails a transaction if the records have changed. @param isForAll whether it changes audiences or copies */
+/**
+ * Returns an operation that fails a transaction if the records have changed since they were read.
+ * @param isForAll whether the transaction changes audiences or copies
+ */
 export function guardOf({ index, version }: Shared, isForAll: boolean): Operation {
   return HEAD.set('', { version: version + Number(isForAll), after: index }, { ifIndex: index })
 }

@@ -1,4 +1,7 @@
-/** What the edges serve. Each says only what it lacks, so that 1,000 edges give one short answer. */
+/**
+ * Collects which certificates the edges serve. Each edge reports only what it lacks, so that the
+ * reports of 1,000 edges fold into one short response.
+ */
 
 import { z } from 'zod'
 import { groupByReason, type NodesBehind } from '../../../model/gateways/progress-text.ts'
@@ -17,7 +20,7 @@ import {
 
 const PROBLEM_CHARS_MAX = 300
 export const SITES_MAX = 2_000
-/** For each certificate. */
+/** The number of edges that are named for each certificate and reason. */
 const NAMES_SHOWN = 5
 const REASONS_SHOWN = 8
 const RELOADS_SHOWN = 20
@@ -27,14 +30,20 @@ const NOT_YET = 'its nginx does not have it yet'
 const digests = z.array(z.string().max(16)).max(SITES_MAX)
 const question = z.object({ index: z.int().min(0), sites: digests })
 const edgeReport = z.object({
-  /** Names of the certificates that it should serve, and does not. Null: it has not applied the index. */
+  /**
+   * The names of the certificates that the edge should serve but does not. It is null if the edge
+   * has not applied the queried index.
+   */
   lacking: z.array(z.string().max(255)).max(CERTIFICATES_MAX).nullable(),
   problem: z.string().max(PROBLEM_CHARS_MAX).nullable(),
   reload: neededReload,
-  /** Those of the question whose challenges it answers. Missing: it has no compiler. */
+  /**
+   * The queried sites whose ACME challenges this edge serves. It is missing if the edge has no
+   * compiler.
+   */
   sites: digests.optional(),
 })
-/** `sites`: digests of those that wait for an order. */
+/** The query to the edges. `sites` has the digests of the sites that wait for an order. */
 export type ReportQuestion = z.infer<typeof question>
 export type EdgeReport = z.infer<typeof edgeReport>
 
@@ -47,7 +56,7 @@ export interface EdgeReportsOptions {
 }
 
 export interface EdgesSummary {
-  /** by the name of each issued certificate */
+  /** How the edges serve each issued certificate, by its name. */
   readonly serving: ReadonlyMap<string, EdgesServing>
   /** Some of the edges whose visitors wait for a reload. */
   readonly reloads: CertificateList['gateways']
@@ -100,7 +109,7 @@ export function summaryOf(
   const edges = [...reports.flatMap(({ names }) => names), ...silent]
   const audiences = new Map(edges.map(name => [name, audiencesOfEdge(placement, name)]))
   const lacking = reports.map(({ value }) => value.lacking && new Set(value.lacking))
-  // Most certificates have the same edges, and the same ones lack them.
+  // Results are cached, because most certificates have the same edges and the same edges lack them.
   const known = new Map<string, EdgesServing>()
   const serving = [...audiencesOfCertificates(placement, state, Date.now())].map(([name, of]) => {
     const lacks = lacking.map(names => names?.has(name) ?? true)

@@ -27,7 +27,10 @@ import { NOTHING_SHARED, readShared } from './records.ts'
 
 const TICK_MS = 250
 const RETRY_MS = 2_000
-/** Which certificate a site uses can change when one expires. */
+/**
+ * The plan is also renewed at this interval, because a site may switch certificates when one
+ * expires.
+ */
 const REPLAN_MS = 60_000
 
 export interface SharerOptions {
@@ -40,7 +43,7 @@ export interface SharerOptions {
 export class KeySharer {
   readonly #options: SharerOptions
   #shared = NOTHING_SHARED
-  /** What needs no write. */
+  /** The inputs of the last plan that needed no write. */
   #settled: readonly unknown[] = []
   #seen = ''
   #isRunning = false
@@ -68,7 +71,7 @@ export class KeySharer {
     }
   }
 
-  /** Never rejects. */
+  /** Plans and writes until the records are up to date. It never rejects. */
   async #follow(): Promise<void> {
     const { certificates, feed } = this.#options
     const { clock, logger } = certificates.options
@@ -99,7 +102,10 @@ export class KeySharer {
     return role === 'leader' && ready
   }
 
-  /** Reads in this order, so that who may have a key is never older than the key, and labels are never older than their edge. */
+  /**
+   * Plans and makes one write. The order of the reads matters: the permissions must never be older
+   * than the keys, nor the labels older than their edge.
+   */
   async #step(minute: number): Promise<void> {
     const { certificates, roster } = this.#options
     const { store, gateway, options } = certificates

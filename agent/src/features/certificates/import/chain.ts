@@ -6,7 +6,9 @@ const CHAIN_MAX = 16
 
 let publicRoots: readonly X509Certificate[] | null = null
 
-/** A name alone proves nothing: CAs keep it when they change their key. */
+/**
+ * Checks the signature as well as the name, because CAs keep their name when they change their key.
+ */
 export function isIssuedBy(child: X509Certificate, issuer: X509Certificate): boolean {
   return child.checkIssued(issuer) && child.verify(issuer.publicKey)
 }
@@ -22,7 +24,10 @@ export function isAnchored(certificate: X509Certificate): boolean {
   return publicRoots.some(root => isIssuedBy(certificate, root))
 }
 
-/** The leaf, then its issuers in order. An issuer may be there twice, signed by different roots. */
+/**
+ * Returns the leaf, then its issuers in order. An issuer may be there twice, signed by different
+ * roots.
+ */
 export function chainFrom(
   leaf: X509Certificate,
   all: readonly X509Certificate[],
@@ -45,7 +50,9 @@ export function issuerOf({ issuer }: X509Certificate): string {
   return quotedName(issuer)
 }
 
-/** A certificate may have no subject. */
+/**
+ * Returns the quoted common name, or else the whole name. A certificate may have no subject at all.
+ */
 function quotedName(name: string | undefined = ''): string {
   return JSON.stringify((/^CN=(.*)/m.exec(name)?.[1] ?? name.replaceAll('\n', ', ')).slice(0, 100))
 }

@@ -16,7 +16,7 @@ export const NO_PASSPHRASE =
   'is locked by a passphrase: give it with "cert import --passphrase-file FILE"'
 export const WRONG_PASSPHRASE = 'cannot be opened with this passphrase'
 
-/** The certificates as PEM. Null: the bytes are no PKCS #7. */
+/** Returns the certificates as PEM, or null if the bytes are not PKCS #7. */
 export function openPkcs7(der: Buffer): string[] | null {
   const [type, content] = childrenOf(asn1Of(der))
   if (oidOf(type) !== SIGNED_DATA) return null
@@ -26,7 +26,10 @@ export function openPkcs7(der: Buffer): string[] | null {
   return childrenOf(certificates).map(each => pemOf('CERTIFICATE', derOf(each)))
 }
 
-/** Certificates and keys as PEM. Null: the bytes are no PKCS #12. @throws Error that continues the name of the file */
+/**
+ * Returns the certificates and keys as PEM, or null if the bytes are not PKCS #12.
+ * @throws Error whose message is meant to follow the file's name
+ */
 export function openPkcs12(der: Buffer, passphrase: string | undefined): string[] | null {
   const whole = asn1Of(der)
   const [version, content] = childrenOf(whole)
@@ -60,7 +63,10 @@ function blocksOf(whole: Asn1, passphrase: string): string[] {
     })
 }
 
-/** The library would write the parameters of RSA-PSS anew, and so break the certificate. */
+/**
+ * Rebuilds a certificate from its original parts. The library would re-encode the parameters of
+ * RSA-PSS, and so break the signature.
+ */
 function originalOf({ tbsCertificate, signature }: ParsedCertificate): Buffer {
   const algorithm = childrenOf(tbsCertificate)
     .filter(({ type }) => type === SEQUENCE)

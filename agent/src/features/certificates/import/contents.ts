@@ -15,11 +15,11 @@ export interface Contents {
   readonly file: string
   readonly certificates: X509Certificate[]
   readonly keys: KeyObject[]
-  /** labels of the PEM blocks that are neither */
+  /** The labels of the PEM blocks that are neither certificates nor keys. */
   readonly others: string[]
 }
 
-/** A system's bundle of roots has about 150. */
+/** The maximum number of certificates in an import. A system's bundle of roots has about 150. */
 export const GIVEN_MAX = 500
 
 const BLOCK = /-----BEGIN ([A-Z0-9 #]{1,40})-----((?:[^-]|-(?!-))*)-----END \1-----/g
@@ -78,7 +78,7 @@ function addPem(into: Contents, text: string, passphrase: string | undefined): v
   }
 }
 
-/** False if the bytes are nothing known. */
+/** Adds what the DER bytes contain. Returns false if their format is unknown. */
 function addDer(into: Contents, der: Buffer, passphrase: string | undefined): boolean {
   const certificate = parsedOrNull(() => new X509Certificate(der))
   if (certificate !== null) {
@@ -113,7 +113,10 @@ function keyOf(key: Buffer, passphrase: string | undefined): KeyObject | null {
   return null
 }
 
-/** The schemes of PKCS #5 and #12 are below 1.2.840.113549.1. Node takes any sequence that lacks a version for a locked key. */
+/**
+ * Whether the bytes are an encrypted key. The schemes of PKCS #5 and #12 are below
+ * 1.2.840.113549.1. Node takes any sequence that lacks a version for a locked key.
+ */
 function isLocked(der: Buffer): boolean {
   return der.subarray(0, 20).includes(Buffer.from('2a864886f70d01', 'hex'))
 }

@@ -22,7 +22,7 @@ export interface Import {
 }
 
 export interface ReadImport extends Import {
-  /** See platform/strict.ts. */
+  /** The warnings that refuse the import in strict mode (see platform/strict.ts). */
   readonly strictWarnings: readonly string[]
 }
 
@@ -57,7 +57,10 @@ export function readImport(
   return { pair, warnings, strictWarnings: strictWarningsOf(leaf) }
 }
 
-/** For the API. The caller chooses how long this takes, as by the rounds of a PKCS #12 file, so it runs in the job thread. */
+/**
+ * Reads the PEM of an API request. This runs in the job thread, because the input decides how long
+ * it takes, for example by the iteration count of PKCS #12.
+ */
 export function readPem(pem: string, now: number): ReadImport {
   return readImport([{ name: 'pem', bytes: Buffer.from(pem) }], now)
 }
@@ -65,8 +68,8 @@ export function readPem(pem: string, now: number): ReadImport {
 /**
  * Adds missing intermediates from the stored certificates, as a renewal often comes without them.
  * @param stored the chains of all certificates
- * @param replaced those of them whose visitors would get the new one
- * @throws Error if they would lose their intermediate
+ * @param replaced the chains whose visitors would get the new certificate
+ * @throws Error if these visitors would lose their intermediate
  */
 export function completed(
   { pair, warnings }: Import,
@@ -99,7 +102,10 @@ export function completed(
   )
 }
 
-/** Null if the chain has the issuer of its certificate, or needs none. */
+/**
+ * Returns a message about a missing issuer, or null if the chain has its certificate's issuer or
+ * needs none.
+ */
 export function missingIssuerOf({ chain }: KeyPair): string | null {
   const [leaf, issuer] = certificatesIn(chain)
   if (leaf === undefined || issuer !== undefined || isAnchored(leaf)) return null
@@ -126,7 +132,10 @@ function onlyKey(contents: readonly Contents[]): KeyObject {
   throw new Error('there are several private keys: import one certificate at a time')
 }
 
-/** A renewal may have the key of its predecessor. */
+/**
+ * Picks the usable certificate for the key that expires last. There may be several, since a renewal
+ * can reuse a key.
+ */
 function leafFor(key: KeyObject, all: readonly X509Certificate[], now: number): X509Certificate {
   const own = all
     .filter(each => each.checkPrivateKey(key))

@@ -14,7 +14,7 @@ declare module 'node-forge' {
     }
     export interface Bag {
       readonly type: string
-      /** `key` and `cert` are there for RSA only, `asn1` for the others. */
+      /** `key` and `cert` are set only for RSA. Other key types have `asn1`. */
       readonly key?: object | null
       readonly cert?: ParsedCertificate | null
       readonly asn1?: Asn1

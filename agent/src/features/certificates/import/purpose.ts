@@ -1,4 +1,4 @@
-/** Whether clients accept a certificate from a server (RFC 5280, 4.2.1). */
+/** Checks whether clients accept a certificate from a server (RFC 5280, 4.2.1). */
 import type { X509Certificate } from 'node:crypto'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import { KeyUsageFlags, KeyUsagesExtension, X509Certificate as Parsed } from '../../../os/x509.ts'
@@ -10,7 +10,7 @@ const PURPOSES: Readonly<Record<string, string>> = {
   '1.3.6.1.5.5.7.3.3': 'signing code',
   '1.3.6.1.5.5.7.3.4': 'e-mail',
 }
-/** RFC 6962, 3.1 */
+/** This extension marks a precertificate (RFC 6962, 3.1). */
 const POISON = '1.3.6.1.4.1.11129.2.4.3'
 const FOR_HANDSHAKES =
   KeyUsageFlags.digitalSignature | KeyUsageFlags.keyEncipherment | KeyUsageFlags.keyAgreement
@@ -20,7 +20,7 @@ export function isValidAt({ validFrom, validTo }: X509Certificate, now: number):
   return Date.parse(validFrom) <= now + CLOCK_SKEW_MS && now < Date.parse(validTo)
 }
 
-/** For a certificate that is not valid now. */
+/** Says why a certificate is not valid now: it has expired, or is not valid yet. */
 export function lapseOf({ validFrom, validTo }: X509Certificate, now: number): string {
   const time = (text: string): string => new Date(text).toISOString()
   return Date.parse(validTo) <= now
@@ -28,7 +28,7 @@ export function lapseOf({ validFrom, validTo }: X509Certificate, now: number): s
     : `is not valid before ${time(validFrom)}`
 }
 
-/** Null: a server can use it. */
+/** Returns why a server cannot use the certificate, or null if it can. */
 export function whyUnfit(leaf: X509Certificate, now: number): string | null {
   if (!isValidAt(leaf, now)) return `the certificate ${lapseOf(leaf, now)}`
   const parsed = parsedOrNull(() => new Parsed(leaf.raw))
@@ -54,7 +54,10 @@ export function whyUnfit(leaf: X509Certificate, now: number): string | null {
   return null
 }
 
-/** For a certificate that has passed `whyUnfit`. A self-signed one is a placeholder, which no browser accepts anyway. */
+/**
+ * Warns if a certificate that has passed `whyUnfit` is marked as a CA. A self-signed one is exempt:
+ * it is a placeholder, which no browser accepts anyway.
+ */
 export function strictWarningsOf(leaf: X509Certificate): string[] {
   if (!leaf.ca || isRoot(leaf)) return []
   return [

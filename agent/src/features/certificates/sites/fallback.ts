@@ -8,7 +8,10 @@ import { OrderFailed } from '../order-context.ts'
 import { renewalTime } from '../schedule.ts'
 import type { Certificate, State } from '../store.ts'
 
-/** A name that the certificate has is given up only in this last part of its lifetime. */
+/**
+ * A name that the current certificate covers is given up only in this last share of the
+ * certificate's lifetime.
+ */
 const LAST_PART = 1 / 6
 
 /** The names of the next order. */
@@ -17,7 +20,10 @@ export function namesToOrder({ wanted, leftOut }: Certificate): readonly string[
   return wanted?.site === undefined ? names : names.filter(name => !leftOut?.names.includes(name))
 }
 
-/** The names to leave out of an order that follows this failure at once; null: none follows. */
+/**
+ * Returns the names to leave out of an immediate second order after this failure, or null if no
+ * such order should follow.
+ */
 export function namesToLeaveOut(
   certificate: Certificate,
   state: Pick<State, 'replaced' | 'revocations'>,
@@ -46,7 +52,7 @@ export function namesToLeaveOut(
   return isDue || rest.length > held.length ? leftOut : null
 }
 
-/** A CA that refuses a name quotes it. */
+/** Returns the names that an error blames. A CA that refuses a name quotes it in its message. */
 function namesBlamedBy(error: unknown): readonly string[] {
   if (error instanceof OrderFailed) return error.names
   if (!(error instanceof AcmeProblem)) return []

@@ -5,12 +5,12 @@ import type { GatewayReport } from '../messages.ts'
 
 /** Once one gateway serves a site, the others are waited for this long. */
 const LAGGARD_MS = 20_000
-/** What the gateways have said counts this long. */
+/** The gateways' reports are trusted for this long. */
 const FRESH_MS = 2_000
 
 export type ServedSites = Pick<GatewayReport, 'sites'> & { readonly node?: string }
 
-/** @param digests all that the gate looks for in the reports */
+/** @param digests all site digests that the gate looks for in the reports */
 type Reports = (digests: readonly string[]) => Promise<readonly ServedSites[]>
 /** Whether a gateway is meant to serve the site with this id. */
 type IsFor = (node: string, site: string) => boolean
@@ -19,7 +19,7 @@ export class Gate {
   readonly #reports: Reports
   readonly #isFor: IsFor
   readonly #clock: Pick<Clock, 'now'>
-  /** by the digest of a site's names: since when a gateway serves the site */
+  /** The time since which some gateway serves each site, by the digest of the site's names. */
   #since = new Map<string, number>()
   #open = { sites: new Set<string>(), at: 0 }
   #isAsking = false
@@ -34,7 +34,10 @@ export class Gate {
     return this.#clock.now() - this.#open.at < FRESH_MS && this.#open.sites.has(siteDigest(names))
   }
 
-  /** Works in the background, so that a member that hangs does not delay the cluster's CA. @param waiting the names of each site, its id first */
+  /**
+   * Asks the gateways in the background, so that a member that hangs does not delay the cluster's
+   * CA. @param waiting the names of each site, its id first
+   */
   ask(waiting: readonly (readonly string[])[]): void {
     if (this.#isAsking) return
     this.#isAsking = true
@@ -45,7 +48,10 @@ export class Gate {
       })
   }
 
-  /** A gateway that is down, or has no compiler, is not counted. */
+  /**
+   * Asks the gateways which of the waiting sites they serve. A gateway that is down, or has no
+   * compiler, is not counted.
+   */
   async #learn(waiting: readonly (readonly string[])[]): Promise<void> {
     const digests = new Set(waiting.flatMap(names => [names.slice(0, 1), names].map(siteDigest)))
     const gateways = (await this.#reports([...digests])).flatMap(({ sites, node = '' }) =>

@@ -1,11 +1,17 @@
-/** Which certificate a site needs, given those that the store has. No I/O. `site-certificates.ts` has the overview. */
+/**
+ * Decides which certificate a site needs, given the stored ones. It does no I/O.
+ * `site-certificates.ts` has the overview.
+ */
 import { isIP } from 'node:net'
 import type { SiteTls } from '../../../model/sites/certificate.ts'
 import { choiceFor, chooseByHost } from '../choice.ts'
 import { defaultDirectory, isPublicCa, isStaging } from '../staging.ts'
 import { type Certificate, type Issued, OWN_CA, type State, type Wanted } from '../store.ts'
 
-/** RFC 6761, 6762 and 8375, ICANN's `.internal`, and names that are in common use without being delegated. */
+/**
+ * Matches internal names: those of RFC 6761, 6762 and 8375, ICANN's `.internal`, and names that are
+ * in common use without being delegated.
+ */
 const INTERNAL =
   /^[^.]+$|\.(example|test|localhost|invalid|internal|local|home\.arpa|lan|home|corp)$/
 
@@ -16,17 +22,29 @@ export function isInternal(name: string): boolean {
 export interface Need {
   /** All names of the site that a certificate from its source can have. */
   readonly names: readonly string[]
-  /** An ACME directory, or `OWN_CA`. Null: the site takes only what an operator has stored. */
+  /**
+   * An ACME directory or `OWN_CA`, or null if the site uses only certificates that an operator has
+   * stored.
+   */
   readonly directory: string | null
-  /** For the names that no certificate of an operator covers; null: there are none, or `directory` is null. */
+  /**
+   * The request for the names that no operator's certificate covers. It is null if there are none,
+   * or if `directory` is null.
+   */
   readonly wanted: Wanted | null
-  /** The record for that. Null also if all that could serve are taken. */
+  /**
+   * The name of the record for that request. It is also null if all possible record names are
+   * taken.
+   */
   readonly key: string | null
 }
 
 type Held = Issued & { readonly record: Certificate }
 
-/** An operator has imported or ordered it. Sites use it, and never change it. */
+/**
+ * Whether an operator has imported or ordered the certificate. Sites use such a certificate, but
+ * never change it.
+ */
 export function isOperators({ wanted, issued }: Certificate): boolean {
   return wanted === null ? issued?.origin === 'imported' : wanted.site === undefined
 }
@@ -35,7 +53,7 @@ export function isOperators({ wanted, issued }: Certificate): boolean {
 export class Stock {
   readonly state: State
   readonly now: number
-  /** by the id of the site */
+  /** The certificates that sites have asked for, by site id. */
   readonly owned = new Map<string, Certificate>()
   readonly #served: ReadonlyMap<string, Held>
   readonly #lasting: ReadonlyMap<string, Held>
@@ -62,17 +80,17 @@ export class Stock {
     this.#operators = chosen(isOperators)
   }
 
-  /** The valid certificate that visitors get. */
+  /** Returns the valid certificate that visitors get for a name. */
   served(name: string): Held | undefined {
     return choiceFor(this.#served, name)
   }
 
-  /** Whether the name has a valid certificate besides those that sites have left. */
+  /** Whether the name has a valid certificate other than one that a site has left behind. */
   isCovered(name: string): boolean {
     return choiceFor(this.#lasting, name) !== undefined
   }
 
-  /** An operator's valid certificate. */
+  /** Returns an operator's valid certificate for a name. */
   operators(name: string): Certificate | undefined {
     return choiceFor(this.#operators, name)?.record
   }
@@ -110,7 +128,10 @@ export function needOf(stock: Stock, id: string, site: SiteTls): Need {
   }
 }
 
-/** The record that the site has, else one that is no operator's, else a new one. No two sites have the same name. */
+/**
+ * Chooses the name of a site's record: the one that it has, else an existing one that no operator
+ * uses, else a new one. No two sites share a host name.
+ */
 function keyFor({ state, owned, now }: Stock, id: string, names: readonly string[]): string | null {
   const own = owned.get(id)?.name
   if (own !== undefined && names.includes(own)) return own
@@ -122,7 +143,10 @@ function keyFor({ state, owned, now }: Stock, id: string, names: readonly string
   return names.find(isUnused) ?? names.find(name => !state.certificates.has(name)) ?? null
 }
 
-/** A site keeps its CA when the cluster's default changes: its clients may trust no other. */
+/**
+ * Chooses the CA for a site. A site keeps its CA when the cluster's default changes: its clients
+ * may trust no other.
+ */
 function directoryOf(
   state: State,
   { tls = 'auto', acme }: SiteTls,

@@ -26,9 +26,12 @@ const DAY_MS = 86_400_000
 const SERVER_MS = 90 * DAY_MS
 const ROOT_MS = 20 * 365 * DAY_MS
 const BRIDGES_MAX = 4
-/** Certificates in one write. */
+/** The maximum number of certificates in one write. */
 const BATCH = 250
-/** So many take a few milliseconds. */
+/**
+ * The number of certificates signed between two turns of the event loop. They take a few
+ * milliseconds.
+ */
 const PER_TURN = 4
 
 export interface CaContext {
@@ -120,7 +123,9 @@ function selfSigned(name: string, key: string): Pick<Root, 'pem' | 'notAfter'> {
   return { pem: signCa(root, root, notAfter), notAfter }
 }
 
-/** @returns the root that the store has then: another request may have been faster */
+/**
+ * Stores a root unless another request was faster, and returns the root that the store has then.
+ */
 async function store(
   context: CaContext,
   old: Root | null,

@@ -1,4 +1,7 @@
-/** The writes that bring the certificates in line with the sites. No I/O. `site-certificates.ts` has the overview. */
+/**
+ * Plans the writes that bring the certificates in line with the sites. It does no I/O.
+ * `site-certificates.ts` has the overview.
+ */
 import { isDeepStrictEqual } from 'node:util'
 import { isWildcard } from '../../../model/host-names.ts'
 import type { SiteTls } from '../../../model/sites/certificate.ts'
@@ -7,16 +10,16 @@ import { type AcmeCa, CERTIFICATES_MAX, type Certificate, OWN_CA, type Wanted } 
 import { namesOf, needOf, type Stock } from './needs.ts'
 
 export interface Plan {
-  /** by name; null deletes */
+  /** The records to write, by name. Null deletes a record. */
   readonly certificates: ReadonlyMap<string, Certificate | null>
-  /** CAs that sites use for the first time */
+  /** The CAs that sites use for the first time. */
   readonly authorities: ReadonlyMap<string, AcmeCa>
   /** The sites whose orders wait for the gateways. */
   readonly waiting: readonly string[]
 }
 
 /**
- * @param sites those that are switched on, by id
+ * @param sites the sites that are switched on, by id
  * @param isAnswered whether the gateways answer the challenges for the names of this site
  */
 export function planFor(
@@ -58,7 +61,7 @@ export function planFor(
   return { certificates, authorities, waiting }
 }
 
-/** What the sites want, by the name of the record. */
+/** Returns what the sites request, by the name of the record. */
 function claimsOf(stock: Stock, sites: ReadonlyMap<string, SiteTls>): Map<string, Wanted> {
   const claims = new Map<string, Wanted>()
   for (const [id, site] of sites) {
@@ -68,13 +71,19 @@ function claimsOf(stock: Stock, sites: ReadonlyMap<string, SiteTls>): Map<string
   return claims
 }
 
-/** It is served until it expires, so that a site which comes back needs no order. */
+/**
+ * Turns a site's certificate into a leftover. It is served until it expires, so that a site that
+ * comes back needs no order.
+ */
 function released(record: Certificate): Certificate | null {
   const { name, issued, advice } = record
   return issued && { ...emptyCertificate(name), issued, advice, isLeftOver: true }
 }
 
-/** Of what sites have left: those that go now, and those that may give way to a new certificate, the oldest first. */
+/**
+ * Sorts the unused leftover certificates. `spent` are deleted now, and `spare` may be evicted for a
+ * new certificate, the oldest first.
+ */
 function leftOvers(
   stock: Stock,
   sites: ReadonlyMap<string, SiteTls>,
@@ -88,7 +97,7 @@ function leftOvers(
     .filter(({ name, isLeftOver }) => isLeftOver && !claims.has(name) && !inUse.has(name))
     .flatMap(({ name, issued }) => (issued === null ? [] : { ...issued, name }))
     .sort((a, b) => a.notAfter - b.notAfter)
-  // One for an exact name would hide an operator's wildcard.
+  // A leftover for an exact name would hide an operator's wildcard certificate.
   const isSpent = ({ notAfter, directory, names }: (typeof unused)[number]) =>
     notAfter <= stock.now || directory === OWN_CA || names.every(name => stock.operators(name))
   return {
@@ -97,7 +106,10 @@ function leftOvers(
   }
 }
 
-/** A certificate of the same CA that has the names stays until its renewal. The cluster's CA issues exactly what is wanted. */
+/**
+ * Applies a site's request to a record. A certificate of the same CA that has the names stays until
+ * its renewal. The cluster's CA issues exactly what is wanted.
+ */
 function withSite({ state, now }: Stock, before: Certificate, wanted: Wanted): Certificate {
   if (isSameRequest(before.wanted, wanted)) return { ...before, wanted }
   const { name, issued, advice } = before
@@ -117,7 +129,10 @@ function needsGateways({ wanted, orderAt }: Certificate, now: number): boolean {
   return directory !== OWN_CA && !dns && !wanted.names.some(isWildcard)
 }
 
-/** Null if the store has it: only a request of an admin changes a CA that others may use. */
+/**
+ * Returns the record for a CA that a site is the first to use, or null if the store has it. Only an
+ * admin's request changes a CA that others may use.
+ */
 function authorityFor({ state }: Stock, directory: string, site?: SiteTls): AcmeCa | null {
   if (directory === OWN_CA || state.authorities.has(directory)) return null
   const known = state.accounts.get(directory)

@@ -6,11 +6,11 @@ import { createPublicKey, hash, type KeyObject, randomBytes, sign } from 'node:c
 import { isIPv4 } from 'node:net'
 import { pemOf } from '../pem.ts'
 
-/** For clients with a slow clock. */
+/** Certificates are backdated by this much, for clients with a slow clock. */
 const CLOCK_SLACK_MS = 3_600_000
 const COMMON_NAME_MAX = 64
 
-/** X.690 */
+/** The ASN.1 tags, as X.690 encodes them. */
 const TAG = {
   boolean: 0x01,
   integer: 0x02,
@@ -46,7 +46,7 @@ const SIGNS_CERTIFICATES_AND_LISTS = der(TAG.bits, Buffer.of(1, 0x06))
 
 export interface Party {
   readonly name: string
-  /** private */
+  /** The private key. */
   readonly key: KeyObject
 }
 
@@ -69,7 +69,11 @@ export function signServer(
   ])
 }
 
-/** A root, if both are the same. There is no limit of the path's length: a root vouches for its successor. @returns PEM */
+/**
+ * Signs a CA certificate, which is a root if issuer and subject are the same. It has no path length
+ * limit, because a root signs its successor.
+ * @returns PEM
+ */
 export function signCa(issuer: Party, subject: Party, notAfter: number): string {
   return certificate(issuer, subject, notAfter, [
     extension('basicConstraints', sequence(TRUE), true),
@@ -87,7 +91,7 @@ function certificate(issuer: Party, subject: Party, notAfter: number, more: Buff
   )
   const signed = sequence(
     der(TAG.version, der(TAG.integer, Buffer.of(2))),
-    // Positive, and without a leading zero.
+    // The serial number must be positive and have no leading zero.
     der(TAG.integer, Buffer.of(0x40), randomBytes(15)),
     algorithm,
     nameOf(issuer),
@@ -100,7 +104,7 @@ function certificate(issuer: Party, subject: Party, notAfter: number, more: Buff
   return pemOf('CERTIFICATE', sequence(signed, algorithm, signature))
 }
 
-/** The export costs more than a signature. */
+/** Public keys are cached, because exporting one costs more than a signature. */
 const publicKeys = new WeakMap<KeyObject, Buffer>()
 
 function publicKeyOf({ key }: Party): Buffer {
@@ -109,7 +113,7 @@ function publicKeyOf({ key }: Party): Buffer {
   return known
 }
 
-/** RFC 7093, 2 */
+/** Returns the key identifier (RFC 7093, 2). */
 function keyIdOf(publicKey: Buffer): Buffer {
   return hash('sha256', publicKey, 'buffer').subarray(0, 20)
 }
@@ -139,7 +143,10 @@ function sequence(...parts: Buffer[]): Buffer {
   return der(TAG.sequence, ...parts)
 }
 
-/** A certificate with 100 names has less than 64 KiB. */
+/**
+ * Encodes one DER value. Two length bytes are enough, since a certificate with 100 names has less
+ * than 64 KiB.
+ */
 function der(tag: number, ...parts: Buffer[]): Buffer {
   const content = Buffer.concat(parts)
   const { length } = content

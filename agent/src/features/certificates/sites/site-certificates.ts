@@ -37,19 +37,22 @@ import { UnservedSites } from './unserved.ts'
 const TICK_MS = 250
 const RETRY_MS = 2_000
 const CHECK_GATEWAY_MS = 2_000
-/** Certificates expire without a write. */
+/** The `Stock` is rebuilt at this interval, because certificates expire without a write. */
 const STOCK_MS = 5_000
 const CHANGES_MAX = 250
 const REFRESH_MS = 500
 /** The compiler waits this long for the cluster's CA. */
 const HOLD_MS = 1_000
-/** Between two questions to all edges. */
+/** The minimum pause between two queries to all edges. */
 const EDGES_PAUSE_MS = 1_000
 
 export interface StoredSites {
-  /** Those that are switched on, also staged ones, with all that this node has applied. The same map while none has changed. */
+  /**
+   * Returns the sites that are switched on, including staged ones, with everything that this node
+   * has applied. It returns the same map until a site changes.
+   */
   read(): Promise<ReadonlyMap<string, SiteTls>>
-  /** As of the last change that the listeners were told. */
+  /** Returns the sites as of the last change that was announced to the listeners. */
   now(): ReadonlyMap<string, SiteTls>
   onChange(listener: () => void): Cancel
   /** Whether a gateway is meant to serve a site. None is while the site's names are staged: a CA would meet gateways without them. */
@@ -64,7 +67,7 @@ export class SiteFollower implements SiteCertificates {
   readonly #gate: Gate
   readonly #unserved = new UnservedSites()
   #stock: Stock | null = null
-  /** what needs no write */
+  /** The inputs of the last plan that needed no write. */
   #settled: readonly [stock: Stock, sites: object] | null = null
   #running: Promise<void> | null = null
   #isStale = false
@@ -165,7 +168,8 @@ export class SiteFollower implements SiteCertificates {
       if (!hasKey) await sharedKey(this.#certificates, this.#write)
       if (wanted.settings.directory === OWN_CA) await usableRoot(this.#ca)
       else await this.#openAccount(wanted, site, binding)
-      // Whoever sets a site again has probably fixed the cause.
+      // A user who sets a site again has probably fixed the cause, so a failed order is retried
+      // now.
       await this.#ca.change(({ certificates }) => {
         const record = certificates.get(key ?? '')
         const isWaiting = record?.failure && record.orderAt > Date.now()
@@ -193,7 +197,7 @@ export class SiteFollower implements SiteCertificates {
     return this.#certificates.edgesDependingOn(id)
   }
 
-  /** Of the gateways that answer. */
+  /** Returns the sites that each responding gateway serves. */
   async #gatewayReports(digests: readonly string[]): Promise<ServedSites[]> {
     const { clock, gather } = this.#certificates.options
     if (gather.hasEdges) {
@@ -206,7 +210,10 @@ export class SiteFollower implements SiteCertificates {
     )
   }
 
-  /** Only for a CA that the site names, so that a mistake shows at once. The default CA may be down for now. */
+  /**
+   * Opens the account now if the site names its CA, so that a mistake shows at once. The default CA
+   * is not contacted, since it may be down for a while.
+   */
   async #openAccount(
     { settings }: Wanted,
     { acme = {} }: SiteTls,
@@ -233,7 +240,10 @@ export class SiteFollower implements SiteCertificates {
     return this.#stock
   }
 
-  /** Resolves when all that this node has applied so far was followed. Never rejects. */
+  /**
+   * Resolves when the certificates reflect everything that this node has applied so far. It never
+   * rejects.
+   */
   #follow(): Promise<void> {
     this.#isStale = true
     this.#running ??= this.#work().finally(() => {

@@ -1,4 +1,7 @@
-/** What operators are told about the certificate of a site, before and after its write. No I/O. */
+/**
+ * Describes a site's certificate to operators, before and after the site is written. It does no
+ * I/O.
+ */
 
 import { messageOf } from '../../../lib/error-message.ts'
 import type { FieldError } from '../../../model/field-errors.ts'
@@ -120,7 +123,7 @@ function notImported(names: readonly string[]): string {
   return `no valid certificate in the store covers ${which}: store one with "raft-nginx cert import"`
 }
 
-/** Why the store has no place for the certificate. */
+/** Returns why the store has no place for the certificate, or null if it has. */
 function obstacleOf({ state }: Stock, { wanted, key }: Need): string | null {
   const { certificates } = state
   if (key === null) {
@@ -157,7 +160,7 @@ export interface Asker {
   readonly hasDnsHook: boolean
 }
 
-/** Why the site cannot have the TLS that it asks for; null if it can. */
+/** Returns why the site cannot have the TLS that it asks for, or null if it can. */
 export function faultOf(stock: Stock, id: string, site: SiteTls, asker: Asker): FieldError | null {
   if (site.tls === 'off' || site.off) return null
   const need = needOf(stock, id, site)

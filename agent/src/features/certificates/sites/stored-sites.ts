@@ -10,7 +10,7 @@ export function storedSites(rules: RuleBook): StoredSites {
   const kind = rules.kinds.find(({ name }) => name === KIND)
   const stored = (): ReadonlyMap<string, Site> => (kind ? rules.all(kind) : new Map())
   let sites = new Map<string, Site>()
-  /** Their rules, to see a change that this gateway does not apply. */
+  /** The rules behind `sites`, kept to detect a change that this gateway does not apply. */
   let sources: readonly unknown[] = []
   let isStale = true
   const update = (): boolean => {
@@ -42,7 +42,10 @@ export function storedSites(rules: RuleBook): StoredSites {
   }
 }
 
-/** A staged change only adds names, since other gateways still serve the stored ones. All else follows at its commit. */
+/**
+ * Merges a staged site into the stored one. A staged change only adds names, since other gateways
+ * still serve the stored ones. All else follows at its commit.
+ */
 function withStaged(stored: Site | undefined, staged: Site): Site {
   if (stored === undefined || stored.tls === 'off') return staged
   const { aliases = [] } = stored

@@ -15,7 +15,7 @@ const NOT_RECEIVED = 'it has not received the private key; see "raft-nginx cert 
 
 export interface GatewayFacts {
   readonly sites: ReadonlyMap<string, SiteTls & { readonly keepHttp?: boolean | undefined }>
-  /** the certificates of the cluster */
+  /** The certificates of the cluster. */
   readonly stock: Pick<Stock, 'served'>
   readonly report: Pick<GatewayReport, 'served' | 'problem'>
   readonly generation: Pick<RunningGeneration, 'served' | 'fixed' | 'sites'> | null
@@ -26,11 +26,14 @@ export interface GatewayFacts {
 type Missing = ReadonlyMap<string, Pick<SiteProblem, 'isServed'>>
 
 export class UnservedSites {
-  /** by site: since when a certificate is missing, monotonic ms */
+  /** The time since which each site's certificate is missing, in monotonic ms. */
   #since = new Map<string, number>()
   #last: { readonly sources: readonly unknown[]; readonly missing: Missing } | null = null
 
-  /** Call it regularly, so that the grace period starts before somebody asks. */
+  /**
+   * Returns the sites whose certificate is overdue. Call it regularly, so that the grace period
+   * starts before somebody asks.
+   */
   problems(facts: GatewayFacts, now: number): SiteProblem[] {
     const missing = this.#missingIn(facts)
     this.#since = new Map([...missing.keys()].map(id => [id, this.#since.get(id) ?? now]))
@@ -46,7 +49,7 @@ export class UnservedSites {
     })
   }
 
-  /** Each report of the gateway asks, so the sites are only looked at after a change. */
+  /** Caches the result until an input changes, because every report of the gateway needs it. */
   #missingIn(facts: GatewayFacts): Missing {
     const { sites, stock, report, generation, isStuck } = facts
     const { served, fixed, sites: running } = generation ?? {}
@@ -58,7 +61,10 @@ export class UnservedSites {
   }
 }
 
-/** Only sites that nginx runs count: for the others, the compiler reports the cause. */
+/**
+ * Finds the sites without their certificate. Only sites that nginx runs count: for the others, the
+ * compiler reports the cause.
+ */
 function missingIn(facts: GatewayFacts): Missing {
   const { sites, stock, report, generation, isStuck } = facts
   const missing = new Map<string, Pick<SiteProblem, 'isServed'>>()
