@@ -13,45 +13,78 @@ export const SITE_OPTIONS_FILE = join(ROOT, 'agent/docs/reference/site-options.m
 
 const GENERATED = '<!-- Generated from the program by `npm run reference`. -->'
 
+const SITE_SET = 'raft-nginx site set'
+const SITE_FLAGS = new Set(
+  VALUE_FIELDS.flatMap(({ option }) => usagesOf(option)).map(usage => usage.split(' ')[0]),
+)
+
+/** An option that this many commands have with the same meaning is explained in the table of shared options. */
+const SHARED_BY_MIN = 4
+
+/** One line for each command. `--help-all` and the man page, which come from the same source, explain each option. */
 export function referencePage(): string {
-  const commands = helpOfCommands()
-  const groups = commands.filter(({ path }) => depthOf(path) === 1)
+  const [program, ...commands] = helpOfCommands()
+  if (program === undefined) throw new Error('the program has no commands')
+  const hasSubcommands = ({ path }: CommandHelp) =>
+    commands.some(other => other.path.startsWith(`${path} `))
+  const topLevel = commands.filter(({ path }) => depthOf(path) === 1)
   return `${[
     '# Commands',
     GENERATED,
-    ...commands.slice(0, 1).flatMap(body),
-    table(
-      ['command', 'what it does'],
-      groups.map(({ path, description }) => [
-        `[${nameOf(path)}](#${nameOf(path)})`,
-        escaped(description),
-      ]),
-    ),
-    ...commands
-      .slice(1)
-      .flatMap(it => [`${'#'.repeat(depthOf(it.path) + 1)} ${nameOf(it.path)}`, ...body(it)]),
+    'This page lists every command with its options. `raft-nginx COMMAND --help-all` and `man raft-nginx` explain each option, with examples.',
+    `\`\`\`text\n${program.notes.slice(program.notes.indexOf('Changes:')).trim()}\n\`\`\``,
+    '## Global options',
+    optionTable(program.terms),
+    '## Options of several commands',
+    optionTable(sharedOptions(commands)),
+    '## Single commands',
+    topLevel
+      .filter(command => !hasSubcommands(command))
+      .map(commandLine)
+      .join('\n'),
+    ...topLevel.filter(hasSubcommands).flatMap(group => [
+      `## ${nameOf(group.path)}`,
+      commands
+        .filter(({ path }) => `${path} `.startsWith(`${group.path} `))
+        .filter(command => command.effect !== null || !hasSubcommands(command))
+        .map(commandLine)
+        .join('\n'),
+    ]),
   ].join('\n\n')}\n`
 }
 
-function body({ path, usage, description, aliases, effect, terms, notes }: CommandHelp): string[] {
-  const facts = [
-    `\`${path} ${usage}\`: ${escaped(description).replace(/\.$/, '')}.`,
-    aliases.length > 0 && `Also ${aliases.map(alias => `\`${alias}\``).join(', ')}.`,
-    effect === 'writes' && 'Takes `--preview`.',
-  ]
-  const rows = terms.map(([term, text]) => [code(term), escaped(text)])
+function commandLine({ path, usage, description, aliases, flags }: CommandHelp): string {
+  const synopsis = `${nameOf(path)} ${usage}`.replace(/ \[(?:options|command)\]/g, '').trim()
+  const options = flags.length > 0 && code(flags.join(' '))
   return [
-    facts.filter(Boolean).join(' '),
-    ...(rows.length > 0 ? [table(['argument or option', 'meaning'], rows)] : []),
-    ...(notes === '' ? [] : [`\`\`\`text\n${notes.trim()}\n\`\`\``]),
+    `- \`${synopsis}\`${aliases.length > 0 ? ` (${aliases.map(code).join(', ')})` : ''}:`,
+    `${escaped(description).replace(/\.$/, '')}.`,
+    path === SITE_SET ? 'See [Site options](site-options.md).' : options,
   ]
+    .filter(Boolean)
+    .join(' ')
+}
+
+function sharedOptions(commands: readonly CommandHelp[]): CommandHelp['terms'] {
+  const options = commands.flatMap(({ terms }) => terms).filter(([term]) => term.startsWith('-'))
+  return options.filter(option => {
+    const equal = options.filter(([term, text]) => term === option[0] && text === option[1])
+    return equal.length >= SHARED_BY_MIN && equal[0] === option
+  })
+}
+
+function optionTable(terms: CommandHelp['terms']): string {
+  return table(
+    ['option', 'meaning'],
+    terms.map(([term, text]) => [code(term), escaped(text)]),
+  )
 }
 
 export function siteOptionsPage(): string {
   return `${[
     '# Site options',
     GENERATED,
-    'Each option of a [site](../topics/sites.md) is a field in [files](../topics/apply.md) and in the API, and a flag of [`site set`](commands.md#site-set). A dot stands for a nested field. Options of release 1.3 are refused until all members run it.',
+    'Each option of a [site](../topics/sites.md) is a field in [files](../topics/apply.md) and in the API, and a flag of [`site set`](commands.md#site). A dot stands for a nested field. An option is refused until all members and edges run the release in the column "since".',
     table(
       ['scope', 'who has the option'],
       [
@@ -69,12 +102,18 @@ export function siteOptionsPage(): string {
         VALUE_FIELDS.filter(field => field.group === group).map(optionRow),
       ),
     ]),
+    '## Flags without a field',
+    optionTable(flagsWithoutField()),
   ].join('\n\n')}\n`
 }
 
+function flagsWithoutField(): CommandHelp['terms'] {
+  const { terms = [] } = helpOfCommands().find(({ path }) => path === SITE_SET) ?? {}
+  return terms.filter(([term]) => term.startsWith('-') && !SITE_FLAGS.has(term.split(' ')[0]))
+}
+
 function optionRow({ path, option, top, parents }: ValueField): string[] {
-  const { flag, otherFlags = [], help, since } = option
-  const flags = [flag ?? [], otherFlags.map(([usage]) => usage)].flat()
+  const { help, since } = option
   const meaning = [
     escaped(help),
     top.targets && `With ${top.targets.map(code).join(' or ')}`,
@@ -82,12 +121,16 @@ function optionRow({ path, option, top, parents }: ValueField): string[] {
   ]
   return [
     code(path),
-    flags.map(code).join(', '),
+    usagesOf(option).map(code).join(', '),
     meaning.filter(Boolean).join('. '),
     escaped(option.default ?? ''),
     top.merge ? 'merged' : top.scope,
     since,
   ]
+}
+
+function usagesOf({ flag, otherFlags = [] }: ValueField['option']): string[] {
+  return [flag ?? [], otherFlags.map(([usage]) => usage)].flat()
 }
 
 function code(text: string): string {
