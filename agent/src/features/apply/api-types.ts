@@ -7,7 +7,9 @@ import { LINE } from '../../model/rules/kind.ts'
 import { siteName, siteSchema } from '../../model/sites/site.ts'
 
 export const TLS_PATH = '/v1/apply/tls'
-/** Each may have 64 KiB of roots, and 100 names. */
+/**
+ * The number of sites per request is small, because each may have 64 KiB of roots and 100 names.
+ */
 export const TLS_SITES_MAX = 10
 
 const site = siteSchema

@@ -1,4 +1,6 @@
-/** The way of `raft-nginx apply`: read the file, plan, show the difference, write, wait. */
+/**
+ * Implements `raft-nginx apply`: it reads the file, plans, shows the difference, writes, and waits.
+ */
 
 import { readInput } from '../../changes/cli/input.ts'
 import { listRules } from '../../changes/cli/list-rules.ts'
@@ -35,14 +37,17 @@ export interface ApplyOptions extends RemovalOptions {
 
 /** A file, and all that planning needs besides the stored rules. */
 interface Source extends Omit<Input, 'stored' | 'nowMs'> {
-  /** for messages */
+  /** The file's name in messages. */
   readonly label: string
   readonly text: string
   readonly mistakes: readonly Mistake[]
 }
 
 const MISTAKES_SHOWN = 100
-/** For each of additions, changes and removals. A preview shows all. */
+/**
+ * The maximum number of lines shown for additions, for changes and for removals. A preview shows
+ * all.
+ */
 const LINES_SHOWN = 100
 const ATTEMPTS = 5
 
@@ -54,7 +59,7 @@ export async function applyFile(
   const source = await readSource(context, file, options)
   const { label, entries } = source
   if (options.check || source.hasMistakes || entries.length === 0) {
-    // The mistakes are named also if no agent answers.
+    // The file's mistakes are reported even if no agent responds.
     const asks = !options.check && entries.length > 0
     const stored = asks ? await listRules(context, {}).then(storedOf, () => null) : null
     const plan = planFile({ ...source, stored, nowMs: Date.now() })
@@ -149,7 +154,10 @@ function refuseMistakes(
   throw failure([title, ...firstLines(lines, MISTAKES_SHOWN)].join('\n'))
 }
 
-/** A write that leaves the difference as it was shown, such as a drain, only costs another attempt. */
+/**
+ * Writes the plan, and plans again after a conflict. Another client's write that leaves the shown
+ * difference as it is, such as a drain, only costs another attempt.
+ */
 async function write(
   context: Context,
   source: Source,
@@ -198,7 +206,9 @@ function printNotes({ json, stderr }: Context, notes: readonly string[]): void {
   if (!json) for (const note of firstLines(notes, LINES_SHOWN)) stderr.write(`note: ${note}\n`)
 }
 
-/** Once, when a file without a name first owns something. */
+/**
+ * Returns advice on naming the file, the first time that a file without a name writes something.
+ */
 function placeNotes({ owner, label }: Source, { owned, changes }: Plan): string[] {
   if (owned > 0 || changes.length === 0 || owner.name !== owner.place) return []
   return owner.name === null

@@ -1,4 +1,4 @@
-/** `apply`, `export` and `schema`. `plan.ts` has the overview. */
+/** Defines `apply`, `export` and `schema`. `plan.ts` has the overview. */
 import { join } from 'node:path'
 import { InvalidArgumentError } from 'commander'
 import { listRules } from '../../changes/cli/list-rules.ts'

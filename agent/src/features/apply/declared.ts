@@ -1,6 +1,7 @@
 /**
- * A stored rule as a file declares it: without defaults, and without what the cluster and its operators keep changing, such as
- * which server is drained. `export` prints this form, a difference compares it, and a rule's digest is made of it.
+ * Converts a stored rule to the form in which a file declares it: without defaults, and without
+ * what the cluster and its operators keep changing, such as which server is drained. `export`
+ * prints this form, a difference compares it, and a rule's digest is made of it.
  */
 import { hash } from 'node:crypto'
 import type { ListedRule, RuleChange, RuleFields } from '../../model/rules/api-types.ts'
@@ -23,10 +24,10 @@ export function declaredOf(section: Section, { id, rule }: Held, stored: Stored)
   return formOf(section, section.kind.name === 'site' ? specOf(id, rule, stored) : rule)
 }
 
-/** What a reader of a site looks for. */
+/** These fields come first, because a reader of a site looks for them. */
 const FIRST_FIELDS = ['aliases', 'to', 'backup', 'check', 'pool', 'redirect', 'directory', 'php']
 
-/** Only the fields that a file may have. */
+/** Returns only the fields that a file may have, without defaults. */
 export function formOf({ kind, shape }: Section, rule: RuleFields): RuleFields {
   const { servers, maintenance, ...rest } = withoutDefaults(rule, shape) as RuleFields
   if (kind.name === 'pool') return { servers: (servers as Server[]).map(serverForm), ...rest }
@@ -65,12 +66,15 @@ function withoutDefaults(value: unknown, shape: Shape): unknown {
   return Object.fromEntries(fields)
 }
 
-/** Switching a rule off, or a site into maintenance, is no edit. */
+/**
+ * Returns the digest by which an edit is detected. Switching a rule off, or a site into
+ * maintenance, does not count as an edit.
+ */
 export function digestOf({ off, dryRun, maintenance, ...rest }: RuleFields): string {
   return hash('sha256', canonical(rest), 'base64url').slice(0, 12)
 }
 
-/** JSON in which the order of fields does not count. */
+/** Returns JSON with sorted keys, so that the order of fields does not matter. */
 export function canonical(value: unknown): string {
   return JSON.stringify(value, (_key, each: unknown) =>
     typeof each === 'object' && each !== null && !Array.isArray(each)

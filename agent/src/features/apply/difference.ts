@@ -1,4 +1,4 @@
-/** A plan in words: one line for each entry that is added, changed or removed. */
+/** Describes a plan in words, with one line for each entry that is added, changed or removed. */
 import { countOf } from '../../cli/changes.ts'
 import type { RuleFields } from '../../model/rules/api-types.ts'
 import { matcherKeys } from '../../model/sites/command-words.ts'
@@ -11,7 +11,10 @@ import { titleOf } from './wanted.ts'
 
 const SIGNS = { add: '+', change: '~', remove: '-' } as const
 const VALUE_CHARS_MAX = 200
-/** Hashes, tokens for the servers, and long texts do not belong into the log of a pipeline. */
+/**
+ * The values of these fields are hidden: hashes, tokens for backends and long texts do not belong
+ * in a CI log.
+ */
 const UNSHOWN = /(?:^|\.)(?:users\.|requestHeaders\.|ca$|page$)/
 
 type Settings = ReadonlyMap<string, string>
@@ -23,7 +26,7 @@ export interface Difference {
   readonly line: string
 }
 
-/** Removals come last, where they are seen. */
+/** Returns the plan's difference. Removals come last, where the user sees them. */
 export function differenceOf(plan: Plan): Difference[] {
   const moved = movedOf(plan)
   return plan.steps.flatMap(step => {
@@ -31,7 +34,7 @@ export function differenceOf(plan: Plan): Difference[] {
     if (action === 'none') return []
     const parts = partsOf(settingsOf(step, plan.before), settingsOf(step, plan.after), action)
     if (moved.has(step)) parts.push('moved in the order of rules')
-    // It only makes room for a new rule.
+    // This rule's order changes only to make room for a new rule.
     if (action === 'change' && parts.length === 0 && section.isOrdered) return []
     const note = wasEdited ? ' (it was edited since this file wrote it)' : ''
     const line = `${SIGNS[action]} ${titleOf(step)}${parts.length > 0 ? ': ' : ''}${parts.join(', ')}${note}`
@@ -73,7 +76,7 @@ function shown(name: string, value: string | undefined): string {
   return value.length > VALUE_CHARS_MAX ? `${value.slice(0, VALUE_CHARS_MAX)}…` : value || '""'
 }
 
-/** Each field as a text. Those of an inner object are named like `check.path`. */
+/** Returns an entry's fields as strings. Nested fields get names such as `check.path`. */
 function settingsOf({ section, id }: Step, stored: Stored): Settings {
   const held = stored(section.kind.name).get(id)
   if (held === undefined) return new Map()
@@ -116,7 +119,10 @@ function idleOf({ servers }: RuleFields): string[] {
   )
 }
 
-/** A file that lists a server does not put it back to work. */
+/**
+ * Returns notes on backends that stay out of service. Listing a backend in a file does not put it
+ * back to work.
+ */
 export function idleNotes({ steps, before, after }: Plan): string[] {
   const pools = steps.flatMap(({ section: { kind }, id, action }) => {
     if (action === 'remove') return []

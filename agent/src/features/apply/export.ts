@@ -1,4 +1,4 @@
-/** The stored sites, pools and rules as a file that `apply` finds nothing to do with. */
+/** Exports the stored sites, pools and rules as a file for which `apply` has nothing to change. */
 import { basename } from 'node:path'
 import { countOf } from '../../cli/changes.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
@@ -14,9 +14,9 @@ import { type Shape, shapeOf } from './file/typed.ts'
 import { byOrder } from './order.ts'
 
 export interface Selection {
-  /** only what the file of this name owns */
+  /** Exports only the entries that the file with this name owns. */
   readonly name?: string | undefined
-  /** also bans and the lists of imports */
+  /** Also exports temporary bans and imported lists. */
   readonly all?: boolean | undefined
 }
 
@@ -25,7 +25,7 @@ export interface Exported {
   readonly notes: readonly string[]
 }
 
-/** A list of more characters has a line for each item. */
+/** A list that is longer than this gets one line for each item. */
 const LINE_CHARS_MAX = 70
 
 export function exportOf(
@@ -80,7 +80,7 @@ export function exportOf(
   return { document, notes }
 }
 
-/** For `GET /v1/export`, which runs it in the job thread. */
+/** Returns the export as YAML for `GET /v1/export`, which runs this in the job thread. */
 export function exportText(
   kinds: readonly RuleKind[],
   rules: Parameters<typeof storedOf>[0],
@@ -88,14 +88,20 @@ export function exportText(
   return yamlOf(exportOf(sectionsOf(kinds), storedOf(rules), {}).document, basename(SCHEMA_FILE))
 }
 
-/** Only if that file owns all: under its name the export would adopt the rest, which the real file would then delete. */
+/**
+ * Returns a file's name only if that file owns all the rules. Otherwise the export would adopt the
+ * rest under that name, and the real file would then delete them.
+ */
 function commonName(rules: readonly Held[]): string | undefined {
   const [only, ...others] = new Set(rules.map(({ rule }) => rule.applied?.file))
   const isPlace = only?.includes(':/')
   return others.length > 0 || isPlace ? undefined : only
 }
 
-/** Programs keep these up to date, and a file would bring back what they have removed. */
+/**
+ * Whether a rule is an imported or temporary address entry. Programs keep these up to date, and a
+ * file would bring back what they have removed.
+ */
 export function isTransient(kind: string, { source, expires, applied }: RuleFields): boolean {
   return (
     (kind === 'deny' || kind === 'allow') &&
@@ -103,7 +109,10 @@ export function isTransient(kind: string, { source, expires, applied }: RuleFiel
   )
 }
 
-/** A site names its servers, unless that would lose a setting of their pools, such as the interval of a check. */
+/**
+ * Returns a site with its backends inline, unless that would lose a setting of their pools, such as
+ * the interval of a check.
+ */
 function siteForm(
   { id, rule }: Held,
   stored: Stored,
@@ -119,7 +128,7 @@ function siteForm(
   return isWhole ? { spec, pools: pools.map(([name]) => name) } : { spec: rule, pools: [] }
 }
 
-/** Entries without any field are a plain list. */
+/** Returns a section as a map, or as a plain list if no entry has any field. */
 function sectionForm(entries: readonly (readonly [id: string, form: unknown])[]): unknown {
   const isBare = entries.every(([, form]) => JSON.stringify(form) === '{}')
   return isBare ? entries.map(([id]) => id) : Object.fromEntries(entries)

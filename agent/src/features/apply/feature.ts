@@ -1,4 +1,6 @@
-/** What `apply` and `export` need of an agent besides `/v1/rules`. `plan.ts` has the overview. */
+/**
+ * Serves the routes that `apply` and `export` need besides `/v1/rules`. `plan.ts` has the overview.
+ */
 import { z } from 'zod'
 import { THROUGH_GATEWAY } from '../../http/operation.ts'
 import { refuse } from '../../http/reply.ts'
@@ -15,7 +17,10 @@ import { sectionsOf } from './file/sections.ts'
 import { FILE_ROUTE } from './file-route.ts'
 import { checkTls, NO_SITES, type Service } from './service.ts'
 
-/** The agent does nothing else while it copies them to the job thread. */
+/**
+ * The maximum number of rules in an export by the API. The agent does nothing else while it copies
+ * them to the job thread.
+ */
 const EXPORTED_MAX = 1_500
 
 export type { Service }

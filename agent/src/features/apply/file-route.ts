@@ -1,4 +1,4 @@
-/** `POST /v1/apply`: what the command does with a file, for the web page, which cannot plan by itself. */
+/** Serves `POST /v1/apply`, which applies a file for the web page, which cannot plan by itself. */
 
 import { once } from 'node:events'
 import type { GuardSelection } from '../../changes/guards/guard-run.ts'
@@ -20,7 +20,10 @@ import { isTransient } from './export.ts'
 import type { Planned } from './plan-thread.ts'
 import { checkTls, NO_SITES, type Service } from './service.ts'
 
-/** The agent does nothing else while it copies them to the thread. */
+/**
+ * The maximum number of stored rules to compare. The agent does nothing else while it copies them
+ * to the thread.
+ */
 const COMPARED_MAX = 50_000
 const THREADS_MAX = 3
 
@@ -71,7 +74,10 @@ export const FILE_ROUTE: RouteOf<Service> = route('POST /v1/apply', {
   handle: applyFile,
 })
 
-/** An older leader lists a newer field among the mistakes. Only a thread may read the file, so the advice is conditional. */
+/**
+ * Adds upgrade advice to the mistakes, because an older leader reports a newer field as unknown.
+ * Only a thread may parse the file, so the advice cannot be sure that the field is new.
+ */
 function withUpgradeAdvice(_: Service, { api }: Request<FileQuestion>, reply: Reply): Reply {
   const isUpgraded = api.node.status().featureLevel >= featureLevelOf(THIS_RELEASE)
   if (isUpgraded || reply.status !== 200) return reply
@@ -128,7 +134,10 @@ function refusalOfWrite(body: FileQuestion, { digest, doubt }: FileAnswer): Refu
   return refuse(409, 'CONFLICT', `nothing was changed: ${doubt}`)
 }
 
-/** A large file does without the changes that only check the index of an entry that stays. */
+/**
+ * Returns the changes if they fit into one request, or else null. For a large file it drops the
+ * changes that only check the index of an unchanged entry.
+ */
 function withinLimit({ changes }: Planned): Planned['changes'] | null {
   const writing = changes.filter(({ merge, rule }) => !merge || Object.keys(rule ?? {}).length > 0)
   return [changes, writing].find(({ length }) => length <= CHANGES_MAX) ?? null
@@ -150,7 +159,11 @@ async function plan(book: RuleBook, question: FileQuestion): Promise<Planned | R
   }
 }
 
-/** Without the long lists of bans, apart from the addresses that the file names. @param named `KIND/ID` */
+/**
+ * Returns the stored rules, or null if there are too many. Long lists of bans are left out, except
+ * for the addresses that the file names.
+ * @param named the `KIND/ID` of the file's entries
+ */
 async function storedRules(book: RuleBook, named: ReadonlySet<string>): Promise<Held[] | null> {
   const current = await book.current()
   const rules: (Held & { kind: string })[] = []

@@ -1,4 +1,7 @@
-/** What must hold before a plan is written. Each guard throws a CommandError, and nothing is changed then. */
+/**
+ * Checks a plan before it is written. A check that fails throws a CommandError, and nothing is
+ * changed then.
+ */
 
 import type { GuardChoice } from '../../changes/cli/submit.ts'
 import { GuardRun } from '../../changes/guards/guard-run.ts'
@@ -25,13 +28,18 @@ export interface RemovalOptions extends GuardOptions {
   readonly allowRemoval?: boolean
 }
 
-/** So many entries may go unless none is left: a small file loses most of them by an ordinary edit. */
+/**
+ * A file may remove this many entries without a warning, unless it leaves none. An ordinary edit
+ * can remove most entries of a small file.
+ */
 const FREE_REMOVALS = 2
 const CUT_OFF =
   'the file would remove entries, and ends in the middle of a line, as if it were cut off'
 const PREVIEW_BYTES_MAX = 1_000_000
 
-/** Why the removals look like those of a file that was cut off, or of the wrong file. Null if they do not. */
+/**
+ * Returns a warning if the removals suggest a truncated file or the wrong file, and otherwise null.
+ */
 export function suspiciousRemoval({ steps, owned }: Plan, text: string): string | null {
   const { length } = steps.filter(({ action }) => action === 'remove')
   if (length === 0) return null
@@ -58,7 +66,11 @@ export async function guardRemovals(
     await askTerminal(context, `Remove ${countOf(sites.length, 'site')}?`, options)
 }
 
-/** Before the difference is shown: the leader knows the token's rights, the members' versions and the room. It judges a larger plan as it arrives. */
+/**
+ * Has the leader check the plan before the difference is shown, since only the leader knows the
+ * token's rights, the members' versions and the free memory. A plan too large for a preview is
+ * checked when it is written.
+ */
 export async function guardLeader(context: Context, plan: Plan): Promise<void> {
   const { client, checks, ruleKinds } = context
   const changes = plan.changes.filter(
@@ -88,7 +100,7 @@ export function changedPools(plan: Plan): { id: string; before: Pool; after: Poo
   })
 }
 
-/** As `pool set`, but every new backend must answer. */
+/** Returns the same guards as `pool set` uses, except that every new backend must respond. */
 export function guardsOfFile(context: Context, options: GuardOptions): GuardChoice {
   const more = { [SOME_BACKENDS_DOWN]: 'refuse' } as const
   const choice = whenReplacing(context, { ...options, yes: true }, more)
@@ -124,7 +136,10 @@ export function tlsSites({ steps, after }: Plan): TlsQuestion['sites'] {
   })
 }
 
-/** Asks the leader about the sites that change. @param preview false also opens their accounts at CAs */
+/**
+ * Asks the leader whether the changed sites can get their certificates.
+ * @param preview if false, the leader also opens their accounts at the CAs
+ */
 export async function tlsMistakes(
   { client }: Context,
   plan: Plan,

@@ -7,13 +7,13 @@ import type { Section } from './file/sections.ts'
 import { type Owner, owns } from './owner.ts'
 import { CLOSED_BY_FILE, type Findings, nameOf, titleOf } from './wanted.ts'
 
-/** null removes it. */
+/** The value of a rule's field `applied`. Null removes the field. */
 export type Mark = NonNullable<RuleFields['applied']> | null
 
 export interface OwnRule {
   readonly section: Section
   readonly id: string
-  /** The stored rule is not as this file has last written it. */
+  /** Whether the stored rule differs from what this file last wrote. */
   readonly wasEdited: boolean
 }
 
@@ -36,7 +36,10 @@ export function ownRules(sections: readonly Section[], owner: Owner, stored: Sto
   )
 }
 
-/** The marks that change, by `kind/id`. Another file's entry keeps its mark, and is a mistake if it would change. */
+/**
+ * Returns the marks that change, by `kind/id`. Another file's entry keeps its mark, and is a
+ * mistake if it would change.
+ */
 export function marksOf(
   entries: readonly Entry[],
   situation: Situation,
@@ -64,7 +67,10 @@ function sharedNote([file, [first, ...more]]: [string, string[]]): string {
   return `${subject} to the file ${JSON.stringify(file)}, which may remove them; --take-over moves them here`
 }
 
-/** No file owns a purge, whose removal would bring old pages back, or a rule that an import owns. */
+/**
+ * Returns the mark for an entry, or null. No file owns a purge, whose removal would bring old pages
+ * back, or a rule that an import owns.
+ */
 function markOf({ section, id, given }: Entry, { name }: Owner, after: Stored): Mark {
   const held = after(section.kind.name).get(id)
   if (name === null || held === undefined || section.kind.name === 'purge' || 'source' in given)

@@ -5,14 +5,15 @@ export function orderOf({ rule: { order = 0 } }: Held): number {
   return Number(order)
 }
 
-/** As nginx tries them. */
+/** Compares rules by the order in which nginx tries them. */
 export function byOrder(a: Held, b: Held): number {
   return orderOf(a) - orderOf(b) || (a.id < b.id ? -1 : 1)
 }
 
 /**
- * The rules that exist share their places out among themselves. A new one stands right behind its predecessor in the file.
- * @param ids in the order of the file
+ * Returns the `order` of each rule. Existing rules reuse the orders that they have between them,
+ * and a new rule comes right after its predecessor in the file.
+ * @param ids the ids in the order of the file
  * @param now the order of a rule that is added now
  */
 export function ordersFor(
@@ -29,7 +30,7 @@ export function ordersFor(
   let previous = ''
   for (const id of ids) {
     const place = stored.has(id) ? places[at++] : undefined
-    // Two rules may have one order.
+    // Two rules may have the same order, and such a tie is kept.
     const isTie = place?.id === id && orderOf(place) === next - 1 && previous === places[at - 2]?.id
     const order = isTie ? next - 1 : Math.max(next, place ? orderOf(place) : next)
     orders.set(id, order)

@@ -1,15 +1,18 @@
 /**
- * Which file this is. Two teams may each have a `sites.yaml`, so its base name says nothing: a file is known by its `name:`, or else
- * by its host and path.
+ * Identifies a file as the owner of rules. Two teams may each have a `sites.yaml`, so its base name
+ * says nothing: a file is known by its `name:`, or else by its host and path.
  */
 import { hash } from 'node:crypto'
 import { realpathSync, statSync } from 'node:fs'
 import { hostname } from 'node:os'
 
 export interface Owner {
-  /** Null: standard input without a name, which owns nothing. */
+  /** The file's name. It is null for standard input without a name, which owns nothing. */
   readonly name: string | null
-  /** A file that has got a `name:` still owns what it has made without one. */
+  /**
+   * The file's host and path. A file that gets a `name:` later still owns what it created without
+   * one.
+   */
   readonly place: string | null
 }
 
@@ -24,7 +27,7 @@ export function owns({ name, place }: Owner, file: string | undefined): boolean 
   return file === name || file === place
 }
 
-/** Null for a pipe. */
+/** Returns `HOST:PATH` of a file, or null for a pipe. */
 function placeOf(file: string): string | null {
   if (file === '-' || /^\/(?:dev\/(?:stdin$|fd\/)|proc\/)/.test(file) || !statSync(file).isFile())
     return null

@@ -21,7 +21,7 @@ export interface Planned {
   readonly answer: FileAnswer
   readonly changes: readonly RuleChange[]
   readonly sites: TlsQuestion['sites']
-  /** of each site's `tls`, by its name */
+  /** The line of each site's `tls`, by the site's name. */
   readonly lines: ReadonlyMap<string, number>
 }
 

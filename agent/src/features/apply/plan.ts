@@ -1,11 +1,13 @@
 /**
- * What `apply` would write. Pure: the command reads all rules, plans, and sends the changes with the index of each rule.
+ * Plans what `apply` writes, without I/O. The command reads all rules, plans, and sends the changes
+ * with the index of each rule.
  *
- *     file/ reads entries ─► wanted.ts makes rules of them ─► with the removals: the leader's own checks, refusals.ts
+ *     file/ reads entries ─► wanted.ts makes rules of them ─► with the removals: the leader's own
+ * checks, refusals.ts
  *       ─► marks.ts: who owns what ─► difference.ts, guards.ts ─► POST /v1/rules, or an import
  *
- * What must never happen: a rule is deleted that this file does not own, or that was edited since; another file's rule is changed
- * unasked; a second run writes anything.
+ * What must never happen: a rule is deleted that this file does not own, or that was edited since;
+ * another file's rule is changed unasked; a second run writes anything.
  */
 
 import type { ChangePlan } from '../../changes/plan/change-plan.ts'
@@ -26,15 +28,18 @@ export interface Input {
   readonly sections: readonly Section[]
   readonly entries: readonly Entry[]
   readonly owner: Owner
-  /** Null: there is no cluster to ask, so pools that the file lacks are assumed to exist. */
+  /**
+   * The stored rules, or null if there is no cluster to ask. Pools that the file lacks are then
+   * assumed to exist.
+   */
   readonly stored: Stored | null
   readonly takesOver: boolean
-  /** Some entries could not be read, so none counts as removed. */
+  /** Whether some entries could not be read. No entry counts as removed then. */
   readonly hasMistakes: boolean
   readonly nowMs: number
 }
 
-/** What happens to one entry, or to one that the file has had. */
+/** What happens to an entry that the file has, or used to have. */
 export interface Step extends OwnRule {
   readonly action: 'add' | 'change' | 'remove' | 'none'
 }
@@ -45,11 +50,14 @@ export interface Plan extends Findings {
   readonly after: Stored
   /** The changes as the leader would plan them, for the guards of `--check`. */
   readonly reviewed: ChangePlan
-  /** Empty if nothing is to be written. Otherwise with a guard for each rule that stays. */
+  /**
+   * The changes to send, or none if nothing is to be written. They include an index check for each
+   * rule that stays.
+   */
   readonly changes: readonly RuleChange[]
-  /** Entries that this file has owned. */
+  /** The number of entries that this file owned before. */
   readonly owned: number
-  /** Entries that exist already, and that it owns from now on. */
+  /** The number of existing entries that the file owns from now on. */
   readonly adopted: number
 }
 
@@ -109,7 +117,10 @@ export function planFile(input: Input): Plan {
   }
 }
 
-/** A rule that stays is merged with nothing, which only checks its index. */
+/**
+ * Returns the change for a rule. An unchanged rule gets a merge with at most its mark, which also
+ * checks its index.
+ */
 function changeOf(
   { kind, id, rule }: RuleChange,
   isChanged: boolean,

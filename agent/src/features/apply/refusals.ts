@@ -1,4 +1,4 @@
-/** What the leader would refuse, each at its line of the file. */
+/** Reports what the leader would refuse, each mistake at its line of the file. */
 import type { ReviewFault } from '../../changes/plan/review.ts'
 import type { SiteSpec } from '../../model/sites/site.ts'
 import type { Stored } from './declared.ts'

@@ -1,4 +1,7 @@
-/** After the write: waits for the gateways, and says what was done and how the sites are doing. */
+/**
+ * Runs after the write. It waits for the gateways, and says what was done and how the sites are
+ * doing.
+ */
 
 import { confirmChanges } from '../../changes/cli/confirm.ts'
 import { reportAndConfirm } from '../../changes/cli/verdict-text.ts'
@@ -16,7 +19,7 @@ import type { Section } from './file/sections.ts'
 import type { Plan } from './plan.ts'
 
 export interface Outcome {
-  /** of the file */
+  /** The name of the file. */
   readonly name: string | null
   readonly plan: Plan
   readonly difference: readonly Difference[]
@@ -32,7 +35,10 @@ export function totalsOf(entries: readonly { readonly section: Section }[]): str
   return `${countOf(sites, 'site')}, ${countOf(pools, 'pool')}, ${countOf(entries.length - sites - pools, 'rule')}`
 }
 
-/** Also waits if nothing has changed: this may be the repetition of a command that ended unsettled. */
+/**
+ * Waits for the gateways and prints the result. It waits even if nothing has changed, because the
+ * user may be repeating a command that ended with exit status 3.
+ */
 export async function report(
   context: Context,
   outcome: Outcome,
@@ -87,7 +93,10 @@ export async function report(
   })
 }
 
-/** Unchanged sites whose edges are all off. A file may have a site for each edge, and some edge is always off. */
+/**
+ * Returns the unchanged sites whose edges are all offline. They do not fail the command: a file may
+ * have a site for each edge, and some edge is always offline.
+ */
 export function excusedSites(
   sites: readonly SiteStatus[],
   changed: ReadonlySet<string>,
@@ -100,9 +109,9 @@ function offWarning({ name, gateways }: SiteStatus): string {
   return `all edges of the site ${name} are off: ${namesBehind(siteVerdict(gateways).behind)}`
 }
 
-/** Removed sites, and all that is no site. */
+/** Waits until the removal of sites, and the changes to everything other than sites, are active. */
 async function confirmRest(context: Context, { plan, difference }: Outcome): Promise<void> {
-  // One reload takes all removed sites away.
+  // One reload removes all of a group's removed sites, so waiting for one of them is enough.
   const removed = difference.filter(({ kind, action }) => kind === 'site' && action === 'remove')
   const byGroup = new Map(removed.map(({ id }) => [plan.before('site').get(id)?.rule.group, id]))
   for (const [group, id] of byGroup) await awaitRemoval(context, id, { group })
@@ -117,7 +126,10 @@ async function confirmRest(context: Context, { plan, difference }: Outcome): Pro
   await confirmChanges(context, others, difference.length > 0, versions)
 }
 
-/** The health checks have no verdict on a new server yet, so the servers of the sites that are shown are asked once. */
+/**
+ * Returns the status of the file's sites. Health checks have no result for a new backend yet, so
+ * the backends of the sites that are shown are probed once.
+ */
 async function siteStatuses(
   context: Context,
   { steps, after }: Plan,
@@ -137,7 +149,7 @@ async function siteStatuses(
   const asked = [...pools].map(async name => {
     const pool = (after('pool').get(name)?.rule ?? { servers: [] }) as Pool
     const { servers, check, group } = requests.addedTo(name, pool)
-    // Each gateway has its own socket.
+    // Unix sockets are not probed, because each gateway has its own.
     const up = servers.flatMap(({ address, state }) =>
       state === 'up' && !address.startsWith('unix:') ? address : [],
     )

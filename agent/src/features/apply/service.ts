@@ -10,7 +10,7 @@ import type { TlsFaults, TlsQuestion } from './api-types.ts'
 
 export const NO_SITES: Refusal = refuse(501, 'NO_KEYS', 'sites need the key-value state machine')
 
-/** Each is null if this agent stores no sites. */
+/** The routes' dependencies. Both are null if this agent stores no sites. */
 export interface Service {
   readonly rules: RuleBook | null
   readonly certificates: SiteCertificates | null

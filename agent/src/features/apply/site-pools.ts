@@ -1,4 +1,7 @@
-/** The pools that hold the servers which a site names. They have no owner of their own, and come and go with the site. */
+/**
+ * Manages a site's own pools, which hold the backends that the site names. They have no owner of
+ * their own, and come and go with the site.
+ */
 import type { RuleChange } from '../../model/rules/api-types.ts'
 import { poolsOf } from '../../model/sites/parts.ts'
 import { isPoolNameOf } from '../../model/sites/pool-names.ts'
@@ -17,7 +20,10 @@ function usedPools(stored: Stored): Set<string> {
   return new Set([...ofSites, ...ofCanaries, ...stored('registered').keys()])
 }
 
-/** A pool that the file has had below `pools:` becomes a site's own if the site now names the servers. */
+/**
+ * A pool that the file used to define below `pools:` becomes a site's own pool if the site now
+ * names the backends itself.
+ */
 export function freedPools(
   entries: readonly Entry[],
   own: ReadonlyMap<string, OwnRule>,
@@ -32,7 +38,10 @@ export function freedPools(
   })
 }
 
-/** Deletes a site's own pools once nothing refers to them. @param named `kind/id` of all that the file has */
+/**
+ * Deletes a site's own pools once nothing refers to them. @param named `kind/id` of every entry of
+ * the file
+ */
 export function unusedPools(
   drafts: readonly RuleChange[],
   named: ReadonlySet<string>,

@@ -1,4 +1,4 @@
-/** The rules that a file's entries stand for, given those that are stored. */
+/** Turns a file's entries into rules, taking the stored rules into account. */
 
 import { serialAt } from '../../changes/plan/change-plan.ts'
 import type { RuleFields } from '../../model/rules/api-types.ts'
@@ -14,13 +14,13 @@ export interface Wanted {
   readonly kind: string
   readonly id: string
   readonly rule: RuleFields
-  /** A site's entry also stands for the site's own pools. */
+  /** The entry that the rule comes from. A site's entry also produces the site's own pools. */
   readonly entry: Entry
 }
 
 export interface Findings {
   readonly mistakes: Mistake[]
-  /** what stays although the file might suggest otherwise */
+  /** Notes on what stays unchanged although the file might suggest otherwise. */
   readonly notes: string[]
 }
 
@@ -35,7 +35,7 @@ export function titleOf({ section, id }: Pick<Entry, 'section' | 'id'>): string 
   return `${section.kind.name} ${id}`
 }
 
-/** Leaves out the entries with mistakes. @returns by `kind/id` */
+/** Returns the wanted rules by `kind/id`. Entries with mistakes are left out. */
 export function wantedOf(
   entries: readonly Entry[],
   stored: Stored,
@@ -72,7 +72,10 @@ export function wantedOf(
   return wanted
 }
 
-/** A file that has made such an entry before can still be applied. */
+/**
+ * Reports wrong indentation. It is only a note if the entry is already stored, so that a file that
+ * has created it can still be applied.
+ */
 function checkIndentation(entry: Entry, stored: Stored, { mistakes, notes }: Findings): void {
   const { section, id, fields, misplaced } = entry
   const line = entry.lineOf('')
@@ -95,13 +98,13 @@ function rulesOf(entry: Entry, stored: Stored, findings: Findings): Omit<Wanted,
   const { source } = old ?? {}
   const outlasts =
     fields?.expires && Date.parse(old?.expires ?? '9999') >= Date.parse(fields.expires)
-  // A machine's longer ban would come back at once.
+  // A longer ban by a program is kept, because the program would restore it at once.
   return kind === 'deny' && source && outlasts && !old?.group
     ? []
     : [{ kind, id, rule: { ...fields } }]
 }
 
-/** A server keeps its state, unless the file gives it one. */
+/** Returns a pool whose backends keep their stored states, unless the file sets one. */
 function withStates({ fields, given }: Entry, old: RuleFields | undefined): RuleFields {
   const serversOf = (pool: RuleFields | null | undefined) =>
     (pool as { servers?: Server[] } | null)?.servers ?? []
@@ -120,7 +123,7 @@ function siteRules(entry: Entry, stored: Stored, findings: Findings): Omit<Wante
       ...impliedTls(entry, stored, findings),
     }
     const { changes } = planSite(entry.id, spec, stored)
-    // Which pools go is decided when all changes are known.
+    // The removal of pools is decided later, when all changes are known.
     return changes.flatMap(({ kind, id, rule }) => (rule === null ? [] : { kind, id, rule }))
   } catch (error) {
     if (!(error instanceof BadSite)) throw error
@@ -137,7 +140,10 @@ function siteRules(entry: Entry, stored: Stored, findings: Findings): Omit<Wante
   }
 }
 
-/** As with `site set`, `http://` before the name means no TLS, but takes none away: browsers remember the redirect to HTTPS. */
+/**
+ * As with `site set`, `http://` before the name means no TLS. It never turns TLS off for a stored
+ * site, because browsers remember the redirect to HTTPS.
+ */
 function impliedTls(entry: Entry, stored: Stored, { notes }: Findings): Pick<SiteSpec, 'tls'> {
   const { tls, acme, keepHttp } = entry.fields as SiteSpec
   if (!/^http:\/\//i.test(entry.givenId) || (tls ?? acme ?? keepHttp) !== undefined) return {}

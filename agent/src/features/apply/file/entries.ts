@@ -17,23 +17,23 @@ import { didYouMean, TypedReader } from './typed.ts'
 
 export interface Entry {
   readonly section: Section
-  /** in its one spelling */
+  /** The normalized id. */
   readonly id: string
-  /** as the file spells it */
+  /** The id as the file spells it. */
   readonly givenId: string
   readonly misplaced: MisplacedField | null
-  /** checked, and with their defaults; null: the entry has mistakes */
+  /** The validated fields with their defaults, or null if the entry has mistakes. */
   readonly fields: RuleFields | null
-  /** as the file has them, without defaults */
+  /** The fields as the file has them, without defaults. */
   readonly given: RuleFields
-  /** @param path of a field, such as `paths.0.to`; empty for the entry */
+  /** Returns the line of a field such as `paths.0.to`. An empty path stands for the entry. */
   lineOf(path: string): number
 }
 
 export interface RuleFile {
-  /** of its line `name:` */
+  /** The value of the file's `name:`. */
   readonly name: string | null
-  /** in the order of the file */
+  /** The entries in the order of the file. */
   readonly entries: readonly Entry[]
   readonly mistakes: readonly Mistake[]
 }
@@ -57,7 +57,7 @@ export function limitedTo(group: string | undefined, entry: Entry): Entry {
 
 class FileReader {
   name: string | null = null
-  /** by `kind/id` */
+  /** The entries by `kind/id`. */
   readonly entries = new Map<string, Entry>()
   readonly mistakes: Mistake[] = []
   readonly #top: ReadonlyMap<string, Section>
@@ -68,7 +68,7 @@ class FileReader {
     this.#rules = new Map(sections.flatMap(each => (each.topKey ? [] : [[each.kind.name, each]])))
   }
 
-  /** Sections may occur several times, as in files that were joined. */
+  /** Reads one YAML document. Sections may occur several times, as in files that were joined. */
   document(tree: Tree): void {
     const advice = tree.is === 'list' ? '; a list of "rules list --json" is for "rules import"' : ''
     for (const field of this.#fieldsOf(tree, `the file needs sites:, pools: or rules:${advice}`)) {
@@ -116,7 +116,7 @@ class FileReader {
     }
   }
 
-  /** `ID: FIELDS` for each entry, or a list. */
+  /** Reads a section, which is a map of `ID: FIELDS` or a list. */
   #section(section: Section, tree: Tree): void {
     if (tree.is === 'empty') return
     const items = tree.is === 'list' ? tree.items : [tree]
@@ -128,13 +128,13 @@ class FileReader {
       if (misplaced === null) above = field
       const known = this.mistakes.length
       this.#entry(section, field, misplaced)
-      // Its mistakes as an entry would only mislead.
+      // A misplaced field also fails as an entry, but those messages would only mislead.
       if (misplaced && this.mistakes.length > known)
         this.mistakes.splice(known, Infinity, { line: field.line, text: misplaced.text })
     }
   }
 
-  /** `- ID`, `- ID: FIELDS`, or fields among which one is the id. */
+  /** Reads a list item: `- ID`, `- ID: FIELDS`, or fields of which one is the id. */
   #item({ kind, idField, shape }: Section, item: Tree): Field[] {
     const { line } = item
     if (item.is === 'text') return [{ key: item.text, line, value: { is: 'empty', line, size: 1 } }]
@@ -185,7 +185,7 @@ class FileReader {
   }
 }
 
-/** Null after a mistake. */
+/** Validates an entry's fields. Returns null if there is a mistake. */
 function checked(
   { kind, schema }: Section,
   id: string,
@@ -201,14 +201,14 @@ function checked(
     const path = issue.path.join('.')
     if (!reader.hasRefused(path)) reader.refuse(path, issueText(path, issue))
   }
-  // Those of a valid site are found when it is planned.
+  // The backends of a valid site are checked when it is planned.
   if (kind.name === 'site' && !reader.isValid) checkServers(id, whole, reader)
   const fault = reader.isValid ? kind.typedFault?.(whole, id) : null
   if (fault) reader.refuse('', fault)
   return reader.isValid ? (data as RuleFields) : null
 }
 
-/** The servers of a site that has other mistakes. */
+/** Checks the backends of a site that has other mistakes, so that one run reports both. */
 function checkServers(id: string, site: SiteSpec, reader: TypedReader): void {
   for (const [prefix, place] of locationsOf(site)) {
     // A path with a mistake is undefined.
@@ -227,7 +227,7 @@ function checkServers(id: string, site: SiteSpec, reader: TypedReader): void {
   }
 }
 
-/** What a file may spell otherwise than the schema. */
+/** Converts the forms that a file may use into those that the schema expects. */
 function completed(kind: string, given: RuleFields): RuleFields {
   const { servers, maintenance } = given
   if (kind === 'site')
@@ -245,7 +245,7 @@ function completed(kind: string, given: RuleFields): RuleFields {
 function issueText(path: string, issue: z.core.$ZodIssue): string {
   if (issue.code === 'invalid_key') return `${path}: ${issue.message}`
   if (issue.input === undefined) return `${path} is missing`
-  // Neither a password nor a page belongs into the log of a pipeline.
+  // Objects and secrets are not shown: neither a password nor a page belongs in a CI log.
   const isShown = typeof issue.input !== 'object' && !/\b(?:users|passwords|ca)\b/.test(path)
   const value =
     isShown && !issue.message.includes(quoted(issue.input)) ? ` ${quoted(issue.input)}` : ''

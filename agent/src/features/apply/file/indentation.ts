@@ -8,13 +8,14 @@ import { shapeOf, TypedReader } from './typed.ts'
 
 /** An entry that seems to be a field of the entry above it. */
 export interface MisplacedField {
-  /** False if it may well be meant as an entry, like the site `backup: 10.0.0.9`. */
+  /** This is false if it may well be meant as an entry, like the site `backup: 10.0.0.9`. */
   readonly isCertain: boolean
   readonly text: string
 }
 
 /**
- * Null if the entry is not named like a field, if its value does not fit that field, or if the entry above cannot take it.
+ * Detects an entry that is probably a field of the entry above. Returns null if the entry is not
+ * named like a field, if its value does not fit that field, or if the entry above cannot take it.
  * @param above the nearest earlier entry that is not itself a misplaced field
  */
 export function misplacedField(
@@ -40,7 +41,10 @@ export function misplacedField(
   }
 }
 
-/** Fields of a site that are indented so far that they have become headers. @returns by path, the warning */
+/**
+ * Finds fields of a site that are indented so far that they have become headers.
+ * @returns a warning for each, by its path
+ */
 export function fieldsAmongHeaders(section: Section, site: RuleFields): Map<string, string> {
   const paths = locationsOf(site).flatMap(([prefix, location]) =>
     (['headers', 'requestHeaders'] as const).flatMap(list =>
@@ -54,7 +58,10 @@ export function fieldsAmongHeaders(section: Section, site: RuleFields): Map<stri
   )
 }
 
-/** An entry in its short form, such as `api: [10.0.0.8:80]`, already has its short field. */
+/**
+ * Whether the entry does not have this field yet. An entry in its short form, such as `api:
+ * [10.0.0.8:80]`, already has its short field.
+ */
 function canTake({ shape }: Section, entry: Field | undefined, name: string): boolean {
   if (entry === undefined) return false
   const { value } = entry
@@ -62,7 +69,10 @@ function canTake({ shape }: Section, entry: Field | undefined, name: string): bo
   return value.is === 'empty' || name !== shape.short
 }
 
-/** Such a value may be the backend of the entry, while `off` or `20m` would only pass for a host name. */
+/**
+ * Whether the value looks like a backend's address. Words such as `off` or `20m` do not count,
+ * although they are valid host names.
+ */
 function isAddress(value: Tree): boolean {
   if (value.is === 'list') return value.items.every(isAddress)
   return value.is === 'text' && /\w\.\w|:\d|^unix:/.test(value.text)

@@ -3,13 +3,13 @@ import type { RuleKind } from '../../../model/rules/kind.ts'
 import { type Section, sectionsOf } from './sections.ts'
 import { type Shape, shapeOf } from './typed.ts'
 
-/** From the root of the package. `npm run reference` writes it. */
+/** The schema's path from the root of the package. `npm run reference` writes the file. */
 export const SCHEMA_FILE = 'agent/docs/apply.schema.json'
 
 const NAME =
   'Identifies this file wherever it is applied from. Default: its host and path. It may delete only what a file of this name has made.'
 
-/** Draft 7, which all editors know. */
+/** Returns the schema in draft 7, which all editors support. */
 export function fileSchema(kinds: readonly RuleKind[]): Record<string, unknown> {
   const sections = sectionsOf(kinds)
   const below = (isTop: boolean) =>
@@ -70,7 +70,7 @@ function widened({ short, id: _, format: __, pattern, ...rest }: Shape): object 
   const values = shapeOf(additionalProperties)
   const whole = {
     ...rest,
-    // Not every editor knows the classes of Unicode.
+    // Not every editor supports Unicode property classes.
     pattern: pattern?.includes('\\p{') ? undefined : pattern,
     properties:
       properties &&
@@ -84,7 +84,7 @@ function widened({ short, id: _, format: __, pattern, ...rest }: Shape): object 
     allOf: rest.allOf?.map(inner),
   }
   const bare = short ? properties?.[short] : items
-  // A pattern that fits 0, as that of a size does.
+  // If the pattern accepts "0", as that of a size does, the number 0 is valid too.
   if (pattern?.startsWith('^(?:0|')) return { description, anyOf: [whole, { const: 0 }] }
   return bare ? { description, anyOf: [whole, inner(bare)] } : whole
 }

@@ -1,20 +1,23 @@
-/** What is wrong with a file. All mistakes are collected, so that one run names them all. */
+/** Describes the mistakes in a file. All mistakes are collected, so that one run names them all. */
 
 export interface Mistake {
-  /** from 1 */
+  /** The line number, counted from 1. */
   readonly line: number
   readonly text: string
 }
 
 const SHOWN_CHARS_MAX = 80
 
-/** A value from the file, for a message. */
+/** Quotes and shortens a value from the file for a message. */
 export function quoted(value: unknown): string {
   const text = JSON.stringify(value)
   return text.length > SHOWN_CHARS_MAX ? `${text.slice(0, SHOWN_CHARS_MAX)}…` : text
 }
 
-/** By line, and each once: an anchor repeats its mistakes wherever it is used. */
+/**
+ * Sorts the mistakes by line and removes duplicates, since an anchor repeats its mistakes wherever
+ * it is used.
+ */
 export function inOrder(mistakes: readonly Mistake[]): Mistake[] {
   const unique = new Map(mistakes.map(mistake => [`${mistake.line} ${mistake.text}`, mistake]))
   return [...unique.values()].sort((a, b) => a.line - b.line)

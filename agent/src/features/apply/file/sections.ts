@@ -1,4 +1,7 @@
-/** The form of a file: one section for each kind of rule. Its fields are those of the kind's own schema, so a new kind needs no line here. */
+/**
+ * Defines the structure of a file, with one section for each kind of rule. A section's fields come
+ * from the kind's own schema, so a new kind needs no line here.
+ */
 import { z } from 'zod'
 import type { RuleKind } from '../../../model/rules/kind.ts'
 import { LEADERS_FIELDS, LEADERS_KINDS } from '../../../model/rules/leaders-fields.ts'
@@ -7,14 +10,17 @@ import { type Shape, shapeOf } from './typed.ts'
 
 export interface Section {
   readonly kind: RuleKind
-  /** such as `sites`; null: it stands below `rules`, under the name of its kind */
+  /**
+   * The section's top-level key, such as `sites`. If it is null, the section stands below `rules`,
+   * under the name of its kind.
+   */
   readonly topKey: string | null
   /** The field with the id, for entries that are written as a list. */
   readonly idField: string
   /** Checks an entry's fields. */
   readonly schema: z.ZodType
   readonly shape: Shape
-  /** The first match wins, so the order in the file counts. */
+  /** Whether the order of the entries matters, because the first match wins. */
   readonly isOrdered: boolean
 }
 
@@ -22,7 +28,10 @@ interface Form {
   readonly topKey?: string
   readonly idField?: string
   readonly schema?: z.ZodType
-  /** For the entry itself (``) and for its fields: the field for which a bare value stands. */
+  /**
+   * The field that a bare value stands for, by the name of the enclosing field. The empty name is
+   * the entry itself.
+   */
   readonly short?: Readonly<Record<string, string>>
 }
 
@@ -45,7 +54,9 @@ const FORMS: Readonly<Record<string, Form>> = {
   proxy: { short: { '': 'from' } },
 }
 
-/** Sites and pools come first. */
+/**
+ * Returns the sections of a file. Those with a top-level key, such as sites and pools, come first.
+ */
 export function sectionsOf(kinds: readonly RuleKind[]): Section[] {
   const all = kinds.filter(({ name }) => !LEADERS_KINDS.includes(name)).map(sectionOf)
   return [...all.filter(({ topKey }) => topKey), ...all.filter(({ topKey }) => !topKey)]
@@ -73,7 +84,7 @@ function sectionOf(kind: RuleKind): Section {
   return { kind, topKey, idField, schema, shape, isOrdered }
 }
 
-/** A copy without references. */
+/** Returns a copy of the schema with its `$ref`s resolved. */
 function inlined(shape: Shape, named: Readonly<Record<string, Shape>>): Shape {
   return JSON.parse(JSON.stringify(shape), (_key, value: Shape | null) => {
     const target = value?.$ref && named[value.$ref.replace('#/$defs/', '')]

@@ -1,6 +1,7 @@
 /**
- * YAML or JSON as a tree with line numbers, its anchors and merge keys resolved. Every value is still text: `typed.ts` reads it as
- * its field demands, so `no`, `1.10` and `007` never become something else.
+ * Parses YAML or JSON into a tree with line numbers, resolving anchors and merge keys. Every value
+ * is still text: `typed.ts` reads it as its field demands, so `no`, `1.10` and `007` never become
+ * something else.
  */
 
 import type * as Yaml from 'yaml'
@@ -15,10 +16,10 @@ export interface Field {
   readonly value: Tree
 }
 
-/** `size` counts the values below it, with every use of an anchor. */
+/** A node of the tree. `size` counts the values in it, including every use of an anchor. */
 export type Tree = { readonly line: number; readonly size: number } & (
   | { readonly is: 'empty' }
-  /** `isBlock`: written on lines of its own, after `>` or `|` */
+  /** `isBlock` is true for a block scalar, written after `>` or `|`. */
   | { readonly is: 'text'; readonly text: string; readonly isBlock?: boolean }
   | { readonly is: 'list'; readonly items: readonly Tree[] }
   /** A key may occur twice. */
@@ -29,7 +30,10 @@ export const FILE_MIB_MAX = 8
 export const VALUES_MAX = 2_000_000
 const DEPTH_MAX = 32
 
-/** To YAML, `*.example` is an alias and `[::1]:80` a list. Characters that no text has stand in for these while it parses. */
+/**
+ * To YAML, `*.example` is an alias and `[::1]:80` a list. Unicode noncharacters replace these
+ * characters during parsing.
+ */
 const STAND_INS = { '*': '\ufdd0', '[': '\ufdd1', ']': '\ufdd2' } as const
 const RESTORED = new Map<string, string>(Object.entries(STAND_INS).map(([real, to]) => [to, real]))
 const ANY_STAND_IN = /[\ufdd0-\ufdd2]/g
@@ -41,7 +45,10 @@ const ADVICE: Partial<Record<Yaml.ErrorCode, string>> = {
   MULTILINE_IMPLICIT_KEY: 'a ": " is missing after the name, or the line is indented wrongly',
 }
 
-/** One tree for each document. After a mistake of syntax there are none, since the rest would be misread. */
+/**
+ * Returns one tree for each document. After a syntax error it returns none, since the rest would be
+ * misread.
+ */
 export async function readTrees(text: string, mistakes: Mistake[]): Promise<Tree[]> {
   const [odd] = text.matchAll(/[\ufdd0-\ufdd2]|[^\P{Cc}\t\n]/gu)
   if (odd) {
@@ -72,7 +79,7 @@ export async function readTrees(text: string, mistakes: Mistake[]): Promise<Tree
   return []
 }
 
-/** Lines keep their numbers. */
+/** Cleans up the text for the parser, without changing line numbers. */
 function forParser(text: string): string {
   const isJson = /^\s*(?:\/\/.*\s*)*\{/.test(text.slice(0, 10_000).replace(/^```\w*$/m, ''))
   // Text from a web page has no-break spaces, and perhaps the fence of Markdown.
@@ -80,7 +87,8 @@ function forParser(text: string): string {
     .replace(/^ ?\u00a0[ \u00a0]*/gm, start => ' '.repeat(start.length))
     .replace(/^([ \t]*(?:-|(?:- )?\S+:))\u00a0/gm, '$1 ')
     .replace(/^```\w*$/gm, '')
-  // Beside lines that are indented with spaces, nobody knows how wide a tab is.
+  // Tabs are expanded only if no line is indented with spaces, because otherwise their width is
+  // unknown.
   const hasOnlyTabs = isJson || !/^ +[^\s#]/m.test(spaced)
   const indented = hasOnlyTabs ? spaced.replace(/^\t+/gm, tabs => '  '.repeat(tabs.length)) : spaced
   return (isJson ? indented.replace(/^ *\/\/.*/gm, '') : indented)
@@ -101,7 +109,7 @@ class TreeBuilder {
   readonly #lineAt: (offset: number) => number
   readonly #mistakes: Mistake[]
   readonly #anchors = new Map<string, Tree>()
-  /** Fields that merge keys have copied. */
+  /** The number of fields that merge keys have copied. */
   #merged = 0
 
   constructor(yaml: Library, lineAt: (offset: number) => number, mistakes: Mistake[]) {
@@ -110,7 +118,7 @@ class TreeBuilder {
     this.#mistakes = mistakes
   }
 
-  /** @param near the line, if the node has none */
+  /** @param near the line to use if the node has none */
   build(node: unknown, near: number, depth: number): Tree {
     if (!this.#yaml.isNode(node)) return { is: 'empty', line: near, size: 1 }
     const line = node.range ? this.#lineAt(node.range[0]) : near
@@ -152,7 +160,7 @@ class TreeBuilder {
     return []
   }
 
-  /** A map's own fields win, then those of the first map that `<<` names. */
+  /** Resolves merge keys. A map's own fields win, then those of the first map that `<<` names. */
   #withMerged(fields: readonly Field[]): readonly Field[] {
     if (fields.every(({ key }) => key !== '<<')) return fields
     const taken = new Set(fields.map(({ key }) => key))

@@ -6,7 +6,10 @@ import { truthOf } from '../../../model/sites/options/value-types.ts'
 import { type Mistake, quoted } from './mistakes.ts'
 import type { Field, Tree } from './tree.ts'
 
-/** `short` names the field for which a value stands that is given in place of the whole object. */
+/**
+ * A JSON Schema. `short` names the field that a bare value stands for when it replaces the whole
+ * object.
+ */
 export type Shape = z.core.JSONSchema.JSONSchema & { short?: string }
 
 const ONE_LINE = z.toJSONSchema(LINE).pattern
@@ -50,9 +53,9 @@ export function shapeOf(shape: unknown): Shape | undefined {
   return typeof shape === 'object' && shape !== null ? (shape as Shape) : undefined
 }
 
-/** For one entry of a file. */
+/** Reads the values of one entry of a file. */
 export class TypedReader {
-  /** by path, such as `paths.0.to` */
+  /** The line of each field, by a path such as `paths.0.to`. */
   readonly #lines = new Map<string, number>()
   readonly #refused = new Set<string>()
   readonly #subject: string
@@ -84,7 +87,7 @@ export class TypedReader {
     this.#mistakes.push({ line, text: `${this.#subject}: ${text}` })
   }
 
-  /** Undefined after a mistake. */
+  /** Returns the tree's value with the types that `shape` demands, or undefined after a mistake. */
   read(tree: Tree, shape: Shape, path = ''): unknown {
     if (!this.#lines.has(path)) this.#lines.set(path, tree.line)
     const choices = shape.anyOf ?? shape.oneOf
@@ -127,7 +130,7 @@ export class TypedReader {
         this.#unknown(key, line, around, Object.keys(properties))
       } else {
         this.#lines.set(path, line)
-        // As in `Server:`, which removes that header.
+        // An empty value is allowed here, as in `Server:`, which removes that header.
         values.set(key, !isKnown && value.is === 'empty' ? '' : this.read(value, inner, path))
       }
     }
@@ -160,7 +163,10 @@ export class TypedReader {
   }
 }
 
-/** A long value for one line, such as a header's, may be written as a block. */
+/**
+ * Joins the lines of a block scalar if the field takes one line, so that a long value such as a
+ * header's can be wrapped.
+ */
 function textFor({ text, isBlock }: Extract<Tree, { is: 'text' }>, { pattern }: Shape): string {
   if (!isBlock || pattern !== ONE_LINE || !text.includes('\n')) return text
   const lines = text.split('\n').map(line => line.trim())
@@ -171,7 +177,7 @@ function isNumber(text: string): boolean {
   return /^-?\d[\d_]*(?:\.\d+)?(?:e[+-]?\d+)?$/i.test(text)
 }
 
-/** Text fits everything, so it comes last. */
+/** Picks the schema that fits the value. Any scalar is a valid string, so strings come last. */
 function choiceFor(tree: Tree, choices: readonly Shape[]): Shape {
   const fitting = choices.filter(each => fits(tree, each))
   return fitting.find(({ type }) => type !== 'string') ?? fitting[0] ?? choices[0] ?? {}
