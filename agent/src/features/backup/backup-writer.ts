@@ -20,9 +20,12 @@ import { freeSpace } from '../../os/files.ts'
 
 /** What to copy, and where the copy lies while it is sent. */
 export interface BackupSource {
-  /** creates a snapshot of the state machine */
+  /** Creates a snapshot of the state machine. */
   readonly snapshot: () => Promise<SnapshotView> | SnapshotView
-  /** The node's data directory. Null if the node keeps its data in memory: then the system's temporary directory. */
+  /**
+   * The node's data directory. It is null if the node keeps its data in memory, and the system's
+   * temporary directory is used then.
+   */
   readonly directory: string | null
   readonly clusterId: string
   /** Free disk space that a copy must leave, since a full disk stops the node. Default: 64 MiB. */
@@ -44,7 +47,7 @@ export class InsufficientDiskSpace extends Error {
 }
 
 const PREFIX = 'backup-'
-/** Names that `mkdtemp` makes of the prefix. */
+/** Matches the names that `mkdtemp` makes from the prefix. */
 const COPY_DIRECTORY = /^backup-[A-Za-z0-9]{6}$/
 /** Directories in the data directory whose contents are not part of a backup. */
 const NOT_COPIED: ReadonlySet<string> = new Set(['log', 'snapshots'])
@@ -107,7 +110,10 @@ export class BackupWriter {
     }
   }
 
-  /** Releases the snapshot before anything is sent: as long as it is held, SQLite cannot complete a checkpoint. */
+  /**
+   * Writes a snapshot to a file. It releases the snapshot before anything is sent: as long as it is
+   * held, SQLite cannot complete a checkpoint.
+   */
   async #write(path: string, signal: AbortSignal): Promise<Applied> {
     const view = await this.#source.snapshot()
     const release = () => view.release()
@@ -167,13 +173,13 @@ export async function* readChunks(file: FileHandle): AsyncGenerator<Buffer> {
   }
 }
 
-/** Upper bound of the size of a copy. */
+/** Returns an upper bound of the size of a copy. */
 async function dataBytes(directory: string): Promise<number> {
   let sum = 0
   for (const entry of await readdir(directory, { withFileTypes: true })) {
     const path = join(directory, entry.name)
     if (entry.isDirectory() && !NOT_COPIED.has(entry.name)) sum += await dataBytes(path)
-    // 0 for a file that was deleted since `readdir`.
+    // A file that was deleted since `readdir` counts as 0.
     if (entry.isFile())
       sum += await stat(path).then(
         ({ size }) => size,

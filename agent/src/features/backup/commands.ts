@@ -26,7 +26,7 @@ export type { Recovered } from './recovery/recovery.ts'
 export { addVerifyCommand } from './recovery/verify-command.ts'
 export { addScheduleCommands } from './schedule/commands.ts'
 
-/** Loaded late, so that only a restore loads the state machines. */
+/** Loads the recovery code on demand, so that only a restore loads the state machines. */
 export function loadRecovery(): Promise<typeof import('./recovery/recovery.ts')> {
   return import('./recovery/recovery.ts')
 }
@@ -37,7 +37,7 @@ cluster needs another name than the old one, so that nodes of the old cluster
 cannot join it. Afterwards start this agent, and let the other nodes join with an
 empty raft_dir. The command prints the settings for that.`
 
-/** `backup`, `restore` */
+/** Adds `backup` and `restore`. */
 export function addBackupCommands(program: Command): void {
   const backupCommand = program
     .command('backup')
@@ -85,25 +85,28 @@ export function addBackupCommands(program: Command): void {
 interface BackupDownload {
   readonly endpoint: string
   readonly node: string
-  /** last log entry that the backup contains */
+  /** The index of the last log entry that the backup contains. */
   readonly index: number
   readonly term: number
   readonly bytes: number
-  /** in hexadecimal */
+  /** The digest in hexadecimal. */
   readonly sha256: string
   readonly body: IncomingMessage
 }
 
 interface DownloadOptions {
   readonly endpoints: readonly Endpoint[]
-  /** include every write that was acknowledged before */
+  /** Whether to include every write that was acknowledged before the request. */
   readonly consistent: boolean
   readonly signal: AbortSignal
 }
 
-/** An endpoint that does not answer a health check in this time is skipped, ms. */
+/** An endpoint that does not answer a health check in this time is skipped. */
 const HEALTH_CHECK_MS = 3_000
-/** The headers come only after the node has made a copy of its data, which takes long for large databases, ms. */
+/**
+ * The headers come only after the node has made a copy of its data, which takes long for large
+ * databases.
+ */
 const HEADERS_MS = 600_000
 const STALL_MS = 60_000
 /** An endpoint with one of these statuses is skipped: busy, unavailable, or short of disk space. */
@@ -157,7 +160,10 @@ function parseHeaders(endpoint: string, body: IncomingMessage): BackupDownload {
   }
 }
 
-/** The bytes of the backup. @throws CommandError at the end if their length or digest is wrong */
+/**
+ * Yields the bytes of the backup. @throws CommandError at the end if their length or digest is
+ * wrong
+ */
 async function* verifiedChunks({ body, bytes, sha256 }: BackupDownload): AsyncGenerator<Buffer> {
   const hash = createHash('sha256')
   let received = 0
@@ -244,7 +250,10 @@ async function writeToStdout({ stdout }: Context, download: BackupDownload): Pro
   return {}
 }
 
-/** Afterwards the file is complete and durable; after an error it does not exist. */
+/**
+ * Saves the download. Afterwards the file is complete and durable; after an error it does not
+ * exist.
+ */
 async function writeFile(path: string, download: BackupDownload): Promise<object> {
   const temporary = `${path}.tmp`
   try {
@@ -263,9 +272,12 @@ async function writeFile(path: string, download: BackupDownload): Promise<object
   }
 }
 
-/** Null: SQLite's driver does not work here, as on a laptop without a compiler. */
+/**
+ * Checks a backup's contents. Returns null if SQLite's driver does not work here, as on a laptop
+ * without a compiler.
+ */
 async function verifyContents(file: string) {
-  // Imported here, so that only this command loads SQLite.
+  // The import is dynamic, so that only this command loads SQLite.
   const verify = await import('./verify.ts').catch(() => null)
   if (!verify?.hasDriver()) return null
   const { verifyBackup } = verify
@@ -275,7 +287,7 @@ async function verifyContents(file: string) {
 }
 
 async function withFile(path: string, write: (file: FileHandle) => Promise<void>): Promise<void> {
-  // Readable only by its owner, since it contains all keys.
+  // Only the owner may read the file, since it contains all keys.
   const file = await open(path, 'w', 0o600)
   try {
     await write(file)
@@ -284,7 +296,10 @@ async function withFile(path: string, write: (file: FileHandle) => Promise<void>
   }
 }
 
-/** Certificates name their cluster, so those of the old cluster do not fit the new one. */
+/**
+ * Returns the steps to replace the agents' certificates. Certificates name their cluster, so the
+ * old ones do not fit the new cluster.
+ */
 function certificateSteps(config: Config): readonly string[] {
   const problem = certificateProblem(config)
   if (problem === null) return []
@@ -314,7 +329,10 @@ interface RestoreCommandOptions extends RecoveryOptions {
   readonly skipIndexes: number
 }
 
-/** False for a file of `raft-nginx backup FILE` that is restored as it is. */
+/**
+ * Whether the restore needs the recovery code. A file of `raft-nginx backup FILE` that is restored
+ * as it is does not.
+ */
 function needsRecovery({ from, ...options }: RestoreCommandOptions): boolean {
   const { at, certificatesKey, s3Endpoint, s3Region, s3Credentials } = options
   return (
@@ -325,7 +343,9 @@ function needsRecovery({ from, ...options }: RestoreCommandOptions): boolean {
   )
 }
 
-/** Imports late, so that only this command loads the state machines. */
+/**
+ * Restores the data. The imports are dynamic, so that only this command loads the state machines.
+ */
 async function restoreData(context: Context, options: RestoreCommandOptions, config: Config) {
   if (needsRecovery(options)) {
     const { recoverIntoDataDirectory } = await import('./recovery/into-data-directory.ts')

@@ -23,15 +23,15 @@ const manifest = z.object({
   format: z.number(),
   kind: z.enum(['full', 'log']),
   cluster: z.string(),
-  /** the member that wrote it, and its release */
+  /** The member that wrote the file. `version` is its release. */
   node: z.string(),
   version: z.string(),
   timeMs: z.number(),
-  /** its last log entry */
+  /** The index of the file's last log entry. */
   index: z.number(),
 })
 
-/** All of a file but its data. */
+/** Everything in a file except its data. */
 export interface Label {
   readonly manifest: z.infer<typeof manifest>
   readonly keyFile: string
@@ -44,9 +44,9 @@ export class WrongKey extends Error {
 }
 
 interface RecoveryKey {
-  /** AGE-SECRET-KEY-1… */
+  /** The secret key, which begins with `AGE-SECRET-KEY-1`. */
   readonly secret: string
-  /** age1… */
+  /** The public key, which begins with `age1`. */
   readonly recipient: string
 }
 
@@ -55,12 +55,15 @@ export async function createRecoveryKey(): Promise<RecoveryKey> {
   return { secret, recipient: await identityToRecipient(secret) }
 }
 
-/** Whether this is a whole key, with the right checksum. The library's error would show the key. */
+/**
+ * Whether this is a whole key, with the right checksum. The library's error is dropped, because it
+ * would show the key.
+ */
 export async function isRecoveryKey(secret: string): Promise<boolean> {
   return (await identityToRecipient(secret).catch(() => null)) !== null
 }
 
-/** The bytes of a file. */
+/** Yields the bytes of an encrypted file. */
 export async function* pack(
   label: Label,
   data: Omit<TarFile, 'name'>,
@@ -117,5 +120,5 @@ export async function unpack(
   return { manifest: parsed.data, keyFile: text('certificates.key'), agentJson: text('agent.json') }
 }
 
-/** An error reaches the reader of the pipeline's last stream. */
+/** Errors need no callback, because they reach the reader of the pipeline's last stream. */
 function ignore(): void {}

@@ -1,23 +1,27 @@
 /**
- * The files in a place. Each cluster writes a series of its own, so a restored cluster never touches the files of the
- * old one. Names are stored data.
+ * Names and lists the files in a backup location. Each cluster writes a series of its own, so a
+ * restored cluster never touches the files of the old one. Names are stored data.
  *
- *     prod-3fa94c1e/                                                         a series: the cluster, and a random id
- *       full/2026-03-01T060000.120Z-4711.tar.gz.age                          all data up to log entry 4711
- *       log/0000000000004720-from-4712-2026-03-01T060004.250Z.tar.gz.age     the log entries 4712 to 4720
+ *     prod-3fa94c1e/                                                         a series: the cluster,
+ * and a random id
+ *       full/2026-03-01T060000.120Z-4711.tar.gz.age                          all data up to log
+ * entry 4711
+ *       log/0000000000004720-from-4712-2026-03-01T060004.250Z.tar.gz.age     the log entries 4712
+ * to 4720
  *
- * Log files sort by their last entry, so a listing can begin at any entry. They may overlap: two leaders can have shipped
- * the same committed entries. Nothing in a file is later than the time in its name.
+ * Log files sort by their last entry, so a listing can begin at any entry. They may overlap: two
+ * leaders can have shipped the same committed entries. Nothing in a file is later than the time in
+ * its name.
  */
 import type { Listed, Storage } from '../storage/storage.ts'
 
 export interface FullBackup {
-  /** relative to the place */
+  /** The path relative to the backup location. */
   readonly path: string
   readonly bytes: number
-  /** Unix ms */
+  /** The time in Unix ms. */
   readonly timeMs: number
-  /** last log entry that it contains */
+  /** The index of the last log entry that the file contains. */
   readonly index: number
 }
 
@@ -25,7 +29,7 @@ export interface LogFile extends FullBackup {
   readonly first: number
 }
 
-/** Of the files that this release writes. */
+/** The format version of the files that this release writes. */
 export const FORMAT = 1
 export const EXTENSION = '.tar.gz.age'
 export const SERIES = /^[\w.-]+-[0-9a-f]{8}\/$/
@@ -35,7 +39,10 @@ const NAMES = {
   log: new RegExp(String.raw`^(?<index>\d{16})-from-(?<first>\d+)-${TIME}\.tar\.gz\.age$`),
 }
 
-/** @param id 8 hexadecimal digits @returns its folder, which ends in `/` */
+/**
+ * Returns the folder of a series, which ends in `/`.
+ * @param id 8 hexadecimal digits
+ */
 export function seriesName(cluster: string, id: string): string {
   return `${cluster.replace(/^\.|[^\w.-]/g, '_')}-${id}/`
 }
@@ -53,7 +60,7 @@ export function logPath(series: string, file: Omit<LogFile, keyof Stored>): stri
 
 type Stored = Pick<FullBackup, 'path' | 'bytes'>
 
-/** Oldest first. */
+/** Lists the full backups of a series, oldest first. */
 export async function listFullBackups(storage: Storage, series: string): Promise<FullBackup[]> {
   const found: FullBackup[] = []
   for await (const listed of storage.list(`${series}full/`)) {
@@ -63,7 +70,7 @@ export async function listFullBackups(storage: Storage, series: string): Promise
   return found.sort((a, b) => a.index - b.index || a.timeMs - b.timeMs)
 }
 
-/** The log files that end after an entry, by their last entry. */
+/** Lists the log files that end after the entry `after`, sorted by their last entry. */
 export async function* listLogFiles(
   storage: Storage,
   series: string,
@@ -102,7 +109,7 @@ function parse(series: string, kind: keyof typeof NAMES, { name, bytes }: Listed
   return { path, bytes, timeMs, index: Number(index), first: Number(first ?? 0) }
 }
 
-/** Without colons, which some file systems refuse. */
+/** Formats a time without colons, which some file systems refuse. */
 function timeText(timeMs: number): string {
   return new Date(timeMs).toISOString().replaceAll(':', '')
 }

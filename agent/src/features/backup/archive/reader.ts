@@ -32,14 +32,14 @@ import {
   SERIES,
 } from './names.ts'
 
-/** Log files that are fetched at the same time, if they are small. */
+/** The maximum number and total size of the log files that are fetched at the same time. */
 const PREFETCH = { files: 16, bytes: 8 * 2 ** 20 }
-/** A file counts as damaged if so many downloads of it are. */
+/** A file counts as damaged after this many damaged downloads. */
 const ATTEMPTS = 3
 
 export type LogPart =
   | { readonly kind: 'entries'; readonly entries: readonly Entry[]; readonly label: Label }
-  /** The last part, if entries that were asked for may be missing although the series has later ones. */
+  /** A gap is the last part if wanted entries may be missing although the series has later ones. */
   | { readonly kind: 'gap'; readonly afterIndex: number; readonly next: FullBackup }
 
 interface Source {
@@ -49,12 +49,12 @@ interface Source {
 }
 
 export class Series {
-  /** as an operator names it */
+  /** The series' location, as an operator names it. */
   readonly text: string
-  /** oldest first */
+  /** The full backups, oldest first. */
   readonly backups: readonly FullBackup[]
   readonly #source: Source
-  /** null: a single file, without log */
+  /** The series' folder, or null for a single file without a log. */
   readonly #folder: string | null
 
   constructor(source: Source, folder: string | null, backups: readonly FullBackup[]) {
@@ -64,7 +64,10 @@ export class Series {
     this.text = placeText(source.place, folder ?? backups[0]?.path)
   }
 
-  /** The full backups from which a restore to this time can begin, newest first. @param atMs null: the end */
+  /**
+   * Returns the full backups from which a restore to this time can begin, newest first. A null
+   * `atMs` means the end of the series.
+   */
   backupsUntil(atMs: number | null): FullBackup[] {
     return this.backups.filter(({ timeMs }) => atMs === null || timeMs <= atMs).reverse()
   }
@@ -79,7 +82,10 @@ export class Series {
     })
   }
 
-  /** The entries after a full backup, up to the first command that is later than `atMs`. @throws StorageError | Error for a damaged file */
+  /**
+   * Yields the entries after a full backup, up to the first command that is later than `atMs`.
+   * @throws StorageError | Error for a damaged file
+   */
   async *logAfter(backup: FullBackup, atMs: number | null): AsyncGenerator<LogPart> {
     if (this.#folder === null) return
     const { files, behindGap } = await logChain(this.#source.storage, this.#folder, backup.index)
@@ -103,7 +109,7 @@ export class Series {
       for (const next of files.slice(at + begun.length, at + PREFETCH.files)) {
         if (begun.length > 0 && bytes + next.bytes > PREFETCH.bytes) break
         const fetched = this.#withRetries(next, () => this.#fetchLog(next))
-        // Its error is thrown when its turn comes, and only then.
+        // A failed fetch throws only when its turn comes.
         fetched.catch(() => null)
         begun.push(fetched)
         bytes += next.bytes
@@ -145,7 +151,7 @@ export class Series {
       } catch (error) {
         const message = `cannot read ${placeText(this.#source.place, file.path)}: ${messageOf(error)}`
         if (error instanceof WrongKey) throw new WrongKey(message)
-        // The storage has repeated its requests already.
+        // The storage has already retried its requests.
         if (error instanceof StorageError)
           throw new StorageError(message, { isTransient: error.isTransient })
         if (attempt === ATTEMPTS) throw new Error(message)
@@ -201,7 +207,7 @@ function parentOf(place: StorageLocation): StorageLocation {
   return { ...place, prefix: place.prefix.split('/').slice(0, -1).join('/') }
 }
 
-/** Only commands have a time. */
+/** Returns an entry's time, or 0 if it is not a command: only commands have a time. */
 function timeOf({ kind, payload }: Entry): number {
   return kind === 'command' ? decodeEnvelope(payload).timeMs : 0
 }

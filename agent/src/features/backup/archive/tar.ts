@@ -1,4 +1,4 @@
-/** As much of tar (POSIX ustar) as backups need: regular files with short names. */
+/** Implements as much of tar (POSIX ustar) as backups need: regular files with short names. */
 
 export interface TarFile {
   readonly name: string
@@ -7,7 +7,7 @@ export interface TarFile {
 }
 
 const BLOCK = 512
-/** Offsets in a header. */
+/** The offsets of the fields in a header. */
 const AT = { mode: 100, size: 124, time: 136, checksum: 148, type: 156, magic: 257 }
 /** Larger sizes do not fit into 11 octal digits. GNU's format has them in binary, behind the byte 0x80. */
 const OCTAL_MAX = 8 ** 11 - 1
@@ -34,7 +34,10 @@ export async function* writeTar(
   yield Buffer.alloc(2 * BLOCK)
 }
 
-/** The contents of the files, piece by piece. Reads the input to its end. @throws Error if it ends early */
+/**
+ * Yields the contents of the files, piece by piece. Reads the input to its end. @throws Error if it
+ * ends early
+ */
 export async function* readTar(
   input: AsyncIterable<Buffer>,
 ): AsyncGenerator<{ readonly name: string; readonly piece: Buffer }> {
