@@ -1,4 +1,4 @@
-/** The records of this feature, and how they are read and changed. Times are Unix ms. */
+/** Defines, reads and changes the records of this feature. Times are Unix ms. */
 import type { KvRow } from '../../machine/kv/row.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
 import {
@@ -10,29 +10,32 @@ import {
   type Stored,
 } from '../../platform/records.ts'
 
-/** `\0certs/secrets/` */
+/** The cluster's keys, stored at `\0certs/secrets/`. */
 export interface Secrets {
-  /** of the `StoreKey` that encrypts every `encryptedKey` */
+  /** The id of the `StoreKey` that encrypts every `encryptedKey`. */
   readonly keyId: string
-  /** the cluster's account key, the same at every CA */
+  /** The cluster's ACME account key, which is the same at every CA. */
   readonly encryptedKey: string
-  /** of the account key (RFC 7638); public */
+  /** The public thumbprint of the account key (RFC 7638). */
   readonly thumbprint: string
   /** The last certificate was removed, so the cluster is about to replace both keys. */
   readonly isSpent?: boolean
 }
 
-/** `\0certs/authorities/<directory URL>`. It exists once an operator has agreed to the terms. */
+/**
+ * An ACME CA, stored at `\0certs/authorities/<directory URL>` once an operator has agreed to its
+ * terms.
+ */
 export interface AcmeCa {
   readonly directory: string
   readonly email: string | null
-  /** PEM: the roots of its HTTPS certificate; null: the public ones */
+  /** The roots of the CA's HTTPS certificate in PEM, or null to use the public roots. */
   readonly ca: string | null
-  /** when an operator last chose it */
+  /** The time when an operator last chose this CA. */
   readonly usedAt: number
-  /** Only a leader of 1.1.0 obeys it, and sends no requests before this time. */
+  /** A leader of 1.1.0 sends no requests before this time. Later releases ignore the field. */
   readonly pausedUntil: number
-  /** Only sites have chosen it, so it is not the cluster's default. */
+  /** Whether only sites have chosen this CA. It is then never the cluster's default. */
   readonly isOfSites?: boolean
 }
 
@@ -41,46 +44,55 @@ export type CaAddress = Pick<AcmeCa, 'directory' | 'email' | 'ca'>
 
 export type AccountKey = Pick<Secrets, 'encryptedKey' | 'thumbprint'>
 
-/** `\0certs/accounts/<directory URL>`. Apart from `AcmeCa`, of which 1.1.0 drops unknown fields. A trial makes only this. */
+/**
+ * An account at a CA, stored at `\0certs/accounts/<directory URL>`. It is separate from `AcmeCa`,
+ * whose unknown fields 1.1.0 drops. A trial creates only this record.
+ */
 export interface Account extends CaAddress {
-  /** null: 1.1.0 has made the account, and it has not been looked up yet */
+  /**
+   * The account's URL. It is null if 1.1.0 has created the account and it has not been looked up
+   * yet.
+   */
   readonly url: string | null
-  /** Not empty during a roll-over: the CA may still know the account by one of these keys. Oldest first. */
+  /** During a key roll-over, the keys by which the CA may still know the account, oldest first. */
   readonly formerKeys: readonly AccountKey[]
-  /** of the roll-over */
+  /** The next retry of a failed roll-over. */
   readonly retry: Retry | null
   /** The account has reached its limit of orders. Only renewals are sent before this time. */
   readonly limitedUntil: number
-  /** URL of the CA's terms of service */
+  /** The URL of the CA's terms of service. */
   readonly terms?: string
 }
 
 export interface Retry {
   readonly message: string
-  /** failures in a row */
+  /** The number of failures in a row. */
   readonly count: number
   readonly at: number
 }
 
-/** In place of the URL of a directory: the cluster's own CA for sites. */
+/** This value stands for the cluster's own CA for sites, in place of a directory URL. */
 export const OWN_CA = 'internal'
 
-/** `\0certs/roots/`: that CA. */
+/** The root of the cluster's own CA for sites, stored at `\0certs/roots/`. */
 export interface Root {
-  /** its common name */
+  /** The root's common name. */
   readonly name: string
   readonly pem: string
   readonly encryptedKey: string
   readonly notAfter: number
-  /** PEM: this root as its predecessor has signed it, then that one likewise, and so on */
+  /**
+   * The cross-signed certificates in PEM: this root signed by its predecessor, then the predecessor
+   * signed by the root before it, and so on.
+   */
   readonly bridges: readonly string[]
-  /** of the rotation that has made it */
+  /** Identifies the rotation that has created this root. */
   readonly round?: string
 }
 
 export interface OrderSettings {
   readonly directory: string
-  /** DNS-01 even if no name is a wildcard */
+  /** Whether to use DNS-01 even if no name is a wildcard. */
   readonly dns: boolean
   readonly keyType: 'ecdsa' | 'rsa'
   readonly profile: string | null
@@ -95,15 +107,17 @@ export interface NameList {
 export interface Wanted {
   readonly names: readonly string[]
   readonly settings: OrderSettings
-  /** the `NameList` that asks for it; null: an operator or a site did */
+  /**
+   * The key of the `NameList` that asks for the certificate, or null if an operator or a site did.
+   */
   readonly list: string | null
-  /** id of the site that asks for it */
+  /** The id of the site that asks for the certificate. */
   readonly site?: string
 }
 
 export interface Issued {
   readonly names: readonly string[]
-  /** PEM, leaf first */
+  /** The chain in PEM, leaf first. */
   readonly chain: string
   readonly encryptedKey: string
   readonly fingerprint: string
@@ -113,77 +127,83 @@ export interface Issued {
   readonly notAfter: number
   readonly storedAt: number
   readonly origin: 'issued' | 'renewed' | 'imported'
-  /** of its CA; missing if it was imported, or issued by 1.1.0 */
+  /**
+   * The directory of the issuing CA. It is missing if the certificate was imported, or issued by
+   * 1.1.0.
+   */
   readonly directory?: string
 }
 
 export interface Challenge {
   readonly type: 'http-01' | 'dns-01'
-  /** the token in the URL, or the name of the TXT record */
+  /** The token in the URL, or the name of the TXT record. */
   readonly at: string
   readonly value: string
 }
 
 export interface Order {
   readonly encryptedKey: string
-  /** null: the CA may or may not have received the order */
+  /** The order's URL. While it is null, the CA may or may not have received the order. */
   readonly url: string | null
   readonly challenges: readonly Challenge[]
-  /** URL of the account that has placed it */
+  /** The URL of the account that has placed the order. */
   readonly account?: string
-  /** when the CA forgets it */
+  /** The time when the CA forgets the order. */
   readonly expires?: number
-  /** Since then the CA has refused to show the order, or a part of it. */
+  /** The time since which the CA has refused to show the order, or a part of it. */
   readonly refusedSince?: number
 }
 
-/** `\0certs/certificates/<name>` */
+/** A certificate and its renewal state, stored at `\0certs/certificates/<name>`. */
 export interface Certificate {
   readonly name: string
-  /** Random, and new whenever an order under way must be given up with its key. 1.1.0 sets none. */
+  /**
+   * A random id that changes whenever a running order must be given up with its key. 1.1.0 sets
+   * none.
+   */
   readonly round?: string
-  /** null: it is not renewed */
+  /** What to order, or null if the certificate is not renewed. */
   readonly wanted: Wanted | null
   readonly issued: Issued | null
   readonly order: Order | null
-  /** when to order next */
+  /** The time of the next order. */
   readonly orderAt: number
-  /** Renewal information (RFC 9773); null if the CA offers none. */
+  /** The CA's renewal information (RFC 9773), or null if it offers none. */
   readonly advice: {
     readonly id: string
-    /** the last suggested window, to notice a change */
+    /** The last suggested window, kept to notice a change. */
     readonly window: string
     readonly askAt: number
   } | null
   readonly failure: {
     readonly message: string
-    /** failures in a row */
+    /** The number of failures in a row. */
     readonly count: number
     /** The CA has asked to wait until then. Not even an operator's request is sent earlier. */
     readonly limitedUntil: number
   } | null
   /** The next order goes without these names. After it, all names are tried again at `retryAt`. */
   readonly leftOut?: { readonly names: readonly string[]; readonly retryAt: number } | null
-  /** A site has ordered it, and no longer asks for it. */
+  /** Whether a site has ordered the certificate and no longer asks for it. */
   readonly isLeftOver?: boolean
 }
 
-/** `\0certs/revocations/<fingerprint>` */
+/** A revocation, stored at `\0certs/revocations/<fingerprint>`. */
 export interface Revocation extends Pick<Issued, 'fingerprint' | 'serial' | 'notAfter'> {
   readonly name: string
-  /** PEM */
+  /** The certificate in PEM. */
   readonly leaf: string
-  /** the certificate's key; null once the revocation has ended */
+  /** The certificate's key, or null once the revocation has ended. */
   readonly encryptedKey: string | null
-  /** The CA that has issued it, or else those that may have. */
+  /** The CA that has issued the certificate, or else all CAs that may have. */
   readonly authorities: readonly CaAddress[]
-  /** RFC 5280, 5.3.1 */
+  /** The reason code (RFC 5280, 5.3.1). */
   readonly reason: number
-  /** It waits until the gateways serve another certificate. */
+  /** Whether the revocation waits until the gateways serve another certificate. */
   readonly isAfterRenewal: boolean
   readonly state: 'waiting' | 'revoked' | 'refused'
   readonly retry: Retry | null
-  /** 0 while it is waiting */
+  /** The time when the revocation ended, or 0 while it is waiting. */
   readonly endedAt: number
 }
 
@@ -196,7 +216,7 @@ export interface Trial {
   readonly result: {
     readonly error: string | null
     readonly issuer: string | null
-    /** names that the CA did not validate, because it remembered an earlier validation */
+    /** The names that the CA did not validate, because it remembered an earlier validation. */
     readonly remembered: readonly string[]
     readonly at: number
   } | null
@@ -205,9 +225,12 @@ export interface Trial {
 /** `\0certs/replaced/<fingerprint>`: a certificate that was stored when a rotation began, so that a host may know its key. */
 export interface Replaced extends Pick<Issued, 'notAfter'> {
   readonly name: string
-  /** its fingerprint */
+  /** The fingerprint of the certificate's public key. */
   readonly publicKey: string
-  /** What a revocation needs; null if it was imported, or is from the cluster's CA. */
+  /**
+   * The data that a revocation needs. It is null if the certificate was imported, or is from the
+   * cluster's CA.
+   */
   readonly issued: Issued | null
 }
 
@@ -223,9 +246,11 @@ interface RecordKinds {
   readonly roots: Root
 }
 
-/** by `kind/id` */
+/** All records, by `kind/id`. */
 const RECORDS = new Records<RecordKinds[keyof RecordKinds]>('certs/')
-/** Written with every change, so that one lookup tells whether anything has changed. */
+/**
+ * This record is written with every change, so that one lookup tells whether anything has changed.
+ */
 const VERSION = new Records<number>('certs')
 
 /** All records must fit into one read (16 MiB), also after the wanted ones were issued. */
@@ -235,13 +260,16 @@ const BYTES_MAX = 15 * 1024 * 1024
 export type State = {
   readonly [Kind in keyof RecordKinds]: ReadonlyMap<string, RecordKinds[Kind]>
 } & {
-  /** log index of the last change; 0: the cluster has never had certificates */
+  /** The log index of the last change, or 0 if the cluster has never had certificates. */
   readonly version: number
   readonly bytes: number
 }
 
 export class CertificateStore {
-  /** What this node has applied. The same object as long as nothing has changed. */
+  /**
+   * Returns the state that this node has applied. It returns the same object until something
+   * changes.
+   */
   readonly read: () => Promise<State>
   readonly #node: RecordReader
   #state: State = stateOf([], 0)
@@ -273,7 +301,7 @@ export class CertificateStore {
 
   /**
    * Writes what `plan` makes of the current state. If another change comes first, it plans again.
-   * @param write false: a condition of the transaction has failed
+   * @param write returns false if a condition of the transaction has failed
    */
   async change(write: Write, plan: (state: State) => readonly Operation[]): Promise<void> {
     for (;;) {
@@ -295,7 +323,7 @@ export class CertificateStore {
 
 export type Write = (operations: readonly Operation[]) => Promise<boolean>
 
-/** @param record null deletes it */
+/** Returns the operation that stores a record. A null `record` deletes it. */
 export function put<Kind extends keyof RecordKinds>(
   kind: Kind,
   id: string,
@@ -304,7 +332,7 @@ export function put<Kind extends keyof RecordKinds>(
   return record === null ? RECORDS.delete(`${kind}/${id}`) : RECORDS.set(`${kind}/${id}`, record)
 }
 
-/** The inverse of `put`. Null if the operation is about another kind of record. */
+/** Decodes an operation that `put` has made. Returns null if it is about another kind of record. */
 export function recordIn<Kind extends keyof RecordKinds>(
   kind: Kind,
   { key, value }: Operation,
@@ -331,7 +359,10 @@ export function rootOf({ roots }: State): Root | null {
   return roots.get('') ?? null
 }
 
-/** The thumbprint from which responses to challenges are computed. Null: the cluster has no CA. */
+/**
+ * Returns the account thumbprint from which challenge responses are computed, or null if the
+ * cluster uses no ACME CA.
+ */
 export function accountOf(state: State): string | null {
   return (state.authorities.size > 0 && secretsOf(state)?.thumbprint) || null
 }
@@ -342,7 +373,10 @@ export function issuedIn({ certificates }: State): (Issued & { readonly name: st
   )
 }
 
-/** For the report of a restore. `byDns`: the certificates whose renewal needs the DNS hook. */
+/**
+ * Summarizes the certificates for the report of a restore. `byDns` lists those whose renewal needs
+ * the DNS hook.
+ */
 export async function storedCertificates(
   machine: RecordReader,
 ): Promise<{ count: number; keyId: string | null; byDns: string[] }> {

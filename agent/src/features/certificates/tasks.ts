@@ -1,6 +1,7 @@
 /**
- * What the holder of the lock has to do, and the loop that does it. Tasks run side by side, and none waits for the end of
- * another: a name, a DNS hook or a CA that hangs delays nothing else. Only their starts are paced.
+ * Finds and runs the tasks of the member that holds the lock. Tasks run side by side, and none
+ * waits for the end of another: a name, a DNS hook or a CA that hangs delays nothing else. Only
+ * their starts are paced.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '../../lib/error-message.ts'
@@ -20,7 +21,7 @@ const DELETIONS_MAX = 20
 export interface Task {
   /** Tasks with the same id run one after the other. */
   readonly id: string
-  /** False stops it. */
+  /** Whether the task is still wanted. A running task is stopped once this returns false. */
   isWanted(state: State): boolean
   run(orderer: Orderer): Promise<void>
 }
@@ -28,7 +29,7 @@ export interface Task {
 const load = () => import('./orderer.ts')
 const always = () => true
 
-/** The most urgent first. */
+/** Returns the tasks that are due, the most urgent first. */
 export function dueTasks(state: State, now: number): Task[] {
   const certificates = [...state.certificates.values()]
   // The responses to challenges depend on the account key.
@@ -68,13 +69,16 @@ export function dueTasks(state: State, now: number): Task[] {
   return [...rollOvers, ...revocations(state, now), ...trials, ...orders, ...questions, ...tidying]
 }
 
-/** None if `plan` has nothing to write. */
+/** Returns a task that writes what `plan` returns, or no task if there is nothing to write. */
 export function changeTask(id: string, state: State, plan: (state: State) => Operation[]): Task[] {
   if (plan(state).length === 0) return []
   return [{ id, isWanted: always, run: orderer => orderer.change(plan) }]
 }
 
-/** Boulder answers a request for the same names with the same order, which can be finalized only once. */
+/**
+ * Orders for the same names share a task id, because Boulder answers a request for the same names
+ * with the same order, which can be finalized only once.
+ */
 function orderId(wanted: Wanted | null): string {
   return `order ${wanted?.settings.directory} ${[...(wanted?.names ?? [])].sort()}`
 }
@@ -121,7 +125,7 @@ interface Running {
 }
 
 /**
- * Returns when nothing is due or running, or when the lock is lost.
+ * Runs the due tasks. It returns when nothing is due or running, or when the lock is lost.
  * @param refresh brings `store.state` and whatever else `find` reads up to date
  */
 export async function runTasks(
@@ -155,7 +159,7 @@ function startable(due: readonly Task[], running: readonly Running[]): Task[] {
   return free.slice(0, YOUNG_MAX - young.length)
 }
 
-/** Never rejects. When it returns, `store.state` shows what the task has written. */
+/** Runs a task and never rejects. Afterwards `store.state` shows what the task has written. */
 async function runTask(orderer: Orderer, task: Task): Promise<void> {
   const { store, signal, logger } = orderer
   try {

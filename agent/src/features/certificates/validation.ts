@@ -55,7 +55,10 @@ export async function validate(context: OrderContext, order: PlacedOrder): Promi
   }
 }
 
-/** For a site it goes on after a name has failed, to learn which names the next order can have. */
+/**
+ * Has the CA validate each name. For a site it goes on after a name has failed, to learn which
+ * names the next order can have.
+ */
 async function prove(
   context: OrderContext,
   open: readonly { readonly authorization: Authorization; readonly offer: RemoteChallenge }[],
@@ -108,8 +111,9 @@ function awaitValid(
 }
 
 /**
- * step-ca leaves order, authorization and mostly also the challenge pending after a failure, and never tries again.
- * A CA that does try again says `processing` (RFC 8555, 8.2).
+ * Throws if a challenge has failed. step-ca leaves order, authorization and mostly also the
+ * challenge pending after a failure, and never tries again. A CA that does try again says
+ * `processing` (RFC 8555, 8.2).
  */
 function checkChallenge(authorization: Authorization, challenge: RemoteChallenge): void {
   const { status, error } = challenge
@@ -178,7 +182,10 @@ const REFUSERS: Readonly<Record<string, string>> = {
   503: 'maintenance',
 }
 
-/** CAs quote the status that they have got, after the URL or in place of it. */
+/**
+ * Returns advice for a failed HTTP challenge. CAs quote the status that they received, after the
+ * URL or in place of it.
+ */
 export function httpAdvice(detail: string): string {
   const status = /(?:: |\b(?:returned|status|code) )(403|429|503)(?![\w.:-])/.exec(detail)?.[1]
   if (status === undefined) return TO_A_SERVER
