@@ -1,4 +1,7 @@
-/** Allows so many things a second. What was not used is saved, for a limited time. */
+/**
+ * A token bucket that allows a given number of things a second. Unused allowance is saved for a
+ * limited time.
+ */
 export class Budget {
   readonly #savedMsMax: number
   #usedUntil = Number.NEGATIVE_INFINITY

@@ -1,31 +1,40 @@
-/** What a host believes of the edges that it feeds. An edge may be stolen, and can then report whatever it likes. */
+/**
+ * Caps the costs that a host accepts from the edges that it feeds. An edge may be stolen, and can
+ * then report whatever it likes.
+ */
 import { Budget } from './budget.ts'
 import { FleetBuckets, LATE_MS } from './fleet-buckets.ts'
 import type { KnownLimit } from './limit.ts'
 
 export interface Child {
   readonly name: string
-  /** It may have children, and report for them. */
+  /** Whether the child may have children of its own, and report for them. */
   readonly feeds: boolean
 }
 
-/** Costs a second of all children together, and of one. */
+/**
+ * The maximum number of costs a second from all children together, from one edge, and from one
+ * feeder.
+ */
 export const TIER_COSTS_PER_SECOND = 40_000
 const EDGE_COSTS_PER_SECOND = 2_000
 const FEEDER_COSTS_PER_SECOND = 20_000
-/** A feeder counts as so many edges. */
+/** A feeder may charge a bucket as much as this many edges. */
 const FEEDER_EDGES = 64
-/** Of the tier's costs, a feeder gets as much as so many other edges. */
+/** A feeder gets as large a share of the tier's costs as this many edges. */
 const FEEDER_WEIGHT = 16
-/** A child whose notices were held up sends more than its share at once. */
+/**
+ * A child may send this multiple of its share, because notices that were held up arrive all at
+ * once.
+ */
 const TOLERANCE = 2
-/** A notice is as much work as so many costs. */
+/** Reading a notice counts as much work as this many costs. */
 const NOTICE_COSTS = 2
 const PAIRS_MAX = 100_000
 
 export class ChildCaps {
   readonly #children = new Map<string, { readonly feeds: boolean; readonly budget: Budget }>()
-  /** By bucket and child: what that child alone has added. */
+  /** What each child alone has added to each bucket. */
   readonly #added = new FleetBuckets(PAIRS_MAX)
   #weights = 0
 
@@ -52,7 +61,7 @@ export class ChildCaps {
     return this.admitsCounts(child, NOTICE_COSTS, now) === NOTICE_COSTS
   }
 
-  /** How many of its costs are read. */
+  /** Returns how many of the child's costs are read. */
   admitsCounts({ name, feeds }: Child, count: number, now: number): number {
     let child = this.#children.get(name)
     if (child?.feeds !== feeds) {

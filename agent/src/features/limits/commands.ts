@@ -19,7 +19,7 @@ interface Options extends CommonOptions {
   readonly headers?: boolean
 }
 
-/** `limit set`, `remove`, `list`, `show` */
+/** Adds `limit set`, `remove`, `list` and `show`. */
 export function addLimitCommands(program: Command): void {
   const parent = program.command(kind).description('rate limits that count over all gateways')
   const set = parent

@@ -32,12 +32,15 @@ import { decodeReport, encodeReport, PeerReports, type Report, SILENCE_MS } from
 import { TreeCounts, type TreeCountsOptions } from './tree-counts.ts'
 
 export interface CountsOptions extends Pick<TreeCountsOptions, 'tree' | 'followers'> {
-  /** Null: this host has no nginx with rules. The agent still adds up the hits of the others. */
+  /**
+   * This is null if the host has no nginx with rules. The agent still adds up the hits of the other
+   * members.
+   */
   readonly nginx: Counters | null
   readonly findRule: FindRule
   /** Gets the number of requests that the gateway's sites had since the last call. */
   readonly onRequests?: (requests: number) => void
-  /** the other members */
+  /** Returns the other members. */
   readonly peers: () => readonly NodeId[]
   /** Whether a member may have requests to count. */
   readonly isGateway?: (member: NodeId) => boolean
@@ -50,19 +53,31 @@ export type Counters = Pick<NginxCounters, 'collect' | 'raise' | 'close'>
 
 /** Hits are sent this often, even if there are none: that shows the others that this agent is counting. */
 const HEARTBEAT_MS = 500
-/** Pause between two collections. It grows with the fleet, so that an agent gets at most 200 reports a second. */
+/**
+ * The pause between two collections. It grows with the fleet, so that an agent gets at most 200
+ * reports a second.
+ */
 const PAUSE_MS_MIN = 20
 const PAUSE_MS_PER_MEMBER = 5
 const RAISE_PAUSE_MS = 10
 const RETRY_MS = 100
 const SWEEP_MS = 5_000
-/** Counts in one request to nginx, and in one heartbeat. */
+/** The maximum number of counts in one request to nginx, and in one heartbeat. */
 const BATCH_MAX = 2_000
-/** Costs that all agents together send. Each agent handles them all, and a flood of visitors must leave it time for Raft. */
+/**
+ * The maximum number of costs that all agents together send each second. Each agent handles them
+ * all, and a flood of visitors must leave it time for Raft.
+ */
 const FLEET_COSTS_PER_SECOND = 40_000
-/** Debts for an agent that is back: 500 kB at most, which Raft's messages wait behind. */
+/**
+ * The maximum number of debts sent to an agent that is back. They take at most 500 kB, which Raft's
+ * messages have to wait behind.
+ */
 const CATCH_UP_MAX = 10_000
-/** With less free memory, nginx gets debts from the tree only for its own visitors. That keeps two thirds for them. */
+/**
+ * With less free memory than this, nginx gets debts from the tree only for its own visitors. That
+ * keeps two thirds of the zone for them.
+ */
 const SPARE_BYTES = 32 * 1024 * 1024
 
 export class Counts {
@@ -101,7 +116,7 @@ export class Counts {
     return this.#silent
   }
 
-  /** Call after each change of the rules. */
+  /** Starts or stops the counting. Call it after each change of the rules. */
   follow({
     hasRules,
     hasLimits,
@@ -209,7 +224,7 @@ export class Counts {
     if (costs.length > 0 && !hasMore) {
       await this.#pause(Math.max(PAUSE_MS_MIN, PAUSE_MS_PER_MEMBER * (this.#peers.length + 1)))
     }
-    // Hits are in no hurry, but the first limit is.
+    // Without limits the loop rests, since hits can wait. The first limit ends the rest at once.
     if (this.#hasLimits) return
     await new Promise<void>(resolve => {
       this.#endRest = resolve
@@ -269,12 +284,12 @@ export class Counts {
   }
 }
 
-/** Long, because the counts in a response that comes too late are lost. */
+/** The timeout is long, because the counts in a response that comes too late are lost. */
 const TIMEOUT_MS = 10_000
 
 /** Calls njs/src/limits/rules-counts.ts in the nginx of this host. */
 export class NginxCounters {
-  /** Two connections, because a collection waits in nginx. */
+  /** There are two connections, because a collection waits inside nginx. */
   readonly #collecting: CacheClient
   readonly #raising: CacheClient
 
@@ -283,7 +298,10 @@ export class NginxCounters {
     this.#raising = new CacheClient(socket, TIMEOUT_MS)
   }
 
-  /** Null if nginx is not running, or its configuration has no rules. */
+  /**
+   * Fetches nginx's counts. Returns null if nginx is not running, or if its configuration has no
+   * rules.
+   */
   async collect(waitMs: number, sharedForMs: number): Promise<Collected | null> {
     const body = JSON.stringify({ waitMs, sharedForMs } satisfies CollectRequest)
     const response = await this.#collecting.post(body, '/counts/collect')

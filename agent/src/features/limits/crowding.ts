@@ -2,18 +2,24 @@ import type { Logger } from '../../lib/logger.ts'
 import type { Count } from '../../model/njs-types.ts'
 import type { Clock } from '../../os/clock.ts'
 
-/** njs/src/limits/handlers/limit-verdict.ts counts under this name, and the id of the limit. */
+/**
+ * njs/src/limits/handlers/limit-verdict.ts counts refusals under this prefix, followed by the id of
+ * the limit.
+ */
 const HIT = 'crowded '
 const SHOWN_MS = 60_000
 
-/** What operators learn when nginx has no room for new visitors: njs/src/limits/handlers/limit-room.ts. */
+/**
+ * Tracks and logs the requests that are refused because nginx has no room to count new visitors
+ * (see njs/src/limits/handlers/limit-room.ts).
+ */
 export class Crowding {
-  /** requests since the agent's start */
+  /** The number of requests refused since the agent started. */
   refused = 0
   freeBytes: number | undefined
   readonly #clock: Pick<Clock, 'now'>
   readonly #logger: Logger
-  /** by limit */
+  /** The time of each limit's last refusal. */
   readonly #refusedAt = new Map<string, number>()
 
   constructor({ clock, logger }: { readonly clock: Pick<Clock, 'now'>; readonly logger: Logger }) {

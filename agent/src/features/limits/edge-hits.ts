@@ -4,7 +4,7 @@ import type { Count } from '../../model/njs-types.ts'
 import type { Gather } from '../../platform/gather/gather.ts'
 import type { MergedEdges } from '../../platform/gather/topic.ts'
 
-/** Of each kind, the rules with the most hits. */
+/** Only this many rules of each kind are reported: those with the most hits. */
 const RULES_PER_KIND = 1_000
 /** Longer ids do not count, so that a response stays within its limit. */
 const KEY_CHARS_MAX = 300
@@ -31,9 +31,9 @@ const HITS: MergedEdges<null, readonly Count[], readonly Count[]> = {
 }
 
 /**
- * Members are not asked: they tell each other their hits along with their counts.
- * @param own this host's hits by `KIND ID`
- * @returns asks for those of the edges that answer
+ * Returns a function that gathers the hits of the edges that respond. Members are not asked, since
+ * they exchange hits along with their counts.
+ * @param own returns this host's hits by `KIND ID`
  */
 export function edgeHitsOf(
   gather: Gather,

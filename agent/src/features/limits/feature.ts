@@ -46,7 +46,7 @@ export const LIMITS: Feature<Counted, RuleBook | null> = {
       if (changed?.has(LIMIT.name) !== false || staged !== rules.staged.writes)
         counts.edges.setLimits(knownLimits(rules))
       staged = rules.staged.writes
-      // Also without rules of its own: the others would take this member for silent.
+      // A member counts even without rules of its own, or else the others would consider it silent.
       const hasRules =
         rules.staged.current !== null || rules.kinds.some(kind => rules.all(kind).size > 0)
       counts.follow({ hasRules, hasLimits: rules.here.all(LIMIT).size > 0 })
@@ -58,7 +58,7 @@ export const LIMITS: Feature<Counted, RuleBook | null> = {
   metrics: addMetrics,
 }
 
-/** Of all groups, stored and staged, by the prefix of their buckets. */
+/** Returns the stored and staged limits of all groups, by the prefix of their buckets. */
 function knownLimits(rules: RuleBook): Map<string, KnownLimit> {
   const staged = [...rules.staged.idsOf(LIMIT.name)].flatMap(id => {
     const limit = rules.staged.writes.get(`${LIMIT.name}/${id}`)

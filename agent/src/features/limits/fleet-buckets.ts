@@ -2,13 +2,19 @@ import type { Count } from '../../model/njs-types.ts'
 
 interface Bucket {
   emptyAt: number
-  /** when it was last empty */
+  /** The time when the bucket was last empty. */
   filledSince: number
-  /** the earliest time of its costs */
+  /** The earliest time of the bucket's costs. */
   usedSince: number
-  /** For how many ms it was empty between these two times. Late costs use this time up, so each ms counts once. */
+  /**
+   * For how many ms the bucket was empty between `usedSince` and `filledSince`. Late costs use this
+   * time up, so each ms counts once.
+   */
   idleMs: number
-  /** Another gateway has added to it, so it may hold more than the bucket in the local nginx. */
+  /**
+   * Whether another gateway has added to the bucket, so that it may hold more than the bucket in
+   * the local nginx.
+   */
   isShared: boolean
 }
 
@@ -19,9 +25,9 @@ export interface Usage {
   readonly isLocal: boolean
 }
 
-/** The key of a bucket begins with so many characters that stand for its limit. */
+/** The key of a bucket begins with this many characters that identify its limit. */
 export const PREFIX_LENGTH = 16
-/** More than the zone raft_limits holds. */
+/** This is more buckets than the zone raft_limits holds. */
 const BUCKETS_MAX = 200_000
 /** Usage older than this was held up, by a stalled agent or network. */
 export const LATE_MS = 1_000
@@ -35,7 +41,7 @@ export const LATE_MS = 1_000
  */
 export class FleetBuckets {
   readonly #buckets = new Map<string, Bucket>()
-  /** keys of the buckets that nginx has yet to learn */
+  /** The keys of the buckets whose changes nginx has not received yet. */
   readonly #changed = new Set<string>()
   readonly #sizeMax: number
   #evicted = 0
@@ -48,7 +54,7 @@ export class FleetBuckets {
     return this.#buckets.size
   }
 
-  /** Number of buckets that were dropped before they were empty. */
+  /** The number of buckets that were dropped before they were empty. */
   get evicted(): number {
     return this.#evicted
   }
@@ -56,7 +62,7 @@ export class FleetBuckets {
   add({ costs, since, isLocal }: Usage, now: number): void {
     for (const [key, cost] of costs) {
       const bucket = this.#bucketAt(key, since)
-      // Reported in time, this much would have leaked out already.
+      // This much would already have leaked out if the cost had been reported in time.
       const heldUp = Math.max(0, Math.min(bucket.emptyAt, now - LATE_MS) - since)
       const left = Math.max(0, cost - heldUp)
       const leaked = Math.max(0, Math.min(left, bucket.idleMs, bucket.filledSince - since - heldUp))
@@ -68,12 +74,12 @@ export class FleetBuckets {
     this.#makeRoom(now)
   }
 
-  /** In ms; 0: the bucket is empty. */
+  /** Returns the bucket's debt: the ms until it is empty, or 0. */
   debtOf(key: string, now: number): number {
     return Math.max(0, (this.#buckets.get(key)?.emptyAt ?? now) - now)
   }
 
-  /** Whether it has costs that are not local. */
+  /** Whether the bucket has costs from other gateways. */
   isShared(key: string): boolean {
     return this.#buckets.get(key)?.isShared ?? false
   }
@@ -89,7 +95,7 @@ export class FleetBuckets {
     this.#makeRoom(at)
   }
 
-  /** Those of the costs whose buckets are the fullest of their limits. */
+  /** Returns at most `countMax` costs, preferring the fullest buckets of each limit. */
   fullest<Cost extends readonly [key: string, ...number[]]>(
     costs: readonly Cost[],
     countMax: number,
@@ -104,7 +110,10 @@ export class FleetBuckets {
     return costs.filter(([key]) => isKept(key))
   }
 
-  /** Leaves out debts so short that reports on their way may be most of them. */
+  /**
+   * Returns the greatest debts. Short debts are left out, because reports that are still on their
+   * way may account for most of them.
+   */
   greatestDebts(countMax: number, now: number): Count[] {
     const debtOf = (key: string): number => (this.#buckets.get(key)?.emptyAt ?? now) - now
     const keys = [...this.#buckets.keys()].filter(key => debtOf(key) > LATE_MS)
@@ -137,7 +146,7 @@ export class FleetBuckets {
     for (const [key, { emptyAt }] of this.#buckets) if (emptyAt <= now - LATE_MS) this.#drop(key)
   }
 
-  /** The bucket, leaked up to `time`. */
+  /** Returns the bucket, drained up to `time`. */
   #bucketAt(key: string, time: number): Bucket {
     let bucket = this.#buckets.get(key)
     if (bucket === undefined) {
@@ -154,7 +163,10 @@ export class FleetBuckets {
     return bucket
   }
 
-  /** Drops a quarter: the smallest debts of the limits with the most visitors. nginx keeps its own buckets. */
+  /**
+   * Drops a quarter of the buckets if there are too many: the smallest debts of the limits with the
+   * most visitors. nginx keeps its own buckets.
+   */
   #makeRoom(now: number): void {
     if (this.size <= this.#sizeMax) return
     const timeOf = (key: string): number => this.#buckets.get(key)?.emptyAt ?? now
@@ -187,7 +199,10 @@ function fairShare(
     const prefix = key.slice(0, PREFIX_LENGTH)
     if (!limits.get(prefix)?.push(timeOf(key))) limits.set(prefix, [timeOf(key)])
   }
-  /** the least time that is kept, and how many with exactly that time */
+  /**
+   * For each limit, the lowest time that is kept, and how many buckets with exactly that time are
+   * kept.
+   */
   const bounds = new Map<string, { readonly least: number; ties: number }>()
   let left = Math.max(0, countMax)
   for (const [prefix, times] of [...limits].sort((a, b) => a[1].length - b[1].length)) {

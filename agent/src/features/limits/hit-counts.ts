@@ -3,13 +3,15 @@ import type { NodeId } from '../../raft/types.ts'
 
 export interface RuleHits {
   readonly kind: string
-  /** empty: the sum of the rules that have no series of their own */
+  /**
+   * The rule's id. An empty id stands for the sum of the rules that have no series of their own.
+   */
   readonly id: string
   readonly dryRun: boolean
   readonly hits: number
 }
 
-/** Undefined if there is no such rule. */
+/** Finds a rule, or returns undefined if there is none. */
 export type FindRule = (
   kind: string,
   id: string,
@@ -18,13 +20,13 @@ export type FindRule = (
 /** A list may have 100,000 entries, which are too many series for Prometheus. */
 const SERIES_PER_KIND = 200
 
-/** Hits by rule, of each gateway since the start of its agent. Keys are `KIND ID`. */
+/** Counts each rule's hits on each gateway since its agent started. Keys are `KIND ID`. */
 export class HitCounts {
   readonly #find: FindRule
   readonly #own = new Map<string, number>()
   readonly #peers = new Map<NodeId, Map<string, number>>()
   readonly #unsent = new Set<string>()
-  /** by kind and id */
+  /** This gateway's hits for the metrics, by kind and id. */
   readonly #series = new Map<string, Map<string, { applied: number; dry: number }>>()
 
   constructor(find: FindRule) {
@@ -56,7 +58,7 @@ export class HitCounts {
     return this.#own
   }
 
-  /** The sum of this gateway and all members. */
+  /** Returns a rule's hits on this gateway and all other members. */
   ofFleet(kind: string, id: string): number {
     const key = `${kind} ${id}`
     let sum = this.#own.get(key) ?? 0
@@ -64,7 +66,7 @@ export class HitCounts {
     return sum
   }
 
-  /** The own totals that have changed since the last call. */
+  /** Returns this gateway's totals that have changed since the last call. */
   takeUnsent(countMax: number): Count[] {
     const counts: Count[] = []
     for (const key of this.#unsent) {
@@ -79,7 +81,7 @@ export class HitCounts {
     for (const key of this.#own.keys()) this.#unsent.add(key)
   }
 
-  /** The own hits, for the metrics. */
+  /** Returns this gateway's hits for the metrics. */
   series(): RuleHits[] {
     return [...this.#series]
       .flatMap(([kind, ofKind]) =>

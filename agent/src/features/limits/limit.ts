@@ -1,4 +1,7 @@
-/** Rate limits. njs/src/limits/handlers/limit.ts applies them, rows.ts indexes them, and counts.ts shares their counts. */
+/**
+ * Defines rate limits. njs/src/limits/handlers/limit.ts applies them, rows.ts indexes them, and
+ * counts.ts shares their counts.
+ */
 
 import { createHash } from 'node:crypto'
 import { z } from 'zod'
@@ -40,9 +43,11 @@ const schema = z.strictObject({
   burst: LIMIT_FIELDS.burst.default(0),
   by: LIMIT_FIELDS.by.default('ip'),
   match: z.array(condition).max(64).default([]),
-  /** Responses that pass have the RateLimit fields too. */
+  /** Whether responses that pass also get the RateLimit fields. */
   headers: z.boolean().optional(),
-  /** Set by the leader, so that a limit that is removed and set again starts with empty buckets. */
+  /**
+   * The leader sets this, so that a limit that is removed and set again starts with empty buckets.
+   */
   serial: z.number().optional(),
 })
 
@@ -78,28 +83,31 @@ export const LIMIT: RuleKind<Limit> = {
 /** What the tree of edges needs to know of a limit. */
 export interface KnownLimit {
   readonly costMs: number
-  /** the greatest debt with which a request passes, its own cost included */
+  /** The greatest debt with which a request passes, including its own cost. */
   readonly capacityMs: number
-  /** whether this gateway applies it */
+  /** Whether this gateway applies the limit. */
   readonly isHere: boolean
   isFor(gateway: string): boolean
 }
 
-/** Each bucket of the limit has a key that begins with `prefix`. */
+/** Returns a limit's cost and capacity, and the prefix of its buckets' keys. */
 export function bucketsOf(
   id: string,
   { rate, by, burst, serial }: Limit,
 ): Pick<KnownLimit, 'costMs' | 'capacityMs'> & { readonly prefix: string } {
   const { count, seconds } = parseRate(rate)
   const costMs = Math.floor((seconds * 1000) / count / COST_STEP_MS) * COST_STEP_MS
-  // With so many characters before the visitor, all buckets have one size in nginx's slab allocator. Only then does the end of
-  // one always make room for another.
+  // With a prefix of this length, all buckets have the same size in nginx's slab allocator. Only
+  // then does freeing one bucket always make room for another.
   const hash = createHash('sha256').update(JSON.stringify([id, costMs, by, serial]))
   const prefix = hash.digest('base64url').slice(0, PREFIX_LENGTH)
   return { prefix, costMs, capacityMs: costMs * (burst + 1) }
 }
 
-/** `var:host=` would add a host, and other variables may hold what a site must not read. */
+/**
+ * Returns the sites that own a limit. A limit with `var:` has none: `var:host=` would add a host,
+ * and other variables may hold what a site must not read.
+ */
 function sitesOf({ match, by }: Limit): string[] {
   if ([by, ...match].some(text => text.startsWith('var:'))) return []
   return match.flatMap(text => /^host:(.*)/.exec(text)?.[1]?.toLowerCase() ?? [])
@@ -114,7 +122,10 @@ function coverageOf({ match, by }: Limit, id: string): string {
   return `${requests}, ${/^(?:header|var):host$/i.test(by) ? `on ${sites}` : `shared by ${sites}`}`
 }
 
-/** nginx resolves these before rules see a path, so they would never match. */
+/**
+ * Whether the path has no `//`, `.` or `..`. nginx resolves these before rules see a path, so they
+ * would never match.
+ */
 function isPlainPath(path: string): boolean {
   try {
     return !/\/\/|\/\.\.?(?:\/|$)/.test(decodeURIComponent(path))
@@ -133,7 +144,8 @@ function conditionsOf(id: string, { match }: Limit): Conditions {
   for (const [variable, value] of match.map(parseCondition)) {
     conditions.set(variable, [...(conditions.get(variable) ?? []), value])
   }
-  // An application does the same work for both. nginx's `limit_except` treats them alike too.
+  // A limit on GET also covers HEAD, because an application does the same work for both. nginx's
+  // `limit_except` does so too.
   const methods = conditions.get('request_method')
   if (methods?.includes('GET') && !methods.includes('HEAD')) methods.push('HEAD')
   return conditions
@@ -153,7 +165,7 @@ function parseCondition(text: string): readonly [variable: string, value: string
   return [variable, variable.startsWith('arg_') ? spelled(value) : value]
 }
 
-/** As njs/src/limits/handlers/limit-fields.ts spells what a request has. */
+/** Normalizes a value as njs/src/limits/handlers/limit-fields.ts normalizes a request's values. */
 function spelled(text: string): string {
   return text
     .replace(/(?:%[\da-f]{2})+/gi, run => Buffer.from(run.replaceAll('%', ''), 'hex').toString())

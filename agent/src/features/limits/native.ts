@@ -1,4 +1,7 @@
-/** Rate limits in the static configuration. Counting needs njs, so nginx only finds out whether a request may meet a limit. */
+/**
+ * Renders rate limits into the static configuration. Counting needs njs, so nginx only finds out
+ * whether a request may meet a limit.
+ */
 
 import {
   comment,
@@ -24,15 +27,21 @@ import { SiteReach } from '../../model/rules/site-reach.ts'
 import { SITE_LIMIT_VARIABLE, SITE_VARIABLE } from '../../model/sites/own-rules.ts'
 import { conditionsOf, PLACES_MAX } from './rows.ts'
 
-/** nginx refuses a configuration that names a variable which does not exist. */
+/**
+ * Matches the variables that always exist. nginx refuses a configuration that names an unknown
+ * variable.
+ */
 const KNOWN_FIELD = /^(?:request_method|(?:http|cookie|arg)_\w+)$/
-/** `var:host=…` may ask for any text. */
+/** Hosts are validated here, because `var:host=…` may contain any text. */
 const HOST = /^(?:\*\.)?[\w-]+(?:\.[\w-]+)*$/
-/** Each costs all requests further lookups. Limits on others are found by host and path, or by the field's presence. */
+/**
+ * The maximum number of fields that nginx compares, since each adds lookups to every request.
+ * Limits on other fields are found by host and path, or by the field's presence.
+ */
 const FIELDS_MAX = 4
-/** Of the names in one expression. */
+/** The maximum length of the names in one regular expression. */
 const NAMES_BYTES_MAX = 600
-/** It is `on` in the server of a site with one limit. */
+/** This variable is `on` in the server of a site that has exactly one limit. */
 const HAS_ONE_LIMIT = 'raft_one_limit'
 
 export function nativeLimits(
@@ -84,7 +93,9 @@ export function nativeLimits(
   }
 }
 
-/** What tells that a request has one known limit, and the directives for that. */
+/**
+ * Returns the mark that says that a request has one known limit, and the directives that define it.
+ */
 function markOf(only: CompiledLimit | null, hasSites: boolean): [mark: string, ...Statements] {
   if (only !== null) return [LIMIT_MARK, ...variablesOf(only)]
   const variables = [
@@ -95,7 +106,10 @@ function markOf(only: CompiledLimit | null, hasSites: boolean): [mark: string, .
   return hasSites ? [`\${${SITE_LIMIT_VARIABLE}}`, ...variables] : ['']
 }
 
-/** By site: its one limit for all its requests. The site's server names it, so other sites need no lookup. */
+/**
+ * Maps each site that has exactly one limit on all its requests to that limit. The site's server
+ * names it, so other sites need no lookup.
+ */
 function onlyLimitsOfSites(limits: readonly CompiledLimit[]): Map<string, CompiledLimit> {
   if (limits.some(limit => limit[4] === 0)) return new Map()
   const bySite = new Map<string, CompiledLimit[]>()
@@ -122,12 +136,15 @@ function siteDirectives(limit: CompiledLimit): Statements {
   ]
 }
 
-/** Whether njs/src/limits/only-limit.ts can charge it. */
+/** Whether njs/src/limits/only-limit.ts can charge this limit. */
 function isSimple(limit: CompiledLimit): boolean {
   return limit[3] === 'ip' && !limit[5] && Number.isSafeInteger(rateOf(limit))
 }
 
-/** One number, because a variable is dear: the cost in 2048ths of a ms, then 20 bits for the requests that fill the bucket. */
+/**
+ * Packs a limit into one number, because nginx variables are expensive: the cost in 2048ths of a
+ * ms, then 20 bits for the number of requests that fill the bucket.
+ */
 function rateOf([costMs, capacityMs]: CompiledLimit): number {
   return costMs * 2 ** 31 + Math.round(capacityMs / costMs)
 }
@@ -152,7 +169,10 @@ function commonFields(limits: readonly CompiledLimit[]): string[] {
   return common.map(([variable]) => variable).sort()
 }
 
-/** Every request that meets the conditions, and spells them as nginx's variables do, is in one of these. */
+/**
+ * Returns triggers that together match every request that meets the limit's conditions and spells
+ * them as nginx's variables do.
+ */
 function triggersOf(limit: CompiledLimit, fields: readonly string[]): Trigger[] {
   const conditions = conditionsOf(limit)
   let triggers: Trigger[] = [{}]
@@ -187,9 +207,10 @@ function neededField(limit: CompiledLimit): string | undefined {
 }
 
 /**
- * Expressions for the requests that triggers miss: a common field is encoded or comes twice, so that njs (limit-fields.ts) may
- * find other values than nginx's variable has; or a rare field is there at all. None of them goes back in its subject, because
- * nginx takes too many steps for no match.
+ * Returns regular expressions for the requests that triggers miss: a common field is encoded or
+ * comes twice, so that njs (limit-fields.ts) may find other values than nginx's variable has; or a
+ * rare field is there at all. None of them backtracks, because nginx treats too many steps as no
+ * match.
  * @returns null if there are too many rare headers
  */
 function otherRequests(
@@ -219,7 +240,8 @@ function otherRequests(
       rareCookie,
     ],
     [headers]: [headers && '[,\\t]'],
-    // Equal to the other subject if a common header is a rare one too. This expression then includes that one.
+    // This key equals the previous one if a common header is also a rare one. This regular
+    // expression then covers both.
     [rareHeaders]: [rareHeaders && '.'],
   }
   return Object.entries(all)
@@ -227,7 +249,10 @@ function otherRequests(
     .filter(([, expression]) => expression !== '')
 }
 
-/** An expression for the names of these fields; of many, for their beginnings. Empty if there are none. */
+/**
+ * Returns a regular expression for the names of these fields, or for their prefixes if there are
+ * many. It is empty if there are none.
+ */
 function anyName(fields: readonly string[], source: string, before: string): string {
   const names = fields.flatMap(name => (name.startsWith(source) ? [name.slice(source.length)] : []))
   for (let length = 64; names.length > 0; length--) {

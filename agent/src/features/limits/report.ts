@@ -1,5 +1,6 @@
 /**
- * Counts on their way to another agent. A report becomes as many notices as it needs, each complete in itself:
+ * Encodes counts for another agent. A report becomes as many notices as it needs, each complete in
+ * itself:
  *
  *     u8 kind | u32 run | f64 sentAt | f64 periodMs | (u32 length, UTF-8 key, f64 amount)…
  *
@@ -20,18 +21,18 @@ export interface Report {
    * - `ruleHits`: by id, the hits since the sender's start
    */
   readonly kind: (typeof KINDS)[number]
-  /** drawn at the sender's start */
+  /** A random number that the sender chooses at its start. */
   readonly run: number
-  /** by the sender's monotonic clock */
+  /** The time of sending, by the sender's monotonic clock. */
   readonly sentAt: number
-  /** the period ends at `sentAt` */
+  /** The length of the period, which ends at `sentAt`. */
   readonly periodMs: number
   readonly counts: readonly Count[]
 }
 
-/** The length of a key, and an amount. */
+/** The bytes of a count besides its key: the key's length, and the amount. */
 const COUNT_BYTES = 4 + 8
-/** Longest rule id that fits into one message between agents. */
+/** The longest rule id that fits into one message between agents. */
 const KEY_BYTES_MAX = NOTICE_BYTES_MAX - 64
 const UTF8 = new TextDecoder()
 
@@ -52,7 +53,10 @@ export function encodeReport({ kind, run, sentAt, periodMs, counts }: Report): U
   return [...notices, writer.view()]
 }
 
-/** Null: a notice of another kind. @throws DecodeError */
+/**
+ * Decodes a notice, or returns null if it is of another kind.
+ * @throws DecodeError
+ */
 export function decodeReport(notice: Uint8Array): Report | null {
   const kind = KINDS.find(name => NOTICE[name] === notice[0])
   if (kind === undefined) return null
@@ -76,22 +80,25 @@ export function thousandths(amount: number): number {
 interface PeerClock {
   readonly run: number
   readonly setAt: number
-  /** own clock minus the peer's, by its quickest report */
+  /** This agent's clock minus the peer's, as measured by the peer's quickest report. */
   readonly offset: number
 }
 
 export interface Arrival {
-  /** by the own clock */
+  /** The time of sending, by this agent's clock. */
   readonly sentAt: number
   /** The peer is new, has restarted or was silent: either side may have missed reports. */
   readonly isBack: boolean
 }
 
 export const SILENCE_MS = 2_000
-/** Two clocks run apart by less than this share. */
+/** Two clocks drift apart by less than this share of the elapsed time. */
 const DRIFT = 0.001
 
-/** When each other agent was heard, and how old its reports are. The clocks of the hosts need not agree. */
+/**
+ * Tracks when each other agent was last heard, and how old its reports are. The clocks of the hosts
+ * need not agree.
+ */
 export class PeerReports {
   readonly #clocks = new Map<string, PeerClock>()
   readonly #heard = new Map<NodeId, { readonly run: number; readonly at: number }>()
@@ -102,7 +109,10 @@ export class PeerReports {
     return { sentAt: report.sentAt + this.setClock(from, report, now), isBack }
   }
 
-  /** @returns the own clock minus the peer's; too high by the time that its quickest notice took */
+  /**
+   * @returns this agent's clock minus the peer's, which is too high by the time that the quickest
+   * notice took
+   */
   setClock(from: string, { run, sentAt }: Pick<Report, 'run' | 'sentAt'>, now: number): number {
     const known = this.#clocks.get(from)
     const offset = Math.min(known?.run === run ? offsetOf(known, now) : Infinity, now - sentAt)
@@ -110,7 +120,7 @@ export class PeerReports {
     return offset
   }
 
-  /** What the peer's clock shows now at least; null if it was not heard. */
+  /** Returns a lower bound of the peer's clock now, or null if the peer was not heard. */
   clockOf(peer: string, now: number): { readonly run: number; readonly at: number } | null {
     const known = this.#clocks.get(peer)
     return known ? { run: known.run, at: now - offsetOf(known, now) } : null

@@ -19,33 +19,36 @@ import { createHash } from 'node:crypto'
 import type { CompiledLimit, LimitIndex } from '../../model/njs-types.ts'
 import { SITE_VARIABLE } from '../../model/sites/own-rules.ts'
 
-/** By nginx variable, or `/` for the path: the values of which the request must have one. */
+/**
+ * A limit's conditions by nginx variable, with `/` for the path. A request must have one of the
+ * values of each.
+ */
 export type Conditions = ReadonlyMap<string, readonly string[]>
 
 /** A limit that has no place in the index yet. */
 interface Entry {
   readonly limit: CompiledLimit
-  /** the conditions that the rows before this one have not checked */
+  /** The conditions that the rows before this one have not checked. */
   readonly conditions: Conditions
-  /** the number of rows in which it is at this depth */
+  /** The number of rows that have the limit at this depth. */
   readonly copies: number
 }
 
 /** A limit with more combinations is found by fewer of its conditions. */
 export const PLACES_MAX = 64
-/** Comparing so many limits with a request costs no more than reading another row. */
+/** Comparing this many limits with a request costs no more than reading another row. */
 const ROW_LIMITS_MAX = 2
 /** A row with more names of headers, cookies or parameters asks for all that the request has. */
 const NAMES_MAX = 4
 const SOURCES = ['arg_', 'cookie_', 'http_']
-/** Engines count other characters in different ways. */
+/** Only ASCII is indexed, because JavaScript engines count other characters in different ways. */
 const INDEXED_START = /^[ -~]{0,100}/
 
 export function conditionsOf(limit: CompiledLimit): Conditions {
   return new Map((limit[4] || []).map(([variable, ...values]) => [variable, values]))
 }
 
-/** @param limits sorted by id */
+/** @param limits the limits, sorted by id */
 export function rowsOf(limits: readonly CompiledLimit[]): ReadonlyMap<string, string> {
   const rows = formerRows(limits)
   const entries = limits.map(limit => ({ limit, conditions: askable(limit), copies: 1 }))
@@ -61,7 +64,10 @@ export function rowsOf(limits: readonly CompiledLimit[]): ReadonlyMap<string, st
   return rows.set('limit#', JSON.stringify(root))
 }
 
-/** Paths become their beginnings. A field that must be missing is not among those that a request has. */
+/**
+ * Returns the conditions that the index can use. Paths become prefixes. A condition that accepts a
+ * missing field is left out, since only a request's present fields are looked up.
+ */
 function askable(limit: CompiledLimit): Conditions {
   const startOf = (path: string) => INDEXED_START.exec(path.replace(/\*$/, ''))?.[0] ?? ''
   return new Map(
@@ -74,7 +80,10 @@ function askable(limit: CompiledLimit): Conditions {
   )
 }
 
-/** Writes the rows below one. @returns its questions, and the limits that none of them finds */
+/**
+ * Writes the rows below the row `name`.
+ * @returns that row's questions, and the limits that none of them finds
+ */
 function branch(
   rows: Map<string, string>,
   name: string,
@@ -131,7 +140,7 @@ function rarest(
     .sort((a, b) => rank(a) - rank(b))[0]?.[0]
 }
 
-/** @param length so much of the path is asked for */
+/** @param length the number of characters of the path that the question asks for */
 function answersOf(
   entry: Entry,
   variable: string,
@@ -167,7 +176,7 @@ function formerRows(limits: readonly CompiledLimit[]): Map<string, string> {
   const rows = new Map<string, string>()
   for (const limit of limits) {
     const conditions = conditionsOf(limit)
-    // Those scripts serve no sites.
+    // The scripts of 1.1.0 serve no sites.
     if (conditions.has(SITE_VARIABLE)) continue
     const segments = conditions.get('/')?.map(path => path.split('/', 2).join('/'))
     const exact = [conditions.get('host'), segments].find(some =>

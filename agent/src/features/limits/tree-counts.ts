@@ -1,20 +1,24 @@
 /**
- * Rate limits with edges. Costs go up the tree, summed by bucket at each tier. Debts come down, but only those of buckets whose
- * allowance is nearly used up.
+ * Shares the counts of rate limits in a cluster with edges. Costs go up the tree, summed by bucket
+ * at each tier. Debts come down, but only those of buckets whose allowance is nearly used up.
  *
- *     leader ◀─ debts of its own visitors ─ follower ◀── costs ──▶ follower        hubs: each has the sums of the whole fleet
+ *     leader ◀─ debts of its own visitors ─ follower ◀── costs ──▶ follower        hubs: each has
+ * the sums of the whole fleet
  *                                            ▲    │
  *                                      costs │    ▼ debts
- *                                            feeder                                has the sums of its branch
+ *                                            feeder                                has the sums of
+ * its branch
  *                                            ▲    │
  *                                      costs │    ▼ debts
  *                                             edge
  *
- * A member that is no hub, such as the leader, hears only of visitors that it has reported itself (`counts.ts`). So its work
- * does not depend on the edges. A feeder limits its branch also while the core is gone.
+ * A member that is no hub, such as the leader, hears only of visitors that it has reported itself
+ * (`counts.ts`). So its work does not depend on the edges. A feeder limits its branch also while
+ * the core is gone.
  *
- * What must never happen: a debt ends later than the visitor's requests justify. So every date errs on the early side
- * (`tree-report.ts`), and a debt that was told is never added to: it may already contain the next cost to arrive.
+ * What must never happen: a debt ends later than the visitor's requests justify. So every date errs
+ * on the early side (`tree-report.ts`), and a debt that was told is never added to: it may already
+ * contain the next cost to arrive.
  */
 import type { Count } from '../../model/njs-types.ts'
 import type { NodeId } from '../../raft/types.ts'
@@ -26,21 +30,21 @@ import { type NeighbourOptions, Neighbours } from './tree-neighbours.ts'
 import type { TreeCount, TreeReport } from './tree-report.ts'
 
 export interface TreeCountsOptions extends NeighbourOptions {
-  /** What this host's nginx has counted; on a member, those of all members. */
+  /** What this host's nginx has counted. On a member, it includes the counts of all members. */
   readonly own: FleetBuckets
-  /** `told` has changed. */
+  /** Called when `told` has changed. */
   onTold(): void
 }
 
-/** Least time between two notices to the same neighbour. */
+/** The minimum time between two notices to the same neighbour. */
 const PAUSE_MS = 50
 /** A debt goes down the tree when this share of the burst is used. */
 const NEARLY_USED = 0.75
-/** A visitor who got too much waits at most so much longer. */
+/** A visitor who got too many requests through waits at most this much longer. */
 const PAYBACK_MS_MAX = 3_600_000
 const DEBTS_PER_SECOND = 1_000
 const TOLD_MAX = 20_000
-/** Costs that wait for the next notice, or for a parent. */
+/** The maximum number of costs that wait for the next notice, or for a parent. */
 const WAITING_MAX = 20_000
 const CATCH_UP_DEBTS_MAX = 1_000
 const CATCH_UP_SUMS_MAX = 10_000
@@ -51,9 +55,9 @@ export class TreeCounts {
   readonly told = new FleetBuckets(TOLD_MAX)
   readonly neighbours: Neighbours
   readonly #options: TreeCountsOptions
-  /** by the prefix of their buckets */
+  /** The limits, by the prefix of their buckets. */
   #limits: ReadonlyMap<string, KnownLimit> = new Map()
-  /** All costs that this host hears of; null while it hears of no edge. */
+  /** The sums of all costs that this host hears of, or null while it hears of no edge. */
   #sums: FleetBuckets | null = null
   readonly #costs = new Map<string, { ms: number; since: number }>()
   readonly #forChildren = new Set<string>()
@@ -61,7 +65,10 @@ export class TreeCounts {
   readonly #budgets = { up: new Budget(LATE_MS), down: new Budget(LATE_MS) }
   #flushedAt = Number.NEGATIVE_INFINITY
   #isFlushDue = false
-  /** Finding them sorts all debts, and many children may greet at once. */
+  /**
+   * The greatest debts are cached, because finding them sorts all debts and many children may
+   * connect at once.
+   */
   #catchUp: { readonly at: number; readonly debts: readonly Count[] } | null = null
 
   constructor(options: TreeCountsOptions) {
@@ -102,7 +109,10 @@ export class TreeCounts {
       if (since + ms < now - LATE_MS) this.#costs.delete(key)
   }
 
-  /** What this host's nginx, or that of a member, has charged from `since` on. Call it after `own` has the costs. */
+  /**
+   * Adds what this host's nginx, or a member's, has charged from `since` on. Call it after `own`
+   * has the costs.
+   */
   add(costs: readonly Count[], since: number, member: NodeId | null): void {
     const { tree, clock } = this.#options
     const sums = this.#sums
@@ -118,14 +128,14 @@ export class TreeCounts {
     }
   }
 
-  /** @param child null: another hub has sent them */
+  /** @param child the sending child, or null if another hub has sent the costs */
   #onCosts({ counts, receiver }: TreeReport, child: Child | null): void {
     const now = this.#options.clock.now()
     const sums = this.#startSums()
     for (const [key, reported, ageMs] of counts) {
       const limit = this.limitOf(key)
       if (limit === undefined) continue
-      // What is older has leaked out meanwhile. No child can save up costs by dating them back.
+      // Older costs have leaked out meanwhile. So no child can save up costs by backdating them.
       const since = Math.max(receiver.at - ageMs, now - LATE_MS)
       const left = reported - (since - (receiver.at - ageMs))
       const believed = child
@@ -159,7 +169,10 @@ export class TreeCounts {
     return this.#sums
   }
 
-  /** Tells a bucket's debt if its allowance was nearly used up at the time of a cost. @returns whether it was */
+  /**
+   * Passes on a bucket's debt if its allowance was nearly used up at the time of a cost. @returns
+   * whether it was
+   */
   #judge(sums: FleetBuckets, key: string, since: number): boolean {
     const debt = sums.debtOf(key, since)
     const isNearlyUsed = debt >= NEARLY_USED * (this.limitOf(key)?.capacityMs ?? Infinity)
@@ -167,7 +180,7 @@ export class TreeCounts {
     return isNearlyUsed
   }
 
-  /** @param debt at the time `at` */
+  /** @param debt the debt at the time `at` */
   #tell(key: string, debt: number, at: number): void {
     const now = this.#options.clock.now()
     if (at + debt <= now + this.told.debtOf(key, now)) return
@@ -186,7 +199,9 @@ export class TreeCounts {
     this.#flushSoon()
   }
 
-  /** A flood of new visitors must not hide one who comes again. */
+  /**
+   * Whether a bucket had earlier costs. A flood of new visitors must not hide one who comes again.
+   */
   #isRepeated(key: string, ms: number): boolean {
     const { own, clock } = this.#options
     return this.#costs.size < 2 * WAITING_MAX && (this.#sums ?? own).debtOf(key, clock.now()) > ms
@@ -215,7 +230,9 @@ export class TreeCounts {
     if (sent.length > 0) this.neighbours.sendCosts(sent)
   }
 
-  /** A debt for which there is no room goes out with its visitor's next cost. */
+  /**
+   * Sends the changed debts. A debt that exceeds the budget goes out with its visitor's next cost.
+   */
   #sendDebts(now: number): void {
     const debtsOf = (keys: Iterable<string>): TreeCount[] =>
       Array.from(keys, (key): TreeCount => [key, this.told.debtOf(key, now), 0]).filter(
@@ -237,7 +254,10 @@ export class TreeCounts {
     return this.#catchUp.debts.map(([key]) => [key, this.told.debtOf(key, now), 0])
   }
 
-  /** Less one request, whose cost may still be on its way to the receiver from a third member. */
+  /**
+   * Returns the greatest sums, each less one request, whose cost may still be on its way to the
+   * receiver from a third member.
+   */
   #greatestSums(): TreeCount[] {
     const debts = this.#sums?.greatestDebts(CATCH_UP_SUMS_MAX, this.#options.clock.now()) ?? []
     return debts

@@ -1,4 +1,7 @@
-/** With whom a host exchanges counts for the tree of edges, and how it dates them. `tree-counts.ts` has the overview. */
+/**
+ * Tracks the neighbours with which a host exchanges counts in the tree of edges, and dates the
+ * notices. `tree-counts.ts` has the overview.
+ */
 import { decodeOrNull } from '../../lib/bytes.ts'
 import type { Clock } from '../../os/clock.ts'
 import type { Notices, Tree } from '../../platform/gather/tree.ts'
@@ -16,22 +19,22 @@ import {
 
 export interface NeighbourOptions {
   readonly tree: Pick<Tree, 'isEdge' | 'hasEdges' | 'parent' | 'children' | 'notices'>
-  /** the other voters that do not lead */
+  /** Returns the other voters, without the leader. */
   followers(): readonly NodeId[]
   notify(to: NodeId, notice: Uint8Array): void
   /** The clocks of the members, as their own counts show them. Parent and children are added. */
   readonly clocks: PeerReports
-  /** 0 while nothing is counted. */
+  /** Returns the id of the current run, or 0 while nothing is counted. */
   run(): number
   readonly clock: Clock
 }
 
-/** Its counts are dated by this host's clock: see `TreeHeader.receiver`. */
+/** Receives reports, whose counts are dated by this host's clock (see `TreeHeader.receiver`). */
 export interface Listener {
   onCosts(report: TreeReport, child: Child | null): void
   onDebts(report: TreeReport): void
   onSums(report: TreeReport): void
-  /** What a neighbour gets that may have missed notices. */
+  /** Returns the counts for a neighbour that may have missed notices. */
   catchUp(kind: 'debts' | 'sums'): readonly TreeCount[]
 }
 
@@ -82,7 +85,7 @@ export class Neighbours {
     return this.hasChildren || this.#feeding.size > 0
   }
 
-  /** Costs a second that the parent takes; null: there is none. */
+  /** The number of costs a second that the parent accepts, or null if there is no parent. */
   get share(): number | null {
     return this.#linkedParent()?.share ?? null
   }
@@ -105,7 +108,7 @@ export class Neighbours {
     this.sendCosts([])
   }
 
-  /** The member has restarted or was silent. */
+  /** Call this when a member has restarted or was silent. */
   onMemberBack(member: NodeId): void {
     this.#hubs = this.#hubs.filter(hub => hub !== member)
   }
@@ -120,7 +123,7 @@ export class Neighbours {
     else this.#listener.onDebts(report)
   }
 
-  /** To the parent, or from a member to the other hubs. */
+  /** Sends costs to the parent, or from a member to the other hubs. */
   sendCosts(counts: readonly TreeCount[]): void {
     const parent = this.#linkedParent()
     if (parent === null) this.sendToMembers(this.#hubs, 'costs', counts)

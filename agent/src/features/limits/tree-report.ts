@@ -1,10 +1,12 @@
 /**
- * Counts on their way through the tree of edges. Each notice is complete in itself:
+ * Encodes counts for the tree of edges. Each notice is complete in itself:
  *
- *     u8 NOTICE.treeCounts | u8 kind | u32 run | f64 sentAt | u32 receiver's run | f64 at | u32 share | (key, f64 ms, f64 age)…
+ *     u8 NOTICE.treeCounts | u8 kind | u32 run | f64 sentAt | u32 receiver's run | f64 at | u32
+ * share | (key, f64 ms, f64 age)…
  *
- * The sender dates a notice by the receiver's clock. It knows that clock from notices that took some time to arrive, so its
- * dates are always too early. A debt therefore never ends later than it should, however slow the link.
+ * The sender dates a notice by the receiver's clock. It knows that clock from notices that took
+ * some time to arrive, so its dates are always too early. A debt therefore never ends later than it
+ * should, however slow the link.
  */
 
 import { ByteReader, ByteWriter, DecodeError } from '../../lib/bytes.ts'
@@ -21,15 +23,18 @@ export interface TreeHeader {
    * - `sums`: the same, for a member that begins to add up costs
    */
   readonly kind: (typeof KINDS)[number]
-  /** drawn at the sender's start */
+  /** A random number that the sender chooses at its start. */
   readonly run: number
-  /** by the sender's monotonic clock */
+  /** The time of sending, by the sender's monotonic clock. */
   readonly sentAt: number
-  /** `sentAt` by the clock of this run of the receiver, or earlier. Run 0: the sender does not know that clock. */
+  /**
+   * A lower bound of `sentAt` by the receiver's clock in its run `run`. Run 0 means that the sender
+   * does not know that clock.
+   */
   readonly receiver: { readonly run: number; readonly at: number }
-  /** From a parent: the costs that the child may send each second. */
+  /** In a parent's notice, the number of costs that the child may send each second. */
   readonly share: number
-  /** From a parent: its costs reach a member. */
+  /** In a parent's notice, whether the parent's costs reach a member. */
   readonly isRooted: boolean
 }
 
@@ -40,13 +45,13 @@ export interface TreeReport extends TreeHeader {
   readonly counts: readonly TreeCount[]
 }
 
-/** A limit's prefix, and an address or a hash. */
+/** A key is a limit's prefix followed by an address or a hash. */
 const KEY_BYTES_MAX = 96
 const BODY_BYTES_MAX = NOTICE_BYTES_MAX - 256
 const ROOTED = 0x80
 const UTF8 = new TextDecoder()
 
-/** At least one. The bodies are the same for all receivers. */
+/** Encodes counts into at least one body. The bodies are the same for all receivers. */
 export function encodeCounts(counts: readonly TreeCount[]): Uint8Array[] {
   const bodies: Uint8Array[] = []
   let writer = new ByteWriter()
@@ -79,7 +84,10 @@ export function encodeTreeReport(header: TreeHeader, body: Uint8Array): Uint8Arr
     .view()
 }
 
-/** Null: a notice of another kind. @throws DecodeError */
+/**
+ * Decodes a notice, or returns null if it is of another kind.
+ * @throws DecodeError
+ */
 export function decodeTreeReport(notice: Uint8Array): TreeReport | null {
   if (notice[0] !== NOTICE.treeCounts || notice.length > NOTICE_BYTES_MAX) return null
   const reader = new ByteReader(notice, 1)
