@@ -1,4 +1,7 @@
-/** `rules …`, which works on every kind of rule, and the commands of this feature's own kinds. */
+/**
+ * Defines `rules …`, which works on every kind of rule, and the commands of this feature's own
+ * kinds.
+ */
 
 import { InvalidArgumentError } from 'commander'
 import { z } from 'zod'
@@ -146,7 +149,7 @@ function parseField(word: string, earlier: object = {}): object {
 
 interface MaintenanceOptions extends CommonOptions {
   readonly except?: readonly string[]
-  /** ms */
+  /** The value of `Retry-After`, in ms. */
   readonly retryAfter?: number
 }
 
@@ -171,7 +174,10 @@ function addMaintenanceCommands(program: Command): void {
   addRemoveListShow(parent, kind, 'shop.example').alias('off').description('open sites again')
 }
 
-/** The results of health checks and the registered servers are listed like rules, but no file brings them back. */
+/**
+ * Whether a listed rule can be imported. Expired rules cannot, nor can health results and
+ * registered backends, although they are listed like rules.
+ */
 function isCurrent({ kind, rule }: RuleChange): boolean {
   if (kind === 'health' || kind === 'registered') return false
   return rule?.expires === undefined || Date.parse(rule.expires) > Date.now()
@@ -187,9 +193,12 @@ async function checkFile(context: Context, kinds: Kinds, file: string): Promise<
   printResult(context, { total }, `valid rules: ${total}`)
 }
 
-/** What `rules list --json` prints. Only the first three have an effect. */
+/** The fields that `rules list --json` prints. Only the first three have an effect on an import. */
 const LISTED_FIELDS = ['kind', 'id', 'rule', 'summary', 'hits', 'index']
-/** Ignoring one of these would activate a rule that the file has switched off. */
+/**
+ * These fields are refused, because ignoring one could activate a rule that the file has switched
+ * off.
+ */
 const SWITCHES = ['enabled', 'disabled', 'active']
 const listedRule = z.object(ruleChange.pick({ kind: true, id: true, rule: true }).shape)
 

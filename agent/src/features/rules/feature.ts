@@ -11,7 +11,10 @@ import { type Knowledge, RuleFiller } from './filler.ts'
 import { labelFirstNode } from './first-labels.ts'
 import { ruleRoutes } from './routes.ts'
 
-/** A node that has not caught up after this time gives an nginx without any rules those from its own disk. */
+/**
+ * A node that has not caught up after this time uses the rules on its own disk, if its nginx has
+ * none at all.
+ */
 const CATCH_UP_MS = 5_000
 const POLL_MS = 25
 const MEND_MARKERS_MS = 5_000

@@ -28,7 +28,7 @@ import {
 
 export interface RuleFillerOptions {
   readonly socket: string
-  /** Rows are sent in this order. */
+  /** The kinds, in the order in which their rows are sent. */
   readonly kinds: readonly RuleKind[]
   /** Called after each response of nginx, with the size of its zone in bytes. */
   readonly onZone: (zone: { readonly capacity: number; readonly free: number }) => void
@@ -36,11 +36,14 @@ export interface RuleFillerOptions {
   readonly logger: Logger
 }
 
-/** How far the rows can be trusted. `stored`: from this node's disk, so nginx may have newer ones. */
+/**
+ * How far the rows can be trusted. `stored` means that they are from this node's disk, so nginx may
+ * have newer ones.
+ */
 export type Knowledge = 'none' | 'stored' | 'current'
 
 type Post = (request: RulesRequest) => Promise<RulesResponse>
-/** By name; null deletes. */
+/** The changed rows by name. Null deletes a row. */
 type Changes = Map<string, string | null>
 
 /** Rows that still have their texts from before an epoch. */
@@ -52,16 +55,16 @@ interface Unsettled {
 
 /** Lists the kinds that have a head row. Without this row nginx knows nothing. */
 const KINDS_ROW = '#'
-/** compiled/ways.ts describes it. */
+/** compiled/ways.ts describes this row. */
 const VERSIONS_ROW = '#versions'
 const TIMEOUT_MS = 5_000
-/** Time until rows that did not fit are tried again. */
+/** The time until rows that did not fit are tried again. */
 const FULL_RETRY_MS = 10_000
-/** So long after a change, a request that began before it still sees the old rules. */
+/** For this long after a change, a request that began before it still sees the old rules. */
 const SETTLE_MS = 3_000
-/** A change of so few rows may take the room that imports leave. */
+/** A change of at most this many rows may use the room that imports leave free. */
 const URGENT_ROWS_MAX = 200
-/** Compared with reading a row from the database. */
+/** The work for one row, relative to reading a row from the database. */
 const ROW_COST = 0.05
 
 export class RuleFiller {
@@ -69,26 +72,29 @@ export class RuleFiller {
   readonly #filler: MemoryFiller<RulesRequest>
   readonly #steps: readonly StepHead[]
   readonly #rows = new Map<string, string>()
-  /** At every moment these lead to `#rows` as a whole, never to a part of a change. */
+  /**
+   * The changes that nginx has yet to get. Sending all of them always yields `#rows`, never a part
+   * of a change.
+   */
   #unsent: Changes = new Map()
-  /** Without versions, all kinds are dynamic. */
+  /** The text of `#versions`. Without versions, nginx treats all kinds as dynamic. */
   #versions = ' ||'
   #sentVersions: string | null = null
   #unsettled: Unsettled[] = []
   readonly #withoutRoom = new Set<string>()
   #knowledge: Knowledge = 'none'
-  /** null: nginx's rows are unknown */
+  /** The watermark that nginx has, or null if nginx's rows are unknown. */
   #watermark: string | null = null
   #status: RulesInNginx = {
     state: 'copying',
     detail: 'the agent has not caught up with its cluster',
   }
   #retryAt = 0
-  /** log index of the last change whose own rows have all fitted */
+  /** The log index of the last change whose own rows have all fitted. */
   #fitted = 0
-  /** log index of `#rows` */
+  /** The log index of `#rows`. */
   #index = 0
-  /** Log index of the rules that nginx has; null: it has none, or lacks some. */
+  /** The log index of the rules that nginx has, or null if it has none or lacks some. */
   inForce: number | null = null
 
   constructor(options: RuleFillerOptions) {
@@ -112,7 +118,7 @@ export class RuleFiller {
     return this.#status.state === 'full' ? { ...this.#status, fitted: this.#fitted } : this.#status
   }
 
-  /** @param rows null deletes */
+  /** @param rows the changed rows; null deletes a row */
   update(rows: ReadonlyMap<string, string | null>, index: number): void {
     this.#index = index
     for (const [name, text] of rows) this.#setRow(name, text)
@@ -151,7 +157,7 @@ export class RuleFiller {
     if (text === (this.#rows.get(name) ?? null)) return
     if (text === null) this.#rows.delete(name)
     else this.#rows.set(name, text)
-    // The first batches are a whole copy anyway.
+    // Nothing is tracked before the first round, which copies all rows anyway.
     if (this.#knowledge !== 'none') this.#unsent.set(name, text)
   }
 
@@ -180,7 +186,7 @@ export class RuleFiller {
     const remedy = 'remove rules, or render with a larger --edge-reads'
     if (missing === 0) this.#setStatus('following', '')
     else this.#setStatus('full', `${missing} rows do not fit into nginx's memory: ${remedy}`)
-    // One batch in each round, so that no change waits for more.
+    // Only one batch is settled in each round, so that no change waits longer than that.
     if ((this.#unsettled[0]?.dueAt ?? Infinity) <= clock.now()) await this.#settleBatch(post)
     const dueAt = Math.min(
       this.#unsettled[0]?.dueAt ?? Infinity,
@@ -189,7 +195,10 @@ export class RuleFiller {
     return dueAt === Infinity ? null : Math.max(0, dueAt - clock.now())
   }
 
-  /** Marks all rows of both sides as unsent. False if nginx has rules that may be newer than those of this node. */
+  /**
+   * Marks all rows of both sides as unsent. Returns false if nginx has rules that may be newer than
+   * those of this node.
+   */
   async #beginCopy(post: Post, watermark: string): Promise<boolean> {
     const { names, isCompiled } = await post({ list: true })
     if (this.#knowledge === 'stored' && (isCompiled || names.includes(KINDS_ROW))) return false
@@ -262,8 +271,9 @@ export class RuleFiller {
   }
 
   /**
-   * Rows come before heads, then deletions, so that no head refers to a row that is not there: an older script shows each row
-   * at once. The rows that make requests read an empty memory come last.
+   * Orders the updates: rows, then heads, then deletions. So no head refers to a missing row, even
+   * with an older script that applies each row at once. The rows that make requests read an empty
+   * memory come last.
    */
   *#inOrder(changes: Changes): Work<RowUpdate[]> {
     const kinds = this.#options.kinds.map(({ name }) => name)

@@ -1,4 +1,7 @@
-/** The labels that `init --label` and `join --label` give a new node. From then on they are rules like any other. */
+/**
+ * Stores the labels that `init --label` and `join --label` give a new node. From then on they are
+ * rules like any other.
+ */
 
 import { writeLabels } from '../../changes/labels.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
@@ -10,13 +13,17 @@ import { restoredIndex } from '../../platform/restored.ts'
 import type { Agent } from '../feature.ts'
 
 /**
- * By node: it has got the labels of its setting. So labels that were removed since do not come back at a restart. The value is
- * the cluster's `restoredIndex`, or `true` from release 1.2.0. It only makes a restored cluster's record differ from the backup's.
+ * Records which nodes have received the labels of their setting, so that labels that were removed
+ * since do not come back at a restart. The value is the cluster's `restoredIndex`, or `true` from
+ * release 1.2.0. It only makes a restored cluster's record differ from the backup's.
  */
 const LABELLED = new Records<number | true>('labelled/')
 const RETRY_MS = 100
 
-/** `init` may end before the agent runs, so it leaves the labels in a setting. */
+/**
+ * Writes the first node's labels. `init` leaves them in a setting, because it may end before the
+ * agent runs.
+ */
 export function labelFirstNode({ config, node, clock }: Agent, book: RuleBook): Cancel {
   const { nodeId, rules } = config
   const labels = rules.firstLabels

@@ -1,4 +1,4 @@
-/** Where a listing of rules gets their hits from. */
+/** Provides the hits for a listing of rules. */
 
 import type { HitsOf, RuleBook } from '../../changes/rule-book.ts'
 import { forwardToLeader } from '../../http/leader-forwarding.ts'
@@ -6,7 +6,10 @@ import type { Request } from '../../http/route.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import type { RuleList } from '../../model/rules/api-types.ts'
 
-/** With edges this takes a question down the tree. An edge lets the leader ask; without the core it has only its own hits. */
+/**
+ * Returns the hits of all gateways, which takes a query down the tree of edges. An edge forwards
+ * the request to the leader; without a connection it has only its own hits.
+ */
 export async function hitsWithEdges(book: RuleBook, request: Request): Promise<HitsOf> {
   const { edge } = request.api.node.status()
   if (edge === undefined) {

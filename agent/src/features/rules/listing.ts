@@ -1,4 +1,4 @@
-/** One page of the rules, as `GET /v1/rules` shows it. */
+/** Builds one page of rules for `GET /v1/rules`. */
 import { z } from 'zod'
 import type { StoredRule } from '../../changes/active/rule-set.ts'
 import type { RuleRights } from '../../changes/plan/rights.ts'
@@ -27,9 +27,10 @@ type RuleQuery = z.output<typeof ruleQuery>
 type Stored = ReadonlyMap<string, StoredRule>
 
 /**
- * Sorted by kind and id.
- * @param reader null: all rules are shown
- * @throws BadRule if the query has an invalid kind or id, or names a rule that the reader may not see
+ * Lists the rules, sorted by kind and id.
+ * @param reader the reader's rights; null shows all rules
+ * @throws BadRule if the query has an invalid kind or id, or names a rule that the reader may not
+ * see
  */
 export async function listRules(
   book: RuleBook,
@@ -72,7 +73,10 @@ function isAsked({ name }: RuleKind, { kind, except }: RuleQuery): boolean {
   return (!kind || kind === name) && !except?.split(',').includes(name)
 }
 
-/** By the list of `sortedIds`, which is a new one after each change. The page asks every two seconds. */
+/**
+ * Caches the sorted ids, because the page asks every two seconds. The key is the list of
+ * `sortedIds`, which is replaced after each change.
+ */
 const inOrder = new WeakMap<readonly string[], readonly string[]>()
 
 function sorted(
@@ -121,7 +125,7 @@ function* readable(kind: RuleKind, stored: Stored, reader: RuleRights | null): W
   return some
 }
 
-/** Null: all rules of the kind match. */
+/** Returns the ids that match the query, or null if all rules of the kind match. */
 function* matchingIds(
   kind: RuleKind,
   stored: Stored,

@@ -42,7 +42,10 @@ export interface OrderedRule extends CommonFields {
   readonly httpOnly?: boolean | undefined
 }
 
-/** Release 1.1.0 stored a dotless host as `http://intranet/old`, for both schemes. A rule for HTTP alone has `httpOnly`. */
+/**
+ * Whether a pattern is in an old form. Release 1.1.0 stored a dotless host as
+ * `http://intranet/old`, for both schemes. A rule for HTTP alone has `httpOnly`.
+ */
 function isFormerSpelling({ scheme, host, port }: Pattern): boolean {
   return scheme === 'http' && port === '' && DOTLESS.test(host)
 }
@@ -53,12 +56,17 @@ export function patternOf(id: string, { httpOnly }: OrderedRule): Pattern {
   return isFormerSpelling(pattern) && !httpOnly ? { ...pattern, scheme: '' } : pattern
 }
 
-/** For a rule's summary, where its id is misleading. */
+/**
+ * Returns a note for a rule's summary if its id says `http://` but the rule also applies to HTTPS.
+ */
 export function schemeNote(rule: OrderedRule, id: string): string {
   return id.startsWith('http://') && patternOf(id, rule).scheme === '' ? ', for HTTPS too' : ''
 }
 
-/** A new rule comes last, unless the same pattern without scheme and port would hide it. A changed one keeps its place. */
+/**
+ * Gives a rule its `order`. A new rule comes last, unless the same pattern without scheme and port
+ * would hide it. A changed one keeps its place.
+ */
 export function withOrder<Rule extends OrderedRule>(
   { httpOnly, ...rule }: Rule,
   { id, old, serial, stored }: Completion<Rule>,
@@ -70,7 +78,7 @@ export function withOrder<Rule extends OrderedRule>(
   return { ...rule, order, ...(isHttpOnly && { httpOnly: true }) } as Rule
 }
 
-/** For `RuleKind.newParts`. */
+/** Implements `RuleKind.newParts` for rules with a pattern. */
 export function newPatternParts(rule: OrderedRule, id: string): NewPart[] {
   const { scheme, port } = patternOf(id, rule)
   const parts = newExpressionParts(rule, id)
@@ -79,7 +87,9 @@ export function newPatternParts(rule: OrderedRule, id: string): NewPart[] {
   return parts
 }
 
-/** Why nginx cannot run the expression of a rule; null if it can, or if there is none. */
+/**
+ * Returns why nginx cannot run a rule's regular expression, or null if it can or if there is none.
+ */
 export function expressionFault(pattern: Pattern, rule: OrderedRule): string | null {
   try {
     if (pattern.type === 'expression')
@@ -90,14 +100,14 @@ export function expressionFault(pattern: Pattern, rule: OrderedRule): string | n
   }
 }
 
-/** @param rule has passed `expressionFault` */
+/** @param rule a rule that has passed `expressionFault` */
 function hasSlowExpression(rule: OrderedRule, id: string): boolean {
   const pattern = parsePattern(id)
   if (pattern.type !== 'expression') return false
   return isSlow(programOf(pattern.text, comparisonOf(pattern, rule).ignoreCase))
 }
 
-/** For `RuleKind.warnings`. */
+/** Implements `RuleKind.warnings` for rules with a regular expression. */
 export function expressionWarnings(rule: OrderedRule, id: string): string[] {
   if (!hasSlowExpression(rule, id)) return []
   return [
@@ -105,14 +115,17 @@ export function expressionWarnings(rule: OrderedRule, id: string): string[] {
   ]
 }
 
-/** For `RuleKind.newParts`. An older agent leaves such a rule out, which is right for one that is off. */
+/**
+ * Implements `RuleKind.newParts` for a slow regular expression. A rule that is off is exempt: an
+ * older agent ignores it, which has the same effect.
+ */
 export function newExpressionParts(rule: OrderedRule, id: string): NewPart[] {
   return !rule.off && hasSlowExpression(rule, id)
     ? [{ since: '1.3', what: 'a regular expression that can backtrack heavily' }]
     : []
 }
 
-/** For `RuleKind.formerId`: 1.1.0 dropped the scheme of a URL. */
+/** Implements `RuleKind.formerId`. Release 1.1.0 dropped the scheme of a URL. */
 export function formerPatternId(id: string): string | null {
   const pattern = parsePattern(id)
   if (pattern.scheme === '' || pattern.host === '' || pattern.port !== '') return null
@@ -120,7 +133,7 @@ export function formerPatternId(id: string): string | null {
   return former === id ? null : former
 }
 
-/** The text of an exact pattern, with the key of its query. */
+/** Returns the text of an exact pattern, with its query normalized. */
 export function exactKey(text: string, isLoose: boolean): string {
   const start = text.indexOf('?') + 1
   return start === 0 ? text : text.slice(0, start) + queryKey(text.slice(start), isLoose)
@@ -138,7 +151,9 @@ const FLAGS: PatternFlags = {
   https: 128,
   port: 256,
 }
-/** A longer start is cut, which bounds the reads of a request. */
+/**
+ * Matches the part of a path that is indexed. Cutting a longer path bounds the reads for a request.
+ */
 const INDEXED_START = /^(?:\/[^/]{0,100}(?=\/)){0,8}\/[^/]{0,100}/
 
 /** The text by which a prefix or an expression is found. */
@@ -178,7 +193,10 @@ export function comparisonOf(
 export class PatternCompiler<Rule extends OrderedRule> implements Compiler<Rule> {
   readonly #kind: string
   readonly #actionOf: (rule: Rule) => unknown
-  /** By the name of their row. As its text, with one entry on each line, they need the least memory. */
+  /**
+   * The entries by the name of their row. They are kept as the row's text, one per line, which
+   * needs the least memory.
+   */
   readonly #entries = new Map<string, string>()
   readonly #lengths = new Map<string, Tally<number>>()
   readonly #head = Array.from({ length: 6 }, () => new Tally<number>())
@@ -240,7 +258,7 @@ export class PatternCompiler<Rule extends OrderedRule> implements Compiler<Rule>
     )
   }
 
-  /** Returns by how many entries the row has grown. */
+  /** Updates a row, and returns by how many entries it has grown. */
   #put(name: string, pattern: Pattern, rule: Rule | null): number {
     const before = this.#entries.get(name)?.split(',\n') ?? []
     const id = JSON.stringify(pattern.id)

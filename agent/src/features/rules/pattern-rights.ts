@@ -1,4 +1,7 @@
-/** For tokens with scopes: whose a rule with a pattern is, and with which others it competes. */
+/**
+ * Decides, for tokens with scopes, who owns a rule with a pattern and which other rules it
+ * overlaps.
+ */
 import type { RuleScope } from '../../model/rules/kind.ts'
 import { hostOf, parsePattern } from './pattern.ts'
 import { startOf } from './pattern-compiler.ts'
@@ -16,7 +19,7 @@ interface Reach {
   readonly isExact: boolean
 }
 
-/** By the rule, which is compared with many others. */
+/** Caches each rule's reach, because a rule is compared with many others. */
 const reaches = new WeakMap<object, Reach>()
 
 type Entry = readonly [id: string, rule: object]
@@ -32,7 +35,7 @@ function reachOf([id, rule]: Entry): Reach {
   return reach
 }
 
-/** False if no request matches both. */
+/** Whether a request may match both rules. */
 export function mayOverlap(one: Entry, other: Entry): boolean {
   const a = reachOf(one)
   const b = reachOf(other)

@@ -1,7 +1,10 @@
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import { parsePattern } from './pattern.ts'
 
-/** `RuleKind.covering` for a URL or path. Like every search it ignores case. The agent runs no expressions for it. */
+/**
+ * Implements `RuleKind.covering` for a URL or path. Like every search it ignores case. The agent
+ * runs no regular expressions for it.
+ */
 export function coveringPatterns(text: string): ((id: string) => boolean) | null {
   const sought = parsedOrNull(() => parsePattern(text))
   if (sought?.type !== 'exact') return null

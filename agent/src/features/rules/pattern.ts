@@ -1,5 +1,6 @@
 /**
- * The requests to which a redirect, header or purge applies. Each form may begin with a scheme, a host name and a port.
+ * Parses patterns, which select the requests to which a redirect, header or purge applies. Each
+ * form may begin with a scheme, a host name and a port.
  *
  *     /old   /page.php?id=7      exact
  *     /docs/*                    prefix; the rest is $1
@@ -12,20 +13,20 @@ import { checkExpression } from '../../model/expressions/expression.ts'
 import { parsedBy } from '../../model/rules/kind.ts'
 
 export interface Pattern {
-  /** empty: both */
+  /** The scheme, or empty for both. */
   readonly scheme: '' | 'http' | 'https'
-  /** empty: every host */
+  /** The host, or empty for every host. */
   readonly host: string
-  /** empty: every port */
+  /** The port, or empty for every port. */
   readonly port: string
   readonly type: 'exact' | 'prefix' | 'expression'
-  /** the percent-encoded path, or the expression */
+  /** The percent-encoded path, or the regular expression. */
   readonly text: string
-  /** of an expression with `~*` */
+  /** Whether the pattern is a regular expression with `~*`. */
   readonly ignoresCase: boolean
-  /** number of captures */
+  /** The number of captures. */
   readonly groups: number
-  /** the whole pattern in its one spelling */
+  /** The whole pattern in normalized form. */
   readonly id: string
 }
 
@@ -33,7 +34,10 @@ export const PATTERN = parsedBy(text => parsePattern(text).id).describe(
   '[host]/path, [host]/prefix* or [host]~expression; the host may have a scheme and a port',
 )
 
-/** The checks and the compiler ask for the same pattern one after the other. */
+/**
+ * The last result is cached, because the checks and the compiler parse the same pattern one after
+ * the other.
+ */
 let last: Pattern | null = null
 
 /** @throws Error */
@@ -42,12 +46,15 @@ export function parsePattern(given: string): Pattern {
   return last
 }
 
-/** Scheme, host, port, and the rest. */
+/** Captures the scheme, the host, the port, and the rest. */
 const PARTS = /^(?:(https?|\*):\/\/)?([^/~?]*?)(?::(\d+))?([/~?].*)?$/is
 /** A name without a dot could be a path that lacks its first slash, as in `blog/old`. */
 export const DOTLESS = /^(?!localhost$)[^.:]+$/
 
-/** As `parsePattern(id).host`, but fast enough for a pass over all rules. @param id in its one spelling */
+/**
+ * Like `parsePattern(id).host`, but fast enough for a pass over all rules. The id must be
+ * normalized.
+ */
 export function hostOf(id: string): string {
   return PARTS.exec(id)?.[2]?.replace('*', '') ?? ''
 }
@@ -80,7 +87,7 @@ function scopeOf(scheme: string, host: string, port: string): string {
   return DOTLESS.test(authority) ? `*://${authority}` : authority
 }
 
-/** `ending`: how the id spells it. */
+/** Parses the part after the host. `ending` is that part as the normalized id spells it. */
 function parseRest(rest: string): Pick<Pattern, 'type' | 'text'> & { ending: string } {
   if (rest.startsWith('~'))
     return { type: 'expression', text: rest.replace(/^~\*?/, ''), ending: rest }
@@ -138,8 +145,8 @@ export function decodePath(path: string): string {
 }
 
 /**
- * One spelling for all ways to escape a query. njs/src/rules/handlers/query-key.ts does the same.
- * @param isLoose for purges: the order of the parameters and empty values make no difference either
+ * Normalizes the escapes of a query. njs/src/rules/handlers/query-key.ts does the same.
+ * @param isLoose whether to also ignore empty values and the order of the parameters, as purges do
  */
 export function queryKey(query: string, isLoose: boolean): string {
   const key = query.replace(/%([\da-f]{2})?/gi, (whole, hex = '25') => {
@@ -158,7 +165,10 @@ export function queryKey(query: string, isLoose: boolean): string {
     .join('&')
 }
 
-/** Why a text with `$1` to `$9` does not fit the pattern; null if it does. */
+/**
+ * Returns an error message if the text uses a capture (`$1` to `$9`) that the pattern lacks, and
+ * otherwise null.
+ */
 export function captureFault({ groups }: Pattern, text: string): string | null {
   const missing = text.match(/\$\d/g)?.find(name => Number(name[1]) > groups)
   return missing === undefined ? null : `${missing} is used, but the pattern has no such capture`

@@ -19,7 +19,7 @@ const IN_TARGETS = anyOf(
   /\\\d|<[a-z]\w{0,100}>|\(\.[*+]\)/,
   /(?<=\/)\*+(?=$|[/?#])|\*$(?<!\?.{0,200})/,
 )
-/** No URL is meant to have these as text. */
+/** Matches texts that are surely placeholders, since no URL is meant to contain them. */
 const CERTAIN = /[$%]\{[^{}\s]{0,100}\}|\$[a-z_]\w*|:splat\b|\\\d|\(\.[*+]\)/i
 const IN_HEADERS = anyOf(...VARIABLES, /(?<=\/):[a-z_]\w*(?![\w:])/)
 const IN_PATHS = anyOf(
@@ -46,7 +46,10 @@ export function targetPlaceholder(target: string): string | null {
   return found === undefined ? null : inTarget(found)
 }
 
-/** A placeholder that is surely meant as one: by its syntax, or because the pattern has its counterpart. */
+/**
+ * Returns an error message for a placeholder that is surely meant as one, judging by its syntax or
+ * because the pattern has its counterpart.
+ */
 export function foreignCapture(target: string, pattern: string): string | null {
   const [certain] = CERTAIN.exec(target) ?? []
   if (certain !== undefined) return inTarget(certain)
@@ -69,7 +72,10 @@ export function headerPlaceholder({ headers }: Readonly<Record<string, unknown>>
   return null
 }
 
-/** @param pattern as it was typed; its one spelling no longer tells `%3A` from `:` */
+/**
+ * @param pattern the pattern as it was typed, since the normalized form no longer tells `%3A` from
+ * `:`
+ */
 export function patternPlaceholder(pattern: string): string | null {
   if (/^(?:https?:\/\/)?[^/]*~/i.test(pattern)) return null
   const [found] = IN_PATHS.exec(pattern.split('?', 1)[0] ?? '') ?? []

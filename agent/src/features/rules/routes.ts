@@ -1,4 +1,4 @@
-/** `/v1/rules`: the only way to read and change the rules that all gateways share. */
+/** Serves `/v1/rules`, the only way to read and change the rules that all gateways share. */
 
 import { z } from 'zod'
 import { Forbidden, type RuleRights } from '../../changes/plan/rights.ts'

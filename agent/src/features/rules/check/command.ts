@@ -1,4 +1,4 @@
-/** `rules check`, for the agent's gateway or for a saved output of `nginx -T`. */
+/** Implements `rules check`, for the agent's gateway or for a saved output of `nginx -T`. */
 
 import { settledFindings } from '../../../changes/cli/findings.ts'
 import { faultLines } from '../../../changes/cli/import.ts'
@@ -57,7 +57,7 @@ export async function checkStored(context: Context): Promise<void> {
   )
 }
 
-/** Null: the agent is too old for this route. */
+/** Waits for the agent's own gateway. Returns null if the agent is too old for this route. */
 async function awaitOwnGateway(context: Context): Promise<Outcome | null> {
   const read = () => readWithoutMemory(context)
   const first = await read()

@@ -27,10 +27,10 @@ const LISTS = {
   allow: 'exempt addresses from the deny list, limits and maintenance',
 }
 const ADDRESSES = 'IPv4 or IPv6, alone or as a network in CIDR notation'
-/** Each is a search of the whole list. */
+/** Only this many addresses are explained, because each needs a search of the whole list. */
 const EXPLAINED_MAX = 5
 
-/** `deny` and `allow`, each with `add`, `import`, `remove`, `list`, `show` */
+/** Adds `deny` and `allow`, each with `add`, `import`, `remove`, `list` and `show`. */
 export function addAddressCommands(program: Command): void {
   for (const [kind, description] of Object.entries(LISTS) as [List, string][]) {
     const parent = program.command(kind).description(description)
@@ -127,7 +127,10 @@ async function isForeignBan(
   return rights.owns(DENY, id, rule) && !rights.owns(DENY, id, old)
 }
 
-/** Also says which wider networks still have the addresses, since the operator wants them off the list. */
+/**
+ * Removes addresses, and says which wider networks still cover them, since the operator wants them
+ * off the list.
+ */
 async function removeAddresses(context: Context, kind: List, ids: string[]): Promise<void> {
   const removed = ids.flatMap(id => parsedOrNull(() => formatNetwork(parseNetwork(id))) ?? [])
   const explain = (): Promise<void> =>

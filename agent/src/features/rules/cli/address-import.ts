@@ -1,4 +1,4 @@
-/** `deny import` and `allow import`. */
+/** Implements `deny import` and `allow import`. */
 
 import { readList } from '../../../changes/cli/address-files/input.ts'
 import type { List } from '../../../changes/cli/address-files/meaning.ts'
@@ -22,10 +22,13 @@ export type AddressImportOptions = ImportOptions &
   ListOptions &
   InternalOptions & { readonly everyone?: boolean }
 
-/** All public addresses of IPv6 are in the second. */
+/** The whole internet in each family. All public IPv6 addresses are in 2000::/3. */
 const INTERNET = { IPv4: '0.0.0.0/0', IPv6: '2000::/3' }
 
-/** The ends that two listings give for one ban differ by the time that each took to get here. */
+/**
+ * The tolerance for a ban's expiry time. Two listings of the same ban differ by the time that each
+ * took to get here.
+ */
 const DRIFT_MS = { min: 2_000, max: 300_000, ofRemaining: 0.05 }
 
 export async function importList(
@@ -56,8 +59,9 @@ export async function importList(
 }
 
 /**
- * A token with scopes leaves the bans of other sources as they are. The next import adds such an address once its ban has ended.
- * @param skipsAll also what else the token may not ban
+ * A token with scopes leaves the bans of other sources as they are. The next import adds such an
+ * address once its ban has ended.
+ * @param skipsAll whether to also skip networks that are too large for the token to ban
  */
 async function withoutForeign(
   context: Context,
@@ -87,7 +91,10 @@ export function foreignNote(id: string, { source, expires }: RuleFields): string
   return `${id} has a ban of ${owner}${expires ? ` until ${expires}` : ''}, which this token may not replace`
 }
 
-/** Such a list would switch off all bans and limits, and open what only allowed addresses may see. */
+/**
+ * Warns if an allow list covers half of the internet. Such a list would switch off all bans and
+ * limits, and open what only allowed addresses may see.
+ */
 function wideFamilies(rules: Rules, { everyone, countOnly }: AddressImportOptions): string[] {
   const networks = everyone || countOnly ? [] : [...rules.keys()].map(id => parseNetwork(id))
   return Object.entries(INTERNET).flatMap(([family, whole]) => {
@@ -105,8 +112,9 @@ function outlasts(rule: RuleFields, other: RuleFields): boolean {
 }
 
 /**
- * A ban of ten minutes by fail2ban must not replace the operator's ban for ever, nor may a count-only list, or a list for one
- * group. A limited rule gives way, since the new one would otherwise not be active.
+ * Whether a new entry may replace a stored one. A ten-minute ban by fail2ban must not replace the
+ * operator's permanent ban, nor may a count-only entry or an entry for one group. A stored rule for
+ * another group is replaced, since the new one would otherwise not be active.
  */
 export function mayReplace(rule: RuleFields, old: RuleFields | undefined): boolean {
   if (old === undefined) return true
@@ -127,7 +135,10 @@ function withoutWeaker(rules: Rules, existing: readonly ListedRule[], mayDrift: 
   return kept
 }
 
-/** A list that gives the time left names a slightly different end on each import, which would rewrite every rule. */
+/**
+ * Keeps the stored expiry time if the new one is nearly the same. A list that gives the time left
+ * names a slightly different end on each import, which would rewrite every rule.
+ */
 function withStoredEnd(rule: RuleFields, old: RuleFields | undefined): RuleFields {
   if (rule.expires === undefined || old?.expires === undefined) return rule
   const endMs = Date.parse(old.expires)

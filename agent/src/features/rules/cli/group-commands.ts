@@ -1,4 +1,4 @@
-/** `raft-nginx gateway` and `raft-nginx group`: see model/rules/groups.ts. */
+/** Defines `raft-nginx gateway` and `raft-nginx group` (see model/rules/groups.ts). */
 
 import { readRule, removeRules, updateRules } from '../../../changes/cli/changes.ts'
 import { listRules } from '../../../changes/cli/list-rules.ts'
@@ -30,13 +30,13 @@ interface LabelOptions {
 interface Fleet {
   readonly members: readonly string[]
   readonly edges: ReadonlySet<string>
-  /** by node; also of nodes that are no members */
+  /** The labels by node, including nodes that are not members. */
   readonly labels: ReadonlyMap<string, Labels>
-  /** by group */
+  /** The selector of each group. */
   readonly selectors: ReadonlyMap<string, Labels>
 }
 
-/** In one line. `--json` has all. */
+/** The maximum number of names on one line. `--json` has all of them. */
 const NAMES_MAX = 20
 
 export function addGroupCommands(program: Command): void {
@@ -101,7 +101,10 @@ async function readFleet(context: Context): Promise<Fleet> {
   }
 }
 
-/** An older agent has none, and a token with scopes may not list them. */
+/**
+ * Returns the edges' names, or none if the agent is too old for edges or the token may not list
+ * them.
+ */
 async function readEdges({ client }: Context): Promise<string[]> {
   const { edges } = await client.get<{ edges: { name: string }[] }>('/v1/edges').catch(error => {
     if (error instanceof CommandError && [403, 404].includes(error.status ?? 0))
@@ -119,7 +122,7 @@ function gatewaysWith({ members, edges, labels }: Fleet, select: Labels | undefi
   return [...members, ...edges].filter(id => select && selects(select, labels.get(id) ?? {}))
 }
 
-/** Such as `a, b (no longer c)`. */
+/** Returns a text such as `a, b (no longer c)`. */
 function movesText(before: readonly string[], after: readonly string[]): string {
   const kept = new Set(after)
   const lost = before.filter(name => !kept.has(name))

@@ -20,7 +20,10 @@ import type { ListedRule } from '../../../model/rules/api-types.ts'
 export interface InternalOptions {
   readonly skipInternal?: boolean
   readonly allowInternal?: boolean
-  /** The list is CrowdSec's: an entry that would refuse it is left out instead. */
+  /**
+   * Whether the list is CrowdSec's. An entry that would make the import fail is then left out
+   * instead.
+   */
   readonly isFeed?: boolean
 }
 
@@ -33,12 +36,15 @@ interface Internal {
 interface Covering {
   readonly id: string
   readonly line: string
-  /** One private address that is none of ours may well be an attacker in the house. */
+  /**
+   * Whether the entry needs confirming. A single private address that is not ours does not, since
+   * it may well be an attacker on the inside.
+   */
   readonly isGrave: boolean
   readonly locksOutGateway: boolean
 }
 
-/** RFC 6890 */
+/** The private, loopback and link-local ranges (RFC 6890). */
 const RANGES: readonly Internal[] = Object.entries({
   '10.0.0.0/8': 'private',
   '172.16.0.0/12': 'private',
@@ -56,9 +62,9 @@ const LOOKUP_MS = 2_000
 const ANCESTORS_MAX = 8
 
 /**
- * The rules that may be imported. An entry that covers a gateway is refused; other internal networks give warnings. What the list
- * already denies, and count-only rules, give a warning only.
- * @param existing null: the agent is not asked, so no gateway is known
+ * Returns the rules that may be imported. An entry that covers a gateway is refused; other internal
+ * networks give warnings. What the list already denies, and count-only rules, give a warning only.
+ * @param existing null if the agent is not asked, in which case no gateway is known
  */
 export async function withoutInternal(
   context: Context,
@@ -71,7 +77,7 @@ export async function withoutInternal(
     existing === null
       ? [[], []]
       : await Promise.all([memberAddresses(context), listRules(context, { kind: 'allow' })])
-  // An exemption that ends leaves the ban.
+  // Only permanent exemptions count, because the ban would remain when a temporary one ends.
   const exempt = allowed.filter(listed => isActive(listed) && listed.rule.expires === undefined)
   const found = coverings(rules.keys(), [...members, ...ownAddresses(context, members)], exempt)
   const grave = found.filter(({ isGrave }) => isGrave)
@@ -95,7 +101,10 @@ export async function withoutInternal(
   return rules
 }
 
-/** For addresses that the operator has typed. It asks no agent and refuses nothing, since a ban may be urgent. */
+/**
+ * Warns about internal addresses that the operator has typed. It asks no agent and refuses nothing,
+ * since a ban may be urgent.
+ */
 export function warnOfInternal(context: Context, ids: readonly string[]): void {
   const valid = ids.filter(id => parsedOrNull(() => parseNetwork(id)))
   const found = coverings(valid, ownAddresses(context), [])
@@ -143,7 +152,10 @@ function internalsOf(addresses: readonly (string | undefined)[], name: string): 
   })
 }
 
-/** If this host has the address of a member, all its addresses are a gateway's. */
+/**
+ * Returns the addresses of this host and of the operator's SSH client. If this host has the address
+ * of a member, all its addresses are a gateway's.
+ */
 function ownAddresses({ env }: Context, members: readonly Internal[] = []): Internal[] {
   const { SSH_CONNECTION, SSH_CLIENT, SUDO_USER } = env
   const login = SSH_CONNECTION ?? SSH_CLIENT ?? (SUDO_USER === undefined ? '' : loginBeforeSudo())
@@ -157,7 +169,10 @@ function ownAddresses({ env }: Context, members: readonly Internal[] = []): Inte
   return [...internalsOf([client], 'your SSH client'), ...own.map(one => ({ ...one, isGateway }))]
 }
 
-/** sudo drops the variable, but the shell that has started it still has it. */
+/**
+ * Finds `SSH_CONNECTION` in a parent process. sudo drops the variable, but the shell that started
+ * sudo still has it.
+ */
 function loginBeforeSudo(): string {
   const read = (file: string) => parsedOrNull(() => readFileSync(file, 'latin1')) ?? ''
   for (let pid = process.ppid, depth = 0; pid > 1 && depth < ANCESTORS_MAX; depth++) {
@@ -186,7 +201,7 @@ async function memberAddresses({ client }: Context): Promise<Internal[]> {
   return (await Promise.all(each)).flat().map(one => ({ ...one, isGateway: true }))
 }
 
-/** None if the name cannot be resolved in time. */
+/** Resolves a host name. Returns no addresses if that fails or takes too long. */
 async function addressesOf(host: string): Promise<string[]> {
   const late = new Promise<[]>(resolve => setTimeout(resolve, LOOKUP_MS, []).unref())
   const found = lookup(host.replace(/^\[|\]$/g, ''), { all: true }).catch(() => [])

@@ -1,4 +1,4 @@
-/** `redirect`, `header` and `purge`: the rules that apply to a pattern of URLs. */
+/** Defines `redirect`, `header` and `purge`, whose rules apply to a pattern of URLs. */
 
 import { Option } from 'commander'
 import { changeRules, setRules } from '../../../changes/cli/changes.ts'
@@ -49,7 +49,10 @@ export function addPatternCommands(program: Command): void {
   addPurgeCommands(program.command('purge'))
 }
 
-/** `add`, `set` and `show` are no commands here: released scripts use them as host names, like any word but `list` and `remove`. */
+/**
+ * `add`, `set` and `show` are not subcommands of `purge`: released scripts use them as host names,
+ * like any word but `list` and `remove`.
+ */
 function addPurgeCommands(parent: Command): void {
   withCommonOptions(parent)
     .description("make every gateway's cache fetch pages again")
@@ -182,7 +185,10 @@ function withOptions(
   return { id: withHost(id, host), rule: { ...Object.fromEntries(given), ...rule } }
 }
 
-/** A pattern for one scheme may have `*` for its host. A scheme in `host` does not replace it. */
+/**
+ * Puts `--host` into a pattern that has no host, or has `*` after a scheme. The pattern's scheme
+ * wins over one in `host`.
+ */
 function withHost(pattern: string, host: string): string {
   if (/^[/~]/.test(pattern)) return host + pattern
   const name = host.replace(/^(?:https?|\*):\/\//i, '') || '*'
@@ -233,7 +239,10 @@ async function importPatterns(
   return importRules(context, { ...importer, arrange }, completed, options)
 }
 
-/** The stored redirects whose rows are disabled now. Those of the file's own source are removed instead. */
+/**
+ * Switches off the stored redirects whose rows are now disabled. Rules of the file's own source are
+ * removed instead.
+ */
 function switchedOff(
   disabled: readonly Entry[],
   stored: readonly ListedRule[],
@@ -249,7 +258,10 @@ function switchedOff(
     .map(({ id, rule }) => [id, { ...rule, off: true }])
 }
 
-/** A file that is imported again keeps its place among the other rules. A new one comes last. */
+/**
+ * Returns the `order` of the file's first rule. A file that is imported again keeps its place among
+ * the other rules. A new one comes last.
+ */
 function firstOrder(rules: Rules, existing: readonly ListedRule[]): number {
   const orders = (some: readonly ListedRule[]) => some.map(({ rule: { order } }) => Number(order))
   const end = orders(existing).reduce(

@@ -17,12 +17,12 @@ import { bind, readCsv } from '../pattern-formats/sheet.ts'
 import { headerPlaceholder, patternPlaceholder, targetPlaceholder } from '../placeholders.ts'
 
 export interface PatternFile {
-  /** in the order in which they are tried */
+  /** The entries in the order in which they are tried. */
   readonly entries: readonly Entry[]
-  /** the rows that the file has switched off */
+  /** The rows that the file has switched off. */
   readonly disabled: readonly Entry[]
   readonly notes: readonly string[]
-  /** about the file as a whole */
+  /** Warnings about the file as a whole. */
   readonly warnings: readonly string[]
 }
 
@@ -49,7 +49,10 @@ function spelling(pattern: string): string {
   }
 }
 
-/** The redirects as the tool tries them. `hidden` are the places of those that it never reaches. */
+/**
+ * Sorts the redirects as the source tool tries them. `hidden` has the positions of those that the
+ * tool never reaches.
+ */
 function inOrder(lines: readonly Line[], { tool, firstWins }: Reading) {
   const ranked = lines
     .flatMap(({ place, redirects }, row) =>
@@ -75,7 +78,10 @@ function inOrder(lines: readonly Line[], { tool, firstWins }: Reading) {
   return { applied, hidden }
 }
 
-/** Another tool would have replaced a placeholder. In our own formats it may be text. */
+/**
+ * Reports a placeholder in a redirect. It is an error if another tool would have replaced it, and
+ * only a warning in our own formats, where it may be text.
+ */
 function placeholderIn({ from, to }: Redirect, tool: string | undefined): Partial<Entry> {
   if (tool === undefined) return { warning: patternPlaceholder(from) ?? undefined }
   return { fault: patternPlaceholder(from) ?? targetPlaceholder(to) ?? undefined }
@@ -140,11 +146,11 @@ const HEADER_COLUMNS = {
 }
 
 interface HeaderOptions extends FileOptions {
-  /** that of the header, if the file has only values */
+  /** The header's name, if the file has only values. */
   readonly name?: string
 }
 
-/** One entry for each header. */
+/** Reads a file of headers, with one entry for each header. */
 export async function readHeaders(
   text: string,
   { name, ignoreColumn = [] }: HeaderOptions,

@@ -1,4 +1,7 @@
-/** An address list in the static configuration: a `geo`. njs/src/rules/addresses.ts reads its value. */
+/**
+ * Renders an address list as a `geo` block of the static configuration. njs/src/rules/addresses.ts
+ * reads its value.
+ */
 
 import { block, rows } from '../../../compiler/output/directives.ts'
 import { variable } from '../../../compiler/output/values.ts'
@@ -6,7 +9,7 @@ import { formatNetwork, type Network, parseNetwork, widen } from '../../../model
 import type { CommonFields } from '../../../model/rules/api-types.ts'
 import type { NativePart } from '../../../model/rules/compiled.ts'
 
-/** `geo` takes the client of a unix socket for this address. */
+/** `geo` uses this address for a client that connects over a unix socket. */
 const NO_ADDRESS = '255.255.255.255'
 
 /**
@@ -37,13 +40,16 @@ export function nativeAddresses(
   }
 }
 
-/** The lengths of all prefixes, the longest first. */
+/** Returns the distinct prefix lengths, the longest first. */
 function lengthsOf(rules: ReadonlyMap<string, CommonFields>): number[] {
   const bitsOf = (id: string): number => Number(id.split('/')[1] ?? (id.includes(':') ? 128 : 32))
   return [...new Set(Array.from(rules.keys(), bitsOf))].sort((a, b) => b - a)
 }
 
-/** As with dynamic rules: for each byte of the prefix one rule, up to the first that is active. */
+/**
+ * Returns the rules that get a hit for a network. As with dynamic rules, there is one for each byte
+ * of the prefix, up to the first active rule.
+ */
 function hitsIn(
   { bytes, bits }: Network,
   rules: ReadonlyMap<string, CommonFields>,

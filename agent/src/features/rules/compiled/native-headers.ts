@@ -1,9 +1,11 @@
 /**
- * Headers in the static configuration. A few plain rules become `add_header` lines at http level, where they hide none of the operator's.
+ * Renders header rules into the static configuration. A few plain rules become `add_header` lines
+ * at http level, where they hide none of the operator's.
  *
- * Their hosts and paths divide all requests into cells, in each of which the same rules match. `$raft_cell` has the number
- * of the cell, and each header has its value by that number. njs sets the same headers from `$raft_fixed` if it must count
- * their hits, or if the server does not inherit those lines. It also applies all other rules.
+ * Their hosts and paths divide all requests into cells, in each of which the same rules match.
+ * `$raft_cell` has the number of the cell, and each header has its value by that number. njs sets
+ * the same headers from `$raft_fixed` if it must count their hits, or if the server does not
+ * inherit those lines. It also applies all other rules.
  */
 
 import {
@@ -39,14 +41,14 @@ interface Plain extends Pattern {
   readonly rule: Rule
 }
 
-/** A request compares itself with each cell. */
+/** The number of cells is limited, because each request is compared with every cell. */
 const CELLS_MAX = 24
-/** Each is a variable. */
+/** The number of header names is limited, because each needs an nginx variable. */
 const NAMES_MAX = 12
 const CANDIDATES_MAX = 64
 const ID_BYTES_MAX = 200
 const ADDRESSES_PER_SERVER = 200
-/** Sites include it beside their own `add_header` lines. */
+/** Sites include this file beside their own `add_header` lines. */
 const FOR_SITES = 'plain-headers.conf'
 
 export function nativeHeaders({ rules, surroundings }: NativeInput<Rule>): NativePart {
@@ -102,7 +104,7 @@ export function nativeHeaders({ rules, surroundings }: NativeInput<Rule>): Nativ
   return { triggers, http, look, lookOfMost, ofSites, files: [[FOR_SITES, added]] }
 }
 
-/** The rules with the widest patterns, as many as fit. */
+/** Picks the rules that become `add_header` lines: as many as fit, the widest patterns first. */
 function plainRules(rules: ReadonlyMap<string, Rule>, { needsCaptures }: Surroundings): Plain[] {
   const candidates = [...rules]
     .filter(([id, rule]) => isPlain(id, rule) && (id === '/*' || !needsCaptures))
@@ -139,7 +141,10 @@ function namesOf(plain: readonly Plain[]): string[] {
 
 type Cell = Pick<Pattern, 'host' | 'type' | 'text'>
 
-/** The first cell that has a request is its own: named hosts come first, and among theirs the narrowest paths. */
+/**
+ * Returns the cells in matching order. A request belongs to the first that matches, so named hosts
+ * come first, and within a host the narrowest paths.
+ */
 function cellsOf(plain: readonly Plain[]): Cell[] {
   const hosts = [...new Set(plain.map(({ host }) => host))].sort().reverse()
   return hosts.flatMap(host => {
@@ -151,7 +156,10 @@ function cellsOf(plain: readonly Plain[]): Cell[] {
   })
 }
 
-/** As njs/src/rules/handlers/header-patterns.ts does it: for each name, the first rule wins. */
+/**
+ * Returns the headers of a cell. For each name the first rule wins, as in
+ * njs/src/rules/handlers/header-patterns.ts.
+ */
 function fixedOf(plain: readonly Plain[], cell: Cell): FixedHeaders {
   const covers = ({ host, type, text }: Plain): boolean =>
     (host === '' || host === cell.host) &&
@@ -168,7 +176,10 @@ function isForAll(cells: readonly Cell[]): boolean {
   return cells.every(({ host, type, text }) => host === '' && type === 'prefix' && text === '/')
 }
 
-/** `$rn_c`: the cell; empty: none; 0: the path has `//`, which njs merges. */
+/**
+ * Defines `$rn_c`, the number of the request's cell. It is empty if no cell matches, and 0 if the
+ * path has `//`, which njs merges.
+ */
 function cellMap(cells: readonly Cell[]): Directive {
   if (isForAll(cells)) return jsVar('rn_c', 1)
   const entries = cells.map(({ host, type, text }, at) => {
@@ -179,7 +190,7 @@ function cellMap(cells: readonly Cell[]): Directive {
   return map('$host$uri', 'rn_c', [VOLATILE, entry('~//', 0), ...entries])
 }
 
-/** `$rn_co`: `HEADER` in a server that may have `add_header` lines of its own. */
+/** Defines `$rn_co`, which is `HEADER` in a server that may have `add_header` lines of its own. */
 function ownServers(names: readonly string[]): Statements {
   if (names.length === 0 || names.includes('*')) {
     return [jsVar('rn_co', names.length === 0 ? '' : 'HEADER')]

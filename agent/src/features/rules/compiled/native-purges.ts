@@ -1,7 +1,8 @@
 /**
- * Purges in the static configuration. A site with a cache has a `map` of the purges that concern it, the newest first. Its value,
- * `$raft_purge`, is the cache generation and the id of the purge. Where it is empty, as in the operator's servers, a script
- * finds the generation (njs/src/rules/handlers/generation.ts).
+ * Renders purges into the static configuration. A site with a cache has a `map` of the purges that
+ * concern it, the newest first. Its value, `$raft_purge`, is the cache generation and the id of the
+ * purge. Where it is empty, as in the operator's servers, a script finds the generation
+ * (njs/src/rules/handlers/generation.ts).
  */
 import {
   comment,
@@ -37,19 +38,28 @@ interface Purge extends Trigger {
   readonly rule: Rule
 }
 
-/** A request compares itself with each line. Older purges share one, and their URLs run the script. */
+/**
+ * The number of lines is limited, because each request is compared with every line. Older purges
+ * share one line, and their URLs run the script.
+ */
 const LINES_MAX = 32
-/** Each is a variable. Further sites run the script. */
+/**
+ * The number of maps is limited, because each is an nginx variable. Further sites run the script.
+ */
 const MAPS_MAX = 200
 const ID_BYTES_MAX = 200
-/** A path with a query, or with bytes that are not UTF-8. */
+/** Matches a path with a query, or with bytes that are not UTF-8. */
 const NEEDS_SCRIPT = /\?|%EF%BF%BD/
 const NOT_PURGED = 'none'
 const ANY_HOST = '[^/]*'
 const BY_SCRIPT = verbatim('')
 const NOTE = comment('The newest purge of this URL is a part of the cache key.')
 
-/** @param rules without the tags. The script remembers the tags of each page, so with any of them it runs in all caches. */
+/**
+ * @param rules the purges of URLs
+ * @param hasTags whether any tag is purged. The script then runs in all caches, because it
+ * remembers each page's tags
+ */
 export function nativePurges(rules: ReadonlyMap<string, Rule>, hasTags: boolean): NativePart {
   const reach = new SiteReach(
     Array.from(rules, ([id, rule]): Purge => ({ ...patternTrigger(id, rule), id, rule })),
@@ -73,7 +83,8 @@ function needsOf(sites: readonly CompiledSite[], reach: SiteReach<Purge>): SiteN
     const content = JSON.stringify(lines)
     if (!maps.has(content) && maps.size < MAPS_MAX) {
       const name = `raft_purges${maps.size + 1}`
-      // nginx remembers it, so it is for the path that the visitor has asked for.
+      // nginx caches the map's value, so it stays the value for the path that the visitor asked
+      // for.
       maps.set(content, variable(name, [map('$host$uri', name, lines)]))
     }
     return maps.get(content) ?? BY_SCRIPT
@@ -96,7 +107,10 @@ function linesOf(purges: readonly Purge[]): Statements {
   ]
 }
 
-/** Those that only count come first, because the script counts their hits. */
+/**
+ * Sorts the newest purges first. Count-only purges come before all others, because the script
+ * counts their hits.
+ */
 function byPrecedence({ rule: a, id }: Purge, { rule: b, id: other }: Purge): number {
   const byCounting = Number(b.dryRun ?? false) - Number(a.dryRun ?? false)
   return byCounting || b.generation - a.generation || (id < other ? -1 : 1)
@@ -113,7 +127,7 @@ function lineOf(purge: Purge): Directive {
   return entry(`~^${ofHost}${literal(start)}${end}`, text(`${rule.generation}.0 ${id}`))
 }
 
-/** A text with which each path of the purge begins. */
+/** Returns a prefix that every path of the purge has. */
 function startOf({ path }: Purge): string {
   return path === undefined || path.type === 'part' ? '/' : (path.text.split('\ufffd')[0] ?? '/')
 }

@@ -1,4 +1,4 @@
-/** The requests that a redirect or header may match. */
+/** Describes the requests that a redirect or header rule may match. */
 
 import { literalPart, literalStart } from '../../../model/expressions/expression.ts'
 import type { PathTrigger, Trigger } from '../../../model/rules/compiled.ts'

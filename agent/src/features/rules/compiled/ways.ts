@@ -1,16 +1,20 @@
 /**
- * Tells nginx's workers which way their requests take.
+ * Tells nginx's workers whether their requests may use the static configuration, or need the
+ * dynamic rules.
  *
- * The row `#versions` in nginx's memory has the version of each kind, the marked workers, and the epoch of the rows
- * (njs/src/rules/rules-fill.ts): `deny=1f… pool=0 |811|812|17`. njs compares the versions with those of its worker's generation.
- * A marker saves a worker that question: it is a file with the worker's process id, in a directory that is named
- * after all versions. A change renames the directory before any row is sent.
+ * The row `#versions` in nginx's memory has the version of each kind, the marked workers, and the
+ * epoch of the rows (njs/src/rules/rules-fill.ts): `deny=1f… pool=0 |811|812|17`. njs compares the
+ * versions with those of its worker's generation. A marker saves a worker that question: it is a
+ * file with the worker's process id, in a directory that is named after all versions. A change
+ * renames the directory before any row is sent.
  *
- * Plain sites look for a directory with the bare process id, which is there at any load: the traffic log has their hits. They cache
- * the result until the next whole second, and for a file that would cost each of them a descriptor. In the operator's servers
- * only njs can count hits. So with few requests they get no markers, and with many they count a sample: a marker's name
- * ends in `$raft_sample`, and the sample is the requests that find none. A script that runs seldom finds the processor's
- * caches cold and costs as much as 15 requests, so a very busy gateway takes a thinner sample.
+ * Plain sites look for a directory with the bare process id, which is there at any load: the
+ * traffic log has their hits. They cache the result until the next whole second, and for a file
+ * that would cost each of them a descriptor. In the operator's servers only njs can count hits. So
+ * with few requests they get no markers, and with many they count a sample: a marker's name ends in
+ * `$raft_sample`, and the sample is the requests that find none. A script that runs seldom finds
+ * the processor's caches cold and costs as much as 15 requests, so a very busy gateway takes a
+ * thinner sample.
  */
 import {
   chmodSync,
@@ -28,9 +32,9 @@ import type { Workers } from '../../../model/rules/compiled.ts'
 import type { Clock } from '../../../os/clock.ts'
 
 export interface WaysOptions {
-  /** null: nginx cannot reach this agent */
+  /** The agent's socket, or null if nginx cannot reach this agent. */
   readonly agentSocket: string | null
-  /** requests a second; 0: hits are never exact */
+  /** Hits are counted exactly below this many requests a second. With 0 they are always sampled. */
   readonly exactHitsBelow: number
   /** Sets the row `#versions`. */
   readonly setRow: (text: string) => void
@@ -40,21 +44,30 @@ export interface WaysOptions {
   readonly logger: Logger
 }
 
-/** The time over which requests are counted. The longer one is for a sample. */
+/** The time over which requests are counted. The longer window is used while hits are sampled. */
 const QUIET_WINDOW_MS = 250
 const BUSY_WINDOW_MS = 3_000
-/** Samples that suffice to end the longer window early. */
+/** This many samples are enough to end the longer window early. */
 const SAMPLES_ENOUGH = 20
-/** A gateway keeps its level down to this share of the rate at which it began. */
+/**
+ * A gateway keeps its sampling level until its rate falls below this share of the level's
+ * threshold.
+ */
 const STAYS = 0.25
-/** requests a second */
+/** The thin sample starts at this many requests a second. */
 const THIN_FROM = 2_000
 /** A worker's clock lags by as long as one turn of its event loop. */
 const CLOCK_LAG_MS = 25
-/** The versions of the kinds that reach a plain site by a reload, whatever its marker says. */
+/**
+ * Matches the versions of the kinds that reach a plain site only by a reload, whatever its marker
+ * says.
+ */
 const BY_RELOAD = /\b(?:site|pool|registered|canary|health)=\w+/g
 
-/** From exact hits to the thin sample. `marked`: the values of `$raft_sample` that have a marker. */
+/**
+ * The sampling levels, from exact hits to the thin sample. `marked` lists the values of
+ * `$raft_sample` that have a marker.
+ */
 const LEVELS = [
   { weight: 1, marked: [] },
   { weight: 200, marked: [0] },
@@ -69,12 +82,15 @@ export class Ways {
   #hasSampledRules = false
   #level: Level = 0
   #window: { readonly since: number; requests: number }
-  /** of the markers; null: unknown, and an earlier agent may have left some */
+  /**
+   * The directory of the markers. While it is null, it is unknown, and an earlier agent may have
+   * left markers.
+   */
   #directory: string | null = null
   #hasFailed = false
   /** Until this time, sites may act on a marker that is gone. */
   #cachedUntil = 0
-  /** Until then, sites may lack the rules after this index. */
+  /** Until `until`, sites may not apply the rules after `index` yet. */
   #lag: { readonly until: number; readonly index: number | null } = { until: 0, index: null }
 
   constructor(options: WaysOptions) {
@@ -94,14 +110,17 @@ export class Ways {
       this.#lag = { until: this.#cachedUntil, index: this.inForce }
   }
 
-  /** The log index of the rules that every request meets; null: unknown. */
+  /** The log index of the rules that apply to every request, or null if it is unknown. */
   get inForce(): number | null {
     const { clock, inMemory } = this.#options
     const index = inMemory()
     return index !== null && clock.now() < this.#lag.until ? this.#lag.index : index
   }
 
-  /** Whether sites use the markers of these versions. @param versions null: those that an earlier agent has left */
+  /**
+   * Whether sites use the markers of these versions. @param versions null for the markers that an
+   * earlier agent has left
+   */
   #mayBeCached(versions: string | null): boolean {
     const { agentSocket } = this.#options
     if (agentSocket === null) return false
@@ -123,7 +142,7 @@ export class Ways {
     if (losesMarker && mayBeCached) this.#noteRemoval()
   }
 
-  /** Call after each collection of hits. */
+  /** Adjusts the sampling level to the request rate. Call it after each collection of hits. */
   countRequests(requests: number): void {
     const { clock, exactHitsBelow } = this.#options
     this.#window.requests += requests
@@ -148,7 +167,9 @@ export class Ways {
     return this.#level === 0 && needsNoExactHits ? 1 : this.#level
   }
 
-  /** Call it now and then. Restores markers that could not be written, or that somebody has deleted. */
+  /**
+   * Restores markers that could not be written, or that somebody has deleted. Call it regularly.
+   */
   mend(): void {
     this.#publish()
   }
@@ -179,7 +200,10 @@ export class Ways {
     setRow(`${isMismatch ? '' : this.#versions}${level === 2 ? ' thin' : ''} |${sampled}|`)
   }
 
-  /** The old directory goes first, which needs no free space. A marker that stays is never missing in between. */
+  /**
+   * Writes the markers. The old directory is renamed first, which needs no free disk space. A
+   * marker that stays is never missing in between.
+   */
   #mark(versions: string, names: readonly string[]): void {
     const { agentSocket } = this.#options
     if (agentSocket === null) return
@@ -190,7 +214,7 @@ export class Ways {
       if (names.length === 0) return
       for (const folder of [markersOf(agentSocket), directory]) {
         mkdirSync(folder)
-        // nginx's workers are another user, whom the agent's umask would keep out.
+        // nginx's workers run as another user, whom the agent's umask would keep out.
         chmodSync(folder, 0o711)
       }
     }
@@ -202,7 +226,8 @@ export class Ways {
       const isFile = name.includes('.')
       if (isFile) writeFileSync(join(directory, name), '')
       else mkdirSync(join(directory, name))
-      // With `open_file_cache` or `disable_symlinks`, nginx opens it.
+      // The marker must be readable, because nginx opens it with `open_file_cache` or
+      // `disable_symlinks`.
       chmodSync(join(directory, name), isFile ? 0o644 : 0o755)
     }
   }

@@ -1,4 +1,7 @@
-/** nginx compiles an expression anew for each request that begins like it. So very many of them give a warning. */
+/**
+ * Warns about very many regular expressions with the same literal start. nginx compiles each of
+ * them anew for every request with that start.
+ */
 import type { Work } from '../../../lib/work.ts'
 import type { Reviewer, RuleRefusal } from '../../../model/rules/kind.ts'
 import { parsePattern } from '../pattern.ts'
@@ -15,7 +18,7 @@ export class AlikeExpressions<Rule> implements Reviewer<Rule> {
   readonly #byStart = new Map<string, Set<string>>()
   readonly #next: Reviewer<Rule> | undefined
 
-  /** @param next may refuse the changes */
+  /** @param next a further reviewer, which may refuse the changes */
   constructor(next?: Reviewer<Rule>) {
     this.#next = next
   }

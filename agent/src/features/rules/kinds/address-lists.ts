@@ -76,7 +76,10 @@ class AddressCompiler implements Compiler<CommonFields> {
 
 const LETTERS = 'ABCDEFGHIJKLMNOP'
 
-/** The smallest network gets the hit, but a count-only rule never hides a rule that is active. */
+/**
+ * Builds a row. The smallest network gets the hit, but a count-only rule never hides a rule that is
+ * active.
+ */
 function rowOf(entries: readonly Entry[]): string {
   const cells = new Map<number, string>()
   const weakestFirst = [...entries].sort(
@@ -94,7 +97,7 @@ function covering(text: string): ((id: string) => boolean) | null {
   const sought = parsedOrNull(() => parseNetwork(text.trim().replace(/^\[(.*)\]$/, '$1'), true))
   if (sought === null) return null
   if (!isOneAddress(sought)) return id => overlaps(parseNetwork(id), sought)
-  // Far cheaper than parsing each id of a long list.
+  // Listing the enclosing networks is far cheaper than parsing each id of a long list.
   const around = Array.from({ length: sought.bits + 1 }, (_, bits) => widen(sought, bits))
   const ids = new Set(around.map(formatNetwork))
   return id => ids.has(id)

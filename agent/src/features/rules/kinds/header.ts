@@ -20,7 +20,7 @@ import { mayOverlap, SITE_OF_PATTERN } from '../pattern-rights.ts'
 import { coveringPatterns } from '../pattern-search.ts'
 import { headerPlaceholder } from '../placeholders.ts'
 
-/** A second one of these would corrupt the response. */
+/** A rule may not set these headers, because a duplicate would corrupt the response. */
 const OWN_HEADERS =
   /^(?:connection|content-(?:encoding|length|range|type)|date|etag|keep-alive|last-modified|location|server|trailer|transfer-encoding|upgrade)$/i
 const HEADERS_MAX = 32

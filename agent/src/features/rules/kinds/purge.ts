@@ -32,7 +32,10 @@ const schema = z.strictObject({
 })
 type Purge = z.output<typeof schema>
 
-/** A cache may have a page under any scheme and port, so a purge has neither. A site without a path means all its pages. */
+/**
+ * Normalizes the URL of a purge. A cache may have a page under any scheme and port, so a purge has
+ * neither. A site without a path means all its pages.
+ */
 function parseUrl(text: string): string {
   const site = /^(?:https?:\/\/)?([^/~?]*)$/i.exec(text)?.[1]
   // nginx compares all bytes that are not UTF-8 as one character.
@@ -40,7 +43,7 @@ function parseUrl(text: string): string {
     decodePath(escapes).includes('\ufffd') ? encodeURIComponent(decodePath(escapes)) : escapes
   const isExpression = /^(?:https?:\/\/)?[^/]*~/i.test(text)
   const url = isExpression ? text : text.replace(/(?<!\?.*)(?:%[89a-f][\da-f])+/gi, asCompared)
-  // Release 1.1.0 spelled a dotless host so.
+  // Release 1.1.0 stored a dotless host with `http:`.
   return widened(parsePattern(site === undefined ? url : `http://${site}/*`)).replace(
     /^\*:/,
     'http:',
@@ -82,7 +85,7 @@ export const PURGE: RuleKind<Purge> = {
   name: 'purge',
   id: parsedBy(parseScope).describe('a host name, a pattern as for redirects, or tag:NAME'),
   schema: schema.meta({ id: 'PurgeRule', description: 'Gives cached pages a new cache key.' }),
-  // All sites share the tags.
+  // No site owns a tag, because all sites share the tags.
   scope: {
     kind: 'site',
     names: (id, rule) => (id.startsWith(TAG) ? [] : SITE_OF_PATTERN.names(id, rule)),
@@ -95,7 +98,8 @@ export const PURGE: RuleKind<Purge> = {
   warnings: (_, id) => (id.startsWith(TAG) ? [] : expressionWarnings({}, id)),
   newParts: (_, id) => (id.startsWith(TAG) ? [] : newExpressionParts({}, id)),
   reviewer: () => new AlikeExpressions(),
-  // A count-only purge leaves an earlier purge as it is: its end would bring purged pages back. So would a smaller group.
+  // A count-only purge keeps an earlier purge, because replacing it would bring purged pages back.
+  // A smaller group would do the same.
   complete(rule, { old, serial }) {
     const { group, ...forAll } = rule
     if (!rule.dryRun) return { ...(old && old.group !== group ? forAll : rule), generation: serial }

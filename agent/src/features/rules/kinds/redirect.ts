@@ -1,4 +1,4 @@
-/** Redirects. njs/src/rules/handlers/redirect-to.inner.ts builds the `Location`. */
+/** Defines redirect rules. njs/src/rules/handlers/redirect-to.inner.ts builds the `Location`. */
 
 import { z } from 'zod'
 import type { RedirectAction } from '../../../model/njs-types.ts'
@@ -48,7 +48,10 @@ const schema = z.strictObject({
 })
 type Redirect = z.output<typeof schema>
 
-/** `/docs/*` to `/docs/v2/$1` would make the path longer for ever. */
+/**
+ * Refuses a rule that matches its own target. For example, `/docs/*` to `/docs/v2/$1` would make
+ * the path longer for ever.
+ */
 function loopFault({ type, text }: Pattern, { to, dropQuery }: Redirect): string | null {
   const grows = type === 'prefix' && to.startsWith(text) && /\$\d/.test(to)
   const stays = type === 'exact' && !dropQuery && (to === text || to.startsWith(`${text}?`))

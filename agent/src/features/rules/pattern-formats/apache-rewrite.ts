@@ -1,4 +1,4 @@
-/** The rules of Apache's mod_rewrite that are plain redirects. */
+/** Imports the rules of Apache's mod_rewrite that are plain redirects. */
 
 import { fromPcre } from '../../../lib/pcre.ts'
 import { byExpression, capture, withOurCaptures, withRoot } from './expressions.ts'
@@ -6,12 +6,16 @@ import { isUrl, quoted, type Redirect, statusOf } from './redirect.ts'
 
 export interface Directive {
   readonly line: number
-  /** in lower case */
+  /** The directive's name in lower case. */
   readonly name: string
   readonly args: readonly string[]
 }
 
-/** Apache compares the decoded path, so these would never match there. @throws Error */
+/**
+ * Refuses a source with percent escapes or a query. It would never match in Apache, which compares
+ * the decoded path.
+ * @throws Error
+ */
 export function checkDecoded(source: string, query: RegExp): void {
   const [found] = /%[\da-f]{2}/i.exec(source) ?? query.exec(source) ?? []
   if (found !== undefined)
@@ -33,7 +37,10 @@ const SHORT_FLAGS = new Map([
   ['forbidden', 'f'],
 ])
 
-/** The values by the short names. @throws Error */
+/**
+ * Returns the values of the flags by their short names.
+ * @throws Error
+ */
 function flagsOf(text = '[]'): Map<string, string> {
   if (!/^\[.*\]$/.test(text))
     throw new Error(`${quoted(text)} is not a list of flags such as [R=301,L]`)
@@ -48,10 +55,10 @@ function flagsOf(text = '[]'): Map<string, string> {
 
 /** What the conditions before a rule ask for. */
 interface Scope {
-  /** none: every host */
+  /** The hosts. An empty list means every host. */
   readonly hosts: string[]
   scheme: string
-  /** an expression for the query, from its start */
+  /** A regular expression that matches the query from its start. */
   query: string | null
 }
 
@@ -63,7 +70,7 @@ function hostsIn([variable = '', pattern = '']: readonly string[]): string[] {
   return www === undefined ? [name] : [name, `www.${name}`]
 }
 
-/** Adds a condition about the scheme or the query. False if it is neither. */
+/** Adds a condition about the scheme or the query. Returns false if it is neither. */
 function narrow(scope: Scope, [variable, pattern = '', flags]: readonly string[]): boolean {
   if (variable === '%{HTTPS}' && /^!?[=^]?o(?:n|ff)\$?$/.test(pattern)) {
     scope.scheme = pattern.startsWith('!') === pattern.includes('off') ? 'https://' : 'http://'
@@ -77,7 +84,7 @@ function narrow(scope: Scope, [variable, pattern = '', flags]: readonly string[]
 
 const CONDITIONS_MAX = 50
 
-/** Only hosts may be joined by OR. @throws Error */
+/** Combines a rule's conditions. Only hosts may be joined by OR. @throws Error */
 function scopeOf(conditions: readonly Directive[]): Scope {
   if (conditions.length > CONDITIONS_MAX)
     throw new Error(`the rule has more than ${CONDITIONS_MAX} conditions`)
@@ -98,9 +105,9 @@ function scopeOf(conditions: readonly Directive[]): Scope {
 
 interface Surroundings {
   readonly conditions: readonly Directive[]
-  /** the directory of the file, if `RewriteBase` tells it */
+  /** The file's directory, if `RewriteBase` gives it. */
   readonly base: string | null
-  /** the one that the file is for, if the operator has named it */
+  /** The host that the file is for, if the operator has named it. */
   readonly host: string | undefined
   readonly isLast: boolean
 }
@@ -117,9 +124,12 @@ function statusIn(flags: ReadonlyMap<string, string>, isLast: boolean): number |
   throw new Error('without the flag L, later rules may change the target of this rule; add L')
 }
 
-/** In an `.htaccess`, the pattern is meant for the path below its directory. @throws Error */
+/**
+ * Converts a pattern to match the whole path. In an `.htaccess`, it matches the path below its
+ * directory. @throws Error
+ */
 function wholePath(source: string, base: string | null): string {
-  // So it is written in a server's own configuration.
+  // A pattern with a leading slash comes from a server's own configuration, and needs no change.
   if (/^\^\\?\/(?![?*])/.test(source)) return source
   const rooted = withRoot(source)
   if (base === null || base === '/') return rooted
@@ -127,7 +137,10 @@ function wholePath(source: string, base: string | null): string {
   throw new Error(`below RewriteBase ${base}, the pattern must begin with ^`)
 }
 
-/** @param groups the captures of the pattern, after which those of the query come @throws Error */
+/**
+ * @param groups the number of captures in the pattern; the query's captures follow them
+ * @throws Error
+ */
 function targetOf(
   given: string,
   escapes: boolean,

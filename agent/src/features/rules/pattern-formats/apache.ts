@@ -1,4 +1,7 @@
-/** The redirects of an `.htaccess`: mod_alias, and the rules of mod_rewrite that are plain redirects. */
+/**
+ * Imports the redirects of an `.htaccess`: the directives of mod_alias, and the rules of
+ * mod_rewrite that are plain redirects.
+ */
 
 import { fromPcre } from '../../../lib/pcre.ts'
 import { checkDecoded, type Directive, rewriteRedirects } from './apache-rewrite.ts'
@@ -53,7 +56,7 @@ function aliasRedirects({ name, args }: Directive): Redirect[] {
   return withSubpaths({ ...base, from: literal(from) }, true)
 }
 
-/** Each directive with the innermost section, such as `<If>`, that limits it. */
+/** Pairs each directive with the innermost section, such as `<If>`, that limits it. */
 function withSections(all: readonly Directive[]): [Directive, section: string | undefined][] {
   const sections: (string | undefined)[] = []
   return all.flatMap((directive): [Directive, string | undefined][] => {
@@ -67,10 +70,16 @@ function withSections(all: readonly Directive[]): [Directive, section: string | 
   })
 }
 
-/** Also what may bring redirects, and what is no directive at all. */
+/**
+ * Matches the directives that redirect, those that may include redirects, and words that are not
+ * directives at all.
+ */
 const REDIRECTING = /^(?:rewriterule$|redirect|include)|^[^a-z]|\W/
 
-/** mod_rewrite comes before mod_alias, wherever their lines stand. @param host the one that the file is for */
+/**
+ * Reads an Apache file. mod_rewrite takes precedence over mod_alias, wherever their lines stand.
+ * @param host the host that the file is for
+ */
 export function readApache(text: string, host?: string): Reading {
   const directives = directivesOf(text)
   const last = (wanted: string) => directives.findLast(({ name }) => name === wanted)

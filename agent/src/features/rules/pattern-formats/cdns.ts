@@ -1,4 +1,4 @@
-/** The lists of content delivery networks. */
+/** Imports the redirect lists of content delivery networks. */
 
 import {
   escaped,
@@ -15,7 +15,10 @@ import {
 import type { Row, SheetRow } from './sheet.ts'
 import { endOf, hasEnded, tableFormat } from './table-format.ts'
 
-/** Without titles: a source with a host, a URL, a status and up to four flags. */
+/**
+ * Recognizes Cloudflare's list without titles. Each row has a source with a host, a URL, a status
+ * and up to four flags.
+ */
 function isBulkList(rows: readonly SheetRow[]): boolean {
   const flags = ({ cells }: SheetRow) => cells.slice(3, 7)
   const isFlag = (cell = '') => /^(?:true|false)$/i.test(cell)
@@ -69,7 +72,10 @@ export const CLOUDFLARE = tableFormat({
   },
 })
 
-/** A cell has several values between spaces. `:` before them makes case count, and `!` negates. */
+/**
+ * Splits an Akamai cell, whose values are separated by spaces. A leading `:` makes them
+ * case-sensitive, and `!` negates them.
+ */
 function valuesIn<Role extends string>(row: Row<Role>, role: Role, most = 100): string[] {
   const values = row.text(role).replace(/^:/, '').split(/\s+/)
   if (/^:?!/.test(row.text(role))) throw row.refusal(role, 'is a negation, which is not supported')

@@ -1,4 +1,4 @@
-/** The exports of content management systems and shops. */
+/** Imports the redirect exports of content management systems and shops. */
 
 import { fromPcre } from '../../../lib/pcre.ts'
 import { byExpression, isOpenEnded, replacing, withOurCaptures } from './expressions.ts'
@@ -21,7 +21,7 @@ function queryFirst(from: string): number {
   return from.includes('?') ? 0 : 1
 }
 
-/** The modules Redirect and Path redirect import. */
+/** The export of Drupal's modules Redirect and Path redirect import. */
 export const DRUPAL = tableFormat({
   tool: 'Drupal',
   fits: has => has('source', 'destination', 'language', 'statuscode'),
@@ -76,7 +76,7 @@ function typo3Target(row: Row<'to' | 'https'>, host: string): string {
   return `https://${host}${rooted(to)}`
 }
 
-/** The table sys_redirect. */
+/** An export of TYPO3's table sys_redirect. */
 export const TYPO3 = tableFormat({
   tool: 'TYPO3',
   fits: has => has('sourcehost', 'sourcepath', 'target'),
@@ -162,7 +162,7 @@ export const RETOUR = tableFormat({
     if (isWhole)
       throw new Error('a regular expression for the full URL is not supported; match the path')
     const { source, to } = replacing(fromPcre(row.text('from')), withOurCaptures(row.text('to')))
-    // Its expressions see the query, so a last capture takes it along.
+    // Retour's regular expressions see the query, so a final capture carries it into the target.
     return byExpression('', source, {
       ...base,
       to,
@@ -171,7 +171,10 @@ export const RETOUR = tableFormat({
   },
 })
 
-/** Each source is an expression that must match the end of the path, with or without its last slash. @throws Error */
+/**
+ * Converts a Ghost redirect. Its source is a regular expression that must match the end of the
+ * path, with or without its last slash. @throws Error
+ */
 export function ghostRedirects(from: string, target: string, status: number): Redirect[] {
   if (from === '' || target === '') throw new Error('the redirect needs a source and a target')
   const [, inner] = /^\/(.*)\/i$/s.exec(from) ?? []
@@ -191,7 +194,7 @@ export const GHOST = tableFormat({
   read: row => ghostRedirects(row.text('from'), row.text('to'), row.flag('permanent') ? 301 : 302),
 })
 
-/** The table url_rewrite. */
+/** An export of Magento's table url_rewrite. */
 export const MAGENTO = tableFormat({
   tool: 'Magento',
   fits: has => has('requestpath', 'targetpath'),

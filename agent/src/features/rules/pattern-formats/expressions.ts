@@ -10,7 +10,11 @@ export function capture(number: number): string {
   return `$${number}`
 }
 
-/** PHP also writes a capture as `\1` or `${1}`. Its `$0` is the match, while ours is the path. @throws Error */
+/**
+ * Rewrites PHP's captures `\1` and `${1}` as `$1`. It refuses `$0`, which is the match in PHP but
+ * the path here.
+ * @throws Error
+ */
 export function withOurCaptures(to: string): string {
   const ours = to.replace(/\\(\d)|\$\{(\d)\}/g, (_, plain, braced) => `$${plain ?? braced}`)
   if (ours.includes('$0')) throw new Error('$0 is not supported here; capture the text in a group')
@@ -25,12 +29,12 @@ function hasBranches(source: string): boolean {
   })
 }
 
-/** The expression, such that text can be put before and after it. */
+/** Wraps a regular expression in a group if needed, so that text can be put before and after it. */
 export function grouped(source: string): string {
   return hasBranches(source) ? `(?:${source})` : source
 }
 
-/** Whether it takes the rest of the URL, with any query. */
+/** Whether the regular expression ends by matching the rest of the URL, including any query. */
 export function isOpenEnded(source: string): boolean {
   return /(?<!\\)\.[*+]\)?\$?$/.test(source)
 }
@@ -41,7 +45,7 @@ export function endsWithAnchor(source: string): boolean {
 
 const OPEN_START = /^\(?\.[*+]/
 
-/** For an expression that is meant for the path without its first slash. */
+/** Adapts a regular expression that was written for the path without its first slash. */
 export function withRoot(source: string): string {
   const tokens = tokensOf(source.replace(/^\^\\?\/[?*]/, '^'))
   if (tokens.includes('^')) return tokens.map(token => (token === '^' ? '^/' : token)).join('')
@@ -51,8 +55,9 @@ export function withRoot(source: string): string {
 }
 
 /**
- * For tools that replace the match by the target, as `preg_replace` does: the text before and after the match stays.
- * @param root what comes before the text that the expression is meant for
+ * Converts a rule of a tool that replaces the match by the target, as `preg_replace` does: the text
+ * before and after the match stays.
+ * @param root the start of the path that the tool strips before matching
  */
 export function replacing(
   { source, names }: Pick<TranslatedRegex, 'source' | 'names'>,
@@ -63,7 +68,7 @@ export function replacing(
   let to = target
   let groups = names.length - 1
   if (body.startsWith('^')) [body, to] = [`^${root}${body.slice(1)}`, rooted(to)]
-  // Text before a whole URL would be no URL.
+  // The text before the match is dropped if the target is a whole URL, which nothing may precede.
   else if (OPEN_START.test(body) || isUrl(to)) [body, to] = [`^${root}${body}`, rooted(to)]
   else {
     body = `^${root}(.*?)${body}`
@@ -75,7 +80,10 @@ export function replacing(
   return { source: `${body}${slash && '/?'}(.*)`, to: to + slash + capture(groups + 1) }
 }
 
-/** An expression that is nothing but a path or a prefix becomes one: those cost less, and have no limit. */
+/**
+ * Returns the redirects for a regular expression. One that is only a path or a prefix becomes such
+ * a pattern, which costs less and has no limit.
+ */
 export function byExpression(
   site: string,
   source: string,

@@ -1,4 +1,4 @@
-/** The formats that a file does not always tell by itself. `csv` is ours. */
+/** The formats that cannot always be detected from a file. `csv` is our own format. */
 export const FORMAT_NAMES = [
   'csv',
   'cloudflare',

@@ -1,4 +1,4 @@
-/** Tells which format a file of redirects has. */
+/** Detects the format of a file of redirects, and reads the file. */
 
 import { basename } from 'node:path'
 import { APACHE_LINE, readApache } from './apache.ts'
@@ -28,7 +28,7 @@ export interface FileOptions {
   readonly ignoreColumn?: readonly string[]
 }
 
-/** The first that fits is taken. */
+/** These formats come as CSV or JSON. In each list, the first format that fits is used. */
 const EITHER = [SAFE_REDIRECT_MANAGER, TYPO3, MAGENTO, HUBSPOT, AKAMAI, CLOUDFLARE, VERCEL_BULK]
 const CSV = [
   ...EITHER,
@@ -45,7 +45,7 @@ const JSON_FORMATS = [...EITHER, REDIRECTION_JSON, GHOST, FIREBASE, VERCEL, WEBF
 const OURS = [PLAIN, PLAIN_WITHOUT_TITLES]
 const FROM = new RegExp([...CSV, PLAIN].map(({ from }) => from.source).join('|'))
 
-/** For files that do not tell their format. */
+/** The table formats that `--format` can select. */
 const TABLES: Partial<Record<FormatName, TableFormat>> = {
   cloudflare: CLOUDFLARE,
   webflow: WEBFLOW,
@@ -82,7 +82,10 @@ async function readGhostYaml(text: string): Promise<Reading> {
   return (await import('./ghost-yaml.ts')).readGhostYaml(text)
 }
 
-/** Null for CSV. @param lines without empty ones and comments */
+/**
+ * Returns the reader for a line-based format, or null for CSV.
+ * @param lines the file's lines, without empty lines and comments
+ */
 function readerOf(text: string, lines: readonly string[], { file = '', host }: FileOptions) {
   const [first = ''] = lines
   if (lines.some(line => APACHE_LINE.test(line))) return () => readApache(text, host)
@@ -93,7 +96,10 @@ function readerOf(text: string, lines: readonly string[], { file = '', host }: F
   return basename(file) === '_redirects' || hasNetlifySyntax(lines) ? readNetlify : null
 }
 
-/** Redirection can switch a whole group of redirects off. */
+/**
+ * Disables the entries of disabled groups. The WordPress plugin Redirection can switch a whole
+ * group off.
+ */
 function disableGroups(entries: readonly unknown[], groups: unknown): void {
   const off = [groups]
     .flat()

@@ -1,10 +1,13 @@
-/** Ghost's `redirects.yaml`. Only such a file loads the library. */
+/** Imports Ghost's `redirects.yaml`. The YAML library is loaded only for such a file. */
 
 import { isMap, isScalar, LineCounter, parseDocument } from 'yaml'
 import { ghostRedirects } from './cms.ts'
 import { lineAt, type Reading } from './redirect.ts'
 
-/** `301:` and `302:`, each with lines of `source: target`. @throws Error */
+/**
+ * Reads the sections `301:` and `302:`, each with lines of `source: target`.
+ * @throws Error
+ */
 export function readGhostYaml(text: string): Reading {
   const lineCounter = new LineCounter()
   // The check for equal keys takes quadratic time.
@@ -30,7 +33,7 @@ export function readGhostYaml(text: string): Reading {
     return (isMap(section) ? section.items : []).map(({ key, value }) => {
       const from = textOf(key)
       const to = textOf(value)
-      // Ghost tries the temporary ones first.
+      // Ghost tries the temporary redirects first.
       const read = () =>
         ghostRedirects(from, to, status).map(each => ({ ...each, rank: [-status] }))
       return lineAt(placeAt(isScalar(key) ? key.range?.[0] : 0), [from, to], read)

@@ -1,4 +1,4 @@
-/** The CSV and JSON of hosting services. */
+/** Imports the CSV and JSON redirects of hosting services. */
 
 import { fromPcre } from '../../../lib/pcre.ts'
 import { byExpression, grouped } from './expressions.ts'
@@ -23,7 +23,7 @@ import {
 
 const PARAMETER = /:(\w+)(?:[*+]|\?$)?/g
 
-/** The host, if that is all that Vercel's conditions ask for. */
+/** Returns the host if that is Vercel's only condition, and otherwise null. */
 function hostIn(conditions: string): string | null {
   const [first, second] = conditions.startsWith('[') ? (JSON.parse(conditions) as unknown[]) : []
   if (!isObject(first) || second !== undefined) return null
@@ -123,7 +123,7 @@ export const FIREBASE = tableFormat({
   },
 })
 
-/** `(.*)` is its wildcard, `%1` a capture, and `%-` a plain hyphen. */
+/** In Webflow's format, `(.*)` is the wildcard, `%1` a capture, and `%-` a plain hyphen. */
 export const WEBFLOW = tableFormat({
   tool: 'Webflow',
   fits: (has, { rows }) =>
@@ -158,7 +158,7 @@ export const WEBFLOW = tableFormat({
   },
 })
 
-/** Its CSV, and the JSON of its API. */
+/** HubSpot's CSV export, and the JSON of its API. */
 export const HUBSPOT = tableFormat({
   tool: 'HubSpot',
   fits: has => has('originalurl', 'redirectstyle') || has('routeprefix', 'destination'),

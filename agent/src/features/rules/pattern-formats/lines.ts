@@ -1,4 +1,4 @@
-/** Formats with one redirect on each line: `_redirects`, and Squarespace's URL mappings. */
+/** Imports formats with one redirect on each line: `_redirects`, and Squarespace's URL mappings. */
 
 import { byExpression } from './expressions.ts'
 import {
@@ -70,7 +70,7 @@ export function netlifyRedirects(line: readonly string[]): Redirect[] {
     : withEitherSlash({ ...redirect, from: literal(from) })
 }
 
-/** `/news/*` also matches `/news`. */
+/** Converts a source that ends in `*`. In Netlify, `/news/*` also matches `/news`. */
 function withSplat(redirect: Redirect): Redirect[] {
   const { from, to } = redirect
   const below = { ...redirect, to: filled(to, PLACEHOLDER, ['', 'splat']) }
@@ -83,7 +83,7 @@ function withSplat(redirect: Redirect): Redirect[] {
   return /.\/\*$/.test(partsOf(from)[1]) && top.to !== top.from ? [top, below] : [below]
 }
 
-/** @param query such as `id=:id` */
+/** @param query the query conditions, such as `id=:id` */
 function withPlaceholders({ from, to, ...base }: Redirect, query: readonly string[]): Redirect[] {
   const [site, path] = partsOf(from)
   const template = pathTemplate(path.replace(/(?<=.)\/$/, ''))

@@ -1,4 +1,6 @@
-/** The `[[redirects]]` of `netlify.toml`, which mean the same as the lines of `_redirects`. */
+/**
+ * Imports the `[[redirects]]` of `netlify.toml`, which mean the same as the lines of `_redirects`.
+ */
 
 import { parse } from 'smol-toml'
 import { netlifyRedirects } from './lines.ts'

@@ -1,11 +1,14 @@
-/** An nginx `map` of paths, or a file that such a map includes. */
+/** Imports an nginx `map` of paths, or a file that such a map includes. */
 
 import { fromPcre } from '../../../lib/pcre.ts'
 import { type Directive, flatten, named, parseDirectives } from '../../../nginx/config/syntax.ts'
 import { lineAt, literal, quoted, type Reading, type Redirect, statusOf } from './redirect.ts'
 
 const PATH_VARIABLE = /^(\$(?:http_)?host)?\$(?:request_|document_)?uri$/
-/** Two words and a semicolon. A line of CSV that ends with a semicolon has others before it. */
+/**
+ * Matches the start of a map, or an entry of two words and a semicolon. A CSV line that ends with a
+ * semicolon has others before it.
+ */
 const MAP_LINE =
   /^[ \t]*(?:map\s+["']?\$|(?:"[^"\n]*"|[^\s;#"]+)[ \t]+(?:"[^"\n]*"|[^\s;]+)[ \t]*;[ \t]*(?:#.*)?$)/m
 
@@ -52,7 +55,11 @@ function parse(text: string) {
   }
 }
 
-/** Strings ignore case, and nginx tries them before expressions. `to` is the value. @throws Error */
+/**
+ * Converts an entry of the map, with its value as `to`. In nginx, string keys ignore case and are
+ * tried before regular expressions.
+ * @throws Error
+ */
 function entryOf({ name, args }: Directive, hasHost: boolean): Redirect[] {
   const [key = '', value = ''] = [name, ...args].map(word => word.replace(/\\(["'\\])/g, '$1'))
   if (/^(?:default|volatile|)$/.test(key) && /^0?$/.test(value)) return []
@@ -76,7 +83,7 @@ function entryOf({ name, args }: Directive, hasHost: boolean): Redirect[] {
   return [{ from: mark + source, to: numbered(value, names), rank: [1] }]
 }
 
-/** Puts our captures for nginx's variables, as far as there are such. */
+/** Replaces nginx's variables with `$0` to `$9`, where there is an equivalent. */
 export function numbered(value: string, names: readonly string[]): string {
   return value.replace(/\$\{(\w+)\}|\$([a-z_]\w*)/gi, (whole, braced?: string, bare?: string) => {
     const name = braced ?? bare ?? ''
@@ -86,7 +93,7 @@ export function numbered(value: string, names: readonly string[]): string {
   })
 }
 
-/** The entries with their values as `to`. @throws Error */
+/** Returns the map's entries with their values as `to`. @throws Error */
 export function readMapValues(text: string): Reading {
   const { entries, places, hasHost } = parse(text)
   const lines = entries.map(entry =>

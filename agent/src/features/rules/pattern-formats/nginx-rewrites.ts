@@ -1,4 +1,7 @@
-/** A file for a `server` of nginx to include: `rewrite … permanent` and `location = /old { return 301 /new; }`. */
+/**
+ * Imports a file that an nginx `server` includes, with `rewrite … permanent` and `location = /old {
+ * return 301 /new; }`.
+ */
 
 import { fromPcre } from '../../../lib/pcre.ts'
 import { parseLocationMatch } from '../../../nginx/config/location.ts'
@@ -7,7 +10,7 @@ import { byExpression } from './expressions.ts'
 import { numbered, parseWithPlaces, QUERY } from './nginx-map.ts'
 import { lineAt, literal, quoted, type Reading, type Redirect, statusOf } from './redirect.ts'
 
-/** @param lines without comments */
+/** @param lines the file's lines, without comments */
 export function hasRewrites(lines: readonly string[]): boolean {
   return (
     lines.some(line => /^(?:rewrite\s+\S+\s+\S|location\s+[=~^/])/.test(line)) &&
@@ -15,7 +18,10 @@ export function hasRewrites(lines: readonly string[]): boolean {
   )
 }
 
-/** @param keepsQuery unless the target itself asks for the query */
+/**
+ * @param keepsQuery whether the directive passes the query on. A target that names the query always
+ * gets it
+ */
 function targetOf(url: string, names: readonly string[], keepsQuery: boolean) {
   const hasQuery = QUERY.test(url) || /\$\{?request_uri/.test(url)
   return { to: numbered(url.replace(QUERY, ''), names), dropQuery: !keepsQuery && !hasQuery }
@@ -37,7 +43,11 @@ function rewriteRedirects([pattern = '', url = '', flag, more]: readonly string[
   return byExpression('', source, { ...target, status, ignoreCase, rank: [0] })
 }
 
-/** Which requests reach any other kind of location depends on all locations of the server. @throws Error */
+/**
+ * Converts an exact location. Other locations are refused, because what they match depends on all
+ * locations of the server.
+ * @throws Error
+ */
 function locationRedirects({ args, block }: Directive): Redirect[] {
   const { type, pattern: path } = parseLocationMatch(args)
   const [only, second] = (block ?? []).filter(({ name }) => name !== '')
@@ -51,7 +61,9 @@ function locationRedirects({ args, block }: Directive): Redirect[] {
   return [{ from, ...targetOf(url, [], false), status: statusOf(code), rank: [1] }]
 }
 
-/** nginx runs the rewrites of a server before it looks for a location. */
+/**
+ * Reads the file. Rewrites take precedence, because nginx runs them before it looks for a location.
+ */
 export function readRewrites(text: string): Reading {
   const { directives, places } = parseWithPlaces(text)
   const lines = directives

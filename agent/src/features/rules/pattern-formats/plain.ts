@@ -1,4 +1,7 @@
-/** Our own CSV, with the titles that spreadsheets, Shopify, Wix and others have for its columns. */
+/**
+ * Imports our own CSV format. It also accepts the titles that spreadsheets, Shopify, Wix and others
+ * have for its columns.
+ */
 
 import { titleWord } from '../../../changes/cli/input.ts'
 import { codeIn, partsOf, quoted, statusOf } from './redirect.ts'
@@ -70,14 +73,20 @@ export function scopeOf(row: ScopeRow, isRegex = row.flag('regex')) {
   return { from: site === '' ? host + pattern : pattern, ignoreCase, reason: row.text('reason') }
 }
 
-/** Each of these may hold a status, a state or a way of matching; the value tells which. */
+/** Each of these columns may hold a status, a state or a match type. The value tells which. */
 const MIXED = ['status', 'code', 'type'] as const
 const STATUS = /^(?:http|redirect|response)?(?:status|code|statuscode|type)$|^(?:state|matchtype)$/
 
-/** Types that are neither a status nor a mere category. */
+/**
+ * Matches values of a `type` column that affect matching, and so cannot be ignored as a mere
+ * category.
+ */
 const MATCHING = /prefix|wildcard|glob|start|end|contain|rewrite|proxy|pass|error|match/
 
-/** Without titles, a flag of some tool must not pass for a note. */
+/**
+ * In a file without titles, these values look like another tool's flags, and must not be taken for
+ * notes.
+ */
 const NO_NOTE =
   /^(?:true|false|yes|no|[a-z]{2}(?:[-_][a-z]{2})?|[01]|\w+=\S+|regexp?|prefix|wildcard|exact)$/i
 
@@ -138,7 +147,11 @@ function plainFormat(hasTitles: boolean) {
   })
 }
 
-/** A first row without any path or URL has titles that we do not know. Its fourth column would pass for notes. @throws Error */
+/**
+ * Refuses a first row without any path or URL, which must be titles that we do not know. Otherwise
+ * a fourth column would be taken for notes.
+ * @throws Error
+ */
 export function withTitlesChecked(sheet: Sheet): Sheet {
   const [first, ...rows] = sheet.rows
   if (sheet.titles !== null || first === undefined) return sheet

@@ -1,10 +1,13 @@
-/** What the readers of all formats produce, and the ways of matching that several tools share. */
+/**
+ * Defines what the readers of all formats produce, and the ways of matching that several tools
+ * share.
+ */
 
 import { messageOf } from '../../../lib/error-message.ts'
 import { parsePattern } from '../pattern.ts'
 
 export interface Redirect {
-  /** a pattern of ours */
+  /** The source, as one of our patterns. */
   readonly from: string
   readonly to: string
   readonly status?: number | undefined
@@ -14,7 +17,7 @@ export interface Redirect {
   readonly expires?: string | undefined
   /** The tool tries lower ranks first; equal ones keep the order of the file. */
   readonly rank?: readonly number[] | undefined
-  /** The row does not spell this pattern: it is its path with or without the last slash. */
+  /** Whether the row only implies this pattern, as its path with or without the final slash. */
   readonly isImplied?: boolean
 }
 
@@ -29,20 +32,29 @@ export interface Line {
 
 export interface Reading {
   readonly lines: readonly Line[]
-  /** whose meaning the lines have; undefined: ours */
+  /** The tool whose semantics the lines have. It is undefined for our own format. */
   readonly tool?: string | undefined
-  /** Of two rows for one pattern the tool uses the first. Otherwise they must agree. */
+  /**
+   * Whether the tool uses the first of two rows with the same pattern. Otherwise such rows must
+   * agree.
+   */
   readonly firstWins?: boolean | undefined
-  /** what the operator should know, such as a setting that the file lacks */
+  /** Notes for the operator, such as on a setting that the file lacks. */
   readonly notes: readonly string[]
-  /** about the file as a whole */
+  /** Warnings about the file as a whole. */
   readonly warnings?: readonly string[]
 }
 
-/** nginx's default for the longest request line. It also bounds the work for one row. */
+/**
+ * The maximum length of a value, which is nginx's default limit for a request line. It also bounds
+ * the work for one row.
+ */
 const CHARS_MAX = 8192
 
-/** @param texts all of the row @param read throws to refuse the row */
+/**
+ * @param texts all values of the row
+ * @param read converts the row, or throws to refuse it
+ */
 export function lineAt(place: string, texts: readonly string[], read: () => Redirect[]): Line {
   try {
     if (texts.some(text => text.length > CHARS_MAX))
@@ -88,19 +100,24 @@ export function isUrl(text: string): boolean {
   return /^https?:\/\//i.test(text)
 }
 
-/** For tools that leave out the first slash. */
+/** Adds the first slash, for tools that leave it out. */
 export function rooted(text: string): string {
   return text === '' || /^(?:[a-z][\w+-]*:|\/|\$\d)/i.test(text) ? text : `/${text}`
 }
 
-/** Scheme and host as far as given, the path, and the query with its `?`. */
+/**
+ * Splits a URL into its scheme and host (as far as given), its path, and its query with the `?`.
+ */
 export function partsOf(url: string): [site: string, path: string, query: string] {
   const [, site = '', path = '', query = ''] =
     /^((?:https?:\/\/)?[^/?]*)([^?]*)(.*)$/is.exec(url) ?? []
   return [site, path || '/', query]
 }
 
-/** For a source in which the tool knows no wildcards. @throws Error */
+/**
+ * Returns the pattern for a source in which the tool knows no wildcards.
+ * @throws Error
+ */
 export function literal(from: string): string {
   if (from === '') throw new Error('the source is missing')
   if (from.includes('*'))
@@ -112,7 +129,10 @@ export function literal(from: string): string {
   return site + path.replace(/(?<=\/)[:<]|[$[{(]/g, percentEncoded) + query
 }
 
-/** For an application, which gets the same path by HTTP and by HTTPS, and may store it without its first slash. */
+/**
+ * Returns the pattern for a source from an application, which gets the same path by HTTP and by
+ * HTTPS, and may store it without its first slash.
+ */
 export function applicationPath(from: string): string {
   return literal(rooted(from)).replace(/^https?:\/\//i, '')
 }
@@ -121,17 +141,20 @@ function percentEncoded(mark: string): string {
   return `%${mark.charCodeAt(0).toString(16).toUpperCase()}`
 }
 
-/** An expression for this text alone. */
+/** Returns a regular expression that matches exactly this text. */
 export function escaped(text: string): string {
   return text.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&')
 }
 
-/** An expression for this path alone, however it is encoded. */
+/** Returns a regular expression that matches exactly this path, however it is encoded. */
 export function escapedPath(path: string): string {
   return escaped(parsePattern(path).text)
 }
 
-/** For tools to which `/a` and `/a/` are the same. */
+/**
+ * Adds a redirect for the path with or without its final slash, for tools that treat `/a` and `/a/`
+ * alike.
+ */
 export function withEitherSlash(redirect: Redirect): Redirect[] {
   const [site, path, query] = partsOf(redirect.from)
   if (path === '/') return [redirect]
@@ -141,7 +164,10 @@ export function withEitherSlash(redirect: Redirect): Redirect[] {
   return loops ? [redirect] : [redirect, { ...redirect, from: site + other, isImplied: true }]
 }
 
-/** A path and all paths below it. @param keepsRest whether the target gets the rest of the path */
+/**
+ * Returns redirects for a path and all paths below it. @param keepsRest whether the target gets the
+ * rest of the path
+ */
 export function withSubpaths(redirect: Redirect, keepsRest: boolean): Redirect[] {
   const { from, to } = redirect
   const [capture] = /\$\d/.exec(to) ?? []
@@ -158,12 +184,15 @@ export function withSubpaths(redirect: Redirect, keepsRest: boolean): Redirect[]
   return isDirectory ? [below] : [redirect, below]
 }
 
-/** For tools that pass the request's query on only if the target has none. */
+/** Returns `dropQuery` for tools that pass the request's query on only if the target has none. */
 export function ownQueryWins(to: string): { dropQuery: boolean } {
   return { dropQuery: /^[^#]*\?/.test(to) }
 }
 
-/** An expression for a query that has these parameters in any order, each given as an expression. */
+/**
+ * Returns a regular expression for a query that has these parameters in any order. Each parameter
+ * is itself a regular expression.
+ */
 export function queryWith(parameters: readonly string[], others: 'allowed' | 'refused'): string {
   if (parameters.length === 1 && others === 'refused') return `\\?${parameters[0]}$`
   const each = parameters.map(parameter => `(?=(?:.*&)?${parameter}(?:&|$))`).join('')

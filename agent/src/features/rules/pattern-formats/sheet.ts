@@ -1,4 +1,7 @@
-/** CSV and JSON as rows with titled columns. A filled column without a role gives a warning, or refuses the file. */
+/**
+ * Reads CSV and JSON as rows with titled columns. A non-empty column without a role gives a
+ * warning, or refuses the file.
+ */
 
 import { mayBeHost, mayBeSwitch, mayBeTime } from '../../../changes/cli/cell-values.ts'
 import { findTitles, readRecords, titleWord } from '../../../changes/cli/input.ts'
@@ -7,16 +10,19 @@ import { codeIn, quoted } from './redirect.ts'
 
 export interface SheetRow {
   readonly place: string
-  /** by column; sparse */
+  /** The cells by column. The array may be sparse. */
   readonly cells: readonly (string | undefined)[]
   readonly fault?: string | undefined
 }
 
 export interface Sheet {
-  /** null: the file has none */
+  /** The column titles, or null if the file has none. */
   readonly titles: readonly string[] | null
   readonly rows: readonly SheetRow[]
-  /** People add columns of notes to CSV. An unknown field of JSON is more likely a condition. */
+  /**
+   * Whether the file is CSV. People add columns of notes to CSV. An unknown field of JSON is more
+   * likely a condition.
+   */
   readonly isCsv?: boolean
 }
 
@@ -25,7 +31,7 @@ export type Columns<Role extends string> = Readonly<Record<Role, RegExp>>
 
 const COLUMNS_MAX = 200
 
-/** @param first the titles by which the line of titles is found */
+/** @param first matches a title by which the line of titles is recognized */
 export async function readCsv(text: string, first: RegExp): Promise<Sheet> {
   const found = findTitles(text, first)
   const { records, delimiter } = await readRecords(text, found)
@@ -90,7 +96,7 @@ function* fieldsOf(value: unknown, title: string): Generator<[title: string, cel
   else yield [title, String(value ?? '')]
 }
 
-/** Inner fields get titles such as `action_data.url`. */
+/** Converts JSON objects to rows. Nested fields get titles such as `action_data.url`. */
 export function sheetOf(entries: readonly unknown[], lines: WeakMap<object, number>): Sheet {
   const columns = new Map<string, number>()
   const rows = entries.map((entry, at): SheetRow => {
@@ -108,7 +114,9 @@ export function sheetOf(entries: readonly unknown[], lines: WeakMap<object, numb
   return { titles: [...columns.keys()], rows }
 }
 
-/** Columns that tell about a row, and that no tool lets decide about a request. */
+/**
+ * Matches the titles of columns that only describe a row, and that affect no request in any tool.
+ */
 const BOOKKEEPING =
   /^(?:[ur]?id|no\.?|hits?|hitcount|count|clicks|last(?:hit|access|accessed|used)(?:on|at)?|(?:date)?(?:created|updated|modified)(?:at|on|by)?|author|owner|ticket|title|description|notes?|comments?|remarks?|category|group)$/
 
@@ -137,7 +145,10 @@ function mayDecide(title: string, values: readonly string[]): boolean {
   )
 }
 
-/** The cells of a row by role. Undefined: the file lacks that column, or it is ignored. */
+/**
+ * The cells of a row by role. A role is empty if the file lacks its column, or if the column is
+ * ignored.
+ */
 export class Row<Role extends string> {
   readonly #cells: SheetRow['cells']
   readonly #columns: ReadonlyMap<string, readonly [at: number, title: string]>
@@ -157,7 +168,10 @@ export class Row<Role extends string> {
     return this.#cells[this.#columns.get(role)?.[0] ?? -1] ?? ''
   }
 
-  /** @param otherwise for an empty cell @throws Error */
+  /**
+   * @param otherwise the result for an empty cell
+   * @throws Error
+   */
   flag(role: Role, otherwise = false): boolean {
     const text = this.text(role)
     if (text === '') return otherwise
@@ -173,7 +187,10 @@ export class Row<Role extends string> {
     throw this.refusal(role, 'is not a whole number')
   }
 
-  /** @param choices by the value in lower case, without spaces @throws Error */
+  /**
+   * @param choices the results by the cell's value, in lower case and without spaces
+   * @throws Error
+   */
   choice<Value>(role: Role, choices: Readonly<Record<string, Value>>): Value {
     const word = titleWord(this.text(role))
     if (Object.hasOwn(choices, word)) return choices[word] as Value
@@ -206,14 +223,18 @@ function ignoreAdvice(titles: readonly string[]): string {
 
 export interface Layout<Role extends string> {
   readonly columns: Columns<Role>
-  /** the tool's own columns that have no effect on a request */
+  /** Matches the tool's own columns that have no effect on a request. */
   readonly bookkeeping?: RegExp
-  /** Titles that people also give to notes. A column has such a role only if one of its values passes this test. */
+  /**
+   * Tests for roles whose titles people also give to notes. A column gets such a role only if one
+   * of its values passes the test.
+   */
   readonly holds?: Readonly<Record<string, (value: string) => boolean>>
 }
 
 /**
- * Gives each column its role. @param ignored titles, or numbers from 1
+ * Gives each column its role.
+ * @param ignored the columns to ignore, by title or by number from 1
  * @returns `notes` name the columns that have no effect, `warnings` those that are not understood
  * @throws Error if such a column may decide about a row
  */

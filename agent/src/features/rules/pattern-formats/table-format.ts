@@ -1,20 +1,20 @@
-/** A format of redirects that has columns. */
+/** Builds the reader for a redirect format that has columns. */
 
 import { titleWord } from '../../../changes/cli/input.ts'
 import { lineAt, quoted, type Reading, type Redirect } from './redirect.ts'
 import { bind, type Layout, type Row, type Sheet } from './sheet.ts'
 
 interface Definition<Role extends string> extends Layout<Role | 'from'> {
-  /** whose meaning the rows have; undefined: ours */
+  /** The tool whose semantics the rows have. It is undefined for our own format. */
   readonly tool?: string
   /** @param has whether the file has all these titles, as `titleWord` spells them */
   fits(has: (...words: string[]) => boolean, sheet: Sheet): boolean
   readonly firstWins?: boolean
-  /** Other columns than `from` can say to which requests a row applies. */
+  /** Whether columns other than `from` can say to which requests a row applies. */
   readonly hasOtherSources?: boolean
-  /** what the file does not tell, or what a gateway cannot do like the tool */
+  /** A note on what the file does not say, or on what a gateway cannot do as the tool does. */
   readonly note?: string
-  /** a column that numbers the tool's sites */
+  /** The column that says to which of the tool's sites a row belongs. */
   readonly site?: NoInfer<Role>
   /** @throws Error */
   isOff?(row: Row<NoInfer<Role> | 'from'>): boolean
@@ -25,7 +25,10 @@ interface Definition<Role extends string> extends Layout<Role | 'from'> {
 export interface TableFormat {
   readonly from: RegExp
   fits(sheet: Sheet): boolean
-  /** @param ignored columns @throws Error */
+  /**
+   * @param ignored the columns to ignore
+   * @throws Error
+   */
   read(sheet: Sheet, ignored: readonly string[]): Reading
 }
 
@@ -70,7 +73,10 @@ export function tableFormat<Role extends string>(format: Definition<Role>): Tabl
   }
 }
 
-/** For a row that applies between two times, each in seconds since 1970 or 0. @throws Error */
+/**
+ * Returns the expiry time of a row that applies between two times, each in Unix seconds or 0.
+ * @throws Error
+ */
 export function endOf<Role extends string>(
   row: Row<Role>,
   start: Role,

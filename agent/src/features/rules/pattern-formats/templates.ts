@@ -1,20 +1,20 @@
-/** Paths with placeholders, such as `/blog/:year/*`, as expressions. */
+/** Converts paths with placeholders, such as `/blog/:year/*`, into regular expressions. */
 
 import { fromPcre } from '../../../lib/pcre.ts'
 import { capture } from './expressions.ts'
 import { escaped, escapedPath, quoted } from './redirect.ts'
 
 export interface Template {
-  /** without anchors */
+  /** The regular expression, without anchors. */
   readonly source: string
-  /** `names[1]` is that of the first capture */
+  /** The names of the captures. `names[1]` names the first. */
   readonly names: readonly string[]
 }
 
 /** What a tool's placeholder stands for, and the name of its capture if it is one. */
 type Placeholder = readonly [source: string, name?: string]
 
-/** @param syntax finds the placeholders; global, without groups */
+/** @param syntax a global regular expression without groups that finds the placeholders */
 export function templateOf(
   path: string,
   syntax: RegExp,
@@ -34,7 +34,10 @@ export function templateOf(
   return { source: parts.join(''), names }
 }
 
-/** Puts `$1` to `$9` for the placeholders that the source has. Others stay, and the check of the rule names them. */
+/**
+ * Replaces the source's placeholders in a target with `$1` to `$9`. Other placeholders stay, and
+ * the rule's validation reports them.
+ */
 export function filled(to: string, syntax: RegExp, names: readonly string[]): string {
   const [, origin = '', rest = ''] = /^(https?:\/\/[^/?#]*)?(.*)$/is.exec(to) ?? []
   const numbered = rest.replace(syntax, (whole, name: string) => {
@@ -47,7 +50,10 @@ export function filled(to: string, syntax: RegExp, names: readonly string[]): st
 const GROUP = String.raw`\((?:\\.|[^\\()]|\((?:\\.|[^\\()]|\([^()]*\))*\))*\)`
 const PARAMETER = String.raw`[/.]?(?::\w+(?:${GROUP})?|${GROUP})[?*+]?`
 
-/** `:name`, `:name*`, `:name(\d+)` and `(.*)` of the library path-to-regexp, which Vercel and Firebase use. */
+/**
+ * Converts `:name`, `:name*`, `:name(\d+)` and `(.*)` of the library path-to-regexp, which Vercel
+ * and Firebase use.
+ */
 function parameter(found: string): Placeholder {
   const [, lead = '', name = '', given, repeat = ''] =
     /^([/.]?)(?::(\w+))?(?:\((.*)\))?([?*+]?)$/s.exec(found) ?? []
@@ -85,7 +91,7 @@ const GLOBS = new Map([
   ['?', '[^/]'],
 ])
 
-/** Globs, and the parameters of path-to-regexp. */
+/** Converts a Firebase source, which may have globs and the parameters of path-to-regexp. */
 export function firebaseTemplate(path: string): Template {
   const syntax = /\/:\w+[?*+]?|@\([^()]*\)|\{[^{}]*\}|\/?\*\*\/?|[*?!()[\]{}]/g
   return templateOf(path, syntax, found => {

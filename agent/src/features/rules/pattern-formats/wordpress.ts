@@ -1,4 +1,4 @@
-/** The exports of four plugins for WordPress. */
+/** Imports the redirect exports of four WordPress plugins. */
 
 import { fromPcre } from '../../../lib/pcre.ts'
 import {
@@ -26,7 +26,11 @@ import {
 } from './redirect.ts'
 import { tableFormat } from './table-format.ts'
 
-/** Redirection matches the path with its query. @throws Error */
+/**
+ * Converts a regular expression of the plugin Redirection, which matches the path together with its
+ * query.
+ * @throws Error
+ */
 function redirectionExpression(from: string, target: string) {
   const expression = fromPcre(from)
   const { source, to } = replacing(expression, withOurCaptures(target))
@@ -72,7 +76,10 @@ export const REDIRECTION_CSV = tableFormat({
   },
 })
 
-/** The request must have only the source's parameters, perhaps in its order; or others are dropped, or passed on. */
+/**
+ * How a request's query is matched. With `only` it must have just the source's parameters, and with
+ * `ordered` also in that order. With `drop` and `pass`, other parameters are dropped or passed on.
+ */
 type QueryMode = 'only' | 'ordered' | 'drop' | 'pass'
 
 function byRegex(given: Redirect, mode: QueryMode): Redirect[] {
@@ -164,13 +171,15 @@ export const YOAST = tableFormat({
     if (!row.choice('format', { '': false, plain: false, regex: true }))
       return withEitherSlash({ ...base, from: applicationPath(row.text('from')), rank: [0] })
     const { source, ignoreCase } = fromPcre(row.text('from'))
-    // Its manual writes expressions with and without the first slash.
+    // Yoast's manual writes regular expressions with and without the first slash.
     const from = `~${source.replace(/^\^(?=\w)/, '^/')}`
     return [{ ...base, from, to: withOurCaptures(base.to), ignoreCase, rank: [1] }]
   },
 })
 
-/** For tools that take the last slash off the path before they match it. */
+/**
+ * Adapts a regular expression of a tool that strips the final slash from the path before matching.
+ */
 function beforeLastSlash(source: string): string {
   if (isOpenEnded(source)) return source.replace(/(\)?)\$?$/, (_, end: string) => `?${end}/?$`)
   return endsWithAnchor(source) ? `${source.slice(0, -1).replace(/\/\?$/, '')}/?$` : source

@@ -11,9 +11,9 @@ import type { Entry, RedirectIndex } from './redirect-index.ts'
 
 export interface Url {
   readonly scheme: string
-  /** empty: one that no rule names */
+  /** The host. Empty stands for a host that no rule names. */
   readonly host: string
-  /** empty: that of the scheme */
+  /** The port, or empty for the scheme's default. */
   readonly port: string
   readonly path: string
   readonly query: string
@@ -27,13 +27,16 @@ export interface Hop {
 
 export interface Journey {
   readonly hops: readonly Hop[]
-  /** the last request */
+  /** The last request. */
   readonly end: Url
-  /** the hops that repeat for ever; empty: none do */
+  /** The hops that repeat for ever. The list is empty if there is no loop. */
   readonly loop: readonly Hop[]
 }
 
-/** Browsers give up after so many redirects. A rule that acts this often makes the URL longer for ever. */
+/**
+ * Browsers give up after this many redirects. A rule that acts this often makes the URL longer for
+ * ever.
+ */
 const ROUNDS_MAX = 20
 /** nginx refuses a longer URL. */
 const URL_BYTES_MAX = 8192
@@ -42,7 +45,10 @@ export function urlText({ scheme, host, port, path, query }: Url): string {
   return `${scheme}://${host}${port && `:${port}`}${path}${query && `?${query}`}`
 }
 
-/** Scheme and host, if any, and the rest. nginx gets them apart, so that no capture can change the host. */
+/**
+ * Splits a target into its origin, if any, and the rest. nginx gets them separately, so that no
+ * capture can change the host.
+ */
 export function splitTarget(target: string): [origin: string, rest: string] {
   const [origin = ''] = /^https?:\/\/[^/?#$\\]*/i.exec(target) ?? []
   return [origin, target.slice(origin.length)]
@@ -95,10 +101,10 @@ function compiledOf(entry: Entry): Compiled {
 }
 
 export class Browser {
-  /** Requests that it may still make. */
+  /** The number of requests that the browser may still make. */
   allowance: number
   readonly #index: RedirectIndex
-  /** URLs whose journey is known. */
+  /** The URLs that were already followed. */
   readonly #visited = new Set<string>()
 
   constructor(index: RedirectIndex, allowance: number) {
@@ -106,7 +112,10 @@ export class Browser {
     this.allowance = allowance
   }
 
-  /** Ends early at a URL of an earlier journey, so all journeys together take linear time. */
+  /**
+   * Follows the redirects from a URL. It stops at a URL that was already followed, so all journeys
+   * together take linear time.
+   */
   *follow(start: Url): Work<Journey> {
     const hops: Hop[] = []
     const positions = new Map<string, number>()

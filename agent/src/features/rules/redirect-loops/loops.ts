@@ -1,9 +1,11 @@
 /**
- * Refuses a write that makes redirects loop. It tries URLs against the rules as they would be, so it refuses only
- * what it has seen go round, and order, schemes and exceptions count as they do in nginx.
+ * Refuses a write that makes redirects loop. It tries URLs against the rules as they would be, so
+ * it refuses only loops that it has seen, and order, schemes and exceptions count as they do in
+ * nginx.
  *
- * Besides an example of each changed rule, it tries the hosts that have rules of their own along the way, and the rules that
- * lie below a target with captures: `/a/*` to `/b/$1` forms a loop with `/b/page` to `/a/page`.
+ * Besides an example of each changed rule, it tries the hosts that have rules of their own along
+ * the way, and the rules that lie below a target with captures: `/a/*` to `/b/$1` forms a loop with
+ * `/b/page` to `/a/page`.
  */
 import type { Work } from '../../../lib/work.ts'
 import { examplesOf } from '../../../model/expressions/expression.ts'
@@ -22,10 +24,12 @@ import {
 } from './browser.ts'
 import { type Entry, RedirectIndex, type RedirectRule } from './redirect-index.ts'
 
-/** Requests that the search makes for one write, which keeps its time linear. */
+/**
+ * The maximum number of requests that the search makes for one write, which keeps its time linear.
+ */
 const REQUESTS_MAX = 250_000
 const REQUESTS_PER_CHANGE = 6
-/** Stands for what a capture takes. */
+/** The sample text for a capture. */
 const ANY_TEXT = 'x-x'
 const HOPS_SHOWN = 6
 
@@ -33,7 +37,10 @@ type Changes = ReadonlyMap<string, RedirectRule | null>
 
 export class LoopReviewer implements Reviewer<RedirectRule> {
   readonly #index = new RedirectIndex()
-  /** What has expired while the index holds changes on trial. */
+  /**
+   * Updates, such as expiries, that arrive while the index temporarily holds the changes under
+   * review.
+   */
   #waiting: (readonly [id: string, rule: RedirectRule | null])[] | null = null
 
   update(id: string, rule: RedirectRule | null): void {
@@ -69,14 +76,17 @@ export class LoopReviewer implements Reviewer<RedirectRule> {
       this.#waiting = null
     }
     for (const { id, loop } of search.loops) {
-      // A loop that is stored already refuses nothing.
+      // A loop that the stored rules already have does not refuse the write.
       const former = yield* new Browser(index, Number.MAX_SAFE_INTEGER).follow((loop[0] as Hop).url)
       if (former.loop.length === 0) return refusalOf(id, loop, changes)
     }
     return twin
   }
 
-  /** Two spellings of one query are two ids, of which only the first could ever act. */
+  /**
+   * Refuses a rule whose query is another spelling of an existing rule's query. They have different
+   * ids, but only the first could ever act.
+   */
   #twinOf(id: string): RuleRefusal | null {
     const entry = this.#index.get(id)
     if (entry?.pattern.type !== 'exact' || !id.includes('?')) return null
@@ -94,7 +104,7 @@ export class LoopReviewer implements Reviewer<RedirectRule> {
 }
 
 class Search {
-  /** Each with the changed rule from which the search has come. */
+  /** The loops found, each with the changed rule from which the search started. */
   readonly loops: { readonly id: string; readonly loop: readonly Hop[] }[] = []
   readonly #index: RedirectIndex
   readonly #browser: Browser
@@ -136,7 +146,10 @@ class Search {
     return journey
   }
 
-  /** A target's host may be another site, to which rules for every host do not apply. It is ours if a pattern names it. */
+  /**
+   * Whether a loop surely stays on our gateways. A target's host may be another site, to which
+   * rules for every host do not apply. It is ours if a pattern names it.
+   */
   #isCertain(loop: readonly Hop[]): boolean {
     const origins = [...new Set(loop.map(({ entry }) => entry))].map(
       ({ rule }) => splitTarget(rule.to)[0],
@@ -148,7 +161,7 @@ class Search {
   }
 
   *#onOtherHosts(start: Url, { hops, end }: Journey): Generator<Url> {
-    // At the start itself, a host's own rule would be a journey of that rule.
+    // The first URL is skipped, because a host's own rule for it gets a search of its own.
     const urls = [...hops.slice(1).map(({ url }) => url), end]
     for (const url of urls) {
       if (url.host !== '') {
@@ -183,7 +196,7 @@ class Search {
     }
   }
 
-  /** @param anyHost for a pattern that has none */
+  /** @param anyHost the host to use if the pattern has none */
   #examplesOf({ pattern, rule }: Entry, anyHost: string): Url[] {
     const { type, text } = pattern
     const spelled = (example: string): string =>

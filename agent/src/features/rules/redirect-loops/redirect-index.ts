@@ -1,4 +1,7 @@
-/** The redirects that act, by the beginning of their paths and by host. Each change and each lookup takes the same time at any size. */
+/**
+ * Indexes the active redirects by the beginning of their paths and by host. Each change and each
+ * lookup takes the same time at any size.
+ */
 import { Tally } from '../../../model/rules/kind.ts'
 import type { Pattern } from '../pattern.ts'
 import { exactKey, type OrderedRule, patternOf, startOf } from '../pattern-compiler.ts'
@@ -13,7 +16,10 @@ export interface Entry {
   readonly rule: RedirectRule
 }
 
-/** No path has a space, and it sorts before all that a path has. */
+/**
+ * Returns the index key `PATH HOST`. No path contains a space, and a space sorts before every
+ * character of a path.
+ */
 function keyOf(pattern: Pattern): string {
   const path = pattern.type === 'exact' ? exactKey(pattern.text, false) : startOf(pattern)
   return `${path.toLowerCase()} ${pattern.host}`
@@ -22,7 +28,7 @@ function keyOf(pattern: Pattern): string {
 export class RedirectIndex {
   readonly #byId = new Map<string, Entry>()
   readonly #byKey = new Map<string, Entry[]>()
-  /** of the starts of prefixes and expressions */
+  /** The lengths of the indexed starts of prefixes and regular expressions. */
   readonly #lengths = new Tally<number>()
   readonly #hosts = new Map<string, number>()
   /** Two sorted lists of keys, some of which may be gone: a long one that seldom changes, and the newer keys. */
@@ -31,7 +37,7 @@ export class RedirectIndex {
   #isSorted = true
   #withScheme = 0
 
-  /** Those that may be redirected differently. */
+  /** The schemes that are worth trying, because they may be redirected differently. */
   get schemes(): readonly string[] {
     return this.#withScheme > 0 ? ['https', 'http'] : ['https']
   }
@@ -63,7 +69,11 @@ export class RedirectIndex {
     return this.#byKey.get(keyOf(pattern)) ?? []
   }
 
-  /** Those that may match. @param path encoded @param query its key */
+  /**
+   * Returns the entries that may match a request.
+   * @param path the encoded path
+   * @param query the query, as `queryKey` normalizes it
+   */
   candidates(host: string, path: string, query: string): Entry[] {
     const hosts = this.isNamed(host) ? ['', host] : ['']
     let found: Entry[] = []
