@@ -110,7 +110,7 @@ const SQL: Readonly<Record<string, string>> = {
     constantIn('machine/sql/sql-engine.ts', 'RESULT_BYTES_MAX'),
   ),
   '`randomblob()`': bytes(constantIn('machine/sql', 'BLOB_BYTES_MAX')),
-  'rows that a write visits, [estimated](../topics/sql.md#cost-of-a-write)': count(
+  'rows that a write visits, [estimated](../topics/state-machine.md#cost-of-a-write)': count(
     constantIn('machine/sql', 'ROWS_VISITED_MAX'),
   ),
   'words of a statement, with views and WITH expanded': count(
@@ -237,7 +237,7 @@ const RULES: Readonly<Record<string, string>> = {
 
 const CERTIFICATES_AND_FILES: Readonly<Record<string, string>> = {
   certificates: count(constantIn('features/certificates', 'CERTIFICATES_MAX')),
-  '[replaced certificates](../topics/secrets.md) that can be revoked later': count(
+  '[replaced certificates](../topics/security.md#replace-secrets) that can be revoked later': count(
     constantIn('features/certificates', 'REPLACED_MAX'),
   ),
   'size of all certificates': bytes(constantIn('features/certificates', 'BYTES_MAX')),

@@ -58,7 +58,7 @@ async function serving(t: Test, { tab, cluster }: Scene): Promise<void> {
     t.equal(again.status, 304)
     bytes += Number(headers.get('content-length'))
   }
-  t.ok(bytes > 0 && bytes < 150_000, `${bytes} bytes in all; ui.md says about 145 kB`)
+  t.ok(bytes > 0 && bytes < 150_000, `${bytes} bytes in all`)
   t.equal((await fetch(`${url}main.js`)).status, 404)
   t.match(await (await fetch(`${url}licences.txt`)).text(), /Open Font License.*preact.*uplot/s)
   const foreign = await fetch(`${url}api/v1/kv/a`, {

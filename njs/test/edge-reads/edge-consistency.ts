@@ -213,7 +213,7 @@ async function untilRecovered(run: Run): Promise<void> {
   let last = -1
   await until('reads are answered from the cache', async () => {
     if (run.served > served || run.wrong.length > 0) return true
-    // A known fault of njs: a worker killed while it writes leaves the lock taken. See agent/docs/topics/edge-reads.md.
+    // A known fault of njs: a worker killed while it writes leaves the lock taken. See agent/docs/topics/troubleshooting.md.
     const stuck = Date.now() - run.lastServed > STUCK_MS && last < run.served
     last = stuck ? run.served : last
     if (stuck) await run.cluster.restartNginx('SIGKILL')
