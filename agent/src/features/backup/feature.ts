@@ -1,4 +1,4 @@
-/** Backups: this route sends one, and the commands verify and restore it. */
+/** Defines the route that sends a backup. The commands verify and restore it. */
 
 import type { ServerResponse } from 'node:http'
 import { pipeline } from 'node:stream/promises'
@@ -77,7 +77,7 @@ export const BACKUP: Feature<BackupWriter> = {
   off: refuse(501, 'NO_BACKUP', 'backups are not available from this agent'),
 }
 
-/** Also deletes the copies that a crash has left. */
+/** Creates the backup writer, after deleting the copies that a crash has left. */
 export async function openBackups(source: BackupSource): Promise<BackupWriter> {
   if (source.directory !== null) await removeLeftoverCopies(source.directory)
   return new BackupWriter(source)
@@ -115,7 +115,7 @@ async function serveBackup(
   const release = backups.tryAcquire()
   if (release === null) return problemReply(BUSY, api.node.status())
   const disconnected = new AbortController()
-  // A response that was sent completely is closed as well.
+  // `close` also fires for a response that was sent completely.
   const onClose = () => {
     if (!outgoing.writableFinished) disconnected.abort()
   }
@@ -171,9 +171,9 @@ function parseConsistency({
 
 interface Transfer {
   readonly outgoing: ServerResponse
-  /** aborted when the client disconnects */
+  /** This signal aborts when the client disconnects. */
   readonly signal: AbortSignal
-  /** lets the next backup begin */
+  /** Lets the next backup begin. */
   readonly release: () => void
 }
 
@@ -187,7 +187,7 @@ async function send(
   const { applied, file, bytes } = copy
   try {
     outgoing.shouldKeepAlive = false
-    // Disconnects a client that accepts no data for so long.
+    // Disconnects a client that accepts no data for this long.
     outgoing.setTimeout(api.limits.sendStallMs)
     outgoing.writeHead(200, headersOf(api, backups.clusterId, copy))
     await pipeline(chunksOf(copy, release), outgoing, { signal })
@@ -225,7 +225,7 @@ function headersOf(api: Api, clusterId: string, copy: BackupCopy): Record<string
     'Content-Length': String(bytes),
     'Content-Disposition': `attachment; filename="${cluster}-${applied.index}.${extension}"`,
     ETag: `"${sha256.toString('hex')}"`,
-    // RFC 9530
+    // RFC 9530 defines this header.
     'Repr-Digest': `sha-256=:${sha256.toString('base64')}:`,
     'Cache-Control': 'no-store',
   }

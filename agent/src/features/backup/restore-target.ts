@@ -5,18 +5,21 @@ import { makeDirectoryDurably, systemDisk, writeFileDurably } from '../../log/di
 import { lockDirectory, UNFINISHED_RESTORE, unexpectedFiles } from '../../log/identity-file.ts'
 
 /**
- * Default gap between the end of a backup and the start of the restored log. The old cluster has written further entries
- * after the backup; with the gap, the new cluster uses none of their indexes again. Clients that remember an index,
- * for `cas` or a watch, then cannot mistake a new entry for an old one.
+ * The default gap between the end of a backup and the start of the restored log. The old cluster
+ * has written further entries after the backup; with the gap, the new cluster uses none of their
+ * indexes again. Clients that remember an index, for `cas` or a watch, then cannot mistake a new
+ * entry for an old one.
  */
 export const SKIP_INDEXES = 1_000_000_000
 
 /** Absolute paths from the configuration of the node that is restored. */
 export interface RestoreDirectories {
   readonly data: string
-  /** directory of the Raft log; inside or outside `data` */
+  /** The directory of the Raft log, inside or outside `data`. */
   readonly log: string
-  /** May be in the directory `data`, which then still counts as empty. */
+  /**
+   * The configuration file. It may be in the directory `data`, which then still counts as empty.
+   */
   readonly configFile: string
 }
 
@@ -25,7 +28,7 @@ export class RestoreError extends Error {
   override readonly name = 'RestoreError'
 }
 
-/** File names that an error message lists before it says "and N more". */
+/** The number of file names that an error message lists before it says "and N more". */
 const LISTED_NAMES_MAX = 5
 
 /**

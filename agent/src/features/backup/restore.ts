@@ -30,15 +30,15 @@ import {
 import { isInside, RestoreError, RestoreTarget } from './restore-target.ts'
 
 export interface RestoreOptions {
-  /** the backup, which may be compressed with gzip; it is not changed */
+  /** The backup, which may be compressed with gzip. It is not changed. */
   readonly file: string
-  /** configuration of the new cluster's first node */
+  /** The configuration of the new cluster's first node. */
   readonly config: Config
   /** How many log indexes to leave unused between the end of the backup and the start of the new log. */
   readonly skipIndexes: number
   /** The node has a CA of its own, by which old and new members refuse each other. So the cluster may keep its name. */
   readonly hasNewCa?: boolean
-  /** further lines of the old ledger that the new cluster takes over */
+  /** Further lines of the old ledger that the new cluster takes over. */
   readonly keptLines?: readonly string[]
   /** For tests: called after each step at which a crash would leave the restore incomplete. */
   readonly onStep?: (step: RestoreStep) => void
@@ -49,9 +49,9 @@ export type RestoreStep = 'claimed' | 'copied' | 'adopted' | 'restored' | 'log b
 export interface RestoreResult {
   readonly identity: Identity
   readonly backup: BackupInfo
-  /** position at which the new cluster's log begins */
+  /** The position at which the new cluster's log begins. */
   readonly position: LogPosition
-  /** the openings that are not closed in the new cluster */
+  /** The insecure legacy permissions that are still open in the new cluster. */
   readonly open: readonly string[]
 }
 
@@ -127,7 +127,7 @@ async function checkOptions({ file, config }: RestoreOptions): Promise<void> {
   }
 }
 
-/** Decompresses `raft-nginx backup - | gzip`. */
+/** Copies a backup, and decompresses it if it comes from `raft-nginx backup - | gzip`. */
 export async function copyBackup(file: string, copy: string): Promise<void> {
   // `copyFile` would give the copy the mode of the backup, which everybody may be able to read.
   const target = createWriteStream(copy, { mode: 0o600 })
@@ -152,7 +152,10 @@ type Restore = RestoreOptions & {
   readonly onStep: (step: RestoreStep) => void
 }
 
-/** Writes the state machine's files and the log. @param copy of the backup; it may be changed and moved */
+/**
+ * Writes the state machine's files and the log.
+ * @param copy a copy of the backup, which may be changed and moved
+ */
 async function createData(copy: string, restore: Restore): Promise<RestoreResult> {
   const { config, identity } = restore
   const stateMachine = await openStateMachine(config, identity)
@@ -189,8 +192,9 @@ async function createData(copy: string, restore: Restore): Promise<RestoreResult
 }
 
 /**
- * The ledger of the new cluster: what was closed stays closed, and the setting `secure` closes all. The other lines are about
- * hosts and join tokens of the old cluster, which count for nothing under the new name.
+ * Returns the ledger of the new cluster. Legacy permissions that were closed stay closed, and the
+ * setting `secure` closes more. The other lines are about hosts and join tokens of the old cluster,
+ * which count for nothing under the new name.
  */
 function newLedger(
   { configuration }: BackupInfo,
@@ -223,9 +227,9 @@ async function openStateMachine(
 }
 
 export interface BackupCopy {
-  /** names the backup in errors */
+  /** The backup's name in error messages. */
   readonly file: string
-  /** may be changed and moved */
+  /** A copy of the backup, which may be changed and moved. */
   readonly copy: string
 }
 

@@ -1,4 +1,7 @@
-/** Kept apart from the other parts of backups, so that only commands that check a file load SQLite. */
+/**
+ * Verifies a backup file. This is a module of its own, so that only commands that check a file load
+ * SQLite.
+ */
 import { open, readFile } from 'node:fs/promises'
 import Database from 'better-sqlite3'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
@@ -6,10 +9,13 @@ import { decodeImage } from '../../machine/plugin/image.ts'
 
 /** What a backup file contains. */
 export interface BackupContents {
-  /** `other`: written by a state machine with files of its own, which only that state machine can check */
+  /**
+   * The format. `other` is written by a state machine with files of its own, which only that state
+   * machine can check
+   */
   readonly kind: 'sqlite' | 'image' | 'other'
   readonly clusterId: string | null
-  /** log index of the last entry that the backup contains */
+  /** The log index of the last entry that the backup contains. */
   readonly index: number | null
 }
 
@@ -28,7 +34,7 @@ export async function verifyBackup(file: string): Promise<BackupContents> {
   return { kind: 'image', clusterId: identity.clusterId, index: position.index }
 }
 
-/** False if the driver was installed without its compiled code. */
+/** Whether SQLite's driver works. It does not if it was installed without its compiled code. */
 export function hasDriver(): boolean {
   return parsedOrNull(() => new Database(':memory:').close()) !== null
 }

@@ -1,4 +1,4 @@
-/** What a backup contains, and what that depends on besides the backup. */
+/** Reports what a backup contains, and what those contents depend on outside the backup. */
 import { existsSync } from 'node:fs'
 import { recordsOfKind } from '../../../changes/store/storage.ts'
 import { countOf, firstLines } from '../../../cli/changes.ts'
@@ -9,18 +9,18 @@ import { query, type RecordReader } from '../../../platform/records.ts'
 import { storedCertificates } from '../../certificates/commands.ts'
 
 const PAGE_KEYS = 10_000
-/** A server that only the gateway's own host reaches. */
+/** Matches a backend that only the gateway's own host can reach. */
 const LOCAL_SERVER = /^(?:unix:|127\.|localhost:|\[::1\])/
 
 export interface Contents {
   readonly counts: { readonly keys: number; readonly sites: number; readonly certificates: number }
-  /** of the key that encrypts the private keys of certificates; null: there are none */
+  /** The id of the key that encrypts the certificates' private keys, or null if there is none. */
   readonly keyId: string | null
-  /** whether there are keys below the usual prefix of config sync */
+  /** Whether there are keys below the usual prefix of config sync. */
   readonly hasNginxKeys: boolean
-  /** what no backup has */
+  /** The things that the data depends on, but that no backup contains. */
   readonly missing: readonly string[]
-  /** warnings about restored rules that may not fit the new hosts */
+  /** Warnings about restored rules that may not fit the new hosts. */
   readonly notes: readonly string[]
 }
 
@@ -75,7 +75,7 @@ export function countsText({ keys, sites, certificates }: Contents['counts']): s
   return `${countOf(keys, 'key')}, ${countOf(sites, 'site')} and ${countOf(certificates, 'certificate')}`
 }
 
-/** One line, or none for an empty list. */
+/** Returns one line that lists the items, or no line if there are none. */
 export function listLine(title: string, items: readonly string[]): string[] {
   return items.length === 0 ? [] : [`${title}: ${firstLines([...new Set(items)]).join(', ')}`]
 }
@@ -87,7 +87,7 @@ async function rulesOf<Rule>(machine: RecordReader, kind: string): Promise<[stri
   return rules
 }
 
-/** The keys of clients: they sort behind the hidden ones, which begin with a NUL byte. */
+/** Counts the keys of clients. They sort after the hidden keys, which begin with a NUL byte. */
 async function countKeys(machine: RecordReader, prefix = ''): Promise<number> {
   const all = { kind: 'keys', prefix: Buffer.from(prefix), separator: Buffer.alloc(0) } as const
   let count = 0

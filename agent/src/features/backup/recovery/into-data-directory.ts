@@ -1,4 +1,7 @@
-/** `raft-nginx restore` from a scheduled backup: for containers and other nodes that `init --from` cannot set up. */
+/**
+ * Implements `raft-nginx restore` from a scheduled backup, for containers and other nodes that
+ * `init --from` cannot set up.
+ */
 import { tmpdir } from 'node:os'
 import { did } from '../../../cli/changes.ts'
 import type { Context } from '../../../cli/context.ts'
@@ -17,7 +20,7 @@ interface Request extends RecoveryOptions {
 export interface RestoredData {
   readonly restored: RestoreResult
   readonly report: RecoveryReport
-  /** for the operator */
+  /** The lines to print for the operator. */
   readonly lines: readonly string[]
 }
 

@@ -1,4 +1,4 @@
-/** The two keys that an operator gives to a restore. No message shows a part of them. */
+/** Reads the two keys that an operator gives to a restore. No message shows any part of them. */
 import { createReadStream } from 'node:fs'
 import { createInterface } from 'node:readline'
 import { Writable } from 'node:stream'
@@ -10,12 +10,16 @@ import { parseKeyFile, type StoreKey } from '../../../platform/key-file.ts'
 import { isRecoveryKey } from '../archive/archive.ts'
 
 const KEY_FILE_BYTES_MAX = 64 * 1024
-/** A key as it is typed from paper or comes out of a mail: perhaps in groups, or over several lines. */
+/**
+ * Matches a key as it is typed from paper or comes out of a mail: perhaps in groups, or over
+ * several lines.
+ */
 const SPACED_KEY = /AGE\W*SECRET\W*KEY\W*1((?:[\s>]*[0-9A-Z]){58})/gi
 
 /**
- * All keys of the file: `backups set --new-key >> FILE` adds one, and the earlier backups still need theirs.
- * @param file `-`: standard input; undefined: asks at a terminal
+ * Reads all recovery keys of a file. `backups set --new-key >> FILE` adds one, and the earlier
+ * backups still need theirs.
+ * @param file `-` reads standard input, and undefined asks at a terminal
  * @throws CommandError
  */
 export async function readRecoveryKeys(
@@ -49,7 +53,7 @@ export async function readCertificatesKey(context: Context, file: string): Promi
   return parseKeyFile(await readText(context, file), file)
 }
 
-/** Also reads a pipe, as of `<(pass show backup)`. */
+/** Reads a small file, which may be a pipe such as `<(pass show backup)`. */
 async function readText({ stdin }: Context, file: string): Promise<string> {
   const chunks: Buffer[] = []
   let bytes = 0
@@ -73,7 +77,7 @@ async function askForKey({ stdin, stderr }: Context): Promise<string> {
   if (!stdin.isTTY) {
     throw usageError('the backup is encrypted: give its recovery key with --recovery-key FILE')
   }
-  // The terminal's own echo is off while readline has it, and readline's goes nowhere.
+  // The key is not echoed: readline turns off the terminal's echo, and its own output is discarded.
   const output = new Writable({ write: (_chunk, _encoding, done) => done() })
   const lines = createInterface({ input: stdin, output, terminal: true })
   stderr.write('recovery key (not shown): ')

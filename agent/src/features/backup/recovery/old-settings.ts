@@ -1,15 +1,18 @@
-/** Which settings of the old `agent.json` the new cluster takes over. */
+/** Decides which settings of the old `agent.json` the new cluster takes over. */
 import { isObject, type RawSettings } from '../../../config/overrides.ts'
 
-/** `init` and the service's unit set these anew, or they have no meaning in a new cluster. */
+/**
+ * Matches the settings that `init` and the service's unit set anew, or that have no meaning in a
+ * new cluster.
+ */
 const REPLACED =
   /^(?:cluster_name|node_id|nodes|join|voter|machine|raft_dir|in_memory|skip_entries|bootstrap_expect|single_node|secure|peer_\w+|server\.socket(?:_mode)?|edge\.socket|rules\.first_labels|certificates\.key_file)$/
-/** Addresses and files of the old host. */
+/** Matches the settings that name addresses and files of the old host. */
 const OF_THE_HOST = /^(?:\w+\.address|log\.log_dir|certificates\.dns_hook|traffic\.directory)$/
 
 export interface SortedSettings {
   readonly kept: RawSettings
-  /** such as `sites.address = "192.0.2.1"` */
+  /** The settings that were not taken over, such as `sites.address = "192.0.2.1"`. */
   readonly left: readonly string[]
 }
 

@@ -5,7 +5,7 @@ import { addPlaceOptions, type PlaceOptions } from '../storage/place-options.ts'
 export interface RecoveryOptions extends PlaceOptions {
   readonly at?: string
   readonly recoveryKey?: string
-  /** false: `--no-certificates-key` */
+  /** The path of the key file, or false for `--no-certificates-key`. */
   readonly certificatesKey?: string | false
   readonly machine?: string
 }

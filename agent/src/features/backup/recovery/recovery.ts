@@ -39,37 +39,46 @@ import { type Replayed, replayFile, replaySeries, timeText, type Wish } from './
 const AGE_HEADER = 'age-encryption.org/'
 const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
 
-/** `--json` prints it as it is. */
+/** The report on a recovery, which `--json` prints as it is. */
 export interface RecoveryReport {
   readonly cluster: string
-  /** RFC 3339; null: the backup has no time */
+  /** The time of the restored data in RFC 3339, or null if the backup has no time. */
   readonly moment: string | null
-  /** last log entry */
+  /** The index of the last log entry. */
   readonly index: number
-  /** null: the state machine has no keys */
+  /** The numbers of keys, sites and certificates, or null if the state machine has no keys. */
   readonly counts: Contents['counts'] | null
   readonly voters: number
-  /** why newer full backups could not be read */
+  /** The reasons why newer full backups could not be read. */
   readonly damaged: readonly string[]
   readonly warnings: readonly string[]
-  /** what no backup has */
+  /** The things that the data depends on, but that no backup contains. */
   readonly missing: readonly string[]
   readonly notes: readonly string[]
 }
 
 export interface Recovered {
   readonly report: RecoveryReport
-  /** such as `the cluster prod as of …, with 3 keys, …` */
+  /** A description such as `the cluster prod as of …, with 3 keys, …`. */
   readonly text: string
-  /** for the new `agent.json` */
+  /** The settings for the new `agent.json`. */
   readonly settings: RawSettings
-  /** whether all openings were closed */
+  /** Whether all insecure legacy permissions were closed. */
   readonly wasSecure: boolean
-  /** null: the backup does not tell, but it has keys below `nginx/` */
+  /**
+   * Whether the cluster used config sync. It is null if the backup does not say, but has keys below
+   * `nginx/`.
+   */
   readonly hadConfigSync: boolean | null
-  /** text of the key file; empty: there was none; null: its key is lost */
+  /**
+   * The text of the key file. It is empty if there was none, and null if the certificates' key is
+   * lost.
+   */
   readonly keyFile: string | null
-  /** the data as of the chosen moment, in the format of `raft-nginx backup FILE`; deleted when `use` has resolved */
+  /**
+   * A file with the data as of the chosen moment, in the format of `raft-nginx backup FILE`. It is
+   * deleted when `use` has resolved.
+   */
   readonly file: string
   /** Fills the empty data directory of the first node, which must have a new CA. */
   restoreInto(config: Config): Promise<void>
@@ -77,7 +86,7 @@ export interface Recovered {
 
 export interface RecoveryRequest extends RecoveryOptions {
   readonly from: string
-  /** where the temporary directory is made */
+  /** The directory in which the temporary directory is made. */
   readonly scratch: string
   readonly say: (line: string) => void
 }
@@ -122,7 +131,10 @@ function momentOf(text: string): number {
   }
 }
 
-/** The directory has the cluster's data without encryption, so Ctrl-C deletes it too. */
+/**
+ * Runs `act` in a temporary directory. That holds the cluster's data unencrypted, so it is also
+ * deleted on Ctrl-C.
+ */
 async function inTemporaryDirectory<Result>(
   parent: string,
   act: (directory: string) => Promise<Result>,
@@ -230,7 +242,10 @@ function scheduleNotes(place: StorageLocation | undefined): string[] {
 const NO_KEY =
   'no stored certificate can be served until its key is in /etc/raft-nginx/tls/certificates.key on one node'
 
-/** All keys that the backup and the operator have, newest first. @param keyId of the one that the certificates need */
+/**
+ * Returns a key file with all keys that the backup and the operator have, newest first.
+ * @param keyId the id of the key that the certificates need
+ */
 async function keyFileOf(
   context: Context,
   { certificatesKey: file }: RecoveryRequest,
@@ -251,7 +266,7 @@ async function keyFileOf(
   )
 }
 
-/** For the end of a command's output. */
+/** Returns the lines that end a command's output. */
 export function reportLines({ damaged, warnings, missing, notes }: RecoveryReport): string[] {
   return [
     ...damaged.map(problem => `WARNING: ${problem}. An older full backup and its log were used`),

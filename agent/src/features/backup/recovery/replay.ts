@@ -1,4 +1,7 @@
-/** A state machine in a temporary directory, which takes a backup and then the log entries after it. */
+/**
+ * Runs a state machine in a temporary directory, and feeds it a backup and then the log entries
+ * after it.
+ */
 import { mkdir, rm } from 'node:fs/promises'
 import { assert } from '../../../lib/assert.ts'
 import { type ConfiguredMachine, createStateMachine } from '../../../machine/registry.ts'
@@ -13,7 +16,7 @@ const IDENTITY = { clusterId: 'replay', nodeId: asNodeId('replay'), incarnation:
 const BATCH_ENTRIES = 1024
 
 export class Replay {
-  /** the cluster that has made the backup */
+  /** The name of the cluster that has made the backup. */
   readonly cluster: string
   readonly configured: ConfiguredMachine
 
@@ -24,7 +27,7 @@ export class Replay {
 
   /**
    * @param name the setting `machine`
-   * @param directory is replaced
+   * @param directory the working directory, which is emptied first
    * @throws RestoreError if the backup is damaged
    */
   static async open(name: string, directory: string, backup: BackupCopy): Promise<Replay> {
@@ -49,12 +52,12 @@ export class Replay {
     }
   }
 
-  /** The last entry that it contains. */
+  /** The index of the last entry that has been applied. */
   get index(): number {
     return this.configured.machine.applied().index
   }
 
-  /** Members and ledger of the old cluster. */
+  /** The members and the ledger of the old cluster. */
   get configuration(): Configuration {
     return decodeConfiguration(this.configured.machine.applied().configuration)
   }

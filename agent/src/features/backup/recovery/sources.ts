@@ -15,28 +15,28 @@ import { StorageError } from '../storage/storage.ts'
 import { Replay } from './replay.ts'
 
 export interface Wish {
-  /** Unix ms; null: as late as possible */
+  /** The moment to restore in Unix ms, or null for the latest one. */
   readonly atMs: number | null
-  /** `--machine` */
+  /** The value of `--machine`. */
   readonly machine: string | undefined
-  /** an empty directory */
+  /** An empty working directory. */
   readonly directory: string
   readonly say: (line: string) => void
 }
 
 export interface Replayed {
-  /** The caller closes it. */
+  /** The replayed state machine, which the caller must close. */
   readonly replay: Replay
   readonly machine: string
-  /** The data is as it was at this time, Unix ms; null: the backup has no time. */
+  /** The time of the data in Unix ms, or null if the backup has no time. */
   readonly momentMs: number | null
-  /** the key files in the backup, newest first */
+  /** The key files in the backup, newest first. */
   readonly keyFiles: readonly string[]
-  /** `agent.json` of the member that has made the backup; null: the backup has none */
+  /** The `agent.json` of the member that has made the backup, or null if the backup has none. */
   readonly settings: RawSettings | null
-  /** one message for each newer full backup that was skipped because it cannot be read */
+  /** One message for each newer full backup that was skipped because it cannot be read. */
   readonly damaged: readonly string[]
-  /** how the result differs from what was asked for */
+  /** Warnings on how the result differs from what was asked for. */
   readonly warnings: readonly string[]
 }
 
@@ -132,7 +132,10 @@ function settingsIn({ agentJson }: Label): RawSettings {
   return isObject(settings) ? settings : {}
 }
 
-/** A module runs as root here, so the operator names it, and never the backup. */
+/**
+ * Returns the name of the state machine. A custom module would run as root here, so only the
+ * operator may name one, never the backup.
+ */
 function machineOf({ machine = DEFAULT_MACHINE }: RawSettings, wish: Wish): string {
   const name = wish.machine ?? BUILT_IN_MACHINES.find(each => each === machine)
   if (name !== undefined) return name

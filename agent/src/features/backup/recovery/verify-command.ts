@@ -1,4 +1,4 @@
-/** `raft-nginx backups verify`: all of a restore but the set-up of a host. */
+/** Implements `raft-nginx backups verify`, which does all of a restore except setting up a host. */
 import { tmpdir } from 'node:os'
 import type { Command } from '../../../cli/command.ts'
 import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'

@@ -10,7 +10,7 @@ export const PROBE_PATH = `${BACKUPS_PATH}/probe`
 const HOUR_MS = 3_600_000
 export const EVERY_MS = { min: 60_000, max: 31 * 24 * HOUR_MS, usual: 6 * HOUR_MS } as const
 export const KEEP_MS = { min: 60_000, max: 3650 * 24 * HOUR_MS, usual: 7 * 24 * HOUR_MS } as const
-/** An X25519 recipient of age. */
+/** Matches an X25519 recipient (a public key) of age. */
 export const RECIPIENT = /^age1[02-9ac-hj-np-z]{58}$/
 
 const place = z
@@ -92,7 +92,7 @@ export const backupsStatus = ownBackups
 export const scheduleChanged = backupsStatus.extend({ warnings: z.array(z.string()) })
 export const fullBackups = z.object({ backups: z.array(fullBackup).describe('Oldest first.') })
 
-/** A line of the ledger, so this is stored data. */
+/** The schedule as a line of the ledger stores it, so its format must stay readable. */
 export const storedSchedule = schedule.extend({
   credentials: z
     .object({ keyId: z.string(), encrypted: z.string() })
@@ -111,7 +111,7 @@ export const probeReply = z.object({
   problem: z.string().nullable(),
   seesMarker: z.boolean(),
   isOnDataDisk: z.boolean(),
-  /** An older agent sends none. */
+  /** An older agent sends no warnings. */
   warnings: z.array(z.string()).optional(),
 })
 

@@ -1,4 +1,6 @@
-/** What the leader does for one series during one term. `scheduler.ts` has the overview. */
+/**
+ * Makes the backups of one series on the leader, during one term. `scheduler.ts` has the overview.
+ */
 import { messageOf } from '../../../lib/error-message.ts'
 import type { Logger } from '../../../lib/logger.ts'
 import type { Label } from '../archive/archive.ts'
@@ -9,12 +11,12 @@ import { type LogBatch, LogShipper, type ShippedLog } from './log-shipper.ts'
 import type { Target } from './tasks.ts'
 import type { Uploader } from './uploader.ts'
 
-/** A change that waits longer for its upload is a problem. */
+/** A change that waits longer than this for its upload is reported as a problem. */
 const UNSHIPPED_MS_MAX = 10_000
-/** The full backups are listed this often, to notice that they are gone or that the storage is. */
+/** The full backups are listed this often, to notice when they or the storage are gone. */
 const LOOK_MS = 60_000
 const RETRY_MS = 2_000
-/** A full backup costs much, so the pause after a failed one doubles up to this. */
+/** A full backup is expensive, so the pause after a failed one doubles up to this limit. */
 const FULL_RETRY_MS_MAX = 300_000
 /** The first pause after a failed retention. It doubles until the next full backup. */
 const PRUNE_RETRY_MS = 60_000
@@ -24,7 +26,7 @@ const PRUNE_RETRY_MS = 60_000
  */
 const LOG_BYTES_MAX = 256 * 2 ** 20
 const TIMEOUT_MS = { request: 20_000, listing: 120_000, full: 300_000, prune: 1_800_000 }
-/** Uploads get more time by their size, for a link of 1 Mbit/s. */
+/** An upload's timeout grows with its size, assuming a link of 1 Mbit/s. */
 const BYTES_PER_MS = 125
 
 const SLOW = 'the storage is slow, or does not respond'
@@ -42,7 +44,9 @@ export interface JobParts extends ShippedLog {
   readonly startUploader: (isUrgent: boolean) => Uploader
   /** Tells the cluster of a verified backup. */
   readonly record: (backup: FullBackup) => Promise<unknown>
-  /** How far the leader before has shipped the log, if this node has heard of it. */
+  /**
+   * The index up to which the previous leader has shipped the log, if this node has heard of it.
+   */
   readonly shippedBefore: number | null
   readonly logger: Logger
 }
@@ -61,11 +65,14 @@ export class BackupJob {
   readonly #stopped = new AbortController()
   readonly #lanes = { log: new Lane(), full: new Lane(), retention: new Lane() }
   readonly #failures = new Map<Failure, string>()
-  /** Null until it is known where the log continues. */
+  /** The shipper is null until it is known where the stored log ends. */
   #shipper: LogShipper | null = null
-  /** The newest full backup that the shipped log continues; null: a restore could not reach the present. */
+  /**
+   * The newest full backup that the shipped log continues. While it is null, a restore could not
+   * reach the present.
+   */
   #base: FullBackup | null = null
-  /** Entries are missing in the place, and no full backup has followed them yet. */
+  /** Whether the storage lacks log entries, and no full backup has followed them yet. */
   #hasGap = false
   #lookedAt: number | null = null
   #logBytes = 0
@@ -89,7 +96,7 @@ export class BackupJob {
     return oldestMs === null ? 0 : Math.max(0, Math.round(this.#parts.clock.wallMs() - oldestMs))
   }
 
-  /** The directory should be a share, but this leader has it on its own disk. */
+  /** Whether the directory should be a network share, but is on this leader's own disk. */
   get isOnOwnDisk(): boolean {
     return this.#isOnOwnDisk
   }
@@ -98,7 +105,7 @@ export class BackupJob {
     return this.#isFullDue() && !this.#failures.has('full')
   }
 
-  /** Why things fail, by the name of the problem. */
+  /** Returns the cause of each current failure, by the name of the problem. */
   failures(): ReadonlyMap<Failure, string> {
     const found = new Map(this.#failures)
     if (this.#hasGap) found.set('log', GAP)
@@ -117,7 +124,10 @@ export class BackupJob {
     return this.#uploader.run('list', TIMEOUT_MS.request, this.#parts.target())
   }
 
-  /** Call it several times a second. Resolves when the steps that it has begun have ended; never rejects. */
+  /**
+   * Starts the work that is due. Call it several times a second. It resolves when those steps have
+   * ended, and never rejects.
+   */
   async tick(): Promise<void> {
     const isLookDue = this.#lookedAt === null || this.#parts.clock.now() - this.#lookedAt >= LOOK_MS
     const needsLook = isLookDue || this.#isFullDue() || this.#failures.has('full')
@@ -185,7 +195,10 @@ export class BackupJob {
     this.#succeeded('log')
   }
 
-  /** The listing comes first, so that no copy of the data is made while the storage is down. */
+  /**
+   * Lists the full backups, and makes one if it is due. The listing comes first, so that no copy of
+   * the data is made while the storage is down.
+   */
   async #lookAndBackUp(): Promise<void> {
     const backups = await this.list()
     const target = this.#parts.target()
@@ -199,7 +212,10 @@ export class BackupJob {
     this.#succeeded('full')
   }
 
-  /** Only the place knows what it has: it may be a directory that another leader never wrote to. */
+  /**
+   * Finds where the shipped log ends. Only the storage knows, since it may be a directory that
+   * another leader never wrote to.
+   */
   async #resume(newest: FullBackup | undefined): Promise<void> {
     if (newest === undefined) return
     const { log, target, shippedBefore } = this.#parts
@@ -207,7 +223,7 @@ export class BackupJob {
     const { index: compacted } = log.state().base
     this.#hasGap = end.index < compacted
     if (this.#hasGap) return
-    // A full backup can be ahead of the log. The moments before it shall be restorable too.
+    // A full backup can be ahead of the log. The moments before it must be restorable too.
     const isBehind =
       shippedBefore !== null && compacted <= shippedBefore && shippedBefore < newest.index
     this.#shipAfter(isBehind ? shippedBefore : end.index)
@@ -257,7 +273,7 @@ export class BackupJob {
     }
     this.#logBytes = 0
     const timeoutMs = TIMEOUT_MS.full + (await sizeOf(path)) / BYTES_PER_MS
-    // Node's timers take 31 bits.
+    // Node's timers accept at most 31 bits.
     const limitMs = Math.min(timeoutMs, 2 ** 31 - 1)
     return this.#aside(uploader => uploader.run('putFull', limitMs, target(), label(fields), path))
   }
@@ -277,7 +293,7 @@ export class BackupJob {
     this.#succeeded('retention')
   }
 
-  /** Long work gets a process of its own, so that the log does not wait for it. */
+  /** Runs long work in a process of its own, so that log shipping does not wait for it. */
   async #aside<Result>(work: (uploader: Uploader) => Promise<Result>): Promise<Result> {
     const { signal } = this.#stopped
     signal.throwIfAborted()

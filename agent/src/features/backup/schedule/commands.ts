@@ -1,4 +1,4 @@
-/** `backups set`, `backups status`, `backups list`, `backups now`, `backups off` */
+/** Defines `backups set`, `status`, `list`, `now` and `off`. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { InvalidArgumentError } from 'commander'
@@ -28,7 +28,7 @@ import { timeText } from './problems.ts'
 import { NO_SCHEDULE, scheduleText, statusText, storedText } from './words.ts'
 
 const POLL_MS = 250
-/** The members try the storage meanwhile. */
+/** This timeout is long, because the members test the storage before they respond. */
 const STORAGE_TIMEOUT_MS = 30_000
 
 const SET_EPILOGUE = `
@@ -36,7 +36,7 @@ Every voter first tests that it can write there. The first time, the command pri
 the recovery key. It is shown only once, and no backup can be opened without it.
 Exit status 0 means that a full backup is stored at the destination, and verified.`
 
-/** @returns the group */
+/** @returns the command `backups` */
 export function addScheduleCommands(program: Command): Command {
   const STATUS = 'show the schedule, the last full backup, and how far the log is shipped'
   const group = program
@@ -189,7 +189,7 @@ async function setSchedule(
   const key = needsKey ? await (await import('../archive/archive.ts')).createRecoveryKey() : null
   const body = { ...request, ...(key && { recipient: key.recipient }) }
   const after = await store(context, body, key !== null)
-  // Before the wait, which an operator may interrupt.
+  // The key is printed before the wait, which an operator may interrupt.
   reportChange(context, {
     summary: changeLines(before, after, key !== null),
     json: { ...after, recoveryKey: key?.secret ?? null },
@@ -203,7 +203,10 @@ async function setSchedule(
   context.stderr.write(`${storedText(verified)}\n`)
 }
 
-/** A new recovery key must be printed if its public half is stored, also after a response was lost. */
+/**
+ * Stores the schedule. A new recovery key must be printed whenever its public half was stored, even
+ * if the response was lost.
+ */
 async function store(
   context: Context,
   body: ScheduleRequest,
@@ -260,7 +263,7 @@ async function requestBackup({ client }: Context): Promise<void> {
   await client.expect({ method: 'POST', path: FULL_PATH, repeatable: true })
 }
 
-/** Waits as long as the leader works on it. */
+/** Waits for a full backup for as long as the leader works on it. */
 async function awaitBackup(
   context: Context,
   isDone: (status: BackupsStatus) => boolean,

@@ -1,4 +1,4 @@
-/** Sends the applied log entries to the place, a few seconds' worth in each file. */
+/** Sends the applied log entries to the backup location, a few seconds' worth in each file. */
 import { ByteWriter } from '../../../lib/bytes.ts'
 import type { LogStore } from '../../../log/log-store.ts'
 import { decodeEnvelope } from '../../../node/envelope.ts'
@@ -6,10 +6,13 @@ import type { Clock } from '../../../os/clock.ts'
 import { encodeEntry } from '../../../raft/codec.ts'
 import { asLogIndex, type Entry } from '../../../raft/types.ts'
 
-/** Between two files. With the upload, and a second one after a change of the leader, it must stay below 10 s. */
+/**
+ * The time between two log files. Together with one upload, and a second one after a change of
+ * leader, it must stay below 10 s.
+ */
 export const SHIP_MS = 4_000
 const FILE_BYTES = 4 * 2 ** 20
-/** The agent does nothing else while it decodes so much. */
+/** The maximum size of one read, because the agent does nothing else while it decodes entries. */
 const READ_BYTES = 128 * 1024
 /** Entries that a restore does not need are not shipped by themselves, until this many wait. */
 const IDLE_ENTRIES_MAX = 5_000
@@ -18,7 +21,7 @@ export interface ShippedLog {
   readonly log: Pick<LogStore, 'read' | 'state'>
   readonly appliedIndex: () => number
   readonly clock: Pick<Clock, 'now' | 'wallMs'>
-  /** Commands that the nodes did not execute. */
+  /** The indexes of the commands that the nodes did not execute. */
   readonly skippedEntries: readonly number[]
   /** Whether a restore can do without this command, if no other follows it. */
   readonly isIdle: (command: Uint8Array) => boolean
@@ -27,7 +30,7 @@ export interface ShippedLog {
 export interface LogBatch {
   readonly first: number
   readonly index: number
-  /** It has every change up to this time. */
+  /** The batch has every change up to this time. */
   readonly timeMs: number
   readonly entries: Uint8Array
 }
@@ -41,7 +44,7 @@ export class LogShipper {
   #oldestMs: number | null = null
   #cutAt = Number.NEGATIVE_INFINITY
 
-  /** @param shipped the last entry that the place has */
+  /** @param shipped the last entry that the storage has */
   constructor(source: ShippedLog, shipped: number, put: (batch: LogBatch) => Promise<void>) {
     this.#source = source
     this.#put = put
@@ -53,17 +56,20 @@ export class LogShipper {
     return this.#shipped
   }
 
-  /** When the oldest change was made that the place lacks, Unix ms; null: it lacks none. */
+  /** The time of the oldest change that is not shipped yet in Unix ms, or null if there is none. */
   get oldestMs(): number | null {
     return this.#oldestMs
   }
 
-  /** The log no longer has the next entry. */
+  /** Whether the next entry to ship was already compacted out of the log. */
   get isOutrun(): boolean {
     return this.#shipped < this.#source.log.state().base.index
   }
 
-  /** Ships what is due. One call at a time. After a rejection the next call ships the same entries again. */
+  /**
+   * Ships what is due. Calls must not overlap. After a rejection, the next call ships the same
+   * entries again.
+   */
   async step(): Promise<void> {
     const { clock, appliedIndex } = this.#source
     await this.#scan(appliedIndex())

@@ -6,11 +6,14 @@ import { readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { SERIES } from '../archive/names.ts'
 
-/** For a directory that was not on the leader's own disk when the schedule was set. */
+/**
+ * The facts for checking a directory that was not on the leader's own disk when the schedule was
+ * set.
+ */
 export interface Share {
-  /** of this node; null: it keeps its data in memory */
+  /** This node's data directory, or null if it keeps its data in memory. */
   readonly dataDirectory: string | null
-  /** the newest full backup of the series, relative to the directory */
+  /** The newest full backup of the series, relative to the backup directory. */
   readonly lastBackup: string | null
 }
 
@@ -29,8 +32,8 @@ export async function ownDiskOf(
 }
 
 /**
- * A directory on this host's own disk is accepted only if it has the earlier backups. Then this host exports the share, or
- * the operator has chosen that disk.
+ * Checks that the share is mounted. A directory on this host's own disk is accepted only if it has
+ * the earlier backups. Then this host exports the share, or the operator has chosen that disk.
  * @throws Error for the operator
  */
 export async function requireMounted(

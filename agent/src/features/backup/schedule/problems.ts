@@ -8,7 +8,7 @@ const OVERDUE_INTERVALS = 1.5
 interface Facts {
   readonly schedule: Schedule
   readonly series: StoredSeries
-  /** why the leader's work fails; empty on other members */
+  /** The causes of the leader's failures. The map is empty on other members. */
   readonly failures: ReadonlyMap<Exclude<BackupProblem['name'], 'overdue'>, string>
   readonly node: string
   readonly nowMs: number
@@ -35,7 +35,7 @@ export function problemsOf({ schedule, series, failures, node, nowMs }: Facts): 
   return [...found, { name: 'overdue', risk, remedy: 'Run "raft-nginx backups now" to see why.' }]
 }
 
-/** Such as `2026-03-01T06:00:00Z`. */
+/** Formats a time such as `2026-03-01T06:00:00Z`. */
 export function timeText(unixMs: number): string {
   return new Date(unixMs).toISOString().replace(/\.\d+/, '')
 }

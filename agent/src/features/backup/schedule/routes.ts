@@ -1,4 +1,4 @@
-/** Backups by schedule. `scheduler.ts` has the overview. */
+/** Defines the routes of scheduled backups. `scheduler.ts` has the overview. */
 import { cameThroughGateway } from '../../../http/access.ts'
 import { refuse } from '../../../http/reply.ts'
 import { FOR_ADMINS, FOR_MONITORS, route } from '../../../http/route.ts'
@@ -48,7 +48,7 @@ const NOT_BEGUN = refuse(
   'the leader has not taken over the scheduled backups yet. Try again',
 )
 
-/** The leader's work, or why there is none. */
+/** Returns the leader's backup job, or a refusal that says why there is none. */
 function jobOf(scheduler: Scheduler) {
   scheduler.refresh()
   return scheduler.job ?? (scheduler.status().schedule === null ? NO_SCHEDULE : NOT_BEGUN)

@@ -72,7 +72,7 @@ export class Scheduler {
     this.obtainKey = obtainKey
   }
 
-  /** @returns stops it */
+  /** @returns a function that stops the scheduler */
   start(): Cancel {
     const { ledger, peers } = this.agent
     peers.onNotice((from, notice) => this.#onNotice(from, notice))
@@ -101,7 +101,7 @@ export class Scheduler {
     this.#tick()
   }
 
-  /** Null unless this node makes the backups. */
+  /** The running job, or null unless this node makes the backups. */
   get job(): BackupJob | null {
     return this.#running?.job ?? null
   }
@@ -155,7 +155,10 @@ export class Scheduler {
     if (leads) void this.#share().catch(() => null)
   }
 
-  /** Before it is needed: the member that has the key may be the one whose loss makes this node the leader. */
+  /**
+   * Fetches the key for the S3 credentials before it is needed, because the member that has it may
+   * be the one whose loss makes this node the leader.
+   */
   async #keepKey({ credentials }: StoredSchedule): Promise<void> {
     const id = credentials?.keyId ?? null
     if (id === null || id === this.#heldKey) return
@@ -222,7 +225,10 @@ export class Scheduler {
     }
   }
 
-  /** Log files have the key file too: `rotate` adds keys between two full backups. */
+  /**
+   * Returns the label of a file. Log files carry the key file too, because `rotate` may add keys
+   * between two full backups.
+   */
   #label(fields: Pick<Label['manifest'], 'kind' | 'timeMs' | 'index'>): Label {
     const { config, identity, version } = this.agent
     const { clusterId: cluster, nodeId: node } = identity

@@ -1,4 +1,7 @@
-/** Sets the schedule, after every voter has proved that it can write to the place: each may become the leader. */
+/**
+ * Sets the schedule, after every voter has proved that it can write to the backup location, since
+ * each may become the leader.
+ */
 
 import { randomBytes } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
@@ -26,12 +29,18 @@ import type { Scheduler } from './scheduler.ts'
 import { newSeries, SCHEDULE_LINE, SERIES_LINE, scheduleIn, seal, unseal } from './stored.ts'
 import { type Uploader, UploaderProcess } from './uploader.ts'
 
-/** For the leader's probe, and again for those of the others. A follower waits 15 s for the leader's reply. */
+/**
+ * The timeout for the leader's probe, and again for the other voters' probes. Both must fit into
+ * the 15 s that a follower waits for the leader's reply.
+ */
 const PROBE_MS = 6_000
 const LOAD_MS = 60_000
 export const OLD_MEMBER = TOO_OLD_FOR.scheduledBackups
 
-/** On the leader. @param token of the caller, for agents that do not authenticate each other */
+/**
+ * Sets the schedule. Runs on the leader.
+ * @param token the caller's token, for agents that do not authenticate each other
+ */
 export async function setSchedule(
   scheduler: Scheduler,
   request: ScheduleRequest,
@@ -51,7 +60,7 @@ export async function setSchedule(
   const edits: LedgerEdit[] = [
     { name: SCHEDULE_LINE, value: JSON.stringify({ ...wanted, isLocal }), ifValue },
   ]
-  // One recovery key opens a whole series.
+  // A new key or location starts a new series, because one recovery key must open a whole series.
   if (before?.recipient !== wanted.recipient || !isDeepStrictEqual(before.place, wanted.place)) {
     const value = newSeries(identity.clusterId, Math.round(clock.wallMs()))
     edits.push({ name: SERIES_LINE, value })
@@ -64,7 +73,7 @@ export async function setSchedule(
   return { ...scheduler.status(), warnings }
 }
 
-/** On the leader. The files stay in the place. */
+/** Removes the schedule, and leaves the files in the storage. Runs on the leader. */
 export async function removeSchedule(scheduler: Scheduler): Promise<void> {
   const { ledger, logger } = scheduler.agent
   if (ledger.get(SCHEDULE_LINE) === null) return
@@ -159,12 +168,12 @@ async function proveOnVoters(
   return { isLocal: apart.length > 0 || own.isOnDataDisk, warnings }
 }
 
-/** Tries the place from this follower. */
+/** Tests the backup location from this follower. */
 export function probe(scheduler: Scheduler, request: ProbeRequest): Promise<ProbeReply> {
   return withUploader(uploader => probeWith(uploader, scheduler, request, false))
 }
 
-/** @param leaves the marker there, for the other members to look for */
+/** @param leaves whether to leave the marker in the storage, for the other members to look for */
 async function probeWith(
   uploader: Uploader,
   { agent: { config }, obtainKey }: Scheduler,

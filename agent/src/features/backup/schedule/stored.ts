@@ -1,4 +1,7 @@
-/** What the cluster remembers of its backups. It is in the ledger, so that every state machine can have them. */
+/**
+ * Stores the schedule and the current series. They are in the ledger, so that backups work with
+ * every state machine.
+ */
 import { randomBytes } from 'node:crypto'
 import { z } from 'zod'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'

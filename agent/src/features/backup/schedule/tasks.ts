@@ -1,4 +1,6 @@
-/** Everything that touches the storage. It runs in the uploader's process: see `uploader.ts`. */
+/**
+ * Defines all tasks that touch the storage. They run in the uploader's process: see `uploader.ts`.
+ */
 import { createHash, randomBytes } from 'node:crypto'
 import { createReadStream } from 'node:fs'
 import { mkdir, readFile, realpath, stat } from 'node:fs/promises'
@@ -12,19 +14,25 @@ import { RETRY_FOR_MS } from '../storage/retries.ts'
 import { type Access, placeText, type Storage, StorageError } from '../storage/storage.ts'
 import { ownDiskOf, requireMounted, type Share } from './own-disk.ts'
 
-/** Where and for whom a series is written. */
+/** Where a series is written, and for which public key it is encrypted. */
 export interface Target {
   readonly access: Access
   readonly series: string
   readonly recipient: string
-  /** null: a bucket, or a directory that is known to be on the hosts themselves */
+  /**
+   * The facts for the mount check. It is null for a bucket, and for a directory that is known to be
+   * on the hosts themselves.
+   */
   readonly share: Share | null
 }
 
 /** A proxy that never responds must leave time for the direct connection. */
 const PROBE_OPTIONS = { retryForMs: RETRY_FOR_MS.probe, stallMs: 3_000 }
 const DELETIONS_AT_ONCE = 8
-/** After so many transient failures in a row the storage is down, and the other files wait for the next attempt. */
+/**
+ * After this many transient failures in a row the storage is down, and the other files wait for the
+ * next attempt.
+ */
 const DELETION_FAILURES_MAX = 3 * DELETIONS_AT_ONCE
 
 /** The tasks of a process share their connections. A process works for one schedule, so there are few entries. */
@@ -45,7 +53,7 @@ export const TASKS = {
     return (await ownDiskOf(place.path, share.dataDirectory)) !== null
   },
 
-  /** How far the log continues after a full backup, and its size. */
+  /** Returns how far the log continues after a full backup, and its size. */
   async logEnd(target: Target, after: number) {
     const { files } = await logChain(await storageOf(target), target.series, after)
     const bytes = files.reduce((sum, file) => sum + file.bytes, 0)
@@ -59,7 +67,7 @@ export const TASKS = {
     return putVerified(await storageOf(target), path, content)
   },
 
-  /** @param copy path of the data */
+  /** @param copy the path of the copied data */
   async putFull(target: Target, label: Label, copy: string): Promise<FullBackup> {
     const { verifyBackup } = await import('../verify.ts')
     await verifyBackup(copy).catch(error => {
@@ -98,8 +106,8 @@ export const TASKS = {
 
   /**
    * Does what backups need: writes, reads, lists and deletes a file. Creates a missing directory.
-   * @param marker the leader leaves this file in the place, and the other members look for it
-   * @param dataDirectory of this node
+   * @param marker the leader leaves this file in the storage, and the other members look for it
+   * @param dataDirectory this node's data directory
    */
   async probe(
     access: Access,
@@ -151,7 +159,10 @@ async function storageOf(
   return storage
 }
 
-/** A file that cannot be deleted does not keep the others. @throws Error at the end, if any file is left */
+/**
+ * Deletes files, and goes on if one cannot be deleted. @throws Error at the end, if any file is
+ * left
+ */
 export async function removeAll(storage: Storage, paths: readonly string[]): Promise<void> {
   let removed = 0
   let transientInARow = 0
@@ -227,7 +238,7 @@ const OWNER_HINT =
 const SERVICE_HINT =
   'An installed agent can write only below /var/backups/raft-nginx. For another directory, on each voter create it for the user raft-nginx, add "[Service]" and "ReadWritePaths=DIRECTORY" with "sudo systemctl edit raft-nginx", and restart the service'
 
-/** For the operator. */
+/** Returns an error's message with advice for the operator. */
 export function problemOf(error: unknown): string {
   const message = messageOf(error)
   const code = codeOf(error instanceof StorageError ? error.cause : error)

@@ -1,4 +1,4 @@
-/** The uploader's process: see `uploader.ts`. */
+/** The entry point of the uploader's process (see `uploader.ts`). */
 import { problemOf, TASKS } from './tasks.ts'
 import type { Answer, Call } from './uploader.ts'
 

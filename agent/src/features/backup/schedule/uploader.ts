@@ -24,7 +24,10 @@ export interface Answer {
 }
 
 export interface Uploader {
-  /** @throws Error for the operator. After `timeoutMs` all tasks that are running fail */
+  /**
+   * Runs a task. After `timeoutMs`, all running tasks fail.
+   * @throws Error for the operator
+   */
   run<Name extends keyof Tasks>(
     name: Name,
     timeoutMs: number,
@@ -39,7 +42,10 @@ const NICE = 10
 const STARTED = 0
 const START_MS = 120_000
 const CLOSED = 'this node no longer makes the backups'
-/** The kernel does not end a process inside some file systems. No further one is started while so many linger. */
+/**
+ * The kernel cannot kill a process that hangs in some file systems. No further process is started
+ * while this many linger.
+ */
 const LINGERING_MAX = 4
 let lingering = 0
 
@@ -51,7 +57,7 @@ export class UploaderProcess implements Uploader {
   #lastId = STARTED
   #isClosed = false
 
-  /** @param isUrgent false: the process yields the processor to nginx and the agent */
+  /** @param isUrgent if false, the process runs at a lower priority than nginx and the agent */
   constructor(isUrgent: boolean) {
     this.#isUrgent = isUrgent
   }

@@ -1,4 +1,4 @@
-/** What the commands say about scheduled backups. */
+/** Formats the output of the commands for scheduled backups. */
 import { formatTable } from '../../../cli/context.ts'
 import { durationText } from '../../../lib/duration.ts'
 import { placeText } from '../storage/storage.ts'

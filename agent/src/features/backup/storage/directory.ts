@@ -7,10 +7,13 @@ import { codeOf, syncDirectory } from '../../../os/files.ts'
 import { RETRY_FOR_MS, withResumption, withRetries } from './retries.ts'
 import { type Listed, type Storage, StorageError } from './storage.ts'
 
-/** What NFS and SMB report while their server is down. */
+/** Matches the errors that NFS and SMB report while their server is down. */
 const TRANSIENT_CODES = /^(?:EAGAIN|ECONNRESET|EHOSTDOWN|EHOSTUNREACH|ENOTCONN|ESTALE|ETIMEDOUT)$/
 
-/** The directory itself is never created: if it is missing, its file system is probably not mounted. */
+/**
+ * Stores backups in a directory. The directory itself is never created: if it is missing, its file
+ * system is probably not mounted.
+ */
 export class DirectoryStorage implements Storage {
   readonly #root: string
   readonly #retryForMs: number

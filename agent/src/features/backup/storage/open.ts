@@ -1,7 +1,7 @@
 import { RETRY_FOR_MS } from './retries.ts'
 import { type Access, placeText, type Storage, type StorageOptions } from './storage.ts'
 
-/** The library for S3 is loaded only for a bucket. */
+/** Opens a directory or a bucket. The S3 library is loaded only for a bucket. */
 export async function openStorage(
   { place, credentials }: Access,
   options: StorageOptions = { retryForMs: RETRY_FOR_MS.long },

@@ -1,4 +1,4 @@
-/** How commands name a place and its credentials. */
+/** Parses the options with which commands name a backup location and its credentials. */
 import { readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 import type { Command } from '../../../cli/command.ts'

@@ -16,7 +16,7 @@ const ATTEMPTS_MIN = 3
 const FIRST_PAUSE_MS = 100
 const PAUSE_MS_MAX = 5_000
 
-/** The failures in a row of one request. */
+/** Counts the consecutive failures of one request, and pauses between attempts. */
 class Backoff {
   readonly #retryForMs: number
   #failures = 0
@@ -57,7 +57,7 @@ export async function withRetries<Result>(
   }
 }
 
-/** The bytes of a file. A download that breaks off continues at the first missing byte. */
+/** Yields the bytes of a file. A download that breaks off continues at the first missing byte. */
 export async function* withResumption(
   retryForMs: number,
   readFrom: (offset: number) => AsyncIterable<Uint8Array>,

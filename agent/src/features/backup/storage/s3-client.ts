@@ -4,14 +4,14 @@ import { agentFor } from '../../../os/proxy.ts'
 import type { Credentials } from './storage.ts'
 
 export interface Route {
-  /** with the bucket in its path or in its host name */
+  /** The bucket's URL, with the bucket in its path or in its host name. */
   readonly bucketUrl: string
   readonly proxy: URL | null
 }
 
 /**
- * Every setting that the client would look up is given here. So it reads neither `~/.aws` nor `AWS_…`, and never asks a
- * metadata service.
+ * Creates the client. Every setting that the client would look up is given here. So it reads
+ * neither `~/.aws` nor `AWS_…`, and never asks a metadata service.
  */
 export function clientFor(route: Route, region: string, credentials: Credentials): S3Client {
   // The bundle pins the client's version, so its warning about Node 20 asks for nothing that an operator must do.

@@ -22,7 +22,7 @@ export type S3Request<Result> = (
   options: { readonly abortSignal: AbortSignal },
 ) => Promise<Result>
 
-/** For the test whether the endpoint responds without the proxy. */
+/** The timeout for testing whether the endpoint responds without the proxy. */
 const DIRECT_TIMEOUT_MS = 2_000
 /** Behind a firewall that test always takes its whole time, so it is not repeated with every attempt. */
 const DIRECT_PAUSE_MS = 10_000
@@ -47,7 +47,10 @@ export class S3Connection {
     this.#mayBeBucketHost = new URL(endpoint).hostname.startsWith(`${bucket}.`)
   }
 
-  /** One attempt, apart from changes of the route. @throws StorageError */
+  /**
+   * Makes one attempt, which is repeated only if the route changes.
+   * @throws StorageError
+   */
   async send<Result>(request: S3Request<Result>, timeoutMs: number): Promise<Result> {
     try {
       if (this.#mayBeBucketHost) await this.#tryBucketHost(timeoutMs)
@@ -104,7 +107,10 @@ export class S3Connection {
     }
   }
 
-  /** Each change happens once, so the search ends. @returns null if no other route would help */
+  /**
+   * Returns the route to try after an error, or null if no other route would help. Each change of
+   * route happens only once, so the search ends.
+   */
   async #routeAfter(route: Route, error: unknown): Promise<Route | null> {
     const { endpoint, bucket } = this.#place
     if (needsVirtualHost(error) && route.bucketUrl === `${endpoint}/${bucket}`) {
@@ -132,7 +138,10 @@ export class S3Connection {
     return responds
   }
 
-  /** On the bucket's own host, an upload with the bucket in its path would succeed, under the wrong key. A listing fails. */
+  /**
+   * Finds out whether the endpoint is the bucket's own host. There, an upload with the bucket in
+   * its path would succeed under the wrong key, whereas a listing fails.
+   */
   async #tryBucketHost(timeoutMs: number): Promise<void> {
     try {
       await this.#sendAdapting(this.#listOne, timeoutMs)
@@ -154,7 +163,10 @@ export class S3Connection {
   }
 }
 
-/** The client takes an empty body or an HTML page for an empty listing, and a restore would silently go without the log. */
+/**
+ * Lists objects, and refuses a response that is no listing. The client takes an empty body or an
+ * HTML page for an empty listing, and a restore would silently go without the log.
+ */
 export function listRequest(input: ListObjectsV2CommandInput): S3Request<ListObjectsV2Output> {
   return async (client, options) => {
     const page = await client.send(new ListObjectsV2Command(input), options)
@@ -169,7 +181,7 @@ export function stallError(timeoutMs: number): Error {
   return new Error(`no response in ${Math.round(timeoutMs / 1000)} s`)
 }
 
-/** A proxy's own error page has no code of S3. */
+/** Whether an error comes from the S3 service. A proxy's own error page has no S3 error code. */
 function isFromService(error: unknown): boolean {
   return Boolean(responseOf(error)?.code)
 }

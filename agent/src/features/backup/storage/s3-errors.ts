@@ -9,10 +9,12 @@ import { StorageError } from './storage.ts'
 /** A response with a status of 300 or more. */
 interface ErrorResponse {
   readonly status: number
-  /** of S3's XML; empty if the body was something else, such as the page of a proxy */
+  /**
+   * The code in S3's XML. It is empty if the body was something else, such as the page of a proxy.
+   */
   readonly code: string
   readonly message: string
-  /** where the bucket is, if the service says so */
+  /** The bucket's region, if the service names it. */
   readonly region: string
   /** The client has adjusted its clock to that of the service, so the next signature will be valid. */
   readonly isClockCorrected: boolean
@@ -28,15 +30,18 @@ export interface FailedRequest {
 }
 
 const MESSAGE_CHARACTERS_MAX = 300
-/** For an endpoint that has never responded, and is probably mistyped. */
+/** The retry time for an endpoint that has never responded, and is probably mistyped. */
 const UNREACHED_RETRY_MS = 3_000
 const UNREACHED_CODES = /^(?:ENOTFOUND|ECONNREFUSED|EHOSTUNREACH|ENETUNREACH)$/
 const TRANSIENT_CODES =
   /^(?:BadDigest|IncompleteBody|InternalError|OperationAborted|RequestTimeout|SlowDown)$/
-/** Not implemented, HTTP version not supported, insufficient storage. */
+/** These mean "not implemented", "HTTP version not supported" and "insufficient storage". */
 const PERMANENT_SERVER_STATUSES = [501, 505, 507]
 const TLS_CODES = /CERT|^UNABLE_TO_|^ERR_(?:SSL|TLS)_|^EPROTO$/
-/** The codes of Alibaba, Tencent, Huawei and Volcengine, and the messages of others. */
+/**
+ * Matches the errors that demand virtual-hosted addressing: the codes of Alibaba, Tencent, Huawei
+ * and Volcengine, and the messages of others.
+ */
 const VIRTUAL_HOST_ONLY = /SecondLevelDomainForbidden|InvalidPathAccess|path.?style|virtual.?host/i
 
 const WRONG_REGION = 'check the region and the endpoint'
@@ -60,7 +65,10 @@ export class ForeignResponse extends Error {
   }
 }
 
-/** Null if the request has failed in another way: without a response, or within a successful one. */
+/**
+ * Returns the error response, or null if the request has failed without a response or within a
+ * successful one.
+ */
 export function responseOf(error: unknown): ErrorResponse | null {
   const { $metadata, $response, Code, Region } = Object(error)
   const status: number = $metadata?.httpStatusCode ?? $response?.statusCode ?? 0
@@ -70,7 +78,7 @@ export function responseOf(error: unknown): ErrorResponse | null {
   return {
     status,
     code,
-    // The client's text for a response without a message.
+    // "Unknown" is the client's text for a response without a message.
     message: /^Unknown(?:Error)?$/.test(message) ? '' : message,
     region: String(Region ?? $response?.headers?.['x-amz-bucket-region'] ?? ''),
     isClockCorrected: $metadata?.clockSkewCorrected === true,
@@ -142,7 +150,7 @@ function networkText(error: unknown): string {
   return printable(firstLine) || (codeOf(error) ?? 'the request has failed')
 }
 
-/** The text goes to terminals and logs. */
+/** Removes control characters and shortens a text, because it goes to terminals and logs. */
 function printable(text: string): string {
   return text
     .replace(/[\p{C}\s]+/gu, ' ')

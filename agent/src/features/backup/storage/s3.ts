@@ -49,7 +49,7 @@ const PART_BYTES = 8 * 2 ** 20
 const PAGE_NAMES = 1_000
 const STALL_MS = 15_000
 const BYTES_PER_MS = 125
-/** Further time for each part that the service must join. */
+/** The extra time for each part that the service must join. */
 const JOIN_PART_MS = 1_000
 
 export class S3Storage implements Storage {
@@ -177,14 +177,20 @@ export class S3Storage implements Storage {
     }
   }
 
-  /** One attempt: the storage has just failed, and the error of the upload should not wait. */
+  /**
+   * Aborts an upload in a single attempt: the storage has just failed, and the upload's error
+   * should not wait.
+   */
   async #abortUpload(upload: Upload): Promise<void> {
     const abort: S3Request<unknown> = (s3, options) =>
       s3.send(new AbortMultipartUploadCommand(upload), options)
     await this.#connection.send(abort, this.#stallMs).catch(() => null)
   }
 
-  /** One attempt. @param bytes the size of the file; 0 if it is not known */
+  /**
+   * Makes one attempt at a download.
+   * @param bytes the size of the file, or 0 if it is not known
+   */
   async *#download(object: S3Object, offset: number, bytes: number): AsyncGenerator<Uint8Array> {
     const input = offset === 0 ? object : { ...object, Range: `bytes=${offset}-` }
     try {
@@ -209,7 +215,7 @@ export class S3Storage implements Storage {
       }
       if (position < bytes) throw new Error(`the response ends after ${position} of ${bytes} bytes`)
     } catch (error) {
-      // The attempt before has failed after its last byte.
+      // The previous attempt failed only after its last byte, so nothing is missing.
       if (offset > 0 && offset >= bytes && statusOf(error) === 416) return
       throw this.#connection.explain(error)
     }
@@ -224,7 +230,7 @@ function statusOf(error: unknown): number | undefined {
   return error instanceof StorageError ? responseOf(error.cause)?.status : undefined
 }
 
-/** A bucket with Object Lock refuses an upload without a digest. */
+/** Adds the MD5 digest, without which a bucket with Object Lock refuses an upload. */
 function withDigest(body: Buffer): { Body: Buffer; ContentMD5: string } {
   return { Body: body, ContentMD5: createHash('md5').update(body).digest('base64') }
 }
@@ -237,7 +243,10 @@ function namesIn(page: ListObjectsV2Output, prefix: string): Listed[] {
     .sort((a, b) => (a.name < b.name ? -1 : 1))
 }
 
-/** Fails if the server stalls. The time that the reader takes for a chunk does not count. */
+/**
+ * Yields a body's chunks, and fails if the server stalls. The time that the reader takes for a
+ * chunk does not count.
+ */
 async function* chunksOf(body: Readable, stallMs: number): AsyncGenerator<Buffer> {
   const startTimer = () => setTimeout(() => body.destroy(stallError(stallMs)), stallMs)
   let timer = startTimer()
@@ -252,7 +261,7 @@ async function* chunksOf(body: Readable, stallMs: number): AsyncGenerator<Buffer
   }
 }
 
-/** Parts of `PART_BYTES`, and then the rest, which may be empty. */
+/** Yields parts of `PART_BYTES`, and then the rest, which may be empty. */
 async function* partsOf(content: AsyncIterable<Uint8Array>): AsyncGenerator<Buffer> {
   let held: Uint8Array[] = []
   let bytes = 0

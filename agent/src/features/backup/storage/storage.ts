@@ -1,15 +1,15 @@
 /** Where backups are kept: a directory, or a bucket of S3-compatible storage. */
 
-/** Stored in the ledger. */
+/** A backup location, as the ledger stores it. */
 export type StorageLocation =
   | { readonly kind: 'directory'; readonly path: string }
   | {
       readonly kind: 's3'
-      /** URL without a path */
+      /** The service's URL, without a path. */
       readonly endpoint: string
       readonly region: string
       readonly bucket: string
-      /** without a slash at either end; may be empty */
+      /** The key prefix, without a slash at either end. It may be empty. */
       readonly prefix: string
     }
 
@@ -20,15 +20,15 @@ export interface Credentials {
   readonly secretAccessKey: string
 }
 
-/** All that it takes to use a place. */
+/** A backup location with its credentials. */
 export interface Access {
   readonly place: StorageLocation
-  /** null for a directory */
+  /** The credentials, or null for a directory. */
   readonly credentials: Credentials | null
 }
 
 export interface Listed {
-  /** without its folder; ends in `/` if it is a folder */
+  /** The name without its folder. It ends in `/` if it is a folder. */
   readonly name: string
   readonly bytes: number
 }
@@ -38,7 +38,7 @@ export interface StorageOptions {
   readonly retryForMs: number
   /** How long a request to S3 may make no progress. One with a body gets more time, for a link of 1 Mbit/s. */
   readonly stallMs?: number
-  /** Is told if S3 is reached without the configured proxy. The default writes to stderr. */
+  /** Called if S3 is reached without the configured proxy. The default writes to stderr. */
   readonly warn?: (warning: string) => void
 }
 
@@ -47,7 +47,10 @@ interface StorageErrorOptions extends ErrorOptions {
   readonly retryForMs?: number
 }
 
-/** The storage has not done what it was asked to. That says nothing about the content of a file, so it is never damage. */
+/**
+ * An error of the storage itself. It says nothing about the content of a file, so it never means
+ * that a backup is damaged.
+ */
 export class StorageError extends Error {
   override readonly name = 'StorageError'
   /** The same request may succeed later. */
@@ -62,30 +65,39 @@ export class StorageError extends Error {
   }
 }
 
-/** Paths are relative to the place. Every method rejects with a message for the operator. */
+/**
+ * A directory or bucket. Paths are relative to the backup location. Every method rejects with a
+ * message for the operator.
+ */
 export interface Storage {
-  /** The file appears complete and durable, or not at all. */
+  /** Stores a file, which appears complete and durable, or not at all. */
   put(path: string, content: AsyncIterable<Uint8Array>): Promise<void>
-  /** @param bytes its size in a listing; a download that ends earlier has broken off @throws StorageError */
+  /**
+   * @param bytes the file's size in a listing; a download that ends earlier has broken off
+   * @throws StorageError
+   */
   get(path: string, bytes?: number): AsyncIterable<Uint8Array>
   /**
-   * What a folder holds, sorted by name; nothing if there is no such folder.
+   * Lists a folder, sorted by name. The list is empty if there is no such folder.
    * @param folder empty, or ending in `/`
    * @param after only names that sort after this
    * @throws StorageError
    */
   list(folder: string, after?: string): AsyncIterable<Listed>
-  /** Does nothing if there is no such file. */
+  /** Deletes a file. It does nothing if there is no such file. */
   remove(path: string): Promise<void>
 }
 
-/** As an operator types it. @param path of a file or folder in the place */
+/**
+ * Formats a backup location as an operator types it.
+ * @param path a file or folder in that location
+ */
 export function placeText(place: StorageLocation, path = ''): string {
   const parts = place.kind === 's3' ? [`s3://${place.bucket}`, place.prefix] : [place.path]
   return [...parts, path.replace(/\/$/, '')].filter(part => part !== '').join('/')
 }
 
-/** What the fields of a bucket and its credentials may be. */
+/** The valid forms of a bucket's fields and credentials. */
 export const S3_NAMES = {
   endpoint: /^https?:\/\/[\w.:[\]-]{1,255}$/,
   region: /^[\w-]{1,64}$/,
