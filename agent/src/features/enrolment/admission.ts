@@ -31,14 +31,14 @@ export const WITHOUT_ROLE = 'join-tokens-without-role'
 const HOSTS = { voter: 'a voter', replica: 'a replica', any: 'members', edge: 'an edge' }
 const TOKENS_MAX = 256
 const JOINED_MAX = 100
-/** The clock of the voter that makes a token may be ahead of the leader's by this. */
+/** The clock of the voter that makes a token may be ahead of the leader's by this much. */
 const CLOCK_AHEAD_MS = 3_600_000
 
 export interface ClusterState {
   readonly members: readonly Pick<MemberStatus, 'id' | 'role' | 'raftBind' | 'identified'>[]
   readonly ledger: Pick<Ledger, 'get' | 'list'>
   readonly nowMs: number
-  /** Default: there are no edges. */
+  /** Whether an edge has this name. By default there are no edges. */
   readonly isEdge?: (name: string) => boolean
 }
 
@@ -57,7 +57,10 @@ export function tokenRefusal(problem: string, wanted: WantedRole): EnrolmentRefu
 
 export const NOT_LISTED = 'is not valid: "join-token list" does not have it'
 
-/** @returns the host's name, and what to change, if anything @throws EnrolmentRefused */
+/**
+ * @returns the host's name, and the membership change to make, if any
+ * @throws EnrolmentRefused
+ */
 export function planAdmission(
   state: ClusterState,
   request: AdmissionRequest,
@@ -65,7 +68,8 @@ export function planAdmission(
   const { token, step, raftBind, voter, key } = request
   const record = validRecord(state, token, wantedRole(request))
   const node = chooseName(request, state.members, state.isEdge)
-  // `chooseName` gives the name of a member only if that has never connected. This token may have paid for it.
+  // `chooseName` returns a member's name only if that member has never connected. It may have used
+  // this same token.
   const keys = state.members.some(({ id }) => id === node) ? keysOf(state.ledger, node) : []
   const earlier = record.joined.find(each => each.node === node && keys.includes(each.key))
   const others = record.joined.filter(each => each !== earlier)
@@ -85,7 +89,10 @@ export function planAdmission(
   return { node, change: { kind: 'add', id: node, raftBind, edge: !voter, ledger } }
 }
 
-/** Every attempt of a host gets a certificate. Only the last one counts, or one use would be worth several. */
+/**
+ * Records a host's key and revokes its earlier ones. Every attempt to join gets a certificate, and
+ * only the last may count, or one use of a token would be worth several.
+ */
 function onlyKeyEdits({ ledger }: ClusterState, node: NodeId, key: string): LedgerEdit[] {
   const revoked = revocationsIn(ledger)
   if (revoked.keys.includes(key)) {
@@ -121,26 +128,39 @@ function problemOf(state: ClusterState, record: JoinRecord, wanted: WantedRole):
   return `is for ${HOSTS[role]}, so this host cannot join as ${HOSTS[wanted]}`
 }
 
-/** A token of release 1.1.0. Its proof needs the CA's key, and it is recorded when it is first used. */
+/**
+ * Returns a record for a token of release 1.1.0. Its proof needs the CA's key, and it is recorded
+ * when it is first used.
+ */
 function unlistedRecord(state: ClusterState, { role, expires }: TokenFacts): JoinRecord | null {
   if (role !== 'any' || expires > (unlistedUntil(state) ?? 0)) return null
   return { role, usesLeft: null, expires, revoked: false, madeBy: '', joined: [] }
 }
 
-/** Null: a token needs a record. It always does once a voter was removed, which could make others with the CA's key. */
+/**
+ * Returns the time until which a token without a record may be valid, or null if every token needs
+ * one. That is always so once a voter was removed, since it could make more tokens with the CA's
+ * key.
+ */
 function unlistedUntil({ ledger, nowMs }: ClusterState): number | null {
   const until = Number(ledger.get(UPGRADED_AT) ?? Number.NEGATIVE_INFINITY) + TOKEN_TTL_MS_MAX
   return until > nowMs && !isExposed(ledger, null) && !isClosed(ledger, WITHOUT_ROLE) ? until : null
 }
 
-/** A token with a role ends with the voter that made it, and knows its secret. */
+/**
+ * Whether a token is revoked. A token with a role also ends when the voter that made it, and knows
+ * its secret, stops being a voter.
+ */
 function isRevoked({ members, ledger }: ClusterState, record: JoinRecord): boolean {
   if (record.revoked) return true
   if (record.role === 'any') return isClosed(ledger, WITHOUT_ROLE)
   return !members.some(({ id, role }) => id === record.madeBy && role === 'voter')
 }
 
-/** A name that no member has; or the name that an interrupted attempt from the same address was given. */
+/**
+ * Returns a name that no member has, or the name that an interrupted attempt from the same address
+ * was given.
+ */
 export function chooseName(
   { names, raftBind, voter }: Pick<AdmissionRequest, 'names' | 'raftBind' | 'voter'>,
   members: ClusterState['members'],
@@ -164,7 +184,10 @@ export function chooseName(
   throw taken(`${name} is the name of ${holder}: choose another one with --node`, name)
 }
 
-/** Repeating an entry changes nothing: it brings back neither a use nor a revoked token. @throws EnrolmentRefused */
+/**
+ * Plans to record or revoke a token. Repeating an entry changes nothing: it brings back neither a
+ * use nor a revoked token. @throws EnrolmentRefused
+ */
 export function planEntry(state: ClusterState, entry: TokenEntry, madeBy: string): LedgerEdit[] {
   const { role, uses, expires, revoked, labels } = entry
   const known = recordOf(state, entry.hash)

@@ -1,6 +1,7 @@
 /**
- * Applications on a voter's feed port, so that an edge needs no other port of the voters. The connection carries one line of
- * JSON each way. TLS proves nothing here: both messages are signed, as on the HTTP port.
+ * Accepts join requests on a voter's feed port, so that an edge needs no other port of the voters.
+ * The connection carries one line of JSON each way. TLS proves nothing here: both messages are
+ * signed, as on the HTTP port.
  */
 import type { Socket } from 'node:net'
 import { z } from 'zod'
@@ -46,7 +47,7 @@ export async function serveApplicant(
   }
 }
 
-/** What follows the line is dropped. */
+/** Reads one line from a socket, and drops whatever follows it. */
 export function readLine(socket: Socket, bytesMax: number, timeoutMs: number): Promise<string> {
   return new Promise<string>((resolve, reject) => {
     const chunks: Buffer[] = []

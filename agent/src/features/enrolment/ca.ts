@@ -30,14 +30,20 @@ export function readCertificates({ file, peers, clusterName, nodeId }: Config): 
   return found
 }
 
-/** Null if this node does not have the CA's key. @throws Error for the operator if the key cannot be used */
+/**
+ * Reads the CA, or returns null if this node does not have the CA's key.
+ * @throws Error for the operator if the key cannot be used
+ */
 export function readCa(config: Config): Ca | null {
   const { caKey: file } = config
   if (file === undefined || !existsSync(file)) return null
   return caOf(readCertificates(config), decodeAsciiText(readPrivately(file)), file)
 }
 
-/** Finds the CA that a key belongs to. @param source of the key, for errors */
+/**
+ * Finds the CA that a key belongs to.
+ * @param source names the key in error messages
+ */
 export function caOf(
   { authorities }: Pick<Certificates, 'authorities'>,
   pem: string,
@@ -60,13 +66,16 @@ export { issuerOf } from '../../peers/credentials.ts'
 export interface Subject {
   readonly cluster: string
   readonly node: NodeId
-  /** Default: none, as in certificates of release 1.1.0. */
+  /** The node's role. By default there is none, as in certificates of release 1.1.0. */
   readonly role?: HostRole
   readonly hosts: readonly string[]
   readonly publicKey: KeyObject
 }
 
-/** For the next certificate of a member: its present role, and the hosts and the key of its old certificate. */
+/**
+ * Returns the subject of a member's next certificate: its current role, with the hosts and the key
+ * of its old certificate.
+ */
 export function subjectOf(
   cluster: string,
   member: Pick<Member, 'id' | 'role'>,
@@ -85,7 +94,7 @@ export async function certify(
   { publicKey, ...names }: Subject,
   nowMs: number,
 ): Promise<string> {
-  // Loading the library takes long, and is needed a few times a year.
+  // The library is loaded on demand, because that takes long and is needed only a few times a year.
   const { signNodeCertificate } = await import('./signing.ts')
   const times = { from: new Date(nowMs), notBefore: new Date(certificate.validFrom) }
   return signNodeCertificate(

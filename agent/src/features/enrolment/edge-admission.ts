@@ -15,10 +15,13 @@ import { TOKEN_TTL_MS_MAX } from './join-token.ts'
 import { ID_CHARS } from './messages.ts'
 import { EnrolmentRefused } from './registrar.ts'
 
-/** By the hash of a token's id. Keys and values are stored data. */
+/** The number of uses, by the hash of a token's id. Keys and values are stored data. */
 const USES = new Records<number>('edges/uses/')
 
-/** The uses of a token that its line in the ledger does not show. @param keys null: another state machine */
+/**
+ * The uses of a token that its line in the ledger does not show.
+ * @param keys null if the state machine has no keys
+ */
 export function usesCounted(keys: RecordReader | null, hash: string): number {
   return (keys && USES.getNow(keys, hash)?.json()) ?? 0
 }
@@ -87,7 +90,8 @@ function admit(
     )
   }
   if (ticket.usesLeft <= 0) throw tokenRefusal('is used up', 'edge')
-  // With the name and the address of an edge, it is that host, rebuilt. It should not come back under another name.
+  // An applicant with the name and the address of an edge is that host, rebuilt. It should not come
+  // back under another name.
   const isRebuilt = address !== null && draft.get(first)?.address === address
   const name = (!isRebuilt && names.find(each => draft.holderOf(each) === null)) || first
   draft.check(name, labels)

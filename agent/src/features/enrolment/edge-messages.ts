@@ -1,4 +1,7 @@
-/** What a new edge, a voter and the leader send each other. `edge-reception.ts` shows the order. */
+/**
+ * Defines the messages between a new edge, a voter and the leader. `edge-reception.ts` shows the
+ * order.
+ */
 import { type KeyObject, sign, verify } from 'node:crypto'
 import { z } from 'zod'
 import { edgeKey, edgeName, feedAddress, knownVoters } from '../../edges/roster/api-types.ts'
@@ -9,22 +12,25 @@ import { admissionRequest, application, welcome } from './messages.ts'
 export const EDGE_ADMISSION_PATH = '/v1/cluster/edge-admission'
 
 const applicant = z.object({
-  /** `check` changes nothing; `withdraw` undoes a `join` whose set-up has failed */
+  /** `check` changes nothing. `withdraw` undoes a `join` whose set-up has failed. */
   step: application.shape.step,
-  /** the edge gets the first one that is free */
+  /** The names to try. The edge gets the first one that is free. */
   names: z.array(edgeName).min(1).max(4),
   key: edgeKey,
-  /** where it will feed other edges */
+  /** The address at which the edge will feed other edges. */
   address: feedAddress.nullable(),
-  /** the highest feature level that it can read; the first release with edges sends none */
+  /** The highest feature level that the edge can read. The first release with edges sends none. */
   level: z.int().min(0).max(1_000).optional(),
 })
 export type Applicant = z.infer<typeof applicant>
 
-/** It has no labels: those are the token's. */
+/** An edge's application. It has no labels, because they come from the token. */
 export const edgeApplication = applicant.extend({
   token: application.shape.token,
-  /** Every edge knows the public keys of all others. This shows that the sender has the private one. */
+  /**
+   * Every edge knows the public keys of all others. The signature shows that the sender has the
+   * private key.
+   */
   signature: z.string().max(100),
   /** Asks the voter to connect back to this port of the sender, which then sends the nonce. */
   probe: z.object({ port: z.int().min(1).max(65_535), nonce: z.string().length(22) }).optional(),
@@ -68,15 +74,15 @@ export const edgeVerdicts = z.strictObject({
 })
 export type Verdict = z.infer<typeof edgeVerdicts>['verdicts'][number]
 
-/** It holds no secret. */
+/** The voter's response to a new edge. It holds no secret. */
 export const edgeWelcome = welcome
   .pick({ cluster: true, node: true, authorities: true, settings: true })
   .extend({
     ...admitted.omit({ node: true }).shape,
     voters: knownVoters,
-    /** the voter that responds */
+    /** The voter that responds. */
     via: z.string(),
-    /** the host at which the probe has reached the sender */
+    /** The host at which the probe has reached the sender. */
     reachedAt: z.string().nullable(),
   })
 export type EdgeWelcome = z.infer<typeof edgeWelcome>

@@ -30,7 +30,7 @@ import { askLeader, provenToken, type ReceptionOptions, signedWelcome } from './
 import { EnrolmentRefused, type Registrar } from './registrar.ts'
 import { sharedSettings } from './shared-settings.ts'
 
-/** Further hosts are told to try again. */
+/** The maximum number of hosts that wait for admission. Further hosts are told to try again. */
 const WAITING_MAX = 2_000
 const PROBE_MS = 1_500
 const FILES_MS = 1_000
@@ -38,7 +38,7 @@ const FILES_MS = 1_000
 interface Files {
   readonly authority: Ca
   readonly common: Pick<EdgeWelcome, 'cluster' | 'authorities' | 'settings' | 'via'>
-  /** monotonic ms */
+  /** The time until which these files are cached, in monotonic ms. */
   readonly until: number
 }
 
@@ -49,7 +49,7 @@ interface Waiting {
   reject(error: unknown): void
 }
 
-/** Null if the message is not from a new edge. */
+/** Parses an edge's application, or returns null if the message is not from a new edge. */
 export function edgeApplicationIn({ message }: ProvenMessage): EdgeApplication | null {
   return parsedOrNull(() => edgeApplication.parse(JSON.parse(message)))
 }
@@ -79,7 +79,8 @@ export class EdgeReception {
         'the message is not a valid request from `raft-nginx join`',
       )
     const token = provenToken(request, applied.token, 'edge', { authority, clock })
-    // Anybody can make up a token and its proof. Those do not get as far as the leader.
+    // Anybody can make up a token and its proof. Such tokens are refused here, before they reach
+    // the leader.
     const isListed = () => ledger.get(JOIN_TOKEN_PREFIX + token.hash) !== null
     if (!isListed()) await this.#registrar.requireCurrentMembers()
     if (!isListed()) throw tokenRefusal(NOT_LISTED, 'edge')
@@ -101,7 +102,10 @@ export class EdgeReception {
     return signedWelcome(request, answer, authority)
   }
 
-  /** Reading and checking the CA's files costs more than all else in a request. */
+  /**
+   * Reads the CA's files and caches them briefly, because that costs more than all else in a
+   * request.
+   */
   #readFiles(): Files {
     const { config, node, clock } = this.#options
     if (this.#files !== null && clock.now() < this.#files.until) return this.#files
@@ -125,7 +129,10 @@ export class EdgeReception {
     })
   }
 
-  /** One request at a time: each is a new connection to the leader's Raft port, which a storm of joins must not flood. */
+  /**
+   * Sends the waiting applications in batches, one request at a time. Each request is a new
+   * connection to the leader's Raft port, which a storm of joins must not flood.
+   */
   async #askForAll(): Promise<void> {
     this.#isAsking = true
     for (let [first] = this.#waiting; first !== undefined; [first] = this.#waiting) {
@@ -150,7 +157,10 @@ export class EdgeReception {
   }
 }
 
-/** Connects only to the host that has asked, and sends nothing. Behind NAT another machine may listen there, hence the nonce. */
+/**
+ * Whether the applicant's port responds with its nonce. It connects only to the host that has
+ * asked, and sends nothing. Behind NAT another machine may listen there, hence the nonce.
+ */
 function sendsNonce(
   host: string,
   { port, nonce }: NonNullable<EdgeApplication['probe']>,

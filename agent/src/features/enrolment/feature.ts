@@ -1,4 +1,7 @@
-/** Certificates for new hosts and for members. Each body carries its own proof, which the `Registrar` checks. */
+/**
+ * Defines the routes that issue certificates to new hosts and to members. Each body carries its own
+ * proof, which the `Registrar` checks.
+ */
 
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { EdgeRegistry } from '../../edges/roster/registry.ts'
@@ -52,7 +55,10 @@ const PROVEN = {
 const VALID = 'The proof is valid.'
 const PEM = { description: VALID, schema: pemReply.strict() }
 
-/** Issues certificates, and keeps that of this agent valid. Off without the setting `peer_tls.ca_key`. */
+/**
+ * Issues certificates, and keeps this agent's own certificate valid. It is off without the setting
+ * `peer_tls.ca_key`.
+ */
 export const ENROLMENT: Feature<Enrolment, EdgeRegistry> = {
   routes: [
     route(`POST ${ENROLMENT_PATH}`, {
@@ -113,7 +119,10 @@ export const ENROLMENT: Feature<Enrolment, EdgeRegistry> = {
   replyFor,
 }
 
-/** The leader's part in join tokens. On every node: the leader may be one without `peer_tls.ca_key`. */
+/**
+ * The leader's part in join tokens. It runs on every node, because the leader may be one without
+ * `peer_tls.ca_key`.
+ */
 export const JOIN_TOKENS: Feature<TokenKeeper, Needs> = {
   routes: TOKEN_ROUTES,
   start(agent, needs) {

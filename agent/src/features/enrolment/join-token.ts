@@ -36,7 +36,7 @@ const HASH_BYTES = 16
 const SECRET_BYTES = 16
 const KEY_START = EXPIRY_BYTES + 1
 const RN1_ID_BYTES = EXPIRY_BYTES + RANDOM_BYTES + HASH_BYTES
-/** An Ed25519 key in PKCS #8, up to its seed (RFC 8410 §7). */
+/** The PKCS #8 prefix that comes before the seed of an Ed25519 key (RFC 8410 §7). */
 const BEFORE_SEED = Buffer.from('302e020100300506032b657004220420', 'hex')
 
 export const TOKEN_TTL_MS_MAX = 24 * 3_600_000
@@ -57,12 +57,12 @@ export function createJoinToken(authority: Ca, expires: Date, role: JoinRole = '
   return `rn${role === 'any' ? 1 : 2}.${Buffer.concat([head, secret]).toString('base64url')}`
 }
 
-/** True also for a token that was copied incompletely. */
+/** Whether the text begins like a join token, even if it was copied incompletely. */
 export function looksLikeJoinToken(text: string): boolean {
   return PREFIX.test(text)
 }
 
-/** Null if the text does not have the form of a join token. */
+/** Parses a join token, or returns null if the text does not have that form. */
 export function parseJoinToken(text: string): JoinToken | null {
   if (!TOKEN.test(text)) return null
   const bytes = Buffer.from(text.replace(PREFIX, ''), 'base64url')
@@ -76,7 +76,8 @@ export function parseJoinToken(text: string): JoinToken | null {
 
 export function factsOf({ id }: Id): TokenFacts {
   return {
-    // The id itself would give the secret of an `rn1` to whoever has the CA's key.
+    // Only a hash is kept, because anyone with the CA's key could derive the secret of an `rn1`
+    // token from its id.
     hash: hash('sha256', id, 'hex').slice(0, 2 * HASH_BYTES),
     role: roleOf({ id }),
     expires: id.readUIntBE(0, EXPIRY_BYTES) * 1000,

@@ -14,12 +14,15 @@ import type { Identity } from '../../raft/types.ts'
 
 const knownMembers = z.object({
   cluster: z.string(),
-  /** of the first data directory of this node */
+  /** The incarnation of this node's first data directory. */
   incarnation: z.string(),
   addresses: z.array(z.string()),
 })
 
-/** The setting `join`; for a node whose data directory was replaced, with the members that it knew last. */
+/**
+ * Returns the setting `join`. For a node whose data directory was replaced, it adds the members
+ * that the node knew last.
+ */
 export async function joinSetting(
   config: Config,
   { incarnation }: Identity,

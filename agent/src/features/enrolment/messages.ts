@@ -1,4 +1,7 @@
-/** What hosts send each other to join and to renew certificates. `registrar.ts` shows the order. */
+/**
+ * Defines the messages that hosts exchange to join and to renew certificates. `registrar.ts` shows
+ * the order.
+ */
 
 import { type KeyObject, sign, verify } from 'node:crypto'
 import { z } from 'zod'
@@ -16,7 +19,7 @@ export const ADMISSION_PATH = '/v1/cluster/admission'
 
 export const USES_MAX = 1000
 export const EDGE_USES_MAX = EDGES_MAX
-/** People know a join token by so many digits of its hash. */
+/** Commands show a join token by this many digits of its hash. */
 export const ID_CHARS = 12
 
 export const provenMessage = z.object({
@@ -29,11 +32,11 @@ export type ProvenMessage = z.infer<typeof provenMessage>
 export const pemReply = z.object({ pem: z.string() })
 
 export const application = z.object({
-  /** id of the join token, base64url */
+  /** The id of the join token, in base64url. */
   token: z.string().regex(/^[\w-]{39,74}$/),
-  /** `check` changes nothing; `withdraw` undoes a `join` whose agent has never connected */
+  /** `check` changes nothing. `withdraw` undoes a `join` whose agent has never connected. */
   step: z.enum(['check', 'join', 'withdraw']),
-  /** the node gets the first one that is free */
+  /** The names to try. The node gets the first one that is free. */
   names: z.array(z.string().regex(NODE_ID)).min(1).max(4),
   raftBind: z
     .string()
@@ -43,9 +46,9 @@ export const application = z.object({
       return host !== '' && port > 0
     }),
   voter: z.boolean(),
-  /** They replace those of an earlier node with its name. */
+  /** The node's labels, which replace those of an earlier node with its name. */
   labels: LABELS.optional(),
-  /** PEM */
+  /** The host's public key in PEM. */
   publicKey: z.string(),
 })
 export type Application = z.infer<typeof application>
@@ -94,16 +97,21 @@ export const admissionReply = z.strictObject({ node: z.string().regex(NODE_ID) }
 export const welcome = z.object({
   cluster: z.string(),
   node: z.string().regex(NODE_ID),
-  /** PEM, one CA each */
+  /** The certificates of the CAs in PEM, one per string. */
   authorities: z.array(z.string()),
-  /** PEM; empty unless the step was `join` */
+  /** The node's certificate in PEM. It is empty unless the step was `join`. */
   certificate: z.string(),
   members: z.array(z.object({ id: z.string(), address: z.string(), raftBind: z.string() })),
-  /** `certificates.key_file`, encrypted for the applicant; only in the step `join` */
+  /**
+   * The `certificates.key_file`, encrypted for the applicant. It is sent only in the step `join`.
+   */
   keyFile: z.object({ publicKey: z.string(), encrypted: z.string() }).nullish(),
-  /** Missing: a member is too old for labels, and the labels were dropped. */
+  /**
+   * Whether the labels were accepted. If this is missing, a member is too old for labels and they
+   * were dropped.
+   */
   takesLabels: z.boolean().optional(),
-  /** for `agent.json` */
+  /** The settings for the new node's `agent.json`. */
   settings: z.record(z.string(), z.unknown()),
 })
 export type Welcome = z.infer<typeof welcome>

@@ -16,7 +16,7 @@ import { type Ca, readCa, readCertificates } from './ca.ts'
 const REUSE_MS = 1000
 const VERSION = { minVersion: 'TLSv1.3' } as const
 
-/** Null: this agent has no `peer_tls`. */
+/** Returns the source of the certificate for operators, or null if this agent has no `peer_tls`. */
 export function operatorCertificateOf(config: Config): OperatorCertificate | null {
   if (config.peers?.kind !== 'certificates') return null
   let last: { source: string; context: SecureContext } | null = null
@@ -40,7 +40,10 @@ export function operatorCertificateOf(config: Config): OperatorCertificate | nul
   }
 }
 
-/** The chain ends with the CA, because the command line knows only its fingerprint. */
+/**
+ * Creates a voter's certificate for operators. The chain ends with the CA, because the command line
+ * knows only its fingerprint.
+ */
 async function voterChain(authority: Ca, own: string): Promise<{ cert: string; key: string }> {
   const { signVoterCertificate } = await import('./signing.ts')
   const { publicKey, privateKey } = createKeyPair()

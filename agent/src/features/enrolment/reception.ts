@@ -1,4 +1,7 @@
-/** The voter's side of `raft-nginx join`: checks the token's proof, lets the leader decide, and issues the certificate. */
+/**
+ * Handles `raft-nginx join` on a voter: it checks the token's proof, lets the leader decide, and
+ * issues the certificate.
+ */
 
 import { createPublicKey, type KeyObject } from 'node:crypto'
 import { messageOf } from '../../lib/error-message.ts'
@@ -47,7 +50,7 @@ type Proven = Omit<Application, 'token'> & Pick<AdmissionRequest, 'token'>
 
 export interface ReceptionOptions extends RegistrarOptions {
   readonly ledger: Ledger
-  /** path of `peer_tls.ca_key` */
+  /** The path of `peer_tls.ca_key`. */
   readonly caKey: string
 }
 
@@ -77,14 +80,15 @@ export class Reception {
       node,
       authorities: readCertificates(config).authorities.map(String),
       certificate: joins ? await this.#certify(node, applied, publicKey, authority) : '',
-      // The new agent asks them in this order, and this node is known to run.
+      // This node comes first, because the new agent asks the members in this order and this one is
+      // known to run.
       members: members()
         .filter(({ address }) => address !== '')
         .sort((a, b) => Number(b.id === config.nodeId) - Number(a.id === config.nodeId))
         .map(({ id, address, raftBind }) => ({ id, address, raftBind })),
       ...(applied.labels && ledger.isAvailable && { takesLabels: true }),
       settings: sharedSettings(config, this.#options.node.status()),
-      // Without it, the new agent fetches the key when it needs it.
+      // If the key file cannot be sent, the new agent fetches the key when it needs it.
       keyFile: joins ? parsedOrNull(() => wrapKeyFile(config.certificates.keyFile, pem)) : null,
     }
     return signedWelcome(request, answer, authority)
@@ -126,7 +130,8 @@ export class Reception {
   async #admit(applied: AdmissionRequest): Promise<NodeId> {
     const { token } = applied
     await this.recordWaiting()
-    // Anybody can make up a token with a role, and its proof. Those do not get as far as the leader.
+    // Anybody can make up a token with a role, and its proof. Such tokens are refused here, before
+    // they reach the leader.
     if (token.role !== 'any' && !(await this.#isListed(token.hash))) {
       throw tokenRefusal(NOT_LISTED, wantedRole(applied))
     }
@@ -140,7 +145,10 @@ export class Reception {
     return this.#options.ledger.get(JOIN_TOKEN_PREFIX + hash) !== null
   }
 
-  /** While a member runs an older release: as in release 1.1.0, the proof alone admits a host. */
+  /**
+   * Admits a host by the token's proof alone, as release 1.1.0 did. This is used while a member
+   * runs an older release.
+   */
   async #admitUnlisted(applied: AdmissionRequest): Promise<NodeId> {
     const { token, step, raftBind, voter } = applied
     const { members } = this.#options.node.status()
@@ -170,7 +178,10 @@ export class Reception {
   }
 }
 
-/** The leader may be this node. Unless its refusal is final, the applicant tries again. */
+/**
+ * Sends a request to the leader, which may be this node. Unless a refusal is final, the applicant
+ * tries again.
+ */
 export async function askLeader(
   { node, send }: Pick<RegistrarOptions, 'node' | 'send'>,
   method: string,

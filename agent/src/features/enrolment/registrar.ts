@@ -34,7 +34,7 @@ import type { NodeId } from '../../raft/types.ts'
 import { type Ca, certify, issuerOf, readCa, readCertificates, subjectOf } from './ca.ts'
 import { isSignature, type ProvenMessage } from './messages.ts'
 
-/** Longest wait for the proof that this node knows the current members. */
+/** The longest wait for the proof that this node knows the current members. */
 export const BARRIER_MS = 2_000
 
 const STATUSES = {
@@ -53,7 +53,7 @@ const STATUSES = {
 export class EnrolmentRefused extends Error {
   override readonly name = 'EnrolmentRefused'
   readonly code: string
-  /** HTTP status */
+  /** The HTTP status. */
   readonly status: number
 
   constructor(code: keyof typeof STATUSES, message: string) {
@@ -66,15 +66,18 @@ export class EnrolmentRefused extends Error {
 export interface RegistrarOptions {
   readonly config: Config
   readonly node: Pick<NodeApi<never, unknown>, 'status' | 'readBarrier'>
-  /** as far as this node has applied the log */
+  /** Returns the members, as far as this node has applied the log. */
   readonly members: () => readonly Member[]
-  /** over mutual TLS */
+  /** Sends a request over mutual TLS. */
   readonly send: SendToAgent
   readonly clock: Clock
   readonly log: Logger
 }
 
-/** All methods reject with `EnrolmentRefused`. */
+/**
+ * Renews members' certificates, and shares the CA's key with voters. All methods reject with
+ * `EnrolmentRefused`.
+ */
 export class Registrar {
   readonly #options: RegistrarOptions
 
@@ -87,7 +90,8 @@ export class Registrar {
     const { config, node, clock, log } = this.#options
     const authority = this.authority()
     this.#senderOf('renewal', request)
-    // Goes on without a leader: there is none after all certificates have expired.
+    // The renewal goes on without a leader, because there is none once all certificates have
+    // expired.
     if (node.status().leader !== null) await node.readBarrier(BARRIER_MS)
     const member = this.#senderOf('renewal', request)
     log.info({ member: member.id }, 'issuing a new certificate to a member')
@@ -95,7 +99,10 @@ export class Registrar {
     return certify(authority, subject, clock.wallMs())
   }
 
-  /** The key of the CA. @param peer the node that TLS has authenticated; null on every other connection */
+  /**
+   * Returns the key of the CA.
+   * @param peer the node that TLS has authenticated; null on every other connection
+   */
   async shareKey(request: ProvenMessage, peer: NodeId | null): Promise<string> {
     const votersOnly = "only voters get the key of the CA, and only on the agents' encrypted port"
     if (peer === null) throw new EnrolmentRefused('NOT_A_MEMBER', votersOnly)
@@ -149,7 +156,10 @@ export class Registrar {
     )
   }
 
-  /** Every former member knows the incarnations, so the key has to be the member's too. */
+  /**
+   * Returns why a certificate may not be this member's, or null. Every former member knows the
+   * incarnations, so the key has to be the member's too.
+   */
   #doubtAbout({ id }: Member, certificate: X509Certificate): string | null {
     const { config, node } = this.#options
     const lines: Lines = node.status().ledger ?? new Map()

@@ -13,7 +13,7 @@ export function sharedSettings(
   const { allowedPages, structure, limits, sites, snapshot, tracing } = config
   const values = {
     machine: config.machine,
-    // Otherwise the new node would be open until it has caught up.
+    // Without this, the new node would allow the legacy permissions until it has caught up.
     secure: secureSetting(config, ledger),
     election_timeout_ms: config.electionTimeoutMs,
     heartbeat_interval_ms: config.heartbeatIntervalMs,
@@ -50,7 +50,7 @@ export function sharedSettings(
   return withoutDefaults(values, settingShape())
 }
 
-/** The least value that closes all that the cluster has closed. */
+/** Returns the weakest value of `secure` that closes everything that the cluster has closed. */
 function secureSetting({ secure }: Config, ledger: NodeStatus['ledger']): Config['secure'] {
   if (secure === true || ledger?.has(SECURED) !== true) return secure
   const basic = closedBySetting('basic')
@@ -59,7 +59,10 @@ function secureSetting({ secure }: Config, ledger: NodeStatus['ledger']): Config
   )
 }
 
-/** A default that is written into a file would not follow later releases, as it does on the other nodes. */
+/**
+ * Removes default values. A default that is written into a file would not follow later releases, as
+ * it does on the other nodes.
+ */
 function withoutDefaults(values: RawSettings, { properties = {} }: SettingShape): RawSettings {
   const entries = Object.entries(values).flatMap(([name, value]) => {
     const shape = properties[name] ?? {}

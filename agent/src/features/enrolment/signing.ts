@@ -40,11 +40,11 @@ export interface CaRequest {
 
 export interface NodeCertificateRequest extends CaRequest {
   readonly node: NodeId
-  /** Default: none, so that the membership alone decides. */
+  /** The node's role. By default there is none, so that the membership alone decides. */
   readonly role?: HostRole | undefined
-  /** host names and IP addresses of the node, so that the certificate can serve HTTPS too */
+  /** The node's host names and IP addresses, so that the certificate can serve HTTPS too. */
   readonly hosts: readonly string[]
-  /** Default: shortly before `from`. */
+  /** The start of the validity. By default it is shortly before `from`. */
   readonly notBefore?: Date
 }
 
@@ -190,7 +190,7 @@ function validity(from: Date, days: number): { notBefore: Date; notAfter: Date }
   }
 }
 
-/** 16 random bytes, hexadecimal, as a positive number (RFC 5280, 4.1.2.2). */
+/** Returns 16 random bytes in hexadecimal that form a positive number (RFC 5280, 4.1.2.2). */
 function serialNumber(): string {
   const bytes = webcrypto.getRandomValues(new Uint8Array(16))
   bytes[0] = ((bytes[0] ?? 0) & 0x7f) | 0x40

@@ -37,12 +37,15 @@ const PENDING_MS = 4_000
 const RETRY_MS = 20
 
 type Options = Pick<Agent, 'node' | 'ledger' | 'clock' | 'logger' | 'machine'> & {
-  /** Null: the state machine stores no rules. */
+  /** This is null if the state machine stores no rules. */
   readonly rules: RuleBook | null
   readonly edges: EdgeRegistry
 }
 
-/** The methods reject with `EnrolmentRefused` or `WriteFailed`. */
+/**
+ * Records join tokens and admits hosts. The methods reject with `EnrolmentRefused` or
+ * `WriteFailed`.
+ */
 export class TokenKeeper {
   readonly #options: Options
   #isTidying = false
@@ -70,7 +73,10 @@ export class TokenKeeper {
     })
   }
 
-  /** Before the host's agent starts, so that it has the rules of its groups from its first request on. */
+  /**
+   * Writes a new node's labels before its agent starts, so that it has the rules of its groups from
+   * its first request on.
+   */
   async #label(node: NodeId, { labels, step }: AdmissionRequest): Promise<void> {
     const { rules } = this.#options
     if (labels === undefined || step === 'withdraw') return
@@ -116,7 +122,7 @@ export class TokenKeeper {
     return { tokens: withEdges, unlistedUntil }
   }
 
-  /** Call it regularly. */
+  /** Deletes expired tokens and records revocations, on the leader. Call it regularly. */
   tidy(): void {
     const { node, ledger } = this.#options
     if (node.status().role !== 'leader' || this.#isTidying) return
@@ -131,7 +137,7 @@ export class TokenKeeper {
       })
   }
 
-  /** Plans anew after another change has come first. */
+  /** Makes a membership change, and plans it again if another change has come first. */
   async #change<Plan extends { readonly change: MembershipChange | null }>(
     plan: (state: ClusterState) => Plan,
     origin: Origin,
@@ -173,7 +179,10 @@ export class TokenKeeper {
 
 export const NO_LEDGER = TOO_OLD_FOR.joinTokenRoles
 
-/** A cluster of one runs this release, so it has its ledger within a second. */
+/**
+ * Returns the error for a missing ledger. A cluster of one node runs this release, so it has its
+ * ledger within a second.
+ */
 export function noLedger({ members }: Pick<ClusterState, 'members'>): EnrolmentRefused {
   return members.length === 1
     ? new EnrolmentRefused('CHANGE_PENDING', 'the cluster is starting. Try again')
@@ -191,7 +200,7 @@ function originOf({ hash }: TokenFacts): Origin {
   return { author: { kind: 'token', name: `${hash.slice(0, ID_CHARS)} (join token)` } }
 }
 
-/** For the history. */
+/** Describes a token for the history. */
 function objectOf({ hash, role, uses, expires, revoked, labels }: TokenEntry): ChangedObject {
   const state = { role, uses, expires: new Date(expires).toISOString(), ...(labels && { labels }) }
   const [before, after] = revoked ? [state, null] : [null, state]

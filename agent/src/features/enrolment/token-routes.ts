@@ -1,4 +1,7 @@
-/** What voters ask of the leader about join tokens. Root on a voter asks with the node's certificate. */
+/**
+ * Defines the routes by which voters ask the leader about join tokens. Root on a voter asks with
+ * the node's certificate.
+ */
 import { z } from 'zod'
 import { originOf } from '../../http/origin.ts'
 import { type Request, type RouteOf, route } from '../../http/route.ts'
@@ -26,7 +29,7 @@ function requireVoter({ api, incoming }: Request<unknown>): NodeId {
   )
 }
 
-/** No member forwards them, so the leader knows who has made a token. */
+/** No member forwards these requests, so the leader knows who has made a token. */
 const FOR_VOTERS = {
   permission: 'admin',
   operatorsOnly: true,

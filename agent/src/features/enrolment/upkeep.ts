@@ -1,4 +1,7 @@
-/** What an agent with `peer_tls.ca_key` does by itself: renews its certificate, fetches the CA's key, notes the members. */
+/**
+ * Runs the background tasks of an agent with `peer_tls.ca_key`: it renews its certificate, fetches
+ * the CA's key, and notes the members.
+ */
 
 import { createPrivateKey, X509Certificate } from 'node:crypto'
 import { rm } from 'node:fs/promises'
@@ -22,7 +25,10 @@ import { rememberMembers } from './known-members.ts'
 import { CA_KEY_PATH, type ProvenMessage, pemReply, RENEWAL_PATH, signatureOf } from './messages.ts'
 import { BARRIER_MS, type Registrar, type RegistrarOptions } from './registrar.ts'
 
-/** A node that is switched off for less than this comes back with a valid certificate. */
+/**
+ * A certificate is renewed this long before it expires, so a node that is switched off for less
+ * time comes back with a valid one.
+ */
 const RENEW_BEFORE_MS = 240 * 86_400_000
 const POLL_MS = 250
 const CHECK_MS = 3_600_000
@@ -33,13 +39,13 @@ const FIRST_CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-
 export interface UpkeepOptions extends RegistrarOptions {
   readonly identity: Identity
   readonly registrar: Registrar
-  /** paths of `peer_tls.cert` and `peer_tls.ca_key` */
+  /** The paths of `peer_tls.cert` and `peer_tls.ca_key`. */
   readonly files: { readonly cert: string; readonly caKey: string }
   /** Makes new connections use the files of `peer_tls` as they are now. */
   readonly reload: () => void
 }
 
-/** @returns stops it */
+/** @returns a function that stops the tasks */
 export function startUpkeep(options: UpkeepOptions): Cancel {
   const stops = [
     repeat(options, renewIfDue, 'the certificate of this node is not renewed yet'),
@@ -111,7 +117,10 @@ async function renewIfDue(options: UpkeepOptions): Promise<void> {
   log.info({ expires }, 'renewed the certificate of this node')
 }
 
-/** After an operator has added this node again in another role. A certificate without a role stays until it is renewed. */
+/**
+ * Whether the certificate names another role than the node has, as after an operator has added the
+ * node again in a new role. A certificate without a role stays until it is renewed.
+ */
 async function hasOutdatedRole(options: UpkeepOptions, own: Certificates): Promise<boolean> {
   const named = roleInCertificate(new X509Certificate(own.cert).subjectAltName)
   const differs = () => named !== null && named !== (ownRole(options) ?? named)
@@ -125,7 +134,10 @@ function ownRole({ config, node }: UpkeepOptions): HostRole | null {
   return member?.identified ? hostRoleOf(member) : null
 }
 
-/** A voter that has become a replica. Its removal has exposed the CA, since it may have kept a copy. */
+/**
+ * Deletes the CA's key on a voter that has become a replica. Its removal as a voter has marked the
+ * CA as exposed, since it may have kept a copy.
+ */
 async function dropKey(options: UpkeepOptions): Promise<void> {
   const { config, node, files, log, registrar } = options
   const authority = ownRole(options) === 'replica' ? readCa(config) : null
@@ -138,14 +150,19 @@ async function dropKey(options: UpkeepOptions): Promise<void> {
   log.info({}, 'deleted the key of the CA: this node is a read replica')
 }
 
-/** Its own list of members is not enough: a node that was removed while it was switched off is still on that list. */
+/**
+ * Whether this node may renew its own certificate. Its own list of members is not enough: a node
+ * that was removed while it was switched off is still on that list.
+ */
 async function maySignItself({ config, node }: UpkeepOptions): Promise<boolean> {
   // `fetchKey` reports a key that cannot be used.
   if (parsedOrNull(() => readCa(config)) === null) return false
   return (await node.readBarrier(BARRIER_MS)).kind === 'ready'
 }
 
-/** The response may have come over plain HTTP, from anybody. */
+/**
+ * Verifies a renewed certificate, because the response may have come over plain HTTP, from anybody.
+ */
 function checkRenewed(options: UpkeepOptions, own: Certificates, pem: string): string {
   const { config } = options
   const current = new X509Certificate(own.cert)
@@ -217,7 +234,7 @@ async function askVoters(
   throw new Error(problems.join('; ') || 'there is no other voter that could issue a certificate')
 }
 
-/** Connected members come first: a lost host takes long to fail. */
+/** Returns the other members. Connected ones come first, because a lost host takes long to fail. */
 function otherMembers({ node }: UpkeepOptions): readonly MemberStatus[] {
   const { id: own, members, links } = node.status()
   const rank = ({ id }: MemberStatus) =>
@@ -232,7 +249,7 @@ function signedRequest(
   { cert, key }: Certificates,
   { incarnation }: Identity,
 ): ProvenMessage {
-  // Not the text of the file, which may contain the private key too.
+  // The certificate is re-encoded, because the text of its file may contain the private key too.
   const message = new X509Certificate(cert).toString()
   return { message, proof: signatureOf([purpose, message, incarnation], createPrivateKey(key)) }
 }

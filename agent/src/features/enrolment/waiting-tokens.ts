@@ -19,7 +19,8 @@ import { type TokenEntry, tokenEntry } from './messages.ts'
 const NAME = /^join-token\.[0-9a-f]{32}\.json$/
 
 export function addWaitingToken(caKey: string, entry: TokenEntry): void {
-  // Root writes into a directory of the agent's user: `wx` follows no link.
+  // Root writes into a directory of the agent's user here, so the flag `wx` is needed: it follows
+  // no symbolic link.
   const file = openSync(join(dirname(caKey), `join-token.${entry.hash}.json`), 'wx')
   try {
     fchmodSync(file, 0o644)
@@ -38,7 +39,7 @@ export async function recordWaitingTokens(
 ): Promise<void> {
   for (const name of readdirSync(dirname(caKey)).filter(each => NAME.test(each))) {
     const read = () => readFileSync(join(dirname(caKey), name), 'utf8')
-    // Null: it is being written, or was just recorded.
+    // The entry is null if the file is still being written, or was just recorded and deleted.
     const entry = parsedOrNull(() => tokenEntry.parse(JSON.parse(read())))
     if (entry === null) continue
     if (entry.expires > nowMs) await record(entry)

@@ -1,4 +1,4 @@
-/** The address and the name of a new node. */
+/** Chooses and checks the address and the name of a new node. */
 import { lookup } from 'node:dns/promises'
 import { once } from 'node:events'
 import { connect, createServer, isIP, isIPv6 } from 'node:net'
@@ -38,7 +38,10 @@ export function raftAddress({ host, port }: HostPort): HostPort {
   return { host, port: port + 1 }
 }
 
-/** @param host empty: all addresses @throws CommandError unless an agent could listen there */
+/**
+ * @param host empty for all addresses
+ * @throws CommandError unless an agent could listen there
+ */
 export async function checkPortOfHost({ host, port }: HostPort, option: string): Promise<void> {
   const server = createServer(socket => socket.destroy())
   await listen(server, { port, ...(host && { host }) }).catch(error => {
@@ -66,7 +69,10 @@ export async function checkOwnAddress(own: HostPort, ports: readonly number[]): 
   return { host, port: own.port }
 }
 
-/** The address of a host that joins. @param routed the one from which it reaches the cluster */
+/**
+ * Returns the address of a host that joins.
+ * @param routed the address from which the host reaches the cluster
+ */
 export function joiningAddress(given: HostPort | undefined, routed: string): HostPort {
   if (given === undefined) return { host: routed, port: DEFAULT_PORT }
   if (isLoopback(given.host) && !isLoopback(routed))
@@ -103,7 +109,10 @@ export async function addressTowards(to: HostPort): Promise<string> {
   }
 }
 
-/** The host's name; then, for hosts made from one image, that name with the address, such as `debian-10-0-0-2`. */
+/**
+ * Returns two names to try: the host's name, and that name with the address, such as
+ * `debian-10-0-0-2`. The second is for hosts made from one image.
+ */
 export function defaultNames({ host, port }: HostPort): readonly [string, string] {
   const asName = (text: string) => text.replaceAll(/\W+/g, '-').replaceAll(/^-|-$/g, '')
   const name = asName(hostname().split('.')[0] ?? '') || 'node'

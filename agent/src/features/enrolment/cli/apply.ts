@@ -20,11 +20,11 @@ import { DEFAULT_PORT } from './addresses.ts'
 const PORT_ADVICE = `name the HTTP port of an agent, usually ${DEFAULT_PORT}`
 const JOIN_AGAIN =
   'The cluster may have added this host. Run this command again; that does not use the token up further'
-/** Error codes of a web server, a gateway or an older agent. */
+/** These error codes come from a web server, a gateway or an older agent. */
 const NO_ENROLMENT = ['', 'NOT_FOUND', 'FORBIDDEN', 'PROVE_PEER', 'OPERATORS_ONLY']
 
 export interface Contact {
-  /** `host:port` of a voter */
+  /** The `host:port` of a voter. */
   readonly member: string
   readonly token: JoinToken
   readonly timeoutMs: number

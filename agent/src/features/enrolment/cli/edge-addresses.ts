@@ -1,4 +1,7 @@
-/** At which addresses a new edge reaches the voters, and at which other edges will reach it. */
+/**
+ * Finds the addresses at which a new edge reaches the voters, and at which other edges will reach
+ * it.
+ */
 import { randomBytes } from 'node:crypto'
 import { createServer } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -17,12 +20,15 @@ import {
 } from './addresses.ts'
 import { type EdgeContact, FEED_PORT_ADVICE } from './edge-contact.ts'
 
-/** A voter opens its port a moment after the first token for edges. */
+/**
+ * The time to wait for a voter's feed port, which opens a moment after the first token for edges is
+ * made.
+ */
 const OPENING_MS = 1_000
 
 export type FeedChoice = 'auto' | 'off' | HostPort
 
-/** As in the settings `tree`. */
+/** The feed's fields of the setting `tree`. */
 export interface FeedSettings {
   readonly address: string
   readonly listen?: string
@@ -74,13 +80,14 @@ export async function checkAndProbe(
 }
 
 export interface VoterAddresses {
-  /** By voter; only those that this host reaches. */
+  /** The address of each voter that this host reaches. */
   readonly reached: ReadonlyMap<string, string>
   readonly notes: readonly string[]
 }
 
 /**
- * The voter that was named may have a private address in the ledger, and a public name on the command line.
+ * Finds a working address for each voter. The voter that was named may have a private address in
+ * the ledger, and a public name on the command line.
  * @throws CommandError if this host reaches no feed port
  */
 export async function reachVoters(

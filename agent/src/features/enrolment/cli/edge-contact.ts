@@ -1,4 +1,7 @@
-/** How a new edge reaches a voter: at its feed port, or else at its HTTP port. `edge-reception.ts` is the other side. */
+/**
+ * Connects a new edge to a voter, at its feed port, or else at its HTTP port. `edge-reception.ts`
+ * is the other side.
+ */
 import { type KeyObject, randomInt } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from 'node:tls'
@@ -38,7 +41,9 @@ export type Wish = Omit<EdgeApplication, 'token' | 'signature' | 'key' | 'level'
 /** How long a request is repeated. */
 interface Patience {
   readonly timeoutMs: number
-  /** if the voter is only slow, as when a thousand hosts join at once */
+  /**
+   * The longer time that applies if the voter is only slow, as when a thousand hosts join at once.
+   */
   readonly busyMs?: number
 }
 
@@ -47,7 +52,7 @@ interface Way {
   readonly isFeedPort: boolean
 }
 
-/** Somebody listens, but speaks another protocol. */
+/** The port is open, but speaks another protocol. */
 class OtherProtocol extends Error {}
 
 export class EdgeContact {
@@ -55,7 +60,7 @@ export class EdgeContact {
   readonly ownHost: string
   readonly #token: JoinToken
   readonly #patience: Patience
-  /** The first is in use. */
+  /** The ways to try. The first is the one in use. */
   readonly #ways: Way[]
 
   private constructor(ways: Way[], ownHost: string, token: JoinToken, patience: Patience) {
@@ -65,7 +70,11 @@ export class EdgeContact {
     this.#patience = patience
   }
 
-  /** @param member a port other than the default may be either kind @throws CommandError if nobody listens */
+  /**
+   * @param member the voter's address; a port other than the default may be its feed port or its
+   * HTTP port
+   * @throws CommandError if nobody listens
+   */
   static async open(member: HostPort, token: JoinToken, patience: Patience): Promise<EdgeContact> {
     const isDefault = member.port === DEFAULT_PORT
     const feed = { to: isDefault ? { ...member, port: FEED_PORT } : member, isFeedPort: true }
@@ -88,7 +97,10 @@ export class EdgeContact {
     return this.#ways[0] as Way
   }
 
-  /** Every step can be repeated. @throws CommandError; with exit status 3 if it is unknown whether the cluster has acted */
+  /**
+   * Sends one step of the application. Every step can be repeated.
+   * @throws CommandError, with exit status 3 if it is unknown whether the cluster has acted
+   */
   async apply(wish: Wish, key: KeyObject): Promise<EdgeWelcome> {
     const token = this.#token.id.toString('base64url')
     const applied = { ...wish, key: publicKeyText(key), level: FEATURE_LEVEL }
@@ -106,13 +118,13 @@ export class EdgeContact {
       const reply = await this.#try(request)
       if ('proof' in reply) return reply
       const { status, code } = reply
-      // The text comes from a host that has proven nothing.
+      // Control characters are removed, because the text comes from a host that has proven nothing.
       const detail = reply.detail.replace(/\p{Cc}+/gu, ' ')
       if (status < 500) throw new CommandError(EXIT.failed, detail, { status, code })
       const patienceMs = code === 'NO_LEADER' ? timeoutMs : Math.max(timeoutMs, busyMs)
       if (performance.now() - start >= patienceMs)
         throw new CommandError(EXIT.unsettled, detail, null)
-      // Hosts that started together do not come back together.
+      // The pause is random, so that hosts that started together do not retry together.
       await sleep(randomInt(RETRY_MS, 2 * RETRY_MS))
     }
   }
@@ -152,7 +164,7 @@ async function askFeedPort(to: HostPort, request: string): Promise<ApplicantRepl
   }
 }
 
-/** Codes of an agent that has understood the application. */
+/** Matches the error codes of an agent that has understood the application. */
 const UNDERSTOOD = /^(?:BAD_JOIN_TOKEN|BAD_CHANGE|NO_CA_KEY|NO_LEADER|CHANGE_PENDING)$/
 
 async function askHttpPort(to: HostPort, request: string): Promise<ApplicantReply> {

@@ -59,7 +59,10 @@ interface InitOutcome extends NodeOutcome {
 const NOT_SECURE =
   'without --secure the cluster keeps the insecure legacy permissions of release 1.1.0. To close them: sudo raft-nginx secure'
 const CONFIG_SYNC = 'the cluster uses config sync: add --structure to each join'
-/** A guess would either show private keys to clients, or run as root what clients have written. */
+/**
+ * The operator must decide, because a wrong guess would either show private keys to clients, or run
+ * as root what clients have written.
+ */
 const UNKNOWN_CONFIG_SYNC =
   'the backup has keys below nginx/: add --structure if they are the files of config sync, else --no-structure'
 const ONLY_WITH_FROM = [
@@ -71,7 +74,7 @@ const ONLY_WITH_FROM = [
   's3Credentials',
 ] as const
 
-/** `raft-nginx init`: makes this host the first node of a new cluster. */
+/** Implements `raft-nginx init`, which makes this host the first node of a new cluster. */
 export async function init(context: Context, options: InitOptions): Promise<void> {
   const begin =
     options.from === undefined ? beginEmpty(options) : beginRestored(context, options.from, options)
@@ -89,7 +92,10 @@ export async function init(context: Context, options: InitOptions): Promise<void
   )
 }
 
-/** The agent may not run yet. A secure or restored cluster gets a token for two more voters, or for as many as it had. */
+/**
+ * Makes a join token for further hosts, although the agent may not run yet. A secure or restored
+ * cluster gets a token for two more voters, or for as many as it had.
+ */
 function inviteOthers(
   config: Config,
   { from }: InitOptions,
@@ -103,7 +109,10 @@ function inviteOthers(
 
 type Begin = (host: Host) => Promise<InitOutcome>
 
-/** Checks the options at once. */
+/**
+ * Returns the function that sets up an empty cluster. The options are checked at once, before it
+ * runs.
+ */
 function beginEmpty(options: InitOptions): Begin {
   const { name: cluster, address, machine, secure } = options
   if (ONLY_WITH_FROM.some(name => options[name] !== undefined))

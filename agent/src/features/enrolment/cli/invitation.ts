@@ -17,30 +17,33 @@ export const TOKEN_TTL_MS = 3_600_000
 export const ANY_HOSTS = { role: 'any', uses: null } as const
 
 export interface Wish {
-  /** headers for the history */
+  /** The request headers with notes for the history. */
   readonly notes?: Notes
   readonly ttlMs: number
   readonly role: JoinRole
-  /** null: any number */
+  /** The number of hosts that may join, or null for any number. */
   readonly uses: number | null
-  /** of its edges */
+  /** The labels of the edges that join with the token. */
   readonly labels?: Labels | undefined
-  /** How long to wait for a leader. Null: without one, the token waits on this host until the cluster can record it. */
+  /**
+   * How long to wait for a leader. With null, the token of a cluster without a leader waits on this
+   * host until the cluster can record it.
+   */
   readonly patienceMs: number | null
 }
 
 export interface Invitation {
   readonly token: string
-  /** RFC 3339 */
+  /** The expiry time in RFC 3339. */
   readonly expires: string
-  /** the command for the other hosts */
+  /** The command to run on the other hosts. */
   readonly join: string
-  /** as in `join-token list` */
+  /** The token's id, as `join-token list` shows it. */
   readonly id: string
   readonly role: JoinRole
   readonly uses: number | null
   readonly labels?: Labels
-  /** false: the cluster has not recorded the token yet */
+  /** Whether the cluster has recorded the token yet. */
   readonly listed: boolean
 }
 
@@ -90,16 +93,19 @@ export async function invite(config: Config, wish: Wish): Promise<Invitation> {
   }
 }
 
-/** An edge joins at the feed port. */
+/** Returns the address for the `join` command. An edge joins at the feed port. */
 function contactOf(config: Config, role: JoinRole): string {
   const feed = role === 'edge' ? config.tree.feed?.address : undefined
   const [address, usual] = feed ? [feed, FEED_PORT] : [ownAddress(config), DEFAULT_PORT]
   const short = address.replace(new RegExp(`^\\[?(.*?)\\]?:${usual}$`), '$1')
-  // Brackets are a pattern to the shell.
+  // The address is quoted, because the shell treats brackets as a pattern.
   return short.startsWith('[') ? `'${short}'` : short
 }
 
-/** The usual advice for a cluster without a ledger is a plain token, which makes no edge. */
+/**
+ * Replaces the error for an edge token in a cluster without a ledger. The usual advice there is a
+ * token without a role, which admits no edge.
+ */
 export function refusalOf({ role }: Wish, error: unknown): unknown {
   const isOld = error instanceof CommandError && error.code === 'NO_LEDGER'
   return isOld && role === 'edge' ? failure(NEEDS_UPGRADE) : error
@@ -113,7 +119,7 @@ export function timeText(unixMs: number): string {
   return `${new Date(unixMs).toISOString().slice(0, 19)}Z`
 }
 
-/** Such as `2 voters`. */
+/** Returns a text such as `2 voters`. */
 export function hostsText({ role, uses, labels }: Pick<Wish, 'role' | 'uses' | 'labels'>): string {
   if (role === 'any') return 'any number of hosts'
   return `${uses} ${role}${uses === 1 ? '' : 's'}${labels ? ` with ${labelText(labels)}` : ''}`

@@ -1,4 +1,4 @@
-/** `raft-nginx join` with a token for edges. */
+/** Implements `raft-nginx join` with a token for edges. */
 import type { KeyObject } from 'node:crypto'
 import { existsSync, mkdirSync, readdirSync, rmdirSync, rmSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -38,7 +38,9 @@ export interface EdgeOptions extends NodeOptions {
 }
 
 const KEY_FILE = 'tree.key'
-/** Nobody has to reach an edge, and its address may change. */
+/**
+ * An edge uses a loopback address, because nobody has to reach it and its real address may change.
+ */
 const OWN_ADDRESS = { host: '127.0.0.1', port: DEFAULT_PORT }
 const POLL_MS = 100
 
@@ -146,7 +148,10 @@ function forgetKey(file: string): void {
   if (existsSync(dirname(file)) && readdirSync(dirname(file)).length === 0) rmdirSync(dirname(file))
 }
 
-/** Hosts that were made from one image have one name, and behind NAT perhaps one address. */
+/**
+ * Returns the host's name, and that name with a suffix from its key. Hosts made from one image
+ * share a name, and behind NAT perhaps an address.
+ */
 function namesOf(key: KeyObject): string[] {
   const [name] = defaultNames(OWN_ADDRESS)
   const suffix = Buffer.from(publicKeyText(key), 'base64url').toString('hex', 0, 4)
@@ -166,7 +171,10 @@ function feedNote(feed: FeedSettings | null, options: EdgeOptions): string {
   return `this edge feeds no others and opens no port for them${why}`
 }
 
-/** Goes on without a response, and with a token that is no longer valid: the agent will tell whether it follows. */
+/**
+ * Repeats the set-up of an existing edge. It goes on even without a response or a valid token,
+ * because the agent will tell whether it follows.
+ */
 async function repeat(
   host: Host,
   config: Config,
@@ -187,7 +195,7 @@ async function repeat(
     .then(contact => contact.apply(wish, key))
     .catch(error => {
       if (!(error instanceof CommandError)) throw error
-      // Another host has its name now.
+      // Another host has taken this edge's name.
       return error.code === 'BAD_CHANGE' ? { cluster: config.clusterName, wasEdge: false } : null
     })
   if (offer && offer.cluster !== config.clusterName)
@@ -196,7 +204,10 @@ async function repeat(
   return setUpAgain(host, config, options)
 }
 
-/** An edge that has data is ready also without a parent. */
+/**
+ * Waits until the edge follows the cluster. Readiness is not enough, because an edge that has data
+ * is ready even without a parent.
+ */
 async function waitUntilFollows(
   { places }: Host,
   outcome: NodeOutcome,

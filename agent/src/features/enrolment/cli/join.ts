@@ -38,14 +38,17 @@ import {
 
 interface JoinOptions extends EdgeOptions {
   readonly replica?: boolean
-  /** the earlier name of `--replica` */
+  /** The earlier name of `--replica`. */
   readonly edge?: boolean
 }
 
 const EDGE_MEANS_REPLICA =
   'with this token, --edge makes a read replica, like --replica. For an edge, use a token from "join-token --edge"'
 
-/** `raft-nginx join`: makes this host a node of the cluster that `member` belongs to. */
+/**
+ * Implements `raft-nginx join`, which makes this host a node of the cluster that `member` belongs
+ * to.
+ */
 export async function join(context: Context, member: HostPort, given: JoinOptions): Promise<void> {
   const token = joinTokenOf(context)
   if (given.withoutNginx) checkOnlyVotes(token, given)
@@ -97,7 +100,10 @@ function checkOnlyVotes(token: JoinToken, options: JoinOptions): void {
     throw usageError(`${option} is for a gateway: leave out either that option or --without-nginx`)
 }
 
-/** The token may have expired: it only has to name the cluster. */
+/**
+ * Checks that the token is for this node's cluster and role. It may have expired, since it only has
+ * to name the cluster.
+ */
 function checkSameCluster(
   config: Config,
   token: JoinToken,
@@ -114,7 +120,10 @@ function checkSameCluster(
     throw alreadyANode(config, `this host joined as a ${votes ? 'voter' : 'replica'}`)
 }
 
-/** Goes on without a response: repeating the command must work while that member is down. */
+/**
+ * Refuses if the cluster has removed this host. No response counts as a pass, because repeating the
+ * command must work while that member is down.
+ */
 async function checkStillMember(config: Config, member: HostPort): Promise<void> {
   if (await isRemovedAt(config, addressText(raftAddress(member)))) {
     const again = 'To let it join again, run this command with "rejoin" in place of "join"'

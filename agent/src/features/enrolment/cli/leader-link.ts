@@ -1,4 +1,7 @@
-/** How root on a voter reaches the leader about join tokens: in the name of its node, on the agents' encrypted port. */
+/**
+ * Lets root on a voter reach the leader about join tokens, in the name of its node, on the agents'
+ * encrypted port.
+ */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
 import { localAddress, sendAsNode } from '../../../cli/local-agent.ts'
@@ -19,7 +22,7 @@ export class LeaderLink {
   readonly #config: Config
   readonly #patienceMs: number
 
-  /** @param patienceMs 0: each member is asked once */
+  /** @param patienceMs how long to retry; with 0, each member is asked once */
   constructor(config: Config, patienceMs: number) {
     this.#config = config
     this.#patienceMs = patienceMs
@@ -34,7 +37,10 @@ export class LeaderLink {
     await this.#ask('POST', JSON.stringify(entry), notes)
   }
 
-  /** Every request can be repeated. @throws CommandError; with exit status 3 if no leader has decided in time */
+  /**
+   * Sends a request to the leader. Every request can be repeated.
+   * @throws CommandError, with exit status 3 if no leader has decided in time
+   */
   async #ask(method: string, body: string, headers: Notes = {}): Promise<string> {
     const config = this.#config
     const send = sendAsNode(config)

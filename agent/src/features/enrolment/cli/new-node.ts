@@ -42,16 +42,16 @@ export interface NewNode {
   readonly node: string
   readonly address: HostPort
   readonly gateway: string | undefined
-  /** more of `agent.json` */
+  /** Further settings for `agent.json`. */
   readonly settings: RawSettings
-  /** PEM */
+  /** The certificates of the CAs, in PEM. */
   readonly authorities: readonly string[]
   readonly certificate: string
   readonly key: KeyObject
   readonly caKey?: KeyObject
-  /** text of `certificates.key_file` */
+  /** The text of `certificates.key_file`. */
   readonly keyFile: string | null
-  /** of a restored cluster */
+  /** The data and origin file, if the cluster is restored from a backup. */
   readonly restored?: { readonly data: FirstData; readonly origin: HostFile } | undefined
 }
 
@@ -60,7 +60,10 @@ export interface NodeOutcome extends Outcome {
   readonly node: string
 }
 
-/** Null if this host is not a node yet. @throws CommandError if it is another one than the options describe */
+/**
+ * Returns this host's configuration, or null if the host is not a node yet.
+ * @throws CommandError if it is another node than the options describe
+ */
 export function installedNode(
   { places }: Host,
   { address, node, gateway, withoutNginx }: NodeOptions,
@@ -93,7 +96,7 @@ export function ownAddress({ nodes, nodeId }: Config): string {
 
 /**
  * Checks that this host can become a node, and changes nothing.
- * @param ports on which the agent will listen
+ * @param ports the ports on which the agent will listen
  * @returns the URL by which other hosts will reach its gateway, if that is known
  */
 export async function checkNewHost(
@@ -197,7 +200,10 @@ export async function waitUntilVoter(
   }
 }
 
-/** Two voters look like a cluster that survives a failure. */
+/**
+ * Warns if there are exactly two voters, which look like a cluster that survives a failure but are
+ * not.
+ */
 function pairNotes(members: readonly { readonly id: string; readonly role: string }[]): string[] {
   const voters = members.filter(({ role }) => role === 'voter')
   if (voters.length !== 2) return []
@@ -208,7 +214,10 @@ function pairNotes(members: readonly { readonly id: string; readonly role: strin
   return [`WARNING: with two voters the cluster ${text}. ${remedy}`]
 }
 
-/** The first node writes its labels itself, and a repeated command changes none. So this says if they are missing. */
+/**
+ * Waits for the node's labels, and adds a note if some are missing. The first node writes its
+ * labels itself, and a repeated command changes none.
+ */
 export async function waitForLabels(
   host: Host,
   outcome: NodeOutcome,

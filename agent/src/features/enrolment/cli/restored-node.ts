@@ -11,7 +11,7 @@ import type { HostPort } from '../../../os/sockets.ts'
 import { DEFAULT_PORT } from './addresses.ts'
 import { alreadyANode } from './new-node.ts'
 
-/** Beside agent.json: tells a repetition of the command from a second restore. */
+/** This file beside agent.json tells a repetition of the command from a second restore. */
 const ORIGIN_FILE = 'restored.json'
 
 export interface Origin {
@@ -36,7 +36,10 @@ export function requireSameOrigin(config: Config, origin: Origin): void {
   throw alreadyANode(config, 'has its own data; a restore needs an empty host')
 }
 
-/** Beside the data directory, since /tmp is often small and in memory. */
+/**
+ * Returns the directory for temporary files. It is beside the data directory, since /tmp is often
+ * small and in memory.
+ */
 export function scratchOf({ dryRun, places }: Host): string {
   const parent = dirname(places.data)
   return dryRun || !existsSync(parent) ? tmpdir() : parent

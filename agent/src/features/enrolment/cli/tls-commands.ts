@@ -36,7 +36,7 @@ interface InitOptions {
 
 type AddOptions = Omit<InitOptions, 'nodes' | 'clusterName'> & { readonly replica?: boolean }
 
-/** `tls init`, `add` and `show` */
+/** Adds `tls init`, `add` and `show`. */
 export function addTlsCommands(program: Command): void {
   const tls = program
     .command('tls')
@@ -122,7 +122,7 @@ async function add(context: Context, ids: readonly string[], options: AddOptions
   const nodes = ids.map(parseNodeId)
   await reportErrors(async () => {
     const files = new CertificateFiles(options.dir)
-    // Fails without a CA, also in a preview.
+    // This throws if there is no CA, even in a preview.
     const { cluster } = files.authority
     const lines = await issueMissing(context, files, nodes, { ...options, config, cluster })
     printFiles(context, files, lines)
@@ -138,7 +138,7 @@ function show(context: Context, paths: readonly string[], { dir }: { dir: string
 }
 
 interface IssueOptions {
-  /** from which the addresses of nodes are read */
+  /** The configuration from which the addresses of nodes are read. */
   readonly config: Config | null
   readonly cluster: string
   readonly dir: string

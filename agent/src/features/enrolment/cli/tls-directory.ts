@@ -5,7 +5,10 @@ import { decodeAsciiText } from '../../../os/files.ts'
 import { clusterInCertificate, roleInCertificate } from '../../../peers/credentials.ts'
 import type { NodeId } from '../../../raft/types.ts'
 
-/** File name of the CA without its extension. No node can have this name, since their files are named after them. */
+/**
+ * The file name of the CA without its extension. No node can have this name, since their files are
+ * named after them.
+ */
 const CA = 'ca'
 
 /** The directory of `raft-nginx tls`: `ca.pem` and `ca.key`, and `NODE.pem` and `NODE.key` for each node. */
@@ -56,7 +59,7 @@ export class CertificateFiles {
     return paths
   }
 
-  /** Paths of all certificates. */
+  /** Returns the paths of all certificates. */
   list(): readonly string[] {
     if (!existsSync(this.#directory)) throw new Error(`there is no directory ${this.#directory}`)
     const names = readdirSync(this.#directory).filter(name => name.endsWith('.pem'))
@@ -99,7 +102,7 @@ interface Paths {
 export interface CertificateInfo {
   readonly file: string
   readonly subject: string
-  /** without the role */
+  /** The subject alternative names, without the role. */
   readonly names: string
   readonly role: string | null
   readonly until: Date

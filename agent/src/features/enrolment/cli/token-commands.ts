@@ -1,4 +1,4 @@
-/** `join-token`, `join-token list` and `join-token revoke`. */
+/** Defines `join-token`, `join-token list` and `join-token revoke`. */
 import { existsSync } from 'node:fs'
 import { InvalidArgumentError, Option } from 'commander'
 import { did, reportChange } from '../../../cli/changes.ts'
@@ -178,7 +178,7 @@ function joinedText(role: string, joined: readonly string[]): string {
   return role === 'edge' ? namesText(joined) : joined.join(' ')
 }
 
-/** Its errors do not repeat the text, which may be most of a secret. */
+/** Parses a whole join token. The errors do not repeat the text, which may be most of a secret. */
 function factsOfToken(config: Config, text: string): TokenFacts {
   const token = parseJoinToken(text)
   if (token === null) {
@@ -188,12 +188,12 @@ function factsOfToken(config: Config, text: string): TokenFacts {
   throw failure('this join token is for another cluster, or for a CA that was replaced')
 }
 
-/** With the tokens that waited on this host. */
+/** Fetches the list of tokens, after recording those that were waiting on this host. */
 async function fetchTokens(context: Context, config: Config): Promise<TokenList> {
   const leader = new LeaderLink(config, context.client.timeoutMs)
   const { file } = requireCa(config)
   if (!context.preview) {
-    // The agent logs the refusals. Without a leader, `list` says so.
+    // Errors are ignored here: the agent logs the refusals, and `list` reports a missing leader.
     await recordWaitingTokens(file, Date.now(), entry => leader.enter(entry)).catch(() => {})
   }
   return leader.list()
