@@ -1,4 +1,4 @@
-/** `raft-nginx log`, `diff`, `undo` and `rollback`. */
+/** Defines `raft-nginx log`, `diff`, `undo` and `rollback`. */
 
 import { InvalidArgumentError } from 'commander'
 import { confirmChanges } from '../../changes/cli/confirm.ts'
@@ -45,9 +45,9 @@ interface DiffOptions {
 const PAGE_CHANGES = 1_000
 const PAGE_OBJECTS = 10_000
 const OBJECTS_SHOWN = 200
-/** Without `--all`, the log shows so many automatic changes. */
+/** Without `--all`, the log shows this many automatic changes. */
 const AUTOMATIC_SHOWN = 3
-/** What a large undo gets besides `--timeout`. */
+/** The time that an undo gets for each object, in addition to `--timeout`. */
 const MS_PER_OBJECT = 1
 
 export function addHistoryCommands(program: Command): void {
@@ -139,7 +139,10 @@ async function log(
   printResult(context, { ...list, changes }, logText(changes, { hidden, hasOlder, meant }))
 }
 
-/** A single word that is no kind of rule may be an id, as in `log shop.example`. */
+/**
+ * Searches the history. A single word that is not a kind of rule may be an id, as in `log
+ * shop.example`.
+ */
 async function search(context: Context, query: Query, limit: number): Promise<ChangeList> {
   const list = await listUpTo(context, query, limit)
   const { kind, id, ...rest } = query
@@ -202,9 +205,9 @@ function rollBack(context: Context, { to, withBans }: RollbackRequest): Promise<
 interface Reversal {
   readonly path: string
   readonly body: Query
-  /** is taken back, such as `change 412` */
+  /** What is taken back, such as `change 412`. */
   readonly what: string
-  /** lists those changes */
+  /** The query that lists the changes involved. */
   readonly involved: Query
 }
 

@@ -1,12 +1,16 @@
 /**
- * Who has changed what, and the way back.
+ * The history shows who has changed what, and undoes changes.
  *
- *     a feature's write ─► changes/history/record.ts, in the write's own transaction ─► changes/history/storage.ts
- *     log, diff         ─► routes.ts ─► listing.ts ─► reader.ts, fold.ts; subject.ts says what is asked for, sight.ts what the caller may see
- *     undo, rollback    ─► routes.ts ─► reverter.ts ─► targets.ts ─► changes/history/restoring.ts ─► a write of rules, itself recorded
+ *     a feature's write ─► changes/history/record.ts, in the write's own transaction ─►
+ * changes/history/storage.ts
+ *     log, diff         ─► routes.ts ─► listing.ts ─► reader.ts, fold.ts; subject.ts says what is
+ * asked for, sight.ts what the caller may see
+ *     undo, rollback    ─► routes.ts ─► reverter.ts ─► targets.ts ─► changes/history/restoring.ts
+ * ─► a write of rules, itself recorded
  *
- * What must never happen: a change without its record, or a record without its change; a secret in a record or a reply; an undo
- * that overwrites a later change, or that does what its token could not do otherwise.
+ * What must never happen: a change without its record, or a record without its change; a secret in
+ * a record or a reply; an undo that overwrites a later change, or that does what its token could
+ * not do otherwise.
  */
 
 import type { OtherKind } from '../../changes/history/other-kinds.ts'

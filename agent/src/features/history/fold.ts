@@ -1,4 +1,7 @@
-/** Sums changes up: each object as it was before the first of them, and after the last. */
+/**
+ * Combines several changes into one difference, with each object as it was before the first change
+ * and after the last.
+ */
 import { isDeepStrictEqual } from 'node:util'
 import type { Entry, RecordedObject } from '../../changes/history/storage.ts'
 import type { Change, ChangedObject, Difference } from '../../model/history/api-types.ts'
@@ -7,12 +10,12 @@ import { HIDDEN } from '../../model/sites/secrets.ts'
 import type { History } from './reader.ts'
 
 export interface Folded extends RecordedObject {
-  /** the last change that has touched it */
+  /** The last change that has touched the object. */
   readonly by: Change
 }
 
 interface Filter {
-  /** False saves reading the change's objects. */
+  /** Selects kinds. If it selects none of a change's kinds, that change's objects are not read. */
   readonly kind?: (kind: string, change: Change) => boolean
   readonly object?: (object: RecordedObject) => boolean
 }
@@ -21,7 +24,10 @@ export function nameOf({ kind, id }: Pick<ChangedObject, 'kind' | 'id'>): string
   return `${kind} ${id}`
 }
 
-/** By `nameOf`. @param entries the oldest first */
+/**
+ * Returns the combined objects by `nameOf`.
+ * @param entries the changes, oldest first
+ */
 export async function fold(
   history: History,
   entries: AsyncIterable<Entry> | Iterable<Entry>,
@@ -49,7 +55,10 @@ export function isChanged({ before, after, digests }: RecordedObject): boolean {
   return digests?.before !== digests?.after || !isDeepStrictEqual(before, after)
 }
 
-/** Kinds with few objects come first, so that a site does not hide behind thousands of redirects. */
+/**
+ * Returns one page of a difference. Kinds with few objects come first, so that a site does not hide
+ * behind thousands of redirects.
+ */
 export function pageOf(
   all: readonly RecordedObject[],
   { offset, limit }: { readonly offset: number; readonly limit: number },
@@ -60,7 +69,7 @@ export function pageOf(
   return { counts, objects: sorted.slice(offset, offset + limit).map(shown), total: all.length }
 }
 
-/** Without the digests, by which a weak secret could be guessed. */
+/** Returns an object without its digests, from which a weak secret could be guessed. */
 function shown({ kind, id, before, after, digests }: RecordedObject): ChangedObject {
   if (!digests?.before || !digests.after || digests.before === digests.after)
     return { kind, id, before, after }

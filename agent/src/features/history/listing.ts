@@ -1,4 +1,4 @@
-/** The list of changes, and differences, as far as the caller may see them. */
+/** Lists changes and differences, as far as the caller may see them. */
 import { z } from 'zod'
 import { type Entry, LANES } from '../../changes/history/storage.ts'
 import type { Change, ChangeList, Difference } from '../../model/history/api-types.ts'
@@ -10,9 +10,12 @@ import { Subject } from './subject.ts'
 
 const CHANGES_MAX = 1_000
 const OBJECTS_MAX = 10_000
-/** A request looks at so many changes. The caller goes on with `next`. */
+/** A request looks at no more than this many changes. The caller continues with `next`. */
 const SEARCHED_MAX = 5_000
-/** A list reads the objects of a change up to this size, to name the sites that own its pools. */
+/**
+ * A list reads the objects of a change that has at most this many, to name the sites that own its
+ * pools.
+ */
 const SUMMARIZED_MAX = 200
 
 export const whole = z
@@ -110,12 +113,18 @@ async function concerns(
   return found.size > 0
 }
 
-/** Only the withdrawal of a rollout has no objects. */
+/**
+ * Returns the kinds that a change touches. The only change without objects is the withdrawal of a
+ * rollout.
+ */
 function kindsOf({ counts }: Change): string[] {
   return counts.length === 0 ? ['rollout'] : counts.map(({ kind }) => kind)
 }
 
-/** The change, as if it had only the objects that the caller may see. Null if there is none. */
+/**
+ * Returns the change as if it had only the objects that the caller may see, or null if the caller
+ * may see none.
+ */
 async function visible(history: History, entry: Entry, sight: Sight): Promise<Change | null> {
   const { change } = entry
   const kinds = kindsOf(change)

@@ -14,7 +14,7 @@ import {
 import type { Change } from '../../model/history/api-types.ts'
 import type { RecordReader } from '../../platform/records.ts'
 
-/** What was asked for is not in the history. The message is for the operator. */
+/** The history does not have the requested change or time. The message is for the operator. */
 export class NotInHistory extends Error {
   override readonly name = 'NotInHistory'
 }
@@ -53,7 +53,10 @@ export class History {
     throw new NotInHistory(`the history no longer has change ${number}`)
   }
 
-  /** Of the lane's first change after that point. @param from no earlier position is looked at */
+  /**
+   * Returns the position of the lane's first change after a point.
+   * @param from the position at which the search starts
+   */
   async positionAfter(lane: LaneName, point: Point, from = 0): Promise<number> {
     let low = Math.max(from, this.head[lane].first)
     let high = this.head[lane].next
@@ -66,7 +69,10 @@ export class History {
     return low
   }
 
-  /** The number of the last change up to that point; 0: none. @throws NotInHistory unless all of people's since then are there */
+  /**
+   * Returns the number of the last change up to a point, or 0 if there is none.
+   * @throws NotInHistory if a later change by a person has been dropped
+   */
   async numberAt(point: Point): Promise<number> {
     const { forgotten } = this.head.people
     if (forgotten && isAfter(forgotten, point))
@@ -83,17 +89,20 @@ export class History {
     return last
   }
 
-  /** The changes after that point, the oldest first. */
+  /** Yields the changes after a point, oldest first. */
   after(lanes: readonly LaneName[], point: Point): AsyncGenerator<Entry> {
     return this.#walk(lanes, point, 1)
   }
 
-  /** The changes up to that point, the newest first. */
+  /** Yields the changes up to a point, newest first. */
   upTo(lanes: readonly LaneName[], point: Point): AsyncGenerator<Entry> {
     return this.#walk(lanes, point, -1)
   }
 
-  /** Part by part. @throws NotInHistory */
+  /**
+   * Yields a change's objects, one part at a time.
+   * @throws NotInHistory
+   */
   async *objectsOf({ change, parts }: Entry): AsyncGenerator<RecordedObject[]> {
     for (let number = 0; number < parts.count; number++) {
       const part = await PARTS.get(this.#node, `${parts.id}/${number}`)

@@ -1,6 +1,7 @@
 /**
- * Undo and rollback. Each is an ordinary write of rules by its caller, with all checks of rights and room, so it can do
- * nothing that the caller could not type. The write fails if one of its objects has changed since the plan, and is planned again.
+ * Performs undo and rollback. Each is an ordinary write of rules by its caller, with all checks of
+ * rights and room, so it can do nothing that the caller could not type. The write fails if one of
+ * its objects has changed since the plan, and is planned again.
  */
 
 import type { OtherKind, WayBack } from '../../changes/history/other-kinds.ts'
@@ -43,7 +44,10 @@ export class Reverter {
   readonly #others: readonly OtherKind[]
   readonly #clock: Pick<Clock, 'wallMs'>
   readonly #inTurn = oneAtATime()
-  /** By request. A follower waits only so long for the leader; its client then asks again, and gets the same outcome. */
+  /**
+   * The running operations, by request. A follower's wait for the leader may time out. Its client
+   * then asks again, and gets the same outcome.
+   */
   readonly #running = new Map<string, Promise<Outcome>>()
 
   constructor(book: RuleBook, others: readonly OtherKind[], clock: Pick<Clock, 'wallMs'>) {
@@ -68,17 +72,22 @@ export class Reverter {
       return {
         ...(await undoTargets(scene, entry, objects)),
         marks: { undoes: number },
-        // A token could read them afterwards, though they were replaced before it was made.
+        // A scoped token restores only secrets that it has replaced itself. Otherwise it could read
+        // secrets from before it was created.
         mayHaveSecrets: rights === null || entry.change.author.accessor === author.accessor,
       }
     })
   }
 
-  /** For admins. @throws NotInHistory, WriteFailed */
+  /**
+   * Rolls back to a point. Only admins may call it.
+   * @throws NotInHistory, WriteFailed
+   */
   rollBack(sender: Sender, request: RollbackRequest, isPreview: boolean): Promise<Outcome> {
     return this.#revert(sender, isPreview, 'the rollback is not possible', async scene => {
       const number = await scene.history.numberAt(request.to)
-      // What happened before is unknown, and in a young cluster a wrong day would remove everything.
+      // What happened before the history began is unknown, and in a young cluster a mistyped date
+      // would remove everything.
       if (number === 0 && typeof request.to !== 'number' && scene.history.head.last > 0)
         throw new CannotRevert('the history begins after that time; --to 0 takes back all changes')
       const targets = await rollbackTargets(scene, number, request)

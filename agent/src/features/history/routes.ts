@@ -1,4 +1,4 @@
-/** `/v1/changes`: who has changed what, the differences, undo and rollback. */
+/** Serves `/v1/changes`: who has changed what, the differences, undo and rollback. */
 
 import { z } from 'zod'
 import type { OtherKind } from '../../changes/history/other-kinds.ts'
@@ -38,7 +38,7 @@ export interface Service {
   readonly kinds: readonly RuleKind[]
   readonly others: readonly OtherKind[]
   readonly reverter: Reverter
-  /** A difference may have millions of objects in memory, so there is one at a time. */
+  /** Runs one request at a time, because a difference may hold millions of objects in memory. */
   readonly inTurn: <Result>(work: () => Promise<Result>) => Promise<Result>
 }
 
@@ -59,7 +59,10 @@ const REVERTING = {
     504: { description: 'Not committed in time. Send it again.' },
   },
 } as const
-/** A parameter, which an older agent ignores: it has no guard here that could be missed. */
+/**
+ * `guards` is a query parameter, which an older agent ignores. That is safe, since such an agent
+ * has no guards for an undo.
+ */
 const GUARDS = [
   query(
     'guards',
@@ -196,7 +199,7 @@ async function historyFor({ api }: Request): Promise<History> {
   return History.of(api.node)
 }
 
-/** With what other features add to their objects, such as the patch of a file. */
+/** Adds to a page's objects what other features know about them, such as the patch of a file. */
 async function revealed<Page extends { readonly objects: readonly ChangedObject[] }>(
   { others }: Service,
   request: Request<unknown>,

@@ -1,4 +1,7 @@
-/** What a caller may read of the history: no more than the routes for the objects themselves would show it. */
+/**
+ * Decides what a caller may read of the history: no more than the routes for the objects themselves
+ * would show it.
+ */
 
 import { mayAccess } from '../../changes/history/restoring.ts'
 import type { RecordedObject } from '../../changes/history/storage.ts'
@@ -10,7 +13,9 @@ import type { RuleKind } from '../../model/rules/kind.ts'
 const FOR_ADMINS_ONLY = ['token', 'acl', 'join-token', 'keys', 'key-versions']
 
 export interface Sight {
-  /** `some`: `sees` decides. */
+  /**
+   * Returns which objects of a kind the caller may see. For `some`, `sees` decides for each object.
+   */
   ofKind(kind: string): 'all' | 'some' | 'none'
   sees(object: RecordedObject): boolean
 }

@@ -1,16 +1,25 @@
-/** Which recorded objects a search by kind and id asks for. A search for a site includes the site's own pools. */
+/**
+ * Decides which recorded objects a search by kind and id asks for. A search for a site includes the
+ * site's own pools.
+ */
 import type { ChangedObject } from '../../model/history/api-types.ts'
 import { SITE_PART_KINDS, siteOf } from '../../model/history/site-parts.ts'
 import { isPoolNameOf } from '../../model/sites/pool-names.ts'
 
 type Named = Pick<ChangedObject, 'kind' | 'id'>
 
-/** Their ids begin with the name of their pool, and their records do not name a site. */
+/**
+ * Objects of these kinds belong to a pool. Their ids begin with the pool's name, and their records
+ * do not name a site.
+ */
 const POOL_PART_KINDS: readonly string[] = ['canary', 'registered']
 
 export class Subject {
   readonly #kind: string | undefined
-  /** The id as typed and in lower case, in which host names and addresses are stored. Null: any id. */
+  /**
+   * The id as typed and in lower case, in which host names and addresses are stored. Null matches
+   * any id.
+   */
   readonly #ids: readonly string[] | null
   readonly #includesSites: boolean
 
@@ -31,7 +40,9 @@ export class Subject {
     return this.#includesSites && (SITE_PART_KINDS.includes(kind) || POOL_PART_KINDS.includes(kind))
   }
 
-  /** Judges by the name alone, which saves reading a change's objects. */
+  /**
+   * Whether an object may match, judged by its name alone. That saves reading a change's objects.
+   */
   mayInclude(object: Named): boolean {
     if (this.#isNamed(object)) return true
     if (!this.#includesSites) return false

@@ -1,4 +1,4 @@
-/** Which objects an undo or a rollback brings back to their `before`. It reads only. */
+/** Works out which objects an undo or a rollback restores to their `before`. It writes nothing. */
 
 import { whyLeft } from '../../changes/history/other-kinds.ts'
 import type { RuleRestorer } from '../../changes/history/restoring.ts'
@@ -11,14 +11,16 @@ import { finishInTurns } from '../../os/turns.ts'
 import { type Folded, fold, isChanged, nameOf } from './fold.ts'
 import { type History, isAfter } from './reader.ts'
 
-/** Nothing was changed. The message is for the operator. */
+/**
+ * An undo or rollback is not possible, and nothing was changed. The message is for the operator.
+ */
 export class CannotRevert extends Error {
   override readonly name = 'CannotRevert'
 }
 
 export interface Targets {
   readonly rules: readonly RecordedObject[]
-  /** of the kinds that have a way back of their own; `after` is their state now */
+  /** The objects of kinds that have their own undo. Their `after` is their current state. */
   readonly others: readonly RecordedObject[]
   readonly left: readonly string[]
 }
@@ -31,7 +33,10 @@ export interface Scene {
 
 const CONFLICTS_SHOWN = 3
 
-/** @param objects of that change @throws CannotRevert */
+/**
+ * @param objects the objects of the change
+ * @throws CannotRevert
+ */
 export async function undoTargets(
   scene: Scene,
   { change }: Entry,
@@ -56,10 +61,10 @@ export async function undoTargets(
 }
 
 /**
- * Names the later changes that an undo leaves in other parts of the sites that it restores. The result is a combination
- * of site and pools that may never have run.
- * @param objects all of the change
- * @param restored those that the undo writes
+ * Names the later changes that an undo leaves in other parts of the sites that it restores. The
+ * result is a combination of site and pools that may never have run.
+ * @param objects all objects of the change
+ * @param restored the objects that the undo writes
  */
 async function laterChangesOfSites(
   history: History,
@@ -93,7 +98,8 @@ export async function rollbackTargets(
     kind: (kind, { automatic }) => !automatic || kind === 'deny',
   })
   if (!withBans) for (const name of await bygoneBans(history, number, folded)) folded.delete(name)
-  // Where a ban is not as people have left it, a program has had the last word.
+  // A ban that differs from what people left was last changed by a program, so it is kept unless
+  // `withBans` is set.
   const isTarget = (object: Folded): boolean =>
     restorer.isRule(object)
       ? withBans || object.kind !== 'deny' || restorer.isAs(object, 'after')
@@ -103,7 +109,10 @@ export async function rollbackTargets(
   return { ...rest, left: [...(await programsNote(history, number, withBans)), ...left] }
 }
 
-/** The bans that a program has made after that change, and people have lifted. They were not active then, so they do not return. */
+/**
+ * Returns the bans that a program made after that change and that people have lifted since. They
+ * were not active then, so they do not return.
+ */
 async function bygoneBans(
   history: History,
   number: number,
@@ -116,7 +125,10 @@ async function bygoneBans(
   return [...byAll].flatMap(([name, { before }]) => (before === null ? name : []))
 }
 
-/** Leaves out the rules that are as before already. */
+/**
+ * Sorts objects into rules, other objects, and notes on what cannot be restored. Rules that already
+ * equal their `before` are left out.
+ */
 function* sorted({ restorer, otherKinds }: Scene, objects: readonly Folded[]): Work<Targets> {
   const rules: RecordedObject[] = []
   const others: RecordedObject[] = []

@@ -1,4 +1,4 @@
-/** What the commands of the history print. Times are in the local zone. */
+/** Formats the output of the history commands. Times are in the local zone. */
 import { countOf } from '../../cli/changes.ts'
 import { type Context, formatTable } from '../../cli/context.ts'
 import type { Change, Difference, Reverted } from '../../model/history/api-types.ts'
@@ -7,14 +7,14 @@ import { authorText, countsText, titleOf } from '../../model/history/words.ts'
 import { momentText } from '../../model/moment.ts'
 import type { Point } from './reader.ts'
 
-/** For an undo or rollback that was made. */
+/** The number of objects listed after an undo or rollback. A preview lists more. */
 const OBJECTS_SHOWN = 20
 
 interface LogNotes {
-  /** automatic changes that are not listed */
+  /** The number of automatic changes that are not listed. */
   readonly hidden: number
   readonly hasOlder: boolean
-  /** the kind that a typing error may have meant */
+  /** The kind that the user may have meant, after a typing error. */
   readonly meant: string | null
 }
 

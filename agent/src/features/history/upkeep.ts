@@ -24,9 +24,9 @@ export const BOUNDS: Bounds = {
   programs: { bytes: 16 * 2 ** 20, days: 7 },
 }
 
-/** One log entry is applied without a pause. */
+/** The maximum number of operations in one log entry, which is applied without a pause. */
 const OPERATIONS_MAX = 250
-/** The write that has begun these parts has failed by then. */
+/** Parts that are still unfinished after this time belong to a write that has failed. */
 const ABANDONED_MS = 3_600_000
 
 type Node = Pick<RecordNode, 'query' | 'propose'>
@@ -52,7 +52,10 @@ export async function trim(node: Node, nowMs: number, bounds = BOUNDS): Promise<
   }
 }
 
-/** The newest change stays whatever its size: it is the one that somebody wants to undo. */
+/**
+ * Plans the deletion of a lane's oldest changes. The newest change is never dropped for its size,
+ * because it is the one that somebody may want to undo.
+ */
 async function excess(history: History, name: LaneName, nowMs: number, bounds: Bounds) {
   const { bytes, days } = bounds[name]
   const operations: Operation[] = []
@@ -77,9 +80,12 @@ function partDeletions({ id, count }: Entry['parts']): Operation[] {
 export class Journal {
   readonly #node: RecordReader
   readonly #logger: Logger
-  /** Earlier changes are left out: an agent that starts may apply them a second time. */
+  /**
+   * The agent's start time. Earlier changes are not logged, because an agent that starts may apply
+   * them a second time.
+   */
   readonly #start: string
-  /** number of the last change that it has seen */
+  /** The number of the last change that was logged. */
   #seen = 0
 
   constructor(node: RecordReader, logger: Logger, startMs: number) {
@@ -88,7 +94,7 @@ export class Journal {
     this.#start = new Date(startMs - 1).toISOString()
   }
 
-  /** One call at a time. */
+  /** Logs the new changes. Calls must not overlap. */
   async writeNew(): Promise<void> {
     const history = await History.of(this.#node)
     if (history.head.last <= this.#seen) return
