@@ -1,4 +1,7 @@
-/** `rotate`, `rotate status`, `rotate revoke`, `rotate confirm`, `rotate cancel`. The agents do the work; these only ask and watch. */
+/**
+ * Defines `rotate` and its subcommands `status`, `revoke`, `confirm` and `cancel`. The agents do
+ * the work; the commands only ask and watch.
+ */
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Argument, Option } from 'commander'
@@ -224,7 +227,10 @@ function resumedLine({ since }: RotationStatus): string {
   return `the rotation that began at ${since} is still running; --restart begins a new one`
 }
 
-/** A stolen host that is still a member, or is one again, must be noticed. */
+/**
+ * Lists the members that get the new secrets, so that the operator notices a stolen host that is
+ * still a member, or is one again.
+ */
 function membersLine({ members }: RotationStatus): string {
   return `the new secrets are for the members ${members.join(', ')}`
 }

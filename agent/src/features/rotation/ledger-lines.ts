@@ -67,7 +67,7 @@ export function certificateEdits(
   ]
 }
 
-/** The old keys of the members end, and the join tokens, which name the old CA. */
+/** Returns the edits that end the members' old keys, and the join tokens, which name the old CA. */
 export function closingEdits(lines: Lines): LedgerEdit[] {
   const keys = [...lines.list(NODES)].flatMap(([id, pem]) =>
     keyEdits(lines, asNodeId(id), [fingerprintOf(new X509Certificate(pem).publicKey)]),

@@ -1,4 +1,7 @@
-/** What a host could know, and the cluster cannot replace. Each item goes once an operator has replaced it, if that can be seen, or has confirmed that. */
+/**
+ * Lists the secrets that a stolen host could know and that the cluster cannot replace. An item
+ * disappears once an operator has visibly replaced it, or has confirmed doing so.
+ */
 import type { Config } from '../../config/config.ts'
 import { type Item, type Kind, PARTS, type Part } from '../../model/rotation/api-types.ts'
 import { bufferOf } from '../../os/buffers.ts'
@@ -21,7 +24,10 @@ export function possibleParts(config: Config, { sites }: Needs): Part[] {
   return PARTS.filter(part => (part === 'ca' ? nodeFilesOf(config) : sites) !== null)
 }
 
-/** Why the agents' credentials are not the cluster's to replace; null if they are, or if there are none. */
+/**
+ * Returns advice if the cluster cannot replace the agents' credentials itself. Returns null if it
+ * can, or if there are none.
+ */
 export function foreignCredentials(config: Config): Item | null {
   if (config.peers === null || nodeFilesOf(config) !== null) return null
   if (config.peers.kind === 'secret') {
@@ -64,7 +70,10 @@ export async function leftOvers(
   ]
 }
 
-/** The store has only their hashes, but a host sees the tokens that are used on it. */
+/**
+ * Lists the admin tokens from before the rotation. The store has only their hashes, but a host sees
+ * the tokens that are used on it.
+ */
 function adminTokens(acl: Acl, index: number): Item[] {
   return acl.tokens
     .filter(token => token.role === 'admin' && token.createIndex <= index && !acl.hasExpired(token))

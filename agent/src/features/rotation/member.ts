@@ -1,4 +1,7 @@
-/** What every member does in a step. It acts when the leader asks, but only on what its own ledger says. */
+/**
+ * Does a member's part of each step. A member acts when the leader asks, but only on what its own
+ * ledger says.
+ */
 import { existsSync } from 'node:fs'
 import type { Config } from '../../config/config.ts'
 import { messageOf } from '../../lib/error-message.ts'
@@ -27,7 +30,10 @@ export type MemberAgent = Pick<Agent, 'config' | 'ledger'> & {
   readonly peers: Pick<Agent['peers'], 'reloadCredentials'>
 }
 
-/** Null unless the agent manages its certificates itself. */
+/**
+ * Returns the paths of the `peer_tls` files, or null unless the agent manages its certificates
+ * itself.
+ */
 export function nodeFilesOf({ peers, caKey }: Config): NodeFiles | null {
   return peers?.kind === 'certificates' && caKey !== undefined ? { ...peers, caKey } : null
 }
@@ -36,7 +42,7 @@ export class Member {
   readonly #agent: MemberAgent
   readonly #sites: SiteSecrets | null
   readonly #inTurn = oneAtATime()
-  /** the step for which the files of `peer_tls` were read last */
+  /** The step for which the files of `peer_tls` were last read. */
   #loaded = ''
 
   constructor(agent: MemberAgent, sites: SiteSecrets | null) {

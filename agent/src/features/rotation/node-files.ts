@@ -1,6 +1,7 @@
 /**
- * A member's part of replacing the CA: its files of `peer_tls`. Each function can be repeated, and after a crash at any
- * point the files are ones with which the agent starts and its peers accept it.
+ * Updates a member's `peer_tls` files while the CA is replaced. Each function can be repeated, and
+ * after a crash at any point the files are ones with which the agent starts and its peers accept
+ * it.
  */
 import { createPrivateKey, createPublicKey, X509Certificate } from 'node:crypto'
 import { existsSync, readFileSync } from 'node:fs'
@@ -11,7 +12,7 @@ import { decodeAsciiText, replaceDurably, syncDirectory } from '../../os/files.t
 import { createKeyPair, keyText } from '../../os/key-pairs.ts'
 import { nextFile } from '../../peers/credentials.ts'
 
-/** Paths. */
+/** The paths of the `peer_tls` files. */
 export interface NodeFiles {
   readonly ca: string
   readonly cert: string
@@ -19,7 +20,10 @@ export interface NodeFiles {
   readonly caKey: string
 }
 
-/** PEM: the present certificate, and the public part of a new key, which never leaves this host. */
+/**
+ * Creates a new key, whose private part never leaves this host. Returns the current certificate and
+ * the new public key, in PEM.
+ */
 export async function prepareKey(files: NodeFiles): Promise<{ certificate: string; next: string }> {
   await finishSwitch(files)
   const file = nextFile(files.key)
@@ -33,7 +37,10 @@ export async function trust(files: NodeFiles, ca: X509Certificate): Promise<void
   if (!text.includes(String(ca))) await replaceDurably(files.ca, `${text.trimEnd()}\n${ca}`)
 }
 
-/** Between the two renames, `readCredentials` takes the certificate from its next file. */
+/**
+ * Switches to the new key and certificate. Between the two renames, `readCredentials` takes the
+ * certificate from its next file.
+ */
 export async function switchTo(files: NodeFiles, certificate: X509Certificate): Promise<void> {
   await finishSwitch(files)
   const next = nextFile(files.key)
@@ -52,7 +59,10 @@ export async function switchTo(files: NodeFiles, certificate: X509Certificate): 
   await finishSwitch(files)
 }
 
-/** Only the member that has made the CA has its key now. The other voters fetch it from there. */
+/**
+ * Drops the old CAs and their key. Afterwards only the member that has made the new CA has its key.
+ * The other voters fetch it from there.
+ */
 export async function retireOthers(files: NodeFiles, ca: X509Certificate): Promise<void> {
   const next = nextFile(files.caKey)
   if (isKeyOf(ca, next)) await move(next, files.caKey)

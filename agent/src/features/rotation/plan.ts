@@ -1,4 +1,6 @@
-/** The state of a rotation, and what follows from it. No I/O. `rotator.ts` has the overview. */
+/**
+ * Defines the state of a rotation and its transitions, without I/O. `rotator.ts` has the overview.
+ */
 import {
   type Item,
   KINDS,
@@ -29,9 +31,9 @@ const STEPS = Object.keys(PART_OF) as Step[]
 
 /** What tells one rotation from the next. */
 export interface Beginning {
-  /** random */
+  /** A random id. */
   readonly id: string
-  /** Unix ms */
+  /** The start time in Unix ms. */
   readonly since: number
   /** A host could know what was stored up to this log index. */
   readonly index: number
@@ -40,22 +42,25 @@ export interface Beginning {
 
 /** The line `rotation/state` of the ledger. */
 export interface Rotation extends Beginning {
-  /** Those that the operator has asked for. */
+  /** The parts that the operator has asked for. */
   readonly asked: readonly Part[]
-  /** Those of them that the cluster can replace. */
+  /** The requested parts that the cluster can replace. */
   readonly parts: readonly Part[]
   readonly revoke: boolean
   readonly step: Step
   readonly isCancelled: boolean
-  /** It has begun again while the members were between two CAs. */
+  /** Whether the rotation was restarted while the members were between two CAs. */
   readonly wasPastReturn: boolean
-  /** of the new key of the key file; null until a leader has made it */
+  /** The id of the key file's new key, or null until a leader has made it. */
   readonly keyId: string | null
-  /** of the account key that is being replaced */
+  /** The thumbprint of the account key that is being replaced. */
   readonly thumbprint: string | null
-  /** members that were removed after they had got the new secrets */
+  /** The members that were removed after they had got the new secrets. */
   readonly removed: readonly string[]
-  /** What the operator had replaced before. The cluster cannot tell: it does not know when the host was stolen. */
+  /**
+   * The kinds of secrets that the operator confirms to have replaced already. The cluster cannot
+   * tell, because it does not know when the host was stolen.
+   */
   readonly confirmed: readonly Kind[]
 }
 
@@ -76,7 +81,10 @@ export function isReplaced({ step }: Rotation, part: Part): boolean {
   return part === 'key-file' ? isBefore('key-switch', step) : step === 'ended'
 }
 
-/** From then on members trust two CAs, or have lost the old one's key: only the way forward is safe. */
+/**
+ * Whether the rotation can no longer be cancelled, because members trust two CAs or have lost the
+ * old CA's key.
+ */
 export function isPastReturn(rotation: Rotation): boolean {
   const { step, wasPastReturn } = rotation
   return isRunning(rotation) && partOf(step) === 'ca' && (step !== 'ca-keys' || wasPastReturn)
@@ -97,7 +105,7 @@ export function advanced(rotation: Rotation): Rotation {
   return { ...rotation, step: firstStep(rotation, later) }
 }
 
-/** @param previous the rotation that it takes the place of */
+/** @param previous the rotation that the new one replaces */
 export function begun(previous: Rotation | null, wish: Wish, beginning: Beginning): Rotation {
   const { asked, parts, revoke } = wish
   const wasPastReturn = previous !== null && isPastReturn(previous)
@@ -118,7 +126,10 @@ export function confirming(rotation: Rotation, kinds: readonly Kind[]): Rotation
   return { ...rotation, confirmed: KINDS.filter(kind => all.includes(kind)) }
 }
 
-/** Also revokes the replaced certificates. Of a cancelled rotation, only what it has replaced is kept. */
+/**
+ * Returns the rotation extended to revoke the replaced certificates. A cancelled rotation keeps
+ * only the parts that it has already replaced.
+ */
 export function revoking(rotation: Rotation): Rotation {
   if (rotation.step !== 'ended' && !rotation.isCancelled) return { ...rotation, revoke: true }
   const parts = rotation.parts.filter(part => isReplaced(rotation, part))
@@ -126,7 +137,8 @@ export function revoking(rotation: Rotation): Rotation {
 }
 
 /**
- * A rotation under way goes on if it covers the request. Otherwise a new one begins, which includes it.
+ * Returns the rotation for a request. A rotation under way goes on if it covers the request.
+ * Otherwise a new one begins, which includes it.
  * @param possible the parts that this cluster can replace
  */
 export function requested(
@@ -147,8 +159,9 @@ export function requested(
 }
 
 /**
- * A member that is removed may know the new secrets, so the rotation begins again. Once ACME CAs are involved, whose rate
- * limits count every certificate, the operator decides that. Null: the members are the same.
+ * Adapts a rotation to changed members. A member that is removed may know the new secrets, so the
+ * rotation begins again. Once ACME CAs are involved, whose rate limits count every certificate, the
+ * operator decides that. Returns null if the members are the same.
  */
 export function withMembers(rotation: Rotation, beginning: Beginning): Rotation | null {
   const { members } = beginning
@@ -164,13 +177,16 @@ export function positionOf({ id, step, keyId }: Rotation): string {
   return `${id} ${step} ${keyId}`
 }
 
-/** @param report null: no response, for the reason in `failure` */
+/** A member's response. If it sent none, `report` is null and `failure` says why. */
 export type Response = { readonly id: string } & (
   | { readonly report: MemberReport }
   | { readonly report: null; readonly failure: string }
 )
 
-/** `lost`: all have answered, and none has the secret that an earlier leader made. Otherwise the members to wait for. */
+/**
+ * Returns the members to wait for, or `lost` if all have responded and none has the secret that an
+ * earlier leader made.
+ */
 export function judge(rotation: Rotation, responses: readonly Response[]): Item[] | 'lost' {
   const at = positionOf(rotation)
   const needsSecret = isBefore('ca-keys', rotation.step) && isBefore(rotation.step, 'key-switch')

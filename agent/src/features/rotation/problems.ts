@@ -1,4 +1,7 @@
-/** What `status`, the page and the alert say about secrets. Only the leader tells it: no other member knows what a step waits for. */
+/**
+ * Reports problems with secrets for `status`, the page and the alert. Only the leader reports them,
+ * since no other member knows what a step waits for.
+ */
 
 import type { Item, SecretsProblem } from '../../model/rotation/api-types.ts'
 import { everyKeyOf, type FormerVoter, formerVotersIn } from '../../peers/member-keys.ts'
@@ -11,7 +14,7 @@ export const PROBLEM_NAMES = ['removed-voter', 'rotation'] as const
 interface Situation {
   readonly lines: Lines
   readonly members: readonly Pick<Member, 'id' | 'role'>[]
-  /** Fingerprints of the CAs that this node trusts. */
+  /** Returns the fingerprints of the CAs that this node trusts. */
   readonly authorities: () => readonly string[]
   readonly waiting: readonly Item[]
 }
@@ -23,7 +26,10 @@ export function problemsIn(situation: Situation): SecretsProblem[] {
   return [...others, underWay(rotation, situation.waiting)]
 }
 
-/** One that votes again with its old key, as after the repair of its log, is none of them. */
+/**
+ * Reports removed voters that may still have the CA's key. A voter that is back with its old key,
+ * as after the repair of its log, does not count.
+ */
 function removedVoters({ lines, members, authorities }: Situation): SecretsProblem[] {
   const isBack = ({ node, keys }: FormerVoter) =>
     members.some(({ id, role }) => id === node && role !== 'edge' && role !== 'leaving') &&

@@ -63,7 +63,7 @@ import { takeStep } from './steps.ts'
 const TICK_MS = 250
 /** The pause between two looks at a step that waits grows to this, while nobody asks for the status. */
 const PAUSE_MS_MAX = 5_000
-/** Longer than a relay takes to notice changed files. */
+/** The wait after files have changed. It is longer than a relay takes to notice them. */
 const SETTLE_MS = 1_500
 const MEMBER_MS = 8_000
 /** A new cluster reaches its feature level within this time. */
@@ -71,7 +71,10 @@ const LEVEL_MS = 3_000
 
 export const OLD_MEMBER = TOO_OLD_FOR.rotation
 
-/** Its methods for operators run on the leader, and throw `LedgerRefused` or `WriteFailed`. */
+/**
+ * Drives a rotation. Its methods for operators run on the leader, and throw `LedgerRefused` or
+ * `WriteFailed`.
+ */
 export class Rotator {
   readonly member: Member
   readonly #agent: Agent
@@ -85,7 +88,7 @@ export class Rotator {
     this.member = new Member(agent, needs.sites)
   }
 
-  /** @returns stops it */
+  /** @returns a function that stops the rotator */
   run(): Cancel {
     const { node, clock } = this.#agent
     let isBusy = false
@@ -170,7 +173,7 @@ export class Rotator {
     return this.#describe(next)
   }
 
-  /** Plans again if a step ends meanwhile. */
+  /** Changes the rotation, and plans again if a step ends meanwhile. */
   async #change(plan: (current: Rotation | null) => Rotation): Promise<Rotation> {
     for (let attempt = 0; attempt < 5; attempt++) {
       const current = rotationIn(this.#agent.ledger)
@@ -196,7 +199,7 @@ export class Rotator {
     return true
   }
 
-  /** Never rejects. */
+  /** Tries the next step as the leader. It never rejects. */
   async #lead(): Promise<void> {
     const rotation = rotationIn(this.#agent.ledger)
     const items = await (isRunning(rotation) ? this.#step(rotation) : this.#replaceSpent()).catch(
