@@ -5,7 +5,7 @@ import { status } from './cli/status.ts'
 export { fetchMemberStatuses, fetchStatusAsNode, isRemovedAt } from './cli/member-statuses.ts'
 export { configSyncText } from './cli/status-text.ts'
 
-/** `status`, `members`, `leader`, and the short forms `add`, `remove`, `transfer` */
+/** Adds `status`, `members`, `leader`, and the short forms `add`, `remove` and `transfer`. */
 export function addClusterCommands(program: Command): void {
   program
     .command('status')
@@ -31,7 +31,7 @@ export function addClusterCommands(program: Command): void {
   addTransfer(program.command('transfer')).description('short for "leader set"')
 }
 
-/** @param group makes them short forms of that group's commands */
+/** @param group if given, the commands are described as short forms of that group's commands */
 function addMemberChanges(parent: Command, group?: string): void {
   const command = (name: string, description: string): Command =>
     parent.command(name).description(group ? `short for "${group} ${name}"` : description)

@@ -1,4 +1,4 @@
-/** Members, leadership, and the status and metrics of this node. */
+/** Serves membership, leadership, and the status and metrics of this node. */
 import type { Feature } from '../feature.ts'
 import type { Names } from './edge-names.ts'
 import { followMembers } from './member-history.ts'

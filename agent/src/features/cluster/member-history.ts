@@ -28,7 +28,7 @@ export function followMembers(agent: Agent): void {
     const state = `${term} ${JSON.stringify(knownMembersOf(members))}`
     if (state === recorded) return
     isBusy = true
-    // Without a majority it fails, and a later check tries again.
+    // Recording fails without a majority, and a later check tries again.
     if (await recordAll(node, members).catch(() => false)) recorded = state
     isBusy = false
   }
@@ -76,7 +76,7 @@ async function record(
   const { role: was } = { ...before }
   const { role } = { ...after }
   const isPromotion = was === 'learner' && role === 'voter'
-  // Nobody has noted what a leader of an older release did, or a restore.
+  // No origin is stored for a change by a leader of an older release, or by a restore.
   const unknown = { author: { kind: 'unknown', name: '', host: node.status().id } } as const
   const origin = noted ?? (isPromotion ? BY_THE_CLUSTER : unknown)
   const others = Object.entries(known.json()).filter(([other]) => other !== id)

@@ -55,7 +55,7 @@ const memberList = z
 
 type MemberList = Json<typeof memberList>
 
-/** Errors of every change of the membership. */
+/** The errors that every membership change shares. */
 const NOT_CHANGED: Responses = {
   403: { description: 'The request came through a gateway, or from a host without this right.' },
   409: { description: 'The change is not possible; nothing was changed.' },
@@ -92,7 +92,10 @@ const joinBody = z
 type NewMember = z.output<typeof joinBody>
 type Addition = Extract<MembershipChange, { kind: 'add' }>
 
-/** Repeating the request changes nothing. The reply lists the members, so that the new node can accept their connections. */
+/**
+ * The route that adds a member. Repeating the request changes nothing. The reply lists the members,
+ * so that the new node can accept their connections.
+ */
 const ADD = {
   ...CHANGE_HERE,
   summary:
@@ -212,7 +215,7 @@ export const MEMBER_ROUTES: readonly RouteOf<Names>[] = [
     guard: (_none, request) => checkMemberId(request),
     handle: (_none, request) => change(request, { kind: 'promote', id: memberIdOf(request) }),
   }),
-  // By joint consensus (§6).
+  // The voters are replaced by joint consensus (§6).
   route('PUT /v1/cluster/voters', {
     ...CHANGE,
     name: 'voters',
@@ -260,7 +263,10 @@ function momentOf({ ledger }: Api): Moment {
   return { lines: ledger, isOpen, votersReturn, nowMs: Date.now() }
 }
 
-/** A follower checks the request before it forwards it, since an older leader might not. */
+/**
+ * Handles `/join`. A follower checks the request before it forwards it, since an older leader might
+ * not.
+ */
 async function join(request: Request<NewMember>): Promise<MemberList | Reply | Refusal> {
   const { api, incoming, head, body } = request
   const sender = senderOf(api, request)
@@ -293,7 +299,10 @@ function checkSelfJoin(api: Api, sender: Proof, { id, addr, voter }: NewMember):
   return refuse(403, 'NOT_A_MEMBER', `${problem}. To add the node, run on a voter: sudo ${command}`)
 }
 
-/** Decides and proposes in one step. A member's request is never proposed: its removal could come first. */
+/**
+ * Handles a node's request to add itself, deciding and proposing in one step. The request of an
+ * existing member is never proposed, because its removal could be committed first.
+ */
 async function addItself(
   request: Request<NewMember>,
   sender: Proof,
@@ -390,7 +399,10 @@ function checkMemberId({ target }: Exchange): Refusal | null {
   return NODE_ID.test(target.path.split('/')[4] ?? '') ? null : NO_MEMBER
 }
 
-/** If the member runs with the data directory of `?incarnation=`, whoever sent the request has a copy of it. */
+/**
+ * Refuses a removal with `?incarnation=` while the member is connected. The sender then has only a
+ * copy of that data directory.
+ */
 function checkNotRunning(request: Request): Refusal | null {
   if (!request.target.query.has('incarnation')) return null
   const { links } = request.api.node.status()

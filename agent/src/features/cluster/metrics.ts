@@ -1,4 +1,4 @@
-/** `GET /metrics`: those of the node and the HTTP server, and those that the features add. */
+/** Serves `GET /metrics`, with the metrics of the node, of the HTTP server and of the features. */
 import { Registry, register } from 'prom-client'
 import { type Api, type Handler, statusOrNull } from '../../http/exchange.ts'
 import { contentReply, healthReply, noStore } from '../../http/reply.ts'

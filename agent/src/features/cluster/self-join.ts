@@ -1,12 +1,15 @@
 /**
- * A node with `join` in its configuration asks for its own membership, and has nothing to show but its certificate.
+ * A node with `join` in its configuration asks for its own membership, and has nothing to show but
+ * its certificate.
  *
  * - A node that has removed itself to repair its log may return for an hour.
- * - While the opening `rejoin` is open, so may one that was not connected when it was removed, as after the loss of its
+ * - While the legacy permission `rejoin` is open, so may one that was not connected when it was
+ *   removed, as after the loss of its
  *   disk; and a certificate that the cluster has never seen may join.
  * - While `voters-return` is open too, so may a voter that was connected.
  *
- * Each of them gets the role that it had, or that its certificate names. Everybody else is added by an operator or a token.
+ * Each of them gets the role that it had, or that its certificate names. Everybody else is added by
+ * an operator or a token.
  */
 import type { NodeStatus } from '../../node/node-api.ts'
 import { type HostRole, hostRoleOf } from '../../peers/credentials.ts'
@@ -26,15 +29,18 @@ const REPAIR_MS = 3_600_000
 
 export interface Moment {
   readonly lines: Lines
-  /** the opening `rejoin` */
+  /** Whether the legacy permission `rejoin` is open. */
   readonly isOpen: boolean
-  /** the opening `voters-return` */
+  /** Whether the legacy permission `voters-return` is open. */
   readonly votersReturn?: boolean
-  /** Unix time */
+  /** The current time in Unix ms. */
   readonly nowMs: number
 }
 
-/** Why the holder of a certificate, who is no member, may not add itself in this role; null if it may. */
+/**
+ * Returns why the holder of a certificate, who is not a member, may not add itself in this role, or
+ * null if it may.
+ */
 export function selfJoinProblem(proof: Proof, wanted: HostRole, at: Moment): string | null {
   const granted = returnsIn(at.lines).find(
     ({ node, keys, until, wasRunning }) =>
@@ -52,7 +58,10 @@ export function selfJoinProblem(proof: Proof, wanted: HostRole, at: Moment): str
     : 'this cluster does not let nodes join by themselves'
 }
 
-/** Notes, together with a removal, whether the member may return. @param isRepair the member itself asks */
+/**
+ * Notes, together with a removal, whether the member may return.
+ * @param isRepair whether the member itself asks, to repair its log
+ */
 export function returnEdits(
   { id: own, members, links }: Pick<NodeStatus, 'id' | 'members' | 'links'>,
   node: NodeId,

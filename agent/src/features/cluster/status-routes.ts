@@ -68,14 +68,16 @@ function nodeChecks(status: NodeStatus, noleader: boolean): string {
   return `[+]process\n${leader}\n${caughtUp}${trusted}`
 }
 
-/** The reason that `/readyz` gives. That of a quarantined node has a line of its own. */
+/**
+ * Returns the reason that `/readyz` gives for a missing leader. A quarantine has a line of its own.
+ */
 function whyNoLeader({ quarantine, notReady }: NodeStatus): string {
   return quarantine === null ? notReady : 'no leader known'
 }
 
 const STATES = { leader: 'Leader', follower: 'Follower', candidate: 'Candidate' } as const
 
-/** `GET /status`. With `?brief=1` only who leads: gateways ask for that often. */
+/** `GET /status`. With `?brief=1` it says only who leads, because gateways ask for that often. */
 const getStatus: Handler = async (api, exchange) => {
   const status = api.node.status()
   if (exchange.target.query.get('brief') === '1') {
@@ -101,7 +103,10 @@ const getRaft: Handler = async api => {
   return noStore(json({ State: STATES[status.role], Node: status.id }, status))
 }
 
-/** Starts with the fields of hraftd's `/status`. As there, an unknown leader is shown with empty strings. */
+/**
+ * Builds the full status, which starts with the fields of hraftd's `/status`. As there, an unknown
+ * leader is shown with empty strings.
+ */
 function full(api: Api, status: NodeStatus, exchange: Exchange): object {
   const { id, members, leader } = status
   return {

@@ -7,10 +7,13 @@ import { messageOf } from '../../../lib/error-message.ts'
 import { EDGES_PATH, type EdgeDetail, type EdgeFleet } from '../../fleet/commands.ts'
 import { fetchAsNode, type Status } from './member-statuses.ts'
 
-/** Longer than the agent waits for the tree. */
+/** This timeout is longer than the agent waits for the tree. */
 const EDGES_MS = 5_000
 
-/** Null in a cluster without edges. A failure leaves the rest of `status` as it is. */
+/**
+ * Fetches the state of the edges, or returns null in a cluster without edges. A failure does not
+ * affect the rest of `status`.
+ */
 export async function fetchEdges(
   client: Client,
   local: Config | null,
@@ -41,7 +44,10 @@ async function read<Reply>(client: Client, local: Config | null, path: string): 
   )
 }
 
-/** Root on an edge has no rights of its own. If `status` is refused, this is what the edge tells everybody. */
+/**
+ * Returns the edge's public readiness report if `status` was refused, since root on an edge has no
+ * rights of its own.
+ */
 export async function withoutToken(client: Client, error: unknown): Promise<string> {
   const [endpoint] = client.endpoints
   if (
@@ -56,7 +62,7 @@ export async function withoutToken(client: Client, error: unknown): Promise<stri
   return response === null ? '' : `${response.body}\n`
 }
 
-/** The first lines of `status` on an edge; none on a member. */
+/** Returns the first lines of `status` on an edge, and none on a member. */
 export function ownEdgeLines({ me, tree, appliedIndex, stalenessMs }: Status): string[] {
   if (tree?.parent === undefined) return []
   const { parent, problem } = tree

@@ -28,7 +28,9 @@ export interface ConfigSyncState {
   readonly tried: number | null
 }
 
-/** The fields of `GET /status` that commands use. */
+/**
+ * The fields of `GET /status` that commands use. An older member lacks some of the optional fields.
+ */
 export interface Status {
   readonly me: { readonly id: string }
   readonly leader: { readonly id: string }
@@ -42,54 +44,49 @@ export interface Status {
   readonly version: string
   readonly members: readonly Member[]
   readonly links?: readonly { peer: string; refused: boolean; lastError: string }[]
-  /** state of config sync; null or missing if it is off */
+  /** The state of config sync. It is null or missing if config sync is off. */
   readonly structure?: ConfigSyncState | null
-  /** missing from an older member */
   readonly rules?: GatewayReport | null
-  /** missing from an older member; empty through a gateway */
+  /** This is empty if the request came through a gateway. */
   readonly openings?: Partial<OwnOpenings> | null
-  /** missing from an older member */
   readonly operators?: { readonly problems: readonly RefusedCaller[] } | null
-  /** missing from an older member */
   readonly secrets?: { readonly problems: readonly SecretsProblem[] } | null
-  /** missing from an older member */
   readonly rollouts?: { readonly problems: readonly RolloutProblem[] } | null
-  /** missing from an older member */
   readonly backups?: { readonly problems: readonly SecretsProblem[] } | null
-  /** missing from an older member */
   readonly takeover?: { readonly problems: readonly SecretsProblem[] } | null
-  /** missing from an older member */
   readonly serving?: Serving | null
-  /** missing from an older member */
   readonly webhook?: { readonly problems: readonly FeatureProblem[] } | null
-  /** missing from an older member */
   readonly certificates?: { readonly problems: readonly FeatureProblem[] } | null
-  /** missing from an older member */
   readonly health?: { readonly problems: readonly Condition[] } | null
-  /** missing from an older member */
   readonly tree?: TreeStatus | null
 }
 
 /** A member and its own status. */
 export interface MemberStatus {
   readonly id: string
-  /** null: the member does not answer */
+  /** The status, or null if the member does not respond. */
   readonly status: Status | null
 }
 
-/** Such an edge cannot tell whether the members are down. */
+/**
+ * Whether the asked node is an edge that reaches no member. Such an edge cannot tell whether the
+ * members are down.
+ */
 export function isCutOffEdge({ me, tree }: Status, nodes: readonly MemberStatus[]): boolean {
   const isEdge = tree?.parent !== undefined
   return isEdge && nodes.every(({ id, status }) => id === me.id || status === null)
 }
 
-/** A quarantine, and an edge that does not follow, are problems of their own. */
+/**
+ * Whether a node is ready, or another problem explains why not. A quarantine and an edge that does
+ * not follow are reported separately.
+ */
 export function isReadyOrExplained({ ready, notReady, health, tree }: Status): boolean {
   const isQuarantined = health?.problems.some(({ alert }) => alert === 'RaftNginxQuarantined')
   return ready || isQuarantined || notReady === tree?.problem?.message
 }
 
-/** A member that does not answer in this time is shown as silent, ms. */
+/** A member that does not answer in this time is shown as silent. */
 const STATUS_MS = 1500
 
 /**
@@ -125,7 +122,10 @@ export async function fetchMemberStatuses(
   return { first, nodes }
 }
 
-/** Asks on the agents' encrypted port. Null without a response, or if this user cannot read the node's key. */
+/**
+ * Fetches a status on the agents' encrypted port. Returns null without a response, or if this user
+ * cannot read the node's key.
+ */
 export async function fetchStatusAsNode(
   local: Config,
   raftBind = localAddress(local.transport.listen),
@@ -133,7 +133,7 @@ export async function fetchStatusAsNode(
   return parsed(await askAsNode(local, raftBind))
 }
 
-/** Likewise, for any path of the agent on this host. */
+/** Like `fetchStatusAsNode`, for any path of the agent on this host. */
 export async function fetchAsNode<Reply>(
   local: Config,
   path: string,
@@ -168,7 +168,10 @@ function fetchThroughAgent(client: Client, id: string): Promise<Status | null> {
   return client.get<Status>(`/v1/cluster/status?member=${id}`).catch(() => null)
 }
 
-/** Null if the member does not answer. Its `address` is plain HTTP, so a client that uses TLS asks through its endpoint. */
+/**
+ * Fetches a member's status, or returns null if it does not respond. Its `address` is plain HTTP,
+ * so a client that uses TLS asks through its endpoint.
+ */
 async function fetchStatus(client: Client, { id, address, role }: Member): Promise<Status | null> {
   const { token, endpoints } = client
   if (address === '') return null

@@ -1,4 +1,4 @@
-/** The commands `members` and `leader`. */
+/** Implements the commands `members` and `leader`. */
 import { countOf, did, reportChange, stateBefore } from '../../../cli/changes.ts'
 import { jsonRequest, parseBody } from '../../../cli/client.ts'
 import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'
@@ -10,7 +10,7 @@ import { removeEdge } from '../../edges/commands.ts'
 import type { Member } from './member-statuses.ts'
 
 interface Members {
-  /** null: there is none */
+  /** The leader's id, or null if there is none. */
   readonly leader: string | null
   readonly members: readonly Member[]
 }
@@ -85,7 +85,8 @@ const NEEDS_MAJORITY =
   'a removal needs a majority. If the majority is lost for good, see: sudo raft-nginx takeover --preview'
 
 export async function remove(context: Context, id: string): Promise<void> {
-  // Asked before, because a removal that is repeated after a lost response finds no member any more.
+  // The members are fetched first, because a removal that is repeated after a lost response finds
+  // no member any more.
   const { leader, members } = await fetchMembers(context)
   const member = members.find(each => each.id === id)
   if (member === undefined && (await removeEdge(context, id))) return

@@ -1,4 +1,4 @@
-/** The problems that `status` lists. `model/problems.ts` has the overview. */
+/** Collects the problems that `status` lists. `model/problems.ts` has the overview. */
 
 import { notReadyReasonOf } from '../../../legacy/model/older-agents.ts'
 import { harmless } from '../../../lib/harmless.ts'
@@ -29,7 +29,10 @@ type MemberProblem = ReportedProblem & Pick<Condition, 'alert'>
 /** An element of `problems` of `status --json`. */
 export type StatusProblem = Omit<Reported, 'detail'> & Listing & Pick<FeatureProblem, 'risk'>
 
-/** The warnings about members, the table of edges and the first lines on an edge show these. */
+/**
+ * These alerts are not listed as problems, because the warnings about members, the table of edges
+ * or the first lines on an edge already show them.
+ */
 const SHOWN_ELSEWHERE: ReadonlySet<string> = new Set([
   'RaftNginxNoLeader',
   'RaftNginxAgentDown',
@@ -64,7 +67,7 @@ export function statusProblems(
   )
   const isTakeover = ({ alert }: Reported): boolean => alert === 'RaftNginxTakeover'
   const reported = [
-    // First: nothing else matters as much as a second cluster.
+    // Takeovers come first, because nothing else matters as much as a second cluster.
     ...ofFeatures.filter(isTakeover),
     ...ofServing(nodes, edges),
     ...nodes.flatMap(ofHealth),
@@ -80,7 +83,7 @@ export function statusProblems(
   }))
 }
 
-/** Each root cause once. */
+/** Formats the problems, with each root cause once. */
 export function problemLines(problems: readonly StatusProblem[]): string[] {
   const shown = rootCauses(problems).filter(({ alert }) => !SHOWN_ELSEWHERE.has(alert))
   const openings = shown.filter(({ alert }) => alert === 'RaftNginxOpening')

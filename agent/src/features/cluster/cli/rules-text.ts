@@ -1,4 +1,4 @@
-/** The part of `status` about rules. A cluster without rules has none. */
+/** Formats the part of `status` about rules, which a cluster without rules does not have. */
 
 import { formatTable } from '../../../cli/context.ts'
 import type { GatewayReport } from '../../../model/gateways/report.ts'
@@ -7,13 +7,13 @@ import { labelText } from '../../../model/rules/groups.ts'
 
 interface Member {
   readonly id: string
-  /** null: the member does not answer */
+  /** The status, or null if the member does not respond. */
   readonly status: { readonly rules?: GatewayReport | null } | null
 }
 
 const HEADER = ['gateway', 'rules', 'newest', 'active', 'compiled', 'reload']
 
-/** A table, and notes on it. */
+/** Returns the table of gateways, and notes on it. */
 export function rulesText(members: readonly Member[]): string[] {
   const hasLabels = members.some(({ status }) => status?.rules?.labels)
   if (!hasLabels && !members.some(({ status }) => isWorthShowing(status?.rules))) return []
@@ -21,7 +21,7 @@ export function rulesText(members: readonly Member[]): string[] {
   return [formatTable([header, ...members.map(rowOf)]), ...noteLines(members)]
 }
 
-/** Each note once, with the members that have it. `problems.ts` lists the problems. */
+/** Returns each note once, with the members that have it. `problems.ts` lists the problems. */
 function noteLines(members: readonly Member[]): string[] {
   const idsByNote = new Map<string, string[]>()
   for (const { id, status } of members) {

@@ -12,8 +12,9 @@ type Reported = Pick<ServingProblem, 'site' | 'pool'> & {
 }
 
 /**
- * Such as `sites: served by all 3 gateways`, or `sites: errors on shop.example; nginx is down on gw2`.
- * @param members those that are gateways
+ * Returns a line such as `sites: served by all 3 gateways`, or `sites: errors on shop.example;
+ * nginx is down on gw2`.
+ * @param members the members that are gateways
  */
 export function sitesLine(members: readonly MemberStatus[], edges: EdgeFleet | null): string {
   const reported: Reported[] = [

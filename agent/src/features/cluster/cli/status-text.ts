@@ -1,5 +1,5 @@
 /**
- * The layout of `status`, the most urgent first:
+ * The layout of `status`, with the most urgent part first:
  *
  *     sites: served by all 3 gateways
  *     leader: gw1 (according to gw0); 3 voters, 3 ready; survives 1 failure
@@ -88,7 +88,9 @@ function memberWarning({ id, status }: MemberStatus): string[] {
   return [`warning: ${id} is not ready: ${status.notReady}`]
 }
 
-/** A member that refuses the leader only says that it knows none. */
+/**
+ * Reports the links that a member refuses. Such a member itself only says that it knows no leader.
+ */
 function refusedLinks(nodes: readonly MemberStatus[], leader: string): string[] {
   const { links = [] } = nodes.find(({ id }) => id === leader)?.status ?? {}
   return links
@@ -98,7 +100,7 @@ function refusedLinks(nodes: readonly MemberStatus[], leader: string): string[] 
     )
 }
 
-/** Such as `3 voters, 2 ready`. */
+/** Returns a text such as `3 voters, 2 ready`. */
 function votersText({ members }: Status, nodes: readonly MemberStatus[]): string {
   const voters = members.filter(({ role }) => role === 'voter').map(({ id }) => id)
   const ready = nodes.filter(({ id, status }) => voters.includes(id) && status?.ready)
@@ -126,8 +128,8 @@ function memberRow({ id, status }: MemberStatus): string[] {
 }
 
 /**
- * Such as `ok 340`, or `rejected 341, running 340`. The numbers are log indexes of the configuration keys; empty if
- * config sync is off.
+ * Returns a text such as `ok 340`, or `rejected 341, running 340`. The numbers are log indexes of
+ * the configuration keys. The text is empty if config sync is off.
  */
 export function configSyncText(status: ConfigSyncState | null | undefined): string {
   if (status === null || status === undefined) return ''

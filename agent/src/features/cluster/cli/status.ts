@@ -1,4 +1,4 @@
-/** The command `status`. */
+/** Implements the command `status`. */
 import { Client } from '../../../cli/client.ts'
 import { type Context, printResult } from '../../../cli/context.ts'
 import { parseEndpoint } from '../../../cli/endpoint.ts'
@@ -59,7 +59,7 @@ function printStatus(
 }
 
 function toleranceNow({ members, takeover }: Status, nodes: readonly MemberStatus[]): Tolerance {
-  // Its members are those of the past, and its problem names the remedy.
+  // A superseded node's list of members is out of date, and its problem names the remedy.
   if (takeover?.problems.some(({ name }) => name === 'superseded')) return toleranceOf([], false)
   const voters = nodes.filter(({ id }) =>
     members.some(one => one.id === id && one.role === 'voter'),
