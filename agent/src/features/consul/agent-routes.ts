@@ -1,4 +1,7 @@
-/** What Consul's clients and commands ask about the cluster itself: `consul members`, health checks, libraries that connect. */
+/**
+ * Serves what Consul's clients ask about the cluster itself, as for `consul members`, health checks
+ * and libraries that connect.
+ */
 
 import { z } from 'zod'
 import { blockingRead } from '../../http/blocking-query.ts'
@@ -109,7 +112,7 @@ const getUnsupported: Handler = async () =>
     "this route of Consul's API is not supported; supported are kv, txn, session, status, and lists of members",
   )
 
-/** States of a member in Consul. */
+/** Consul's codes for the state of a member. */
 const ALIVE = 1
 const FAILED = 4
 
@@ -136,7 +139,7 @@ function memberJson({ id, raftBind }: MemberStatus, node: NodeStatus, version: s
 }
 
 const CATALOG_INDEX = 1
-/** No key can have this name. */
+/** A blocking query waits on this key for ever, because no key can have this name. */
 const NEVER_CHANGES = { kind: 'key' as const, bytes: Buffer.of(0) }
 
 /**

@@ -1,9 +1,12 @@
 import { isRefusal, type Refusal, refuse } from '../../http/reply.ts'
 
-/** `Node == "node1"` or `Node != node1`. */
+/** Matches `Node == "node1"` or `Node != node1`. */
 const COMPARISON = /^\s*([A-Za-z]+)\s*(==|!=)\s*(?:"([^"\\]*)"|`([^`]*)`|([A-Za-z0-9_]+))\s*$/
 
-/** The items that `?filter=` selects. Only comparisons of one text field are supported; a wrong list would do harm. */
+/**
+ * Returns the items that `?filter=` selects. Only a comparison of one text field is supported.
+ * Other filters are refused, because a wrong list would do harm.
+ */
 export function applyFilter(
   items: readonly object[],
   query: ReadonlyMap<string, string>,
@@ -21,7 +24,10 @@ export function applyFilter(
   return items.filter((_, at) => (values[at] === wanted) === (operator === '=='))
 }
 
-/** The same for nodes and services, which `?node-meta=` selects too. No node here has metadata, so none is selected. */
+/**
+ * Like `applyFilter`, for nodes and services, which `?node-meta=` filters too. No node here has
+ * metadata, so that parameter selects none.
+ */
 export function applyNodeFilters(
   items: readonly object[],
   query: ReadonlyMap<string, string>,

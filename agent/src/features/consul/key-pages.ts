@@ -14,7 +14,10 @@ type KeysQuery = Extract<KvQuery, { kind: 'keys' }>
 export const PAGE_NAMES_MAX = 10_000
 const CURSOR = /^[A-Za-z0-9_-]*$/
 const NOTHING = new Uint8Array(0)
-/** Keys that are read at a time for a caller who may not see all of them. Even the longest fit into one response. */
+/**
+ * The number of keys that are read at a time for a caller who may not see all of them. Even the
+ * longest fit into one response.
+ */
 const FILTERED_KEYS = 250
 
 /** Asks for one name more than `limit`, which tells whether another page follows. */
@@ -42,7 +45,7 @@ export function parsePage(
   return { page: { after: Buffer.from(cursor ?? '', 'base64url'), limit: limit + 1 } }
 }
 
-/** The names to send, and the cursor of the next page; null: there is none. */
+/** Returns the names to send, and the cursor of the next page, which is null on the last page. */
 export function splitPage(
   keys: readonly Uint8Array[],
   page: KeyPage | undefined,
@@ -52,7 +55,7 @@ export function splitPage(
   return { names, next: bufferOf(names.at(-1) ?? NOTHING).toString('base64url') }
 }
 
-/** A full page of the names that the caller may see, so that no cursor names a hidden key. */
+/** Reads a full page of the names that the caller may see, so that no cursor names a hidden key. */
 export async function readFilteredPage(
   api: Api,
   exchange: Exchange,
@@ -88,7 +91,10 @@ async function hasReadableKey(api: Api, exchange: Exchange, prefix: Uint8Array):
   return false
 }
 
-/** Ends early if the client has left: there may be millions of hidden keys. */
+/**
+ * Yields the names after `start`. It ends early if the client has left, because there may be
+ * millions of hidden keys.
+ */
 async function* namesOf(
   api: Api,
   { incoming }: Exchange,

@@ -168,7 +168,8 @@ async function rowsReply(
     : jsonReply(node, { text: `[${rowJson(first)}]` })
   Object.assign(reply.headers, { ETag: `"${first.modifyIndex}"` })
   if (status === null) return reply
-  // Content-Length would have to be that of the whole value (RFC 9110, 8.6).
+  // Content-Length is left out, because it would have to be that of the whole value (RFC 9110,
+  // 8.6).
   const { 'Content-Length': _, ...headers } = reply.headers
   return { status, headers, body: '' }
 }

@@ -71,16 +71,16 @@ function parsePut(exchange: Exchange): Operation | Refusal {
 
 const SESSION_ID = /^[!-~]{1,255}$/
 
-/** Clients look for these words, and create a new session. */
+/** Refuses an unknown session. Clients look for these words, and then create a new session. */
 function invalidSession(id: string): Refusal {
   return refuse(500, 'BAD_SESSION', `invalid session ${quote(id)}`)
 }
 
 interface WriteMode {
   readonly verb: Verb
-  /** expected modify index, for `cas` */
+  /** The expected modify index, for `cas`. */
   readonly index: number
-  /** for `lock` and `unlock`; otherwise empty */
+  /** The session for `lock` and `unlock`. It is empty for other verbs. */
   readonly session: string
 }
 
@@ -103,8 +103,9 @@ function parseWriteMode(exchange: Exchange): WriteMode | Refusal {
 }
 
 /**
- * The modify index that the key must have, from `?cas=`, `If-Match` or `If-None-Match`. 0 means that the key must not
- * exist. Null: the write has no condition, or one that several indexes fulfil.
+ * The modify index that the key must have, from `?cas=`, `If-Match` or `If-None-Match`. 0 means
+ * that the key must not exist. Null means that the write has no condition, or one that several
+ * indexes fulfil.
  */
 function expectedIndex({ target, head }: Exchange): number | null | Refusal {
   const { ifMatch, ifNoneMatch } = head
@@ -188,8 +189,8 @@ interface Checked {
 }
 
 /**
- * Writes if a condition is true that several indexes fulfil, such as `If-Match: "3", "7"`. It reads the key's index and
- * writes only if that has not changed, else it looks again.
+ * Writes under a condition that several indexes can meet, such as `If-Match: "3", "7"`. It reads
+ * the key's index and writes only if that has not changed, else it looks again.
  */
 async function proposeChecked(
   api: Api,

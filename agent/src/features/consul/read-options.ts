@@ -7,7 +7,7 @@ import { parseDuration } from '../../lib/duration.ts'
 
 /** The query parameters of a read. */
 export interface ReadOptions extends ReadConsistency {
-  /** Null unless it is a blocking query. */
+  /** This is null unless the read is a blocking query. */
   readonly block: Block | null
 }
 

@@ -59,7 +59,10 @@ export const sessionBody = z.looseObject({
   ServiceChecks: defaultChecks,
 })
 const FIELDS = Object.keys(sessionBody.shape)
-/** Without them a session would behave differently. Other unknown fields are accepted, as in Consul. */
+/**
+ * Misspellings of these fields are refused, because the session would behave differently without
+ * them. Other unknown fields are accepted, as in Consul.
+ */
 const EASILY_MISSPELT = ['TTL', 'Behavior', 'LockDelay', 'Name']
 
 const BAD_CHECKS = `health checks are not supported; the only check allowed is ${DEFAULT_CHECK}`
@@ -155,7 +158,7 @@ function badTtl(ttl: unknown): Refusal {
   return refuse(500, 'BAD_TTL', detail)
 }
 
-/** Shortened, and with escapes for line breaks. */
+/** Shortens a text, and escapes its line breaks. */
 function inLine(text: string): string {
   return quote(text).slice(1, -1)
 }
@@ -280,7 +283,7 @@ export const listNodeSessions: Handler = (api, exchange) => {
 }
 
 interface Selection {
-  /** null: all sessions that the caller owns */
+  /** The session's id, or null for all sessions that the caller owns. */
   readonly id: string | null
   readonly matches: (session: Session) => boolean
 }

@@ -56,7 +56,7 @@ export const getSnapshot: Handler = async (api, exchange) => {
   return { ...reply, headers: { ...reply.headers, ...type }, body }
 }
 
-/** Type of a key's record in Consul's snapshots. */
+/** The type of a key's record in Consul's snapshots. */
 const KEY_RECORD = 2
 
 function stateBytes(rows: readonly KeyedRow[], lastIndex: number): Buffer {
@@ -74,13 +74,16 @@ function stateBytes(rows: readonly KeyedRow[], lastIndex: number): Buffer {
   return Buffer.concat([packMap([['LastIndex', packNumber(lastIndex)]]), ...records])
 }
 
-/** MessagePack. At most 15 fields. */
+/** Encodes a MessagePack map of at most 15 fields. */
 function packMap(fields: readonly (readonly [string, Buffer])[]): Buffer {
   const parts = fields.flatMap(([name, value]) => [packBytes(Buffer.from(name)), value])
   return Buffer.concat([Buffer.of(0x80 | fields.length), ...parts])
 }
 
-/** As text, in the first version of MessagePack, which has no type for bytes and which Consul writes. */
+/**
+ * Encodes bytes as a string. Consul writes the first version of MessagePack, which has no type for
+ * bytes.
+ */
 function packBytes(bytes: Uint8Array): Buffer {
   const { length } = bytes
   const head = Buffer.alloc(length < 32 ? 1 : length < 65_536 ? 3 : 5)

@@ -13,7 +13,9 @@ import {
   type ResultRow,
 } from '../../machine/kv/transaction.ts'
 
-/** The rows that the caller may read; or for each failed operation its position and the reason. */
+/**
+ * Returns the rows that the caller may read, or the position and reason of each failed operation.
+ */
 export async function resultJson(
   exchange: Exchange,
   operations: readonly Operation[],
@@ -74,8 +76,8 @@ function rowCount({ verb, key }: Operation, rows: readonly ResultRow[], at: numb
 }
 
 /**
- * The keys of a tree ascend. No later operation returns a key of the tree that is greater than its last one, except after
- * a write, whose own row has no value.
+ * Counts the rows of a `get-tree`. The keys of a tree ascend. No later operation returns a key of
+ * the tree that is greater than its last one, except after a write, whose own row has no value.
  */
 function treeRowCount(prefix: Uint8Array, rows: readonly ResultRow[]): number {
   const end = rows.findIndex(({ key, value }, at) => {
@@ -104,7 +106,10 @@ function failureJson(
   return JSON.stringify({ OpIndex: operationIndex, What: text })
 }
 
-/** Clients look for words such as "index is stale", "already held" and "invalid session". */
+/**
+ * Words a failure as Consul does. Clients look for words such as "index is stale", "already held"
+ * and "invalid session".
+ */
 function failureText(operation: Operation, reason: OperationFailure['reason']): string {
   const key = keyJson(operation.key)
   switch (reason) {

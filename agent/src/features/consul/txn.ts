@@ -26,7 +26,7 @@ import { proposeCommand } from './kv-write.ts'
 import { readOptions } from './read-options.ts'
 import { resultJson } from './txn-results.ts'
 
-/** Operations in one transaction; the limit is Consul's. */
+/** The maximum number of operations in one transaction, as in Consul. */
 export const OPERATIONS_MAX = 128
 
 interface Limits {
@@ -41,8 +41,8 @@ const SESSION_VERBS: ReadonlySet<string> = new Set<Verb>(['lock', 'unlock', 'che
 export const BASE64_PATTERN = /^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$/
 const SESSION_PATTERN = /^[!-~]{0,255}$/
 /**
- * `"Flags":` with a number so long that JSON.parse may round it. It cannot match inside a JSON string, where the quotes
- * around Flags would be escaped.
+ * Matches `"Flags":` with a number so long that JSON.parse may round it. It cannot match inside a
+ * JSON string, where the quotes around Flags would be escaped.
  */
 const LONG_FLAGS = /("Flags"\s*:\s*)([0-9]{16,20})(?=\s*[,}])/gi
 
