@@ -6,9 +6,10 @@ import type { ProcessIo } from '../../cli/context.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 
 /**
- * Opens the URL, if this host has a browser. The process list would show the URL to other users, so the browser gets a private
- * file that leads there. That is in the home directory, since a browser from Snap can read neither /tmp nor hidden directories.
- * @returns deletes the file
+ * Opens the URL, if this host has a browser. The process list would show the URL to other users, so
+ * the browser gets a private file that leads there. That is in the home directory, since a browser
+ * from Snap can read neither /tmp nor hidden directories.
+ * @returns a function that deletes the file
  */
 export function openBrowser(url: string, env: ProcessIo['env']): () => void {
   const { BROWSER, DISPLAY, WAYLAND_DISPLAY, SSH_CONNECTION, HOME } = env

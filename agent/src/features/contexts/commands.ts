@@ -1,6 +1,7 @@
 /**
- * `context` and `ui`: the command line on a laptop. `cli/target.ts` chooses the context, `cli/tls.ts` verifies the server, and
- * `http/operator-tls.ts` is the agent's side.
+ * Defines `context` and `ui`, which manage a cluster from another host, such as a laptop.
+ * `cli/target.ts` chooses the context, `cli/tls.ts` verifies the server, and `http/operator-tls.ts`
+ * is the agent's side.
  */
 import { InvalidArgumentError } from 'commander'
 import type { Command } from '../../cli/command.ts'

@@ -1,4 +1,7 @@
-/** `context invite`. What it prints is no secret, but the operator must get it from a member: it is the root of all trust. */
+/**
+ * Implements `context invite`. What it prints is no secret, but the operator must get it from a
+ * member: it is the root of all trust.
+ */
 
 import { existsSync } from 'node:fs'
 import { failure } from '../../cli/command-error.ts'

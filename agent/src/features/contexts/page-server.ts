@@ -17,23 +17,26 @@ import { readResponse } from '../../os/http-request.ts'
 import { listen } from '../../os/sockets.ts'
 
 export interface PageServer {
-  /** contains the secret */
+  /** The page's URL, which contains the secret. */
   readonly url: string
   close(): Promise<void>
 }
 
 interface PageOptions {
   readonly sender: Sender
-  /** 0: a free one */
+  /** The port, or 0 for any free one. */
   readonly port: number
-  /** called for each request that has the secret */
+  /** Called for each request that has the secret. */
   readonly onRequest: () => void
 }
 
 /** The highest `limits.body_bytes_max`. */
 const BODY_BYTES_MAX = 8 * 1024 * 1024
 const OWN_HOST = /^(?:127\.0\.0\.1|localhost)(?::[0-9]+)?$/
-/** A token among them is one that the operator has typed into the page. */
+/**
+ * The request headers that are passed on. A token among them is one that the operator has typed
+ * into the page.
+ */
 const REQUEST_HEADERS =
   /^(?:accept|accept-encoding|content-type|idempotency-key|if-match|if-none-match|last-event-id|prefer|x-consul-token|x-raft-min-index)$/
 const DROPPED_RESPONSE_HEADERS =
@@ -65,7 +68,10 @@ function digestOf(text: string): Buffer {
   return hash('sha256', text, 'buffer')
 }
 
-/** Another page may lead to this one, as the file of `browser.ts` does, but must not call the API. */
+/**
+ * Whether a request comes from a foreign page. Such a page may lead to this one, as the file of
+ * `browser.ts` does, but must not call the API.
+ */
 function isForeign({ headers, method }: IncomingMessage, path: string): boolean {
   const { host = '', origin = `http://${host}`, 'sec-fetch-site': site = 'none' } = headers
   if (!OWN_HOST.test(host) || origin !== `http://${host}`) return true

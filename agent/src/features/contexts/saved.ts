@@ -1,4 +1,4 @@
-/** The commands that read and change the file of contexts. None prints a token. */
+/** Implements the commands that read and change the file of contexts. None prints a token. */
 import { existsSync } from 'node:fs'
 import { createInterface } from 'node:readline'
 import { did, reportChange } from '../../cli/changes.ts'
@@ -74,7 +74,10 @@ export async function add(context: Context, name: string, ...[, command]: Given)
   reportChange(context, { summary, json: described(checked, current) })
 }
 
-/** Only flags count: a variable that happens to be set must not replace a part of the context. */
+/**
+ * Implements `context set`. Only flags count, because a variable that happens to be set must not
+ * replace a part of the context.
+ */
 export async function set(context: Context, name: string, ...[, command]: Given): Promise<void> {
   const options = command.optsWithGlobals<Options>()
   const ca = givenClusterCa({}, options)
@@ -106,7 +109,10 @@ export async function use(context: Context, name: string): Promise<void> {
   reportChange(context, { summary, json: { current: name } })
 }
 
-/** No other context becomes the current one: the next command would go to a cluster that nobody has chosen. */
+/**
+ * Implements `context remove`. No other context becomes the current one: the next command would go
+ * to a cluster that nobody has chosen.
+ */
 export async function remove(context: Context, name: string): Promise<void> {
   const wasCurrent = readContexts(context.env).current === name
   await change(context, saved => {
@@ -230,7 +236,10 @@ async function problemOf(endpoint: Endpoint, timeoutMs: number): Promise<string 
   return isRefused || answer.status === 200 ? null : answerError(answer).message
 }
 
-/** Without an output, readline does not echo. Null: no terminal, or the operator has typed none. */
+/**
+ * Asks for the token without echoing it: readline has no output here. Returns null without a
+ * terminal, or if the operator types none.
+ */
 async function askToken({ stdin, stderr, preview }: Context): Promise<string | null> {
   if (preview || !stdin.isTTY || !stderr.isTTY) return null
   const lines = createInterface({ input: stdin, terminal: true })

@@ -1,4 +1,4 @@
-/** `raft-nginx ui` */
+/** Implements `raft-nginx ui`. */
 import { once } from 'node:events'
 import { failure } from '../../cli/command-error.ts'
 import { type Context, printResult } from '../../cli/context.ts'
@@ -11,7 +11,7 @@ export async function openUi(
   { port = 0, open }: { readonly port?: number; readonly open: boolean },
 ): Promise<void> {
   const { client, contextName } = context
-  // A wrong CA or token is an error here, not an empty page.
+  // A first request makes a wrong CA or token an error here, rather than an empty page.
   await client.expect({ method: 'GET', path: '/ui/', repeatable: true })
   let removeFile = (): void => {}
   const page = await servePage({
