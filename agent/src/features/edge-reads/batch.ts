@@ -7,13 +7,14 @@ import { encodeKey, type PublicPrefixes, type RowUpdate, rowUpdate } from './row
 import type { CacheSource, EntryChange } from './source.ts'
 
 /**
- * Version of the batches, and of rows and watermark in nginx's memory. Must equal the one in njs/src/edge-reads/shared-dict.ts.
+ * The version of the batches, and of the rows and the watermark in nginx's memory. It must equal
+ * the one in njs/src/edge-reads/shared-dict.ts.
  */
 export const CACHE_FORMAT = 4
-/** The same for a copy of only some keys: see read-keys.ts. */
+/** The format version for a copy of only some keys (see read-keys.ts). */
 export const PARTIAL_FORMAT = 5
 
-/** The same in all batches of one filler. */
+/** The fields that are the same in all batches of one filler. */
 export interface BatchHeader {
   /**
    * Identifies one history of the store and the choice of cached keys. While it stays the same, an index means the same
@@ -21,7 +22,7 @@ export interface BatchHeader {
    */
   readonly epoch: string
   readonly node: string
-  /** encoded prefixes of the cached keys; empty: all keys are cached */
+  /** The encoded prefixes of the cached keys. If there are none, all keys are cached. */
   readonly only: readonly string[]
 }
 
@@ -29,22 +30,25 @@ export interface BatchHeader {
 export interface Batch extends BatchHeader {
   readonly format: typeof CACHE_FORMAT | typeof PARTIAL_FORMAT
   readonly kind: 'reset' | 'fill' | 'last' | 'delta'
-  /** id of the full copy to which the batch belongs, so that late batches of an earlier copy are recognised */
+  /**
+   * The id of the full copy to which the batch belongs, so that late batches of an earlier copy are
+   * recognised.
+   */
   readonly copy: string
-  /** number of the batch within its full copy, from 0 */
+  /** The number of the batch within its full copy, counted from 0. */
   readonly part: number
-  /** the batch holds the changes of the log entries after `from` up to `to` */
+  /** The batch holds the changes of the log entries after `from`, up to `to`. */
   readonly from: number
   readonly to: number
-  /** only for `delta`: further changes of the same entries follow in the next batch */
+  /** In a `delta`, whether further changes of the same entries follow in the next batch. */
   readonly more: boolean
-  /** prefixes readable without a token, as of `to` */
+  /** The prefixes that are readable without a token, as of `to`. */
   readonly open: PublicPrefixes
-  /** Unix ms: at this time nothing after `to` was committed; 0: unknown */
+  /** A time in Unix ms at which nothing after `to` was committed, or 0 if none is known. */
   readonly knownAt: number
-  /** see platform/acknowledged-writes.ts */
+  /** See platform/acknowledged-writes.ts. */
   readonly noted?: boolean
-  /** log indexes: see lost-writes.ts */
+  /** `doubted` and `settled` are log indexes (see lost-writes.ts). */
   readonly doubted?: number
   readonly settled?: number
   readonly ops: readonly RowUpdate[]
@@ -55,27 +59,33 @@ export interface Accepted {
   readonly free: number
   readonly capacity: number
   readonly noted?: boolean
-  /** the greatest log index that edge reads wait for; 0: none */
+  /** The greatest log index that edge reads wait for, or 0 if there is none. */
   readonly pending?: number
-  /** nginx reads rows that follow the JSON: see `encodeBatch`. Older scripts do not. */
+  /** Whether nginx reads rows that follow the JSON (see `encodeBatch`). Older scripts do not. */
   readonly appendix?: boolean
 }
 
 /** What nginx says about its copy. */
 export interface Watermark extends BatchHeader {
-  /** the copy is the state after this log entry, unless `next` is greater */
+  /** The copy is the state after this log entry, unless `next` is greater. */
   readonly index: number
-  /** greater than `index` if nginx has begun to apply a batch up to this log entry and has not finished it */
+  /**
+   * This is greater than `index` if nginx has begun to apply a batch up to this log entry and has
+   * not finished it.
+   */
   readonly next: number
-  /** false while a full copy is incomplete */
+  /** Whether the last full copy is complete. */
   readonly whole: boolean
 }
 
 /** The combined changes of one or more log entries. */
 export interface Delta {
-  /** index of the last entry */
+  /** The index of the last entry. */
   readonly to: number
-  /** At least one batch. The state after `to` is reached with the last of them. */
+  /**
+   * The rows of each batch. There is at least one, and the state after `to` is reached with the
+   * last.
+   */
   readonly parts: readonly (readonly RowUpdate[])[]
 }
 
@@ -134,7 +144,10 @@ export function isCachedKey(encodedKey: string, only: readonly string[]): boolea
   return only.length === 0 || only.some(prefix => encodedKey.startsWith(prefix))
 }
 
-/** The watermark in nginx's 409 answer. Null if nginx has none, or the body is no such answer. */
+/**
+ * Returns the watermark in nginx's 409 response, or null if nginx has none or the body is something
+ * else.
+ */
 export function parseWatermark(body: string): Watermark | null {
   try {
     const { watermark } = JSON.parse(body) as { watermark: Watermark | null }
@@ -172,7 +185,8 @@ export async function* fullCopy(
     const last = source.lastApplied()
     const entries = source.changesAfter(done)
     if (entries === null) return
-    // Taken together with `last`: further entries may be applied while the batches are sent.
+    // These fields are read together with `last`, because further entries may be applied while the
+    // batches are sent.
     const end = hasAllPages && { to: last, knownAt: knownAt(), open: source.publicAccess().open }
     const { parts } = buildDelta(entries, only, { last, atLeast: last })
     for (const ops of nonEmpty(parts)) yield fill(ops)

@@ -32,7 +32,10 @@ import { encodeKey } from './rows.ts'
 import { type NodeParts, sourceOf, withoutPrefix } from './source.ts'
 import { EDGE_CACHE_STATES, type EdgeCacheStatus, edgeCacheStatus } from './status.ts'
 
-/** An nginx worker was killed while it held the lock of the shared memory, so all other workers wait for that lock. */
+/**
+ * The advice for an nginx whose worker was killed while it held the lock of the shared memory. All
+ * other workers then wait for that lock.
+ */
 const NGINX_STUCK =
   'nginx is stuck: stop its master with SIGTERM and its workers with SIGKILL, then start nginx again'
 
@@ -43,11 +46,11 @@ export type EdgeReads = Pick<
 
 export interface Needs {
   readonly tokens: NodeParts['acl']
-  /** keys with this prefix are never copied; null: no exception */
+  /** Keys with this prefix are never copied. Null excludes none. */
   readonly excludedPrefix: Uint8Array | null
 }
 
-/** Off without the setting `edge.socket`. */
+/** This feature is off without the setting `edge.socket`. */
 export const EDGE_READS: Feature<EdgeReads, Needs> = {
   routes: [],
   start(agent, { tokens: acl, excludedPrefix }) {
@@ -110,20 +113,25 @@ function registerEdgeCache(into: Metrics, cache: EdgeCacheStatus): void {
 
 export interface EdgeCacheSettings extends NodeParts, Pick<FillerOptions, 'acknowledged'> {
   readonly node: NodeParts['node'] & LocalNode
-  /** unix socket on which nginx receives batches */
+  /** The unix socket on which nginx receives batches. */
   readonly socket: string
-  /** only keys with one of these prefixes are cached; empty: all keys */
+  /** Only keys with one of these prefixes are cached. An empty list means all keys. */
   readonly prefixes: readonly string[]
-  /** keys with this prefix are never cached; null: no exception */
+  /** Keys with this prefix are never cached. Null excludes none. */
   readonly excludedPrefix: Uint8Array | null
   readonly identity: Identity
-  /** Changes when this node has discarded its data and copied it from other nodes again. */
+  /**
+   * This value changes when this node has discarded its data and copied it from other nodes again.
+   */
   readonly lastRepair: string
   readonly clock: Clock
   readonly logger: Logger
 }
 
-/** Twice the time after which an nginx worker stops writing a batch (WRITE_MS_MAX in njs/src/edge-reads/batch.ts). */
+/**
+ * This is twice the time after which an nginx worker stops writing a batch (WRITE_MS_MAX in
+ * njs/src/edge-reads/batch.ts).
+ */
 const TIMEOUT_MS = 1_000
 
 export function createCacheFiller(settings: EdgeCacheSettings): CacheFiller {

@@ -33,11 +33,14 @@ export interface FillerOptions {
   readonly lostWrites?: LostWrites
   readonly clock: Clock
   readonly logger: Logger
-  /** Least time until the next full copy after one that did not fit into nginx's memory, ms; default 30,000. */
+  /**
+   * The minimum time in ms until the next full copy, after one that did not fit into nginx's
+   * memory. The default is 30,000.
+   */
   readonly fullRetryMs?: number
 }
 
-/** Interval of heartbeats. The age that nginx reports is this coarse. */
+/** The interval of heartbeats. The age that nginx reports is this coarse. */
 const HEARTBEAT_MS = 250
 /** Changes within this time are sent in one batch. */
 const GAP_MS = 5
@@ -48,15 +51,15 @@ const BUSY_ENTRIES_MIN = 16
 const BUSY_ENTRIES_PER_MS = 0.15
 /** nginx counts as stuck after this number of batches in a row without a response. */
 const MISSED_MAX = 3
-/** Logs a warning if a smaller share of nginx's memory is free. */
+/** A warning is logged if a smaller share of nginx's memory is free. */
 const FREE_SHARE_MIN = 0.2
 
 /** What the filler knows about nginx's copy. */
 type Copy =
   | { readonly kind: 'unknown' }
-  /** a full copy has to be sent */
+  /** A full copy has to be sent. */
   | { readonly kind: 'unusable' }
-  /** the copy is the state after `index`, unless a batch up to `next` was begun */
+  /** The copy is the state after `index`, unless a batch up to `next` was begun. */
   | { readonly kind: 'valid'; readonly index: number; readonly next: number }
 
 /**
@@ -73,22 +76,28 @@ export class CacheFiller {
   readonly #options: FillerOptions
   readonly #timer: WakeableTimer
   #copy: Copy = { kind: 'unknown' }
-  /** `knownAt` of the state that was sent last, Unix ms */
+  /** The `knownAt` of the state that was sent last, in Unix ms. */
   #knownAt = 0
-  /** version of the access rules that nginx has; null: it has none, and shows nothing */
+  /**
+   * The version of the access rules that nginx has. While it is null, nginx has none and shows
+   * nothing.
+   */
   #accessVersion: number | null = null
-  /** null: all keys are sent */
+  /** This is set while not all keys fit, and null while all keys are sent. */
   #overflow: Overflow | null = null
   #state: EdgeCacheState = 'starting'
   #counts = { batches: 0, copies: 0, free: 0, capacity: 0, missed: 0 }
-  /** A failed batch is retried at once, but only the first time: reset when a batch is accepted. */
+  /** Only the first failed batch is retried at once. The flag is reset when a batch is accepted. */
   #hasRetriedAtOnce = false
   #hasWarnedOfMemory = false
-  /** As of nginx's last response: a reload may bring scripts of another version. */
+  /**
+   * Whether nginx reads an appendix, as of its last response. A reload may bring scripts of another
+   * version.
+   */
   #takesAppendix = false
   #gapMs = GAP_MS
   #busyEntries = 0
-  /** monotonic ms */
+  /** The time of the last delta, in monotonic ms. */
   #lastDeltaAt = 0
   #isStopped = false
   #running: Promise<void> | null = null
@@ -128,7 +137,7 @@ export class CacheFiller {
     }
   }
 
-  /** nginx has passed a read to the agent that it could have answered with this row. */
+  /** Called when nginx has passed a read to the agent that it could have answered with this row. */
   onStaleRead(row: Pick<KeyedRow, 'key' | 'value'>): void {
     if (this.#overflow === null || !isCachedKey(encodeKey(row.key), this.#options.header.only))
       return
@@ -251,7 +260,7 @@ export class CacheFiller {
     this.#accessVersion = isAccessValid ? access.version : null
   }
 
-  /** @param isComplete false: further entries wait, because the batch is full */
+  /** @param isComplete false if further entries wait because the batch is full */
   #adjustGap(entries: number, isComplete: boolean): void {
     const now = this.#options.clock.now()
     const isFast = entries > BUSY_ENTRIES_PER_MS * (now - this.#lastDeltaAt)
@@ -289,7 +298,10 @@ export class CacheFiller {
     }
   }
 
-  /** The latest time at which nothing after `lastApplied()` was committed, Unix ms; 0: unknown. */
+  /**
+   * Returns the latest time at which nothing after `lastApplied()` was committed, in Unix ms, or 0
+   * if it is unknown.
+   */
   #currentAt(): number {
     const stalenessMs = this.#options.source.stalenessMs()
     return stalenessMs === null ? 0 : Math.floor(this.#options.clock.wallMs() - stalenessMs)

@@ -26,10 +26,16 @@ export interface LocalNode {
 export class LostWrites {
   readonly #node: LocalNode
   readonly #clock: Pick<Clock, 'now'>
-  /** the index that nginx has reported last, and since when, monotonic ms */
+  /**
+   * The pending index that nginx has reported last. `#since` is when it first did so, in monotonic
+   * ms.
+   */
   #pending = 0
   #since = 0
-  /** the index that the copy must reach; Infinity: the barrier is under way; null: no index is doubted */
+  /**
+   * The index that the copy must reach. It is Infinity while the barrier is under way, and null
+   * while no index is doubted.
+   */
   #barrier: number | null = null
 
   constructor(node: LocalNode, clock: Pick<Clock, 'now'>) {
@@ -54,7 +60,7 @@ export class LostWrites {
     return from >= this.#barrier ? { settled: this.#pending } : {}
   }
 
-  /** @param pending the greatest index that nginx's edge reads still wait for; 0: none */
+  /** @param pending the greatest index that nginx's edge reads still wait for, or 0 */
   onAccepted({ doubted, settled }: Fields, pending: number): void {
     if (doubted !== undefined) void this.#awaitBarrier()
     else if (settled !== undefined) this.#startOver()

@@ -2,30 +2,42 @@ import { randomUUID } from 'node:crypto'
 import { ReadKeys } from './read-keys.ts'
 
 const RETRY_MS = 30_000
-/** Values may have shrunk, which nothing counts. */
+/**
+ * A full copy is retried after this time in any case, because values may have shrunk, which nothing
+ * counts.
+ */
 const RETRY_ANYWAY_MS = 3_600_000
-/** Keys that were read once would otherwise keep others out for ever. */
+/**
+ * A full partial copy is emptied after this time. Keys that were read once would otherwise keep
+ * others out for ever.
+ */
 const RENEW_MS = 600_000
 
 /** What decides whether all keys fit into nginx's memory. */
 export interface Room {
-  /** monotonic ms */
+  /** The current time in monotonic ms. */
   readonly now: number
   readonly deletions: number
   readonly capacity: number
 }
 
-/** The keys did not fit into nginx's memory. Says what it holds instead, and when to try all keys again. */
+/**
+ * Tracks the state in which not all keys fit into nginx's memory: which keys nginx holds instead,
+ * and when to try all keys again.
+ */
 export class Overflow {
   keys: ReadKeys = new ReadKeys()
-  /** Of the partial copy: no other one has the same keys. */
+  /** The epoch of the partial copy. It is unique, because no other copy has the same keys. */
   epoch = ''
   readonly #then: Room
   readonly #retryMs: number
   readonly #wasEmpty: boolean
   #renewedAt: number
 
-  /** @param wasEmpty the memory was empty before. Otherwise it may only have been fragmented */
+  /**
+   * @param wasEmpty whether the memory was empty before the failed copy. Otherwise it may only have
+   * been fragmented
+   */
   constructor(then: Room, wasEmpty: boolean, retryMs: number = RETRY_MS) {
     this.#then = then
     this.#wasEmpty = wasEmpty
@@ -33,7 +45,10 @@ export class Overflow {
     this.#renewedAt = then.now
   }
 
-  /** A full copy takes seconds of CPU time, so it is tried only if something has changed. */
+  /**
+   * Whether a full copy is worth another try. It takes seconds of CPU time, so it is mostly tried
+   * only after something has changed.
+   */
   mayFit({ now, deletions, capacity }: Room): boolean {
     const then = this.#then
     if (capacity > then.capacity) return true
@@ -45,7 +60,7 @@ export class Overflow {
     return this.keys.isFull && now - this.#renewedAt >= RENEW_MS
   }
 
-  /** nginx's copy is about to be emptied. */
+  /** Forgets the keys, because nginx's copy is about to be emptied. */
   renew(now: number): void {
     this.keys = new ReadKeys()
     this.epoch = randomUUID()

@@ -7,11 +7,12 @@ import type { CacheSource, EntryChange, KeyChange } from './source.ts'
 const KEYS_MAX = 50_000
 /** The agent answers reads of larger values: sending each of their changes would cost more. */
 const VALUE_BYTES_MAX = 16 * 1024
-/** Keys that one batch adds. */
+/** The maximum number of keys that one batch adds. */
 const WANTED_MAX = 1_000
 /**
- * A key leaves the copy after so many changes, and comes back with its next read. nginx does not report the reads that it answers,
- * so a key that was read once would otherwise have all its changes sent for ever.
+ * A key leaves the copy after this many changes, and comes back with its next read. nginx does not
+ * report the reads that it answers, so a key that was read once would otherwise have all its
+ * changes sent for ever.
  */
 const CHANGES_MAX = 3
 
@@ -34,7 +35,10 @@ export class ReadKeys {
     return this.#held.size >= KEYS_MAX
   }
 
-  /** nginx has passed a read of this row to the agent. @returns whether the next batch has one more row */
+  /**
+   * Asks for a row whose read nginx has passed to the agent.
+   * @returns whether the next batch has one more row
+   */
   want({ key, value }: Pick<KeyedRow, 'key' | 'value'>): boolean {
     if (value.length > VALUE_BYTES_MAX || this.#wanted.size >= WANTED_MAX) return false
     const name = latin1(key)
@@ -43,7 +47,9 @@ export class ReadKeys {
     return true
   }
 
-  /** The present rows of the keys that were wanted. Their changes are followed from now on. */
+  /**
+   * Returns the current rows of the keys that were wanted. Their changes are followed from now on.
+   */
   async admit(source: Pick<CacheSource, 'row'>): Promise<KeyChange[]> {
     const wanted = this.#wanted
     this.#wanted = new Map()
@@ -55,7 +61,10 @@ export class ReadKeys {
     return rows.flatMap(row => (row === null ? [] : withoutLarge({ ...row, row })))
   }
 
-  /** nginx's copy is the state after this log entry. @returns false if late batches have set it back too far to be continued */
+  /**
+   * Notes that nginx's copy is the state after this log entry. @returns false if late batches have
+   * set it back too far to be continued
+   */
   onConfirmed(index: number): boolean {
     if (index < this.#forgottenAt) return false
     for (const [name, deletedAt] of this.#leaving) {
@@ -67,7 +76,7 @@ export class ReadKeys {
     return true
   }
 
-  /** The changes of the keys that nginx may have. */
+  /** Returns only the changes of keys that nginx may have. */
   filter(entries: readonly EntryChange[]): EntryChange[] {
     const kept: EntryChange[] = []
     for (const { index, changes } of entries) {

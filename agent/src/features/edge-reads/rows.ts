@@ -1,6 +1,6 @@
 /**
- * How keys, rows and public prefixes are encoded for nginx's memory. njs/src/edge-reads/shared-dict.ts and consul-row.ts decode
- * them.
+ * Encodes keys, rows and public prefixes for nginx's memory. njs/src/edge-reads/shared-dict.ts and
+ * consul-row.ts decode them.
  */
 
 import { isUtf8 } from 'node:buffer'
@@ -29,9 +29,12 @@ export function encodeKey(key: Uint8Array): string {
 }
 
 /**
- * nginx's shared memory holds only text: `u<metadata>\n<value>`, or `b<metadata>\n<base64>` if the value is not valid
- * UTF-8. Example: `u7,5\nbatman` = created by log entry 5, changed by 7.
- * @param row null: unknown, so the metadata is left out and only the agent can answer Consul's API
+ * Encodes a row as text, which is all that nginx's shared memory holds: `u<metadata>
+ * <value>`, or `b<metadata>
+ * <base64>` if the value is not valid UTF-8. Example: `u7,5
+ * batman` = created by log entry 5, changed by 7.
+ * @param row null if unknown; the metadata is then left out, and only the agent can answer Consul's
+ * API
  */
 export function encodeRow(value: Uint8Array, row: KvRow | null): string {
   const bytes = bufferOf(value)
@@ -58,7 +61,7 @@ function encodeMetadata(row: KvRow): string {
   return contentType === '' ? fields.replace(/,+$/, '') : `${fields},${contentType}`
 }
 
-/** @param value null: the key was deleted */
+/** @param value null if the key was deleted */
 export function rowUpdate(
   encodedKey: string,
   value: Uint8Array | null,
@@ -76,11 +79,11 @@ export type PublicPrefixes = readonly (readonly [string, boolean])[] | null
 /** The prefixes are part of the watermark, which nginx reads on every request: keep it small. */
 const PUBLIC_BYTES_MAX = 4096
 
-/** nginx answers nothing itself. */
+/** With no public prefixes, nginx answers nothing itself. */
 export const NOTHING_PUBLIC: PublicPrefixes = []
 
 export interface PublicAccess {
-  /** version of the access rules from which `open` was made */
+  /** The version of the access rules from which `open` was made. */
   readonly version: number
   readonly open: PublicPrefixes
 }

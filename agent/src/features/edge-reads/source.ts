@@ -9,9 +9,9 @@ import { type PublicAccess, publicAccessFrom } from './rows.ts'
 
 export interface KeyChange {
   readonly key: Uint8Array
-  /** null: the key was deleted */
+  /** The new value, or null if the key was deleted. */
   readonly value: Uint8Array | null
-  /** null: unknown, or the key was deleted */
+  /** The row, or null if it is unknown or the key was deleted. */
   readonly row: KvRow | null
 }
 
@@ -24,25 +24,33 @@ export interface EntryChange {
 export interface CacheSource {
   /** What clients without a token may read, as of `lastApplied()`. */
   publicAccess(): PublicAccess
-  /** All changes after this index are still available. */
+  /** Returns the index after which all changes are still available. */
   feedStart(): number
-  /** Index of the last applied log entry, whether it changed a key or not. */
+  /** Returns the index of the last applied log entry, whether it changed a key or not. */
   lastApplied(): number
-  /** Changes after index `after`, oldest first. Null if some are no longer available. */
+  /**
+   * Returns the changes after index `after`, oldest first, or null if some are no longer available.
+   */
   changesAfter(after: number): readonly EntryChange[] | null
   /**
    * Calls back after each applied batch of entries, whether it changed a key or not. Returns a function that stops it.
    */
   onApplied(callback: () => void): () => void
-  /** The next rows in byte order of their keys, in their current state. Empty: there are no more. */
+  /**
+   * Returns the next rows in byte order of their keys, in their current state. An empty list means
+   * that there are no more.
+   */
   rowsAfter(after: Uint8Array | null): Promise<readonly KeyedRow[]>
-  /** The current row of a key; null if there is none. */
+  /** Returns the current row of a key, or null if there is none. */
   row(key: Uint8Array): Promise<KeyedRow | null>
-  /** Number of keys that were deleted since the start. */
+  /** Returns the number of keys that were deleted since the start. */
   deletions(): number
-  /** Upper bound for the age of `lastApplied()`, ms. Null: unknown. */
+  /** Returns an upper bound for the age of `lastApplied()` in ms, or null if it is unknown. */
   stalenessMs(): number | null
-  /** False while this node is quarantined or needs a snapshot: its data must not be shown. `rowsAfter` rejects then. */
+  /**
+   * Returns false while this node is quarantined or needs a snapshot: its data must not be shown.
+   * `rowsAfter` rejects then.
+   */
   isTrusted(): boolean
 }
 
