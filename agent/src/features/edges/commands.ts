@@ -1,4 +1,4 @@
-/** `raft-nginx edges`, and the part of `raft-nginx remove` that is about edges. */
+/** Implements `raft-nginx edges`, and the part of `raft-nginx remove` that is about edges. */
 import { did, reportChange } from '../../cli/changes.ts'
 import { parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
@@ -53,7 +53,7 @@ async function list(context: Context): Promise<void> {
   printResult(context, { edges }, edges.length === 0 ? none : text)
 }
 
-/** None from an agent of a release without edges. */
+/** Fetches the edges. An agent of a release without edges yields none. */
 async function fetchEdges({ client }: Context, query: string): Promise<readonly ListedEdge[]> {
   try {
     return (await client.get<EdgeList>(`${EDGES_PATH}?${query}`)).edges
@@ -82,9 +82,10 @@ async function requestRemoval(
 /** @returns false if there is no such edge; nothing is printed then */
 export async function removeEdge(context: Context, name: string): Promise<boolean> {
   const id = encodeURIComponent(name)
-  // Asked before, because a removal that is repeated after a lost response finds no edge any more.
+  // The edge is looked up first, because a removal that is repeated after a lost response finds no
+  // edge any more.
   const [known] = await fetchEdges(context, `name=${id}`)
-  // Also without `known`: the agent that was asked may be behind.
+  // The removal is sent even without `known`, because the agent that was asked may be behind.
   const reply: RemovedEdge = context.preview
     ? { removed: false }
     : await requestRemoval(context, id, known !== undefined)

@@ -1,10 +1,13 @@
 /**
- * Which feature level the edges can read. The leader raises the cluster's level no further (`node/feature-levels.ts`).
+ * Finds out which feature level the edges can read. The leader raises the cluster's level no
+ * further (`node/feature-levels.ts`).
  *
- * While the cluster is below this release's level, the leader asks the edges, and stores their levels in the roster. So an edge
- * that is switched off after its upgrade holds nothing back, whoever leads then. Release 1.2.0 does not know the question.
+ * While the cluster is below this release's level, the leader asks the edges, and stores their
+ * levels in the roster. So an edge that is switched off after its upgrade holds nothing back,
+ * whoever leads then. Release 1.2.0 does not know the question.
  *
- * What must never happen: the level rises while an edge that was last seen with an older release is in the roster.
+ * What must never happen: the level rises while an edge that was last seen with an older release is
+ * in the roster.
  */
 import { z } from 'zod'
 import type { EdgeRegistry } from '../../edges/roster/registry.ts'
@@ -18,7 +21,7 @@ import type { Agent } from '../feature.ts'
 
 const SURVEY_EVERY_MS = 5_000
 const TIMEOUT_MS = 3_000
-/** In one survey. */
+/** The maximum number of status requests in one survey. */
 const STATUS_REQUESTS_MAX = 20
 const LEVEL = z.int().min(FIRST_EDGE_LEVEL).max(1_000)
 const STATUS = z.object({ version: z.string().max(100) })
@@ -35,7 +38,7 @@ export class EdgeLevels {
   readonly #askEdges: Query<null, number>
   readonly #inTurn = oneAtATime()
 
-  /** On every host, since edges answer and feeders merge. */
+  /** This runs on every host, since edges answer the survey and feeders merge the answers. */
   constructor(options: EdgeLevelOptions) {
     this.#options = options
     this.#askEdges = options.gather.topic<null, number>({
@@ -49,7 +52,10 @@ export class EdgeLevels {
     })
   }
 
-  /** On a member. Ends by itself when the cluster has this release's level. */
+  /**
+   * Starts the regular surveys on a member. They end by themselves when the cluster has this
+   * release's level.
+   */
   startSurveys(): Cancel {
     const { node, clock, logger } = this.#options
     let isRunning = false
@@ -72,7 +78,10 @@ export class EdgeLevels {
     return stop
   }
 
-  /** The highest level that all edges can read. On the leader. @throws WriteFailed */
+  /**
+   * Returns the highest level that all edges can read. Runs on the leader.
+   * @throws WriteFailed
+   */
   async readable(): Promise<number> {
     await catchUp(this.#options.node)
     // An edge may have gone back to the older release since the last survey.
@@ -80,7 +89,7 @@ export class EdgeLevels {
     return this.#lowestRecorded()
   }
 
-  /** Asks the edges, and records what has changed. On the leader. @throws WriteFailed */
+  /** Asks the edges, and records what has changed. Runs on the leader. @throws WriteFailed */
   survey(): Promise<void> {
     return this.#inTurn(async () => {
       const { registry } = this.#options
@@ -101,7 +110,10 @@ export class EdgeLevels {
     })
   }
 
-  /** Silence alone proves nothing: an edge that has lost its power looks connected for a while. */
+  /**
+   * Returns the silent edges that run release 1.2.0 again. Silence alone proves nothing: an edge
+   * that has lost its power looks connected for a while.
+   */
   async #goneBack(silent: readonly Edge[]): Promise<string[]> {
     const { tree, gather } = this.#options
     const upgraded = silent.filter(edge => levelOf(edge) > FIRST_EDGE_LEVEL)

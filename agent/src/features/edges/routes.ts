@@ -1,4 +1,7 @@
-/** `/v1/edges`: who is an edge. Hosts with a join token come in by `features/enrolment`. */
+/**
+ * `/v1/edges` lists, adds and removes edges. Hosts with a join token come in by
+ * `features/enrolment`.
+ */
 import { z } from 'zod'
 import { LABELS } from '../../config/labels.ts'
 import {
@@ -133,7 +136,8 @@ async function add(
       draft.add({ name, key, address, token: '', joinedAt: Date.now() }, labels)
     }
   }
-  // They take several log entries, and one that is refused should stop all.
+  // All edges are checked first, because they take several log entries and one refusal should stop
+  // all.
   await catchUp(request.api.node)
   addTo(registry.draft(), edges)
   for (let at = 0; at < edges.length; at += EDGES_PER_ENTRY_MAX) {
