@@ -1,4 +1,4 @@
-/** The JSON of `/v1/versions`. Imports nothing of Node. */
+/** The JSON of `/v1/versions`. This file imports nothing from Node. */
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
 import { origin } from '../../model/history/api-types.ts'

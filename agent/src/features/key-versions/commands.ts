@@ -1,4 +1,4 @@
-/** `kv log`, `kv rollback`, `kv versions`, and `--at` of `kv show` and `kv list`. */
+/** Defines `kv log`, `kv rollback`, `kv versions`, and `--at` of `kv show` and `kv list`. */
 
 import { isUtf8 } from 'node:buffer'
 import { randomUUID } from 'node:crypto'
@@ -73,7 +73,7 @@ export function atOption(): Option {
     .conflicts('stale')
 }
 
-/** @param what `keys`: the names of all keys with this prefix */
+/** @param what with `keys`, the names of all keys with this prefix are read */
 export async function readPast(
   { client }: Context,
   key: string,

@@ -1,4 +1,7 @@
-/** Versions of keys. The state machine keeps them (machine/kv/versions); here are the routes, and the removal of old ones. */
+/**
+ * Serves the versions of keys, and removes old ones. The state machine keeps them
+ * (machine/kv/versions).
+ */
 
 import { VERSIONS_LEVEL } from '../../http/key-writes.ts'
 import { messageOf } from '../../lib/error-message.ts'
@@ -33,7 +36,10 @@ export const KEY_VERSIONS: Feature<object> = {
   },
 }
 
-/** A write trims its own prefix. This is for prefixes that nobody writes, and for those that were turned off. */
+/**
+ * Removes old versions. A write trims its own prefix, so this is only for prefixes that nobody
+ * writes or that were turned off.
+ */
 async function trim({ node, clock, stopping }: Agent): Promise<void> {
   const nowMs = clock.wallMs()
   for (;;) {

@@ -131,7 +131,10 @@ export async function rollBack(request: Request<RollbackRequest>): Promise<Rolle
   return jsonOf(result)
 }
 
-/** A rollback may change any key with the prefix, like the deletion of a tree. */
+/**
+ * Checks the right to roll back. A rollback may change any key with the prefix, like the deletion
+ * of a tree.
+ */
 function checkRollback(request: Request<unknown>, bytes: Uint8Array): Refusal | null {
   if (bytes.length === 0 || bytes.includes(0))
     return refuse(400, 'BAD_KEY', 'the prefix is empty, or contains a NUL byte')

@@ -1,4 +1,4 @@
-/** `kv versions enable`, `disable` and `list` */
+/** Defines `kv versions enable`, `disable` and `list`. */
 import { InvalidArgumentError } from 'commander'
 import { countOf, did, reportChange } from '../../cli/changes.ts'
 import { jsonRequest } from '../../cli/client.ts'

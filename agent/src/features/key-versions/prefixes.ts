@@ -67,7 +67,7 @@ export async function turnOff(
 
 type Bounds = Pick<VersionedPrefix, 'maxBytes' | 'maxDays'>
 
-/** @param bounds null: off */
+/** @param bounds returns the new bounds, or null to turn versions off */
 async function change(
   request: Request<unknown>,
   prefix: string,
@@ -120,7 +120,7 @@ function checkOverlap({ api }: Request<unknown>, prefix: string): Refusal | null
   return refuse(409, 'CONFLICT', detail)
 }
 
-/** What the state machine has answered to a command about versions. @throws WriteFailed */
+/** Returns the state machine's result of a command about versions. @throws WriteFailed */
 export function jsonResult<Result>(outcome: WriteOutcome): { result: Result; index: number } {
   if (outcome.kind !== 'applied' || outcome.result.kind !== 'done' || !outcome.result.value)
     throw new WriteFailed(outcome)
