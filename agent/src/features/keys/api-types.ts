@@ -1,4 +1,7 @@
-/** The JSON of `GET /v1/history/<key>`. Imports nothing of Node, so that the page can use the types. */
+/**
+ * The JSON of `GET /v1/history/<key>`. This file imports nothing from Node, so that the page can
+ * use the types.
+ */
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
 

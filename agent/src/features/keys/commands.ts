@@ -28,7 +28,7 @@ interface WriteOptions {
 
 const STALE = "read the node's own data, which may be old; works without a leader"
 
-/** The watch ends when no endpoint has served it for so long. */
+/** The watch ends when no endpoint has served it for this long. */
 const GIVE_UP_MS = 10_000
 /** Longer values are described by their size. */
 const SHOWN_BYTES_MAX = 60
@@ -36,7 +36,7 @@ const TTL_MS_MAX = 720 * 3_600_000
 
 const PREFIX = new Argument('[prefix]', 'what the keys begin with').default('', 'all keys')
 
-/** `kv set`, `add`, `remove`, `show`, `list` and `watch` */
+/** Adds `kv set`, `add`, `remove`, `show`, `list` and `watch`. */
 export function addKvCommands(program: Command): void {
   const kv = program.command('kv').description('read, write and watch keys')
   addWriteCommands(kv)
@@ -186,9 +186,9 @@ interface Put {
   readonly key: string
   readonly body: Buffer
   readonly ttl: string | undefined
-  /** null: there was no such key. undefined: unknown */
+  /** The previous entry. It is null if there was no such key, and undefined if that is unknown. */
   readonly old: Entry | null | undefined
-  /** undefined in a preview */
+  /** The result of the write, or undefined in a preview. */
   readonly written: Written | undefined
 }
 
@@ -202,7 +202,7 @@ function putText(context: Context, { key, body, ttl, old, written }: Put): strin
   return `${did(context, 'replace')} ${name}: ${valueText(context, old.bytes)} → ${now}`
 }
 
-/** Refuses what an agent would refuse. Null if `--cas` does not match. */
+/** Refuses what an agent would refuse. Returns null if `--cas` does not match. */
 function previewPut(key: string, old: Entry | null, { cas, ttl }: WriteOptions): null | undefined {
   const ttlMs = ttl === undefined ? TTL_MS_MAX : (parseDuration(ttl) ?? 0)
   if (ttlMs < 1000 || ttlMs > TTL_MS_MAX) throw failure('--ttl must be a duration from 1s to 720h')
@@ -210,7 +210,7 @@ function previewPut(key: string, old: Entry | null, { cas, ttl }: WriteOptions):
   return cas === undefined || cas === (old?.modifyIndex ?? 0) ? undefined : null
 }
 
-/** A value may be a secret, so the log of a script gets only its size. */
+/** Describes a value. It may be a secret, so the log of a script gets only its size. */
 function valueText({ preview, stderr, json }: Context, bytes: Uint8Array): string {
   const isWatched = preview || (stderr.isTTY === true && !json)
   const isShown = isWatched && bytes.length <= SHOWN_BYTES_MAX && isUtf8(bytes)
@@ -253,7 +253,7 @@ function otherIndex(key: string): CommandError {
   )
 }
 
-/** `kv watch`: prints changes until Ctrl-C. */
+/** Implements `kv watch`, which prints changes until Ctrl-C. */
 async function watchKeys(
   context: Context,
   prefix: string,

@@ -20,7 +20,7 @@ const SESSION_TTLS = 2
 /** The timers of everything that can expire. */
 export class ExpiryTimers {
   readonly #byName = new Map<string, ExpiryTimer>()
-  /** no timer is due before this time */
+  /** No timer is due before this time. */
   #earliest = Number.POSITIVE_INFINITY
 
   clear(): void {
@@ -48,7 +48,7 @@ export class ExpiryTimers {
     }
   }
 
-  /** Up to `max` timers that are due. */
+  /** Returns up to `max` timers that are due. */
   due(now: number, max: number): Expiry[] {
     if (now < this.#earliest) return []
     const due: Expiry[] = []
@@ -89,7 +89,7 @@ const TICK_MS = 250
  * waiting unread.
  */
 const STEP_MS_MAX = 2 * TICK_MS
-/** Maximum number of expired things in one log entry. */
+/** The maximum number of expired things in one log entry. */
 const BATCH = 512
 
 /**
@@ -105,13 +105,13 @@ export class Expirer {
   readonly #options: ExpirerOptions
   readonly #timers = new ExpiryTimers()
   #cancel: Cancel | null = null
-  /** term in which this node leads and has read all lifetimes; null: it does not lead */
+  /** The term in which this node leads and has read all lifetimes, or null if it does not lead. */
   #term: number | null = null
-  /** last index that was read from the change feed */
+  /** The last index that was read from the change feed. */
   #followed = 0
-  /** monotonic time of the last tick */
+  /** The monotonic time of the last tick. */
   #tickedAt = 0
-  /** the time for all timers; it does not advance while the process is blocked */
+  /** The time for all timers. It does not advance while the process is blocked. */
   #now = 0
   #busy = false
 

@@ -1,17 +1,26 @@
 import type { KvRow } from '../../machine/kv/row.ts'
 import { bufferOf } from '../../os/buffers.ts'
 
-/** A kept text needs less memory than its row. */
+/**
+ * Only texts up to this length are cached, so that a cached text needs less memory than its row.
+ */
 const KEPT_LENGTH_MAX = 512
-/** A row never changes and belongs to one key. Its text lives as long as the state machine caches it. */
+/**
+ * Caches the text of each row. A row never changes and belongs to one key. Its text lives as long
+ * as the state machine caches it.
+ */
 const texts = new WeakMap<KvRow, string>()
 
-/** `{"<key>":"<value>"}`. Bytes that are not valid UTF-8 are shown as U+FFFD; below `/v1/kv/` they can be read exactly. */
+/**
+ * Returns `{"<key>":"<value>"}`. Bytes that are not valid UTF-8 are shown as U+FFFD; below
+ * `/v1/kv/` they can be read exactly.
+ */
 export function pairText(key: Uint8Array, row: KvRow | null): string {
   if (row === null) return `{${quoted(key)}:""}`
   const kept = texts.get(row)
   if (kept !== undefined) return kept
-  // Built as text: in an object literal, the key `__proto__` would set the prototype.
+  // The JSON is built as text, because in an object literal, the key `__proto__` would set the
+  // prototype.
   const text = `{${quoted(key)}:${quoted(row.value)}}`
   if (text.length <= KEPT_LENGTH_MAX) texts.set(row, text)
   return text

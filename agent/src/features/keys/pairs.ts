@@ -1,4 +1,4 @@
-/** The body of `POST /key`: a JSON object of keys and values. */
+/** Parses the body of `POST /key`, a JSON object of keys and values. */
 import { z } from 'zod'
 import { checkKey, KEY_PATTERN } from '../../http/key-names.ts'
 import { quote, type Refusal, refuse } from '../../http/reply.ts'
@@ -12,7 +12,10 @@ export interface PairLimits {
 
 const LONE_SURROGATE = /\p{Surrogate}/u
 
-/** Schema of the body of `POST /key`, for the OpenAPI document. Must accept the same as `parsePairs`: a test compares them. */
+/**
+ * Returns the schema of the body of `POST /key`, for the OpenAPI document. It must accept the same
+ * as `parsePairs`: a test compares them.
+ */
 export function pairsBody({ keyBytesMax, valueBytesMax, pairsMax }: PairLimits) {
   const whole = (text: string): boolean => !LONE_SURROGATE.test(text)
   const bytes = (max: number) => (text: string) => Buffer.byteLength(text) <= max
@@ -102,7 +105,10 @@ class Scanner {
     return this.#at === this.#text.length
   }
 
-  /** The value of the next string. Null, at the same place, if there is no valid string. */
+  /**
+   * Returns the value of the next string. If there is no valid string, it returns null and does not
+   * advance.
+   */
   string(): string | null {
     if (!this.take('"')) return null
     const start = this.#at - 1
@@ -140,7 +146,10 @@ class Scanner {
     return code < 0x7f ? character : `${quote(character)} (${codePoint(code)})`
   }
 
-  /** Goes to the first mistake of the string that begins here. Null if the string is valid, but stands at a wrong place. */
+  /**
+   * Goes to the first mistake of the string that begins here. Returns null if the string is valid,
+   * but in the wrong place.
+   */
   #stringProblem(): string | null {
     const start = this.#at
     for (this.#at++; this.#at < this.#text.length; this.#at++) {
@@ -165,7 +174,7 @@ class Scanner {
     return `this string has \\u${half.charCodeAt(0).toString(16)}, half of a surrogate pair`
   }
 
-  /** Offset of the next quotation mark that is not escaped; -1 if there is none. */
+  /** Returns the offset of the next quotation mark that is not escaped, or -1 if there is none. */
   #closingQuote(): number {
     let from = this.#at
     for (;;) {

@@ -1,4 +1,6 @@
-/** `/key`: sets, reads and deletes keys. The routes below `/v1/kv/` do the same in Consul's format. */
+/**
+ * `/key` sets, reads and deletes keys. The routes below `/v1/kv/` do the same in Consul's format.
+ */
 
 import { z } from 'zod'
 import { bufferedBodyText, checkBodyHeaders, isBuffered, readBodyText } from '../../http/body.ts'
@@ -51,7 +53,7 @@ function scopesOf({ reservedPrefix }: Api, keys: readonly Uint8Array[]): readonl
   return reservedPrefix === null ? [] : keys.map(bytes => ({ kind: 'key', bytes }))
 }
 
-/** `DELETE /key/<k>`: 200 even if the key does not exist. */
+/** `DELETE /key/<k>` responds with 200 even if the key does not exist. */
 const deleteKey: Handler = async (api, exchange) => {
   const { key } = exchange.target
   const denied = checkWrite(exchange, [key])
@@ -80,7 +82,7 @@ const getKey: Handler = async (api, exchange) => {
     const refused = problem ?? checkRead(exchange, target.key)
     if (refused !== null) return refused
   }
-  // `readStateMachine` would add a promise to each read.
+  // The node is queried directly, because `readStateMachine` would add a promise to each read.
   const answer = await api.node.query({ kind: 'get', key: target.key })
   assert(answer.kind === 'get', 'the response to a query has the kind of the query')
   noteRead(api, exchange, answer.row)

@@ -42,7 +42,7 @@ export const WATCH_ROUTE: RouteOf<Watches> = route('GET /v1/watch', {
 
 interface WatchOptions {
   readonly prefix: Uint8Array
-  /** log index up to which the client has all changes; null: it wants only new ones */
+  /** The log index up to which the client has all changes, or null if it wants only new ones. */
   readonly since: number | null
 }
 
@@ -129,7 +129,10 @@ function parseOptions({ target, head }: Exchange, keyBytesMax: number): WatchOpt
   return refuse(400, 'BAD_INDEX', '?since and Last-Event-ID must be whole numbers below 2^53')
 }
 
-/** A parameter before percent-decoding. `target.query` has text, but a prefix may have bytes that are not UTF-8. */
+/**
+ * Returns a parameter before percent-decoding. `target.query` has text, but a prefix may have bytes
+ * that are not UTF-8.
+ */
 function rawParameter(search: string, name: string): string {
   for (const part of search.slice(1).split('&')) {
     if (part.startsWith(`${name}=`)) return part.slice(name.length + 1)

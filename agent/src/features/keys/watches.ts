@@ -20,7 +20,7 @@ import type { Change, EntryChanges } from '../../machine/kv/change.ts'
 import type { ChangeFeed } from '../../machine/kv/change-feed.ts'
 import { bufferOf } from '../../os/buffers.ts'
 
-/** True for keys that the client may see. Null: all keys. */
+/** Selects the keys that the client may see. Null stands for all keys. */
 export type KeyFilter = ((key: Uint8Array) => boolean) | null
 
 type DropReason = 'compacted' | 'closing' | 'forbidden'
@@ -74,18 +74,24 @@ function startsWith(key: Uint8Array, prefix: Uint8Array): boolean {
   )
 }
 
-/** Entries that are read from the feed at a time. */
+/** The number of entries that are read from the feed at a time. */
 const READ_ENTRIES = 256
-/** Text that is given to the socket at a time: the memory that a watcher uses beside the socket's own buffer. */
+/**
+ * The amount of text that is given to the socket at a time. This is the memory that a watcher uses
+ * beside the socket's own buffer.
+ */
 const WRITE_BYTES = 64 * 1024
 
 interface WatcherOptions {
   readonly feed: ChangeFeed
   readonly outgoing: ServerResponse
   readonly prefix: Uint8Array
-  /** log index up to which the client has all changes */
+  /** The log index up to which the client has all changes. */
   readonly after: number
-  /** The keys that the client may see at this moment. `forbidden`: it has lost the right to watch. */
+  /**
+   * Returns the filter for the keys that the client may see now, or `forbidden` if it has lost the
+   * right to watch.
+   */
   readonly currentFilter: () => KeyFilter | 'forbidden'
   /** Called when the feed no longer has the changes that the client needs next. */
   readonly onDrop: () => void
@@ -100,9 +106,9 @@ class Watcher {
   readonly #onDrop: () => void
   /** All changes up to this index were sent or are not for this client. While idle: up to the feed's last entry. */
   #position: number
-  /** true once everything in the feed was sent */
+  /** Whether everything in the feed was sent. */
   #idle = false
-  /** Since when the socket accepts no data, monotonic ms; null while it does. */
+  /** The time since which the socket accepts no data in monotonic ms, or null while it does. */
   #blockedAt: number | null = null
 
   constructor({ feed, outgoing, prefix, after, currentFilter, onDrop }: WatcherOptions) {
@@ -181,18 +187,18 @@ class Watcher {
   }
 }
 
-/** Each watcher gets a bookmark this often, ms. */
+/** Each watcher gets a bookmark this often. */
 const BOOKMARK_MS = 10_000
 /** Watchers are split into this many groups, whose bookmarks are sent one group after the other. */
 const BOOKMARK_GROUPS = 40
-/** A client whose socket accepts no data for so long is disconnected, ms. */
+/** A client whose socket accepts no data for this long is disconnected. */
 const BLOCKED_MS_MAX = 60_000
 
 /** All watchers of one agent. A change wakes only the watchers of its prefix, once per event-loop tick. */
 export class Watches {
-  /** clients that are watching now */
+  /** The number of clients that are watching now. */
   size = 0
-  /** clients that were dropped because they read too slowly */
+  /** The number of clients that were dropped because they read too slowly. */
   dropped = 0
   readonly feed: ChangeFeed
   readonly #groups: readonly Set<Watcher>[]
@@ -207,7 +213,10 @@ export class Watches {
     this.#groups = Array.from({ length: BOOKMARK_GROUPS }, () => new Set())
   }
 
-  /** Serves one client until it disconnects. @returns ends the watch, so that the client resumes it */
+  /**
+   * Serves one client until it disconnects.
+   * @returns a function that ends the watch, so that the client resumes it
+   */
   add(options: Omit<WatcherOptions, 'feed' | 'onDrop'>): () => void {
     const onDrop = () => void this.dropped++
     const watcher = new Watcher({ ...options, feed: this.feed, onDrop })
