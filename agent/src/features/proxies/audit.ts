@@ -24,7 +24,7 @@ const NAMES = ['set_real_ip_from', 'real_ip_header', 'real_ip_recursive']
 
 export function proxyFindings(nginx: HostNginx, rule: ProxyRule | undefined): Finding[] {
   const { http, serversWithRules: servers } = nginx
-  // The parameter holds for all servers on its address.
+  // The parameter `proxy_protocol` applies to all servers that listen on the same address.
   const listens = nginx.servers.flatMap(server => server.listens)
   const withProtocol = new Map(
     listens
@@ -119,7 +119,7 @@ function covers(outer: string | undefined, inner: string): boolean {
     const isSame = formatNetwork({ bytes: masked, bits }) === formatNetwork({ bytes, bits })
     return bits <= network.bits && isSame
   } catch {
-    // A host name, or `unix:`.
+    // The operator's line has a host name or `unix:`, not a network.
     return false
   }
 }
@@ -140,7 +140,7 @@ function noProtocol(servers: readonly Server[]): Fault[] {
   return [[at, problem, `add ${PROXY_PROTOCOL} to the listen lines to which the proxies connect`]]
 }
 
-/** nginx applies the lines of a location after the rules have run. */
+/** Reports realip lines in locations, which nginx applies only after the rules have run. */
 function lateLines(server: Server): Fault[] {
   return allLocations(server).map(location => [
     childrenOf(location).find(({ name }) => NAMES.includes(name)),

@@ -1,4 +1,4 @@
-/** `proxy set`, `show`, `remove`. They change the one rule of the kind in kind.ts. */
+/** Defines `proxy set`, `show` and `remove`. They change the only rule of the kind in kind.ts. */
 
 import { Option } from 'commander'
 import { readNetworks } from '../../changes/cli/address-files/input.ts'

@@ -1,9 +1,11 @@
 /**
- * The trusted proxies as lines at http level. nginx's realip module replaces `$remote_addr`; the other lines define the
- * variables for the visitor's URL anew (rules-http.conf). nginx computes those only where they are read.
- * No expression here has a group: nginx would put it into the `$1` of the operator's line.
+ * Renders the trusted proxies as lines at http level. nginx's realip module replaces
+ * `$remote_addr`; the other lines define the variables for the visitor's URL anew
+ * (rules-http.conf). nginx computes those only where they are read. No regular expression here has
+ * a group: nginx would put it into the `$1` of the operator's line.
  *
- *     $rn_via    1: one of the fleet's proxies has sent the request. own: one that the operator's own lines trust
+ *     $rn_via    1: one of the fleet's proxies has sent the request. own: one that the operator's
+ * own lines trust
  */
 import {
   block,
@@ -45,8 +47,9 @@ export function nativeProxies(given: ProxyRule | undefined, own: OwnRealIp = {})
 }
 
 /**
- * For the backends of sites, the list ends with the visitor. A trusted proxy has usually put that address into it already.
- * Only sites read this variable, so the expression may have groups.
+ * Defines X-Forwarded-For for the backends of sites, so that it ends with the visitor's address. A
+ * trusted proxy has usually put that address into it already. Only sites read this variable, so the
+ * expression may have groups.
  */
 function forwardedFor(): Statements {
   return [
@@ -61,7 +64,7 @@ function forwardedFor(): Statements {
   ]
 }
 
-/** For the backends of sites: the host and port that a trusted proxy has named. */
+/** Defines the host and port that a trusted proxy has named, for the backends of sites. */
 function forwardedHost(rule: ProxyRule | undefined): Statements {
   const told = [...when(rule?.hostHeader, '$rn_fh'), ...when(rule?.portHeader, '$rn_fp')]
   return when(
@@ -79,7 +82,7 @@ function headerValue(name: string): Value {
   return variable(variableOf(`header:${name}`) ?? '')
 }
 
-/** Of a list, only the last item is from the nearest proxy. */
+/** Maps a header to a scheme. In a list, only the last item is from the nearest proxy. */
 function schemeIn(header: string, name: string, otherwise: '' | '$scheme'): Directive {
   return map(headerValue(header), name, [
     entry('https', 'https'),
@@ -97,8 +100,9 @@ function schemeIn(header: string, name: string, otherwise: '' | '$scheme'): Dire
 }
 
 /**
- * An address that realip has taken from a header has no port. Nor has the client of a unix socket. With the PROXY protocol,
- * all headers are the client's own.
+ * Detects requests that the operator's own realip lines trust. An address that realip has taken
+ * from a header has no port. Nor has the client of a unix socket. With the PROXY protocol, all
+ * headers are the client's own.
  */
 function ownLines(name: string): Statements {
   return [
@@ -119,7 +123,7 @@ function fleetLines(rule: ProxyRule, own: OwnRealIp): Statements {
   return [
     comment(`Beside the lines of the servers: ${own.digest ?? 'none'}`),
     ...from.map(network => directive('set_real_ip_from', verbatim(network))),
-    // A second one of these at http level would stop nginx.
+    // nginx would refuse a duplicate of either directive at http level.
     ...when(own.header === undefined, directive('real_ip_header', verbatim(rule.header))),
     ...when(!own.hasRecursive, directive('real_ip_recursive', 'on')),
     block('geo', ['$realip_remote_addr', own.hasNetworks ? '$rn_ft' : '$rn_via'], [trusted]),

@@ -1,15 +1,21 @@
-/** The fleet's trusted proxies: load balancers and CDNs whose word on the visitor counts. */
+/**
+ * Defines the fleet's trusted proxies: the load balancers and CDNs that may report the visitor's
+ * address.
+ */
 import { z } from 'zod'
 import { formatNetwork, parseNetwork } from '../../model/network.ts'
 import { COMMON_FIELDS, parsedBy } from '../../model/rules/kind.ts'
 
-/** The kind has one rule. */
+/** The id of this kind's only rule. */
 export const PROXY_ID = 'trusted'
 export const FORWARDED_FOR = 'X-Forwarded-For'
 export const PROXY_PROTOCOL = 'proxy_protocol'
-/** nginx compares each request's address with one after another. */
+/**
+ * The number of networks is limited, because nginx compares each request's address with one after
+ * another.
+ */
 const NETWORKS_MAX = 1000
-/** That of fc00::/7. */
+/** The widest network allowed is as wide as fc00::/7. */
 const PREFIX_BITS_MIN = 7
 
 function parseTrusted(text: string): string {
@@ -25,7 +31,10 @@ function parseHeader(text: string): string {
   throw new Error("must be a header's name of at most 40 letters, digits and dashes")
 }
 
-/** nginx reads all lines of X-Forwarded-For only if the name has this spelling. */
+/**
+ * Parses the name of the address header. nginx reads all lines of X-Forwarded-For only if the name
+ * has exactly this spelling.
+ */
 function parseSource(text: string): string {
   if (/^proxy[-_ ]?protocol$/i.test(text)) return PROXY_PROTOCOL
   if (/^cloudfront-viewer-address$/i.test(text))
