@@ -1,4 +1,4 @@
-/** What the leader does in each step. It can be repeated by any later leader. */
+/** Performs the leader's part of each step. Any later leader can repeat it. */
 import { createPublicKey, X509Certificate } from 'node:crypto'
 import type { Item } from '../../model/rotation/api-types.ts'
 import { replaceDurably } from '../../os/files.ts'
@@ -74,7 +74,10 @@ async function replaceCa(leader: Leader, rotation: Rotation): Promise<Outcome> {
   return { next, edits: rotation.step === 'ca-share' ? closingEdits(leader.ledger) : [] }
 }
 
-/** The old CA has no part in this: its signature would prove nothing. */
+/**
+ * Creates the new CA and the members' next certificates. The old CA signs nothing, since its
+ * signature would prove nothing.
+ */
 async function createCa(leader: Leader, responses: readonly Response[]): Promise<LedgerEdit[]> {
   const { config, node, ledger } = leader
   const files = nodeFilesOf(config)
@@ -94,7 +97,10 @@ async function createCa(leader: Leader, responses: readonly Response[]): Promise
   return certificateEdits(ledger, ca.certificate, members)
 }
 
-/** Nothing is encrypted with the key before every member has it. */
+/**
+ * Creates the new key and waits until every member has it. Nothing is encrypted with it before
+ * that.
+ */
 async function shareKey(leader: Leader, sites: SiteSecrets, rotation: Rotation): Promise<Outcome> {
   const waiting = rotation.keyId === null ? 'lost' : judge(rotation, await leader.askMembers())
   if (waiting === 'lost') return { next: { ...rotation, keyId: await sites.createKey() } }
@@ -108,7 +114,8 @@ async function awaitIssued(
 ): Promise<Outcome> {
   const { parts, revoke } = rotation
   const hasSites = parts.includes('sites')
-  // Before the members are asked: their reports then cover every certificate that counts as replaced here.
+  // The progress is read before the members are asked, so that their reports cover every
+  // certificate that counts as replaced here.
   const before = await sites.progress()
   const judged = hasSites || revoke ? judge(rotation, await leader.askMembers()) : []
   const gateways = judged === 'lost' ? [] : judged
