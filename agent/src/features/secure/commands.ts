@@ -1,4 +1,4 @@
-/** `secure`, `secure list`, `secure close`, `secure open` */
+/** Defines `secure`, `secure list`, `secure close` and `secure open`. */
 
 import { did, reportChange } from '../../cli/changes.ts'
 import { jsonRequest } from '../../cli/client.ts'
@@ -57,7 +57,7 @@ export function addSecureCommands(program: Command): void {
     .writes((context, names: string[]) => change(context, false, names))
 }
 
-/** What is open on any of these members, each once. */
+/** Returns the legacy permissions that are open on any of these members, each once. */
 function problemsOf(
   members: readonly (Partial<OwnOpenings> | null | undefined)[],
 ): OpeningProblem[] {
@@ -65,7 +65,7 @@ function problemsOf(
   return [...new Map(all.map(problem => [problem.name, problem])).values()]
 }
 
-/** Each remedy follows the problems that it solves. */
+/** Formats the problems. Each remedy follows the problems that it solves. */
 export function problemsText(problems: readonly OpeningProblem[]): string[] {
   return [...new Set(problems.map(({ remedy }) => remedy))].flatMap(remedy => [
     ...problems
@@ -96,7 +96,7 @@ async function list(context: Context): Promise<void> {
   )
 }
 
-/** @param given null: all */
+/** @param given the names of the legacy permissions, or null for all */
 async function change(
   context: Context,
   closed: boolean,

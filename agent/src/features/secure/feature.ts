@@ -1,4 +1,4 @@
-/** Names what is open, and closes it. `openings.ts` has the overview. */
+/** Reports and closes insecure legacy permissions. `openings.ts` has the overview. */
 import { cameThroughGateway } from '../../http/access.ts'
 import { refuse } from '../../http/reply.ts'
 import { messageOf } from '../../lib/error-message.ts'

@@ -1,11 +1,14 @@
 /**
- * Closes the openings of `platform/openings.ts` for the whole cluster, and tells which are open.
+ * Closes the insecure legacy permissions ("openings", see `platform/openings.ts`) for the whole
+ * cluster, and tells which are open.
  *
  *     raft-nginx secure ─► the leader ─► ledger: closed/NAME ─► isClosed, on every member
- *     the setting `secure` ─► isClosed, from the start of the process until the leader has written those lines
+ *     the setting `secure` ─► isClosed, from the start of the process until the leader has written
+ * those lines
  *     problems ─► /status ─► raft-nginx status;  ─► /v1/fleet ─► the page;  ─► /metrics
  *
- * What must never happen: an opening is open without being named, or `secure` locks out the person who runs it.
+ * What must never happen: an opening is open without being named, or `secure` locks out the person
+ * who runs it.
  */
 import { z } from 'zod'
 import type { Config } from '../../config/config.ts'
@@ -42,7 +45,7 @@ interface OpeningsOptions {
 const STATUS_MS = 1_500
 const memberStatus = z.looseObject({ version: z.string(), openings: ownOpenings.nullish() })
 
-/** No command can close this one: the members need credentials first. */
+/** No command can fix this problem, because the members need credentials first. */
 const PEER_INSECURE: OpeningProblem = {
   name: 'peer_insecure',
   risk: 'Whoever reaches the ports of an agent can change the cluster and its data.',
@@ -63,7 +66,7 @@ export class Openings {
     })
   }
 
-  /** What is open, and matters on this node. */
+  /** Returns the legacy permissions that are open and matter on this node. */
   problems(): OpeningProblem[] {
     const { config, ledger } = this.#options
     const when = ledger.isAvailable ? '' : ' once every member runs release 1.2.0'
@@ -80,7 +83,7 @@ export class Openings {
     return { closed, problems: this.problems() }
   }
 
-  /** @param token the caller's, for agents that do not authenticate each other */
+  /** @param token the caller's token, for agents that do not authenticate each other */
   async ofCluster(token: string | null): Promise<ClusterOpenings> {
     const members = await this.#askMembers(token)
     const named = members.flatMap(({ openings }) => openings?.problems ?? [])
@@ -94,13 +97,13 @@ export class Openings {
     return { openings, members, obstacle: this.#obstacle(members), notes: this.#notes() }
   }
 
-  /** Why the ledger cannot be written now. */
+  /** Returns why the ledger cannot be written now, or null if it can. */
   async obstacle(token: string | null): Promise<string | null> {
     return this.#options.ledger.isAvailable ? null : this.#obstacle(await this.#askMembers(token))
   }
 
   /**
-   * Works on the leader only.
+   * Closes or opens legacy permissions. Works on the leader only.
    * @returns the openings that have changed
    * @throws WriteFailed | LedgerRefused
    */
@@ -112,7 +115,10 @@ export class Openings {
     return changed
   }
 
-  /** Makes the setting `secure` of this node that of its cluster, once. Works on the leader only. @throws like `set` */
+  /**
+   * Stores this node's setting `secure` for the whole cluster, once. Works on the leader only.
+   * @throws like `set`
+   */
   async storeSetting(): Promise<void> {
     const { ledger } = this.#options
     if (!ledger.startsSecure || ledger.get(SECURED) !== null || !ledger.isAvailable) return

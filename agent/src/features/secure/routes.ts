@@ -22,7 +22,10 @@ const LOCKED_OUT = refuse(
   'you are not a named operator of this host, so closing the legacy permissions would lock you out. Use sudo, or first run: sudo raft-nginx operators add "$USER"',
 )
 
-/** Whoever may close the openings may also open them again. */
+/**
+ * Refuses a caller who would lose access, so that whoever closes the legacy permissions can also
+ * open them again.
+ */
 function checkCaller(request: Request): Refusal | null {
   const { api, caller } = request
   if (!isProvenOperator(api, request)) return checkOperator(api, request) ?? LOCKED_OUT
@@ -41,7 +44,8 @@ export const OPENING_ROUTES: readonly RouteOf<Openings>[] = [
     examples: [{ name: 'a new cluster', status: 200 }],
     async handle(openings, request) {
       const { api, incoming, head } = request
-      // For a preview. Only requests that change something have their user identified before.
+      // The user is identified here for the preview, because only requests that change something
+      // are identified in advance.
       if (isLocal(incoming.socket) && !cameThroughGateway(incoming))
         await api.hostUsers.identify(incoming.socket)
       const state = await openings.ofCluster(head.token)
