@@ -38,21 +38,26 @@ type StoredSwitch = z.infer<typeof storedSwitch>
 
 /** Turns tokens on and off. It exists from the first bootstrap on. */
 const SWITCH = new Records<StoredSwitch>('acl/switch')
-/** by accessor */
+/** The tokens, by accessor. */
 export const TOKENS = new Records<StoredToken>('acl/token/')
 
-/** How far this host's clock may be ahead of the log's time before a token expires by the clock, ms. */
+/**
+ * How far this host's clock may be ahead of the log's time before a token expires by that clock.
+ */
 const CLOCK_SKEW_MS = 30_000
 
 /** Where `Acl` reads tokens and the time. */
 export interface AclSource {
-  /** Changes whenever `state` may have changed. */
+  /** Returns a number that changes whenever `state` may have changed. */
   version(): number
-  /** Parsed again only after a change. @throws while the state machine cannot be read */
+  /**
+   * Returns the tokens, which are parsed again only after a change.
+   * @throws while the state machine cannot be read
+   */
   state(): State
-  /** Time of the last applied log entry, Unix ms. */
+  /** Returns the time of the last applied log entry, in Unix ms. */
   timeMs(): number
-  /** Clock of this host, Unix ms. */
+  /** Returns this host's clock, in Unix ms. */
   wallMs(): number
   /**
    * Whether an operator with access to this node's files has requested another bootstrap; `finish` ends the request.
@@ -70,7 +75,7 @@ type Rights = CallerRights & { readonly rules: Rules }
 
 interface State {
   readonly enabled: boolean
-  /** whether tokens have ever been switched on */
+  /** Whether tokens have ever been switched on. */
   readonly bootstrapped: boolean
   readonly tokens: readonly Token[]
   readonly byHash: ReadonlyMap<string, Rights & { readonly expiresAt: number | null }>
@@ -88,7 +93,9 @@ const EVERYTHING: Rights = {
 }
 const NO_TOKENS = stateOf(null, [])
 
-/** For state machines without keys, which cannot store tokens: tokens are always off. */
+/**
+ * The source for state machines without keys. They cannot store tokens, so tokens are always off.
+ */
 export const NO_ACL: AclSource = {
   version: () => 0,
   state: () => NO_TOKENS,
@@ -101,9 +108,9 @@ export const NO_ACL: AclSource = {
 export class Acl {
   readonly hashOf = hashSecret
   readonly source: AclSource
-  /** which scopes may name */
+  /** The kinds of rules that scopes may name. */
   readonly ruleKinds: readonly RuleKind[]
-  /** Rules start after tokens. */
+  /** Finds the site that owns a pool. It is set later, because the rules start after the tokens. */
   siteOfPool: SiteOfPool | undefined
 
   constructor(source: AclSource, ruleKinds: readonly RuleKind[] = []) {
@@ -126,15 +133,18 @@ export class Acl {
     return this.source.state().anonymous.rules.list
   }
 
-  /** In no particular order. @throws like `enabled` */
+  /**
+   * All tokens, in no particular order.
+   * @throws like `enabled`
+   */
   get tokens(): readonly Token[] {
     return this.source.state().tokens
   }
 
   /**
-   * The rights of a request. The lookup is by hash, so its duration reveals nothing about stored secrets: an attacker
-   * cannot choose the bytes of a hash.
-   * @param hash of the secret that was sent; null without one
+   * The rights of a request. The lookup is by hash, so its duration reveals nothing about stored
+   * secrets: an attacker cannot choose the bytes of a hash.
+   * @param hash the hash of the secret that was sent, or null if there was none
    * @throws like `enabled`
    */
   rightsOf(hash: string | null): Rights | 'unknown' | 'expired' {
@@ -150,8 +160,9 @@ export class Acl {
   }
 
   /**
-   * Normally decided by the time of the log, which is the same on all nodes and never goes back. The host's clock only
-   * matters while nothing is written, when the log's time stands still.
+   * Whether a token has expired. This is normally decided by the time of the log, which is the same
+   * on all nodes and never goes back. The host's clock only matters while nothing is written, when
+   * the log's time stands still.
    */
   hasExpired({ expiresAt }: Pick<Token, 'expiresAt'>): boolean {
     const { timeMs, wallMs } = this.source
@@ -173,12 +184,18 @@ export class Acl {
   }
 }
 
-/** With `ifIndex`, it fails if tokens have ever been switched on. */
+/**
+ * Returns the operation that switches tokens on or off. With `ifIndex`, it fails if tokens have
+ * ever been switched on.
+ */
 export function switchWrite(enabled: boolean, condition: { readonly ifIndex?: 0 } = {}): Operation {
   return SWITCH.set('', { version: 1, enabled }, condition)
 }
 
-/** What this version does not understand grants nothing: such a token is unknown, and such a switch is on. */
+/**
+ * Parses the records. What this version does not understand grants nothing: an unreadable token is
+ * unknown, and an unreadable switch counts as on.
+ */
 function stateOf(
   toggle: Stored<StoredSwitch> | null,
   records: readonly Stored<StoredToken>[],
@@ -216,11 +233,11 @@ function rightsOfToken({ role, accessor, name, rules, allow = [] }: Token): Righ
 const RESET_FILE = 'acl-bootstrap-reset'
 
 export interface AclSourceOptions {
-  /** must answer synchronously */
+  /** The state machine, which must answer queries synchronously. */
   readonly stateMachine: RecordReader
   readonly feed: ChangeFeed
   readonly wallMs: () => number
-  /** data directory of this node; null if it has none */
+  /** This node's data directory, or null if it has none. */
   readonly directory: string | null
 }
 

@@ -5,7 +5,7 @@ import type { Json } from '../../lib/json-type.ts'
 import { ROLES, tokenFields } from './token.ts'
 
 const TTL_MS_MIN = 1_000
-/** Ten years. */
+/** The longest lifetime is ten years. */
 const TTL_MS_MAX = 3650 * 24 * 3_600_000
 
 export const ttl = z.string().refine(text => {

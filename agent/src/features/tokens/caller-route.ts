@@ -1,4 +1,7 @@
-/** `/v1/caller`: what the sender of the request may do. The page and previews ask, so that they offer nothing that would be refused. */
+/**
+ * `/v1/caller` says what the sender of the request may do. The page and previews ask, so that they
+ * offer nothing that would be refused.
+ */
 import { checkOperator, isTreatedAsOperator } from '../../http/access.ts'
 import { THROUGH_GATEWAY } from '../../http/operation.ts'
 import { callerOf } from '../../http/permissions.ts'
@@ -45,7 +48,10 @@ function describeCaller(acl: Acl, request: Request): CallerJson | Refusal {
   }
 }
 
-/** The leader refuses what such a member, or any edge, forwards without a token. */
+/**
+ * Whether the leader refuses what this node forwards without a token. That holds for any edge, and
+ * for a read replica once this legacy permission is closed.
+ */
 function isClosedReplica({ node, ledger }: Request['api'], opening: OpeningName): boolean {
   const { id, members, edge } = node.status()
   const isReplica = members.some(member => member.id === id && member.role === 'edge')
@@ -55,7 +61,8 @@ function isClosedReplica({ node, ledger }: Request['api'], opening: OpeningName)
 function reservedFor(acl: Acl, { api, incoming, head, target }: Request): string | null {
   const bytes = api.reservedPrefix
   if (bytes === null) return null
-  // As on the routes of keys, which ignore most tokens while tokens are off.
+  // The caller is identified as on the routes of keys, which ignore most tokens while tokens are
+  // off.
   const caller = callerOf(acl, head, { ...target, route: { operatorsOnly: false } })
   const refusal = checkReservedKeys(api, { incoming, caller, head }, [{ kind: 'prefix', bytes }])
   return refusal && Buffer.from(bytes).toString()

@@ -27,7 +27,7 @@ interface TokenOptions {
   readonly name?: string
   readonly role?: string
   readonly rule?: readonly Rule[]
-  /** false: `--no-allow` */
+  /** The scopes, or false for `--no-allow`. */
   readonly allow?: readonly string[] | false
   readonly ttl?: string
 }
@@ -42,7 +42,9 @@ A token has a secret, which is sent with requests, and an accessor, which is the
 that "list" shows and the other commands take. Requests without a token have the
 rights of the token "anonymous", at first none.`
 
-/** `acl bootstrap`, `status`, `enable`, `disable`, `add`, `list`, `show`, `set`, `remove` */
+/**
+ * Adds `acl bootstrap`, `status`, `enable`, `disable`, `add`, `list`, `show`, `set` and `remove`.
+ */
 export function addAclCommands(program: Command): void {
   const acl = program
     .command('acl')
@@ -127,7 +129,7 @@ function addTokenOptions(command: Command, action: 'create' | 'update'): Command
     )
 }
 
-/** The prefix may be empty, and may contain equals signs. */
+/** Parses `PREFIX=ACCESS`. The prefix may be empty, and may contain equals signs. */
 function parseRule(text: string, earlier: readonly Rule[] = []): readonly Rule[] {
   const [, prefix, word] = /^(.*)=(\w+)$/s.exec(text) ?? []
   const access = ACCESS.find(each => each === word)
@@ -173,7 +175,7 @@ async function setEnabled(context: Context, enabled: boolean): Promise<void> {
 
 async function create(context: Context, options: TokenOptions): Promise<void> {
   const request = { ...jsonRequest('POST', TOKENS, tokenBody(options)), repeatable: false }
-  // Only an admin may list the tokens, as only an admin may create one.
+  // A preview checks the caller's right by listing the tokens: only an admin may do either.
   if (context.preview) await fetchTokens(context)
   const token = context.preview
     ? tokenAfter(context, emptyToken(''), options)
@@ -254,7 +256,10 @@ function emptyToken(accessor: string): Token {
   return { accessor, name: '', role: 'client', rules: [], expires: null, expired: false }
 }
 
-/** For a preview: the token as the leader would store it. @throws CommandError if it would refuse the options */
+/**
+ * Returns the token as the leader would store it, for a preview. @throws CommandError if it would
+ * refuse the options
+ */
 function tokenAfter(context: Context, before: Token, options: TokenOptions): Token {
   const { name = before.name, role = before.role, rule: rules = before.rules, ttl } = options
   const allow = scopesAfter(context, before, options)

@@ -24,8 +24,9 @@ export const TOKENS = {
 } satisfies Feature<Acl, readonly RuleKind[]>
 
 /**
- * Requests cannot wait for tokens, so these are read past the node. A read that fails is repeated through the node, which
- * stops on damage and is repaired at its next start. It would otherwise refuse every request for good.
+ * Reads directly from the state machine, because requests cannot wait for their tokens. A read that
+ * fails is repeated through the node, which stops on damage and is repaired at its next start. It
+ * would otherwise refuse every request for good.
  */
 function reportingDamage(machine: RecordReader, node: Pick<Agent['node'], 'query'>): RecordReader {
   return {

@@ -1,4 +1,4 @@
-/** Tokens in the history: what they allow, and neither their secret nor its hash. */
+/** Records tokens in the history: what they allow, but neither their secret nor its hash. */
 
 import { recordChange } from '../../changes/history/record.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'

@@ -1,6 +1,7 @@
 /**
- * What operators ask about tokens. Only the leader changes them: its state machine has every acknowledged change, so checks
- * such as "the last administrator stays" cannot work on old data.
+ * Carries out operators' requests about tokens. Only the leader changes tokens: its state machine
+ * has every acknowledged change, so checks such as "the last administrator stays" cannot work on
+ * old data.
  */
 
 import { type Refusal, refuse } from '../../http/reply.ts'
@@ -20,9 +21,12 @@ import {
   type TokenFields,
 } from './token.ts'
 
-/** Limited because each node reads all tokens again whenever one of them changes. */
+/**
+ * The number of tokens is limited, because each node reads all tokens again whenever one of them
+ * changes.
+ */
 const TOKENS_MAX = 1_000
-/** Size of one token as it is stored. */
+/** The maximum size of one stored token. */
 const TOKEN_BYTES_MAX = 12 * 1024
 
 const NO_TOKEN = refuse(404, 'NOT_FOUND', 'no token has this accessor; see "raft-nginx acl list"')
@@ -145,7 +149,10 @@ const NEW_ANONYMOUS: StoredToken = {
   expiresAt: null,
 }
 
-/** The fields that the body has: an undefined one must not replace a stored one. */
+/**
+ * Returns only the fields that the body has, because an undefined field must not replace a stored
+ * one.
+ */
 function givenFields({ name, role, rules, allow }: TokenChange): Partial<TokenFields> {
   return {
     ...(name !== undefined && { name }),
@@ -169,7 +176,10 @@ export function tokenOf(acl: Acl, accessor: string): TokenJson | Refusal {
   return token === null ? NO_TOKEN : tokenJson(acl, token)
 }
 
-/** Only the reply to the request that has created a token contains its secret. */
+/**
+ * Returns a token with its secret. Only the reply to the request that creates a token contains
+ * that.
+ */
 function withSecret(
   acl: Acl,
   { accessor, secret }: Pick<CreatedToken, 'accessor' | 'secret'>,
@@ -178,7 +188,9 @@ function withSecret(
   return token === null ? NO_TOKEN : { ...tokenJson(acl, token), secret }
 }
 
-/** The time at which a token with this `ttl` expires, Unix ms. Null: it never does. */
+/**
+ * Returns the time at which a token with this `ttl` expires in Unix ms, or null if it never does.
+ */
 function expiryOf({ nowMs }: Pick<Acl, 'nowMs'>, text: string | undefined): number | null {
   const ms = text === undefined ? null : parseDuration(text)
   return ms === null ? null : Math.round(nowMs + ms)
@@ -222,7 +234,10 @@ interface GeneratedToken {
   readonly write: Write
 }
 
-/** A token with a new secret. Only its hash is stored, so the response to this request is the only copy of the secret. */
+/**
+ * Generates a token with a new secret. Only its hash is stored, so the response to this request is
+ * the only copy of the secret.
+ */
 function generateToken(acl: Acl, fields: Omit<StoredToken, 'version' | 'hash'>): GeneratedToken {
   const accessor = newAccessor()
   const secret = newSecret(fields.allow?.length ? SCOPED_MARK : '')
@@ -235,7 +250,7 @@ function generateToken(acl: Acl, fields: Omit<StoredToken, 'version' | 'hash'>):
 interface TokenWrite {
   readonly accessor: string
   readonly token: Omit<StoredToken, 'version'>
-  /** modify index that the stored token must have; 0: it must not exist */
+  /** The modify index that the stored token must have. With 0, the token must not exist. */
   readonly index: number
 }
 

@@ -1,6 +1,6 @@
 /**
- * `/v1/cluster/acl`: switches tokens on and off, and manages them. `checkPermission` has already decided whether the
- * caller may do so.
+ * `/v1/cluster/acl` switches tokens on and off, and manages them. `checkPermission` has already
+ * decided whether the caller may do so.
  */
 
 import { z } from 'zod'
@@ -59,7 +59,7 @@ const ACCESSOR = inPath(
   'The public ID of a token. `anonymous` stands for requests without a token.',
 )
 
-/** Errors of all these endpoints. */
+/** The errors that all these routes share. */
 const REFUSED: Responses = {
   401: { description: 'Tokens are on, and the request has none, or an invalid one.' },
   403: {
@@ -80,7 +80,7 @@ const LAST = {
 
 const OLDER_MEMBERS = refuse(409, 'CONFLICT', TOO_OLD_FOR.scopes)
 
-/** The body, with its scopes in their one spelling. */
+/** Returns the body with its scopes normalized. */
 async function withScopes<Body extends { readonly allow?: string[] | undefined }>(
   { ruleKinds }: Acl,
   { api, body }: Request<Body>,
@@ -264,7 +264,8 @@ export const TOKEN_ROUTES: readonly RouteOf<Acl>[] = [
     ],
     handle(acl, request) {
       const { caller, target } = request
-      // Any token lets a request from another host come this far.
+      // A token that was sent must be an admin's, because any token lets a request from another
+      // host come this far.
       const hasToken = accessorOf({ caller }) !== null
       return bootstrap(
         acl,

@@ -6,12 +6,15 @@ import { ANONYMOUS } from './token.ts'
 
 const HOST = /^(?:\*|(?:\*\.)?[\w-]+(?:\.[\w-]+)*)$/
 
-/** Each once, in the spelling of the ids that it covers. @throws Error */
+/**
+ * Returns the scopes without duplicates, normalized like the ids that they cover.
+ * @throws Error
+ */
 export function parseScopes(kinds: readonly RuleKind[], texts: readonly string[]): string[] {
   return [...new Set(texts.map(text => parseScope(kinds, text)))]
 }
 
-/** Why this token cannot have its scopes; null if it can. */
+/** Returns why this token cannot have its scopes, or null if it can. */
 export function scopesFault(token: {
   readonly accessor?: string
   readonly role: string

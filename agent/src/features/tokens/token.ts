@@ -6,7 +6,7 @@ export const ACCESS = ['deny', 'read', 'write'] as const
 export type Access = (typeof ACCESS)[number]
 
 export interface Rule {
-  /** prefix of the keys, as UTF-8 text; the empty prefix matches all keys */
+  /** The prefix of the keys, as UTF-8 text. The empty prefix matches all keys. */
   readonly prefix: string
   readonly access: Access
 }
@@ -23,7 +23,7 @@ interface CompiledRule {
  * Example: `app/=write app/secret/=deny` allows writing `app/a`, but not reading `app/secret/b` or `other`.
  */
 export class Rules {
-  /** longest prefix first; each prefix occurs once */
+  /** The rules, longest prefix first. Each prefix occurs once. */
   readonly #rules: readonly CompiledRule[]
 
   constructor(rules: readonly Rule[]) {
@@ -39,7 +39,7 @@ export class Rules {
     this.#rules = compiled.sort((a, b) => b.prefix.length - a.prefix.length)
   }
 
-  /** Longest prefix first; each prefix occurs once. */
+  /** The rules, longest prefix first. Each prefix occurs once. */
   get list(): readonly Rule[] {
     return this.#rules.map(({ prefix, access }) => ({ prefix: prefix.toString(), access }))
   }
@@ -95,11 +95,17 @@ function startsWith(key: Uint8Array, prefix: Uint8Array): boolean {
   return true
 }
 
-/** `client`: only what its rules and scopes allow. `monitor`: also metrics and members. `admin`: everything. */
+/**
+ * A `client` may do only what its rules and scopes allow. A `monitor` may also read metrics and
+ * members. An `admin` may do everything.
+ */
 export const ROLES = ['client', 'monitor', 'admin'] as const
 export type Role = (typeof ROLES)[number]
 
-/** Accessor of the token whose rules apply to requests without a token. It has no secret, and always the role `client`. */
+/**
+ * The accessor of the token whose rules apply to requests without a token. It has no secret, and
+ * always the role `client`.
+ */
 export const ANONYMOUS = 'anonymous'
 
 const RULES_MAX = 64
@@ -135,13 +141,13 @@ export const tokenFields = z.strictObject({
 })
 export type TokenFields = z.infer<typeof tokenFields>
 
-/** Format in which tokens are stored. */
+/** The format in which tokens are stored. */
 export const storedToken = tokenFields.extend({
-  /** 2: it has scopes. To release 1.1.0 such a token is unknown. */
+  /** A token with scopes has version 2, so that release 1.1.0 treats it as unknown. */
   version: z.literal([1, 2]),
-  /** SHA-256 of the secret in hexadecimal; empty for `anonymous`, which has no secret */
+  /** The SHA-256 of the secret in hexadecimal. It is empty for `anonymous`, which has no secret. */
   hash: z.string(),
-  /** Unix ms; null: never */
+  /** The expiry time in Unix ms, or null for never. */
   expiresAt: z.number().nullable(),
 })
 export type StoredToken = z.infer<typeof storedToken>
@@ -165,7 +171,9 @@ export function newAccessor(): string {
   return randomUUID()
 }
 
-/** The hash by which a secret is stored and found. Null if the text cannot be a secret. */
+/**
+ * Returns the hash by which a secret is stored and found, or null if the text cannot be a secret.
+ */
 export function hashSecret(secret: string): string | null {
   return SECRET_PATTERN.test(secret) ? hash('sha256', secret, 'hex') : null
 }
