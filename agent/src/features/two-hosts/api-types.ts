@@ -5,7 +5,7 @@ import { NODE_ID } from '../../raft/types.ts'
 
 export const TAKEOVER_PATH = '/v1/cluster/takeover'
 export const STANDING_PATH = '/v1/cluster/standing'
-/** The ledger keeps so many of the latest takeovers. */
+/** The ledger keeps this many of the latest takeovers. */
 export const TAKEOVERS_MAX = 8
 
 const name = z.string().regex(NODE_ID)

@@ -34,7 +34,7 @@ export function dataOf(incarnation: string): string {
   return hash('sha256', `data ${incarnation}`, 'base64url').slice(0, 22)
 }
 
-/** The oldest first. */
+/** Returns the recorded takeovers, oldest first. */
 export function recordsIn(lines: Lines): readonly TakeoverRecord[] {
   return JSON.parse(lines.get(LINE) ?? '[]') as TakeoverRecord[]
 }
@@ -55,7 +55,7 @@ export function declare({ peers, clusterName, nodeId }: Config, facts: Facts): D
   return { ...facts, key: keyText(createPublicKey(own.key)), proof }
 }
 
-/** @param keys fingerprints */
+/** @param keys the fingerprints of the accepted keys */
 export function isSignedBy(declaration: Declaration, keys: readonly string[]): boolean {
   const { key, proof } = declaration
   const isValid = parsedOrNull(
@@ -70,7 +70,10 @@ function signedPart({ by, at, index, term, lost }: Facts): Buffer {
   return Buffer.from(JSON.stringify(['takeover', by, at, index, term, lost]))
 }
 
-/** A CA of the operator's own may have certified an Ed25519 key, which has its digest built in. */
+/**
+ * Returns the digest to sign with, or null for an Ed25519 key, which has its digest built in. An
+ * operator's own CA may have certified such a key.
+ */
 function digestFor(key: Parameters<typeof createPublicKey>[0]): string | null {
   return createPublicKey(key).asymmetricKeyType?.startsWith('ed') ? null : 'sha256'
 }

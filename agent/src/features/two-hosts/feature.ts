@@ -1,15 +1,21 @@
 /**
- * For clusters with only two gateways.
+ * Supports clusters with only two gateways.
  *
- * - A third voter needs no nginx: `without-nginx.ts`, and `host/without-nginx.ts` for its installation.
+ * - A third voter needs no nginx: `without-nginx.ts`, and `host/without-nginx.ts` for its
+ *   installation.
  * - Without one, the survivor can go on alone:
  *
- *       raft-nginx takeover ─► survivor.ts ─► plan.ts: do the other voters answer? which members may stay?
- *                                          ─► node/takeover.ts ─► raft/takeover.ts: one log entry removes the others,
- *                                                                 and puts a declaration into the ledger
- *       the other host returns ─► lookout.ts, on both ─► a problem in `status`, which names `raft-nginx rejoin`
+ *       raft-nginx takeover ─► survivor.ts ─► plan.ts: do the other voters answer? which members
+ * may stay?
+ *                                          ─► node/takeover.ts ─► raft/takeover.ts: one log entry
+ * removes the others,
+ *                                                                 and puts a declaration into the
+ * ledger
+ *       the other host returns ─► lookout.ts, on both ─► a problem in `status`, which names
+ * `raft-nginx rejoin`
  *
- * What must never happen: two clusters take writes and nobody is told, or a member applies entries of both.
+ * What must never happen: two clusters take writes and nobody is told, or a member applies entries
+ * of both.
  */
 import { query } from '../../http/operation.ts'
 import { refuse } from '../../http/reply.ts'

@@ -22,7 +22,10 @@ import { dataOf, isAheadOf, isSignedBy, type LostVoter, recordsIn } from './decl
 import type { Answer, AskStanding } from './standing.ts'
 import { returned, secondCluster, superseded } from './words.ts'
 
-/** In the data directory of a superseded node: the declaration that it has believed. */
+/**
+ * The file in the data directory in which a superseded node keeps the declaration that it has
+ * accepted.
+ */
 const SUPERSEDED_FILE = 'superseded.json'
 const ASK_MS = 3_000
 
@@ -35,7 +38,7 @@ export interface LookoutOptions {
   readonly ask: AskStanding
 }
 
-/** With the takeover that removed it. */
+/** A lost voter, with the takeover that removed it. */
 interface RemovedVoter extends LostVoter {
   readonly declaration: Declaration
 }
@@ -44,7 +47,7 @@ export class Lookout {
   readonly #options: LookoutOptions
   readonly #file: string | null
   #declaration: Declaration | null = null
-  /** about the removed voters that answer */
+  /** The problems with removed voters that respond. */
   #findings: readonly TakeoverProblem[] = []
   #askAt = Number.NEGATIVE_INFINITY
 
@@ -58,7 +61,7 @@ export class Lookout {
     return this.#declaration?.by ?? null
   }
 
-  /** A damaged file is ignored: the node asks again. */
+  /** Reads the stored declaration, if any. A damaged file is ignored, since the node asks again. */
   async start(): Promise<void> {
     const stored = this.#file && (await readJsonFile(systemDisk, this.#file, declaration))
     if (stored && stored !== 'unreadable') this.#fence(stored)
@@ -79,7 +82,7 @@ export class Lookout {
     return superseded(config.nodeId, this.#declaration, home, isAhead)
   }
 
-  /** Call it regularly. Never rejects. */
+  /** Asks the missing and removed voters when that is due. Call it regularly. It never rejects. */
   async tick(): Promise<void> {
     const { agent, ask } = this.#options
     if (this.#declaration !== null || agent.clock.now() < this.#askAt) return
@@ -115,7 +118,7 @@ export class Lookout {
     )
   }
 
-  /** Before this node takes over itself. */
+  /** Forgets that this node was superseded. Call it before the node takes over itself. */
   async forget(): Promise<void> {
     if (this.#declaration === null) return
     if (this.#file !== null) {
@@ -144,7 +147,10 @@ export class Lookout {
     return keys.length > 0 ? isSignedBy(claim, keys) : isFromPeer && standing?.node === claim.by
   }
 
-  /** A read replica is asked only if it refuses this node: it may follow a survivor that this node cannot reach. */
+  /**
+   * Returns the members to ask. A read replica is asked only if it refuses this node: it may follow
+   * a survivor that this node cannot reach.
+   */
   #missingMembers(): MemberStatus[] {
     const { members, links } = this.#options.agent.node.status()
     return members.filter(({ id, role }) => {

@@ -1,4 +1,7 @@
-/** What `rejoin` does to the files of a removed node: it gets a new key, and begins without data. */
+/**
+ * Prepares the files of a removed node for `rejoin`: the node gets a new key, and begins without
+ * data.
+ */
 import { existsSync, readFileSync, statSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
@@ -22,7 +25,7 @@ import { STANDING_PATH, standing } from './api-types.ts'
 import { dataOf } from './declarations.ts'
 
 export interface Admission {
-  /** steps before the data are set aside, and after that */
+  /** The steps to run before the data is set aside. `after` has the steps that follow. */
   readonly before: readonly Step[]
   readonly after: readonly Step[]
   readonly notes: readonly string[]
@@ -64,7 +67,10 @@ async function byToken(context: Context, config: Config, member: string): Promis
   return { before: [enrol], after: [install], notes: [] }
 }
 
-/** Without join tokens, only a declaration shows that the data may go. */
+/**
+ * Plans a rejoin in a cluster without join tokens. There, only a takeover declaration shows that
+ * the data may go.
+ */
 async function byOperator(config: Config, via: string): Promise<Admission> {
   const question = { path: STANDING_PATH, timeoutMs: 5_000, parse: standing.parse }
   const found = await askAgent(sendToOperatorPort, { address: via }, question).catch(error => {
@@ -94,12 +100,15 @@ function incarnationIn({ raftDir }: Config): string | null {
   return parsedOrNull(() => (JSON.parse(text) as Identity).incarnation) ?? ''
 }
 
-/** Whether an earlier attempt has done that, and no agent has started since. */
+/** Whether an earlier attempt has set the data aside, and no agent has started since. */
 export function isSetAside(config: Config): boolean {
   return incarnationIn(config) === null && existsSync(join(config.raftDir, REJOIN_FILE))
 }
 
-/** As after the loss of its log, the node then joins `via` whatever its configuration says. */
+/**
+ * Moves the data aside. As after the loss of its log, the node then joins `via` whatever its
+ * configuration says.
+ */
 export async function setDataAside(config: Config, via: string): Promise<void> {
   const { setEverythingAside, repairPathsOf } = await import('../../repair/repair.ts')
   const rejoin = {
@@ -133,7 +142,10 @@ async function replaceCredentials(
   })
 }
 
-/** New files then belong to the agent's user, and root follows no link that this user has made. */
+/**
+ * Runs `work` as the owner of the directory. New files then belong to the agent's user, and root
+ * follows no link that this user has made.
+ */
 async function asOwnerOf(directory: string, work: () => Promise<unknown>): Promise<void> {
   const { uid, gid } = statSync(directory)
   const switches = process.geteuid?.() === 0 && uid !== 0

@@ -1,11 +1,11 @@
-/** Whether a node may take over, and whom it removes. */
+/** Decides whether a node may take over, and which members it removes. */
 import type { Remains } from '../../node/takeover.ts'
 import { type Configuration, isVoter, type Member, voterSetsOf } from '../../raft/configuration.ts'
 import { LEDGER_LEVEL } from '../../raft/ledger.ts'
 import { asLogIndex, asTerm, type NodeId } from '../../raft/types.ts'
 import type { Answer } from './standing.ts'
 
-/** Nothing was changed. The message is for the operator. */
+/** A takeover was refused, and nothing was changed. The message is for the operator. */
 export class TakeoverRefused extends Error {
   override readonly name = 'TakeoverRefused'
 }
@@ -13,7 +13,7 @@ export class TakeoverRefused extends Error {
 export interface Situation {
   readonly self: NodeId
   readonly remains: Remains
-  /** of the other members that answer */
+  /** The responses of the other members that have responded. */
   readonly answers: ReadonlyMap<NodeId, Answer>
   /** Another voter has taken over before, and the operator goes on nevertheless. */
   readonly isForced: boolean
@@ -79,7 +79,10 @@ export function planRemovals({ self, remains, answers, isForced }: Situation): R
   }
 }
 
-/** The majority of two voters is both, so neither can commit what the other lacks. */
+/**
+ * Whether nothing can be committed without this voter. The majority of two voters is both, so
+ * neither can commit what the other lacks.
+ */
 function isInEveryQuorum(configuration: Configuration, id: NodeId): boolean {
   return voterSetsOf(configuration).some(voters => voters.length <= 2 && voters.includes(id))
 }

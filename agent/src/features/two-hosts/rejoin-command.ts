@@ -1,4 +1,7 @@
-/** The command `rejoin`. After an interruption at any step, the same command completes it. */
+/**
+ * Implements the command `rejoin`. After an interruption at any step, the same command completes
+ * it.
+ */
 import { existsSync } from 'node:fs'
 import { failure } from '../../cli/command-error.ts'
 import type { Context } from '../../cli/context.ts'
@@ -97,7 +100,7 @@ function stopStep(): Step {
   }
 }
 
-/** They have read the old key, or the old data. */
+/** Restarts the other services, which have read the old key or the old data. */
 function restartStep(): Step {
   const args = ['restart', ...UNITS.filter(unit => unit !== UNIT && isActive(unit))]
   return actStep(

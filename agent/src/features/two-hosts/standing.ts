@@ -1,4 +1,7 @@
-/** Asks a host how it stands, whether or not the two still accept each other as members. */
+/**
+ * Asks a host whether it has a leader and which takeovers it knows, even if the two hosts no longer
+ * accept each other as members.
+ */
 import { sendAsNode } from '../../cli/local-agent.ts'
 import type { Config } from '../../config/config.ts'
 import { type SendToAgent, sendToOperatorPort } from '../../platform/agent-client.ts'
@@ -9,19 +12,20 @@ import { STANDING_PATH, type Standing, standing } from './api-types.ts'
 const QUESTION = { path: STANDING_PATH, timeoutMs: 1_500, parse: standing.parse }
 
 export interface Answer {
-  /** null: an agent answers, but not this question, because it is too old */
+  /** This is null if an agent responds but is too old for this question. */
   readonly standing: Standing | null
-  /** It came by the way that agents use among themselves. */
+  /** Whether the response came over the channel that agents use among themselves. */
   readonly isFromPeer: boolean
 }
 
-/** Null: the host does not answer. */
+/** Asks a host for its standing. The result is null if the host does not respond. */
 export type AskStanding = (
   host: Pick<Member, 'id' | 'address' | 'raftBind'>,
 ) => Promise<Answer | null>
 
 /**
- * The agent's own connections refuse a revoked key, so this makes others. After `rotate ca` only plain HTTP is left.
+ * Returns an asker that opens its own connections, because the agent's connections refuse a revoked
+ * key. After `rotate ca` only plain HTTP is left.
  */
 export function standingAsker(config: Config): AskStanding {
   return async ({ id, address, raftBind }) => {

@@ -23,7 +23,7 @@ export interface SurvivorOptions {
   readonly ask: AskStanding
 }
 
-/** All methods reject with `TakeoverRefused`. */
+/** Previews and performs a takeover. All methods reject with `TakeoverRefused`. */
 export class Survivor {
   readonly #options: SurvivorOptions
 
@@ -95,7 +95,10 @@ export class Survivor {
     return { plan: this.#describe(work), work }
   }
 
-  /** Refuses while there is a leader, unless that is the result of the same command. */
+  /**
+   * Whether this node has already taken over, as when the command is repeated. It refuses if the
+   * cluster has a leader for another reason.
+   */
   async #hasTakenOver(): Promise<boolean> {
     const { config, node, ledger, clock } = this.#options.agent
     const { id, quarantine, needsSnapshot, members } = node.status()
@@ -148,6 +151,6 @@ export class Survivor {
 
 interface Planned {
   readonly plan: TakeoverPlan
-  /** null: nothing is to be done */
+  /** The removals to make, or null if nothing is to be done. */
   readonly work: (Removals & { readonly remains: Remains }) | null
 }

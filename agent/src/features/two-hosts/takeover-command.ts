@@ -1,4 +1,4 @@
-/** The command `takeover`. */
+/** Implements the command `takeover`. */
 import { askTerminal, type YesOption } from '../../cli/ask.ts'
 import { countOf, did, reportChange } from '../../cli/changes.ts'
 import { jsonRequest, parseBody } from '../../cli/client.ts'
@@ -11,7 +11,9 @@ interface Options extends YesOption {
   readonly force?: boolean
 }
 
-/** The agent waits for silent members, and then for its own election. */
+/**
+ * The timeout is long, because the agent waits for silent members and then for its own election.
+ */
 const ANSWER_MS_MIN = 20_000
 
 export async function takeover(context: Context, options: Options): Promise<void> {

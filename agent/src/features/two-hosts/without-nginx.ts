@@ -21,7 +21,7 @@ export class GatewayMarks {
     })
   }
 
-  /** Call it regularly. */
+  /** Updates this node's line if it differs from its setting. Call it regularly. */
   tick(): void {
     const { config, node, ledger, peers } = this.#agent
     const { id, leader, members } = node.status()
@@ -33,7 +33,10 @@ export class GatewayMarks {
     else peers.notify(leader, Uint8Array.of(NOTICE.withoutNginx, Number(isWithout)))
   }
 
-  /** Also deletes the lines of former members. After a failure the member asks again. */
+  /**
+   * Writes a member's line on the leader, and deletes the lines of former members. After a failure
+   * the member asks again.
+   */
   #mark(id: NodeId, isWithout: boolean): void {
     const { node, ledger, machine } = this.#agent
     if (node.status().role !== 'leader') return
@@ -65,7 +68,7 @@ const gatewayStatus = z.object({
 export class HandBack {
   readonly #agent: Pick<Agent, 'node' | 'peers' | 'clock' | 'logger'>
   #waitMs = FIRST_WAIT_MS
-  /** null: this node does not lead */
+  /** The time of the next transfer, or null while this node does not lead. */
   #dueAt: number | null = null
   #transferredAt = Number.NEGATIVE_INFINITY
   #transfers = 0
@@ -74,7 +77,7 @@ export class HandBack {
     this.#agent = agent
   }
 
-  /** Call it regularly. Never rejects. */
+  /** Transfers the leadership when that is due. Call it regularly. It never rejects. */
   async tick(): Promise<void> {
     const { node, clock, logger } = this.#agent
     if (node.status().role !== 'leader') {
@@ -85,7 +88,8 @@ export class HandBack {
     if (clock.now() < this.#dueAt) return
     this.#dueAt = Number.POSITIVE_INFINITY
     const fit = await this.#fitGateways()
-    // In turns: the last one may have given it back, for example because its disk is full.
+    // The gateways take turns, because the last one may have given the leadership back, for example
+    // since its disk is full.
     const next = fit[this.#transfers % fit.length]
     if (next === undefined) {
       this.#dueAt = clock.now() + FIRST_WAIT_MS
@@ -104,7 +108,7 @@ export class HandBack {
     return this.#waitMs
   }
 
-  /** Those that are ready, and reach every voter that this node reaches. */
+  /** Returns the gateways that are ready and reach every voter that this node reaches. */
   async #fitGateways(): Promise<NodeId[]> {
     const { node, peers } = this.#agent
     const { members, links } = node.status()

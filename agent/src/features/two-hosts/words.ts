@@ -1,4 +1,4 @@
-/** What operators are told about the hosts that a takeover has left behind. */
+/** Builds the messages about the hosts that a takeover has left behind. */
 import type { Declaration, TakeoverProblem } from './api-types.ts'
 
 /** A voter of the cluster that goes on. */
@@ -15,7 +15,7 @@ export function wayBack(host: string, { node, address, takesTokens }: Home): str
     : `run "sudo raft-nginx rejoin ${address}" on ${host}, then on ${node} "raft-nginx members add ${host} RAFT_BIND"`
 }
 
-/** For a removed host that has committed entries which the cluster lacks. */
+/** Adds a warning for a removed host that has committed entries which the cluster lacks. */
 function withLoss(problem: TakeoverProblem, host: string, { node }: Home): TakeoverProblem {
   return {
     name: problem.name,
