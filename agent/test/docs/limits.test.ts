@@ -374,7 +374,7 @@ const APPLIED: Readonly<Record<string, string>> = {
 
 /** nginx cuts the time, which has 14 characters, and the path as one text. */
 const loggedPathBytes =
-  numberAfter('"~\\^2000:.*?\\{0,', read('../../../nginx/snippets/raft-nginx/traffic-http.conf')) -
+  numberAfter('rn_tp .*?\\{0,', read('../../../nginx/snippets/raft-nginx/traffic-http.conf')) -
   constantIn(TRAFFIC_CODE, 'TIME_CHARS')
 
 const HISTORY: Readonly<Record<string, string>> = {
