@@ -5,7 +5,7 @@
 
 import { realpathSync } from 'node:fs'
 import { isWithin } from '../config/installation-paths.ts'
-import { RAISED_LIMITS } from '../model/gateways/capacity.ts'
+import { RAISED_LIMITS } from '../nginx/config/raised-limits.ts'
 import { childrenOf, type Directive, named, parseDirectives } from '../nginx/config/syntax.ts'
 import { openFilesMaxOf, RAISED_COMMENT } from '../nginx/host-capacity.ts'
 import { bytesAsText, fileStep } from './file-steps.ts'

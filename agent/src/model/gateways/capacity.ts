@@ -9,7 +9,9 @@
  *
  * What must never happen: on a host with raised limits, two sites leave the others or the store without connections.
  */
+
 import { thousands } from '../../lib/thousands.ts'
+import { RAISED_LIMITS } from '../../nginx/config/raised-limits.ts'
 import { DEFAULT_SHARES } from '../sites/options/shares.ts'
 import type { Site } from '../sites/site.ts'
 
@@ -36,8 +38,6 @@ export interface SiteBudget extends HostCapacity {
   readonly connectionShare: number
 }
 
-/** What `init` and `join` write into nginx.conf. A request may also have temporary files open. */
-export const RAISED_LIMITS = { connections: 16_384, openFiles: 32_768 } as const
 /** The largest number that `limit_conn` takes. */
 export const LIMIT_MAX = 65_535
 

@@ -14,8 +14,8 @@
 
 import { isIPv6 } from 'node:net'
 import { dirname, join } from 'node:path'
-import { RAISED_LIMITS } from '../../model/gateways/capacity.ts'
 import { forwarderSocketPath, notedFilePath, relaySocketPath, signsPath } from '../../os/sockets.ts'
+import { RAISED_LIMITS } from '../config/raised-limits.ts'
 import { openFilesMaxOf } from '../host-capacity.ts'
 import {
   type GatewayMember,

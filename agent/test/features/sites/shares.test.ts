@@ -7,12 +7,9 @@ import { CacheDirectories } from '../../../src/compiler/process/cache-directorie
 import { CapacityKeeper, spaceAfter } from '../../../src/compiler/process/capacity-keeper.ts'
 import type { Survey } from '../../../src/compiler/process/configuration.ts'
 import type { Generation } from '../../../src/compiler/process/generations.ts'
-import {
-  capacityWarnings,
-  type HostCapacity,
-  RAISED_LIMITS,
-} from '../../../src/model/gateways/capacity.ts'
+import { capacityWarnings, type HostCapacity } from '../../../src/model/gateways/capacity.ts'
 import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
+import { RAISED_LIMITS } from '../../../src/nginx/config/raised-limits.ts'
 import { renderFixture } from '../compiler/render-fixture.ts'
 
 t.setTimeout(180_000)

@@ -9,7 +9,13 @@ import { countsOf, START, tallyOf } from './fixtures.ts'
 import { line, talliesOf } from './lines.ts'
 
 t.test('a line of the sample counts like 20 lines', async t => {
-  const fields = { pool: 'web', hits: 'pool', server: 'a:80', upstreamStatus: '200', header: '0.003' }
+  const fields = {
+    pool: 'web',
+    hits: 'pool',
+    server: 'a:80',
+    upstreamStatus: '200',
+    header: '0.003',
+  }
   const sampled = line({ ...fields, status: '200x20' })
   const countsIn = (lines: string[]) =>
     talliesOf([...lines, line({ ...fields, status: '502', upstreamStatus: '502' })]).map(

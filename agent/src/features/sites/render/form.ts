@@ -5,14 +5,16 @@
 import type { Route, Routes } from '../../../model/pools/route.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import type { Site } from '../../../model/sites/site.ts'
-import type { SiteContext } from './context.ts'
 import { moduleOf } from './protocols.ts'
 
 export type SiteForm =
   | { readonly isPlain: true; readonly routes: readonly Route[] }
   | { readonly isPlain: false; readonly reason: string }
 
-type Facts = Pick<SiteContext, 'hasSiteSnippets' | 'inherited'> & {
+interface Facts {
+  readonly hasSiteSnippets: boolean
+  /** The directives in the operator's `http {}`, by name. */
+  readonly inherited: ReadonlyMap<string, readonly string[]>
   readonly site: Site
   readonly routes: Routes
 }

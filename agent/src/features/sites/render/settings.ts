@@ -64,7 +64,10 @@ export class Settings {
       ...(hasPassed ? [] : signInErrorPage(location)),
       ...locationErrorPages(location, this.#scope),
       ...(this.#scope.defaults?.share(differing) ?? differing),
-      ...when(opensFiles(location) && this.#scope.form.isPlain, directive('open_file_cache', 'off')),
+      ...when(
+        opensFiles(location) && this.#scope.form.isPlain,
+        directive('open_file_cache', 'off'),
+      ),
       ...queryLogging(location, this.#scope),
       ...connectionLimits(location, this.#scope),
     ]

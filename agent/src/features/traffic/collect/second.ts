@@ -21,7 +21,8 @@ import {
   type Tally,
 } from './tally.ts'
 
-const FIELDS = /^([^\t]*)\t(\d{3}(?:x\d{1,3})?)\t([^\t]*)\t([^\t]*)\t([^\t]*)\t([^\t]*)\t([-\d, :]*)$/
+const FIELDS =
+  /^([^\t]*)\t(\d{3}(?:x\d{1,3})?)\t([^\t]*)\t([^\t]*)\t([^\t]*)\t([^\t]*)\t([-\d, :]*)$/
 /** Those of nginx's own modules, which a site's passwords, address lists and auth service use. They have no id. */
 const OWN_REFUSALS = new Map([
   [401, 'login '],
@@ -124,7 +125,15 @@ export class Cell {
 
   constructor(
     site: Site,
-    [, weighted = '', rule = '', id = '', pool = '', addresses = '', statuses = '']: readonly string[],
+    [
+      ,
+      weighted = '',
+      rule = '',
+      id = '',
+      pool = '',
+      addresses = '',
+      statuses = '',
+    ]: readonly string[],
   ) {
     const ofAttempts = statuses.split(ATTEMPTS)
     this.site = site

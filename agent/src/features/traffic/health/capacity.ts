@@ -126,14 +126,24 @@ function limitOf({ budget }: CapacityFacts, { connectionShare }: KnownSite): num
   return (budget && requestLimitOf(connectionShare, budget)) ?? Number.POSITIVE_INFINITY
 }
 
-/** Only the sites that have any. */
-function holdingsOf({ usage, catalog }: CapacityFacts): Map<string, Holding> {
-  const holdings = new Map<string, Holding>()
-  if (usage === undefined || usage.backends.length === 0) return holdings
-  const sitesOf = new Map(usage.backends.map(({ address }) => [address, new Set<string>()]))
+/** The sites that use each of these backends. */
+function sitesByBackend(
+  addresses: readonly string[],
+  catalog: CapacityFacts['catalog'],
+): Map<string, Set<string>> {
+  const sitesOf = new Map(addresses.map(address => [address, new Set<string>()]))
   for (const { servers, sites } of catalog.pools.values())
     for (const { address } of servers)
       for (const site of sites) sitesOf.get(address ?? '')?.add(site)
+  return sitesOf
+}
+
+/** The open connections to each site's backends. A site without any is left out. */
+function holdingsOf({ usage, catalog }: CapacityFacts): Map<string, Holding> {
+  const holdings = new Map<string, Holding>()
+  if (usage === undefined || usage.backends.length === 0) return holdings
+  const addresses = usage.backends.map(({ address }) => address)
+  const sitesOf = sitesByBackend(addresses, catalog)
   for (const { address, total, most } of usage.backends) {
     const sites = [...(sitesOf.get(address) ?? [])]
     for (const site of sites) {

@@ -1,0 +1,2 @@
+/** What `init` and `join` write into nginx.conf. A request may also have temporary files open. */
+export const RAISED_LIMITS = { connections: 16_384, openFiles: 32_768 } as const
