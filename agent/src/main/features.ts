@@ -122,7 +122,15 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     certificates: certificates?.sites ?? null,
   })
   const trials = configSync && trialsOf(configSync.revisions)
-  const rollouts = await start(ROLLOUTS, { rules, traffic, gateway, trials })
+  const explain = await start(EXPLAIN, {
+    rules,
+    gateway,
+    certificates: certificates?.sites,
+    buckets: limits?.buckets,
+    traffic,
+  })
+  const replay = explain?.replay ?? null
+  const rollouts = await start(ROLLOUTS, { rules, traffic, gateway, trials, replay })
   const services = {
     tokens,
     traffic,
@@ -131,12 +139,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     rules,
     limits,
     rollouts,
-    explain: await start(EXPLAIN, {
-      rules,
-      gateway: compiler?.gateways.local,
-      certificates: certificates?.sites,
-      buckets: limits?.buckets,
-    }),
+    explain,
     sites: await start(SITES, {
       prober: pools?.rounds ?? null,
       rules,

@@ -428,8 +428,8 @@ const STAGES: Readonly<Record<string, string>> = {
   'names and paths of a rollout that are judged one by one': count(
     constantIn('features/rollouts', 'TRACKS_MAX'),
   ),
-  'sites of one change that are checked for removed names and paths with visitors': count(
-    constantIn('features/sites/dropped-traffic.ts', 'SITES_MAX'),
+  'sites of one change that are checked against recent requests': count(
+    constantIn('features/explain/replay.ts', 'SITES_MAX'),
   ),
   'rollouts that are kept': count(constantIn('features/rollouts', 'KEPT')),
 }

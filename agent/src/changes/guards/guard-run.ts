@@ -105,6 +105,7 @@ export class GuardRun {
       before: (kind, id) => plan.before(kind.name, id) as never,
       after: (kind, id) => plan.after(kind.name, id) as never,
       rules: plan,
+      owns: (kind, id) => plan.owns(kind, id),
       isRestoring: plan.isRestoring,
       gateways: this.#options.gateways,
       signal,

@@ -32,6 +32,8 @@ export interface GuardContext {
   after<Rule extends CommonFields>(kind: RuleKind<Rule>, id: string): Rule | undefined
   /** The rules that will be active. */
   readonly rules: RuleView
+  /** Whether the author has all rights, or the scope `KIND:ID`. */
+  owns(kind: string, id: string): boolean
   /** Whether the request is an undo or a rollback. */
   readonly isRestoring: boolean
   /** The names of all members and edges. */

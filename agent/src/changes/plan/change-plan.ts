@@ -189,6 +189,11 @@ export class ChangePlan implements RuleView {
     }
   }
 
+  /** Whether the author has all rights, or the scope `KIND:ID`. */
+  owns(kindName: string, id: string): boolean {
+    return this.#rights?.ownsId(kindName, id) ?? true
+  }
+
   /** Returns the stored rule, even if it is switched off. */
   before(kindName: string, id: string): CommonFields | undefined {
     const kind = this.#rules.kinds.find(({ name }) => name === kindName)

@@ -63,7 +63,7 @@ function listed(networks: readonly string[]): string {
 }
 
 function checkUser({ users }: Access, visit: Visit, trail: Trail): Outcome | null {
-  if (users === undefined) return null
+  if (users === undefined || visit.isSignedIn) return null
   const given = credentialsOf(visit)
   const refuse = (text: string) => refused('authentication', 401, text)
   if (given === null)

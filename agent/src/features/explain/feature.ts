@@ -13,8 +13,14 @@ import type { SiteFollower } from '../certificates/feature.ts'
 import type { LocalGateway } from '../compiler/feature.ts'
 import type { Agent, Feature } from '../feature.ts'
 import { serversOfPool } from '../pools/feature.ts'
+import type { FleetTraffic } from '../traffic/feature.ts'
+import { Replay } from './replay.ts'
+import { replayGuard } from './replay-guard.ts'
 import { visitOf } from './visit.ts'
 import type { World } from './world.ts'
+
+export { type Impact, impactText } from './replay-text.ts'
+export type { Replay }
 
 const BARRIER_MS = 1_000
 const COMPILER_MS = 5_000
@@ -27,56 +33,61 @@ export interface Needs {
   readonly buckets: { debtOf(key: string, now: number): number }
 }
 
-type Service = Needs & { readonly agent: Agent }
+type Service = Needs & { readonly agent: Agent; readonly replay: Replay | null }
+type Given = { [Name in keyof Needs]: Needs[Name] | null | undefined } & {
+  readonly traffic: FleetTraffic | null
+}
 
-export const EXPLAIN: Feature<Service, { [Name in keyof Needs]: Needs[Name] | null | undefined }> =
-  {
-    routes: [
-      route(`POST ${EXPLAIN_PATH}`, {
-        ...FOR_ADMINS,
-        name: 'explain',
-        permission: 'monitor',
-        needsKeys: true,
-        forPage: true,
-        tag: 'cluster',
-        summary:
-          "Say what a request would meet on this node's gateway. Nothing is sent, counted or changed.",
-        body: { schema: explainRequest },
-        reply: { description: 'Also if the request would be refused.', schema: explanation },
-        responses: {
-          400: { description: 'The URL, the address or a header is malformed.' },
-          409: { description: 'There is no such edge, or it does not answer.' },
+export const EXPLAIN: Feature<Service, Given> = {
+  routes: [
+    route(`POST ${EXPLAIN_PATH}`, {
+      ...FOR_ADMINS,
+      name: 'explain',
+      permission: 'monitor',
+      needsKeys: true,
+      forPage: true,
+      tag: 'cluster',
+      summary:
+        "Say what a request would meet on this node's gateway. Nothing is sent, counted or changed.",
+      body: { schema: explainRequest },
+      reply: { description: 'Also if the request would be refused.', schema: explanation },
+      responses: {
+        400: { description: 'The URL, the address or a header is malformed.' },
+        409: { description: 'There is no such edge, or it does not answer.' },
+      },
+      examples: [
+        {
+          name: 'a login',
+          body: { url: 'https://shop.example/login', from: '203.0.113.9' },
+          status: 200,
         },
-        examples: [
-          {
-            name: 'a login',
-            body: { url: 'https://shop.example/login', from: '203.0.113.9' },
-            status: 200,
-          },
-          { name: 'no URL', body: { url: '/login' }, status: 400 },
-        ],
-        async handle(service: Service, { api, body: { gateway, ...body } }) {
-          if (gateway !== undefined && gateway !== service.agent.config.nodeId)
-            return askEdge(service.agent.gather, gateway, body)
-          try {
-            const visit = visitOf(body)
-            await api.node.readBarrier(BARRIER_MS)
-            const { explain } = await import('./explain.ts')
-            return explain(await worldOf(service), visit)
-          } catch (error) {
-            if (error instanceof BadFields)
-              return { ...refuse(400, 'BAD_REQUEST', error.message), errors: error.errors }
-            throw error
-          }
-        },
-      }),
-    ],
-    start: (agent, { rules, gateway, certificates, buckets }) =>
-      rules && gateway && certificates && buckets
-        ? { agent, rules, gateway, certificates, buckets }
-        : null,
-    off: refuse(501, 'NO_KEYS', 'explain needs the key-value state machine'),
-  }
+        { name: 'no URL', body: { url: '/login' }, status: 400 },
+      ],
+      async handle(service: Service, { api, body: { gateway, ...body } }) {
+        if (gateway !== undefined && gateway !== service.agent.config.nodeId)
+          return askEdge(service.agent.gather, gateway, body)
+        try {
+          const visit = visitOf(body)
+          await api.node.readBarrier(BARRIER_MS)
+          const { explain } = await import('./explain.ts')
+          return explain(await worldOf(service), visit)
+        } catch (error) {
+          if (error instanceof BadFields)
+            return { ...refuse(400, 'BAD_REQUEST', error.message), errors: error.errors }
+          throw error
+        }
+      },
+    }),
+  ],
+  start(agent, { rules, gateway, certificates, buckets, traffic }) {
+    if (!rules || !gateway || !certificates || !buckets) return null
+    const { clock, logger } = agent
+    const replay = traffic && new Replay({ book: rules, traffic, clock, logger })
+    if (replay) rules.addGuards([replayGuard(replay)])
+    return { agent, rules, gateway, certificates, buckets, replay }
+  },
+  off: refuse(501, 'NO_KEYS', 'explain needs the key-value state machine'),
+}
 
 /** Members do not serve this route to each other. */
 async function askEdge(gather: Gather, name: string, body: object): Promise<Explanation | Refusal> {

@@ -7,6 +7,8 @@ import { formatNetwork, parseNetwork } from '../../model/network.ts'
 export interface Visit {
   /** Whether its server accepts underscores in the names of headers, as a site does. */
   readonly keepsUnderscores?: boolean
+  /** Whether the request counts as having a valid password, although it has no such header. */
+  readonly isSignedIn?: boolean
   readonly method: string
   readonly scheme: 'http' | 'https'
   /** null: the URL names none */

@@ -8,7 +8,9 @@ import type { NodeApi } from '../../node/node-api.ts'
 import type { Clock } from '../../os/clock.ts'
 import { finishInTurns } from '../../os/turns.ts'
 import { restoredIndex } from '../../platform/restored.ts'
+import type { Impact, Replay } from '../explain/feature.ts'
 import { audiencesOf, firstStage } from './audiences.ts'
+import { forecastOf, unexpectedRefusals } from './forecast.ts'
 import { intentOf, NO_INTENT } from './intent.ts'
 import type { Moves, Person } from './moves.ts'
 import type { ConditionOf, Observer, Watch } from './observer.ts'
@@ -20,6 +22,7 @@ export interface DriverOptions {
   readonly node: Pick<NodeApi<never, unknown>, 'status'>
   readonly book: Pick<RuleBook, 'staged' | 'current'>
   readonly trials: Trials | null
+  readonly replay: Replay | null
   readonly moves: Moves
   readonly observer: Observer
   readonly clock: Pick<Clock, 'now' | 'wallMs'>
@@ -39,6 +42,7 @@ export class Driver {
   readonly #options: DriverOptions
   /** by rollout */
   readonly #watches = new Map<number, { readonly stage: number; readonly watch: Watch }>()
+  #forecast: { readonly id: number; readonly impacts: readonly Impact[] } | null = null
 
   constructor(options: DriverOptions) {
     this.#options = options
@@ -116,7 +120,9 @@ export class Driver {
 
   /** The write does not wait for this choice: it would hold up a ban. */
   async #begin(rollout: StoredRollout): Promise<boolean> {
-    const { moves, observer, clock } = this.#options
+    const { book, moves, observer, clock } = this.#options
+    const refusal = unexpectedRefusals(await this.#impactsOf(rollout), rollout.expect, book.staged)
+    if (refusal !== null) return moves.withdraw(rollout, refusal, null)
     const { serving, unfit, gateways } = await observer.rank(rollout, this.#concerned(rollout))
     const first = await this.#firstStage(rollout, serving)
     const stages = stagesFor(gateways, first.length)
@@ -124,6 +130,14 @@ export class Driver {
     if (rollout.state === 'waiting' || clock.wallMs() < rollout.startedAt + SEARCH_MS) return false
     const causes = unfit.slice(0, 3).join('; ') || 'its group is empty'
     return moves.hold(rollout, `no gateway can take the first stage (${causes})`)
+  }
+
+  async #impactsOf({ id, of }: StoredRollout): Promise<readonly Impact[]> {
+    const { book, replay } = this.#options
+    if (of !== 'rules' || replay === null) return []
+    if (this.#forecast?.id !== id)
+      this.#forecast = { id, impacts: await forecastOf(replay, book.staged) }
+    return this.#forecast.impacts
   }
 
   async #firstStage(rollout: StoredRollout, serving: readonly string[]): Promise<string[]> {

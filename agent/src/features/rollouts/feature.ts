@@ -7,6 +7,7 @@ import { refuse } from '../../http/reply.ts'
 import type { GatewayReport } from '../../model/gateways/report.ts'
 import { isUnderWay } from '../../model/rollouts/api-types.ts'
 import type { Trials } from '../../model/rollouts/trials.ts'
+import type { Replay } from '../explain/feature.ts'
 import type { Feature } from '../feature.ts'
 import type { FleetTraffic } from '../traffic/feature.ts'
 import { ownRollouts, PROBLEM_NAMES } from './problems.ts'
@@ -19,6 +20,7 @@ export interface Needs {
   readonly traffic: FleetTraffic | null
   readonly gateway: { report(): GatewayReport } | null
   readonly trials: Trials | null
+  readonly replay: Replay | null
 }
 
 const STATUS_OF = { NOT_FOUND: 404, CONFLICT: 409, FORBIDDEN: 403 } as const

@@ -1,15 +1,14 @@
 /**
- * What a staged change plainly asks for. Pure.
+ * The differences that a staged change asks for, and that the replay of recent requests does not refuse beforehand. Pure.
  *
- * Whoever redirects, protects or removes a path wants its visitors to get that. So this is no harm to the path, although it is one
- * to the whole site if it takes much of its traffic. Scripts depend on that: version 1.2 judged only whole sites.
+ * An operator who redirects a path, or sets a limit or a ban, wants visitors to get that response. It is therefore no regression of
+ * the path. It still is a regression of the site if it concerns much of the site's traffic.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { splitName } from '../../changes/plan/validation.ts'
 import type { StagedWrite } from '../../changes/staging/staged.ts'
 import type { Work } from '../../lib/work.ts'
 import type { Signal } from '../../model/rollouts/api-types.ts'
-import { namesOf } from '../../model/sites/parts.ts'
 import { type PathChange, pathChangesOf } from '../../model/sites/path-changes.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { ALL, type Ending } from './comparison.ts'
@@ -32,7 +31,6 @@ const PURPOSES: Readonly<Record<string, Signal>> = {
   deny: 'refusals',
   allow: 'refusals',
   limit: 'refusals',
-  maintenance: 'refusals',
 }
 
 export function* intentOf({ writes, before }: Write): Work<Intent> {
@@ -64,7 +62,7 @@ function endingOf(before: Site, after: Site | null): Ending | null {
 
 function signalsOf(before: Site, after: Site | null): (path: string) => readonly Signal[] {
   if (after === null || after.off) return () => COUNTED
-  const refuses = differ(before, after, 'limits') || differ(before, after, 'maintenance')
+  const refuses = differ(before, after, 'limits')
   const redirectsToHttps = before.keepHttp !== after.keepHttp || before.tls !== after.tls
   let changeOf: ((path: string) => PathChange) | undefined
   return path => {
@@ -72,8 +70,7 @@ function signalsOf(before: Site, after: Site | null): (path: string) => readonly
     const change = changeOf(path)
     const isProtected = differ(change.before, change.after, 'access')
     const isMoved = differ(change.before, change.after, 'redirect')
-    const signals: Signal[] = change.losesTarget ? ['missing', 'redirects', 'refusals'] : []
-    if (refuses || isProtected) signals.push('refusals')
+    const signals: Signal[] = refuses ? ['refusals'] : []
     // A sign-in service redirects.
     if (redirectsToHttps || isMoved || isProtected) signals.push('redirects')
     return signals
@@ -82,13 +79,4 @@ function signalsOf(before: Site, after: Site | null): (path: string) => readonly
 
 function differ<Fields>(before: Fields, after: Fields, field: keyof Fields): boolean {
   return !isDeepStrictEqual(before[field], after[field])
-}
-
-/**
- * Whether names make way for new ones. That is the usual mistake of somebody who wants to add an alias. A name that goes while none
- * comes is removed on purpose.
- */
-export function replacesNames(id: string, before: Site, after: Site | null): boolean {
-  const old = namesOf(id, before)
-  return after !== null && !after.off && namesOf(id, after).some(name => !old.includes(name))
 }

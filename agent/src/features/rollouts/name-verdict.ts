@@ -14,7 +14,9 @@ export const failingNames = z
       url: z.string().max(300),
       cause: z.string().max(CAUSE_CHARS_MAX),
       count: z.int().describe('Probes in a row.'),
-      isDropped: z.boolean().describe('No site has it any more, but it had visitors.'),
+      isDropped: z
+        .boolean()
+        .describe('Only from 1.3: no site has the name any more, but it had visitors.'),
       isNew: z.boolean().describe('false: it has failed before the change too.'),
     }),
   )

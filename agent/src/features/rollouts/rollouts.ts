@@ -27,6 +27,7 @@ import { onBeat } from '../../os/beat.ts'
 import type { Cancel } from '../../os/clock.ts'
 import { startClusterJob } from '../../platform/cluster-job.ts'
 import { cachedUntilChange, catchUp, type RecordFeed } from '../../platform/records.ts'
+import type { Replay } from '../explain/feature.ts'
 import type { Agent } from '../feature.ts'
 import { Driver } from './driver.ts'
 import type { RankQuestion, Standing } from './edge-ranks.ts'
@@ -43,6 +44,7 @@ import { readRollouts, type StoredRollout } from './store.ts'
 export interface RolloutsOptions extends Omit<OwnGateway, 'config'> {
   readonly book: RuleBook
   readonly trials: Trials | null
+  readonly replay: Replay | null
   readonly feed: RecordFeed
 }
 
@@ -81,7 +83,7 @@ export class Rollouts {
   readonly #names: NameProbes | null
   readonly #read: () => Promise<{ all: readonly StoredRollout[]; trial: Trial | null }>
 
-  constructor(agent: Agent, { book, trials, feed, ...own }: RolloutsOptions) {
+  constructor(agent: Agent, { book, trials, replay, feed, ...own }: RolloutsOptions) {
     const { config, node, peers, clock, logger, gather } = agent
     const gatewaysIn = (group: string | null): string[] =>
       gather.names().filter(name => book.groups.isIn(name, group))
@@ -89,7 +91,7 @@ export class Rollouts {
     this.#own = { ...own, config }
     const { siteProbes } = own.traffic.monitor
     this.#names = siteProbes
-      ? new NameProbes({ book, node: config.nodeId, siteProbes, byPath: own.traffic.byPath, clock })
+      ? new NameProbes({ book, node: config.nodeId, siteProbes, clock })
       : null
     this.#read = cachedUntilChange(feed, async () => {
       const trial = (await trials?.current()) ?? null
@@ -110,6 +112,7 @@ export class Rollouts {
       node,
       book,
       trials,
+      replay,
       moves,
       observer,
       clock,

@@ -10,7 +10,6 @@ import type { Acl } from '../tokens/feature.ts'
 import type { FleetTraffic } from '../traffic/feature.ts'
 import { BadSite } from './changes.ts'
 import { siteGuards } from './checks/list.ts'
-import { droppedTrafficGuard } from './dropped-traffic.ts'
 import { movedLocationGuard } from './guard.ts'
 import { SITE } from './kind.ts'
 import { SITE_ROUTES } from './routes.ts'
@@ -28,7 +27,7 @@ export interface Needs {
   readonly gateways: Gateways | null
   readonly certificates: SiteCertificates | null
   readonly prober: Prober | null
-  readonly traffic: Pick<FleetTraffic, 'monitor' | 'usage'> | null
+  readonly traffic: Pick<FleetTraffic, 'monitor'> | null
 }
 
 export const SITES: Feature<Sites, Needs> = {
@@ -44,7 +43,6 @@ export const SITES: Feature<Sites, Needs> = {
       ownHealth: () => traffic?.monitor.siteHealth() ?? {},
     })
     rules.addGuards([movedLocationGuard(prober), ...siteGuards(sites)])
-    if (traffic) rules.addGuards([droppedTrafficGuard(names => traffic.usage(names))])
     tokens.siteOfPool = name => rules.all(POOL).get(name)?.site
     // So that it sees each change that needs a reload. The rule book logs why it cannot read.
     const follow = (kinds: ReadonlySet<string>): void => {

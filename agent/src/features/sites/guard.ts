@@ -15,9 +15,9 @@ import {
 import { type GuardRequest, type Severities, severitiesOf } from '../../model/rules/guards.ts'
 import { locationsOf, pathKey } from '../../model/sites/parts.ts'
 import type { Site } from '../../model/sites/site.ts'
+import { TRAFFIC_AFFECTED, TRAFFIC_DROPPED } from '../../model/traffic/reasons.ts'
 import { failingBackends, POOL, type Prober, SiteRequests, upOf } from '../pools/feature.ts'
 import { EDGES_LOSE_CERTIFICATE, POOL_KEPT } from './checks/leftovers.ts'
-import { TRAFFIC_DROPPED } from './dropped-traffic.ts'
 import { SITE } from './kind.ts'
 
 /** `PUT /v1/sites/{name}` refuses these, unless it has `force`. */
@@ -29,6 +29,7 @@ export const BACKEND_REASONS: readonly string[] = [
 
 const TAKE_OVER: Severities = {
   [TRAFFIC_DROPPED]: 'off',
+  [TRAFFIC_AFFECTED]: 'off',
   [POOL_KEPT]: 'off',
   [EDGES_LOSE_CERTIFICATE]: 'inform',
 }

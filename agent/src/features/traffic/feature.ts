@@ -20,6 +20,7 @@ import { registerHealth, registerTraffic } from './metrics.ts'
 import { gatewayFacts, type ProbedGateway } from './probes/gateway-facts.ts'
 import { OwnListeners } from './probes/own-listeners.ts'
 import { SiteProbes } from './probes/site-probes.ts'
+import { RequestSample } from './request-sample.ts'
 import { ConnectChecks } from './requests/connect-checks.ts'
 import { RecentLines } from './requests/recent.ts'
 import { TRAFFIC_ROUTES } from './routes.ts'
@@ -31,7 +32,7 @@ export { BROKEN_OFF, requestPage } from './probes/page.ts'
 export { ProbeSchedule } from './probes/schedule.ts'
 export type { Target } from './probes/targets.ts'
 export { countOf, percentileOf, type Sums, slowerThan, totalOf } from './sums.ts'
-export { type SiteUsage, USAGE_SECONDS } from './usage.ts'
+export type { SampledRequest, SiteUsage } from './usage.ts'
 export { SETTLE_SECONDS } from './window.ts'
 export type { FleetTraffic, SiteProbes }
 
@@ -61,6 +62,7 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
       history: new History(file, logger),
       totals: new Totals(),
       byPath,
+      sample: new RequestSample(clock),
       recent: new RecentLines(clock),
       connectChecks,
       monitor,

@@ -4,6 +4,7 @@
  *     nginx ─► its log ─► collect/ ─► intake.ts ─┬► history/   a week, in SQLite in a thread         on every member
  *                                                ├► totals.ts  /metrics
  *                                                ├► by-path.ts an hour by name and by path, in memory
+ *                                                ├► request-sample.ts  successful requests, to replay them against a change
  *                                                ├► requests/  the latest requests, for `site logs`
  *                                                └► health/    problems in /status and /v1/fleet
  *                                     GET /v1/traffic/self     one member's part of a reply
@@ -32,6 +33,7 @@ import type { Intake } from './intake.ts'
 import { PART_PATH, type Part, part } from './part.ts'
 import { parametersOf, silenceText } from './peers.ts'
 import { detailOf, overviewOf, type Survey } from './replies.ts'
+import type { RequestSample } from './request-sample.ts'
 import type { ConnectChecks } from './requests/connect-checks.ts'
 import { FleetRequests } from './requests/fleet-requests.ts'
 import type { RecentLines } from './requests/recent.ts'
@@ -48,6 +50,7 @@ export interface TrafficOptions {
   readonly monitor: Monitor
   readonly totals: Totals
   readonly byPath: ByPath
+  readonly sample: RequestSample
   readonly recent: RecentLines
   readonly connectChecks: ConnectChecks
   readonly intake: Pick<Intake, 'problem' | 'catchUp' | 'close'>
@@ -199,16 +202,19 @@ export class FleetTraffic {
     return readings
   }
 
-  /** Of the gateways that respond. */
-  async usage(sites: readonly string[]): Promise<Usage['sites']> {
+  /** Sums up the gateways that `among` chooses and that respond. */
+  async usage(sites: readonly string[], among: (node: string) => boolean): Promise<Usage['sites']> {
     const parts = Array.from({ length: Math.ceil(sites.length / USAGE_SITES_MAX) }, (_, at) =>
-      this.#usageOfFew(sites.slice(at * USAGE_SITES_MAX, (at + 1) * USAGE_SITES_MAX)),
+      this.#usageOfFew(sites.slice(at * USAGE_SITES_MAX, (at + 1) * USAGE_SITES_MAX), among),
     )
     return (await Promise.all(parts)).flat()
   }
 
-  async #usageOfFew(sites: readonly string[]): Promise<Usage['sites']> {
-    const { responses } = await this.#askUsage(sites)
+  async #usageOfFew(
+    sites: readonly string[],
+    among: (node: string) => boolean,
+  ): Promise<Usage['sites']> {
+    const { responses } = await this.#askUsage(sites, { among })
     return mergeUsage(
       responses.flatMap(({ value }) => value ?? []),
       sites,
@@ -217,7 +223,8 @@ export class FleetTraffic {
 
   async ownUsage(sites: readonly string[]): Promise<Usage> {
     await this.intake.catchUp()
-    return usageOf(this.byPath, sites, Math.floor(this.#options.clock.wallMs() / 1000))
+    const { sample, clock } = this.#options
+    return usageOf(this.byPath, sample, sites, Math.floor(clock.wallMs() / 1000))
   }
 
   #hasNginx(): boolean {

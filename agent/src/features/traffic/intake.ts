@@ -11,6 +11,7 @@ import type { Batch, Tally } from './collect/tally.ts'
 import type { Monitor } from './health/monitor.ts'
 import type { History } from './history/history.ts'
 import { type Entry, type NoteEntry, OTHER } from './history/types.ts'
+import type { RequestSample } from './request-sample.ts'
 import type { ConnectChecks } from './requests/connect-checks.ts'
 import type { RecentLines } from './requests/recent.ts'
 import { sumsOf, totalOf } from './sums.ts'
@@ -23,6 +24,7 @@ export interface IntakeOptions {
   readonly monitor: Pick<Monitor, 'add'>
   readonly totals: Totals
   readonly byPath: ByPath
+  readonly sample: RequestSample
   readonly recent: RecentLines
   readonly connectChecks: Pick<ConnectChecks, 'add'>
   /** null: nginx cannot reach this agent */
@@ -92,6 +94,7 @@ export class Intake {
       const entries = tallies.flatMap(tally => {
         const own = entriesOf(tally, catalog)
         byPath.add(tally)
+        this.#options.sample.add(tally)
         recent.add(tally)
         connectChecks.add(tally, catalog)
         monitor.add(tally, catalog)

@@ -1,36 +1,57 @@
-/** The names and paths that have worked for visitors in the last hour, summed over the gateways. */
+/** The names, paths and sampled requests that have worked for visitors in the last hour, summed over the gateways. */
 import { z } from 'zod'
+import { requestsOfRankings } from '../../legacy/model/older-usage.ts'
 import type { Json } from '../../lib/json-type.ts'
 import type { Topic } from '../../platform/gather/topic.ts'
 import { type ByPath, rankedBy } from './by-path.ts'
 
 export const USAGE_PATH = '/v1/traffic/usage'
 export const USAGE_SECONDS = 3_600
-/** In one question. */
+/** The most sites that one question may name. */
 export const USAGE_SITES_MAX = 20
-/** Of one site: names, and as many paths. */
+/** A site has at most this many names in a response, and as many paths. */
 const TEXTS_MAX = 100
-/** They are shown to operators. */
+/** The sites of one question share this many sampled requests: in the response of one gateway, and in a sum of responses. */
+const SAMPLE_MAX = { own: 1_000, merged: 3_000 }
+/** Names and paths are shown to operators. */
 const PRINTABLE = /^[!-~]{1,253}$/
 
 const ranking = z
   .array(z.strictObject({ text: z.string().regex(PRINTABLE), requests: z.number().min(0) }))
   .max(TEXTS_MAX)
 
+export const sampledRequest = z.object({
+  method: z.string().regex(/^[A-Z_-]{1,20}$/),
+  name: z.string().regex(PRINTABLE),
+  path: z.string().regex(PRINTABLE).startsWith('/'),
+  client: z.string().max(64),
+  bodyBytes: z.number().min(0),
+  requests: z.number().min(0).describe('For how many requests it stands.'),
+})
+
 export const usageSites = z.array(z.string().max(253)).max(USAGE_SITES_MAX)
 export const usage = z.object({
   sites: z
-    .array(z.object({ site: z.string().max(253), names: ranking, paths: ranking }))
+    .array(
+      z.object({
+        site: z.string().max(253),
+        names: ranking,
+        paths: ranking,
+        sample: z.array(sampledRequest).max(SAMPLE_MAX.merged).optional(),
+      }),
+    )
     .max(USAGE_SITES_MAX),
 })
 
 export type Usage = Json<typeof usage>
 export type SiteUsage = Usage['sites'][number]
+export type SampledRequest = Json<typeof sampledRequest>
 type Ranking = SiteUsage['names']
 
 /** @param now Unix seconds */
 export function usageOf(
   byPath: Pick<ByPath, 'counts'>,
+  sample: { of(site: string, limit: number): SampledRequest[] },
   sites: readonly string[],
   now: number,
 ): Usage {
@@ -42,7 +63,8 @@ export function usageOf(
         .filter(([text]) => PRINTABLE.test(text))
         .slice(0, TEXTS_MAX)
         .map(([text, requests]) => ({ text, requests }))
-    return { site, names: top(names), paths: top(paths) }
+    const limit = Math.floor(SAMPLE_MAX.own / sites.length)
+    return { site, names: top(names), paths: top(paths), sample: sample.of(site, limit) }
   }
   return { sites: sites.map(ofSite) }
 }
@@ -51,9 +73,22 @@ export function mergeUsage(all: readonly Usage[], sites: readonly string[]): Usa
   const ofSite = (site: string): SiteUsage => {
     const own = all.flatMap(each => each.sites.filter(one => one.site === site))
     const names = sumOf(own.flatMap(each => each.names))
-    return { site, names, paths: sumOf(own.flatMap(each => each.paths)) }
+    const requests = own.flatMap(each => each.sample ?? requestsOfRankings(each.names, each.paths))
+    const sample = mergeSample(requests).slice(0, Math.floor(SAMPLE_MAX.merged / sites.length))
+    return { site, names, paths: sumOf(own.flatMap(each => each.paths)), sample }
   }
   return { sites: sites.map(ofSite) }
+}
+
+/** Adds up equal requests, and puts the most frequent first. */
+function mergeSample(all: readonly SampledRequest[]): SampledRequest[] {
+  const sums = new Map<string, SampledRequest>()
+  for (const request of all.filter(({ path }) => path.startsWith('/'))) {
+    const { method, name, path, client, bodyBytes, requests } = request
+    const key = `${method} ${name} ${path} ${client} ${bodyBytes}`
+    sums.set(key, { ...request, requests: requests + (sums.get(key)?.requests ?? 0) })
+  }
+  return [...sums.values()].sort((a, b) => b.requests - a.requests)
 }
 
 function sumOf(entries: Ranking): Ranking {

@@ -8,31 +8,24 @@ import type { Site } from './site.ts'
 export interface PathChange {
   readonly before: ResolvedLocation
   readonly after: ResolvedLocation
-  /** The entry of `paths` that had its target is gone, or the site's own target is. */
-  readonly losesTarget: boolean
 }
 
-/** The result takes a path as visitors send it. */
+/** The returned function takes a path as visitors send it. */
 export function pathChangesOf(before: Site, after: Site): (path: string) => PathChange {
   const old = resolveLocations(before)
   const now = resolveLocations(after)
-  const removed = new Set(removedTargets(before, after))
   return path => {
     const decoded = Buffer.from(parsedOrNull(() => decodeURIComponent(path)) ?? path)
-    const change = { before: locationFor(old, decoded), after: locationFor(now, decoded) }
-    const { owner } = change.before
-    const isRemoved = owner !== undefined && removed.has(owner)
-    const losesTarget = isRemoved || (hasTarget(change.before) && !hasTarget(change.after))
-    return { ...change, losesTarget }
+    return { before: locationFor(old, decoded), after: locationFor(now, decoded) }
   }
 }
 
-/** The entries of `paths` that have had a target of their own, and have none now. */
-export function removedTargets(before: Site, after: Site): SitePath[] {
-  const kept = new Set(after.paths?.filter(hasTarget).map(pathKey))
-  return (before.paths ?? []).filter(entry => hasTarget(entry) && !kept.has(pathKey(entry)))
+/** Whether the entry of `paths` that gave a location its target has no target in the new version of the site. */
+export function losesTarget({ owner }: ResolvedLocation, after: Site): boolean {
+  if (owner === undefined || !hasTarget(owner)) return false
+  return !after.paths?.some(entry => hasTarget(entry) && pathKey(entry) === pathKey(owner))
 }
 
-export function hasTarget(location: Site | SitePath | ResolvedLocation): boolean {
-  return targetsOf({ ...location }).length > 0
+function hasTarget(entry: SitePath): boolean {
+  return targetsOf({ ...entry }).length > 0
 }

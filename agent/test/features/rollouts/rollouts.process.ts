@@ -71,12 +71,11 @@ t.test('changes go out in stages', { timeout: TIMEOUT_MS }, async t => {
   })
 
   await t.test('the removal of a site with visitors gets a warning, and is withdrawn', async t => {
-    const warning = /no site will serve shop.example, which had [\d,]+ successful requests/
+    const warning = /shop.example, 100 % of the last hour's requests .*would reach no site/
     t.match(await scene.cli(`site remove ${SITE} --strict`), { code: 1, stderr: warning })
     t.match(await scene.cli(`site remove ${SITE} --stage-time 60`), {
       code: 1,
-      stderr:
-        /withdrawn from node\d: site shop.example: \d+ requests in \d+ s, where \d+ were expected.* add --stage-expect rate/,
+      stderr: /is withdrawn: shop.example: .*would reach no site.* add --stage-expect rate/,
     })
   })
 

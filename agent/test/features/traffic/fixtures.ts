@@ -14,6 +14,7 @@ import type { NginxVerdict } from '../../../src/features/traffic/health/nginx-wa
 import { Store } from '../../../src/features/traffic/history/store.ts'
 import { entriesOf, notesOf } from '../../../src/features/traffic/intake.ts'
 import { ConnectChecks } from '../../../src/features/traffic/requests/connect-checks.ts'
+import { RequestSample } from '../../../src/features/traffic/request-sample.ts'
 import { RecentLines } from '../../../src/features/traffic/requests/recent.ts'
 import { Totals } from '../../../src/features/traffic/totals.ts'
 import type { WorkerUsage } from '../../../src/model/gateways/capacity-schema.ts'
@@ -169,6 +170,7 @@ export class FakeGateway {
       monitor: this.monitor,
       totals: this.totals,
       byPath: this.byPath,
+      sample: new RequestSample(this.#clock),
       recent: this.recent,
       connectChecks: this.connectChecks,
       intake: { problem: null, catchUp: async () => {}, close: async () => {} },

@@ -1,0 +1,32 @@
+/** What the replay of recent requests predicts for a staged change: features/explain/replay.ts. */
+import { splitName } from '../../changes/plan/validation.ts'
+import type { StagedWrite } from '../../changes/staging/staged.ts'
+import type { Signal } from '../../model/rollouts/api-types.ts'
+import { type Impact, impactText, type Replay } from '../explain/feature.ts'
+
+type Write = Pick<StagedWrite<unknown>, 'writes' | 'before'>
+
+export function forecastOf(replay: Replay, { writes, before }: Write): Promise<Impact[]> {
+  const changes = Array.from(writes, ([name, after]) => {
+    const [kind, id] = splitName(name)
+    return { kind, id, before: before(name), after }
+  })
+  return replay.run(changes, replay.sitesOf(changes))
+}
+
+/** Returns why the change must not reach any gateway, or null if it would refuse no requests that the author does not expect. */
+export function unexpectedRefusals(
+  impacts: readonly Impact[],
+  expected: readonly Signal[],
+  { writes }: Write,
+): string | null {
+  const refusals = impacts.filter(({ effect: { signal } }) => signal && !expected.includes(signal))
+  const [largest] = refusals
+  if (largest === undefined) return null
+  // The author sees the reason, and may have no right to the traffic of a site that the change does not write.
+  const text = writes.has(`site/${largest.site}`)
+    ? impactText(largest)
+    : `requests that succeeded in the last hour ${largest.effect.text}`
+  const signals = new Set(refusals.map(({ effect }) => effect.signal))
+  return `${text}. If that is intended, add --stage-expect ${[...signals].join()}`
+}

@@ -1,0 +1,160 @@
+/**
+ * A stratified sample of the requests that have succeeded on this gateway in the last hour. The leader replays it against a change.
+ *
+ * A stratum has the requests of a site that agree in host name, method and the shape of their path, such as `/product/*`. Each stratum
+ * has a count and a few random log lines, so a rare `PUT /cart` is kept beside a busy home page. The sample is in memory only.
+ */
+import { fairShare } from '../../lib/fair-share.ts'
+import { Prng } from '../../lib/prng.ts'
+import type { OutcomeTally } from './collect/by-path-tally.ts'
+import { SEPARATOR } from './collect/details.ts'
+import { TIME_CHARS } from './collect/lines.ts'
+import type { Tally } from './collect/tally.ts'
+import { parseLine } from './requests/parse.ts'
+import { type SampledRequest, sampledRequest, USAGE_SECONDS } from './usage.ts'
+
+const SUCCESSES = ['succeededGet', 'succeededOther', 'redirects'] as const
+const STEP_SECONDS = 300
+/** At most this many lines of one site and outcome are read in a second. Each then stands for several requests. */
+const LINES_PER_SECOND = 20
+const LINES_PER_STRATUM = 8
+/** A site with this many strata gets 50 more for top-level folders, then 50 for methods, and then one for all other requests. */
+const FINE_STRATA = 100
+/** The limit for all sites together. Their lines take about 5 MB. */
+export const STRATA_MAX = 2_000
+/** `$request_length` includes the header. This much of it is not counted as the body. */
+const HEADER_BYTES = 2_048
+
+interface Stratum {
+  /** The numbers of requests, by the first second of their step. */
+  readonly counts: Map<number, number>
+  lines: string[]
+}
+
+export class RequestSample {
+  readonly #clock: { wallMs(): number }
+  readonly #random: Prng
+  readonly #sites = new Map<string, Map<string, Stratum>>()
+  #strata = 0
+  #sweptAt = 0
+
+  constructor(clock: { wallMs(): number }) {
+    this.#clock = clock
+    this.#random = new Prng(clock.wallMs())
+  }
+
+  get strata(): number {
+    return this.#strata
+  }
+
+  add({ second, sites }: Tally): void {
+    for (const [site, { outcomes }] of sites) {
+      for (const outcome of SUCCESSES) {
+        const tally = outcomes.get(outcome)
+        if (tally !== undefined) this.#addLines(site, second - (second % STEP_SECONDS), tally)
+      }
+    }
+    if (this.#strata > STRATA_MAX || Math.abs(second - this.#sweptAt) >= STEP_SECONDS) {
+      this.#sweptAt = second
+      this.#sweep()
+    }
+  }
+
+  /** Returns at most `limit` requests of a site. If there are more strata than that, the rarest are left out. */
+  of(site: string, limit: number): SampledRequest[] {
+    const all = [...(this.#sites.get(site)?.values() ?? [])]
+    for (const stratum of all) expire(stratum, this.#oldest())
+    const strata = all.sort((a, b) => countOf(b) - countOf(a)).slice(0, limit)
+    return strata.flatMap(stratum => {
+      const lines = stratum.lines.slice(0, Math.floor(limit / strata.length))
+      return lines
+        .map(line => requestOf(line, countOf(stratum) / lines.length))
+        .filter(request => sampledRequest.safeParse(request).success)
+    })
+  }
+
+  #addLines(site: string, step: number, { names, lines }: OutcomeTally): void {
+    const read = lines.slice(-LINES_PER_SECOND)
+    const weight = names.reduce((sum, [, count]) => sum + count, 0) / read.length
+    // The lines of release 1.2 have no name and no method.
+    if (!(weight > 0)) return
+    for (const line of read) {
+      const stratum = this.#stratumOf(site, line)
+      stratum.counts.set(step, (stratum.counts.get(step) ?? 0) + weight)
+      // This is reservoir sampling: every request of the hour has the same chance to be kept.
+      const slot = this.#random.between(0, countOf(stratum) / weight)
+      if (stratum.lines.length < LINES_PER_STRATUM) stratum.lines.push(line)
+      else if (slot < LINES_PER_STRATUM) stratum.lines[slot] = line
+    }
+  }
+
+  #stratumOf(site: string, line: string): Stratum {
+    const strata = this.#sites.get(site) ?? new Map<string, Stratum>()
+    this.#sites.set(site, strata)
+    const key =
+      keysOf(line).find((each, at) => strata.has(each) || strata.size < FINE_STRATA + at * 50) ?? ''
+    const known = strata.get(key)
+    if (known !== undefined) return known
+    const stratum: Stratum = { counts: new Map(), lines: [] }
+    strata.set(key, stratum)
+    this.#strata++
+    return stratum
+  }
+
+  /** Drops what is older than an hour. If too much is left, the sites with the most strata lose their rarest ones. */
+  #sweep(): void {
+    const sites = Array.from(this.#sites, ([site, strata]) => {
+      for (const stratum of strata.values()) expire(stratum, this.#oldest())
+      return { site, live: [...strata].filter(([, { counts }]) => counts.size > 0) }
+    })
+    const sizes = sites.map(({ live }) => live.length)
+    const isFull = sizes.reduce((sum, size) => sum + size, 0) > STRATA_MAX
+    const share = isFull ? Math.max(1, fairShare(sizes, 0.75 * STRATA_MAX)) : STRATA_MAX
+    this.#sites.clear()
+    this.#strata = 0
+    for (const { site, live } of sites) {
+      const room = Math.min(share, (isFull ? 0.9 : 1) * STRATA_MAX - this.#strata)
+      const kept = live.sort(([, a], [, b]) => countOf(b) - countOf(a)).slice(0, room)
+      if (kept.length > 0) this.#sites.set(site, new Map(kept))
+      this.#strata += kept.length
+    }
+  }
+
+  #oldest(): number {
+    return this.#clock.wallMs() / 1000 - USAGE_SECONDS
+  }
+}
+
+/** Returns the keys of the strata that a line may belong to, the finest first. */
+function keysOf(line: string): string[] {
+  const [start = '', , , , , , details = ''] = line.split('\t', 7)
+  const nameAndMethod = details.slice(details.lastIndexOf(SEPARATOR) + 1)
+  const segments = start.slice(TIME_CHARS).split('/')
+  const shape = segments.map(segment => (/\d/.test(segment) ? '*' : segment))
+  return [
+    `${nameAndMethod} ${shape.join('/')}`,
+    `${nameAndMethod} /${shape[1]}/**`,
+    nameAndMethod.slice(nameAndMethod.indexOf(' ')),
+  ]
+}
+
+function countOf({ counts }: Stratum): number {
+  let sum = 0
+  for (const count of counts.values()) sum += count
+  return sum
+}
+
+function expire(stratum: Stratum, oldest: number): void {
+  for (const step of stratum.counts.keys())
+    if (step + STEP_SECONDS <= oldest) stratum.counts.delete(step)
+  const recent = stratum.lines.filter(line => Number(line.slice(0, TIME_CHARS)) >= oldest)
+  // A stratum keeps its old lines until it has a newer one.
+  if (recent.length > 0 || stratum.counts.size === 0) stratum.lines = recent
+}
+
+function requestOf(line: string, requests: number): SampledRequest {
+  const { name, method, path, client } = parseLine(line)
+  const hasBody = method !== 'GET' && method !== 'HEAD'
+  const bodyBytes = hasBody ? Math.max(0, Number(line.split('\t', 3)[2]) - HEADER_BYTES) : 0
+  return { name, method, path, client, bodyBytes, requests }
+}
