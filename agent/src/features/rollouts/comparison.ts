@@ -162,7 +162,8 @@ export class Comparison {
       // Until nginx is reloaded, a removed site lacks its pool.
       if (ending === 'removed') intended.push('errors')
       const found = judge(evidence, intended)
-      if (found !== null) return { ...found, text: `${subject}: ${found.text}` }
+      const key = subject.startsWith('site ') ? subject.slice('site '.length) : '*'
+      if (found !== null) return { ...found, key, text: `${subject}: ${found.text}` }
     }
     return null
   }

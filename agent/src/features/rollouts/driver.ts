@@ -37,6 +37,8 @@ const STEP_MS = 1_000
 const SEARCH_MS = 10_000
 /** Edges that go silent more often than this may do so because of the change. */
 const REPLACEMENTS_MAX = 2
+/** The record of a rollout names the gateways of its stage. Further gateways get the change when it is stored. */
+const LAST_STAGE_MAX = 1_000
 
 export class Driver {
   readonly #options: DriverOptions
@@ -69,14 +71,20 @@ export class Driver {
     }
   }
 
-  /** To the next stage, or to all after the last that is watched. @returns whether it has moved */
+  /**
+   * Starts the next stage, or stores the change after the last one. A person's promotion to the last stage stores it at once.
+   * @returns whether the rollout has moved
+   */
   async advance(rollout: StoredRollout, remark: string, by: Person): Promise<boolean> {
     const { moves, observer } = this.#options
     const { stage, stages, gateways } = rollout
-    if (stage + 1 >= stages.length) return moves.complete(rollout, remark, by)
+    const isNextLast = stage + 1 === stages.length
+    if (stage >= stages.length || (isNextLast && (by !== null || rollout.of === 'files')))
+      return moves.complete(rollout, remark, by)
     const others = this.#concerned(rollout).filter(node => !gateways.includes(node))
     const { serving } = await observer.rank(rollout, others)
-    const wider = [...gateways, ...serving].slice(0, stages[stage])
+    if (isNextLast && serving.length === 0) return moves.complete(rollout, remark, by)
+    const wider = [...gateways, ...serving].slice(0, isNextLast ? LAST_STAGE_MAX : stages[stage])
     return moves.widen(rollout, { gateways: wider, stages, stage: stage + 1 })
   }
 
@@ -176,7 +184,8 @@ export class Driver {
     const goal = { index, conditionOf: this.#judgeOf(rollout, index) }
     const { book, observer } = this.#options
     const intent = rollout.of === 'rules' ? await finishInTurns(intentOf(book.staged)) : NO_INTENT
-    const watch = await observer.watch(rollout, others, all, { ...goal, intent })
+    const impacts = await this.#impactsOf(rollout)
+    const watch = await observer.watch(rollout, others, all, { ...goal, intent, impacts })
     this.#watches.set(id, { stage, watch })
     return watch
   }

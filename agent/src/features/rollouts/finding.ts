@@ -7,6 +7,8 @@ export interface Finding {
   readonly signal: Signal
   /** with the figures, for an operator */
   readonly text: string
+  /** The requests that it is about, as the key of an `OutcomeReading`; `*` for all. */
+  readonly key?: string
 }
 
 export const COUNTED = ['errors', 'refusals', 'redirects', 'missing'] as const

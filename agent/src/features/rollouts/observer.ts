@@ -11,6 +11,7 @@ import {
   type Outcome,
   type Query,
 } from '../../platform/gather/topic.ts'
+import type { Impact } from '../explain/feature.ts'
 import { SETTLE_SECONDS } from '../traffic/feature.ts'
 import { Attendance } from './attendance.ts'
 import { Comparison, type Reading } from './comparison.ts'
@@ -20,9 +21,11 @@ import { nameVerdict } from './name-verdict.ts'
 import { STEP_SECONDS } from './pace.ts'
 import { type OutcomeSides, PathComparison } from './path-comparison.ts'
 import { type Probed, probeAll, probedAt } from './probes.ts'
+import { RedirectTargets } from './redirect-targets.ts'
 import { isServing, SAMPLE_PATH, type Sample, type Span, sample, siteFaults } from './sample.ts'
-import { StageWatch, type Verdict } from './stage-watch.ts'
-import { type Candidate, ranked } from './stages.ts'
+import { type Look, StageWatch, type Verdict } from './stage-watch.ts'
+import { type Candidate, isLastStage, ranked } from './stages.ts'
+import { Statuses } from './statuses.ts'
 import type { StoredRollout } from './store.ts'
 
 export interface ObserverOptions {
@@ -68,6 +71,8 @@ const AFTERMATH_SECONDS = 3
 export class Observer {
   readonly #options: ObserverOptions
   readonly #askRanks: Query<RankQuestion, Sample, Standing>
+  /** The faults of sites that members had before they got the change of this rollout. */
+  #oldFaults = { id: 0, faults: new Set<string>() }
 
   constructor(options: ObserverOptions) {
     this.#options = options
@@ -119,6 +124,9 @@ export class Observer {
     )
     const ofEdges = rankingOf(edges, rollout.id)
     const samples = members.map(each => [each.nodes[0], sampleOrReason(each)] as const)
+    if (this.#oldFaults.id !== rollout.id) this.#oldFaults = { id: rollout.id, faults: new Set() }
+    for (const own of answered(new Map(samples), nodes))
+      for (const fault of siteFaults(own, rollout.sites)) this.#oldFaults.faults.add(fault)
     const candidates = samples.flatMap(([node, own]) =>
       typeof own === 'string' || !isServing(own)
         ? []
@@ -145,7 +153,11 @@ export class Observer {
     rollout: StoredRollout,
     others: readonly string[],
     earlier: readonly StoredRollout[],
-    { intent, ...goal }: Goal & { readonly intent: Intent },
+    {
+      intent,
+      impacts,
+      ...goal
+    }: Goal & { readonly intent: Intent; readonly impacts: readonly Impact[] },
   ): Promise<Watch> {
     const attendance = new Attendance(rollout, node => this.#options.gather.roleOf(node) === 'edge')
     const from = this.settled + SETTLE_SECONDS
@@ -164,15 +176,21 @@ export class Observer {
     const terms = {
       ...rollout,
       hasProbes: rollout.probes.length > 0,
-      passesInSilence: rollout.of === 'files',
+      passesInSilence: rollout.of === 'files' || isLastStage(rollout),
     }
     const comparison = new Comparison(baseline, { ...terms, endings: intent.endings })
-    const paths = new PathComparison(
-      outcomesOf(before, attendance.watched, controls),
-      (site, path) => [...rollout.expect, ...intent.signalsAt(site, path)],
-    )
+    const outcomes = outcomesOf(before, attendance.watched, controls)
+    const paths = new PathComparison(outcomes, (site, path) => [
+      ...rollout.expect,
+      ...intent.signalsAt(site, path),
+    ])
     const stage = new StageWatch(terms, comparison, paths, this.#options.clock.now())
-    return new Watch(this, { rollout, controls, stage, from, attendance, ...goal })
+    const redirects = new RedirectTargets(impacts, outcomes.changed, rollout.expect)
+    // The last stage has no control group that could show the same faults.
+    const hasOldFaults = isLastStage(rollout) && this.#oldFaults.id === rollout.id
+    const oldFaults = hasOldFaults ? [...this.#oldFaults.faults] : []
+    const options = { rollout, controls, stage, redirects, oldFaults, from, attendance }
+    return new Watch(this, { ...options, ...goal })
   }
 
   /** Only a voter is believed where it serves sites. Null: its address is unknown. Undefined: it is an edge, and silent. */
@@ -206,6 +224,9 @@ interface WatchOptions extends Goal {
   readonly rollout: StoredRollout
   readonly controls: readonly string[]
   readonly stage: StageWatch
+  readonly redirects: RedirectTargets
+  /** These faults of sites are not caused by the change. */
+  readonly oldFaults: readonly string[]
   /** the first second that is compared */
   readonly from: number
 }
@@ -217,6 +238,7 @@ export class Watch {
   overdue: readonly string[] = []
   readonly #observer: Observer
   readonly #options: WatchOptions
+  readonly #statuses = new Statuses()
   #from: number
 
   constructor(observer: Observer, options: WatchOptions) {
@@ -228,15 +250,16 @@ export class Watch {
 
   /** @param now monotonic ms */
   async step(now: number): Promise<Verdict> {
-    const { rollout, controls, conditionOf, attendance, index } = this.#options
+    const { rollout, controls, conditionOf, attendance, index, redirects } = this.#options
     const { watched } = attendance
     const end = this.#observer.settled
     const from = Math.max(this.#from, end - RECENT_SECONDS)
     const spans: Span[] = from < end ? [[from, end]] : []
     const samples = await this.#observer.ask(rollout, [...watched, ...controls], spans)
-    const known = new Set(
-      answered(samples, controls).flatMap(own => siteFaults(own, rollout.sites)),
-    )
+    const known = new Set([
+      ...this.#options.oldFaults,
+      ...answered(samples, controls).flatMap(own => siteFaults(own, rollout.sites)),
+    ])
     const found = await Promise.all(
       watched.map(
         async node => [node, await conditionOf(node, samples.get(node) ?? '', known)] as const,
@@ -254,9 +277,12 @@ export class Watch {
     if (changed.size > 0) {
       const unchanged = readingsOf(samples, controls)
       this.stage.comparison.add({ seconds: end - from, changed, unchanged })
-      this.stage.paths.add(outcomesOf(samples, gateways, controls), end - from)
+      const outcomes = outcomesOf(samples, gateways, controls)
+      this.stage.paths.add(outcomes, end - from)
+      redirects.add(outcomes.changed, end - from)
       this.#from = end
     }
+    this.#statuses.add(answered(samples, gateways).flatMap(own => own.statuses ?? []))
     // Traffic is counted late, and a stage must not end before all of it is seen.
     const lagMs = changed.size > 0 || spans.length === 0 ? 1000 * SETTLE_SECONDS : 0
     const conditions = found
@@ -271,9 +297,11 @@ export class Watch {
       answered(samples, controls),
       rollout.expect,
     )
-    const look = {
+    const look: Look = {
       conditions: new Map(conditions),
       names,
+      brokenRedirect: redirects.harm(),
+      withStatus: finding => this.#statuses.describe(finding),
       probe: () => this.#probe(gateways, samples),
     }
     return this.stage.judge(look, now)

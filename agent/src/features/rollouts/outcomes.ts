@@ -34,7 +34,7 @@ export function outcomeReadingOf(
   for (const [site, { names, paths }] of sites) {
     for (const [name, counts] of names) if (!name.startsWith('/')) add(`${site} ${name}`, counts)
     for (const [path, counts] of paths) {
-      const folder = /^\/[^/]+\//.exec(path)?.[0]
+      const folder = folderOf(path)
       add(site, counts)
       if (path.startsWith('/') && !path.endsWith('*')) add(`${site} ${path}`, counts)
       if (folder !== undefined) add(`${site} ${folder}*`, counts)
@@ -50,6 +50,11 @@ export function outcomeReadingOf(
       .slice(0, RANKED_MAX)
   const kept = [...top(([good]) => good), ...top(own => requestsOf(own) - own[0])]
   return Object.fromEntries(kept.map(({ key, own }) => [key, own]))
+}
+
+/** Returns the first segment with its slashes, such as `/product/`. */
+export function folderOf(path: string): string | undefined {
+  return /^\/[^/]+\//.exec(path)?.[0]
 }
 
 export function siteOf(key: string): string {

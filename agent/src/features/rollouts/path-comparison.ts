@@ -316,5 +316,5 @@ function findingOf({ key, seconds, now, before }: Window, signal: Counted): Find
     unchanged: basis(now.unchanged),
     before: basis(sumOf([before.changed, before.unchanged])),
   })
-  return { signal, text: `site ${site}${part}: ${figures}` }
+  return { signal, key, text: `site ${site}${part}: ${figures}` }
 }

@@ -34,11 +34,13 @@ import type { RankQuestion, Standing } from './edge-ranks.ts'
 import { Moves } from './moves.ts'
 import { NameProbes } from './name-probes.ts'
 import { candidateOf, Observer } from './observer.ts'
+import { siteOf } from './outcomes.ts'
 import { probedAt } from './probes.ts'
 import { problemsOf, type RolloutProblem } from './problems.ts'
 import { isServing, type OwnGateway, ownSample, type Sample, type Span } from './sample.ts'
 import { stagerOf } from './stager.ts'
 import { scoreOf } from './stages.ts'
+import { ownStatuses } from './statuses.ts'
 import { readRollouts, type StoredRollout } from './store.ts'
 
 export interface RolloutsOptions extends Omit<OwnGateway, 'config'> {
@@ -160,7 +162,9 @@ export class Rollouts {
     if (rollout === undefined) throw new RolloutRefusal('NOT_FOUND', `there is no rollout ${id}`)
     const counted = await ownSample(this.#own, rollout, spans, askedAt)
     const failingNames = this.#names?.look(id)
-    const own = { ...counted, ...(failingNames && { failingNames }) }
+    const counts = Object.keys(counted.outcomes ?? {})
+    const statuses = ownStatuses(this.#own.traffic, [...new Set(counts.map(siteOf))])
+    const own = { ...counted, statuses, ...(failingNames && { failingNames }) }
     if (!withProbes || !this.#agent.tree.isEdge || !isUnderWay(rollout)) return own
     const { node, sites } = own
     const ports = rollout.of === 'rules' ? sites : null

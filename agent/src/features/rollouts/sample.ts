@@ -15,6 +15,7 @@ import { countOf, type FleetTraffic, type Sums, totalOf } from '../traffic/featu
 import { ALL, type Reading, SUBJECTS_MAX } from './comparison.ts'
 import { failingNames } from './name-verdict.ts'
 import { type OutcomeReading, outcomeReading, outcomeReadingOf } from './outcomes.ts'
+import { seenStatuses } from './statuses.ts'
 
 export const SAMPLE_PATH = '/v1/rollouts/self'
 
@@ -34,6 +35,7 @@ export const sample = z.object({
     .describe(
       'Of all spans together, by name and path, as features/rollouts/outcomes.ts lists them.',
     ),
+  statuses: seenStatuses.optional().describe('The latest requests that have not succeeded.'),
   failingNames: failingNames
     .optional()
     .describe('Of the changed sites as they are stored: what fails the probes of its own nginx.'),

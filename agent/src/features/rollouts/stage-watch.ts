@@ -2,7 +2,7 @@
 import type { Progress } from '../../model/rollouts/api-types.ts'
 import type { Condition } from '../../model/rollouts/trials.ts'
 import type { Comparison } from './comparison.ts'
-import { withRemedy } from './finding.ts'
+import { type Finding, withRemedy } from './finding.ts'
 import type { NameVerdict } from './name-verdict.ts'
 import type { PathComparison } from './path-comparison.ts'
 
@@ -11,6 +11,10 @@ export interface Look {
   readonly conditions: ReadonlyMap<string, Condition>
   /** What their probes of their own nginx have found. */
   readonly names?: NameVerdict | null
+  /** A page to which the change redirects visitors fails. */
+  readonly brokenRedirect?: Finding | null
+  /** Adds the status that visitors have got to a finding. */
+  withStatus?(finding: Finding): Finding
   /** Sends the probes. @returns why one has failed, or null */
   probe(): Promise<string | null>
 }
@@ -73,7 +77,8 @@ export class StageWatch {
     return verdict
   }
 
-  async #verdict({ conditions, names, probe }: Look, now: number): Promise<Verdict> {
+  async #verdict(look: Look, now: number): Promise<Verdict> {
+    const { conditions, names, probe } = look
     const unready = [...conditions].flatMap(([gateway, condition]) =>
       condition.kind === 'running' ? [] : { ...condition, why: `${gateway}: ${condition.why}` },
     )
@@ -82,7 +87,7 @@ export class StageWatch {
     const isOverdue = now - (this.#stuckSince ?? now) >= STUCK_MS
     const failed = isOverdue ? stuck : unready.find(({ kind }) => kind === 'failed')
     if (failed) return { kind: 'withdraw', why: failed.why }
-    const harm = names?.isCertain ? names : (this.comparison.harm() ?? this.paths.harm())
+    const harm = this.#harm(look)
     if (harm !== null) return { kind: 'withdraw', why: withRemedy(harm) }
     const isLapse = unready.every(({ isSilent }) => isSilent) && now - this.#readyAt <= LAPSE_MS
     if (unready[0] && isLapse) return { kind: 'watch', why: unready[0].why }
@@ -98,6 +103,12 @@ export class StageWatch {
     this.#watchedMs = Math.max(0, watchedMs)
     const overMs = watchedMs - 1000 * this.#terms.seconds
     return overMs < 0 ? { kind: 'watch', why: 'no harm so far' } : this.#conclude(overMs, names)
+  }
+
+  #harm({ names, brokenRedirect, withStatus }: Look): Finding | null {
+    if (names?.isCertain) return names
+    const found = brokenRedirect ?? this.comparison.harm() ?? this.paths.harm()
+    return found && (withStatus?.(found) ?? found)
   }
 
   #interrupt(why: string, isFinal: boolean): Verdict {

@@ -1,4 +1,5 @@
 /** How many gateways each stage has, and which. Pure. */
+import type { Rollout } from '../../model/rollouts/api-types.ts'
 import { countOf } from '../traffic/feature.ts'
 import { ALL, REQUESTS_MIN, type Reading } from './comparison.ts'
 
@@ -31,6 +32,11 @@ const PLENTY = 1_000
 export function stagesFor(gateways: number, first: number): number[] {
   const tenth = Math.min(MIDDLE_MAX, Math.max(2, Math.ceil(gateways / 10)))
   return [first, ...(gateways > 3 && tenth > first ? [tenth] : []), gateways]
+}
+
+/** Whether all gateways that serve have the change, after an earlier stage has passed. */
+export function isLastStage({ stage, stages }: Pick<Rollout, 'stage' | 'stages'>): boolean {
+  return stage > 1 && stage >= stages.length
 }
 
 /**

@@ -25,6 +25,7 @@ import type { Gather } from '../../platform/gather/gather.ts'
 import { type Query as AskGateways, byRole } from '../../platform/gather/topic.ts'
 import type { ByPath } from './by-path.ts'
 import { type Catalog, groupsOf, withCanaries } from './catalog.ts'
+import type { Outcome } from './collect/by-path-tally.ts'
 import { type EdgePart, edgePartOf, type TimedQuery, trafficOfEdges } from './edge-part.ts'
 import type { Monitor } from './health/monitor.ts'
 import type { History } from './history/history.ts'
@@ -36,6 +37,7 @@ import { detailOf, overviewOf, type Survey } from './replies.ts'
 import type { RequestSample } from './request-sample.ts'
 import type { ConnectChecks } from './requests/connect-checks.ts'
 import { FleetRequests } from './requests/fleet-requests.ts'
+import { type ParsedLine, parseLine } from './requests/parse.ts'
 import type { RecentLines } from './requests/recent.ts'
 import type { Totals } from './totals.ts'
 import { mergeUsage, USAGE_SITES_MAX, type Usage, usageOf, usageTopic } from './usage.ts'
@@ -225,6 +227,12 @@ export class FleetTraffic {
     await this.intake.catchUp()
     const { sample, clock } = this.#options
     return usageOf(this.byPath, sample, sites, Math.floor(clock.wallMs() / 1000))
+  }
+
+  /** Returns up to `limit` requests of a site with this outcome, from those that this gateway has counted in the last `ms`. */
+  latest(site: string, outcome: Outcome, ms: number, limit: number): ParsedLine[] {
+    const lines = this.#options.recent.of(site, ms).filter(each => each.outcome === outcome)
+    return lines.slice(Math.max(0, lines.length - limit)).map(({ line }) => parseLine(line))
   }
 
   #hasNginx(): boolean {

@@ -80,7 +80,7 @@ export const rollout = z
     needsReload: z.boolean().optional().describe('A gateway runs it only after a reload.'),
     stages: z.array(count).describe('How many gateways have the change in each; the last is all.'),
     stage: count.describe('The present one, or the last that it has reached. Counts from 1.'),
-    gateways: names.describe('Those that have the change, or had it before the last stage.'),
+    gateways: names.describe('The gateways that have had the change before it was stored.'),
     seconds,
     probes: names,
     expect: z.array(z.enum(SIGNALS)),

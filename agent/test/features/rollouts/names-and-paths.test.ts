@@ -3,6 +3,7 @@ import t from 'tap'
 import { type FailingName, nameVerdict } from '../../../src/features/rollouts/name-verdict.ts'
 import { outcomeReading, outcomeReadingOf } from '../../../src/features/rollouts/outcomes.ts'
 import { PathComparison } from '../../../src/features/rollouts/path-comparison.ts'
+import { RedirectTargets } from '../../../src/features/rollouts/redirect-targets.ts'
 import { ByPath } from '../../../src/features/traffic/by-path.ts'
 import { Prng } from '../../../src/lib/prng.ts'
 import { type Signal, STAGE_SECONDS } from '../../../src/model/rollouts/api-types.ts'
@@ -118,6 +119,21 @@ t.test('these are no harm', async t => {
     const found = Array.from({ length: sized(2, 15) }, (_, seed) => stage({ ...given, seed }))
     t.strictSame(found.filter(Boolean), [], name)
   }
+})
+
+t.test('a redirect to a missing page is harm', async t => {
+  const impacts = [{ sample: [{ target: { url: 'https://shop/products/1', site: 'shop' } }] }]
+  const requests = (status: string) =>
+    readingOf([2, 3, 4, 5, 6].map(id => ({ path: `/products/${id}`, status })))
+  const harm = (status: string, baseline = {}, expected: Signal[] = ['redirects']) => {
+    const targets = new RedirectTargets(impacts as never, [baseline], expected)
+    targets.add([requests(status)], 1)
+    return targets.harm()
+  }
+  t.match(harm('404'), { signal: 'missing', text: 'redirects to /products/*, where 100 % of 5' })
+  t.equal(harm('200'), null)
+  t.equal(harm('404', {}, ['missing']), null)
+  t.equal(harm('404', requests('404')), null, 'a scanner has asked for these before')
 })
 
 t.test('a gateway sends a bounded reading, whatever visitors ask for', async t => {

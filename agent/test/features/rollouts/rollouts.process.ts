@@ -26,7 +26,7 @@ t.test('changes go out in stages', { timeout: TIMEOUT_MS }, async t => {
     const line = (await scene.mistakes(0))['a wrong port']
     const { ran, harmed, isGone } = await scene.attempt(`${line} --staged`, true)
     const verdict =
-      /rollout 1 is withdrawn from node\d: site shop.example: [\d.]+ % of \d+ requests in \d+ s failed, and 0 % at unchanged gateways/
+      /rollout 1 is withdrawn from node\d: site shop.example: [\d.]+ % of \d+ requests in \d+ s failed, and 0 % at unchanged gateways \(status 502\)/
     t.match(ran, { code: 1, stderr: verdict })
     t.strictSame({ gateways: harmed.length, isGone }, { gateways: 1, isGone: true })
     t.match((await scene.cli('log')).stdout, /withdrew rollout 1 \(/)
@@ -63,7 +63,7 @@ t.test('changes go out in stages', { timeout: TIMEOUT_MS }, async t => {
     t.match(await scene.cli(line), {
       code: 0,
       stdout: '5 of 5 serve it',
-      stderr: 'probes have passed',
+      stderr: /stage 3 of 3 on .*probes have passed/s,
     })
     await until('the withdrawal is no problem any more', async () =>
       /^raft_nginx_rollout_problem\{name="withdrawn"\} 0$/m.test(await get('/metrics')),

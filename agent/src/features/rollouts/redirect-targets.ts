@@ -1,0 +1,77 @@
+/**
+ * Whether the pages to which a change redirects visitors exist. Pure.
+ *
+ * These pages may have had no requests before, so they have no baseline. The replay of recent requests says where the redirects lead.
+ */
+import type { Signal } from '../../model/rollouts/api-types.ts'
+import type { Impact } from '../explain/feature.ts'
+import { differenceText, type Finding, WORDS } from './finding.ts'
+import {
+  folderOf,
+  NO_OUTCOMES,
+  OUTCOME_AT,
+  type OutcomeReading,
+  type Outcomes,
+  requestsOf,
+  sumOf,
+} from './outcomes.ts'
+import { boundsOf } from './statistics.ts'
+
+const SIGNALS = ['missing', 'errors'] as const
+/** A target is broken if the lower confidence bound of its failure rate exceeds this. That takes at least 3 failures. */
+const FAILURE_RATE_MAX = 0.3
+
+export class RedirectTargets {
+  readonly #signals: readonly (typeof SIGNALS)[number][]
+  /** The responses at the changed gateways, by the key of an `OutcomeReading`. */
+  readonly #outcomes = new Map<string, Outcomes>()
+  #seconds = 0
+
+  constructor(
+    impacts: readonly Impact[],
+    baseline: readonly OutcomeReading[],
+    expected: readonly Signal[],
+  ) {
+    this.#signals = SIGNALS.filter(signal => !expected.includes(signal))
+    for (const { target } of impacts.flatMap(({ sample }) => sample)) {
+      if (target?.site === undefined) continue
+      const { pathname } = new URL(target.url)
+      const folder = folderOf(pathname)
+      const key = `${target.site} ${folder}*`
+      const before = sumOf(baseline.map(reading => reading[key]))
+      // The sample has only some of the targets in a folder. The folder stands for all, unless it has had failures of its own.
+      if (folder !== undefined && SIGNALS.every(signal => before[OUTCOME_AT[signal]] === 0))
+        this.#outcomes.set(key, NO_OUTCOMES)
+      this.#outcomes.set(`${target.site} ${pathname}`, NO_OUTCOMES)
+    }
+  }
+
+  add(changed: readonly OutcomeReading[], seconds: number): void {
+    this.#seconds += seconds
+    for (const [key, sum] of this.#outcomes)
+      this.#outcomes.set(key, sumOf([sum, ...changed.map(reading => reading[key])]))
+  }
+
+  harm(): Finding | null {
+    for (const [key, outcomes] of this.#outcomes) {
+      for (const signal of this.#signals) {
+        const changed = { part: outcomes[OUTCOME_AT[signal]], whole: requestsOf(outcomes) }
+        if (boundsOf(changed).low <= FAILURE_RATE_MAX) continue
+        const figures = differenceText({
+          words: WORDS[signal],
+          seconds: this.#seconds,
+          changed,
+          unchanged: null,
+          before: null,
+        })
+        const [site, path] = key.split(' ')
+        return {
+          signal,
+          key,
+          text: `site ${site}: the change redirects to ${path}, where ${figures}`,
+        }
+      }
+    }
+    return null
+  }
+}
