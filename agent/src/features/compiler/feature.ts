@@ -23,7 +23,7 @@ export type { Gateways }
 export interface Needs {
   readonly rules: RuleBook | null
   readonly certificates: PartSource | null
-  /** The sites whose certificate this gateway cannot serve. */
+  /** Returns the sites whose certificate this gateway cannot serve. */
   readonly certificateProblems: () => readonly SiteProblem[]
 }
 
@@ -46,7 +46,7 @@ export const COMPILER: Feature<{ readonly gateways: Gateways }, Needs> = {
     of({ gateways }, { incoming, caller }) {
       const report = gateways.local.report()
       if (!cameThroughGateway(incoming)) return visibleReport(report, caller)
-      // These name files of nginx's configuration, and quote them.
+      // The hidden fields name and quote files of nginx's configuration.
       const { siteProblems, labels, groups, capacity, ...open } = report
       return {
         ...open,
@@ -85,7 +85,7 @@ async function startService(
     untilStopping(agent, await serveCompiler(compilerSocketPath(socket), service))
     untilStopping(agent, rules.onChange(wake), part?.onChange(wake) ?? (() => {}))
   } catch (error) {
-    // The store and dynamic rules work without it.
+    // The store and dynamic rules work without the compiler's socket.
     fault = `the agent cannot listen for its compiler: ${messageOf(error)}`
     logger.warn({}, fault)
   }

@@ -1,4 +1,4 @@
-/** Asks the gateways about their rules, and passes on the order to compile. */
+/** Asks the gateways about their rules, and forwards compile requests to them. */
 
 import type { OwnServer } from '../../compiler/operator/own-servers.ts'
 import type { ProbeSocket } from '../../compiler/site-probe.ts'
@@ -32,21 +32,29 @@ import { REPORT_MS, RULES_REQUEST, type RulesReport, rulesTopic } from './rules-
 
 export interface LocalGateway {
   report(): GatewayReport
-  /** Where this host reaches the sites that nginx runs; null: unknown. */
+  /**
+   * Returns the addresses at which this host reaches nginx's sites, or null if they are unknown.
+   */
   probeSockets?(): readonly ProbeSocket[] | null
   /** Log index of the last write of rules that this node has applied. */
   latestIndex(): Promise<number>
-  /** What nginx's workers have open; undefined: unknown. */
+  /** Returns what nginx's workers have open, or undefined if that is unknown. */
   usage?(): WorkerUsage | undefined
-  /** By id: why a site that nginx runs uses the snippets. The others are plain. Undefined: unknown. */
+  /**
+   * Maps the id of each running site that uses the snippets to the reason. All other sites are
+   * plain. Undefined if unknown.
+   */
   snippetSites?(): Readonly<Record<string, string>> | undefined
   /** The id of the staged change, if there is one. */
   rollout?(): number | undefined
-  /** Resolves when nginx runs that index, when it cannot, or when the signal aborts. */
+  /** Resolves when nginx runs that index, when compiling has failed, or when the signal aborts. */
   compile(index: number, signal: AbortSignal): Promise<unknown>
-  /** Lets the compiler read nginx's configuration now. */
+  /** Makes the compiler read nginx's configuration now, and returns its findings. */
   findings(index: number, signal: AbortSignal): Promise<Omit<MemberFindings, 'node'>>
-  /** Likewise. A string says why they are not known. */
+  /**
+   * Makes the compiler read nginx's configuration now, and returns the host's own servers. A string
+   * says why they are unknown.
+   */
   ownServers(signal: AbortSignal): Promise<readonly OwnServer[] | string>
 }
 
@@ -68,7 +76,10 @@ export interface Order {
 type MemberSites = MemberRules & SiteHealth
 type EdgeSites = EdgeRules & SiteHealth
 
-/** In the released form of `/v1/rules/gateways`. Edges with the same report and the same groups share an element. */
+/**
+ * Reports in the released format of `/v1/rules/gateways`. Edges with the same report and the same
+ * groups share an element.
+ */
 export interface Reports {
   readonly gateways: MemberSites[]
   readonly edges: EdgeSites[]
@@ -77,19 +88,26 @@ export interface Reports {
 type Result = Omit<MemberSites, 'node' | 'groups'>
 
 const LOST_MS = 300
-/** A member that was left out is asked again after this time, while nobody waits for it. */
+/**
+ * A member that is known to have shared memory is asked again after this time, in the background.
+ */
 const RECHECK_MS = 2_000
 
 const NOT_REACHED = 'not known here, because this edge does not reach it'
 
-/** `token` is a client's. Only agents that do not authenticate each other ask for it. */
+/**
+ * The `token` parameters are the client's token. Only agents that do not authenticate each other
+ * require it.
+ */
 export class Gateways {
   readonly local: LocalGateway
-  /** Of the sites on this gateway. The feature that knows it sets this. */
+  /**
+   * Returns the health of the sites on this gateway. The feature that tracks it sets this function.
+   */
   ownHealth: () => SiteHealth = () => ({})
   readonly #options: GatewaysOptions
   readonly #query: Query<null, RulesReport>
-  /** By member: whether a change reaches its nginx by a reload only. */
+  /** Records for each member whether its nginx needs a reload to apply a change. */
   readonly #known = new Map<string, { readonly needsReload: boolean; readonly at: number }>()
 
   constructor(options: GatewaysOptions) {
@@ -100,7 +118,10 @@ export class Gateways {
     )
   }
 
-  /** The gateways of `/v1/rules/gateways`. @param onlyWithoutMemory see `#withoutMemory` */
+  /**
+   * Returns the gateways for `/v1/rules/gateways`.
+   * @param onlyWithoutMemory see `#withoutMemory`
+   */
   async listing(
     token: string | null,
     { onlyWithoutMemory = false, withEdges = false } = {},
@@ -116,7 +137,10 @@ export class Gateways {
     }
   }
 
-  /** With the sites that answer errors. A member to which this one has lost its link gets little time. */
+  /**
+   * Returns all reports, including the sites that respond with errors. A member whose link is down
+   * gets a short timeout.
+   */
   promptly(token: string | null): Promise<Reports> {
     return this.#reports({ token, lostLinkMs: LOST_MS })
   }
@@ -131,8 +155,9 @@ export class Gateways {
   }
 
   /**
-   * This member, and the others whose nginx has no shared memory. Every command that changes rules asks this, so it does not
-   * wait for members that are known to have memory, or to be down.
+   * Returns this member and the others whose nginx has no shared memory. Every command that changes
+   * rules calls this, so it does not wait for members that are known to have shared memory or to be
+   * down.
    */
   async #withoutMemory(token: string | null): Promise<MemberSites[]> {
     const { id, members, links } = this.#options.node.status()
@@ -151,7 +176,7 @@ export class Gateways {
     return (await Promise.all(results)).flat()
   }
 
-  /** Null if there is no such gateway. */
+  /** Returns null if there is no such gateway. */
   async compile(node: string, order: Order): Promise<MemberRules | null> {
     const { index, timeoutMs, token, signal } = order
     const outcome = await this.#options.gather.ask<Result>(node, {
@@ -170,7 +195,7 @@ export class Gateways {
     return { ...(outcome.silence === null ? outcome.value : resultOf(outcome)), node }
   }
 
-  /** Null if there is no such gateway. */
+  /** Returns null if there is no such gateway. */
   async findings(node: string, order: Order): Promise<MemberFindings | null> {
     const { index, timeoutMs, token, signal } = order
     const outcome = await this.#options.gather.ask<Omit<MemberFindings, 'node'>>(node, {
@@ -186,7 +211,7 @@ export class Gateways {
     return { findings: null, failure, lack: failure, isReloading: false, node }
   }
 
-  /** This node, and the gateways that it has a route to. */
+  /** Whether the member is this node, or a gateway that this node can reach. */
   #isListed(member: MemberStatus): boolean {
     const { gather } = this.#options
     return member.id === gather.self || (isGateway(member) && gather.reaches(member))
@@ -216,7 +241,7 @@ export class Gateways {
   ): Promise<Result | null> {
     const known = this.#known.get(id)
     if (linkError !== null) {
-      // It may come back with other settings.
+      // The member may restart with other settings.
       if (!known?.needsReload) this.#known.delete(id)
       return known?.needsReload ? resultOf(silent('agent-down', linkError)) : null
     }
@@ -230,7 +255,10 @@ export class Gateways {
     return this.#known.get(id)?.needsReload ? result : null
   }
 
-  /** Null if it is no member any more. */
+  /**
+   * Asks a member and records whether it has shared memory. Returns null if it is no longer a
+   * member.
+   */
   async #learn(id: string, token: string | null): Promise<Result | null> {
     const { gather, clock } = this.#options
     const askedAt = clock.now()
@@ -248,7 +276,10 @@ export class Gateways {
   }
 }
 
-/** Routes must not show which sites of others answer errors. */
+/**
+ * Removes the site health, because routes must not reveal which sites of other owners respond with
+ * errors.
+ */
 function withoutSites<Each extends Result>(report: Each): Omit<Each, keyof SiteHealth> {
   const { sitesWithErrors: _, siteFaults: _f, ...rest } = report
   return rest

@@ -1,4 +1,4 @@
-/** The gateway of this node, as operators see and command it. */
+/** Creates the interface through which operators inspect and control this node's gateway. */
 
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { RELOAD_MANUAL } from '../../model/gateways/reasons.ts'

@@ -1,4 +1,4 @@
-/** Turns what the compiler and nginx's memory tell into one word for operators. */
+/** Summarizes the state of the compiler and of nginx's shared memory in one word for operators. */
 
 import { BLOCKED_MS } from '../../compiler/process/blocked.ts'
 import { statusFields } from '../../legacy/model/older-agents.ts'
@@ -7,7 +7,10 @@ import type { GatewayReport, RulesState } from '../../model/gateways/report.ts'
 import { hasApplied, hasReason } from '../../model/gateways/state.ts'
 import type { GatewayState } from './service.ts'
 
-/** A gateway that makes no progress for so long is behind. A change takes up to 2 s by a reload. */
+/**
+ * A gateway that makes no progress for this long is behind. A change that needs a reload takes up
+ * to 2 s.
+ */
 export const BEHIND_MS = 5_000
 
 const CERTIFICATES_BLOCKED = condition(
@@ -18,20 +21,26 @@ const CERTIFICATES_BLOCKED = condition(
 export interface Facts {
   readonly state: GatewayState
   readonly hasRules: boolean
-  /** whether a site includes a snippet for rules or pools; null: no compiler has looked */
+  /** Whether a site includes a snippet for rules or pools. Null until a compiler has checked. */
   readonly hasSites: boolean | null
-  /** visitors get older certificates than the stored ones */
+  /** Whether visitors get older certificates than the stored ones. */
   readonly lacksCertificates: boolean
-  /** whether the configuration names an nginx in any way */
+  /** Whether the agent's configuration refers to an nginx at all. */
   readonly hasNginx: boolean
-  /** why nginx's memory lacks rules; empty if it lacks none, or if there is no such memory */
+  /**
+   * Why nginx's shared memory lacks rules. Empty if it lacks none, or if nginx has no shared
+   * memory.
+   */
   readonly memoryProblem: string
 }
 
 export class Reporter {
-  /** since when the gateway has stood at this index although there are newer rules; monotonic ms */
+  /**
+   * The index at which the gateway has stayed although there are newer rules, and since when
+   * (monotonic ms).
+   */
   #stuck: { readonly inForce: number | null; readonly since: number } | null = null
-  /** since when a problem has kept certificates from visitors */
+  /** Time since which a problem has kept new certificates from being served. */
   #blockedSince: number | null = null
   #lastSeen: Pick<GatewayState, 'compiled' | 'written' | 'reloaded' | 'siteProblems'> = {
     compiled: null,
@@ -42,12 +51,15 @@ export class Reporter {
     const facts = { ...given, state: this.#completed(given.state) }
     const state = this.#stateOf(facts, now)
     const status = statusFields(this.#withBlocked(conditionsFrom(facts, state), facts, now))
-    // An nginx that is stopped has no visitors, and starts with the newest files.
+    // A stopped nginx has no visitors, and will start with the newest files.
     const isExpected = !isOnlyStored(facts) && !hasReason(status, 'nginx-stopped')
     return { ...facts.state, ...status, state, hasNginx: facts.hasNginx, isExpected }
   }
 
-  /** A cluster without rules shows no other problem of the compiler, but may have certificates. */
+  /**
+   * Adds a condition if new certificates have been blocked for too long. A cluster without rules
+   * shows no other compiler problem, but may have certificates.
+   */
   #withBlocked(conditions: readonly Condition[], facts: Facts, now: number): readonly Condition[] {
     const isBlocked =
       facts.lacksCertificates &&
@@ -58,7 +70,7 @@ export class Reporter {
     return isLasting ? [...conditions, CERTIFICATES_BLOCKED] : conditions
   }
 
-  /** nginx keeps its files when the compiler stops. */
+  /** Fills in the last known state while the compiler is stopped, because nginx keeps its files. */
   #completed(state: GatewayState): GatewayState {
     if (state.compiler === 'running') {
       const { compiled, written, reloaded, siteProblems } = state
@@ -75,7 +87,9 @@ export class Reporter {
     const before = this.#stuck
     this.#stuck = null
     if (isOnlyStored(facts)) return facts.hasRules ? 'stored' : 'none'
-    // Without memory, the files may lack an expiry or a certificate although their index is the newest.
+    // Without memory, the files may lack an expiry or a certificate although their index is the
+    // newest.
+    // the newest.
     const lacksFiles = !hasMemory && !isSettled && compiler === 'running'
     const isCurrent = hasApplied(facts.state, latest ?? 0) && !lacksFiles
     // The last rule is gone only when nginx no longer applies it.
@@ -95,8 +109,8 @@ function conditionsFrom(facts: Facts, state: RulesState): readonly Condition[] {
 }
 
 /**
- * Version 1.1 stored rules on hosts that could not apply them. Such a host has no site that asks for them, and has not been told
- * to reload, so it is not behind.
+ * Version 1.1 stored rules on hosts that could not apply them. Such a host has no site that uses
+ * the rules and is not configured to reload, so it is not behind.
  */
 function isOnlyStored({ state, hasNginx, hasSites }: Facts): boolean {
   return !hasNginx || (!state.hasMemory && state.reload === 'manual' && hasSites !== true)

@@ -1,4 +1,7 @@
-/** `/v1/rules/gateways` and `/v1/rules/compile`: what each gateway runs, and the order to compile now. */
+/**
+ * `/v1/rules/gateways` and `/v1/rules/compile`: what each gateway runs, and the request to compile
+ * now.
+ */
 import { z } from 'zod'
 import { index, query, THROUGH_GATEWAY } from '../../http/operation.ts'
 import { checkPermission } from '../../http/permissions.ts'
@@ -18,7 +21,7 @@ import { FINDINGS_MS, FINDINGS_PATH, memberFindings } from '../../model/rules/fi
 import { NODE_ID } from '../../raft/types.ts'
 import type { Gateways } from './gateways.ts'
 
-/** Without a leader, a node goes by the rules that it has. */
+/** If no leader responds within this time, a node uses the rules that it has. */
 const LEADER_WAIT_MS = 1_000
 const WITHOUT_MEMORY = 'without-memory'
 
@@ -46,7 +49,10 @@ async function newestIndex({ local }: Gateways, { api }: Pick<Request, 'api'>): 
   return local.latestIndex()
 }
 
-/** Findings quote the configuration of all sites. Of the tokens with scopes, only one that sets proxies has to wait for them. */
+/**
+ * Findings quote the configuration of all sites. So a token with scopes may read them only if it
+ * sets proxies, because that command waits for them.
+ */
 function checkFindingsReader({ caller, target }: Request): Refusal | null {
   const rights = caller.rights()
   if (isRefusal(rights) || rights.scopes.list.length === 0) return null
@@ -175,7 +181,10 @@ export const COMPILER_ROUTES: readonly RouteOf<{ readonly gateways: Gateways }>[
   }),
 ]
 
-/** Not `AbortSignal.any`: Node 20 may collect a timeout's signal that only such a signal refers to. */
+/**
+ * Avoids `AbortSignal.any`, because Node 20 may garbage-collect a timeout signal that only such a
+ * combined signal refers to.
+ */
 async function withDeadline<Value>(
   timeoutMs: number,
   closing: AbortSignal,

@@ -5,7 +5,7 @@ import { type SiteHealth, serving, siteFaults } from '../../model/traffic/proble
 import type { GatewayRequest, Topic } from '../../platform/gather/topic.ts'
 
 export interface RulesReport extends SiteHealth {
-  /** Null: the agent is too old to report this. */
+  /** Null if the agent is too old to report its rules. */
   readonly rules: GatewayReport | null
 }
 
@@ -16,7 +16,7 @@ const ofMember = z.object({
   serving: serving.pick({ sitesWithErrors: true, siteFaults: true }).nullish(),
 })
 
-/** Without the fields in which edges always differ, so that their responses fold. */
+/** Omits the fields in which edges always differ, so that equal responses can be merged. */
 const ofEdge = z.object({
   rules: gatewayReport.omit({
     loadedAt: true,

@@ -1,4 +1,7 @@
-/** The agent's side: gives the compiler the changes, and knows from its reports what nginx runs. */
+/**
+ * The agent's side of the compiler protocol. It sends changes to the compiler, and learns from the
+ * compiler's reports what nginx runs.
+ */
 
 import { hash, randomUUID } from 'node:crypto'
 import type { RuleBook } from '../../changes/rule-book.ts'
@@ -18,7 +21,7 @@ import type { GatewayRules } from '../../model/rules/compiled.ts'
 import type { NodeApi, NodeStatus } from '../../node/node-api.ts'
 import type { Clock } from '../../os/clock.ts'
 
-/** What the compiler and nginx's memory tell about this gateway. */
+/** The state of this gateway, according to the compiler and nginx's shared memory. */
 export type GatewayState = Omit<GatewayRules, 'conditions' | 'waiting' | 'problem'> & {
   readonly conditions: readonly Condition[]
 }
@@ -40,22 +43,28 @@ export interface CompilerServiceOptions {
   readonly node: Pick<NodeApi<never, unknown>, 'status'>
   readonly settings: Pick<News, 'reload' | 'oldWorkers' | 'oldWorkersMb'>
   readonly siteCount: () => number
-  /** Why no compiler can connect; null if one can. */
+  /** Returns why no compiler can connect, or null if one can. */
   readonly noSocket: () => string | null
   readonly clock: Clock
 }
 
-/** A compiler that has a response, and does not ask again for this long, is named. It may only be compiling very many rules. */
+/**
+ * A compiler that does not poll again within this time after a response is reported as
+ * unresponsive. It may just be compiling very many rules.
+ */
 const LATE_MS = 5_000
-/** A compiler that has not asked for this long is given up. */
+/** A compiler that has not polled for this long is considered absent. */
 const SILENT_MS = 30_000
-/** Added to both for each site: the compiler asks nothing while it renders all sites and writes their certificates. */
+/**
+ * Added to both timeouts for each site, because the compiler does not poll while it renders all
+ * sites and writes their certificates.
+ */
 const MS_PER_SITE = 10
-/** A compiler finds an agent that has started within this time. */
+/** A compiler connects within this time after the agent has started. */
 const CONNECT_MS = 2_000
-/** For conditions of which nobody gives notice. */
+/** Polling interval for conditions that raise no event. */
 const RECHECK_MS = 100
-/** The longest time for which rules wait for their certificates. */
+/** Maximum time for which rules wait for their certificates. */
 const PART_MS = 1_000
 
 const ABSENT =
@@ -78,9 +87,9 @@ export class CompilerService {
   #hasSites: boolean | null = null
 
   readonly #routes: PoolRoutes
-  /** nginx keeps them when the compiler stops. */
+  /** The last reported forms of the sites. nginx keeps running them when the compiler stops. */
   #forms: Report['forms']
-  /** The newest index that was seen to be active with its backends. */
+  /** The newest index that was seen to be active, including its backends. */
   #backendsIndex = 0
   #heardAt = 0
   #openPolls = 0
@@ -88,7 +97,7 @@ export class CompilerService {
   #isTrusted = false
   #lastOrder = 0
   #orderers = 0
-  /** those of them who want a reload */
+  /** Number of the waiting callers that want a reload. */
   #reloaders = 0
 
   constructor(options: CompilerServiceOptions) {
@@ -123,7 +132,9 @@ export class CompilerService {
     }
   }
 
-  /** Plain sites get new backends only by a reload, so until then the rules are not active as a whole. */
+  /**
+   * Plain sites get new backends only by a reload, so until then the rules are not fully active.
+   */
   #activeIndexes(
     inMemory: number | null,
     compiled: number | null,
@@ -137,7 +148,7 @@ export class CompilerService {
     return { inForce, exceptBackends: inMemory }
   }
 
-  /** Of the sites that nginx runs; null or undefined: unknown. */
+  /** Returns the forms of the sites that nginx runs, or null or undefined if they are unknown. */
   forms(): Report['forms'] {
     return this.#forms
   }
@@ -165,14 +176,17 @@ export class CompilerService {
     return this.#freshReport()?.probeSockets
   }
 
-  /** Whether a site of this nginx includes a snippet for rules or pools. Null: no compiler has said so far. */
+  /**
+   * Whether a site of this nginx includes a snippet for rules or pools. Null until a compiler has
+   * reported it.
+   */
   hasSites(): boolean | null {
     return this.#hasSites
   }
 
   /**
-   * Resolves when nginx runs a generation with all that this node has applied up to `index`, when that has failed, or on
-   * the signal. The conditions then say why.
+   * Resolves when nginx runs a generation with everything that this node has applied up to `index`,
+   * when that has failed, or when the signal aborts. The returned conditions explain a failure.
    */
   async compileNow(index: number, signal: AbortSignal): Promise<GatewayState> {
     const isDone = await this.#give(index, signal, true)
@@ -180,7 +194,10 @@ export class CompilerService {
     return isDone === null ? { ...state, isSettled: false, conditions: [BEHIND] } : state
   }
 
-  /** Lets the compiler read nginx's configuration now, with the rules up to `index`. A string says why it has not. */
+  /**
+   * Makes the compiler read nginx's configuration now, with the rules up to `index`. A string says
+   * why that failed.
+   */
   async audit(index: number, signal: AbortSignal): Promise<NonNullable<Report['audit']> | string> {
     if (this.#freshReport() !== null && !this.#isTrusted) return BEHIND.message
     const isDone = await this.#give(index, signal, false)
@@ -189,7 +206,10 @@ export class CompilerService {
     return (isDone && this.#report?.audit) || problem || 'the compiler is busy: try again'
   }
 
-  /** Gives an order. @returns whether it was carried out; null if this node lacks the index */
+  /**
+   * Sends an order to the compiler and waits for it.
+   * @returns whether the order was carried out, or null if this node has not applied the index
+   */
   async #give(index: number, signal: AbortSignal, mayReload: boolean): Promise<boolean | null> {
     const { node, rules, clock } = this.#options
     const isHopeless = () =>
@@ -198,7 +218,7 @@ export class CompilerService {
       if (isHopeless()) return null
       await this.#sleep(RECHECK_MS, signal)
     }
-    // The rule book logs why it cannot read.
+    // The rule book logs read errors itself.
     await rules.current().catch(() => {})
     const order = ++this.#lastOrder
     this.#orderers++
@@ -211,7 +231,7 @@ export class CompilerService {
     return this.#lastDone() >= order
   }
 
-  /** Resolves as soon as there is something that the compiler lacks. */
+  /** Resolves as soon as there is something that the compiler does not have yet. */
   poll(known: Poll, signal: AbortSignal): Promise<News> {
     this.#openPolls++
     return this.#awaitNews(known, signal).finally(() => {
@@ -226,7 +246,7 @@ export class CompilerService {
     const deadline = known.waits ? clock.now() + POLL_MS : 0
     const isDue = (): boolean => clock.now() >= deadline || signal.aborted
     for (;;) {
-      // Taken first, so that the page is at least as new.
+      // The edition is read first, so that the page is at least as new.
       const edition = this.#edition()
       const order = this.#order()
       const page = await rules.changesSince(known.cursor)
@@ -257,13 +277,16 @@ export class CompilerService {
     this.#options.part?.setRunning(digest, report)
   }
 
-  /** The compiler has closed its connections. The workers that it has verified stay what they are. */
+  /**
+   * Called when the compiler has closed its connections. The list of workers that it has verified
+   * stays valid.
+   */
   forgetReport(): void {
     this.#report = null
     this.#options.part?.setRunning(null, null)
   }
 
-  /** Something has changed. */
+  /** Wakes all waiting polls and orders after a change. */
   wake(): void {
     for (const wake of [...this.#sleepers]) wake()
   }
@@ -343,7 +366,10 @@ function sitesOf(report: Report | null): Pick<GatewayRules, 'reloaded' | 'sitePr
   }
 }
 
-/** From 0 to 1. Edges are too many to count off, so each draws its turn from its name. */
+/**
+ * Returns this node's position in the reload order, from 0 to 1. Edges are too many to number, so
+ * each derives its position from its name.
+ */
 function turnOf({ id, members, edge }: NodeStatus): number {
   if (edge) return hash('sha256', id, 'buffer').readUInt16BE() / 2 ** 16
   return members.filter(member => member.id < id).length / Math.max(1, members.length)

@@ -16,7 +16,10 @@ import type { CompilerService } from './service.ts'
 const BODY_BYTES_MAX = 2 * 1024 * 1024
 const CONNECTIONS_MAX = 8
 
-/** @returns closes the socket @throws Error if the path cannot be used */
+/**
+ * @returns a function that closes the socket
+ * @throws Error if the path cannot be used
+ */
 export async function serveCompiler(path: string, service: CompilerService): Promise<() => void> {
   const server = createServer({ keepAliveTimeout: 0 }, (incoming, outgoing) => {
     respond(service, incoming, outgoing).then(

@@ -1,4 +1,7 @@
-/** `rules compile`: one gateway after another, so that never two of them reload at the same moment. */
+/**
+ * `rules compile`: compiles on one gateway after another, so that two never reload at the same
+ * moment.
+ */
 
 import { PREVIEW_NOTICE } from '../../../cli/changes.ts'
 import { jsonRequest, parseBody } from '../../../cli/client.ts'
@@ -19,14 +22,17 @@ import {
 import { allGateways, hasCompiled, obstacleOf } from '../../../model/gateways/state.ts'
 
 interface Outcome extends MemberRules {
-  /** `skipped`: it is no gateway. In a preview, `compiled` is what would be tried. */
+  /**
+   * `skipped` means that the member is not a gateway. In a preview, `compiled` means that it would
+   * be tried.
+   */
   readonly result: 'compiled' | 'unchanged' | 'skipped' | 'failed'
   readonly line: string
 }
 
 interface Goal {
   readonly index: number
-  /** for each gateway, ms */
+  /** Timeout for each gateway, in ms. */
   readonly wait: number
 }
 
@@ -99,7 +105,8 @@ async function compileOne(context: Context, before: MemberRules, goal: Goal): Pr
   if (rules === null) return outcome(before, 'failed', `failed: ${before.failure}`)
   if (!rules.hasNginx) return outcome(before, 'skipped', `skipped: ${NO_NGINX}`)
   if (context.preview) return outcome(before, ...forecast(rules, goal.index))
-  // Even if it is done by its own account: the order makes the compiler look at nginx's configuration again.
+  // The request is sent even if the gateway reports that it is up to date, because it makes the
+  // compiler read nginx's configuration again.
   const after = await order(context, node, goal)
   if (after.rules === null) return outcome(after, 'failed', `failed: ${after.failure}`)
   if (!hasCompiled(after.rules, goal.index)) {
@@ -110,7 +117,7 @@ async function compileOne(context: Context, before: MemberRules, goal: Goal): Pr
   const { compiled, loadedAt } = after.rules
   if (!hasCompiled(rules, goal.index) || compiled !== rules.compiled)
     return outcome(after, 'compiled', `compiled: runs index ${compiled}`)
-  // The reports of edges leave it out.
+  // The reports of edges have no `loadedAt`.
   return loadedAt === (rules.loadedAt ?? loadedAt)
     ? outcome(after, 'unchanged', `unchanged: runs index ${compiled}`)
     : outcome(after, 'compiled', `reloaded: runs index ${compiled}, and the present files of nginx`)
@@ -140,7 +147,7 @@ async function order(
   return parseBody<MemberRules>(await patient.expect({ ...request, repeatable: true }))
 }
 
-/** @param isChoice the members were named, so each must be a gateway */
+/** @param isChoice true if the user named the members, in which case each must be a gateway */
 function conclude(
   outcomes: readonly Outcome[],
   { preview, isChoice }: { readonly preview: boolean; readonly isChoice: boolean },

@@ -19,7 +19,7 @@ import { type FileLock, lockFile } from '../../../os/file-lock.ts'
 import { withPriority } from '../../../os/journal.ts'
 import { plannedCrash } from '../../../os/planned-crash.ts'
 
-/** What features add to a generation, besides the kinds of rules. */
+/** Renderers that features add to a generation, besides the kinds of rules. */
 type Renderers = Pick<ProcessOptions, 'siteRenderer' | 'renderPart'>
 
 interface CompilerOptions {
@@ -38,7 +38,7 @@ it as ${COMPILED_LINK} beside the main file. With "rules": { "reload": "auto" } 
 the agent's configuration it also reloads nginx. "init" and "join" install it as
 raft-nginx-compiler.service.`
 
-/** `compiler` */
+/** Adds the command `compiler`. */
 export function addCompilerCommand(program: Command, renderers: Renderers): void {
   program
     .command('compiler')
@@ -103,7 +103,10 @@ async function runCompiler(
   }
 }
 
-/** Only an installed host has them among the system's logs. In a container, the compiler's directory is a volume. */
+/**
+ * Site logs go to the system's log directory only on an installed host. In a container they stay in
+ * the compiler's directory, which is a volume.
+ */
 function logDirectoryFor({ workDirectory }: LinkPaths): string {
   const { compiled, siteLogs } = installationPaths('')
   return workDirectory === compiled ? siteLogs : join(workDirectory, 'logs')
@@ -134,7 +137,10 @@ function pathsOf({ dir, main, nginx, prefix, pid }: CompilerOptions): LinkPaths 
   }
 }
 
-/** Two compilers with different directories would take the link from each other for ever. */
+/**
+ * Fails if another compiler manages the link. Two compilers with different directories would keep
+ * overwriting it.
+ */
 function checkLinkIsFree({ mainFile, linkName, workDirectory }: LinkPaths): void {
   const link = join(dirname(mainFile), linkName)
   if (!existsSync(link)) return
