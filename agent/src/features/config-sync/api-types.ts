@@ -1,6 +1,7 @@
 /**
- * The JSON of `/v1/structure/…`. Names of files are keys without their prefix: `http.d/shop.conf`. Imports nothing of Node, so
- * that the page can use the types.
+ * The JSON types of `/v1/structure/…`. File names are keys without their prefix, such as
+ * `http.d/shop.conf`. This module imports nothing from Node, so that the web page can use the
+ * types.
  */
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
@@ -30,7 +31,7 @@ const replaced = z
   .array(replacedChange)
   .describe('Whose changes a push has overwritten, by force or because it had no base.')
 
-/** One state of all configuration keys, and how it came about. */
+/** One state of all configuration keys, and the change that produced it. */
 const revision = z
   .strictObject({
     number: index.describe('Counts from 1.'),
@@ -114,7 +115,7 @@ export const changeResult = z.strictObject({
     .describe('The trial push that the request has started or withdrawn.'),
 })
 
-/** A preview and a trial push have no revision, so `replaced` stands here too. */
+/** A preview and a trial push have no revision, so the result has its own `replaced`. */
 export const pushResult = changeResult.extend({ replaced })
 
 const PATHS_MAX = 5_000
@@ -141,7 +142,7 @@ export const fileCheckReply = z.strictObject({
   gateways: z.array(fileAnswer.extend({ nodes: z.array(text) })),
 })
 
-/** The response to a report of the companion. */
+/** The response to a report from the companion. */
 export const reportReply = z.strictObject({
   prefix: text,
   question: fileQuestion.extend({ id: index }).optional().describe('The next report answers it.'),

@@ -24,7 +24,7 @@ export { trialsOf } from './revisions/trials.ts'
 const STATUS_OF = { CONFLICT: 409, NO_REVISION: 404, FORBIDDEN: 403 } as const
 const HIDDEN = "shown on the agent's own port only"
 
-/** Off without the setting `structure.enabled`. */
+/** The feature is off unless `structure.enabled` is set. */
 export const CONFIG_SYNC: Feature<ConfigSyncService, Pick<ConfigSyncService, 'tokens'>> = {
   routes: CONFIG_SYNC_ROUTES,
   start({ config, machine, clientNode: node, gather, tree, logger: log, stopping }, { tokens }) {
@@ -36,7 +36,7 @@ export const CONFIG_SYNC: Feature<ConfigSyncService, Pick<ConfigSyncService, 'to
     if (machine.kind === 'keys')
       new RevisionUpkeep({ revisions, node, feed: machine.changes, log }).run(stopping)
     if (!tree.isEdge) return { ...service, withoutNginx: config.withoutNginx }
-    // A new edge passes through configurations that are long over.
+    // While a new edge catches up, it passes through outdated configurations.
     let hasData = node.status().appliedIndex > 0
     const edgeHasData = () => {
       hasData ||= node.status().ready
@@ -73,12 +73,15 @@ export const CONFIG_SYNC: Feature<ConfigSyncService, Pick<ConfigSyncService, 'to
   },
 }
 
-/** For undo, rollback and diff of the cluster's history. */
+/** Makes the files available to undo, rollback and diff of the cluster's history. */
 export function filesInHistory({ revisions }: ConfigSyncService): OtherKind {
   return new FilesInHistory(revisions.store, revisions.prefix)
 }
 
-/** Only operators may read and write keys with this prefix; null: there are no such keys. */
+/**
+ * Returns the prefix of the keys that only operators may read and write, or null if there are no
+ * such keys.
+ */
 export function reservedPrefixOf({ structure }: Pick<Config, 'structure'>): Uint8Array | null {
   return structure.enabled ? Buffer.from(structure.prefix) : null
 }

@@ -1,6 +1,7 @@
 /**
- * Before a push of /etc/nginx: which files does each gateway lack, and which of its own would be replaced? Only root can look,
- * so each agent hands the question to its companion, in the reply to the companion's next report.
+ * Finds out, before a push of /etc/nginx, which files each gateway lacks and which of its own files
+ * would be replaced. Only root can check that, so each agent passes the question to its companion
+ * in the reply to the companion's next report.
  */
 import { z } from 'zod'
 import type { Gather } from '../../platform/gather/gather.ts'
@@ -15,7 +16,7 @@ import {
 
 export const FILE_CHECK_PATH = '/v1/structure/check'
 
-/** The companion reports every 5 s. */
+/** Time to wait for the companion, which reports every 5 s. */
 const ANSWER_MS = 8_000
 const TIMEOUT_MS = ANSWER_MS + 2_000
 const NO_ANSWER: FileAnswer = { lacks: [], differs: [], error: 'its companion does not answer' }

@@ -47,13 +47,19 @@ import type { Revisions } from './revisions/revisions.ts'
 import { type ConfigSyncTracker, configSyncReport } from './status.ts'
 
 export interface ConfigSyncService {
-  /** This node keeps the revisions while it leads, but has no state of its own. */
+  /**
+   * Set on a node without nginx, which keeps the revisions while it leads but has no sync state of
+   * its own.
+   */
   readonly withoutNginx?: true | undefined
   readonly tracker: ConfigSyncTracker
   readonly revisions: Revisions
   readonly fileCheck: FileCheck
   readonly tokens: Pick<Acl, 'tokens'>
-  /** Missing on a member. The companion of an edge gets the edge's own data, so that it needs no leader and costs it nothing. */
+  /**
+   * Missing on a member. An edge serves its companion from its own data, so the read needs no
+   * leader and puts no load on it.
+   */
   readonly edgeHasData?: () => boolean
 }
 
@@ -78,7 +84,7 @@ const checkMonitor = ({ caller, target }: Exchange) =>
   checkPermission(caller, 'monitor', target.query)
 const checkViewer: Check = (exchange, prefix) =>
   checkMonitor(exchange) && checkReadAny(exchange, prefix)
-/** `Revisions` checks each file. */
+/** `Revisions` checks the write permission for each file. */
 const checkWriter: Check = (exchange, prefix) =>
   checkSessionUse(exchange) ?? checkReadAny(exchange, prefix)
 
@@ -267,7 +273,10 @@ export const CONFIG_SYNC_ROUTES: readonly RouteOf<ConfigSyncService>[] = [
   }),
 ]
 
-/** For the companion: like a blocking query of the configuration keys, with the trial push of this node on top. */
+/**
+ * Serves the companion a blocking query of the configuration keys, with this node's trial push
+ * applied on top.
+ */
 async function getRelease(
   { revisions, tracker, edgeHasData }: ConfigSyncService,
   exchange: Request,
@@ -288,7 +297,8 @@ async function getRelease(
   } as const
   const release = await blockingRead(api, query, async () => {
     const { index, files } = await revisions.store.release(api.node.status().id)
-    // As in `/v1/kv`, the index is never 0. After a restore it is above all that a companion has applied.
+    // As in `/v1/kv`, the index is never 0. After a restore it is higher than any index that a
+    // companion has applied.
     return { index: Math.max(1, index, restoredIndex(api.node.status())), files }
   })
   if (release === null) return refuse(503, 'OVERLOADED', 'too many requests are waiting. Try again')
@@ -342,7 +352,7 @@ function isReadable(exchange: Exchange, { prefix }: Revisions) {
     checkRead(exchange, Buffer.from(prefix + name)) === null
 }
 
-/** Without the names of keys that are hidden from the caller. */
+/** Removes the names of the keys that are hidden from the caller. */
 function visiblePart(revision: Revision, exchange: Exchange, revisions: Revisions): Revision {
   if (checkMonitor(exchange) === null) return revision
   const mayRead = isReadable(exchange, revisions)

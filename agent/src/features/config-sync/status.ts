@@ -2,13 +2,13 @@
 import { z } from 'zod'
 
 /**
- * What the process that turns configuration keys into nginx's configuration reports:
+ * The states that the companion reports:
  * - `starting`: nothing is known yet
  * - `pending`: there is a newer configuration, which was not tried yet
  * - `ok`: nginx runs the newest configuration
  * - `stopped`: the newest configuration is valid and installed, but nginx is not running
  * - `rejected`: the newest configuration is invalid
- * - `blocked`: the newest configuration could not be tried, for another reason than its content
+ * - `blocked`: the newest configuration could not be tried, for a reason other than its content
  */
 export const REPORTED_STATES = [
   'starting',
@@ -19,11 +19,11 @@ export const REPORTED_STATES = [
   'blocked',
 ] as const
 
-/** In addition `none`: no report came since this agent started, and `lost`: the reports have stopped. */
+/** Adds `none` (no report since this agent started) and `lost` (the reports have stopped). */
 export const CONFIG_SYNC_STATES = [...REPORTED_STATES, 'none', 'lost'] as const
 
 const index = z.int().min(0)
-/** nginx's first lines are enough to find the mistake. */
+/** Messages are truncated, because nginx's first lines are enough to find the mistake. */
 export const MESSAGE_CHARS_MAX = 2_000
 
 /** The body of `PUT /v1/cluster/structure`. */
@@ -60,18 +60,21 @@ export const configSyncStatus = configSyncReport
 
 export type ConfigSyncStatus = z.infer<typeof configSyncStatus>
 
-/** After this long without a report its sender counts as lost: three times the usual interval. */
+/**
+ * After this long without a report, the companion counts as lost. That is three times the usual
+ * interval.
+ */
 const LOST_MS = 15_000
 
 /** Keeps the latest report of config sync. */
 export class ConfigSyncTracker {
-  /** the prefix of the configuration keys */
+  /** Prefix of the configuration keys. */
   readonly prefix: string
   readonly #now: () => number
   #last: { readonly report: ConfigSyncReport; readonly at: number } | null = null
   #runsTrials = false
 
-  /** @param now monotonic ms */
+  /** @param now returns the monotonic time in ms */
   constructor(prefix: string, now: () => number = () => performance.now()) {
     this.prefix = prefix
     this.#now = now

@@ -17,7 +17,7 @@ export const NO_REVISIONS = TOO_OLD_FOR.revisions
 
 export interface MemberStatus {
   readonly id: string
-  /** null: the member does not answer */
+  /** Null if the member does not respond. */
   readonly status: { readonly structure?: ConfigSyncStatus | null } | null
 }
 
@@ -36,7 +36,10 @@ export async function fetchMembers({
   return nodes as readonly MemberStatus[]
 }
 
-/** The prefix of the configuration keys. @throws CommandError if config sync is off everywhere */
+/**
+ * Returns the prefix of the configuration keys.
+ * @throws CommandError if config sync is off everywhere
+ */
 export function requirePrefix(members: readonly MemberStatus[]): string {
   for (const { status } of members) if (status?.structure) return status.structure.prefix
   throw failure(
@@ -44,7 +47,10 @@ export function requirePrefix(members: readonly MemberStatus[]): string {
   )
 }
 
-/** @param ofHost the files of a pushed /etc/nginx instead of the others. A command never touches both kinds */
+/**
+ * @param ofHost fetch the files of a pushed /etc/nginx instead of the other files. A command never
+ * touches both kinds
+ */
 export async function fetchStored(context: Context, ofHost = false): Promise<Stored> {
   const prefix = requirePrefix(await fetchMembers(context))
   const { index, rows } = await readPrefix(context.client, prefix)
@@ -53,7 +59,7 @@ export async function fetchStored(context: Context, ofHost = false): Promise<Sto
   return { prefix, index, rows, files }
 }
 
-/** Null if the endpoint keeps no revisions, as in a cluster that is being upgraded. */
+/** Returns null if the endpoint keeps no revisions, as in a cluster that is being upgraded. */
 export async function askRevisions<T>(
   { client }: Context,
   path: string,
@@ -84,7 +90,7 @@ export async function requireRevisions<T>(
   return answer
 }
 
-/** @param asksEdges costs each of them a message */
+/** @param asksEdges also ask the edges, which costs a message for each */
 export async function fetchFleetStatus(
   context: Context,
   asksEdges = false,

@@ -1,4 +1,7 @@
-/** A directory with nginx configuration on the operator's computer, and its note of the state that it started from. */
+/**
+ * A directory with nginx configuration on the operator's computer, and the file that records which
+ * stored state it is based on.
+ */
 
 import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
@@ -13,7 +16,7 @@ import { isNginxFolder } from './nginx-folder.ts'
 
 const BASE_FILE = '.raft-nginx-base.json'
 
-/** By history, because one directory may be pushed to several clusters. */
+/** The bases are keyed by history, because one directory may be pushed to several clusters. */
 const basesSchema = z.record(
   z.string(),
   z.object({ index: z.int().min(0), files: z.record(z.string(), z.string()) }),
@@ -29,7 +32,7 @@ export function isHidden(name: string): boolean {
   return name.split('/').some(part => part.startsWith('.'))
 }
 
-/** All files except hidden ones. */
+/** Reads all files except hidden ones. */
 export function readFiles(directory: string): Files {
   if (isNginxFolder(directory))
     throw failure(
@@ -48,7 +51,10 @@ export function readFiles(directory: string): Files {
   }
 }
 
-/** What the files become on a node. @throws CommandError with all errors */
+/**
+ * Returns the layout that the files will have on a node.
+ * @throws CommandError with all errors
+ */
 export function layoutOf(files: Files, prefix: string): Extract<ReleaseLayout, { kind: 'files' }> {
   const rows = [...files].map(([name, value]) => ({ key: prefix + name, value }))
   const layout = layOutRelease(rows, prefix)
@@ -56,7 +62,7 @@ export function layoutOf(files: Files, prefix: string): Extract<ReleaseLayout, {
   return layout
 }
 
-/** Null if the directory was never pushed to this cluster, nor pulled from it. */
+/** Returns null if the directory was never pushed to this cluster or pulled from it. */
 export function readBase(directory: string, history: string | null): Base | null {
   const base = history === null ? undefined : readBases(directory)[history]
   return base === undefined
@@ -64,7 +70,7 @@ export function readBase(directory: string, history: string | null): Base | null
     : { index: base.index, files: new Map(Object.entries(base.files)) }
 }
 
-/** Only warns if that fails, so that a read-only directory can be pushed. */
+/** A failure to write is only a warning, so that a read-only directory can be pushed. */
 export function writeBase(
   { stderr }: Context,
   directory: string,

@@ -1,4 +1,7 @@
-/** Before a push of /etc/nginx is stored: names the files that another gateway lacks, and its own that the push replaces. */
+/**
+ * Checks a push of /etc/nginx before it is stored: reports the files that another gateway lacks,
+ * and that gateway's own files that the push replaces.
+ */
 
 import { CommandError, failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
@@ -10,13 +13,17 @@ import { askRevisions, type Stored } from './cluster.ts'
 import type { NginxFolder } from './nginx-folder.ts'
 
 interface Push {
-  /** null: the push is of another directory, and is not checked */
+  /** Null if another kind of directory is pushed, which is not checked. */
   readonly source: NginxFolder | null
   readonly stored: Stored
   readonly edits: Edits
 }
 
-/** Only the changed files count, so a lack that the operator has accepted does not hold up later pushes. @throws CommandError */
+/**
+ * Checks only the changed files, so that a missing file that the operator has accepted does not
+ * block later pushes.
+ * @throws CommandError
+ */
 export async function checkGatewayFiles(
   context: Context,
   { source, stored, edits }: Push,

@@ -1,4 +1,7 @@
-/** A host's own /etc/nginx as the source of a push: the files that its nginx uses, and those elsewhere that they refer to. */
+/**
+ * A host's own /etc/nginx as the source of a push: the files that its nginx uses, and the files
+ * elsewhere that they refer to.
+ */
 
 import { existsSync, lstatSync, readFileSync, readlinkSync } from 'node:fs'
 import { basename, dirname, isAbsolute, join, relative, resolve } from 'node:path'
@@ -21,7 +24,7 @@ import type { Files } from '../revisions/files.ts'
 export interface NginxFolder {
   readonly folder: string
   readonly files: Files
-  /** by the name of a file, the paths that it needs and that are not pushed */
+  /** Maps each file name to the paths that the file needs and that are not pushed. */
   readonly needs: ReadonlyMap<string, readonly string[]>
 }
 
@@ -38,7 +41,8 @@ export function isNginxFolder(directory: string): boolean {
 }
 
 /**
- * @param stored names in the cluster. One that nginx no longer reads stays while it exists here: otherwise all hosts would lose it
+ * @param stored the file names in the cluster. A file that nginx no longer reads is kept while it
+ * exists here, because otherwise all hosts would lose it
  * @throws CommandError if nginx rejects the files
  */
 export async function readNginxFolder(
@@ -57,7 +61,8 @@ export async function readNginxFolder(
   const reader = new Reader(folder)
   for (const [path, text] of filesOfDump(output.stdout)) reader.addConfiguration(path, text)
   for (const name of stored) reader.add(hostPathOf(name, folder))
-  // Debian enables its default site on every new host, where it would rival the operator's default server.
+  // Debian enables its default site on every new host, where it would conflict with the operator's
+  // default server.
   if (isFile(join(folder, 'sites-available/default')) && !isThere(join(folder, DEFAULT_SITE)))
     reader.files.set(`links/nginx/${DEFAULT_SITE}`, Buffer.alloc(0))
   return { folder, files: new Map([...reader.files].sort()), needs: reader.needs }
@@ -82,7 +87,10 @@ class Reader {
     for (const name of names) this.#need(name, outside)
   }
 
-  /** @returns the names of the file, and of the links on the way to it; none if it cannot be pushed */
+  /**
+   * @returns the names of the file and of the symbolic links that lead to it, or nothing if the
+   * file cannot be pushed
+   */
   add(path: string): string[] {
     if (!isFile(path) || this.#isOurs(path)) return []
     if (isWithin(path, this.#certbot))

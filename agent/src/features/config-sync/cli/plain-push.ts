@@ -6,7 +6,7 @@ import { failure } from '../../../cli/command-error.ts'
 import type { Edits } from '../revisions/files.ts'
 import { type Stored, tooLarge } from './cluster.ts'
 
-/** Operations that a transaction may have. */
+/** Maximum number of operations in a transaction. */
 const OPERATIONS_MAX = 128
 
 /**

@@ -23,7 +23,7 @@ const STOPPED = finding('stopped', condition('nginx-stopped', 'nginx is stopped'
 const NOT_TRIED = finding('pending', condition('change-pending', 'not tried yet'))
 const UNREACHABLE = finding('unreachable', condition('agent-down', NOT_TRIED.why))
 const OFFLINE = finding('offline', EDGE_OFFLINE)
-/** After one gateway has rejected a change, the others get this long for their own result. */
+/** After one gateway has rejected a change, the others get this long to report their own result. */
 const AFTER_REJECTION_MS = 3_000
 
 interface Results {
@@ -90,7 +90,10 @@ export function trialText({ node, state, author, reason, healthyForMs }: TrialPu
   return printable(`the trial push by ${author} on ${node} ${texts[state]}`)
 }
 
-/** Returns the state after its promotion. @throws CommandError if it is withdrawn */
+/**
+ * Waits for the trial push, and returns the status after its promotion.
+ * @throws CommandError if the trial push is withdrawn
+ */
 export async function followTrial(context: Context, started: TrialPush): Promise<FleetStatus> {
   context.stderr.write(`${trialText(started)}. It continues even if this command ends\n`)
   const read = () => requireRevisions<FleetStatus>(context, 'status')
@@ -114,15 +117,18 @@ export async function followTrial(context: Context, started: TrialPush): Promise
 interface Wait {
   readonly index: number
   readonly timeoutMs: number
-  /** Its gateway has to reach its index too. */
+  /** The gateway that runs this trial push must also reach the trial's index. */
   readonly canary?: TrialPush | null
-  /** Ignores older reports. Needed if nothing was changed: nginx may have stopped since the last one. */
+  /**
+   * Ignore reports from before the wait. This is needed if nothing changed, because nginx may have
+   * stopped since the last report.
+   */
   readonly needsNewReports?: boolean
-  /** Does not wait for members whose agent or companion is down. */
+  /** Do not wait for members whose agent or companion is down. */
   readonly skipsAbsent?: boolean
 }
 
-/** Returns the members when each has a result for the index, or the time is over. */
+/** Returns the members when each has a result for the index, or after the timeout. */
 export async function awaitResults(context: Context, wait: Wait): Promise<readonly MemberStatus[]> {
   const startedAt = performance.now()
   const read = () => fetchMembers(context)
@@ -142,7 +148,7 @@ export async function awaitResults(context: Context, wait: Wait): Promise<readon
   })
 }
 
-/** Like `awaitResults`, for the edges that answer. */
+/** Like `awaitResults`, for the edges that respond. */
 async function awaitEdges(context: Context, wait: Wait): Promise<readonly EdgesState[]> {
   const read = async () => (await fetchFleetStatus(context, true))?.edges ?? []
   const shorten = afterRejection()
@@ -154,7 +160,10 @@ async function awaitEdges(context: Context, wait: Wait): Promise<readonly EdgesS
   })
 }
 
-/** Gives the time of a verdict, but no more than `AFTER_REJECTION_MS` beyond the first rejection. */
+/**
+ * Returns a function that limits a verdict's waiting time to `AFTER_REJECTION_MS` after the first
+ * rejection.
+ */
 function afterRejection(): (verdict: Verdict, waitedMs: number) => number {
   let limitMs = Infinity
   return (verdict, waitedMs) => {
@@ -164,8 +173,8 @@ function afterRejection(): (verdict: Verdict, waitedMs: number) => number {
 }
 
 /**
- * Waits for the edges too, and prints what has happened where.
- * @throws CommandError unless every nginx runs the index, except on edges that are off
+ * Waits for the edges too, and prints the result of each gateway.
+ * @throws CommandError unless every nginx runs the index, except on edges that are offline
  */
 export async function reportResults(
   context: Context,
@@ -233,7 +242,7 @@ function configVerdict({ members, edges }: Results, wait: Wait): Verdict {
   return verdictOn({ total, behind, hasEdges: edges.length > 0 }, policy)
 }
 
-/** Null: it runs the configuration. */
+/** Returns null if the gateways run the configuration. */
 function findingAt(
   nodes: readonly string[],
   { state, tried }: Pick<EdgesState, 'state' | 'tried'>,

@@ -1,4 +1,6 @@
-/** `config-sync pull`: brings the changes of the cluster into a directory, and keeps the directory's own. */
+/**
+ * `config-sync pull`: writes the cluster's changes into a directory, and keeps the local changes.
+ */
 
 import { chmodSync, existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'

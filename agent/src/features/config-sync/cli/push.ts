@@ -38,7 +38,7 @@ import { awaitResults, followTrial, reportResults } from './progress.ts'
 import { type ChangeOptions, replacedLines } from './revisions.ts'
 
 export const HEALTHY_FOR_MS = 30_000
-/** How long a push without --wait lets the gateways object to the names of its servers. */
+/** How long a push without --wait waits for the gateways to report conflicts of server names. */
 const NAME_CHECK_MS = 10_000
 
 interface PushOptions extends ChangeOptions {
@@ -58,9 +58,9 @@ interface Plan {
   readonly edits: Edits
   readonly diff: readonly FileDiff[]
   readonly base: Base | null
-  /** null: the directory is not the folder of an nginx */
+  /** Null if the directory is not an nginx configuration folder. */
   readonly source: NginxFolder | null
-  /** null: the endpoint keeps no revisions */
+  /** Null if the endpoint keeps no revisions. */
   readonly status: FleetStatus | null
 }
 
@@ -101,7 +101,8 @@ export async function push(
     needsNewReports: changes.length === 0,
     begunAt: performance.now(),
   }
-  // The folder of an nginx has no base file, and its push is never undone: that would undo the operator's edits too.
+  // An nginx configuration folder has no base file. Its push is never undone, because that would
+  // undo the operator's edits too.
   const members = plan.source
     ? await awaitResults(context, wait)
     : await settle(context, plan, { ...result, revision }, wait)
@@ -111,7 +112,10 @@ export async function push(
   printResult(context, json, `${changes.length} changes, index ${index}`)
 }
 
-/** Notes the directory's new base, and undoes a push that takes a name of a host's own site. @throws CommandError then */
+/**
+ * Records the directory's new base, and undoes a push that takes a name of a host's own site.
+ * @throws CommandError if the push was undone
+ */
 async function settle(
   context: Context,
   plan: Plan,
@@ -132,8 +136,9 @@ async function settle(
 }
 
 /**
- * `structure push` is the command of release 1.0, which makes the keys equal to the directory, whoever has changed them. It
- * warns of what it replaces. `--base` asks for the guard.
+ * `structure push` is the command of release 1.0, which makes the keys equal to the directory
+ * regardless of who has changed them. It only warns about what it replaces, unless `--base` turns
+ * the conflict check on.
  */
 function isUnguarded(command: Command, { base }: PushOptions): boolean {
   return base === undefined && command.parent?.parent?.args[0] === 'structure'
@@ -149,7 +154,8 @@ async function makePlan(context: Context, directory: string, options: PushOption
   const local = source?.files ?? readFiles(directory)
   // Refuses invalid files before anything is written.
   layoutOf(local, stored.prefix)
-  // The folder of an nginx is pushed whole: a site that was disabled there must not stay on the other hosts.
+  // An nginx configuration folder is pushed whole, because a site that was disabled there must not
+  // stay on the other hosts.
   const wanted = options.delete || isFolder ? local : withEdits(stored.files, local)
   const status = await fetchFleetStatus(context)
   return {
@@ -167,7 +173,10 @@ async function makePlan(context: Context, directory: string, options: PushOption
   }
 }
 
-/** The companion keeps the folder of an nginx up to date, so its base is what that companion has installed. */
+/**
+ * The companion keeps an nginx configuration folder up to date, so the folder's base is what the
+ * companion has installed.
+ */
 async function runningBase(
   { client }: Context,
   stored: Stored,
@@ -193,7 +202,8 @@ async function send(context: Context, plan: Plan): Promise<PushResult> {
     return { history: plan.status?.history ?? null, revision: null, canary: null, replaced: [] }
   }
   try {
-    // A preview may send this: every agent that has the route knows `dryRun`, and refuses fields that it does not know.
+    // A preview may send this request, because every agent that has the route knows `dryRun` and
+    // refuses unknown fields.
     const sending = { ...context, client: context.client.with({ mayWrite: true }) }
     const result =
       plan.status && (await askRevisions<PushResult>(sending, 'push', requestOf(context, plan)))
@@ -224,7 +234,7 @@ function requestOf(context: Context, { directory, options, edits, base }: Plan):
     force,
     dryRun: context.preview,
     author: author ?? claimedAuthor(context),
-    // A pipeline names itself, and has a new directory each time.
+    // A pipeline passes its own author name, and has a new directory on each run.
     directory: author === undefined ? resolve(directory) : '',
     files: [...edits].map(([name, content]) => ({
       name,
@@ -247,7 +257,10 @@ function describe({ stderr, json }: Context, { diff, stored, local, edits }: Pla
   stderr.write(printable(`only in the cluster, and kept: ${names}\n`))
 }
 
-/** Files that only the cluster has stay unknown, so that a later --delete is refused. */
+/**
+ * Returns the directory's base after the push. It omits files that only the cluster has, so that a
+ * later --delete is refused.
+ */
 function knownAfter({ base, stored, local, edits }: Plan): Map<string, string> {
   const kept = [...(base?.files ?? [])].filter(
     ([name]) => stored.files.has(name) && !edits.has(name),
@@ -265,7 +278,10 @@ function knownAfterUndo(plan: Plan): Map<string, string> {
   return known
 }
 
-/** Only a gateway knows the sites of its host. */
+/**
+ * Waits for the gateways to check the server names, because only a gateway knows its host's own
+ * sites.
+ */
 async function awaitNameCheck(
   context: Context,
   plan: Plan,
@@ -279,8 +295,9 @@ async function awaitNameCheck(
 }
 
 /**
- * Returns the members' errors about the files of this revision; null if there are none. Edges are not asked: a stolen edge
- * could otherwise undo a push for all gateways.
+ * Undoes the revision if members report that it takes a name of their own sites. Returns their
+ * errors, or null if there are none. Edges are not asked, because a stolen edge could then undo a
+ * push for all gateways.
  */
 async function undoIfNameIsTaken(
   context: Context,

@@ -59,7 +59,7 @@ function revisionText(revision: Revision, gateways: readonly GatewayState[]): st
   return printable(lines.filter(Boolean).join('\n    '))
 }
 
-/** One line for each earlier change. */
+/** Returns one line for each earlier change that was replaced. */
 export function replacedLines(replaced: readonly ReplacedChange[]): string[] {
   return [...new Set(replaced.map(({ origin }) => origin))].map(origin => {
     const names = replaced.filter(each => each.origin === origin).map(({ name }) => name)

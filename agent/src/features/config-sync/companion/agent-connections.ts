@@ -1,7 +1,7 @@
 /**
- * The companion's connections to its agent. While the agent is down, any user of the host can listen on its port, and would
- * give root a configuration. So nothing is sent before the owner of the other end is known. That takes time at both ends on
- * a busy gateway, so connections are kept.
+ * The companion's connections to its agent. While the agent is down, any user of the host could
+ * listen on its port and feed root a configuration. So nothing is sent until the owner of the other
+ * end is known. That check is slow at both ends on a busy gateway, so connections are reused.
  */
 
 import { once } from 'node:events'
@@ -10,12 +10,15 @@ import { connect, type NetConnectOpts, type Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Owner, TcpOwners } from '../../../os/tcp-owner.ts'
 
-/** Shorter than the time after which agents close idle connections. */
+/** This timeout is shorter than the one after which agents close idle connections. */
 const IDLE_MS = 30_000
 /** A connection has no owner at the other end until the agent has accepted it. */
 const ACCEPT_PAUSES_MS = [20, 100, 500, 2_000]
 
-/** @param agentUid null: unknown, so every listener is accepted */
+/**
+ * @param agentUid returns null if the agent's user is unknown, in which case every listener is
+ * accepted
+ */
 export function agentConnections(
   agentUid: () => number | null,
   owners: Pick<TcpOwners, 'ofOtherEnd'> = new TcpOwners(),
@@ -44,7 +47,7 @@ export function agentConnections(
     options: NetConnectOpts,
     created: (error: Error | null, socket?: Socket) => void,
   ): void => {
-    // An error during the check makes it fail.
+    // A socket error makes `verify` fail.
     const socket = connect(options).on('error', () => {})
     verify(socket).then(
       () => created(null, socket),

@@ -11,7 +11,7 @@ import type { SyncAgent } from './sync-loop.ts'
 /** A row of `GET /v1/kv/<prefix>?recurse`. */
 interface RowJson {
   readonly Key: string
-  /** base64; null for an empty value */
+  /** Base64, or null for an empty value. */
   readonly Value: string | null
   readonly ModifyIndex: number
 }
@@ -22,8 +22,8 @@ export interface LocalAgentOptions {
 }
 
 /**
- * Added to the requested wait for the HTTP timeout: an agent prolongs waits by up to 1/16, and may first have to wait for
- * a leader.
+ * Added to the requested wait to get the HTTP timeout. An agent prolongs waits by up to 1/16, and
+ * may first have to wait for a leader.
  */
 const EXTRA_WAIT_MS = 10_000
 const REPORT_MS = 3_000
@@ -38,11 +38,11 @@ const REFUSED_PAUSE_MS = 2_000
  */
 export class LocalAgent implements SyncAgent {
   readonly #options: LocalAgentOptions
-  /** null until the agent accepts a report, and again after it has refused one */
+  /** Null until the agent accepts a report, and again after it has refused one. */
   #prefix: string | null = null
   #latestReport: ConfigSyncReport | null = null
   readonly #inTurn = oneAtATime()
-  /** the agent's reason for refusing the last report */
+  /** The agent's reason for refusing the last report. */
   #refusal = ''
   #onPrefixKnown = (): void => {}
   /** Resolves when the agent has accepted the first report, or when the signal is aborted. */
@@ -113,7 +113,8 @@ export interface KvRow {
 }
 
 /**
- * Reads all keys below a prefix, and the index by which a blocking query waits for their next change.
+ * Reads all keys below a prefix, and the index with which a blocking query can wait for their next
+ * change.
  * @param block query parameters of a blocking query
  * @throws CommandError
  */

@@ -13,11 +13,11 @@ import { LIMITS, type ReleaseFiles } from './release-files.ts'
 import type { SyncAgent } from './sync-loop.ts'
 
 const POLL_MS = 2_000
-/** Tells these files from pushed ones. */
+/** This first line distinguishes the store's certificates from pushed files. */
 const MARK = '# From the certificate store of raft-nginx\n'
 
 interface Pair {
-  /** without `.pem` and `.key` */
+  /** Path without the extension `.pem` or `.key`. */
   readonly path: string
   readonly fingerprint: string
   readonly chain: string
@@ -28,7 +28,7 @@ export interface CertificateFilesOptions {
   readonly agent: SyncAgent & { readonly prefix: string }
   readonly client: Client
   readonly agentUid: () => number | null
-  /** directory of the release that nginx runs; null: none */
+  /** Returns the directory of the release that nginx runs, or null if there is none. */
   readonly running: () => string | null
   readonly signal: AbortSignal
 }
@@ -36,7 +36,7 @@ export interface CertificateFilesOptions {
 export class WithCertificateFiles implements SyncAgent {
   readonly #options: CertificateFilesOptions
   #digest = ''
-  /** digest of the certificates in the last result of `fetchKeys` */
+  /** Digest of the certificates in the last result of `fetchKeys`. */
   #delivered = ''
   #pairs: readonly Pair[] = []
   #served: { readonly of: string; readonly fingerprints: string[] } = { of: '', fingerprints: [] }
@@ -56,7 +56,8 @@ export class WithCertificateFiles implements SyncAgent {
     let keys: ConfigKeys | null = null
     for (let pauseMs = 100; keys === null; pauseMs = POLL_MS) {
       keys = await Promise.race([changed, sleep(pauseMs, null, { ref: false })])
-      // Empty while the agent refuses the companion. `changed` then rejects with the reason.
+      // The prefix is empty while the agent refuses the companion. `changed` then rejects with the
+      // reason.
       if (agent.prefix !== '') await this.#refresh()
       if (this.#digest !== this.#delivered) keys ??= await agent.fetchKeys(null, 0)
     }
@@ -108,7 +109,10 @@ export class WithCertificateFiles implements SyncAgent {
   }
 }
 
-/** Adds the store's certificates as the release in `directory` has them, so that nginx can test files that name them. */
+/**
+ * Adds the store's certificates from the release in `directory`, so that nginx can test files that
+ * refer to them.
+ */
 export function withStoredCertificates(files: ReleaseFiles, directory: string): ReleaseFiles {
   const read = (path: string) => readFileSync(join(directory, path))
   const folder = join(directory, 'certs')

@@ -59,7 +59,7 @@ On an installed host, "sudo raft-nginx host refresh --config-sync" sets it up. E
     path must be relative.
   - Run the companion as the user of nginx's master process, normally root.`
 
-/** `companion` */
+/** Adds the command `companion`. */
 export function addCompanionCommand(program: Command): void {
   const { reloadGapMs, retryMs } = DEFAULT_INTERVALS
   program
@@ -158,7 +158,10 @@ async function companion(context: Context, options: CompanionOptions): Promise<v
   }
 }
 
-/** Reads no keys before the agent has accepted a report: only then the prefix is known, and config sync is on. */
+/**
+ * Reads no keys until the agent has accepted a report, because only then is the prefix known and
+ * config sync known to be on.
+ */
 async function syncWhenAccepted(loop: SyncLoopOptions, agent: LocalAgent): Promise<void> {
   await agent.prefixKnown
   if (!loop.signal.aborted) await runSyncLoop(loop)
@@ -186,7 +189,10 @@ function openNginx({ dir, main, link, nginx, prefix, pid }: CompanionOptions) {
   return { store, nginx: new ReleaseNginx(paths) }
 }
 
-/** Null without `--config`. Of the environment only `raft_dir` counts, which an installed host has in the agent's unit. */
+/**
+ * Returns null without `--config`. Only `raft_dir` is taken from the environment, because an
+ * installed host sets it in the agent's unit.
+ */
 function agentConfig({ env }: Context, { config: file }: CompanionOptions): Config | null {
   if (file === undefined) return null
   const { RAFT_NGINX_RAFT_DIR } = agentEnvironment(file, env)
@@ -195,7 +201,7 @@ function agentConfig({ env }: Context, { config: file }: CompanionOptions): Conf
   return result.config
 }
 
-/** The HTTP port for operators of the agent on this host: gateways do not serve configuration keys. */
+/** Returns the local agent's own HTTP port, because gateways do not serve configuration keys. */
 function localEndpoint({ client }: Context, config: Config | null) {
   if (config === null) {
     const [endpoint, ...more] = client.endpoints

@@ -32,20 +32,23 @@ import type { UpstreamAddresses } from './upstream-addresses.ts'
 export interface ConfigKeys {
   readonly index: number
   readonly rows: readonly ConfigKey[]
-  /** Changes with the rows that come from the certificate store, which `index` does not cover. */
+  /** Digest of the rows that come from the certificate store, which `index` does not cover. */
   readonly certificates?: string
 }
 
 /** The nginx on this host. */
 export interface NginxProcess {
   check(directory: string): Promise<CheckResult>
-  /** Puts the release's files of /etc/nginx in place. @returns a function that undoes that */
+  /**
+   * Installs the release's files of /etc/nginx.
+   * @returns a function that undoes the installation
+   */
   install?(directory: string): Promise<() => Promise<void>>
   reload(): Promise<ReloadResult>
   signalReload(): void
-  /** Runs the task while the compiler does not reload nginx. */
+  /** Runs the task, and keeps the compiler from reloading nginx meanwhile. */
   exclusively?(task: () => Promise<void>): Promise<void>
-  /** null: nginx does not run */
+  /** Returns null if nginx is not running. */
   masterPid(): number | null
 }
 
@@ -62,23 +65,23 @@ export const CRASH_POINTS = [
 export type CrashPoint = (typeof CRASH_POINTS)[number]
 
 export interface ConfigSyncOptions {
-  /** prefix of the keys; not called before there are keys */
+  /** Returns the prefix of the keys. It is not called before there are keys. */
   readonly prefix: () => string
   readonly store: ReleaseStore
   readonly addresses: UpstreamAddresses
   readonly nginx: NginxProcess
-  /** relative name by which nginx.conf includes the current release */
+  /** Relative name by which nginx.conf includes the current release. */
   readonly linkName: string
-  /** Unix ms */
+  /** Returns the Unix time in ms. */
   readonly now: () => number
   readonly onCrashPoint: (point: CrashPoint) => void
-  /** called whenever `report()` has changed */
+  /** Called whenever `report()` has changed. */
   readonly onChange: () => void
 }
 
 interface Activation {
   readonly index: number
-  /** becomes active again if nginx cannot be reloaded with the new release */
+  /** The release that becomes active again if nginx cannot be reloaded with the new one. */
   readonly previous: Release | null
   readonly warning: string | null
 }
@@ -87,12 +90,12 @@ const ERRORS_SHOWN = 10
 
 export class ConfigSync {
   readonly #options: ConfigSyncOptions
-  /** the release that nginx runs, or will run when it is started */
+  /** The release that nginx runs, or will run when it is started. */
   #confirmed: ConfirmedRelease | null = null
   #report: ConfigSyncReport
-  /** The present keys name hosts, whose addresses may change. */
+  /** Whether the current keys contain host names, whose addresses may change. */
   #hasNames = false
-  /** nginx's warning about the running release */
+  /** nginx's warning about the running release. */
   #checkWarning: string | null = null
 
   constructor(options: ConfigSyncOptions) {
@@ -105,7 +108,7 @@ export class ConfigSync {
     return this.#report
   }
 
-  /** Whether the same keys could have another result later, because of something outside of them. */
+  /** Whether the same keys could have another result later, because of an external cause. */
   get shouldRetry(): boolean {
     const { state } = this.#report
     return this.#hasNames || state === 'rejected' || state === 'blocked'
@@ -142,13 +145,13 @@ export class ConfigSync {
     })
   }
 
-  /** Newer keys exist but are not applied yet. */
+  /** Reports that newer keys exist but are not applied yet. */
   reportPending(index: number, why: string): void {
     const error = `index ${index} is not applied yet: ${why}`
     this.#setReport({ state: 'pending', tried: this.#report.tried, error })
   }
 
-  /** Something other than the keys prevents the sync. */
+  /** Reports that something other than the keys prevents the sync. */
   reportBlocked(error: string): void {
     this.#setReport({ state: 'blocked', tried: this.#report.tried, error })
   }
@@ -203,7 +206,10 @@ export class ConfigSync {
     await this.#activate(release, { index, previous: current, warning })
   }
 
-  /** A name that the current release has taken already must not hold up other changes. */
+  /**
+   * Returns the name conflicts that the release adds. A conflict that the current release already
+   * has must not block other changes.
+   */
   async #newlyTakenNames(
     check: CheckResult,
     release: Release,
@@ -248,7 +254,10 @@ export class ConfigSync {
     this.#setReport({ state: 'blocked', tried: index, error: blocked })
   }
 
-  /** The compiler must not reload nginx with a release that may still be taken back. */
+  /**
+   * Switches to the release under the lock, because the compiler must not reload nginx with a
+   * release that may still be rolled back.
+   */
   #activate(release: Release, activation: Activation): Promise<void> {
     const task = () => this.#switchTo(release, activation)
     return this.#options.nginx.exclusively?.(task) ?? task()
@@ -296,7 +305,7 @@ export class ConfigSync {
     this.#setReport({ state: 'rejected', tried: index, error })
   }
 
-  /** @param changed without `warning`, the last one stays */
+  /** @param changed if it has no `warning`, the last warning is kept */
   #setReport(
     changed: Pick<ConfigSyncReport, 'state' | 'tried' | 'error'> & {
       readonly warning?: string | null

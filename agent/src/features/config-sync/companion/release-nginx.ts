@@ -15,11 +15,11 @@ export type CheckResult =
   | {
       readonly kind: 'passed'
       readonly warning: string | null
-      /** a message for each server name that the release takes from this host's own sites */
+      /** A message for each server name that the release takes from this host's own sites. */
       readonly takenNames?: readonly string[]
     }
   | { readonly kind: 'refused'; readonly message: string }
-  /** nginx's configuration does not include the release */
+  /** nginx's configuration does not include the release. */
   | { readonly kind: 'unincluded' }
 
 export class ReleaseNginx extends NginxControl {
@@ -32,7 +32,10 @@ export class ReleaseNginx extends NginxControl {
     this.#hostFiles = new HostFiles(dirname(paths.mainFile), paths.workDirectory)
   }
 
-  /** Puts the release's files of /etc/nginx in place. @returns a function that undoes that */
+  /**
+   * Installs the release's files of /etc/nginx.
+   * @returns a function that undoes the installation
+   */
   install(directory: string): Promise<() => Promise<void>> {
     return this.#hostFiles.install(this.#hostFiles.plan(directory))
   }

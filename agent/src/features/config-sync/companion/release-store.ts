@@ -16,10 +16,10 @@ import { codeOf, syncDirectorySync } from '../../../os/files.ts'
 import type { ReleaseFiles } from './release-files.ts'
 
 export interface Release {
-  /** name of its directory: `<index>-<digest>` */
+  /** Name of the release's directory: `<index>-<digest>`. */
   readonly name: string
   readonly directory: string
-  /** digest of the files; does not depend on the index */
+  /** Digest of the files, which does not depend on the index. */
   readonly digest: string
 }
 
@@ -63,7 +63,7 @@ export class ReleaseStore {
     }
   }
 
-  /** The release to which the link leads; null: there is none yet. */
+  /** Returns the release to which the link leads, or null if there is none yet. */
   active(): Release | null {
     const name = this.#releases.active()
     return name === null ? null : this.#releaseOf(name)

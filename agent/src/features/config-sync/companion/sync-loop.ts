@@ -19,15 +19,15 @@ export interface SyncAgent {
 }
 
 export interface SyncIntervals {
-  /** changes within this time are applied together */
+  /** Changes within this time are applied together. */
   readonly batchMs: number
-  /** minimum time between two reloads, because each leaves old workers behind */
+  /** Minimum time between two reloads, because each leaves old workers behind. */
   readonly reloadGapMs: number
-  /** time until rejected keys are tried again: the cause may have been something else */
+  /** Time until rejected keys are tried again, because the cause may have been external. */
   readonly retryMs: number
-  /** maximum time between two reports */
+  /** Maximum time between two reports. */
   readonly reportMs: number
-  /** after this time, a wait for old workers is reported as blocked */
+  /** After this time, a wait for old workers is reported as blocked. */
   readonly blockedMs: number
 }
 
@@ -49,12 +49,15 @@ export interface SyncLoopOptions {
   readonly agent: SyncAgent
   readonly intervals: SyncIntervals
   readonly oldWorkers: Pick<WorkerBound, 'obstacle' | 'retire'>
-  /** writes one line to the log */
+  /** Writes one line to the log. */
   readonly log: (line: string) => void
   readonly signal: AbortSignal
 }
 
-/** Applies changed keys until the signal. While the agent is unreachable nginx keeps its configuration. */
+/**
+ * Applies changed keys until the signal aborts. While the agent is unreachable, nginx keeps its
+ * configuration.
+ */
 export async function runSyncLoop(options: SyncLoopOptions): Promise<void> {
   const { configSync, intervals, signal } = options
   let lastIndex: number | null = null
@@ -82,7 +85,7 @@ export async function runSyncLoop(options: SyncLoopOptions): Promise<void> {
   }
 }
 
-/** An error of the disk, such as no free space, is reported and retried. The process keeps running. */
+/** A disk error, such as a full disk, is reported and retried. The process keeps running. */
 async function applyKeys(
   { configSync, oldWorkers, log }: SyncLoopOptions,
   keys: ConfigKeys,
@@ -96,7 +99,7 @@ async function applyKeys(
   if (retired !== null) log(retired)
 }
 
-/** Returns null if the agent did not answer, which is reported. */
+/** If the agent does not respond, reports that and returns null. */
 async function nextKeys(
   { configSync, agent, signal }: SyncLoopOptions,
   lastIndex: number | null,
@@ -150,7 +153,7 @@ export async function runReportLoop({
   log,
   signal,
 }: Omit<SyncLoopOptions, 'oldWorkers'> & {
-  /** resolves at the next change of the report */
+  /** Resolves at the next change of the report. */
   readonly changed: () => Promise<void>
 }): Promise<void> {
   let lastError = ''
@@ -165,7 +168,7 @@ export async function runReportLoop({
       if (!signal.aborted && message !== lastError) log(`cannot report to the agent: ${message}`)
       lastError = message
     }
-    // Several changes often follow each other at once.
+    // The pause merges changes that follow each other closely.
     await rest(REPORT_GAP_MS, signal)
     await Promise.race([next, rest(intervals.reportMs, signal)])
   }

@@ -8,7 +8,7 @@ import { ANY_IPV4, ANY_IPV6, type Listen, socketKey } from '../../../nginx/confi
 import type { Server } from '../../../nginx/config/server.ts'
 import { expandName, isRegexName, matchesHost } from '../../../nginx/config/server-name.ts'
 
-/** Part of each message, by which `push` recognizes the cause. */
+/** Every message contains this text, by which `push` recognizes the cause. */
 export const TAKEN_NAME = "is a name of this host's own site"
 const PERMISSION = /#[ \t]*raft-nginx:[ \t]*takes[ \t]+(.+)/g
 
@@ -36,12 +36,15 @@ export function takenNames(output: string, directory: string): string[] {
   return [...new Set(messages)]
 }
 
-/** Without those that no request has. */
+/** Returns the server's names, except the placeholders that match no request. */
 function hostNames({ names }: Server): string[] {
   return names.map(({ text }) => text).filter(name => name !== '' && name !== '_')
 }
 
-/** Whether the two may get the same visitor. A wildcard address also counts for the other IP version. */
+/**
+ * Whether two listeners may accept the same connection. A wildcard address also counts for the
+ * other IP version.
+ */
 function overlap(one: Listen, other: Listen): boolean {
   if (one.transport === 'unix' || other.transport === 'unix')
     return socketKey(one) === socketKey(other)

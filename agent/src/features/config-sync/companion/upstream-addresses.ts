@@ -13,28 +13,34 @@ export type Lookup = (name: string) => Promise<readonly string[]>
 
 export interface ResolvedFiles {
   readonly files: ReleaseFiles
-  /** names that have no address at the moment */
+  /** The names that currently have no address. */
   readonly lost: readonly string[]
-  /** whether there are names, whose addresses may change */
+  /** Whether the files contain host names, whose addresses may change. */
   readonly hasNames: boolean
 }
 
-/** As `upstreamBlock` writes it: name, port, options. */
+/**
+ * Matches a `server` line as `upstreamBlock` writes it, and captures the name, the port and the
+ * options.
+ */
 const SERVER = /^ {4}server ([^\s;:[\]]+)(:[0-9]+)?([^;]*);$/gm
-/** nginx refuses an upstream without a server. */
+/** A placeholder address, because nginx refuses an upstream without a server. */
 const NOWHERE = '127.0.0.1:9'
 
 export class UpstreamAddresses {
   readonly #file: string
   readonly #lookup: Lookup
 
-  /** @param file keeps the last known addresses, also for the time after a restart */
+  /** @param file stores the last known addresses, so that they survive a restart */
   constructor(file: string, lookup: Lookup) {
     this.#file = file
     this.#lookup = lookup
   }
 
-  /** A name that is gone keeps its last addresses. One that never had any becomes a server that is down. */
+  /**
+   * A name that no longer resolves keeps its last addresses. A name that never resolved becomes a
+   * server that is marked `down`.
+   */
   async resolve(files: ReleaseFiles): Promise<ResolvedFiles> {
     const texts = new Map(
       [...files]
@@ -46,7 +52,7 @@ export class UpstreamAddresses {
     const last = this.#lastAddresses()
     const addresses: Record<string, readonly string[]> = {}
     const lost: string[] = []
-    // All at once: a name that is gone may take seconds.
+    // The lookups run in parallel, because a failing one may take seconds.
     const lookups = [...names].map(
       async name => [name, await this.#lookup(name).catch(() => [])] as const,
     )
@@ -68,7 +74,8 @@ export class UpstreamAddresses {
     try {
       return JSON.parse(readFileSync(this.#file, 'utf8'))
     } catch {
-      // There is none yet, or a crash has cut it: names without an address are then down until DNS knows them.
+      // The file does not exist yet, or a crash has truncated it. Names without an address are then
+      // down until they resolve.
       return {}
     }
   }
@@ -86,7 +93,7 @@ function namesIn(text: string): string[] {
     .filter(name => isIP(name) === 0 && name !== 'unix')
 }
 
-/** One server for each address, as nginx does it for a name. */
+/** Writes one `server` line for each address, as nginx does for a name. */
 function withAddresses(text: string, all: Readonly<Record<string, readonly string[]>>): string {
   return text.replace(SERVER, (line, name: string, port = '', options = '') => {
     if (isIP(name) !== 0 || name === 'unix') return line

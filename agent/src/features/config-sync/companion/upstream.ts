@@ -28,12 +28,12 @@ const upstreamValue = z.union([z.array(entry).max(1_000), upstream])
 
 const REQUIREMENT = 'must be a JSON list of servers such as ["10.0.0.1:80"]'
 
-/** An upstream needs at least one server. If all are down, nginx answers 502. */
+/** An upstream needs at least one server. If all are down, nginx responds with 502. */
 const NO_SERVER = '127.0.0.1:9 down'
 
 /**
- * @param json `["10.0.0.1:80", {"server": "10.0.0.2:80", "weight": 2}]`, or an object with `servers`, `method` and
- * `keepalive`. With an empty list nginx answers 502.
+ * @param json `["10.0.0.1:80", {"server": "10.0.0.2:80", "weight": 2}]`, or an object with
+ * `servers`, `method` and `keepalive`. With an empty list nginx responds with 502.
  */
 export function upstreamBlock(
   name: string,
@@ -80,7 +80,10 @@ function parseJson(text: string): { readonly value: unknown } | { readonly fault
   }
 }
 
-/** Such as `; 1.weight is "2"`, or `; 1 has the unknown field slow`. Empty if the value as a whole is wrong. */
+/**
+ * Describes where the value is invalid, such as `; 1.weight is "2"` or `; 1 has the unknown field
+ * slow`. Empty if the value as a whole is wrong.
+ */
 function placeOf(issue: z.core.$ZodIssue, value: unknown): string {
   const { path, unknown } = innermost(issue)
   const place = path.join('.')
@@ -96,7 +99,10 @@ interface IssuePath {
   readonly unknown?: string | undefined
 }
 
-/** The deepest path: in a union, that of the variant which fits best. */
+/**
+ * Returns the deepest path of an issue. For a union, that is the path in the variant that fits
+ * best.
+ */
 function innermost(issue: z.core.$ZodIssue): IssuePath {
   const { path, code } = issue
   if (code === 'unrecognized_keys') return { path, unknown: issue.keys[0] }

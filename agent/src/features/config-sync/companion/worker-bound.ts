@@ -1,22 +1,28 @@
-/** The companion's reloads leave old workers too. It bounds them as the compiler does, by the same settings. */
+/**
+ * Limits the old workers that the companion's reloads leave behind, in the same way and with the
+ * same settings as the compiler.
+ */
 import { OldWorkers, type Surplus } from '../../../compiler/process/old-workers.ts'
 import type { Config } from '../../../config/config.ts'
 import { LINGERING_MAX, type NginxControl } from '../../../nginx/nginx-control.ts'
 
-/** With `wait`, no reload while this many old workers still have clients. */
+/** With `wait`, nginx is not reloaded while this many old workers still have clients. */
 const DRAINING_MAX = 16
 
 export interface WorkerBoundOptions {
   readonly nginx: Pick<NginxControl, 'masterPid' | 'drainingWorkers' | 'workers'>
   readonly settings: Pick<Config['rules'], 'oldWorkers' | 'oldWorkersMb'>
-  /** monotonic, in ms */
+  /** Returns the monotonic time in ms. */
   readonly now: () => number
 }
 
 export class WorkerBound {
   readonly #options: WorkerBoundOptions
   readonly #oldWorkers: OldWorkers
-  /** As of the last `obstacle`, with the workers that then took new connections. */
+  /**
+   * The surplus that the last `obstacle` call found, and the workers that accepted new connections
+   * at that time.
+   */
   #due: { readonly surplus: Surplus; readonly serving: readonly number[] } | null = null
 
   constructor(options: WorkerBoundOptions, oldWorkers = new OldWorkers()) {
@@ -24,7 +30,10 @@ export class WorkerBound {
     this.#oldWorkers = oldWorkers
   }
 
-  /** Why nginx must not be reloaded yet; null: it may. With `retire`, that lasts a few seconds at most. */
+  /**
+   * Returns why nginx must not be reloaded yet, or null if it may. With `retire`, the wait lasts a
+   * few seconds at most.
+   */
   obstacle(): string | null {
     const { nginx, settings, now } = this.#options
     if (settings.oldWorkers === 'wait') {
@@ -42,7 +51,10 @@ export class WorkerBound {
     return isEarly ? 'old workers get a few seconds to finish their requests' : null
   }
 
-  /** After keys were applied. Ends no worker unless nginx was reloaded. @returns a line for the log; null: none was ended */
+  /**
+   * Ends surplus old workers after keys were applied, but only if nginx was reloaded.
+   * @returns a line for the log, or null if no worker was ended
+   */
   retire(): string | null {
     const { nginx, now } = this.#options
     const due = this.#due

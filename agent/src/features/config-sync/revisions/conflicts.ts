@@ -13,10 +13,10 @@ export interface Push {
 }
 
 /**
- * What the revision has to say about changes that its author has not seen.
+ * Returns the revision's record of the changes that its author has not seen.
  *
- * A push without a base, such as that of a pipeline's fresh checkout, cannot tell an edit from an outdated file. It may
- * replace files, as before there were revisions, but not delete them.
+ * A push without a base, such as that of a pipeline's fresh checkout, cannot tell an edit from an
+ * outdated file. It may replace files, as before there were revisions, but not delete them.
  * @throws ConfigSyncRefusal
  */
 export async function checkConflicts(
@@ -35,7 +35,7 @@ export async function checkConflicts(
   }
 }
 
-/** Names of the edited files whose stored version the author has not seen. */
+/** Returns the names of the edited files whose stored version the author has not seen. */
 async function findUnseen(store: RevisionStore, push: Push): Promise<string[]> {
   const { state, draft, edits, base } = push
   const known = await knownVersions(store, base)
@@ -48,7 +48,7 @@ async function findUnseen(store: RevisionStore, push: Push): Promise<string[]> {
     // Two people may share an account, so the directory counts too.
     const isFromHere = isOwn && last.directory === draft.directory
     if (known === null) return last !== undefined && !isFromHere
-    // A command that was killed has not noted its own push in its directory.
+    // A command that was killed has not recorded its own push in its directory.
     const isUnnoted = isFromHere && draft.directory !== '' && base?.files !== undefined
     return known.get(name) !== stored.get(name) && !isUnnoted
   })
@@ -58,7 +58,7 @@ function hasSameAuthor(last: LastChange, { author, token }: Draft): boolean {
   return (author !== '' || token !== null) && last.author === author && last.token === token
 }
 
-/** Says who has changed the files, and how. */
+/** Creates the refusal that says who has changed the files, and how. */
 async function conflictRefusal(
   store: RevisionStore,
   { state, edits, base }: Push,

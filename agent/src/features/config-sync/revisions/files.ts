@@ -5,11 +5,11 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import { decodeAsciiText } from '../../../os/files.ts'
 import type { FileChange, FileDiff } from '../api-types.ts'
 
-/** name → content */
+/** The content of each file, by name. */
 export type Files = ReadonlyMap<string, Buffer>
-/** name → new content; null deletes the file */
+/** The new content of each file, by name. Null deletes the file. */
 export type Edits = ReadonlyMap<string, Buffer | null>
-/** name → hash of the content */
+/** The content hash of each file, by name. */
 export type Manifest = ReadonlyMap<string, string>
 
 const EMPTY = Buffer.alloc(0)
@@ -49,7 +49,7 @@ export function editsBetween(before: Files, after: Files): Edits {
   return new Map(changes.map(({ name }) => [name, after.get(name) ?? null]))
 }
 
-/** Shows nothing of a file that contains a private key, before or after. */
+/** Hides the diff of a file that contains a private key before or after the change. */
 export async function diffFiles(before: Files, after: Files): Promise<FileDiff[]> {
   const diffs: FileDiff[] = []
   for (const change of changesBetween(manifestOf(before), manifestOf(after))) {
@@ -98,7 +98,7 @@ function replacement(before: string, after: string) {
   return { oldStart: 1, oldLines: old.length, newStart: 1, newLines: next.length, lines }
 }
 
-/** A unified diff for a terminal. */
+/** Formats a unified diff for a terminal. */
 export function formatDiff(diffs: readonly FileDiff[]): string {
   const lines = diffs.flatMap(({ name, kind, patch, hidden }) => [
     `--- ${kind === 'added' ? '/dev/null' : `a/${name}`}`,

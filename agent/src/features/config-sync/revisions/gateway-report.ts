@@ -1,4 +1,7 @@
-/** The topic `config-sync`: which configuration each nginx runs. Those of edges only inform: no push is undone because of one. */
+/**
+ * The topic `config-sync`: which configuration each nginx runs. Reports from edges are
+ * informational only, and never undo a push.
+ */
 import { z } from 'zod'
 import type { GatewayRequest, Outcome, Topic } from '../../../platform/gather/topic.ts'
 import { edgeState } from '../api-types.ts'
@@ -7,13 +10,13 @@ import { CONFIG_SYNC_STATES, type ConfigSyncStatus } from '../status.ts'
 const TIMEOUT_MS = 2_000
 const ERROR_CHARS_MAX = 400
 
-/** What an agent says about its companion. */
+/** An agent's report about its companion. */
 export interface GatewayReport extends Pick<ConfigSyncStatus, 'index' | 'tried' | 'error'> {
-  /** a state of config sync, `off` or `silent` */
+  /** A state of config sync, `off` or `silent`. */
   readonly state: string
-  /** missing in the topic's responses of edges, which would not fold with it */
+  /** Omitted in the topic responses of edges, so that equal responses can be merged. */
   readonly toldMs?: ConfigSyncStatus['toldMs']
-  /** missing if agent or companion are too old for trial pushes */
+  /** Missing if the agent or the companion is too old for trial pushes. */
   readonly runsCanaries?: boolean
 }
 
@@ -35,7 +38,7 @@ export function configSyncTopic(own: () => GatewayReport): Topic<null, GatewayRe
   }
 }
 
-/** @param outcome null: there is no such gateway */
+/** @param outcome null if there is no such gateway */
 export function reportOf(outcome: Outcome<GatewayReport> | null): GatewayReport {
   if (outcome?.silence === null) return outcome.value
   const status = outcome?.silence.status ?? null
@@ -46,7 +49,10 @@ function reportInStatus(json: unknown): GatewayReport {
   return (json as { structure?: GatewayReport }).structure ?? without('off')
 }
 
-/** Checks what an edge says, and shortens it: 1,000 edges may each have another error. */
+/**
+ * Validates an edge's report and shortens its error, because 1,000 edges may each have a different
+ * one.
+ */
 function edgeStateOf(json: unknown): z.infer<typeof edgeState> {
   const { state, index, tried, error, runsCanaries = false } = json as ConfigSyncStatus
   const short = error?.replace(/\p{Cc}+/gu, '; ').slice(0, ERROR_CHARS_MAX) ?? null

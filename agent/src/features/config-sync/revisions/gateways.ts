@@ -15,7 +15,10 @@ export interface GatewaysOptions {
 /** Gateways with the same report. */
 type Reported = GatewayReport & { readonly role: Role; readonly nodes: readonly string[] }
 
-/** `token` is a client's. Only agents that do not authenticate each other ask for it. */
+/**
+ * The `token` parameters are the client's token. Only agents that do not authenticate each other
+ * require it.
+ */
 export class Gateways {
   readonly #options: GatewaysOptions
   readonly #query: Query<null, GatewayReport>
@@ -35,9 +38,13 @@ export class Gateways {
     return responses.map(each => ({ ...reportOf(each), role: each.role, nodes: each.nodes }))
   }
 
-  /** @throws ConfigSyncRefusal unless the wanted gateway, or any, can run a trial push */
+  /**
+   * @throws ConfigSyncRefusal if the wanted gateway cannot run a trial push or, if none is named,
+   * no gateway can
+   */
   async chooseForTrial(wanted: string | undefined, token: string | null): Promise<string> {
-    // Members come first: the report of the gateway decides whether all get the push.
+    // Members are preferred, because the chosen gateway's report decides whether all gateways get
+    // the push.
     const all = await this.reports(token)
     const named = all
       .map(each => ({ ...each, nodes: each.nodes.filter(id => id === (wanted ?? id)) }))

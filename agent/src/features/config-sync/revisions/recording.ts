@@ -1,6 +1,7 @@
 /**
- * nginx's files in the history of the cluster. A file may contain a password, so the history has only its hash; the contents
- * stay with the revisions, under the rights of the configuration keys.
+ * Records nginx's files in the cluster's history. A file may contain a password, so the history has
+ * only its hash. The contents stay with the revisions, protected by the rights of the configuration
+ * keys.
  */
 import type { ChangedObject, Origin } from '../../../model/history/api-types.ts'
 import { NOTE_LENGTH_MAX } from '../../../model/history/api-types.ts'
@@ -10,9 +11,14 @@ import { changesBetween, type Manifest } from './files.ts'
 
 export const NGINX_FILE = 'nginx-file'
 
-/** Writes that change nothing make no revision, and would pile up. */
+/**
+ * Limits the remembered writes, because writes that change nothing make no revision and would pile
+ * up.
+ */
 const NOTED_WRITES_MAX = 256
-/** So many revisions of plain writes within this time are the routine of a program. */
+/**
+ * This many revisions from plain writes within this time count as the routine work of a program.
+ */
 const ROUTINE = { revisions: 10, withinMs: 600_000 }
 
 export function fileObjects(before: Manifest, after: Manifest): ChangedObject[] {
@@ -25,7 +31,7 @@ export function fileObjects(before: Manifest, after: Manifest): ChangedObject[] 
   }))
 }
 
-/** The files that exist on one side of the objects. */
+/** Returns the files that exist before or after the changes. */
 export function manifestAt(side: 'before' | 'after', objects: readonly ChangedObject[]): Manifest {
   return new Map(
     objects.flatMap(object => {
@@ -35,7 +41,7 @@ export function manifestAt(side: 'before' | 'after', objects: readonly ChangedOb
   )
 }
 
-/** Push and rollback have author and message in their bodies. */
+/** Adds the author and the message that a push or a rollback has in its body. */
 export function withNotes(origin: Origin, notes: Pick<Revision, 'author' | 'message'>): Origin {
   const [claimed, message] = [notes.author, notes.message].map(text =>
     [...text.replace(/[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_Control}]+/gu, ' ').trim()]
@@ -45,7 +51,7 @@ export function withNotes(origin: Origin, notes: Pick<Revision, 'author' | 'mess
   return { ...origin, ...(claimed && { claimed }), ...(message && { message }) }
 }
 
-/** Who has written configuration keys as plain keys on this leader, since the last revision. */
+/** Remembers who has written configuration keys directly on this leader since the last revision. */
 export class PlainWriters {
   #writes: { readonly index: number; readonly origin: Origin }[] = []
 
@@ -53,7 +59,10 @@ export class PlainWriters {
     this.#writes = [...this.#writes.slice(-NOTED_WRITES_MAX), { index, origin }]
   }
 
-  /** Of the last write up to this log index. Null unless all of them have the same author. */
+  /**
+   * Returns the origin of the last write up to this log index, or null unless all those writes have
+   * the same author.
+   */
   take(index: number): Origin | null {
     const taken = this.#writes.filter(each => each.index <= index).map(({ origin }) => origin)
     this.#writes = this.#writes.filter(each => each.index > index)
@@ -62,7 +71,7 @@ export class PlainWriters {
   }
 }
 
-/** @param revisions the new one first */
+/** @param revisions newest first, including the new revision */
 export function isRoutine(revisions: readonly Pick<Revision, 'kind' | 'time'>[]): boolean {
   const [newest] = revisions
   const earlier = revisions.filter(({ kind }) => kind === 'keys')[ROUTINE.revisions]

@@ -1,4 +1,4 @@
-/** What clients may ask of config sync, and how it refuses. */
+/** The requests that config sync accepts, and its refusals. */
 
 import { z } from 'zod'
 import type { Origin } from '../../../model/history/api-types.ts'
@@ -63,14 +63,14 @@ export type RollbackRequest = z.infer<typeof rollbackRequest>
 /** The client of a request. */
 export interface Requester {
   readonly origin: Origin
-  /** name or accessor of its token */
+  /** Name or accessor of the client's token. */
   readonly tokenName: string | null
-  /** for requests to other agents on its behalf */
+  /** The client's token, for requests to other agents on its behalf. */
   readonly secret: string | null
   mayWrite(name: string): boolean
 }
 
-/** A request that has changed nothing. The message is for the operator. */
+/** The refusal of a request, which has changed nothing. The message is for the operator. */
 export class ConfigSyncRefusal extends Error {
   override readonly name = 'ConfigSyncRefusal'
   readonly code: 'CONFLICT' | 'NO_REVISION' | 'FORBIDDEN'

@@ -9,11 +9,13 @@
  *     trials.ts      lets features/rollouts watch a trial push, and promote or withdraw it
  *       gateways.ts    what the nginx of each member runs; edge-reports.ts: of each edge
  *
- * A trial push leaves the configuration keys alone: its edits are laid over them for one companion. So no other
- * gateway can get them early, whatever its version, and whichever process dies.
+ * A trial push leaves the configuration keys alone: its edits are overlaid on them for one
+ * companion. So no other gateway can get them early, whatever its version, and whichever process
+ * dies.
  *
- * What must never happen: a push or a rollback replaces keys that are in no revision. So each change first records the
- * keys as they are, and its transaction fails if a key that it writes has changed since.
+ * What must never happen: a push or a rollback replaces keys that are in no revision. So each
+ * change first records the keys as they are, and its transaction fails if a key that it writes has
+ * changed since.
  */
 
 import { randomUUID } from 'node:crypto'
@@ -64,7 +66,7 @@ export class Revisions {
   readonly gateways: Gateways
   /** Called when a trial push begins or ends on this node. */
   readonly trialListeners = new Set<() => void>()
-  /** The token of the client that has started the running trial push, if it did so on this leader. */
+  /** The token of the client that started the running trial push, if it did so on this leader. */
   trialSecret: string | null = null
   readonly plainWriters: PlainWriters = new PlainWriters()
   readonly #node: RevisionNode
@@ -225,7 +227,10 @@ export class Revisions {
     })
   }
 
-  /** Ends the trial push, if it still runs. @param failure null: all gateways get it */
+  /**
+   * Ends the trial push, if it is still running.
+   * @param failure null promotes the push to all gateways
+   */
   finishTrial(id: string, failure: string | null): Promise<void> {
     return this.#change(async state => {
       const { canary, lastChanges } = state.head
@@ -242,7 +247,7 @@ export class Revisions {
     })
   }
 
-  /** Configuration keys have changed at this log index, or soon after it. */
+  /** Records that configuration keys have changed at this log index or soon after it. */
   noteWrite(index: number): void {
     this.#lastWrite = { index, at: performance.now() }
   }
@@ -278,7 +283,7 @@ export class Revisions {
     throw new ConfigSyncRefusal('FORBIDDEN', problem)
   }
 
-  /** A repeated request gets the result of the first one. */
+  /** Runs a change at most once: a repeated request gets the result of the first. */
   #changeOnce(id: string, change: (state: State) => Promise<void>): Promise<ChangeResult> {
     return this.#change(async state => {
       const earlier = await this.#resultOf(id)

@@ -31,17 +31,20 @@ import { ConfigSyncRefusal } from './requests.ts'
 
 export type RevisionNode = NodeApi<KvQuery, KvAnswer>
 
-/** The newest revision and the 50 before it. Plain writes count apart, so that they displace no pushes. */
+/**
+ * The newest revision and the 50 before it are kept. Plain writes are counted separately, so that
+ * they displace no pushes.
+ */
 const KEPT = 51
 /** Contents are written in log entries of about this size. */
 const BATCH_BYTES = 512 * 1024
 
 /** A revision before it is stored. */
 export interface Draft extends Omit<Revision, 'number' | 'index' | 'time' | 'changes'> {
-  /** of the request */
+  /** Id of the request. */
   readonly id: string
   readonly directory: string
-  /** For the cluster's history. Missing: nobody is known. */
+  /** The origin for the cluster's history. Missing if the author is unknown. */
   readonly origin?: Origin
 }
 
@@ -59,7 +62,7 @@ export const UNSIGNED = {
 
 export type StoredRevision = Revision & Omit<Draft, 'origin'>
 
-/** The transaction of a new revision, and what the cluster's history says of it. */
+/** The transaction of a new revision, and its entry in the cluster's history. */
 interface Planned {
   readonly operations: readonly Operation[]
   readonly objects: readonly ChangedObject[]
@@ -71,15 +74,15 @@ export type LastChange = Pick<StoredRevision, 'number' | 'kind' | 'author' | 'to
 export interface StoredTrial extends Omit<TrialPush, 'index'> {
   readonly probes: readonly string[]
   readonly draft: Draft
-  /** the revision on top of which it runs */
+  /** Number of the revision on top of which the trial push runs. */
   readonly base: number
-  /** id of the request that has withdrawn it */
+  /** Id of the request that withdrew the trial push. */
   readonly withdrawnBy?: string
 }
 
 export interface Head {
   readonly history: string | null
-  /** 0: there is no revision yet */
+  /** Number of the newest revision, or 0 if there is none yet. */
   readonly newest: number
   readonly lastChanges: readonly (readonly [name: string, change: LastChange])[]
   readonly canary: StoredTrial | null
@@ -100,7 +103,7 @@ export interface State extends Keys {
 const NO_HEAD: Head = { history: null, newest: 0, lastChanges: [], canary: null }
 
 const HEAD = new Records<Head>('structure/head')
-/** A push does not know its index before it is applied. */
+/** Revisions are stored without their index, which is unknown until the push is applied. */
 const REVISIONS = new Records<Omit<StoredRevision, 'index'>>('structure/revisions/')
 const MANIFESTS = new Records<[name: string, hash: string][]>('structure/manifests/')
 const CONTENTS = new Records<Buffer>('structure/contents/')
@@ -139,7 +142,7 @@ export class RevisionStore {
     return { ...(await this.head()), ...(await this.keys()) }
   }
 
-  /** Newest first. */
+  /** Returns the revisions, newest first. */
   async revisions(): Promise<StoredRevision[]> {
     return (await REVISIONS.all(this.#node))
       .map(record => ({ index: record.createIndex, ...record.json() }))
@@ -165,7 +168,10 @@ export class RevisionStore {
     return files
   }
 
-  /** Log index at which the node's last trial push began or ended; 0 if it never had one. */
+  /**
+   * Returns the log index at which the node's last trial push began or ended, or 0 if it never had
+   * one.
+   */
   async trialIndex(node: string): Promise<number> {
     return (await TRIALS.get(this.#node, node))?.index ?? 0
   }
@@ -177,7 +183,10 @@ export class RevisionStore {
     )
   }
 
-  /** What the nginx of this node has to run. Its index rises also when a trial push begins and ends. */
+  /**
+   * Returns the files that this node's nginx must run. The index also rises when a trial push
+   * begins or ends.
+   */
   async release(node: string): Promise<Pick<Keys, 'index' | 'files'>> {
     for (;;) {
       const trialIndex = await this.trialIndex(node)
@@ -188,15 +197,17 @@ export class RevisionStore {
     }
   }
 
-  /** Starts a trial push, or without edits ends it. The configuration keys stay as they are. */
+  /**
+   * Starts a trial push, or ends it if there are no edits. The configuration keys stay as they are.
+   */
   async setTrial(state: State, canary: StoredTrial, edits: Edits = new Map()): Promise<void> {
     await this.#write([headWrite(state, { canary }), trialWrite(canary.node, edits)])
   }
 
   /**
-   * Applies the edits to the configuration keys and adds the revision and the change in the history, in one transaction.
-   * Without edits it records the keys as they are.
-   * @param canary replaces the stored one
+   * Applies the edits to the configuration keys, and adds the revision and the history entry, in
+   * one transaction. Without edits, it records the keys as they are.
+   * @param canary replaces the stored trial push
    */
   async commit(
     state: State,
@@ -205,7 +216,8 @@ export class RevisionStore {
     canary: StoredTrial | null,
   ): Promise<void> {
     const { operations, objects, isRoutine } = await this.plan(state, draft, edits, canary)
-    // Otherwise a rollback to before the first revision would delete files that are older.
+    // The initial revision gets no history entry, because a rollback past it would delete files
+    // that existed before.
     if (draft.kind === 'initial' || objects.length === 0) return this.#write(operations)
     const { id: host } = this.#node.status()
     const origin: Origin = draft.origin ?? { author: { kind: 'unknown', name: '', host } }
@@ -213,7 +225,10 @@ export class RevisionStore {
     if ((await recordChange(this.#node, change, operations)) === null) throw overtaken()
   }
 
-  /** The first half of `commit`. It writes only contents that are not stored yet. */
+  /**
+   * Builds the transaction for `commit`. It writes nothing but the contents that are not stored
+   * yet.
+   */
   async plan(
     state: State,
     { origin: _origin, ...draft }: Draft,

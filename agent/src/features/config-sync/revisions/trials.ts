@@ -1,4 +1,4 @@
-/** Trial pushes, as features/rollouts drives them. */
+/** The interface through which features/rollouts drives trial pushes. */
 import type { Condition, Trials } from '../../../model/rollouts/trials.ts'
 import type { GatewayReport } from './gateway-report.ts'
 import type { Revisions } from './revisions.ts'

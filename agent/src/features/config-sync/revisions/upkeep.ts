@@ -1,4 +1,4 @@
-/** What config sync does without a request. While no key changes, it neither reads nor writes. */
+/** The background work of config sync. While no key changes, it neither reads nor writes. */
 
 import { messageOf } from '../../../lib/error-message.ts'
 import type { Logger } from '../../../lib/logger.ts'
@@ -21,7 +21,7 @@ export interface UpkeepOptions {
 export class RevisionUpkeep {
   readonly #options: UpkeepOptions
   readonly #readChanges: () => Promise<void>
-  /** counts the changes of configuration keys */
+  /** Number of changes of configuration keys so far. */
   #writes = 0
   #recordedWrites = -1
   #trialIndex = 0

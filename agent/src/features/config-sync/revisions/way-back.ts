@@ -15,7 +15,7 @@ import { manifestAt, NGINX_FILE } from './recording.ts'
 import { type Draft, type RevisionStore, type StoredTrial, UNSIGNED } from './store.ts'
 
 const NOT_KEPT = 'config sync no longer keeps that content'
-/** The revision would look like any push. */
+/** The default message, without which the revision would look like any push. */
 const NO_MESSAGE = 'an undo or rollback; see "raft-nginx log nginx-file"'
 
 export class FilesInHistory implements OtherKind {
@@ -38,7 +38,7 @@ export class FilesInHistory implements OtherKind {
       return "nginx's files were written as keys a moment ago; try again"
     const contents = await store.contents(manifestAt('before', objects))
     const lost = objects.find(({ id, before }) => before !== null && !contents.has(id))
-    // The other files may need it, so none goes back.
+    // The other files may depend on the lost file, so none is restored.
     if (lost) return `${NGINX_FILE} ${lost.id} cannot go back: ${NOT_KEPT}`
     const wanted = new Map(objects.map(({ id }) => [id, contents.get(id) ?? null]))
     const edits = editsBetween(state.files, withEdits(state.files, wanted))
