@@ -1,4 +1,4 @@
-/** Keeps a change from replacing working backends by some that do not answer. */
+/** Keeps a change from replacing working backends with backends that do not respond. */
 import {
   type Guard,
   type GuardContext,
@@ -18,7 +18,10 @@ import { withRegistered } from './servers.ts'
 import { SiteRequests } from './site-requests.ts'
 
 export interface Prober {
-  /** Checks servers once. @param group a gateway of this group asks them */
+  /**
+   * Checks backends once.
+   * @param group a gateway of this group runs the checks
+   */
   probe(
     servers: readonly string[],
     check?: SiteCheck,
@@ -26,7 +29,7 @@ export interface Prober {
   ): Promise<readonly ServerProbe[]>
 }
 
-/** With its registered servers. */
+/** A pool before and after a change, including its registered backends. */
 export interface PoolChange {
   readonly id: string
   readonly before: Pool
@@ -35,13 +38,16 @@ export interface PoolChange {
 
 export interface FailingBackends {
   readonly reason: string
-  /** Each with the cause, for a message. */
+  /** The failing backends, each with its cause, for a message. */
   readonly list: string
 }
 
 const POOLS_AT_ONCE = 64
 const LISTED_MAX = 20
-/** The old backends are asked after the new ones, and both must fit into the time of a guard. */
+/**
+ * The old backends are checked after the new ones, and both checks must fit into a guard's time
+ * limit.
+ */
 const OLD_BACKEND_MS_MAX = 1_500
 const CONNECT: Check = {
   path: 'tcp',
@@ -95,7 +101,7 @@ function observationOf({ id, before }: PoolChange, { reason, list }: FailingBack
   return { reason, subjects, message, ifRefused, override: '--force' }
 }
 
-/** Null if the backends that take over answer, or if none that works leaves. */
+/** Returns null if the backends that take over respond, or if no working backend is removed. */
 export async function failingBackends(
   prober: Prober,
   { before, after }: Pick<PoolChange, 'before' | 'after'>,
@@ -103,7 +109,8 @@ export async function failingBackends(
   const leaving = upOnlyIn(before, after)
   const coming = upOnlyIn(after, before)
   if (!isServing(before) || leaving.length === 0 || upOf(after).length === 0) return null
-  // Backends that stay are not awaited while new ones answer: one that hangs would hold up every change of its pool.
+  // Unchanged backends are not checked while new ones respond, because one that hangs would delay
+  // every change of its pool.
   const takingOver = coming.length > 0 ? coming : upOf(after)
   const results = await prober.probe(takingOver, after.check, after.group)
   const failed = results.filter(({ passed }) => !passed)
@@ -121,7 +128,10 @@ export async function failingBackends(
   return { reason: isAnyLeft ? SOME_BACKENDS_DOWN : BACKENDS_DOWN, list }
 }
 
-/** If all backends fail their checks, all get requests. So one that accepts a connection may still be working. */
+/**
+ * Whether any of these backends works. If all backends fail their checks, all get requests, so one
+ * that accepts a connection may still be working.
+ */
 async function worksAny(prober: Prober, servers: readonly string[], pool: Pool): Promise<boolean> {
   const { check, group } = pool
   const [checked, connected] = await Promise.all([
@@ -137,7 +147,7 @@ function briefCheck({ check = CONNECT }: Pool): Check {
   return { ...check, timeoutMs: Math.min(check.timeoutMs, OLD_BACKEND_MS_MAX) }
 }
 
-/** Whether the listed or the registered servers of an existing pool change. */
+/** Whether the listed or the registered backends of an existing pool change. */
 export function changesBackends({ kind, before, after }: RuleDiff): boolean {
   if (kind === REGISTERED.name) return before !== null
   if (kind !== POOL.name || before === null || after === null) return false

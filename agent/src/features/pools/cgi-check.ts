@@ -1,11 +1,18 @@
-/** The CGI variables of a health check: those that features/sites/render/cgi-params.ts has nginx send for a visitor. Pure. */
+/**
+ * The CGI variables of a health check, which equal those that nginx sends for a visitor
+ * (features/sites/render/cgi-params.ts). Pure.
+ */
 import { fileBaseOf, type ResolvedLocation } from '../../model/sites/locations.ts'
 import { checkedScript, decodedPath, headerParam, runsPhp } from '../../model/sites/php.ts'
 import type { SiteRequest } from './schema.ts'
 
 type Cgi = NonNullable<SiteRequest['cgi']>
 
-/** What does not depend on a redirect. Null: no script gets this path. @param location with FastCGI or uwsgi */
+/**
+ * Returns the CGI settings that do not depend on a redirect, or null if no script handles this
+ * path.
+ * @param location a location that uses FastCGI or uwsgi
+ */
 export function cgiOf(location: ResolvedLocation, path: string): Cgi | null {
   const { strip, base, directory = '', phpRoot = directory, params = {} } = location
   if (!runsPhp(location)) return { protocol: 'uwsgi', base: strip ? base : '', params }
@@ -15,7 +22,7 @@ export function cgiOf(location: ResolvedLocation, path: string): Cgi | null {
   return { protocol: 'fastcgi', base: fileBaseOf(location), php: { root, script }, params }
 }
 
-/** @param target below the base, with its query */
+/** @param target the path below the base, with its query */
 export function checkParams(
   { base, php, params }: Cgi,
   headers: SiteRequest['headers'],

@@ -1,4 +1,4 @@
-/** One request in FastCGI or uwsgi, of whose response only the head is read. */
+/** Sends one FastCGI or uwsgi request, and reads only the head of the response. */
 import { connect } from 'node:net'
 import type { HostPort } from '../../os/sockets.ts'
 
@@ -7,7 +7,7 @@ export interface CgiRequest {
   readonly protocol: 'fastcgi' | 'uwsgi'
   readonly params: Readonly<Record<string, string>>
   readonly headBytesMax: number
-  /** It also cuts off a body that does not end. */
+  /** Aborts the request, including a response body that never ends. */
   readonly signal: AbortSignal
 }
 
@@ -17,17 +17,20 @@ export interface CgiResponse {
   readonly cookies: readonly string[]
 }
 
-/** The backend was reached, or could not have been asked. The message is for the operator. */
+/**
+ * The backend's response was invalid, or the request could not be encoded. The message is for the
+ * operator.
+ */
 export class CgiFailure extends Error {}
 
 interface Codec {
   readonly name: string
   encode(params: readonly (readonly [name: Buffer, value: Buffer])[]): Buffer
-  /** The response so far. Null: the bytes are of another protocol. */
+  /** Decodes the response received so far. Returns null if the bytes belong to another protocol. */
   decode(received: Buffer): string | null
 }
 
-/** Both protocols have lengths of 16 bits. */
+/** Both protocols use 16-bit lengths. */
 const PACKET_BYTES_MAX = 0xffff
 const FASTCGI = { version: 1, begin: 1, params: 4, stdin: 5, stdout: 6, headBytes: 8 } as const
 const AS_RESPONDER = Buffer.from([0, 1, 0, 0, 0, 0, 0, 0])
@@ -86,7 +89,10 @@ export function sendCgi(request: CgiRequest): Promise<CgiResponse> {
   })
 }
 
-/** As nginx reads it: a status line, or else CGI's header `Status`. */
+/**
+ * Parses the head as nginx does: the status comes from a status line, or else from the CGI header
+ * `Status`.
+ */
 function responseOf(head: string): CgiResponse {
   const cookies = head.match(/(?<=^set-cookie:).*/gim)?.map(line => line.trim()) ?? []
   const location = /^location:[ \t]*(.*)/im.exec(head)?.[1]

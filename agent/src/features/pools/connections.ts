@@ -1,6 +1,7 @@
 /**
- * The connections that this host's nginx has to servers, as the kernel lists them. So the static configuration counts nothing, and
- * old workers and WebSockets are included. In doubt, a connection counts as nginx's.
+ * Counts the connections from this host's nginx to backends, as the kernel lists them. So nginx's
+ * configuration needs no counters, and old workers and WebSockets are included. A connection whose
+ * owner is unknown counts as nginx's.
  */
 import { readdirSync, readFileSync, realpathSync } from 'node:fs'
 import { basename } from 'node:path'
@@ -15,15 +16,16 @@ const WORKER = 'nginx: worker process'
 const LISTENS = '00010000'
 
 export interface Connections {
-  /** by address; without those that have none */
+  /** Number of connections by address. Addresses without connections are omitted. */
   readonly open: Record<string, number>
-  /** False: nginx is stopped, or hidden from this process. */
+  /** False if nginx is stopped or hidden from this process. */
   readonly seesNginx: boolean
 }
 
 /**
- * @param known some of nginx's workers. Without any, every nginx of the host counts
- * @param fillSocket of this nginx; null: it has none
+ * @param known the pids of some of nginx's workers. If there are none, every nginx on the host
+ * counts
+ * @param fillSocket the fill socket of this nginx, or null if it has none
  */
 export async function connectionsOfNginx(
   addresses: readonly string[],
@@ -50,7 +52,10 @@ export async function connectionsOfNginx(
   return { open, seesNginx: workers.length > 0 || unix.some(({ path }) => path === fillSocket) }
 }
 
-/** The workers of their master, old ones too, and those of the previous master in a binary upgrade. */
+/**
+ * Returns all workers of the known workers' master, including old ones and, during a binary
+ * upgrade, the previous master's.
+ */
 function relativesOf(known: readonly number[]): number[] {
   const worker = known.find(pid => commandLineOf(pid).includes(WORKER))
   if (worker === undefined) return []
@@ -67,7 +72,10 @@ function allWorkers(): number[] {
   return pids.filter(pid => commandLineOf(pid).startsWith(WORKER))
 }
 
-/** Only the workers' own user may read their descriptors. Otherwise the user decides. */
+/**
+ * Returns a test of whether a connection belongs to the workers. Only their own user may read their
+ * descriptors; if they are unreadable, the test compares the user id.
+ */
 async function ownerTest(workers: readonly number[]): Promise<(row: Connection) => boolean> {
   if (workers.length === 0) return () => true
   const sockets = await Promise.all(workers.map(socketsOf))
@@ -93,7 +101,10 @@ async function unixSockets(net: string): Promise<UnixSocket[]> {
   return sockets
 }
 
-/** Only the server's end of a connection has a path, spelled as the server has bound it: perhaps relative, or in a container. */
+/**
+ * Only the backend's end of a connection has a path. It is spelled as the backend bound it, so it
+ * may be relative or inside a container.
+ */
 function acceptedAt(path: string, sockets: readonly UnixSocket[]): UnixSocket[] {
   const spellings = [path, parsedOrNull(() => realpathSync(path)) ?? path]
   const exact = sockets.filter(socket => spellings.includes(socket.path))

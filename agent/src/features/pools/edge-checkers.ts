@@ -1,6 +1,7 @@
 /**
- * The few edges that ask servers for their group. A voter sends each a request through the tree. They stay the same while they
- * answer; one that does not goes to the end of the group's list.
+ * The few edges that check the backends for their group. A voter sends each of them a request
+ * through the tree. The same edges are used while they respond, and one that fails moves to the end
+ * of the group's list.
  */
 import { createHash } from 'node:crypto'
 import type { RuleBook } from '../../changes/rule-book.ts'
@@ -12,11 +13,11 @@ import { type AgentQuestion, askAgent } from '../../platform/gather/members.ts'
 import { edgeAddress, type Tree } from '../../platform/gather/tree.ts'
 
 const CHECKERS = 3
-/** While edges are off, so many are tried for one question. */
+/** Maximum number of edges that are tried for one question while edges are offline. */
 const ATTEMPTS_MAX = 12
-/** An edge that has not answered is left alone for this time. */
+/** An edge that has not responded is skipped for this time. */
 const REST_MS = 3_000
-/** Once most have answered, the last one has this time. */
+/** Once a majority has responded, the last edge gets this much more time. */
 const GRACE_MS = 300
 
 export interface EdgeCheckersOptions {
@@ -28,9 +29,12 @@ export interface EdgeCheckersOptions {
 }
 
 interface Candidates {
-  /** of the rules and of the roster */
+  /** Version of the rules and of the roster. */
   readonly version: string
-  /** The first ones check. With the time at which each has failed, unless it has answered since. */
+  /**
+   * The edges in order of preference, each with the time of its last failure unless it has
+   * responded since.
+   */
   readonly edges: Map<string, number>
 }
 
@@ -46,7 +50,10 @@ export class EdgeCheckers {
     return this.#candidatesOf(group).size > 0
   }
 
-  /** Up to three responses. @param question its `parse` throws for a response that does not count */
+  /**
+   * Returns up to three responses.
+   * @param question its `parse` throws for a response that must be ignored
+   */
   ask<Answer>(group: string, question: AgentQuestion<Answer>): Promise<Answer[]> {
     const { clock } = this.#options
     const edges = this.#candidatesOf(group)
@@ -99,7 +106,10 @@ export class EdgeCheckers {
     return names
   }
 
-  /** The roster is gone through only if the present checkers will not do, so that a round costs the same with 1,000 edges. */
+  /**
+   * The roster is scanned only if the current checkers are not enough, so that a round costs no
+   * more with 1,000 edges.
+   */
   #candidatesOf(group: string): Candidates['edges'] {
     const { book, roster } = this.#options
     const known = this.#byGroup.get(group)
@@ -111,7 +121,8 @@ export class EdgeCheckers {
     if (known && isValid && (isEnough || known.version === version)) return known.edges
     const names = new Set([...roster.all().keys()].filter(isIn))
     const kept = [...(known?.edges ?? [])].filter(([name]) => names.delete(name))
-    // Groups that overlap get different checkers, and so do neighbours by name, which may share a network.
+    // Ordering by hash gives overlapping groups different checkers, and separates edges with
+    // similar names, which may share a network.
     const added = [...names]
       .map(name => [createHash('sha256').update(`${group} ${name}`).digest('hex'), name] as const)
       .sort()

@@ -1,4 +1,7 @@
-/** Which edges still have requests at some servers. The result names a few, and counts the others. */
+/**
+ * Finds the edges that still have open requests to some backends. The result names a few of them,
+ * and counts the others.
+ */
 import { z } from 'zod'
 import { thousands } from '../../lib/thousands.ts'
 import {
@@ -30,7 +33,7 @@ interface BusyEdges {
   readonly others: number
 }
 
-/** @param own null: this edge has no such requests, or is not concerned */
+/** @param own returns null if this edge has no such requests, or does not serve the pool */
 export function requestsOfEdges(
   timeoutMs: number,
   own: (question: RequestsQuestion) => Promise<GatewayRequests | null>,

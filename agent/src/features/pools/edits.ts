@@ -1,11 +1,14 @@
-/** A pool's servers are in two rules: those that an operator lists, and those that have registered themselves. */
+/**
+ * A pool's backends are stored in two rules: one for those that an operator lists, and one for
+ * those that have registered themselves.
+ */
 import { isDeepStrictEqual } from 'node:util'
 import type { RuleChange } from '../../model/rules/api-types.ts'
 import type { Pool, PoolServer, RegisteredServer, RegisteredServers } from './schema.ts'
 
 export interface Indexed<Rule> {
   readonly rule: Rule
-  /** for `RuleChange.index` */
+  /** The value for `RuleChange.index`. */
   readonly index: number
 }
 
@@ -27,7 +30,7 @@ export function registeredChange(
   return { kind: 'registered', id, index, rule: servers.length > 0 ? { ...rule, servers } : null }
 }
 
-/** @param servers of both rules, as `withRegistered` lists them, after an edit */
+/** @param servers the edited backends of both rules, as `withRegistered` lists them */
 export function changesFor(stored: StoredPool, servers: readonly PoolServer[]): RuleChange[] {
   const { id, pool, registered } = stored
   const listed = servers.filter(server => !isRegistered(server))

@@ -1,4 +1,7 @@
-/** For `rules check`: lines that work with an upstream block, and would do something else with a pool. */
+/**
+ * Finds, for `rules check`, the lines that work with an upstream block but would behave differently
+ * with a pool.
+ */
 
 import { hiddenHeaders, hiddenLines } from '../../compiler/operator/pool-headers.ts'
 import {
@@ -15,7 +18,7 @@ import { inherited, named, shown } from '../../nginx/config/syntax.ts'
 import { HEADERS_FILE } from './native-headers.ts'
 
 const topic = 'pool'
-/** For the headers of pool.conf, the values that mean about the same. */
+/** For each header that pool.conf sets, the values that are roughly equivalent. */
 const USUAL: Readonly<Record<string, RegExp>> = {
   host: /^\$(?:host|http_host|raft_pool_host|raft_authority|host:\$server_port)$/,
   'x-real-ip': /^\$remote_addr$/,
@@ -29,7 +32,7 @@ export function poolFindings(nginx: HostNginx): Finding[] {
   const headers = hidden.lost.flatMap(({ line, isRemoved }) =>
     findingAt(nginx, line, {
       topic,
-      // Its value may be a secret.
+      // The message omits the header's value, which may be a secret.
       problem: `pool.conf hides this line for ${line.args[0]}, so the application gets ${isRemoved ? 'no such header' : "the client's value of that header"}`,
       remedy: 'repeat it in each location with pool.conf',
     }),
@@ -43,7 +46,9 @@ export function poolFindings(nginx: HostNginx): Finding[] {
   ]
 }
 
-/** The lines that a compiler would repeat, on a gateway where none has. */
+/**
+ * Finds the header lines that the compiler would repeat but has not repeated on this gateway yet.
+ */
 function notRepeated(
   nginx: HostNginx,
   locations: readonly PoolLocation[],
@@ -103,7 +108,7 @@ function replacedHeaders(nginx: HostNginx, { pass, blocks }: PoolLocation): Find
   })
 }
 
-/** Only where the location is known to produce the status. */
+/** Finds hidden error pages, but only for statuses that the location is known to produce. */
 function hiddenPages(nginx: HostNginx, { pass, blocks }: PoolLocation): Finding[] {
   const isOn = (name: string): boolean => (inherited(blocks, name)[0]?.args[0] ?? 'off') !== 'off'
   const intercepts = isOn(pass.name.replace('_pass', '_intercept_errors'))

@@ -37,7 +37,10 @@ const EMPTY_POOL_GUARD: Guard = {
       })),
 }
 
-/** Off by default. `pool set --for` asks for it, since that option may be taken for the lifetime of a server. */
+/**
+ * This guard is off by default. `pool set --for` turns it on, because that option may be mistaken
+ * for the lifetime of a backend.
+ */
 const EXPIRY_GUARD: Guard = {
   reasons: { [POOL_EXPIRES]: 'off' },
   concerns: ({ kind, before, after }) =>
@@ -51,7 +54,10 @@ const EXPIRY_GUARD: Guard = {
     })),
 }
 
-/** Notices a typing error also if the old backends do not work. @param lookUp rejects for an unknown name */
+/**
+ * Catches a mistyped host name even if the old backends do not work.
+ * @param lookUp rejects for an unknown name
+ */
 export function nameGuard(lookUp: (name: string) => Promise<unknown>): Guard {
   const observe = async (change: RuleDiff): Promise<Observation[]> => {
     const names = addressesIn(change.after)
@@ -72,7 +78,10 @@ export function nameGuard(lookUp: (name: string) => Promise<unknown>): Guard {
   }
 }
 
-/** Except in a pool of one group: only its gateways may know the names. */
+/**
+ * Whether a change replaces all backends with new host names. A pool that is limited to a group is
+ * exempt, because only the group's gateways may be able to resolve the names.
+ */
 function replacesAllByNames({ kind, before, after }: RuleDiff): boolean {
   if (kind !== POOL.name || after?.group !== undefined) return false
   const old = addressesIn(before)

@@ -1,11 +1,13 @@
 /**
- * Active health checks. One member has the servers of all pools checked, and their host names looked up (`cluster-job.ts`).
+ * Active health checks. One member coordinates the checks and the DNS lookups of all pools'
+ * backends (`cluster-job.ts`).
  *
- *     pool ─▶ rounds.ts ─▶ pool-monitor.ts ─▶ rule of the kind `health` ─▶ every agent: kinds.ts ─▶ its nginx
+ *     pool ─▶ rounds.ts ─▶ pool-monitor.ts ─▶ rule of the kind `health` ─▶ every agent: kinds.ts ─▶
+ * its nginx
  *
- * Only a changed verdict is written. Verdicts do not expire, so a gateway that is cut off keeps the last ones, and the
- * next checker continues from them. A staged version of a pool has findings of its own, so a wrong check in it takes no server
- * from the other gateways.
+ * Only a changed verdict is written. Verdicts do not expire, so a gateway that is cut off keeps the
+ * last ones, and the next checker continues from them. A staged version of a pool has findings of
+ * its own, so a wrong check in it takes no backend from the other gateways.
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { RuleBook } from '../../changes/rule-book.ts'
@@ -21,7 +23,7 @@ import { HEALTH, POOL, REGISTERED } from './kinds.ts'
 import { needsMonitor, type Round, type Rounds, stagedPool } from './rounds.ts'
 import type { Health, Pool, RegisteredServers } from './schema.ts'
 
-/** Between two searches for pools that are due. */
+/** Minimum pause between two searches for pools that are due. */
 const PAUSE_MS_MIN = 50
 /** Time between two lookups of host names in a pool without a check. */
 const LOOKUP_MS = 5_000
@@ -31,7 +33,7 @@ export interface HealthCheckerOptions extends Pick<ClusterJobOptions, 'node' | '
   readonly rounds: Pick<Rounds, 'run'>
 }
 
-/** What the findings about one pool depend on. */
+/** The rules on which the findings about one pool depend. */
 interface Versions {
   readonly stored: Pool | undefined
   readonly staged: Pool | undefined
@@ -39,15 +41,18 @@ interface Versions {
 }
 
 interface Watch {
-  /** as they were in the last round; a change makes the next one due */
+  /** The rules as of the last round. A change makes the next round due at once. */
   readonly versions: Versions
   dueAt: number
   isBusy: boolean
-  /** No gateway of its group has answered. */
+  /** Whether no gateway of the pool's group has responded. */
   isUnchecked: boolean
 }
 
-/** Call it on every member. @returns stops it */
+/**
+ * Call this on every member.
+ * @returns a function that stops the checks
+ */
 export function startHealthChecks(options: HealthCheckerOptions): Cancel {
   return startClusterJob({
     ...options,
@@ -57,7 +62,7 @@ export function startHealthChecks(options: HealthCheckerOptions): Cancel {
   })
 }
 
-/** Includes pools whose findings are left to be removed. */
+/** The result includes pools whose findings still have to be removed. */
 function poolsToWatch(book: RuleBook): Set<string> {
   const names = [...book.all(POOL).keys(), ...book.staged.idsOf(POOL.name)].filter(name => {
     const { stored, staged, registered } = versionsOf(book, name)
@@ -97,7 +102,10 @@ async function checkPools(options: HealthCheckerOptions, lease: JobLease): Promi
     runRound(options, lease, name, watch).catch(error => failed.abort(error))
     return watch.dueAt
   }
-  /** Null: the rules have changed. Thousands of pools may be due at as many times, so the rules are not read for each. */
+  /**
+   * Null after the rules have changed. The names are cached because thousands of pools may each be
+   * due at a different time.
+   */
   let names: readonly string[] | null = null
   const readRules = (): readonly string[] => {
     const wanted = poolsToWatch(book)
@@ -156,7 +164,10 @@ async function runRound(
   watch.isBusy = false
 }
 
-/** The addresses of staged host names are also kept with the others, so that every gateway has them at the commit. */
+/**
+ * The addresses of staged host names are also stored with the others, so that every gateway has
+ * them when the change is committed.
+ */
 function healthOf(
   own: Round | undefined,
   staged: Round | null | undefined,

@@ -9,11 +9,11 @@ import type { Health } from './schema.ts'
 import { type ServiceRecords, serviceRecords } from './srv.ts'
 
 const REFRESH_MS = 4_500
-/** A later response for a known name is used in the next round. */
+/** Time to wait for the lookup of a known name. A later response is used in the next round. */
 const WAIT_MS = 500
 const SRV_QUERY = { timeout: 1_500, tries: 2 }
 
-/** Each call is one query. */
+/** Each call makes one DNS query. */
 export interface Dns {
   addresses(host: string): Promise<readonly LookupAddress[]>
   services(name: string): Promise<readonly SrvRecord[]>
@@ -29,14 +29,14 @@ type Found = Pick<Health, 'names' | 'services'>
 
 interface Answer {
   readonly addresses: string[]
-  /** only for `srv:NAME` */
+  /** Only set for `srv:NAME`. */
   readonly records?: ServiceRecords | undefined
 }
 
 interface Entry {
   readonly lookUp: () => Promise<Answer>
   answer: Answer
-  /** infinite while a lookup runs */
+  /** Time of the next lookup. Infinite while a lookup is running. */
   dueAt: number
 }
 
@@ -53,7 +53,7 @@ export class HostNames {
     this.#entries = new Map(entries)
   }
 
-  /** @param names each with its port, or `srv:NAME` */
+  /** @param names each as `NAME:PORT` or `srv:NAME` */
   async resolve(names: readonly string[]): Promise<Found> {
     const hasNewName = names.some(name => !this.#entries.has(name))
     const entryOf = (name: string): Entry =>
@@ -82,7 +82,7 @@ function newEntry(name: string, answer: Answer, dns: Dns): Entry {
   return { lookUp, answer, dueAt: 0 }
 }
 
-/** A name that is gone keeps its addresses: DNS may be what has failed. */
+/** A name that no longer resolves keeps its addresses, because DNS itself may have failed. */
 async function refresh(entry: Entry): Promise<void> {
   entry.dueAt = Number.POSITIVE_INFINITY
   entry.answer = await entry.lookUp().catch(() => entry.answer)
@@ -106,7 +106,7 @@ function serviceLookup(service: string, dns: Dns): Entry['lookUp'] {
   }
 }
 
-/** By one query, so perhaps only some of them. */
+/** Resolves a name with a single query, which may return only some of its addresses. */
 export async function addressesOf(name: string): Promise<string[]> {
   const ofHost = (host: string): Promise<string[]> => addressesOfHost(host, SYSTEM_DNS)
   const service = serviceOf(name)
@@ -114,7 +114,10 @@ export async function addressesOf(name: string): Promise<string[]> {
   return Object.keys(await serviceRecords(await SYSTEM_DNS.services(service), ofHost))
 }
 
-/** IPv6 only for a name without IPv4: many servers, such as those on `localhost`, listen on IPv4 alone. */
+/**
+ * IPv6 addresses are used only if the name has no IPv4 address, because many backends, such as
+ * those on `localhost`, listen on IPv4 alone.
+ */
 async function addressesOfHost(name: string, dns: Dns): Promise<string[]> {
   const { host, port } = parseHostPort(name) as HostPort
   const found = await dns.addresses(host)
@@ -123,7 +126,10 @@ async function addressesOfHost(name: string, dns: Dns): Promise<string[]> {
   return [...new Set(hosts)].map(address => `${address}:${port}`).sort(byHost)
 }
 
-/** Without the port, as in version 1.2: another order would reload nginx, and could move clients to other backends. */
+/**
+ * Compares without the port, as version 1.2 did. Another order would reload nginx, and could move
+ * clients to other backends.
+ */
 function byHost(one: string, other: string): number {
   const hostOf = (address: string): string => address.slice(0, address.lastIndexOf(':'))
   return hostOf(one) < hostOf(other) ? -1 : 1

@@ -1,6 +1,7 @@
 /**
- * Four kinds of rules, each with the name of a pool as its id: the pool, its canary, its health, and the servers that have
- * registered themselves. They compile into one row, so that nginx sees them change together.
+ * Four kinds of rules, each with the name of a pool as its id: the pool, its canary, its health,
+ * and the backends that have registered themselves. They compile into one row, so that nginx sees
+ * them change together.
  */
 
 import { randomBytes } from 'node:crypto'
@@ -93,7 +94,7 @@ export const REGISTERED: RuleKind<RegisteredServers> = {
   summary: ({ servers }) => servers.map(describeServer).join(' '),
   newParts: () => [{ since: '1.2', what: 'a server that registers itself' }],
   fault: ({ servers }) => repeatedOf(servers),
-  // It is part of the pool's row.
+  // Registered backends are compiled into the pool's row.
   compiler: () => wholeCompiler(() => new Map()),
 }
 
@@ -126,7 +127,7 @@ export const CANARY: RuleKind<Canary> = {
     return missing ? `there is no pool ${missing}; create it with "raft-nginx pool set"` : null
   },
   requires: ({ to }) => [['pool', to]],
-  // It is part of the pool's row.
+  // A canary is compiled into the pool's row.
   compiler: () => wholeCompiler(() => new Map()),
 }
 
@@ -153,13 +154,14 @@ export const HEALTH: RuleKind<Health> = {
     const reasons = failing.map(([address, { detail }]) => `; ${address}: ${detail}`).join('')
     return `${all.length - failing.length} of ${all.length} healthy, checked by ${checker}${reasons}`
   },
-  // It is part of the pool's row.
+  // Health is compiled into the pool's row.
   compiler: () => wholeCompiler(() => new Map()),
 }
 
 /**
- * A pool keeps its hash function, so that no client moves. One that gets a new hash once all gateways know the ring is marked
- * by a salt, which 1.2.0 gave only to sticky pools. The commands of 1.2.0 would refuse to edit a pool with a new field.
+ * A pool keeps its hash function, so that no client moves. A pool that gets a new hash after all
+ * gateways support the ring is marked with a salt, which 1.2.0 gave only to sticky pools. A new
+ * field would not do, because the commands of 1.2.0 would refuse to edit the pool.
  */
 function saltOf(
   { balance, servers }: Pool,
@@ -174,7 +176,7 @@ function saltOf(
   return level >= featureLevelOf('1.3') && hasRoomOnRing(servers) ? RING_MARK : undefined
 }
 
-/** What the pool has besides a list of servers with addresses. */
+/** Names a feature that the pool uses beyond a list of backends with addresses, or returns null. */
 function beyondPlainPool({ servers, balance, slowStartMs, site }: Pool): string | null {
   if (site !== undefined) return 'a site'
   if (servers.length === 0) return 'a pool without servers'

@@ -14,14 +14,17 @@ import { variable, verbatim } from '../../compiler/output/values.ts'
 import type { NativePart, PoolHeaders, Surroundings } from '../../model/rules/compiled.ts'
 import { variableOf } from '../../model/rules/kind.ts'
 
-/** pool.conf includes it. */
+/** pool.conf includes this file. */
 export const HEADERS_FILE = 'pool-headers.conf'
 const ADDRESSES_MIN = 30_000
 const ATTEMPTS_MAX = 100
 
-/** Takes the numbers 1 to 9. An operator's `$1` that grew while nginx writes the headers of pool.conf would overrun their buffer. */
+/**
+ * Empty groups that occupy the numbers 1 to 9. If an operator's `$1` grew while nginx writes the
+ * headers of pool.conf, it would overrun their buffer.
+ */
 const NO_GROUPS = `(?:${'()'.repeat(9)}){0}`
-/** The same as pool-host.ts in njs/src/pools/handlers. */
+/** Computes the same value as pool-host.ts in njs/src/pools/handlers. */
 const HOST: Statements = [
   comment('The Host header for backends: $host, with the port that the client has named.'),
   map('$http_host', 'raft_pool_host', [
@@ -36,7 +39,9 @@ const HOST: Statements = [
     entry('default', '$host'),
   ]),
 ]
-/** A match would overwrite the captures of a location. */
+/**
+ * A variant without regular expressions, whose matches would overwrite the captures of a location.
+ */
 const HOST_WITHOUT_EXPRESSIONS: Statements = [
   map('$server_port', 'raft_pool_host', [
     VOLATILE,
@@ -55,7 +60,10 @@ export function nativeHeaders(
   return { http: [...host, ...http], files: [[HEADERS_FILE, location]] }
 }
 
-/** Servers with the same values share a number. One that the generation does not know gets none of these headers. */
+/**
+ * Repeats the operator's headers for each server block. Server blocks with the same values share a
+ * number. A server block that the generation does not know gets none of these headers.
+ */
 function repeated({ values, variables }: PoolHeaders): { http: Statements; location: Statements } {
   const headers = Object.entries(values)
   const numbers = new Map<string, number>()

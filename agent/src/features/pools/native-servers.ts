@@ -1,8 +1,10 @@
 /**
- * The upstream blocks that the script chooses, and the rows by which it finds them (njs/src/pools/handlers/pool-target.ts, pool-block.ts).
+ * The upstream blocks that the script chooses, and the rows by which it finds them
+ * (njs/src/pools/handlers/pool-target.ts, pool-block.ts).
  *
- * A block gives its idle connections and its TLS sessions to every location that names it, however that location would have
- * verified the server, and whichever protocol it speaks. So only locations that agree in both may get the same block.
+ * A block shares its idle connections and its TLS sessions with every location that names it,
+ * however that location would have verified the backend, and whichever protocol it speaks. So only
+ * locations that agree in both may use the same block.
  */
 import { hash } from 'node:crypto'
 import {
@@ -27,9 +29,9 @@ import type { PoolUse } from '../../model/rules/compiled.ts'
 /** An `upstream` block without its name and its zone. */
 export interface Upstream {
   readonly servers: readonly Directive[]
-  /** whether it has `least_conn` */
+  /** Whether the block has `least_conn`. */
   readonly countsConnections: boolean
-  /** the key of `hash` */
+  /** The key of the `hash` directive. */
   readonly key?: Value
 }
 
@@ -38,25 +40,31 @@ export type Block = readonly [name: string, upstream: Upstream]
 export type Pools = readonly (readonly [name: string, pool: PoolRow])[]
 
 interface ServerBlocks {
-  /** by name */
+  /** The upstream blocks by name. */
   readonly blocks: Map<string, Upstream>
   readonly rows: [name: string, text: string][]
-  /** each as `POOL ADDRESS` */
+  /** The gRPC backends, each as `POOL ADDRESS`. */
   readonly grpcServers: string[]
-  /** One for each block with `least_conn`. Such a pool takes turns while nginx lacks its block. */
+  /**
+   * One key for each block with `least_conn`. Such a pool uses round-robin while nginx lacks its
+   * block.
+   */
   readonly leastKeys: string[]
 }
 
-/** A pool that locations name. */
+/** A pool that locations refer to. */
 interface Home {
   readonly name: string
   readonly pool: PoolRow
   readonly canary: PoolRow | undefined
-  /** the block of the static configuration */
+  /** The pool's upstream block in the static configuration. */
   readonly block: string | undefined
 }
 
-/** The block of each pool that has one for the static configuration. Null: the script must know the server, so nginx never chooses. */
+/**
+ * The upstream block of each pool that has one in the static configuration. Null if the script must
+ * know the backend, so that nginx never chooses it.
+ */
 export type PoolBlocks = ReadonlyMap<string, string> | null
 
 export function serversOf({ servers, idle = [] }: PoolRow): string[] {
@@ -64,9 +72,10 @@ export function serversOf({ servers, idle = [] }: PoolRow): string[] {
 }
 
 /**
- * Without buffering, nginx keeps the connection to a FastCGI server although it has told the server to close it. The next request
- * would sometimes take that connection, and fail.
- * @param names of pools with FastCGI. Their canaries have it too
+ * Returns the backends whose connections must not be kept alive. Without buffering, nginx keeps the
+ * connection to a FastCGI backend although it has told the backend to close it. The next request
+ * would sometimes use that connection, and fail.
+ * @param names the pools that use FastCGI. Their canaries use it too
  */
 export function closingServers(pools: Pools, names: readonly string[] = []): Set<string> {
   const byName = new Map(pools)
@@ -94,8 +103,10 @@ export function upstreamDirectives(
 }
 
 /**
- * nginx would count a timeout or a closed connection as a failure, and move all clients of that server. So it avoids none:
- * a retry serves the request, and the health check takes the server out. Only a retry reaches the backups.
+ * Returns the upstream of a pool with a consistent hash. It has `max_fails=0`, because nginx would
+ * count a timeout or a closed connection as a failure, and move all clients of that backend.
+ * Instead, a retry serves the request, and the health check takes the backend out. Only a retry
+ * reaches the backups.
  */
 export function ringUpstream({ servers, weights, balance }: PoolRow): Upstream {
   const lines = servers.map((server, at) =>
@@ -104,7 +115,10 @@ export function ringUpstream({ servers, weights, balance }: PoolRow): Upstream {
   return { servers: lines, countsConnections: false, key: hashKey(balance?.hash ?? '') }
 }
 
-/** A block with all servers of a pool. @param home the pool of which it is the canary */
+/**
+ * Returns an upstream with all backends of a pool.
+ * @param home the stable pool, if `pool` is its canary
+ */
 export function wholeUpstream(pool: PoolRow, home: PoolRow = pool): Upstream {
   const linesOf = ({ servers, weights }: ServerGroup, ...flags: string[]): Directive[] =>
     servers.map((server, at) => serverLine(server, `weight=${weights[at]}`, ...flags, ...AVOID))
@@ -140,7 +154,10 @@ export function serverBlocks(
   return result
 }
 
-/** @returns the marks of the rows by which its locations may find a block with `least_conn` */
+/**
+ * @returns the marks of the rows through which the pool's locations may find a block with
+ * `least_conn`
+ */
 function addOwnBlocks(result: ServerBlocks, home: Home, uses: readonly PoolUse[]): string[] {
   const { name, pool, canary } = home
   const servers = [...new Set([...serversOf(pool), ...(canary ? serversOf(canary) : [])])]
@@ -149,7 +166,7 @@ function addOwnBlocks(result: ServerBlocks, home: Home, uses: readonly PoolUse[]
       result.rows.push([`pool${mark}${name} ${server}`, addServer(result, server, owner)])
   }
   const proxy = mannerOf(uses.filter(use => use.isProxy))
-  // A pool that no location names yet shares nothing: the next one may have TLS.
+  // A pool that no location uses yet shares no connections, because the next location may use TLS.
   if (proxy !== null) addLane('@', proxy === '' ? '' : `${name} `)
   const marks = proxy === null ? [] : ['~']
   const others = uses.filter(use => !use.isProxy)
@@ -157,7 +174,7 @@ function addOwnBlocks(result: ServerBlocks, home: Home, uses: readonly PoolUse[]
   addLane('+', `+${name} `)
   if (!others.some(use => use.isGrpc)) return [...marks, '=']
   result.grpcServers.push(...servers.map(server => `${name} ${server}`))
-  // nginx can repeat a gRPC call only within one block.
+  // nginx can retry a gRPC call only within one upstream block.
   addWholes(result, home, '=', ({ ids }) => ids === undefined)
   return marks
 }
@@ -166,7 +183,7 @@ function isLeast({ balance }: PoolRow): boolean {
   return balance?.least === true
 }
 
-/** Each of thousands of pools asks for its own. */
+/** Caches the uses by pool, because each of thousands of pools looks up its own. */
 const usesByPool = new WeakMap<readonly PoolUse[], Map<string, PoolUse[]>>()
 
 function usesOf(name: string, uses: readonly PoolUse[]): PoolUse[] {
@@ -179,7 +196,10 @@ function usesOf(name: string, uses: readonly PoolUse[]): PoolUse[] {
   return [...(byPool.get(name) ?? []), ...(byPool.get('*') ?? [])]
 }
 
-/** Empty: plain HTTP. Null: they differ. */
+/**
+ * Returns the protocol and TLS settings that all uses share: an empty string for plain HTTP, or
+ * null if they differ.
+ */
 function mannerOf(uses: readonly PoolUse[]): string | null {
   const [manner = 'unused', other] = new Set(
     uses.map(({ isGrpc, tls }) => (isGrpc ? 'grpc' : '') + tls),
@@ -193,7 +213,10 @@ function addServer({ blocks }: ServerBlocks, server: string, owner: string): str
   return block
 }
 
-/** Blocks with all servers of the pool, and of its canary. Each row says for which servers: see pool-block.ts. */
+/**
+ * Adds the blocks that contain all backends of the pool and of its canary. Each row says which
+ * backends its block is valid for: see pool-block.ts.
+ */
 function addWholes(
   { blocks, rows, leastKeys }: ServerBlocks,
   home: Home,
@@ -207,7 +230,8 @@ function addWholes(
   for (const [name, pool] of sides) {
     if (pool === undefined || pool.total === 0 || !isWanted(pool)) continue
     const row = `pool${mark}${home.name} ${name}`
-    // Each block counts its own connections, so both ways use the same one.
+    // Each block counts its own connections, so the static configuration and the script must use
+    // the same block.
     const shared = isLeast(pool) ? home.block : undefined
     const block = shared ?? blockOf(row)
     if (shared === undefined) blocks.set(block, wholeUpstream(pool, home.pool))

@@ -1,4 +1,7 @@
-/** Pools in the static configuration: an upstream block for each pool, and one for each server. njs/src/pools/pool.ts has the overview. */
+/**
+ * Pools in the static configuration: an upstream block for each pool, and one for each backend.
+ * njs/src/pools/pool.ts has the overview.
+ */
 
 import {
   block,
@@ -30,22 +33,26 @@ import {
 } from './native-servers.ts'
 
 const ZONE_KB_MIN = 1024
-/** Room for a TLS session too. */
+/** This leaves room for a TLS session too. */
 const ZONE_KB_PER_SERVER = 4
-/** nginx compares a name with those of all upstream blocks, and passes over another length or first letter fastest. */
+/**
+ * Prefixes for block names. nginx compares a name with those of all upstream blocks, and is fastest
+ * at skipping a name with another length or first letter.
+ */
 const LABELS = Array.from({ length: 32 }, (_, at) => (at + 1).toString(36).repeat(1 + (at % 16)))
 const ADDRESSES_MIN = 30_000
 const ATTEMPTS_MAX = 20
-/** Up to this number, comparing each name is faster than hashing. */
+/** Up to this number of pools, comparing each name is faster than hashing. */
 const FEW_MAX = 24
-/** What fits into a bucket of nginx's smallest map_hash_bucket_size. */
+/** The longest key that fits into a bucket of nginx's smallest map_hash_bucket_size. */
 const KEY_BYTES_MAX = 12
 
 export function nativePools({ rows, surroundings }: NativeInput<unknown>): NativePart {
   const all: Pools = [...rows]
     .filter(([row]) => row.startsWith('pool '))
     .map(([row, text]) => [row.slice('pool '.length), JSON.parse(text)])
-  // Their rows stay, so that a location which the operator adds works at once.
+  // Pools that only plain sites use get no blocks here. Their rows stay, so that a location which
+  // the operator adds works at once.
   const unscripted = new Set(surroundings.poolsOfPlainSites)
   for (const [name, { canary }] of all)
     if (canary && !unscripted.has(name)) unscripted.delete(canary.to)
@@ -54,7 +61,7 @@ export function nativePools({ rows, surroundings }: NativeInput<unknown>): Nativ
   const { poolUses, skipsPoolChoice } = surroundings
   const headers = nativeHeaders(surroundings)
   const shared = skipsPoolChoice ? [] : pools.filter(([name]) => isUniform(name, poolUses))
-  // For these, pool-choice.conf needs no script.
+  // For these pools, pool-choice.conf needs no script.
   const plain = balancedByNginx(shared, pools, surroundings)
   const names = plain.map(([name]) => name)
   const isFew = names.length <= FEW_MAX
@@ -91,11 +98,15 @@ export function nativePools({ rows, surroundings }: NativeInput<unknown>): Nativ
   }
 }
 
-/** Those of `some` whose server nginx can choose by itself. It compares the names of upstream blocks without case. */
+/**
+ * Returns the pools of `some` for which nginx can choose the backend by itself. nginx compares the
+ * names of upstream blocks case-insensitively.
+ */
 function balancedByNginx(some: Pools, all: Pools, { poolsNeedCaptures }: Surroundings): Pools {
   const users = new Map<string, number>()
   for (const [name] of all) users.set(name.toLowerCase(), (users.get(name.toLowerCase()) ?? 0) + 1)
-  // Without a check, only the script would avoid a dead server. The path takes a regular expression.
+  // Without a check, only the script would avoid a dead backend. Hashing by path needs a regular
+  // expression, which would overwrite captures.
   const isHashed = ({ ring, balance }: PoolRow): boolean =>
     ring === 'checked' && !(poolsNeedCaptures && balance?.hash === 'request_uri')
   return some.filter(
@@ -108,7 +119,10 @@ function balancedByNginx(some: Pools, all: Pools, { poolsNeedCaptures }: Surroun
   )
 }
 
-/** The zone makes all workers share the turns, the failures and the numbers of connections. */
+/**
+ * The zone makes all workers share the round-robin position, the failures and the connection
+ * counts.
+ */
 function upstreams(
   ofPools: readonly Block[],
   others: readonly Block[],
@@ -135,8 +149,9 @@ function labelled(name: string): string {
 }
 
 /**
- * The choice of rules-pools-http.conf, with a line for each pool that spares most requests all further lookups. A `map`
- * ignores case, so this needs a configuration whose `$raft_pool` is always in lower case.
+ * Returns the `map` of rules-pools-http.conf, with a line for each pool that saves most requests
+ * all further lookups. A `map` ignores case, so this needs a configuration whose `$raft_pool` is
+ * always in lower case.
  */
 function choiceOf(names: readonly string[]): Directive {
   const fitting = names.filter(name => name.length <= KEY_BYTES_MAX && name === name.toLowerCase())
@@ -147,7 +162,10 @@ function choiceOf(names: readonly string[]): Directive {
   ])
 }
 
-/** The expression matches only the other names, so a location with one of these pools keeps its captures. */
+/**
+ * The regular expression matches only other names, so a location with one of these pools keeps its
+ * captures.
+ */
 function listOf(names: readonly string[]): Statements {
   if (names.length === 0) return []
   const others = `~^(?!(?:${names.join('|').replaceAll('.', '\\.')})\\z)`
@@ -162,8 +180,9 @@ function listOf(names: readonly string[]): Statements {
 }
 
 /**
- * A table gives the pool at the address of a name. The expression matches only if that is another pool, so every location
- * keeps its captures. That is why each pool gets an address of its own, also one with a canary.
+ * Looks a pool up in a table, at the address that its name hashes to. The regular expression
+ * matches only if the result is another pool, so every location keeps its captures. That is why
+ * each pool, even one with a canary, gets an address of its own.
  */
 function lookupOf(all: Pools, plain: Pools): Statements {
   for (let attempt = 0; ; attempt++) {

@@ -1,4 +1,7 @@
-/** Whether the requests of some servers have ended. Each member and each edge answers for its own gateway. */
+/**
+ * Finds out whether the requests to some backends have ended. Each member and each edge reports for
+ * its own gateway.
+ */
 
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
@@ -35,7 +38,10 @@ type Own = Omit<GatewayRequests, 'node'>
 
 export class RequestWatch {
   readonly #options: OpenRequestsOptions
-  /** Log index of the last change of any pool's servers. A stream of bans must not keep a gateway behind it. */
+  /**
+   * Log index of the last change of any pool's backends. Gateways must reach only this index, so
+   * that a stream of bans cannot keep them behind.
+   */
   #changedAt = 0
   readonly #query: Query<RequestsQuestion, readonly GatewayRequests[]>
 
@@ -57,7 +63,7 @@ export class RequestWatch {
     })
   }
 
-  /** Call it after each change of rules. */
+  /** Call this after each change of rules. */
   note(kinds: ReadonlySet<string>): void {
     if (kinds.has(POOL.name) || kinds.has(REGISTERED.name))
       this.#changedAt = this.#options.book.index
@@ -73,7 +79,7 @@ export class RequestWatch {
     )
     if (isCutOff)
       return summed([{ node: gather.self, ...blocked('it does not reach the other gateways') }])
-    // An edge may be off for days, so a drain names it and does not wait for it.
+    // An edge may be offline for days, so a drain reports it but does not wait for it.
     const offline = responses.find(({ silence }) => silence?.reason === 'edge-offline')
     const gateways = responses.filter(each => each !== offline).flatMap(rowsOf)
     return { ...summed(gateways), ...(offline && { silentEdges: namesText(offline.nodes) }) }
@@ -111,7 +117,7 @@ export class RequestWatch {
     const sent = this.#served(pool).find(address => addresses.includes(address))
     const count = () => connectionsOfNginx(addresses, book.workers, fillSocket)
     const first = await count()
-    // The kernel may skip a row while the table changes.
+    // An empty result is counted again, because the kernel may skip a row while the table changes.
     const { open, seesNginx } = Object.keys(first.open).length > 0 ? first : await count()
     const isStopped = !report.isExpected || (report.hasMemory && report.inForce === null)
     if (!seesNginx)

@@ -1,6 +1,7 @@
 /**
- * An edge without the core gets no new verdicts and no new addresses. That does no harm while its requests succeed. When they
- * fail on a server, the edge checks that pool itself, and uses what it finds for its own nginx until the core is back.
+ * An edge that is cut off from the core gets no new verdicts and no new addresses. That does no
+ * harm while its requests succeed. When requests to a backend fail, the edge checks that pool
+ * itself, and uses the results for its own nginx until the core is back.
  *
  * A thousand edges may do so at once, so the pauses double while no request fails.
  */
@@ -16,9 +17,12 @@ import { withRegistered } from './servers.ts'
 import { SiteRequests } from './site-requests.ts'
 
 const TICK_MS = 1_000
-/** With older data, the edge is without the core. A change of its parent or of the leader takes less. */
+/**
+ * An edge whose data is older than this counts as cut off. A change of its parent or of the leader
+ * takes less time.
+ */
 const STALE_MS = 15_000
-/** When the core is back, its checks have this time to catch up. */
+/** After the core is back, its checks get this long to catch up. */
 const HANDOVER_MS = 15_000
 const PAUSE_MS_MIN = 10_000
 const PAUSE_MS_MAX = 300_000
@@ -26,7 +30,7 @@ const PAUSE_MS_MAX = 300_000
 export interface OwnChecksOptions {
   readonly id: string
   readonly book: Pick<RuleBook, 'here' | 'failingPools' | 'overrule'>
-  /** The age of this edge's data. */
+  /** Returns the age of this edge's data. */
   stalenessMs(): number
   readonly clock: Pick<Clock, 'now' | 'every'>
   readonly logger: Logger

@@ -1,10 +1,16 @@
-/** Makes rows only for the pools that have changed. A cluster may have thousands, and writes their health one after the other. */
+/**
+ * Compiles rows only for the pools that have changed. A cluster may have thousands of pools, and
+ * writes their health one at a time.
+ */
 import type { Compiler, RuleView } from '../../model/rules/kind.ts'
 import { type Parts, poolRows } from './rows.ts'
 import type { Pool } from './schema.ts'
 
 interface Compiled {
-  /** The rules from which its rows were made. Null: other pools have a part in them, through a canary. */
+  /**
+   * The rules from which the pool's rows were made. Null if other pools affect the rows through a
+   * canary.
+   */
   readonly sources: readonly unknown[] | null
   readonly rowNames: string[]
 }
@@ -26,7 +32,8 @@ export function poolCompiler(partsOf: (view: RuleView) => Parts): Compiler<Pool>
           : [pools.get(name), parts.health.get(name), parts.registered.get(name)]
       const isStale = (name: string): boolean =>
         !isSame(compiled.get(name)?.sources, sourcesOf(name))
-      // Sorted, so that every agent makes the same rows, in whichever order it has read the rules.
+      // The pools are sorted so that every agent makes the same rows, in whichever order it has
+      // read the rules.
       const due = [...pools].filter(([name]) => isStale(name)).sort(([a], [b]) => (a < b ? -1 : 1))
       const rows = poolRows(new Map(due), parts)
       const gone = [...compiled.keys()].filter(name => !pools.has(name))
@@ -34,7 +41,7 @@ export function poolCompiler(partsOf: (view: RuleView) => Parts): Compiler<Pool>
       const oldRows = replaced.flatMap(name => compiled.get(name)?.rowNames ?? [])
       for (const name of gone) compiled.delete(name)
       for (const [name] of due) compiled.set(name, { sources: sourcesOf(name), rowNames: [] })
-      // The name of each row ends with a space and that of its pool.
+      // The name of each row ends with a space and the name of its pool.
       for (const row of rows.keys())
         compiled.get(row.slice(row.indexOf(' ') + 1))?.rowNames.push(row)
       return [...rows, ...oldRows.filter(row => !rows.has(row)).map(row => [row, null] as const)]

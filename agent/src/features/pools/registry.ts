@@ -1,9 +1,10 @@
 /**
- * Servers that register themselves. The log has only their coming and going, as a rule of the kind `registered`. The leader
- * keeps the renewals in its memory, so they cause no log entry, no compiling and no reload.
+ * Backends that register themselves. The log records only when they join and leave, as a rule of
+ * the kind `registered`. The leader keeps the renewals in memory, so they cause no log entry, no
+ * compiling and no reload.
  *
- * What must never happen: a server is removed although it could not renew. So a lifetime passes only while this member
- * leads and runs, and a new leader begins all lifetimes anew.
+ * What must never happen: a backend is removed because it had no way to renew. So a lifetime counts
+ * down only while this member leads and runs, and a new leader restarts all lifetimes.
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { RuleBook } from '../../changes/rule-book.ts'
@@ -18,7 +19,7 @@ import { POOL, REGISTERED } from './kinds.ts'
 import type { Pool, RegisteredServer, RegisteredServers } from './schema.ts'
 
 const TICK_MS = 250
-/** For the servers to find a new leader. */
+/** Extra time for the backends to find a new leader. */
 const TAKEOVER_MS = 5_000
 
 export interface RegistryOptions {
@@ -31,12 +32,15 @@ export interface RegistryOptions {
 type Stored = Omit<StoredPool, 'pool'> & { readonly pool: Indexed<Pool | undefined> }
 
 export class Registry {
-  /** Changes of `registered` rules wait for each other here, so hundreds of servers that start at once meet no conflict. */
+  /**
+   * Serializes changes of `registered` rules, so that hundreds of backends that start at once do
+   * not conflict.
+   */
   readonly inTurn = oneAtATime()
   readonly #options: RegistryOptions
-  /** By `POOL ADDRESS`: ms since its last renewal, counted in ticks. */
+  /** Time in ms since each backend's last renewal, counted in ticks and keyed by `POOL ADDRESS`. */
   #ages = new Map<string, number>()
-  /** in which this member leads; 0: it does not */
+  /** The term in which this member leads, or 0 if it does not lead. */
   #term = 0
   #isExpiring = false
 
@@ -44,7 +48,7 @@ export class Registry {
     this.#options = options
   }
 
-  /** Call it on every member. */
+  /** Call this on every member. */
   start(): Cancel {
     return this.#options.clock.every(TICK_MS, () => this.#tick())
   }
@@ -123,7 +127,10 @@ function isOver(
   return (ages.get(`${pool} ${server.address}`) ?? 0) > server.ttlMs
 }
 
-/** None for a renewal. The state that an operator has given the server stays. */
+/**
+ * Returns the changes for a registration; a renewal needs none. The backend keeps the state that an
+ * operator has given it.
+ */
 export function registration(stored: Stored, wish: Omit<RegisteredServer, 'state'>): RuleChange[] {
   const { id, pool, registered } = stored
   const servers = registered.rule?.servers ?? []

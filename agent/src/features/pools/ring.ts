@@ -1,16 +1,20 @@
 /**
- * The ring of nginx's `hash KEY consistent`, so that the script (njs/src/pools/handlers/pool-ring.ts) chooses the same server
- * as an upstream block. It follows ngx_http_upstream_init_chash.
+ * The ring of nginx's `hash KEY consistent`, so that the script
+ * (njs/src/pools/handlers/pool-ring.ts) chooses the same backend as an upstream block. It follows
+ * ngx_http_upstream_init_chash.
  */
 import { crc32 } from 'node:zlib'
 import { upstreamAddress } from '../../compiler/output/upstreams.ts'
 import type { ServerGroup } from '../../model/njs-types.ts'
 
-/** For all servers of a pool together. The ring then has 410 kB, and fits into a row. */
+/** Maximum total weight of a pool's backends. The ring then has 410 kB, and fits into a row. */
 export const RING_WEIGHT_MAX = 256
 const POINTS_PER_WEIGHT = 160
 
-/** A pool that outgrew the ring would change its hash, and move most clients. So it needs room for eight more of its heaviest server. */
+/**
+ * A pool that outgrew the ring would change its hash, and move most clients. So it needs room for
+ * eight more of its heaviest backend.
+ */
 export function hasRoomOnRing(servers: readonly { readonly weight: number }[]): boolean {
   const weights = servers.map(({ weight }) => weight)
   return (
@@ -18,7 +22,10 @@ export function hasRoomOnRing(servers: readonly { readonly weight: number }[]): 
   )
 }
 
-/** Each point is eight hexadecimal digits, followed by two for the position of its server. They are sorted. */
+/**
+ * Returns the sorted points of the ring. Each is eight hexadecimal digits, followed by two for the
+ * position of its backend.
+ */
 export function ringOf({ servers, weights }: ServerGroup): string {
   const points = servers.flatMap((server, at) =>
     pointsOf(server, weights[at] ?? 0).map(point => point * 0x100 + at),

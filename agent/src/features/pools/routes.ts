@@ -26,7 +26,7 @@ import { ROUND_PATH, type Rounds, roundAnswer, roundQuestion } from './rounds.ts
 import { PROBE_PATH, probeAnswer, siteCheckSchema } from './schema.ts'
 import { poolStatus } from './status.ts'
 
-/** Without a leader, a node goes by the rules that it has. */
+/** If no leader responds within this time, a node uses the rules that it has. */
 const LEADER_WAIT_MS = 1_000
 
 const question = z.strictObject({
@@ -37,12 +37,12 @@ const question = z.strictObject({
   group: GROUP_NAME.optional().describe('A gateway of this group asks, if one answers.'),
 })
 
-/** Tells which pools the caller may read. */
+/** Returns a test of whether the caller may read a pool. */
 function readerOf(request: Request<unknown>): (id: string, rule: CommonFields) => boolean {
   const { caller, target } = request
   const own = caller.rights()
   if (isRefusal(own)) return () => false
-  // Without scopes, it has passed as a monitor, an admin or an agent.
+  // A caller without scopes was admitted as a monitor, an admin or an agent.
   if (own.scopes.list.length === 0 || checkPermission(caller, 'monitor', target.query) === null)
     return () => true
   const rights = authorOf(request).rights()

@@ -1,6 +1,7 @@
 /**
- * Describes each pool for nginx as one row of JSON: its servers, their weights, how to balance, and its canary. The row in
- * shared memory and the compiled configuration are both made of it. It depends only on the rules, so all gateways get the same.
+ * Describes each pool for nginx as one row of JSON: its backends, their weights, how to balance,
+ * and its canary. The row in shared memory and the compiled configuration are both made of it. It
+ * depends only on the rules, so all gateways get the same.
  */
 import { hash } from 'node:crypto'
 import type { Balance, CanaryRow, PoolRow, Ramp, ServerGroup } from '../../model/njs-types.ts'
@@ -19,11 +20,14 @@ export interface Parts {
   readonly registered: ReadonlyMap<string, RegisteredServers>
 }
 
-/** How a pool chooses a server. `balance` is undefined for round-robin; `salt` goes into the servers' ids. */
+/**
+ * How a pool chooses a backend. `balance` is undefined for round-robin. `salt` goes into the
+ * backends' ids.
+ */
 interface Manner {
   readonly balance: Balance | undefined
   readonly salt: string
-  /** nginx can compute its hash */
+  /** Whether nginx can compute the pool's hash itself. */
   readonly hasNativeHash?: boolean
 }
 
@@ -65,7 +69,7 @@ function serversPart(pool: Pool, health: Health | undefined, manner: Manner): Po
     .map(({ address }) => address)
     .filter(address => !servers.some(server => server.address === address))
   const total = weightOf(servers)
-  // Servers that get no requests count too, so that no verdict of a check changes the hash function.
+  // Backends that get no requests count too, so that no health verdict changes the hash function.
   const fitsRing = total > 0 && Math.max(total, weightOf(resolved)) <= RING_WEIGHT_MAX
   const ring = pool.check ? 'checked' : 'unchecked'
   const isFailing = ({ address }: PoolServer): boolean =>
@@ -97,7 +101,10 @@ function groupOf(servers: readonly PoolServer[], { balance, salt }: Manner): Ser
   }
 }
 
-/** Slow start: since when each server has been taking requests. Undefined if all have their full share, as they do before the first health check. */
+/**
+ * Returns the slow start data: since when each backend has been taking requests. Undefined if all
+ * have their full share, as they do before the first health check.
+ */
 function rampOf(
   { slowStartMs: ms }: Pool,
   servers: readonly PoolServer[],
@@ -110,8 +117,9 @@ function rampOf(
 }
 
 /**
- * Round-robin gives each server as many of `total` slots as its weight, and advances by this stride. The stride has no divisor
- * in common with `total`, so a round visits every slot once. It is long, so a heavy server does not get its requests in a row.
+ * Round-robin gives each backend as many of `total` slots as its weight, and advances by this
+ * stride. The stride has no divisor in common with `total`, so a round visits every slot once. It
+ * is long, so a heavy backend does not get its requests in a row.
  */
 function strideFor(total: number): number {
   let stride = Math.round(total * GOLDEN_SECTION)
@@ -123,7 +131,10 @@ function greatestCommonDivisor(a: number, b: number): number {
   return b === 0 ? a : greatestCommonDivisor(b, a % b)
 }
 
-/** If the pool ties a visitor to a server by a cookie or hash, the same means ties the visitor to the stable side or the canary. */
+/**
+ * If the pool ties a visitor to a backend by a cookie or hash, the same means ties the visitor to
+ * the stable side or the canary.
+ */
 function canaryPart(pool: string, canary: Canary, { balance, hasNativeHash }: Manner): CanaryRow {
   const { to, percent = 0, sticky, by, dryRun } = canary
   const matches = (['header', 'cookie'] as const).flatMap(source => {

@@ -56,7 +56,7 @@ const siteRequest = z.strictObject({
   mayRedirect: z.boolean().describe('a server also passes if it redirects the plain request'),
 })
 
-/** Never stored: site-requests.ts derives the request from the site. */
+/** This schema is never stored: site-requests.ts derives the request from the site. */
 export const siteCheckSchema = checkSchema.extend({
   request: siteRequest.optional().describe("what a site adds to its visitors' requests"),
 })
@@ -85,7 +85,7 @@ export const poolSchema = z.strictObject({
     ),
 })
 
-/** The servers of one pool that have registered themselves. */
+/** The backends of one pool that have registered themselves. */
 export const registeredSchema = z.strictObject({
   ...COMMON_FIELDS,
   servers: z
@@ -126,7 +126,7 @@ const verdict = z.strictObject({
   detail: LINE.max(200).describe('result of the check that changed the verdict'),
 })
 
-/** What the checker has found out about the servers of a pool. */
+/** The checker's findings about the backends of a pool. */
 export const findingsSchema = z.strictObject({
   servers: z.record(IP_AND_PORT, verdict),
   names: z.record(LINE, z.array(IP_AND_PORT)).describe('addresses of servers with a host name'),
@@ -157,7 +157,7 @@ export type Findings = z.infer<typeof findingsSchema>
 export type Verdict = z.infer<typeof verdict>
 export type Health = z.infer<typeof healthSchema>
 
-/** For an older agent, which refuses the field `request`. */
+/** Removes the field `request`, which an older agent refuses. */
 export function withoutRequest({ request, ...check }: SiteCheck): Check {
   return check
 }

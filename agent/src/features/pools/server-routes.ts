@@ -1,4 +1,7 @@
-/** The routes that change single servers: registering, leaving, and draining. All run on the leader. */
+/**
+ * The routes that change single backends: registering, leaving, and draining. All run on the
+ * leader.
+ */
 
 import { authorOf, writeRules } from '../../changes/requests.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
@@ -105,7 +108,7 @@ export const SERVER_ROUTES: readonly RouteOf<Service>[] = [
 
 type Asker = Pick<Request, 'api' | 'caller' | 'incoming' | 'target'>
 
-/** A renewal writes nothing, so no write checks its rights. */
+/** Checks the token's scope here, because a renewal makes no write that would check it. */
 function checkScope({ caller }: Asker, pool: string): Refusal | null {
   const rights = caller.rights()
   if (isRefusal(rights)) return rights

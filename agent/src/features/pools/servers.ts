@@ -1,17 +1,20 @@
-/** Which servers of a pool get requests. */
+/** Decides which backends of a pool get requests. */
 import { isDeepStrictEqual } from 'node:util'
 import { hasHostName, socketPathOf } from './addresses.ts'
 import type { Health, Pool, PoolServer, RegisteredServers } from './schema.ts'
 
 export interface ResolvedServer extends PoolServer {
-  /** of its SRV record. Missing: the best. */
+  /** Priority of the backend's SRV record. Missing means the best priority. */
   readonly priority?: number
 }
 
-/** Behind every priority of an SRV record. */
+/** Backups rank behind every SRV priority. */
 const BACKUP_RANK = 65_536
 
-/** The pool with the servers that have registered themselves. What the operator lists counts first. */
+/**
+ * Returns the pool including its registered backends. For the same address, the operator's entry
+ * wins.
+ */
 export function withRegistered(pool: Pool, registered: RegisteredServers | undefined): Pool {
   if (registered === undefined) return pool
   const joined = (listed: readonly PoolServer[]): PoolServer[] => {
@@ -25,7 +28,10 @@ export function withRegistered(pool: Pool, registered: RegisteredServers | undef
   }
 }
 
-/** The servers by IP address or socket. As in nginx, a host name stands for one server for each of its addresses. */
+/**
+ * Returns the backends by IP address or socket. As in nginx, a host name stands for one backend for
+ * each of its addresses.
+ */
 export function resolvedServers(
   { servers }: Pick<Pool, 'servers'>,
   found: Pick<Health, 'names' | 'services'> | undefined,
@@ -38,14 +44,15 @@ export function resolvedServers(
   })
 }
 
-/** The lowest serves. */
+/** The backends with the lowest rank get the requests. */
 export function rankOf({ backup, priority = 0 }: ResolvedServer): number {
   return (backup ? BACKUP_RANK : 0) + priority
 }
 
 /**
- * The healthy servers; without any, those that await their first check; without any, all that are up. If all checks fail,
- * the check itself or the checker's network may be at fault, and trying is never worse than a certain error.
+ * Returns the healthy backends. If there are none, returns the backends that await their first
+ * check, or else all that are up. If all checks fail, the check itself or the checker's network may
+ * be at fault, and trying is never worse than a certain error.
  */
 export function usableServers(pool: Pool, health: Health | undefined): ResolvedServer[] {
   const awaitsLookup = pool.servers.every(
@@ -54,7 +61,7 @@ export function usableServers(pool: Pool, health: Health | undefined): ResolvedS
   const servers = (awaitsLookup && pool.previous) || pool.servers
   const up = resolvedServers({ servers }, health).filter(server => server.state === 'up')
   if (pool.check === undefined) return up
-  // Each gateway has a socket of its own, so no check speaks for all.
+  // Each gateway has its own unix socket, so no check is valid for all of them.
   const verdictOf = (address: string): boolean | undefined =>
     socketPathOf(address) !== null || health?.servers[address]?.healthy
   const judged = (healthy: boolean | undefined): ResolvedServer[] =>
@@ -62,7 +69,10 @@ export function usableServers(pool: Pool, health: Health | undefined): ResolvedS
   return [judged(true), judged(undefined)].find(some => some.length > 0) ?? up
 }
 
-/** The usable servers by rank. The first group gets the requests, and the others are its backups. */
+/**
+ * Groups the usable backends by rank. The first group gets the requests, and the others are its
+ * backups.
+ */
 export function serverGroups(pool: Pool, health: Health | undefined): ResolvedServer[][] {
   const usable = usableServers(pool, health)
   const ranks = [...new Set(usable.map(rankOf))].sort((a, b) => a - b)
@@ -73,7 +83,10 @@ export function servingServers(pool: Pool, health: Health | undefined): Resolved
   return serverGroups(pool, health)[0] ?? []
 }
 
-/** A pool that gets only new host names would have no server until the checker has looked them up. */
+/**
+ * Keeps the old backends in a pool that gets only new host names, because it would have none until
+ * the checker has looked them up.
+ */
 export function withPreviousServers(pool: Pool, old: Pool | undefined): Pool {
   if (old === undefined || isDeepStrictEqual(pool.servers, old.servers)) {
     return { ...pool, previous: old?.previous }

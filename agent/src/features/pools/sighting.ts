@@ -1,4 +1,7 @@
-/** What one gateway sees of a pool's servers at one moment, and what several agree on. `pool-monitor.ts` makes verdicts of it. */
+/**
+ * What one gateway observes of a pool's backends at one moment, and what several gateways agree on.
+ * `pool-monitor.ts` turns that into verdicts.
+ */
 import { z } from 'zod'
 import { LINE } from '../../model/rules/kind.ts'
 import { parseHostPort } from '../../os/sockets.ts'
@@ -8,7 +11,7 @@ import { type ProbeResult, probe } from './probe.ts'
 import { type Check, type Findings, findingsSchema, type Pool } from './schema.ts'
 import { resolvedServers } from './servers.ts'
 
-/** Of all names of a pool together, as an edge has found them. */
+/** Maximum number of addresses that an edge may report for all names of a pool together. */
 const ADDRESSES_MAX = 1_000
 
 export const probeResult = z.object({ passed: z.boolean(), detail: LINE.max(200) })
@@ -24,10 +27,13 @@ export const sightingSchema = findingsSchema
 export type Sighting = z.infer<typeof sightingSchema>
 type Names = Pick<Findings, 'names' | 'services'>
 
-/** The checks of a connection that are under way, by address and timeout. */
+/** The TCP checks in progress, by address and timeout. */
 const connecting = new Map<string, Promise<ProbeResult>>()
 
-/** Many sites may have the same backend. Those that are due together share one connection to it. */
+/**
+ * Many sites may have the same backend, so TCP checks that are due together share one connection to
+ * it.
+ */
 function probeOnce(address: string, check: Check, name: string): Promise<ProbeResult> {
   if (check.path !== 'tcp') return probe(address, check, name)
   const key = `${address} ${check.timeoutMs}`
@@ -40,12 +46,12 @@ function probeOnce(address: string, check: Check, name: string): Promise<ProbeRe
 export class Lookout {
   readonly #names: HostNames
 
-  /** @param known they stay while DNS fails */
+  /** @param known addresses that are kept while DNS fails */
   constructor(known: Names | undefined) {
     this.#names = new HostNames(known ?? { names: {} })
   }
 
-  /** Looks up all host names and checks all servers, once. Never rejects. */
+  /** Looks up all host names and checks all backends, once. Never rejects. */
   async look(pool: Pool): Promise<Sighting> {
     const found = await this.#names.resolve(namesOf(pool))
     const { check } = pool
@@ -58,8 +64,8 @@ export class Lookout {
 }
 
 /**
- * What most of some edges have seen, so that one edge can neither take a server out nor bring one in. Whatever the pool does not
- * ask for is left out.
+ * Returns what the majority of some edges have observed, so that a single edge can neither take a
+ * backend out nor bring one in. Names and addresses that the pool does not have are ignored.
  */
 export function agreedSighting(
   pool: Pool,
@@ -87,7 +93,10 @@ export function agreedSighting(
   return { ...found, results: Object.fromEntries(results) }
 }
 
-/** A server fails if it does for more than half. Undefined without results. */
+/**
+ * A backend fails if more than half of the results are failures. Returns undefined if there are no
+ * results.
+ */
 export function agreedResult<Result extends ProbeResult>(
   results: readonly Result[],
 ): Result | undefined {
@@ -95,7 +104,10 @@ export function agreedResult<Result extends ProbeResult>(
   return commonest(failed.length > results.length / 2 ? failed : results.filter(one => one.passed))
 }
 
-/** Name servers may give each edge other addresses. Then one edge's list counts, and stays as long as some edge has it. */
+/**
+ * Returns the addresses that a majority reports. If DNS gives each edge different addresses, one
+ * edge's list is used, and kept as long as some edge reports it.
+ */
 function agreedAddresses(
   lists: readonly (readonly string[])[],
   stored: readonly string[],
@@ -110,7 +122,7 @@ function agreedAddresses(
   return given.find(list => list.join() === stored.join()) ?? given[0] ?? []
 }
 
-/** Only SRV records choose the port. */
+/** Whether the address can belong to the name. Only SRV records may change the port. */
 function canBeOf(name: string, address: string): boolean {
   return serviceOf(name) !== null || parseHostPort(name)?.port === parseHostPort(address)?.port
 }
@@ -124,7 +136,7 @@ function namesOf({ servers }: Pool): string[] {
   return servers.map(({ address }) => address).filter(hasHostName)
 }
 
-/** By IP address, as the pool names them. */
+/** Maps the IP address of each backend to be checked to its name in the pool. */
 function checkedServers({ servers }: Pool, found: Names): Map<string, string> {
   const checked = servers
     .filter(server => server.state !== 'down' && socketPathOf(server.address) === null)

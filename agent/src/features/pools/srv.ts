@@ -1,15 +1,15 @@
-/** The servers that the SRV records of a name list (RFC 2782). */
+/** Resolves the backends that the SRV records of a name list (RFC 2782). */
 import type { SrvRecord } from 'node:dns'
 import { SERVERS_MAX } from '../../model/pools/api-types.ts'
 import { codeOf } from '../../os/files.ts'
 import { IP_AND_PORT } from './addresses.ts'
 import type { Health } from './schema.ts'
 
-/** By `IP:PORT`, sorted. */
+/** The records by `IP:PORT`, sorted. */
 export type ServiceRecords = NonNullable<Health['services']>[string]
 
 const WEIGHT_MAX = 1000
-/** The name does not exist, or has no address. */
+/** Error codes for a name that does not exist or has no address. */
 const GONE = ['ENOTFOUND', 'ENODATA']
 
 /**
@@ -48,7 +48,7 @@ export async function serviceRecords(
   return Object.fromEntries(entries.sort(([a], [b]) => (a < b ? -1 : 1)))
 }
 
-/** Records have weights up to 65,535, and 0 for "hardly ever". */
+/** Scales an SRV weight to our range. SRV weights go up to 65,535, and 0 means "hardly ever". */
 function weightAmong({ weight }: SrvRecord, peers: readonly SrvRecord[]): number {
   const highest = Math.max(...peers.map(peer => peer.weight))
   if (highest === 0) return 1

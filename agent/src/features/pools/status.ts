@@ -1,4 +1,4 @@
-/** The servers of a pool as operators see them: one row for each address. */
+/** The backends of a pool as operators see them: one row for each address. */
 import type { PoolStatus, ServerStatus } from '../../model/pools/api-types.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'
 import type { RuleView } from '../../model/rules/kind.ts'
@@ -21,7 +21,7 @@ export interface PoolRules {
   readonly registered: RegisteredServers | undefined
 }
 
-/** Empty if the pool does not exist or is switched off. */
+/** Returns an empty list if the pool does not exist or is switched off. */
 export function serversOfPool(rules: RuleView, name: string): ServerStatus[] {
   const pool = rules.all(POOL).get(name)
   const health = rules.all(HEALTH).get(name)

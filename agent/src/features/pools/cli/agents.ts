@@ -1,4 +1,7 @@
-/** The agents of a command that runs for months. It stays with one until that fails. */
+/**
+ * The agents that a long-running command talks to. The command uses one agent until that agent
+ * fails.
+ */
 import { type Client, jsonRequest, parseBody } from '../../../cli/client.ts'
 import { type Endpoint, parseEndpoint } from '../../../cli/endpoint.ts'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
@@ -19,7 +22,10 @@ export class Agents {
     return this.#endpoints.length
   }
 
-  /** One attempt. @throws CommandError */
+  /**
+   * Makes one attempt. After a failure, the next call goes to another agent.
+   * @throws CommandError
+   */
   async post<Reply>(path: string, body: object, timeoutMs: number): Promise<Reply> {
     const request = { ...jsonRequest('POST', path, body), repeatable: true }
     try {
@@ -31,8 +37,9 @@ export class Agents {
   }
 
   /**
-   * Adds the other members, so that a server outlives the one agent that it was told. The token goes only where it is as
-   * safe as at the given endpoints. Never rejects.
+   * Adds the other members, so that a registration survives the failure of the agent that was
+   * given. The token is sent only over connections that are as safe as the given endpoints. Never
+   * rejects.
    */
   async learn(timeoutMs: number): Promise<void> {
     const { endpoints: given, token } = this.#client

@@ -84,7 +84,7 @@ function endCanary(
   id: string,
   { promote, ...options }: GuardOptions & { readonly promote?: boolean },
 ): Promise<void> {
-  // The results of the checks move with the servers.
+  // The health check results move with the backends, and are not reported.
   const wording: Wording = change => (change.kind === 'health' ? '' : withUndo(context)(change))
   return updateRules(
     context,

@@ -1,4 +1,7 @@
-/** What `raft-nginx pool upstreams` prints. Compiled rules have such blocks of their own, so nobody needs the file any more. */
+/**
+ * The output of `raft-nginx pool upstreams`. Compiled rules contain such blocks themselves, so the
+ * file is no longer needed.
+ */
 import {
   block,
   comment,
@@ -11,7 +14,7 @@ import { print } from '../../../compiler/output/print.ts'
 import { KEEPALIVE } from '../../../compiler/output/upstreams.ts'
 import { verbatim } from '../../../compiler/output/values.ts'
 
-/** Configuration by which nginx keeps its connections to these servers. */
+/** Returns the configuration that makes nginx keep its connections to these backends alive. */
 export function declaredUpstreams(addresses: readonly string[]): string {
   const nameOf = (at: number) => verbatim(`raft_server_${at}`)
   const statements = [

@@ -1,4 +1,4 @@
-/** Waits until the requests of servers have ended on all gateways. */
+/** Waits until the requests to some backends have ended on all gateways. */
 import { setTimeout as pause } from 'node:timers/promises'
 import { InvalidArgumentError } from 'commander'
 import { countOf, firstLines } from '../../../cli/changes.ts'
@@ -17,9 +17,12 @@ const WAIT_DEFAULT = '5m'
 const WAIT_MS_MAX = 86_400_000
 const POLL_MS_MIN = 200
 const POLL_MS_MAX = 1_000
-/** Idle connections have closed by then, so what is left is worth telling. */
+/** Idle connections have closed after this time, so the remaining ones are worth reporting. */
 const QUIET_MS = 5_000
-/** An edge that looks for a new parent has one by then. Among many edges some are always off, so nobody waits longer. */
+/**
+ * An edge that is looking for a new parent has found one after this time. The wait is no longer,
+ * because among many edges some are always offline.
+ */
 const SILENT_EDGES_MS = 10_000
 
 const SILENT_EDGES = 'off, or cut off from the core; an edge that is cut off still sends requests'
@@ -30,7 +33,7 @@ interface Left {
 }
 
 export interface WaitOption {
-  /** ms */
+  /** Timeout in ms. */
   readonly wait?: number
 }
 
@@ -38,7 +41,7 @@ function msOf(text: string): number | null {
   return parseDuration(/^[0-9.]+$/.test(text) ? `${text}s` : text)
 }
 
-/** Seconds, or a duration. */
+/** Parses a number of seconds or a duration. */
 export function parseWait(text: string): number {
   const ms = msOf(text)
   if (ms !== null && ms > 0 && ms <= WAIT_MS_MAX) return ms
@@ -47,7 +50,7 @@ export function parseWait(text: string): number {
 
 export function withWaitOption(command: Command): Command {
   const parse = command.parseOptions.bind(command)
-  // In `--wait shop 10.0.0.8:80`, commander would take the pool for the time.
+  // In `--wait shop 10.0.0.8:80`, commander would take the pool's name as the time.
   command.parseOptions = words =>
     parse(
       words.map((word, at) =>
@@ -82,7 +85,10 @@ export async function confirmEnded(
     context.stdout.write(`no gateway has a request at ${named} any more, after ${seconds} s\n`)
 }
 
-/** @returns what is left where when `limit` aborts; empty if all have ended */
+/**
+ * @returns the requests that are still open on each gateway when `limit` aborts, or an empty list
+ * if all have ended
+ */
 export async function awaitEnd(
   context: Context,
   ask: () => Promise<OpenRequests>,
@@ -100,7 +106,7 @@ export async function awaitEnd(
       return left
     }
     const line = `waiting for ${left.join('; ')}\n`
-    // A busy server has other numbers each time.
+    // The counts of a busy backend change each time, so they are ignored in the comparison.
     const places = line.replace(/\d+ connections?/g, '')
     if (waitedMs >= QUIET_MS && places !== told && !context.json) {
       context.stderr.write(line)
@@ -122,7 +128,7 @@ function leftOf({ gateways, silentEdges }: OpenRequests): Left {
   return { left: [...firstLines(lines)], silentEdges }
 }
 
-/** An agent may be restarting. */
+/** Treats an unreachable agent as an unknown result, because it may be restarting. */
 function unknownFor(error: unknown): Left {
   if (!(error instanceof CommandError) || error.exitCode !== EXIT.unsettled) throw error
   return { left: [`all gateways: their requests are unknown (${error.message.split('\n')[0]})`] }

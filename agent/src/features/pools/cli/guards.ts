@@ -1,4 +1,4 @@
-/** What the commands of pools want of the leader's guards (../guards.ts). */
+/** How the pool commands configure the leader's guards (../guards.ts). */
 import type { GuardChoice } from '../../../changes/cli/submit.ts'
 import { YES_OPTION, type YesOption } from '../../../cli/ask.ts'
 import type { Command } from '../../../cli/command.ts'
@@ -19,7 +19,7 @@ const FORCED = severitiesOf([...NEW_BACKENDS_DOWN, REMAINING_BACKENDS_DOWN, NO_B
 
 export interface GuardOptions extends YesOption {
   readonly force?: boolean
-  /** ms */
+  /** Timeout in ms. */
   readonly wait?: number
 }
 
@@ -31,7 +31,7 @@ export function withGuardOptions(command: Command): Command {
     .option(...YES_OPTION)
 }
 
-/** For a command that adds, removes or drains backends. */
+/** Returns the guard settings for a command that adds, removes or drains backends. */
 export function whenEditing(context: Context, ask: YesOption): GuardChoice {
   const forOlderLeader = poolGuards({
     probe: (servers, check, group) => probe(context, servers, { check, group }),
@@ -39,7 +39,11 @@ export function whenEditing(context: Context, ask: YesOption): GuardChoice {
   return { ask, forOlderLeader }
 }
 
-/** For a command that replaces backends: working ones stay until their successors answer. @param more of this command */
+/**
+ * Returns the guard settings for a command that replaces backends: working ones stay until their
+ * successors respond.
+ * @param more additional severities for this command
+ */
 export function whenReplacing(
   context: Context,
   options: GuardOptions,

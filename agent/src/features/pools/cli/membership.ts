@@ -1,4 +1,7 @@
-/** One server's time in a pool, for `pool register`: it joins when it listens, renews while it does, and leaves in good order. */
+/**
+ * A backend's membership in a pool, for `pool register`. The backend joins when it listens, renews
+ * while it listens, and leaves gracefully.
+ */
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { setTimeout as pause } from 'node:timers/promises'
@@ -20,7 +23,7 @@ import { awaitEnd } from './drain-wait.ts'
 
 const RETRY_MS = 250
 const ATTEMPT_MS_MAX = 3_000
-/** A member that hangs delays the response about requests by 5 s. */
+/** A member that hangs delays the response about open requests by 5 s. */
 const SURVEY_MS = 8_000
 const LEARN_EVERY_MS = 300_000
 
@@ -31,12 +34,14 @@ export class Membership {
   readonly #wish: Wish
   readonly #probes: boolean
   readonly #agents: Agents
-  /** Several attempts fit into a lifetime. */
+  /**
+   * Timeout of one attempt, chosen so that several attempts fit into the registration's lifetime.
+   */
   readonly #attemptMs: number
   #hasAsked = false
   #hasJoined = false
   #learnAt = 0
-  /** what was said last */
+  /** The last event that was printed. */
   #news = ''
 
   constructor(context: Context, wish: Wish, probes: boolean) {
@@ -47,7 +52,10 @@ export class Membership {
     this.#attemptMs = Math.min(wish.ttlMs / 4, ATTEMPT_MS_MAX)
   }
 
-  /** Returns when `stop` aborts. @throws CommandError if the first registration is refused */
+  /**
+   * Keeps the backend registered until `stop` aborts.
+   * @throws CommandError if the first registration is refused
+   */
   async keep(stop: AbortSignal): Promise<void> {
     while (!stop.aborted) {
       const startedAt = performance.now()
@@ -57,7 +65,7 @@ export class Membership {
     }
   }
 
-  /** Leaves the pool, and waits for the server's requests. Never rejects. */
+  /** Leaves the pool, and waits for the backend's requests to end. Never rejects. */
   async leave(waitMs: number, hurry: AbortSignal): Promise<void> {
     if (!this.#hasAsked) return
     const { pool, address, ttlMs } = this.#wish
@@ -79,7 +87,7 @@ export class Membership {
     if (left.length > 0) this.#say('cut', `warning: no longer waiting for ${left.join('; ')}`)
   }
 
-  /** Asks each agent, and goes on while the lifetime and `limit` allow. */
+  /** Tries each agent, and keeps retrying while the registration's lifetime and `limit` allow. */
   async #deregister(limit: AbortSignal): Promise<boolean> {
     const { pool, address, ttlMs } = this.#wish
     const end = performance.now() + ttlMs
@@ -119,7 +127,7 @@ export class Membership {
       const text = `registered ${address} in pool ${pool}, with a lifetime of ${ttlMs / 1000} s`
       this.#say(reply.state, text + state)
     } catch (error) {
-      // Later, no refusal may stop a server that works.
+      // After the first registration, no refusal may stop a working backend.
       if (!(error instanceof CommandError) || (!this.#hasJoined && isFinal(error))) throw error
       this.#say('failed', `warning: cannot register, retrying: ${error.message.split('\n')[0]}`)
       return false
@@ -131,7 +139,10 @@ export class Membership {
     return true
   }
 
-  /** On stderr, since stdout is the server's. Says nothing twice in a row. */
+  /**
+   * Prints to stderr, because stdout belongs to the backend. The same event is not printed twice in
+   * a row.
+   */
   #say(news: string, text: string): void {
     if (news === this.#news) return
     this.#news = news
@@ -140,7 +151,10 @@ export class Membership {
   }
 }
 
-/** 409: an operator has changed the pool at the same moment, or the leader is not upgraded yet. */
+/**
+ * Status 409 is retried: an operator has changed the pool at the same moment, or the leader is not
+ * upgraded yet.
+ */
 function isFinal({ exitCode, status }: CommandError): boolean {
   return exitCode === EXIT.failed && status !== 409
 }

@@ -5,7 +5,8 @@ import { probeServers, type ServerProbe } from '../probe.ts'
 import { PROBE_PATH, type SiteCheck, withoutRequest } from '../schema.ts'
 
 /**
- * This host asks if the agent is too old to ask, if the token is no admin's, and in a preview, unless only a group reaches the servers.
+ * Has the agent check the backends. This host checks them itself if the agent is too old, if the
+ * token is not an admin's, or in a preview, unless only a group reaches the backends.
  */
 export async function probe(
   context: Context,

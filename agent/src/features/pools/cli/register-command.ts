@@ -29,9 +29,9 @@ import { parseServer } from './stored-pool.ts'
 const LEAVE_MS = 30_000
 
 interface Options {
-  /** ms */
+  /** Lifetime of the registration, in ms. */
   readonly ttl: number
-  /** ms */
+  /** Time to wait for open requests, in ms. */
   readonly wait: number
   readonly backup?: boolean
   readonly probe: boolean
@@ -71,7 +71,10 @@ function parseTtl(text: string): number {
   throw new InvalidArgumentError('It must be a duration from 2s to 1h, such as 10s.')
 }
 
-/** Checked here, since the first call comes only when the server has started. */
+/**
+ * Validates the registration now, because the first request is sent only after the backend has
+ * started.
+ */
 function wishOf(pool: string, word: string, { ttl: ttlMs, backup }: Options): Wish {
   const { address, weight } = parseServer(word)
   const wish = { pool, address, weight, ttlMs, ...(backup && { backup }) }
@@ -121,7 +124,8 @@ async function confirmPool(context: Context, pool: string): Promise<void> {
 }
 
 function startServer({ stdin, env }: Context, [program = '', ...args]: readonly string[]) {
-  // Ctrl-C reaches a terminal's whole process group, but the server must outlive its requests.
+  // Ctrl-C reaches a terminal's whole process group, but the backend must keep running until its
+  // requests have ended.
   const detached = stdin.isTTY === true
   const child = spawn(program, args, { stdio: 'inherit', detached, env })
   const ended = new AbortController()
@@ -146,7 +150,7 @@ function startServer({ stdin, env }: Context, [program = '', ...args]: readonly 
   return {
     ended: ended.signal,
     failure: () => fault,
-    /** @param force aborts if the server shall be killed */
+    /** @param force kills the backend when it aborts */
     async stop(force: AbortSignal): Promise<void> {
       isStopping = true
       kill('SIGTERM')

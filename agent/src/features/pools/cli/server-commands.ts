@@ -67,7 +67,8 @@ export async function remove(
       action: named => `${did(context, 'remove')} ${named} from pool ${name}`,
     })
   }
-  // An unset variable of the shell leaves no trace in the arguments.
+  // An unset shell variable leaves no trace in the arguments, so the backends may have been omitted
+  // by mistake.
   const { rule } = await readRule<Pool>(context, 'pool', name)
   if (rule !== null) {
     const question = `No backend is named. Remove the whole pool ${name} (${addressList(rule.servers)})?`
@@ -85,11 +86,11 @@ export async function remove(
 
 interface Replacement extends YesOption {
   replace(server: PoolServer): PoolServer[]
-  /** @param named the addresses of the servers that change */
+  /** @param named the addresses of the backends that change */
   action(named: string): string
 }
 
-/** Replaces each server that `words` name. */
+/** Replaces each backend that `words` name. */
 export function replaceServers(
   context: Context,
   name: string,
@@ -122,7 +123,7 @@ export function replaceServers(
 
 interface Edit extends YesOption {
   edit(servers: Servers): PoolServer[]
-  /** says what has changed */
+  /** Describes what has changed. */
   action(before: Servers, after: Servers): string
 }
 

@@ -21,15 +21,15 @@ interface SetOptions extends CommonOptions, GuardOptions {
   readonly checkHost?: string
   readonly checkStatus?: number
   readonly checkTls?: boolean
-  /** ms */
+  /** In ms. */
   readonly checkInterval?: number
-  /** ms */
+  /** In ms. */
   readonly checkTimeout?: number
   readonly fall?: number
   readonly rise?: number
   readonly relay?: boolean
   readonly balance?: string
-  /** ms */
+  /** In ms. */
   readonly slowStart?: number | false
   readonly backup?: string[]
   readonly empty?: boolean
@@ -112,7 +112,10 @@ export function setPool(
   )
 }
 
-/** Without any, the pool keeps its servers. With only backups, it keeps the others. */
+/**
+ * Returns the pool's new backends. If none are given, the pool keeps its backends. If only backups
+ * are given, it keeps the others.
+ */
 function serversOf(
   id: string,
   words: readonly string[],
@@ -133,7 +136,10 @@ function serversOf(
   )
 }
 
-/** `--check` begins with the defaults; without it, the options change the pool's check. */
+/**
+ * With `--check`, the check starts from the defaults. Without it, the options modify the pool's
+ * existing check.
+ */
 function checkOf(options: SetOptions, old: Pool | null): object | undefined {
   const given = Object.entries({
     host: options.checkHost,

@@ -1,4 +1,4 @@
-/** What the commands of pools share: reading a pool, and servers as people type them. */
+/** Helpers of the pool commands: reading a pool, and parsing backends as people type them. */
 
 import { existingRule } from '../../../changes/cli/changes.ts'
 import { listRules } from '../../../changes/cli/list-rules.ts'
@@ -13,7 +13,7 @@ export const BACKUP_OPTION = [
   'servers that get requests only while the others cannot',
 ] as const
 
-/** A server that `known` has keeps its state. The agent checks the address. */
+/** A backend that is in `known` keeps its state. The agent validates the address. */
 export function parseServer(word: string, known: readonly PoolServer[] = []): PoolServer {
   const typed = parseServerWord(word)
   if (typed === null) throw usageError(`${JSON.stringify(word)} is not ${SERVER_WORDS}`)
@@ -31,7 +31,10 @@ export function parseServers(
   ]
 }
 
-/** By pool. An older agent does not know the kind, and a token for a site may not read it. */
+/**
+ * Returns the registered backends by pool. The result is empty if the agent is too old to know the
+ * kind, or if the token may not read it.
+ */
 export async function listRegistered(
   context: Context,
   id?: string,

@@ -1,4 +1,4 @@
-/** The commands that bring back a pool as it was before it lost servers. */
+/** Prints the commands that restore a pool after it has lost backends. */
 
 import { usualLine, type Wording } from '../../../changes/cli/change-text.ts'
 import type { Context } from '../../../cli/context.ts'
