@@ -11,7 +11,7 @@ import type { Sites, Survey } from './sites.ts'
 
 interface Written {
   readonly name: string
-  /** null: the site was removed */
+  /** Null if the site was removed. */
   readonly spec: SiteSpec | null
   readonly old: Site | undefined
   readonly wait?: boolean | undefined
@@ -20,7 +20,7 @@ interface Written {
 const LOOKUP_MS = 2_000
 const POLL_MS = 75
 
-/** Waits until no gateway is about to get the change. */
+/** Waits until every gateway that is expected to apply the change has applied it. */
 export async function awaitActivation(
   sites: Sites,
   { api, head }: Pick<Request, 'api' | 'head'>,
@@ -33,7 +33,7 @@ export async function awaitActivation(
   const { index: writeIndex } = sites.book
   const { token } = head
   const probes = await probing
-  // Gateways have no server for a host name until the checker has stored its addresses.
+  // Gateways have no backend for a host name until the checker has stored its addresses.
   await waitFor({
     first: awaitsLookup(sites, probes),
     read: async () => awaitsLookup(sites, probes),
@@ -45,7 +45,7 @@ export async function awaitActivation(
   const first = await sites.survey(token)
   const { timeoutMs } = policy
   const order = { index, timeoutMs, token, signal: AbortSignal.timeout(timeoutMs) }
-  // The reports below tell how it has gone.
+  // Errors are ignored here, because the reports below show the outcome.
   sites.orderReloads(first, order).catch(() => {})
 
   const progressIn = (survey: Survey) => {
@@ -67,7 +67,10 @@ export async function awaitActivation(
   return { site, lacking: gateways.lacking, ...(gateways.hasEdges && { hasEdges: true }) }
 }
 
-/** Errors of the version before do not end the wait for the certificate. */
+/**
+ * Whether the site is still waiting for its certificate. Errors from the previous version do not
+ * end that wait.
+ */
 function isPending({ state, certificate }: SiteInfo): boolean {
   return (
     state === 'pending' ||

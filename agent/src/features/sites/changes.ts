@@ -1,4 +1,7 @@
-/** Between a site as people write it, and the rules that store it: the site and its own pools. Pure. */
+/**
+ * Converts between a site as people write it and the rules that store it: the site and its own
+ * pools. Pure.
+ */
 import type { z } from 'zod'
 import { meantBy } from '../../lib/nearest.ts'
 import { finish, type Work } from '../../lib/work.ts'
@@ -33,17 +36,23 @@ import { SITE } from './kind.ts'
 import { poolFor, serverFieldsOf } from './own-pools.ts'
 import { renderingFault } from './render/take-over.ts'
 
-/** The stored rules of a kind by id, also those that are off. The kinds site, pool, canary and registered are read. */
+/**
+ * Returns the stored rules of a kind by id, including those that are off. The kinds site, pool,
+ * canary and registered are read.
+ */
 export type Stored = (
   kind: string,
 ) => ReadonlyMap<string, { readonly rule: CommonFields; readonly index: number }>
 
 export interface SitePlan {
-  /** Each has the `index` of its rule, so none overwrites a later write. Some may change nothing. */
+  /**
+   * Each change has the `index` of its rule, so none overwrites a later write. Some may change
+   * nothing.
+   */
   readonly changes: readonly RuleChange[]
-  /** null: it is removed */
+  /** Null if the site is removed. */
   readonly site: Site | null
-  /** its own, by name */
+  /** The site's own pools, by name. */
   readonly pools: ReadonlyMap<string, Pool>
 }
 
@@ -68,7 +77,10 @@ export function parseSpec(fields: unknown): SiteSpec {
   throw new BadSite(parsed.error.issues.slice(0, ERRORS_MAX).map(errorOf))
 }
 
-/** @param fault of the whole site; null: it has none @throws BadSite */
+/**
+ * @param fault an error of the whole site, or null if it has none
+ * @throws BadSite
+ */
 export function refuseSite(fault: string | null | undefined): void {
   if (fault) throw new BadSite([{ field: '', message: fault }])
 }
@@ -86,7 +98,7 @@ function errorOf(issue: z.core.$ZodIssue): FieldError {
   return fieldErrorOf(issue)
 }
 
-/** @param withOff also the rules that are switched off */
+/** @param withOff include the rules that are switched off */
 export function viewOf(stored: Stored, withOff = false): RuleView {
   const all = ({ name }: { readonly name: string }) => {
     const rules = [...stored(name)].map(([id, { rule }]) => [id, rule] as const)
@@ -103,7 +115,10 @@ export function storedPool(name: string, stored: Stored): Pool | undefined {
   return stored('pool').get(name)?.rule as Pool | undefined
 }
 
-/** Of the last change of the site or of its own pools; 0: there is no such site. */
+/**
+ * Returns the log index of the last change of the site or its own pools, or 0 if there is no such
+ * site.
+ */
 export function indexOf(name: string, stored: Stored): number {
   const site = storedSite(name, stored)
   const pools = poolsOf(site ?? {}).filter(pool => storedPool(pool, stored)?.site === name)
@@ -111,7 +126,10 @@ export function indexOf(name: string, stored: Stored): number {
   return Math.max(stored('site').get(name)?.index ?? 0, ...indexes)
 }
 
-/** The site with the servers of its own pools. `planSite` makes the same rules of it. */
+/**
+ * Returns the site with the backends of its own pools. `planSite` turns the result into the same
+ * rules again.
+ */
 export function specOf(name: string, site: Site, stored: Stored): SiteSpec {
   return specWith(name, site, pool => storedPool(pool, stored))
 }
@@ -133,9 +151,9 @@ export function specWith(
 }
 
 /**
- * @param name in its one spelling
+ * @param name the site's normalized name
  * @param spec null removes the site
- * @param keepsPools also those of its own that nothing uses any more
+ * @param keepsPools keep the site's own pools even if nothing uses them any more
  * @throws BadSite
  */
 export function planSite(
@@ -168,7 +186,10 @@ export function planSite(
   }
 }
 
-/** @param pools gets the site's own @throws BadSite */
+/**
+ * @param pools receives the site's own pools
+ * @throws BadSite
+ */
 function siteFor(name: string, spec: SiteSpec, stored: Stored, pools: Map<string, Pool>): Site {
   checkSize(name, spec, stored)
   const errors: FieldError[] = []
@@ -210,14 +231,22 @@ function siteFor(name: string, spec: SiteSpec, stored: Stored, pools: Map<string
   return site
 }
 
-/** If the stored site is too large already, the rule's kind decides which changes it may get. @throws BadSite */
+/**
+ * Refuses a site that is too large. If the stored site is already too large, the rule's kind
+ * decides which changes are allowed.
+ * @throws BadSite
+ */
 function checkSize(name: string, spec: SiteSpec, stored: Stored): void {
   const fault = sizeFault(spec)
   const old = storedSite(name, stored)
   if (fault !== null && (old === undefined || sizeFault(old) !== fault)) refuseSite(fault)
 }
 
-/** The spec with hashes in place of its passwords, for an agent, which must pause between two hashes. @throws BadSite */
+/**
+ * Replaces the spec's passwords with hashes. It is a generator, because an agent must pause between
+ * two hashes.
+ * @throws BadSite
+ */
 export function* withHashes(
   name: string,
   spec: SiteSpec | null,
@@ -236,7 +265,10 @@ export function* withHashes(
   return { ...own, ...(spec.paths && { paths: paths as SpecPath[] }) }
 }
 
-/** nginx refuses such a URL. The schema does not, because stored sites may have it. */
+/**
+ * Finds service URLs with port 0, which nginx refuses. The schema accepts them, because stored
+ * sites may have one.
+ */
 function servicePortErrors(spec: SiteSpec): FieldError[] {
   return locationsOf(spec).flatMap(([prefix, { access }]) =>
     access?.service && new URL(access.service.url).port === '0'
@@ -263,7 +295,9 @@ function* accessOf({ access }: SpecLocation, before: SiteLocation): Work<SiteLoc
   return { ...rest, users: { ...access.users, ...Object.fromEntries(hashed) } }
 }
 
-/** What keeps a site's pool when the site no longer uses it. */
+/**
+ * Returns why a site's pool is kept when the site no longer uses it, or null if nothing needs it.
+ */
 export function userOfPool(pool: string, site: string, rules: RuleView): string | null {
   for (const [id, rule] of rules.all(SITE)) {
     if (id !== site && poolsOf(rule).includes(pool)) return `the site ${id} uses it`
@@ -274,7 +308,7 @@ export function userOfPool(pool: string, site: string, rules: RuleView): string 
   return rules.all(REGISTERED).has(pool) ? 'backends are registered in it' : null
 }
 
-/** Without the fields that are undefined. */
+/** Removes the fields that are undefined. */
 function withoutGaps<Value>(value: Value): Value {
   return JSON.parse(JSON.stringify(value))
 }

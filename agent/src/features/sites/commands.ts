@@ -111,7 +111,7 @@ async function removeSite(
   ]
   if (!context.json && !isWarnedFirst) printWarnings(context, changed)
   reportChange(context, { summary: lines, json: changed })
-  // The response to a staged change is from before its rollout.
+  // The response to a staged change describes the state before its rollout.
   const gateways =
     changed.rollout === undefined
       ? await awaitGateways(context, changed)

@@ -1,4 +1,7 @@
-/** Which files the options `listing`, `serveScripts` and `followLinks` show, and which programs are downloads. A token must not widen that, by whichever option or path. */
+/**
+ * Determines which files the options `listing`, `serveScripts` and `followLinks` expose, and which
+ * programs are served as downloads. A token must not widen that through any option or path.
+ */
 import { posix } from 'node:path'
 import { fileBaseOf, type ResolvedLocation, resolveLocations } from '../../model/sites/locations.ts'
 import {
@@ -16,18 +19,20 @@ import type { Site } from '../../model/sites/site.ts'
 type Switch = 'listing' | 'serveScripts' | 'followLinks' | 'hasDownloads'
 
 interface Files {
-  /** a folder or a file on the gateway */
+  /** A folder or a file on the gateway. */
   readonly path: string
-  /** the suffixes or the pattern that select files in the folder; empty: all */
+  /** The suffixes or the pattern that select files in the folder. Empty selects all files. */
   readonly matcher: string
 }
 
 interface Shown extends Files {
-  /** where a path turns the option off again */
+  /** The files for which a path turns the option off again. */
   readonly except: readonly Files[]
 }
 
-/** The folders and files that the option shows in `site`, and has not shown in `stored`. */
+/**
+ * Returns the folders and files that the option exposes in `site` but did not expose in `stored`.
+ */
 export function newlyShown(option: Switch, site: Site, stored: Site = {}): string[] {
   const now = shownBy(option, site)
   const before = now.length === 0 ? [] : shownBy(option, stored)
@@ -68,7 +73,7 @@ function isTriedLater(entry: SitePath, location: ResolvedLocation, { paths = [] 
   return hasMatcher(entry) && paths.indexOf(entry) > own
 }
 
-/** Where `location` looks for the files of an entry. */
+/** Returns where `location` looks for the files of an entry. */
 function filesOf(entry: Selector, location: ResolvedLocation): Files {
   const rest = barePath(entry).slice(fileBaseOf(location).length)
   return {

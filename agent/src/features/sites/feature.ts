@@ -44,7 +44,8 @@ export const SITES: Feature<Sites, Needs> = {
     })
     rules.addGuards([movedLocationGuard(prober), ...siteGuards(sites)])
     tokens.siteOfPool = name => rules.all(POOL).get(name)?.site
-    // So that it sees each change that needs a reload. The rule book logs why it cannot read.
+    // Reads the stored sites after each change, so that no change that needs a reload is missed.
+    // The rule book logs read errors itself.
     const follow = (kinds: ReadonlySet<string>): void => {
       if (kinds.has(SITE.name)) sites.stored().catch(() => {})
     }

@@ -1,4 +1,7 @@
-/** The guards of pools see backends change within one pool. This one sees a location move to a new pool of the site's own. */
+/**
+ * The pool guards notice backends that change within one pool. This guard notices a location that
+ * moves to a new pool of the site's own.
+ */
 import {
   type Guard,
   type GuardContext,
@@ -20,7 +23,7 @@ import { failingBackends, POOL, type Prober, SiteRequests, upOf } from '../pools
 import { EDGES_LOSE_CERTIFICATE, POOL_KEPT } from './checks/leftovers.ts'
 import { SITE } from './kind.ts'
 
-/** `PUT /v1/sites/{name}` refuses these, unless it has `force`. */
+/** `PUT /v1/sites/{name}` refuses for these reasons, unless it has `force`. */
 export const BACKEND_REASONS: readonly string[] = [
   ...NEW_BACKENDS_DOWN,
   REMAINING_BACKENDS_DOWN,
@@ -35,13 +38,13 @@ const TAKE_OVER: Severities = {
 }
 
 /**
- * @param checksBackends false: working backends may leave for some that do not answer
- * @param isTakenOver a server of the operator's has its names
+ * @param checksBackends false allows replacing working backends with ones that do not respond
+ * @param isTakenOver true if one of the operator's server blocks takes over the site's names
  */
 export function siteGuardRequest(checksBackends: boolean, isTakenOver = false): GuardRequest {
   const ofTakeOver = isTakenOver ? TAKE_OVER : {}
   const ofBackends = severitiesOf(BACKEND_REASONS, checksBackends ? 'refuse' : 'off')
-  // The response has the state of each pool.
+  // `NO_BACKEND_UP` is off, because the response shows the state of each pool anyway.
   return { severities: { ...ofBackends, ...ofTakeOver, [NO_BACKEND_UP]: 'off' } }
 }
 
@@ -61,7 +64,7 @@ export function movedLocationGuard(prober: Prober): Guard {
     const { site, path, from, to } = move
     const before = context.before(POOL, from)
     const after = context.after(POOL, to)
-    // Only the backends of its own pools are the author's to check.
+    // The author is responsible only for the backends of the site's own pools.
     if (before === undefined || after?.site !== site) return []
     const failing = await failingBackends(prober, { before, after: requests.addedTo(to, after) })
     if (failing === null) return []

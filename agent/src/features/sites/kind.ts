@@ -93,7 +93,9 @@ export function newPartsOf(site: SiteSpec): NewPart[] {
   return parts
 }
 
-/** What is new although no option is. */
+/**
+ * Names a routing feature that needs release 1.3 although it uses no new option, or returns null.
+ */
 function newRouting(site: SiteSpec, location: SpecLocation): string | null {
   if (hasMatcher(location)) return 'a path by suffix or pattern'
   if (targetsOf(location).length === 0 && targetPathAround(site.paths ?? [], location))
@@ -112,7 +114,7 @@ function targetOf({ pool, protocol, redirect, directory, respond, rewrite }: Sit
   return directory === undefined ? '' : `from ${directory}`
 }
 
-/** One plan asks for each of its sites. */
+/** Caches the owners of all names, because one plan looks them up for each of its sites. */
 const owners = new WeakMap<object, ReadonlyMap<string, readonly string[]>>()
 
 function ownersIn(sites: ReadonlyMap<string, Site>): ReadonlyMap<string, readonly string[]> {
@@ -142,7 +144,7 @@ function conflictOfListeners(
   return null
 }
 
-/** Changes with all that needs a reload. */
+/** Returns a hash that changes whenever the site needs a reload. */
 export function versionOf({
   limits,
   maintenance,
@@ -160,7 +162,7 @@ function isServedAlike(site: Site, stored: Site | undefined): boolean {
   return stored !== undefined && whileOn(site) === whileOn(stored)
 }
 
-/** No script reads the rows. They give the kind its version. */
+/** No script reads these rows. They only give the kind its version. */
 function versionCompiler(): Compiler<Site> {
   const changed = new Map<string, string | null>()
   return {

@@ -1,4 +1,7 @@
-/** Between the servers that a spec names for one place, and the pool that holds them. Pure. */
+/**
+ * Converts between the backends that a spec lists for one location and the pool that holds them.
+ * Pure.
+ */
 import { isIP } from 'node:net'
 import { type FieldError, IN_PLAIN_WORDS } from '../../model/field-errors.ts'
 import { protocolOf, type SpecLocation, schemeOf } from '../../model/sites/parts.ts'
@@ -12,10 +15,13 @@ export type ServerFields = Pick<
   'to' | 'php' | 'backup' | 'check' | 'balance' | 'slowStart'
 >
 
-/** Without a check, nobody would learn of a dead server. This one asks nothing of the application. */
+/**
+ * Without a check, a dead backend would go unnoticed. The default check only connects, so it
+ * requires nothing of the application.
+ */
 const DEFAULT_CHECK = { path: 'tcp', intervalMs: 5_000, fall: 2, rise: 1 } as const
 const UNITS_MS = { d: 86_400_000, h: 3_600_000, m: 60_000, s: 1_000 } as const
-/** A pool takes 80. */
+/** Default ports by protocol. Other protocols get the pool's default, 80. */
 const DEFAULT_PORTS: Partial<Record<Protocol, string>> = {
   https: ':443',
   grpcs: ':443',
@@ -26,11 +32,11 @@ const URL_WORD = /^(?:(https?|grpcs?|fastcgi|uwsgi):\/\/)?(.*?)\/?(\*\d+)?$/is
 interface Context {
   readonly site: string
   readonly old: Pool | undefined
-  /** how the site has reached the old pool */
+  /** The protocol and TLS settings with which the site reached the old pool. */
   readonly oldTransport: Transport
 }
 
-/** @param place with `to` or `php`. The fields of the errors are those of the place */
+/** @param place a location with `to` or `php`. The fields in the errors are relative to it */
 export function poolFor(
   place: SpecLocation,
   context: Context,
@@ -73,7 +79,7 @@ export function poolFor(
   })
 }
 
-/** The fields of a spec that give this pool. */
+/** Returns the fields of a spec that produce this pool. */
 export function serverFieldsOf(
   pool: Pool,
   { protocol, serverTls }: Transport,
@@ -97,7 +103,10 @@ export function serverFieldsOf(
   }
 }
 
-/** Reads what people type: also `http://10.0.0.8:3000/`, `localhost:3000`, `:3000` and `3000`. A text is the mistake. */
+/**
+ * Parses a backend as people type it, including `http://10.0.0.8:3000/`, `localhost:3000`, `:3000`
+ * and `3000`. A string result is an error message.
+ */
 function readServer(
   word: string,
   protocol: Protocol,
@@ -119,7 +128,10 @@ function readServer(
   return { ...server, state: 'up' }
 }
 
-/** The host name of all servers, which their certificates then have. */
+/**
+ * Returns the host name that all backends share, which their certificates are then expected to
+ * have.
+ */
 function commonName(servers: readonly PoolServer[]): string | undefined {
   const names = new Set(servers.map(({ address }) => /^([a-z\d.-]+?)\.?:\d+$/.exec(address)?.[1]))
   const [name] = names
@@ -132,7 +144,7 @@ function checkWordOf(check: Check | undefined): SpecLocation['check'] {
   return isDefault ? undefined : check.path
 }
 
-/** What `pool set` has tuned stays. */
+/** Builds the pool's check, and keeps the settings that `pool set` has tuned. */
 function checkFor(
   word: SpecLocation['check'],
   transport: Transport,
@@ -144,7 +156,7 @@ function checkFor(
   if (word === undefined) return oldWord === undefined ? old?.check : DEFAULT_CHECK
   const { host, tls, status, ...timing } = (oldWord && old?.check) || {}
   if (word === 'tcp') return { ...timing, path: word }
-  // An application that serves several names answers only those.
+  // An application that serves several names responds only to those names.
   const requestOf = ({ protocol, serverTls }: Transport) => ({
     host: (serverTls?.name ?? site).replace('*.', 'www.'),
     tls: protocol === 'https' || undefined,

@@ -1,4 +1,6 @@
-/** What the scope `site:HOST` does not give. changes/plan/rights.ts applies it. */
+/**
+ * The rights that a site needs beyond the scope `site:HOST`. changes/plan/rights.ts enforces them.
+ */
 import { hash } from 'node:crypto'
 import { posix } from 'node:path'
 import type { Need } from '../../model/rules/kind.ts'
@@ -10,10 +12,13 @@ import { runsPhp, scriptsOf } from '../../model/sites/php.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { newlyShown } from './exposure.ts'
 
-/** Without one of these, a site may get more than an administrator has given it. */
+/**
+ * If one of these options is removed, a site may get more resources than an administrator has given
+ * it.
+ */
 const SHARES = ['connectionShare', 'diskShare', 'cacheSize'] as const
 
-/** @param stored the site that it replaces */
+/** @param stored the version that `site` replaces */
 export function needsOf(site: Site, stored?: Site): Need[] {
   const { aliases = [] } = site
   const forAdmins = locationsOf(site)
@@ -31,7 +36,10 @@ export function needsOf(site: Site, stored?: Site): Need[] {
   ]
 }
 
-/** What a change gives the site although it may set no option, as by removing one, or by inheriting it. */
+/**
+ * Returns the rights that a change gives the site even without setting an option, for example by
+ * removing or inheriting one.
+ */
 function widenings(site: Site, stored: Site | undefined): string[] {
   const directories = locationsOf(stored ?? {}).flatMap(([, { directory }]) =>
     directory === undefined ? [] : posix.join(directory, '/'),
@@ -49,7 +57,10 @@ function widenings(site: Site, stored: Site | undefined): string[] {
   ]
 }
 
-/** One text for all that decides which code runs, so that a token can neither change nor remove a part of it. */
+/**
+ * Returns one text for everything that decides which code runs, so that a token can neither change
+ * nor remove a part of it.
+ */
 function scriptNeed(location: SiteLocation): string[] {
   const { directory, phpRoot, params } = location
   if (!runsPhp(location)) return []
@@ -57,7 +68,7 @@ function scriptNeed(location: SiteLocation): string[] {
   return [`running PHP in ${directory} with these scripts and parameters (${settings})`]
 }
 
-/** `HOST:PORT` of the services that decide on access. */
+/** Returns `HOST:PORT` of each service that decides on access. */
 export function servicesOf(site: Site): string[] {
   return locationsOf(site).flatMap(([, { access }]) => {
     if (access?.service === undefined) return []

@@ -1,4 +1,4 @@
-/** `/v1/sites`: sites with their own pools, and how they are doing. */
+/** `/v1/sites`: sites with their own pools, and their status. */
 
 import { z } from 'zod'
 import { index, query, THROUGH_GATEWAY } from '../../http/operation.ts'
@@ -33,7 +33,7 @@ import { SITE } from './kind.ts'
 import type { Sites } from './sites.ts'
 import { noSuchSite, ownerOf, writeSite } from './writer.ts'
 
-/** Without a leader, a node tells of the sites that it has. */
+/** If no leader responds within this time, a node reports the sites that it has. */
 const LEADER_WAIT_MS = 1_000
 const PAGE_SITES_MAX = 10_000
 
@@ -181,7 +181,7 @@ function lackFor({ caller }: Asked, name: string): Refusal | null {
   return refuse(403, 'FORBIDDEN', rights.scopes.lacking(`site:${name}`))
 }
 
-/** Before anything that would tell of another's site. */
+/** Runs before anything that could reveal information about another owner's site. */
 function checkScope(_: Sites | null, request: Asked): Refusal | null {
   const { data: name } = parsedName(request)
   return name === undefined ? null : lackFor(request, name)
@@ -206,7 +206,9 @@ async function listSites(sites: Sites, request: Request): Promise<SiteList | Ref
   }
 }
 
-/** A command that waits for its site searches for it ten times a second. */
+/**
+ * Caches the search texts, because a command that waits for its site searches ten times a second.
+ */
 const searchTexts = new WeakMap<Site, string>()
 
 function searchTextOf(name: string, site: Site): string {

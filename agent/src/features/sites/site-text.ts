@@ -1,4 +1,7 @@
-/** A site as nginx's configuration, for `site show --nginx` and to check a new version. A large site is rendered in the job thread. */
+/**
+ * Renders a site as nginx configuration, for `site show --nginx` and to check a new version. A
+ * large site is rendered in the job thread.
+ */
 import { hash } from 'node:crypto'
 import type { Config } from '../../config/config.ts'
 import { messageOf } from '../../lib/error-message.ts'
@@ -11,10 +14,15 @@ import { ANY_SETTINGS, takeOverText } from './render/take-over.ts'
 const TEXT_BYTES_MAX = 5_000_000
 const PASSED_MAX = 1_000
 
-/** Digests of the sites that `renderedSizeFault` has passed. One write asks several times. */
+/**
+ * Digests of the sites that have passed `renderedSizeFault`, which one write calls several times.
+ */
 const passed = new Set<string>()
 
-/** @throws Error if nginx cannot hold the site, or if the text is too large */
+/**
+ * @throws Error if the site cannot be expressed in nginx's configuration, or if the text is too
+ * large
+ */
 export function siteText(id: string, site: Site, settings: Config['sites']): string {
   const text = takeOverText(id, site, settings)
   const bytes = Buffer.byteLength(text)
@@ -24,12 +32,15 @@ export function siteText(id: string, site: Site, settings: Config['sites']): str
   )
 }
 
-/** `siteText`, without holding up the agent. */
+/** Like `siteText`, but does not block the agent's event loop. */
 export async function siteTextSoon(...args: Parameters<typeof siteText>): Promise<string> {
   return isSmall(args[1]) ? siteText(...args) : inJobThread<typeof siteText>('siteText', ...args)
 }
 
-/** Null for a small site, which `renderingFault` checks, and for one that quicker checks refuse. */
+/**
+ * Returns null for a small site, which `renderingFault` checks, and for a site that quicker checks
+ * refuse.
+ */
 export async function renderedSizeFault(id: string, site: Site): Promise<string | null> {
   if (isSmall(site) || sizeFault(site) !== null || patternFaults(site).length > 0) return null
   const digest = hash('sha256', JSON.stringify([id, { ...site, applied: undefined }]))

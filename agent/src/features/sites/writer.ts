@@ -36,7 +36,7 @@ import type { Sites } from './sites.ts'
 export type SiteWrite = Omit<SitePut, 'spec'> &
   SiteRemoval & {
     readonly name: string
-    /** null removes the site */
+    /** Null removes the site. */
     readonly spec: SiteSpec | null
   }
 
@@ -55,7 +55,7 @@ export function noSuchSite(name: string): Refusal {
   return refuse(404, 'NO_SITE', `there is no site ${name}; see "raft-nginx site list"`)
 }
 
-/** The site that has this name, perhaps as an alias. */
+/** Returns the site that has this name, perhaps as an alias. */
 export function ownerOf(name: string, stored: Stored): string | undefined {
   if (stored('site').has(name)) return name
   return [...stored('site')].find(([id]) => storedSite(id, stored)?.aliases?.includes(name))?.[0]
@@ -71,7 +71,8 @@ export async function writeSite(
   const { api } = asker
   await hasLevelSoon(api.node, levelFor(write.spec))
   await catchUp(api.node)
-  // Parsing, planning and the rule book each read the whole site, so each gets a turn of its own.
+  // Parsing, planning and the rule book each read the whole site, so each runs in its own turn of
+  // the event loop.
   await nextTurn()
   const spec = await finishInTurns(withHashes(name, write.spec, await sites.stored()))
   await sites.certificates.refresh()
@@ -113,7 +114,10 @@ export async function writeSite(
   return { ...report, ...arrived }
 }
 
-/** The rule book refuses such a site too, but as a bad rule. @throws BadSite */
+/**
+ * The rule book refuses such a site too, but with the error of a bad rule.
+ * @throws BadSite
+ */
 async function checkRendering(
   name: string,
   { site }: SitePlan,
@@ -137,7 +141,10 @@ function resultOf(
   return writes === 0 ? 'unchanged' : 'changed'
 }
 
-/** The rule book refuses these too, but names no field. @throws BadSite */
+/**
+ * Checks for taken names and missing pools. The rule book refuses these too, but names no field.
+ * @throws BadSite
+ */
 function checkUse(name: string, spec: SiteSpec | null, stored: Stored): void {
   if (spec === null || spec.off) return
   const others = [...stored('site').keys()].filter(
@@ -163,7 +170,8 @@ interface Attempt {
 }
 
 /**
- * The guards, and the checks of certificates. The guards run as a preview, so that a refused site opens no account at a CA.
+ * Runs the guards and the certificate checks. The guards run as a preview, so that a refused site
+ * opens no account at a CA.
  * @throws BadSite
  */
 async function checkOutside(
@@ -186,7 +194,10 @@ async function checkOutside(
   return [...(judged.counts.findings ?? [])]
 }
 
-/** Backends that do not answer have their own code here, by which clients know that they may wait. */
+/**
+ * Backends that do not respond get their own error code, which tells clients that they may wait and
+ * retry.
+ */
 function silenceOf(written: RuleWrite): Refusal | null {
   const findings = written.kind === 'guarded' ? written.findings : []
   const silent = findings.find(({ reason }) => BACKEND_REASONS.includes(reason))
@@ -197,7 +208,7 @@ function silenceOf(written: RuleWrite): Refusal | null {
   }
 }
 
-/** The rules as they will be. */
+/** Returns the rules as they will be after the plan. */
 function withPlan(stored: Stored, { changes }: SitePlan): Stored {
   const kinds = new Map(changes.map(({ kind }) => [kind, new Map(stored(kind))]))
   for (const { kind, id, rule, index = 0 } of changes) {

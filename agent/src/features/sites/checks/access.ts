@@ -1,4 +1,4 @@
-/** Checks who gets in. */
+/** Checks the access settings of a site. */
 import { meantBy } from '../../../lib/nearest.ts'
 import { contains, parseNetwork } from '../../../model/network.ts'
 import { pathKey, pathsAround, type SpecLocation } from '../../../model/sites/parts.ts'
@@ -10,12 +10,15 @@ const RARE_METHODS = ['BATCH', 'SEARCH']
 /** The parts that the User-Agent headers of the common browsers have. */
 const BROWSER_AGENT =
   'mozilla/5.0 (windows nt 10.0; win64; x64) applewebkit/537.36 (khtml, like gecko) chrome/ safari/537.36 firefox/ macintosh; intel mac os x; linux; android; iphone; mobile'
-/** So many of the widest denied networks are compared with each allowed one. */
+/** Number of the widest denied networks that are compared with each allowed network. */
 const COMPARED_MAX = 8
-/** A browser makes at least so many requests at a time for one page. */
+/** A browser makes at least this many parallel requests for one page. */
 const BROWSER_REQUESTS = 6
 
-/** Whoever adds an address list to a path does not expect that this ends the site's password there. */
+/**
+ * An operator who adds an address list to a path does not expect that to turn off the site's
+ * password there.
+ */
 const REPLACED_ACCESS: SiteCheck = {
   reason: 'ACCESS_REPLACED',
   severity: 'inform',
@@ -37,7 +40,10 @@ const REPLACED_ACCESS: SiteCheck = {
   },
 }
 
-/** In nginx, `deny all` follows the `allow` lines. Here the deny list comes first. */
+/**
+ * In nginx, `deny all` usually follows the `allow` lines. In a site, the deny list is checked
+ * first.
+ */
 const DENY_OVER_ALLOW: SiteCheck = {
   reason: 'ALLOW_OVERRULED',
   severity: 'warn',
@@ -80,7 +86,7 @@ const REFUSED_VISITORS: SiteCheck = {
         remedy: 'give a part that only the unwanted client sends',
       }
     }
-    // A path may well be closed, or only for uploads or hooks.
+    // A path may be closed on purpose, or be meant only for uploads or hooks.
     if (own.path === undefined) yield* refusalsOfSite(own)
   }),
 }

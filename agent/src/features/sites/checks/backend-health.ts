@@ -1,4 +1,7 @@
-/** Names a pool of which no backend is healthy. The guards of pools refuse that only if working backends are replaced. */
+/**
+ * Reports a pool that has no healthy backend. The pool guards refuse that only if working backends
+ * are replaced.
+ */
 import type { GuardContext } from '../../../changes/guards/guard.ts'
 import { locationsOf, poolsOf } from '../../../model/sites/parts.ts'
 import { POOL, SiteRequests } from '../../pools/feature.ts'
@@ -6,7 +9,9 @@ import { probeIfChanged } from '../first-probes.ts'
 import type { Sites } from '../sites.ts'
 import type { CheckedSite, Remark, SlowSiteCheck } from './site-check.ts'
 
-/** Building the index of a request's sites takes a pass over all sites. */
+/**
+ * Caches the index of the sites for each request, because building it takes a pass over all sites.
+ */
 const requestsByContext = new WeakMap<GuardContext, SiteRequests>()
 
 export function deadBackendsCheck(sites: Pick<Sites, 'prober' | 'serversOf'>): SlowSiteCheck {

@@ -1,4 +1,7 @@
-/** Tells of servers whose certificate nginx will refuse. They pass every check, and each visitor gets a 502. */
+/**
+ * Reports backends whose certificate nginx will refuse. They pass every health check, but each
+ * visitor gets a 502.
+ */
 
 import { once } from 'node:events'
 import { existsSync, readFileSync } from 'node:fs'
@@ -20,7 +23,7 @@ const NO_TLS = /^ERR_SSL_(?:WRONG_VERSION_NUMBER|PACKET_LENGTH_TOO_LONG)$/
 /** Loading the host's roots takes some tens of milliseconds, so the sites of one request share them. */
 const hostRoots = new WeakMap<object, SecureContext>()
 
-/** Asks the first backends of the site's own pools. */
+/** Connects to the first few backends of the site's own pools. */
 export const TRUST_CHECK: SlowSiteCheck = {
   reason: 'BACKEND_NOT_TRUSTED',
   severity: 'inform',
@@ -52,7 +55,10 @@ function rootsOf({ serverTls }: SpecLocation, request: object): SecureContext {
   return roots
 }
 
-/** Null if the backend is trusted. Also null if it does not answer, which its health check reports. */
+/**
+ * Returns null if the backend is trusted, or if it does not respond, which its health check
+ * reports.
+ */
 async function faultOf(server: string, name: string, roots: SecureContext): Promise<Remark | null> {
   const trust = { servername: name, secureContext: roots, rejectUnauthorized: false }
   const socket = connect({ ...parseHostPort(server), ...trust }).on('error', () => {})

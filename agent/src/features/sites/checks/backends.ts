@@ -2,14 +2,17 @@
 import { namesOf, protocolOf, type SpecLocation } from '../../../model/sites/parts.ts'
 import { type CheckedSite, inEachLocation, type SiteCheck } from './site-check.ts'
 
-/** Where the gateways serve sites. */
+/** The ports and the address on which the gateways serve sites. */
 export interface Listeners {
   readonly http: number | null
   readonly https: number | null
   readonly address?: string | null | undefined
 }
 
-/** The finding does not refuse, because another program may have that port. */
+/**
+ * Reports a backend that is the gateway itself. The finding only informs, because another program
+ * may have that port.
+ */
 export function loopCheck({ http, https, address }: Listeners): SiteCheck {
   return {
     reason: 'BACKEND_IS_GATEWAY',
@@ -46,7 +49,7 @@ export const PROTOCOL_CHECK: SiteCheck = {
   }),
 }
 
-/** Addresses that suggest another protocol than the given one. */
+/** Addresses that suggest a different protocol from the given one. */
 const MISMATCHES = [
   {
     given: 'http',
@@ -74,14 +77,17 @@ const MISMATCHES = [
   },
 ] as const
 
-/** The backends of this list and the backups, without weights, each with its field. */
+/** Returns the backends of this list and the backups, without weights, each with its field. */
 function addressesIn(own: SpecLocation, list: 'to' | 'php'): (readonly [string, string])[] {
   return ([list, 'backup'] as const).flatMap(field =>
     (own[field] ?? []).map((word, at) => [`${field}.${at}`, word.replace(/\*\d+$/, '')] as const),
   )
 }
 
-/** With another Host header, the gateway passes the request to another site. */
+/**
+ * Whether the location sets the Host header, in which case the gateway passes the request to
+ * another site.
+ */
 function setsHost(own: SpecLocation, { spec }: CheckedSite): boolean {
   const names = Object.keys({ ...spec.requestHeaders, ...own.requestHeaders })
   return names.some(name => name.toLowerCase() === 'host')

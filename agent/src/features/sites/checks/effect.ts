@@ -1,4 +1,4 @@
-/** Names options that are valid, but have no effect on any request of their site or path. */
+/** Reports options that are valid, but have no effect on any request of their site or path. */
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import { valueAt } from '../../../model/sites/options/option.ts'
 import { barePath, covers, type SpecLocation } from '../../../model/sites/parts.ts'
@@ -20,7 +20,7 @@ const NEEDS: readonly Need[] = [
       ...['timeout', 'connectTimeout', 'bufferResponses'],
     ],
     what: 'backends (--to, --pool or --php)',
-    // The service of `access` is asked like a backend.
+    // The service of `access` is called like a backend.
     isMet: ({ pool, access }) => pool !== undefined || access?.service !== undefined,
   },
   {
@@ -64,7 +64,7 @@ export const EFFECT_CHECK: SiteCheck = {
   isReportedOnce: true,
   check: inEachLocation(function* (own, { spec, locations }) {
     const reached = locations.filter(location => mayGet(location, own))
-    // A rewritten request goes on in another location.
+    // A rewritten request continues in another location.
     if (reached.some(({ rewrite }) => rewrite !== undefined)) return
     for (const { fields, what, isMet } of NEEDS) {
       const given = fields.filter(field => isOn(valueAt(own, field)))

@@ -1,4 +1,4 @@
-/** Checks directories, and the options that name files in them. */
+/** Checks directories, and the options that refer to files in them. */
 import { access } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
@@ -20,7 +20,7 @@ const SCRIPT_REMEDY =
 const INDEX_FILES = ['index.html', 'index.php', 'index.phtml', 'index.cgi', 'index.jsp']
 const DISK_FOLDER = /^\/(?:var\/www|usr\/share|etc\/nginx|srv\/[^/]+|opt\/[^/]+)\//
 const GATEWAY_ERRORS = ['502', '504']
-/** The directory may be on a share that hangs. */
+/** Timeout for file access, because the directory may be on a network share that hangs. */
 const LOOK_MS = 500
 
 const HIDDEN_FILE: SiteCheck = {
@@ -52,7 +52,10 @@ const HIDDEN_FILE: SiteCheck = {
   },
 }
 
-/** These options name a path of the site, where nginx's own directives often have one on the disk. */
+/**
+ * These options take a URL path of the site, whereas nginx's own directives often take a path on
+ * disk.
+ */
 const PATH_ON_DISK: SiteCheck = {
   reason: 'PATH_ON_DISK',
   severity: 'warn',
@@ -89,7 +92,7 @@ function sitePathsOf(own: SpecLocation): (readonly [field: string, path: string]
   return all.filter((entry): entry is [string, string] => typeof entry[1] === 'string')
 }
 
-/** Only the flag `--maintenance-page` reads a file. */
+/** Reports a file name given as content. Only the flag `--maintenance-page` reads a file. */
 const NAME_AS_CONTENT: SiteCheck = {
   reason: 'FILE_NAME_AS_TEXT',
   severity: 'inform',
@@ -136,7 +139,9 @@ export const FILE_CHECKS: readonly SiteCheck[] = [
   UNSERVED_ERROR_PAGE,
 ]
 
-/** Names a directory whose only index file is a script, as far as the leader's host can see it. */
+/**
+ * Reports a directory whose only index file is a script, as far as the leader's host can see it.
+ */
 export const INDEX_CHECK: SlowSiteCheck = {
   reason: 'INDEX_IS_SCRIPT',
   severity: 'inform',

@@ -1,6 +1,7 @@
 /**
- * Tells of a gRPC server that was given without `grpc://`. It passes the check by connection, and each visitor gets an error.
- * Most such servers greet a new connection with their HTTP/2 settings, so this only listens, and sends nothing.
+ * Reports a gRPC backend that was given without `grpc://`. It passes the TCP check, but each
+ * visitor gets an error. Most such backends greet a new connection with their HTTP/2 settings, so
+ * this check only listens, and sends nothing.
  */
 
 import { once } from 'node:events'
@@ -11,12 +12,12 @@ import { POOL, upOf } from '../../pools/feature.ts'
 import { PROBE_MS_MAX } from '../first-probes.ts'
 import { type Remark, type SlowSiteCheck, within } from './site-check.ts'
 
-/** A server of HTTP/1 stays silent for all of this time. */
+/** Time to wait for the greeting. An HTTP/1 backend stays silent. */
 const GREETING_MS = 200
 /** Bytes 3 to 8 of the first frame of a server (RFC 9113): the type SETTINGS, no flags, stream 0. */
 const SETTINGS_HEAD = '040000000000'
 
-/** Asks one new backend of each of the site's own pools. */
+/** Connects to one new backend of each of the site's own pools. */
 export const GRPC_CHECK: SlowSiteCheck = {
   reason: 'BACKEND_ONLY_HTTP2',
   severity: 'inform',

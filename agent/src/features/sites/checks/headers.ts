@@ -25,7 +25,7 @@ const ONLY_IN_RESPONSES =
   /^(?:strict-transport-security|content-security-policy|x-frame-options|x-content-type-options|referrer-policy|permissions-policy|x-robots-tag|access-control-(?:allow|expose)-.*)$/i
 const ONLY_IN_REQUESTS = /^(?:host|x-real-ip|x-forwarded-(?:for|proto|host|port|prefix|ssl))$/i
 
-/** Values that the receiver of a header ignores or rejects. Each has the pattern of the right values. */
+/** For some headers, the pattern of the valid values. Receivers ignore or reject other values. */
 const RESPONSE_FORMS = [
   [/^strict-transport-security$/i, /(?:^|;)\s*max-age="?\d+"?\s*(?:;|$)/i, 'max-age=31536000'],
   [/^x-frame-options$/i, /^(?:deny|sameorigin|allowall)$/i, 'DENY or SAMEORIGIN'],
@@ -59,7 +59,10 @@ const CACHE_CONTROL: SiteCheck = {
   }),
 }
 
-/** Null if the value has an effect. Unknown directives beside known ones are extensions. */
+/**
+ * Returns null if the value has an effect. Unknown directives beside known ones count as
+ * extensions.
+ */
 function cacheControlRemedy(value: string): string | null {
   const [, withoutName] = /^cache-control\s*:\s*(.*)/i.exec(value) ?? []
   if (withoutName !== undefined) return `leave out the header's name: write ${withoutName}`
@@ -114,7 +117,7 @@ const HEADER_VALUE: SiteCheck = {
 }
 
 function responseProblem(name: string, value: string): Problem | null {
-  // The check of Cache-Control and that of variables name these values.
+  // The checks of Cache-Control and of variables report these values.
   if (name.toLowerCase() === 'cache-control' || value.includes('$')) return null
   const [, bare] = /^(.*\S)\s+always;?$/.exec(value) ?? /^(".*");$/.exec(value) ?? []
   if (bare !== undefined)
@@ -151,7 +154,7 @@ const HEADER_DIRECTION: SiteCheck = {
   }),
 }
 
-/** nginx replaces exactly the given beginning, so a slash on one side only is doubled or lost. */
+/** nginx replaces exactly the given prefix, so a slash on only one side is doubled or lost. */
 const LOCATION_SLASH: SiteCheck = {
   reason: 'LOCATION_SLASH',
   severity: 'warn',

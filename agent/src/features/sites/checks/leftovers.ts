@@ -1,4 +1,4 @@
-/** Names what stays behind, or ends, when a site or one of its paths is removed. */
+/** Reports what stays behind or stops working when a site or one of its paths is removed. */
 import { namesText } from '../../../model/gateways/progress-text.ts'
 import type { SiteCertificates } from '../../../model/sites/certificate.ts'
 import { poolsOf } from '../../../model/sites/parts.ts'
@@ -22,7 +22,10 @@ export const KEPT_POOL_CHECK: SlowSiteCheck = {
   },
 }
 
-/** A removal with `keep` turns it on. It does not refuse, because the operator's own server may be meant for the members only. */
+/**
+ * A removal with `keep` turns this check on. It does not refuse, because the operator's own server
+ * block may be meant for the members only.
+ */
 export function keptCertificateCheck(certificates: SiteCertificates): SlowSiteCheck {
   return {
     reason: EDGES_LOSE_CERTIFICATE,

@@ -1,13 +1,19 @@
-/** Names the symbolic links that a site does not follow, because nginx gives visitors no hint of the cause. */
+/**
+ * Reports the symbolic links that a site does not follow, because nginx gives visitors no hint of
+ * the cause.
+ */
 import { lstat, opendir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { fieldIn, type Remark, type SlowSiteCheck, within } from './site-check.ts'
 
-/** The directory may be on a share that hangs. */
+/** Timeout for file access, because the directory may be on a network share that hangs. */
 const LOOK_MS = 3_000
 const ENTRIES_MAX = 1_000
 
-/** For the links directly in the site's directories, as far as the leader's host can see them. */
+/**
+ * Checks the links at the top level of the site's directories, as far as the leader's host can see
+ * them.
+ */
 export const LINK_CHECK: SlowSiteCheck = {
   reason: 'LINK_NOT_FOLLOWED',
   severity: 'inform',

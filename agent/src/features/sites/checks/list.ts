@@ -16,7 +16,10 @@ import { ROUTING_CHECKS } from './routing.ts'
 import { siteGuard, slowSiteGuard } from './site-check.ts'
 import { VARIABLE_CHECK } from './variables.ts'
 
-/** The checks that need no cluster. @param listeners by default the usual ports */
+/**
+ * Returns the checks that need no cluster.
+ * @param listeners defaults to the usual ports
+ */
 export function offlineSiteGuard(listeners: Listeners = { http: 80, https: 443 }): Guard {
   return siteGuard([
     ...ACCESS_CHECKS,

@@ -6,11 +6,14 @@ import { POOL } from '../../pools/feature.ts'
 import { SITE } from '../kind.ts'
 import { inEachLocation, type Remark, type SiteCheck } from './site-check.ts'
 
-/** php-fpm applies these to its worker process, which keeps them for the requests of other sites. */
+/**
+ * php-fpm applies these parameters to its worker process, which keeps them for the requests of
+ * other sites.
+ */
 const INI_PARAMS = ['PHP_VALUE', 'PHP_ADMIN_VALUE']
 const INI_SETTING =
   /^(?:memory_limit|upload_max_filesize|post_max_size|max_execution_time|max_input_(?:vars|time)|display_errors|error_reporting|open_basedir|(?:date|session|opcache)\.\w+)$/
-/** Without these, php-fpm runs no script. */
+/** Without these parameters, php-fpm runs no script. */
 const REQUIRED_PARAMS = ['SCRIPT_FILENAME', 'REQUEST_METHOD']
 
 interface Use {
@@ -21,7 +24,7 @@ interface Use {
 
 type UsesByAddress = ReadonlyMap<string, readonly Use[]>
 
-/** For all changed sites of one request. */
+/** A cache that all changed sites of one request share. */
 const usesByContext = new WeakMap<GuardContext, UsesByAddress>()
 
 const SHARED_SETTINGS: SiteCheck = {
@@ -39,7 +42,9 @@ const SHARED_SETTINGS: SiteCheck = {
   },
 }
 
-/** The first setting that this use of a php-fpm passes to another site, or gets from one. */
+/**
+ * Returns the first setting that leaks between this site and another one through a shared php-fpm.
+ */
 function leakAt(address: string, own: Use, context: GuardContext): Remark | undefined {
   const remedy =
     'give each site a php-fpm pool with its own address, or put the settings into a .user.ini file'
@@ -56,7 +61,10 @@ function leakAt(address: string, own: Use, context: GuardContext): Remark | unde
   return undefined
 }
 
-/** Of the sites with equal settings at one address, two are listed: one of them is not the checked site. */
+/**
+ * Lists at most two sites with equal settings at each address, which is enough to include one other
+ * than the checked site.
+ */
 function usesOf(context: GuardContext): UsesByAddress {
   const known = usesByContext.get(context)
   if (known) return known
@@ -112,7 +120,10 @@ function paramProblem(name: string, value: string): Omit<Remark, 'field'> | null
   }
 }
 
-/** A second setting on a line is a syntax error, or after a semicolon a comment. */
+/**
+ * Whether the line has at most one setting. A second setting is a syntax error or, after a
+ * semicolon, a comment.
+ */
 function isIniLine(line: string): boolean {
   const bare = line.replace(/"[^"]*"/g, '""').trim()
   if (bare === '' || bare.startsWith(';')) return true

@@ -8,9 +8,9 @@ import { rewritesTo } from '../../../model/sites/rewritten-limits.ts'
 import { SITE } from '../kind.ts'
 import { fieldIn, inEachLocation, type SiteCheck } from './site-check.ts'
 
-/** Browsers give up after about so many redirects. */
+/** Browsers give up after about this many redirects. */
 const REDIRECTS_MAX = 20
-/** For all changed sites of one request. */
+/** A cache that all changed sites of one request share. */
 const namesByContext = new WeakMap<GuardContext, SiteNames>()
 
 const BYPASSED_LIMIT: SiteCheck = {
@@ -19,7 +19,7 @@ const BYPASSED_LIMIT: SiteCheck = {
   *check(site) {
     const { paths = [], limits = [] } = site.stored
     const limited = [...new Set(limits.map(({ path = '/' }) => path))].filter(path => path !== '/')
-    // With limits for both `/login` and `/en/login`, the operator has thought of it.
+    // If both `/login` and `/en/login` have limits, the operator is aware of the rewrite.
     const single = limited.filter(path => !limited.some(other => isVariant(path, other)))
     for (const path of single) {
       for (const entry of rewritesTo(path, paths).uncounted) {
@@ -48,7 +48,7 @@ const UNMATCHED_PATTERN: SiteCheck = {
   }),
 }
 
-/** Null if the pattern can match. */
+/** Returns null if the pattern can match. */
 function patternRemedy(own: SpecLocation): string | null {
   const { pattern } = own
   if (pattern === undefined) return null
@@ -91,7 +91,10 @@ const OPEN_MAINTENANCE: SiteCheck = {
   },
 }
 
-/** A loop within one site is invalid. This check follows the sites that redirect as a whole. */
+/**
+ * Finds loops across sites that redirect as a whole. A loop within one site already makes the site
+ * invalid.
+ */
 const REDIRECT_LOOP: SiteCheck = {
   reason: 'REDIRECT_LOOP',
   severity: 'warn',

@@ -33,7 +33,7 @@ import { POOL, type Pool } from '../../pools/feature.ts'
 import { specWith } from '../changes.ts'
 import { SITE } from '../kind.ts'
 
-/** Slow checks look at so many sites of one request. */
+/** Maximum number of sites that the slow checks examine in one request. */
 const SLOW_SITES_MAX = 100
 
 /** One version of a site. */
@@ -64,20 +64,26 @@ interface Declaration {
 }
 
 export interface SiteCheck extends Declaration {
-  /** The finding is left out if the stored site has it too, because its operator has decided. */
+  /**
+   * Omit the finding if the stored site has it too, because the operator has already accepted it.
+   */
   readonly isReportedOnce?: boolean
   check(site: CheckedSite, context: GuardContext): Iterable<Remark>
 }
 
 export interface SlowSiteCheck extends Declaration {
   /**
-   * Runs for all changed sites at the same time, and must not reject. Without a need for I/O, return a list: a promise makes the
-   * leader plan the request twice. Read `context` before the first `await`, because later writes change it.
+   * Runs for all changed sites at the same time, and must not reject. Return a list if no I/O is
+   * needed, because a promise makes the leader plan the request twice. Read `context` before the
+   * first `await`, because later writes change it.
    */
   check(change: SiteChange, context: GuardContext): Remark[] | Promise<Remark[]>
 }
 
-/** Makes a check of one that looks at the site itself and at each of its paths, and names fields within them. */
+/**
+ * Runs a check on the site itself and on each of its paths, and prefixes the reported fields
+ * accordingly.
+ */
 export function inEachLocation(
   check: (own: SpecLocation, site: CheckedSite, context: GuardContext) => Iterable<Remark>,
 ): SiteCheck['check'] {
@@ -89,7 +95,7 @@ export function inEachLocation(
   }
 }
 
-/** The full name of a field of this entry of `paths`, or of the site itself. */
+/** Returns the full name of a field of this entry of `paths`, or of the site itself. */
 export function fieldIn(
   { stored }: CheckedSite,
   entry: Selector | undefined,
@@ -99,13 +105,16 @@ export function fieldIn(
   return at === undefined || at < 0 ? field : `paths.${at}.${field}`
 }
 
-/** The location that gets this path. Undefined if the site has patterns, which the leader does not run for a check. */
+/**
+ * Returns the location that handles this path. Undefined if the site has patterns, which the leader
+ * does not evaluate for a check.
+ */
 export function locationAt({ locations }: CheckedSite, path: string): ResolvedLocation | undefined {
   const hasPatterns = locations.some(({ pattern }) => pattern !== undefined)
   return hasPatterns ? undefined : locationFor(locations, Buffer.from(path))
 }
 
-/** The path of a URL that leads to this site. Null if it leads elsewhere. */
+/** Returns the path of a URL that leads to this site, or null if it leads elsewhere. */
 export function ownPathOf({ name, spec }: CheckedSite, url: string): string | null {
   const parsed = URL.parse(url, 'https://own.invalid')
   const isOwn =
@@ -113,7 +122,10 @@ export function ownPathOf({ name, spec }: CheckedSite, url: string): string | nu
   return isOwn ? parsed.pathname : null
 }
 
-/** Undefined if the result takes longer. A result that has arrived while the agent was busy is still in time. */
+/**
+ * Resolves to undefined after the timeout. A result that arrived while the agent was busy still
+ * counts as in time.
+ */
 export function within<Result>(ms: number, result: Promise<Result>): Promise<Result | undefined> {
   const late = pause(ms, undefined, { ref: false }).then(() => nextTurn(undefined))
   return Promise.race([result, late])

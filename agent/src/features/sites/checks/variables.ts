@@ -1,4 +1,7 @@
-/** Names nginx's variables in a site. Users' text stays text, which surprises whoever comes from an nginx file. */
+/**
+ * Reports nginx variables in a site. They are not expanded, which surprises users who come from an
+ * nginx file.
+ */
 import type { SpecLocation } from '../../../model/sites/parts.ts'
 import { inEachLocation, type SiteCheck } from './site-check.ts'
 

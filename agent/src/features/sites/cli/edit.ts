@@ -1,4 +1,7 @@
-/** Applies the options of `site set` to a spec. What they do not name stays. Pure; `parseSpec` checks the result. */
+/**
+ * Applies the options of `site set` to a spec, and leaves all other fields unchanged. Pure;
+ * `parseSpec` checks the result.
+ */
 
 import { usageError } from '../../../cli/command-error.ts'
 import { meantBy } from '../../../lib/nearest.ts'
@@ -24,7 +27,7 @@ type Path = Fields & { path: string; exact?: boolean; suffixes?: string[]; patte
 type Limit = Fields & { path?: string }
 type Draft = Fields & { paths?: Path[]; limits?: Limit[] }
 
-/** What `--unset` takes besides the flags, with the field that it removes. */
+/** The names that `--unset` accepts besides the flags, each with the field that it removes. */
 const WHOLE_FIELDS: ReadonlyMap<string, string> = new Map([
   ['aliases', 'aliases'],
   ['public', 'access'],
@@ -48,7 +51,10 @@ const TARGET_FIELDS: readonly (readonly [field: string, targets: readonly string
   ...[...OPTIONS].flatMap(([name, { targets }]) => (targets ? [[name, targets] as const] : [])),
 ]
 
-/** @param steps with the contents of files and the hashes of passwords: see inputs.ts @throws CommandError */
+/**
+ * @param steps the options, with file contents and passwords already read: see inputs.ts
+ * @throws CommandError
+ */
 export function editSpec(
   before: SiteSpec,
   aliases: readonly string[],
@@ -59,7 +65,7 @@ export function editSpec(
   return { ...edit.finish(), ...(aliases.length > 0 && { aliases }) }
 }
 
-/** The values of `--suffix` start one entry. */
+/** Joins consecutive values of `--suffix`, which together start one entry. */
 function withJoinedSuffixes(steps: readonly Step[]): Step[] {
   const joined: Step[] = []
   for (const [name, value] of steps) {
@@ -71,13 +77,13 @@ function withJoinedSuffixes(steps: readonly Step[]): Step[] {
 
 class Edit {
   readonly #site: Draft
-  /** the path that the options concern; null: the site */
+  /** The path to which the options currently apply, or null for the whole site. */
   #scope: Path | null = null
-  /** how often each option was given, by path */
+  /** How often each option was given, by path. */
   readonly #given = new Map<string, number>()
-  /** locations whose target was unset */
+  /** The locations whose target was unset. */
   readonly #emptied = new Set<Fields>()
-  /** locations as they were before this command gave them a target */
+  /** The locations as they were before this command gave them a target. */
   readonly #former = new Map<Fields, Fields>()
 
   constructor(site: Draft) {
@@ -142,7 +148,7 @@ class Edit {
     return this.#given.get(this.#keyOf(name)) ?? 0
   }
 
-  /** @returns how often it was given before */
+  /** @returns how often the option was given before */
   #note(name: string): number {
     const times = this.#timesOf(name)
     this.#given.set(this.#keyOf(name), times + 1)
@@ -191,7 +197,10 @@ class Edit {
     put(holder, path, value)
   }
 
-  /** Drops what has belonged to the former target. What this command names stays, so that the check names the mistake. */
+  /**
+   * Removes the fields that belonged to the former target. Fields that this command sets are kept,
+   * so that validation reports the mistake.
+   */
   #retarget(target: string): void {
     const named = [...FLAGS].flatMap(([name, { path }]) =>
       this.#timesOf(name) > 0 ? path.split('.', 1) : [],
@@ -199,7 +208,8 @@ class Edit {
     const location = this.#location()
     const former = this.#former.get(location) ?? { ...location }
     this.#former.set(location, former)
-    // A directory and servers stay together if this command names both, or if they were together.
+    // A directory and backends are kept together if this command names both, or if the location had
+    // both before.
     const together = targetsOf(former).length > 1 ? targetsOf(former) : []
     const partners = [...named, ...together].filter(other => canCombine(target, other))
     for (const [field, targets] of TARGET_FIELDS.filter(([field]) => !named.includes(field))) {
@@ -211,7 +221,7 @@ class Edit {
     }
   }
 
-  /** A URL chooses the protocol. */
+  /** Lets the scheme of a backend URL choose the protocol. */
   #follow(server: string): void {
     const scheme = schemeOf(server)
     if (scheme === undefined || this.#timesOf('protocol') > 0) return
@@ -243,7 +253,7 @@ class Edit {
       return
     }
     if (holder[path] !== undefined && TARGET_FIELDS.some(([, targets]) => targets.includes(path))) {
-      // What several targets share stays if this command gives another.
+      // A field that several targets share is kept, in case this command gives another target.
       const own = TARGET_FIELDS.filter(([, targets]) => targets.every(each => each === path))
       for (const [each] of own) put(holder, each, undefined)
       this.#emptied.add(holder)
@@ -290,7 +300,10 @@ class Edit {
   }
 }
 
-/** `/api` also names the exact path, if there is no other. */
+/**
+ * Returns the path keys that a text may refer to. `/api` also refers to the exact path if there is
+ * no prefix of that name.
+ */
 function keysNamedBy(text: string): string[] {
   if (/^[*~]/.test(text)) return [text]
   const path = pathOf(text.replace(/^=/, ''))
@@ -307,7 +320,7 @@ function numberOf(text: string): number | string {
   return /^\d{1,15}$/.test(text) ? Number(text) : text
 }
 
-/** The field's value after this argument of its flag. Undefined: the default. */
+/** Returns the field's value after this argument of its flag, or undefined for the default. */
 function valueAfter(
   name: string,
   field: ValueField,
@@ -346,7 +359,7 @@ function withEntry(name: string, field: ValueField, line: string, entries: unkno
   }
 }
 
-/** Undefined if none is left. */
+/** Returns undefined if no entry is left. */
 function entriesWithout(entries: unknown, { option }: ValueField, key: string): Fields | undefined {
   const spelled = (name: string): string => (option.type.ignoresCase ? name.toLowerCase() : name)
   const rest = Object.entries(entries ?? {}).filter(([own]) => spelled(own) !== spelled(key))
@@ -360,12 +373,18 @@ function takesNoName(name: string, key: string): Error {
   )
 }
 
-/** An object goes with a field that it cannot be without. A required switch is just off. */
+/**
+ * Returns the field that `--unset` removes. Unsetting a required field removes its whole object,
+ * except that a required switch is just turned off.
+ */
 function removedWith({ path, option }: ValueField): string {
   return option.isRequired && option.type.kind !== 'switch' ? path.replace(/\.\w+$/, '') : path
 }
 
-/** Undefined removes the field, and each object around it that this leaves empty. @param field with dots */
+/**
+ * Sets a field. Undefined removes the field, and each enclosing object that becomes empty.
+ * @param field a path with dots
+ */
 function put(object: Fields, field: string, value: unknown): void {
   const [name = '', ...rest] = field.split('.')
   if (rest.length === 0) {

@@ -1,4 +1,4 @@
-/** Names a field of a site by the flags with which `site set` sets it. */
+/** Translates a field of a site into the flags with which `site set` sets it. */
 import { valueAt } from '../../../model/sites/options/option.ts'
 import { FLAGS, VALUE_FIELDS } from '../../../model/sites/options/table.ts'
 import type { Selector } from '../../../model/sites/parts.ts'
@@ -20,7 +20,10 @@ const MAPS = VALUE_FIELDS.filter(({ option }) => option.type.kind === 'map').map
 /** The messages about these fields quote the value. */
 const QUOTED = /^(?:to|php|backup)\b/
 
-/** `paths.0.to.1` → `--path /api --to`. Empty if the field has no flag. */
+/**
+ * Translates `paths.0.to.1` into `--path /api --to`. Returns an empty string if the field has no
+ * flag.
+ */
 export function flagsOf(whole: string, spec: object, withValue: boolean): string {
   const [, holder = '', field = ''] = /^(?:((?:paths|limits)\.\d+)\.)?(.*)$/s.exec(whole) ?? []
   const words = holder === '' ? [] : selectorWords(valueAt(spec, holder) ?? {}, field)
@@ -40,7 +43,7 @@ export function flagsOf(whole: string, spec: object, withValue: boolean): string
   return words.join(' ')
 }
 
-/** The flags that select a path, apart from the flag of `field` itself. */
+/** Returns the flags that select a path, except for the flag of `field` itself. */
 function selectorWords(
   { path = '/', exact, suffixes, pattern }: Selector,
   field: string,

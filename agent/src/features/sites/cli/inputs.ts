@@ -1,4 +1,6 @@
-/** Reads what the options of `site set` only name: files, passwords, and the time. */
+/**
+ * Reads the inputs that the options of `site set` refer to: files, passwords and the current time.
+ */
 import { createInterface } from 'node:readline'
 import { Writable } from 'node:stream'
 import { readInput } from '../../../changes/cli/input.ts'
@@ -63,7 +65,10 @@ function usersIn(text: string): Step[] {
   return [['unset', 'user'], ...users]
 }
 
-/** From a terminal, which shows nothing of them; else one line of standard input for each user. */
+/**
+ * Reads the passwords from the terminal without echo, or else one line of standard input for each
+ * user.
+ */
 async function readPasswords(
   { stdin, stderr }: Context,
   users: readonly string[],

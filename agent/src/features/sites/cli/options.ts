@@ -1,4 +1,7 @@
-/** The options of `site set`. Their order counts, since `--path` says which path the following ones concern. */
+/**
+ * The options of `site set`. Their order matters, because `--path` selects the path to which the
+ * following options apply.
+ */
 import { Option } from 'commander'
 import type { Command } from '../../../cli/command.ts'
 import { usageError } from '../../../cli/command-error.ts'
@@ -10,7 +13,7 @@ export type Step = readonly [name: string, value: string]
 
 const SWITCH = '[on|off]'
 
-/** They choose or remove what other options set. */
+/** The options that select or remove what other options set. */
 const STRUCTURE: readonly Flag[] = [
   [
     '--path <path>',
@@ -29,7 +32,7 @@ const STRUCTURE: readonly Flag[] = [
   ],
 ]
 
-/** What users of other products type, and what they need here. */
+/** Options that users of other products type, grouped by the advice that they get. */
 const FOREIGN: Readonly<Record<string, readonly string[]>> = {
   'servers follow --to': ['upstream', 'backend', 'proxy', 'proxy-pass'],
   'files are served by --directory': ['root'],
@@ -37,7 +40,7 @@ const FOREIGN: Readonly<Record<string, readonly string[]>> = {
   'HTTPS is the default; see --tls': ['ssl', 'https', 'force-ssl'],
 }
 
-/** By heading: the targets, then what a path may have, then the rest. */
+/** Groups the flags by heading: first the targets, then the options of a path, then the rest. */
 function flagsByHeading(): Map<string, Flag[]> {
   const targets = FIELDS.filter(({ option }) => 'type' in option && option.target !== undefined)
   const others = FIELDS.filter(field => !targets.includes(field))
@@ -61,7 +64,7 @@ function flagsOf({ option }: Field): Flag[] {
   return [own, [flag.replace(/^--(\S+).*/, '--no-$1'), negation], ...otherFlags]
 }
 
-/** @returns takes the options that were given, in their order */
+/** @returns a function that returns the given options in their order, and resets the list */
 export function withSiteOptions(command: Command): () => Step[] {
   const steps: Step[] = []
   const add = (option: Option): void => {

@@ -1,4 +1,4 @@
-/** What commands say of sites. */
+/** Formats sites for the output of commands. */
 
 import { firstLines } from '../../../cli/changes.ts'
 import { formatTable } from '../../../cli/context.ts'
@@ -11,11 +11,11 @@ import { isCertificateProblem } from '../../../model/sites/problems.ts'
 
 interface PartOptions {
   readonly isPreview?: boolean
-  /** The site's problems follow, so the parts leave their causes out. */
+  /** Whether the site's problems are printed next, in which case the parts omit their causes. */
   readonly isBeforeProblems?: boolean
 }
 
-/** A line for each part: servers, certificate, gateways. */
+/** Returns a line for each part: backends, certificate and gateways. */
 export function partLines(site: SiteStatus, options: PartOptions = {}): string[] {
   const { pools, certificate, gateways } = site
   const { isPreview = false, isBeforeProblems = false } = options
@@ -44,7 +44,7 @@ export function partLines(site: SiteStatus, options: PartOptions = {}): string[]
   return formatTable(rows).split('\n')
 }
 
-/** Such as `2 of 3 in europe`. */
+/** Returns a text such as `2 of 3 in europe`. */
 function shareText(gateways: SiteStatus['gateways']): string {
   const { serving, group } = gateways
   return `${thousands(serving)} of ${thousands(siteVerdict(gateways).total)}${group === undefined ? '' : ` in ${group}`}`

@@ -13,12 +13,14 @@ import { siteName } from '../../../model/sites/site.ts'
 import { strictRefusal } from '../../../platform/strict.ts'
 import { flagsOf } from './flag-names.ts'
 
-/** The leader asks servers and waits for the gateways before it responds. */
+/**
+ * Extra timeout, because the leader checks backends and waits for the gateways before it responds.
+ */
 const WRITE_MS = 10_000
 
-/** The leader has refused a change because its new backends do not answer. */
+/** The leader has refused a change because its new backends do not respond. */
 export class SilentBackends extends CommandError {
-  /** Which backends do not answer, and why. */
+  /** Which backends do not respond, and why. */
   readonly finding: string
 
   constructor({ message, code }: CommandError, answer: Answer) {
@@ -39,7 +41,10 @@ function pathOf(name: string): string {
   return `${SITES_PATH}/${encodeURIComponent(name)}`
 }
 
-/** Null if no site has this name. @param query such as `?nginx=1` */
+/**
+ * Returns null if no site has this name.
+ * @param query such as `?nginx=1`
+ */
 export async function readSite(
   { client }: Context,
   name: string,
@@ -52,7 +57,7 @@ export async function readSite(
   })
 }
 
-/** @param body without `spec` it removes the site */
+/** @param body without `spec`, the request removes the site */
 export async function writeSite(
   context: Context,
   name: string,
@@ -63,12 +68,12 @@ export async function writeSite(
     ...body,
     preview,
   })
-  // The leader makes the preview, with the checks of the write.
+  // The leader computes a preview too, with the same checks as a write.
   const patient = client.with({ mayWrite: true, timeoutMs: client.timeoutMs + WRITE_MS })
   const answer = await patient.send({ ...request, repeatable: true })
   if (answer.status === 200) {
     const changed = parseBody<SiteChanged>(answer)
-    // The response to a staged change is from before its rollout.
+    // The response to a staged change describes the state before its rollout.
     const isOld = changed.rollout !== undefined && changed.site !== null
     return isOld ? { ...changed, site: await readSite(context, name) } : changed
   }
@@ -81,7 +86,10 @@ export async function writeSite(
   throw new CommandError(EXIT.failed, lines.join('\n'), { status: answer.status, code: error.code })
 }
 
-/** Each line names the flag that it concerns. Null: the response names no fields. */
+/**
+ * Returns the lines of a refusal, each with the flag that it concerns, or null if the response
+ * names no fields.
+ */
 function refusalLines(code: string | null, answer: Answer, spec: object): string[] | null {
   if (code === 'BAD_SITE') {
     const { errors } = parseBody<{ errors: FieldError[] }>(answer)

@@ -21,7 +21,7 @@ import { awaitGateways, awaitSites, requireActive } from './wait.ts'
 
 interface Options extends YesOption {
   readonly force?: boolean
-  /** ms */
+  /** Timeout in ms. */
   readonly wait?: number
   readonly eabKid?: string
   readonly eabKeyFile?: string
@@ -31,7 +31,7 @@ interface Wish {
   readonly name: string
   readonly aliases: readonly string[]
   readonly steps: readonly Step[]
-  /** come first if the site is new */
+  /** Steps that are applied first if the site is new. */
   readonly defaults: readonly Step[]
   readonly binding: AccountBinding | undefined
 }
@@ -162,7 +162,7 @@ async function conclude(context: Context, changed: SiteChanged, { wait }: Option
   const { preview } = context
   if (changed.site === null) throw failure(`the site ${name} was removed meanwhile`)
   const [status] = preview ? [] : await awaitSites(context, [name], wait, [changed.site])
-  // The leader has just asked the servers.
+  // The leader has just checked the backends, so its results are the newest.
   const site = { ...changed.site, ...status, pools: changed.site.pools }
   const undo =
     !preview && before && losesServers(before, site.spec)
@@ -177,7 +177,7 @@ async function conclude(context: Context, changed: SiteChanged, { wait }: Option
   })
   if (preview) return
   requireActive([site])
-  // They may lack only the addresses of a host name.
+  // The gateways may still lack the addresses of a host name.
   if (status === changed.site) await awaitGateways(context, changed)
 }
 

@@ -1,4 +1,4 @@
-/** How commands wait until sites are active on their gateways. */
+/** Lets commands wait until sites are active on their gateways. */
 
 import { unsettled } from '../../../changes/cli/verdict-text.ts'
 import { firstLines } from '../../../cli/changes.ts'
@@ -32,8 +32,8 @@ const POLL_MS = 100
 const MS_PER_SITE = 25
 
 /**
- * Waits while a change or a certificate of these sites is on its way.
- * @param known their state, if a write has waited for it already
+ * Waits while a change or a certificate of these sites is pending.
+ * @param known the state of the sites, if a write has already waited for it
  */
 export async function awaitSites(
   context: Context,
@@ -54,7 +54,8 @@ export async function awaitSites(
   let hasTold = context.json
   const last = await waitFor({
     first: known ?? (await read()),
-    // The sites are stored, so a request that fails now must not make the command say otherwise.
+    // The sites are already stored, so a request that fails now must not make the command report a
+    // failure.
     read: () => read().catch(() => null),
     waitMs(sites, waitedMs) {
       const late = sites.find(site => waitedMs < waitMsFor(site))
@@ -77,7 +78,7 @@ export async function awaitSites(
 }
 
 function waitMsOf({ certificate, gateways }: SiteStatus, policy: Policy): number {
-  // The order waits for gateways that do not serve the site yet.
+  // The certificate order waits for gateways that do not serve the site yet.
   const isOrdered =
     certificate.state === 'ordering' ||
     (certificate.state === 'waiting' && gateways.serving > 0 && !gateways.lacking.some(holdsOrder))
@@ -135,7 +136,11 @@ export async function awaitGateways(
   return gateways
 }
 
-/** For a site that was removed as a rule or in stages, so that no gateway has been asked yet. @throws CommandError */
+/**
+ * Waits for the removal of a site that was removed as a rule or in stages, so that no gateway has
+ * been asked yet.
+ * @throws CommandError
+ */
 export function awaitRemoval(
   context: Context,
   name: string,
@@ -146,7 +151,7 @@ export function awaitRemoval(
   return awaitGateways(context, { name, site: null, before, lacking })
 }
 
-/** Nothing if the verdict is `active`. */
+/** Returns no lines if the verdict is `active`. */
 function failureLines(gateways: SiteGateways): string[] {
   const { result, total, behind } = siteVerdict(gateways)
   if (result === 'active') return []

@@ -8,7 +8,10 @@ import {
 } from '../../../compiler/output/directives.ts'
 import type { SiteScope } from './context.ts'
 
-/** For the server. A value without the first slash matches no location, and nginx would append it to the `root` of `http {}`. */
+/**
+ * Sets an empty root for the server block. A value without a leading slash matches no location, and
+ * nginx would append it to the `root` of `http {}`.
+ */
 export function emptyServerRoot(scope: SiteScope): Statements {
   return when<Statements[number]>(
     hasBackends(scope),
@@ -17,7 +20,10 @@ export function emptyServerRoot(scope: SiteScope): Statements {
   )
 }
 
-/** For the start of a location whose name is no path. nginx would enter it without the checks of the location that leads there. */
+/**
+ * Guards the start of a location whose name is not a path. nginx would otherwise enter it without
+ * the checks of the location that leads there.
+ */
 export function accelRedirectGuard(scope: SiteScope): Statements {
   return when<Statements[number]>(
     hasBackends(scope),

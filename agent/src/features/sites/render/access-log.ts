@@ -1,8 +1,10 @@
 /**
- * The `access_log` lines of a site: those of the operator's `http {}`, the traffic logs, and its own log.
+ * The `access_log` lines of a site: those of the operator's `http {}`, the traffic logs, and its
+ * own log.
  *
- * To keep query strings out, the site writes to the same files in the same formats, but with other variables. Those show a query
- * only if all locations that had the request allow it, and so not if it has ended before any.
+ * To keep query strings out, the site writes to the same files in the same formats, but with other
+ * variables. These variables contain the query only if every location that handled the request
+ * allows it. A request that ended before any location is logged without its query.
  */
 import {
   directive,
@@ -18,14 +20,16 @@ import { type SiteScope, snippet } from './context.ts'
 import { COMBINED, jsonFormat, type Lookup } from './log-formats.ts'
 import { mapped, settable } from './variables.ts'
 
-/** A digit for each location that had the request; 0: it hides the query. */
+/**
+ * One digit for each location that handled the request. 0 means that the location hides the query.
+ */
 const CHOICES = settable('rn_log_query')
 const NEVER = settable('rn_never')
 const VARIABLE = /\$(?:\{(\w+)\}|(\w+))/g
 const HAS_URL = /^(?:request|request_uri|http_referer|(?:sent|upstream)_http_location)$/
 const HAS_QUERY = /^(?:args|query_string|is_args|arg_\w+)$/
 
-/** For the server. It also counts the traffic. */
+/** Returns the log lines for the server block, including the logs that count the traffic. */
 export function accessLogs(scope: SiteScope): Statements {
   const own = ownLog(scope)
   return [...inheritedLogs(scope, own.length > 0), ...own]
@@ -41,7 +45,10 @@ function ownLog(scope: SiteScope): Statements {
   return [accessLog(logFormat(name, site.accessLog === 'json' ? jsonFormat(lookup) : [combined]))]
 }
 
-/** Any line in the server hides those of `http {}`. traffic.conf repeats them as they are. */
+/**
+ * Any `access_log` line in a server block hides those of `http {}`. traffic.conf repeats them
+ * unchanged.
+ */
 function inheritedLogs(scope: SiteScope, hasOwnLog: boolean): Statements {
   const { hasTraffic, cacheZone, operatorLogs } = scope
   const isHiding = hidesQueries(scope)
@@ -57,7 +64,7 @@ function inheritedLogs(scope: SiteScope, hasOwnLog: boolean): Statements {
       ...when(condition, verbatim(`if=${condition}`)),
     ),
   )
-  // With these, nginx still starts after the operator has deleted a variable.
+  // These declarations let nginx start even after the operator has deleted a variable.
   const declarations = operatorLogs.variables.map(name => set(name, ''))
   return [
     ...lines,
@@ -78,7 +85,7 @@ function hidesQueries({ locations }: SiteScope): boolean {
   return locations.some(({ logQuery }) => logQuery === false)
 }
 
-/** @returns its name */
+/** @returns the name of the format */
 function logFormat(name: string, words: readonly Value[]): Value {
   const statements = [directive('log_format', verbatim(name), ...words)]
   return { source: name, definitions: [{ name, statements }] }
@@ -95,7 +102,7 @@ function withoutQuery(word: string): Value {
   return { source, definitions: used.flatMap(({ definitions = [] }) => definitions) }
 }
 
-/** @param missing what the format has for a missing value */
+/** @param missing the text that the format logs for a missing value */
 function replacementOf(name: string, missing: '-' | ''): Value | null {
   const isUrl = HAS_URL.test(name)
   if (!isUrl && !HAS_QUERY.test(name)) return null

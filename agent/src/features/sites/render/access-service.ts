@@ -1,4 +1,4 @@
-/** Asking another service whether a request gets in. */
+/** Renders the directives that ask another service whether a request is allowed. */
 import { isIP } from 'node:net'
 import {
   comment,
@@ -25,7 +25,7 @@ type Service = NonNullable<NonNullable<SiteLocation['access']>['service']>
 export const SERVICE_COOKIE = directive('add_header', 'Set-Cookie', '$rn_auth_cookie', 'always')
 
 const SIGN_IN = '@sign-in'
-/** The script and the files of `site show --nginx` know the variable by this name. */
+/** The script and the files of `site show --nginx` depend on the name `$rn_al`. */
 const SIGN_IN_DIRECTIVES = [
   comment('Redirects to the URL in $rn_al. After a "+", the script appends the original URL.'),
   ifBlock(['$rn_al', '=', ''], [directive('return', 401)]),
@@ -100,7 +100,8 @@ function subrequest(url: URL, context: SiteScope): Statements {
   const { protocol, host, hostname, port, pathname, search } = url
   const address = context.addressOf(hostname) ?? hostname
   const isKnown = isIP(address.replace(/[[\]]/g, '')) !== 0
-  // nginx does not start if it cannot resolve a name, unless a variable makes it wait for a request. This one is empty.
+  // nginx does not start if it cannot resolve a name, unless a variable defers the lookup until a
+  // request. `$is_args` is empty here.
   const late = isKnown ? '' : variable('is_args')
   const path = `${pathname}${search}`.replaceAll('$', '%24')
   const resolver = directive('resolver', ...context.resolvers.map(verbatim), 'valid=10s')

@@ -1,4 +1,7 @@
-/** Who gets in: by address, by password, or as another service says (access-service.ts). All must agree, except with `satisfy any`. */
+/**
+ * Renders access control: by address, by password, or by another service (access-service.ts). All
+ * must allow a request, except with `satisfy any`.
+ */
 import { directive, type Statements, when } from '../../../compiler/output/directives.ts'
 import { verbatim } from '../../../compiler/output/values.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
@@ -11,7 +14,10 @@ export function isGuarded({ allow, deny = [], users, service }: Access = {}): bo
   return deny.length > 0 || (allow ?? users ?? service) !== undefined
 }
 
-/** @param outer what the block around it has, which must be switched off where this one has nothing */
+/**
+ * @param outer the access settings of the enclosing block, which must be switched off where this
+ * block has none
+ */
 export function accessDirectives(
   access: Access | undefined,
   outer: Access | undefined,
@@ -36,7 +42,7 @@ function satisfy(
   { inherited }: SiteScope,
 ): Statements {
   if (access?.satisfy === 'any') {
-    // An inherited service would be a third way in.
+    // An inherited `auth_request` would be a third way to get access.
     const service = when(inherited.has('auth_request'), directive('auth_request', 'off'))
     return [directive('satisfy', 'any'), ...(outer?.service ? [] : service)]
   }

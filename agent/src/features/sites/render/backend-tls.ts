@@ -7,7 +7,7 @@ import type { SiteLocation } from '../../../model/sites/parts.ts'
 import type { SiteContext } from './context.ts'
 import { type Module, moduleOf } from './protocols.ts'
 
-/** Empty without TLS. */
+/** Returns no directives without TLS. */
 export function backendTls(location: SiteLocation, context: SiteContext): Directive[] {
   if (!location.protocol?.endsWith('s')) return []
   return tlsDirectives(moduleOf(location), location.serverTls ?? {}, context)

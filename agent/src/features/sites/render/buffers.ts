@@ -3,10 +3,16 @@ import { directive, type Statements, when } from '../../../compiler/output/direc
 import { bytesOfSize } from '../../../model/sites/sizes.ts'
 import type { SiteContext } from './context.ts'
 
-/** Logins set several large cookies, and Authentik responds with a whole token in a header. */
+/**
+ * Size of the header buffer. Logins set several large cookies, and Authentik responds with a whole
+ * token in a header.
+ */
 const HEADERS_KB = 32
 
-/** nginx refuses sizes that do not fit each other, so those that the operator has set are overridden too. Larger ones stay. */
+/**
+ * nginx refuses sizes that do not fit together, so the operator's related sizes are overridden too.
+ * If the operator's header buffer is large enough, nothing is changed.
+ */
 export function responseBuffers(
   module: 'proxy' | 'fastcgi' | 'uwsgi',
   { inherited }: SiteContext,

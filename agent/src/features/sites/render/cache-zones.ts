@@ -17,13 +17,13 @@ export interface CacheZone {
 export interface CachingSite {
   readonly id: string
   readonly site: Site
-  /** those whose cache its locations use */
+  /** The nginx modules whose cache the site's locations use. */
   readonly modules: readonly Module[]
 }
 
-/** A longer name may not fit into that of a directory. */
+/** A longer name might not fit into a directory name. */
 const NAME_CHARS_MAX = 200
-/** A megabyte holds 8,000 keys, so the keys suffice for responses of 12 kB. */
+/** A megabyte holds 8,000 keys, so there are enough keys for responses of 12 kB on average. */
 const KEYS = { partOfSize: 1 / 100, kbMin: 128, kbMax: 256 * 1_024 } as const
 
 export function zoneNameOf(id: string, module: Module): string {
@@ -31,8 +31,9 @@ export function zoneNameOf(id: string, module: Module): string {
 }
 
 /**
- * The sites without `cacheSize` get equal parts of `sharedMb`. nginx's modules cannot share a cache, so they divide a site's part.
- * @param pathPrefix each directory's path begins with it
+ * The sites without `cacheSize` get equal parts of `sharedMb`. nginx's modules cannot share a
+ * cache, so they divide a site's part.
+ * @param pathPrefix the beginning of each directory's path
  */
 export function cacheZonesOf(
   sites: readonly CachingSite[],
@@ -54,10 +55,11 @@ export function cacheBytesOf({ cacheSize }: Site, defaultMb: number): number {
   return cacheSize === undefined ? defaultMb * MIB : bytesOfSize(cacheSize)
 }
 
-/** For the http level. */
+/** Returns the cache's directive for the http level. */
 export function cachePath({ module, name, directory, bytes }: CacheZone): Directive {
   const kilobytes = Math.ceil(bytes / 1_024)
-  // nginx reads the whole cache again if this size changes, so it has few steps.
+  // The size is rounded to a power of two, because nginx reads the whole cache again whenever it
+  // changes.
   const keysKb = 2 ** Math.ceil(Math.log2(kilobytes * KEYS.partOfSize))
   return directive(
     `${module}_cache_path`,

@@ -1,11 +1,12 @@
 /**
- * The cache of a site. nginx looks a request up before it knows the response, so each URL has two entries:
+ * The cache of a site. nginx looks a request up before it knows the response, so each URL has two
+ * entries:
  *
- *     requests without credentials   whatever the servers or the default time allow
+ *     requests without credentials   whatever the backends or the default time allow
  *     requests with credentials      only responses with `public` or `s-maxage` (RFC 9111, 3.5)
  *
- * What must never happen: a visitor gets a response that was made for the credentials of another, or the guests' response in
- * place of their own.
+ * What must never happen: a visitor gets a response that was made for another visitor's
+ * credentials, or the anonymous response in place of their own.
  */
 import { hash } from 'node:crypto'
 import {
@@ -46,20 +47,26 @@ import { identityVariable } from './request-headers.ts'
 import { shareBytesOf } from './temporary-files.ts'
 import { namedMap, settable } from './variables.ts'
 
-/** So many of the largest stored responses fit into a site's share of the disk. */
+/** At least this many of the largest cacheable responses fit into a site's share of the disk. */
 const FILES_MIN = 8
 
 /** The values of all credential headers. */
 const CREDENTIALS = 'rn_credentials'
-/** 1 or empty. */
+/** Is 1 if the request has credentials, and empty otherwise. */
 const HAS_CREDENTIALS = variable('rn_has_creds')
 
-/** Not empty after a backend's X-Accel-Redirect. It adds up, because a retry no longer sees that response. */
+/**
+ * Is not empty after a backend's X-Accel-Redirect. Values are appended, because a retry no longer
+ * sees that response.
+ */
 const REDIRECTED = settable('rn_redirected')
 
 const RESPONSE = template`$upstream_http_cache_control|$upstream_http_expires|$upstream_http_content_type`
 const NOT_PUBLIC = '~*^1[|](?!(?:[^|]*,)? *(?:public *[,|]|s-maxage=))'
-/** It would be stored for the default time, and never ends. */
+/**
+ * Matches an event stream without cache headers, which would be stored for the default time but
+ * never ends.
+ */
 const BARE_EVENT_STREAM = '~^[|][|][|]text/event-stream'
 /** The response headers that say whether a response may be stored, and for whom. */
 const DECIDING_HEADERS = /^(?:Set-Cookie|Cache-Control|Expires|Vary)$/i
@@ -88,7 +95,7 @@ export function usesCache(location: SiteLocation): boolean {
   return hindersStreams(location) && Boolean(location.cache)
 }
 
-/** The modules whose cache these locations use. */
+/** Returns the nginx modules whose cache these locations use. */
 export function cachingModules(locations: readonly SiteLocation[]): Module[] {
   return [...new Set(locations.filter(usesCache).map(moduleOf))]
 }
@@ -106,13 +113,18 @@ export function cacheDirectives(location: SiteLocation, scope: SiteScope): State
       (cacheShared ? '' : certificateCredentials(scope))
   const identityHeaders = cacheShared ? [] : (access?.service?.headers ?? [])
   const identity = concat(identityHeaders.map((_, at) => template` ${identityVariable(at)}`))
-  // What was stored under another definition of credentials, also by an earlier release, may be personal. It is never found again.
+  // The key includes the definition of credentials. A response that was stored under another
+  // definition, for example by an earlier release, may be personal, and so is never found again.
   const policy = hash('sha256', [credentials, ...identityHeaders].join()).slice(0, 8)
-  // The backends may build links from the port in `Host`, which `$host` does not have, or from the host that a trusted proxy has named.
+  // The backends may build links from the port in `Host`, which `$host` lacks, or from the host
+  // that a trusted proxy has named.
+  // host that a trusted proxy has named.
   const url = template`$raft_scheme://$host$request_uri $http_host ${PROXY_HOST}`
-  // An error page, or what a backend has chosen for one visitor, must not be the cached response of the URL, nor take its place.
+  // An error page, or a response that a backend has chosen for one visitor, must neither be stored
+  // as the URL's response nor be replaced by it.
   const detours = [...errorPageFlags(scope), REDIRECTED]
-  // Only proxy_pass turns HEAD into GET. The others would store its empty body for both.
+  // Only proxy_pass turns HEAD into GET. The other modules would store the empty body of a HEAD
+  // response for both methods.
   const method = module === 'proxy' ? '' : template` $request_method`
   const key = template`${concat(detours)}${policy}:${HAS_CREDENTIALS}:$raft_cache_generation:$raft_pool_name:${url}${identity}${method}`
   const never = when(!cacheShared, variable('http_authorization'))
@@ -134,7 +146,10 @@ export function cacheDirectives(location: SiteLocation, scope: SiteScope): State
   ]
 }
 
-/** nginx writes a whole response to disk if it is to store it, however large it is. The limit is rounded up to one digit. */
+/**
+ * Returns a variable that is set for a response that is too large to cache, because nginx writes a
+ * cacheable response to disk whatever its size. The limit is rounded up to one significant digit.
+ */
 function tooLarge(scope: SiteScope): Value {
   const bytes = Math.min(cacheBytesOf(scope.site, scope.cacheMb), shareBytesOf(scope) / FILES_MIN)
   const [first, ...zeros] = String(Math.ceil(bytes))
@@ -147,12 +162,15 @@ function tooLarge(scope: SiteScope): Value {
   ])
 }
 
-/** The value of the header X-Cache. */
+/** Returns the value of the header X-Cache. */
 export function cacheStatus({ cacheShared }: SiteLocation): Value {
   return cacheShared ? variable('upstream_cache_status') : STATUS
 }
 
-/** Not empty for a request that must reach the backend as it is. To fill its cache, nginx turns HEAD into GET, and removes conditions. */
+/**
+ * Returns a variable that is not empty for a request that must reach the backend unchanged. To fill
+ * its cache, nginx turns HEAD into GET, and removes conditional headers.
+ */
 export function skipsCache({ cacheShared }: SiteLocation, scope: SiteScope): Value {
   const name = cacheShared ? 'rn_is_write' : 'rn_skip_cache'
   const headers = verbatim(cacheShared ? '' : variablesOf(UNCACHED_HEADERS))
@@ -171,7 +189,10 @@ export function skipsCache({ cacheShared }: SiteLocation, scope: SiteScope): Val
   ])
 }
 
-/** For the requests that skip the cache. PHP and uwsgi still need their responses buffered. */
+/**
+ * Returns the location for requests that skip the cache. PHP and uwsgi still need their responses
+ * buffered.
+ */
 export function withoutCache(location: ResolvedLocation): ResolvedLocation {
   const bufferResponses = location.bufferResponses || (usesCache(location) && usesCgi(location))
   return location.cache ? { ...location, cache: false, bufferResponses } : location
@@ -200,7 +221,7 @@ function overrides(
 ): Statements {
   const ignored = inherited.get(`${module}_ignore_headers`) ?? []
   const stillIgnored = ignored.filter(name => !DECIDING_HEADERS.test(name))
-  // The directive needs an argument. This one does not affect the cache.
+  // The directive needs an argument, and X-Accel-Charset does not affect the cache.
   const names = stillIgnored.length > 0 ? stillIgnored : ['X-Accel-Charset']
   return [
     ...when(

@@ -1,4 +1,7 @@
-/** A canary's choice in a plain site. It is the same as that of njs/src/pools/handlers/canary-pool.ts. */
+/**
+ * Chooses between the stable pool and its canary in a plain site, in the same way as
+ * njs/src/pools/handlers/canary-pool.ts.
+ */
 import { hash } from 'node:crypto'
 import { block, comment, directive, entry, when } from '../../../compiler/output/directives.ts'
 import { hashKey } from '../../../compiler/output/upstreams.ts'
@@ -15,7 +18,7 @@ const NEW_NUMBER = namedMap('rn_new_number', REQUEST_ID, [
   entry('default', 9999),
 ])
 
-/** The name of the pool that gets a request. */
+/** Returns the name of the pool that gets a request. */
 export function chosenPool(stable: string, canary: CanaryRow): Value {
   return canary.matches.reduce(
     (otherwise, [name, value]) =>
@@ -27,7 +30,10 @@ export function chosenPool(stable: string, canary: CanaryRow): Value {
   )
 }
 
-/** The value of `Set-Cookie`, if the canary has a cookie. It is empty unless a new visitor has reached a pool. */
+/**
+ * Returns the value of `Set-Cookie` if the canary has a cookie. The value is empty unless a new
+ * visitor has reached a pool.
+ */
 export function canaryCookie({ cookie, share }: CanaryRow): readonly Value[] {
   if (cookie === undefined || share === 0) return []
   const line = template`${cookie}=${NEW_NUMBER}; Path=/; Max-Age=2592000; HttpOnly; SameSite=Lax`
@@ -67,12 +73,18 @@ function visitorBy(key: Value, canary: string): Value {
   ])
 }
 
-/** `$cookie_NAME` cannot name a cookie with a dot. */
+/**
+ * Uses a regular expression, because `$cookie_NAME` cannot refer to a cookie with a dot in its
+ * name.
+ */
 function storedNumber(cookie: string): string {
   return String.raw`~(?:^|; *)${escapeRegex(cookie)}=(\d{1,4})(?:;|$)`
 }
 
-/** A regular expression for the decimal numbers from 0 to `limit - 1`. As for the script, they may have leading zeros. */
+/**
+ * Returns a regular expression for the decimal numbers from 0 to `limit - 1`. As in the script,
+ * they may have leading zeros.
+ */
 export function numbersBelow(limit: number): string {
   const digits = String(limit)
   const anyDigits = (count: number): string => String.raw`\d`.repeat(count)

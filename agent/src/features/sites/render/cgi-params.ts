@@ -1,7 +1,7 @@
 /**
- * The variables that a FastCGI or uwsgi backend gets. The list is complete, so no file or line of the operator's has a part in it.
- * A visitor's headers arrive only with the prefix `HTTP_`, and nginx drops those that have the name of a parameter, whether they
- * are spelled with `-` or `_`.
+ * The variables that a FastCGI or uwsgi backend gets. The list is complete, so the operator's
+ * configuration does not affect it. A visitor's headers arrive only with the prefix `HTTP_`, and
+ * nginx drops those that have the name of a parameter, whether they are spelled with `-` or `_`.
  */
 import {
   comment,
@@ -28,13 +28,16 @@ export const PATH_INFO = 'rn_path_info'
 export const REAL_ROOT = 'rn_real_root'
 
 const NONE = text('')
-/** Applications take an empty one of these for set. */
+/** These parameters are omitted when empty, because applications treat an empty one as set. */
 const OPTIONAL = /^(?:HTTPS$|HTTP_|PATH_INFO$|REMOTE_(?:PORT|USER)$)/
 
 const HTTPS = variable('rn_cgi_https', [
   map('$raft_scheme', 'rn_cgi_https', [entry('https', 'on')]),
 ])
-/** The one that the visitor has used. Behind a proxy or in a container, nginx listens on another. */
+/**
+ * The port that the visitor has used. Behind a proxy or in a container, nginx listens on another
+ * port.
+ */
 const PORT = variable('rn_cgi_port', [
   map('$raft_scheme:$http_host', 'rn_cgi_port', [
     comment('The port that the visitor has used.'),
@@ -58,7 +61,7 @@ const OF_REQUEST: readonly Param[] = [
   ['REMOTE_PORT', variable('remote_port')],
   // Libraries take HTTP_PROXY for the proxy of their own requests (httpoxy).
   ['HTTP_PROXY', NONE],
-  // nginx has decoded the body.
+  // nginx has already decoded the body.
   ['HTTP_TRANSFER_ENCODING', NONE],
 ]
 const OF_SERVER: readonly Param[] = [
@@ -69,7 +72,7 @@ const OF_SERVER: readonly Param[] = [
   ['REDIRECT_STATUS', text('200')],
 ]
 
-/** @param headers those that the site sets or removes */
+/** @param headers the headers that the site sets or removes */
 export function cgiParams(
   location: ResolvedLocation,
   headers: readonly Param[],
@@ -81,7 +84,7 @@ export function cgiParams(
     ...headers.map(([name, value]): Param => [headerParam(name), value]),
     ...standard,
     ['REQUEST_URI', requestTarget(scope)],
-    // Without a check of the password, nginx has whatever name the visitor has sent.
+    // Without a password check, `$remote_user` is whatever name the visitor has sent.
     ...when<Param>(knowsUser(location.access), ['REMOTE_USER', variable('remote_user')]),
     ...(runsPhp(location) ? scriptParams(location, scope) : uwsgiParams(location)),
     ...Object.entries(location.params ?? {}).map(([name, value]): Param => [name, text(value)]),
@@ -107,7 +110,8 @@ function mayBeLeftOut(name: string, { source }: Value): boolean {
 
 function scriptParams(location: ResolvedLocation, scope: SiteScope): Param[] {
   const { phpRoot, directory = '' } = location
-  // Such a location responds with 503. Nothing sets the variables then, and nginx would refuse them.
+  // A location with a forbidden directory responds with 503. Nothing sets the variables then, and
+  // nginx would refuse them.
   if (!scope.mayServe(directory)) return []
   const root = phpRoot === undefined ? variable(REAL_ROOT) : text(phpRoot.replace(/\/+$/, ''))
   const name = template`${fileBaseOf(location)}${variable(SCRIPT)}`

@@ -1,4 +1,4 @@
-/** Passing requests to FastCGI and uwsgi backends. */
+/** Renders the defaults for FastCGI and uwsgi backends. */
 import { directive, type Statements, when } from '../../../compiler/output/directives.ts'
 import { responseBuffers } from './buffers.ts'
 import type { SiteScope } from './context.ts'
@@ -6,7 +6,10 @@ import { moduleOf } from './protocols.ts'
 import { attemptLimits } from './retry.ts'
 
 const MODULES = ['fastcgi', 'uwsgi'] as const
-/** With the values that a site needs, whatever the operator's `http {}` has. An idle connection would hold a worker of php-fpm. */
+/**
+ * The values that a site needs, whatever the operator's `http {}` sets. An idle connection would
+ * tie up a worker of php-fpm.
+ */
 const OVERRIDDEN = [
   ['cache', 'off'],
   ['store', 'off'],
@@ -16,12 +19,12 @@ const OVERRIDDEN = [
   ['pass_request_body', 'on'],
 ] as const
 
-/** For the whole site. */
+/** Returns the directives for the whole site. */
 export function cgiDefaults(scope: SiteScope): Statements {
   const used = MODULES.filter(module => scope.locations.some(each => moduleOf(each) === module))
   return used.flatMap(module => [
     directive(`${module}_buffering`, 'off'),
-    // With the snippets, a script decides on a further attempt.
+    // With the snippets, a script decides whether to retry.
     ...(scope.form.isPlain
       ? attemptLimits(module, scope)
       : [directive(`${module}_next_upstream`, 'off')]),

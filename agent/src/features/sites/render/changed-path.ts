@@ -1,4 +1,7 @@
-/** nginx keeps `$request_uri` after a rewrite and for an error page. What depends on it learns here that the path is another. */
+/**
+ * nginx keeps `$request_uri` after a rewrite and for an error page. This module tells the code that
+ * depends on it when the path has changed.
+ */
 import {
   directive,
   entry,
@@ -24,18 +27,27 @@ const TARGET_OR_PAGE = variable('rn_request_uri', [
   ]),
 ])
 
-/** For `REQUEST_URI`. Applications route by it, so as an error page they would serve the very target that was refused. */
+/**
+ * Returns the value for `REQUEST_URI`. Applications route by it, so for an error page they would
+ * otherwise serve the very target that was refused.
+ */
 export function requestTarget(scope: SiteScope): Value {
   return errorPageFlags(scope).length > 0 ? TARGET_OR_PAGE : variable('request_uri')
 }
 
-/** None, or a variable that is 1 while nginx fetches an error page. `$request_uri` is then still the target that was refused. */
+/**
+ * Returns a variable that is 1 while nginx fetches an error page, or nothing if the site has no
+ * error pages. `$request_uri` is then still the target that was refused.
+ */
 export function errorPageFlags({ locations }: SiteScope): readonly Value[] {
   const hasPages = locations.some(({ errorPages = {} }) => Object.keys(errorPages).length > 0)
   return when(hasPages, IS_ERROR_PAGE)
 }
 
-/** Not empty once the path is no longer the one that the visitor has sent. */
+/**
+ * Returns a variable that is not empty once the path differs from the one that the visitor has
+ * sent.
+ */
 export function rewriteCause(scope: SiteScope): Value {
   const hasRewrites = scope.locations.some(({ rewrite }) => rewrite !== undefined)
   const mayChange = hasRewrites || errorPageFlags(scope).length > 0

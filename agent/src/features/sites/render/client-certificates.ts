@@ -1,9 +1,10 @@
 /**
- * Visitors who identify themselves with a certificate. nginx verifies it once, in the handshake, with the roots of the server that
- * the client has named there. Its variables then hold that verdict for every server that the connection or the session reaches.
+ * Authenticates visitors by client certificate. nginx verifies the certificate once, in the
+ * handshake, with the roots of the server block that the client has named by SNI. Its variables
+ * then hold that result for every server block that the connection or the session reaches.
  *
- * What must never happen: a site accepts a certificate that other roots have verified; a request without one reaches a location
- * of a site that requires one.
+ * What must never happen: a site accepts a certificate that other roots have verified; a request
+ * without a certificate reaches a location of a site that requires one.
  */
 import {
   comment,
@@ -18,13 +19,17 @@ import {
 import { type Value, variable, verbatim } from '../../../compiler/output/values.ts'
 import type { SiteScope } from './context.ts'
 
-/** nginx allows 1. */
+/** nginx's default is 1. */
 const INTERMEDIATES_MAX = 4
 const LACKS_CERTIFICATE = ['$ssl_client_verify', '!=', 'SUCCESS'] as const
 
 const ONLY_OUR_CHALLENGES = comment('This keeps unknown ACME challenges from the backends.')
 
-/** 1 for a certificate from a handshake that may have been another server's. @param reused matches `$ssl_session_reused` */
+/**
+ * Returns a variable that is 1 for a certificate from a handshake that may have been with another
+ * server block.
+ * @param reused a regular expression for `$ssl_session_reused`
+ */
 function foreignCertificate(name: string, reused: string): Value {
   return variable(name, [
     map('$ssl_client_verify/$ssl_session_reused/$ssl_server_name/$host', name, [
@@ -34,9 +39,15 @@ function foreignCertificate(name: string, reused: string): Value {
   ])
 }
 
-/** The site gives out no tickets. So without a cache, each resumed session is another server's. */
+/**
+ * The site issues no session tickets. So without a session cache, every resumed session comes from
+ * another server block.
+ */
 const FOREIGN_OR_RESUMED = foreignCertificate('rn_other_sess', '[.]')
-/** A cache also has the site's own sessions. nginx tells them apart since 1.26.3 (CVE-2025-23419). */
+/**
+ * A session cache also holds the site's own sessions. nginx tells them apart since 1.26.3
+ * (CVE-2025-23419).
+ */
 const FOREIGN = foreignCertificate('rn_other_cert', '.')
 
 export function verifyClients({ site, inherited, file }: SiteScope): Statements {
@@ -45,7 +56,7 @@ export function verifyClients({ site, inherited, file }: SiteScope): Statements 
   const roots = verbatim(file('pem', ca))
   return [
     directive('ssl_client_certificate', roots),
-    // nginx would trust the operator's roots for clients too.
+    // nginx would otherwise trust the operator's roots for clients too.
     ...when(inherited.has('ssl_trusted_certificate'), directive('ssl_trusted_certificate', roots)),
     directive('ssl_verify_client', optional ? 'optional' : 'on'),
     directive('ssl_verify_depth', INTERMEDIATES_MAX),
@@ -53,7 +64,10 @@ export function verifyClients({ site, inherited, file }: SiteScope): Statements 
   ]
 }
 
-/** Before ACME challenges are answered. Without a required certificate, only ours are: see acme-site.conf. */
+/**
+ * This guard runs before ACME challenges are served. A visitor who lacks a required certificate
+ * gets only our own challenges: see acme-site.conf.
+ */
 export function foreignCertificateGuard(scope: SiteScope): Statements {
   if (scope.site.clientCertificates === undefined) return []
   return [
@@ -66,7 +80,10 @@ export function foreignCertificateGuard(scope: SiteScope): Statements {
   ]
 }
 
-/** After the redirect to HTTPS, which a trusted proxy's request by plain HTTP may pass. */
+/**
+ * This guard runs after the redirect to HTTPS, which a plain HTTP request from a trusted proxy may
+ * pass.
+ */
 export function missingCertificateGuard(scope: SiteScope): Statements {
   return when(isRequired(scope), ifBlock(LACKS_CERTIFICATE, [directive('return', 403)]))
 }
@@ -79,7 +96,7 @@ export function certificateHeaders({ site }: SiteScope): [name: string, value: V
   ]
 }
 
-/** For the cache: variables that are empty unless the visitor has a certificate. */
+/** Returns variables for the cache that are empty unless the visitor has a certificate. */
 export function certificateCredentials({ site }: SiteScope): string {
   return site.clientCertificates === undefined ? '' : '$ssl_client_fingerprint'
 }

@@ -10,7 +10,7 @@ import { variable } from '../../../compiler/output/values.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
 import type { SiteContext } from './context.ts'
 
-/** Not text/event-stream. nginx always includes text/html. */
+/** The compressed types exclude text/event-stream. nginx always includes text/html. */
 const TYPES = [
   'text/plain',
   'text/css',
@@ -47,7 +47,7 @@ const NO_TRANSFORM = variable('rn_no_transform', [
 
 export function compression(location: SiteLocation, { inherited }: SiteContext): Statements {
   const { compress = true } = location
-  // The operator's own line must keep its effect.
+  // The operator's own `expires` line must keep its effect.
   const maySet = !inherited.has('expires')
   return compress
     ? [...GZIP, ...when(maySet, directive('expires', NO_TRANSFORM))]

@@ -1,8 +1,10 @@
 /**
- * How many requests a gateway processes at a time: of one site, of one address, and with a large body.
+ * Limits how many requests a gateway processes at a time: for each site, for each address, and with
+ * a large body.
  *
- * nginx applies the `limit_conn` lines of only one location to a request, and holds the count until the request ends. That
- * includes the time in which it fills a cache for a visitor who has left. A refusal has `$limit_conn_status` REJECTED.
+ * nginx applies the `limit_conn` lines of only one location to a request, and holds the count until
+ * the request ends. That includes the time in which it fills a cache for a visitor who has left. A
+ * refusal has `$limit_conn_status` REJECTED.
  */
 import { hash } from 'node:crypto'
 import {
@@ -21,10 +23,10 @@ import type { SiteScope } from './context.ts'
 import { uploadLimits } from './temporary-files.ts'
 import { limitZone, namedMap, settable } from './variables.ts'
 
-/** Tells the counts of sites and paths apart. */
+/** Distinguishes the counters of different sites and paths. */
 const COUNT = settable('rn_client_key')
 const NEVER = settable('rn_never')
-/** For some 60,000 keys that have a request running. Only the pages in use take memory. */
+/** Enough for some 60,000 keys with a running request. Only the pages in use take memory. */
 const ZONE_SIZE = '8m'
 
 const OF_SITE = limitZone('raft_site_requests', template`$pid:$server_name`, ZONE_SIZE, [
@@ -41,16 +43,20 @@ const OF_HTTP3 = limitZone('raft_site_http3', HTTP3_KEY, ZONE_SIZE, [
     'Each stream of HTTP/3 takes a connection, so one request may take eight instead of two.',
   ),
 ])
-/** Such requests then take at most half as many connections again as the site's share. */
+/**
+ * The part of a site's limit that HTTP/3 requests may use. They then take at most half as many
+ * connections again as the site's share.
+ */
 const HTTP3_PART = 1 / 6
 
 /** A location that gets no line inherits those of the operator's `http {}`. */
 export function connectionLimits(location: ResolvedLocation, scope: SiteScope): Statements {
   const { inherited, operatorLimits } = scope
-  // The traffic log tells an upload limit from the others only because nginx checks it last.
+  // The traffic log can distinguish an upload limit from the others only because nginx checks it
+  // last.
   const shares = [...requestLimits(location, scope), ...uploadLimits(location, scope)]
   const enforced = when(inherited.has('limit_conn_dry_run'), directive('limit_conn_dry_run', 'off'))
-  // One location has one status for all its limits.
+  // A location has a single status for all its limits.
   if (location.connectionsPerClient)
     return [...clientLimit(location.connectionsPerClient, scope), ...shares, ...enforced]
   if (shares.length === 0) return []
@@ -63,7 +69,10 @@ export function connectionLimits(location: ResolvedLocation, scope: SiteScope): 
   ]
 }
 
-/** For the server. With these, nginx still starts after the operator has deleted the variable in a key. */
+/**
+ * Returns declarations for the server block that let nginx start even after the operator has
+ * deleted the variable in a key.
+ */
 export function limitVariables({ operatorLimits: { variables } }: SiteScope): Statements {
   const declarations = variables.map(name => set(name, ''))
   return when(declarations.length > 0, ifBlock([NEVER], declarations))
@@ -95,14 +104,19 @@ function clientLimit(limit: number, { names: [id = ''], cacheZone }: SiteScope):
   ]
 }
 
-/** In copies of the operator's zones, so that nginx still starts after the operator has deleted one. */
+/**
+ * Repeats the operator's limits with copies of their zones, so that nginx still starts after the
+ * operator has deleted a zone.
+ */
 function repeatedLimits({ operatorLimits: { limits } }: SiteScope): Statements {
   return limits.map(({ key, size, count }, at) =>
     directive('limit_conn', copiedZone(key, size, at), verbatim(count)),
   )
 }
 
-/** nginx refuses a reload that gives a zone another key. */
+/**
+ * The zone's name includes its key, because nginx refuses a reload that gives a zone another key.
+ */
 function copiedZone(key: string, size: string, position: number): Value {
   const name = `raft_inherited_${position}_${hash('sha256', key).slice(0, 8)}`
   return limitZone(name, verbatim(key), size)

@@ -12,7 +12,7 @@ import type { Statement } from '../../../model/rules/directives.ts'
 
 /** Lines that belong together, as a site without options has them. */
 export interface Section {
-  /** of its own file, for a block that lacks another section */
+  /** Name of the section's own file, which a block includes if it cannot share all sections. */
   readonly name: string
   readonly title: string
   readonly statements: Statements
@@ -22,7 +22,7 @@ export class Defaults {
   readonly #sections: readonly { readonly keys: readonly string[]; readonly file: Statement }[]
   readonly #whole: Statement
 
-  /** @param suffix of the files' names */
+  /** @param suffix the suffix of the file names */
   constructor(suffix: string, sections: readonly Section[]) {
     const contentOf = ({ title, statements }: Section) => [comment(title), ...statements]
     this.#sections = sections.map(section => ({
@@ -35,7 +35,10 @@ export class Defaults {
     ])
   }
 
-  /** The same configuration, with includes in place of the shared lines. @param statements their order must not matter */
+  /**
+   * Returns the same configuration, with includes in place of the shared lines.
+   * @param statements their order must not matter
+   */
   share(statements: Statements): Statements {
     const own = statements.map(keyOf)
     const present = new Set(own)

@@ -19,11 +19,11 @@ import type { SiteScope } from './context.ts'
 import { rootDirectives } from './files.ts'
 
 export interface SettingsOf {
-  /** @param hasPassed no access rule applies */
+  /** @param hasPassed true if no access rule applies */
   of(location: ResolvedLocation, hasPassed: boolean): Statements
 }
 
-/** Further pages are fetched by their own paths. */
+/** Maximum number of internal locations. Further pages are fetched by their own paths. */
 const LOCATIONS_MAX = 32
 const FOR_STRANGERS = ['401', '403']
 
@@ -37,12 +37,12 @@ export class PageFiles {
     this.#settings = settings
   }
 
-  /** For the paths that `pathOf` has given. */
+  /** The locations for the paths that `pathOf` has returned. */
   get locations(): Statements {
     return [...this.#byPath.values()]
   }
 
-  /** The path for `error_page`. */
+  /** Returns the path for `error_page`. */
   pathOf(page: string, status: string): string {
     const location = locationFor(this.#scope.locations, Buffer.from(page))
     const isOpen = this.#isForStrangers(location, status)
@@ -55,13 +55,19 @@ export class PageFiles {
     return path
   }
 
-  /** Only an internal path, which has no access rules of its own: any other page may be what the rules protect. */
+  /**
+   * Whether the page may be shown without access checks. That holds only for an internal path
+   * without access rules of its own, because any other page may be what the rules protect.
+   */
   #isForStrangers({ internal, access }: ResolvedLocation, status: string): boolean {
     const isOfSite = access === this.#scope.locations[0].access
     return FOR_STRANGERS.includes(status) && internal === true && isOfSite && isGuarded(access)
   }
 
-  /** Over HTTP/2, nginx compares the length of the body again, which another path may have allowed. */
+  /**
+   * Whether the page's location may refuse the request. Over HTTP/2, nginx checks the body's length
+   * again, which another path may have allowed.
+   */
   #mayRefuse({ denyUserAgents = [], methods, bodySize }: ResolvedLocation): boolean {
     const hasOtherSizes = this.#scope.locations.some(other => other.bodySize !== bodySize)
     return denyUserAgents.length > 0 || methods?.includes('GET') === false || hasOtherSizes

@@ -1,7 +1,8 @@
 /**
- * A site's error pages. Each status goes to a named location, which chooses the page of the location that had the request. So a
- * path's page also applies where the server's `error_page` does, as after a pool's last attempt. And it ends the recursion that
- * pools need, so a page that fails gives nginx's own.
+ * A site's error pages. Each status goes to a named location, which chooses the page of the
+ * location that handled the request. So a path's page also applies where the server block's
+ * `error_page` does, for example after a pool's last attempt. The named location also turns off the
+ * recursion that pools need, so if a page fails, nginx sends its own.
  */
 import { isDeepStrictEqual } from 'node:util'
 import {
@@ -23,11 +24,11 @@ import { moduleOf } from './protocols.ts'
 
 type Pages = Readonly<Record<string, string>>
 
-/** The position in `pageSetsOf`. Empty before a location has the request. */
+/** Position of the location's pages in `pageSetsOf`. Empty until a location handles the request. */
 const PAGE_SET = variable('rn_error_pages', [map('', 'rn_error_pages', [])])
-/** A location with a pool takes these for another attempt. */
+/** A location with a pool retries on these statuses. */
 const RETRIED = ['502', '504']
-/** Those of connection-limit.ts. */
+/** The statuses with which connection-limit.ts refuses requests. */
 const REFUSALS = ['429', '503']
 
 export function serverErrorPages(scope: SiteScope): Statements {
@@ -53,7 +54,7 @@ export function locationErrorPages(location: ResolvedLocation, scope: SiteScope)
   ]
 }
 
-/** For the location of a pool's last attempt. */
+/** Returns the error pages for the location of a pool's last attempt. */
 export function failurePages(scope: SiteScope): Statements {
   return statusesOf(scope)
     .filter(status => RETRIED.includes(status))
@@ -99,7 +100,10 @@ export function errorLocations(scope: SiteScope, settings: SettingsOf): Statemen
   return [...choices, ...files.locations]
 }
 
-/** nginx checks `limit_conn` once for each request. A refused one would reach the backends by its error page, uncounted. */
+/**
+ * nginx checks `limit_conn` once for each request. A refused request could then reach the backends
+ * through its error page without being counted.
+ */
 function mayPassLimit(status: string, scope: SiteScope): boolean {
   const pages = pageSetsOf(scope).flatMap(each => each[status] ?? [])
   const mayReachBackend = (page: string): boolean => {
@@ -109,7 +113,7 @@ function mayPassLimit(status: string, scope: SiteScope): boolean {
   return REFUSALS.includes(status) && pages.some(mayReachBackend)
 }
 
-/** The different ones; that of the site itself first. */
+/** Returns the distinct sets of error pages, the site's own first. */
 function pageSetsOf({ locations }: SiteScope): Pages[] {
   const all = locations.map(({ errorPages = {} }) => errorPages)
   return [...new Map(all.map(pages => [JSON.stringify(pages), pages])).values()]

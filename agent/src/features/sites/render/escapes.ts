@@ -1,11 +1,14 @@
-/** Users' text inside a regular expression or a URL. compiler/output makes an argument of the result. */
+/**
+ * Escapes users' text for a regular expression or a URL. compiler/output turns the result into an
+ * argument.
+ */
 
-/** A regular expression for this text. */
+/** Returns a regular expression that matches this text literally. */
 export function escapeRegex(text: string): string {
   return text.replace(/[\\^$.|?*+()[\]{}]/g, '\\$&')
 }
 
-/** Escapes what a URL cannot have. */
+/** Escapes the characters that a URL cannot contain. */
 export function asUrl(text: string): string {
   return text.replace(/[^!-~]+|["<>\\]/gu, encodeURIComponent)
 }

@@ -1,9 +1,11 @@
 /**
- * A directory in which a missing file is not the end, or which a regular expression serves, where `alias` has another meaning.
- * The location tries only the file itself. All else happens in a named location, after the access was checked. Another file is
+ * Serves a directory in which a missing file leads to further lookups, or which a regular
+ * expression location serves, where `alias` has another meaning. The location tries only the file
+ * itself. Everything else happens in a named location, after the access check. Another file is
  * reached by a rewrite, so that the rules for its own path apply too.
  *
- * Files from `site show --nginx` define the variables of their release too, so a new meaning needs a new name.
+ * Files from `site show --nginx` define the variables of their release too, so a new meaning needs
+ * a new name.
  */
 import { posix } from 'node:path'
 import {
@@ -33,16 +35,16 @@ import { mapped, namedMap, settable } from './variables.ts'
 
 /** The request's path in the directory. */
 export const PATH = settable('rn_path')
-/** With its final slash, it is no file. */
+/** A path that matches no file, because of its final slash. */
 const NO_FILE = '/.no-file/'
 
-/** A second slash at its beginning would name another host. */
+/** Leading slashes are merged, because a second one would make a redirect name another host. */
 const BARE_PATH = namedMap('rn_bare_path', variable('request_uri'), [
   comment('The path as the visitor has escaped it, without a final slash.'),
   entry(String.raw`~^[/\\]*([^?/\\](?:[^?]*[^?/])?)`, '/$1'),
 ])
 
-/** The path in the directory, or `NO_FILE` if the request cannot get a file. */
+/** Returns the path in the directory, or `NO_FILE` if the request must not get a file. */
 function fileOf(location: ResolvedLocation): Value {
   const { pool, serveScripts, hasDownloads } = location
   if (!runsPhp(location) && isHiddenName(`${fileBaseOf(location)}/`)) return text(NO_FILE)
@@ -66,7 +68,7 @@ function fileOf(location: ResolvedLocation): Value {
   ])
 }
 
-/** Not `set` with a capture: nginx would escape that. */
+/** Uses a `map`, because nginx would escape a capture in `set`. */
 function pathBelow(base: string): Value {
   if (base === '') return variable('uri')
   const entries = [VOLATILE, entry(`~(?s)^${escapeRegex(base)}(/.*)`, '$1')]
@@ -75,7 +77,10 @@ function pathBelow(base: string): Value {
     : mapped('path', variable('uri'), entries)
 }
 
-/** Whether files.ts cannot serve it. A `.gz` file must not be sent for a file that does not exist, so that needs a look too. */
+/**
+ * Whether the location needs more than files.ts provides. That includes precompressed files,
+ * because a `.gz` file must not be sent for a file that does not exist.
+ */
 export function needsLookup(location: ResolvedLocation): boolean {
   const { pool, exact, path, base, extensions = [], precompressed } = location
   const isBelowBase = base !== '' && base !== path.replace(/\/$/, '')
@@ -93,7 +98,10 @@ export function tryFile(location: ResolvedLocation, next: Value): Statements {
   ]
 }
 
-/** For that named location. If none of these applies, the request is left to the directives after them. */
+/**
+ * Returns the lookups for the named location that handles a missing file. If none applies, the
+ * following directives handle the request.
+ */
 export function otherFiles(location: ResolvedLocation): Statements {
   const { extensions = [] } = location
   const file = onDisk(location, fileOf(location))
@@ -119,7 +127,7 @@ export function indexPage(location: ResolvedLocation): Statements {
   ]
 }
 
-/** What follows `otherFiles` in a directory without backends. */
+/** Returns the directives that follow `otherFiles` in a directory without backends. */
 export function withoutFile(location: ResolvedLocation): Statements {
   const { extensions = [], listing } = location
   const file = fileOf(location)
@@ -147,7 +155,7 @@ export function withoutFile(location: ResolvedLocation): Statements {
   ]
 }
 
-/** `NO_FILE` unless the path ends with a slash. */
+/** Removes the final slash. The value is `NO_FILE` if the path has none. */
 function withoutSlash(file: Value): Value {
   if (file.source === NO_FILE) return file
   const name = `${file.source.slice(1)}_page`

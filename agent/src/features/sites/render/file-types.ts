@@ -1,4 +1,7 @@
-/** The media types of a directory's files. The mime.types of distributions lack some that browsers insist on. */
+/**
+ * The media types of a directory's files. The mime.types of distributions lack some that browsers
+ * require.
+ */
 import { block, directive, type Statements } from '../../../compiler/output/directives.ts'
 import { verbatim } from '../../../compiler/output/values.ts'
 import type { SiteScope } from './context.ts'
@@ -58,7 +61,10 @@ const BY_EXTENSION = Object.entries(TYPES).flatMap(([type, extensions]) =>
   extensions.split(' ').map(extension => [extension, type] as const),
 )
 
-/** For the whole site. A `types` block hides that of `http {}`, so it repeats the operator's types, which win. */
+/**
+ * Returns the types for the whole site. A `types` block hides that of `http {}`, so it repeats the
+ * operator's types, which take precedence.
+ */
 export function fileTypes({ locations, operatorTypes }: SiteScope): Statements {
   if (!locations.some(({ directory }) => directory)) return []
   const missing = BY_EXTENSION.filter(([extension]) => !operatorTypes.has(extension))

@@ -1,4 +1,4 @@
-/** Serving the files of a directory. */
+/** Renders the directives that serve the files of a directory. */
 import { posix } from 'node:path'
 import {
   comment,
@@ -72,12 +72,12 @@ function wholeFolder(location: ResolvedLocation): Statements {
   ]
 }
 
-/** An upload must not lead out of the directory. */
+/** An uploaded symbolic link must not lead out of the directory. */
 function linkGuard({ followLinks }: ResolvedLocation): Statements {
   return when(!followLinks, directive('disable_symlinks', 'if_not_owner', 'from=$document_root'))
 }
 
-/** None or one. */
+/** Returns the fallback as a list of at most one file. */
 function fallbacksOf(location: ResolvedLocation): string[] {
   const fallback = fallbackOf(location)
   return fallback === undefined ? [] : [fallback]

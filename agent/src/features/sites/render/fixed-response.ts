@@ -2,12 +2,15 @@
 import { block, directive, type Statements, set } from '../../../compiler/output/directives.ts'
 import { template, verbatim } from '../../../compiler/output/values.ts'
 
-/** Each must fit into one word, and escaping makes a character up to 8 bytes, and a dollar sign 12. */
+/**
+ * Splits the body into parts that fit into one nginx word. Escaping makes a character up to 8 bytes
+ * long, and a dollar sign 12.
+ */
 const BODY_PART = /.{1,320}/gsu
 
 export interface FixedResponse {
   readonly status: number
-  /** Without one, an error gets its error page. */
+  /** Without a body, an error status gets its error page. */
   readonly body?: string | undefined
   readonly type?: string | undefined
 }

@@ -1,6 +1,7 @@
 /**
- * Which of two forms a site has on a gateway. In the plain form its backends are `upstream` blocks, which change by a reload.
- * Whatever that form cannot promise uses the snippets for rules and pools, as a server of the operator's does.
+ * Decides which of two forms a site has on a gateway. In the plain form, its backends are
+ * `upstream` blocks, which change by a reload. A site that this form cannot serve correctly uses
+ * the snippets for rules and pools, as the operator's own server blocks do.
  */
 import type { Route, Routes } from '../../../model/pools/route.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
@@ -34,14 +35,15 @@ export function formOf(id: string, locations: readonly ResolvedLocation[], facts
   return { isPlain: true, routes: [...routes.values()] }
 }
 
-/** Undefined in the snippet form, and for a location without a pool. */
+/** Returns undefined in the snippet form, and for a location without a pool. */
 export function routeFor({ pool }: { readonly pool?: string | undefined }, form: SiteForm) {
   return form.isPlain ? form.routes.find(route => route.pool === pool) : undefined
 }
 
 /**
- * See retry.ts. nginx alone would not go from a canary to the stable pool, and would move a sticky session for a keepalive
- * connection that was just closed. But only nginx can repeat a gRPC call.
+ * Whether retries need their own location (retry.ts). nginx alone would not fall back from a canary
+ * to the stable pool, and would move a sticky session when a keepalive connection has just been
+ * closed. But only nginx itself can retry a gRPC call.
  */
 export function needsRetryLocation(route: Route, location: ResolvedLocation, site: Site): boolean {
   const isSpecial = route.canary !== undefined || route.balance?.cookie !== undefined

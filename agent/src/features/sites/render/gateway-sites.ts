@@ -1,4 +1,7 @@
-/** One site on one gateway: whether it can be served there, what it lacks, and its printed server. */
+/**
+ * One site on one gateway: whether it can be served there, what it lacks, and its printed server
+ * block.
+ */
 import { hash } from 'node:crypto'
 import { join } from 'node:path'
 import { certificateFolderOf } from '../../../compiler/generation-part.ts'
@@ -34,26 +37,26 @@ import { certificateDirective, httpsPortOf } from './tls.ts'
 
 export interface ServedSite {
   readonly site: Site
-  /** those that the gateway leaves to it; the first one is its id */
+  /** The names that the site may use on this gateway. The first one is its id. */
   readonly names: readonly string[]
   readonly form: SiteForm
   readonly listeners: SiteListeners
   readonly server: PrintedServer
-  /** what it needs at http level */
+  /** The definitions that the site needs at http level. */
   readonly definitions: readonly Definition[]
   readonly files: ReadonlyMap<string, string>
   readonly logs: readonly SiteLog[]
   readonly poolUses: readonly PoolUse[]
   readonly cachingModules: readonly Module[]
   readonly hasOwnVariables: boolean
-  /** why parts of it are missing */
+  /** The reasons why parts of the site are missing. */
   readonly problems: readonly Condition[]
-  /** what it takes from the operator's servers */
+  /** The site's effects on the operator's server blocks. */
   readonly findings: readonly Finding[]
 }
 
 interface Placement {
-  /** see `certificateDirective` */
+  /** See `certificateDirective`. */
   readonly certificates: string | undefined
   readonly rivals: Rivals
 }
@@ -139,7 +142,7 @@ export class GatewaySites {
   }
 
   /**
-   * Takes time only for a site that has changed.
+   * Renders a site, or returns the cached result if nothing has changed.
    * @throws Error if the site cannot be served
    */
   serve(id: string, site: Site, placement: Placement, routes: Routes): ServedSite {
@@ -153,7 +156,7 @@ export class GatewaySites {
     return served
   }
 
-  /** As in `SiteContext`, for a server with these ports. */
+  /** Computes the field of the same name in `SiteContext`, for a server block with these ports. */
   sharesTlsWithProxy(endpoints: readonly Endpoint[]): boolean {
     const further = endpoints.filter(each => each.isTls && each !== this.listeners.https)
     return (
@@ -162,7 +165,7 @@ export class GatewaySites {
     )
   }
 
-  /** Why no site can have this name here; null: it can. */
+  /** Returns why no site can have this name on this gateway, or null if one can. */
   faultOfName(name: string): string | null {
     const { neighbours, settings } = this.gateway
     return (
@@ -255,7 +258,7 @@ export class GatewaySites {
     if (usable.every(({ sockets }) => sockets.length === 0)) throw new Error(usable[0]?.problem)
   }
 
-  /** What the host lacks for a site that is served all the same. */
+  /** Returns what the host lacks for a site that is served nevertheless. */
   #problemsOf(locations: readonly ResolvedLocation[], hasTls: boolean): Condition[] {
     const { listeners } = this
     const grpc = locations.some(each => moduleOf(each) === 'grpc') && listeners.grpcProblem(hasTls)

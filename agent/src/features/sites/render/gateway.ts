@@ -2,17 +2,23 @@
  * Turns the sites into a `GatewayConfig`. Pure; the compiler runs it as root.
  *
  *     gateway.ts          which version of each site is served, and what they share at http level
- *     gateway-sites.ts    one site on this gateway: its names, its problems (site-listeners.ts, listeners.ts, sockets.ts)
- *     form.ts             whether it is plain (upstreams.ts, canary.ts, retry.ts), or uses the snippets
- *     server.ts           its `server` block (tls.ts, client-certificates.ts, http3.ts, spellings.ts, maintenance.ts)
+ *     gateway-sites.ts    one site on this gateway: its names, its problems (site-listeners.ts,
+ * listeners.ts, sockets.ts)
+ *     form.ts             whether it is plain (upstreams.ts, canary.ts, retry.ts), or uses the
+ * snippets
+ *     server.ts           its `server` block (tls.ts, client-certificates.ts, http3.ts,
+ * spellings.ts, maintenance.ts)
  *     defaults.ts         the lines that sites share, as files
- *     locations.ts        its `location` blocks, and their targets (proxy.ts, cgi.ts, cache.ts, files.ts, php.ts, redirect.ts)
- *     settings.ts         what they inherit (access.ts, compression.ts, request-headers.ts, response-headers.ts, backend-tls.ts)
+ *     locations.ts        its `location` blocks, and their targets (proxy.ts, cgi.ts, cache.ts,
+ * files.ts, php.ts, redirect.ts)
+ *     settings.ts         what they inherit (access.ts, compression.ts, request-headers.ts,
+ * response-headers.ts, backend-tls.ts)
  *
  * Each site has a share of the gateway: see model/gateways/capacity.ts.
  *
- * What must never happen: a site takes a name or the default from the operator's servers; a request for an unknown name
- * reaches a site without `catchAll`; users' text becomes nginx's syntax; nginx needs more to start than its own files.
+ * What must never happen: a site takes a name or the default from the operator's server blocks; a
+ * request for an unknown name reaches a site without `catchAll`; users' text becomes nginx's
+ * syntax; nginx needs more to start than its own files.
  */
 
 import { basename } from 'node:path'
@@ -147,14 +153,15 @@ class Rendering {
         comment('The sites of raft-nginx. Do not edit: change them with "raft-nginx site set".'),
         ...variableSizes(hasVariables, neighbours),
         ...statementsOf(new Map(definitions.map(each => [each.name, each]))),
-        // They come last: nginx searches all zones for that of each `limit_conn`.
+        // The caches come last, because nginx searches all zones in order for each `limit_conn`.
         ...caches.map(cachePath),
       ],
       shared: new Map(
         definitions.flatMap(each => (each.isFile ? [[each.name, each.statements]] : [])),
       ),
       servers: [
-        // The first server of a socket is its default. With `default_server`, the operator could no longer add one.
+        // The first server block of a socket is its default. If ours had `default_server`, the
+        // operator could no longer add one.
         ...served.flatMap(({ listeners, server }) => when(listeners.isCatchAll, server)),
         defaultServer(this.#sites, served),
         ...served.flatMap(({ listeners, server }) => when(!listeners.isCatchAll, server)),
@@ -163,7 +170,7 @@ class Rendering {
     }
   }
 
-  /** @returns why this version of the site cannot be served; null: it is */
+  /** @returns why this version of the site cannot be served, or null if it was added */
   #tryToAdd(id: string, site: Site): string | null {
     const folder = certificateFolderOf(id)
     const hasFolder = site.tls !== 'off' && this.#selection.certificates?.has(folder) !== false
@@ -181,7 +188,7 @@ class Rendering {
     }
   }
 
-  /** @param fault of the stored version */
+  /** @param fault why the stored version cannot be served */
   #keepEarlier(id: string, fault: string): void {
     const { sites, earlier } = this.#selection
     const site = earlier?.get(id)
@@ -191,7 +198,7 @@ class Rendering {
     this.#note(id, isKept === true, condition(isKept ? 'site-outdated' : 'site-refused', fault))
   }
 
-  /** Another site may have taken a name that the stored version has given up. */
+  /** Removes the aliases that another site has taken since the stored version gave them up. */
   #withFreeNames(id: string, site: Site): Site {
     const { aliases = [] } = site
     const isTaken = (name: string) =>

@@ -6,7 +6,10 @@ import { VARIABLES_SIZE } from '../../../compiler/output/gateway-config.ts'
 import { named } from '../../../nginx/config/syntax.ts'
 
 const BUCKET_SIZE = 'server_names_hash_bucket_size'
-/** nginx's usual bucket, what a name takes of it beside its letters, and a bucket for any name. */
+/**
+ * Sizes in bytes: nginx's default bucket, the overhead of a name in it, and a bucket that fits any
+ * name.
+ */
 const BUCKET_BYTES = { usual: 64, overhead: 18, ours: 512 }
 export const NAME_CHARS_USUAL = BUCKET_BYTES.usual - BUCKET_BYTES.overhead
 /** With more names, nginx may warn that its buckets are too small, or too few. */
@@ -30,12 +33,15 @@ export function nameSizes(ours: readonly string[], neighbours: Neighbours): Stat
   ]
 }
 
-/** A second such line would stop nginx, and the operator may write one. So ours are there only if they are needed. */
+/**
+ * A duplicate of such a line would stop nginx, and the operator may write one. So ours are added
+ * only when needed.
+ */
 function sizeLine(name: string, value: number, { http }: Neighbours): Statements {
   return when(named(http, name).length === 0, directive(name, value))
 }
 
-/** Null: the name fits into the operator's buckets. */
+/** Returns null if the name fits into the operator's buckets. */
 export function lengthFault(name: string, neighbours: Neighbours): string | null {
   const size = named(neighbours.http, BUCKET_SIZE)[0]?.args[0]
   const { usual, overhead } = BUCKET_BYTES
@@ -44,7 +50,10 @@ export function lengthFault(name: string, neighbours: Neighbours): string | null
     : null
 }
 
-/** The length of its longest key: nginx keeps a wildcard label by label, and an expression apart. */
+/**
+ * Returns the length of the name's longest hash key. nginx stores a wildcard name label by label,
+ * and a regular expression separately.
+ */
 function keyOf(name: string): number {
   if (name.startsWith('~')) return 0
   return /^[*.]/.test(name) ? Math.max(...name.split('.').map(each => each.length)) : name.length

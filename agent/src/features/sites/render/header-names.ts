@@ -1,28 +1,30 @@
 /**
- * Request headers with underscores, which nginx drops by default. Applications in the manner of CGI read `X_Forwarded_For` as
- * `X-Forwarded-For`, so every such spelling of a header that a site sets or removes is removed too.
+ * Request headers with underscores, which nginx drops by default. CGI-style applications read
+ * `X_Forwarded_For` as `X-Forwarded-For`, so every such spelling of a header that a site sets or
+ * removes is removed too.
  *
- * That must not depend on a site's own `underscores_in_headers`: until nginx has read `Host`, it follows the server that the
- * client has named in its TLS handshake, or the default server.
+ * That must not depend on a site's own `underscores_in_headers`: until nginx has read `Host`, it
+ * follows the server block that the client has named in its TLS handshake, or the default server.
  */
 import { directive, ifBlock, type Statements, when } from '../../../compiler/output/directives.ts'
 import { variable } from '../../../compiler/output/values.ts'
 import { variableOf } from '../../../model/rules/kind.ts'
 import type { SiteContext, SiteScope } from './context.ts'
 
-/** Each doubles the number of spellings. */
+/** Each separator doubles the number of spellings. */
 const SEPARATORS_MAX = 4
 const SEPARATOR = /[-_]/
-/** nginx allows 8k. Cookies, tokens and Kerberos tickets may need more. */
+/** nginx's default is 8k. Cookies, tokens and Kerberos tickets may need more. */
 const HEADER_LINE_MAX = '32k'
 
-/** For a server. What the operator has chosen stays. */
+/** Returns the directives for a server block. The operator's own settings are kept. */
 export function acceptedHeaders(
   { inherited, sharesTlsWithProxy }: Pick<SiteContext, 'inherited' | 'sharesTlsWithProxy'>,
   hasTls: boolean,
 ): Statements {
   const [, size = '8k'] = inherited.get('large_client_header_buffers') ?? []
-  // A client could name this site by SNI, and then send headers with underscores to the operator's server by Host.
+  // A client could name this site by SNI, and then send headers with underscores to the operator's
+  // server block by Host.
   const isSafe = !(hasTls && sharesTlsWithProxy)
   return [
     ...when(
@@ -33,7 +35,10 @@ export function acceptedHeaders(
   ]
 }
 
-/** With each mixture of `-` and `_`, but for the name itself. None if they are too many: see `longNameGuards`. */
+/**
+ * Returns every other mixture of `-` and `_` in the name, or nothing if there are too many: see
+ * `longNameGuards`.
+ */
 export function otherSpellings(name: string): string[] {
   const [first = '', ...words] = name.split(SEPARATOR)
   if (hasTooManySpellings(name)) return []
@@ -44,7 +49,10 @@ export function otherSpellings(name: string): string[] {
   return spellings.filter(spelling => spelling !== name)
 }
 
-/** Refuses a request that has one of the site's headers with too many spellings. nginx's variable for a header has them all. */
+/**
+ * Refuses a request that contains a site's header whose name has too many spellings. nginx's
+ * variable for a header covers all spellings.
+ */
 export function longNameGuards({ locations }: SiteScope): Statements {
   const names = locations.flatMap(({ requestHeaders, requestHeadersFrom, access }) => [
     ...Object.keys({ ...requestHeaders, ...requestHeadersFrom }),

@@ -1,4 +1,4 @@
-/** The host that backends are told. */
+/** The host name that is sent to backends. */
 import { comment, entry, jsVar, map, VOLATILE } from '../../../compiler/output/directives.ts'
 import { type Value, variable } from '../../../compiler/output/values.ts'
 

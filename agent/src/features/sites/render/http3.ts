@@ -1,4 +1,6 @@
-/** What a site with HTTP/3 tells visitors and backends. listeners.ts has its sockets. */
+/**
+ * The headers that a site with HTTP/3 sends to visitors and backends. listeners.ts has its sockets.
+ */
 import { directive, entry, map, type Statements } from '../../../compiler/output/directives.ts'
 import { template, text, type Value, variable } from '../../../compiler/output/values.ts'
 import { isForwarded, type Ports } from '../../../model/sites/ports.ts'
@@ -7,11 +9,11 @@ import { FORWARDED_HOST, HOST, PROXY_HOST } from './host-header.ts'
 
 const REMEMBERED_SECONDS = 86_400
 
-/** Under HTTP/3, nginx 1.26 keeps the port that a request names in no variable. */
+/** With HTTP/3, nginx 1.26 has no variable for the port that a request names. */
 const LOST_PORT = variable('rn_h3_port', [
   map('$server_protocol$http_host', 'rn_h3_port', [entry('HTTP/3.0', ':$server_port')]),
 ])
-/** The same, unless a trusted proxy has named the host. */
+/** Like `LOST_PORT`, but empty if a trusted proxy has named the host. */
 const LOST_FORWARDED_PORT = variable('rn_h3_fwd_port', [
   map(template`$server_protocol$http_host${PROXY_HOST}`, 'rn_h3_fwd_port', [
     entry('HTTP/3.0', ':$server_port'),
@@ -22,7 +24,10 @@ export function http3Offer({ http3 }: SiteContext): Statements {
   return http3 === null ? [] : [directive('add_header', 'Alt-Svc', altSvc(http3), 'always')]
 }
 
-/** Empty on other ports than that for HTTPS. Behind forwarded ports, only 443 is offered: `LOST_PORT` could not tell two apart. */
+/**
+ * The value is empty except on the HTTPS port. Behind forwarded ports, only 443 is offered, because
+ * `LOST_PORT` could not tell two ports apart.
+ */
 function altSvc(ports: Ports): Value {
   const offer = (port: number) => text(`h3=":${port}"; ma=${REMEMBERED_SECONDS}`)
   const { https } = ports
@@ -39,12 +44,12 @@ function losesPort({ http3 }: SiteContext): boolean {
   return http3 !== null && http3.https !== 443 && !isForwarded(http3)
 }
 
-/** The host as the visitor has named it, with every version of HTTP. */
+/** Returns the host as the visitor has named it, for every version of HTTP. */
 export function visitedHost(context: SiteContext): Value {
   return losesPort(context) ? template`${HOST}${LOST_PORT}` : HOST
 }
 
-/** They replace the usual ones. */
+/** These headers replace the usual ones. */
 export function http3Headers(context: SiteContext): [name: string, value: Value][] {
   if (!losesPort(context)) return []
   return [

@@ -1,4 +1,7 @@
-/** The `listen` lines of all servers of a gateway, and HTTP/2 and 3. sockets.ts decides which sockets they may have. */
+/**
+ * The `listen` lines of all server blocks of a gateway, including HTTP/2 and HTTP/3. sockets.ts
+ * decides which sockets they may use.
+ */
 import {
   type Directive,
   directive,
@@ -33,7 +36,7 @@ export function listen(
 export interface Endpoint extends PortPlan {
   readonly port: number
   readonly isTls: boolean
-  /** It is for HTTP/3. */
+  /** Set for HTTP/3. */
   readonly isUdp?: true
 }
 
@@ -56,7 +59,7 @@ export class Listeners {
     this.quic = { ...this.#planQuic(), port: settings.https, isTls: true, isUdp: true }
   }
 
-  /** For one of a site's `ports`. */
+  /** Returns the endpoint for one of a site's `ports`. */
   further(port: number, isTls: boolean): Endpoint {
     const usual = isTls ? this.https : this.http
     if (port === usual.port) return usual
@@ -67,8 +70,8 @@ export class Listeners {
   }
 
   /**
-   * The beginning of a server.
-   * @param hasOptions exactly one server has the options of our sockets
+   * Returns the first lines of a server block.
+   * @param hasOptions true for the one server block that sets the options of our sockets
    */
   directives(endpoints: readonly Endpoint[], hasOptions = false): Statements {
     return [
@@ -81,7 +84,10 @@ export class Listeners {
     ]
   }
 
-  /** The versions of HTTP and TLS. They are the same in all servers, and those of TLS do nothing in a server without it. */
+  /**
+   * The directives for the versions of HTTP and TLS. They are the same in all server blocks, and
+   * the TLS ones have no effect in a block without TLS.
+   */
   get protocols(): Statements {
     const { host, paths } = this.#gateway
     return [
@@ -100,7 +106,7 @@ export class Listeners {
           : listen(socket, 'quic'),
       )
     if (!isTls) return sockets.map(socket => listen(socket))
-    // Before nginx 1.25.1, HTTP/2 would also change the operator's servers on that socket.
+    // Before nginx 1.25.1, HTTP/2 would also change the operator's server blocks on that socket.
     return sockets.map(socket =>
       this.#gateway.host.http2 === 'socket' && isOursAlone(socket)
         ? listen(socket, 'ssl', 'http2')
@@ -140,7 +146,7 @@ export class Listeners {
     return { port, isTls, sockets: [], problem: `port ${port} is used by ${user}: ${OTHER_PORT}` }
   }
 
-  /** Which part of raft-nginx has this port. */
+  /** Returns which part of raft-nginx uses this port, or null. */
   #userOf(port: number): string | null {
     const { host, neighbours } = this.#gateway
     if (port === this.http.port) return 'sites without TLS'
@@ -149,7 +155,10 @@ export class Listeners {
     return neighbours.storePorts.includes(port) ? 'the store of raft-nginx' : null
   }
 
-  /** What sites and the operator's servers cost each other on these ports. The sites are healthy all the same. */
+  /**
+   * Returns how sites and the operator's server blocks restrict each other on these ports. The
+   * sites are healthy nevertheless.
+   */
   findings(endpoints: readonly Endpoint[]): Finding[] {
     const { neighbours } = this.#gateway
     return endpoints.flatMap(({ ipv4Only, sockets, port, isTls, isUdp }) => {
@@ -165,7 +174,7 @@ export class Listeners {
     })
   }
 
-  /** Why a site cannot have gRPC here; null: it can. */
+  /** Returns why a site cannot have gRPC on this gateway, or null if it can. */
   grpcProblem(hasTls: boolean): string | null {
     const { http2 } = this.#gateway.host
     const { http, https } = this
@@ -182,7 +191,10 @@ export class Listeners {
       : null
   }
 
-  /** Sites may have to share a socket for all addresses, although the setting names one. */
+  /**
+   * Refuses requests to other addresses, because sites may have to share a wildcard socket although
+   * the setting names one address.
+   */
   #addressGuard(endpoints: readonly Endpoint[]): Statements {
     const { address } = this.#gateway.settings
     if (address === null) return []

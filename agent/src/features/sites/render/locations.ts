@@ -69,7 +69,8 @@ class Locations {
   }
 
   #content(own: ResolvedLocation, match: LocationMatch): Statements {
-    // nginx tries no regular expression after an exact block, so the block of `/api` itself may belong to a pattern.
+    // nginx tries no regular expression after an exact block, so the exact block for `/api` may
+    // have to serve a pattern's location.
     const location =
       'exact' in match ? locationFor(this.#scope.locations, Buffer.from(match.exact)) : own
     return [
@@ -137,7 +138,7 @@ class Locations {
       ? [...cacheDirectives(location, this.#scope), ...responseFileSize(location, this.#scope)]
       : buffering
     const pass = this.#pass(location, 'retry', [...settings, ...lines])
-    // The other location may need an error page too. The snippets and further attempts allow that already.
+    // The other location may need an error page too. The snippets and retries already allow that.
     const needsRecursion = this.#scope.form.isPlain && !contains(pass, 'recursive_error_pages')
     return [
       ...handOverStreams(location, stream),
@@ -149,8 +150,8 @@ class Locations {
   }
 
   /**
-   * Adds the named location for further attempts, if the site needs one.
-   * @param settings of that location
+   * Passes requests to the pool, and adds the named location for retries if the site needs one.
+   * @param settings the settings of that named location
    */
   #pass(
     location: ResolvedLocation,
@@ -175,7 +176,7 @@ class Locations {
     return [directive('root', '/dev/null'), directive('try_files', '/none', name)]
   }
 
-  /** @returns its name */
+  /** @returns the name of the location */
   #addNamed(location: ResolvedLocation, purpose: string, statements: Statements): Value {
     const named = `@${purpose}-${this.#scope.locations.indexOf(location) + 1}`
     const guarded = [...accelRedirectGuard(this.#scope), ...statements]

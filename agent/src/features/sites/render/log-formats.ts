@@ -3,14 +3,14 @@ import { entry } from '../../../compiler/output/directives.ts'
 import { concat, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
 import { mapped, namedMap } from './variables.ts'
 
-/** Gives what is to be logged in place of one of nginx's variables. */
+/** Returns the value to log in place of one of nginx's variables. */
 export type Lookup = (name: string) => Value
 
-/** nginx's own format of that name. */
+/** nginx's built-in format `combined`. */
 export const COMBINED =
   '$remote_addr - $remote_user [$time_local] "$request" $status $body_bytes_sent "$http_referer" "$http_user_agent"'
 
-/** `bytes`: a visitor chooses them. */
+/** The type `bytes` marks values that a visitor controls. */
 const JSON_FIELDS: readonly (readonly [key: string, name: string, type?: 'number' | 'bytes'])[] = [
   ['time', 'time_iso8601'],
   ['client', 'remote_addr'],
@@ -39,10 +39,10 @@ const UTF8_CHARACTER = [
   String.raw`(?:\xe0[\xa0-\xbf]|[\xe1-\xec\xee\xef][\x80-\xbf]|\xed[\x80-\x9f])[\x80-\xbf]`,
   String.raw`(?:\xf0[\x90-\xbf]|[\xf1-\xf3][\x80-\xbf]|\xf4[\x80-\x8f])[\x80-\xbf]{2}`,
 ].join('|')
-/** From the first byte that is not UTF-8 to the last one that is not ASCII. */
+/** Matches from the first byte that is not valid UTF-8 to the last byte that is not ASCII. */
 const INVALID_PART = String.raw`~(?s)^((?:${UTF8_CHARACTER})*+).*[\x80-\xff](.*)`
 
-/** nginx writes `000` if it has sent no response, which is no number in JSON. */
+/** nginx writes `000` if it has sent no response, which is not a valid JSON number. */
 const STATUS = namedMap('rn_json_status', variable('status'), [entry('~^0*(.+)', '$1')])
 
 export function jsonFormat(lookup: Lookup): Value[] {
@@ -55,7 +55,10 @@ export function jsonFormat(lookup: Lookup): Value[] {
   return [verbatim('escape=json'), concat([...fields, verbatim('}')])]
 }
 
-/** nginx escapes quotes and control characters, but passes other bytes on, and one that is not UTF-8 stops a strict parser. */
+/**
+ * Replaces invalid UTF-8. nginx escapes quotes and control characters but passes other bytes on,
+ * and an invalid byte stops a strict parser.
+ */
 function asUtf8(value: Value): Value {
   return mapped('utf8', value, [entry(INVALID_PART, '$1\uFFFD$2'), entry('default', value)])
 }

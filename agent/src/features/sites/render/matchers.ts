@@ -13,7 +13,10 @@ import { sourceOf } from '../../../model/sites/patterns.ts'
 import type { SiteScope } from './context.ts'
 import { escapeRegex } from './escapes.ts'
 
-/** Matches the paths of an entry. Its groups are those of the pattern; without suffixes or a pattern, `$1` is the rest of the path. */
+/**
+ * Returns a regular expression that matches the paths of an entry. Its groups are those of the
+ * pattern. Without suffixes or a pattern, `$1` is the rest of the path.
+ */
 export function regexOf(entry: SiteLocation): string {
   const prefix = escapeRegex((entry.path ?? '').replace(/\/$/, ''))
   if (!hasMatcher(entry)) return `(?s)^${prefix}/?(.*)`
@@ -31,7 +34,10 @@ export function regexOf(entry: SiteLocation): string {
   return `(?s)${isInPath ? '' : inPath}${flag}${readable(sourceOf(entry))}`
 }
 
-/** `sourceOf` writes only what JavaScript reads too. With `(?s)`, PCRE has the usual spellings. */
+/**
+ * `sourceOf` writes only syntax that JavaScript understands too. This restores the usual spellings,
+ * which PCRE supports with `(?s)`.
+ */
 function readable(source: string): string {
   return source
     .replaceAll(String.raw`(?![\s\S])`, String.raw`\z`)
@@ -39,7 +45,7 @@ function readable(source: string): string {
     .replace(/\\x(2[bde])/g, (_, code) => `\\${String.fromCharCode(Number.parseInt(code, 16))}`)
 }
 
-/** Must run before nginx tries the patterns. */
+/** This guard must run before nginx tries the patterns. */
 export function pathLengthGuard({ locations }: SiteScope): Statements {
   const limit = pathLimitOf(locations)
   if (limit === null) return []

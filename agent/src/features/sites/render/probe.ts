@@ -1,4 +1,7 @@
-/** What the agent's probes need of nginx: where to connect, and a response that no rule, log or backend takes part in. */
+/**
+ * What the agent's probes need from nginx: an address to connect to, and a response that involves
+ * no rule, log or backend.
+ */
 import { isIP } from 'node:net'
 import {
   comment,
@@ -17,11 +20,11 @@ import { ANY_IPV4, ANY_IPV6, normalAddress } from '../../../nginx/config/listen.
 import type { SiteScope } from './context.ts'
 import type { Endpoint } from './listeners.ts'
 
-/** No client can send a path without its first slash. */
+/** No client can request this location, because its name has no leading slash. */
 const NAME = 'raft-probe'
 const PATTERN = `^${PROBE_PATH.replaceAll('.', '\\.')}\\z`
 
-/** Before the rules. */
+/** This rewrite runs before the rules. */
 export function probeRewrite(scope: SiteScope): Statements {
   if (!isProbed(scope)) return []
   return [
@@ -30,7 +33,7 @@ export function probeRewrite(scope: SiteScope): Statements {
   ]
 }
 
-/** `return` comes before limits and passwords, and with a text it uses no error page. */
+/** `return` runs before limits and passwords, and uses no error page when it has a text. */
 export function probeLocation(scope: SiteScope): Statements {
   if (!isProbed(scope)) return []
   const response = directive('return', 404, text(probeResponse(scope.names[0] ?? '')))

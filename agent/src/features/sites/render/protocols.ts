@@ -1,7 +1,7 @@
-/** Which of nginx's modules speaks to the backends of a location. */
+/** Determines which of nginx's modules talks to the backends of a location. */
 import type { SiteLocation } from '../../../model/sites/parts.ts'
 
-/** The prefix of its directives. */
+/** A module, named by the prefix of its directives. */
 export type Module = 'proxy' | 'grpc' | 'fastcgi' | 'uwsgi'
 
 export function moduleOf({ protocol }: SiteLocation): Module {

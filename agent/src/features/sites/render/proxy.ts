@@ -1,4 +1,4 @@
-/** Passing requests to the backends of a pool. */
+/** Renders the directives that pass requests to the backends of a pool. */
 
 import {
   comment,
@@ -35,12 +35,14 @@ import { attemptLimits, CONNECT_TIMEOUT, onFailure, retryDirectives } from './re
 import { stripDirectives, strippedTarget } from './strip.ts'
 import { stickyCookie, transportOf, upstreamOf } from './upstreams.ts'
 
-/** WebSockets, event streams and gRPC calls may be idle for so long. */
+/** WebSockets, event streams and gRPC calls may be idle for this long. */
 const IDLE = '1h'
-/** For the logs and the cache key. */
+/** The variable with the pool's name, for the logs and the cache key. */
 const POOL_NAME = 'raft_pool_name'
 
-/** For the whole site. Responses pass as they come, so that no stream stalls. */
+/**
+ * Returns the directives for the whole site. Responses are not buffered, so that no stream stalls.
+ */
 export function proxyDefaults(scope: SiteScope): Statements {
   if (!scope.locations.some(({ pool }) => pool)) return []
   return [
@@ -69,7 +71,7 @@ export function timeouts(location: SiteLocation): Statements {
   ]
 }
 
-/** @param retry the location for further attempts, if the site is plain */
+/** @param retry the location for retries, if the site is plain */
 export function passToPool(
   location: ResolvedLocation,
   scope: SiteScope,
@@ -84,13 +86,16 @@ export function passToPool(
     ...(route ? (retry ? onFailure(module, retry) : failurePages(scope)) : []),
     ...responseRewriting(location),
     ...(runsPhp(location) ? frontControllerQuery(location) : stripDirectives(location, scope)),
-    // A call may be a stream of requests.
+    // A gRPC call may be a stream of requests.
     ...when(module === 'grpc', directive('client_body_timeout', verbatim(timeout))),
     passTo(upstream, location),
   ]
 }
 
-/** For the location of further attempts. The request has been rewritten already, and a canary's goes to the stable pool. */
+/**
+ * Returns the directives for the retry location. The request has already been rewritten, and a
+ * request that failed on a canary goes to the stable pool.
+ */
 export function passAgain(route: Route, location: ResolvedLocation, scope: SiteScope): Statements {
   const ofStrip = runsPhp(location) ? [] : stripDirectives(location, scope)
   return [
@@ -103,7 +108,7 @@ export function passAgain(route: Route, location: ResolvedLocation, scope: SiteS
   ]
 }
 
-/** The cookies of sticky sessions and of a canary. In the snippet form a script sets them. */
+/** Sets the cookies of sticky sessions and of a canary. In the snippet form, a script sets them. */
 export function poolCookies(location: SiteLocation, scope: SiteScope): Statements {
   const route = routeFor(location, scope.form)
   if (route === undefined) return []

@@ -8,7 +8,7 @@ import type { SiteLocation } from '../../../model/sites/parts.ts'
 import { moduleOf } from './protocols.ts'
 import { namedMap } from './variables.ts'
 
-/** The request's `Range`, unless it asks for everything. */
+/** The request's `Range`, unless it asks for the whole response. */
 const PART = namedMap('rn_range', template`$request_method:$http_authorization:$http_range`, [
   comment('A request for the whole response fills the cache. Other ranges go to the backend.'),
   entry('GET::bytes=0-', ''),
@@ -31,7 +31,7 @@ export function rangeHeaders(location: SiteLocation): [name: string, value: Valu
   ]
 }
 
-/** For a location with the cache. */
+/** Returns the range directives for a location that uses the cache. */
 export function rangeDirectives(location: SiteLocation): Statements {
   if (!passesRanges(location)) return []
   const module = moduleOf(location)

@@ -10,7 +10,8 @@ export function redirectDirectives(location: ResolvedLocation): Statements {
     /^([^?#]*)(\?[^#]*)?(#.*)?$/.exec(asUrl(redirect)) ?? []
   const redirectTo = (path: Value) =>
     directive('return', status, template`${path}${query ?? template`$is_args$args`}${fragment}`)
-  // As the client has sent it. A second slash after a target of `/` would name another host.
+  // Matches the rest of the path as the client has sent it. Extra slashes are dropped, because
+  // after a target of `/` they would name another host.
   const rest = verbatim(`^${escapeRegex(asUrl(base))}/[/\\\\]*([^?]*)`)
   const withRest = redirectTo(template`${target.replace(/\/$/, '')}/$1`)
   return [

@@ -1,4 +1,4 @@
-/** The headers that the backends get. */
+/** The request headers that are sent to backends. */
 
 import { comment, directive, type Statements, when } from '../../../compiler/output/directives.ts'
 import { text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
@@ -21,7 +21,10 @@ export type Header = readonly [name: string, value: Value]
 /** nginx sends no header with an empty value. */
 export const REMOVED = verbatim('')
 
-/** Frameworks build links from these, so one visitor could put false links into a stored page. */
+/**
+ * Frameworks build links from these headers, so one visitor could put false links into a cached
+ * page.
+ */
 const NOT_IN_CACHE_KEY = ['Forwarded', 'X-Forwarded-Port', 'X-Forwarded-Prefix']
 
 /** Other headers in which applications look for the client's address, or for the URL that it has asked for. */
@@ -50,7 +53,7 @@ export function setHeaders(module: Module, headers: readonly Header[]): Statemen
   const others = [...byName(removed).values()]
   const lineOf = ([name, value]: Header) => directive(`${module}_set_header`, verbatim(name), value)
   return [
-    // With the usual size, a bucket holds one name.
+    // With the default size, a bucket holds only one name.
     ...when(
       module === 'proxy',
       directive('proxy_headers_hash_bucket_size', bucketBytes(own.size + others.length)),
@@ -110,12 +113,18 @@ function replacedForwarding(): Header[] {
   return [['X-Forwarded-For', variable('remote_addr')], ...removed]
 }
 
-/** A header from the response of the access service, by its position in `service.headers`. */
+/**
+ * Returns the variable for a header of the access service's response, by its position in
+ * `service.headers`.
+ */
 export function identityVariable(at: number): Value {
   return variable(`rn_identity${at}`)
 }
 
-/** Who the visitor is. A path that asks no service must not let the visitor send these headers either. */
+/**
+ * Returns the headers that identify the visitor. A path that asks no service must not let the
+ * visitor send these headers either.
+ */
 function identityHeaders({ access }: SiteLocation, { locations }: SiteScope): Header[] {
   const ofSite = locations.flatMap(each => [
     ...(each.access?.service?.headers ?? []),

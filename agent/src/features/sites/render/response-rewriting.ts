@@ -1,4 +1,7 @@
-/** Changes the backends' redirects and cookies. Of each directive, nginx applies the first line that matches. */
+/**
+ * Changes the backends' redirects and cookies. For each directive, nginx applies the first line
+ * that matches.
+ */
 import { directive, type Statements } from '../../../compiler/output/directives.ts'
 import { text, verbatim } from '../../../compiler/output/values.ts'
 import { attributeOf, type CookieFlag } from '../../../model/sites/options/forwarding.ts'

@@ -1,7 +1,8 @@
 /**
- * Further attempts in a plain site. A new site leaves them to nginx's `proxy_next_upstream`. That repeats a PUT or DELETE which a
- * backend may have carried out, and sites from before 1.4.0 never do. So their first attempt has it off, and a failure leads to a
- * named location, which has it on and admits only safe requests.
+ * Retries in a plain site. A new site leaves them to nginx's `proxy_next_upstream`. That repeats a
+ * PUT or DELETE which a backend may already have carried out, and sites from before 1.4.0 never do
+ * that. So their first attempt has `proxy_next_upstream` off, and a failure leads to a named
+ * location, which has it on and admits only safe requests.
  */
 import {
   comment,
@@ -23,7 +24,10 @@ import { namedMap } from './variables.ts'
 export const CONNECT_TIMEOUT = '2s'
 const ATTEMPTS = 3
 const READS = '^(?:GET|HEAD|OPTIONS) '
-/** Both are empty if the request may be sent again. Otherwise they end in the status for the visitor. */
+/**
+ * This variable and the next are empty if the request may be sent again. Otherwise they end with
+ * the status for the visitor.
+ */
 const FAILURE = namedMap('rn_failure', template`$request_method $upstream_bytes_sent`, [
   comment('A request may go to another backend if it only reads, or if nothing was sent.'),
   VOLATILE,
@@ -41,7 +45,10 @@ const FAILURE_OF_SOLE = namedMap(
   ],
 )
 
-/** For the whole site. The time suffices for backends that accept no connection, and a slow request is not repeated. */
+/**
+ * Returns the retry limits for the whole site. The timeout is long enough to skip backends that
+ * accept no connection, but a slow request is not repeated.
+ */
 export function attemptLimits(module: Module, { locations, inherited }: SiteScope): Statements {
   const connectMs = locations.map(
     ({ connectTimeout = CONNECT_TIMEOUT }) => parseDays(connectTimeout) ?? 0,
@@ -57,7 +64,10 @@ export function attemptLimits(module: Module, { locations, inherited }: SiteScop
   ]
 }
 
-/** For the location of the first attempt. @param retry the name of the location for the others */
+/**
+ * Returns the directives for the location of the first attempt.
+ * @param retry the name of the location for retries
+ */
 export function onFailure(module: Module, retry: Value): Statements {
   return [
     directive(`${module}_next_upstream`, 'off'),
@@ -66,7 +76,7 @@ export function onFailure(module: Module, retry: Value): Statements {
   ]
 }
 
-/** For the location of further attempts. */
+/** Returns the directives for the retry location. */
 export function retryDirectives(route: Route, module: Module): Statements {
   const failure = hasAlternative(route) ? FAILURE : FAILURE_OF_SOLE
   return [
@@ -74,7 +84,7 @@ export function retryDirectives(route: Route, module: Module): Statements {
     ifBlock([failure, '~', '504$'], [directive('return', 504)]),
     ifBlock([failure], [directive('return', 502)]),
     directive(`${module}_next_upstream`, 'error', 'timeout'),
-    // A hash or a cookie leads once more to the backend that has failed.
+    // A hash or a cookie leads to the failed backend once more, which uses up one attempt.
     directive(`${module}_next_upstream_tries`, route.ids ? ATTEMPTS : ATTEMPTS - 1),
     directive(`${module}_next_upstream_timeout`, 0),
   ]

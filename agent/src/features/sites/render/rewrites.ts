@@ -1,4 +1,7 @@
-/** Internal rewrites. nginx chooses a location for the new path, but runs none of the server's checks again. */
+/**
+ * Internal rewrites. nginx chooses a location for the new path, but runs none of the server block's
+ * checks again.
+ */
 import {
   comment,
   directive,
@@ -33,7 +36,8 @@ export function rewriteDirectives(location: ResolvedLocation, scope: SiteScope):
     ...pathSpellingGuards(scope.site),
     ...when(closed.length > 0, comment('A capture must not lead to an internal path.')),
     ...closed.map(regex => ifBlock(['$uri', '~', verbatim(regex)], notFound)),
-    // By a capture, the visitor could get from a path that stays open to any other.
+    // Through a capture, a visitor could get from a path that stays open during maintenance to any
+    // other path.
     ...when(highestCapture(rewrite) > 0, snippet('rules-maintenance')),
   ]
 }

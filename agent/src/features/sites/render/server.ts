@@ -41,7 +41,10 @@ import { Settings } from './settings.ts'
 import { spellingGuards } from './spellings.ts'
 import { httpsRedirect, tlsCiphers } from './tls.ts'
 
-/** What is between the braces. @throws Error with a message for the operator */
+/**
+ * Returns the content of the `server` block.
+ * @throws Error with a message for the operator
+ */
 export function serverDirectives(site: Site, context: SiteContext): Statements {
   const scope = scopeOf(site, context)
   const settings = new Settings(scope)
@@ -69,7 +72,10 @@ export function serverDirectives(site: Site, context: SiteContext): Statements {
   ]
 }
 
-/** The lines of a proxy without options. @param defaults of the sites that share them */
+/**
+ * Returns the lines of a proxying site without options.
+ * @param defaults the defaults version of the sites that share these lines
+ */
 export function defaultsOf(context: SiteContext, defaults: Site['defaults']): Defaults {
   const scope = scopeOf({ pool: 'any', ...(defaults && { defaults }) }, context)
   const [location] = scope.locations
@@ -101,7 +107,7 @@ function scopeOf(site: Site, context: SiteContext): SiteScope {
   return { ...context, site, locations: resolveLocations(site) }
 }
 
-/** They are the same in all sites that serve files. */
+/** The media types are the same in all sites that serve files, so they go into a shared file. */
 function sharedTypes(scope: SiteScope): Statements {
   const types = fileTypes(scope)
   return scope.defaults && types.length > 0 ? [sharedFile('defaults/types.conf', types)] : types
@@ -112,14 +118,18 @@ function basics(scope: SiteScope): Statements {
     ...scope.protocols,
     ...tlsCiphers(scope),
     directive('absolute_redirect', 'off'),
-    // With `merge` a path could replace no header, and with `off` it would lose those of its site.
+    // With `merge`, a path could not replace a header, and with `off` it would lose the headers of
+    // its site.
     ...when(scope.inherited.has('add_header_inherit'), directive('add_header_inherit', 'on')),
     ...acceptedHeaders(scope, scope.site.tls !== 'off'),
     ...accessLogs(scope),
   ]
 }
 
-/** nginx runs these in order, before it chooses a location. A challenge skips those after the rules. */
+/**
+ * nginx runs these directives in order, before it chooses a location. An ACME challenge skips those
+ * after the rules.
+ */
 function beforeLocations(scope: SiteScope): Statements {
   const [id = ''] = scope.names
   return [
@@ -154,7 +164,8 @@ function releasedSnippets(id: string, { hasSiteSnippets }: SiteScope): Statement
   return [
     set(SITE_VARIABLE, verbatim(id)),
     snippet('rules'),
-    // nginx skips a pattern that matches no file. So it still accepts this server if the host goes back to 1.2.0.
+    // nginx skips a pattern that matches no file. So it still accepts this server block if the host
+    // goes back to 1.2.0.
     snippet(hasSiteSnippets ? 'acme-site*' : 'acme-challenge'),
   ]
 }

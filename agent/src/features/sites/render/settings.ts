@@ -1,4 +1,7 @@
-/** The directives that a location inherits from its server. A location repeats a group of them only if its own differ. */
+/**
+ * The directives that a location inherits from its server block. A location repeats a group of them
+ * only if its own differ.
+ */
 
 import { isDeepStrictEqual } from 'node:util'
 import { directive, type Statements, when } from '../../../compiler/output/directives.ts'
@@ -17,12 +20,18 @@ import { requestHeaders } from './request-headers.ts'
 import { hiddenResponseHeaders, responseHeaders } from './response-headers.ts'
 import { bodySize } from './temporary-files.ts'
 
-/** A location for which `render` gives nothing inherits the server's directives. So a default must be written out. */
+/**
+ * A location for which `render` returns nothing inherits the server block's directives. So a
+ * default must be written out.
+ */
 interface Group {
   readonly render: (location: ResolvedLocation, scope: SiteScope) => Statements
-  /** Only locations with a pool get it. */
+  /** Whether only locations with a pool get this group. */
   readonly needsPool?: true
-  /** Each location that reads these has its own complete group, so the server can have that of any. Default: of the site itself. */
+  /**
+   * Whether the server block may use the group of any location, because every location that needs
+   * it has its own complete group. By default, the server block uses the site's own.
+   */
   readonly isShared?: true
 }
 
@@ -39,7 +48,7 @@ const GROUPS: readonly Group[] = [
 
 export class Settings {
   readonly #scope: SiteScope
-  /** in the order of `GROUPS` */
+  /** The server block's directives, in the order of `GROUPS`. */
   readonly #inherited: readonly Statements[]
 
   constructor(scope: SiteScope) {
@@ -51,7 +60,7 @@ export class Settings {
     return this.#inherited.flat()
   }
 
-  /** @param hasPassed the request has passed the access rules in another location */
+  /** @param hasPassed true if the request has passed the access rules in another location */
   of(location: ResolvedLocation, hasPassed = false): Statements {
     const outer = this.#scope.locations[0].access
     const access = hasPassed ? undefined : location.access
@@ -87,7 +96,10 @@ export class Settings {
   }
 }
 
-/** The server has `open_file_cache` for its marker. With that, a changed file would be served wrongly for a second. */
+/**
+ * The server block has `open_file_cache` on for its marker file. With that cache, a changed file
+ * would be served wrongly for a second.
+ */
 function opensFiles({ directory, cache }: ResolvedLocation): boolean {
   return directory !== undefined || Boolean(cache)
 }

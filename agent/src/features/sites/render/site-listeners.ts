@@ -1,4 +1,7 @@
-/** Where one site listens on one gateway, and which of its options of options/listeners.ts it has to do without. */
+/**
+ * Determines where one site listens on one gateway, and which of its options in
+ * options/listeners.ts cannot be met.
+ */
 import type { Neighbours } from '../../../compiler/operator/neighbours.ts'
 import { when } from '../../../compiler/output/directives.ts'
 import { type Condition, condition } from '../../../model/gateways/reasons.ts'
@@ -7,25 +10,32 @@ import { SITE_LOGS_MAX } from '../../../nginx/site-logs.ts'
 import { type Endpoint, type Listeners, OTHER_PORT } from './listeners.ts'
 
 /**
- * What other sites of the gateway have, and this one wants. The leader refuses most such pairs, but overlapping groups, a staged
- * change or an earlier version can bring them together.
+ * Resources that this site wants but other sites of the gateway already have. The leader refuses
+ * most such conflicts, but overlapping groups, a staged change or an earlier version can cause
+ * them.
  */
 export interface Rivals {
-  /** each further port that has the other protocol, with the site that uses it */
+  /** Each additional port that is used with the other protocol, and the site that uses it. */
   readonly ports: readonly (readonly [port: number, id: string])[]
   readonly catchAll: string | null
-  /** as many access logs as a gateway can write */
+  /** Whether the gateway already writes as many access logs as it can. */
   readonly hasAllLogs: boolean
 }
 
 export interface SiteListeners {
   readonly endpoints: readonly Endpoint[]
-  /** It gets the unknown names on its sockets that have no server of the operator's. */
+  /**
+   * Whether the site gets the unknown names on those of its sockets that have no server block of
+   * the operator's.
+   */
   readonly isCatchAll: boolean
   readonly problems: readonly Condition[]
 }
 
-/** The first site that asks gets it. */
+/**
+ * Tracks the ports, the catch-all role and the logs that sites have claimed. The first site to
+ * claim one gets it.
+ */
 export class Claims {
   readonly #ports = new Map<number, { readonly id: string; readonly isTls: boolean }>()
   #catchAll: string | null = null
@@ -56,7 +66,7 @@ interface Surroundings {
   readonly rivals: Rivals
 }
 
-/** @param names those that the gateway leaves to the site */
+/** @param names the names that the site may use on this gateway */
 export function siteListeners(
   site: Site,
   names: readonly string[],
@@ -88,7 +98,7 @@ export function siteListeners(
   }
 }
 
-/** Why the site cannot use this further port at all; null: it can. */
+/** Returns why the site cannot use this additional port at all, or null if it can. */
 function faultOf(
   { port, isTls, sockets, problem }: Endpoint,
   names: readonly string[],

@@ -1,11 +1,13 @@
 /**
- * On which sockets sites listen. Pure.
+ * Decides on which sockets sites listen. Pure.
  *
- * nginx gives a connection to the servers of its most exact address, and makes the first server of a socket its default.
- * Options such as `proxy_protocol` hold for all servers of a socket, so our lines have none of the operator's.
+ * nginx gives a connection to the servers of its most exact address, and makes the first server of
+ * a socket its default. Options such as `proxy_protocol` hold for all servers of a socket, so our
+ * lines have none of the operator's.
  *
- * A client whose connection is refused tries the next address of the name. So where the operator's servers use a port with only
- * one of IPv4 and IPv6, sites do not open the other: it would end the requests of those clients at our default server.
+ * A client whose connection is refused tries the next address of the name. So where the operator's
+ * servers use a port with only one of IPv4 and IPv6, sites do not open the other: it would end the
+ * requests of those clients at our default server.
  */
 
 import { isIPv6 } from 'node:net'
@@ -16,36 +18,39 @@ import { ANY_IPV4, ANY_IPV6, normalAddress } from '../../../nginx/config/listen.
 export interface Socket {
   readonly address: string
   readonly port: number
-  /** the operator's lines for it */
+  /** The operator's `listen` lines for this socket. */
   readonly shared: readonly OperatorListen[]
 }
 
 export interface PortPlan {
   readonly sockets: readonly Socket[]
-  /** why some or all are missing; empty: none is */
+  /** Why some or all sockets are missing. Empty if none is. */
   readonly problem: string
-  /** the operator's line that keeps sites from IPv6 */
+  /** The operator's line that keeps sites from using IPv6. */
   readonly ipv4Only?: OperatorListen | undefined
 }
 
 interface PortWish {
   readonly port: number
   readonly isTls: boolean
-  /** null: all */
+  /** Null means all addresses. */
   readonly address: string | null
   readonly hasIpv6: boolean
   readonly listeners: readonly Listener[]
-  /** how to get another port, such as `change the setting sites.http` */
+  /** Advice on how to get another port, such as `change the setting sites.http`. */
   readonly remedy: string
 }
 
-/** With these, nginx opens a socket of its own for an address, beside which none for all addresses can be bound. */
+/**
+ * With these parameters, nginx opens a separate socket for an address, beside which no wildcard
+ * socket can be bound.
+ */
 const BINDS = /^(?:bind|reuseport|deferred|(?:backlog|rcvbuf|sndbuf|fastopen|so_keepalive)=)/
 
-/** nginx takes these and those of `BINDS` from only one line of a socket. */
+/** nginx accepts these parameters and those of `BINDS` on only one line for each socket. */
 const OTHER_OPTIONS = /^(?:ipv6only|setfib|accept_filter)=/
 
-/** @param addresses default: as the settings and the operator's servers allow */
+/** @param addresses defaults to what the settings and the operator's server blocks allow */
 export function planPort(
   wish: PortWish,
   neighbours: OperatorSockets,
@@ -77,7 +82,7 @@ export function planPort(
   return { sockets, problem: ipv4Problem(sockets), ipv4Only: lacksIpv6 ? own[0] : undefined }
 }
 
-/** Empty unless visitors with IPv4 can reach none of these sockets. */
+/** Returns an empty string unless IPv4 visitors can reach none of these sockets. */
 function ipv4Problem(sockets: readonly Socket[]): string {
   const [line] = sockets.flatMap(({ shared }) => shared)
   const isClosed = ({ address }: Socket) => isIPv6(address) || address.startsWith('127.')
@@ -89,7 +94,7 @@ function ipv4Problem(sockets: readonly Socket[]): string {
     : `nginx listens on port ${port} only at ${address} for IPv4 (${position}): ${remedy}, and restart nginx`
 }
 
-/** Unless the operator has HTTP/3 on the port, it is offered where HTTPS is. */
+/** Unless the operator has HTTP/3 on the port, it is offered on the same addresses as HTTPS. */
 export function planQuic(wish: PortWish, udp: OperatorSockets, https: PortPlan): PortPlan {
   const quic = { ...udp, listens: udp.listens.map(each => ({ ...each, isTls: true })) }
   if (udp.listens.some(({ port }) => port === wish.port)) return planPort(wish, quic)
@@ -100,7 +105,10 @@ export function planQuic(wish: PortWish, udp: OperatorSockets, https: PortPlan):
   return planPort(wish, quic, addresses)
 }
 
-/** Whether our line may give this socket an option: it is bound by itself, and no line of the operator's has one. */
+/**
+ * Whether our line may set an option on this socket: nginx binds the socket separately, and none of
+ * the operator's lines sets one.
+ */
 export function takesOptions(socket: Socket, plan: PortPlan): boolean {
   const given = socket.shared.flatMap(({ parameters }) => parameters)
   return (
@@ -129,7 +137,7 @@ function addressesFor(
 ): string[] {
   const has = (address: string) => own.some(each => each.address === address)
   if (wish.address !== null) {
-    // A socket of its own would take that address from the operator's servers.
+    // A separate socket would take that address away from the operator's server blocks.
     const address = normalAddress(wish.address)
     return [!has(address) && has(allOf(address)) ? allOf(address) : address]
   }
@@ -137,7 +145,8 @@ function addressesFor(
   if (own.length === 0) return families
   return families.flatMap(all => {
     const lines = own.filter(({ address }) => allOf(address) === all)
-    // Sites keep a socket that they had before the operator's servers came. A reload cannot go from all addresses to one.
+    // Sites keep a socket that they had before the operator's server blocks were added, because a
+    // reload cannot switch from all addresses to one.
     const isOpen = wish.listeners.some(
       each => each.isOfNginx && each.port === wish.port && each.address === all,
     )

@@ -1,10 +1,12 @@
 /**
- * Spellings of a path that would get around a path's own access, because a server reads them differently than nginx.
+ * Refuses spellings of a path that would bypass the path's access rules, because a backend reads
+ * them differently from nginx.
  *
- * nginx chooses by the normalised path, and passes on the one that it has got. Express ignores capitals and a final slash, and
- * leaves `..` alone. Tomcat drops `;` and the rest of that segment. A URL parser reads `\` as `/`.
+ * nginx chooses by the normalised path, and passes on the one that it has got. Express ignores
+ * capitals and a final slash, and leaves `..` alone. Tomcat drops `;` and the rest of that segment.
+ * A URL parser reads `\` as `/`.
  *
- * nginx and `explain` use the same expressions. No input makes them backtrack far.
+ * nginx and `explain` use the same regular expressions. No input makes them backtrack far.
  */
 
 import {
@@ -22,16 +24,19 @@ import { isGuarded } from './access.ts'
 import type { SiteScope } from './context.ts'
 import { escapeRegex } from './escapes.ts'
 
-/** For the target as it was sent, in any case: a segment `..`, or an escaped slash after a `;`. */
+/**
+ * Matches, in the target as it was sent and ignoring case, a `..` segment or an escaped slash after
+ * a `;`.
+ */
 const ODD_TARGET = String.raw`^[^?]*(?:(?:[/\\]|%2f|%5c)(?:\.|%2e){2}(?:[/\\;?#]|%2f|%5c|%3b|$)|;[^/?;]*%2f)`
 const PARAMETERS = '(?:;[^/]*(?![^/]))?'
 const SLASHES = String.raw`(?:[/\\]\.?${PARAMETERS}(?=[/\\]|$))*`
 
 interface Spelling {
   readonly path: string
-  /** in any case: what a server may take for the path */
+  /** Matches, ignoring case, everything that a backend may read as the path. */
   readonly loose: string
-  /** what nginx takes for it, or for another path of the site */
+  /** Matches what nginx reads as this path, or as another path of the site. */
   readonly strict: string
 }
 
@@ -57,7 +62,10 @@ export function pathSpellingGuards(site: Site): Statements {
   ])
 }
 
-/** Whether those lines refuse a request. @param path as nginx has normalised it */
+/**
+ * Whether these guards refuse a request.
+ * @param path the path as nginx has normalised it
+ */
 export function isOddSpelling(site: Site, target: string, path: string): boolean {
   const isOdd = ({ loose, strict }: Spelling) => begins(path, loose, 'i') && !begins(path, strict)
   return isAtRisk(site) && (begins(target, ODD_TARGET, 'i') || spellingsOf(site).some(isOdd))
@@ -72,7 +80,7 @@ function hasOwnProtection(entry: SitePath): boolean {
   return entry.access !== undefined || (!hasMatcher(entry) && isClosed(entry))
 }
 
-/** No visitor is to reach the backends by this path. */
+/** Whether no visitor may reach the backends through this path. */
 function isClosed({ internal, respond }: Pick<SitePath, 'internal' | 'respond'>): boolean {
   return internal === true || (respond?.status ?? 0) >= 400
 }
@@ -80,7 +88,7 @@ function isClosed({ internal, respond }: Pick<SitePath, 'internal' | 'respond'>)
 function spellingsOf(site: Site): Spelling[] {
   const [whole, ...all] = resolveLocations(site)
   const locations = all.filter(location => !hasMatcher(location))
-  // By a suffix or a pattern, also a path without backends of its own may lead to some.
+  // Through a suffix or a pattern, even a path without backends of its own may lead to backends.
   const mayProxy = ({ pool, path }: ResolvedLocation) =>
     pool !== undefined || all.some(each => each.pool && hasMatcher(each) && each.path === path)
   const guarded = locations.filter(

@@ -1,4 +1,7 @@
-/** An application below a path that it does not know: it gets the rest of the path, and its redirects stay below the path. */
+/**
+ * Serves an application below a path that it does not know about. The application gets the rest of
+ * the path, and its redirects stay below the path.
+ */
 import {
   comment,
   directive,
@@ -25,9 +28,10 @@ const BASE = 'rn_strip_base'
 const NO_DOT_SEGMENT = String.raw`(?![^?]*(?:/|%2f)(?:\.|%2e){1,2}(?:[/?]|%2f|$))`
 
 /**
- * The rest of the target as the visitor has sent it, so that `%2F` stays. Empty if the path is spelled in another way, has `..`, or
- * if the rest begins with `//`, which URL parsers take for a host. The backends then get the rest of the normalised path, by which
- * nginx has chosen the location.
+ * The rest of the target as the visitor has sent it, so that `%2F` is kept. Empty if the path is
+ * spelled in another way or has `..`, or if the rest begins with `//`, which URL parsers read as a
+ * host. The backends then get the rest of the normalised path, by which nginx has chosen the
+ * location.
  */
 const REST = variable('rn_stripped', [
   // The compiler may test these lines without the sites that set the variable.
@@ -39,13 +43,19 @@ const REST = variable('rn_stripped', [
   ]),
 ])
 
-/** For the method, `Upgrade`, a space and `Accept`. Clients of an API have no use for a redirect, and may not follow it. */
+/**
+ * Matches a browser's page request in a string of the method, `Upgrade`, a space and `Accept`. API
+ * clients have no use for a redirect, and may not follow it.
+ */
 const PAGE_REQUEST = '^(?:GET|HEAD) .*text/html'
-/** The same, or from a client that accepts anything. */
+/** Like `PAGE_REQUEST`, but also matches a client that accepts anything. */
 const ANY_READER = String.raw`^(?:GET|HEAD) (?:\*/\*$|.*text/html)`
 const REQUEST = template`$request_method$http_upgrade $http_accept`
 
-/** Matches the requests that `needsFinalSlash` applies to. A site that serves nothing else is taken for one web application. */
+/**
+ * Returns a regular expression for the requests that `needsFinalSlash` applies to. A site that
+ * serves nothing else is treated as one web application.
+ */
 export function pageRequestOf(all: readonly ResolvedLocation[]): string {
   const targets = all.filter(each => targetsOf({ ...each }).length > 0).map(({ owner }) => owner)
   return new Set(targets).size > 1 ? PAGE_REQUEST : ANY_READER
@@ -55,12 +65,12 @@ export function isStripped({ strip, base }: ResolvedLocation): boolean {
   return Boolean(strip) && base !== ''
 }
 
-/** Whether `/app` leads to `/app/`, without which relative links leave the path. */
+/** Whether `/app` redirects to `/app/`, without which relative links would leave the path. */
 export function needsFinalSlash(location: ResolvedLocation): boolean {
   return isStripped(location) && !location.exact && location.pool !== undefined && isHttp(location)
 }
 
-/** For the block of the path itself. */
+/** Returns the redirect for the location block of the path itself. */
 export function finalSlashRedirect(location: ResolvedLocation, scope: SiteScope): Statements {
   if (!needsFinalSlash(location)) return []
   const regex = pageRequestOf(scope.locations)
@@ -70,7 +80,7 @@ export function finalSlashRedirect(location: ResolvedLocation, scope: SiteScope)
   return [ifBlock([isPage], [directive('return', 301, target)])]
 }
 
-/** It ends the rewrite directives of its location. */
+/** These directives stop all later rewrite directives of the location. */
 export function stripDirectives(location: ResolvedLocation, scope: SiteScope): Statements {
   if (!isStripped(location)) return []
   const { base, keepRedirects } = location
@@ -83,7 +93,7 @@ export function stripDirectives(location: ResolvedLocation, scope: SiteScope): S
   ]
 }
 
-/** What follows the upstream in `proxy_pass`. */
+/** Returns what follows the upstream in `proxy_pass`. */
 export function strippedTarget(location: ResolvedLocation): Value {
   return isStripped(location) && keepsSpelling(location) ? REST : text('')
 }
@@ -96,7 +106,10 @@ function isHttp(location: ResolvedLocation): boolean {
   return moduleOf(location) === 'proxy'
 }
 
-/** An application that knows the path has it in its URLs already. A cookie for `/` reaches the application as it is. */
+/**
+ * Adds the prefix to redirects and cookie paths, unless the application knows the path and has
+ * added it already. A cookie for `/` reaches the application unchanged.
+ */
 function responsesBelow(base: string, names: readonly string[]): Statements {
   const outside = `(?!${escapeRegex(base)}(?:[/?#]|$))`
   const origin = String.raw`(?i:https?://(?:${names.map(hostPattern).join('|')})(?::\d+)?)`

@@ -1,4 +1,4 @@
-/** A site as a file for the operator's own configuration. Pure. */
+/** Renders a site as a file for the operator's own configuration. Pure. */
 
 import { certificateFolderOf } from '../../../compiler/generation-part.ts'
 import { NO_OPERATOR_LIMITS } from '../../../compiler/operator/connection-limits.ts'
@@ -39,7 +39,10 @@ const CERTIFICATE_NOTE: readonly string[] = [
 const LOG_FOLDER = '/var/log/nginx'
 const USUAL_LOG = `${LOG_FOLDER}/access.log`
 
-/** Escapes make a text up to nine times as long, so no word of a shorter site can be too long for nginx. */
+/**
+ * Escaping makes a text up to nine times as long, so a site shorter than this has no word that is
+ * too long for nginx.
+ */
 const SAFE_CHARS_MAX = 400
 export const ANY_SETTINGS: Config['sites'] = {
   http: 80,
@@ -49,7 +52,10 @@ export const ANY_SETTINGS: Config['sites'] = {
   cacheMb: 1,
 }
 
-/** Null unless a text of a small site is too long for nginx once it is escaped. site-text.ts checks the other sites. */
+/**
+ * Returns null unless a small site has a text that is too long for nginx once it is escaped.
+ * site-text.ts checks the larger sites.
+ */
 export function renderingFault(id: string, site: Site): string | null {
   if (JSON.stringify(site).length < SAFE_CHARS_MAX || !isSmall(site)) return null
   try {
@@ -61,7 +67,7 @@ export function renderingFault(id: string, site: Site): string | null {
   }
 }
 
-/** @throws Error if nginx cannot hold the site */
+/** @throws Error if the site cannot be expressed in nginx's configuration */
 export function takeOverText(id: string, site: Site, settings: Config['sites']): string {
   const name = certificateFolderOf(id)
   const hasTls = site.tls !== 'off'

@@ -34,7 +34,7 @@ const CLASSES: readonly (BodyClass & { readonly digits: string })[] = [
   { name: '3m', digits: String.raw`[12]\d{6}`, fromBytes: 1e6, toBytes: 3e6 },
   { name: '10m', digits: String.raw`\d{7}`, fromBytes: 3e6, toBytes: 1e7 },
   { name: '30m', digits: String.raw`[12]\d{7}`, fromBytes: 1e7, toBytes: 3e7 },
-  // It reaches beyond the default `bodySize`.
+  // This class extends beyond the default `bodySize`.
   { name: '100m', digits: String.raw`\d{8}|10\d{7}`, fromBytes: 3e7, toBytes: 1.1e8 },
   { name: '300m', digits: String.raw`[12]\d{8}`, fromBytes: 1.1e8, toBytes: 3e8 },
   { name: '1g', digits: String.raw`\d{9}`, fromBytes: 3e8, toBytes: 1e9 },
@@ -43,7 +43,10 @@ const CLASSES: readonly (BodyClass & { readonly digits: string })[] = [
   { name: '30g', digits: String.raw`[12]\d{10}`, fromBytes: 1e10, toBytes: 3e10 },
   { name: 'more', digits: String.raw`[1-9]\d*`, fromBytes: 3e10, toBytes: Infinity },
 ]
-/** Most such bodies are tiny. If they counted as larger ones, a site that allows any size could take only one. */
+/**
+ * Most bodies of unknown length are tiny. If they counted as larger ones, a site that allows any
+ * size could accept only one at a time.
+ */
 const UNKNOWN_LENGTH: BodyClass = { name: 'unknown', fromBytes: 0, toBytes: 1.1e8 }
 
 /** Most requests have no body, and cost one lookup in a hash table. */
@@ -68,7 +71,7 @@ const TODAY = variable('rn_today', [
   map('$time_iso8601', 'rn_today', [entry('~^(?<rn_upload_date>[^T]+)', '$rn_upload_date')]),
 ])
 
-/** What the site asks for; `0`: any size. */
+/** Returns the body size that the site asks for. `0` means any size. */
 export function bodySizeOf(location: ResolvedLocation): string {
   return location.bodySize ?? (moduleOf(location) === 'grpc' ? '0' : '100m')
 }
@@ -109,14 +112,14 @@ export function responseFileSize(
   ]
 }
 
-/** Infinite if the site has no limit. */
+/** Returns infinity if the site has no limit. */
 export function shareBytesOf({ site, budget }: SiteScope): number {
   const { diskShare = DEFAULT_SHARES.disk } = site
   if (budget === null || diskShare === false) return Infinity
   return (budget.temporaryMb * MIB * diskShare) / 100
 }
 
-/** All the free space, unless the site has `diskShare`. */
+/** Returns all the free space, unless the site has `diskShare`. */
 function roomForBodyOf(scope: SiteScope): number {
   const { site, budget } = scope
   return budget && site.diskShare === undefined ? budget.temporaryMb * MIB : shareBytesOf(scope)
@@ -131,7 +134,7 @@ function bodyBytesOf(location: ResolvedLocation): number {
   return bytesOfSize(bodySizeOf(location)) || Infinity
 }
 
-/** As in buffering.ts: only a site that never names the option inherits it. */
+/** As in buffering.ts, only a site that never sets the option inherits it. */
 function buffersBodies(location: ResolvedLocation, { locations, inherited }: SiteScope): boolean {
   const module = moduleOf(location)
   if (location.pool === undefined || module === 'grpc') return false

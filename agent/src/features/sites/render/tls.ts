@@ -14,7 +14,7 @@ import { COMPILED_LINK } from '../../../model/rules/compiled.ts'
 import { isForwarded, type Ports } from '../../../model/sites/ports.ts'
 import { type SiteContext, type SiteScope, snippet } from './context.ts'
 
-/** For TLS 1.2. None of them works with an earlier version. */
+/** The ciphers for TLS 1.2. None of them works with an earlier version. */
 const CIPHERS = ['AES128-GCM-SHA256', 'AES256-GCM-SHA384', 'CHACHA20-POLY1305'].flatMap(cipher => [
   `ECDHE-ECDSA-${cipher}`,
   `ECDHE-RSA-${cipher}`,
@@ -22,7 +22,10 @@ const CIPHERS = ['AES128-GCM-SHA256', 'AES256-GCM-SHA384', 'CHACHA20-POLY1305'].
 
 export const REJECT_HANDSHAKE = directive('ssl_reject_handshake', 'on')
 
-/** @param folder in the generation's `certificates/`; missing: nginx chooses by the name that the client sends */
+/**
+ * @param folder a folder in the generation's `certificates/`. If it is missing, nginx chooses by
+ * the name that the client sends
+ */
 export function certificateDirective(folder: string | undefined): Directive {
   if (folder === undefined) return snippet('certificates')
   return include(`${COMPILED_LINK}/certificates/${folder}/*.conf`)
@@ -32,15 +35,21 @@ export function tlsVersions(inherited: SiteContext['inherited']): Statements {
   return when(!inherited.has('ssl_protocols'), directive('ssl_protocols', 'TLSv1.2', 'TLSv1.3'))
 }
 
-/** Mozilla's intermediate profile. Older sites keep nginx's default, which their visitors may need, and the operator's own line wins. */
+/**
+ * Sets Mozilla's intermediate profile. Older sites keep nginx's default, which their visitors may
+ * need, and the operator's own line takes precedence.
+ */
 export function tlsCiphers({ site, inherited, defaults }: SiteScope): Statements {
-  // A site without TLS has the line too if it can then share the defaults of the others.
+  // A site without TLS gets the line too if that lets it share the defaults of the other sites.
   const isWanted =
     site.defaults && (site.tls !== 'off' || defaults) && !inherited.has('ssl_ciphers')
   return when(isWanted, directive('ssl_ciphers', verbatim(CIPHERS.join(':'))))
 }
 
-/** What follows the host in a URL. Behind forwarded ports, it names a port only if the visitor has. */
+/**
+ * Returns what follows the host in an HTTPS URL. Behind forwarded ports, it includes a port only if
+ * the visitor has named one.
+ */
 export function httpsPortOf(ports: Ports): Value {
   const port = text(`:${ports.https}`)
   if (isForwarded(ports))

@@ -1,4 +1,4 @@
-/** The servers for names that no served site has. */
+/** The server blocks for names that no served site has. */
 import { isIPv4 } from 'node:net'
 import {
   directive,
@@ -16,7 +16,10 @@ import { acceptedHeaders } from './header-names.ts'
 import type { Endpoint } from './listeners.ts'
 import { certificateDirective, REJECT_HANDSHAKE } from './tls.ts'
 
-/** A browser may use one connection for all names of a certificate. After this, it opens another. */
+/**
+ * A browser may reuse one connection for all names of a certificate. After a 421, it opens a new
+ * connection.
+ */
 const MISDIRECTED = directive('return', 421)
 
 interface ReservedNames {
@@ -24,15 +27,18 @@ interface ReservedNames {
   readonly servers: readonly PrintedServer[]
 }
 
-/** Those of all these sites, each once. */
+/** Returns the distinct endpoints of all these sites. */
 export function endpointsOf(served: readonly ServedSite[]): Endpoint[] {
   return [...new Set(served.flatMap(({ listeners }) => listeners.endpoints))]
 }
 
-/** It gets the unknown names on a socket that has neither a server of the operator's nor a catch-all site. */
+/**
+ * The default server gets the unknown names on a socket that has neither a server block of the
+ * operator's nor a catch-all site.
+ */
 export function defaultServer(sites: GatewaySites, served: readonly ServedSite[]): PrintedServer {
   const secure = served.filter(({ site }) => site.tls !== 'off')
-  // Clients name no address in their handshake.
+  // Clients send no SNI for an IP address, so the default server needs that site's certificate.
   const byAddress = secure.find(({ names }) => names.some(isIPv4))
   const certificates = byAddress?.server.certificates
   const endpoints = endpointsOf(served)
@@ -41,7 +47,7 @@ export function defaultServer(sites: GatewaySites, served: readonly ServedSite[]
     ...sites.listeners.directives(endpoints, true),
     ...sites.listeners.protocols,
     directive('server_name', 'no-site.invalid'),
-    // For the headers of a site's requests that come before Host.
+    // These settings apply to the headers that come before Host in a site's requests.
     ...acceptedHeaders({ ...sites.shared, sharesTlsWithProxy }, secure.length > 0),
     byAddress ? certificateDirective(certificates) : REJECT_HANDSHAKE,
     ...when(endpoints.includes(sites.listeners.quic), ifBlock(['$http3'], [MISDIRECTED])),
@@ -52,7 +58,8 @@ export function defaultServer(sites: GatewaySites, served: readonly ServedSite[]
 }
 
 /**
- * For the names of sites that are missing from a port, which a wildcard or a catch-all site would otherwise get.
+ * Reserves the names of sites that are missing from a port, which a wildcard or a catch-all site
+ * would otherwise get.
  * @param stored the names of all sites, served or not
  */
 export function reserveNames(
@@ -76,7 +83,7 @@ export function reserveNames(
   }
 }
 
-/** Those that one of these sites would get in place of their own. */
+/** Returns the stored names that one of the present sites would get in place of their own site. */
 function missingNames(stored: ReadonlySet<string>, present: readonly ServedSite[]): string[] {
   const taken = new Set(present.flatMap(({ names }) => names))
   const hasCatchAll = present.some(({ listeners }) => listeners.isCatchAll)

@@ -1,11 +1,17 @@
-/** Upgrades to the protocols that a site names. Only a header with exactly one of them passes, so none can bring h2c along. */
+/**
+ * Allows upgrades to the protocols that a site names. Only a header with exactly one of them is
+ * passed on, so none can smuggle in h2c.
+ */
 import { entry } from '../../../compiler/output/directives.ts'
 import { type Value, variable } from '../../../compiler/output/values.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
 import { escapeRegex } from './escapes.ts'
 import { mapped } from './variables.ts'
 
-/** The request's `Upgrade` if it may pass, or else empty. Null: the location allows only WebSockets. */
+/**
+ * Returns a variable with the request's `Upgrade` if it is allowed, and empty otherwise. Null if
+ * the location allows only WebSockets.
+ */
 export function allowedUpgrade({ upgrades = [] }: SiteLocation): Value | null {
   if (upgrades.length === 0) return null
   const names = ['websocket', ...upgrades].map(escapeRegex).join('|')

@@ -26,14 +26,17 @@ import { escapeRegex } from './escapes.ts'
 import { moduleOf } from './protocols.ts'
 import { mapped, namedMap } from './variables.ts'
 
-/** What the backends of a location speak. */
+/** How a location connects to its backends. */
 export interface Transport {
-  /** It follows the pool's name in the name of the block. */
+  /** The suffix after the pool's name in the name of the upstream block. */
   readonly suffix: string
   readonly keepalive: Statements
 }
 
-/** With it, all workers share turns, failures and numbers of connections. Only the pages in use take memory. */
+/**
+ * With the zone, all workers share the round-robin position, the failures and the connection
+ * counts. Only the pages in use take memory.
+ */
 const ZONE = directive('zone', 'raft_backends', '32m')
 const NEVER_AVOID = 'max_fails=0'
 const CLOSING = [comment('An idle connection would hold a worker of the backend.'), ...NO_KEEPALIVE]
@@ -43,8 +46,9 @@ const SAME_SITE = namedMap('rn_same_site', variable('raft_scheme'), [
 ])
 
 /**
- * A block gives its connections and TLS sessions to every location that names it, so each protocol and each set of TLS settings
- * has its own. The suffix also keeps the name from hiding a host name in the operator's `proxy_pass`.
+ * A block shares its connections and TLS sessions with every location that names it, so each
+ * protocol and each set of TLS settings has its own. The suffix also keeps the name from hiding a
+ * host name in the operator's `proxy_pass`.
  */
 export function transportOf(location: SiteLocation, context: SiteContext): Transport {
   const { protocol = 'http' } = location
@@ -56,7 +60,10 @@ export function transportOf(location: SiteLocation, context: SiteContext): Trans
   }
 }
 
-/** The name of the block that gets a request; with sticky sessions, a variable. */
+/**
+ * Returns the name of the upstream block that gets a request. With sticky sessions, the name is a
+ * variable.
+ */
 export function upstreamOf(backends: Backends, transport: Transport): Value {
   const whole = upstream(backends.pool, transport, linesOf(backends))
   const cookie = backends.balance?.cookie
@@ -77,7 +84,10 @@ export function upstreamOf(backends: Backends, transport: Transport): Value {
   ])
 }
 
-/** The value of `Set-Cookie`. It is empty unless the response has come from another backend than the visitor's cookie names. */
+/**
+ * Returns the value of `Set-Cookie`. It is empty unless the response came from a different backend
+ * than the visitor's cookie names.
+ */
 export function stickyCookie(backends: Backends, transport: Transport): Value {
   const { pool, servers, ids = [], balance } = backends
   const subject = template`$raft_pool_name ${upstreamOf(backends, transport)} $upstream_addr`

@@ -3,16 +3,22 @@ import { hash } from 'node:crypto'
 import { directive, map, type Statements } from '../../../compiler/output/directives.ts'
 import { type Value, variable, verbatim } from '../../../compiler/output/values.ts'
 
-/** Enough that no site can choose options whose variable has the name of another site's. */
+/**
+ * Enough digits that no site can choose options whose variable has the same name as another site's.
+ */
 const DIGEST_DIGITS = 24
 
-/** A `map` that is the same in all sites that have it. @param name at most 14 characters: longer ones crowd nginx's variables_hash */
+/**
+ * Returns a `map` that is the same in all sites that have it.
+ * @param name at most 14 characters, because longer names crowd nginx's variables_hash
+ */
 export function namedMap(name: string, subject: Value, entries: Statements): Value {
   return variable(name, [map(subject, name, entries)])
 }
 
 /**
- * A `map` that depends on a site's options. Its name ends in a digest of its content, so that sites with equal options share it.
+ * Returns a `map` that depends on a site's options. Its name ends in a digest of its content, so
+ * that sites with equal options share it.
  * @param purpose at most 7 characters
  */
 export function mapped(purpose: string, subject: Value, entries: Statements): Value {
@@ -20,14 +26,17 @@ export function mapped(purpose: string, subject: Value, entries: Statements): Va
   return namedMap(`rn_${purpose}_${BigInt(`0x${digest}`).toString(36)}`, subject, entries)
 }
 
-/** One for `set`. It is empty until then, and keeps its value in internal redirects and subrequests. */
+/**
+ * Returns a variable for `set`. It is empty until it is set, and keeps its value in internal
+ * redirects and subrequests.
+ */
 export function settable(name: string): Value {
   return variable(name, [map('', name, [])])
 }
 
 /**
- * The name of a zone for `limit_conn`. A request whose key is empty is not counted.
- * @param comments are printed before the zone's definition
+ * Returns the name of a zone for `limit_conn`. A request whose key is empty is not counted.
+ * @param comments printed before the zone's definition
  */
 export function limitZone(
   name: string,
