@@ -87,9 +87,8 @@ export class Reporter {
     const before = this.#stuck
     this.#stuck = null
     if (isOnlyStored(facts)) return facts.hasRules ? 'stored' : 'none'
-    // Without memory, the files may lack an expiry or a certificate although their index is the
+    // Without shared memory, the files may lack an expiry or a certificate although their index is the
     // newest.
-    // the newest.
     const lacksFiles = !hasMemory && !isSettled && compiler === 'running'
     const isCurrent = hasApplied(facts.state, latest ?? 0) && !lacksFiles
     // The last rule is gone only when nginx no longer applies it.

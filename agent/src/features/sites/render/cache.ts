@@ -118,7 +118,6 @@ export function cacheDirectives(location: SiteLocation, scope: SiteScope): State
   const policy = hash('sha256', [credentials, ...identityHeaders].join()).slice(0, 8)
   // The backends may build links from the port in `Host`, which `$host` lacks, or from the host
   // that a trusted proxy has named.
-  // host that a trusted proxy has named.
   const url = template`$raft_scheme://$host$request_uri $http_host ${PROXY_HOST}`
   // An error page, or a response that a backend has chosen for one visitor, must neither be stored
   // as the URL's response nor be replaced by it.
