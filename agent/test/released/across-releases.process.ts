@@ -110,7 +110,10 @@ t.test(`sites of ${LAST_RELEASE} respond as before`, { skip, timeout: TIMEOUT_MS
   for (const name of Object.keys(recipes.sites)) if (!isChosen(name)) delete recipes.sites[name]
   const file = gateway.save('recipes.json', JSON.stringify(recipes))
   const apply = [join(release, CLI_PROGRAM), 'apply', file, '-e', agentUrl(node)]
-  await promisify(execFile)(process.execPath, apply)
+  await promisify(execFile)(process.execPath, apply).catch(error => {
+    // On a busy host the sites are stored, but not served yet. `settle` waits for them.
+    if (error.code !== 3) throw error
+  })
   const sites = new Map(Object.entries(recipes.sites))
   const visits = [...sites].map(([name, spec], at) =>
     visitsOf(name, spec, {

@@ -37,6 +37,8 @@ const WARNINGS: readonly (readonly [string, string, string, string?])[] = [
   ['redirect import -', 'from,to,match\n/s,/t,exact', '"match"'],
   ['redirect import -', 'from,to,agent\n/u,/v,ann', '"agent"'],
   ['redirect import -', '/g,/h,301,2024-01-31', 'read as a comment'],
+  ['redirect import -', 'from,to,country\n/de,/b,DE', '"country"', '--ignore-column country'],
+  ['redirect import -', 'from,to,User-Agent\n/phone,/b,iPhone', '"User-Agent"'],
   ['header import -', '/i,X-Shape,{round}', '{round}'],
   [
     'deny import -',
@@ -98,9 +100,7 @@ t.test('what 1.1.0 misread is refused in any mode', async t => {
     ['redirect set /blog/:slug /news/:slug', '', ':slug in the target'],
     ['redirect import -', 'from,to,visible\n/a,/b,disabled', '"visible"'],
     ['redirect import -', 'from,to,http\n/a,/b,302', '"http"'],
-    ['redirect import -', 'from,to,country\n/a,/b,DE', '"country"'],
     ['redirect import -', 'from,to,match\n/a,/b,exact\n/c,/d,prefix', '"match"'],
-    ['redirect import -', 'from,to,User-Agent\n/a,/b,iPhone', '"User-Agent"'],
     ['header import - --name X-A', '/a $host;', '$host'],
     ['deny import -', '198.51.100.0 24', 'prefix length or a count'],
     ['deny import -', 'ip,mask_size\n198.51.100.0,24', '"mask_size"'],

@@ -123,6 +123,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'GET takeover': 'a',
   'POST takeover': 'a',
   'PUT structure': 'rwa',
+  'POST structure-check': 'a',
   'POST structure-push': 'wa',
   'POST structure-rollback': 'wa',
   'GET structure-status': 'rwma',
