@@ -131,11 +131,11 @@ const RULES: Readonly<Record<string, string>> = {
   'columns in a file of redirects or headers': count(
     constantIn('features/rules/pattern-formats', 'COLUMNS_MAX'),
   ),
-  'characters of one value in a [file of redirects](../topics/redirect-files.md)': count(
+  'characters of one value in a [file of redirects](../topics/rules.md#redirects)': count(
     constantIn('features/rules/pattern-formats', 'CHARS_MAX'),
   ),
-  '[matching steps of regular expressions](patterns.md#time-limits), for each request and kind of rule': `${count(constantIn('../../njs/src/rules', 'STEPS_MAX'))}, and ${count(constantIn('../../njs/src/rules', 'STEPS_EACH'))} for each expression`,
-  'URLs that one write checks for [redirect loops](patterns.md#redirect-loops)': `${count(constantIn('features/rules/redirect-loops', 'REQUESTS_MAX'))}, and ${constantIn('features/rules/redirect-loops', 'REQUESTS_PER_CHANGE')} for each change`,
+  '[matching steps of regular expressions](../topics/rules.md#regular-expressions), for each request and kind of rule': `${count(constantIn('../../njs/src/rules', 'STEPS_MAX'))}, and ${count(constantIn('../../njs/src/rules', 'STEPS_EACH'))} for each expression`,
+  'URLs that one write checks for [redirect loops](../topics/rules.md#redirects)': `${count(constantIn('features/rules/redirect-loops', 'REQUESTS_MAX'))}, and ${constantIn('features/rules/redirect-loops', 'REQUESTS_PER_CHANGE')} for each change`,
   'steps of the bounded matcher, for each kind and request': count(
     constantIn('../../njs/src/rules', 'BOUNDED_STEPS_MAX'),
   ),
@@ -143,9 +143,8 @@ const RULES: Readonly<Record<string, string>> = {
     constantIn('features/rules', 'ALIKE_EXPRESSIONS_MAX'),
   ),
   'rules that an import removes from its `--source`': `half of them; ${constantIn('changes/cli', 'FREE_REMOVALS')} are allowed if any remain`,
-  'networks in one [file of addresses](../topics/address-lists.md), after ranges are split': count(
-    constantIn('changes/cli/address-files', 'NETWORKS_MAX'),
-  ),
+  'networks in one [file of addresses](../topics/rules.md#address-lists), after ranges are split':
+    count(constantIn('changes/cli/address-files', 'NETWORKS_MAX')),
   'characters of a line in a file of addresses, unless it is JSON or has a header row': count(
     constantIn('changes/cli/address-files', 'LINE_CHARS_MAX'),
   ),
@@ -153,7 +152,7 @@ const RULES: Readonly<Record<string, string>> = {
   'exceptions of one maintenance rule': count(
     numberIn('features/rules', 'except: z\\n.*\\n +\\.max\\('),
   ),
-  'networks of [trusted proxies](../topics/proxies.md)': count(
+  'networks of [trusted proxies](../topics/sites.md#behind-a-load-balancer-or-cdn)': count(
     constantIn('features/proxies', 'NETWORKS_MAX'),
   ),
   "shortest prefix length of a trusted proxy's network": count(
@@ -193,8 +192,9 @@ const RULES: Readonly<Record<string, string>> = {
   "combinations of one limit's `--match` values that are indexed": count(
     constantIn('features/limits', 'PLACES_MAX'),
   ),
-  'visitors who are counted [without shared memory](../topics/rate-limits.md#without-shared-memory)':
-    count(constantIn('../../njs/src/limits', 'SETS') * constantIn('../../njs/src/limits', 'SLOTS')),
+  'visitors who are counted [without shared memory](../topics/rules.md#how-exact-it-is)': count(
+    constantIn('../../njs/src/limits', 'SETS') * constantIn('../../njs/src/limits', 'SLOTS'),
+  ),
   'rate, in requests a second': count(constantIn('model/rules', 'PER_SECOND_MAX')),
   burst: count(constantIn('model/rules', 'BURST_MAX')),
   'conditions of one limit': count(maximumOf('features/limits', 'match')),
@@ -219,7 +219,7 @@ const RULES: Readonly<Record<string, string>> = {
   ),
   'backends of one pool': count(SERVERS_MAX),
   'registered backends of one pool, in addition': count(SERVERS_MAX),
-  "sum of the weights in a pool with [nginx's hash](../topics/balancing.md#hashes)": count(
+  "sum of the weights in a pool with [nginx's hash](../topics/pools.md#balancing)": count(
     constantIn('features/pools', 'RING_WEIGHT_MAX'),
   ),
   'backends of a sticky pool whose cookie a site reads without a script': count(
@@ -230,8 +230,9 @@ const RULES: Readonly<Record<string, string>> = {
   'slow start': `${time(SLOW_START_MS.minValue ?? 0)} to ${time(SLOW_START_MS.maxValue ?? 0)}`,
   "path of a backend's unix socket": `${constantIn('os', 'SOCKET_PATH_BYTES_MAX')} bytes`,
   'weight of a backend': count(WEIGHT.maxValue ?? 0),
-  'names of [headers that the compiler repeats](../topics/pools.md#inherited-request-headers)':
-    count(constantIn('compiler/operator', 'POOL_HEADERS_MAX')),
+  'names of [headers that the compiler repeats](../topics/own-nginx.md#pools)': count(
+    constantIn('compiler/operator', 'POOL_HEADERS_MAX'),
+  ),
   'attempts for one request': count(constantIn('../../njs/src/pools', 'ATTEMPTS_MAX')),
 }
 
@@ -297,7 +298,7 @@ const SITES: Readonly<Record<string, string>> = {
   "bytes of a header's value or a redirect target, where each `$` counts as 8": count(
     constantIn('compiler/output/print.ts', 'WORD_BYTES_MAX'),
   ),
-  '[further ports](../topics/listeners.md#further-ports) of one site': count(
+  '[further ports](../topics/sites.md#listeners) of one site': count(
     constantIn('model/sites/options/listeners.ts', 'PORTS_MAX'),
   ),
   'sites of one gateway with their own access log': count(
@@ -334,8 +335,8 @@ const SITES: Readonly<Record<string, string>> = {
   'characters of a maintenance page, or of a file of root certificates': count(
     numberIn('model/sites/options/value-types.ts', 'const HTML\\b[^]*?\\.max\\('),
   ),
-  '[requests of one site](../topics/capacity.md#connections) at a time, as a share of a worker with raised limits': `${DEFAULT_SHARES.connections} %`,
-  '[temporary files of one site](../topics/capacity.md#temporary-files), of the free disk space': `${DEFAULT_SHARES.disk} %`,
+  '[requests of one site](../topics/sites.md#connections) at a time, as a share of a worker with raised limits': `${DEFAULT_SHARES.connections} %`,
+  '[temporary files of one site](../topics/sites.md#temporary-files), of the free disk space': `${DEFAULT_SHARES.disk} %`,
   'sites in one `GET /v1/sites`': count(constantIn('features/sites', 'PAGE_SITES_MAX')),
 }
 

@@ -7,16 +7,16 @@ import type { AgentNode } from '../gateway/agent-cluster.ts'
 import { freePort, Nginx } from '../gateway/mock-cluster.ts'
 import { type Fleet, pasted, startFleet, type Visit } from '../rules/fleet.ts'
 
-const PAGE = 'rate-limits.md'
+const PAGE = 'own-nginx.md'
 
 export async function rateLimits(t: Test): Promise<void> {
   const backends = [await freePort(), await freePort(), await freePort()]
   const site = (port: number, at: number) =>
     `set_real_ip_from 127.0.0.1;
     server { listen 127.0.0.1:3000; return 200; }
-    ${pasted(PAGE, 'A first limit')}${pasted(PAGE, 'Several keys of one account')}`
-      .replaceAll('listen 80;', `listen 127.0.0.1:${port};`)
-      .replaceAll(':3000;', `:${backends[at]};`)
+    ${pasted(PAGE, 'Rules')}${pasted(PAGE, 'Several keys of one account')}`
+      .replace(/listen (?:80|8080);/g, `listen 127.0.0.1:${port};`)
+      .replace(/:(?:3000|9001);/g, `:${backends[at]};`)
   const limits = new Limits(await startFleet(t, { site }))
   await t.test('the command', t => command(t, limits))
   await t.test('visitors', t => visitors(t, limits))

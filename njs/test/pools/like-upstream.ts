@@ -15,7 +15,10 @@ import { send } from '../gateway/raw-client.ts'
 import { startProtocolServers } from './protocol-servers.ts'
 import { type Form, ROWS, type Row } from './upstream-table.ts'
 
-const MANUAL = readFileSync(new URL('../../../agent/docs/topics/pools.md', import.meta.url), 'utf8')
+const MANUAL = readFileSync(
+  new URL('../../../agent/docs/topics/own-nginx.md', import.meta.url),
+  'utf8',
+)
 /** What an operator writes to get the headers of pool.conf. */
 const HEADERS = `proxy_http_version 1.1; proxy_set_header Host $http_host; proxy_set_header X-Real-IP $remote_addr;
   proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for; proxy_set_header X-Forwarded-Proto $scheme;

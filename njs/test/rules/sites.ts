@@ -1,4 +1,4 @@
-/** The configurations of agent/docs/topics/rules.md as they are printed there, each under a host name of its own. */
+/** The examples of rules.md and own-nginx.md as the manual prints them, each under a host name of its own. */
 import { once } from 'node:events'
 import http from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -8,15 +8,39 @@ import { type Page, pasted, startFleet, type Visit } from './fleet.ts'
 
 export const IS_LONG = process.argv.includes('--long')
 
-const HEADINGS = {
-  shop: 'Rules for all gateways',
-  lists: 'Address lists',
-  redirects: 'Redirects',
-  headers: 'Headers',
-  cache: 'Cache purge',
-  closed: 'Maintenance',
+/** The manual names the snippets for redirects and headers, but prints no block for them. */
+const withOnly = (kind: string): string =>
+  pasted('own-nginx.md', 'Rules').replace(
+    'rules.conf;',
+    `rules-base.conf;\n    include snippets/raft-nginx/rules-${kind}.conf;`,
+  )
+
+const EXAMPLES = {
+  shop: {
+    nginx: pasted('own-nginx.md', 'Rules'),
+    sh: pasted('rules.md', 'Rules for all gateways', 'sh'),
+  },
+  lists: {
+    nginx: pasted('own-nginx.md', 'Paths for the allow list'),
+    sh: pasted('rules.md', 'Address lists', 'sh'),
+  },
+  redirects: { nginx: withOnly('redirect'), sh: pasted('rules.md', 'Redirects', 'sh') },
+  headers: {
+    nginx: withOnly('header'),
+    sh: `raft-nginx header set '/drafts/*' 'X-Robots-Tag: noindex'
+raft-nginx header set 'shop.example/*' 'X-Robots-Tag: all' 'Link: <https://shop.example/$1>; rel=canonical'
+`,
+  },
+  cache: {
+    nginx: pasted('own-nginx.md', 'Cache purge'),
+    sh: pasted('rules.md', 'Cache purge', 'sh'),
+  },
+  closed: {
+    nginx: pasted('own-nginx.md', 'Maintenance'),
+    sh: pasted('own-nginx.md', 'Maintenance', 'sh'),
+  },
 }
-type Site = keyof typeof HEADINGS
+type Site = keyof typeof EXAMPLES
 
 /** Sites with the operator's own directives. */
 const OWN = `
@@ -44,8 +68,8 @@ server {
     location / { return 200; }
 }`
 
-function section(site: Site, language: string): string {
-  return pasted('rules.md', HEADINGS[site], language).replaceAll('shop.example', `${site}.example`)
+function section(site: Site, language: 'nginx' | 'sh'): string {
+  return EXAMPLES[site][language].replaceAll('shop.example', `${site}.example`)
 }
 
 /** Each answer is a new number. `?tags=a,b` gives it tags. */
@@ -61,7 +85,7 @@ async function startUpstream(t: Test): Promise<number> {
 
 export async function startSites(t: Test) {
   const upstream = await startUpstream(t)
-  const whole = (Object.keys(HEADINGS) as Site[]).map(site => section(site, 'nginx')).join('') + OWN
+  const whole = (Object.keys(EXAMPLES) as Site[]).map(site => section(site, 'nginx')).join('') + OWN
   const fleet = await startFleet(t, {
     onDisk: true,
     args: ['--edge-reads', IS_LONG ? '64m' : '1m'],

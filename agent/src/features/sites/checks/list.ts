@@ -1,4 +1,4 @@
-/** All checks of a site. site-check.ts has the overview, and strict.md the table of reasons. */
+/** All checks of a site. site-check.ts has the overview, and topics/apply.md the table of reasons. */
 import type { Guard } from '../../../changes/guards/guard.ts'
 import type { Sites } from '../sites.ts'
 import { ACCESS_CHECKS } from './access.ts'
