@@ -65,6 +65,8 @@ async function demoShell(t: Test): Promise<Shell> {
 
   return async ({ text }) => {
     if (text === './scripts/run') return [await start()]
+    // That command is what runs this test.
+    if (text === './scripts/test') return []
     // keys.md tells the reader to press Ctrl-C before it.
     if (text.startsWith('scripts/cluster up')) await stop()
     return new Promise(resolve => {
