@@ -1,5 +1,5 @@
 /**
- * What a feature is. Each has a folder here, with two entries: `feature.ts` for the agent and `commands.ts` for the command
+ * The interface of a feature. Each has a folder here, with two entries: `feature.ts` for the agent and `commands.ts` for the command
  * line. Other folders import only these two. `main/features.ts` lists the features, and passes each the others that it needs.
  *
  *     start ─► the HTTP server listens ─► serving ─► … ─► agent.stopping ─► the last response ─► close ─► the node stops
@@ -25,7 +25,7 @@ import type { Ledger } from '../platform/ledger.ts'
 import type { Metrics } from '../platform/metrics.ts'
 import type { Identity } from '../raft/types.ts'
 
-/** What the core gives to every feature. */
+/** The services that the core provides to every feature. */
 export interface Agent {
   readonly config: Config
   readonly version: string
@@ -34,20 +34,20 @@ export interface Agent {
   readonly identity: Identity
   /** Name of the last repair, which replaced data of this node; empty if there was none. */
   readonly lastRepair: string
-  /** For the agent's own work: it writes even while a disk is nearly full. */
+  /** The node for the agent's own work. It accepts writes even while a disk is nearly full. */
   readonly node: Api['node']
-  /** For changes that clients ask for: as leader it refuses them while a disk is nearly full. */
+  /** The node for clients' changes. As leader, it refuses them while a disk is nearly full. */
   readonly clientNode: Api['node']
   readonly ledger: Ledger
   readonly roster: Roster
   readonly log: LogStore
-  /** Delays the compaction of `log`. For one feature only. */
+  /** Delays the compaction of `log`. Only one feature may use it. */
   readonly logReader: LogReader
-  /** Holds the cluster's feature level back. For one feature only. Missing on an edge. */
+  /** Holds the cluster's feature level back. Only one feature may use it. Missing on an edge. */
   readonly edgeLevel?: EdgeLevel
   readonly machine: ConfiguredMachine
   readonly peers: Pick<TcpTransport, 'notify' | 'onNotice'> & {
-    /** On the encrypted port. Null if agents do not authenticate each other. */
+    /** Sends a request to another agent's encrypted port. Null if agents do not authenticate each other. */
     readonly send: SendToAgent | null
     /** Reads the files of this agent's credentials again. @throws Error if they are invalid */
     readonly reloadCredentials: () => void
@@ -58,7 +58,7 @@ export interface Agent {
   readonly takeover?: Takeover
   /** Asks the gateways, members and edges alike. */
   readonly gather: Gather
-  /** The links to edges, for what `gather` does not do. */
+  /** The links to edges, for requests that `gather` does not cover. */
   readonly tree: Tree
   /** Null on a member. `key` is the private key whose public half the roster has. */
   readonly edge: { readonly key: KeyObject } | null
@@ -69,22 +69,22 @@ export interface Agent {
 }
 
 export interface Feature<Service, Needs = void> {
-  /** In the order of the OpenAPI document. */
+  /** The routes, in the order of the OpenAPI document. */
   readonly routes: readonly RouteOf<Service>[]
-  /** Null: the feature is off on this node. Missing: the feature has only routes. */
+  /** Returns null if the feature is off on this node. Missing if the feature has only routes. */
   readonly start?: (agent: Agent, needs: Needs) => Service | null | Promise<Service | null>
-  /** What its routes respond while it is off. */
+  /** The response of the feature's routes while it is off. */
   readonly off?: Refusal
   readonly replyFor?: Binding<Service>['replyFor']
   /** Called once the HTTP server listens. */
   readonly serving?: (service: Service, api: Api) => void
   /** Called after the last response, before the node stops. */
   readonly close?: (service: Service) => Promise<void>
-  /** Its field in `/status`, which is null while it is off. */
+  /** The feature's field in `/status`, which is null while the feature is off. */
   readonly status?: Omit<NonNullable<MountedFeature['status']>, 'of'> & {
     readonly of: (service: Service, request: Pick<Request, 'incoming' | 'caller'>) => object | null
   }
-  /** Its line in `/readyz?verbose`. */
+  /** Returns the feature's line in `/readyz?verbose`. */
   readonly readiness?: (service: Service) => ReturnType<MountedFeature['readiness']>
   readonly metrics?: (service: Service, into: Metrics) => void
 }
