@@ -12,7 +12,7 @@ import { catchUp } from '../../platform/records.ts'
 import { STRICT_PATH, type StrictSetting, strictSetting } from '../../platform/strict.ts'
 import type { Feature } from '../feature.ts'
 
-/** Without a leader, a node answers from the data that it has. */
+/** If no leader responds within this time, a node responds from the data that it has. */
 const LEADER_WAIT_MS = 1_000
 
 const COMMON = { ...FOR_ADMINS, name: 'strict', needsKeys: true, tag: 'cluster' } as const
