@@ -17,10 +17,10 @@ export interface Span {
   readonly parentSpanId: string
   readonly name: string
   readonly kind: keyof typeof KINDS
-  /** Unix ms, with fractions */
+  /** Unix time in ms, with fractions. */
   readonly start: number
   readonly end: number
-  /** numbers are whole */
+  /** Numeric attributes must be integers. */
   readonly attributes: Attributes
   readonly failed: boolean
 }
@@ -43,7 +43,7 @@ export class SpanExporter {
   #isScheduled = false
   #lastError: string | null = null
 
-  /** @param endpoint without a path, OTLP's default `/v1/traces` is added */
+  /** @param endpoint if it has no path, OTLP's default `/v1/traces` is added */
   constructor(endpoint: string, cluster: string, log: Logger) {
     this.#url = new URL(endpoint)
     if (this.#url.pathname === '/') this.#url.pathname = '/v1/traces'

@@ -1,7 +1,10 @@
 import type { Feature } from '../feature.ts'
 import type { Tracer } from './tracer.ts'
 
-/** Off without the setting `tracing.endpoint`; its code is then not loaded. `tracer.ts` has the overview. */
+/**
+ * The feature is off, and its code is not loaded, unless `tracing.endpoint` is set. `tracer.ts` has
+ * the overview.
+ */
 export const TRACING: Feature<Tracer> = {
   routes: [],
   async start({ config: { tracing, clusterName, nodeId }, logger, log }) {

@@ -1,14 +1,17 @@
 /**
- * OpenTelemetry traces of writes whose `traceparent` (https://www.w3.org/TR/trace-context/) is sampled:
+ * OpenTelemetry traces of writes whose `traceparent` (https://www.w3.org/TR/trace-context/) is
+ * sampled:
  *
- *     gateway                  from nginx's first byte of the request, which it tells in `X-Raft-Trace`
+ *     gateway                  from nginx's first byte of the request, which it reports in
+ * `X-Raft-Trace`
  *       PUT /v1/kv/{key}       the agent's handler
  *         commit               from the proposal until the entry is applied
  *           disk               write and fsync of the batch that contains the entry
  *           majority           from then until a majority has it, and it is applied
  *
- * The agent that answers makes all spans, so neither the log nor Raft's messages carry anything for them. Spans contain no
- * keys, values or tokens. Without `tracing.endpoint` this file is not loaded, and callers have null in its place.
+ * The agent that responds makes all spans, so neither the log nor Raft's messages carry anything
+ * for them. Spans contain no keys, values or tokens. Without `tracing.endpoint` this file is not
+ * loaded, and callers have null in its place.
  */
 
 import { randomBytes } from 'node:crypto'
@@ -17,14 +20,14 @@ import type { LogStore } from '../../log/log-store.ts'
 import type { WriteOutcome } from '../../node/node-api.ts'
 import type { Span, SpanExporter } from './exporter.ts'
 
-/** Later versions may append fields. */
+/** Matches a sampled `traceparent` header. Later versions of the format may append fields. */
 const TRACEPARENT =
   /^(?!ff|00.{53}-)[0-9a-f]{2}-(?!0{32})([0-9a-f]{32})-(?!0{16})([0-9a-f]{16})-[0-9a-f][13579bdf](?:-|$)/
-/** node, nginx's `$msec` and `$request_time` */
+/** Matches `X-Raft-Trace`: the node's name, and nginx's `$msec` and `$request_time`. */
 const GATEWAY = /^([\w.-]{1,64}) (\d{10}\.\d{3}) (\d{1,5}\.\d{3})$/
 const HEADERS = /^(traceparent|x-raft-trace): (.*)$/gim
 const WRITES: ReadonlySet<string | undefined> = new Set(['POST', 'PUT', 'PATCH', 'DELETE'])
-/** More batches than a leader writes while one waits for its majority, as a rule. */
+/** This is normally more batches than a leader writes while one batch waits for its majority. */
 const DISK_WRITES_KEPT = 512
 /** The next write to the log begins within a few ticks after the last one. */
 const NEXT_WRITE_MS = 20
@@ -40,7 +43,7 @@ interface Request {
 interface Parent {
   readonly traceId: string
   readonly spanId: string
-  /** turns monotonic times into Unix ms */
+  /** Added to a monotonic time to get the Unix time in ms. */
   readonly offset: number
 }
 
@@ -82,7 +85,7 @@ export class Tracer {
     }
   }
 
-  /** For the fast path, whose parser skips these headers. */
+  /** Reads the tracing headers of a request on the fast path, whose parser skips them. */
   readHead(request: Request, head: Buffer): void {
     if (!WRITES.has(request.method)) return
     const headers: Record<string, string> = {}
@@ -93,7 +96,10 @@ export class Tracer {
     if ('traceparent' in headers) this.#fastHeaders.set(request, headers)
   }
 
-  /** Runs the handler of a request. @param route its path without keys or IDs */
+  /**
+   * Runs the handler of a request.
+   * @param route the request's path without keys or IDs
+   */
   serve<Answer extends { readonly status: number }>(
     request: Request,
     route: string,
@@ -135,7 +141,7 @@ export class Tracer {
     return answer
   }
 
-  /** The handler of the request has just proposed a command. */
+  /** Records that the request's handler has just proposed a command. */
   proposed(request: Request, outcome: Promise<WriteOutcome>): void {
     const parent = this.#traced.get(request)
     if (parent === undefined) return
@@ -201,7 +207,7 @@ export class Tracer {
     })
   }
 
-  /** Any client can ask for a trace, so their number is limited. */
+  /** Limits the traces per second, because any client can ask for one. */
   #admit(): boolean {
     const second = Math.floor(performance.now() / 1000)
     if (second !== this.#second) this.#inSecond = 0
