@@ -59,7 +59,13 @@ const wholes: Readonly<Record<string, Parts>> = {
     more: {
       ...FOR_SITES,
       edge: 'edge-reads/edge',
-      rare: { ...FOR_SERVERS, ...FOR_WRITES, ...FOR_AGENT, fill: 'edge-reads/edge-fill' },
+      rare: {
+        ...FOR_SERVERS,
+        ...FOR_WRITES,
+        ...FOR_AGENT,
+        fill: 'edge-reads/edge-fill',
+        access: 'pools/access',
+      },
     },
   },
   // For configurations that 1.2.0 has rendered.

@@ -45,11 +45,7 @@ export function Bar({ children }: Parent): JSX.Element {
         )}
         {kind === 'lost' && <State tone="bad">Offline</State>}
         {caller.name && <span class="tag wide-only">{caller.name}</span>}
-        {needsToken && (
-          <Button kind="quiet" onClick={() => isSigningIn.set(!isSigningIn.value)}>
-            Use a token
-          </Button>
-        )}
+        {needsToken && <Button onClick={() => isSigningIn.set(!isSigningIn.value)}>Sign in</Button>}
         {isSignedIn && (
           <Button kind="quiet" onClick={() => token.set('')}>
             Sign out

@@ -119,6 +119,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     rules,
     gateway,
     edgeReads,
+    localChecks: pools?.localChecks ?? null,
     certificates: certificates?.sites ?? null,
   })
   const trials = configSync && trialsOf(configSync.revisions)
@@ -141,7 +142,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     rollouts,
     explain,
     sites: await start(SITES, {
-      prober: pools?.rounds ?? null,
+      pools,
       rules,
       tokens,
       gateways: compiler?.gateways ?? null,

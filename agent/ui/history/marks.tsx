@@ -3,12 +3,16 @@ import type { JSX } from 'preact'
 import { withQuery } from '../../src/client/encoding.ts'
 import type { Change, ChangeList } from '../../src/model/history/api-types.ts'
 import { authorText, totalOf } from '../../src/model/history/words.ts'
+import type { Rollout } from '../../src/model/rollouts/api-types.ts'
+import { withdrawalText } from '../../src/model/rollouts/words.ts'
 import type { ChartMark } from '../fleet/chart.tsx'
 import { getJson } from '../lib/api.ts'
 import { formatTime } from '../lib/format.ts'
 import { linkTo } from '../lib/location.ts'
 import { usePolled } from '../lib/polling.ts'
 import { useRights } from '../lib/rights.ts'
+import { useStore } from '../lib/store.ts'
+import { rolloutsNow } from '../rollouts/following.ts'
 
 const ASKED = 200
 const LISTED = 4
@@ -26,12 +30,23 @@ function mayTouch(
   { counts, objects }: Pick<Change, 'counts' | 'objects'>,
   { site, pools }: Subject,
 ): boolean {
-  // The entry of a withdrawn rollout names no objects, and that of a large change only some.
-  if (objects.length === 0 || totalOf(counts) > objects.length) return true
+  // The entry of a large change names only some of its objects.
+  if (totalOf(counts) > objects.length) return true
   return objects.some(({ kind, id }) => {
     if (kind === 'site') return id === site
     return kind === 'pool' || kind === 'canary' ? pools.includes(id) : !UNNOTICED.includes(kind)
   })
+}
+
+/** The entry of a withdrawn rollout names no objects, so the rollout's own record says which sites it has touched. */
+function isWithdrawalFor(change: Change, rollouts: readonly Rollout[], subject: Subject): boolean {
+  const rollout = rollouts.find(
+    each => each.state === 'withdrawn' && change.summary === withdrawalText(each),
+  )
+  if (rollout === undefined) return false
+  const { sites, pools } = rollout
+  if (sites === null) return true
+  return sites.includes(subject.site) || subject.pools.some(pool => pools?.includes(pool))
 }
 
 interface Marked {
@@ -51,8 +66,11 @@ export function useChangeMarks(subject: Subject, from: number): Marked {
     async signal => (seesFleet ? getJson<ChangeList>(path, signal) : null),
     EVERY_MS,
   )
+  const rollouts = useStore(rolloutsNow)?.rollouts ?? []
   const changes = (data?.changes ?? []).filter(
-    change => Date.parse(change.time) >= from && mayTouch(change, subject),
+    change =>
+      Date.parse(change.time) >= from &&
+      (mayTouch(change, subject) || isWithdrawalFor(change, rollouts, subject)),
   )
   const marks = changes.toReversed().map(
     ({ number, time, summary }): ChartMark => ({

@@ -1,9 +1,15 @@
 /** Turns the status of a server or pool into a `Condition`: a colour and a short text. Green needs a health check that passes, and requests that succeed. */
 import type { PoolStatus, ServerStatus } from '../../src/model/pools/api-types.ts'
+import { OWN_SOCKETS } from '../../src/model/pools/details.ts'
 import type { TrafficRow } from '../../src/model/traffic/api-types.ts'
 import { type Condition, worstOf } from '../lib/condition.ts'
 
-type Server = Pick<ServerStatus, 'healthy'> & { readonly state: string }
+type Server = Pick<ServerStatus, 'healthy'> & { readonly state: string; readonly detail?: string }
+
+/** For a server without a stored verdict. */
+function uncheckedText({ detail }: Server): string {
+  return detail === OWN_SOCKETS ? 'checked by each gateway' : 'not checked'
+}
 
 /** One condition if too many of the visitors' requests fail, else none. Callers spread it into `worstOf`. */
 export function byTraffic(row: TrafficRow | undefined): Condition[] {
@@ -20,7 +26,7 @@ export function serverCondition(server: ServerStatus, row: TrafficRow | undefine
   if (healthy === false) return { tone: 'bad', text: 'unhealthy', cause: detail }
   const own: Condition = healthy
     ? { tone: 'good', text: isStarting ? 'starting' : 'healthy' }
-    : { tone: 'idle', text: 'not checked' }
+    : { tone: 'idle', text: uncheckedText(server) }
   return worstOf(own, ...byTraffic(row))
 }
 
@@ -29,8 +35,9 @@ export function serversCondition(servers: readonly Server[]): Condition {
   const count = (verdict: boolean): number => up.filter(({ healthy }) => healthy === verdict).length
   const healthy = count(true)
   const failing = count(false)
-  if (up.length === 0) return { tone: 'bad', text: 'no server is up' }
-  if (healthy + failing === 0) return { tone: 'idle', text: `${up.length} not checked` }
+  const [first] = up
+  if (first === undefined) return { tone: 'bad', text: 'no server is up' }
+  if (healthy + failing === 0) return { tone: 'idle', text: `${up.length} ${uncheckedText(first)}` }
   const tone = healthy === 0 ? 'bad' : failing > 0 ? 'warn' : 'good'
   const cause = up.length < servers.length ? `${servers.length - up.length} drained or down` : ''
   return { tone, text: `${healthy} of ${up.length} healthy`, cause }

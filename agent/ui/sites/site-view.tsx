@@ -5,7 +5,7 @@ import { withQuery } from '../../src/client/encoding.ts'
 import { namesText } from '../../src/model/gateways/progress-text.ts'
 import type { PoolList, PoolStatus } from '../../src/model/pools/api-types.ts'
 import type { SiteInfo } from '../../src/model/sites/api-types.ts'
-import { isCertificateProblem, siteProblems } from '../../src/model/sites/problems.ts'
+import { errorsHint, isCertificateProblem, siteProblems } from '../../src/model/sites/problems.ts'
 import type { TrafficDetail, TrafficRow } from '../../src/model/traffic/api-types.ts'
 import type { Subject } from '../history/marks.tsx'
 import { getJson, statusOf } from '../lib/api.ts'
@@ -29,12 +29,15 @@ import { type Column, columnsFor, Table } from '../parts/table.tsx'
 import { byTraffic } from '../pools/health.ts'
 import { PoolCard } from '../pools/pool-card.tsx'
 import { figureColumns, Missing, useRange } from '../traffic/figures.tsx'
-import { RecentRequests } from '../traffic/requests.tsx'
+import { LatestError, RecentRequests } from '../traffic/requests.tsx'
 import { Busiest, Curves } from '../traffic/site-traffic.tsx'
 import { Explain } from './explain.tsx'
 import { certificateCondition, gatewaysCondition, poolsCondition, siteCondition } from './health.ts'
 import { RootDownload, SiteActions } from './site-actions.tsx'
 import { readSite } from './site-form.tsx'
+
+const ERRORS_MIN = 5
+const ERROR_SHARE_MIN = 0.05
 
 export function SiteView({ name }: { readonly name: string }): JSX.Element {
   const polled = usePolled(name, signal =>
@@ -66,7 +69,7 @@ export function SiteView({ name }: { readonly name: string }): JSX.Element {
         {site?.mayChange && <SiteActions site={site} />}
       </Heading>
       <Progress of={polled} />
-      <Causes condition={condition} causes={siteProblems(site, row)} />
+      <Causes site={name} condition={condition} causes={siteProblems(site, row)} />
       {site && <Parts site={site} />}
       {traffic && <Missing {...traffic} />}
       <Card title="Traffic" tools={ranges}>
@@ -114,19 +117,22 @@ function summaryOf({ names, summary, spec }: SiteInfo): string {
 }
 
 function Causes({
+  site,
   condition,
   causes,
 }: {
+  readonly site: string
   readonly condition: Condition
   readonly causes: readonly string[]
 }): JSX.Element | null {
-  const [first, ...others] = causes
+  const [first, ...others] = causes.map(cause => cause.replace(errorsHint(site), ''))
   if (first === undefined) return null
   return (
     <Notice tone={condition.tone === 'bad' ? 'bad' : 'warn'} title={capitalize(first)}>
       {others.map(cause => (
         <p key={cause}>{capitalize(cause)}</p>
       ))}
+      <LatestError site={site} />
     </Notice>
   )
 }
@@ -217,6 +223,13 @@ function Groups({
   )
 }
 
+/** A gateway that has had many errors in the shown time is not green, even if they have ended. */
+function byErrors(row: TrafficRow | undefined): Condition[] {
+  if (row === undefined || row.errors < Math.max(ERRORS_MIN, ERROR_SHARE_MIN * row.requests))
+    return []
+  return [{ tone: 'warn', text: `${formatShare(row.errors / row.requests)} errors` }]
+}
+
 function Gateways({
   site,
   rows,
@@ -237,7 +250,7 @@ function Gateways({
         ? { tone: 'idle', text: 'off' }
         : { tone: 'good', text: 'serving' }
     // The site's problems, above, say why a gateway lacks it.
-    return lack ? own : worstOf(own, ...byTraffic(rowOf(node)))
+    return lack ? own : worstOf(own, ...byTraffic(rowOf(node)), ...byErrors(rowOf(node)))
   }
   const total = rows.reduce((sum, { requests }) => sum + requests, 0)
   const columns: Column<string>[] = [

@@ -5,6 +5,7 @@ import type { SiteList, SiteStatus } from '../../src/model/sites/api-types.ts'
 import type { TrafficOverview } from '../../src/model/traffic/api-types.ts'
 import { summarize } from '../fleet/fleet-view.tsx'
 import { Problems } from '../fleet/problems.tsx'
+import { isSigningIn } from '../frame.tsx'
 import { getJson } from '../lib/api.ts'
 import { type Condition, worstFirst } from '../lib/condition.ts'
 import { fleetNow } from '../lib/connection.ts'
@@ -142,6 +143,7 @@ function AllSites(): JSX.Element {
           </Button>
         )}
       </Heading>
+      <ReadOnly />
       <FleetProblems />
       <Progress
         of={polled.data ? { data: polled.data, error: polled.error ?? traffic.error } : polled}
@@ -203,6 +205,21 @@ function NoSites(): JSX.Element {
       A name and a server are enough: every gateway then serves the site, with HTTPS and health
       checks, and its traffic shows here.
     </Empty>
+  )
+}
+
+/** Says why the view has no button for a new site. */
+function ReadOnly(): JSX.Element | null {
+  const rights = useRights()
+  if (rights.mayCreate('site')) return null
+  const hasToken = rights.caller.accessor !== null
+  return (
+    <p class="row muted">
+      {hasToken ? 'This token may not add sites.' : 'Adding or changing a site needs a token.'}
+      <Button kind="primary" onClick={() => isSigningIn.set(true)}>
+        {hasToken ? 'Use another token' : 'Sign in'}
+      </Button>
+    </p>
   )
 }
 

@@ -61,6 +61,22 @@ export function RecentRequests({ site }: { readonly site: string }): JSX.Element
   )
 }
 
+/** The cause of the site's latest failed request, if there was one within the last minute. */
+export function LatestError({ site }: { readonly site: string }): JSX.Element | null {
+  const { data } = useJson<SiteRequests>(
+    withQuery('/v1/traffic/requests', { site, status: 'errors', seconds: 60, limit: 1 }),
+  )
+  const [latest] = data?.requests ?? []
+  if (latest === undefined) return null
+  const { method, path, status, gateway, cause } = latest
+  return (
+    <p>
+      {harmless(`The latest error: ${method} ${path} got ${status} on ${gateway}: ${cause}.`)} More
+      are below, in Recent requests.
+    </p>
+  )
+}
+
 function toneOf({ isError, status }: LoggedRequest): 'bad' | 'warn' | 'good' {
   if (isError) return 'bad'
   return status >= 400 ? 'warn' : 'good'

@@ -11,7 +11,7 @@ import { answerError, jsonRequest, parseBody } from '../../cli/client.ts'
 import { failure } from '../../cli/command-error.ts'
 import type { Context } from '../../cli/context.ts'
 import { explainedError, newPartsIn } from '../../legacy/changes/unknown-parts.ts'
-import { SOME_BACKENDS_DOWN } from '../../model/pools/reasons.ts'
+import { DIRECTORY_LOST, SOME_BACKENDS_DOWN } from '../../model/pools/reasons.ts'
 import { CHANGES_MAX, type RulesChanged } from '../../model/rules/api-types.ts'
 import type { Finding } from '../../model/rules/guards.ts'
 import type { Site } from '../../model/sites/site.ts'
@@ -100,9 +100,10 @@ export function changedPools(plan: Plan): { id: string; before: Pool; after: Poo
   })
 }
 
-/** Returns the same guards as `pool set` uses, except that every new backend must respond. */
+/** Returns the same guards as `pool set` uses, except that every new backend must respond, and every gateway must have a new directory. */
 export function guardsOfFile(context: Context, options: GuardOptions): GuardChoice {
-  const more = { [SOME_BACKENDS_DOWN]: 'refuse' } as const
+  const ofDirectories = options.force ? 'inform' : 'refuse'
+  const more = { [SOME_BACKENDS_DOWN]: 'refuse', [DIRECTORY_LOST]: ofDirectories } as const
   const choice = whenReplacing(context, { ...options, yes: true }, more)
   return { ...choice, forOlderLeader: [...(choice.forOlderLeader ?? []), offlineSiteGuard()] }
 }

@@ -1,6 +1,7 @@
 /** The forms of a server's address: `IP:PORT`, `NAME:PORT`, `unix:/PATH` and `srv:NAME`. */
 import { isIP } from 'node:net'
 import { z } from 'zod'
+import { isLoopback } from '../../config/cross-checks.ts'
 import { parseHostPort, SOCKET_PATH_BYTES_MAX } from '../../os/sockets.ts'
 
 /** The last label is no number, so that a mistyped IP address does not pass for a name. */
@@ -15,6 +16,11 @@ const OWN_SOCKET =
 /** Null for another form. */
 export function socketPathOf(address: string): string | null {
   return address.startsWith('unix:/') ? address.slice('unix:'.length) : null
+}
+
+/** Whether the address means another backend on each gateway: a unix socket, or a port on loopback. */
+export function isLocal(address: string): boolean {
+  return socketPathOf(address) !== null || isLoopback(parseHostPort(address)?.host ?? '')
 }
 
 /** The name of the SRV records; null for another form. */

@@ -138,9 +138,13 @@ async function worksAny(prober: Prober, servers: readonly string[], pool: Pool):
     check ? prober.probe(upOf(pool), briefCheck(pool), group) : [],
     prober.probe(servers, CONNECT, group),
   ])
-  const healthy = checked.filter(({ passed }) => passed)
+  const healthy = checked.filter(passesAnywhere)
   if (healthy.length > 0) return healthy.some(({ address }) => servers.includes(address))
-  return connected.some(({ passed }) => passed)
+  return connected.some(passesAnywhere)
+}
+
+function passesAnywhere({ passed, isPartial = false }: ServerProbe): boolean {
+  return passed || isPartial
 }
 
 function briefCheck({ check = CONNECT }: Pool): Check {

@@ -3,7 +3,7 @@ import { connect } from 'node:net'
 import type { HostPort } from '../../os/sockets.ts'
 
 export interface CgiRequest {
-  readonly server: HostPort
+  readonly server: HostPort | { readonly path: string }
   readonly protocol: 'fastcgi' | 'uwsgi'
   readonly params: Readonly<Record<string, string>>
   readonly headBytesMax: number

@@ -4,6 +4,7 @@
  *     rules (kinds.ts) ─► servers.ts: who gets requests ─► rows.ts ─► nginx's memory, and native.ts ─► upstream blocks
  *     leader: health-checker.ts writes verdicts, addresses and slow starts; registry.ts ends lifetimes
  *     each gateway: open-requests.ts tells whether a drained server still has requests
+ *     each gateway: local/ checks its own sockets and loopback ports, before a change and continuously
  *     edges: edge-checkers.ts picks those that check for their group; own-checks.ts takes over without the core
  *
  * njs/src/pools/pool.ts has the way of a request.
@@ -13,12 +14,16 @@ import type { RuleBook } from '../../changes/rule-book.ts'
 import { refuse } from '../../http/reply.ts'
 import { withdrawTunnels } from '../../legacy/nginx/old-tunnels.ts'
 import type { GatewayReport } from '../../model/gateways/report.ts'
+import { runsNginx } from '../../model/gateways/state.ts'
 import { sendToOperatorPort } from '../../platform/agent-client.ts'
 import type { Tree } from '../../platform/gather/tree.ts'
 import { type Feature, untilStopping } from '../feature.ts'
 import { EdgeCheckers } from './edge-checkers.ts'
 import { poolGuards } from './guards.ts'
 import { startHealthChecks } from './health-checker.ts'
+import { EveryGateway } from './local/every-gateway.ts'
+import { LocalChecks } from './local/local-checks.ts'
+import { ThisHost } from './local/this-host.ts'
 import { RequestWatch } from './open-requests.ts'
 import { OwnChecks } from './own-checks.ts'
 import { Registry } from './registry.ts'
@@ -26,19 +31,24 @@ import { Rounds } from './rounds.ts'
 import { POOL_ROUTES } from './routes.ts'
 import { SERVER_ROUTES } from './server-routes.ts'
 
-export { parseServerWord } from './addresses.ts'
+export { isLocal, parseServerWord } from './addresses.ts'
 export { failingBackends, type Prober, upOf } from './backend-guard.ts'
 export { CANARY, HEALTH, POOL, REGISTERED } from './kinds.ts'
-export { probeServers, type ServerProbe } from './probe.ts'
+export { DIRECTORIES_MAX, type DirectoryStates } from './local/every-gateway.ts'
+export type { DirectoryState } from './local/this-host.ts'
+export type { ServerProbe } from './probe.ts'
 export type { Pool, PoolServer } from './schema.ts'
 export { SiteRequests } from './site-requests.ts'
 export { serverStatuses, serversOfPool } from './status.ts'
+export type { EveryGateway, LocalChecks }
 
 export interface Pools {
   readonly book: RuleBook
   readonly registry: Registry
   readonly requests: RequestWatch
   readonly rounds: Rounds
+  readonly everyGateway: EveryGateway
+  readonly localChecks: LocalChecks
   readonly tree: Tree
 }
 
@@ -63,13 +73,21 @@ export const POOLS: Feature<Pools, Needs> = {
     })
     // The verdicts of edges are not trusted: a member judges what a few of them see. Only an edge without the core judges for itself.
     const edges = tree.isEdge ? null : new EdgeCheckers({ book, roster, tree, clock, logger })
-    const rounds = new Rounds({ book, node, send, edges })
+    const local = {
+      host: new ThisHost(fillSocket, config.sites.roots),
+      isServing: () => runsNginx(gateway.report()),
+    }
+    const isIn = (name: string, group?: string) => book.groups.isIn(name, group)
+    const everyGateway = new EveryGateway({ ...local, gather, isIn })
+    const localChecks = new LocalChecks({ ...local, book, clock })
+    const rounds = new Rounds({ book, node, send, edges, everyGateway })
     book.addGuards(poolGuards(rounds))
     untilStopping(
       agent,
       startHealthChecks({ book, rounds, node, clock, logger }),
       book.onChange(kinds => rounds.forgetOutdated(kinds)),
       registry.start(),
+      localChecks.start(),
       book.onChange(kinds => requests.note(kinds)),
     )
     if (edges === null) {
@@ -80,7 +98,7 @@ export const POOLS: Feature<Pools, Needs> = {
       )
     }
     if (fillSocket !== null) void withdrawTunnels(fillSocket)
-    return { book, registry, requests, rounds, tree }
+    return { book, registry, requests, rounds, everyGateway, localChecks, tree }
   },
   off: refuse(501, 'NO_KEYS', 'pools need the key-value state machine'),
 }

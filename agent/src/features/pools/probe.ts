@@ -4,12 +4,13 @@ import { once } from 'node:events'
 import { connect, isIP } from 'node:net'
 import { setTimeout as pause } from 'node:timers/promises'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
+import { OWN_SOCKETS } from '../../model/pools/details.ts'
 import { codeOf } from '../../os/files.ts'
 import { type HttpRequest, openRequest, RequestFailed } from '../../os/http-request.ts'
 import { type HostPort, parseHostPort } from '../../os/sockets.ts'
 import { hasHostName, serviceOf, socketPathOf } from './addresses.ts'
 import { checkParams } from './cgi-check.ts'
-import { CgiFailure, sendCgi } from './cgi-request.ts'
+import { CgiFailure, type CgiRequest, sendCgi } from './cgi-request.ts'
 import { addressesOf } from './host-names.ts'
 import { type Check, checkSchema, type SiteCheck, type SiteRequest } from './schema.ts'
 
@@ -20,19 +21,22 @@ export interface ProbeResult {
 
 export interface ServerProbe extends ProbeResult {
   readonly address: string
+  /** It fails on some gateways, and passes on others. */
+  readonly isPartial?: boolean | undefined
 }
 
+type Endpoint = CgiRequest['server']
+
 /** Together they stay below the default `--timeout` of a command. */
-const SINGLE_MS_MAX = 5_000
+export const SINGLE_MS_MAX = 5_000
 const LOOKUP_MS_MAX = 3_000
 /** Of a response. Not less than a site accepts. */
 const HEADER_BYTES_MAX = 65_536
 
 const USER_AGENT = 'raft-nginx health check'
 
-export const UNCHECKED_SOCKET = 'not checked: each gateway has its own socket'
-
 const CAUSES: Readonly<Record<string, string>> = {
+  EAGAIN: 'its queue of connections is full',
   ECONNREFUSED: 'connection refused',
   ECONNRESET: 'connection closed without a response',
   EHOSTUNREACH: 'no route to the host',
@@ -46,7 +50,7 @@ const CAUSES: Readonly<Record<string, string>> = {
  * @param name the server as the pool names it
  */
 export async function probe(address: string, check: SiteCheck, name: string): Promise<ProbeResult> {
-  const server = parseHostPort(address) as HostPort
+  const server = endpointOf(address)
   const signal = AbortSignal.timeout(check.timeoutMs)
   try {
     return await (check.path === 'tcp'
@@ -61,6 +65,25 @@ export async function probe(address: string, check: SiteCheck, name: string): Pr
   }
 }
 
+/** Whether a backend responds to a request for `check.path` with anything but a server error. Never rejects. */
+export function responds(address: string, check: SiteCheck, name: string): Promise<boolean> {
+  const http = {
+    server: endpointOf(address),
+    check: { ...check, host: hostOf(name, check) },
+    signal: AbortSignal.timeout(check.timeoutMs),
+  }
+  const response = check.request ? sendOnce(http, check.request, check.path) : sendPlain(http)
+  return response.then(
+    ({ status }) => status < 500,
+    () => false,
+  )
+}
+
+function endpointOf(address: string): Endpoint {
+  const path = socketPathOf(address)
+  return path === null ? (parseHostPort(address) as HostPort) : { path }
+}
+
 function causeOf(error: unknown): string {
   if (error instanceof CgiFailure) return error.message
   const code = codeOf(error) ?? 'request failed'
@@ -69,6 +92,7 @@ function causeOf(error: unknown): string {
 
 /** The `Host` header of a check. Node.js takes the name for TLS from it. */
 export function hostOf(name: string, { host, tls }: Check): string {
+  if (socketPathOf(name) !== null) return host ?? 'localhost'
   // `_http._tcp.shop.internal` is a service of `shop.internal`.
   const domain = serviceOf(name)?.replace(/^(?:_[^.]*\.)+|\.$/g, '')
   return host ?? domain ?? name.replace('.:', ':').replace(tls ? /:443$/ : /:80$/, '')
@@ -82,8 +106,7 @@ export function probeServers(names: readonly string[], given?: SiteCheck): Promi
   const check = given ?? checkSchema.parse({ path: 'tcp' })
   const timeoutMs = Math.min(check.timeoutMs, SINGLE_MS_MAX)
   const probeServer = async (name: string): Promise<ServerProbe> => {
-    if (socketPathOf(name) !== null)
-      return { address: name, passed: true, detail: UNCHECKED_SOCKET }
+    if (socketPathOf(name) !== null) return { address: name, passed: true, detail: OWN_SOCKETS }
     const addresses = hasHostName(name) ? await lookUp(name) : [name]
     const results = await Promise.all(
       addresses.map(address => probe(address, { ...check, timeoutMs }, name)),
@@ -100,14 +123,14 @@ export function lookUp(name: string): Promise<string[]> {
   return Promise.race([addressesOf(name).catch(() => []), late])
 }
 
-async function probeTcp(server: HostPort, signal: AbortSignal): Promise<ProbeResult> {
+async function probeTcp(server: Endpoint, signal: AbortSignal): Promise<ProbeResult> {
   const socket = connect(server)
   await once(socket, 'connect', { signal }).finally(() => socket.destroy())
   return { passed: true, detail: 'connected' }
 }
 
 interface HttpProbe {
-  readonly server: HostPort
+  readonly server: Endpoint
   readonly check: Check
   readonly signal: AbortSignal
 }
@@ -230,7 +253,7 @@ async function send(
   options: Pick<HttpRequest, 'path' | 'headers' | 'servername' | 'rejectUnauthorized' | 'ca'>,
 ): Promise<CheckResponse> {
   const response = await openRequest({
-    ...server,
+    ...('path' in server ? { socketPath: server.path } : server),
     ...options,
     tls: Boolean(check.tls),
     headers: { 'User-Agent': USER_AGENT, ...options.headers },

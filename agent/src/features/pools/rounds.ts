@@ -11,9 +11,10 @@ import type { MemberStatus, NodeApi } from '../../node/node-api.ts'
 import type { SendToAgent } from '../../platform/agent-client.ts'
 import { askAgent, MemberFailed } from '../../platform/gather/members.ts'
 import { asLogIndex } from '../../raft/types.ts'
-import { hasHostName } from './addresses.ts'
+import { hasHostName, isLocal } from './addresses.ts'
 import type { EdgeCheckers } from './edge-checkers.ts'
 import { HEALTH, POOL, REGISTERED } from './kinds.ts'
+import type { EveryGateway } from './local/every-gateway.ts'
 import { PoolMonitor } from './pool-monitor.ts'
 import { probeServers, type ServerProbe } from './probe.ts'
 import {
@@ -57,6 +58,7 @@ export interface RoundsOptions {
   readonly book: RuleBook
   readonly node: Pick<NodeApi<never, unknown>, 'status' | 'waitApplied'>
   readonly send: SendToAgent
+  readonly everyGateway: Pick<EveryGateway, 'probe'>
   /** Null on an edge. */
   readonly edges: Pick<EdgeCheckers, 'hasEdges' | 'ask'> | null
 }
@@ -136,8 +138,26 @@ export class Rounds {
     return { findings: null, sighting: await lookout.look(version.pool) }
   }
 
-  /** As `probeServers`. If no gateway of the group answers, this member asks, unless the group has edges. */
+  /** As `probeServers`. Every gateway of the group checks its own local backends, and one gateway checks the others. */
   async probe(
+    servers: readonly string[],
+    check?: SiteCheck,
+    group?: string,
+  ): Promise<ServerProbe[]> {
+    const once = async (some: readonly string[]): Promise<ServerProbe[]> =>
+      some.length === 0 ? [] : this.probeOnce(some, check, group)
+    const local = servers.filter(address => isLocal(address) && !hasHostName(address))
+    const [everywhere, others] = await Promise.all([
+      this.#options.everyGateway.probe(local, check, group),
+      once(servers.filter(address => !local.includes(address))),
+    ])
+    const untold = local.filter(address => everywhere.every(each => each.address !== address))
+    const results = [...everywhere, ...others, ...(await once(untold))]
+    return servers.flatMap(address => results.find(each => each.address === address) ?? [])
+  }
+
+  /** One gateway of the group asks. If none answers, this member asks, unless the group has edges. */
+  async probeOnce(
     servers: readonly string[],
     check?: SiteCheck,
     group?: string,

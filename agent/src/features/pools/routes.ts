@@ -21,6 +21,7 @@ import { GROUP_NAME } from '../../model/rules/kind.ts'
 import type { Tree } from '../../platform/gather/tree.ts'
 import { SERVER_ADDRESS } from './addresses.ts'
 import { POOL } from './kinds.ts'
+import { type EveryGateway, LOCAL_PATH, localAnswer, localQuestion } from './local/every-gateway.ts'
 import type { RequestWatch } from './open-requests.ts'
 import { ROUND_PATH, type Rounds, roundAnswer, roundQuestion } from './rounds.ts'
 import { PROBE_PATH, probeAnswer, siteCheckSchema } from './schema.ts'
@@ -62,6 +63,7 @@ export const POOL_ROUTES: readonly RouteOf<{
   book: RuleBook
   requests: RequestWatch
   rounds: Rounds
+  everyGateway: EveryGateway
   tree: Pick<Tree, 'isEdge' | 'hasEdges'>
 }>[] = [
   route(`GET ${POOLS_PATH}`, {
@@ -129,8 +131,27 @@ export const POOL_ROUTES: readonly RouteOf<{
         canAsk || !tree.hasEdges()
           ? null
           : await leaderReply(request.api, request, JSON.stringify(request.body))
-      return fromCore ?? { servers: await rounds.probe(servers, check, group) }
+      return fromCore ?? { servers: await rounds.probeOnce(servers, check, group) }
     },
+  }),
+  route(`POST ${LOCAL_PATH}`, {
+    ...FOR_ADMINS,
+    name: 'pools-local',
+    needsKeys: true,
+    forPeers: true,
+    tag: 'cluster',
+    summary: "For the leader: check this gateway's own sockets, loopback ports and directories.",
+    body: { schema: localQuestion },
+    reply: { description: 'The results, in the same order.', schema: localAnswer },
+    responses: THROUGH_GATEWAY,
+    examples: [
+      {
+        name: 'a closed port',
+        body: { servers: ['127.0.0.1:1'], check: { path: 'tcp' }, directories: [] },
+        status: 200,
+      },
+    ],
+    handle: ({ everyGateway }, { body }) => everyGateway.answer(body),
   }),
   route(`POST ${ROUND_PATH}`, {
     ...FOR_ADMINS,

@@ -47,6 +47,26 @@ export class SiteRequests {
     return { ...check, request: { ...request, mayRedirect: this.#passesByRedirect(pool) } }
   }
 
+  /** As `checkOf`, in the protocol of the site's requests. Null if no site uses the pool, or its backends serve no page there. */
+  pageCheckOf(
+    name: string,
+    { check, site }: Pick<Pool, 'site'> & { check: Check },
+  ): SiteCheck | null {
+    const [first = ''] = this.#sitesOf(name)
+    const locations = locationsOf(this.#rules.all(SITE).get(first) ?? {})
+    const location = locations.find(([, each]) => each.pool === name)?.[1]
+    if (location === undefined || location.protocol?.startsWith('grpc')) return null
+    const found = this.checkOf(name, {
+      site,
+      check: { ...check, tls: location.protocol === 'https' },
+    })
+    return found?.path === check.path ? found : null
+  }
+
+  hasSite(name: string): boolean {
+    return this.#sitesOf(name).length > 0 || this.#sitesOf(this.#stablePoolOf(name)).length > 0
+  }
+
   /** For checking its servers, never for storing it. */
   addedTo(name: string, pool: Pool): Pool {
     return { ...pool, check: this.checkOf(name, pool) }

@@ -1,11 +1,11 @@
 /** The backends of a pool as operators see them: one row for each address. */
 import type { PoolStatus, ServerStatus } from '../../model/pools/api-types.ts'
+import { OWN_SOCKETS } from '../../model/pools/details.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'
 import type { RuleView } from '../../model/rules/kind.ts'
 import { socketPathOf } from './addresses.ts'
 import { type Indexed, isRegistered } from './edits.ts'
 import { CANARY, HEALTH, POOL, REGISTERED } from './kinds.ts'
-import { UNCHECKED_SOCKET } from './probe.ts'
 import type { Health, Pool, RegisteredServers } from './schema.ts'
 import {
   type ResolvedServer,
@@ -84,5 +84,5 @@ export function serverStatuses({ pool: listed, health, registered }: PoolRules):
 function whyUnchecked({ check }: Pool, address: string | null): string {
   if (address === null) return 'its name has no address'
   const isOwn = check !== undefined && socketPathOf(address) !== null
-  return isOwn ? UNCHECKED_SOCKET : 'not checked'
+  return isOwn ? OWN_SOCKETS : 'not checked'
 }

@@ -5,13 +5,15 @@ import { refuse } from '../../http/reply.ts'
 import type { SiteCertificates } from '../../model/sites/certificate.ts'
 import type { Gateways } from '../compiler/feature.ts'
 import { type Feature, untilStopping } from '../feature.ts'
-import { POOL, type Prober } from '../pools/feature.ts'
+import { type EveryGateway, POOL, type Prober } from '../pools/feature.ts'
 import type { Acl } from '../tokens/feature.ts'
 import type { FleetTraffic } from '../traffic/feature.ts'
 import { BadSite } from './changes.ts'
+import { directoryGuard } from './checks/directories.ts'
 import { siteGuards } from './checks/list.ts'
 import { movedLocationGuard } from './guard.ts'
 import { SITE } from './kind.ts'
+import { READINESS_ROUTE } from './readiness.ts'
 import { SITE_ROUTES } from './routes.ts'
 import { Sites } from './sites.ts'
 
@@ -26,23 +28,29 @@ export interface Needs {
   readonly tokens: Pick<Acl, 'siteOfPool'>
   readonly gateways: Gateways | null
   readonly certificates: SiteCertificates | null
-  readonly prober: Prober | null
+  readonly pools: { readonly rounds: Prober; readonly everyGateway: EveryGateway } | null
   readonly traffic: Pick<FleetTraffic, 'monitor'> | null
 }
 
 export const SITES: Feature<Sites, Needs> = {
-  routes: SITE_ROUTES,
-  start(agent, { rules, tokens, gateways, certificates, prober, traffic }) {
-    if (rules === null || gateways === null || certificates === null || prober === null) return null
+  routes: [...SITE_ROUTES, READINESS_ROUTE],
+  start(agent, { rules, tokens, gateways, certificates, pools, traffic }) {
+    if (rules === null || gateways === null || certificates === null || pools === null) return null
+    const prober = pools.rounds
     const sites = new Sites({
       book: rules,
       gateways,
       certificates,
       prober,
       settings: agent.config.sites,
+      self: { id: agent.config.nodeId, isEdge: agent.tree.isEdge },
       ownHealth: () => traffic?.monitor.siteHealth() ?? {},
     })
-    rules.addGuards([movedLocationGuard(prober), ...siteGuards(sites)])
+    rules.addGuards([
+      movedLocationGuard(prober),
+      directoryGuard(pools.everyGateway),
+      ...siteGuards(sites),
+    ])
     tokens.siteOfPool = name => rules.all(POOL).get(name)?.site
     // Reads the stored sites after each change, so that no change that needs a reload is missed.
     // The rule book logs read errors itself.

@@ -1,3 +1,4 @@
+import { OWN_SOCKETS } from '../../model/pools/details.ts'
 import { type Pool, type Prober, type ServerProbe, SiteRequests, upOf } from '../pools/feature.ts'
 import { type SitePlan, type Stored, storedPool, viewOf } from './changes.ts'
 
@@ -56,7 +57,6 @@ export async function probeIfChanged(
 ): Promise<readonly ServerProbe[]> {
   const checked = (pool?: Pool): string => JSON.stringify([upOf(pool), pool?.check, pool?.group])
   if (checked(before) === checked(after)) return []
-  // Each gateway has its own socket.
-  const asked = upOf(after).filter(address => !address.startsWith('unix:/'))
-  return probe(prober, asked, requests.addedTo(name, after))
+  const results = await probe(prober, upOf(after), requests.addedTo(name, after))
+  return results.filter(({ detail }) => detail !== OWN_SOCKETS)
 }

@@ -10,6 +10,7 @@ import {
   subjectOf,
 } from '../../changes/guards/guard.ts'
 import {
+  DIRECTORY_LOST,
   NEW_BACKENDS_DOWN,
   NO_BACKEND_UP,
   REMAINING_BACKENDS_DOWN,
@@ -28,6 +29,7 @@ export const BACKEND_REASONS: readonly string[] = [
   ...NEW_BACKENDS_DOWN,
   REMAINING_BACKENDS_DOWN,
   SITE_BACKENDS_DOWN,
+  DIRECTORY_LOST,
 ]
 
 const TAKE_OVER: Severities = {

@@ -32,8 +32,9 @@ import {
 } from '../pools/feature.ts'
 import { BadSite, indexOf, type Stored, specOf, storedPool, storedSite } from './changes.ts'
 import { SITE, versionOf } from './kind.ts'
+import { Readiness, type ReadinessOptions } from './readiness.ts'
 import { siteTextSoon } from './site-text.ts'
-import { stateOf, visitorFindings } from './status.ts'
+import { stateOf, withSocketVerdicts } from './status.ts'
 
 /** What is known at one moment. */
 export interface Survey {
@@ -47,10 +48,11 @@ type Order = Parameters<Gateways['compile']>[1]
 
 interface SitesOptions {
   readonly book: RuleBook
-  readonly gateways: Pick<Gateways, 'promptly' | 'compile' | 'ownHealth'>
+  readonly gateways: Pick<Gateways, 'promptly' | 'compile' | 'ownHealth' | 'local'>
   readonly certificates: SiteCertificates
   readonly prober: Prober
   readonly settings: Config['sites']
+  readonly self: ReadinessOptions['self']
   /** of the sites on this gateway */
   ownHealth(): SiteHealth
 }
@@ -59,12 +61,14 @@ export class Sites {
   readonly book: RuleBook
   readonly certificates: SiteCertificates
   readonly prober: Prober
+  readonly readiness: Readiness
   readonly #gateways: SitesOptions['gateways']
   readonly settings: Config['sites']
   /** By site: since which log index it has needed no reload, as far as this agent has seen. */
   readonly #reloads = new Map<string, { site: Site; version: string; index: number }>()
 
-  constructor({ book, gateways, certificates, prober, settings, ownHealth }: SitesOptions) {
+  constructor({ book, gateways, certificates, prober, settings, self, ownHealth }: SitesOptions) {
+    this.readiness = new Readiness({ book, gateways, self })
     gateways.ownHealth = ownHealth
     this.prober = prober
     this.book = book
@@ -148,8 +152,9 @@ export class Sites {
     }
     const names = namesOf(name, site)
     const summary = SITE.summary(site, name)
-    const state = stateOf(site, parts, visitorFindings(name, reports, parts.gateways.serving))
-    return { name, names, summary, index: indexOf(name, stored), ...state, ...parts }
+    const state = stateOf(name, site, parts, survey)
+    const pools = withSocketVerdicts(name, parts, reports)
+    return { name, names, summary, index: indexOf(name, stored), ...state, ...parts, pools }
   }
 
   /** Null if there is no such site. */
@@ -186,8 +191,10 @@ export class Sites {
       const { state, healthy, detail } = server
       const address = server.address ?? server.name
       const probe = probes.find(each => each.address === server.name)
-      if (probe && state === 'up')
-        return { name: server.name, address, state, healthy: probe.passed, detail: probe.detail }
+      if (probe && state === 'up') {
+        const passed = probe.isPartial ? null : probe.passed
+        return { name: server.name, address, state, healthy: passed, detail: probe.detail }
+      }
       const isUnknown = server.address === null && health !== undefined
       return { name: server.name, address, state, healthy: isUnknown ? false : healthy, detail }
     })

@@ -3,11 +3,14 @@ import type { Obstacle } from '../../model/gateways/progress.ts'
 import { namesText } from '../../model/gateways/progress-text.ts'
 import type { SiteStatus } from '../../model/sites/api-types.ts'
 import { causeLines, EDGES_LISTED, siteVerdict } from '../../model/sites/gateways.ts'
-import { isCertificateProblem } from '../../model/sites/problems.ts'
+import { errorsHint, isCertificateProblem, SITE_ERRORS } from '../../model/sites/problems.ts'
 import type { Site } from '../../model/sites/site.ts'
+import type { SiteFault } from '../../model/traffic/problems.ts'
 import type { Reports } from '../compiler/feature.ts'
+import { isLocal } from '../pools/feature.ts'
 
 export type Parts = Pick<SiteStatus, 'pools' | 'certificate' | 'gateways'>
+type PoolPart = Parts['pools'][number]
 type State = SiteStatus['state']
 type Finding = readonly [state: State, problem: string]
 
@@ -20,45 +23,105 @@ export function noGatewayText({ group }: Parts['gateways']): string {
     : `no gateway is in the group ${group}; see "raft-nginx group list"`
 }
 
-/**
- * What the gateways see of the site's visitors, and their probes.
- * @param serving how many gateways serve it; if it is down on so many, it is down
- */
-export function visitorFindings(name: string, reports: Reports, serving: number): Finding[] {
-  const members = reports.gateways.map(({ node, ...health }) => ({ ...health, nodes: [node] }))
-  const byProblem = new Map<string, string[]>()
-  let down = 0
-  for (const { nodes, siteFaults, sitesWithErrors } of [...members, ...reports.edges]) {
+/** What some gateways report of one site. */
+interface Sighting extends Omit<SiteFault, 'site'> {
+  readonly nodes: readonly string[]
+}
+
+/** The worst fault that each gateway reports of the site. */
+function sightingsOf(name: string, { gateways, edges }: Reports): Sighting[] {
+  const members = gateways.map(({ node, ...health }) => ({ ...health, nodes: [node] }))
+  return [...members, ...edges].flatMap(({ nodes, siteFaults, sitesWithErrors }): Sighting[] => {
     const fault = siteFaults?.find(({ site }) => site === name)
-    if (fault === undefined && !sitesWithErrors?.includes(name)) continue
-    const problem = fault?.problem ?? `it responds with errors; "raft-nginx top ${name}" shows them`
-    byProblem.set(problem, [...(byProblem.get(problem) ?? []), ...nodes])
-    if (fault?.isDown) down += nodes.length
-  }
-  const state = down > 0 && down >= serving ? 'down' : 'degraded'
-  return [...byProblem].slice(0, members.length + EDGES_LISTED).map(([problem, nodes]) => {
-    // Members are few, so all are named.
-    const named = members.filter(each => nodes.includes(each.nodes[0] ?? '')).length + EDGES_LISTED
-    return [state, `${namesText(nodes, 0, named)}: ${problem}`]
+    if (fault !== undefined) return [{ ...fault, nodes }]
+    return sitesWithErrors?.includes(name) ? [{ problem: SITE_ERRORS, isDown: false, nodes }] : []
   })
 }
 
-/** @param ofVisitors see `visitorFindings` */
+function countOf(sightings: readonly Sighting[]): number {
+  return sightings.reduce((sum, { nodes }) => sum + nodes.length, 0)
+}
+
+/**
+ * What the gateways see of the site's visitors, and what their own checks find.
+ * @param serving how many gateways serve it; if it is down on so many, it is down
+ * @param isExplained leaves out what another finding says
+ */
+export function visitorFindings(
+  name: string,
+  reports: Reports,
+  serving: number,
+  isExplained: (sighting: Sighting) => boolean = () => false,
+): Finding[] {
+  const sightings = sightingsOf(name, reports)
+  const down = countOf(sightings.filter(({ isDown }) => isDown))
+  const state = down > 0 && down >= serving ? 'down' : 'degraded'
+  const byProblem = new Map<string, string[]>()
+  for (const { problem, nodes } of sightings.filter(each => !isExplained(each)))
+    byProblem.set(problem, [...(byProblem.get(problem) ?? []), ...nodes])
+  const members = reports.gateways.map(({ node }) => node)
+  return [...byProblem].slice(0, members.length + EDGES_LISTED).map(([problem, nodes]) => {
+    // Members are few, so all are named.
+    const named = members.filter(node => nodes.includes(node)).length + EDGES_LISTED
+    const hint = problem === SITE_ERRORS ? errorsHint(name) : ''
+    return [state, `${namesText(nodes, 0, named)}: ${problem}${hint}`]
+  })
+}
+
+/** The stored verdict on a local backend is that of one host. If only some gateways find it failing, their reports count. */
+function differsByGateway(
+  pool: PoolPart,
+  sightings: readonly Sighting[],
+  serving: number,
+): boolean {
+  const reporting = countOf(sightings.filter(({ backends }) => backends?.pool === pool.name))
+  const dead = pool.servers.filter(({ healthy }) => healthy === false)
+  return reporting > 0 && reporting < serving && dead.every(({ address }) => isLocal(address))
+}
+
+/** Sockets have no stored verdicts. They count as unhealthy if every gateway finds their pool down. */
+export function withSocketVerdicts(name: string, parts: Parts, reports: Reports): Parts['pools'] {
+  const sightings = sightingsOf(name, reports).filter(({ backends }) => backends?.areAllDown)
+  return parts.pools.map(pool => {
+    const count = countOf(sightings.filter(({ backends }) => backends?.pool === pool.name))
+    if (count === 0 || count < parts.gateways.serving) return pool
+    const failing = { healthy: false, detail: 'it fails on every gateway' }
+    const servers = pool.servers.map(each =>
+      each.state === 'up' && each.healthy === null ? { ...each, ...failing } : each,
+    )
+    return { ...pool, servers }
+  })
+}
+
 export function stateOf(
+  name: string,
   site: Site,
   parts: Parts,
-  ofVisitors: readonly Finding[] = [],
+  {
+    reports,
+    probes,
+  }: { readonly reports: Reports; readonly probes?: ReadonlyMap<string, readonly unknown[]> },
 ): Pick<SiteStatus, 'state' | 'problems'> {
   if (site.off) return { state: 'off', problems: [] }
-  // A pool without a healthy backend is the cause of the errors, and is named below.
-  const unexplained = parts.pools.some(isDown)
-    ? ofVisitors.filter(([state]) => state === 'down')
-    : ofVisitors
+  const { serving } = parts.gateways
+  const sightings = sightingsOf(name, reports)
+  // All gateways have taken part in a probe, and their reports may lag behind it.
+  const pools = parts.pools.filter(
+    pool => probes?.get(pool.name)?.length || !differsByGateway(pool, sightings, serving),
+  )
+  const isExplained = ({ problem, isDown: isSiteDown, backends }: Sighting): boolean => {
+    // A pool without a healthy backend is the cause of the errors.
+    if (backends === undefined)
+      return pools.some(isDown) && (!isSiteDown || problem === SITE_ERRORS)
+    const pool = pools.find(each => each.name === backends.pool)
+    if (pool === undefined) return false
+    return backends.areAllDown ? isDown(pool) : pool.servers.some(each => each.healthy === false)
+  }
   const findings = [
     ...ofGateways(parts.gateways),
     ...ofCertificate(parts),
-    ...ofPools(parts.pools),
-    ...unexplained,
+    ...ofPools(pools, parts.pools.length === 1),
+    ...visitorFindings(name, reports, serving, isExplained),
   ]
   const worst = WORST_FIRST.find(state => findings.some(([own]) => own === state))
   const isClosed = site.maintenance?.on && siteVerdict(parts.gateways).result === 'active'
@@ -88,11 +151,11 @@ function ofCertificate({ certificate }: Parts): Finding[] {
   ]
 }
 
-function isDown({ servers }: Pick<Parts['pools'][number], 'servers'>): boolean {
+function isDown({ servers }: Pick<PoolPart, 'servers'>): boolean {
   return servers.every(({ state, healthy }) => state !== 'up' || healthy === false)
 }
 
-function ofPools(pools: Parts['pools']): Finding[] {
+function ofPools(pools: Parts['pools'], isOnlyPool: boolean): Finding[] {
   return pools.flatMap(({ name, paths, servers }): Finding[] => {
     const up = servers.filter(({ state }) => state === 'up')
     const dead = up.filter(({ healthy }) => healthy === false)
@@ -103,6 +166,6 @@ function ofPools(pools: Parts['pools']): Finding[] {
       up.length === 0
         ? `the pool ${name} has no backend that is up`
         : `pool ${name} has no healthy backend: ${causes}`
-    return [[paths.includes('/') || pools.length === 1 ? 'down' : 'degraded', problem]]
+    return [[paths.includes('/') || isOnlyPool ? 'down' : 'degraded', problem]]
   })
 }

@@ -16,6 +16,8 @@ export interface KnownSite {
   readonly isOff: boolean
   readonly isClosed: boolean
   readonly pools: readonly string[]
+  /** The site is down without this pool: that of `/`, or its only one. */
+  readonly mainPool?: string | undefined
   readonly hasTlsBackends?: boolean
   readonly connectionShare?: number | false | undefined
   readonly hasCache?: boolean
@@ -26,12 +28,17 @@ export interface KnownSite {
 export type KnownServer = Pick<
   ServerStatus,
   'name' | 'address' | 'state' | 'backup' | 'share' | 'healthy' | 'detail'
->
+> & {
+  /** The verdict is this gateway's own, for a backend on its host. */
+  readonly isCheckedHere?: boolean
+}
 
 export interface KnownPool {
   /** also a count-only pool */
   readonly isOff: boolean
   readonly servers: readonly KnownServer[]
+  /** Its health check requests a path, and does not only connect. */
+  readonly checksPath?: boolean
   readonly canary: { readonly to: string; readonly percent: number | null } | null
   /** that name it, or a pool whose canary it is */
   readonly sites: readonly string[]
@@ -49,6 +56,11 @@ export interface Catalog {
   }
 }
 
+/** A backend that hangs or fails still accepts connections, so only the check of a path shows that it works. */
+export function passesPathCheck(pool: KnownPool | undefined): boolean {
+  return Boolean(pool?.checksPath && pool.servers.some(each => each.state === 'up' && each.healthy))
+}
+
 export const NO_CATALOG: Catalog = { sites: new Map(), pools: new Map() }
 
 /** The function never rejects: while the rules cannot be read, it gives the last catalog. */
@@ -61,6 +73,15 @@ export function catalogOf(book: RuleBook | null, isEdge = false): () => Promise<
     if (edition !== last.edition) last = { edition, catalog: read(book, rules, isEdge) }
     return last.catalog
   }
+}
+
+function hasPathCheck({ check }: Pool): boolean {
+  return check !== undefined && check.path !== 'tcp'
+}
+
+function mainPoolOf(site: Site): string | undefined {
+  const pools = poolsOf(site)
+  return pools.length === 1 ? pools[0] : site.pool
 }
 
 function read(
@@ -82,7 +103,8 @@ function read(
     const canary = split && acts(split) ? { to: split.to, percent: split.percent ?? null } : null
     const servers = serversOfPool(viewOf(name), name)
     const owner = (rule as Pool).site ?? null
-    pools.set(name, { isOff: !acts(rule), servers, canary, sites: [], owner })
+    const checksPath = hasPathCheck(rule as Pool)
+    pools.set(name, { isOff: !acts(rule), servers, checksPath, canary, sites: [], owner })
   }
   // A staged change may have brought this gateway a pool that is not stored yet.
   for (const [name, { site = null }] of book.here.all(POOL)) {
@@ -100,6 +122,7 @@ function read(
       isOff: !acts(site),
       isClosed: site.maintenance?.on || isClosed('*') || namesOf(name, site).every(isClosed),
       pools: own,
+      mainPool: mainPoolOf(site),
       hasTlsBackends: locationsOf(site).some(([, location]) => speaksTls(location)),
       connectionShare: site.connectionShare,
       hasCache: [site, ...(site.paths ?? [])].some(({ cache }) => Boolean(cache)),

@@ -6,8 +6,8 @@ import { isRefusal, refuse } from '../../http/reply.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import { hasMaster } from '../../model/gateways/state.ts'
 import { serving } from '../../model/traffic/problems.ts'
-import type { Agent, Feature } from '../feature.ts'
-import { probeServers } from '../pools/feature.ts'
+import { type Agent, type Feature, untilStopping } from '../feature.ts'
+import type { LocalChecks } from '../pools/feature.ts'
 import { ByPath } from './by-path.ts'
 import { catalogOf } from './catalog.ts'
 import { BusySites } from './collect/busy-sites.ts'
@@ -40,6 +40,7 @@ export interface Needs {
   readonly rules: RuleBook | null
   readonly gateway: (ProbedGateway & Pick<MonitorOptions, 'usage'>) | null
   readonly certificates: { servedFor(host: string): object | undefined } | null
+  readonly localChecks: LocalChecks | null
   readonly edgeReads: { status(): { readonly state: string } } | null
 }
 
@@ -51,7 +52,10 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
     const catalog = catalogOf(needs.rules, tree.isEdge)
     const file = config.inMemory ? null : join(config.raftDir, 'traffic/history.sqlite')
     const byPath = new ByPath(clock)
-    const connectChecks = new ConnectChecks(probeServer, clock)
+    const connectChecks = new ConnectChecks(
+      async address => (await needs.localChecks?.connect(address)) ?? { passed: true, detail: '' },
+      clock,
+    )
     const monitor = monitorOf(agent, needs, {
       gateway,
       catalog,
@@ -71,6 +75,11 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
     }
     if (needs.rules)
       needs.rules.failingPools = () => monitor.failingServers().map(({ pool }) => pool)
+    // The command that has fixed a site reads its state at once.
+    const follow = (kinds: ReadonlySet<string>): void => {
+      if (kinds.has('pool') && monitor.problems.length > 0) void monitor.judge()
+    }
+    if (needs.rules) untilStopping(agent, needs.rules.onChange(follow))
     const { directory } = config.traffic
     const { socket } = config.server
     return new FleetTraffic({
@@ -156,9 +165,6 @@ function monitorOf(
     usage: () => needs.gateway?.usage?.(),
     lookAtNginx: () => nginx.look(),
     probe,
+    localChecks: needs.localChecks ?? undefined,
   })
-}
-
-async function probeServer(address: string): ReturnType<MonitorOptions['probe']> {
-  return (await probeServers([address]))[0] ?? { passed: true, detail: '' }
 }

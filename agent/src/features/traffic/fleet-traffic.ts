@@ -269,7 +269,10 @@ export class FleetTraffic {
   }
 }
 
-export function isVisible(view: View, { site, pool }: ServingProblem): boolean {
+export function isVisible(
+  view: View,
+  { site, pool }: Pick<ServingProblem, 'site' | 'pool'>,
+): boolean {
   return view.lackFor({ site, pool }) === null
 }
 

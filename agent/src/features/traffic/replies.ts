@@ -132,7 +132,7 @@ class FleetSum {
     this.#survey = survey
     this.parts = edges === null ? parts : [...parts, edges]
     this.window = windowOf(query.range, now, query.by === undefined)
-    this.#health = new RowHealth(catalog, parts, edges)
+    this.#health = new RowHealth(catalog, parts, edges, query.site)
     const age = Math.max(0, ...this.parts.map(part => part.age ?? 0))
     this.#counted = countedSeconds(this.window, this.window.end - age)
     this.#seconds = this.#counted.reduce((sum, seconds) => sum + seconds, 0)

@@ -19,7 +19,7 @@ const WAITS = {
   /** by how often the problem has ended lately */
   quiet: [2, 20, 120],
   betweenMessages: 2,
-  /** once `BURST` messages were posted within `MEMORY` */
+  /** once `BURST` messages were posted within `MEMORY`, unless an outage has begun */
   afterBurst: 20,
 } as const
 /** Each restart of an agent, and each slow reload of nginx, causes these for a moment. */
@@ -106,9 +106,6 @@ export class Tracker {
 
   /** Null if no message is due. A problem that came and went while nothing could be posted is only among `ended`. */
   news(now: number): News | null {
-    const times = this.#posted.times.filter(at => this.#isRecent(at, now))
-    const distance = times.length >= BURST ? WAITS.afterBurst : WAITS.betweenMessages
-    if (times.some(at => now - at < distance * this.#delayMs)) return null
     const begun: FleetProblem[] = []
     const ended: EndedProblem[] = []
     for (const entry of this.#entries.values()) {
@@ -116,6 +113,10 @@ export class Tracker {
       if (this.#hasEnded(entry, now)) ended.push({ ...entry.open, until: entry.seenAt })
       else if (entry.state === 'due' && entry.problem) begun.push(entry.problem)
     }
+    const times = this.#posted.times.filter(at => this.#isRecent(at, now))
+    const isSlowed = times.length >= BURST && !begun.some(isOutage)
+    const distance = isSlowed ? WAITS.afterBurst : WAITS.betweenMessages
+    if (times.some(at => now - at < distance * this.#delayMs)) return null
     return begun.length + ended.length > 0 ? { begun, ended } : null
   }
 
@@ -160,9 +161,7 @@ export class Tracker {
   /** Its age counts, so that a new leader does not start again. But it takes a second look. */
   #firstWaitMs(problem: FleetProblem, now: number): number {
     if (this.#consequences.has(problem.id)) return WAITS.formerConsequence * this.#delayMs
-    const isRoutine = ROUTINE.has(problem.alert) && problem.sites === undefined
-    const isQuick = isUrgent(problem) && !isRoutine
-    const waitMs = (isQuick ? WAITS.urgent : WAITS.other) * this.#delayMs
+    const waitMs = (isOutage(problem) ? WAITS.urgent : WAITS.other) * this.#delayMs
     return waitMs - Math.max(0, now - problem.since)
   }
 
@@ -209,6 +208,10 @@ export class Tracker {
   #isRecent(at: number, now: number): boolean {
     return Math.abs(now - at) < MEMORY * this.#delayMs && at - now < this.#delayMs
   }
+}
+
+function isOutage(problem: FleetProblem): boolean {
+  return isUrgent(problem) && !(ROUTINE.has(problem.alert) && problem.sites === undefined)
 }
 
 /** A problem may only seem to be gone: its member does not respond, or a list of its kind is cut short. */

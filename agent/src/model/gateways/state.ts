@@ -48,6 +48,11 @@ export function hasMaster(report: GatewayReport | null): boolean | null {
   return report.compiled === null ? null : true
 }
 
+/** Whether the host has an nginx that is not known to be stopped. */
+export function runsNginx(report: GatewayReport | null): boolean {
+  return report?.hasNginx === true && !report.withoutNginx && hasMaster(report) !== false
+}
+
 /** Whether there is anything to tell about this gateway's rules. */
 export function isWorthShowing(report: GatewayReport | null | undefined): report is GatewayReport {
   if (report === null || report === undefined) return false

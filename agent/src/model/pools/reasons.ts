@@ -8,6 +8,8 @@ export const SOME_BACKENDS_DOWN = 'SOME_BACKENDS_DOWN'
 export const REMAINING_BACKENDS_DOWN = 'REMAINING_BACKENDS_DOWN'
 /** A location of a site would move from a working pool to a new one whose backends do not answer. */
 export const SITE_BACKENDS_DOWN = 'SITE_BACKENDS_DOWN'
+/** A location of a site that works would get a directory that a gateway cannot serve. */
+export const DIRECTORY_LOST = 'DIRECTORY_LOST'
 /** No backend would be in the state `up`. */
 export const NO_BACKEND_UP = 'NO_BACKEND_UP'
 /** All backends would be replaced by names that have no address. */

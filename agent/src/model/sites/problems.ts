@@ -19,3 +19,11 @@ export function siteProblems(
   const isUnwell = row?.health === 'failing' || row?.health === 'degraded'
   return isUnwell && row.cause ? [row.cause] : []
 }
+
+/** The problem of a gateway on which many of the site's requests fail, for no known cause. */
+export const SITE_ERRORS = 'it responds with errors'
+
+/** Follows `SITE_ERRORS` in a site's status. The page shows the failed requests in its place. */
+export function errorsHint(site: string): string {
+  return `; "raft-nginx top ${site}" shows them`
+}

@@ -35,6 +35,10 @@ export const siteFaults = z
       site: z.string().max(253),
       problem: z.string().max(FAULT_CHARS_MAX),
       isDown: z.boolean().describe('No visitor of the site is served here.'),
+      backends: z
+        .object({ pool: z.string().max(300), areAllDown: z.boolean() })
+        .optional()
+        .describe("This gateway's own checks of the pool's backends fail."),
     }),
   )
   .max(SITE_FAULTS_MAX)

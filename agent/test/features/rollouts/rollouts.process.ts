@@ -80,7 +80,7 @@ t.test('changes go out in stages', { timeout: TIMEOUT_MS }, async t => {
   })
 
   await t.test('a site that the gateway cannot serve is withdrawn', async t => {
-    t.match(await scene.cli(`site set ${SITE} --directory /outside --stage-time 60`), {
+    t.match(await scene.cli(`site set ${SITE} --directory /outside --force --stage-time 60`), {
       code: 1,
       stderr: /withdrawn.*sites.roots/,
     })

@@ -1,11 +1,14 @@
 /** `site set` with three real gateways, whose `rules.reload` is manual. */
+import { createServer } from 'node:http'
+import { dirname, join } from 'node:path'
 import t from 'tap'
 import { Gateway } from '../../../../njs/test/compiled/gateway.ts'
 import { agentServer } from '../../../../scripts/lib/agent-server.ts'
-import { agentUrl, type NodePlace } from '../../../../scripts/lib/layout.ts'
+import { agentUrl, gatewayUrl, type NodePlace } from '../../../../scripts/lib/layout.ts'
 import { GRACE_MS } from '../../../../scripts/lib/operations.ts'
 import { endServer } from '../../../../scripts/lib/processes.ts'
 import { until } from '../../../../scripts/lib/until.ts'
+import { listen } from '../../../src/os/sockets.ts'
 import { run, speaker } from '../../cli/harness.ts'
 import { CALM, startCluster } from '../../cluster/harness.ts'
 import { withoutMemory } from '../../nginx-program.ts'
@@ -60,16 +63,52 @@ t.test('when the command returns, every gateway serves the site, or no longer do
   t.notOk((await everywhere('http://shop.example/').catch(() => [0])).includes(308))
 })
 
-t.test('a site that answers errors on one gateway is degraded', async t => {
+t.test('a site that answers errors on one gateway is degraded, and on all is down', async t => {
   const { name: failing } = await speaker(t, (_, answer) => answer(500))
   await does(`site set failing.example --no-tls --to ${failing}`)
   await statuses(10, 'http://failing.example/')
   for (const node of [leader, follower]) {
     const list = async () => (await run(['-e', agentUrl(node), 'site', 'list'])).stdout
     await until('it is degraded', async () => /failing.example +degraded/.test(await list()))
-    t.match(await list(), `failing.example: ${leader.id}: it responds with errors`)
+    t.match(await list(), `failing.example: ${leader.id}: `)
   }
+  const readiness = (node: NodePlace) => fetch(`${gatewayUrl(node)}/readyz/failing.example`)
+  await until('a load balancer avoids it', async () => (await readiness(leader)).status === 503)
+  t.equal((await readiness(follower)).status, 200)
+  for (let round = 0; round < 10; round++) await everywhere('http://failing.example/')
+  await until('it is down', async () => /failing.example +down/.test(await does('site list')))
+  await until('no gateway is avoided', async () => (await readiness(leader)).status === 200)
   await does('site remove failing.example')
+})
+
+t.test('every gateway checks sockets and directories, before a change and after it', async t => {
+  const folder = dirname(own.save('www/local/index.html', 'files'))
+  const socket = join(folder, 'app.sock')
+  const backend = createServer((_, response) => response.end())
+  await listen(backend, { path: socket }, 0o666)
+  t.teardown(() => void backend.close())
+  await does(`site set local.example --no-tls --to unix:${socket} --path /f --directory ${folder}`)
+  for (const [flags, stderr] of [
+    [`--to unix:${socket}2`, 'the socket does not exist'],
+    [`--path /f --directory ${folder}2`, /does not exist on node\d, node\d, node\d/],
+  ] as const)
+    t.match(await cli(`site set local.example ${flags} --wait 0.1`), { code: 1, stderr }, flags)
+  t.strictSame(await everywhere('http://local.example/f/'), [200, 200, 200])
+  t.match(await cli(`site set new.example --no-tls --directory ${folder}2 --preview`), {
+    code: 0,
+    stderr: /^warning: .*does not exist on/m,
+  })
+
+  const hasState = async (state: string) =>
+    new RegExp(`local.example +${state}`).test(await does('site list'))
+  const readiness = async (site: string) =>
+    (await fetch(`${gatewayUrl(leader)}/readyz/${site}`)).status
+  backend.close()
+  await until('it is down without any visitor', () => hasState('down'))
+  t.strictSame([await readiness('local.example'), await readiness('none.example')], [200, 404])
+  await listen(backend, { path: socket }, 0o666)
+  await until('it is live again', () => hasState('live'))
+  await does('site remove local.example')
 })
 
 t.test('limits and maintenance concern only their own site, on both ways', async t => {

@@ -132,6 +132,7 @@ t.test('one pool', async t => {
   for (const line of [
     'POST /v1/pools/probe',
     'POST /v1/pools/round',
+    'POST /v1/pools/local',
     'GET /v1/rules/findings',
     'POST /v1/rules/compile',
     'POST /v1/cluster/acl/tokens',

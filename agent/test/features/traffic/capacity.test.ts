@@ -64,6 +64,23 @@ t.test('visitors who give up, until the site responds or is changed', async t =>
   t.strictSame(await gateway.after(1), [], 'it has another backend')
 })
 
+t.test('abandoned long polls are no outage, and a real one lasts without visitors', async t => {
+  const checked = gatewayWith()
+  const pool = { checksPath: true, servers: [serverOf(A, { healthy: true })] }
+  checked.catalog = catalogWith([SHOP], { pool })
+  visit(checked, 'abandoned', 6, 3_000)
+  t.strictSame(await checked.after(30), [], 'the check of a path passes')
+  const gateway = gatewayWith()
+  gateway.startPage = true
+  await gateway.after(0)
+  visit(gateway, 'abandoned', 6, 3_000)
+  t.strictSame(await gateway.after(30), [], 'the start page responds')
+  gateway.startPage = false
+  for (let round = 0; round < 3; round++) t.match(await gateway.after(100), [/hangs on node0/])
+  gateway.startPage = true
+  t.strictSame(await gateway.after(1), [])
+})
+
 t.test('a cached site logs nothing while nginx waits for visitors who have left', async t => {
   const gateway = gatewayWith(true)
   hold(gateway, { [A]: 100, [B]: 2 })

@@ -82,6 +82,7 @@ export function catalogWith(
       isOff: false,
       isClosed: false,
       pools: [name],
+      mainPool: name,
       ...changes.site,
     }
   }
@@ -103,6 +104,10 @@ export class FakeGateway {
   usage: WorkerUsage | undefined
   serversAccept = false
   refusal = 'connection refused'
+  /** Whether the backends respond to a request for `/`; null: they cannot be asked. */
+  startPage: boolean | null = null
+  /** This gateway's own verdict on all backends. */
+  verdict: { healthy: boolean; detail: string; since: string } | undefined
   readonly store = new Store(null, 2 ** 25)
   readonly totals = new Totals()
   readonly monitor: Monitor
@@ -129,6 +134,7 @@ export class FakeGateway {
       usage: () => this.usage,
       lookAtNginx: async () => this.nginx,
       probe: this.connectChecks.probe,
+      localChecks: { verdictOf: () => this.verdict, askStartPage: async () => this.startPage },
     })
   }
 
@@ -156,6 +162,7 @@ export class FakeGateway {
       this.second += step
       await this.monitor.lookAtNginx()
       await this.monitor.probeServers()
+      await this.monitor.askStartPages()
       await this.monitor.judge()
     }
     return this.monitor.serving().problems.map(({ alert, detail }) => `${alert}: ${detail}`)

@@ -45,6 +45,25 @@ t.test('a pool without checks is down until a server is back, also without visit
   t.strictSame(await gateway.after(2), [])
 })
 
+t.test('backends that answer errors are down until their start page works', async t => {
+  const gateway = new FakeGateway()
+  gateway.startPage = false
+  gateway.count(countsOf(5, 500), { servers: [A, B] })
+  for (let round = 0; round < 3; round++) t.match(await gateway.after(100), [/PoolDown/])
+  t.hasStrict(gateway.monitor.siteHealth().siteFaults, [{ site: SHOP[0], isDown: true }])
+  gateway.startPage = true
+  t.strictSame(await gateway.after(1), [])
+})
+
+t.test("a gateway's own verdict on a local backend replaces the stored one", async t => {
+  const gateway = new FakeGateway()
+  gateway.verdict = { ...DEAD, since: '' }
+  t.match(await gateway.after(600), [/PoolDown: .*\(connection refused\) on node0$/])
+  gateway.catalog = catalogWith(SHOP, { pool: { servers: [serverOf(A, DEAD)] } })
+  gateway.verdict = { healthy: true, detail: 'connected', since: '' }
+  t.strictSame([await gateway.after(1), gateway.monitor.siteHealth()], [[], {}])
+})
+
 t.test('the stored state of a pool', async t => {
   const dead = { servers: [serverOf(A, DEAD), serverOf(B, { state: 'drain' })] }
   const drained = { servers: [serverOf(A, { state: 'drain' })] }

@@ -91,15 +91,22 @@ t.test('a problem that flaps for hours costs few messages', async t => {
   }
 })
 
-t.test('ever new problems cost at most 22 messages in an hour, and none is lost', async t => {
+t.test('ever new minor problems cost at most 22 messages in an hour, and none is lost', async t => {
   const leader = new Leader()
-  for (let at = 0; at < 120; at++) leader.pass(30, { ...POOL, pool: `p${at}` })
+  for (let at = 0; at < 51; at++) leader.pass(70, { alert: 'RaftNginxBackups', subject: `s${at}` })
   t.ok(leader.messages.length <= 22, `${leader.messages.length} messages`)
   const ends = leader
     .pass(900)
     .messages.join(' ')
     .match(/ -Raft/g)
-  t.equal(ends?.length, 120)
+  t.equal(ends?.length, 51)
+})
+
+t.test('an outage does not wait behind minor messages', async t => {
+  const leader = new Leader()
+  for (let at = 0; leader.messages.length < 10; at++)
+    leader.pass(70, { alert: 'RaftNginxBackups', subject: `s${at}` })
+  t.match(leader.pass(35, POOL).messages.at(-1), `+${POOL_ID}`)
 })
 
 t.test('500 pools that fail at once are one message, and so is their recovery', async t => {

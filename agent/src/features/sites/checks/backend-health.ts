@@ -25,16 +25,18 @@ export function deadBackendsCheck(sites: Pick<Sites, 'prober' | 'serversOf'>): S
     const requests = requestsByContext.get(context) ?? new SiteRequests(context.rules)
     requestsByContext.set(context, requests)
     const change = { name, before: context.before(POOL, name), after: pool }
-    const servers = sites.serversOf(
-      name,
-      pool,
-      await probeIfChanged(sites.prober, change, requests),
-    )
-    if (servers.some(({ healthy, state }) => healthy !== false && state === 'up')) return []
+    const probes = await probeIfChanged(sites.prober, change, requests)
+    const up = sites.serversOf(name, pool, probes).filter(({ state }) => state === 'up')
+    const partial = probes.filter(({ isPartial }) => isPartial)
+    const isHealthy = (server: (typeof up)[number]): boolean =>
+      server.healthy !== false && partial.every(({ address }) => address !== server.name)
+    if (up.some(isHealthy)) return []
+    const where = partial.map(({ address, detail }) => `${address} (${detail})`).join(', ')
+    const scope = where && ` on every gateway: ${where}`
     return [
       {
         field: fieldOfPool(site, name),
-        message: `no backend of the pool ${name} is healthy, so visitors may get errors until a backend recovers`,
+        message: `no backend of the pool ${name} is healthy${scope}, so visitors may get errors until a backend recovers`,
         remedy: 'start the backends, or correct their addresses or their health check',
       },
     ]

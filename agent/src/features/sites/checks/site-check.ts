@@ -186,18 +186,18 @@ function observe(
     }))
 }
 
-function observationOf(reason: string, name: string, remark: Remark): Observation {
+export function observationOf(reason: string, name: string, remark: Remark): Observation {
   return { reason, subjects: [subjectOf({ kind: SITE.name, id: name })], ...remark }
 }
 
 /** A change of a site's own pool is a change of the site. */
-function siteNameOf({ kind, id, after }: RuleDiff): string | undefined {
+export function siteNameOf({ kind, id, after }: RuleDiff): string | undefined {
   if (kind === SITE.name) return id
   return kind === POOL.name ? (after as Pool | null)?.site : undefined
 }
 
 /** Leaves out the sites whose spec stays as it is, as when a backend is drained. */
-function* siteChangesOf(
+export function* siteChangesOf(
   changes: readonly RuleDiff[],
   context: GuardContext,
   countMax = Infinity,

@@ -133,7 +133,7 @@ async function awaitServers(
     waitMs,
   }: { readonly isOver: boolean; readonly isFirst: boolean; readonly waitMs: number },
 ): Promise<void> {
-  const remedy = 'Fix these backends, wait longer with --wait, or add --force'
+  const remedy = 'Fix this, wait longer with --wait, or add --force'
   if (isOver) throw new CommandError(EXIT.failed, `${message}. ${remedy}`, { status: 409, code })
   if (isFirst && !context.json)
     context.stderr.write(`waiting up to ${waitMs / 1000} s: ${finding}\n`)

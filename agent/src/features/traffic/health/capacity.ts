@@ -7,7 +7,8 @@ import {
 } from '../../../model/gateways/capacity.ts'
 import type { WorkerUsage } from '../../../model/gateways/capacity-schema.ts'
 import { namesText } from '../../../model/gateways/progress-text.ts'
-import type { Catalog, KnownSite } from '../catalog.ts'
+import { type Catalog, type KnownSite, passesPathCheck } from '../catalog.ts'
+import type { Backend, StartPages } from './start-pages.ts'
 import type { Suspicion } from './suspicion.ts'
 import type { Unanswered } from './unanswered.ts'
 
@@ -20,7 +21,10 @@ export interface CapacityFacts {
   readonly budget: SiteBudget | undefined
   readonly usage: WorkerUsage | undefined
   readonly unanswered: Pick<Unanswered, 'of'>
+  readonly startPages: Pick<StartPages, 'responds'>
 }
+
+type TrafficFacts = Omit<CapacityFacts, 'budget'>
 
 /** Connections to the backends of one site. */
 interface Holding {
@@ -47,14 +51,33 @@ export function capacitySuspicions(facts: CapacityFacts): Suspicion[] {
   return [...ofSites, ...crowdedGateway(facts, holdings)]
 }
 
-function proxyingSites({ catalog }: CapacityFacts): [string, KnownSite][] {
+/** By site: the backends that may hang, or may only hold long polls. */
+export function silentBackends(facts: TrafficFacts): Map<string, Backend[]> {
+  const holdings = holdingsOf(facts)
+  const silent = proxyingSites(facts).filter(
+    ([name, site]) => abandoning(facts, name, site, holdings.get(name) ?? NOTHING) >= HUNG.visitors,
+  )
+  return new Map(silent.map(([name, site]) => [name, unprovenPools(facts, site).flat()]))
+}
+
+/** The backends of each pool in which none passes a check of a path. */
+function unprovenPools({ catalog }: TrafficFacts, site: KnownSite): Backend[][] {
+  return site.pools.flatMap(pool => {
+    const known = catalog.pools.get(pool)
+    if (passesPathCheck(known)) return []
+    const up = known?.servers.filter(({ state }) => state === 'up') ?? []
+    return [up.flatMap(({ address }) => (address === null ? [] : [{ pool, address }]))]
+  })
+}
+
+function proxyingSites({ catalog }: TrafficFacts): [string, KnownSite][] {
   return [...catalog.sites].filter(
     ([, { isOff, isClosed, pools }]) => !isOff && !isClosed && pools.length > 0,
   )
 }
 
 /** The visitors who have given up on a site that has not responded for long; 0 if it has. */
-function abandoning(facts: CapacityFacts, name: string, site: KnownSite, held: Holding): number {
+function abandoning(facts: TrafficFacts, name: string, site: KnownSite, held: Holding): number {
   const isSilent = (each: string) =>
     facts.second - facts.unanswered.of(each).answeredAt >= HUNG.seconds
   if (!isSilent(name)) return 0
@@ -72,6 +95,8 @@ function hung(
 ): Suspicion | null {
   const visitors = abandoning(facts, name, site, held)
   if (visitors < HUNG.visitors) return null
+  const responds = (backend: Backend) => facts.startPages.responds(backend)
+  if (unprovenPools(facts, site).every(backends => backends.some(responds))) return null
   const refusing =
     held.most >= limitOf(facts, site)
       ? '. It has used up its share of the connections, so further requests get 503'
@@ -139,7 +164,7 @@ function sitesByBackend(
 }
 
 /** The open connections to each site's backends. A site without any is left out. */
-function holdingsOf({ usage, catalog }: CapacityFacts): Map<string, Holding> {
+function holdingsOf({ usage, catalog }: TrafficFacts): Map<string, Holding> {
   const holdings = new Map<string, Holding>()
   if (usage === undefined || usage.backends.length === 0) return holdings
   const addresses = usage.backends.map(({ address }) => address)

@@ -13,17 +13,21 @@ import {
   type SiteHealth,
 } from '../../../model/traffic/problems.ts'
 import type { Cancel, Clock } from '../../../os/clock.ts'
+import type { LocalChecks } from '../../pools/feature.ts'
 import type { ByPath } from '../by-path.ts'
 import { type Catalog, type KnownServer, NO_CATALOG } from '../catalog.ts'
 import type { Tally } from '../collect/tally.ts'
 import type { SiteProbes } from '../probes/site-probes.ts'
+import { backendFaults, withOwnVerdicts } from './backend-faults.ts'
+import { type CapacityFacts, silentBackends } from './capacity.ts'
 import { type NginxVerdict, UNKNOWN } from './nginx-watch.ts'
 import { PathFailures } from './path-failures.ts'
 import { type Facts, suspicionsOf } from './problems.ts'
 import { type Probe, ServerFailures } from './server-failures.ts'
 import { ERROR_LIMITS, SiteErrors } from './site-errors.ts'
+import { StartPages } from './start-pages.ts'
 import type { Suspicion } from './suspicion.ts'
-import { Unanswered } from './unanswered.ts'
+import { Unanswered, versionOf } from './unanswered.ts'
 
 export interface MonitorOptions {
   readonly id: string
@@ -38,6 +42,8 @@ export interface MonitorOptions {
   usage?(): WorkerUsage | undefined
   lookAtNginx(): Promise<NginxVerdict>
   readonly probe: Probe
+  /** Missing if this node has no pools. */
+  readonly localChecks?: Pick<LocalChecks, 'verdictOf' | 'askStartPage'> | undefined
   readonly byPath: Pick<ByPath, 'counts'>
   /** missing: this node has no sites */
   readonly siteProbes?: SiteProbes | undefined
@@ -49,8 +55,11 @@ export interface FailingServer {
   readonly cause: string
 }
 
+type IsVisible = (subject: Pick<ServingProblem, 'site' | 'pool'>) => boolean
+
 const JUDGE_MS = 1_000
 const PROBE_MS = 2_000
+const START_PAGE_MS = 3_000
 const EDGE_PROBE_MS = 20_000
 /** Of one alert. One more problem stands for the rest. */
 export const LISTED_MAX = 10
@@ -66,10 +75,12 @@ export class Monitor {
   readonly #paths: PathFailures
   readonly #unanswered = new Unanswered()
   readonly #failures = new ServerFailures()
+  readonly #startPages: StartPages
   /** by pool, the last second with a request */
   readonly #askedFor = new Map<string, number>()
   #nginx = UNKNOWN
   #faults = new Map<ServingProblem, SiteFault>()
+  #backendFaults: readonly SiteFault[] = []
   /** by subject, since when it is suspected: monotonic and Unix ms */
   #suspected = new Map<string, { readonly at: number; readonly since: number }>()
   #currentAt = Number.NEGATIVE_INFINITY
@@ -77,6 +88,9 @@ export class Monitor {
   constructor(options: MonitorOptions) {
     this.#options = options
     this.#paths = new PathFailures(options.byPath)
+    this.#startPages = new StartPages(
+      async (pool, address) => (await options.localChecks?.askStartPage(pool, address)) ?? null,
+    )
   }
 
   get nginx(): NginxState {
@@ -106,6 +120,7 @@ export class Monitor {
       repeat(PROBE_MS, () => this.lookAtNginx()),
       repeat(PROBE_MS, () => this.probeSites()),
       repeat(isEdge ? EDGE_PROBE_MS : PROBE_MS, () => this.probeServers()),
+      repeat(isEdge ? EDGE_PROBE_MS : START_PAGE_MS, () => this.askStartPages()),
     ]
     return () => {
       for (const stop of stops) stop()
@@ -136,15 +151,28 @@ export class Monitor {
     return this.#failures.probe(this.#options.probe, this.#second())
   }
 
+  async askStartPages(): Promise<void> {
+    const silent = silentBackends(this.#capacityFacts())
+    await this.#startPages.ask([...this.#failures.suspects(), ...[...silent.values()].flat()])
+    this.#failures.weigh(this.#startPages, this.#second())
+    for (const [site, backends] of silent)
+      if (backends.some(each => this.#startPages.responds(each) === false))
+        this.#unanswered.confirm(site, this.#second())
+  }
+
   async probeSites(): Promise<void> {
     if (this.nginx === 'up') await this.siteProbes?.round(this.#options.clock.now())
   }
 
   async judge(): Promise<void> {
-    const { id, clock } = this.#options
-    const catalog = await this.#options.catalog()
+    const { id, clock, localChecks } = this.#options
+    const stored = await this.#options.catalog()
+    const catalog = localChecks ? withOwnVerdicts(stored, localChecks) : stored
     const at = clock.now()
     const second = this.#second()
+    for (const { site = '' } of this.problems)
+      if (versionOf(site, catalog) !== versionOf(site, this.catalog))
+        this.#siteErrors.noteChange(site, second)
     this.catalog = catalog
     if (this.#options.isCurrent()) this.#currentAt = at
     this.#failures.forget(second, (pool, address) =>
@@ -157,34 +185,42 @@ export class Monitor {
     this.#paths.judge(second)
     this.#unanswered.forget(second, catalog)
     const facts: Facts = {
-      node: id,
+      ...this.#capacityFacts(),
       isCurrent: at - this.#currentAt < CURRENT_MS,
-      catalog,
       nginx: this.#nginx,
       rules: catalog.sites.size > 0 ? this.#options.rules() : null,
       siteErrors: this.#siteErrors.failing(second),
       failingPaths: this.#paths.failing,
       unreachable: this.siteProbes?.unreachable(at) ?? new Map(),
       failures: this.#failures,
-      second,
-      usage: this.#options.usage?.(),
-      unanswered: this.#unanswered,
       isAskedFor: pool => this.#askedFor.has(pool),
     }
     this.#keepLasting(suspicionsOf(facts), at)
+    this.#backendFaults = backendFaults(id, catalog, this.#failures)
+  }
+
+  #capacityFacts(): Omit<CapacityFacts, 'budget'> {
+    return {
+      node: this.#options.id,
+      catalog: this.catalog,
+      second: this.#second(),
+      usage: this.#options.usage?.(),
+      unanswered: this.#unanswered,
+      startPages: this.#startPages,
+    }
   }
 
   failingServers(): FailingServer[] {
     return [...this.catalog.pools].flatMap(([pool, { servers }]) =>
-      servers.flatMap(({ address }) => {
-        const failure = this.#failures.of(pool, address)
-        return failure && address ? { pool, address, cause: failure.cause } : []
+      servers.flatMap(({ address, healthy, detail, isCheckedHere }) => {
+        const cause = isCheckedHere && !healthy ? detail : this.#failures.of(pool, address)?.cause
+        return cause && address ? { pool, address, cause } : []
       }),
     )
   }
 
   /** Short enough to read, whatever is wrong. */
-  serving(isVisible: (problem: ServingProblem) => boolean = () => true): Serving {
+  serving(isVisible: IsVisible = () => true): Serving {
     const visible = this.problems.filter(isVisible)
     const problems = [...new Set(visible.map(({ alert }) => alert))].flatMap(alert => {
       const all = visible.filter(problem => problem.alert === alert)
@@ -199,15 +235,18 @@ export class Monitor {
       return [...all.slice(0, LISTED_MAX), { ...summary, ...cause }]
     })
     const hasSites = this.catalog.sites.size > 0
-    return { nginx: this.nginx, hasSites, problems, ...this.siteHealth(visible) }
+    return { nginx: this.nginx, hasSites, problems, ...this.siteHealth(isVisible) }
   }
 
-  siteHealth(problems = this.problems): SiteHealth {
+  siteHealth(isVisible: IsVisible = () => true): SiteHealth {
+    const problems = this.problems.filter(isVisible)
     const sitesWithErrors = problems.flatMap(({ alert, site }) =>
       alert === 'RaftNginxSiteErrors' && site ? site : [],
     )
-    const siteFaults = problems
-      .flatMap(problem => this.#faults.get(problem) ?? [])
+    const ofBackends = this.#backendFaults
+      .filter(({ site }) => isVisible({ site }))
+      .map(fault => ({ ...fault, problem: fault.problem.slice(0, FAULT_CHARS_MAX) }))
+    const siteFaults = [...ofBackends, ...problems.flatMap(each => this.#faults.get(each) ?? [])]
       .sort((a, b) => Number(b.isDown) - Number(a.isDown))
       .slice(0, SITE_FAULTS_MAX)
     return {

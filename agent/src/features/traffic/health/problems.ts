@@ -9,13 +9,15 @@ import { isReason } from '../../../model/gateways/reasons.ts'
 import type { GatewayReport } from '../../../model/gateways/report.ts'
 import { alertOf, obstacleOf } from '../../../model/gateways/state.ts'
 import { problemId } from '../../../model/problems.ts'
-import type { KnownPool, KnownServer } from '../catalog.ts'
+import { SITE_ERRORS } from '../../../model/sites/problems.ts'
+import { type KnownPool, type KnownServer, passesPathCheck } from '../catalog.ts'
 import type { Unreachable } from '../probes/site-probes.ts'
+import { listOf } from './backend-faults.ts'
 import { type CapacityFacts, capacitySuspicions } from './capacity.ts'
 import type { NginxVerdict } from './nginx-watch.ts'
 import type { PathFailure } from './path-failures.ts'
 import type { ServerFailures } from './server-failures.ts'
-import type { Errors } from './site-errors.ts'
+import type { ErrorRate } from './site-errors.ts'
 import type { Suspicion } from './suspicion.ts'
 
 export interface Facts extends Omit<CapacityFacts, 'budget'> {
@@ -23,7 +25,7 @@ export interface Facts extends Omit<CapacityFacts, 'budget'> {
   readonly isCurrent: boolean
   readonly nginx: NginxVerdict
   readonly rules: GatewayReport | null
-  readonly siteErrors: ReadonlyMap<string, Errors>
+  readonly siteErrors: ReadonlyMap<string, ErrorRate>
   /** by site */
   readonly failingPaths: ReadonlyMap<string, PathFailure>
   /** by site, what its probes have found */
@@ -41,7 +43,6 @@ const RELOAD_MS = 8_000
 const EMPTY_MS = 5_000
 /** Failed attempts that it takes, on all servers of a pool together. */
 const ATTEMPTS_MIN = 3
-const SERVERS_NAMED_MAX = 3
 const NOT_THE_LAST = 'does not serve the last change of'
 
 export function suspicionsOf(facts: Facts): Suspicion[] {
@@ -82,8 +83,9 @@ function poolDown(facts: Facts, name: string, pool: KnownPool): Suspicion | null
   const isUsed = pool.sites.some(isOpen) || facts.isAskedFor(name)
   if (pool.isOff || (pool.sites.length > 0 && !isUsed)) return null
   const up = pool.servers.filter(({ state }) => state === 'up')
-  const judged = up.length === 0 ? isUsed && lackOfServers(name, pool) : failedChecks(up)
-  const found = (facts.isCurrent && judged) || failedRequests(facts, name, up)
+  const judged = up.length === 0 ? isUsed && lackOfServers(name, pool) : failedChecks(facts, up)
+  const isCurrent = facts.isCurrent || (up.length > 0 && up.every(each => each.isCheckedHere))
+  const found = (isCurrent && judged) || failedRequests(facts, name, up)
   if (found === null) return null
   const {
     cause,
@@ -108,10 +110,11 @@ function lackOfServers(name: string, { servers }: KnownPool): Cause {
   return { cause, remedy, waitMs: EMPTY_MS }
 }
 
-function failedChecks(up: readonly KnownServer[]): Cause | null {
+function failedChecks({ node }: Facts, up: readonly KnownServer[]): Cause | null {
   if (up.some(({ address, healthy }) => address !== null && healthy !== false)) return null
   const waitMs = up.some(({ address }) => address === null) ? EMPTY_MS : 0
-  return { cause: listOf(up, ({ detail }) => detail), waitMs }
+  const where = up.some(({ isCheckedHere }) => isCheckedHere) ? ` on ${node}` : ''
+  return { cause: listOf(up, ({ detail }) => detail) + where, waitMs }
 }
 
 function failedRequests(facts: Facts, pool: string, up: readonly KnownServer[]): Cause | null {
@@ -126,15 +129,9 @@ function failedRequests(facts: Facts, pool: string, up: readonly KnownServer[]):
   return { cause: `requests fail on ${facts.node}: ${causes}` }
 }
 
-function listOf(servers: readonly KnownServer[], causeOf: (server: KnownServer) => string): string {
-  const named = servers.slice(0, SERVERS_NAMED_MAX)
-  const more = servers.length > named.length ? ` and ${servers.length - named.length} more` : ''
-  return named.map(one => `${one.address ?? one.name} (${causeOf(one)})`).join(', ') + more
-}
-
 function siteErrors(facts: Facts, poolsDown: readonly Suspicion[]): Suspicion[] {
   const down = new Set(poolsDown.map(({ pool }) => pool))
-  return [...facts.siteErrors].flatMap(([site, { requests, errors }]): Suspicion[] => {
+  return [...facts.siteErrors].flatMap(([site, { requests, errors, isTotal }]): Suspicion[] => {
     const known = facts.catalog.sites.get(site)
     if (known?.isOff || known?.isClosed) return []
     const pool = known?.pools.find(name => down.has(name))
@@ -146,7 +143,10 @@ function siteErrors(facts: Facts, poolsDown: readonly Suspicion[]): Suspicion[] 
         : `Start the backends of pool ${pool}`
     const detail = `site ${site} answers errors: ${share}${cause}`
     const causedBy = pool && problemId({ alert: 'RaftNginxPoolDown', node: null, pool })
-    return [{ alert: 'RaftNginxSiteErrors', site, detail, remedy, ...(causedBy && { causedBy }) }]
+    const isChecked = known?.pools.some(name => passesPathCheck(facts.catalog.pools.get(name)))
+    const fault = isTotal && !isChecked && { problem: SITE_ERRORS, isDown: true }
+    const rest = { ...(causedBy && { causedBy }), ...(fault && { fault }) }
+    return [{ alert: 'RaftNginxSiteErrors', site, detail, remedy, ...rest }]
   })
 }
 

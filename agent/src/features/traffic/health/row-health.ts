@@ -22,6 +22,7 @@ export class RowHealth {
   readonly #catalog: Catalog
   readonly #members: readonly Findings[]
   readonly #edges: Edges | null
+  readonly #subject: string | undefined
   /** by site */
   readonly #notServed = new Map<string | undefined, EdgeProblem>()
   /** by group, made when first needed */
@@ -31,7 +32,14 @@ export class RowHealth {
   /** by `POOL ADDRESS` */
   readonly #failures = new Map<string, string>()
 
-  constructor(catalog: Catalog, members: readonly Findings[], edges: Edges | null = null) {
+  /** @param site the rows of gateways are about this site alone */
+  constructor(
+    catalog: Catalog,
+    members: readonly Findings[],
+    edges: Edges | null = null,
+    site?: string,
+  ) {
+    this.#subject = site
     this.#edges = edges
     this.#catalog = catalog
     this.#members = members
@@ -155,9 +163,21 @@ export class RowHealth {
     return is(lacking >= all ? 'failing' : 'degraded', cause)
   }
 
+  #member(member: Findings): Verdict {
+    const verdict = gatewayVerdict(member)
+    if (verdict.health !== 'ok' || this.#subject === undefined) return verdict
+    const { pools = [] } = this.#catalog.sites.get(this.#subject) ?? {}
+    const problem = member.problems.find(({ alert, site, pool = '' }) =>
+      alert === 'RaftNginxPoolDown'
+        ? pools.includes(pool)
+        : alert === 'RaftNginxSiteErrors' && site === this.#subject,
+    )
+    return problem === undefined ? verdict : is('failing', problem.detail)
+  }
+
   #gateway(id: string): Verdict {
     const member = this.#members.find(({ node }) => node === id)
-    if (member !== undefined) return gatewayVerdict(member)
+    if (member !== undefined) return this.#member(member)
     const { gateways = [], names = [] } = this.#edges ?? {}
     if (id !== OTHER) return gateways.find(({ name }) => name === id)?.trouble ?? OK
     return this.#ofMany(names.filter(name => !gateways.some(row => row.name === name)))

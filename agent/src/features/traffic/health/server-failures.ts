@@ -3,6 +3,7 @@
  * and those that only this gateway cannot reach. Times are Unix seconds.
  */
 import type { Counts } from '../collect/tally.ts'
+import type { Backend, StartPages } from './start-pages.ts'
 
 /** Whether a server accepts a connection. Never rejects. */
 export type Probe = (address: string) => Promise<{ passed: boolean; detail: string }>
@@ -24,11 +25,15 @@ interface Streak {
   at: number
   /** why the last probe has failed; empty if none has */
   refusal: string
+  /** Its start page has failed too. */
+  hasFailedPage: boolean
 }
 
 export interface Failure {
   readonly attempts: number
   readonly cause: string
+  /** This gateway's own request has failed as well, and is repeated until the backend is back. */
+  readonly isConfirmed: boolean
 }
 
 export class ServerFailures {
@@ -51,6 +56,7 @@ export class ServerFailures {
       unanswered: 0,
       at,
       refusal: '',
+      hasFailedPage: false,
     }
     if (this.#streaks.size < SERVERS_MAX) this.#streaks.set(key, streak)
     streak.attempts += requests
@@ -60,9 +66,28 @@ export class ServerFailures {
 
   /** Null unless it fails. */
   of(pool: string, address: string | null): Failure | null {
-    const { attempts = 0, unanswered = 0, refusal } = this.#streaks.get(`${pool} ${address}`) ?? {}
-    if (unanswered > 0) return { attempts, cause: refusal || 'no response' }
-    return attempts < ERRORS_MIN ? null : { attempts, cause: `${attempts} errors in a row` }
+    const streak = this.#streaks.get(`${pool} ${address}`)
+    if (streak === undefined) return null
+    const { attempts, unanswered, refusal, hasFailedPage } = streak
+    const common = { attempts, isConfirmed: refusal !== '' || hasFailedPage }
+    if (unanswered > 0) return { ...common, cause: refusal || 'no response' }
+    return attempts < ERRORS_MIN ? null : { ...common, cause: `${attempts} errors in a row` }
+  }
+
+  /** The backends that accept connections, and fail request after request. */
+  suspects(): Backend[] {
+    return [...this.#streaks.values()].filter(
+      ({ attempts, refusal }) => attempts >= ERRORS_MIN && refusal === '',
+    )
+  }
+
+  /** A failure lasts while the start page fails, and ends when that works again. */
+  weigh(pages: Pick<StartPages, 'responds'>, now: number): void {
+    for (const [key, streak] of this.#streaks) {
+      const responds = pages.responds(streak)
+      if (responds === false) Object.assign(streak, { at: now, hasFailedPage: true })
+      else if (responds && streak.hasFailedPage) this.#streaks.delete(key)
+    }
   }
 
   /** @param isListed whether the pool still sends requests to this server */

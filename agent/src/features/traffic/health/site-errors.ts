@@ -8,6 +8,8 @@ export const ERROR_LIMITS = {
   seconds: 10,
   requests: 100,
   secondsMax: 60,
+  /** A site fails entirely with so many errors within `seconds`, if they are this share of its requests. */
+  total: { errors: 10, share: 0.95 },
 } as const
 
 const SITES_MAX = 10_000
@@ -23,9 +25,20 @@ export interface Errors {
   readonly errors: number
 }
 
+export interface ErrorRate extends Errors {
+  /** Next to all of the latest requests have failed. */
+  readonly isTotal: boolean
+}
+
 export class SiteErrors {
   /** the newest first */
   readonly #bySite = new Map<string, Second[]>()
+  readonly #changedAt = new Map<string, number>()
+
+  /** The change may have fixed the site, so earlier errors no longer show that it is down. */
+  noteChange(site: string, now: number): void {
+    if (this.#bySite.has(site)) this.#changedAt.set(site, now)
+  }
 
   add(site: string, at: number, { requests, errors }: Errors): void {
     const seconds = this.#bySite.get(site) ?? []
@@ -39,21 +52,21 @@ export class SiteErrors {
   }
 
   /** The sites that answer errors now. Forgets what is too old to matter. */
-  failing(now: number): Map<string, Errors> {
-    const failing = new Map<string, Errors>()
+  failing(now: number): Map<string, ErrorRate> {
+    const failing = new Map<string, ErrorRate>()
     for (const [site, seconds] of this.#bySite) {
       // After the clock was set back.
       while ((seconds[0]?.at ?? now) > now + ERROR_LIMITS.seconds) seconds.shift()
       while ((seconds.at(-1)?.at ?? now) < now - ERROR_LIMITS.secondsMax) seconds.pop()
-      if (seconds.length === 0) this.#bySite.delete(site)
-      const found = judge(seconds, now)
+      if (seconds.length === 0) for (const map of [this.#bySite, this.#changedAt]) map.delete(site)
+      const found = judge(seconds, now, this.#changedAt.get(site) ?? 0)
       if (found !== null) failing.set(site, found)
     }
     return failing
   }
 }
 
-function judge(seconds: readonly Second[], now: number): Errors | null {
+function judge(seconds: readonly Second[], now: number, changedAt: number): ErrorRate | null {
   const isOld = ({ at }: Second): boolean => at < now - ERROR_LIMITS.seconds
   const lastError = seconds.find(({ errors }) => errors > 0)
   if (lastError === undefined) return null
@@ -67,5 +80,19 @@ function judge(seconds: readonly Second[], now: number): Errors | null {
     errors += second.errors
   }
   const isFailing = errors >= ERROR_LIMITS.errors && errors >= requests * ERROR_LIMITS.share
-  return isFailing ? { requests, errors } : null
+  return isFailing
+    ? {
+        requests,
+        errors,
+        isTotal: isTotal(seconds.filter(each => !isOld(each) && each.at > changedAt)),
+      }
+    : null
+}
+
+function isTotal(seconds: readonly Second[]): boolean {
+  const requests = seconds.reduce((sum, each) => sum + each.requests, 0)
+  const errors = seconds.reduce((sum, each) => sum + each.errors, 0)
+  const [latest] = seconds
+  if (latest === undefined || latest.errors === 0) return false
+  return errors >= ERROR_LIMITS.total.errors && errors >= requests * ERROR_LIMITS.total.share
 }

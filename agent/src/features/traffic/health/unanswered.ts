@@ -9,7 +9,7 @@ import type { SiteTally } from '../collect/tally.ts'
 const ANSWERS: readonly Outcome[] = ['succeededGet', 'succeededOther', 'notFound']
 /** A client that leaves sooner, such as a scanner, has not waited for a response. */
 const PATIENCE_MS = 500
-/** Without further visitors, nothing shows whether the site still hangs. */
+/** A silence is forgotten after this time without visitors, unless it is confirmed. */
 const KEPT_SECONDS = 120
 
 export interface Silence {
@@ -39,6 +39,12 @@ export class Unanswered {
     return this.#bySite.get(site) ?? { answeredAt: Number.NEGATIVE_INFINITY, gaveUp: 0 }
   }
 
+  /** The site's backends do not respond to this gateway's own requests either. */
+  confirm(site: string, now: number): void {
+    const known = this.#bySite.get(site)
+    if (known !== undefined) this.#bySite.set(site, { ...known, at: now })
+  }
+
   /** What is old, and what a change of the site or of its backends may have fixed. */
   forget(now: number, catalog: Catalog): void {
     for (const [site, { at, version, gaveUp }] of this.#bySite) {
@@ -48,7 +54,8 @@ export class Unanswered {
   }
 }
 
-function versionOf(name: string, { sites, pools }: Catalog): string {
+/** It changes with the site, and with the backends of its pools. */
+export function versionOf(name: string, { sites, pools }: Catalog): string {
   const site = sites.get(name)
   const servers = site?.pools.flatMap(pool => pools.get(pool)?.servers ?? []) ?? []
   return `${site?.index} ${servers.map(({ address, state }) => `${address} ${state}`)}`

@@ -83,10 +83,9 @@ function failureOf({ backend, status, wasConnected }: Attempt, facts: BackendFac
 }
 
 function connectFailureOf(backend: string, { mayUseTls, checkOf }: BackendFacts): string {
-  // The agent has other permissions than nginx, so it does not check sockets.
-  if (backend.startsWith('unix:'))
-    return 'cannot connect: nothing listens on the socket, or nginx may not open it'
   const check = checkOf(backend)
+  if (backend.startsWith('unix:') && check?.passed !== false)
+    return 'cannot connect: nothing listens on the socket, or nginx may not open it'
   if (check === null)
     return `cannot connect: refused or no route${mayUseTls ? ', or TLS failed' : ''}`
   if (!check.passed) return `cannot connect: ${check.detail}`

@@ -1,0 +1,102 @@
+/**
+ * Checks the backends and directories that exist once on each gateway. Results are null where this host cannot tell.
+ *
+ * The agent has another user than nginx's workers, and its unit hides some directories from it. So nginx says whether a path is
+ * usable (njs/src/pools/access.ts), and the agent connects where it can.
+ */
+import { constants } from 'node:fs'
+import { access, opendir, realpath } from 'node:fs/promises'
+import { join } from 'node:path'
+import { z } from 'zod'
+import { codeOf } from '../../../os/files.ts'
+import { sendRequest } from '../../../os/http-request.ts'
+import { socketPathOf } from '../addresses.ts'
+import { type ProbeResult, probe, responds } from '../probe.ts'
+import type { SiteCheck } from '../schema.ts'
+
+export const directoryState = z.enum(['filled', 'empty', 'missing', 'unreadable', 'outside'])
+export type DirectoryState = z.infer<typeof directoryState>
+
+const NGINX_MS = 1_000
+const accessAnswer = z.object({ code: z.string() })
+/** `ProtectHome` and `PrivateTmp` in host/units.ts hide these. */
+const HIDDEN = /^\/(?:home|root|run\/user|tmp|var\/tmp)\//
+
+export class ThisHost {
+  readonly #fillSocket: string | null
+  readonly #roots: readonly string[]
+
+  /** @param roots the setting `sites.roots` */
+  constructor(fillSocket: string | null, roots: readonly string[]) {
+    this.#fillSocket = fillSocket
+    this.#roots = roots
+  }
+
+  /** One health check. Never rejects. @param address with an IP address, or a socket */
+  async checkBackend(address: string, check: SiteCheck): Promise<ProbeResult | null> {
+    const path = socketPathOf(address)
+    if (path === null) return probe(address, check, address)
+    const code = await this.#errorOf(path, constants.W_OK)
+    if (code === 'EACCES') return { passed: false, detail: "nginx's user may not open the socket" }
+    if (code) return { passed: false, detail: 'the socket does not exist' }
+    return (await mayConnect(address)) ? probe(address, check, address) : null
+  }
+
+  /** See `responds`. @param name the backend as its pool names it */
+  async responds(address: string, check: SiteCheck, name: string): Promise<boolean | null> {
+    return (await mayConnect(address)) ? responds(address, check, name) : null
+  }
+
+  /** It does not tell whether a directory outside the roots exists. Never rejects. */
+  async directory(path: string): Promise<DirectoryState | null> {
+    if (!(await this.#isBelowRoots(path))) return 'outside'
+    const code = await this.#errorOf(`${path}/.`, constants.X_OK)
+    if (code === null) return null
+    if (code) return code === 'EACCES' ? 'unreadable' : 'missing'
+    return (await isEmpty(path).catch(() => false)) ? 'empty' : 'filled'
+  }
+
+  /** The error that a worker gets for a path. It is empty if there is none. */
+  async #errorOf(path: string, mode: number): Promise<string | null> {
+    const ofNginx = await this.#askNginx(path, mode).catch(() => null)
+    if (ofNginx !== null) return ofNginx
+    const own = await access(path, mode).then(() => '', codeOf)
+    const isSure = own === '' || (own === 'ENOENT' && !HIDDEN.test(path))
+    return isSure ? own : null
+  }
+
+  async #askNginx(path: string, mode: number): Promise<string | null> {
+    if (this.#fillSocket === null) return null
+    const response = await sendRequest({
+      socketPath: this.#fillSocket,
+      method: 'POST',
+      path: '/access',
+      body: JSON.stringify({ path, mode }),
+      timeoutMs: NGINX_MS,
+      bytesMax: 1_000,
+    })
+    return accessAnswer.parse(JSON.parse(response.body.toString())).code
+  }
+
+  /** Links are followed as far as the agent can. The compiler decides in the end. */
+  async #isBelowRoots(path: string): Promise<boolean> {
+    const resolve = (each: string): Promise<string> => realpath(each).catch(() => each)
+    const roots = [...this.#roots, ...(await Promise.all(this.#roots.map(resolve)))]
+    const real = join(await resolve(path), '/')
+    return roots.some(root => real.startsWith(join(root, '/')))
+  }
+}
+
+async function mayConnect(address: string): Promise<boolean> {
+  const path = socketPathOf(address)
+  if (path === null) return true
+  return access(path, constants.W_OK).then(
+    () => true,
+    () => false,
+  )
+}
+
+async function isEmpty(path: string): Promise<boolean> {
+  for await (const _ of await opendir(path)) return false
+  return true
+}

@@ -1,0 +1,99 @@
+/** Every gateway looks at the directories that a change brings. The change must not replace one that works there by one that does not. */
+import type { Guard, Observation } from '../../../changes/guards/guard.ts'
+import { namesText } from '../../../model/gateways/progress-text.ts'
+import { DIRECTORY_LOST } from '../../../model/pools/reasons.ts'
+import type { ResolvedLocation } from '../../../model/sites/locations.ts'
+import { pathKey } from '../../../model/sites/parts.ts'
+import { hasTarget } from '../../../model/sites/path-changes.ts'
+import {
+  DIRECTORIES_MAX,
+  type DirectoryState,
+  type DirectoryStates,
+  type EveryGateway,
+} from '../../pools/feature.ts'
+import { fieldIn, observationOf, type SiteChange, siteChangesOf, siteNameOf } from './site-check.ts'
+
+const DIRECTORY_UNUSABLE = 'DIRECTORY_UNUSABLE'
+/** Further directories of one request are not checked. Each may bring the one that it replaces. */
+const NEW_MAX = DIRECTORIES_MAX / 2
+
+type Fault = Exclude<DirectoryState, 'filled'>
+
+const FAULTS: Readonly<Record<Fault, readonly [what: string, remedy: string]>> = {
+  missing: ['does not exist', 'copy it to every gateway, or correct its path'],
+  empty: ['is empty', 'copy the files to every gateway, or correct its path'],
+  unreadable: ["is closed to nginx's user", 'let that user enter it and the directories above it'],
+  outside: ['is not below the setting sites.roots', 'move it, or change that setting'],
+}
+
+interface NewDirectory {
+  readonly site: string
+  readonly group: string | undefined
+  readonly field: string
+  readonly path: string
+  /** The same location in the stored site, if that is served. */
+  readonly replaced: ResolvedLocation | undefined
+}
+
+export function directoryGuard(gateways: Pick<EveryGateway, 'directories'>): Guard {
+  const observeGroup = async (all: readonly NewDirectory[], group: string | undefined) => {
+    const own = all.filter(each => each.group === group)
+    const paths = own.flatMap(({ path, replaced }) => [path, replaced?.directory ?? path])
+    const states = await gateways.directories([...new Set(paths)], group)
+    return own.flatMap(each => observe(each, states))
+  }
+  return {
+    reasons: { [DIRECTORY_UNUSABLE]: 'inform', [DIRECTORY_LOST]: 'warn' },
+    concerns: change => siteNameOf(change) !== undefined,
+    check(changes, context) {
+      const all = [...siteChangesOf(changes, context, NEW_MAX)].flatMap(newDirectories)
+      if (all.length === 0) return []
+      const groups = new Set(all.map(({ group }) => group))
+      const found = [...groups].map(group => observeGroup(all.slice(0, NEW_MAX), group))
+      return Promise.all(found).then(lists =>
+        lists.flat().map(each => ({ ...each, isAccepted: context.isRestoring })),
+      )
+    },
+  }
+}
+
+function newDirectories({ name, before, after }: SiteChange): NewDirectory[] {
+  if (after === null || after.spec.off) return []
+  const { group } = after.stored
+  const old = before === null || before.spec.off ? [] : before.locations
+  const found: NewDirectory[] = []
+  for (const location of after.locations) {
+    const { directory: path, owner } = location
+    const replaced = old.find(each => pathKey(each) === pathKey(location))
+    const isKnown = replaced?.directory === path && before?.stored.group === group
+    if (path === undefined) continue
+    const field = fieldIn(after, owner, 'directory')
+    const isInherited =
+      owner === undefined ? location !== after.locations[0] : pathKey(owner) !== pathKey(location)
+    if (!isKnown && !isInherited) found.push({ site: name, group, field, path, replaced })
+  }
+  return found
+}
+
+function observe(directory: NewDirectory, states: DirectoryStates): Observation[] {
+  const { site, field, path, replaced } = directory
+  const stateOn = (node: string, of = path) => states.get(node)?.get(of)
+  const nodes = [...states.keys()]
+  const isFilledAnywhere = nodes.some(node => stateOn(node) === 'filled')
+  const works = (node: string): boolean =>
+    replaced?.directory === undefined
+      ? replaced !== undefined && hasTarget(replaced)
+      : stateOn(node, replaced.directory) === 'filled'
+  return (Object.keys(FAULTS) as Fault[]).flatMap(fault => {
+    const failing = nodes.filter(node => stateOn(node) === fault)
+    const losesFiles = failing.some(works)
+    // A directory that is empty on all gateways may be about to be filled.
+    const isFresh = fault === 'empty' && !isFilledAnywhere
+    if (failing.length === 0 || (isFresh && !losesFiles)) return []
+    const [what, remedy] = FAULTS[fault]
+    const remark = { field, message: `${path} ${what} on ${namesText(failing)}`, remedy }
+    if (!losesFiles || isFresh) return [observationOf(DIRECTORY_UNUSABLE, site, remark)]
+    const ifRefused = `${site} keeps what it serves now, because ${remark.message}`
+    return [{ ...observationOf(DIRECTORY_LOST, site, remark), ifRefused, override: '--force' }]
+  })
+}

@@ -1,0 +1,115 @@
+/**
+ * `GET /readyz/{site}` tells a load balancer whether to send a site's visitors to this gateway.
+ *
+ * A gateway refuses only if it knows another one that serves the site better. So a fault that all share takes none of them out.
+ * While the agent is down, nginx responds with 200 in its place: see nginx/snippets/raft-nginx/server.conf.
+ */
+import { z } from 'zod'
+import type { RuleBook } from '../../changes/rule-book.ts'
+import { inPath } from '../../http/operation.ts'
+import { contentReply, noStore, refuse } from '../../http/reply.ts'
+import { type RouteOf, route } from '../../http/route.ts'
+import { siteConditionOf } from '../../legacy/model/older-agents.ts'
+import { isReason } from '../../model/gateways/reasons.ts'
+import type { GatewayReport } from '../../model/gateways/report.ts'
+import { runsNginx } from '../../model/gateways/state.ts'
+import { namesOf } from '../../model/sites/parts.ts'
+import type { SiteHealth } from '../../model/traffic/problems.ts'
+import { SharedResult } from '../../platform/gather/shared-result.ts'
+import type { Gateways, Reports } from '../compiler/feature.ts'
+import { SITE } from './kind.ts'
+
+const PATH = '/readyz/'
+/** The reports of the other gateways are used for so long. There may be a thousand edges, so these ask less often. */
+const REUSE_MS = { member: 1_000, edge: 10_000 }
+/** How much of a site a gateway cannot serve. */
+const LOSS = { none: 0, part: 1, all: 2 } as const
+const TEXT = { type: 'text/plain', schema: z.string() } as const
+
+export interface ReadinessOptions {
+  readonly book: Pick<RuleBook, 'current' | 'all' | 'groups'>
+  readonly gateways: Pick<Gateways, 'promptly' | 'ownHealth' | 'local'>
+  readonly self: { readonly id: string; readonly isEdge: boolean }
+}
+
+type Report = SiteHealth & { readonly rules: GatewayReport | null }
+
+export class Readiness {
+  readonly #options: ReadinessOptions
+  readonly #reports: SharedResult<Reports>
+
+  constructor(options: ReadinessOptions) {
+    this.#options = options
+    this.#reports = new SharedResult(() => options.gateways.promptly(null))
+  }
+
+  /** Null if no site has this name. A gateway without faults asks nobody. */
+  async isReady(name: string): Promise<boolean | null> {
+    const { book, gateways, self } = this.#options
+    await book.current()
+    const sites = book.all(SITE)
+    // An agent that has just started may not have its rules yet.
+    if (sites.size === 0) return true
+    const id = sites.has(name)
+      ? name
+      : [...sites].find(each => namesOf(...each).includes(name))?.[0]
+    if (id === undefined) return null
+    const lossOn = (node: string, report: Report): number =>
+      book.groups.isIn(node, sites.get(id)?.group) ? lossOf(id, report) : LOSS.all
+    const own = lossOn(self.id, { rules: gateways.local.report(), ...gateways.ownHealth() })
+    if (own === LOSS.none) return true
+    const reports = await this.#reports.get(self.isEdge ? REUSE_MS.edge : REUSE_MS.member)
+    const members = reports.gateways.map(each => ({ ...each, nodes: [each.node] }))
+    return ![...members, ...reports.edges].some(
+      report =>
+        runsNginx(report.rules) &&
+        report.nodes.some(node => node !== self.id && lossOn(node, report) < own),
+    )
+  }
+}
+
+function lossOf(id: string, { rules, siteFaults = [] }: Report): number {
+  const faults = siteFaults.filter(({ site }) => site === id)
+  const problems = (rules?.siteProblems ?? [])
+    .filter(({ sites }) => sites.includes(id))
+    .map(siteConditionOf)
+  if (faults.some(({ isDown }) => isDown) || problems.some(({ isServed }) => !isServed))
+    return LOSS.all
+  const lacksPart =
+    faults.some(({ backends }) => backends?.areAllDown) ||
+    problems.some(each =>
+      (['directory-missing', 'directory-forbidden', 'certificate-missing'] as const).some(reason =>
+        isReason(each, reason),
+      ),
+    )
+  return lacksPart ? LOSS.part : LOSS.none
+}
+
+export const READINESS_ROUTE: RouteOf<{ readonly readiness: Readiness }> = route(
+  `GET ${PATH}{site}`,
+  {
+    name: 'readyz-site',
+    permission: 'open',
+    parameter: 'id',
+    tag: 'health',
+    summary: "For load balancers: whether this gateway should get a site's visitors.",
+    parameters: [inPath('site', 'A name of the site.')],
+    reply: { description: 'It serves the site, or no other gateway does better.', ...TEXT },
+    responses: {
+      404: { description: 'No site has this name.' },
+      503: { description: 'It cannot serve the site, and another gateway can.', content: TEXT },
+    },
+    examples: [{ name: 'a site', target: `${PATH}shop.example`, status: 200 }],
+    async handle({ readiness }: { readonly readiness: Readiness }, { api, target }) {
+      const isReady = await readiness.isReady(target.path.slice(PATH.length).toLowerCase())
+      if (isReady === null) return refuse(404, 'NOT_FOUND', 'no site has this name')
+      const text = isReady ? 'ok\n' : 'another gateway serves this site better\n'
+      const reply = noStore(
+        contentReply({ type: 'text/plain; charset=utf-8', text }, api.node.status()),
+      )
+      // By this header nginx tells the verdict from the 503 of an agent that starts or stops.
+      const headers = { ...reply.headers, 'X-Raft-Site': 'unready' }
+      return isReady ? reply : { ...reply, status: 503, headers }
+    },
+  },
+)
