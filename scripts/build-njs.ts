@@ -6,10 +6,10 @@
 import { mkdirSync, renameSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { type BuildOptions, build } from 'esbuild'
+import { type BuildOptions, build, type Plugin } from 'esbuild'
 import { RULE_KINDS } from '../agent/src/main/rule-kinds.ts'
 import { RULE_STEPS_FILE } from '../agent/src/nginx/render/rule-steps.ts'
-import { LAZY_HANDLERS, type Parts, scriptOfParts } from './lib/lazy-scripts.ts'
+import { LAZY_HANDLERS, type Parts, scriptOfParts, sharedPart } from './lib/lazy-scripts.ts'
 import { bulkKindsOf, rulesEntry, stepsOf } from './lib/rule-script.ts'
 
 const root = fileURLToPath(new URL('..', import.meta.url))
@@ -42,7 +42,12 @@ const sources = [
 ]
 
 const FOR_MOST_REQUESTS = { ask: 'rules/ask', limit: 'limits/only-limit' }
-const FOR_SITES = { steps: 'rules/rules', variables: 'rules/variables', pools: 'pools/pools' }
+const FOR_SITES = {
+  steps: 'rules/rules',
+  variables: 'rules/variables',
+  pools: 'pools/pools',
+  patterns: 'rules/patterns',
+}
 const FOR_SERVERS = { tls: 'certificates/certificates', traffic: 'traffic/traffic' }
 const FOR_WRITES = { gateway: 'gateway', wrote: 'edge-reads/edge-wrote' }
 const FOR_AGENT = {
@@ -68,11 +73,17 @@ const wholes: Readonly<Record<string, Parts>> = {
       },
     },
   },
-  // For configurations that 1.2.0 has rendered.
-  site: { ...FOR_MOST_REQUESTS, more: { ...FOR_SITES, ...FOR_SERVERS } },
+  // For configurations that 1.2.0 has rendered. Generated files name `rare.tls`.
+  site: {
+    ...FOR_MOST_REQUESTS,
+    more: { ...FOR_SITES, ...FOR_SERVERS, rare: { tls: FOR_SERVERS.tls } },
+  },
   agent: FOR_AGENT,
   store: { ...FOR_WRITES, edge: 'edge-reads/edge' },
 }
+
+/** A copy in each part that matches patterns would add a tenth to the memory of the whole script. */
+const SHARED = [sharedPart('njs/src/rules/patterns.ts', 'more', 'patterns')]
 
 /** The rules.js of 1.1.0 has these functions too. */
 const IN_FORMER_RULES = ['rules/variables', 'pools/pools']
@@ -102,7 +113,7 @@ for (const [engine, options] of Object.entries(targets)) {
   for (const source of sources) {
     write(
       `${engine}/${basename(source)}`,
-      await bundle(source, targetOf(basename(source)), IN_FORMER_RULES),
+      await bundle(source, targetOf(basename(source)), { others: IN_FORMER_RULES }),
     )
   }
   for (const [script, parts] of Object.entries(wholes)) {
@@ -129,7 +140,9 @@ function write(name: string, text: string): void {
 async function bundleParts(sources: Parts, target: BuildOptions): Promise<Parts> {
   const parts = Object.entries(sources).map(async ([name, source]) => [
     name,
-    await (typeof source === 'string' ? bundle(source, target) : bundleParts(source, target)),
+    await (typeof source === 'string'
+      ? bundle(source, target, { plugins: SHARED })
+      : bundleParts(source, target)),
   ])
   return Object.fromEntries(await Promise.all(parts))
 }
@@ -137,14 +150,19 @@ async function bundleParts(sources: Parts, target: BuildOptions): Promise<Parts>
 async function bundle(
   source: string,
   target: BuildOptions,
-  others: readonly string[] = [],
+  { others = [], plugins = [] }: { others?: readonly string[]; plugins?: readonly Plugin[] },
 ): Promise<string> {
   const entry = join(root, `njs/src/${source}.ts`)
   const input =
     source === 'rules/rules'
       ? { stdin: { contents: rulesEntry(steps, others), resolveDir: dirname(entry) } }
       : { entryPoints: [entry] }
-  const { outputFiles } = await build({ ...common, ...target, ...input, plugins: [LAZY_HANDLERS] })
+  const { outputFiles } = await build({
+    ...common,
+    ...target,
+    ...input,
+    plugins: [...plugins, LAZY_HANDLERS],
+  })
   return withDefaultExport(outputFiles?.[0]?.text ?? '')
 }
 

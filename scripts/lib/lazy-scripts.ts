@@ -39,6 +39,24 @@ function objectOf(parts: Parts): string {
 }
 
 /**
+ * Makes other parts call a part, where they would otherwise get a copy of its file.
+ * @param file its default export is a function
+ * @param group of the script's top level
+ */
+export function sharedPart(file: string, group: string, name: string): Plugin {
+  const call = `(first, second, third) => ${group}Part.${name}(first, second, third)`
+  return {
+    name: `shared part ${name}`,
+    setup: on => {
+      on.onResolve({ filter: /^\./ }, ({ path, resolveDir }) =>
+        join(resolveDir, path).endsWith(`/${file}`) ? { path: name, namespace: name } : null,
+      )
+      on.onLoad({ filter: /./, namespace: name }, () => ({ contents: `export default ${call}` }))
+    },
+  }
+}
+
+/**
  * Moves each file of a folder `handlers` into a function that runs at the first call of its default export. Even that function
  * costs each request 1,000 instructions, so a file with `.inner` in its name is copied into the handlers that import it.
  */

@@ -13,7 +13,7 @@ let lowerCase = ''
 type Index = readonly [kind: string, head: string, rows: Rows]
 
 /** In the order of the rules. Null if none matches. @param path decoded and normalised */
-export function matchesOf<Action>(
+export default function matchesOf<Action>(
   r: NginxHTTPRequest,
   index: Index,
   path: string,

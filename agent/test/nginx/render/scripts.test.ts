@@ -1,4 +1,4 @@
-/** Each block with a `js_import` costs nginx a virtual machine of about 9 MB, and `nginx -t` does not check the names of functions. */
+/** Each block with a `js_import` costs nginx a virtual machine of about 8 MB, and `nginx -t` does not check the names of functions. */
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { compileFunction } from 'node:vm'

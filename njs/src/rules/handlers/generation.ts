@@ -1,6 +1,6 @@
 import { tagGeneration } from '../cache-tags.ts'
 import { countHit } from '../memory.ts'
-import { matchesOf } from '../patterns.ts'
+import matchesOf from '../patterns.ts'
 import type { Match } from '../request.ts'
 import { knowsNothing, rowsOf } from '../rows.ts'
 

@@ -4,7 +4,7 @@ import type {
   PatternFlags,
 } from '../../../../agent/src/model/njs-types.ts'
 import { countHit, row, weightOf } from '../memory.ts'
-import { matchesOf } from '../patterns.ts'
+import matchesOf from '../patterns.ts'
 import { type Match, pathOf } from '../request.ts'
 import type { Rows } from '../rows.ts'
 import capturesOf from './captures.ts'

@@ -1,5 +1,5 @@
 import type { RedirectAction } from '../../../../agent/src/model/njs-types.ts'
-import { matchesOf } from '../patterns.ts'
+import matchesOf from '../patterns.ts'
 import { pathOf } from '../request.ts'
 import type { Rows } from '../rows.ts'
 import redirectTo from './redirect-to.inner.ts'
