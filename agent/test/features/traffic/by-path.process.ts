@@ -73,6 +73,7 @@ function writeSite(gateway: Gateway, backend: string): void {
       location /buffered/ { ${pass} }
       location /direct/ { ${pass} proxy_buffering off; }
       location /busy/ { ${pass} set $raft_busy on; }
+      location = /busy/own { set $raft_busy on; return 200 own; }
       location /busy-half/ { proxy_pass http://half; set $raft_busy on; }
       location /hasty/ { ${pass} proxy_buffering off; proxy_read_timeout 300ms; }
       location /paged/ { ${pass} proxy_intercept_errors on; error_page 500 /own; }
@@ -246,7 +247,9 @@ t.test('requests through a real nginx', async t => {
     const exact = ['sized-none', 'sized-half', 'chunked-none', 'missing', 'broken']
       .map(name => `/busy/${name}`)
       .concat('/busy/gzip/chunked-half', '/busy-half/sized')
-    const sampled = ['/busy/sized', '/busy/chunked', '/busy/gzip/sized', '/busy/not-modified']
+    const sampled = ['sized', 'chunked', 'gzip/sized', 'not-modified', 'own'].map(
+      name => `/busy/${name}`,
+    )
     for (const path of [...sampled, ...exact]) {
       const headers = { 'accept-encoding': path.includes('gzip') ? 'gzip' : 'identity' }
       for (let turn = 0; turn < 60; turn++) await visitByHttp1(gateway, { path, headers })
@@ -259,7 +262,7 @@ t.test('requests through a real nginx', async t => {
       exact.every(path => statusesOf(path).filter(status => status.length === 3).length === 60),
     )
     const statuses = sampled.flatMap(statusesOf)
-    t.ok(statuses.length > 0 && statuses.length < 40, `${statuses.length} of 240`)
+    t.ok(statuses.length > 0 && statuses.length < 40, `${statuses.length} of 300`)
     t.ok(statuses.every(status => /^(?:200|304)x20$/.test(status)))
   })
 })
