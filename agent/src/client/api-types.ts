@@ -558,7 +558,7 @@ type SiteRule = {
   readonly clientCertificates?: SiteRuleClientCertificates | undefined
   /** A pool that exists. */
   readonly pool?: string | undefined
-  /** Of the servers. Default: http. */
+  /** Of the backends. Default: http. */
   readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | 'fastcgi' | 'uwsgi' | undefined
   readonly serverTls?: SiteRuleServerTls | undefined
   /** Redirect to this URL or path. */
@@ -600,9 +600,9 @@ type SiteRule = {
   readonly params?: Readonly<Record<string, string>> | undefined
   /** On a path, {} lets everybody in. */
   readonly access?: SiteRuleAccess | undefined
-  /** For responses. They replace the servers'; empty removes. */
+  /** For responses. They replace the backends'; empty removes. */
   readonly headers?: Readonly<Record<string, string>> | undefined
-  /** For the servers; empty removes. */
+  /** For the backends; empty removes. */
   readonly requestHeaders?: Readonly<Record<string, string>> | undefined
   /** For responses: headers with a value from the request. */
   readonly headersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
@@ -638,7 +638,7 @@ type SiteRule = {
   readonly logQuery?: boolean | undefined
   /** Also write its requests to a rotated file of its own on each gateway: combined or json. */
   readonly accessLog?: 'combined' | 'json' | undefined
-  /** true: as the servers allow. A time: also that long where they say nothing. */
+  /** true: as the backends allow. A time: also that long where they say nothing. */
   readonly cache?: boolean | string | undefined
   /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
   readonly credentialHeaders?: ReadonlyArray<string> | undefined
@@ -662,7 +662,7 @@ type SiteRule = {
     readonly suffixes?: ReadonlyArray<string> | undefined
     /** Only paths in which this regular expression matches. The first entry that matches wins. */
     readonly pattern?: string | undefined
-    /** The servers get the rest of the path. */
+    /** The backends get the rest of the path. */
     readonly strip?: boolean | undefined
     /** With strip: the path is not put before the backends' redirects and cookie paths. */
     readonly keepRedirects?: boolean | undefined
@@ -676,7 +676,7 @@ type SiteRule = {
     readonly internal?: boolean | undefined
     /** A pool that exists. */
     readonly pool?: string | undefined
-    /** Of the servers. Default: http. */
+    /** Of the backends. Default: http. */
     readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | 'fastcgi' | 'uwsgi' | undefined
     readonly serverTls?: SiteRuleServerTls | undefined
     /** Redirect to this URL or path. */
@@ -718,9 +718,9 @@ type SiteRule = {
     readonly params?: Readonly<Record<string, string>> | undefined
     /** On a path, {} lets everybody in. */
     readonly access?: SiteRuleAccess | undefined
-    /** For responses. They replace the servers'; empty removes. */
+    /** For responses. They replace the backends'; empty removes. */
     readonly headers?: Readonly<Record<string, string>> | undefined
-    /** For the servers; empty removes. */
+    /** For the backends; empty removes. */
     readonly requestHeaders?: Readonly<Record<string, string>> | undefined
     /** For responses: headers with a value from the request. */
     readonly headersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
@@ -754,7 +754,7 @@ type SiteRule = {
     readonly connectionsPerClient?: number | false | undefined
     /** Write query strings to the access log, also that of Referer. Default: on. */
     readonly logQuery?: boolean | undefined
-    /** true: as the servers allow. A time: also that long where they say nothing. */
+    /** true: as the backends allow. A time: also that long where they say nothing. */
     readonly cache?: boolean | string | undefined
     /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
     readonly credentialHeaders?: ReadonlyArray<string> | undefined
@@ -1012,7 +1012,7 @@ type SiteRuleInput = {
   readonly clientCertificates?: SiteRuleClientCertificates | undefined
   /** A pool that exists. */
   readonly pool?: string | undefined
-  /** Of the servers. Default: http. */
+  /** Of the backends. Default: http. */
   readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | 'fastcgi' | 'uwsgi' | undefined
   readonly serverTls?: SiteRuleServerTls | undefined
   /** Redirect to this URL or path. */
@@ -1054,9 +1054,9 @@ type SiteRuleInput = {
   readonly params?: Readonly<Record<string, string>> | undefined
   /** On a path, {} lets everybody in. */
   readonly access?: SiteRuleAccess | undefined
-  /** For responses. They replace the servers'; empty removes. */
+  /** For responses. They replace the backends'; empty removes. */
   readonly headers?: Readonly<Record<string, string>> | undefined
-  /** For the servers; empty removes. */
+  /** For the backends; empty removes. */
   readonly requestHeaders?: Readonly<Record<string, string>> | undefined
   /** For responses: headers with a value from the request. */
   readonly headersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
@@ -1092,7 +1092,7 @@ type SiteRuleInput = {
   readonly logQuery?: boolean | undefined
   /** Also write its requests to a rotated file of its own on each gateway: combined or json. */
   readonly accessLog?: 'combined' | 'json' | undefined
-  /** true: as the servers allow. A time: also that long where they say nothing. */
+  /** true: as the backends allow. A time: also that long where they say nothing. */
   readonly cache?: boolean | string | undefined
   /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
   readonly credentialHeaders?: ReadonlyArray<string> | undefined
@@ -1116,7 +1116,7 @@ type SiteRuleInput = {
     readonly suffixes?: ReadonlyArray<string> | undefined
     /** Only paths in which this regular expression matches. The first entry that matches wins. */
     readonly pattern?: string | undefined
-    /** The servers get the rest of the path. */
+    /** The backends get the rest of the path. */
     readonly strip?: boolean | undefined
     /** With strip: the path is not put before the backends' redirects and cookie paths. */
     readonly keepRedirects?: boolean | undefined
@@ -1130,7 +1130,7 @@ type SiteRuleInput = {
     readonly internal?: boolean | undefined
     /** A pool that exists. */
     readonly pool?: string | undefined
-    /** Of the servers. Default: http. */
+    /** Of the backends. Default: http. */
     readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | 'fastcgi' | 'uwsgi' | undefined
     readonly serverTls?: SiteRuleServerTls | undefined
     /** Redirect to this URL or path. */
@@ -1172,9 +1172,9 @@ type SiteRuleInput = {
     readonly params?: Readonly<Record<string, string>> | undefined
     /** On a path, {} lets everybody in. */
     readonly access?: SiteRuleAccess | undefined
-    /** For responses. They replace the servers'; empty removes. */
+    /** For responses. They replace the backends'; empty removes. */
     readonly headers?: Readonly<Record<string, string>> | undefined
-    /** For the servers; empty removes. */
+    /** For the backends; empty removes. */
     readonly requestHeaders?: Readonly<Record<string, string>> | undefined
     /** For responses: headers with a value from the request. */
     readonly headersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
@@ -1208,7 +1208,7 @@ type SiteRuleInput = {
     readonly connectionsPerClient?: number | false | undefined
     /** Write query strings to the access log, also that of Referer. Default: on. */
     readonly logQuery?: boolean | undefined
-    /** true: as the servers allow. A time: also that long where they say nothing. */
+    /** true: as the backends allow. A time: also that long where they say nothing. */
     readonly cache?: boolean | string | undefined
     /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
     readonly credentialHeaders?: ReadonlyArray<string> | undefined
@@ -1376,7 +1376,7 @@ type SiteSpecInput = {
   readonly clientCertificates?: SiteRuleClientCertificates | undefined
   /** A pool that exists. */
   readonly pool?: string | undefined
-  /** Of the servers. Default: http. */
+  /** Of the backends. Default: http. */
   readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | 'fastcgi' | 'uwsgi' | undefined
   readonly serverTls?: SiteRuleServerTls | undefined
   /** Redirect to this URL or path. */
@@ -1418,9 +1418,9 @@ type SiteSpecInput = {
   readonly params?: Readonly<Record<string, string>> | undefined
   /** On a path, {} lets everybody in. */
   readonly access?: SiteSpecInputAccess | undefined
-  /** For responses. They replace the servers'; empty removes. */
+  /** For responses. They replace the backends'; empty removes. */
   readonly headers?: Readonly<Record<string, string>> | undefined
-  /** For the servers; empty removes. */
+  /** For the backends; empty removes. */
   readonly requestHeaders?: Readonly<Record<string, string>> | undefined
   /** For responses: headers with a value from the request. */
   readonly headersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
@@ -1456,7 +1456,7 @@ type SiteSpecInput = {
   readonly logQuery?: boolean | undefined
   /** Also write its requests to a rotated file of its own on each gateway: combined or json. */
   readonly accessLog?: 'combined' | 'json' | undefined
-  /** true: as the servers allow. A time: also that long where they say nothing. */
+  /** true: as the backends allow. A time: also that long where they say nothing. */
   readonly cache?: boolean | string | undefined
   /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
   readonly credentialHeaders?: ReadonlyArray<string> | undefined
@@ -1471,7 +1471,7 @@ type SiteSpecInput = {
   /** Disk space of this site's cache on each gateway. Default: an equal part of the setting sites.cache_mb. */
   readonly cacheSize?: string | undefined
   readonly maintenance?: SiteRuleMaintenance | undefined
-  /** In place of a pool: servers as HOST:PORT or as a URL, optionally with *WEIGHT. Empty: they register themselves. */
+  /** In place of a pool: backends as HOST:PORT or as a URL, optionally with *WEIGHT. Empty: they register themselves. */
   readonly to?: ReadonlyArray<string> | undefined
   /** Path of their health check, or tcp. false: none. Default: a connection every 5 s. */
   readonly check?: string | false | undefined
@@ -1479,7 +1479,7 @@ type SiteSpecInput = {
   readonly backup?: ReadonlyArray<string> | undefined
   /** How a backend is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Default: round-robin. */
   readonly balance?: string | undefined
-  /** A server that is new or back reaches its weight in this time. */
+  /** A backend that is new or back reaches its weight in this time. */
   readonly slowStart?: string | undefined
   /** Php-fpm for the directory's scripts: unix:/PATH or HOST:PORT, each optionally with *WEIGHT. */
   readonly php?: ReadonlyArray<string> | undefined
@@ -1492,7 +1492,7 @@ type SiteSpecInput = {
     readonly suffixes?: ReadonlyArray<string> | undefined
     /** Only paths in which this regular expression matches. The first entry that matches wins. */
     readonly pattern?: string | undefined
-    /** The servers get the rest of the path. */
+    /** The backends get the rest of the path. */
     readonly strip?: boolean | undefined
     /** With strip: the path is not put before the backends' redirects and cookie paths. */
     readonly keepRedirects?: boolean | undefined
@@ -1506,7 +1506,7 @@ type SiteSpecInput = {
     readonly internal?: boolean | undefined
     /** A pool that exists. */
     readonly pool?: string | undefined
-    /** Of the servers. Default: http. */
+    /** Of the backends. Default: http. */
     readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | 'fastcgi' | 'uwsgi' | undefined
     readonly serverTls?: SiteRuleServerTls | undefined
     /** Redirect to this URL or path. */
@@ -1548,9 +1548,9 @@ type SiteSpecInput = {
     readonly params?: Readonly<Record<string, string>> | undefined
     /** On a path, {} lets everybody in. */
     readonly access?: SiteSpecInputAccess | undefined
-    /** For responses. They replace the servers'; empty removes. */
+    /** For responses. They replace the backends'; empty removes. */
     readonly headers?: Readonly<Record<string, string>> | undefined
-    /** For the servers; empty removes. */
+    /** For the backends; empty removes. */
     readonly requestHeaders?: Readonly<Record<string, string>> | undefined
     /** For responses: headers with a value from the request. */
     readonly headersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
@@ -1584,13 +1584,13 @@ type SiteSpecInput = {
     readonly connectionsPerClient?: number | false | undefined
     /** Write query strings to the access log, also that of Referer. Default: on. */
     readonly logQuery?: boolean | undefined
-    /** true: as the servers allow. A time: also that long where they say nothing. */
+    /** true: as the backends allow. A time: also that long where they say nothing. */
     readonly cache?: boolean | string | undefined
     /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
     readonly credentialHeaders?: ReadonlyArray<string> | undefined
     /** All visitors share the cache, whatever their cookies and credentials. Default: off. */
     readonly cacheShared?: boolean | undefined
-    /** In place of a pool: servers as HOST:PORT or as a URL, optionally with *WEIGHT. Empty: they register themselves. */
+    /** In place of a pool: backends as HOST:PORT or as a URL, optionally with *WEIGHT. Empty: they register themselves. */
     readonly to?: ReadonlyArray<string> | undefined
     /** Path of their health check, or tcp. false: none. Default: a connection every 5 s. */
     readonly check?: string | false | undefined
@@ -1598,7 +1598,7 @@ type SiteSpecInput = {
     readonly backup?: ReadonlyArray<string> | undefined
     /** How a backend is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Default: round-robin. */
     readonly balance?: string | undefined
-    /** A server that is new or back reaches its weight in this time. */
+    /** A backend that is new or back reaches its weight in this time. */
     readonly slowStart?: string | undefined
     /** Php-fpm for the directory's scripts: unix:/PATH or HOST:PORT, each optionally with *WEIGHT. */
     readonly php?: ReadonlyArray<string> | undefined
@@ -1642,7 +1642,7 @@ type Certificate = {
   readonly state: 'wanted' | 'issued' | 'renewed' | 'imported' | 'expired'
   /** An order is due or under way. */
   readonly ordering: boolean
-  /** URL of the ACME directory; internal: the cluster's own CA; null: the certificate is not renewed. */
+  /** URL of the ACME directory; internal: the internal CA; null: the certificate is not renewed. */
   readonly directory: string | null
   /** The site that it follows. */
   readonly site?: string | undefined

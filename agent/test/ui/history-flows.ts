@@ -106,7 +106,7 @@ export async function groupsAndBackups(t: Test, scene: SiteScene): Promise<void>
   await open('sites')
   await tab.button('New site').press('Enter')
   await tab.field('Name').fill('eu.example')
-  await tab.field('Servers').fill(scene.backends[0].address)
+  await tab.field('Backends').fill(scene.backends[0].address)
   await tab.page.locator('dialog summary', { hasText: 'Gateways' }).press('Enter')
   await tab.field('Only on the gateways of this group').fill('europe')
   t.match(await shell(await tab.confirm('only in group europe')), 'unchanged')

@@ -209,7 +209,7 @@ function servedBy({ gateway, status }: FleetMember): JSX.Element | string {
         {name}
         {more.length > 0 && ` +${more.length}`}
       </span>
-      {edge && featureTag('edge reads', edge.state, 'following')}
+      {edge && featureTag('memory reads', edge.state, 'following')}
       {structure && featureTag('config sync', structure.state, 'ok')}
       {isWorthShowing(rules) && (
         <a class={rules.state === 'behind' ? 'tag bad' : 'tag'} href={linkTo('rules')}>

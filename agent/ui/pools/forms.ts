@@ -36,17 +36,17 @@ const MS = { input: 'number', unit: 'ms' } as const
 
 export const POOL_FORM: KindForm = {
   kind: 'pool',
-  about: 'Servers that share the requests of all gateways.',
+  about: 'Backends that share the requests of all gateways.',
   words: 'pool set',
   id: { path: 'id', label: 'Name', placeholder: 'shop', isLocal: true, isRequired: true },
   isMerging: true,
   fields: [
     {
       path: 'servers',
-      label: 'Servers',
+      label: 'Backends',
       input: 'words',
       placeholder: '10.0.0.8:80 10.0.0.9:80',
-      hint: 'HOST:PORT, unix:/PATH or srv:NAME; *3 gives a weight. Servers that register themselves are not named here.',
+      hint: 'HOST:PORT, unix:/PATH or srv:NAME; *3 gives a weight. Backends that register themselves are not named here.',
     },
     {
       path: 'check.path',
@@ -69,14 +69,14 @@ export const POOL_FORM: KindForm = {
         },
         {
           path: 'backup',
-          label: 'Backup servers',
+          label: 'Backup backends',
           input: 'words',
           hint: 'They get requests only while the others cannot.',
         },
         {
           path: 'slowStartMs',
           label: 'Slow start, in ms',
-          hint: 'A server that is new or back reaches its weight within this time.',
+          hint: 'A backend that is new or back reaches its weight within this time.',
           flag: '--slow-start',
           ...MS,
         },
@@ -112,7 +112,7 @@ export const POOL_FORM: KindForm = {
         },
         {
           path: 'check.fall',
-          label: 'Failures that take a server out',
+          label: 'Failures that take a backend out',
           input: 'number',
           placeholder: '3',
           flag: '--fall',

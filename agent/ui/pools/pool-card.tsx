@@ -34,7 +34,7 @@ export function PoolCard({ pool, traffic, note, site }: PoolCardProps): JSX.Elem
   const rowOf = ({ address }: ServerStatus): TrafficRow | undefined =>
     traffic?.servers.find(row => row.pool === name && row.name === address)
   const columns: Column<ServerStatus>[] = [
-    { title: 'Server', kind: 'text', cell: nameOf },
+    { title: 'Backend', kind: 'text', cell: nameOf },
     {
       title: 'Health',
       kind: 'text',
@@ -74,7 +74,7 @@ export function PoolCard({ pool, traffic, note, site }: PoolCardProps): JSX.Elem
           keyOf={server => `${server.name} ${server.address}`}
         />
       ) : (
-        <p class="footnote">No server is named, and none has registered itself.</p>
+        <p class="footnote">No backend is named, and none has registered itself.</p>
       )}
     </Card>
   )

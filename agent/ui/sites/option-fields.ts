@@ -24,7 +24,7 @@ export function targetChoice(level: Level, without: string): FieldSpec {
   const targets = fieldsAt(level).flatMap(field =>
     field.option.target === undefined ? [] : [[topNameOf(field), field.option.target] as const],
   )
-  const all = [...targets, ['registered', 'Servers that register themselves'] as const]
+  const all = [...targets, ['registered', 'Backends that register themselves'] as const]
   const afterFiles = all
     .filter(([name]) => AFTER_FILES.includes(fieldOf(name)))
     .map(

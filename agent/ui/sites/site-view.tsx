@@ -143,7 +143,7 @@ function Parts({ site }: { readonly site: SiteInfo }): JSX.Element {
   return (
     <div class="card parts">
       <div>
-        <small>Servers</small>
+        <small>Backends</small>
         <Health of={pools.length > 0 ? poolsCondition(site) : idle('none needed')} />
       </div>
       <div>

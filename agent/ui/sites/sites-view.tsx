@@ -51,7 +51,7 @@ const COLUMNS: readonly Column<Row>[] = [
     ),
   },
   { title: 'Health', kind: 'text', cell: row => <Health of={row} isClipped /> },
-  { title: 'Servers', cell: ({ site }) => (site ? serversOf(site) : NONE) },
+  { title: 'Backends', cell: ({ site }) => (site ? serversOf(site) : NONE) },
   {
     title: 'Certificate',
     cell: ({ site }) =>

@@ -29,7 +29,7 @@ const certificate = z
     state: z.enum(['wanted', 'issued', 'renewed', 'imported', 'expired']),
     ordering: z.boolean().describe('An order is due or under way.'),
     directory: textOrNull.describe(
-      "URL of the ACME directory; internal: the cluster's own CA; null: the certificate is not renewed.",
+      'URL of the ACME directory; internal: the internal CA; null: the certificate is not renewed.',
     ),
     site: z.string().optional().describe('The site that it follows.'),
     issuer: textOrNull.describe('Null, like the next three fields, while the state is wanted.'),

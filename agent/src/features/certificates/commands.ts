@@ -94,7 +94,7 @@ export function addCertCommands(program: Command): void {
     .reads(show)
   cert
     .command('root')
-    .description("print the root of the cluster's own CA for sites, for clients to trust")
+    .description('print the root of the internal CA for sites, for clients to trust')
     .examples('raft-nginx cert root > sites-root.crt')
     .reads(async context => {
       const root: RootInfo = await context.client.get(ROOT_PATH)

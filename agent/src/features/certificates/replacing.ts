@@ -91,7 +91,7 @@ export function revocationOf(
   if (notAfter <= Date.now()) throw new Error(`${name} has expired: there is nothing to revoke`)
   if (issued.directory === OWN_CA)
     throw new Error(
-      `the cluster's own CA cannot revoke certificates: to replace the certificate and its private key, run "raft-nginx cert renew ${name}"`,
+      `the internal CA cannot revoke certificates: to replace the certificate and its private key, run "raft-nginx cert renew ${name}"`,
     )
   const authorities = authority ? [authority] : possibleIssuers(state, certificate)
   if (authorities.length === 0) {

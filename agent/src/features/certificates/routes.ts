@@ -110,7 +110,7 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
     name: 'certificates-root',
     permission: 'open',
     forPage: true,
-    summary: "Show the root of the cluster's own CA for sites, for clients to trust.",
+    summary: 'Show the root of the internal CA for sites, for clients to trust.',
     reply: { description: 'Without its key.', schema: rootInfo },
     responses: { 404: { description: 'No site has needed it yet.' } },
     examples: [{ name: 'before the first site', status: 404 }],

@@ -21,26 +21,26 @@ export { probe } from './cli/probe.ts'
 export { SiteRequests } from './site-requests.ts'
 
 const STATES = [
-  ['drain', 'drain', 'send servers no new requests; running ones finish, and checks go on'],
-  ['down', 'take down', 'send servers neither requests nor checks'],
-  ['up', 'put back', 'put drained or down servers back'],
+  ['drain', 'drain', 'send backends no new requests; running ones finish, and checks go on'],
+  ['down', 'take down', 'send backends neither requests nor checks'],
+  ['up', 'put back', 'put drained or down backends back'],
 ] as const
 
 export function addPoolCommands(program: Command): void {
-  const pool = program.command('pool').description('change the servers behind all gateways')
+  const pool = program.command('pool').description('change the backends behind all gateways')
   pool.examples('raft-nginx pool set shop 10.0.0.8:80 10.0.0.9:80 --check /health')
   const command = (name: string, description: string, example: string): Command =>
     pool.command(name).description(description).examples(`raft-nginx pool ${name} ${example}`)
   const set = command(
     'set',
-    'create a pool, or replace its servers; its settings, the states of servers and registered servers stay',
+    'create a pool, or replace its backends; its settings, the states of backends and registered backends stay',
     "shop 10.0.0.8:80 '10.0.0.9:80*3' --check /health",
   )
   withCommonOptions(withGuardOptions(withPoolOptions(set)))
     .argument('<pool>', 'its name')
     .argument('[server...]', SERVER_WORDS)
     .writes(setPool)
-  command('add', 'add servers to a pool, or change their weights', 'shop 10.0.0.10:80')
+  command('add', 'add backends to a pool, or change their weights', 'shop 10.0.0.10:80')
     .argument('<pool>', 'its name')
     .argument('[server...]', SERVER_WORDS)
     .option(...BACKUP_OPTION)
@@ -66,13 +66,13 @@ export function addPoolCommands(program: Command): void {
       .writes(setState)
     if (state !== 'up') withWaitOption(change).option(...YES_OPTION)
   }
-  command('remove', 'remove servers from a pool, or the whole pool', 'shop 10.0.0.8:80')
+  command('remove', 'remove backends from a pool, or the whole pool', 'shop 10.0.0.8:80')
     .argument('<pool>', 'its name')
     .argument('[server...]', 'HOST:PORT')
     .option(...YES_OPTION)
     .writes(remove)
   addRegisterCommand(pool)
-  command('list', 'show the servers, their health, and who checks them', 'shop')
+  command('list', 'show the backends, their health, and who checks them', 'shop')
     .argument('[pool]', 'only this pool')
     .whenEmpty('warn', '<pool>')
     .reads((context, name?: string) => printPools(context, name || undefined))
@@ -81,7 +81,7 @@ export function addPoolCommands(program: Command): void {
     .reads(showPool)
   command(
     'upstreams',
-    'print an upstream block for each server; no longer needed, since compiled rules have their own',
+    'print an upstream block for each backend; no longer needed, since compiled rules have their own',
     '> /etc/nginx/conf.d/raft-pools.conf',
   ).reads(printUpstreams)
   addCanaryCommands(program)

@@ -29,7 +29,7 @@ export function addSiteCommands(program: Command): Command {
   addSetCommand(site)
   site
     .command('list')
-    .description('show the sites with their servers, certificates and gateways')
+    .description('show the sites with their backends, certificates and gateways')
     .argument('[text]', 'only sites with this text in a name, a target or their reason')
     .examples('raft-nginx site list')
     .reads(listSites)

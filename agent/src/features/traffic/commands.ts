@@ -40,11 +40,11 @@ once, or again and again with --interval. The figures are those of all gateways.
 export function addTopCommand(program: Command): void {
   const command = program
     .command('top')
-    .description('show the traffic and the health of sites, pools, servers and gateways, live')
+    .description('show the traffic and the health of sites, pools, backends and gateways, live')
     .argument('[site]', 'show this site in detail')
     .addOption(new Option('--by <what>', 'what gets a row (default: site)').choices(BREAKDOWNS))
     .option('--pool <name>', 'show this pool in detail, beside its canary')
-    .option('--server <address>', 'show this server in detail')
+    .option('--server <address>', 'show this backend in detail')
     .option('--gateway <id>', 'show the requests of this gateway in detail')
     .option('--group <name>', 'show the requests of this group of gateways in detail')
     .addOption(new Option('--range <time>', 'the time until now').choices(RANGES).default('1m'))

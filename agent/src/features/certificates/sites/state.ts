@@ -139,7 +139,7 @@ function summaryOf(facts: Omit<SiteCertificate, 'summary'>): string {
   const from = {
     off: '',
     acme: `from ${URL.parse(directory ?? '')?.host}${terms ? `, whose terms apply (${terms})` : ''}`,
-    internal: `from the cluster's own CA, whose root "raft-nginx cert root" prints`,
+    internal: `from the internal CA, whose root "raft-nginx cert root" prints`,
     imported: issuer ? `imported, issued by ${issuer}` : 'imported',
   }[source]
   const until = `valid until ${expires?.slice(0, 10)}`
@@ -186,10 +186,10 @@ function acmeFault({ state }: Stock, wanted: Wanted, site: SiteTls, asker: Asker
   const { directory, dns } = wanted.settings
   const internal = wanted.names.find(isInternal)
   if (internal !== undefined && isPublicCa(directory))
-    return `no public CA issues a certificate for ${internal}. Make it a site of its own, or choose the cluster's own CA (--tls internal) or a private ACME directory`
+    return `no public CA issues a certificate for ${internal}. Make it a site of its own, or choose the internal CA (--tls internal) or a private ACME directory`
   const wildcard = wanted.names.find(isWildcard)
   if ((dns || wildcard) && !asker.hasDnsHook) {
-    const others = `Or import a certificate, or use the cluster's own CA (--tls internal)`
+    const others = `Or import a certificate, or use the internal CA (--tls internal)`
     return `${wildcard ? `a CA proves ${wildcard} by DNS-01 only: ` : ''}${NO_DNS_HOOK}. ${others}`
   }
   if (asker.isLimited) {

@@ -48,7 +48,7 @@ export function addCanaryCommands(program: Command): void {
     .alias('end')
     .description('send all requests to the pool again')
     .argument('<pool>', 'the pool that nginx names')
-    .option('--promote', "give the pool the canary's servers and check, in the same write")
+    .option('--promote', "give the pool the canary's backends and check, in the same write")
     .writes(endCanary)
   withGuardOptions(end).examples(
     'raft-nginx canary remove shop',

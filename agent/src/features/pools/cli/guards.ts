@@ -24,10 +24,10 @@ export interface GuardOptions extends YesOption {
 }
 
 export function withGuardOptions(command: Command): Command {
-  const wait = 'how long to keep the working servers while the new ones do not answer'
+  const wait = 'how long to keep the working backends while the new ones do not answer'
   return command
     .addOption(secondsOption('--wait <seconds>', wait, WAIT_MS))
-    .option('--force', 'replace the servers even if the new ones do not answer or have no address')
+    .option('--force', 'replace the backends even if the new ones do not answer or have no address')
     .option(...YES_OPTION)
 }
 

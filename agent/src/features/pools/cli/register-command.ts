@@ -41,22 +41,22 @@ interface Options {
 export function addRegisterCommand(pool: Command): void {
   const ttl = new Option(
     '--ttl <duration>',
-    'remove the server from the pool this long after its last renewal',
+    'remove the backend from the pool this long after its last renewal',
   )
   const wait = new Option('--wait <time>', 'after SIGTERM, how long its requests may go on')
   pool
     .command('register')
-    .description('keep a server in a pool while it runs; creates the pool if it does not exist')
+    .description('keep a backend in a pool while it runs; creates the pool if it does not exist')
     .argument('<pool>', 'its name')
     .argument('<server>', 'HOST:PORT or unix:/PATH, optionally with *WEIGHT')
     .argument(
       '[command...]',
-      'after --: the command that starts the server; it is stopped after the server has left the pool',
+      'after --: the command that starts the backend; it is stopped after the backend has left the pool',
     )
     .addOption(ttl.argParser(parseTtl).default(TTL_MS_DEFAULT, `${TTL_MS_DEFAULT / 1000}s`))
     .addOption(wait.argParser(parseWait).default(LEAVE_MS, `${LEAVE_MS / 1000}s`))
     .option('--backup', 'it gets requests only while the others cannot')
-    .option('--no-probe', 'renew even while this host cannot connect to the server')
+    .option('--no-probe', 'renew even while this host cannot connect to the backend')
     .option('--once', 'register or renew once, and return')
     .examples(
       'raft-nginx pool register shop 10.0.0.8:3000 -- node server.js',

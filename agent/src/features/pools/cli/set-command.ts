@@ -38,24 +38,24 @@ interface SetOptions extends CommonOptions, GuardOptions {
 export function withPoolOptions(command: Command): Command {
   return command
     .option(...BACKUP_OPTION)
-    .option('--empty', 'list no server: all register themselves')
+    .option('--empty', 'list no backend: all register themselves')
     .option('--balance <method>', BALANCE_WORDS, parseBalance)
     .option(
       '--slow-start <duration>',
-      'raise a new or recovered server to its full weight over this time',
+      'raise a new or recovered backend to its full weight over this time',
       parseSlowStart,
     )
-    .option('--no-slow-start', 'a server gets its full weight at once')
-    .option('--check <path>', 'check each server by GET of this path; "tcp" only connects')
+    .option('--no-slow-start', 'a backend gets its full weight at once')
+    .option('--check <path>', 'check each backend by GET of this path; "tcp" only connects')
     .option('--no-check', 'stop checking')
     .option('--check-host <name>', 'Host header of the check')
     .option('--check-status <code>', 'the status that passes (default: 200 to 399)', parseCount)
     .option('--check-tls', 'check by HTTPS')
     .option('--check-interval <duration>', 'time between checks (default: 1s)', parseMs)
     .option('--check-timeout <duration>', 'time that a check may take (default: 2s)', parseMs)
-    .option('--fall <count>', 'failures in a row that take a server out (default: 3)', parseCount)
+    .option('--fall <count>', 'failures in a row that take a backend out (default: 3)', parseCount)
     .option('--rise <count>', 'passes in a row that bring it back (default: 2)', parseCount)
-    .option('--relay', 'no longer needed: nginx always connects to the servers itself')
+    .option('--relay', 'no longer needed: nginx always connects to the backends itself')
     .option('--no-relay', 'no longer needed; has no effect')
 }
 

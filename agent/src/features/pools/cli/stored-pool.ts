@@ -10,7 +10,7 @@ import type { Pool, PoolServer, RegisteredServers } from '../schema.ts'
 
 export const BACKUP_OPTION = [
   '--backup <server...>',
-  'servers that get requests only while the others cannot',
+  'backends that get requests only while the others cannot',
 ] as const
 
 /** A backend that is in `known` keeps its state. The agent validates the address. */

@@ -50,10 +50,10 @@ export function addSetCommand(parent: Command): void {
     .argument('[alias...]', 'all its other names')
     .option(
       '--wait <seconds>',
-      'longest wait for new servers that replace working ones (default: 10), and for the certificate (120)',
+      'longest wait for new backends that replace working ones (default: 10), and for the certificate (120)',
       parseSeconds,
     )
-    .option('--force', 'replace working servers even if the new ones do not answer')
+    .option('--force', 'replace working backends even if the new ones do not answer')
     .option(...YES_OPTION)
     .option('--eab-kid <id>', 'external account binding, if the CA demands one')
     .option('--eab-key-file <file>', 'its key')

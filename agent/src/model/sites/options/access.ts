@@ -42,7 +42,7 @@ const service = objectOption({
       flag: '--auth-header <name...>',
       help: 'headers of its response to pass to the backends',
       form: {
-        label: 'Headers to pass to the servers',
+        label: 'Headers to pass to the backends',
         placeholder: 'Remote-User',
         isHalf: true,
         when: asksService,

@@ -20,21 +20,21 @@ export function speaksTls({ protocol, to }: Fields): boolean {
 /** Those that are not stored become the site's own pool: see `features/sites/own-pools.ts`. */
 export const BACKENDS = {
   title: 'Health check, balancing and protocol',
-  heading: 'Servers',
+  heading: 'Backends',
   options: {
     to: option({
       scope: 'target',
       since: '1.2',
-      target: 'Servers',
+      target: 'Backends',
       isStored: false,
       type: list(SERVER, { max: ({ SERVERS_MAX }) => SERVERS_MAX, emptyWord: 'none' }),
       sinceOf: servers => (servers.some(each => /^uwsgi:\/\//i.test(each)) ? '1.3' : '1.2'),
       flag: '--to <server...>',
       help: 'the backends: HOST:PORT, :PORT, a URL or unix:/PATH, each optionally with *WEIGHT; "none" if backends register themselves',
       description:
-        'In place of a pool: servers as HOST:PORT or as a URL, optionally with *WEIGHT. Empty: they register themselves.',
+        'In place of a pool: backends as HOST:PORT or as a URL, optionally with *WEIGHT. Empty: they register themselves.',
       form: {
-        label: 'Servers',
+        label: 'Backends',
         placeholder: '10.0.0.8:80 10.0.0.9:80',
         hint: 'HOST:PORT or a URL; *3 gives a weight.',
       },
@@ -66,7 +66,7 @@ export const BACKENDS = {
       type: list(SERVER, { max: ({ SERVERS_MAX }) => SERVERS_MAX }),
       flag: '--backup <server...>',
       help: 'backends that get requests only while the others are unavailable',
-      form: { label: 'Backup servers', isHalf: true },
+      form: { label: 'Backup backends', isHalf: true },
       example: ['10.0.1.8:80', '10.0.1.9:80'],
     }),
     balance: option({
@@ -88,7 +88,7 @@ export const BACKENDS = {
       isStored: false,
       type: DURATION,
       flag: '--slow-start <duration>',
-      help: 'a server that is new or back reaches its weight in this time',
+      help: 'a backend that is new or back reaches its weight in this time',
       form: { label: 'Slow start', placeholder: '30s', isHalf: true },
       example: '30s',
     }),
@@ -111,11 +111,11 @@ export const BACKENDS = {
       sinceOf: protocol => (protocol === 'fastcgi' || protocol === 'uwsgi' ? '1.3' : '1.2'),
       flag: '--protocol <name>',
       help: 'http, https, grpc, grpcs, uwsgi, or fastcgi with --directory, unless the URLs of the backends name it',
-      description: 'Of the servers.',
+      description: 'Of the backends.',
       default: 'http',
       clears: protocol => (protocol.endsWith('s') ? [] : ['serverTls']),
       form: {
-        label: 'Protocol of the servers',
+        label: 'Protocol of the backends',
         options: [
           [undefined, 'HTTP'],
           ['https', 'HTTPS'],
@@ -178,7 +178,7 @@ export const BACKENDS = {
       type: SWITCH,
       flag: '--strip [on|off]',
       help: 'after --path: remove that prefix from the path that the backends get',
-      description: 'The servers get the rest of the path.',
+      description: 'The backends get the rest of the path.',
       form: { label: 'Strip the path', isHalf: true, isMain: true },
       example: true,
     }),

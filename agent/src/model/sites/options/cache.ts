@@ -10,11 +10,11 @@ export const CACHE = {
       type: orSwitch(DURATION),
       flag: '--cache [duration]',
       help: 'cache responses as their headers allow; with a duration, also those without such headers',
-      description: 'true: as the servers allow. A time: also that long where they say nothing.',
+      description: 'true: as the backends allow. A time: also that long where they say nothing.',
       negation: 'do not cache',
       form: {
         label: 'Cache',
-        hint: 'on: as the servers allow. A time such as 10m: also that long where they say nothing. Or off.',
+        hint: 'on: as the backends allow. A time such as 10m: also that long where they say nothing. Or off.',
       },
       example: '10m',
     }),

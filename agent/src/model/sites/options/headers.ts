@@ -21,7 +21,7 @@ export const HEADER_OPTIONS = {
       type: HEADERS,
       flag: '--header <line...>',
       help: '"NAME: VALUE" for responses; "NAME:" removes the backends\' header',
-      description: "For responses. They replace the servers'; empty removes.",
+      description: "For responses. They replace the backends'; empty removes.",
       form: {
         label: 'Headers of responses',
         placeholder: 'X-Frame-Options: DENY',
@@ -36,9 +36,9 @@ export const HEADER_OPTIONS = {
       type: HEADERS,
       flag: '--request-header <line...>',
       help: '"NAME: VALUE" for the requests to the backends; "NAME:" removes the header',
-      description: 'For the servers; empty removes.',
+      description: 'For the backends; empty removes.',
       masked: headers => hideValues(headers, SECRET_HEADER),
-      form: { label: 'Headers for the servers' },
+      form: { label: 'Headers for the backends' },
       example: { 'X-Tenant': 'shop', Cookie: '' },
     }),
     headersFrom: option({

@@ -21,7 +21,7 @@ export const PROXYING = {
       flag: '--server-timeout <duration>',
       help: 'how long to wait for data from a backend',
       default: '1h',
-      form: { label: 'A server may be silent for', placeholder: '90s', isHalf: true },
+      form: { label: 'A backend may be silent for', placeholder: '90s', isHalf: true },
       example: '90s',
     }),
     connectTimeout: option({

@@ -176,7 +176,7 @@ export const ROUTING = {
       flag: '--intercept-errors [on|off]',
       help: "the error pages also replace the backends' own error responses",
       default: 'off',
-      form: { label: "Error pages replace the servers' own", isHalf: true },
+      form: { label: "Error pages replace the backends' own", isHalf: true },
       example: true,
       exampleWith: { errorPages: { 404: '/404.html' } },
     }),

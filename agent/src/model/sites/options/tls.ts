@@ -31,7 +31,7 @@ export const TLS = {
       since: '1.2',
       type: choice('auto', 'acme', 'imported', 'internal', 'off'),
       flag: '--tls <source>',
-      help: "acme, internal (the cluster's CA), imported, or auto: ACME for public names",
+      help: 'acme, internal (a CA within the cluster), imported, or auto: ACME for public names',
       description: 'Where the certificate comes from. off: only HTTP.',
       default: 'auto',
       negation: 'serve HTTP only',
