@@ -26,6 +26,6 @@ export function losesTarget({ owner }: ResolvedLocation, after: Site): boolean {
   return !after.paths?.some(entry => hasTarget(entry) && pathKey(entry) === pathKey(owner))
 }
 
-function hasTarget(entry: SitePath): boolean {
+export function hasTarget(entry: SitePath): boolean {
   return targetsOf({ ...entry }).length > 0
 }
