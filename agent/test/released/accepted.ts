@@ -20,6 +20,10 @@ export const ACCEPTED: Readonly<Record<string, readonly RegExp[]>> = {
     /^snippets\/raft-nginx\/pool-choice\.conf: \$raft_pool_pass vanished;/,
     /^snippets\/raft-nginx\/rules(?:-base)?\.conf: \$raft_allowed, \$raft_cache_generation, \$raft_cache_tags vanished;/,
   ],
+  '1.3.0': [
+    // New sites buffer the responses of PHP and uwsgi, as nginx does. A stored site keeps the default with which it was created.
+    /^raft-nginx site set --buffer-responses: default off is now missing$/,
+  ],
 }
 
 /** What `promtool check metrics` says of released names. These are gauges of prom-client. */
