@@ -131,7 +131,7 @@ t.test(`sites of ${LAST_RELEASE} respond as before`, { skip, timeout: TIMEOUT_MS
     const spec = await store(gateway, site)
     sites.set(site.name, spec)
     const count = site.isPlain ? sized(at < 4 ? Infinity : 10, Infinity) : sized(5, 30)
-    visits.push(visitsOf(site.name, spec, { seed: seed + at, count }))
+    visits.push(visitsOf(site.name, spec, { seed: seed + at, count, targets: site.targets }))
   }
   await startCompiler(cluster.place, node)
   t.strictSame(await settle(gateway, sites), [], `${LAST_RELEASE} serves all ${sites.size} sites`)

@@ -67,7 +67,7 @@ const TOKEN_PATH = /^\/\.well-known\/acme-challenge\/[\w-]{1,128}$/
 const ODD_SPELLING: Outcome = refused(
   'bad-request',
   400,
-  'the path is spelled ambiguously: the backends might read it as another path, with different access rules',
+  'the path is spelled ambiguously: it could lead to the content of another path, with different access rules',
 )
 
 const NO_SOURCE = 'the source of scripts is not served without --serve-scripts'

@@ -44,7 +44,9 @@ function shownBy(option: Switch, site: Site): Shown[] {
   const turnedOff = (site.paths ?? []).filter(
     entry => option !== 'hasDownloads' && entry[option] === false,
   )
-  const showing = resolveLocations(site).filter(each => each[option] && each.directory)
+  const isOn = (each: ResolvedLocation): boolean | undefined =>
+    each[option] || (option === 'hasDownloads' && each.serveScripts)
+  const showing = resolveLocations(site).filter(each => isOn(each) && each.directory)
   return showing.flatMap(location => {
     const { path, exact, directory = '' } = location
     const inner = turnedOff.flatMap((entry): Selector[] => {

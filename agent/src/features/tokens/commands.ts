@@ -137,6 +137,17 @@ function parseRule(text: string, earlier: readonly Rule[] = []): readonly Rule[]
   throw new InvalidArgumentError('It must be PREFIX=read, PREFIX=write or PREFIX=deny.')
 }
 
+/** An empty prefix may be meant, but is mostly a variable that a script has not set. */
+async function guardRules({ checks }: Context, { rule = [] }: TokenOptions): Promise<void> {
+  const forAllKeys = rule.filter(({ prefix, access }) => prefix === '' && access !== 'deny')
+  await checks.warnOrRefuse(
+    forAllKeys.map(
+      each =>
+        `the prefix of --rule ${ruleText(each)} is empty, so it covers all keys; is a variable of your shell not set?`,
+    ),
+  )
+}
+
 async function bootstrap(context: Context): Promise<void> {
   const line = `${did(context, 'switch')} tokens on, with a first admin token`
   if (context.preview) {
@@ -174,6 +185,7 @@ async function setEnabled(context: Context, enabled: boolean): Promise<void> {
 }
 
 async function create(context: Context, options: TokenOptions): Promise<void> {
+  await guardRules(context, options)
   const request = { ...jsonRequest('POST', TOKENS, tokenBody(options)), repeatable: false }
   // A preview checks the caller's right by listing the tokens: only an admin may do either.
   if (context.preview) await fetchTokens(context)
@@ -204,6 +216,7 @@ async function show(context: Context, accessor: string): Promise<void> {
 }
 
 async function update(context: Context, accessor: string, options: TokenOptions): Promise<void> {
+  await guardRules(context, options)
   const tokens = await stateBefore(context, fetchTokens)
   const stored = tokens?.find(token => token.accessor === accessor)
   const before = stored ?? (tokens && accessor === ANONYMOUS ? emptyToken(accessor) : undefined)

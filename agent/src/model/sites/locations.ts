@@ -1,7 +1,7 @@
 /** The settings that each part of a site has in the end, and which part gets a request. */
 import type { Fields } from './options/option.ts'
 import { OPTIONS, targetsOf } from './options/table.ts'
-import { withoutOverridden } from './overrides.ts'
+import { corsOverrides, withoutOverridden } from './overrides.ts'
 import {
   barePath,
   covers,
@@ -16,8 +16,14 @@ import { matchOf, PATH_LIMIT_MIN, pathLimitFor, prefixTestOf } from './patterns.
 import { fallbackOf } from './scripts.ts'
 import type { Site } from './site.ts'
 
+/** The options that a path passes on to those inside it. */
+export interface InheritedSettings extends SiteLocation {
+  /** In lower case: the names in `headers` and `headersFrom` that replace those of `cors`. */
+  readonly corsOverrides?: readonly string[]
+}
+
 /** With all that it has from the site, and from the paths around it. */
-export interface ResolvedLocation extends SiteLocation {
+export interface ResolvedLocation extends InheritedSettings {
   /** `/` for the site itself */
   readonly path: string
   /** The beginning of a request's path that `strip`, `keepPath` and `directory` leave out. No final slash. */
@@ -57,14 +63,14 @@ export function resolveLocations(site: Site): Resolved {
 
 function resolveAll(site: Site): Resolved {
   const { paths: entries = [] } = site
-  const ofSite = inherit(NOTHING_INHERITED, site)
-  const ofPaths = new Map<SitePath, SiteLocation>()
+  const ofSite = inherit(NOTHING_INHERITED, site, site)
+  const ofPaths = new Map<SitePath, InheritedSettings>()
   // The checks resolve a site before they refuse a path that is named twice.
   const outerOf = (own: SitePath): SitePath | undefined =>
     pathsAround(entries, own).findLast(each => barePath(each) !== barePath(own))
-  const settingsOf = (own: SitePath | undefined): SiteLocation => {
+  const settingsOf = (own: SitePath | undefined): InheritedSettings => {
     if (own === undefined) return ofSite
-    const settings = ofPaths.get(own) ?? inherit(settingsOf(outerOf(own)), own)
+    const settings = ofPaths.get(own) ?? inherit(settingsOf(outerOf(own)), own, site)
     ofPaths.set(own, settings)
     return settings
   }
@@ -82,7 +88,7 @@ function resolveAll(site: Site): Resolved {
     return {
       ...(hasTarget ? { owner: own } : outer),
       ...own,
-      ...inherit(settingsOf(around.at(-1)), own),
+      ...inherit(settingsOf(around.at(-1)), own, site),
       internal: levels.some(({ internal }) => internal) || undefined,
       path,
       base: hasTarget || own.strip ? own.path.replace(/\/$/, '') : outer.base,
@@ -185,13 +191,18 @@ function targetFieldsOf(site: Fields): SiteLocation {
 }
 
 /** The inherited options of `own`. @param around those of the path or site around it */
-function inherit(around: SiteLocation, own: SiteLocation & Fields): SiteLocation {
-  const outer: Fields = withoutOverridden(around, own)
-  return Object.fromEntries(
+function inherit(
+  around: InheritedSettings,
+  own: SiteLocation & Fields,
+  site: Site,
+): InheritedSettings {
+  const outer: Fields = withoutOverridden(around, own, site)
+  const options: SiteLocation = Object.fromEntries(
     INHERITED.map(([name, option]) => {
       const value = own[name]
       if (value === undefined) return [name, outer[name]]
       return [name, option.merge ? option.merge([outer[name], value] as Fields[]) : value]
     }),
   )
+  return { ...options, corsOverrides: corsOverrides(around.corsOverrides ?? [], own) }
 }

@@ -11,6 +11,8 @@ t.test("a token cannot turn an application's programs into downloads", async t =
   t.ok(needsAdmin(before, files), 'without the backends')
   t.ok(needsAdmin(before, { ...before, paths: [{ path: '/a', ...files }] }), 'below a path')
   t.notOk(needsAdmin(files, { ...files, paths: [{ path: '/a', ...files }] }), 'they were already')
+  const shown = { serveScripts: true }
+  t.notOk(needsAdmin({ ...before, ...shown }, { ...files, ...shown }), 'all scripts were shown')
 })
 
 for (const option of ['listing', 'serveScripts', 'followLinks']) {
@@ -63,7 +65,6 @@ t.test('a token cannot show a script as a fallback, or remove a share', async t 
 
 t.test("a path's option wins over another option that it inherits", async t => {
   const service = { url: 'http://10.0.0.5/', headers: ['Remote-User'] }
-  const cors = { origins: ['https://a.example'] }
   for (const [outer, own, field, expected] of [
     [
       { cacheControl: 'public' },
@@ -83,19 +84,17 @@ t.test("a path's option wins over another option that it inherits", async t => {
       {},
     ],
     [{ requestHeaders: { 'Remote-User': '' } }, { access: { service } }, 'requestHeaders', {}],
-    [{ headers: { 'Access-Control-Allow-Origin': '*' } }, { cors }, 'headers', {}],
     [{ cache: '1m' }, { bufferResponses: false }, 'cache', undefined],
     [{ bufferResponses: false }, { cache: '1m' }, 'cache', '1m'],
   ] as const) {
     const paths = [{ path: '/a', ...own }, { path: '/a/b' }, { path: '/', suffixes: ['.js'] }]
-    const inner = resolveLocations({ pool: 'a', ...outer, paths } as Site).filter(
-      ({ path }) => path !== '/',
-    )
+    const valuesWith = defaults =>
+      resolveLocations({ pool: 'a', ...outer, paths, defaults } as Site)
+        .filter(({ path }) => path !== '/')
+        .map(location => location[field])
     const name = `${JSON.stringify(own)} below ${JSON.stringify(outer)}`
-    t.strictSame(
-      inner.map(location => location[field]),
-      Array(4).fill(expected),
-      name,
-    )
+    t.strictSame(valuesWith('1.4'), Array(4).fill(expected), name)
+    const kept = field === 'cacheControl' ? expected : (outer[field] ?? expected)
+    t.strictSame(valuesWith(undefined), Array(4).fill(kept), `${name}, in a site of 1.3.0`)
   }
 })

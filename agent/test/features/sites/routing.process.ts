@@ -20,7 +20,7 @@ const FILES = `index.html about.html about/team.html docs/index.html app.js 404.
   pub/setup.py`
 const www = dirname(gateway.save('www/$a b/index.html', ''))
 for (const name of FILES.split(/\s+/)) gateway.save(`www/$a b/${name}`, name)
-for (const name of ['app.js', 'config.php', '.env'])
+for (const name of ['app.js', 'config.php', '.env', 'secret.html'])
   writeFileSync(join(www, `${name}.gz`), gzipSync(name))
 const isRoot = process.getuid?.() === 0
 symlinkSync('pub', join(www, 'uploads'))
@@ -138,6 +138,7 @@ const SITES: Readonly<Record<string, Site>> = {
     pool: 'app',
     cacheControl: 'public, max-age=300',
     cors: { origins: ['*'] },
+    headersFrom: { 'Access-Control-Allow-Origin': 'host' },
     paths: [
       { path: '/admin', directory: www, pool: 'app', access: CLOSED },
       { path: '/word', respond: { status: 200, body: 'protected' }, access: CLOSED },
@@ -248,6 +249,8 @@ t.test('extensions, listings and precompressed files', async t => {
     ['/none', '404 404.html', POST],
     ['/app.js', '405', POST],
     ['/secret', '403'],
+    ['/secret.html.gz', '400'],
+    ['/secret.html%2Ebr', '400'],
     ['/admin', '403'],
     ['/admin/a.js', '403'],
     ['/pub', '301 /pub/'],

@@ -22,6 +22,11 @@ t.test('tokens can be bootstrapped, created, used, changed and revoked', async t
   t.equal((await cli('', 'kv', 'get', 'app/a')).code, 1)
   const rules = ['--rule', 'app/=write', '--rule', 'app/secret/=deny', '--rule', '=read']
   const created = await cli(admin, 'acl', 'create', '--name', 'app', ...rules, '--ttl', '24h')
+  t.match(created.stderr, 'warning: the prefix of --rule =read is empty')
+  t.match(await cli(admin, 'acl', 'set', 'anonymous', '--rule', '=write', '--strict'), {
+    code: 1,
+    stderr: 'the prefix of --rule =write is empty',
+  })
   t.match(created.stdout, /secret +[\w-]{43} {2}\(not shown again\)/)
   const app = /[\w-]{43}/.exec(/secret.*/.exec(created.stdout)?.[0] ?? '')?.[0] ?? ''
   const accessor = /accessor +(\S+)/.exec(created.stdout)?.[1] ?? ''

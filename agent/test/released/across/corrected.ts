@@ -44,4 +44,33 @@ export const CORRECTED: readonly Correction[] = [
       exchange.headers.some(([name, value]) => name === 'Range' && value.startsWith('bytes=0-')) &&
       /accept-ranges|if.none.match|if.modified.since/.test(field),
   },
+  {
+    reason:
+      "A path's own Cache-Control wins over the site's, which let caches share private responses.",
+    covers: ({ spec, field, after }) =>
+      field === 'header cache-control' &&
+      after[field] === 'no-store' &&
+      /"cacheControl".*"Cache-Control":"no-store"/.test(spec),
+  },
+  {
+    reason: "A path's own CORS header wins over the site's cors, which let other origins read it.",
+    covers: ({ spec, field, after }) =>
+      field === 'header access-control-allow-origin' &&
+      after[field] === undefined &&
+      spec.includes('"Access-Control-Allow-Origin":""'),
+  },
+  {
+    reason: 'A very long path could stall a worker on a site with over 120 suffixes.',
+    covers: ({ site, exchange, after }) =>
+      site === 'closed-suffixes.example' &&
+      exchange.target.length > 4_096 &&
+      after.status === '414',
+  },
+  {
+    reason: 'The precompressed copy of a protected file was open to all.',
+    covers: ({ site, exchange, after }) =>
+      site === 'closed-copy.example' &&
+      exchange.target.startsWith('/a.js.') &&
+      after.status === '400',
+  },
 ]

@@ -117,12 +117,37 @@ const REWRITES: readonly Spec[] = [
   { pattern: `^${PATH}/(a.*)$`, rewrite: '/$1' },
 ]
 
+/** Two options that set the same thing: those of a site, and those of its paths. */
+const OVERLAPS: readonly (readonly [site: Spec, ...paths: Spec[]])[] = [
+  [{ cacheControl: 'public, max-age=60' }, { headers: { 'Cache-Control': 'no-store' } }],
+  [{ cors: { origins: ['*'] } }, { headers: { 'Access-Control-Allow-Origin': '' } }],
+  [
+    { headers: { 'Access-Control-Allow-Origin': '*' } },
+    { cors: { origins: ['https://other.example'] } },
+    { exact: true, cors: { origins: [] } },
+  ],
+  [
+    { headers: { 'X-A': 'a' }, requestHeaders: { 'X-A': 'a', 'X-Forwarded-For': '' } },
+    {
+      headersFrom: { 'X-A': 'method' },
+      requestHeadersFrom: { 'X-A': 'method' },
+      forwardedFor: 'replace',
+    },
+  ],
+]
+const MANY_SUFFIXES = [...'abcdef'].map(letter => ({
+  suffixes: Array.from({ length: 25 }, (_, at) => `.${letter}${at}`),
+  compress: false,
+}))
+
 export interface SeededSite {
   readonly name: string
   /** The fullest first. The release stores the first one that it accepts. */
   readonly specs: readonly Spec[]
   /** It has only a target. */
   readonly isPlain: boolean
+  /** paths that it gets in any case */
+  readonly targets?: readonly string[]
 }
 
 export interface Breadth {
@@ -171,5 +196,14 @@ export async function seededSites(
     const own = [settingFor(outer), settingFor(pick(ALL)), settingFor(outer)]
     add('random', targets[outer], own[0] ?? {}, { paths: [path] }, { paths }, ...own.slice(1))
   }
+  for (const [site, ...paths] of OVERLAPS)
+    add('overlap', targets.http, { ...site, paths: paths.map(path => ({ path: PATH, ...path })) })
+  const addClosed = (label: string, spec: Spec, target: string): void => {
+    const specs = [{ tls: 'off', ...spec }]
+    sites.push({ name: `closed-${label}.example`, specs, isPlain: false, targets: [target] })
+  }
+  addClosed('suffixes', { ...targets.http, paths: MANY_SUFFIXES }, `/${'a'.repeat(5_000)}`)
+  const secret = { path: '/a.js', exact: true, access: { deny: ['127.0.0.0/8'] } }
+  addClosed('copy', { directory, precompressed: true, paths: [secret] }, '/a.js.gz')
   return sites
 }

@@ -20,6 +20,7 @@ import {
   originExpression,
   preflightSecondsOf,
 } from '../../../model/sites/cors.ts'
+import type { InheritedSettings } from '../../../model/sites/locations.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
 import type { SiteScope } from './context.ts'
 import { mapped, namedMap, settable } from './variables.ts'
@@ -50,13 +51,12 @@ const IS_PREFLIGHT = namedMap(
 )
 
 /** A path's own header replaces that of the CORS settings which it inherits. */
-export function corsHeadersOf({ headers, headersFrom }: SiteLocation): [string, Value][] {
-  const own = Object.keys({ ...headers, ...headersFrom }).map(name => name.toLowerCase())
-  return [...CORS_HEADERS].filter(([name]) => !own.includes(name.toLowerCase()))
+export function corsHeadersOf({ corsOverrides = [] }: InheritedSettings): [string, Value][] {
+  return [...CORS_HEADERS].filter(([name]) => !corsOverrides.includes(name.toLowerCase()))
 }
 
 /** nginx sends no header whose value is empty. */
-export function corsHeaders(location: SiteLocation, { locations }: SiteScope): Statements {
+export function corsHeaders(location: InheritedSettings, { locations }: SiteScope): Statements {
   if (!locations.some(corsOf)) return []
   const headers = [...corsHeadersOf(location), ['Vary', VARY] as const]
   return headers.map(([name, value]) => directive('add_header', verbatim(name), value, 'always'))

@@ -48,7 +48,7 @@ const SPELLINGS_NOTE = comment(
 /** The last value of each name wins, in whichever case it is written. header-names.ts explains the other spellings. */
 export function setHeaders(module: Module, headers: readonly Header[]): Statements {
   const own = byName(headers)
-  const spellings = when(module === 'proxy', ...own.keys()).flatMap(otherSpellings)
+  const spellings = [...own.keys()].flatMap(otherSpellings)
   const removed = spellings.filter(name => !own.has(name)).map((name): Header => [name, REMOVED])
   const others = [...byName(removed).values()]
   const lineOf = ([name, value]: Header) => directive(`${module}_set_header`, verbatim(name), value)

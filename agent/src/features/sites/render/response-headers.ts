@@ -2,7 +2,7 @@
 import { directive, entry, type Statements, when } from '../../../compiler/output/directives.ts'
 import { text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
 import { corsOf } from '../../../model/sites/cors.ts'
-import type { SiteLocation } from '../../../model/sites/parts.ts'
+import type { InheritedSettings } from '../../../model/sites/locations.ts'
 import { SERVICE_COOKIE } from './access-service.ts'
 import { cacheStatus, usesCache } from './cache.ts'
 import type { SiteScope } from './context.ts'
@@ -18,7 +18,7 @@ import { mapped, settable } from './variables.ts'
 export const ALLOWED_METHODS = settable('rn_allow')
 
 /** The site's own headers replace those of the backends. */
-export function hiddenResponseHeaders(location: SiteLocation, scope: SiteScope): Statements {
+export function hiddenResponseHeaders(location: InheritedSettings, scope: SiteScope): Statements {
   const names = replacedNames(location, scope)
   // Without any line, it would hide the CORS headers as the server does. nginx hides this one anyway.
   const isInheriting = names.length === 0 && corsOf(scope.locations[0]) !== undefined
@@ -28,7 +28,7 @@ export function hiddenResponseHeaders(location: SiteLocation, scope: SiteScope):
 }
 
 /** One `add_header` hides all of the blocks around it, so those are repeated. */
-export function responseHeaders(location: SiteLocation, scope: SiteScope): Statements {
+export function responseHeaders(location: InheritedSettings, scope: SiteScope): Statements {
   const names = new Set(replacedNames(location, scope).map(name => name.toLowerCase()))
   const own = [
     ...ownHeaders(location, scope).map(([name, value]) =>
@@ -51,15 +51,19 @@ export function responseHeaders(location: SiteLocation, scope: SiteScope): State
   return own.length === 0 ? [] : [...own, ...hidden]
 }
 
-function replacedNames(location: SiteLocation, scope: SiteScope): string[] {
-  const own = ownHeaders(location, scope).map(([name]) => name)
-  return [...own, ...when(corsOf(location), ...corsHeadersOf(location).map(([name]) => name))]
+function replacedNames(location: InheritedSettings, scope: SiteScope): string[] {
+  return [...ownHeaders(location, scope).map(([name]) => name), ...corsNames(location)]
 }
 
-function ownHeaders(location: SiteLocation, { site }: SiteScope): Header[] {
+function corsNames(location: InheritedSettings): readonly string[] {
+  return when(corsOf(location), ...corsHeadersOf(location).map(([name]) => name))
+}
+
+function ownHeaders(location: InheritedSettings, { site }: SiteScope): Header[] {
   const { headers = {}, headersFrom, cacheControl } = location
   const texts = Object.entries(headers).map(([name, value]): Header => [name, text(value)])
   const all = byName([...sourcedHeaders(site, headersFrom), ...texts])
+  for (const name of corsNames(location)) all.delete(name.toLowerCase())
   if (cacheControl !== undefined) {
     const [, ofErrors = variable('upstream_http_cache_control')] = all.get('cache-control') ?? []
     all.set('cache-control', ['Cache-Control', unlessError(text(cacheControl), ofErrors)])

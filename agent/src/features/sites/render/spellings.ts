@@ -16,8 +16,12 @@ import {
   type Statements,
   when,
 } from '../../../compiler/output/directives.ts'
-import { verbatim } from '../../../compiler/output/values.ts'
-import { type ResolvedLocation, resolveLocations } from '../../../model/sites/locations.ts'
+import { text, verbatim } from '../../../compiler/output/values.ts'
+import {
+  locationFor,
+  type ResolvedLocation,
+  resolveLocations,
+} from '../../../model/sites/locations.ts'
 import { hasMatcher, pathsAround, type SitePath } from '../../../model/sites/parts.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import { isGuarded } from './access.ts'
@@ -31,6 +35,8 @@ import { escapeRegex } from './escapes.ts'
 const ODD_TARGET = String.raw`^[^?]*(?:(?:[/\\]|%2f|%5c)(?:\.|%2e){2}(?:[/\\;?#]|%2f|%5c|%3b|$)|;[^/?;]*%2f)`
 const PARAMETERS = '(?:;[^/]*(?![^/]))?'
 const SLASHES = String.raw`(?:[/\\]\.?${PARAMETERS}(?=[/\\]|$))*`
+/** nginx sends only the first, but build tools write them all. */
+const COMPRESSED = ['.gz', '.br', '.zst']
 
 interface Spelling {
   readonly path: string
@@ -45,7 +51,7 @@ export function spellingGuards({ site, keepsSlashes }: SiteScope): Statements {
   const hasOwnAccess = site.paths?.some(hasOwnProtection)
   // The backends may read //admin as /admin.
   const slashes = when(keepsSlashes && hasOwnAccess, ifBlock(['$uri', '~', '//'], refuse))
-  if (!isAtRisk(site)) return slashes
+  if (!isAtRisk(site)) return [...slashes, ...pathSpellingGuards(site)]
   return [
     ...slashes,
     comment('Backends may read ".." and ";" otherwise than nginx, and so reach a protected path.'),
@@ -56,10 +62,16 @@ export function spellingGuards({ site, keepsSlashes }: SiteScope): Statements {
 
 /** The guards that also apply to a rewritten path. */
 export function pathSpellingGuards(site: Site): Statements {
-  return (isAtRisk(site) ? spellingsOf(site) : []).flatMap(({ path, loose, strict }) => [
-    comment(`Refuses other spellings of ${path}, such as with capitals or a semicolon.`),
-    ifBlock(['$uri', '~', verbatim(`^(?!${strict})(?i)${loose}`)], [directive('return', 400)]),
-  ])
+  const refuse = [directive('return', 400)]
+  const copies = protectedCopies(site)
+  return [
+    ...(isAtRisk(site) ? spellingsOf(site) : []).flatMap(({ path, loose, strict }) => [
+      comment(`Refuses other spellings of ${path}, such as with capitals or a semicolon.`),
+      ifBlock(['$uri', '~', verbatim(`^(?!${strict})(?i)${loose}`)], refuse),
+    ]),
+    ...when(copies.length > 0, comment('Refuses the compressed copies of protected files.')),
+    ...copies.map(copy => ifBlock(['$uri', '=', text(copy)], refuse)),
+  ]
 }
 
 /**
@@ -68,7 +80,24 @@ export function pathSpellingGuards(site: Site): Statements {
  */
 export function isOddSpelling(site: Site, target: string, path: string): boolean {
   const isOdd = ({ loose, strict }: Spelling) => begins(path, loose, 'i') && !begins(path, strict)
+  if (protectedCopies(site).includes(path)) return true
   return isAtRisk(site) && (begins(target, ODD_TARGET, 'i') || spellingsOf(site).some(isOdd))
+}
+
+/** With `precompressed`, `/a.js.gz` has the content of `/a.js`, but lies outside that path. A copy with a path of its own stays. */
+function protectedCopies(site: Site): string[] {
+  const locations = resolveLocations(site)
+  if (!locations.some(({ precompressed }) => precompressed)) return []
+  const files = locations.filter(each => !hasMatcher(each) && /\.[^/]+$/.test(each.path))
+  return files.flatMap(file =>
+    COMPRESSED.map(suffix => file.path + suffix).filter(path => {
+      const copy = locationFor(locations, Buffer.from(path))
+      const isCopy =
+        copy.directory && copy.path !== path && (file.precompressed || copy.precompressed)
+      const lacksAccess = isGuarded(file.access) && file.access !== copy.access
+      return isCopy && !isClosed(copy) && (isClosed(file) || lacksAccess)
+    }),
+  )
 }
 
 function isAtRisk(site: Site): boolean {
@@ -119,6 +148,6 @@ function looseOf({ path, exact }: ResolvedLocation): string {
   return `${start.join('')}${exact ? `${SLASHES}$` : String.raw`(?:[/\\]|$)`}`
 }
 
-function begins(text: string, source: string, flags = ''): boolean {
-  return new RegExp(`^(?:${source})`, flags).test(text)
+function begins(input: string, source: string, flags = ''): boolean {
+  return new RegExp(`^(?:${source})`, flags).test(input)
 }
