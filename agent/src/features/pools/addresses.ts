@@ -1,19 +1,25 @@
-/** The forms of a server's address: `IP:PORT`, `NAME:PORT`, `unix:/PATH` and `srv:NAME`. */
+/** The forms of a backend's address: `IP:PORT`, `NAME:PORT`, `unix:/PATH` and `srv:NAME`. */
 import { isIP } from 'node:net'
 import { z } from 'zod'
 import { isLoopback } from '../../config/cross-checks.ts'
 import { parseHostPort, SOCKET_PATH_BYTES_MAX } from '../../os/sockets.ts'
 
-/** The last label is no number, so that a mistyped IP address does not pass for a name. */
+/** The last label must not be a number, so that a mistyped IP address does not pass as a name. */
 const HOST_NAME = /^(?:\w[\w-]{0,62}\.){0,15}(?![0-9]+\.?$)\w[\w-]{0,62}\.?$/
-/** Without `.` and `..`, and without the characters that nginx or our rows take for separators. */
+/**
+ * A socket path has no `.` or `..` segments, and no characters that nginx or our rows treat as
+ * separators.
+ */
 const SOCKET_PATH = /^(?:\/(?!\.\.?(?:\/|$))[\w.@+~-]+)+$/
 
-/** Where hosts and containers have the sockets of agent and nginx. changes/plan/own-sockets.ts knows other settings. */
+/**
+ * The default locations of the agent's and nginx's sockets on hosts and in containers.
+ * changes/plan/own-sockets.ts covers other settings.
+ */
 const OWN_SOCKET =
   /^(?:\/var)?\/run\/raft-nginx(?:-fill|-cache)?\/|^\/proc\/|\/(?:agent|edge)\.sock[^/]*$/
 
-/** Null for another form. */
+/** Returns the path of a `unix:` address, or null for any other form. */
 export function socketPathOf(address: string): string | null {
   return address.startsWith('unix:/') ? address.slice('unix:'.length) : null
 }
@@ -28,12 +34,12 @@ export function serviceOf(address: string): string | null {
   return /^srv:(?![0-9]*$)/.test(address) ? address.slice('srv:'.length) : null
 }
 
-/** Whether DNS gives its addresses. */
+/** Whether the address must be resolved by DNS. */
 export function hasHostName(address: string): boolean {
   return socketPathOf(address) === null && isIP(parseHostPort(address)?.host ?? '') === 0
 }
 
-/** Only a path keeps its case. */
+/** Converts an address to lower case, unless it is a socket path. */
 export function spelled(address: string): string {
   return socketPathOf(address) === null ? address.toLowerCase() : address
 }
@@ -84,7 +90,10 @@ export const REGISTERED_ADDRESS = SERVER_ADDRESS.refine(
 
 export const SERVER_WORDS = 'HOST:PORT, unix:/PATH or srv:NAME, each optionally with *WEIGHT'
 
-/** A server as people type it. The default port is 80. Null: it is malformed; `SERVER_ADDRESS` checks the rest. */
+/**
+ * Parses a backend as people type it. The default port is 80. Returns null if it is malformed;
+ * `SERVER_ADDRESS` checks the rest.
+ */
 export function parseServerWord(word: string): { address: string; weight: number } | null {
   const [, host, weight = '1'] = /^(unix:[^*]+|[^*/]+)(?:\*([0-9]{1,9}))?$/.exec(word) ?? []
   if (host === undefined) return null

@@ -1,5 +1,5 @@
 /**
- * Pools: lists of servers that all gateways share.
+ * Pools: lists of backends that all gateways share.
  *
  *     rules (kinds.ts) ─► servers.ts: who gets requests ─► rows.ts ─► nginx's memory, and native.ts ─► upstream blocks
  *     leader: health-checker.ts writes verdicts, addresses and slow starts; registry.ts ends lifetimes
@@ -7,7 +7,7 @@
  *     each gateway: local/ checks its own sockets and loopback ports, before a change and continuously
  *     edges: edge-checkers.ts picks those that check for their group; own-checks.ts takes over without the core
  *
- * njs/src/pools/pool.ts has the way of a request.
+ * njs/src/pools/pool.ts has the path of a request.
  */
 
 import type { RuleBook } from '../../changes/rule-book.ts'
@@ -71,7 +71,8 @@ export const POOLS: Feature<Pools, Needs> = {
       fillSocket,
       report: () => gateway.report(),
     })
-    // The verdicts of edges are not trusted: a member judges what a few of them see. Only an edge without the core judges for itself.
+    // Verdicts from edges are not trusted, so a member judges from what several edges observe. Only
+    // an edge that is cut off from the core judges for itself.
     const edges = tree.isEdge ? null : new EdgeCheckers({ book, roster, tree, clock, logger })
     const local = {
       host: new ThisHost(fillSocket, config.sites.roots),

@@ -1,4 +1,4 @@
-/** Single health checks. */
+/** Runs single health checks. */
 
 import { once } from 'node:events'
 import { connect, isIP } from 'node:net'
@@ -30,7 +30,7 @@ type Endpoint = CgiRequest['server']
 /** Together they stay below the default `--timeout` of a command. */
 export const SINGLE_MS_MAX = 5_000
 const LOOKUP_MS_MAX = 3_000
-/** Of a response. Not less than a site accepts. */
+/** Maximum size of a response's headers. It is at least what a site accepts. */
 const HEADER_BYTES_MAX = 65_536
 
 const USER_AGENT = 'raft-nginx health check'
@@ -46,8 +46,8 @@ const CAUSES: Readonly<Record<string, string>> = {
 }
 
 /**
- * One health check of one server, on a new connection. Never rejects.
- * @param name the server as the pool names it
+ * Runs one health check of one backend, on a new connection. Never rejects.
+ * @param name the backend as the pool names it
  */
 export async function probe(address: string, check: SiteCheck, name: string): Promise<ProbeResult> {
   const server = endpointOf(address)
@@ -90,7 +90,7 @@ function causeOf(error: unknown): string {
   return CAUSES[code] ?? code
 }
 
-/** The `Host` header of a check. Node.js takes the name for TLS from it. */
+/** Returns the `Host` header of a check. Node.js also uses it as the TLS server name. */
 export function hostOf(name: string, { host, tls }: Check): string {
   if (socketPathOf(name) !== null) return host ?? 'localhost'
   // `_http._tcp.shop.internal` is a service of `shop.internal`.
@@ -99,8 +99,9 @@ export function hostOf(name: string, { host, tls }: Check): string {
 }
 
 /**
- * Checks servers once, whether or not a pool has them. A name passes if one of its addresses does. Never rejects.
- * @param given without one, a server passes if it accepts a connection
+ * Checks backends once, whether or not a pool has them. A name passes if one of its addresses does.
+ * Never rejects.
+ * @param given the check to run. Without it, a backend passes if it accepts a connection
  */
 export function probeServers(names: readonly string[], given?: SiteCheck): Promise<ServerProbe[]> {
   const check = given ?? checkSchema.parse({ path: 'tcp' })
@@ -117,7 +118,7 @@ export function probeServers(names: readonly string[], given?: SiteCheck): Promi
   return Promise.all(names.map(probeServer))
 }
 
-/** Empty if that fails. */
+/** Returns an empty list if the lookup fails. */
 export function lookUp(name: string): Promise<string[]> {
   const late = pause<string[]>(LOOKUP_MS_MAX, [], { ref: false })
   return Promise.race([addressesOf(name).catch(() => []), late])
@@ -136,9 +137,11 @@ interface HttpProbe {
 }
 
 /**
- * The request of the pool's site decides if it passes, or if the server fails with it. If the server refuses it, the path may be
- * meant for checks alone, so the plain request is sent too. A redirect then proves nothing, since applications redirect to HTTPS
- * before they do any work. It only counts for a pool that passes by a redirect now, as it may have since release 1.2.0.
+ * Sends the request of the pool's site first. Its result is final if it passes, or if the backend
+ * fails with a server error. If the backend refuses it, the path may be meant for checks alone, so
+ * a plain request is sent too. A redirect then proves nothing, because applications redirect to
+ * HTTPS before they do any work. It counts only for a pool that currently passes by a redirect, as
+ * release 1.2.0 allowed.
  */
 async function probeHttp(http: HttpProbe, request: SiteRequest | undefined): Promise<ProbeResult> {
   const { check } = http
@@ -158,7 +161,10 @@ async function probeHttp(http: HttpProbe, request: SiteRequest | undefined): Pro
   return second.passed && proves ? second : first
 }
 
-/** A backend may have its health path only under its own address. It passes if that responds, and the site's start page works. */
+/**
+ * A backend may serve its health path only under its own address. It passes if that path responds
+ * and the site's start page works.
+ */
 async function probeByOwnName(http: HttpProbe, request: SiteRequest): Promise<ProbeResult | null> {
   const { Host: siteName } = request.headers
   if (http.check.path === '/' || http.check.host === siteName) return null
@@ -171,9 +177,9 @@ async function probeByOwnName(http: HttpProbe, request: SiteRequest): Promise<Pr
 interface CheckResponse {
   readonly status: number
   readonly location?: string | undefined
-  /** the values of `Set-Cookie` */
+  /** The values of the `Set-Cookie` headers. */
   readonly cookies?: readonly string[] | undefined
-  /** Why it does not pass, whatever its status. */
+  /** Why the response fails the check, whatever its status. */
   readonly refusal?: string
 }
 
@@ -184,13 +190,19 @@ function resultOf({ status, refusal }: CheckResponse, check: Check): ProbeResult
   return { passed, detail: `status ${status}` }
 }
 
-/** It has no secret, and asks whether the server is alive. nginx decides whether to trust it. */
+/**
+ * Sends a request without the site's headers. The certificate is not verified, because the request
+ * contains no secret and only tests whether the backend is alive.
+ */
 function sendPlain(http: HttpProbe): Promise<CheckResponse> {
   const { host, path } = http.check
   return send(http, { path, headers: host ? { Host: host } : {}, rejectUnauthorized: false })
 }
 
-/** The headers may have secrets, so the server's certificate is verified as nginx does it. */
+/**
+ * The headers may contain secrets, so the backend's certificate is verified in the same way as
+ * nginx verifies it.
+ */
 function sendOnce(http: HttpProbe, request: SiteRequest, path: string): Promise<CheckResponse> {
   const { cgi, serverTls } = request
   if (cgi) {
@@ -240,7 +252,7 @@ async function sendAsVisitor(
   return next.status < 300 || next.status >= 500 ? next : response
 }
 
-/** As the application sees it. */
+/** Returns the request's URL as the application sees it. */
 function urlOf({ headers, cgi }: SiteRequest, path: string): string {
   const byName = new Map(
     Object.entries(headers).map(([name, value]) => [name.toLowerCase(), value]),

@@ -1,7 +1,9 @@
 /**
- * Who asks the servers of a pool. For a pool of all gateways that is this member. For a pool that is limited to a group it is a
- * member of that group, since others may not reach the servers, or know their names. If no member of the group answers,
- * a few of its edges ask. They only say what they see: this member judges by their majority.
+ * Decides which node checks the backends of a pool. For a pool of all gateways, that is this
+ * member. For a pool that is limited to a group, it is a member of that group, because others may
+ * not reach the backends or resolve their names. If no member of the group responds, a few of its
+ * edges run the checks. They only report what they observe, and this member judges by their
+ * majority.
  */
 import { z } from 'zod'
 import type { RuleBook } from '../../changes/rule-book.ts'
@@ -39,7 +41,7 @@ import {
 import { SiteRequests } from './site-requests.ts'
 
 export const ROUND_PATH = '/v1/pools/round'
-/** Besides the time of the check: for lookups, and for the way. */
+/** Added to the check's timeout, for DNS lookups and the network. */
 const SPARE_MS = 5_000
 const APPLY_MS = 1_000
 const NO_CHECKER = { passed: false, detail: 'no gateway of the group answers' }
@@ -73,7 +75,10 @@ export function needsMonitor(pool: Pool, registered: RegisteredServers | undefin
   return withRegistered(pool, registered).servers.some(server => hasHostName(server.address))
 }
 
-/** As the staged change has it; undefined if that does not make it active. */
+/**
+ * Returns the pool as the staged change has it, or undefined if that change does not make it
+ * active.
+ */
 export function stagedPool(book: RuleBook, name: string): Pool | undefined {
   const pool = book.staged.writes.get(`${POOL.name}/${name}`)
   return pool && !pool.off ? (pool as Pool) : undefined
@@ -81,12 +86,17 @@ export function stagedPool(book: RuleBook, name: string): Pool | undefined {
 
 export class Rounds {
   readonly #options: RoundsOptions
-  /** By the pool's name, for its stored and its staged version. */
+  /**
+   * The monitors by pool name: one map for the stored versions, and one for the staged versions.
+   */
   readonly #monitors = [new Map<string, PoolMonitor>(), new Map<string, PoolMonitor>()] as const
-  /** The same, for the rounds of edges: on the member that judges, and on the edge. */
+  /**
+   * The same pairs of maps for rounds that edges run: `#judges` on the member that judges, and
+   * `#lookouts` on the edge.
+   */
   readonly #judges = [new Map<string, PoolMonitor>(), new Map<string, PoolMonitor>()] as const
   readonly #lookouts = [new Map<string, Lookout>(), new Map<string, Lookout>()] as const
-  /** By group: the member that has answered last. */
+  /** The member of each group that responded last. */
   readonly #checkers = new Map<string, string>()
   #siteRequests: SiteRequests
   #stagedRequests: SiteRequests
@@ -97,7 +107,9 @@ export class Rounds {
     this.#stagedRequests = new SiteRequests(stagedView(options.book))
   }
 
-  /** Looks up and checks the servers once. Null if no gateway of the pool's group answers. */
+  /**
+   * Looks up and checks the backends once. Returns null if no gateway of the pool's group responds.
+   */
   async run(name: string, pool: Pool, isStaged: boolean): Promise<Round | null> {
     const { book, send, edges } = this.#options
     const body = { pool: name, isStaged, index: book.index }
@@ -116,11 +128,11 @@ export class Rounds {
       parse: json => sightingSchema.parse((json as { sighting?: unknown }).sighting),
     })
     const findings = sightings?.length ? this.#judge(name, isStaged, sightings) : null
-    // Without their names, so that nothing is written when other edges take over.
+    // The edges are not named, so that nothing is written when other edges take over.
     return findings && { checker: `edges of ${pool.group}`, findings }
   }
 
-  /** For the member that runs the checks. */
+  /** Runs one round on behalf of the member that coordinates the checks. */
   async answer({
     pool,
     isStaged,
@@ -189,7 +201,7 @@ export class Rounds {
     }))
   }
 
-  /** Call it after each change of rules. A monitor goes on only from its own findings. */
+  /** Call this after each change of rules. A monitor may continue only from its own findings. */
   forgetOutdated(kinds: ReadonlySet<string>): void {
     const { book, node } = this.#options
     const { id } = node.status()
@@ -216,13 +228,13 @@ export class Rounds {
     const { pool, stored } = version
     const judges = this.#judges[isStaged ? 1 : 0]
     const last = judges.get(name)
-    // Somebody else may have checked meanwhile.
+    // Another node may have checked the pool meanwhile.
     const monitor = last?.hasFound(stored) ? last : new PoolMonitor(stored)
     judges.set(name, monitor)
     return monitor.judge(pool, agreedSighting(pool, sightings, stored))
   }
 
-  /** With its registered servers and its stored findings. */
+  /** Returns the pool with its registered backends and its stored findings. */
   #versionOf(name: string, isStaged: boolean): { pool: Pool; stored: Findings | undefined } | null {
     const { book } = this.#options
     const pool = isStaged ? stagedPool(book, name) : book.all(POOL).get(name)
@@ -234,7 +246,10 @@ export class Rounds {
     return { pool: withRegistered(requests.addedTo(name, pool), registered), stored }
   }
 
-  /** Tries the members of the group until one has a result. @param ask gets null for this member */
+  /**
+   * Tries the members of the group until one returns a result.
+   * @param ask gets null as `member` for this member
+   */
   async #inGroup<Result>(
     group: string | undefined,
     ask: (id: string, member: MemberStatus | null) => Promise<Result | null>,
@@ -256,7 +271,7 @@ export class Rounds {
     return null
   }
 
-  /** Those that are connected: the last checker first, then voters. */
+  /** Returns the connected members of a group: the last checker first, then voters. */
   #membersOf(group: string): MemberStatus[] {
     const { book, node } = this.#options
     const { members, links } = node.status()
@@ -269,7 +284,7 @@ export class Rounds {
   }
 }
 
-/** The rules as the staged change has them. */
+/** Returns the rules as they would be after the staged change. */
 function stagedView(book: RuleBook): RuleView {
   const views = new Map<string, ReadonlyMap<string, CommonFields>>()
   const withStaged = <Rule extends CommonFields>(kind: RuleKind<Rule>) => {

@@ -1,4 +1,7 @@
-/** What a site adds to its visitors' requests, so that a health check of its pool can look like one of them. Pure. */
+/**
+ * Derives what a site adds to its visitors' requests, so that a health check of its pool can look
+ * like such a request. Pure.
+ */
 import { isRedirectDetail } from '../../legacy/model/check-details.ts'
 import type { RuleKind, RuleView } from '../../model/rules/kind.ts'
 import { type ResolvedLocation, resolveLocations } from '../../model/sites/locations.ts'
@@ -13,20 +16,20 @@ import type { Check, Pool, SiteCheck, SiteRequest } from './schema.ts'
 
 /** A view finds the rules of a kind by its name. The kind itself belongs to the feature above this one. */
 const SITE = { name: 'site' } as RuleKind<Site>
-/** Applications want an address, and their lists of allowed ones usually have this one. */
+/** Applications expect a client address, and their allow lists usually contain this one. */
 const VISITOR_ADDRESS = '127.0.0.1'
 
-/** The requests of sites to pools, for one state of the rules. */
+/** The requests that sites send to pools, for one state of the rules. */
 export class SiteRequests {
   readonly #rules: RuleView
-  /** By pool: the names of the sites that use it. */
+  /** The names of the sites that use each pool. */
   #users: Map<string, string[]> | null = null
 
   constructor(rules: RuleView) {
     this.#rules = rules
   }
 
-  /** The pool's check, with the request of its site if it has one. */
+  /** Returns the pool's check, with the request of its site if it has one. */
   checkOf(
     name: string,
     { check, site: owner }: Pick<Pool, 'check' | 'site'>,
@@ -34,7 +37,7 @@ export class SiteRequests {
     if (check === undefined || check.path === 'tcp') return check
     const pool = this.#sitesOf(name).length > 0 ? name : this.#stablePoolOf(name)
     const users = this.#sitesOf(pool)
-    // If sites share a pool, one broken site must not take the servers from the others.
+    // If sites share a pool, one broken site must not take the backends from the others.
     const id = users.length === 1 ? users[0] : users.find(each => each === owner)
     const site = this.#rules.all(SITE).get(id ?? '')
     const location = site && resolveLocations(site).find(each => each.pool === pool)
@@ -111,10 +114,11 @@ function requestOf({ id, site, location }: Use, check: Check): Omit<SiteRequest,
   const { serverTls = {}, strip, path, requestHeaders } = location
   const ownName = id.replace('*.', 'www.')
   const serverName = serverTls.name ?? ownName
-  // `site set` stores the server's name as the check's host. Any other is the operator's choice.
+  // `site set` stores the backend's TLS name as the check's host. Any other host is the operator's
+  // choice.
   const chosenHost = check.host === serverName ? undefined : check.host
   const scheme = site.tls === 'off' ? 'http' : 'https'
-  // A check has no port of its own, no id and no certificate.
+  // A check has no port of its own, no request id and no client certificate.
   const sources: Partial<Record<HeaderSource, string>> = {
     'client-address': VISITOR_ADDRESS,
     scheme,

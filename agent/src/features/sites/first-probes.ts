@@ -2,7 +2,7 @@ import { OWN_SOCKETS } from '../../model/pools/details.ts'
 import { type Pool, type Prober, type ServerProbe, SiteRequests, upOf } from '../pools/feature.ts'
 import { type SitePlan, type Stored, storedPool, viewOf } from './changes.ts'
 
-/** A server that drops packets must not hold up the command. */
+/** A backend that drops packets must not delay the command for longer than this. */
 export const PROBE_MS_MAX = 1_500
 
 function probe(
@@ -24,7 +24,10 @@ function probe(
   )
 }
 
-/** By pool, for the own pools whose servers or check change. Never rejects. */
+/**
+ * Checks the site's own pools whose backends or check change, and returns the results by pool.
+ * Never rejects.
+ */
 export function probeChanged(
   prober: Prober,
   { pools, changes }: SitePlan,
@@ -49,7 +52,7 @@ interface PoolChange {
   readonly after: Pool
 }
 
-/** Empty if the stored results of the health check still apply. Never rejects. */
+/** Returns an empty list if the stored results of the health check still apply. Never rejects. */
 export async function probeIfChanged(
   prober: Prober,
   { name, before, after }: PoolChange,

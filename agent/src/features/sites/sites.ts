@@ -1,12 +1,16 @@
 /**
- * Sites: host names that all gateways serve. A site is a rule (kind.ts), and the servers that it names are ordinary pools.
+ * Sites: host names that all gateways serve. A site is a rule (kind.ts), and the backends that it
+ * names are ordinary pools.
  *
- *     PUT /v1/sites/{name} ─► leader: writer.ts ─► changes.ts makes the rules, guards and checks/ judge them ─► one log entry
- *     each compiler ─► compiled/ ─► `server` blocks ─► a reload       the leader ─► features/certificates/sites/
+ *     PUT /v1/sites/{name} ─► leader: writer.ts ─► changes.ts makes the rules, guards and checks/
+ * judge them ─► one log entry
+ *     each compiler ─► compiled/ ─► `server` blocks ─► a reload       the leader ─►
+ * features/certificates/sites/
  *     GET /v1/sites ─► this file asks the gateways once for all sites ─► status.ts
  *
- * What must never happen: two sites have one name; a site loses a pool that it uses; a site's limit or maintenance meets a request
- * of another; a write is reported as active while a gateway is behind.
+ * What must never happen: two sites have one name; a site loses a pool that it uses; a site's limit
+ * or maintenance meets a request of another; a write is reported as active while a gateway is
+ * behind.
  */
 
 import type { RuleBook } from '../../changes/rule-book.ts'
@@ -36,11 +40,11 @@ import { Readiness, type ReadinessOptions } from './readiness.ts'
 import { siteTextSoon } from './site-text.ts'
 import { stateOf, withSocketVerdicts } from './status.ts'
 
-/** What is known at one moment. */
+/** The stored sites and the gateways' reports at one moment. */
 export interface Survey {
   readonly stored: Stored
   readonly reports: Reports
-  /** By pool. They stand in for verdicts that the checker has not stored yet. */
+  /** Check results by pool, used in place of verdicts that the checker has not stored yet. */
   readonly probes?: ReadonlyMap<string, readonly ServerProbe[]>
 }
 
@@ -64,7 +68,10 @@ export class Sites {
   readonly readiness: Readiness
   readonly #gateways: SitesOptions['gateways']
   readonly settings: Config['sites']
-  /** By site: since which log index it has needed no reload, as far as this agent has seen. */
+  /**
+   * For each site, the log index of its last change that needed a reload, as far as this agent has
+   * seen.
+   */
   readonly #reloads = new Map<string, { site: Site; version: string; index: number }>()
 
   constructor({ book, gateways, certificates, prober, settings, self, ownHealth }: SitesOptions) {
@@ -77,7 +84,10 @@ export class Sites {
     this.settings = settings
   }
 
-  /** With every change that this node has applied. The maps follow later changes. */
+  /**
+   * Returns the stored rules with every change that this node has applied. The maps also reflect
+   * later changes.
+   */
   async stored(): Promise<Stored> {
     const rules = await this.book.current()
     const sites = rules.stored(SITE)
@@ -96,7 +106,7 @@ export class Sites {
     return kind => kinds.get(kind) ?? new Map()
   }
 
-  /** @param token a client's: see `Gateways` */
+  /** @param token the client's token: see `Gateways` */
   async survey(token: string | null): Promise<Survey> {
     const [reports] = await Promise.all([
       this.#gateways.promptly(token),
@@ -106,8 +116,9 @@ export class Sites {
   }
 
   /**
-   * Compilers reload for a site by themselves. But without shared memory its pools and limits need a reload too, which
-   * `rules.reload` may leave to the operator. An order would also load an unfinished edit, so such a gateway gets none.
+   * Compilers reload for a site by themselves. But without shared memory, its pools and limits need
+   * a reload too, which `rules.reload` may leave to the operator. A gateway with an unfinished edit
+   * gets no order, because the reload would load that edit.
    */
   async orderReloads({ reports }: Survey, order: Order): Promise<void> {
     const held = reports.gateways.filter(
@@ -121,7 +132,7 @@ export class Sites {
     await Promise.all(held.map(({ node }) => this.#gateways.compile(node, order)))
   }
 
-  /** What a gateway must have reached to serve the site as it is stored. */
+  /** Returns the indexes that a gateway must have reached to serve the site as it is stored. */
   targetOf(name: string, stored: Stored): Target {
     const { rule, index = 0 } = stored('site').get(name) ?? {}
     const known = this.#reloads.get(name)
@@ -157,7 +168,7 @@ export class Sites {
     return { name, names, summary, index: indexOf(name, stored), ...state, ...parts, pools }
   }
 
-  /** Null if there is no such site. */
+  /** Returns null if there is no such site. */
   infoOf(name: string, survey: Survey, mayChange: boolean): SiteInfo | null {
     const site = storedSite(name, survey.stored)
     if (site === undefined) return null
@@ -169,7 +180,10 @@ export class Sites {
     }
   }
 
-  /** The site as a configuration for this gateway's ports. @throws BadSite */
+  /**
+   * Returns the site as nginx configuration for this gateway's ports.
+   * @throws BadSite
+   */
   async nginxText(name: string, site: Site, mayChange: boolean): Promise<string> {
     try {
       return await siteTextSoon(name, mayChange ? site : maskSecrets(site), this.settings)
@@ -178,7 +192,7 @@ export class Sites {
     }
   }
 
-  /** @param probes stand in for verdicts that the checker has not stored yet */
+  /** @param probes check results, used in place of verdicts that the checker has not stored yet */
   serversOf(
     name: string,
     pool: Pool | undefined,

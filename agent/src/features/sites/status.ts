@@ -1,4 +1,4 @@
-/** How a site is doing: its servers, its certificate and its gateways in one word. Pure. */
+/** Summarizes the state of a site's backends, certificate and gateways in one word. Pure. */
 import type { Obstacle } from '../../model/gateways/progress.ts'
 import { namesText } from '../../model/gateways/progress-text.ts'
 import type { SiteStatus } from '../../model/sites/api-types.ts'

@@ -32,7 +32,7 @@ const METHODS = settable('rn_cors_method')
 const HEADERS = settable('rn_cors_header')
 const MAX_AGE = settable('rn_cors_age')
 const VARY = settable('rn_cors_vary')
-/** Whether the variables have their values. */
+/** Whether the CORS variables have been set. */
 const IS_SET = settable('rn_cors_is_set')
 
 const CORS_HEADERS: ReadonlyMap<string, Value> = new Map([
@@ -62,7 +62,10 @@ export function corsHeaders(location: InheritedSettings, { locations }: SiteScop
   return headers.map(([name, value]) => directive('add_header', verbatim(name), value, 'always'))
 }
 
-/** Before the rules, whose refusals a page may read too. Subrequests and internal redirects run these lines again. */
+/**
+ * These lines run before the rules, so that a web page can read their refusals too. Subrequests and
+ * internal redirects run them again.
+ */
 export function siteCors({ locations: [site] }: SiteScope): Statements {
   const cors = corsOf(site)
   return when<Statements[number]>(
@@ -87,12 +90,13 @@ function assignments(cors: Cors | undefined): Statements {
     directive('set', ORIGIN, cors ? allowedOrigin(cors) : ''),
     directive('set', CREDENTIALS, cors?.credentials ? 'true' : ''),
     directive('set', EXPOSED, text(cors?.exposeHeaders?.join(', ') ?? '')),
-    // `*` goes with every response, also without `Origin`, so that one does not vary.
+    // `*` is sent with every response, even to a request without `Origin`, so such a response does
+    // not vary.
     directive('set', VARY, cors && !allowsAnyOrigin(cors) ? 'Origin' : ''),
   ]
 }
 
-/** Empty for an origin that is not allowed. */
+/** The value is empty for an origin that is not allowed. */
 function allowedOrigin(cors: Cors): Value {
   if (allowsAnyOrigin(cors)) return text('*')
   const origin = variable('http_origin')
@@ -103,7 +107,7 @@ function allowedOrigin(cors: Cors): Value {
   )
 }
 
-/** The browser compares its request with these lists. */
+/** Responds to a preflight with the lists against which the browser checks its request. */
 function preflight(cors: Cors): Statements {
   const { headers = [] } = cors
   const asked = variable('http_access_control_request_headers')

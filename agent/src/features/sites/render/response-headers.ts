@@ -1,4 +1,4 @@
-/** The headers that visitors get. */
+/** The response headers that are sent to visitors. */
 import { directive, entry, type Statements, when } from '../../../compiler/output/directives.ts'
 import { text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
 import { corsOf } from '../../../model/sites/cors.ts'
@@ -14,13 +14,17 @@ import { poolCookies } from './proxy.ts'
 import { byName, type Header } from './request-headers.ts'
 import { mapped, settable } from './variables.ts'
 
-/** Set before a 405. An `add_header` there would hide the site's other headers, and an error page would lose it. */
+/**
+ * This variable is set before a 405. An `add_header` at that point would hide the site's other
+ * headers, and an error page would lose it.
+ */
 export const ALLOWED_METHODS = settable('rn_allow')
 
 /** The site's own headers replace those of the backends. */
 export function hiddenResponseHeaders(location: InheritedSettings, scope: SiteScope): Statements {
   const names = replacedNames(location, scope)
-  // Without any line, it would hide the CORS headers as the server does. nginx hides this one anyway.
+  // Without a line of its own, the location would inherit the server block's lines and hide the
+  // CORS headers. nginx hides X-Accel-Redirect anyway.
   const isInheriting = names.length === 0 && corsOf(scope.locations[0]) !== undefined
   return [...names, ...when(isInheriting, 'X-Accel-Redirect')].map(name =>
     directive(`${moduleOf(location)}_hide_header`, verbatim(name)),
