@@ -1,9 +1,9 @@
-/** Which gateways of a stage are watched, and when its edges must be replaced. Pure; times are monotonic ms. */
+/** Decides which gateways of a stage are watched, and when its edges must be replaced. Pure; times are monotonic ms. */
 import type { Rollout } from '../../model/rollouts/api-types.ts'
 
-/** A larger stage is judged by so many of its edges, and by all its members. */
+/** A stage is judged by at most this many of its edges, and by all its members. */
 const WATCHED_EDGES_MAX = 16
-/** An edge may be changing its parent. */
+/** An edge may be absent for this long, for example while it changes its parent. */
 const ABSENCE_MS = 10_000
 
 type Stage = Pick<Rollout, 'gateways' | 'stage' | 'of'> & { readonly first?: string | undefined }
@@ -11,9 +11,9 @@ type Stage = Pick<Rollout, 'gateways' | 'stage' | 'of'> & { readonly first?: str
 export class Attendance {
   readonly watched: readonly string[]
   readonly #isFirstStage: boolean
-  /** Without one that a person has chosen. */
+  /** The edges that may be replaced. An edge that a person has chosen is not among them. */
   readonly #edges: ReadonlySet<string>
-  /** in this stage, summed up: an edge that comes and goes would restart it for ever */
+  /** The total absence in this stage. If it were reset, an edge that comes and goes would restart the stage for ever. */
   #absentMs = 0
   #lookedAt: number | null = null
 

@@ -11,7 +11,7 @@ type Lookup = (name: string) => unknown
 /** The gateways on which one part of a change has an effect. */
 export type Audience = readonly string[]
 
-/** Without those that are empty, or have all members. */
+/** Returns the audiences of a change, except those that are empty or have all gateways. */
 export function* audiencesOf({ writes, before }: Write, members: Audience): Work<Audience[]> {
   const after: Lookup = name => (writes.has(name) ? writes.get(name) : before(name))
   const found = new Map<string, Audience>()

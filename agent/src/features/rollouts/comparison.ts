@@ -1,66 +1,72 @@
-/** The traffic of one stage, as the leader has collected it. Pure; `judge.ts` draws the conclusions. */
+/** Accumulates the traffic of one stage for each site and pool. regression.ts tests it. Pure. */
 import type { Figures, Progress, Signal } from '../../model/rollouts/api-types.ts'
 import { countOf, percentileOf, type Sums, totalOf } from '../traffic/feature.ts'
 import { COUNTED, type Counted, type Finding } from './finding.ts'
-import { doubtIn, type Evidence, harmIn, type Stretch, shareOf } from './judge.ts'
-import { type Pace, paceOf, requestsDue, servedOf } from './pace.ts'
+import {
+  suspectedRegressionIn,
+  type Evidence,
+  regressionIn,
+  type TrafficWindow,
+  shareOf,
+} from './regression.ts'
+import { type BaselineRate, baselineRateOf, expectedCount, servedOf } from './baseline-rate.ts'
 import { Dispersion } from './statistics.ts'
 
-/** What one gateway has counted in some seconds, by subject: `site NAME`, `pool NAME` or `ALL`. */
+/** A reading is what one gateway has counted in some seconds, by subject: `site NAME`, `pool NAME` or `ALL`. */
 export type Reading = Readonly<Record<string, Sums>>
 
-/** The readings of the same seconds, by gateway. */
-export interface Slice {
+/** An interval has the readings of the same seconds, by gateway. */
+export interface Interval {
   readonly seconds: number
   readonly changed: ReadonlyMap<string, Reading>
   readonly unchanged: ReadonlyMap<string, Reading>
 }
 
-/** By gateway: steps of `STEP_SECONDS` before the change, the newest first. */
+/** The baseline has each gateway's readings before the change, in steps of `STEP_SECONDS`, the newest first. */
 export type Baseline = ReadonlyMap<string, readonly Reading[]>
 
-/** `https`: the site goes on by plain HTTP. */
+/** With `https`, the site loses HTTPS but is still served by HTTP. */
 export type Ending = 'removed' | 'https'
 
 export interface Expectations {
-  /** signals that are not judged */
+  /** These signals are not tested. */
   readonly expect: readonly Signal[]
-  /** By subject: what the change ends. */
+  /** The sites and pools that the change ends, by subject. */
   readonly endings?: ReadonlyMap<string, Ending>
   /** With probes, a stage passes without traffic. */
   readonly hasProbes?: boolean
 }
 
-/** The subject that sums up the affected traffic. */
+/** This subject is the sum of all affected traffic. */
 export const ALL = 'the affected traffic'
-/** A stage needs so many requests at the changed gateways, and some of them in its last third. */
+/** A stage needs this many requests at the changed gateways, and some of them in its last third. */
 export const REQUESTS_MIN = 30
 const LATE_REQUESTS_MIN = 5
 /** Further subjects are judged only as a part of `ALL`. */
 export const SUBJECTS_MAX = 200
-const SLICES_MAX = 600
+const INTERVALS_MAX = 600
 
-const NOTHING: Stretch = { changed: [], unchanged: [], due: 0 }
+const NOTHING: TrafficWindow = { changed: [], unchanged: [], expected: 0 }
 
-interface Track {
-  /** running sums, one for each of `#times` */
-  readonly sums: Stretch[]
+interface Series {
+  /** The cumulative sums, one for each entry of `#times`. */
+  readonly sums: TrafficWindow[]
   readonly dispersions: ReadonlyMap<Counted, Dispersion>
-  /** by gateway */
+  /** The baseline totals by gateway. */
   readonly before: ReadonlyMap<string, Sums>
-  /** by gateway; missing if its traffic was too thin or fitful */
-  readonly paces: ReadonlyMap<string, Pace>
-  /** Without a pace, it is due to have as many requests as the other gateways: it cannot have any of its own. */
+  /** The baseline rates by gateway. A gateway with too little or too irregular traffic has none. */
+  readonly rates: ReadonlyMap<string, BaselineRate>
+  /** Whether the change removes the subject. Without a baseline rate, the control group then gives the expected count. */
   readonly isRemoved: boolean
 }
 
 export class Comparison {
   readonly #baseline: Baseline
   readonly #expected: Expectations
-  readonly #tracks = new Map<string, Track>()
-  /** seconds since the beginning, at which slices have ended */
+  readonly #tracks = new Map<string, Series>()
+  /** The end of each interval, in seconds since the stage began. */
   readonly #times = [0]
-  #last: Slice = { seconds: 0, changed: new Map(), unchanged: new Map() }
+  #last: Interval = { seconds: 0, changed: new Map(), unchanged: new Map() }
 
   constructor(baseline: Baseline, expected: Expectations) {
     this.#baseline = baseline
@@ -68,46 +74,46 @@ export class Comparison {
     this.#track(ALL)
   }
 
-  add(slice: Slice): void {
-    for (const reading of [...slice.changed.values(), ...slice.unchanged.values()])
+  add(interval: Interval): void {
+    for (const reading of [...interval.changed.values(), ...interval.unchanged.values()])
       for (const subject of Object.keys(reading)) this.#track(subject)
-    this.#last = slice
-    const dropped = this.#times.push(this.#now + slice.seconds) > SLICES_MAX ? 1 : 0
+    this.#last = interval
+    const dropped = this.#times.push(this.#now + interval.seconds) > INTERVALS_MAX ? 1 : 0
     this.#times.splice(0, dropped)
     for (const [subject, track] of this.#tracks) {
-      extend(track, subject, slice)
+      extend(track, subject, interval)
       track.sums.splice(0, dropped)
     }
   }
 
-  harm(): Finding | null {
-    return this.#find(harmIn)
+  regression(): Finding | null {
+    return this.#find(regressionIn)
   }
 
-  doubt(): Finding | null {
-    return this.#find(doubtIn)
+  suspectedRegression(): Finding | null {
+    return this.#find(suspectedRegressionIn)
   }
 
   /**
-   * What had too few requests in the last seconds; null if nothing had.
+   * Describes the subjects that had too few requests in the last seconds, or returns null if all had enough.
    * @param needs the subjects of each entry count together
    */
-  lack(needs: readonly (readonly string[])[], seconds: number): string | null {
-    // Where fewer requests are intended, the unchanged gateways show that there are visitors.
+  missingTraffic(needs: readonly (readonly string[])[], seconds: number): string | null {
+    // If a drop in traffic is expected, the requests of the control group count too.
     const sides = this.#expected.expect.includes('rate') ? SIDES : SIDES.slice(0, 1)
     const requestsOf = (subjects: readonly string[], from: number): number =>
       subjects
-        .flatMap(subject => sides.map(side => this.#stretch(subject, from, 0)[side]))
+        .flatMap(subject => sides.map(side => this.#window(subject, from, 0)[side]))
         .reduce((sum, sums) => sum + countOf(sums, 'requests'), 0)
-    const lacking = needs.flatMap(subjects => {
+    const shortfalls = needs.flatMap(subjects => {
       const all = requestsOf(subjects, seconds)
       const late = requestsOf(subjects, seconds / 3)
       if (all < REQUESTS_MIN)
         return `${subjects[0]} had ${all} of the ${REQUESTS_MIN} requests needed`
       return late < LATE_REQUESTS_MIN ? `${subjects[0]} has fallen silent` : []
     })
-    const more = lacking.length > 3 ? `, and ${lacking.length - 3} more have too few` : ''
-    return lacking.length === 0 ? null : lacking.slice(0, 3).join(', ') + more
+    const more = shortfalls.length > 3 ? `, and ${shortfalls.length - 3} more have too few` : ''
+    return shortfalls.length === 0 ? null : shortfalls.slice(0, 3).join(', ') + more
   }
 
   figures(): Pick<Progress, 'changed' | 'unchanged'> {
@@ -125,22 +131,22 @@ export class Comparison {
   #track(subject: string): void {
     if (this.#tracks.has(subject) || this.#tracks.size > SUBJECTS_MAX) return
     const before = new Map<string, Sums>()
-    const paces = new Map<string, Pace>()
+    const rates = new Map<string, BaselineRate>()
     for (const [gateway, readings] of this.#baseline) {
       const steps = readings.map(reading => reading[subject] ?? [])
-      const pace = paceOf(steps)
+      const rate = baselineRateOf(steps)
       before.set(gateway, totalOf(steps))
-      if (pace !== null) paces.set(gateway, pace)
+      if (rate !== null) rates.set(gateway, rate)
     }
     const dispersions = new Map(COUNTED.map(signal => [signal, new Dispersion()]))
     const { endings, hasProbes } = this.#expected
     const isRemoved = endings?.get(subject) === 'removed' && !hasProbes
     const sums = this.#times.map(() => NOTHING)
-    this.#tracks.set(subject, { sums, dispersions, before, paces, isRemoved })
+    this.#tracks.set(subject, { sums, dispersions, before, rates, isRemoved })
   }
 
-  /** A site is named rather than a pool, and that rather than `ALL`. */
-  #find(judge: typeof harmIn): Finding | null {
+  /** Returns the first finding. Sites come before pools, and pools before `ALL`. */
+  #find(judge: typeof regressionIn): Finding | null {
     const { expect, endings, hasProbes } = this.#expected
     const rankOf = (subject: string): number => (subject === ALL ? 2 : Number(isPool(subject)))
     for (const [subject, track] of [...this.#tracks].sort(([a], [b]) => rankOf(a) - rankOf(b))) {
@@ -150,16 +156,16 @@ export class Comparison {
       const evidence: Evidence = {
         seconds: this.#now - (this.#times[0] ?? 0),
         before: { changed: beforeAt('changed'), unchanged: beforeAt('unchanged') },
-        stretch: (from, to) => this.#stretch(subject, from, to),
-        clump: signal => track.dispersions.get(signal)?.clump ?? 1,
-        // Whoever ends a site and gives probes has reckoned with its silence.
+        window: (from, to) => this.#window(subject, from, to),
+        dispersion: signal => track.dispersions.get(signal)?.factor ?? 1,
+        // If the change removes the site and has probes, a drop in traffic is expected.
         burstiness: ending && hasProbes ? Number.POSITIVE_INFINITY : this.#burstinessOf(track),
         isEnding: ending !== undefined && !hasProbes,
       }
       const intended = [...expect]
-      // Requests may be meant to go to another pool.
+      // A change may move requests to another pool on purpose.
       if (isPool(subject)) intended.push('rate')
-      // Until nginx is reloaded, a removed site lacks its pool.
+      // A removed site fails until nginx is reloaded, because its pool goes first.
       if (ending === 'removed') intended.push('errors')
       const found = judge(evidence, intended)
       const key = subject.startsWith('site ') ? subject.slice('site '.length) : '*'
@@ -168,22 +174,22 @@ export class Comparison {
     return null
   }
 
-  #burstinessOf({ paces }: Track): number {
-    const known = Array.from(this.#last.changed.keys(), gateway => paces.get(gateway)?.burstiness)
+  #burstinessOf({ rates }: Series): number {
+    const known = Array.from(this.#last.changed.keys(), gateway => rates.get(gateway)?.burstiness)
     return Math.max(1, ...known.map(each => each ?? Number.POSITIVE_INFINITY))
   }
 
-  #stretch(subject: string, from: number, to: number): Stretch {
+  #window(subject: string, from: number, to: number): TrafficWindow {
     const sums = this.#tracks.get(subject)?.sums ?? []
     const [first, last] = [from, to].map(ago => {
       const at = this.#times.findLastIndex(time => time <= this.#now - ago)
       return sums[Math.max(0, at)] ?? NOTHING
-    }) as [Stretch, Stretch]
+    }) as [TrafficWindow, TrafficWindow]
     const between = (side: Side): Sums => last[side].map((n, at) => n - (first[side][at] ?? 0))
     return {
       changed: between('changed'),
       unchanged: between('unchanged'),
-      due: last.due - first.due,
+      expected: last.expected - first.expected,
     }
   }
 }
@@ -195,28 +201,28 @@ export function isPool(subject: string): boolean {
   return subject.startsWith('pool ')
 }
 
-function extend(track: Track, subject: string, slice: Slice): void {
-  const { sums, dispersions, paces, isRemoved } = track
+function extend(track: Series, subject: string, interval: Interval): void {
+  const { sums, dispersions, rates, isRemoved } = track
   const last = sums.at(-1) ?? NOTHING
-  const at = (side: Side) => [...slice[side].values()].map(reading => reading[subject] ?? [])
+  const at = (side: Side) => [...interval[side].values()].map(reading => reading[subject] ?? [])
   const changed = at('changed')
   const unchanged = at('unchanged')
   for (const [signal, dispersion] of dispersions)
     dispersion.add(unchanged.map(own => shareOf(signal, own)))
-  const pacedAt = (side: Side) =>
-    Array.from(slice[side], ([gateway, own]) => ({
+  const ratesAt = (side: Side) =>
+    Array.from(interval[side], ([gateway, own]) => ({
       now: own[subject] ?? [],
-      pace: paces.get(gateway),
+      rate: rates.get(gateway),
     }))
-  const hasPaces = SIDES.every(side => pacedAt(side).some(({ pace }) => pace))
-  const due =
-    isRemoved && !hasPaces && unchanged.length > 0
+  const hasRates = SIDES.every(side => ratesAt(side).some(({ rate }) => rate))
+  const expected =
+    isRemoved && !hasRates && unchanged.length > 0
       ? (servedOf(totalOf(unchanged)) * changed.length) / unchanged.length
-      : requestsDue(pacedAt('changed'), pacedAt('unchanged'), slice.seconds)
+      : expectedCount(ratesAt('changed'), ratesAt('unchanged'), interval.seconds)
   sums.push({
     changed: totalOf([last.changed, ...changed]),
     unchanged: totalOf([last.unchanged, ...unchanged]),
-    due: last.due + due,
+    expected: last.expected + expected,
   })
 }
 

@@ -1,4 +1,4 @@
-/** The leader's job: once a second, it takes each rollout a step further. */
+/** The leader's job, which takes each rollout a step further once a second. */
 import { setTimeout as pause } from 'node:timers/promises'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { namesText } from '../../model/gateways/progress-text.ts'
@@ -26,23 +26,23 @@ export interface DriverOptions {
   readonly moves: Moves
   readonly observer: Observer
   readonly clock: Pick<Clock, 'now' | 'wallMs'>
-  /** The members and edges of a group; null: all. */
+  /** Returns the members and edges of a group, or all of them for null. */
   gatewaysIn(group: string | null): string[]
-  /** as this member has applied them */
+  /** Returns the rollouts and the trial push, as this member has applied them. */
   read(): Promise<{ readonly all: readonly StoredRollout[]; readonly trial: Trial | null }>
 }
 
 const STEP_MS = 1_000
-/** After so long without a gateway that could take it, a rollout says that it waits. */
+/** If no gateway can take the first stage for this long, the rollout reports that it waits. */
 const SEARCH_MS = 10_000
-/** Edges that go silent more often than this may do so because of the change. */
+/** If edges stop responding more often than this, the change may be the cause. */
 const REPLACEMENTS_MAX = 2
 /** The record of a rollout names the gateways of its stage. Further gateways get the change when it is stored. */
 const LAST_STAGE_MAX = 1_000
 
 export class Driver {
   readonly #options: DriverOptions
-  /** by rollout */
+  /** The watches by the id of their rollout. */
   readonly #watches = new Map<number, { readonly stage: number; readonly watch: Watch }>()
   #forecast: { readonly id: number; readonly impacts: readonly Impact[] } | null = null
 
@@ -114,7 +114,7 @@ export class Driver {
     if (rollout.index < restoredIndex(node.status()))
       return moves.withdraw(rollout, 'the cluster was restored from a backup', null)
     if (rollout.gateways.length === 0) return this.#begin(rollout)
-    // Its healthy traffic would speak for a change that it no longer applies.
+    // The traffic of a gateway that has left the group says nothing about the change.
     const concerned = this.#concerned(rollout)
     if (!rollout.gateways.some(gateway => concerned.includes(gateway)))
       return moves.withdraw(rollout, 'its gateways have left the group or the cluster', null)
@@ -126,7 +126,7 @@ export class Driver {
     return kind === 'hold' && rollout.state === 'running' && moves.hold(rollout, why)
   }
 
-  /** The write does not wait for this choice: it would hold up a ban. */
+  /** Checks the forecast and chooses the first stage. The write does not wait for this, because that would hold up a ban. */
   async #begin(rollout: StoredRollout): Promise<boolean> {
     const { book, moves, observer, clock } = this.#options
     const refusal = unexpectedRefusals(await this.#impactsOf(rollout), rollout.expect, book.staged)
@@ -155,7 +155,7 @@ export class Driver {
     return firstStage(serving, audiences, rollout.first)
   }
 
-  /** Begins the stage anew, with other gateways in place of these edges. If there are none, the watch withdraws the change later. */
+  /** Restarts the stage with other gateways in place of these edges. If there are none, the watch withdraws the change later. */
   async #replace(rollout: StoredRollout, gone: readonly string[]): Promise<boolean> {
     const { moves, observer } = this.#options
     const { id, stage, stages, replacements = 0 } = rollout
@@ -199,7 +199,7 @@ export class Driver {
         : conditionOf(own, { ...rollout, index }, known)
   }
 
-  /** The members and edges to which the change applies. */
+  /** Returns the members and edges to which the change applies. */
   #concerned({ of }: StoredRollout): string[] {
     const { book, gatewaysIn } = this.#options
     return gatewaysIn(of === 'rules' ? (book.staged.current?.group ?? null) : null)

@@ -1,11 +1,11 @@
-/** What the leader has against a change, in one wording whether a site, a pool, a name or a path shows it. Pure. */
+/** A finding describes a regression, in the same words for a site, a pool, a name and a path. Pure. */
 import type { Signal } from '../../model/rollouts/api-types.ts'
 import { fractionOf, type Share } from './statistics.ts'
 
 export interface Finding {
-  /** `--stage-expect` with it lets the change pass */
+  /** With this value, `--stage-expect` lets the change pass. */
   readonly signal: Signal
-  /** with the figures, for an operator */
+  /** The text is for an operator, and includes the figures. */
   readonly text: string
   /** The requests that it is about, as the key of an `OutcomeReading`; `*` for all. */
   readonly key?: string
@@ -25,7 +25,7 @@ export interface Difference {
   readonly words: string
   readonly seconds: number
   readonly changed: Share
-  /** Each is null if it has too few requests. */
+  /** The control group and the baseline are null if they have too few requests. */
   readonly unchanged: Share | null
   readonly before: Share | null
 }

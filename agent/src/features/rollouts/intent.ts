@@ -19,13 +19,13 @@ type Write = Pick<StagedWrite<unknown>, 'writes' | 'before'>
 export interface Intent {
   /** The differences that are intended for a path of a site. */
   signalsAt(site: string, path: string): readonly Signal[]
-  /** By subject of the comparison. */
+  /** The sites and pools that the change ends, by the subject of the comparison. */
   readonly endings: ReadonlyMap<string, Ending>
 }
 
 export const NO_INTENT: Intent = { signalsAt: () => [], endings: new Map() }
 
-/** By kind of rule. */
+/** The signal that each kind of rule is meant to cause. */
 const PURPOSES: Readonly<Record<string, Signal>> = {
   redirect: 'redirects',
   deny: 'refusals',
@@ -71,7 +71,7 @@ function signalsOf(before: Site, after: Site | null): (path: string) => readonly
     const isProtected = differ(change.before, change.after, 'access')
     const isMoved = differ(change.before, change.after, 'redirect')
     const signals: Signal[] = refuses ? ['refusals'] : []
-    // A sign-in service redirects.
+    // Access settings count, because a sign-in service redirects.
     if (redirectsToHttps || isMoved || isProtected) signals.push('redirects')
     return signals
   }

@@ -1,4 +1,4 @@
-/** The steps of a rollout, by the leader's verdict or a person's word. A step fails if the rollout has moved since it was read. */
+/** The transitions of a rollout, which the leader or a person makes. A transition fails if the rollout has changed since it was read. */
 
 import { recordChange } from '../../changes/history/record.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
@@ -28,7 +28,7 @@ export interface MovesOptions {
   readonly logger: Logger
 }
 
-/** Null: the leader by itself. */
+/** Who makes a transition. Null stands for the leader. */
 export type Person = Origin | null
 
 const REASON_CHARS_MAX = 1_000
@@ -61,7 +61,7 @@ export class Moves {
     return isDone
   }
 
-  /** To all gateways. If the change no longer fits the stored rules, it is withdrawn. */
+  /** Stores the change for all gateways. If the change no longer fits the stored rules, it is withdrawn. */
   async complete(rollout: StoredRollout, remark: string, by: Person): Promise<boolean> {
     if (rollout.trial !== undefined) return this.#finishTrial(rollout, null, remark, by)
     const own = update(rollout, await this.ending(rollout, 'completed', remark, by))
@@ -76,7 +76,7 @@ export class Moves {
     return succeeded(await this.#options.book.staged.drop(rollout.id, [own]))
   }
 
-  /** A trial push has begun: it gets a rollout. */
+  /** Creates the rollout for a trial push that has begun. */
   adopt(trial: Trial, earlier: readonly StoredRollout[], gateways: number): Promise<boolean> {
     const { operations } = addition(earlier, {
       of: 'files',
@@ -98,7 +98,7 @@ export class Moves {
     return commit(this.#options.node, operations)
   }
 
-  /** The trial push of this rollout is over. */
+  /** Ends the rollout of a trial push that is over. */
   async close(rollout: StoredRollout, remark = '', by: Person = null): Promise<boolean> {
     const last = await this.#options.trials?.current()
     const trial = last?.id === rollout.trial ? last : null
@@ -122,7 +122,7 @@ export class Moves {
     return (await recordChange(this.#options.node, draft, [own])) !== null
   }
 
-  /** What changes in the record of a rollout when it ends. */
+  /** Returns the fields that change in the record of a rollout when it ends. */
   async ending(
     rollout: StoredRollout,
     state: 'completed' | 'withdrawn',
@@ -148,7 +148,7 @@ export class Moves {
   }
 }
 
-/** Has ended a rollout by another change, whose own line in the history names the author. */
+/** This origin stands for another change that has ended a rollout. That change's line in the history names its author. */
 export const SOMEBODY: Origin = { ...BY_THE_CLUSTER }
 
 function succeeded(written: RuleWrite): boolean {
@@ -156,7 +156,7 @@ function succeeded(written: RuleWrite): boolean {
   return written.kind === 'changed'
 }
 
-/** A reason may quote nginx. */
+/** Shortens a reason to one line, because it may quote nginx. */
 function oneLine(text: string): string {
   return text.replace(/\p{Cc}+/gu, ' ').slice(0, REASON_CHARS_MAX)
 }

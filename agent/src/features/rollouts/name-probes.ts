@@ -19,13 +19,13 @@ interface Run {
   readonly id: number
   readonly targets: readonly Target[]
   readonly schedule: ProbeSchedule
-  /** URLs that failed when it began */
+  /** The URLs that were already failing when the run began. */
   readonly failedBefore: ReadonlySet<string>
-  /** those that nginx ran in the last round */
+  /** The sites that nginx served in the last round. */
   sites: ReadonlyMap<string, Site> | null
 }
 
-/** For a round each second. */
+/** This budget is for one round a second. */
 const BUDGET = { urgent: 20, failing: 10, routine: 2, restMs: 5_000 }
 const ROUND_MS_MIN = 500
 const KIND = 'site'

@@ -1,4 +1,4 @@
-/** What the leader makes of the gateways' probes of their own nginx (name-probes.ts). Pure. */
+/** Judges the probes that the gateways send to their own nginx (name-probes.ts). Pure. */
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
 import type { Signal } from '../../model/rollouts/api-types.ts'
@@ -25,7 +25,7 @@ export const failingNames = z
 export type FailingName = Json<typeof failingNames>[number]
 
 export interface NameVerdict extends Finding {
-  /** false: it may be a moment's failure */
+  /** This is false while the failure may be momentary. */
   readonly isCertain: boolean
 }
 
@@ -36,7 +36,7 @@ interface Probed {
 
 const FAILURES_MIN = 3
 
-/** Null unless something that has worked fails at a changed gateway, and at no unchanged one. */
+/** Returns a finding if a URL that used to work fails at a changed gateway, and not in the control group. */
 export function nameVerdict(
   changed: readonly Probed[],
   unchanged: readonly Probed[],

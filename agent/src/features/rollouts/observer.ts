@@ -1,4 +1,4 @@
-/** The leader's questions to the gateways during a rollout. */
+/** Collects the traffic and the state of the gateways for the leader during a rollout. */
 import { reasonLines } from '../../model/gateways/progress-text.ts'
 import type { Condition } from '../../model/rollouts/trials.ts'
 import type { MemberStatus, NodeApi } from '../../node/node-api.ts'
@@ -18,12 +18,12 @@ import { Comparison, type Reading } from './comparison.ts'
 import { type RankQuestion, rankingOf, type Standing, standingOfEdges } from './edge-ranks.ts'
 import type { Intent } from './intent.ts'
 import { nameVerdict } from './name-verdict.ts'
-import { STEP_SECONDS } from './pace.ts'
+import { STEP_SECONDS } from './baseline-rate.ts'
 import { type OutcomeSides, PathComparison } from './path-comparison.ts'
 import { type Probed, probeAll, probedAt } from './probes.ts'
 import { RedirectTargets } from './redirect-targets.ts'
 import { isServing, SAMPLE_PATH, type Sample, type Span, sample, siteFaults } from './sample.ts'
-import { type Look, StageWatch, type Verdict } from './stage-watch.ts'
+import { type StageState, StageWatch, type Verdict } from './stage-watch.ts'
 import { type Candidate, isLastStage, ranked } from './stages.ts'
 import { Statuses } from './statuses.ts'
 import type { StoredRollout } from './store.ts'
@@ -35,11 +35,11 @@ export interface ObserverOptions {
   /** @param id of a rollout */
   own(id: number, spans: readonly Span[], askedAt: number): Promise<Sample>
   ownStanding(question: RankQuestion): Promise<Standing>
-  /** for agents that do not authenticate each other */
+  /** Returns a token for agents that do not authenticate each other. */
   token(): string | null
 }
 
-/** A text says why a gateway has given none. */
+/** The samples by gateway. A string says why a gateway has given none. */
 export type Samples = ReadonlyMap<string, Sample | string>
 
 /** Whether a changed gateway runs the change. @param known faults of sites that unchanged gateways have too */
@@ -49,23 +49,23 @@ export type ConditionOf = (
   known: ReadonlySet<string>,
 ) => Condition | Promise<Condition>
 
-/** What the gateways of a stage must reach. */
+/** The state that the gateways of a stage must reach. */
 interface Goal {
-  /** log index of the staged rules */
+  /** The log index of the staged rules. */
   readonly index: number
   readonly conditionOf: ConditionOf
 }
 
 const ASK_MS = 2_000
-/** An edge sends the probes first. */
+/** An edge gets more time if it sends the probes before it responds. */
 const ASK_TO_PROBE_MS = 5_000
-/** Unchanged gateways with which a stage is compared. */
+/** The control group has at most this many gateways. */
 const CONTROLS_MAX = 8
-/** The steps of the traffic before a change: so many are read, from so far back. */
+/** The baseline has `steps` steps, which are chosen from the last `stepsBack`. */
 const BEFORE = { stepSeconds: STEP_SECONDS, steps: 12, stepsBack: 60 }
-/** Seconds of the traffic by which gateways are chosen, and of the longest slice. */
+/** Gateways are ranked by the traffic of this many seconds. It is also the longest interval. */
 const RECENT_SECONDS = 30
-/** A withdrawn change may be active so much longer. */
+/** A withdrawn change may stay active for this long. */
 const AFTERMATH_SECONDS = 3
 
 export class Observer {
@@ -83,7 +83,7 @@ export class Observer {
     })
   }
 
-  /** The first second that the gateways have not counted to its end. */
+  /** The first second that the gateways have not counted completely. */
   get settled(): number {
     return Math.floor(this.#options.clock.wallMs() / 1000) - SETTLE_SECONDS
   }
@@ -108,7 +108,7 @@ export class Observer {
     return new Map(await Promise.all(answers))
   }
 
-  /** Those of the nodes that serve, the best for a stage first; why the others do not; and how many have an nginx. */
+  /** Returns the nodes that serve, the best for a stage first; why the others do not serve; and how many have an nginx. */
   async rank(
     rollout: StoredRollout,
     nodes: readonly string[],
@@ -146,8 +146,8 @@ export class Observer {
 
   /**
    * Begins to watch the present stage.
-   * @param others the gateways that the change concerns, and that have no change on trial
-   * @param earlier the traffic during a withdrawn one is no basis
+   * @param others the gateways that the change concerns, and that are in no rollout
+   * @param earlier the traffic during a withdrawn rollout is left out of the baseline
    */
   async watch(
     rollout: StoredRollout,
@@ -176,7 +176,7 @@ export class Observer {
     const terms = {
       ...rollout,
       hasProbes: rollout.probes.length > 0,
-      passesInSilence: rollout.of === 'files' || isLastStage(rollout),
+      passesWithoutTraffic: rollout.of === 'files' || isLastStage(rollout),
     }
     const comparison = new Comparison(baseline, { ...terms, endings: intent.endings })
     const outcomes = outcomesOf(before, attendance.watched, controls)
@@ -193,7 +193,10 @@ export class Observer {
     return new Watch(this, { ...options, ...goal })
   }
 
-  /** Only a voter is believed where it serves sites. Null: its address is unknown. Undefined: it is an edge, and silent. */
+  /**
+   * Returns how to probe a gateway: null if its address is unknown, and undefined for an edge that does not respond. Only a voter is
+   * trusted to name the address of its sites.
+   */
   async probed(
     rollout: StoredRollout,
     node: string,
@@ -227,14 +230,14 @@ interface WatchOptions extends Goal {
   readonly redirects: RedirectTargets
   /** These faults of sites are not caused by the change. */
   readonly oldFaults: readonly string[]
-  /** the first second that is compared */
+  /** The first second that is compared. */
   readonly from: number
 }
 
-/** Feeds the watch over one stage. */
+/** Passes the samples of one stage to its `StageWatch`. */
 export class Watch {
   readonly stage: StageWatch
-  /** After a step: the edges that must be replaced. */
+  /** The edges that must be replaced, as of the last step. */
   overdue: readonly string[] = []
   readonly #observer: Observer
   readonly #options: WatchOptions
@@ -297,10 +300,10 @@ export class Watch {
       answered(samples, controls),
       rollout.expect,
     )
-    const look: Look = {
+    const look: StageState = {
       conditions: new Map(conditions),
       names,
-      brokenRedirect: redirects.harm(),
+      brokenRedirect: redirects.regression(),
       withStatus: finding => this.#statuses.describe(finding),
       probe: () => this.#probe(gateways, samples),
     }
@@ -373,7 +376,7 @@ function outcomesOf(
   return { changed: of(changed), unchanged: of(unchanged) }
 }
 
-/** The newest first. */
+/** Returns the steps of the baseline, the newest first. */
 function spansBefore({ startedAt }: StoredRollout, earlier: readonly StoredRollout[]): Span[] {
   const { stepSeconds, steps, stepsBack } = BEFORE
   const last = Math.floor((startedAt / 1000 - SETTLE_SECONDS) / stepSeconds) * stepSeconds

@@ -1,4 +1,4 @@
-/** How the requests for each name and path have ended at one gateway, in the form in which the leader gets them. Pure. */
+/** The outcomes of the requests for each name and path at one gateway, in the form that the leader gets. Pure. */
 import { z } from 'zod'
 import type { OutcomeCounts, SiteCounts } from '../traffic/feature.ts'
 
@@ -7,13 +7,13 @@ export type Outcomes = Readonly<z.output<typeof outcomes>>
 export const OUTCOME_AT = { good: 0, errors: 1, missing: 2, refusals: 3, redirects: 4 } as const
 export const NO_OUTCOMES: Outcomes = [0, 0, 0, 0, 0]
 
-/** By `SITE`, `SITE NAME`, `SITE /PATH`, and `SITE /FOLDER/*` for all that is below a first segment. */
+/** The keys are `SITE`, `SITE NAME`, `SITE /PATH`, and `SITE /FOLDER/*` for everything below a first segment. */
 export type OutcomeReading = Readonly<Record<string, Outcomes>>
 
-/** So many with the largest part of their site's good responses, and as many for the others. */
+/** A reading has this many keys with the largest share of good responses, and as many with the largest share of bad ones. */
 const RANKED_MAX = 300
 const KEY_CHARS_MAX = 520
-/** They are shown to operators. */
+/** Keys are shown to operators, so they must be printable. */
 const KEY = /^[!-~]+(?: [!-~]+)?$/
 
 const count = z.number().min(0)

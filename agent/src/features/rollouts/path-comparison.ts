@@ -1,11 +1,11 @@
 /**
- * Whether a name or a path that used to work fails at the changed gateways. Pure.
+ * Tests each name and path that used to work for a regression at the changed gateways. Pure.
  *
- * A path with 3 % of the requests is lost in the sums of its site. By itself it has few requests, so they are not cut into thirds as
- * in judge.ts. Instead the worst seconds are left out, and the rest must still be worse than before and than at the other gateways.
+ * A path with 3 % of the requests is lost in the totals of its site. It has too few requests to split a window into thirds, as
+ * regression.ts does. Instead the worst burst is left out, and the rest must still be worse than the baseline and the control group.
  *
- * Paths that have always worked are judged together too. Scanners hardly ask for them, so a few percent of 404s there are harm,
- * although they vanish in the sums of the site.
+ * The paths that have always worked are also tested together. Scanners rarely request them, so a few percent of 404s on them are a
+ * regression, although the totals of the site hide that.
  */
 import { groupBy } from '../../lib/group-by.ts'
 import type { Signal } from '../../model/rollouts/api-types.ts'
@@ -19,15 +19,15 @@ import {
   siteOf,
   sumOf,
 } from './outcomes.ts'
-import { boundsOf, fractionOf, type Share } from './statistics.ts'
+import { confidenceInterval, fractionOf, type Share } from './statistics.ts'
 
-/** Of the gateways that tell them; older gateways do not. */
+/** The readings of both groups. Gateways of 1.2 report none. */
 export interface OutcomeSides {
   readonly changed: readonly OutcomeReading[]
   readonly unchanged: readonly OutcomeReading[]
 }
 
-/** The signals that are not judged for a path of a site. */
+/** Returns the signals that are not tested for a path of a site. */
 export type Intended = (site: string, path: string) => readonly Signal[]
 
 interface Pair {
@@ -36,17 +36,17 @@ interface Pair {
 }
 
 interface Step extends Pair {
-  /** its end, in seconds since the beginning */
+  /** The end of the step, in seconds since the stage began. */
   readonly at: number
 }
 
-interface Track {
+interface Series {
   readonly before: Pair
-  /** those with requests, the oldest first */
+  /** The steps that had requests, the oldest first. */
   readonly steps: Step[]
 }
 
-/** The last seconds of one name or path. */
+/** A window has the last seconds of one name or path. */
 interface Window {
   readonly key: string
   readonly seconds: number
@@ -58,25 +58,25 @@ interface Window {
 const WINDOWS = [10, 20, 45, 90, 180] as const
 const KEPT_SECONDS = 180
 const TRACKS_MAX = 2_000
-/** Trouble that lasts no longer is no harm. */
+/** A burst of bad responses of this length is no regression. */
 const BURST_SECONDS = 3
-/** Without the burst, it takes so many bad responses. */
+/** A regression needs this many bad responses outside the worst burst. */
 const BAD_MIN = 4
-/** A name or path has worked if it had so many good responses. */
+/** A name or path counts as working if it had this many good responses. */
 const GOOD_MIN = 3
-/** Any visitor can cause a 4xx status, so it takes more of those. */
+/** Any visitor can cause a 4xx status, so those signals have wider margins. */
 const MARGINS = { errors: 0.1, missing: 0.3, refusals: 0.3, redirects: 0.3 }
-/** A path with so many times its usual part of the site's requests has a scanner, or somebody who tries passwords. */
-const CROWD = 2
-/** A 4xx status or a redirect counts only if less than this part of the usual good responses is left. */
+/** If a path has this multiple of its baseline share of the site's requests, a scanner or a password guesser is at work. */
+const SURGE_FACTOR = 2
+/** A 4xx status or a redirect counts only if less than this fraction of the expected good responses is left. */
 const GOOD_LEFT = 0.4
-/** Paths that are judged together: the bad share that each may have had, and what they may have now beyond the usual one. */
+/** The test of several paths has a limit for each path's baseline share, a margin, and a minimum number of paths. */
 const SPREAD = { usual: 0.01, margin: 0.01, paths: 3 }
 
 export class PathComparison {
   readonly #baseline: OutcomeSides
   readonly #intended: Intended
-  readonly #tracks = new Map<string, Track>()
+  readonly #tracks = new Map<string, Series>()
   #now = 0
 
   constructor(baseline: OutcomeSides, intended: Intended) {
@@ -96,24 +96,27 @@ export class PathComparison {
     }
   }
 
-  harm(): Finding | null {
+  regression(): Finding | null {
     const found = this.#find((window, signal) => {
       const own = withoutBurst(window.steps, signal)
-      const limit = usualOf(window, signal, share => boundsOf(share).high) + MARGINS[signal]
-      return own.part >= BAD_MIN && boundsOf(own).low > limit && isServedElsewhere(window)
+      const limit =
+        baselineShareOf(window, signal, share => confidenceInterval(share).high) + MARGINS[signal]
+      return own.part >= BAD_MIN && confidenceInterval(own).low > limit && isServedElsewhere(window)
     })
     return found ?? this.#spread()
   }
 
-  /** What has only failed lately, but too seldom for a verdict. */
-  suspicion(): Finding | null {
+  /** Returns a name or path whose latest requests have all failed, but are too few to be significant. */
+  suspectedRegression(): Finding | null {
     return this.#find((window, signal) => {
       const own = shareOf(signal, window.now.changed)
-      return own.part >= 2 && own.part === own.whole && usualOf(window, signal, fractionOf) < 0.2
+      return (
+        own.part >= 2 && own.part === own.whole && baselineShareOf(window, signal, fractionOf) < 0.2
+      )
     })
   }
 
-  /** One that was seen only once may be a random path. */
+  /** Starts a series for each name and path with at least two successes. A single one may be a random path. */
   #trackWorking(readings: readonly OutcomeReading[]): void {
     for (const key of readings.flatMap(Object.keys)) {
       if (this.#tracks.has(key) || this.#tracks.size >= TRACKS_MAX) continue
@@ -124,7 +127,7 @@ export class PathComparison {
 
   #find(isWorse: (window: Window, signal: Counted) => boolean): Finding | null {
     for (const key of this.#tracks.keys()) {
-      // A whole site is judged by its sums.
+      // regression.ts tests the totals of a site.
       if (siteOf(key) === key || this.#isAllGood(key)) continue
       for (const window of WINDOWS.map(seconds => this.#window(key, seconds)).filter(hasWorked)) {
         const signal = COUNTED.find(
@@ -139,7 +142,7 @@ export class PathComparison {
     return null
   }
 
-  /** Harm to some requests for many paths. One of them may be a visitor's own doing, so the worst is left out. */
+  /** Tests for a regression that is spread over many paths. The worst path is left out, because one visitor may cause it. */
   #spread(): Finding | null {
     const paths = [...this.#tracks.keys()].filter(key => isPath(key) && !key.endsWith('*'))
     for (const [site, keys] of groupBy(paths, siteOf)) {
@@ -161,14 +164,15 @@ export class PathComparison {
     if (reliable.filter(badOf).length < SPREAD.paths) return null
     const rest = joined(site, reliable.slice(1))
     const own = withoutBurst(rest.steps, signal)
-    const usual = usualOf(rest, signal, share => boundsOf(share).high)
-    if (own.part < 2 * BAD_MIN || boundsOf(own).low <= 1.5 * usual + SPREAD.margin) return null
-    const seconds = this.#secondsOfHarm(rest, signal)
+    const usual = baselineShareOf(rest, signal, share => confidenceInterval(share).high)
+    if (own.part < 2 * BAD_MIN || confidenceInterval(own).low <= 1.5 * usual + SPREAD.margin)
+      return null
+    const seconds = this.#secondsSinceOnset(rest, signal)
     const recent = reliable.map(({ key }) => this.#window(key, seconds))
     return findingOf(joined(site, recent), signal)
   }
 
-  /** A folder or a name shares what is intended for any of its paths. */
+  /** A signal is intended for a folder or a name if it is intended for any of its paths. */
   #isIntended(key: string, signal: Counted): boolean {
     const site = siteOf(key)
     const own = isPath(key) ? key : `${site} /*`
@@ -180,9 +184,9 @@ export class PathComparison {
     )
   }
 
-  /** The whole site, unless the rest of it has fared much better since the first bad response. */
+  /** Returns the window to report: that of the site, unless the rest of the site has fared much better since the onset. */
   #extentOf(window: Window, signal: Counted): Window {
-    const seconds = this.#secondsOfHarm(window, signal)
+    const seconds = this.#secondsSinceOnset(window, signal)
     const site = this.#window(siteOf(window.key), seconds)
     const own = shareOf(signal, this.#window(window.key, seconds).now.changed)
     const all = shareOf(signal, site.now.changed)
@@ -191,7 +195,7 @@ export class PathComparison {
     return isConfined || all.part < own.part ? window : site
   }
 
-  #secondsOfHarm({ steps }: Window, signal: Counted): number {
+  #secondsSinceOnset({ steps }: Window, signal: Counted): number {
     const first = steps.find(({ changed }) => shareOf(signal, changed).part > 0)
     return this.#now - (first?.at ?? 0) + 1
   }
@@ -207,15 +211,19 @@ export class PathComparison {
     return { key, seconds: Math.min(length, this.#now), steps, before, now: totalOf(steps) }
   }
 
-  /** Harm takes good responses away. The requests of a scanner come on top of them. */
+  /** Whether good responses are missing. A regression replaces them, whereas a scanner only adds bad ones. */
   #hasLostVisitors(window: Window): boolean {
     const site = this.#window(siteOf(window.key), window.seconds)
     const usual = fractionOf({ part: referenceOf(window)[0], whole: referenceOf(site)[0] })
     const [good] = window.now.changed
     const requests = requestsOf(window.now.changed)
     const othersGood = Math.max(0, site.now.changed[0] - good)
-    if (boundsOf({ part: requests, whole: requests + othersGood }).low > CROWD * usual) return false
-    // The rest of the site tells how many were to be expected, unless that rest is the smaller part.
+    if (
+      confidenceInterval({ part: requests, whole: requests + othersGood }).low >
+      SURGE_FACTOR * usual
+    )
+      return false
+    // The rest of the site gives the expected count, unless that rest is the smaller part.
     return good === 0 || (usual <= 0.5 && good < (GOOD_LEFT * othersGood * usual) / (1 - usual))
   }
 }
@@ -264,7 +272,7 @@ function shareOf(signal: Counted, outcomes: Outcomes): Share {
   return { part: outcomes[OUTCOME_AT[signal]], whole: requestsOf(outcomes) }
 }
 
-/** All requests that have not met the change. */
+/** Returns the outcomes of all requests without the change: the baseline and the control group. */
 function referenceOf({ before, now }: Window): Outcomes {
   return sumOf([before.changed, before.unchanged, now.unchanged])
 }
@@ -273,13 +281,17 @@ function hasWorked(window: Window): boolean {
   return referenceOf(window)[0] >= GOOD_MIN
 }
 
-/** A path that the other gateways have too, but had no request for, may be failing everywhere. */
+/** Whether the control group still serves the path. If it had no request for it, the path may be failing everywhere. */
 function isServedElsewhere({ before, now }: Window): boolean {
   return before.unchanged[0] === 0 || now.unchanged[0] >= 2
 }
 
-/** The share that the changed gateways might have without the change. */
-function usualOf(window: Window, signal: Counted, estimate: (share: Share) => number): number {
+/** Returns the share that the changed gateways might have without the change. */
+function baselineShareOf(
+  window: Window,
+  signal: Counted,
+  estimate: (share: Share) => number,
+): number {
   const elsewhere = shareOf(signal, window.now.unchanged)
   return Math.max(
     estimate(shareOf(signal, referenceOf(window))),

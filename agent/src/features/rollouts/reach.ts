@@ -1,4 +1,4 @@
-/** What a write of rules touches: whose traffic is compared, and whether it must pass at once. Pure. */
+/** Determines whose traffic a write of rules affects, and whether the write must pass at once. Pure. */
 
 import { splitName } from '../../changes/plan/validation.ts'
 import type { StagedWrite } from '../../changes/staging/staged.ts'
@@ -18,7 +18,7 @@ type Write = Pick<StagedWrite<unknown>, 'writes' | 'before'>
 type Rules = RuleView & { readonly kinds: readonly RuleKind[] }
 type Reach = Pick<RolloutRecord, 'summary' | 'sites' | 'pools' | 'needs' | 'needsReload'>
 
-/** What stops an attack or closes a site, the cluster's findings, and what says where rules apply. */
+/** These kinds stop an attack, close a site, hold the cluster's own findings, or say where rules apply. */
 const URGENT_KINDS = [
   'deny',
   'allow',

@@ -15,7 +15,7 @@ import {
   requestsOf,
   sumOf,
 } from './outcomes.ts'
-import { boundsOf } from './statistics.ts'
+import { confidenceInterval } from './statistics.ts'
 
 const SIGNALS = ['missing', 'errors'] as const
 /** A target is broken if the lower confidence bound of its failure rate exceeds this. That takes at least 3 failures. */
@@ -52,11 +52,11 @@ export class RedirectTargets {
       this.#outcomes.set(key, sumOf([sum, ...changed.map(reading => reading[key])]))
   }
 
-  harm(): Finding | null {
+  regression(): Finding | null {
     for (const [key, outcomes] of this.#outcomes) {
       for (const signal of this.#signals) {
         const changed = { part: outcomes[OUTCOME_AT[signal]], whole: requestsOf(outcomes) }
-        if (boundsOf(changed).low <= FAILURE_RATE_MAX) continue
+        if (confidenceInterval(changed).low <= FAILURE_RATE_MAX) continue
         const figures = differenceText({
           words: WORDS[signal],
           seconds: this.#seconds,

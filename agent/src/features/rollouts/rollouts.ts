@@ -1,18 +1,23 @@
 /**
- * Rollouts: a change goes to one gateway, then to a tenth, then to all, and is withdrawn if visitors fare worse where it is.
+ * A rollout sends a change to one gateway, then to a tenth, then to all. It withdraws the change if the traffic shows a regression.
  *
- *     a write of rules ─► stager.ts, reach.ts ─► a staged change (features/rules) and its rollout (store.ts), in one transaction
+ *     a write of rules ─► stager.ts, reach.ts ─► a staged change (changes/staging) and its rollout (store.ts), in one transaction
  *     a trial push of config sync ─────────────► a rollout of one stage
  *
- *     the leader, each second:  driver.ts ─► observer.ts ─► sample.ts of some gateways (attendance.ts); probes.ts; edge-ranks.ts
- *                                                         each of them probes its own nginx: name-probes.ts
- *                                            stage-watch.ts ─► comparison.ts ─► judge.ts; path-comparison.ts; name-verdict.ts          pure
- *                                                              what is no harm: intent.ts; the words for harm: finding.ts
- *                                         ─► moves.ts: the next stage (stages.ts), all, or withdrawn
+ * Before the first stage, forecast.ts checks whether the change would refuse recent requests. The leader then repeats these steps once
+ * a second (driver.ts):
  *
- * The log has the stage and its gateways. What the leader has seen of a stage is in its memory, so a new leader watches it anew.
+ *     collect   observer.ts asks the changed gateways and a control group for a sample.ts, and sends probes.ts
+ *     test      stage-watch.ts looks for a regression of a site or pool (comparison.ts, regression.ts), of a name or path
+ *               (path-comparison.ts, name-verdict.ts) or of a redirect (redirect-targets.ts). intent.ts lists the exceptions
+ *     act       moves.ts starts the next stage (stages.ts), stores the change, or withdraws it
  *
- * What must never happen: a change goes on although nobody has met it; a ban waits for a rollout; a rollout and its staged change
+ * A window is a range of seconds that ends now. The baseline is the traffic before the change. The control group consists of gateways
+ * without the change. A regression is a significant and lasting difference from the control group or, without one, from the baseline.
+ *
+ * The Raft log has the stage and its gateways. The leader keeps the stage's traffic in memory, so a new leader restarts the stage.
+ *
+ * What must never happen: a change passes its first stage untested; a ban waits for a rollout; a rollout and its staged change
  * disagree; a withdrawal leaves no line in the history.
  */
 
@@ -50,7 +55,7 @@ export interface RolloutsOptions extends Omit<OwnGateway, 'config'> {
   readonly feed: RecordFeed
 }
 
-/** Somebody who promotes or aborts. */
+/** An operator promotes or aborts a rollout. */
 export interface Operator {
   readonly origin: Origin
   may(rollout: StoredRollout): boolean
@@ -69,15 +74,15 @@ export class RolloutRefusal extends Error {
 
 const REFRESH_MS = 500
 const ATTEMPTS = 3
-/** An edge waits for the record of a rollout for so long. It is too slow for a stage if its data are older than `FRESH_MS`. */
+/** An edge waits this long for the record of a rollout. It is too slow for a stage if its data are older than `FRESH_MS`. */
 const RECORD_MS = 1_000
 const FRESH_MS = 5_000
 
 export class Rollouts {
   readonly driver: Driver
-  /** As this member has last read them, the newest first. */
+  /** The rollouts as this member has last read them, the newest first. */
   known: readonly StoredRollout[] = []
-  /** Of the last admin or monitor who has asked. Only agents that do not authenticate each other need it. */
+  /** The token of the last admin or monitor who has asked. Only agents that do not authenticate each other need it. */
   token: string | null = null
   readonly #agent: Agent
   readonly #own: OwnGateway
@@ -176,7 +181,7 @@ export class Rollouts {
     }
   }
 
-  /** Unlike `sample` it asks nothing of the leader, because all edges do this at once. */
+  /** Returns this edge's score. Unlike `sample`, it sends no request to the leader, because all edges are asked at once. */
   async #standing({ id, span, now: askedAt }: RankQuestion): Promise<Standing> {
     const find = async () => (await this.all()).find(each => each.id === id)
     const rollout = (await find()) ?? (await pause(RECORD_MS).then(find))

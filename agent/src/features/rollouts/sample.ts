@@ -1,4 +1,4 @@
-/** What a gateway tells the leader during a rollout: `GET /v1/rollouts/self`. */
+/** The report of a gateway to the leader during a rollout: `GET /v1/rollouts/self`. */
 
 import { z } from 'zod'
 import type { Config } from '../../config/config.ts'
@@ -19,7 +19,7 @@ import { seenStatuses } from './statuses.ts'
 
 export const SAMPLE_PATH = '/v1/rollouts/self'
 
-/** Unix seconds; the end is left out. */
+/** A span is in Unix seconds, and excludes its end. */
 export type Span = readonly [from: number, end: number]
 
 export const sample = z.object({
@@ -95,12 +95,12 @@ function busiestOf<Row extends { readonly sums: Sums }>(rows: readonly Row[]): R
     .slice(0, SUBJECTS_MAX)
 }
 
-/** Whether its nginx runs, and applies rules. */
+/** Whether the gateway's nginx runs and applies rules. */
 export function isServing({ nginx, rules }: Sample): boolean {
   return nginx !== 'down' && nginx !== 'stuck' && rules?.isExpected === true
 }
 
-/** What keeps the gateway from serving these sites as they are. */
+/** Returns the faults that keep the gateway from serving these sites completely. */
 export function siteFaults({ rules }: Sample, sites: Rollout['sites']): string[] {
   return (rules?.siteProblems ?? []).flatMap(each => {
     const { sites: own, isServed, problem } = each

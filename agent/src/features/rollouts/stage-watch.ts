@@ -1,4 +1,4 @@
-/** One leader's watch over one stage. A new leader begins anew. Pure; times are monotonic ms. */
+/** Decides whether a stage goes on, waits, passes or is withdrawn. A new leader starts again. Pure; times are monotonic ms. */
 import type { Progress } from '../../model/rollouts/api-types.ts'
 import type { Condition } from '../../model/rollouts/trials.ts'
 import type { Comparison } from './comparison.ts'
@@ -6,10 +6,10 @@ import { type Finding, withRemedy } from './finding.ts'
 import type { NameVerdict } from './name-verdict.ts'
 import type { PathComparison } from './path-comparison.ts'
 
-export interface Look {
-  /** of the changed gateways, by name */
+export interface StageState {
+  /** The conditions of the changed gateways, by name. */
   readonly conditions: ReadonlyMap<string, Condition>
-  /** What their probes of their own nginx have found. */
+  /** The result of the probes that the gateways send to their own nginx. */
   readonly names?: NameVerdict | null
   /** A page to which the change redirects visitors fails. */
   readonly brokenRedirect?: Finding | null
@@ -22,30 +22,30 @@ export interface Look {
 export interface Terms {
   readonly seconds: number
   readonly hasProbes: boolean
-  /** See `Comparison.lack`. */
+  /** The subjects that must have traffic: see `Comparison.missingTraffic`. */
   readonly needs: readonly (readonly string[])[]
   /** Whether too little traffic only gets a remark. */
-  readonly passesInSilence: boolean
+  readonly passesWithoutTraffic: boolean
 }
 
 export interface Verdict {
-  /** hold: the time is over, and it needs more traffic or a person */
+  /** `hold` means that the time is over, and the stage needs more traffic or a person's decision. */
   readonly kind: 'watch' | 'hold' | 'pass' | 'withdraw'
   readonly why: string
 }
 
-/** Time for nginx to test and load the configuration. */
+/** nginx gets this time to test and load the configuration. */
 const LOAD_MS = 90_000
 /** An agent may be down this long, for example to restart. */
 const ABSENCE_MS = 30_000
-/** A busy agent may miss questions for so long. Its next response has the traffic of that time, so the stage goes on. */
+/** A busy agent may miss questions for this long. Its next response covers that time, so the stage goes on. */
 const LAPSE_MS = 10_000
-/** nginx may be restarting, and a problem may be that of an earlier attempt. */
+/** A stuck gateway gets this time, because nginx may be restarting, or the problem may be left from an earlier attempt. */
 const STUCK_MS = 10_000
 /** A single request may fail by chance. */
 const FAILED_PROBES_MAX = 3
-/** For so long after its time a doubt keeps a stage running; then it waits for a person. */
-const DOUBT_MS = 60_000
+/** A suspected regression extends a stage by this time. After that, the stage waits for a person. */
+const SUSPICION_MS = 60_000
 
 export class StageWatch {
   readonly comparison: Comparison
@@ -71,13 +71,13 @@ export class StageWatch {
     return { watchedSeconds, note: this.#note, ...this.comparison.figures() }
   }
 
-  async judge(look: Look, now: number): Promise<Verdict> {
+  async judge(look: StageState, now: number): Promise<Verdict> {
     const verdict = await this.#verdict(look, now)
     this.#note = verdict.why
     return verdict
   }
 
-  async #verdict(look: Look, now: number): Promise<Verdict> {
+  async #verdict(look: StageState, now: number): Promise<Verdict> {
     const { conditions, names, probe } = look
     const unready = [...conditions].flatMap(([gateway, condition]) =>
       condition.kind === 'running' ? [] : { ...condition, why: `${gateway}: ${condition.why}` },
@@ -87,8 +87,8 @@ export class StageWatch {
     const isOverdue = now - (this.#stuckSince ?? now) >= STUCK_MS
     const failed = isOverdue ? stuck : unready.find(({ kind }) => kind === 'failed')
     if (failed) return { kind: 'withdraw', why: failed.why }
-    const harm = this.#harm(look)
-    if (harm !== null) return { kind: 'withdraw', why: withRemedy(harm) }
+    const regression = this.#regression(look)
+    if (regression !== null) return { kind: 'withdraw', why: withRemedy(regression) }
     const isLapse = unready.every(({ isSilent }) => isSilent) && now - this.#readyAt <= LAPSE_MS
     if (unready[0] && isLapse) return { kind: 'watch', why: unready[0].why }
     if (unready[0]) return this.#interrupt(unready[0].why, now > this.#deadline)
@@ -97,7 +97,7 @@ export class StageWatch {
     const failure = await probe()
     if (failure !== null) return this.#interrupt(failure, ++this.#failedProbes >= FAILED_PROBES_MAX)
     this.#runningSince ??= now
-    // What the gateways have told must be from after the period, or nginx may have died within it.
+    // The reports must be from after the stage's time, because nginx may have died within it.
     const ages = [...conditions.values()].map(each => (each.kind === 'running' ? each.ageMs : 0))
     const watchedMs = now - Math.max(0, ...ages) - this.#runningSince
     this.#watchedMs = Math.max(0, watchedMs)
@@ -105,9 +105,9 @@ export class StageWatch {
     return overMs < 0 ? { kind: 'watch', why: 'no harm so far' } : this.#conclude(overMs, names)
   }
 
-  #harm({ names, brokenRedirect, withStatus }: Look): Finding | null {
+  #regression({ names, brokenRedirect, withStatus }: StageState): Finding | null {
     if (names?.isCertain) return names
-    const found = brokenRedirect ?? this.comparison.harm() ?? this.paths.harm()
+    const found = brokenRedirect ?? this.comparison.regression() ?? this.paths.regression()
     return found && (withStatus?.(found) ?? found)
   }
 
@@ -117,18 +117,18 @@ export class StageWatch {
     return { kind: isFinal ? 'withdraw' : 'watch', why }
   }
 
-  #conclude(overMs: number, names: Look['names']): Verdict {
-    const { needs, hasProbes, passesInSilence } = this.#terms
-    const doubt = names ?? this.comparison.doubt()
-    if (doubt !== null && overMs >= DOUBT_MS)
-      return { kind: 'hold', why: `possible harm: ${withRemedy(doubt)}` }
+  #conclude(overMs: number, names: StageState['names']): Verdict {
+    const { needs, hasProbes, passesWithoutTraffic } = this.#terms
+    const suspected = names ?? this.comparison.suspectedRegression()
+    if (suspected !== null && overMs >= SUSPICION_MS)
+      return { kind: 'hold', why: `possible harm: ${withRemedy(suspected)}` }
     // A path may never get enough requests for a verdict, so it does not make the rollout wait.
-    const suspicion = overMs < DOUBT_MS ? (doubt ?? this.paths.suspicion()) : null
+    const suspicion = overMs < SUSPICION_MS ? (suspected ?? this.paths.suspectedRegression()) : null
     if (suspicion !== null) return { kind: 'watch', why: `possible harm: ${suspicion.text}` }
-    const lack = this.comparison.lack(needs, this.#watchedMs / 1000)
-    if (lack === null) return { kind: 'pass', why: '' }
-    const why = `too little traffic to judge: ${lack}`
+    const missingTraffic = this.comparison.missingTraffic(needs, this.#watchedMs / 1000)
+    if (missingTraffic === null) return { kind: 'pass', why: '' }
+    const why = `too little traffic to judge: ${missingTraffic}`
     if (hasProbes) return { kind: 'pass', why: `${why}; the probes have passed` }
-    return { kind: passesInSilence ? 'pass' : 'hold', why }
+    return { kind: passesWithoutTraffic ? 'pass' : 'hold', why }
   }
 }

@@ -20,7 +20,7 @@ export interface StagerOptions {
   readonly node: RecordReader
   readonly book: RuleBook
   readonly moves: Moves
-  /** The members and edges of a group; null: all. */
+  /** Returns the members and edges of a group, or all of them for null. */
   gatewaysIn(group: string | null): string[]
   readonly clock: Pick<Clock, 'wallMs'>
 }

@@ -1,18 +1,18 @@
-/** How many gateways each stage has, and which. Pure. */
+/** Chooses the size and the gateways of each stage. Pure. */
 import type { Rollout } from '../../model/rollouts/api-types.ts'
 import { countOf } from '../traffic/feature.ts'
 import { ALL, REQUESTS_MIN, type Reading } from './comparison.ts'
 
 export interface Candidate {
   readonly node: string
-  /** its traffic of the last `seconds` */
+  /** The gateway's traffic of the last `seconds`. */
   readonly reading: Reading
   readonly seconds: number
-  /** It is the leader, or has trouble with the affected sites already. */
+  /** Whether the gateway is the leader, or already has a fault in an affected site. */
   readonly isUnfit: boolean
 }
 
-/** Compared from the left; higher is better. */
+/** Scores are compared from the left, and a higher one is better. */
 export interface Scored {
   readonly node: string
   readonly score: readonly number[]
@@ -26,9 +26,9 @@ interface Terms {
 /** The record of a rollout names the gateways of its stage. */
 const MIDDLE_MAX = 100
 /** More requests in a stage add little to a verdict, and more visitors would meet a mistake. */
-const PLENTY = 1_000
+const ENOUGH_REQUESTS = 1_000
 
-/** The first, a tenth but from 2 to 100, all. Up to three gateways have no middle stage. */
+/** Returns the sizes of the stages: the first, a tenth (2 to 100), and all. Up to three gateways have no middle stage. */
 export function stagesFor(gateways: number, first: number): number[] {
   const tenth = Math.min(MIDDLE_MAX, Math.max(2, Math.ceil(gateways / 10)))
   return [first, ...(gateways > 3 && tenth > first ? [tenth] : []), gateways]
@@ -40,9 +40,9 @@ export function isLastStage({ stage, stages }: Pick<Rollout, 'stage' | 'stages'>
 }
 
 /**
- * The best first: those with traffic for all `needs`. Among them the leader comes last, since a gateway whose agent is dead keeps
- * a change that is withdrawn.
- * @param edges they have worked out their scores themselves
+ * Orders the gateways for a stage. Those with traffic for all `needs` come first. Among them the leader comes last, because a gateway
+ * whose agent is dead keeps a withdrawn change.
+ * @param edges they have computed their own scores
  */
 export function ranked(
   candidates: readonly Candidate[],
@@ -66,10 +66,17 @@ export function scoreOf(
   { needs, seconds }: Terms,
   isCoarse: boolean,
 ): number[] {
-  const dueOf = (subjects: readonly string[]): number =>
+  const expectedOf = (subjects: readonly string[]): number =>
     subjects.reduce((sum, name) => sum + countOf(reading[name] ?? [], 'requests'), 0) *
     (seconds / counted)
-  const above = (requests: number): number => needs.filter(need => dueOf(need) > requests).length
-  const due = isCoarse ? 2 ** Math.round(Math.log2(dueOf([ALL]))) : dueOf([ALL])
-  return [above(0), above(REQUESTS_MIN), Number(!isUnfit), Math.min(due, PLENTY), -due]
+  const above = (requests: number): number =>
+    needs.filter(need => expectedOf(need) > requests).length
+  const expected = isCoarse ? 2 ** Math.round(Math.log2(expectedOf([ALL]))) : expectedOf([ALL])
+  return [
+    above(0),
+    above(REQUESTS_MIN),
+    Number(!isUnfit),
+    Math.min(expected, ENOUGH_REQUESTS),
+    -expected,
+  ]
 }

@@ -1,12 +1,12 @@
-/** The two tools of the judge: bounds of a share, and a measure of how much requests come in clumps. */
+/** The statistics of a rollout: the confidence interval of a share, and an estimate of overdispersion. */
 
-/** So many of so many requests. */
+/** A share is `part` requests out of `whole`. */
 export interface Share {
   readonly part: number
   readonly whole: number
 }
 
-/** Standard deviations. One bound is wrong once in 160 times; a verdict needs six bounds. */
+/** The z-score of an interval. Each bound is wrong once in 160 times, and a verdict needs six bounds. */
 const Z = 2.5
 
 export function fractionOf({ part, whole }: Share): number {
@@ -14,25 +14,28 @@ export function fractionOf({ part, whole }: Share): number {
 }
 
 /**
- * Wilson's score interval for the true share.
- * @param clump so many requests count as one observation, since they share their fate
+ * Returns Wilson's score interval for the true share.
+ * @param dispersion the number of requests that count as one observation, because their outcomes are correlated
  */
-export function boundsOf(share: Share, clump = 1): { readonly low: number; readonly high: number } {
+export function confidenceInterval(
+  share: Share,
+  dispersion = 1,
+): { readonly low: number; readonly high: number } {
   if (share.whole <= 0) return { low: 0, high: 1 }
   const p = Math.min(1, fractionOf(share))
-  const weight = (Z * Z * clump) / share.whole
+  const weight = (Z * Z * dispersion) / share.whole
   const spread = Math.sqrt(weight * p * (1 - p) + (weight * weight) / 4)
   const middle = p + weight / 2
   return { low: (middle - spread) / (1 + weight), high: (middle + spread) / (1 + weight) }
 }
 
-/** Pearson's estimate of overdispersion: how much more gateways with the same rules differ than by chance alone. */
+/** Pearson's estimate of overdispersion says how much more gateways with the same rules differ than chance explains. */
 export class Dispersion {
   #chiSquare = 0
   #degrees = 0
 
-  /** At least 1. */
-  get clump(): number {
+  /** The factor is at least 1. */
+  get factor(): number {
     return Math.max(1, this.#chiSquare / Math.max(1, this.#degrees))
   }
 

@@ -10,35 +10,35 @@ import {
 import { type RecordReader, Records } from '../../platform/records.ts'
 
 export interface RolloutRecord extends Rollout {
-  /** of the token that has started it */
+  /** The accessor of the token that has started the rollout. */
   readonly accessor: string | null
-  /** What must have traffic: see `Comparison.lack`. */
+  /** The subjects that must have traffic: see `Comparison.missingTraffic`. */
   readonly needs: readonly (readonly string[])[]
   readonly needsReload: boolean
-  /** the gateway that its author has chosen */
+  /** The first gateway, if the author has chosen one. */
   readonly first?: string | undefined
   /** How often edges of a stage have gone silent, and were replaced. */
   readonly replacements?: number
-  /** id of its trial push */
+  /** The id of the rollout's trial push. */
   readonly trial?: string
-  /** Present until the history has its withdrawal. */
+  /** This field is present until the history has recorded the withdrawal. */
   readonly unlogged?: Origin | undefined
-  /** Of this and all earlier rollouts, how many the leader has withdrawn. */
+  /** How many of this and all earlier rollouts the leader has withdrawn. */
   readonly withdrawals: number
 }
 
 export interface StoredRollout extends RolloutRecord {
-  /** of its last change; 0: it is new */
+  /** The log index of the record's last change, or 0 for a new record. */
   readonly index: number
 }
 
-/** Older ones go once they have ended. */
+/** Older rollouts are deleted once they have ended. */
 const KEPT = 10
 
 const ROLLOUTS = new Records<RolloutRecord>('rollouts/each/')
 export const DEFAULT = new Records<StagingDefault>('rollouts/default')
 
-/** The newest first. */
+/** Returns the rollouts, the newest first. */
 export async function readRollouts(node: RecordReader): Promise<StoredRollout[]> {
   const records = await ROLLOUTS.all(node)
   return records.map(each => ({ ...each.json(), index: each.index })).sort((a, b) => b.id - a.id)

@@ -30,7 +30,12 @@ interface Case {
 }
 
 const RUNNING = { kind: 'running', ageMs: 0 } as const
-const TERMS = { seconds: STAGE_SECONDS, hasProbes: false, needs: [[ALL]], passesInSilence: false }
+const TERMS = {
+  seconds: STAGE_SECONDS,
+  hasProbes: false,
+  needs: [[ALL]],
+  passesWithoutTraffic: false,
+}
 
 const noPaths = () => new PathComparison({ changed: [], unchanged: [] }, () => [])
 
@@ -147,7 +152,7 @@ t.test('steady traffic that stops is noticed in seconds, and fitful traffic may 
     const comparison = new Comparison(baseline, { expect: [], ...more })
     const slice = { changed: new Map([['a', served(0)]]), unchanged: new Map([['b', served(10)]]) }
     for (let second = 0; second < 6; second++) comparison.add({ ...slice, seconds: 1 })
-    return comparison.harm()?.text
+    return comparison.regression()?.text
   }
   t.equal(
     harmAfter([100, 110, 95, 100, 105, 100]),
@@ -170,7 +175,7 @@ t.test('a change that opens a site brings back its usual redirects, which is no 
   const changed = new Map([['a', giving(...Array(15).fill(200), ...Array(5).fill(302))]])
   const unchanged = new Map([['b', giving(...Array(20).fill(403))]])
   for (let second = 0; second < 90; second++) comparison.add({ changed, unchanged, seconds: 1 })
-  t.strictSame([comparison.harm(), comparison.doubt()], [null, null])
+  t.strictSame([comparison.regression(), comparison.suspectedRegression()], [null, null])
 })
 
 t.test('what is intended passes, and silence does not', async t => {

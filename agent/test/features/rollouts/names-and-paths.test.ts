@@ -53,7 +53,7 @@ function stage({ seed = 1, expect = [], changed = SAME, unchanged = SAME }: Case
       unchanged: [readingOf(unchanged(requests(1), second))],
     }
     comparison.add(sides, 1)
-    const harm = comparison.harm()
+    const harm = comparison.regression()
     if (harm !== null) return `${harm.signal}: ${harm.text}`
   }
   return null
@@ -128,12 +128,15 @@ t.test('a redirect to a missing page is harm', async t => {
   const harm = (status: string, baseline = {}, expected: Signal[] = ['redirects']) => {
     const targets = new RedirectTargets(impacts as never, [baseline], expected)
     targets.add([requests(status)], 1)
-    return targets.harm()
+    return targets.regression()
   }
-  t.match(harm('404'), { signal: 'missing', text: 'redirects to /products/*, where 100 % of 5' })
-  t.equal(harm('200'), null)
-  t.equal(harm('404', {}, ['missing']), null)
-  t.equal(harm('404', requests('404')), null, 'a scanner has asked for these before')
+  t.match(regression('404'), {
+    signal: 'missing',
+    text: 'redirects to /products/*, where 100 % of 5',
+  })
+  t.equal(regression('200'), null)
+  t.equal(regression('404', {}, ['missing']), null)
+  t.equal(regression('404', requests('404')), null, 'a scanner has asked for these before')
 })
 
 t.test('a gateway sends a bounded reading, whatever visitors ask for', async t => {
