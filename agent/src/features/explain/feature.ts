@@ -19,6 +19,7 @@ import { replayGuard } from './replay-guard.ts'
 import { visitOf } from './visit.ts'
 import type { World } from './world.ts'
 
+export { REPLAYED_CHANGES_MAX, REPLAYED_KINDS } from './replay.ts'
 export { type Impact, impactText } from './replay-text.ts'
 export type { Replay }
 

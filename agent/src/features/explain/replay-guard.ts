@@ -2,14 +2,13 @@
 import { type Guard, type Observation, subjectOf } from '../../changes/guards/guard.ts'
 import { TRAFFIC_AFFECTED, TRAFFIC_DROPPED } from '../../model/traffic/reasons.ts'
 import { SITE } from '../sites/feature.ts'
-import { isReplayed, type Replay } from './replay.ts'
+import { REPLAYED_KINDS, type Replay } from './replay.ts'
 import { type Impact, impactText } from './replay-text.ts'
 
 export function replayGuard(replay: Replay): Guard {
   return {
     reasons: { [TRAFFIC_AFFECTED]: 'inform', [TRAFFIC_DROPPED]: 'warn' },
-    // A new site may take over a name that another site gives up.
-    concerns: change => change.kind === SITE.name || isReplayed(change),
+    concerns: ({ kind }) => REPLAYED_KINDS.includes(kind),
     check(changes, context) {
       const sites = replay.sitesOf(changes).filter(id => context.owns(SITE.name, id))
       if (sites.length === 0) return []

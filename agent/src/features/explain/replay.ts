@@ -32,7 +32,7 @@ export interface ReplayOptions {
 }
 
 /** A change of more rules is not replayed. */
-const REPLAYED_CHANGES_MAX = 5_000
+export const REPLAYED_CHANGES_MAX = 5_000
 /** Further sites of one change are not checked. */
 const SITES_MAX = 100
 /** After this time, the remaining requests are not evaluated. They are the rarest ones. */
@@ -40,8 +40,11 @@ const EVALUATION_MS = 3_000
 /** An effect on fewer requests is ignored, because crawlers alone bring a few to any name. */
 const REQUESTS_MIN = 10
 
+/** A replay reads the changed rules of these kinds. */
+export const REPLAYED_KINDS: readonly string[] = [SITE.name, 'redirect', 'maintenance', 'allow']
+
 /** Whether the change of this rule may give a request another outcome. A ban never waits for a replay. */
-export function isReplayed({ kind, before, after }: RuleDiff): boolean {
+function isReplayed({ kind, before, after }: RuleDiff): boolean {
   if (kind === SITE.name) return before !== null && !before.off
   return kind === 'redirect' || (kind === 'maintenance' && after !== null)
 }

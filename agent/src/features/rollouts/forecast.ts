@@ -1,16 +1,25 @@
 /** What the replay of recent requests predicts for a staged change: features/explain/replay.ts. */
+import type { RuleDiff } from '../../changes/guards/guard.ts'
 import { splitName } from '../../changes/plan/validation.ts'
 import type { StagedWrite } from '../../changes/staging/staged.ts'
 import type { Signal } from '../../model/rollouts/api-types.ts'
-import { type Impact, impactText, type Replay } from '../explain/feature.ts'
+import {
+  type Impact,
+  impactText,
+  REPLAYED_CHANGES_MAX,
+  REPLAYED_KINDS,
+  type Replay,
+} from '../explain/feature.ts'
 
 type Write = Pick<StagedWrite<unknown>, 'writes' | 'before'>
 
-export function forecastOf(replay: Replay, { writes, before }: Write): Promise<Impact[]> {
-  const changes = Array.from(writes, ([name, after]) => {
+export async function forecastOf(replay: Replay, { writes, before }: Write): Promise<Impact[]> {
+  const changes: RuleDiff[] = []
+  for (const [name, after] of writes) {
     const [kind, id] = splitName(name)
-    return { kind, id, before: before(name), after }
-  })
+    if (REPLAYED_KINDS.includes(kind)) changes.push({ kind, id, before: before(name), after })
+    if (changes.length > REPLAYED_CHANGES_MAX) return []
+  }
   return replay.run(changes, replay.sitesOf(changes))
 }
 

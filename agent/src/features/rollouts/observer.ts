@@ -268,9 +268,12 @@ export class Watch {
         async node => [node, await conditionOf(node, samples.get(node) ?? '', known)] as const,
       ),
     )
-    const gateways = attendance.counted(
+    const counted = attendance.counted(
       found.flatMap(([node, { kind }]) => (kind === 'loading' ? node : [])),
     )
+    // A silent agent does not hold up the last stage. Its gateway gets the stored change when the agent is back.
+    const responding = counted.filter(node => typeof samples.get(node) === 'object')
+    const gateways = isLastStage(rollout) && responding.length > 0 ? responding : counted
     const present = answered(samples, watched).filter(({ rules }) => (rules?.latest ?? 0) >= index)
     this.overdue = attendance.overdue(
       watched.filter(node => present.every(own => own.node !== node)),
