@@ -1,15 +1,15 @@
 /** Accumulates the traffic of one stage for each site and pool. regression.ts tests it. Pure. */
 import type { Figures, Progress, Signal } from '../../model/rollouts/api-types.ts'
 import { countOf, percentileOf, type Sums, totalOf } from '../traffic/feature.ts'
+import { type BaselineRate, baselineRateOf, expectedCount, servedOf } from './baseline-rate.ts'
 import { COUNTED, type Counted, type Finding } from './finding.ts'
 import {
-  suspectedRegressionIn,
   type Evidence,
   regressionIn,
-  type TrafficWindow,
   shareOf,
+  suspectedRegressionIn,
+  type TrafficWindow,
 } from './regression.ts'
-import { type BaselineRate, baselineRateOf, expectedCount, servedOf } from './baseline-rate.ts'
 import { Dispersion } from './statistics.ts'
 
 /** A reading is what one gateway has counted in some seconds, by subject: `site NAME`, `pool NAME` or `ALL`. */

@@ -10,8 +10,8 @@
  */
 import type { Signal } from '../../model/rollouts/api-types.ts'
 import { countOf, percentileOf, type Sums, slowerThan, totalOf } from '../traffic/feature.ts'
-import { COUNTED, type Counted, differenceText, type Finding, WORDS } from './finding.ts'
 import { servedOf } from './baseline-rate.ts'
+import { COUNTED, type Counted, differenceText, type Finding, WORDS } from './finding.ts'
 import { confidenceInterval, fractionOf, type Share } from './statistics.ts'
 
 export interface Sides {
