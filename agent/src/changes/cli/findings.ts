@@ -22,8 +22,8 @@ const POLL_MS = 400
  * @param query the query string, without `?`
  */
 export async function settledFindings({ client }: Context, query = ''): Promise<MemberFindings> {
-  const patient = client.with({ timeoutMs: client.timeoutMs + FINDINGS_MS })
-  const read = () => patient.get<MemberFindings>(FINDINGS_PATH + (query && `?${query}`))
+  const slowClient = client.with({ timeoutMs: client.timeoutMs + FINDINGS_MS })
+  const read = () => slowClient.get<MemberFindings>(FINDINGS_PATH + (query && `?${query}`))
   return waitFor({
     first: await read(),
     read,

@@ -66,10 +66,10 @@ export async function submitChanges(
   const { checks } = context
   const { severities, ask = { yes: true }, forOlderLeader = [], describe = findingText } = choice
   const send = senderFor(context, changes, forOlderLeader, local)
-  const patience = new Patience(context, choice.wait)
+  const guardWait = new GuardWait(context, choice.wait)
   let confirm = mayAsk(context, ask) && (await checks.isStrict())
   for (;;) {
-    const awaited = patience.reasons
+    const awaited = guardWait.reasons
     const request = { severities: { ...severities, ...severitiesOf(awaited, 'refuse') }, confirm }
     const { counts, planned, findings = [] } = await send(request)
     if (counts !== undefined) {
@@ -81,7 +81,7 @@ export async function submitChanges(
     const final = lasting.filter(({ severity }) => severity !== 'confirm')
     if (final.length > 0) throw refusalOf(final, choice)
     if (lasting.length === 0) {
-      await patience.pause(refusing)
+      await guardWait.pause(refusing)
       continue
     }
     checks.warn(messagesOf(lasting))
@@ -91,7 +91,7 @@ export async function submitChanges(
 }
 
 /** Tracks how long a command still waits for findings to go away. */
-class Patience {
+class GuardWait {
   /** The reasons that the command still waits on. The list is empty once the time is up. */
   reasons: readonly string[]
   readonly #context: Context

@@ -55,11 +55,11 @@ export async function awaitVerdict(
   const confirmed = new Set<string>()
   const receipt = { ...change, index, reloadIndex: change.needsReload ? index : 0, confirmed }
   const reloadMs = hasEdges && change.needsReload ? RELOAD_MS : 0
-  const patient = withTimeout(policy, client.timeoutMs, reloadMs)
+  const extendedPolicy = withTimeout(policy, client.timeoutMs, reloadMs)
   const wasSlow = hasEdges && performance.now() - startedAt > SLOW_MS
 
   const outcomeOf = (fleet: FleetRules): Outcome => {
-    const found = verdict(receipt, fleet, patient)
+    const found = verdict(receipt, fleet, extendedPolicy)
     const behind = new Set(found.behind.flatMap(({ nodes }) => nodes))
     for (const node of allGateways(fleet).flatMap(({ nodes }) => nodes))
       if (!behind.has(node)) confirmed.add(node)
@@ -77,7 +77,7 @@ export async function awaitVerdict(
       )
     },
     waitMs: ({ behind, waitMs }) =>
-      wasSlow && looks === 1 && behind.length > 0 ? patient.timeoutMs : waitMs,
+      wasSlow && looks === 1 && behind.length > 0 ? extendedPolicy.timeoutMs : waitMs,
     pollMs: hasEdges ? EDGES_POLL_MS : POLL_MS,
     startedAt,
   })

@@ -11,7 +11,7 @@ import type { MemberReport } from './messages.ts'
 import type { Order, Wanted } from './store.ts'
 
 /** After this long the attempt counts as failed, so that operators see it. The order is kept. */
-const PATIENCE_MS = 120_000
+const POLL_TIMEOUT_MS = 120_000
 /**
  * The pauses between polls. `Retry-After` is capped, because some CAs ask for a day and then issue
  * within a minute.
@@ -104,7 +104,7 @@ export async function poll<Body>(
   url: string,
   check: (body: Body) => Promise<string | null> | string | null,
 ): Promise<Body> {
-  const deadline = performance.now() + PATIENCE_MS
+  const deadline = performance.now() + POLL_TIMEOUT_MS
   for (let pauseMs = POLL_MS.first; ; pauseMs = Math.min(2 * pauseMs, POLL_MS.max)) {
     const response = await acme.post<Body>(url)
     const awaited = await check(response.data)

@@ -127,17 +127,17 @@ export class SiteSecrets {
         .filter(({ formerKeys }) => formerKeys.length > 0)
         .map(({ directory, retry }) => ({
           what: `the account at ${directory}`,
-          why: whyNot(retry),
+          why: delayReason(retry),
         })),
       orders: [...state.certificates.values()]
         .filter(({ wanted, issued }) => wanted && issued && state.replaced.has(issued.fingerprint))
         .map(each => ({
           what: `certificate ${each.name}`,
-          why: whyNot(each.failure && { ...each.failure, at: nextOrderAt(each, state) }),
+          why: delayReason(each.failure && { ...each.failure, at: nextOrderAt(each, state) }),
         })),
       revocations: [...state.revocations.values()]
         .filter(each => each.state === 'waiting')
-        .map(({ name, retry }) => ({ what: `the revocation of ${name}`, why: whyNot(retry) })),
+        .map(({ name, retry }) => ({ what: `the revocation of ${name}`, why: delayReason(retry) })),
       revocable: [...state.replaced]
         .filter(
           ([id, { issued }]) => issued !== null && issued.notAfter > Date.now() && !inUse.has(id),
@@ -275,7 +275,7 @@ function publicKeyOf({ chain }: Issued): string {
   return fingerprintOf(new X509Certificate(chain).publicKey)
 }
 
-function whyNot(retry: Retry | null): string {
+function delayReason(retry: Retry | null): string {
   if (retry === null) return 'its CA has not answered yet'
   return `${retry.message}. The cluster tries again at ${new Date(retry.at).toISOString()}`
 }

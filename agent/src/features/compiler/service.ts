@@ -212,10 +212,10 @@ export class CompilerService {
    */
   async #give(index: number, signal: AbortSignal, mayReload: boolean): Promise<boolean | null> {
     const { node, rules, clock } = this.#options
-    const isHopeless = () =>
+    const shouldGiveUp = () =>
       signal.aborted || (!this.#freshReport() && clock.now() > this.#startedAt + CONNECT_MS)
     while (node.status().appliedIndex < index) {
-      if (isHopeless()) return null
+      if (shouldGiveUp()) return null
       await this.#sleep(RECHECK_MS, signal)
     }
     // The rule book logs read errors itself.
@@ -224,7 +224,7 @@ export class CompilerService {
     this.#orderers++
     this.#reloaders += Number(mayReload)
     this.wake()
-    while (this.#lastDone() < order && !isHopeless()) await this.#sleep(RECHECK_MS, signal)
+    while (this.#lastDone() < order && !shouldGiveUp()) await this.#sleep(RECHECK_MS, signal)
     this.#orderers--
     this.#reloaders -= Number(mayReload)
     this.wake()

@@ -42,12 +42,14 @@ export async function undoTargets(
   { change }: Entry,
   objects: readonly Folded[],
 ): Promise<Targets> {
-  const { rules, others, left } = await finishInTurns(sorted(scene, objects))
+  const { rules, others, left } = await finishInTurns(classifyObjects(scene, objects))
   if (objects.length === left.length)
     throw new CannotRevert(
       left.slice(0, CONFLICTS_SHOWN).join('\n') || 'it changed no stored object',
     )
-  const edited = await finishInTurns(those(rules, rule => !scene.restorer.isAs(rule, 'after')))
+  const edited = await finishInTurns(
+    filterInTurns(rules, rule => !scene.restorer.isAs(rule, 'after')),
+  )
   const later = await laterOnes(scene.history, change, [...edited, ...others])
   const stateOf = (object: RecordedObject) => (later.get(nameOf(object)) ?? object).after
   const open = others.filter(each => isChanged({ ...each, after: stateOf(each) }))
@@ -97,15 +99,16 @@ export async function rollbackTargets(
   const folded = await fold(history, entries, {
     kind: (kind, { automatic }) => !automatic || kind === 'deny',
   })
-  if (!withBans) for (const name of await bygoneBans(history, number, folded)) folded.delete(name)
+  if (!withBans)
+    for (const name of await liftedProgramBans(history, number, folded)) folded.delete(name)
   // A ban that differs from what people left was last changed by a program, so it is kept unless
   // `withBans` is set.
   const isTarget = (object: Folded): boolean =>
     restorer.isRule(object)
       ? withBans || object.kind !== 'deny' || restorer.isAs(object, 'after')
       : isChanged(object)
-  const targets = await finishInTurns(those(folded.values(), isTarget))
-  const { left, ...rest } = await finishInTurns(sorted(scene, targets))
+  const targets = await finishInTurns(filterInTurns(folded.values(), isTarget))
+  const { left, ...rest } = await finishInTurns(classifyObjects(scene, targets))
   return { ...rest, left: [...(await programsNote(history, number, withBans)), ...left] }
 }
 
@@ -113,14 +116,14 @@ export async function rollbackTargets(
  * Returns the bans that a program made after that change and that people have lifted since. They
  * were not active then, so they do not return.
  */
-async function bygoneBans(
+async function liftedProgramBans(
   history: History,
   number: number,
   byPeople: ReadonlyMap<string, Folded>,
 ): Promise<string[]> {
   const isLifted = ({ kind, before, after }: Folded): boolean =>
     kind === 'deny' && before !== null && after === null
-  const lifted = await finishInTurns(those(byPeople.values(), isLifted))
+  const lifted = await finishInTurns(filterInTurns(byPeople.values(), isLifted))
   const byAll = await laterOnes(history, { number }, lifted)
   return [...byAll].flatMap(([name, { before }]) => (before === null ? name : []))
 }
@@ -129,7 +132,10 @@ async function bygoneBans(
  * Sorts objects into rules, other objects, and notes on what cannot be restored. Rules that already
  * equal their `before` are left out.
  */
-function* sorted({ restorer, otherKinds }: Scene, objects: readonly Folded[]): Work<Targets> {
+function* classifyObjects(
+  { restorer, otherKinds }: Scene,
+  objects: readonly Folded[],
+): Work<Targets> {
   const rules: RecordedObject[] = []
   const others: RecordedObject[] = []
   const left: string[] = []
@@ -146,7 +152,10 @@ function* sorted({ restorer, otherKinds }: Scene, objects: readonly Folded[]): W
   return { rules, others, left }
 }
 
-function* those<Item>(items: Iterable<Item>, isWanted: (item: Item) => boolean): Work<Item[]> {
+function* filterInTurns<Item>(
+  items: Iterable<Item>,
+  isWanted: (item: Item) => boolean,
+): Work<Item[]> {
   const wanted: Item[] = []
   for (const item of items) {
     if (isWanted(item)) wanted.push(item)

@@ -133,7 +133,7 @@ export function wholeUpstream(pool: PoolRow, home: PoolRow = pool): Upstream {
 
 /** Whether all locations with this pool may share connections. */
 export function isUniform(name: string, uses: readonly PoolUse[] = []): boolean {
-  return mannerOf(usesOf(name, uses)) !== null
+  return sharedTransportOf(usesOf(name, uses)) !== null
 }
 
 export function serverBlocks(
@@ -165,12 +165,12 @@ function addOwnBlocks(result: ServerBlocks, home: Home, uses: readonly PoolUse[]
     for (const server of servers)
       result.rows.push([`pool${mark}${name} ${server}`, addServer(result, server, owner)])
   }
-  const proxy = mannerOf(uses.filter(use => use.isProxy))
+  const proxy = sharedTransportOf(uses.filter(use => use.isProxy))
   // A pool that no location uses yet shares no connections, because the next location may use TLS.
   if (proxy !== null) addLane('@', proxy === '' ? '' : `${name} `)
   const marks = proxy === null ? [] : ['~']
   const others = uses.filter(use => !use.isProxy)
-  if (others.length === 0 || mannerOf(others) === null) return marks
+  if (others.length === 0 || sharedTransportOf(others) === null) return marks
   addLane('+', `+${name} `)
   if (!others.some(use => use.isGrpc)) return [...marks, '=']
   result.grpcServers.push(...servers.map(server => `${name} ${server}`))
@@ -200,11 +200,11 @@ function usesOf(name: string, uses: readonly PoolUse[]): PoolUse[] {
  * Returns the protocol and TLS settings that all uses share: an empty string for plain HTTP, or
  * null if they differ.
  */
-function mannerOf(uses: readonly PoolUse[]): string | null {
-  const [manner = 'unused', other] = new Set(
+function sharedTransportOf(uses: readonly PoolUse[]): string | null {
+  const [transport = 'unused', other] = new Set(
     uses.map(({ isGrpc, tls }) => (isGrpc ? 'grpc' : '') + tls),
   )
-  return other !== undefined || manner.endsWith('?') ? null : manner
+  return other !== undefined || transport.endsWith('?') ? null : transport
 }
 
 function addServer({ blocks }: ServerBlocks, server: string, owner: string): string {

@@ -24,7 +24,7 @@ export interface Parts {
  * How a pool chooses a backend. `balance` is undefined for round-robin. `salt` goes into the
  * backends' ids.
  */
-interface Manner {
+interface Balancing {
   readonly balance: Balance | undefined
   readonly salt: string
   /** Whether nginx can compute the pool's hash itself. */
@@ -32,19 +32,19 @@ interface Manner {
 }
 
 export function poolRows(pools: ReadonlyMap<string, Pool>, parts: Parts): Map<string, string> {
-  const manners = new Map([...pools].map(([name, pool]) => [name, mannerOf(name, pool)]))
+  const balancings = new Map([...pools].map(([name, pool]) => [name, balancingOf(name, pool)]))
   // A canary's pool that sets no `balance` takes that of the stable pool. Otherwise its visitors would lose their sticky sessions.
   for (const [name, pool] of pools) {
     const to = parts.canaries.get(name)?.to ?? ''
-    if (pool.balance && !pools.get(to)?.balance) manners.set(to, mannerOf(name, pool))
+    if (pool.balance && !pools.get(to)?.balance) balancings.set(to, balancingOf(name, pool))
   }
   const rows = [...pools].flatMap(([name, listed]): [string, string][] => {
     const pool = withRegistered(listed, parts.registered.get(name))
-    const manner = manners.get(name) as Manner
+    const balancing = balancings.get(name) as Balancing
     const canary = parts.canaries.get(name)
     const row: PoolRow = {
-      ...serversPart(pool, parts.health.get(name), manner),
-      canary: canary && canaryPart(name, canary, manner),
+      ...serversPart(pool, parts.health.get(name), balancing),
+      canary: canary && canaryPart(name, canary, balancing),
     }
     const own: [string, string] = [`pool ${name}`, JSON.stringify(row)]
     return row.ring ? [own, [`ring ${name}`, ringOf(row)]] : [own]
@@ -52,7 +52,7 @@ export function poolRows(pools: ReadonlyMap<string, Pool>, parts: Parts): Map<st
   return new Map(rows)
 }
 
-function mannerOf(name: string, { balance = 'round-robin', salt = '' }: Pool): Manner {
+function balancingOf(name: string, { balance = 'round-robin', salt = '' }: Pool): Balancing {
   if (balance === 'round-robin') return { balance: undefined, salt }
   if (balance === 'least-conn') return { balance: { least: true }, salt }
   if (balance === 'sticky') return { balance: { cookie: `raft_pool_${name.toLowerCase()}` }, salt }
@@ -62,7 +62,7 @@ function mannerOf(name: string, { balance = 'round-robin', salt = '' }: Pool): M
   return { balance: { hash: variable }, salt: '', hasNativeHash }
 }
 
-function serversPart(pool: Pool, health: Health | undefined, manner: Manner): PoolRow {
+function serversPart(pool: Pool, health: Health | undefined, balancing: Balancing): PoolRow {
   const [servers = [], ...backups] = pool.dryRun ? [] : serverGroups(pool, health)
   const resolved = resolvedServers(pool, health)
   const idle = resolved
@@ -75,15 +75,15 @@ function serversPart(pool: Pool, health: Health | undefined, manner: Manner): Po
   const isFailing = ({ address }: PoolServer): boolean =>
     health?.servers[address]?.healthy === false
   return {
-    ...groupOf(servers, manner),
+    ...groupOf(servers, balancing),
     total,
     stride: strideFor(total),
     failing: (pool.check && servers.every(isFailing)) || undefined,
     idle: idle.length > 0 ? idle : undefined,
-    backups: backups.length > 0 ? backups.map(group => groupOf(group, manner)) : undefined,
-    balance: manner.balance,
+    backups: backups.length > 0 ? backups.map(group => groupOf(group, balancing)) : undefined,
+    balance: balancing.balance,
     ramp: rampOf(pool, servers, health),
-    ring: manner.hasNativeHash && fitsRing ? ring : undefined,
+    ring: balancing.hasNativeHash && fitsRing ? ring : undefined,
   }
 }
 
@@ -91,7 +91,7 @@ function weightOf(servers: readonly PoolServer[]): number {
   return servers.reduce((sum, server) => sum + server.weight, 0)
 }
 
-function groupOf(servers: readonly PoolServer[], { balance, salt }: Manner): ServerGroup {
+function groupOf(servers: readonly PoolServer[], { balance, salt }: Balancing): ServerGroup {
   const idOf = ({ address }: PoolServer): string =>
     hash('sha256', `${salt} ${address}`).slice(0, ID_DIGITS)
   return {
@@ -135,7 +135,11 @@ function greatestCommonDivisor(a: number, b: number): number {
  * If the pool ties a visitor to a backend by a cookie or hash, the same means ties the visitor to
  * the stable side or the canary.
  */
-function canaryPart(pool: string, canary: Canary, { balance, hasNativeHash }: Manner): CanaryRow {
+function canaryPart(
+  pool: string,
+  canary: Canary,
+  { balance, hasNativeHash }: Balancing,
+): CanaryRow {
   const { to, percent = 0, sticky, by, dryRun } = canary
   const matches = (['header', 'cookie'] as const).flatMap(source => {
     const [name, ...value] = canary[source]?.split('=') ?? []

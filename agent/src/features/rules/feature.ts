@@ -17,7 +17,7 @@ import { ruleRoutes } from './routes.ts'
  */
 const CATCH_UP_MS = 5_000
 const POLL_MS = 25
-const MEND_MARKERS_MS = 5_000
+const REPAIR_MARKERS_MS = 5_000
 
 export function rulesFeature(kinds: readonly RuleKind[]): Feature<RuleBook> {
   return {
@@ -115,10 +115,10 @@ function serveNginx(
     stopPolling = clock.after(POLL_MS, () => void poll())
   }
   let stopPolling = clock.after(0, () => void poll())
-  const stopMending = clock.every(MEND_MARKERS_MS, () => ways.mend())
+  const stopRepairing = clock.every(REPAIR_MARKERS_MS, () => ways.repairMarkers())
   return () => {
     stopPolling()
-    stopMending()
+    stopRepairing()
     knowledge = 'none'
     filler?.stop()
   }

@@ -172,13 +172,13 @@ t.test('markers that are lost, or could not be written, come back without a chan
   const { agentSocket, ways, seen, marked, forSites } = setUp(t, 0, 'later')
   ways.setWorkers(VERIFIED)
   ways.setVersions('a=1', false)
-  ways.mend()
+  ways.repairMarkers()
   t.equal(seen.warnings, 1, 'one warning for a lasting failure')
   mkdirSync(join(agentSocket, '..'))
-  ways.mend()
+  ways.repairMarkers()
   for (const lost of [join(markerDirectory(agentSocket, 'a=1'), '12'), markersOf(agentSocket)]) {
     rmSync(lost, { recursive: true })
-    ways.mend()
+    ways.repairMarkers()
     t.strictSame([forSites('a=1'), marked('a=1')], ['11,12', '11.0,12.0'])
   }
 })

@@ -110,7 +110,7 @@ async function fetchStatus({ client }: Context): Promise<BackupsStatus> {
   })
 }
 
-function patient({ client }: Context) {
+function withLongTimeout({ client }: Context) {
   return client.with({ timeoutMs: Math.max(client.timeoutMs, STORAGE_TIMEOUT_MS) })
 }
 
@@ -122,7 +122,7 @@ async function status(context: Context): Promise<void> {
 async function list(context: Context): Promise<void> {
   const { schedule, series } = await fetchStatus(context)
   if (schedule === null) throw failure(NO_SCHEDULE)
-  const value = await patient(context).get<{ backups: FullBackup[] }>(FULL_PATH)
+  const value = await withLongTimeout(context).get<{ backups: FullBackup[] }>(FULL_PATH)
   const rows = value.backups.map(({ timeMs, index, bytes, path }) => [
     ...[timeText(timeMs), String(index), String(bytes)],
     placeText(schedule.place, path),
@@ -214,7 +214,7 @@ async function store(
 ): Promise<ScheduleChanged> {
   try {
     const request = { ...jsonRequest('PUT', SCHEDULE_PATH, body), repeatable: true }
-    return parseBody<ScheduleChanged>(await patient(context).expect(request))
+    return parseBody<ScheduleChanged>(await withLongTimeout(context).expect(request))
   } catch (error) {
     if (!(error instanceof CommandError) || !hasNewKey) throw error
     const found = await fetchStatus(context).catch(() => null)

@@ -119,13 +119,15 @@ function leftBy({ shared, edges }: Situation, name: string): string[] {
  */
 function audienceChanges(situation: Situation): Operation[] {
   const { shared, edges, certificates } = situation
-  const peopled = new Set([...edges.values()].flatMap(({ audiences }) => audiences))
+  const audiencesWithEdges = new Set([...edges.values()].flatMap(({ audiences }) => audiences))
   const needed = [...certificates].flatMap(([name, { audiences }]) => {
     const kept = keptKeys(situation, name)
-    return audiences.filter(each => peopled.has(each) && kept.every(it => it.audience !== each))
+    return audiences.filter(
+      each => audiencesWithEdges.has(each) && kept.every(it => it.audience !== each),
+    )
   })
   const renewed = [...new Set(needed)].filter(name => shared.audiences.get(name)?.isSpent ?? true)
-  const empty = [...shared.audiences.keys()].filter(name => !peopled.has(name))
+  const empty = [...shared.audiences.keys()].filter(name => !audiencesWithEdges.has(name))
   return [
     ...empty.slice(0, BATCH).map(name => AUDIENCES.delete(name)),
     ...renewed.slice(0, BATCH).map(name => withNewKey(situation, name)),

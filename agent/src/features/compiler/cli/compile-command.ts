@@ -143,8 +143,8 @@ async function order(
   { index, wait }: Goal,
 ): Promise<MemberRules> {
   const request = jsonRequest('POST', COMPILE_PATH, { node, index, timeoutMs: Math.ceil(wait) })
-  const patient = client.with({ timeoutMs: client.timeoutMs + wait })
-  return parseBody<MemberRules>(await patient.expect({ ...request, repeatable: true }))
+  const slowClient = client.with({ timeoutMs: client.timeoutMs + wait })
+  return parseBody<MemberRules>(await slowClient.expect({ ...request, repeatable: true }))
 }
 
 /** @param isChoice true if the user named the members, in which case each must be a gateway */

@@ -39,7 +39,7 @@ export const FEED_PORT_ADVICE =
 export type Wish = Omit<EdgeApplication, 'token' | 'signature' | 'key' | 'level'>
 
 /** How long a request is repeated. */
-interface Patience {
+interface RetryLimits {
   readonly timeoutMs: number
   /**
    * The longer time that applies if the voter is only slow, as when a thousand hosts join at once.
@@ -59,15 +59,15 @@ export class EdgeContact {
   /** The address from which this host reaches the voter. */
   readonly ownHost: string
   readonly #token: JoinToken
-  readonly #patience: Patience
+  readonly #retryLimits: RetryLimits
   /** The ways to try. The first is the one in use. */
   readonly #ways: Way[]
 
-  private constructor(ways: Way[], ownHost: string, token: JoinToken, patience: Patience) {
+  private constructor(ways: Way[], ownHost: string, token: JoinToken, retryLimits: RetryLimits) {
     this.#ways = ways
     this.ownHost = ownHost
     this.#token = token
-    this.#patience = patience
+    this.#retryLimits = retryLimits
   }
 
   /**
@@ -75,12 +75,16 @@ export class EdgeContact {
    * HTTP port
    * @throws CommandError if nobody listens
    */
-  static async open(member: HostPort, token: JoinToken, patience: Patience): Promise<EdgeContact> {
+  static async open(
+    member: HostPort,
+    token: JoinToken,
+    retryLimits: RetryLimits,
+  ): Promise<EdgeContact> {
     const isDefault = member.port === DEFAULT_PORT
     const feed = { to: isDefault ? { ...member, port: FEED_PORT } : member, isFeedPort: true }
     const http = { to: member, isFeedPort: false }
     const by = async (ways: Way[], to: HostPort) =>
-      new EdgeContact(ways, await addressTowards(to), token, patience)
+      new EdgeContact(ways, await addressTowards(to), token, retryLimits)
     return by(isDefault ? [feed] : [feed, http], feed.to).catch(error => {
       const { expires } = factsOf(token)
       const advice =
@@ -112,7 +116,7 @@ export class EdgeContact {
   }
 
   async #ask(request: ProvenMessage): Promise<ProvenMessage> {
-    const { timeoutMs, busyMs = 0 } = this.#patience
+    const { timeoutMs, busyMs = 0 } = this.#retryLimits
     const start = performance.now()
     for (;;) {
       const reply = await this.#try(request)
@@ -121,8 +125,8 @@ export class EdgeContact {
       // Control characters are removed, because the text comes from a host that has proven nothing.
       const detail = reply.detail.replace(/\p{Cc}+/gu, ' ')
       if (status < 500) throw new CommandError(EXIT.failed, detail, { status, code })
-      const patienceMs = code === 'NO_LEADER' ? timeoutMs : Math.max(timeoutMs, busyMs)
-      if (performance.now() - start >= patienceMs)
+      const retryForMs = code === 'NO_LEADER' ? timeoutMs : Math.max(timeoutMs, busyMs)
+      if (performance.now() - start >= retryForMs)
         throw new CommandError(EXIT.unsettled, detail, null)
       // The pause is random, so that hosts that started together do not retry together.
       await sleep(randomInt(RETRY_MS, 2 * RETRY_MS))

@@ -104,7 +104,7 @@ function inviteOthers(
   const uses = Math.max(2, (restored?.voters ?? 0) - 1)
   const hosts =
     config.secure === true || from !== undefined ? ({ role: 'voter', uses } as const) : ANY_HOSTS
-  return invite(config, { ...hosts, ttlMs: TOKEN_TTL_MS, patienceMs: null })
+  return invite(config, { ...hosts, ttlMs: TOKEN_TTL_MS, retryForMs: null })
 }
 
 type Begin = (host: Host) => Promise<InitOutcome>

@@ -29,7 +29,7 @@ export interface Wish {
    * How long to wait for a leader. With null, the token of a cluster without a leader waits on this
    * host until the cluster can record it.
    */
-  readonly patienceMs: number | null
+  readonly retryForMs: number | null
 }
 
 export interface Invitation {
@@ -61,7 +61,7 @@ export function requireCa(config: Config): Ca & { readonly file: string } {
 
 /** Makes a join token, and has the cluster record it. @throws CommandError */
 export async function invite(config: Config, wish: Wish): Promise<Invitation> {
-  const { ttlMs, role, uses, labels, patienceMs } = wish
+  const { ttlMs, role, uses, labels, retryForMs } = wish
   const authority = requireCa(config)
   const token = createJoinToken(authority, new Date(Date.now() + ttlMs), role)
   const parsed = parseJoinToken(token)
@@ -69,12 +69,12 @@ export async function invite(config: Config, wish: Wish): Promise<Invitation> {
   const entry = { ...factsOf(parsed), uses, revoked: false, labels }
   let listed = true
   try {
-    await new LeaderLink(config, patienceMs ?? 0).enter(entry, wish.notes)
+    await new LeaderLink(config, retryForMs ?? 0).enter(entry, wish.notes)
   } catch (error) {
     if (!(error instanceof CommandError)) throw error
     const needsRole = error.code === 'ROLE_REQUIRED' || (role === 'any' && config.secure === true)
     if (needsRole) return invite(config, { ...wish, role: 'voter', uses: 1 })
-    if (patienceMs !== null || (error.status !== null && error.code !== 'NO_LEDGER'))
+    if (retryForMs !== null || (error.status !== null && error.code !== 'NO_LEDGER'))
       throw refusalOf(wish, error)
     addWaitingToken(authority.file, entry)
     listed = false

@@ -20,12 +20,12 @@ export type Notes = Readonly<Record<string, string>>
 
 export class LeaderLink {
   readonly #config: Config
-  readonly #patienceMs: number
+  readonly #retryForMs: number
 
-  /** @param patienceMs how long to retry; with 0, each member is asked once */
-  constructor(config: Config, patienceMs: number) {
+  /** @param retryForMs how long to retry; with 0, each member is asked once */
+  constructor(config: Config, retryForMs: number) {
     this.#config = config
-    this.#patienceMs = patienceMs
+    this.#retryForMs = retryForMs
   }
 
   async list(): Promise<TokenList> {
@@ -48,7 +48,7 @@ export class LeaderLink {
       throw failure('cannot read the key of this node: run this as root, on a voter')
     // Any member tells where the leader is, so the agent of this host may be down.
     const addresses = [localAddress(config.server.listen), ...(await knownAddresses(config))]
-    const deadline = performance.now() + this.#patienceMs
+    const deadline = performance.now() + this.#retryForMs
     for (let problem = ''; ; await sleep(RETRY_MS)) {
       for (const address of addresses) {
         const signal = AbortSignal.timeout(ATTEMPT_MS)

@@ -96,7 +96,7 @@ function configOf({ config }: TokenOptions): Config {
   throw failure(`there is no ${config}: run this on a voter of the cluster`)
 }
 
-function wishOf(options: TokenOptions, patienceMs: number): Wish {
+function wishOf(options: TokenOptions, retryForMs: number): Wish {
   const { ttl: ttlMs, uses, label: labels } = options
   const role = (['voter', 'replica', 'edge'] as const).find(each => options[each])
   if (labels !== undefined && role !== 'edge')
@@ -105,18 +105,18 @@ function wishOf(options: TokenOptions, patienceMs: number): Wish {
     throw usageError('--uses needs --voter, --replica or --edge')
   if ((uses ?? 1) > USES_MAX && role !== 'edge')
     throw usageError(`--uses must be a whole number from 1 to ${USES_MAX}, except with --edge`)
-  if (role === undefined) return { ttlMs, ...ANY_HOSTS, patienceMs: null }
-  return { ttlMs, role, uses: uses ?? 1, labels, patienceMs }
+  if (role === undefined) return { ttlMs, ...ANY_HOSTS, retryForMs: null }
+  return { ttlMs, role, uses: uses ?? 1, labels, retryForMs }
 }
 
 async function create(context: Context, options: TokenOptions): Promise<void> {
-  const patienceMs = context.client.timeoutMs
-  const wish = wishOf(options, patienceMs)
+  const retryForMs = context.client.timeoutMs
+  const wish = wishOf(options, retryForMs)
   const config = configOf(options)
   if (context.preview) {
     requireCa(config)
     if (wish.role !== 'any')
-      await new LeaderLink(config, patienceMs)
+      await new LeaderLink(config, retryForMs)
         .list()
         .catch(error => Promise.reject(refusalOf(wish, error)))
     const admits = wish.role === 'any' ? 'without a role' : `for ${hostsText(wish)}`

@@ -31,7 +31,7 @@ function commandsFor(id: string, before: Pool, after: Pool | null): string[][] {
     ...['pool', 'set', id],
     ...(servers.length === 0 ? ['--empty'] : servers.filter(({ backup }) => !backup).map(wordOf)),
     ...(backups.length > 0 ? ['--backup', ...backups.map(wordOf)] : []),
-    ...mannerWords(before, after),
+    ...balancingWords(before, after),
     ...(check ? checkWords(check) : after?.check ? ['--no-check'] : []),
     ...(reason && reason !== after?.reason ? [`--reason=${reason}`] : []),
     ...(before.group === after?.group ? [] : ['--group', before.group ?? ALL_GATEWAYS]),
@@ -49,7 +49,7 @@ function wordOf({ address, weight }: PoolServer): string {
   return weight === 1 ? address : `${address}*${weight}`
 }
 
-function mannerWords({ balance, slowStartMs }: Pool, after: Pool | null): string[] {
+function balancingWords({ balance, slowStartMs }: Pool, after: Pool | null): string[] {
   const slowStart = slowStartMs ? ['--slow-start', `${slowStartMs / 1000}s`] : ['--no-slow-start']
   return [
     ...(balance === after?.balance ? [] : ['--balance', balance ?? 'round-robin']),

@@ -170,7 +170,7 @@ export class Ways {
   /**
    * Restores markers that could not be written, or that somebody has deleted. Call it regularly.
    */
-  mend(): void {
+  repairMarkers(): void {
     this.#publish()
   }
 
