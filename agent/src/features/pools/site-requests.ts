@@ -70,7 +70,7 @@ export class SiteRequests {
     return this.#sitesOf(name).length > 0 || this.#sitesOf(this.#stablePoolOf(name)).length > 0
   }
 
-  /** For checking its servers, never for storing it. */
+  /** Adds the site's request to the pool's check. The result must never be stored. */
   addedTo(name: string, pool: Pool): Pool {
     return { ...pool, check: this.checkOf(name, pool) }
   }

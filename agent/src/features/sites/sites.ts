@@ -57,7 +57,7 @@ interface SitesOptions {
   readonly prober: Prober
   readonly settings: Config['sites']
   readonly self: ReadinessOptions['self']
-  /** of the sites on this gateway */
+  /** Returns the health of the sites on this gateway. */
   ownHealth(): SiteHealth
 }
 
