@@ -29,15 +29,6 @@ export const CORRECTED: readonly Correction[] = [
   },
   {
     reason:
-      'PHP sites said 405 to some methods for what is no file, where GET gets 404 or a final slash.',
-    covers: ({ spec, exchange, before, after }) =>
-      spec.includes('"php"') &&
-      !['GET', 'HEAD', 'POST'].includes(exchange.method) &&
-      before.status === '405' &&
-      ['301', '404'].includes(`${after.status}`),
-  },
-  {
-    reason:
       'A range from byte 0 never filled the cache. To fill it, nginx drops conditions, and offers ranges itself.',
     covers: ({ spec, exchange, field }) =>
       spec.includes('"cache"') &&

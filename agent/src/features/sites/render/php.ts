@@ -44,6 +44,7 @@ const SCRIPT_URL = 'rn_script_url'
 const SPLIT = String.raw`~(?s)^${SCRIPT_AND_PATH_INFO}\z`
 const FOLDER_INDEX = template`${PATH}${INDEX_SCRIPT}`
 const NO_SCRIPT = [set(SCRIPT, '')]
+const NOT_ALLOWED = [directive('return', 405)]
 const NOT_FOUND = [directive('return', 404)]
 
 /** As `namedScript`. */
@@ -60,9 +61,20 @@ const NAMED_PATH_INFO = namedMap('rn_path_rest', PATH, [
   entry(SPLIT, '$2'),
 ])
 
+/** Such methods got 405 from version 1.3, unless PHP got them. A redirect could make a PUT look like a success. */
+const PUT_PATH = namedMap('rn_put_path', template`$request_method ${PATH}`, [
+  comment('The path, if the method is one that nginx does not allow for files.'),
+  VOLATILE,
+  entry('~^(?!(?:GET|HEAD|POST) )[^ ]+ /', PATH),
+  entry('default', '.no-file'),
+])
+
 /** For the named location, before the directives of the pool. They choose the script, or respond. */
 export function phpDirectives(location: ResolvedLocation, scope: SiteScope): Statements {
   const script = variable(SCRIPT)
+  const isStored = scope.site.defaults === undefined
+  const refusesFolders = isStored && fileBaseOf(location) === ''
+  const refused = frontControllerOf(location)?.script === undefined ? '^/' : REFUSED_PATH
   return [
     ...rootDirectives(location),
     ifBlock(['!-d', '$document_root'], NOT_FOUND),
@@ -71,12 +83,15 @@ export function phpDirectives(location: ResolvedLocation, scope: SiteScope): Sta
     ifBlock([script, '!~', verbatim(`(?s)${listedScripts(location)}`)], NO_SCRIPT),
     ...leaveToRivals(location, scope.locations),
     ifBlock(['!-f', template`$document_root${script}`], NO_SCRIPT),
+    ...when(refusesFolders, ifBlock([script, '=', template`${PUT_PATH}${INDEX_SCRIPT}`], NOT_ALLOWED)),
     comment('A folder with index.php needs its final slash.'),
     ifBlock([script, '=', FOLDER_INDEX], [redirectTo('/')]),
     set(PATH_INFO, NAMED_PATH_INFO),
     comment('If a script was found, the next tests do not apply.'),
     ifBlock([script], [directive('set', PATH, '')]),
+    ...when(refusesFolders, ifBlock(['-f', template`$document_root${PUT_PATH}/index.html`], NOT_ALLOWED)),
     ...indexPage(location),
+    ...when(isStored, ifBlock([PUT_PATH, '~*', verbatim(refused)], NOT_ALLOWED)),
     comment('Dotfiles and other scripts do not reach the front controller.'),
     ifBlock([PATH, '~*', verbatim(REFUSED_PATH)], NOT_FOUND),
     ifBlock([script, '=', ''], frontController(location)),
