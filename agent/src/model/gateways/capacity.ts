@@ -41,7 +41,7 @@ export interface SiteBudget extends HostCapacity {
 /** The largest number that `limit_conn` takes. */
 export const LIMIT_MAX = 65_535
 
-/** With fewer connections, a share would refuse requests of an ordinary load that nginx can serve. */
+/** With fewer connections, a share would refuse requests of an ordinary load. A site then leaves only the reserves. */
 const CONNECTIONS_TO_SHARE_MIN = 4_096
 /** The percentage for a site on a host whose limits are the operator's own. Version 1.3.0 gave it to every site. */
 const UNRAISED_SHARE = 95
@@ -86,8 +86,15 @@ export function isDiskShort({ temporaryMb, isDiskFilling = false }: Space): bool
 
 /** How many requests of a site one worker processes at a time. Null: any number. */
 export function requestLimitOf(share: Site['connectionShare'], budget: SiteBudget): number | null {
-  if (share === false || (share === undefined && !hasDefaultShares(budget))) return null
+  if (share === false) return null
+  if (leavesOnlyReserves(share, budget))
+    return asLimit(Math.min(connectionsOfSites(budget), filesOfSites(budget)))
   return asLimit((budget.requests * (share ?? budget.connectionShare)) / 100)
+}
+
+/** Then `requestLimitOf` assumes streams of HTTP/2. Of the requests that have a connection to themselves, only `requests` fit. */
+export function leavesOnlyReserves(share: Site['connectionShare'], budget: SiteBudget): boolean {
+  return share === undefined && !hasDefaultShares(budget)
 }
 
 type Targets = Pick<Site, 'pool' | 'directory' | 'access'>

@@ -53,6 +53,9 @@ async function hang(t: Test, name: string, site: Site, most = SHARE): Promise<Vi
   return visitors
 }
 
+const withConnections = (count: number) =>
+  host.configure(text => text.replace(/worker_connections \d+/, `worker_connections ${count}`))
+
 async function stateOf(name: string): Promise<string> {
   const response = await fetch(`${agentUrl(gateway.node)}/v1/sites/${name}`)
   return ((await response.json()) as SiteStatus).state
@@ -142,8 +145,6 @@ longTest('a smaller share', async t => {
 
 t.test("with Debian's limits, a site takes as many streams of HTTP/2 as nginx can", async t => {
   const streams = 640
-  const withConnections = (count: number) =>
-    host.configure(text => text.replace(/worker_connections \d+/, `worker_connections ${count}`))
   await withConnections(768)
   t.teardown(() => withConnections(limits.connections))
   await host.add(t, 'streams.example', { pool: 'hung', tls: undefined })
@@ -159,6 +160,12 @@ t.test("with Debian's limits, a site takes as many streams of HTTP/2 as nginx ca
     }
   })
   t.match(await succeed([gateway.node], 'status'), /only 768 connections.*--raise-limits/)
+})
+
+longTest("with Debian's limits, a hung site leaves a reserve to the store", async t => {
+  await withConnections(768)
+  t.teardown(() => withConnections(limits.connections))
+  await hang(t, 'reserve.example', { pool: 'hung' }, limits.workers * 344)
 })
 
 longTest('clients that stop reading', async t => {

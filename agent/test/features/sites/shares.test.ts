@@ -47,8 +47,8 @@ t.test('requests at a time', async t => {
     ['the only site', PROXY, { host }, 'site_requests 7424'],
     ['beside a redirect', PROXY, { others: redirect, host }, 'site_requests 7424'],
     ['HTTP/3', { ...PROXY, http3: true }, { others, host }, 'site_requests 2449, site_http3 408'],
-    ["Debian's limits", PROXY, { others }, ''],
-    ['too few files', PROXY, { others, host: { ...host, openFiles: 1_024 } }, ''],
+    ["Debian's limits", PROXY, { others }, 'site_requests 688, site_clients 344'],
+    ['too few files', PROXY, { others, host: { ...host, openFiles: 1_024 } }, 'site_requests 960, site_clients 480'],
     ["the operator's limits, as in 1.3.0", PROXY, { others, host: own }, 'site_requests 1763'],
     ['only files', { directory: '/var/www/a' }, { host: own }, 'site_requests 3712'],
     ['its own share', { ...PROXY, connectionShare: 10 }, {}, 'site_requests 34'],
@@ -136,6 +136,11 @@ t.test('files for responses', async t => {
   t.equal(size({ host: { temporaryMb: 1_000 } }), '', "nginx's own limit")
   t.equal(size({ host: { temporaryMb: 300 } }), '0')
   t.equal(size({ host: { isDiskFilling: true } }), '0')
+  const shared = { ...PROXY, bufferResponses: true, diskShare: 70, connectionShare: 10 }
+  const ofShare = (site: object, given?: Case) => found(/(?<=max_temp_file_size )\w+/g, site, given)
+  t.equal(ofShare(shared), '29m', 'a seventh of 14,000 MiB, for 34 requests in each of two workers')
+  t.equal(ofShare(shared, { nginx: 'proxy_max_temp_file_size 10m;' }), '', 'a lower limit stays')
+  t.equal(ofShare({ ...shared, diskShare: 1 }), '0')
 })
 
 t.test('each site has its own cache', async t => {

@@ -17,7 +17,7 @@ import {
   when,
 } from '../../../compiler/output/directives.ts'
 import { template, type Value, verbatim } from '../../../compiler/output/values.ts'
-import { asLimit, holdsConnections, requestLimitOf } from '../../../model/gateways/capacity.ts'
+import { asLimit, holdsConnections, leavesOnlyReserves, requestLimitOf } from '../../../model/gateways/capacity.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import type { SiteScope } from './context.ts'
 import { uploadLimits } from './temporary-files.ts'
@@ -32,6 +32,16 @@ const ZONE_SIZE = '8m'
 const OF_SITE = limitZone('raft_site_requests', template`$pid:$server_name`, ZONE_SIZE, [
   comment(
     "Counts a site's open requests in each worker, so that it cannot take all worker_connections.",
+  ),
+])
+
+const CLIENT_KEY = namedMap('rn_own_conn', template`$server_protocol:$connection_requests`, [
+  entry(String.raw`~^HTTP/2\.0:(?!1$)`, ''),
+  entry('default', template`$pid:$server_name`),
+])
+const OF_CLIENTS = limitZone('raft_site_clients', CLIENT_KEY, ZONE_SIZE, [
+  comment(
+    "Counts the requests that also take a client's connection: all but further streams of HTTP/2.",
   ),
 ])
 
@@ -85,6 +95,10 @@ function requestLimits(location: ResolvedLocation, { site, budget, http3 }: Site
   const ofHttp3 = directive('limit_conn', OF_HTTP3, asLimit(limit * HTTP3_PART))
   return [
     directive('limit_conn', OF_SITE, limit),
+    ...when(
+      leavesOnlyReserves(site.connectionShare, budget),
+      directive('limit_conn', OF_CLIENTS, budget.requests),
+    ),
     ...when(http3 !== null && budget.isRaised, ofHttp3),
   ]
 }

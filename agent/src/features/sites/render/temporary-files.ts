@@ -13,7 +13,7 @@ import {
   when,
 } from '../../../compiler/output/directives.ts'
 import { template, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
-import { asLimit, isDiskShort, LIMIT_MAX } from '../../../model/gateways/capacity.ts'
+import { asLimit, isDiskShort, LIMIT_MAX, requestLimitOf } from '../../../model/gateways/capacity.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import { DEFAULT_SHARES } from '../../../model/sites/options/shares.ts'
 import { bytesOfSize, MIB } from '../../../model/sites/sizes.ts'
@@ -90,26 +90,33 @@ export function uploadLimits(location: ResolvedLocation, scope: SiteScope): Stat
   if (budget === null || !buffersBodies(location, scope)) return []
   if (site.diskShare === undefined && !isDiskShort(budget)) return []
   const largest = largestBodyOf(scope)
-  const classes = [...CLASSES, UNKNOWN_LENGTH].filter(({ fromBytes }) => fromBytes <= largest)
-  return classes.flatMap(({ name, toBytes }) => {
-    const count = shareBytesOf(scope) / classes.length / Math.min(toBytes, largest)
+  return classesOf(scope).flatMap(({ name, toBytes }) => {
+    const count = partBytesOf(scope) / Math.min(toBytes, largest)
     const isReachable = count < Math.min(budget.connections * budget.workers, LIMIT_MAX)
     return when(isReachable, directive('limit_conn', zoneOf(name), asLimit(count)))
   })
 }
 
-/** Without a temporary file, nginx reads from the backend only as fast as the visitor downloads. */
-export function responseFileSize(
-  location: ResolvedLocation,
-  { site, budget }: SiteScope,
-): Statements {
+/** Once a response has filled its temporary file, nginx reads from the backend only as fast as the visitor downloads. */
+export function responseFileSize(location: ResolvedLocation, scope: SiteScope): Statements {
+  const { site, budget, inherited } = scope
+  if (budget === null || site.diskShare === false || !buffersResponses(location)) return []
   const module = moduleOf(location)
-  if (budget === null || location.pool === undefined || module === 'grpc') return []
-  if (!isDiskShort(budget) || site.diskShare === false) return []
-  return [
-    comment('The disk for temporary files is nearly full.'),
-    directive(`${module}_max_temp_file_size`, 0),
+  const limit = (reason: string, size: string): Statements => [
+    comment(reason),
+    directive(`${module}_max_temp_file_size`, verbatim(size)),
   ]
+  if (isDiskShort(budget)) return limit('The disk for temporary files is nearly full.', '0')
+  if (site.diskShare === undefined) return []
+  const requests = requestLimitOf(site.connectionShare, budget) ?? budget.connections
+  const megabytes = Math.floor(partBytesOf(scope) / (requests * budget.workers) / MIB)
+  const operators = (name: string, position: number, otherwise: string): number =>
+    bytesOfSize(inherited.get(`${module}_${name}`)?.[position] ?? otherwise)
+  if (megabytes * MIB >= operators('max_temp_file_size', 0, '1024m')) return []
+  // nginx refuses a file that is smaller than a buffer.
+  const buffer = Math.max(operators('buffer_size', 0, '0'), operators('buffers', 1, '0'))
+  const size = megabytes * MIB > buffer ? `${megabytes}m` : '0'
+  return limit("All responses together stay within the site's share of the disk.", size)
 }
 
 /** Returns infinity if the site has no limit. */
@@ -123,6 +130,22 @@ export function shareBytesOf({ site, budget }: SiteScope): number {
 function roomForBodyOf(scope: SiteScope): number {
   const { site, budget } = scope
   return budget && site.diskShare === undefined ? budget.temporaryMb * MIB : shareBytesOf(scope)
+}
+
+/** What each class of uploads may take. With `diskShare`, the responses get one such part too. */
+function partBytesOf(scope: SiteScope): number {
+  const hasResponses = scope.site.diskShare !== undefined && scope.locations.some(buffersResponses)
+  return shareBytesOf(scope) / (classesOf(scope).length + Number(hasResponses))
+}
+
+function classesOf(scope: SiteScope): BodyClass[] {
+  const largest = largestBodyOf(scope)
+  return [...CLASSES, UNKNOWN_LENGTH].filter(({ fromBytes }) => fromBytes <= largest)
+}
+
+function buffersResponses(location: ResolvedLocation): boolean {
+  const { pool, cache, bufferResponses } = location
+  return pool !== undefined && moduleOf(location) !== 'grpc' && Boolean(cache || bufferResponses)
 }
 
 function largestBodyOf(scope: SiteScope): number {

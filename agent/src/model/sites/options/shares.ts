@@ -31,7 +31,7 @@ export const SHARES = {
       since: '1.3',
       type: PERCENT,
       flag: '--disk-share <percent>',
-      help: "of a gateway's free disk space, for buffered uploads",
+      help: "of a gateway's free disk space, for buffered uploads and responses",
       default: `${DEFAULT_SHARES.disk}, applied only when space is short`,
       negation: 'do not limit the temporary files of this site',
       admin: share => `the disk share ${share || 'off'}`,
