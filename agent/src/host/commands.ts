@@ -35,7 +35,7 @@ export function addHostCommands(program: Command): void {
     )
     .writes((context, options: SetUpOptions) =>
       report(context, options, host =>
-        refreshHost(host, { settings: options, waitMs: options.wait }, context.client),
+        refreshHost(host, { settings: options, waitMs: options.wait }, host.root === '' ? context.client : undefined),
       ),
     )
   withSetUpOptions(refresh)

@@ -1,13 +1,19 @@
-/** Turns config sync on for a host: its setting in agent.json, and the line that includes the pushed files. */
+/**
+ * Turns config sync on for a host: its setting in agent.json, and the line that includes the pushed files.
+ *
+ * An agent without the setting lets any client write the keys. What must never happen: the companion installs such a key.
+ */
 
 import { join } from 'node:path'
 import { answerError, type Client, parseBody } from '../cli/client.ts'
+import type { Answer } from '../cli/endpoint.ts'
 import type { Config } from '../config/config.ts'
 import { CONFIG_SYNC_CONF } from '../config/installation-paths.ts'
 import { flatten, named, parseDirectives } from '../nginx/config/syntax.ts'
 import { bytesAsText, fileStep } from './file-steps.ts'
 import type { Host } from './host.ts'
 import { mainFileOf, testNginx } from './nginx.ts'
+import type { GivenSettings } from './settings.ts'
 import type { Step } from './steps.ts'
 
 /** With a pattern, nginx also starts before the companion has created the link. */
@@ -17,9 +23,14 @@ include raft-structure/http*.conf;
 
 interface AgentStatus {
   readonly me: { readonly id: string }
-  readonly members: readonly { readonly id: string; readonly withoutNginx?: boolean }[]
-  readonly structure?: object | null
+  readonly members: readonly { readonly id: string }[]
+  /** missing before 1.4 */
+  readonly reservedPrefix?: string | null
+  readonly structure?: { readonly prefix: string; readonly state: string } | null
+  readonly openings?: { readonly problems?: readonly { readonly name: string }[] } | null
 }
+
+const TURN_ON = 'sudo raft-nginx host refresh --config-sync'
 
 /** @param text of a valid agent.json */
 export function withConfigSync(text: string): string {
@@ -33,7 +44,7 @@ export function withConfigSync(text: string): string {
 export async function includeSteps(host: Host, config: Config): Promise<Step[]> {
   if (!config.structure.enabled)
     throw new Error(
-      '--config-sync: config sync is off in this cluster. First run on each of its hosts: sudo raft-nginx host refresh --config-sync',
+      `--config-sync: config sync is off in this cluster. First run on each of its hosts: ${TURN_ON}`,
     )
   const ours = join(host.places.nginx, CONFIG_SYNC_CONF)
   const files = await testNginx(host).catch(() => [mainFileOf(host)])
@@ -46,32 +57,66 @@ function includesPushedFiles(text: string): boolean {
   return named(lines, 'include').some(({ args }) => args[0]?.includes('raft-structure/http'))
 }
 
-/**
- * While config sync is off, any client may write its keys. They must not become the configuration of nginx unseen.
- * @returns notes for the operator
- * @throws Error if there are such keys, and no member has reserved them
- */
-export async function checkKeysAreSafe(client: Client, { structure }: Config): Promise<string[]> {
-  if (structure.enabled) return []
-  const get = (path: string) => client.send({ method: 'GET', path, repeatable: true })
-  const { me, members } = await client.get<AgentStatus>('/status')
-  const others = members.flatMap(({ id, withoutNginx }) => (id === me.id || withoutNginx ? [] : id))
-  const off: string[] = []
-  for (const id of others) {
-    const answer = await get(`/v1/cluster/status?member=${encodeURIComponent(id)}`)
-    if (answer.status !== 200 || !parseBody<AgentStatus>(answer).structure) off.push(id)
+/** @throws Error if the store has keys below the prefix that no gateway runs yet, since any client may have written them */
+export async function checkNoStrayKeys(client: Client, prefix: string): Promise<void> {
+  await checkKeys(client, prefix, await fetchStatuses(client))
+}
+
+/** @throws Error unless only operators can write the keys from now on, and nobody else has written any */
+export async function checkKeysAreReserved(client: Client, prefix: string): Promise<void> {
+  const statuses = await fetchStatuses(client)
+  const isInUse = hasCompanion(statuses)
+  const open = [...statuses].filter(([, status]) =>
+    status === null ? !isInUse : (status.reservedPrefix ?? status.structure?.prefix) !== prefix,
+  )
+  if (open.length > 0)
+    throw new Error(
+      `config sync is not active yet: on ${open.map(([id]) => id).join(', ')}, clients may still write the keys below ${prefix}. Run this command there, and then here again`,
+    )
+  const problems = [...statuses.values()].flatMap(status => status?.openings?.problems ?? [])
+  if (problems.some(({ name }) => name === 'remote-config'))
+    throw new Error(
+      `config sync is not active yet: other hosts may write the keys below ${prefix} without a token. Run "sudo raft-nginx secure close remote-config", and then this command again`,
+    )
+  // Only now that no client can write them does the lack of keys last.
+  await checkKeys(client, prefix, statuses)
+}
+
+/** For `init` and `join`, which cannot check the keys themselves. @throws Error unless another gateway runs them already */
+export function checkIsInUse({ configSync }: GivenSettings, isInUse: boolean | undefined): void {
+  if (configSync && !isInUse)
+    throw new Error(
+      `--config-sync: config sync is not active yet. Leave this option out, and then run on each host: ${TURN_ON}`,
+    )
+}
+
+/** By id; null: it does not answer. */
+type Statuses = ReadonlyMap<string, AgentStatus | null>
+
+async function fetchStatuses(client: Client): Promise<Statuses> {
+  const own = await client.get<AgentStatus>('/status')
+  const statuses = new Map<string, AgentStatus | null>([[own.me.id, own]])
+  for (const { id } of own.members.filter(member => member.id !== own.me.id)) {
+    const answer = await get(client, `/v1/cluster/status?member=${encodeURIComponent(id)}`)
+    statuses.set(id, answer.status === 200 ? parseBody<AgentStatus>(answer) : null)
   }
-  const { prefix } = structure
-  if (off.length === others.length) {
-    const keys = await get(`/v1/kv/${encodeURIComponent(prefix)}?keys`)
-    if (keys.status === 200)
-      throw new Error(
-        `the store has keys below ${prefix}, which would become the configuration of nginx. "raft-nginx kv list ${prefix}" shows them: delete them first`,
-      )
-    if (keys.status !== 404) throw answerError(keys)
-  }
-  if (off.length === 0) return []
-  return [
-    `WARNING: run this command on ${off.join(', ')} now. Until then, clients of the store may be able to write nginx's configuration`,
-  ]
+  return statuses
+}
+
+function hasCompanion(statuses: Statuses): boolean {
+  return [...statuses.values()].some(status => (status?.structure?.state ?? 'none') !== 'none')
+}
+
+async function checkKeys(client: Client, prefix: string, statuses: Statuses): Promise<void> {
+  if (hasCompanion(statuses)) return
+  const keys = await get(client, `/v1/kv/${encodeURIComponent(prefix)}?keys`)
+  if (keys.status === 200)
+    throw new Error(
+      `the store has keys below ${prefix}, which would become the configuration of nginx. "raft-nginx kv list ${prefix}" shows them: delete them first`,
+    )
+  if (keys.status !== 404) throw answerError(keys)
+}
+
+function get(client: Client, path: string): Promise<Answer> {
+  return client.send({ method: 'GET', path, repeatable: true })
 }

@@ -58,7 +58,12 @@ export function isAmong(file: string, files: readonly string[]): boolean {
 
 /** Workers belong to group www-data in Debian's nginx, and to nginx in nginx.org's. */
 export function workerGroup(host: Host): string {
-  return mainDirective(host, 'user').at(-1) ?? 'www-data'
+  return workerGroupIn(bytesAsText(mainFileOf(host)))
+}
+
+/** @param text of nginx.conf */
+export function workerGroupIn(text: string): string {
+  return named(parseDirectives(text), 'user')[0]?.args.at(-1) ?? 'www-data'
 }
 
 function mainDirective(host: Host, name: string): readonly string[] {

@@ -30,7 +30,7 @@ import {
   readConfigText,
 } from './agent-files.ts'
 import { forgetFirstRunStep, generationStep, reloadNotes } from './compiled-files.ts'
-import { checkKeysAreSafe, includeSteps, withConfigSync } from './config-sync.ts'
+import { checkKeysAreReserved, checkNoStrayKeys, includeSteps, withConfigSync } from './config-sync.ts'
 import { bytesAsText, fileStep, removeStep } from './file-steps.ts'
 import {
   type GatewaySteps,
@@ -54,7 +54,7 @@ import {
   waitUntilReady,
   writtenFiles,
 } from './services.ts'
-import { type GivenSettings, type HostSettings, mergeSettings, settingsStep } from './settings.ts'
+import { type GivenSettings, type HostSettings, installedSettings, mergeSettings, settingsStep } from './settings.ts'
 import { withoutInclude } from './site.ts'
 import { checkStep, noneRan, type Outcome, outcomeOf, performAll, type Step } from './steps.ts'
 import { isActive } from './systemd.ts'
@@ -179,12 +179,30 @@ export async function refreshHost(
     )
   // An upgrade must not bring back a node that the operator has turned off.
   const staysStopped = host.installed !== null && hasGateway(host) && host.systemd.isTurnedOff(UNIT)
-  if (!request.settings?.configSync) return await setUpHost(host, { ...request, staysStopped })
+  const setUp = { ...request, staysStopped }
+  return request.settings?.configSync
+    ? await turnOnConfigSync(host, setUp, client)
+    : await setUpHost(host, setUp)
+}
+
+/** First the agent reserves the keys. The companion starts only once all members have done so. */
+async function turnOnConfigSync(host: Host, request: SetUp, client?: Client): Promise<Outcome> {
   const text = readConfigText(host.places.config)
-  const before = parseConfig(host, text)
-  const warnings = client && host.root === '' ? await checkKeysAreSafe(client, before) : []
-  const outcome = await setUpHost(host, { ...request, staysStopped, config: withConfigSync(text) })
-  return { ...outcome, notes: [...outcome.notes, ...warnings] }
+  const { structure, withoutNginx } = parseConfig(host, text)
+  const whole = { ...request, config: withConfigSync(text) }
+  const settings = { ...request.settings, configSync: false, structure: false }
+  const isOn = structure.enabled && currentSettings(host)?.structure
+  if (client && !isOn) await checkNoStrayKeys(client, structure.prefix)
+  if (withoutNginx) return await setUpHost(host, { ...whole, settings })
+  if (client === undefined || isOn || host.dryRun) return await setUpHost(host, whole)
+  const first = await setUpHost(host, { ...whole, settings })
+  await checkKeysAreReserved(client, structure.prefix).catch(error => {
+    throw new Error([...first.notes, messageOf(error)].join('\n'))
+  })
+  const changed = { ...host, installed: installedSettings(host.places) }
+  const second = await setUpHost(changed, { ...whole, settings: { configSync: true } })
+  const steps = [...first.steps, ...second.steps]
+  return { ...second, changed: steps.length > 0, steps }
 }
 
 interface Plan {
@@ -300,7 +318,7 @@ async function completeSettings(
   return mergeSettings(earlier, given, {
     listen: await parseListen(listen, nodeHost),
     site: given.site === undefined ? undefined : resolve(given.site),
-    structure: given.configSync,
+    structure: given.configSync || undefined,
     nginx: host.nginx,
     created: hasGateway(host) ? undefined : missing,
   })

@@ -159,7 +159,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     ...upkeep,
     consul: null,
     strict: null,
-    ...(await startMembership(agent, rules)),
+    ...(await startMembership(agent, rules, configSync)),
     tracing: await start(TRACING, undefined),
     certificates,
     compiler,
@@ -202,13 +202,14 @@ function starterOf(agent: Agent) {
 }
 
 /** The features that say which hosts belong to the cluster. */
-async function startMembership(agent: Agent, rules: Required<Services>['rules']) {
+async function startMembership(agent: Agent, rules: Required<Services>['rules'], configSync: Required<Services>['configSync']) {
+  const hasCompanion = () => (configSync?.tracker.status().state ?? 'none') !== 'none'
   const start = starterOf(agent)
   const edges = EDGES.start(agent, rules)
   return {
     edges,
     cluster: await start(CLUSTER, edges.registry.roster),
-    enrolment: await start(ENROLMENT, edges.registry),
+    enrolment: await start(ENROLMENT, { edges: edges.registry, hasCompanion }),
     joinTokens: await start(JOIN_TOKENS, { rules, edges: edges.registry }),
   }
 }

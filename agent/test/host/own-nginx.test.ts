@@ -15,6 +15,7 @@ import {
 import { dirname, join } from 'node:path'
 import t, { type Test } from 'tap'
 import { freePort, NGINX, Nginx, temporaryFolder } from '../../../njs/test/gateway/mock-cluster.ts'
+import type { Client } from '../../src/cli/client.ts'
 import { openHost } from '../../src/host/host.ts'
 import { withFormerLimits, withLimit } from '../../src/host/nginx-limits.ts'
 import { checkPortIsFree, isPrivate, parseListen } from '../../src/host/own-server.ts'
@@ -68,7 +69,7 @@ async function createHost(t: Test, pidFile?: string) {
     put,
     setUp: (settings: GivenSettings) =>
       setUpHost(open(), { config: JSON.stringify({ nodes }), settings }),
-    refresh: (settings: GivenSettings = {}) => refreshHost(open(), { settings }),
+    refresh: (settings: GivenSettings = {}, client?: Client) => refreshHost(open(), { settings }, client),
     remove: () => removeHost(open(), { purge: false }),
     read: (name: string) => readFileSync(join(folder, name), 'latin1'),
   }
@@ -148,6 +149,40 @@ t.test('one option turns config sync on', async t => {
   t.equal((await refresh()).changed, false)
   await remove()
   t.strictSame(snapshot(folder), before)
+})
+
+t.test('the companion starts only when no client can have written its keys', async t => {
+  const { folder, setUp, refresh, read } = await createHost(t)
+  await setUp({})
+  const reserves = () => JSON.parse(read('../raft-nginx/agent.json')).structure?.enabled === true
+  const runs = () =>
+    ['conf.d/raft-structure.conf', '../systemd/system/raft-nginx-companion.service'].some(name =>
+      existsSync(join(folder, name)),
+    )
+  /** @param keys the status of each look at them */
+  const turnOn = (other: object | null, ...keys: number[]) => {
+    const members = [{ id: 'a' }, { id: 'b' }]
+    const client = {
+      get: async () => ({ me: { id: 'a' }, members, reservedPrefix: reserves() ? 'nginx/' : null }),
+      send: async ({ path }: { path: string }) =>
+        path.endsWith('?keys')
+          ? { status: keys.shift() ?? 404 }
+          : { status: other ? 200 : 503, body: Buffer.from(JSON.stringify(other)) },
+    }
+    return refresh({ configSync: true }, client as unknown as Client)
+  }
+  const on = { reservedPrefix: 'nginx/' }
+  await t.rejects(turnOn({}, 200), /the store has keys below nginx/)
+  t.notOk(reserves(), "an application's keys stay open to it")
+  await t.rejects(turnOn({ reservedPrefix: null }), /not active yet: on b, clients may still/)
+  t.ok(reserves())
+  await t.rejects(turnOn(null), /not active yet: on b/, 'a member that is down')
+  await t.rejects(turnOn(on, 404, 200), /the store has keys/, 'a key of the last moment')
+  const openings = { problems: [{ name: 'remote-config' }] }
+  await t.rejects(turnOn({ ...on, openings }), /secure close remote-config/)
+  t.notOk(runs())
+  await turnOn({ structure: { prefix: 'nginx/', state: 'ok' } }, 200, 200)
+  t.ok(runs(), 'keys that another gateway runs are trusted')
 })
 
 t.test('the edit of a limit can be undone', async t => {

@@ -27,7 +27,7 @@ const GROWN = String.raw`${renewal(1)}
   echo 'ssl_session_tickets off;' >/etc/letsencrypt/options-ssl-nginx.conf
   sed -i "s/^http {/&\n\tlog_format short '\$status';/" nginx.conf
   echo 'add_header X-Version one;' >snippets/headers.conf
-  echo "ann:$(openssl passwd -apr1 secret)" >.htpasswd
+  echo "ann:$(openssl passwd -apr1 secret)" >.htpasswd; chgrp www-data .htpasswd; chmod 640 .htpasswd
   mkdir -p /srv/shop; echo shop >/srv/shop/index.html
   echo 'server {
     listen 80 default_server; listen 443 ssl; server_name shop.example; root /srv/shop;
@@ -65,8 +65,11 @@ async function stepsOf(t: Test, hosts: Three): Promise<Steps> {
       const turnOn = 'raft-nginx host refresh --config-sync 2>&1'
       t.match(await failure(gw1, turnOn), 'the store has keys below nginx/')
       await gw1.run('raft-nginx kv remove nginx/http.d/planted.conf')
-      t.match(await gw1.run(turnOn), 'WARNING: run this command on gw2')
-      t.notMatch(await gw2.run(turnOn), 'WARNING: run this command')
+      t.match(await failure(gw1, turnOn), 'not active yet: on gw2')
+      t.match(await failure(gw3, `${join} --config-sync 2>&1`), 'config sync is not active yet')
+      await gw2.run(turnOn)
+      await gw1.run(turnOn)
+      await gw1.run("timeout 60 sh -c 'until raft-nginx config-sync status; do sleep 1; done'")
       await gw3.run(`${join} --config-sync 2>&1`)
       await gw1.run(GROWN)
       before = await onAll(FILES)
@@ -86,6 +89,7 @@ async function stepsOf(t: Test, hosts: Three): Promise<Steps> {
         t.match(await served(), each(/^200 one .*number1/s))
         t.match(await served('/admin'), each(/^404/), 'the password is accepted')
         t.match(await gw2.run(`stat -c %a ${LIVE}/privkey.pem`), /^600/)
+        t.match(await gw2.run('stat -c %a:%G /etc/nginx/.htpasswd'), /^640:www-data/)
 
         await gw1.run('raft-nginx config-sync rollback 0 --wait')
         t.strictSame(await onAll(FILES), before, 'a rollback gives each host its own files')

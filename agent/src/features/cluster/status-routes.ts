@@ -133,6 +133,7 @@ function full(api: Api, status: NodeStatus, exchange: Exchange): object {
     version: api.version,
     uptimeMs: status.uptimeMs,
     chain: status.chain,
+    reservedPrefix: api.reservedPrefix && Buffer.from(api.reservedPrefix).toString(),
     ...Object.fromEntries(
       api.features.flatMap(({ status: part }) => (part ? [[part.field, part.of(exchange)]] : [])),
     ),
@@ -195,6 +196,7 @@ const statusSchema = z.looseObject({
   ready: z.boolean(),
   notReady: z.string().describe('Why the node is not ready; else empty.'),
   stalenessMs: z.number().nullable(),
+  reservedPrefix: z.string().nullable().describe('Of the keys of config sync; null: it is off.'),
   links: z.array(z.looseObject({ peer: z.string(), connected: z.boolean() })),
   version: z.string(),
   uptimeMs: z.number(),

@@ -76,7 +76,7 @@ export type Verdict = z.infer<typeof edgeVerdicts>['verdicts'][number]
 
 /** The voter's response to a new edge. It holds no secret. */
 export const edgeWelcome = welcome
-  .pick({ cluster: true, node: true, authorities: true, settings: true })
+  .pick({ cluster: true, node: true, authorities: true, settings: true, hasCompanion: true })
   .extend({
     ...admitted.omit({ node: true }).shape,
     voters: knownVoters,

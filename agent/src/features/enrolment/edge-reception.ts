@@ -96,6 +96,7 @@ export class EdgeReception {
     const answer: EdgeWelcome = {
       ...admitted,
       ...common,
+      ...(this.#options.hasCompanion() && { hasCompanion: true }),
       voters,
       reachedAt: host && probe && (await sendsNonce(host, probe)) ? host : null,
     }

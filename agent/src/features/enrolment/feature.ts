@@ -12,7 +12,7 @@ import { type Feature, untilStopping } from '../feature.ts'
 import { serveApplicant } from './applicant-port.ts'
 import { EdgeReception, edgeApplicationIn } from './edge-reception.ts'
 import { CA_KEY_PATH, ENROLMENT_PATH, pemReply, provenMessage, RENEWAL_PATH } from './messages.ts'
-import { Reception } from './reception.ts'
+import { Reception, type ReceptionOptions } from './reception.ts'
 import { EnrolmentRefused, Registrar } from './registrar.ts'
 import { TokenKeeper } from './token-keeper.ts'
 import { TOKEN_ROUTES } from './token-routes.ts'
@@ -59,7 +59,7 @@ const PEM = { description: VALID, schema: pemReply.strict() }
  * Issues certificates, and keeps this agent's own certificate valid. It is off without the setting
  * `peer_tls.ca_key`.
  */
-export const ENROLMENT: Feature<Enrolment, EdgeRegistry> = {
+export const ENROLMENT: Feature<Enrolment, Pick<Needs, 'edges'> & Pick<ReceptionOptions, 'hasCompanion'>> = {
   routes: [
     route(`POST ${ENROLMENT_PATH}`, {
       ...PROVEN,
@@ -89,7 +89,7 @@ export const ENROLMENT: Feature<Enrolment, EdgeRegistry> = {
       }),
     }),
   ],
-  start(agent, edges) {
+  start(agent, { edges, hasCompanion }) {
     const { config, node, machine, identity, clock, logger: log } = agent
     const { send, reloadCredentials: reload } = agent.peers
     const { caKey, peers } = config
@@ -99,7 +99,7 @@ export const ENROLMENT: Feature<Enrolment, EdgeRegistry> = {
     const registrar = new Registrar(shared)
     const files = { cert: peers.cert, caKey }
     untilStopping(agent, startUpkeep({ ...shared, identity, registrar, files, reload }))
-    const options = { ...shared, ledger: agent.ledger, caKey }
+    const options = { ...shared, ledger: agent.ledger, caKey, hasCompanion }
     const reception = new Reception(options, registrar)
     const edgeReception = new EdgeReception(options, registrar, edges)
     agent.tree.onApplicant(socket => void serveApplicant(socket, edgeReception, log))

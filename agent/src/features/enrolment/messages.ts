@@ -111,6 +111,8 @@ export const welcome = z.object({
    * were dropped.
    */
   takesLabels: z.boolean().optional(),
+  /** Whether the member that responds runs the files of config sync. */
+  hasCompanion: z.boolean().optional(),
   /** The settings for the new node's `agent.json`. */
   settings: z.record(z.string(), z.unknown()),
 })

@@ -52,6 +52,7 @@ export interface ReceptionOptions extends RegistrarOptions {
   readonly ledger: Ledger
   /** The path of `peer_tls.ca_key`. */
   readonly caKey: string
+  readonly hasCompanion: () => boolean
 }
 
 export class Reception {
@@ -87,6 +88,7 @@ export class Reception {
         .sort((a, b) => Number(b.id === config.nodeId) - Number(a.id === config.nodeId))
         .map(({ id, address, raftBind }) => ({ id, address, raftBind })),
       ...(applied.labels && ledger.isAvailable && { takesLabels: true }),
+      ...(this.#options.hasCompanion() && { hasCompanion: true }),
       settings: sharedSettings(config, this.#options.node.status()),
       // If the key file cannot be sent, the new agent fetches the key when it needs it.
       keyFile: joins ? parsedOrNull(() => wrapKeyFile(config.certificates.keyFile, pem)) : null,

@@ -1,5 +1,6 @@
 /** A pushed /etc/nginx, with a real `nginx -T`. One folder plays both hosts. package/own-files.process.ts has real ones. */
-import { existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { execFileSync } from 'node:child_process'
+import { chmodSync, chownSync, existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import t from 'tap'
 import { NGINX, temporaryFolder } from '../../../../njs/test/gateway/mock-cluster.ts'
@@ -113,6 +114,31 @@ t.test(
     t.strictSame(names.map(read), [null, DEFAULT, '# of this host'])
   },
 )
+
+t.test('no file gets more readers than it has', { skip: process.getuid?.() !== 0 }, async t => {
+  newHost('shop')
+  put('sites-available/shop', SHOP)
+  put('../letsencrypt/options.conf', '')
+  put('snippets/a.conf', '# in a closed folder')
+  chmodSync(at('snippets'), 0o700)
+  put('.htpasswd', 'ann:x')
+  chownSync(at('.htpasswd'), 0, 4321)
+  chmodSync(at('.htpasswd'), 0o640)
+  const closed = (await readNginxFolder(folder, [])).files
+  newHost('default')
+  put('.htpasswd', 'ann:x')
+  put('../letsencrypt/options.conf', '# a secret of this host')
+  chmodSync(at('../letsencrypt/options.conf'), 0o600)
+  const names = ['.htpasswd', 'snippets/a.conf', '../letsencrypt/options.conf']
+  const modes = (paths: string[]) =>
+    execFileSync('stat', ['-c', '%a %G', ...paths.map(at)], { encoding: 'utf8' })
+  t.equal(await arrive(closed), 'installed')
+  t.equal(modes(names), '640 www-data\n600 root\n644 root\n')
+  t.equal(await arrive(new Map()), 'installed')
+  t.equal(modes(names.slice(2)), '600 root\n', "the host's own file comes back as it was")
+  const twice = new Map(closed).set('etc/nginx/.htpasswd', Buffer.from('a'))
+  t.throws(() => layoutOf(twice, ''), { message: 'has the same path' })
+})
 
 t.test('a key cannot name any other file', async t => {
   for (const name of [

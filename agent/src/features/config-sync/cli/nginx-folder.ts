@@ -18,6 +18,7 @@ import {
 } from '../../../nginx/config/syntax.ts'
 import { refusalOf, testInPlace } from '../../../nginx/mirrored-test.ts'
 import { COMPANION_DEFAULTS } from '../companion/command.ts'
+import { FOLDER_FOR, readersOfFile } from '../companion/readers.ts'
 import { hostPathOf, isGenerated } from '../companion/release-files.ts'
 import type { Files } from '../revisions/files.ts'
 
@@ -94,10 +95,10 @@ class Reader {
   add(path: string): string[] {
     if (!isFile(path) || this.#isOurs(path)) return []
     if (isWithin(path, this.#certbot))
-      return [this.#set(`etc/letsencrypt/${relative(this.#certbot, path)}`, readFileSync(path))]
+      return [this.#setFile(`letsencrypt/${relative(this.#certbot, path)}`, path)]
     if (!isWithin(path, this.#folder)) return []
     const name = `nginx/${relative(this.#folder, path)}`
-    if (!lstatSync(path).isSymbolicLink()) return [this.#set(`etc/${name}`, readFileSync(path))]
+    if (!lstatSync(path).isSymbolicLink()) return [this.#setFile(name, path)]
     const link = this.#set(`links/${name}`, readlinkSync(path, 'buffer'))
     const target = resolve(dirname(path), readlinkSync(path))
     const further = this.add(target)
@@ -126,6 +127,11 @@ class Reader {
     if (WRITES_PATH.test(name) && isAbsolute(first)) return [dirname(first)]
     const socket = /^(?:\w+:\/\/)?unix:(\/[^:]+)/.exec(first)?.[1]
     return socket === undefined || name === 'listen' ? [] : [socket]
+  }
+
+  #setFile(name: string, path: string): string {
+    const top = FOLDER_FOR[readersOfFile(path, this.#folder)]
+    return this.#set(`${top}/${name}`, readFileSync(path))
   }
 
   #set(name: string, content: Buffer): string {

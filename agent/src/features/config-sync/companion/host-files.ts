@@ -1,5 +1,5 @@
 /**
- * The keys below `etc/` and `links/` are files and symbolic links of a pushed /etc/nginx. They are installed at their own paths
+ * The keys below `HOST_FOLDERS` are files and symbolic links of a pushed /etc/nginx. They are installed at their own paths
  * on the host, and not behind the link to the release, so that they need no change and certbot still finds them.
  *
  * What must never happen: a file that exists only on this host is lost. So the first version that a push replaces is kept, and a
@@ -22,15 +22,18 @@ import { dirname, join, relative, resolve } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { isWithin } from '../../../config/installation-paths.ts'
 import { fileStep, filesBelow, takeFileStep } from '../../../host/file-steps.ts'
-import { performAll, type Step } from '../../../host/steps.ts'
+import { workerGroupIn } from '../../../host/nginx.ts'
+import { must } from '../../../host/programs.ts'
+import { actStep, performAll, type Step } from '../../../host/steps.ts'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import { writeDurable } from '../../../nginx/linked-directories.ts'
 import type { FileAnswer, FileQuestion } from '../api-types.ts'
 import { hashOf, hasPrivateKey } from '../revisions/files.ts'
+import { MODE_FOR, type Readers, readersOfFile, readersOfKey } from './readers.ts'
 import { HOST_FOLDERS, hostPathOf } from './release-files.ts'
 
 /** What is at a path; null: nothing. */
-type Entry = { readonly base64: string } | { readonly link: string } | null
+type Entry = { readonly base64: string; readonly readers: Readers } | { readonly link: string } | null
 
 interface Known {
   /** what the host had before config sync */
@@ -69,7 +72,7 @@ export class HostFiles {
     const before = this.#read()
     const paths = [...new Set([...wanted.keys(), ...Object.keys(before)])]
     const files = paths.flatMap(path => {
-      const local = entryAt(path)
+      const local = entryAt(path, this.#folder)
       const { original, installed } = before[path] ?? { original: local, installed: local }
       // A file that leaves the cluster gives way to the host's own, unless that would enable a site again.
       const isRestored = wanted.size === 0 || (local !== null && !ENABLING_FOLDERS.test(path))
@@ -82,7 +85,7 @@ export class HostFiles {
         !isDeepStrictEqual(target, installed) && !isDeepStrictEqual(target, local),
     )
     const edited = changing.filter(
-      ({ local, installed }) => local !== null && !isDeepStrictEqual(local, installed),
+      ({ local, installed }) => local !== null && contentOf(local) !== contentOf(installed),
     )
     const kept = files.filter(({ path }) => wanted.has(path))
     return {
@@ -107,9 +110,11 @@ export class HostFiles {
       { original, installed: original },
     ])
     this.#write({ ...Object.fromEntries(originals), ...before })
+    const main = contentAfter(join(this.#folder, 'nginx.conf'), edits).bytes.toString('latin1')
+    const group = workerGroupIn(main)
     const steps = [...edits]
       .sort(([a, one], [b, other]) => this.#turnOf(a, one) - this.#turnOf(b, other))
-      .flatMap(([path, entry]) => stepsFor(path, entry))
+      .flatMap(([path, entry]) => stepsFor(path, entry, this.#folder, group))
     const done = await performAll(steps, { dryRun: false, say: () => {} })
     this.#write(known)
     return async () => {
@@ -148,11 +153,12 @@ export class HostFiles {
   #entriesOf(release: string): Map<string, Entry> {
     const files = HOST_FOLDERS.flatMap(folder => filesBelow(join(release, folder)))
     return new Map(
-      files.map(file => {
-        const name = relative(release, file)
-        const bytes = readFileSync(file)
+      files.map(path => {
+        const name = relative(release, path)
+        const bytes = readFileSync(path)
+        const file = { base64: bytes.toString('base64'), readers: readersOfKey(name) }
         const link = bytes.length === 0 ? null : { link: bytes.toString() }
-        const entry = name.startsWith('links/') ? link : { base64: bytes.toString('base64') }
+        const entry = name.startsWith('links/') ? link : file
         return [hostPathOf(name, this.#folder), entry]
       }),
     )
@@ -185,22 +191,31 @@ function isCertbotLink(path: string, entry: Entry): boolean {
   return entry !== null && 'link' in entry && path.includes('/letsencrypt/live/')
 }
 
-function entryAt(path: string): Entry {
+/** @param folder of nginx's main file */
+function entryAt(path: string, folder = dirname(path)): Entry {
   const stats = lstatSync(path, { throwIfNoEntry: false })
   if (stats?.isSymbolicLink()) return { link: readlinkSync(path) }
-  return stats?.isFile() ? { base64: readFileSync(path, 'base64') } : null
+  if (!stats?.isFile()) return null
+  return { base64: readFileSync(path, 'base64'), readers: readersOfFile(path, folder) }
 }
 
-function stepsFor(path: string, entry: Entry): Step[] {
+/** A change of mode alone is no edit that a push could destroy. */
+function contentOf(entry: Entry): string | null {
+  return entry && ('link' in entry ? `link ${entry.link}` : entry.base64)
+}
+
+/** @param group of nginx's workers */
+function stepsFor(path: string, entry: Entry, folder: string, group: string): Step[] {
   if (entry === null) return [takeFileStep(path)]
   if ('link' in entry) return [takeFileStep(path), linkStep(path, entry.link)]
   const bytes = Buffer.from(entry.base64, 'base64')
-  const isPrivate = hasPrivateKey(path, bytes)
-  // A new file must get neither the mode of a readable one, nor be written through a link.
-  const stats = lstatSync(path, { throwIfNoEntry: false })
-  const startsAnew = stats?.isSymbolicLink() || (isPrivate && ((stats?.mode ?? 0) & 0o004) !== 0)
-  const write = fileStep(path, bytes, isPrivate ? 0o600 : 0o644)
-  return startsAnew ? [takeFileStep(path), write] : [write]
+  const readers = hasPrivateKey(path, bytes) ? 'root' : entry.readers
+  const write = fileStep(path, bytes, MODE_FOR[readers])
+  const local = entryAt(path, folder)
+  // A file keeps its owner and mode only if they suit the new content. Nothing is written through a link.
+  if (local !== null && 'readers' in local && local.readers === readers) return [write]
+  const giveToWorkers = actStep('', () => must('chgrp', ['--', group, path]))
+  return [takeFileStep(path), write, ...(readers === 'workers' ? [giveToWorkers] : [])]
 }
 
 function linkStep(path: string, target: string): Step {

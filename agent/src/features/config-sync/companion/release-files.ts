@@ -4,6 +4,7 @@ import { createHash } from 'node:crypto'
 import { join } from 'node:path'
 import { messageOf } from '../../../lib/error-message.ts'
 import { decodeText } from '../../../os/files.ts'
+import { FOLDER_FOR } from './readers.ts'
 import { upstreamBlock } from './upstream.ts'
 
 export interface ConfigKey {
@@ -32,9 +33,9 @@ export const LIMITS = { files: 2_000, bytes: 8 * 1024 * 1024, segments: 8, nameB
 const NAME = /^[A-Za-z0-9_][A-Za-z0-9._-]*$/
 
 /** The folders of a pushed /etc/nginx, for its files and for its symbolic links. See host-files.ts. */
-export const HOST_FOLDERS = ['etc', 'links'] as const
+export const HOST_FOLDERS = [...Object.values(FOLDER_FOR), 'links'] as const
 const HOST_NAME =
-  /^(?:etc\/(?:nginx|letsencrypt)|links\/nginx)(?:\/(?!\.\.?(?:\/|$))[^/\p{Cc}]{1,200}){1,8}$/u
+  /^(?:etc(?:-root|-workers)?\/(?:nginx|letsencrypt)|links\/nginx)(?:\/(?!\.\.?(?:\/|$))[^/\p{Cc}]{1,200}){1,8}$/u
 /** What raft-nginx writes into nginx's folder differs from host to host. */
 const GENERATED =
   /^(?:raft-(?:compiled|structure)|snippets\/raft-nginx)(?:\/|$)|(?:^|\/)(?:(?:0-|zzz-)?raft-nginx(?:-server|-sites)?|raft-structure)\.conf$/
@@ -173,9 +174,9 @@ function certificateFile([name = '']: readonly string[], value: Buffer): Placed 
 function pathConflicts(paths: readonly string[], prefix: string): string[] {
   const known = new Set(paths)
   return paths.flatMap(path => {
-    const twin = path.replace(/^links\//, 'etc/')
-    if (twin !== path && known.has(twin))
-      return [`${prefix}${path}: ${prefix}${twin} has the same path`]
+    const twins = isHostName(path) ? HOST_FOLDERS.map(top => path.replace(/^[^/]+/, top)) : []
+    const twin = twins.find(each => each < path && known.has(each))
+    if (twin !== undefined) return [`${prefix}${path}: ${prefix}${twin} has the same path`]
     const names = path.split('/')
     const parents = names.map((_, at) => names.slice(0, at).join('/'))
     const file = parents.find(parent => known.has(parent))

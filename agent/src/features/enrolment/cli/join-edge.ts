@@ -11,6 +11,7 @@ import { FOLLOWS } from '../../../edges/roster/api-types.ts'
 import { createTreeKey, publicKeyText, readTreeKey } from '../../../edges/roster/keys.ts'
 import { hostOf, printOutcome } from '../../../host/commands.ts'
 import { AUTO_RELOAD } from '../../../host/compiled-files.ts'
+import { checkIsInUse } from '../../../host/config-sync.ts'
 import type { Host } from '../../../host/host.ts'
 import { FailedAfterStart, setUpHost } from '../../../host/set-up.ts'
 import { messageOf } from '../../../lib/error-message.ts'
@@ -82,6 +83,7 @@ async function enrol(host: Host, contact: EdgeContact, options: EdgeOptions): Pr
     options.address?.host ?? contact.ownHost,
     probe => contact.apply({ step: 'check', names, address: null, probe }, key),
   )
+  checkIsInUse(options, offer.hasCompanion)
   const { reached, notes } = await reachVoters(offer, contact)
   const wish = { names, address: feed?.address ?? null }
   const apply = (step: 'check' | 'join' | 'withdraw') => contact.apply({ ...wish, step }, key)

@@ -3,6 +3,7 @@ import type { Context } from '../../../cli/context.ts'
 import type { Config } from '../../../config/config.ts'
 import { isEdge } from '../../../config/tree.ts'
 import { hostOf } from '../../../host/commands.ts'
+import { checkIsInUse } from '../../../host/config-sync.ts'
 import type { Host } from '../../../host/host.ts'
 import { FailedAfterStart } from '../../../host/set-up.ts'
 import { gatewayOptionIn } from '../../../host/without-nginx.ts'
@@ -150,6 +151,7 @@ async function enrol(
   }
   const offer = await apply(contact, { ...application, step: 'check' })
   if (options.label && !offer.takesLabels) throw failure(TOO_OLD_FOR.labels)
+  checkIsInUse(options, offer.hasCompanion)
   await checkRaftPort(offer)
   const welcome = host.dryRun ? offer : await apply(contact, { ...application, step: 'join' })
   const { cluster, node, members } = welcome

@@ -13,6 +13,7 @@ import { isEdge } from '../../../config/tree.ts'
 import type { FirstData, HostFile } from '../../../host/agent-files.ts'
 import { printOutcome, type SetUpOptions } from '../../../host/commands.ts'
 import { AUTO_RELOAD } from '../../../host/compiled-files.ts'
+import { checkIsInUse } from '../../../host/config-sync.ts'
 import type { Host } from '../../../host/host.ts'
 import { isWildcard, overlaps } from '../../../host/own-server.ts'
 import { checkHost, setUpHost } from '../../../host/set-up.ts'
@@ -172,6 +173,7 @@ export async function setUpAgain(
   options: NodeOptions,
 ): Promise<NodeOutcome> {
   const { clusterName: cluster, nodeId: node } = config
+  checkIsInUse(options, config.structure.enabled && host.installed?.structure)
   host.say(
     `this host is already the ${isEdge(config) ? 'edge' : 'node'} ${node} of the cluster ${cluster}`,
   )
