@@ -35,7 +35,11 @@ export function addHostCommands(program: Command): void {
     )
     .writes((context, options: SetUpOptions) =>
       report(context, options, host =>
-        refreshHost(host, { settings: options, waitMs: options.wait }, host.root === '' ? context.client : undefined),
+        refreshHost(
+          host,
+          { settings: options, waitMs: options.wait },
+          host.root === '' ? context.client : undefined,
+        ),
       ),
     )
   withSetUpOptions(refresh)

@@ -30,7 +30,12 @@ import {
   readConfigText,
 } from './agent-files.ts'
 import { forgetFirstRunStep, generationStep, reloadNotes } from './compiled-files.ts'
-import { checkKeysAreReserved, checkNoStrayKeys, includeSteps, withConfigSync } from './config-sync.ts'
+import {
+  checkKeysAreReserved,
+  checkNoStrayKeys,
+  includeSteps,
+  withConfigSync,
+} from './config-sync.ts'
 import { bytesAsText, fileStep, removeStep } from './file-steps.ts'
 import {
   type GatewaySteps,
@@ -54,7 +59,13 @@ import {
   waitUntilReady,
   writtenFiles,
 } from './services.ts'
-import { type GivenSettings, type HostSettings, installedSettings, mergeSettings, settingsStep } from './settings.ts'
+import {
+  type GivenSettings,
+  type HostSettings,
+  installedSettings,
+  mergeSettings,
+  settingsStep,
+} from './settings.ts'
 import { withoutInclude } from './site.ts'
 import { checkStep, noneRan, type Outcome, outcomeOf, performAll, type Step } from './steps.ts'
 import { isActive } from './systemd.ts'

@@ -202,7 +202,11 @@ function starterOf(agent: Agent) {
 }
 
 /** The features that say which hosts belong to the cluster. */
-async function startMembership(agent: Agent, rules: Required<Services>['rules'], configSync: Required<Services>['configSync']) {
+async function startMembership(
+  agent: Agent,
+  rules: Required<Services>['rules'],
+  configSync: Required<Services>['configSync'],
+) {
   const hasCompanion = () => (configSync?.tracker.status().state ?? 'none') !== 'none'
   const start = starterOf(agent)
   const edges = EDGES.start(agent, rules)

@@ -69,7 +69,8 @@ async function createHost(t: Test, pidFile?: string) {
     put,
     setUp: (settings: GivenSettings) =>
       setUpHost(open(), { config: JSON.stringify({ nodes }), settings }),
-    refresh: (settings: GivenSettings = {}, client?: Client) => refreshHost(open(), { settings }, client),
+    refresh: (settings: GivenSettings = {}, client?: Client) =>
+      refreshHost(open(), { settings }, client),
     remove: () => removeHost(open(), { purge: false }),
     read: (name: string) => readFileSync(join(folder, name), 'latin1'),
   }

@@ -59,7 +59,10 @@ const PEM = { description: VALID, schema: pemReply.strict() }
  * Issues certificates, and keeps this agent's own certificate valid. It is off without the setting
  * `peer_tls.ca_key`.
  */
-export const ENROLMENT: Feature<Enrolment, Pick<Needs, 'edges'> & Pick<ReceptionOptions, 'hasCompanion'>> = {
+export const ENROLMENT: Feature<
+  Enrolment,
+  Pick<Needs, 'edges'> & Pick<ReceptionOptions, 'hasCompanion'>
+> = {
   routes: [
     route(`POST ${ENROLMENT_PATH}`, {
       ...PROVEN,

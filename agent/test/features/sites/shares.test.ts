@@ -48,7 +48,12 @@ t.test('requests at a time', async t => {
     ['beside a redirect', PROXY, { others: redirect, host }, 'site_requests 7424'],
     ['HTTP/3', { ...PROXY, http3: true }, { others, host }, 'site_requests 2449, site_http3 408'],
     ["Debian's limits", PROXY, { others }, 'site_requests 688, site_clients 344'],
-    ['too few files', PROXY, { others, host: { ...host, openFiles: 1_024 } }, 'site_requests 960, site_clients 480'],
+    [
+      'too few files',
+      PROXY,
+      { others, host: { ...host, openFiles: 1_024 } },
+      'site_requests 960, site_clients 480',
+    ],
     ["the operator's limits, as in 1.3.0", PROXY, { others, host: own }, 'site_requests 1763'],
     ['only files', { directory: '/var/www/a' }, { host: own }, 'site_requests 3712'],
     ['its own share', { ...PROXY, connectionShare: 10 }, {}, 'site_requests 34'],

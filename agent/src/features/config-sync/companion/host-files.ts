@@ -33,7 +33,8 @@ import { MODE_FOR, type Readers, readersOfFile, readersOfKey } from './readers.t
 import { HOST_FOLDERS, hostPathOf } from './release-files.ts'
 
 /** What is at a path; null: nothing. */
-type Entry = { readonly base64: string; readonly readers: Readers } | { readonly link: string } | null
+type Entry =
+  { readonly base64: string; readonly readers: Readers } | { readonly link: string } | null
 
 interface Known {
   /** what the host had before config sync */

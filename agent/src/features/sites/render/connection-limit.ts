@@ -17,7 +17,12 @@ import {
   when,
 } from '../../../compiler/output/directives.ts'
 import { template, type Value, verbatim } from '../../../compiler/output/values.ts'
-import { asLimit, holdsConnections, leavesOnlyReserves, requestLimitOf } from '../../../model/gateways/capacity.ts'
+import {
+  asLimit,
+  holdsConnections,
+  leavesOnlyReserves,
+  requestLimitOf,
+} from '../../../model/gateways/capacity.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import type { SiteScope } from './context.ts'
 import { uploadLimits } from './temporary-files.ts'

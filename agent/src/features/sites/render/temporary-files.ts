@@ -13,7 +13,12 @@ import {
   when,
 } from '../../../compiler/output/directives.ts'
 import { template, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
-import { asLimit, isDiskShort, LIMIT_MAX, requestLimitOf } from '../../../model/gateways/capacity.ts'
+import {
+  asLimit,
+  isDiskShort,
+  LIMIT_MAX,
+  requestLimitOf,
+} from '../../../model/gateways/capacity.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import { DEFAULT_SHARES } from '../../../model/sites/options/shares.ts'
 import { bytesOfSize, MIB } from '../../../model/sites/sizes.ts'
