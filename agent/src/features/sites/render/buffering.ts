@@ -58,7 +58,9 @@ export function responseBuffering(location: SiteLocation, { form }: SiteScope): 
     // php-fpm.
     ...when<Statement>(
       module === 'fastcgi' && form.isPlain,
-      comment('With this, nginx passes on what PHP flushes. gzip, and TLS without HTTP/2, still hold it.'),
+      comment(
+        'With this, nginx passes on what PHP flushes. gzip, and TLS without HTTP/2, still hold it.',
+      ),
       directive('fastcgi_keep_conn', 'on'),
     ),
   ]
