@@ -37,21 +37,24 @@ type Entry =
   { readonly base64: string; readonly readers: Readers } | { readonly link: string } | null
 
 interface Known {
-  /** what the host had before config sync */
+  /** What the host had at the path before config sync. */
   readonly original: Entry
   readonly installed: Entry
 }
 
 export interface HostPlan {
-  /** by path, what has to change */
+  /** The new entry for each path that has to change. */
   readonly edits: ReadonlyMap<string, Entry>
-  /** a message for each file that was changed both on this host and in the cluster */
+  /** A message for each file that was changed both on this host and in the cluster. */
   readonly conflicts: readonly string[]
-  /** by path, the state after the edits */
+  /** The state of each path after the edits. */
   readonly known: Readonly<Record<string, Known>>
 }
 
-/** nginx reads whatever is in these folders, so a file that leaves the cluster must leave them. */
+/**
+ * nginx reads every file in these folders, so a file that is removed from the cluster must be
+ * removed from them.
+ */
 const ENABLING_FOLDERS = /\/(?:sites-enabled|conf\.d)\/[^/]+$/
 /** A directive with an absolute path, which nginx would resolve beside its main file if it were relative. */
 const NAMES_FILE = /(\b(?:include|\w*ssl_\w+|js_import(?:\s+\w+\s+from)?)\s+["']?)(\/[^\s;"']+)/g
@@ -61,13 +64,16 @@ export class HostFiles {
   readonly #folder: string
   readonly #stateFile: string
 
-  /** @param folder of nginx's main file @param directory of the companion */
+  /**
+   * @param folder the folder of nginx's main file
+   * @param directory the companion's directory
+   */
   constructor(folder: string, directory: string) {
     this.#folder = folder
     this.#stateFile = join(directory, 'host-files.json')
   }
 
-  /** @param release its directory */
+  /** @param release the directory of the release */
   plan(release: string): HostPlan {
     const wanted = this.#entriesOf(release)
     const before = this.#read()
@@ -75,7 +81,8 @@ export class HostFiles {
     const files = paths.flatMap(path => {
       const local = entryAt(path, this.#folder)
       const { original, installed } = before[path] ?? { original: local, installed: local }
-      // A file that leaves the cluster gives way to the host's own, unless that would enable a site again.
+      // When a file is removed from the cluster, the host's original is restored, unless that would
+      // enable a site again.
       const isRestored = wanted.size === 0 || (local !== null && !ENABLING_FOLDERS.test(path))
       const left = isRestored ? original : null
       const target = wanted.has(path) ? (wanted.get(path) ?? null) : left
@@ -105,7 +112,7 @@ export class HostFiles {
   async install({ edits, known }: HostPlan): Promise<() => Promise<void>> {
     const before = this.#read()
     if (Object.keys({ ...before, ...known }).length === 0) return async () => {}
-    // The originals are on disk before they are replaced, and the plan is the same again after a crash.
+    // The originals are saved before they are replaced, so that the plan is the same after a crash.
     const originals = Object.entries(known).map(([path, { original }]) => [
       path,
       { original, installed: original },
@@ -125,8 +132,9 @@ export class HostFiles {
   }
 
   /**
-   * What nginx must read to test the plan in a mirror of its folder, by relative name. Absolute paths become relative, so
-   * that they lead into the mirror. A deleted file is empty there.
+   * Returns the files that nginx must read to test the plan in a mirror of its folder, by relative
+   * name. Absolute paths become relative, so that they lead into the mirror. A deleted file is
+   * empty there.
    */
   mirrored({ edits }: HostPlan): Map<string, Buffer> {
     const texts = new Map<string, Buffer>()
@@ -144,7 +152,10 @@ export class HostFiles {
     return texts
   }
 
-  /** After a crash in between, nginx should find what its files include: so these come last, and deletions after them. */
+  /**
+   * Orders the edits so that nginx finds all included files even after a crash: files that include
+   * others come last, followed by deletions.
+   */
   #turnOf(path: string, entry: Entry): number {
     if (entry === null) return 3
     if (dirname(path) === this.#folder && path.endsWith('/nginx.conf')) return 2
@@ -175,7 +186,7 @@ export class HostFiles {
   }
 }
 
-/** Answers the question that precedes a push. */
+/** Checks which needed files this host lacks, and which of its own files a push would replace. */
 export function lookAt({ needed, added }: FileQuestion): FileAnswer {
   const differs = added.filter(({ path, sha256 }) => {
     const entry = parsedOrNull(() => entryAt(path))
@@ -187,7 +198,10 @@ export function lookAt({ needed, added }: FileQuestion): FileAnswer {
   return { lacks, differs: differs.map(({ path }) => path), error: null }
 }
 
-/** Such a link belongs to this host's own certbot, which stops renewing if it becomes a file. */
+/**
+ * A link in certbot's `live` folder belongs to this host's own certbot, which stops renewing if the
+ * link becomes a file.
+ */
 function isCertbotLink(path: string, entry: Entry): boolean {
   return entry !== null && 'link' in entry && path.includes('/letsencrypt/live/')
 }
@@ -234,7 +248,7 @@ function linkStep(path: string, target: string): Step {
   }
 }
 
-/** Follows symbolic links as they will be. */
+/** Returns the content of a path after the edits, following symbolic links. */
 function contentAfter(
   path: string,
   edits: HostPlan['edits'],
@@ -252,7 +266,10 @@ function contentAfter(
   return { bytes: target.bytes, isEdited: isEdited || target.isEdited }
 }
 
-/** Small files and the links to them. Links to directories, such as that to the release, are not followed. */
+/**
+ * Lists the small files in a folder and the links to them. Links to directories, such as the link
+ * to the release, are not followed.
+ */
 function configFilesIn(folder: string): string[] {
   return readdirSync(folder, { withFileTypes: true }).flatMap(entry => {
     const path = join(folder, entry.name)

@@ -15,21 +15,21 @@ export interface ConfigKey {
 export interface ReleaseFile {
   readonly bytes: Buffer
   readonly mode: number
-  /** `{{dir}}` in the file is replaced by the release's directory */
+  /** Whether `{{dir}}` in the file is replaced by the release's directory. */
   readonly hasPlaceholders: boolean
 }
 
-/** path within the release → file, sorted by path */
+/** The files by their path within the release, sorted by path. */
 export type ReleaseFiles = ReadonlyMap<string, ReleaseFile>
 
 export type ReleaseLayout =
   | { readonly kind: 'files'; readonly files: ReleaseFiles; readonly digest: string }
-  /** all errors, one line each, beginning with the key */
+  /** All errors, one line each, beginning with the key. */
   | { readonly kind: 'faults'; readonly faults: readonly string[] }
 
 export const LIMITS = { files: 2_000, bytes: 8 * 1024 * 1024, segments: 8, nameBytes: 100 } as const
 
-/** No leading dot or dash, so that no file is hidden or mistaken for an option. */
+/** A name has no leading dot or dash, so that no file is hidden or mistaken for an option. */
 const NAME = /^[A-Za-z0-9_][A-Za-z0-9._-]*$/
 
 /** The folders of a pushed /etc/nginx, for its files and for its symbolic links. See host-files.ts. */
@@ -47,7 +47,8 @@ const PRIVATE = 0o600
 type Placed = { readonly path: string; readonly file: ReleaseFile } | { readonly fault: string }
 
 /**
- * Folders in which keys may be, and how each turns a key into a file. `names`: the parts of the key below the folder.
+ * The folders that may contain keys, and how each turns a key into a file. `names` are the parts of
+ * the key below the folder.
  */
 const FOLDERS: Readonly<Record<string, (names: readonly string[], value: Buffer) => Placed>> = {
   'http.d': (names, value) => configFile('http.d', names, value),
@@ -94,13 +95,16 @@ export function isGenerated(name: string): boolean {
   return GENERATED.test(name)
 }
 
-/** @param folder of nginx's main file. certbot's folder is beside it */
+/** @param folder the folder of nginx's main file. certbot's folder is beside it */
 export function hostPathOf(name: string, folder: string): string {
   const [, top = '', ...rest] = name.split('/')
   return join(folder, top === 'nginx' ? '.' : `../${top}`, ...rest)
 }
 
-/** The release keeps a copy that only root can read. The value of a link is its target; an empty one removes the link. */
+/**
+ * The release keeps a copy of a host file that only root can read. The value of a link is its
+ * target, and an empty value removes the link.
+ */
 function hostFile(name: string, bytes: Buffer): Placed {
   if (!HOST_NAME.test(name))
     return {
@@ -184,7 +188,10 @@ function pathConflicts(paths: readonly string[], prefix: string): string[] {
   })
 }
 
-/** The text as UTF-8 without a byte order mark: nginx reads no other encoding, and takes the mark for a directive. */
+/**
+ * Converts the text to UTF-8 without a byte order mark. nginx reads no other encoding, and mistakes
+ * the mark for a directive.
+ */
 function plainText(value: Buffer): { readonly bytes: Buffer } | { readonly fault: string } {
   try {
     const bytes = Buffer.from(decodeText(value))
@@ -194,7 +201,7 @@ function plainText(value: Buffer): { readonly bytes: Buffer } | { readonly fault
   }
 }
 
-/** Equal for equal files, whatever their order was. */
+/** Returns a digest that is equal for equal files, whatever the order of their keys was. */
 export function digestOf(files: ReleaseFiles): string {
   const hash = createHash('sha256')
   for (const [path, { bytes, mode }] of files) {
