@@ -1,15 +1,19 @@
 /**
- * A directory whose scripts php-fpm runs. For the request's path in the directory, the first of these applies:
+ * A directory whose scripts php-fpm runs. For the request's path in the directory, the first of
+ * these applies:
  *
- *     a file, but no script source   is served, by file-lookup.ts; the rest happens here, in the named location
- *     a listed script that exists    runs, with the rest of the path as PATH_INFO; for a folder, its index.php
+ *     a file, but no script source   is served, by file-lookup.ts; the rest happens here, in the
+ * named location
+ *     a listed script that exists    runs, with the rest of the path as PATH_INFO; for a folder,
+ * its index.php
  *     a folder with index.html       gets that page
  *     a name with a dot, or .php     404
- *     all else                       goes to the front controller
+ *     everything else                goes to the front controller
  *
  * `$uri` stays as it is, so the access is checked once, and a retry finds the location again.
  *
- * What must never happen: php-fpm gets a name that is not listed, or is not a file, since it then searches the path for one.
+ * What must never happen: php-fpm gets a name that is not listed, or is not a file, since it then
+ * searches the path for one.
  */
 import {
   comment,
@@ -47,7 +51,7 @@ const NO_SCRIPT = [set(SCRIPT, '')]
 const NOT_ALLOWED = [directive('return', 405)]
 const NOT_FOUND = [directive('return', 404)]
 
-/** As `namedScript`. */
+/** Computes the same as `namedScript`. */
 const NAMED_SCRIPT = namedMap('rn_path_script', PATH, [
   comment("The script that a path names, or else a folder's index.php."),
   VOLATILE,
@@ -101,12 +105,13 @@ export function phpDirectives(location: ResolvedLocation, scope: SiteScope): Sta
     comment('Dotfiles and other scripts do not reach the front controller.'),
     ifBlock([PATH, '~*', verbatim(REFUSED_PATH)], NOT_FOUND),
     ifBlock([script, '=', ''], frontController(location)),
-    // After a link such as `current` was switched, PHP's caches would still have the old release.
+    // Uses the real path, because after a link such as `current` is switched, PHP's caches would
+    // still have the old release.
     ...when(location.phpRoot === undefined, set(REAL_ROOT, '$realpath_root')),
   ]
 }
 
-/** It ends the rewrite directives, so it comes after those of the pool. */
+/** This rewrite stops all later rewrite directives, so it comes after those of the pool. */
 export function frontControllerQuery(location: ResolvedLocation): Statements {
   const query = frontControllerOf(location)?.query
   if (!query) return []
@@ -116,12 +121,15 @@ export function frontControllerQuery(location: ResolvedLocation): Statements {
   return [comment('Only the front controller gets this query.'), ifBlock([PATH], [addQuery])]
 }
 
-/** For the location of streams. A backend's X-Accel-Redirect can name it, and no script has been chosen then. */
+/**
+ * Guards the location for streams. A backend's X-Accel-Redirect can name that location, and then no
+ * script has been chosen.
+ */
 export function scriptGuard(): Statements[number] {
   return ifBlock([variable(SCRIPT), '=', ''], NOT_FOUND)
 }
 
-/** As `mayRun`. */
+/** Applies the same test as `mayRun`. */
 function leaveToRivals(location: ResolvedLocation, all: readonly ResolvedLocation[]): Statements {
   const own = variable(SCRIPT_URL)
   const leave = (rival: ResolvedLocation) =>
@@ -133,7 +141,8 @@ function leaveToRivals(location: ResolvedLocation, all: readonly ResolvedLocatio
   return [
     comment("/a.php/x and /a/ must not get around the location of the script's own URL."),
     set(SCRIPT_URL, template`${fileBaseOf(location)}${variable(SCRIPT)}`),
-    // No pattern matches a text without the slash. nginx has compared this path with them all.
+    // nginx has already compared this path with all patterns, so it is replaced by a text without a
+    // slash, which no pattern matches.
     ifBlock([own, '=', '$uri'], [set(SCRIPT_URL, 'checked')]),
     ...rivals.map(leave),
   ]
