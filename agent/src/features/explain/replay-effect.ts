@@ -1,5 +1,6 @@
 /** Explains one sampled request before and after a change, and describes the difference. */
 import { isIP } from 'node:net'
+import { isDeepStrictEqual } from 'node:util'
 import type { RuleDiff } from '../../changes/guards/guard.ts'
 import type { Work } from '../../lib/work.ts'
 import type { ExplainRequest, Outcome } from '../../model/explain.ts'
@@ -10,8 +11,9 @@ import {
   resolveLocations,
 } from '../../model/sites/locations.ts'
 import { pathKey } from '../../model/sites/parts.ts'
-import { losesTarget } from '../../model/sites/path-changes.ts'
+import { losesTarget, replacesNames } from '../../model/sites/path-changes.ts'
 import type { Site } from '../../model/sites/site.ts'
+import { SITE } from '../sites/feature.ts'
 import type { SampledRequest } from '../traffic/feature.ts'
 import { explain } from './explain.ts'
 import { type StoredRules, type Version, versionOf } from './replay-world.ts'
@@ -20,7 +22,7 @@ import { type Visit, visitOf } from './visit.ts'
 export interface Effect {
   /** What would happen, such as `would get 405`. Requests with the same text are reported together. */
   readonly text: string
-  /** The value of `--stage-expect` that a staged change needs. Missing: nginx would not refuse the request. */
+  /** The value of `--stage-expect` that a staged change needs. Missing: the request would pass, or the change plainly asks for its refusal. */
   readonly signal?: Signal
   /** What the change takes away, if it is a host name or a path. */
   readonly drops?: 'name' | 'path'
@@ -34,6 +36,13 @@ interface Result {
   readonly location: ResolvedLocation
 }
 
+interface Change {
+  readonly before: Version
+  readonly after: Version
+  /** Whether the request's site gets a new name. */
+  readonly isRenamed: boolean
+}
+
 /** A browser sends these with OPTIONS, which a site with CORS answers whatever its methods are. */
 const PREFLIGHT = ['Origin: https://origin.invalid', 'Access-Control-Request-Method: GET']
 
@@ -45,6 +54,7 @@ export function* comparerOf(
 ): Work<(site: string, request: SampledRequest) => Effect | null> {
   const before = yield* versionOf(stored, changes, { side: 'before', group })
   const after = yield* versionOf(stored, changes, { side: 'after', group })
+  const renamed = new Set(changes.filter(isRenaming).map(({ id }) => id))
   const known = new Map<string, Effect | null>()
   return (id, request) => {
     const [owner, site] = before.siteFor(request.name) ?? []
@@ -54,11 +64,18 @@ export function* comparerOf(
     const needsClient = hasClient && (hasLists || after.hasAllowRules)
     const question = questionOf(request, site, needsClient)
     const key = JSON.stringify(question)
-    if (!known.has(key)) known.set(key, effectOn(visitOf(question), before, after))
+    if (!known.has(key))
+      known.set(key, effectOn(visitOf(question), { before, after, isRenamed: renamed.has(id) }))
     const effect = known.get(key) ?? null
     // A gateway of 1.3 reports neither addresses nor methods, so only lost names and paths are certain.
     return hasClient || effect?.drops ? effect : null
   }
+}
+
+function isRenaming({ kind, id, before, after }: RuleDiff): boolean {
+  return (
+    kind === SITE.name && before !== null && replacesNames(id, before as Site, after as Site | null)
+  )
 }
 
 function questionOf(request: SampledRequest, { tls }: Site, withClient: boolean): ExplainRequest {
@@ -82,17 +99,18 @@ function resultOf(version: Version, visit: Visit): Result | null {
   return { outcome, site, location: locationFor(resolveLocations(site), visit.path) }
 }
 
-function effectOn(anonymous: Visit, before: Version, after: Version): Effect | null {
+function effectOn(anonymous: Visit, { before, after, isRenamed }: Change): Effect | null {
   const first = resultOf(before, anonymous)
   // A request that has succeeded behind a password has had the password.
   const visit = { ...anonymous, isSignedIn: first?.outcome.status === 401 }
   const old = visit.isSignedIn ? resultOf(before, visit) : first
   if (old === null || isRefusal(old.outcome)) return null
   const now = resultOf(after, visit)
-  if (now === null) return { text: 'would reach no site', signal: 'rate', drops: 'name' }
+  if (now === null)
+    return { text: 'would reach no site', drops: 'name', ...(isRenamed && { signal: 'rate' }) }
   if (visit.scheme === 'https' && now.site.tls === 'off')
-    return { text: 'would no longer get HTTPS', signal: 'rate', drops: 'name' }
-  if (isRefusal(now.outcome)) return refusalOf(now)
+    return { text: 'would no longer get HTTPS', drops: 'name' }
+  if (isRefusal(now.outcome)) return refusalOf(old, now)
   const { location, status } = now.outcome
   if (location === null) return newCredentials(old, now) ?? newRoute(old, now)
   if (location === old.outcome.location) return null
@@ -105,12 +123,28 @@ function isRefusal({ kind, reason }: Outcome): boolean {
   return kind === 'refused' && reason !== 'no-server'
 }
 
-function refusalOf({ outcome: { status, reason } }: Result): Effect {
-  const isDenied = status === 401 || status === 403 || reason === 'maintenance'
+/** Whether the change plainly asks for the refusal. rollouts/intent.ts accepts the same refusals during the stages. */
+function isIntended(old: Result, now: Result): boolean {
+  const { status, reason } = now.outcome
+  if (reason === 'maintenance') return true
+  if (dropsTarget(old, now)) return (status ?? 0) < 500
+  return (
+    (status === 401 || status === 403) &&
+    !isDeepStrictEqual(old.location.access, now.location.access)
+  )
+}
+
+function dropsTarget(old: Result, now: Result): boolean {
+  return losesTarget({ before: old.location, after: now.location }, now.site)
+}
+
+function refusalOf(old: Result, now: Result): Effect {
+  const { status, reason } = now.outcome
+  const isDenied = status === 401 || status === 403
   const ofOthers = (status ?? 0) >= 500 ? 'errors' : 'missing'
   return {
     text: `would get ${status}${reason === 'maintenance' ? ' for maintenance' : ''}`,
-    signal: isDenied ? 'refusals' : ofOthers,
+    ...(!isIntended(old, now) && { signal: isDenied ? 'refusals' : ofOthers }),
     ...(reason === 'no-path' && { drops: 'path' }),
   }
 }
@@ -122,7 +156,7 @@ function newCredentials(old: Result, now: Result): Effect | null {
   if (needsCertificate(now) && !needsCertificate(old))
     return { text: 'would need a client certificate', signal: 'missing' }
   if (now.location.access?.service && !old.location.access?.service)
-    return { text: 'would need the approval of the access service', signal: 'refusals' }
+    return { text: 'would need the approval of the access service' }
   return null
 }
 
@@ -131,7 +165,7 @@ function newRoute(old: Result, now: Result): Effect | null {
   const from = targetOf(old.location)
   const to = targetOf(now.location)
   if (old.outcome.location !== null) return { text: 'would no longer be redirected' }
-  if (losesTarget(old.location, now.site) && from !== to)
+  if (dropsTarget(old, now) && from !== to)
     return { text: `would go to ${to} instead of ${from}`, drops: 'path' }
   // Another pool or directory for the same path is the plain purpose of a change.
   const isSamePath = pathKey(old.location) === pathKey(now.location)

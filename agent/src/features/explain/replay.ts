@@ -109,7 +109,10 @@ export class Replay {
       if (effect) affected.push({ ...each, effect })
       yield 16
     }
-    const groups = groupBy(affected, ({ site, effect }) => `${site} ${effect.text}`)
+    const groups = groupBy(
+      affected,
+      ({ site, effect }) => `${site} ${effect.signal} ${effect.text}`,
+    )
     const impacts = Array.from(groups.values(), (group): Impact => {
       const { site, total, effect } = group[0] as (typeof group)[number]
       const sample = group.map(each => ({ ...each.request, target: each.effect.target }))

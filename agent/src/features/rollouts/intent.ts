@@ -1,15 +1,15 @@
 /**
- * The differences that a staged change asks for, and that the replay of recent requests does not refuse beforehand. Pure.
+ * The differences that a staged change plainly asks for. Pure.
  *
- * An operator who redirects a path, or sets a limit or a ban, wants visitors to get that response. It is therefore no regression of
- * the path. It still is a regression of the site if it concerns much of the site's traffic.
+ * An operator who redirects, protects or removes a path wants visitors to get that response. It is therefore no regression of the
+ * path. It still is a regression of the site if it concerns much of the site's traffic. Scripts written for 1.2 and 1.3 depend on this.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { splitName } from '../../changes/plan/validation.ts'
 import type { StagedWrite } from '../../changes/staging/staged.ts'
 import type { Work } from '../../lib/work.ts'
 import type { Signal } from '../../model/rollouts/api-types.ts'
-import { type PathChange, pathChangesOf } from '../../model/sites/path-changes.ts'
+import { losesTarget, type PathChange, pathChangesOf } from '../../model/sites/path-changes.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { ALL, type Ending } from './comparison.ts'
 import { COUNTED } from './finding.ts'
@@ -31,6 +31,7 @@ const PURPOSES: Readonly<Record<string, Signal>> = {
   deny: 'refusals',
   allow: 'refusals',
   limit: 'refusals',
+  maintenance: 'refusals',
 }
 
 export function* intentOf({ writes, before }: Write): Work<Intent> {
@@ -62,7 +63,7 @@ function endingOf(before: Site, after: Site | null): Ending | null {
 
 function signalsOf(before: Site, after: Site | null): (path: string) => readonly Signal[] {
   if (after === null || after.off) return () => COUNTED
-  const refuses = differ(before, after, 'limits')
+  const refuses = differ(before, after, 'limits') || differ(before, after, 'maintenance')
   const redirectsToHttps = before.keepHttp !== after.keepHttp || before.tls !== after.tls
   let changeOf: ((path: string) => PathChange) | undefined
   return path => {
@@ -70,7 +71,8 @@ function signalsOf(before: Site, after: Site | null): (path: string) => readonly
     const change = changeOf(path)
     const isProtected = differ(change.before, change.after, 'access')
     const isMoved = differ(change.before, change.after, 'redirect')
-    const signals: Signal[] = refuses ? ['refusals'] : []
+    const signals: Signal[] = losesTarget(change, after) ? ['missing', 'redirects', 'refusals'] : []
+    if (refuses || isProtected) signals.push('refusals')
     // Access settings count, because a sign-in service redirects.
     if (redirectsToHttps || isMoved || isProtected) signals.push('redirects')
     return signals

@@ -2,7 +2,7 @@
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import { locationFor, type ResolvedLocation, resolveLocations } from './locations.ts'
 import { targetsOf } from './options/table.ts'
-import { pathKey, type SitePath } from './parts.ts'
+import { namesOf, pathKey, type SitePath } from './parts.ts'
 import type { Site } from './site.ts'
 
 export interface PathChange {
@@ -20,12 +20,20 @@ export function pathChangesOf(before: Site, after: Site): (path: string) => Path
   }
 }
 
-/** Whether the entry of `paths` that gave a location its target has no target in the new version of the site. */
-export function losesTarget({ owner }: ResolvedLocation, after: Site): boolean {
+/** Whether the path has no target any more, or the entry of `paths` that gave it its target has none in the new site. */
+export function losesTarget({ before, after }: PathChange, site: Site): boolean {
+  if (hasTarget(before) && !hasTarget(after)) return true
+  const { owner } = before
   if (owner === undefined || !hasTarget(owner)) return false
-  return !after.paths?.some(entry => hasTarget(entry) && pathKey(entry) === pathKey(owner))
+  return !site.paths?.some(entry => hasTarget(entry) && pathKey(entry) === pathKey(owner))
 }
 
-export function hasTarget(entry: SitePath): boolean {
+export function hasTarget(entry: SitePath | ResolvedLocation): boolean {
   return targetsOf({ ...entry }).length > 0
+}
+
+/** Whether new names may have displaced old ones, the usual mistake in adding an alias. Otherwise a name is removed on purpose. */
+export function replacesNames(id: string, before: Site, after: Site | null): boolean {
+  const old = namesOf(id, before)
+  return after !== null && !after.off && namesOf(id, after).some(name => !old.includes(name))
 }

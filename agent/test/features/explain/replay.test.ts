@@ -85,14 +85,14 @@ t.test('a change that gives requests another outcome is named', async t => {
   ])
   const cases: readonly (readonly [Rules, RegExp, stored?: Rules])[] = [
     [site({ bodySize: '100k' }), /AFFECTED .* POST \/upload, 5 %.* 413 missing$/],
-    [path({ path: '/cart', access: USERS }), /GET \/cart, PUT \/cart, 15 %.* 401 refusals$/],
-    [site({ access: { allow: ['192.0.2.0/24'] } }), /: GET \/api\/items, 10 %.* 403 refusals$/],
+    [path({ path: '/cart', access: USERS }), /GET \/cart, PUT \/cart, 15 %.* 401$/],
+    [site({ access: { allow: ['192.0.2.0/24'] } }), /: GET \/api\/items, 10 %.* 403$/],
     [
       path({ path: '/cart', access: { service: { url: 'http://192.0.2.9/auth' } } }),
-      /access service refusals$/,
+      /access service$/,
     ],
-    [site({ maintenance: { on: true, except: ['/api'] } }), /90 %.* 503 for maintenance refusals$/],
-    [{ [`maintenance/${NAME}`]: {} }, /AFFECTED .* 503 for maintenance refusals$/],
+    [site({ maintenance: { on: true, except: ['/api'] } }), /90 %.* 503 for maintenance$/],
+    [{ [`maintenance/${NAME}`]: {} }, /AFFECTED .* 503 for maintenance$/],
     [
       { [`redirect/${NAME}/product/*`]: { to: '/products/$1' } },
       /GET \/product\/\*, 20 %.* redirected with 30\d, such as \/product\/(\d+) to https:\/\/shop.example\/products\/\1$/,
@@ -106,9 +106,12 @@ t.test('a change that gives requests another outcome is named', async t => {
     ],
     [site({ paths: [{ path: '/api', pool: 'api' }] }), /AFFECTED .* without the prefix \/api$/],
     [site({ aliases: ['new.shop.example'] }), /DROPPED .*: www.shop.example, old.* no site rate$/],
-    [site({ tls: 'off' }), /DROPPED .* 100 %.* HTTPS rate$/],
-    [site({ off: true }), /DROPPED .* 100 %.* no site rate$/],
-    [{ [`site/${NAME}`]: null }, /DROPPED .* 100 %.* no site rate$/],
+    [site({ aliases: [] }), /DROPPED .*: www.shop.example, old.* no site$/],
+    [site({ pool: undefined }), /DROPPED .* 90 %.* 404$/],
+    [path({ path: '/cart', respond: { status: 403 } }), / 403 refusals$/],
+    [site({ tls: 'off' }), /DROPPED .* 100 %.* HTTPS$/],
+    [site({ off: true }), /DROPPED .* 100 %.* no site$/],
+    [{ [`site/${NAME}`]: null }, /DROPPED .* 100 %.* no site$/],
     [
       site({ access: USERS, paths: [API, { path: '/cart', respond: { status: 410 } }] }),
       /15 %.* 410 missing$/,
@@ -146,22 +149,32 @@ t.test('a gateway of 1.3 contributes only lost names and paths', async t => {
   t.strictSame(await findings(setUp(site({ aliases: [] }), {}, [])), [], 'no gateway responds')
 })
 
-t.test('a staged change needs to expect its refusals, and foreign paths stay hidden', async t => {
-  const verdict = async (writes: Rules, expected: ('missing' | 'refusals')[]) => {
-    const { replay, changes } = setUp(writes)
-    const write = {
-      writes: new Map(changes.map(({ kind, id, after }) => [`${kind}/${id}`, after])),
-      before: (name: string) => (name === `site/${NAME}` ? SHOP : null),
+t.test(
+  'a staged change needs to expect refusals that it does not ask for, and foreign paths stay hidden',
+  async t => {
+    const verdict = async (writes: Rules, expected: ('missing' | 'refusals')[]) => {
+      const { replay, changes } = setUp(writes)
+      const write = {
+        writes: new Map(changes.map(({ kind, id, after }) => [`${kind}/${id}`, after])),
+        before: (name: string) => (name === `site/${NAME}` ? SHOP : null),
+      }
+      return unexpectedRefusals(await forecastOf(replay, write), expected, write)
     }
-    return unexpectedRefusals(await forecastOf(replay, write), expected, write)
-  }
-  const methods = site({ methods: ['GET', 'POST'] })
-  t.match(await verdict(methods, ['refusals']), /PUT \/cart.* add --stage-expect missing$/)
-  t.equal(await verdict(methods, ['missing']), null)
-  t.equal(await verdict(path({ path: '/cart', redirect: '/basket' }), []), null)
-  t.match(await verdict({ 'maintenance/*': {} }, []), /^[^/]* 503 [^/]*refusals$/)
-  t.strictSame(await findings(setUp({ 'maintenance/*': {} }), false), [])
-})
+    const methods = site({ methods: ['GET', 'POST'] })
+    t.match(await verdict(methods, ['refusals']), /PUT \/cart.* add --stage-expect missing$/)
+    t.equal(await verdict(methods, ['missing']), null)
+    t.equal(await verdict(path({ path: '/cart', redirect: '/basket' }), []), null)
+    t.match(await verdict(site({ aliases: ['new.shop.example'] }), []), /--stage-expect rate$/)
+    const intended = [
+      site({ access: USERS }),
+      site({ aliases: [] }),
+      site({ off: true }),
+      { 'maintenance/*': {} },
+    ]
+    for (const writes of intended) t.equal(await verdict(writes, []), null, JSON.stringify(writes))
+    t.strictSame(await findings(setUp({ 'maintenance/*': {} }), false), [])
+  },
+)
 
 t.test('the sample is bounded whatever visitors request, and forgets after an hour', async t => {
   let now = START

@@ -1,7 +1,8 @@
-/** What a staged change plainly asks for. */
+/** What a staged change plainly asks for. Version 1.2 has let these changes pass. */
 import t from 'tap'
 import { ALL } from '../../../src/features/rollouts/comparison.ts'
 import { type Intent, intentOf } from '../../../src/features/rollouts/intent.ts'
+import { replacesNames } from '../../../src/model/sites/path-changes.ts'
 import type { Site } from '../../../src/model/sites/site.ts'
 import { finishInTurns } from '../../../src/os/turns.ts'
 
@@ -18,11 +19,13 @@ t.test('it is intended only for the paths that it names', async t => {
     const { signalsAt } = await intentFor({ 'site/shop': { ...SHOP, ...change } })
     return ['/api/orders', '/checkout'].map(path => signalsAt('shop', path).join())
   }
-  t.strictSame(await signals({ paths: [] }), ['', ''])
+  const gone = 'missing,redirects,refusals'
+  t.strictSame(await signals({ paths: [] }), [gone, ''])
+  t.strictSame(await signals({ pool: undefined }), ['', gone])
   const moved = { path: '/api', redirect: 'https://api.example' }
   t.strictSame(await signals({ paths: [moved] }), ['redirects', ''])
   const closed = { ...API, access: { allow: ['10.0.0.0/8'] } }
-  t.strictSame(await signals({ paths: [closed] }), ['redirects', ''])
+  t.strictSame(await signals({ paths: [closed] }), ['refusals,redirects', ''])
   t.strictSame(await signals({ limits: [{ rate: '1/s' }] }), ['refusals', 'refusals'])
   t.strictSame(await signals({ pool: 'next', bodySize: '1k', timeout: '1s' }), ['', ''])
 })
@@ -45,4 +48,10 @@ t.test('what it ends', async t => {
   t.strictSame(await endings({ 'site/shop': { ...SHOP, tls: 'off' }, 'site/blog': SHOP }), {
     'site shop': 'https',
   })
+})
+
+t.test('a name is removed on purpose, unless a new one takes its place', async t => {
+  t.equal(replacesNames('shop', SHOP, { ...SHOP, aliases: ['new.shop'] }), true)
+  t.equal(replacesNames('shop', SHOP, { ...SHOP, aliases: [] }), false)
+  t.equal(replacesNames('shop', SHOP, null), false)
 })

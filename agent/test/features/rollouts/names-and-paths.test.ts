@@ -125,7 +125,7 @@ t.test('a redirect to a missing page is harm', async t => {
   const impacts = [{ sample: [{ target: { url: 'https://shop/products/1', site: 'shop' } }] }]
   const requests = (status: string) =>
     readingOf([2, 3, 4, 5, 6].map(id => ({ path: `/products/${id}`, status })))
-  const harm = (status: string, baseline = {}, expected: Signal[] = ['redirects']) => {
+  const regression = (status: string, baseline = {}, expected: Signal[] = ['redirects']) => {
     const targets = new RedirectTargets(impacts as never, [baseline], expected)
     targets.add([requests(status)], 1)
     return targets.regression()

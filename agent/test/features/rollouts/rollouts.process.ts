@@ -75,7 +75,8 @@ t.test('changes go out in stages', { timeout: TIMEOUT_MS }, async t => {
     t.match(await scene.cli(`site remove ${SITE} --strict`), { code: 1, stderr: warning })
     t.match(await scene.cli(`site remove ${SITE} --stage-time 60`), {
       code: 1,
-      stderr: /is withdrawn: shop.example: .*would reach no site.* add --stage-expect rate/,
+      stderr:
+        /withdrawn from node\d: site shop.example: \d+ requests in \d+ s, where \d+ were expected.* add --stage-expect rate/,
     })
   })
 
