@@ -379,11 +379,11 @@ const loggedPathBytes =
   constantIn(TRAFFIC_CODE, 'TIME_CHARS')
 
 const HISTORY: Readonly<Record<string, string>> = {
-  'each of the two [traffic logs](../topics/traffic.md#how-nginx-counts)': bytes(
+  'each of the two [traffic logs](../topics/monitoring.md#how-nginx-counts)': bytes(
     2 ** numberIn('nginx/render/traffic.ts', 'LOG_BYTES_MAX = 2 \\*\\* '),
   ),
   'a path in the traffic': bytes(loggedPathBytes),
-  '[history of traffic](../topics/traffic.md#what-is-kept) of one gateway, on disk': bytes(
+  '[history of traffic](../topics/monitoring.md#traffic) of one gateway, on disk': bytes(
     constantIn(TRAFFIC_CODE, 'FILE_BYTES_MAX'),
   ),
   'history of traffic in memory, on a node without a disk': bytes(
@@ -394,7 +394,7 @@ const HISTORY: Readonly<Record<string, string>> = {
   ),
   'rules in the refusals of a site': count(constantIn(TRAFFIC_CODE, 'REFUSALS_MAX')),
   "sites, pools or backends in a member's traffic": count(constantIn(TRAFFIC_CODE, 'ROWS_MAX')),
-  '[recent requests](../topics/traffic.md#recent-requests) of a site on one gateway, with a 5xx status; the same number for aborted requests':
+  '[recent requests](../topics/monitoring.md#recent-requests) of a site on one gateway, with a 5xx status; the same number for aborted requests':
     count(constantIn(`${TRAFFIC_CODE}/requests`, 'ERRORS_MAX')),
   'recent requests with each other outcome, such as 404, redirect or refusal': count(
     constantIn(`${TRAFFIC_CODE}/requests`, 'OTHERS_MAX'),
