@@ -70,7 +70,12 @@ t.test('a hung backend of a cached site, whose visitors have left', async t => {
     await until('the site is down', async () => (await stateOf('shop.example')) === 'down', 120_000)
   })
   t.equal(await stateOf(HEALTHY), 'live')
-  const status = await succeed([gateway.node], 'status')
+  // The refused requests make the site down at once. The hang is confirmed later.
+  let status = ''
+  await until('status names the hang', async () => {
+    status = await succeed([gateway.node], 'status')
+    return status.includes(' hangs on ')
+  })
   t.match(status, /site shop.example hangs on node0: .*further requests get 503/)
   t.match(status, 'only 4,096 connections')
   t.notMatch(status, HEALTHY)
