@@ -21,6 +21,11 @@ export type Replies = {
     /** The edges that have not answered. `isDone` does not speak for them. */
     readonly silentEdges?: string | undefined
   }
+  /** Null: this gateway cannot tell. */
+  readonly 'POST /v1/pools/local': {
+    readonly servers: ReadonlyArray<PoolsLocalServers | null>
+    readonly directories: ReadonlyArray<'filled' | 'empty' | 'missing' | 'unreadable' | 'outside' | null>
+  }
   readonly 'POST /v1/pools/round': {
     /** Null: this member does not have the pool. */
     readonly findings: PoolsRoundFindings | null
@@ -30,10 +35,7 @@ export type Replies = {
       readonly names: Readonly<Record<string, ReadonlyArray<string>>>
       /** what SRV records say of these addresses; the best priority is 0 */
       readonly services?: Readonly<Record<string, Readonly<Record<string, PoolsRoundFindingsServices>>>> | undefined
-      readonly results: Readonly<Record<string, {
-        readonly passed: boolean
-        readonly detail: string
-      }>>
+      readonly results: Readonly<Record<string, PoolsLocalServers>>
     } | undefined
   }
   readonly 'POST /v1/pools/register': {
@@ -183,6 +185,43 @@ export type Bodies = {
     readonly servers: ReadonlyArray<string>
     /** Only between agents: reply for the own gateway. */
     readonly index?: number | undefined
+  }
+  readonly 'POST /v1/pools/local': {
+    readonly servers: ReadonlyArray<string>
+    readonly check: {
+      readonly path: string
+      readonly host?: string | undefined
+      readonly tls?: boolean | undefined
+      /** without it, 200 to 399 pass */
+      readonly status?: number | undefined
+      readonly intervalMs?: number | undefined
+      readonly timeoutMs?: number | undefined
+      readonly fall?: number | undefined
+      readonly rise?: number | undefined
+      /** what a site adds to its visitors' requests */
+      readonly request?: {
+        readonly headers: Readonly<Record<string, string>>
+        readonly serverTls: {
+          readonly name: string
+          readonly ca?: string | undefined
+          readonly verify: boolean
+        }
+        /** without it, the request is in HTTP */
+        readonly cgi?: {
+          readonly protocol: 'fastcgi' | 'uwsgi'
+          /** what precedes the check's path in a visitor's URL */
+          readonly base: string
+          readonly php?: {
+            readonly root: string
+            readonly script: string
+          } | undefined
+          readonly params: Readonly<Record<string, string>>
+        } | undefined
+        /** a server also passes if it redirects the plain request */
+        readonly mayRedirect: boolean
+      } | undefined
+    }
+    readonly directories: ReadonlyArray<string>
   }
   readonly 'POST /v1/pools/round': {
     readonly pool: string
@@ -385,6 +424,11 @@ type PoolStatus = {
     /** Its lifetime, if it has registered itself. */
     readonly ttlMs: number | null
   }>
+}
+
+type PoolsLocalServers = {
+  readonly passed: boolean
+  readonly detail: string
 }
 
 type PoolsRoundFindings = {
@@ -648,7 +692,7 @@ type SiteRule = {
   readonly limits?: ReadonlyArray<SiteRuleLimits> | undefined
   /** Of the requests that a gateway processes at a time; further ones get 503. Default: 33 if nginx's limits are raised; 100 for the only site. */
   readonly connectionShare?: number | false | undefined
-  /** Of a gateway's free disk space, for buffered uploads. Default: 90, applied only when space is short. */
+  /** Of a gateway's free disk space, for buffered uploads and responses. Default: 90, applied only when space is short. */
   readonly diskShare?: number | false | undefined
   /** Disk space of this site's cache on each gateway. Default: an equal part of the setting sites.cache_mb. */
   readonly cacheSize?: string | undefined
@@ -1102,7 +1146,7 @@ type SiteRuleInput = {
   readonly limits?: ReadonlyArray<SiteRuleLimits> | undefined
   /** Of the requests that a gateway processes at a time; further ones get 503. Default: 33 if nginx's limits are raised; 100 for the only site. */
   readonly connectionShare?: number | false | undefined
-  /** Of a gateway's free disk space, for buffered uploads. Default: 90, applied only when space is short. */
+  /** Of a gateway's free disk space, for buffered uploads and responses. Default: 90, applied only when space is short. */
   readonly diskShare?: number | false | undefined
   /** Disk space of this site's cache on each gateway. Default: an equal part of the setting sites.cache_mb. */
   readonly cacheSize?: string | undefined
@@ -1466,7 +1510,7 @@ type SiteSpecInput = {
   readonly limits?: ReadonlyArray<SiteRuleLimits> | undefined
   /** Of the requests that a gateway processes at a time; further ones get 503. Default: 33 if nginx's limits are raised; 100 for the only site. */
   readonly connectionShare?: number | false | undefined
-  /** Of a gateway's free disk space, for buffered uploads. Default: 90, applied only when space is short. */
+  /** Of a gateway's free disk space, for buffered uploads and responses. Default: 90, applied only when space is short. */
   readonly diskShare?: number | false | undefined
   /** Disk space of this site's cache on each gateway. Default: an equal part of the setting sites.cache_mb. */
   readonly cacheSize?: string | undefined
