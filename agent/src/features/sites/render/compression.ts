@@ -8,7 +8,7 @@ import {
 } from '../../../compiler/output/directives.ts'
 import { variable } from '../../../compiler/output/values.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
-import type { SiteContext } from './context.ts'
+import type { SiteScope } from './context.ts'
 
 /** The compressed types exclude text/event-stream. nginx always includes text/html. */
 const TYPES = [
@@ -45,11 +45,14 @@ const NO_TRANSFORM = variable('rn_no_transform', [
   ]),
 ])
 
-export function compression(location: SiteLocation, { inherited }: SiteContext): Statements {
-  const { compress = true } = location
+export function compression({ compress = true }: SiteLocation): Statements {
+  return compress ? GZIP : [directive('gzip', 'off')]
+}
+
+/** Exempts the responses of backends that forbid compression. A site without backends needs no such line. */
+export function noTransform({ compress = true }: SiteLocation, scope: SiteScope): Statements {
+  const hasBackends = scope.locations.some(({ pool }) => pool !== undefined)
   // The operator's own `expires` line must keep its effect.
-  const maySet = !inherited.has('expires')
-  return compress
-    ? [...GZIP, ...when(maySet, directive('expires', NO_TRANSFORM))]
-    : [directive('gzip', 'off'), ...when(maySet, directive('expires', 'off'))]
+  const maySet = !scope.inherited.has('expires')
+  return when(hasBackends && maySet, directive('expires', compress ? NO_TRANSFORM : 'off'))
 }

@@ -23,7 +23,7 @@ import {
   missingCertificateGuard,
   verifyClients,
 } from './client-certificates.ts'
-import { compression } from './compression.ts'
+import { compression, noTransform } from './compression.ts'
 import { limitVariables } from './connection-limit.ts'
 import { type SiteContext, type SiteScope, snippet } from './context.ts'
 import { siteCors } from './cors.ts'
@@ -99,7 +99,12 @@ export function defaultsOf(context: SiteContext, defaults: Site['defaults']): De
       ].join('\n'),
       statements: requestHeaders(location, scope),
     },
-    { name: 'compression', title: 'Compression.', statements: compression(location, scope) },
+    { name: 'compression', title: 'Compression.', statements: compression(location) },
+    {
+      name: 'no-transform',
+      title: 'A backend can forbid compression with "Cache-Control: no-transform".',
+      statements: noTransform(location, scope),
+    },
   ])
 }
 

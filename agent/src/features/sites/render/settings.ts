@@ -11,7 +11,7 @@ import { queryLogging } from './access-log.ts'
 import { signInErrorPage } from './access-service.ts'
 import { backendTls } from './backend-tls.ts'
 import { requestBuffering } from './buffering.ts'
-import { compression } from './compression.ts'
+import { compression, noTransform } from './compression.ts'
 import { connectionLimits } from './connection-limit.ts'
 import type { SiteScope } from './context.ts'
 import { locationErrorPages } from './error-pages.ts'
@@ -38,6 +38,7 @@ interface Group {
 const GROUPS: readonly Group[] = [
   { render: bodySize },
   { render: compression },
+  { render: noTransform },
   { render: timeouts, needsPool: true, isShared: true },
   { render: requestBuffering, needsPool: true, isShared: true },
   { render: requestHeaders, needsPool: true, isShared: true },
