@@ -1,4 +1,4 @@
-/** Who gets into a path of a site: as features/sites/render/access.ts has nginx decide. */
+/** Explains the access checks of a site's path. It mirrors features/sites/render/access.ts. */
 import { hash } from 'node:crypto'
 import type { Outcome } from '../../model/explain.ts'
 import { contains, parseNetwork } from '../../model/network.ts'
@@ -10,7 +10,10 @@ import { refused, type Trail } from './world.ts'
 
 type Access = NonNullable<SiteLocation['access']>
 
-/** @param address null: one that is on no list @returns null if the request may get in */
+/**
+ * @param address null stands for an address that is on no list
+ * @returns null if the request is allowed
+ */
 export function checkAccess(
   { service, ...access }: Access,
   visit: Visit,
@@ -77,7 +80,7 @@ function checkUser({ users }: Access, visit: Visit, trail: Trail): Outcome | nul
   return null
 }
 
-/** Null: only nginx knows this kind of hash. */
+/** Returns null for a kind of hash that only nginx can verify. */
 function isPassword(password: string, stored: string): boolean | null {
   if (stored.startsWith('$apr1$')) return hashPassword(password, stored) === stored
   return stored.startsWith('{SHA}') ? stored === `{SHA}${hash('sha1', password, 'base64')}` : null

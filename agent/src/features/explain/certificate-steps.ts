@@ -1,4 +1,7 @@
-/** What a site with client certificates does, as in features/sites/render/client-certificates.ts. A question names no certificate. */
+/**
+ * Explains a site's client certificates. It mirrors features/sites/render/client-certificates.ts. A
+ * query cannot include a certificate.
+ */
 import type { Outcome } from '../../model/explain.ts'
 import type { Site } from '../../model/sites/site.ts'
 import type { Visit } from './visit.ts'

@@ -43,7 +43,7 @@ export function addExplainCommand(program: Command): void {
 }
 
 async function explain(context: Context, url: string, { header, ...rest }: Options): Promise<void> {
-  // A POST that writes nothing.
+  // The request is a POST, although it writes nothing.
   const client = context.client.with({ mayWrite: true })
   const request = jsonRequest('POST', EXPLAIN_PATH, { url, ...rest, headers: header })
   const result = parseBody<Explanation>(await client.expect({ ...request, repeatable: true }))
@@ -63,7 +63,7 @@ function textOf({ method, url, from, gateway, steps, servers, outcome }: Explana
     ]),
   ]
   const { kind, status, location } = outcome
-  // The line above has all of it.
+  // If the last step already has the outcome's text, the verdict only names the rule.
   const last = steps.at(-1)
   const text =
     last?.rule?.kind === last?.stage && last?.rule && last.text === outcome.text

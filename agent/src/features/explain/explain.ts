@@ -31,7 +31,7 @@ import { type Arrival, CHALLENGE, CHALLENGES, explainSite, withSlash } from './s
 import type { Visit } from './visit.ts'
 import { refused, served, Trail, type World } from './world.ts'
 
-/** Reserved for documentation (RFC 5737). */
+/** This address is reserved for documentation (RFC 5737). */
 const ANY_ADDRESS = '192.0.2.1'
 const DEFAULTS = { own: 'the default server', site: 'the catch-all site' } as const
 
@@ -57,7 +57,7 @@ export function explain(world: World, visit: Visit): Explanation {
   }
 }
 
-/** Why other gateways may answer otherwise. */
+/** Notes why other gateways may respond differently. */
 function noteGateway({ groups = [], rollout }: World, trail: Trail): void {
   if (groups.length > 0) trail.note('gateway', `with the rules of its groups: ${groups.join(', ')}`)
   if (rollout)
@@ -169,7 +169,10 @@ function route(request: Request, trail: Trail): Outcome {
   )
 }
 
-/** About a stored site with this name that does not get the request; null if there is none. */
+/**
+ * Explains why a stored site with this name does not get the request. Returns null if there is no
+ * such site.
+ */
 function whyNoSite(
   { world, visit: { host, scheme }, port }: Request,
   server: Server | undefined,

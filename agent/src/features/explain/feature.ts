@@ -90,7 +90,7 @@ export const EXPLAIN: Feature<Service, Given> = {
   off: refuse(501, 'NO_KEYS', 'explain needs the key-value state machine'),
 }
 
-/** Members do not serve this route to each other. */
+/** Forwards the query to an edge. Members do not serve this route to each other. */
 async function askEdge(gather: Gather, name: string, body: object): Promise<Explanation | Refusal> {
   const request = {
     method: 'POST',

@@ -1,4 +1,7 @@
-/** What a directory with PHP does with a path: as features/sites/render/php.ts has nginx do it, but without a look at the files. */
+/**
+ * Explains how a PHP directory handles a path. It mirrors features/sites/render/php.ts, but does
+ * not look at the files.
+ */
 import type { Outcome } from '../../model/explain.ts'
 import { fileBaseOf, type ResolvedLocation } from '../../model/sites/locations.ts'
 import { frontControllerOf, mayRun, namedScript, REFUSED_PATH } from '../../model/sites/php.ts'

@@ -6,12 +6,18 @@ import { noteHit } from './rule-steps.ts'
 import { runScript, type Scene } from './script.ts'
 import { refused, served, type Trail, type World } from './world.ts'
 
-/** Requests that are alike differ in `$request_id`. These draw the lowest and the highest number of a canary. */
+/**
+ * Otherwise identical requests differ in `$request_id`. These two ids draw the lowest and the
+ * highest number in a canary split.
+ */
 const REQUEST_IDS = ['5f5', 'bad'].map(end => end.padStart(32, '0'))
 
 export interface Choice {
   readonly home: string
-  /** one, or two if chance decides; empty: no server takes the request */
+  /**
+   * The pool that gets the request, or both pools if chance decides. Empty if no backend takes the
+   * request.
+   */
   readonly pools: readonly string[]
 }
 

@@ -6,7 +6,7 @@ import { headerValue, type Visit } from './visit.ts'
 import type { Trail, World } from './world.ts'
 
 export interface Visitor {
-  /** null: not given */
+  /** Null if the query gives no address. */
   readonly address: string | null
   readonly scheme: string
   readonly variables: Readonly<Record<string, string | undefined>>

@@ -1,4 +1,7 @@
-/** What the options for proxying do with a request: as cors.ts, upgrades.ts and their neighbours in features/sites/render. */
+/**
+ * Explains the proxying options. It mirrors cors.ts, upgrades.ts and their neighbours in
+ * features/sites/render.
+ */
 import type { Outcome } from '../../model/explain.ts'
 import {
   allowsAnyOrigin,
@@ -14,7 +17,7 @@ import { refused, served, type Trail } from './world.ts'
 
 const SAFE_METHODS = ['GET', 'HEAD', 'POST']
 
-/** Before the access is checked. Null: the request goes on. */
+/** Runs the checks that precede the access check. Returns null if the request continues. */
 export function checkProxying(location: SiteLocation, visit: Visit, trail: Trail): Outcome | null {
   const preflight = checkCors(location, visit, trail)
   if (preflight !== null) return trail.end('cors', preflight)
