@@ -20,11 +20,16 @@ export interface SiteCounts {
   readonly paths: ReadonlyMap<string, OutcomeCounts>
 }
 
-/** The most frequent first, each with the number of its successes. */
+/**
+ * The names and paths that have worked, each with its number of successes, the most frequent first.
+ */
 export interface Working {
-  /** Those with a success or a redirect. */
+  /** The names that had a success or a redirect. */
   readonly names: Ranking
-  /** Those with a successful GET that can be requested again: printable ASCII, and not cut. */
+  /**
+   * The paths that had a successful GET and can be requested again: printable ASCII, and not
+   * truncated.
+   */
   readonly paths: Ranking
 }
 
@@ -34,12 +39,12 @@ const TIERS = [
   { step: 10, span: 600 },
   { step: 300, span: 3_600 },
 ] as const
-/** Names and paths of all sites, outcomes and steps together. */
+/** The maximum number of names and paths, over all sites, outcomes and steps. */
 export const ENTRIES_MAX = 60_000
-/** Of one outcome in one step. */
+/** The maximum number of names, and of paths, for one outcome in one step. */
 const TEXTS_MAX = 200
 const SWEEP_SECONDS = 10
-/** Shorter than the 128 bytes at which nginx cuts a path. */
+/** Matches a path that is shorter than the 128 bytes at which nginx truncates it. */
 const WHOLE_PATH = /^\/[!-~]{0,126}$/
 
 type Texts = Map<string, number>
@@ -48,7 +53,7 @@ type Step = Map<Outcome, { readonly names: Texts; readonly paths: Texts }>
 type Steps = readonly Map<number, Step>[]
 
 export class ByPath {
-  /** Earlier requests may be missing, since the agent has started then. */
+  /** The time at which the agent started. Earlier requests may be missing. */
   readonly since: number
   readonly #now: () => number
   readonly #sites = new Map<string, Steps>()
@@ -61,7 +66,7 @@ export class ByPath {
     this.#sweptAt = this.since
   }
 
-  /** How many names and paths it holds. */
+  /** The number of stored names and paths. */
   get entries(): number {
     return this.#entries
   }
@@ -88,9 +93,10 @@ export class ByPath {
   }
 
   /**
-   * From `from` until before `end`. That is exact if `from` is at most 90 s ago. Otherwise it has the steps that begin within that
-   * time: of 10 s for the last 10 minutes, else of 5 minutes.
-   * @param site its first name
+   * Returns a site's counts from `from` until before `end`. They are exact if `from` is at most 90
+   * s ago. Otherwise they cover the steps that begin within that time: steps of 10 s for the last
+   * 10 minutes, else of 5 minutes.
+   * @param site the site's first name
    */
   counts(site: string, from: number, end: number): SiteCounts {
     const found = TIERS.findIndex(({ span }) => from >= this.#now() - span)
@@ -108,7 +114,7 @@ export class ByPath {
     return sums
   }
 
-  /** What has worked in that time. The parameters are those of `counts`. */
+  /** Returns the names and paths that have worked. The parameters are the same as for `counts`. */
   working(site: string, from: number, end: number): Working {
     const { names, paths } = this.counts(site, from, end)
     return {
@@ -117,7 +123,10 @@ export class ByPath {
     }
   }
 
-  /** Drops old steps. If that is not enough, the sites that hold most give way, so that one cannot displace the others. */
+  /**
+   * Drops old steps. If that is not enough, the largest sites are shrunk, so that one site cannot
+   * displace the others.
+   */
   #sweep(now: number): void {
     this.#sweptAt = now
     for (const [site, tiers] of this.#sites) {
@@ -141,7 +150,7 @@ export function noOutcomes(): OutcomeCounts {
   return Object.fromEntries(['requests', ...OUTCOMES].map(name => [name, 0])) as OutcomeCounts
 }
 
-/** The most frequent first, without those that have none. */
+/** Ranks the texts by `countOf`, the highest first. Texts with a count of 0 are left out. */
 export function rankedBy(
   counts: SiteCounts['paths'],
   countOf: (counts: OutcomeCounts) => number,
@@ -151,7 +160,7 @@ export function rankedBy(
     .sort((one, other) => other[1] - one[1])
 }
 
-/** @returns by how many entries it has grown */
+/** @returns the change in the number of entries */
 function addRanking(texts: Texts, ranking: Ranking): number {
   const before = texts.size
   for (const [text, count] of ranking) texts.set(text, (texts.get(text) ?? 0) + count)
@@ -168,7 +177,7 @@ function addOutcome(sums: Map<string, OutcomeCounts>, outcome: Outcome, texts: T
   }
 }
 
-/** Also those that lie ahead, after the clock was set back. */
+/** Drops old steps, and steps that lie in the future because the clock was set back. */
 function dropExpired(tiers: Steps, now: number): void {
   for (const [at, { step, span }] of TIERS.entries()) {
     for (const first of tiers[at]?.keys() ?? [])
@@ -191,7 +200,7 @@ function textsOf(tiers: Steps): Texts[] {
   return all
 }
 
-/** A step counts as an entry too: one of malformed requests has no texts. */
+/** An empty list counts as one entry, because a step with only malformed requests has no texts. */
 function sizeOf(tiers: Steps): number {
   return textsOf(tiers).reduce((sum, texts) => sum + Math.max(1, texts.size), 0)
 }

@@ -9,19 +9,19 @@ import type { Site } from '../../model/sites/site.ts'
 import { CANARY, POOL, type Pool, serversOfPool } from '../pools/feature.ts'
 
 export interface KnownSite {
-  /** log index of its last change */
+  /** The log index of the site's last change. */
   readonly index: number
-  /** the first name, and the aliases */
+  /** The site's first name and its aliases. */
   readonly names: readonly string[]
   readonly isOff: boolean
   readonly isClosed: boolean
   readonly pools: readonly string[]
-  /** The site is down without this pool: that of `/`, or its only one. */
+  /** The pool without which the site is down: the pool of `/`, or the site's only pool. */
   readonly mainPool?: string | undefined
   readonly hasTlsBackends?: boolean
   readonly connectionShare?: number | false | undefined
   readonly hasCache?: boolean
-  /** For a site that is limited to a group: whether a member is in it. */
+  /** Whether a gateway is in the site's group. Missing if the site is not limited to a group. */
   isFor?(node: string): boolean
 }
 
@@ -34,15 +34,15 @@ export type KnownServer = Pick<
 }
 
 export interface KnownPool {
-  /** also a count-only pool */
+  /** Whether the pool is switched off or count-only. */
   readonly isOff: boolean
   readonly servers: readonly KnownServer[]
   /** Its health check requests a path, and does not only connect. */
   readonly checksPath?: boolean
   readonly canary: { readonly to: string; readonly percent: number | null } | null
-  /** that name it, or a pool whose canary it is */
+  /** The sites that use this pool, directly or as a canary. */
   readonly sites: readonly string[]
-  /** the site whose own pool it is */
+  /** The site that owns this pool, if any. */
   readonly owner: string | null
 }
 
@@ -51,7 +51,7 @@ export interface Catalog {
   readonly pools: ReadonlyMap<string, KnownPool>
   readonly groups?: {
     readonly names: readonly string[]
-    /** those that a gateway is in */
+    /** Returns the groups that a gateway is in. */
     of(node: string): readonly string[]
   }
 }
@@ -63,7 +63,10 @@ export function passesPathCheck(pool: KnownPool | undefined): boolean {
 
 export const NO_CATALOG: Catalog = { sites: new Map(), pools: new Map() }
 
-/** The function never rejects: while the rules cannot be read, it gives the last catalog. */
+/**
+ * Returns a function that reads the catalog. It never rejects: while the rules cannot be read, it
+ * returns the last catalog.
+ */
 export function catalogOf(book: RuleBook | null, isEdge = false): () => Promise<Catalog> {
   let last = { edition: '', catalog: NO_CATALOG }
   return async () => {

@@ -26,7 +26,7 @@ interface TopOptions extends Omit<Subject, 'site'> {
   readonly by?: Breakdown
   readonly range: Range
   readonly once?: boolean
-  /** ms */
+  /** The time between updates, in milliseconds. */
   readonly interval?: number
 }
 

@@ -16,9 +16,9 @@ import { byRequests, RowSum } from './row-sum.ts'
 import { addSums, type Sums } from './sums.ts'
 import type { Query } from './view.ts'
 
-/** Edges with a row of their own. */
+/** The maximum number of edges that get a row of their own. */
 const EDGE_ROWS_MAX = 50
-/** Sites, pools and servers, each. A detail has all three. */
+/** The row limits apply separately to sites, pools and backends. A detail has rows of all three. */
 const OVERVIEW_ROWS_MAX = 1_000
 const DETAIL_ROWS_MAX = 500
 const GROUPS_MAX = 1_000
@@ -30,7 +30,7 @@ const TEXT_MAX = 2_000
 
 const text = z.string().max(TEXT_MAX)
 const count = z.number().min(0).max(Number.MAX_SAFE_INTEGER)
-/** A part has up to a million numbers: too many for a schema each. */
+/** A part has up to a million numbers, so validating each with its own schema would be too slow. */
 const counts = z.custom<number[]>(
   value =>
     Array.isArray(value) &&
@@ -51,9 +51,9 @@ const trouble = z.object({ health: z.enum(['failing', 'degraded', 'unknown', 'of
 const edgePart = z.object({
   age: count,
   curve: z.array(counts).max(STEPS_MAX),
-  /** of sites, pools and servers */
+  /** The rows of sites, pools and backends. */
   rows: z.array(row).max(3 * (DETAIL_ROWS_MAX + 1)),
-  /** Those in trouble first, then the busiest; `(other)` has the rest. */
+  /** Unhealthy edges come first, then the busiest. The row `(other)` sums up the rest. */
   gateways: z.array(row.extend({ trouble: trouble.optional() })).max(EDGE_ROWS_MAX + 1),
   groups: z.array(row).max(GROUPS_MAX + 1),
   notes: z.object({ refusals: ranking, paths: ranking, addresses: ranking }),
@@ -61,7 +61,10 @@ const edgePart = z.object({
   failingServers: z
     .array(z.object({ node: text, pool: text, address: text, cause: text }))
     .max(FAILING_MAX),
-  /** The edges whose nginx is down, and those that do not serve some site. */
+  /**
+   * `down` lists the edges whose nginx is down, and `degraded` the edges that fail to serve some
+   * site.
+   */
   down: z.array(text),
   degraded: z.array(text),
   /** Why requests are missing. */
@@ -86,10 +89,10 @@ const question = z.object({
   now: z.number(),
 })
 
-/** `now`: Unix ms by the clock of the member that asks. */
+/** `now` is in Unix milliseconds, by the clock of the querying member. */
 export type TimedQuery = Query & { readonly now: number }
 
-/** @param own null: the question is not about this edge */
+/** @param own returns this edge's part, or null if the query is not about this edge */
 export function trafficOfEdges(
   own: (question: TimedQuery) => Promise<EdgePart | null>,
 ): MergedEdges<TimedQuery, EdgePart, EdgePart | null> {
@@ -134,12 +137,12 @@ function parseEdgePart(json: unknown, names: ReadonlySet<string>): EdgePart {
   return part
 }
 
-/** @param groups those that the edge is in */
+/** @param groups the groups that the edge is in */
 export function edgePartOf(part: Part, groups: readonly string[], query: Query): EdgePart {
   const { node, age, curve, rows, notes } = part
   const own = gatewayRowOf(part)
   const { health, cause } = gatewayVerdict(part)
-  // Without the number, edges that lack some seconds have the same reason.
+  // The number is removed so that all edges with missing seconds report the same reason.
   const why = missingDataReason(part)
     ?.replace(/of \d+ s$/, 'of some seconds')
     .slice(0, TEXT_MAX)

@@ -75,7 +75,8 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
     }
     if (needs.rules)
       needs.rules.failingPools = () => monitor.failingServers().map(({ pool }) => pool)
-    // The command that has fixed a site reads its state at once.
+    // Health is evaluated at once, because a command that has fixed a site reads its state right
+    // away.
     const follow = (kinds: ReadonlySet<string>): void => {
       if (kinds.has('pool') && monitor.problems.length > 0) void monitor.judge()
     }

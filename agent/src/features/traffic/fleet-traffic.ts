@@ -60,11 +60,11 @@ export interface TrafficOptions {
 }
 
 interface SpanReading extends Pick<Reading, 'rows' | 'lostSeconds'> {
-  /** by this gateway's clock */
+  /** The span, by this gateway's clock. */
   readonly span: readonly [from: number, end: number]
 }
 
-/** Viewers share a reply for so long. */
+/** How long a reply is reused for other viewers. */
 const REUSE_MS: Readonly<Record<Range, number>> = {
   '1m': 250,
   '5m': 500,
@@ -75,12 +75,15 @@ const REUSE_MS: Readonly<Record<Range, number>> = {
 /** A reply that took long is shared for a multiple of that time, so that viewers cannot keep the members busy. */
 const REUSE_FACTOR = 4
 const REUSE_MS_MAX = 4_000
-/** Different questions that are being answered, or were just now. */
+/** The maximum number of distinct queries that are running or whose replies are being reused. */
 export const QUESTIONS_MAX = 64
 const PART_MS = 4_000
-/** A member that gave no response the last time is waited for so long. Its question goes on, and shows when it is back. */
+/**
+ * How long to wait for a member that did not respond last time. The request continues in the
+ * background, and shows when the member is back.
+ */
 const PATIENCE_MS = 300
-/** A smaller difference between two clocks cannot be told from the time that a question takes. */
+/** A smaller clock skew cannot be distinguished from the latency of a query. */
 const SKEW_MS_MIN = 2_000
 
 export class FleetTraffic {
@@ -122,7 +125,10 @@ export class FleetTraffic {
     return new View(scopes, await this.#options.catalog())
   }
 
-  /** Null unless the query names a gateway or a group that does not exist. */
+  /**
+   * Returns an error message if the query names a gateway or a group that does not exist, else
+   * null.
+   */
   async faultOf({ gateway, group }: Subject): Promise<string | null> {
     const { gather, catalog } = this.#options
     if (group !== undefined && !(await catalog()).groups?.names.includes(group))
@@ -132,8 +138,8 @@ export class FleetTraffic {
   }
 
   /**
-   * The JSON of an overview or of a detail. Null: too many questions.
-   * @param token the caller's, for agents that do not authenticate each other
+   * Returns the JSON of an overview or a detail, or null if there are too many queries.
+   * @param token the caller's token, for agents that do not authenticate each other
    */
   reply(query: Query, token: string | null): Promise<string> | null {
     const key = parametersOf(query)
@@ -153,7 +159,7 @@ export class FleetTraffic {
     return reply
   }
 
-  /** @param askedAt Unix ms by the clock of the member that asks */
+  /** @param askedAt Unix milliseconds, by the clock of the querying member */
   async ownPart(query: Query, askedAt: number): Promise<Part> {
     const { gather, clock, history, monitor, totals } = this.#options
     const now = Math.abs(clock.wallMs() - askedAt) < SKEW_MS_MIN ? askedAt : clock.wallMs()
@@ -173,9 +179,11 @@ export class FleetTraffic {
   }
 
   /**
-   * This gateway's sums of some pools, and of the sites that are named or use them.
-   * @param sites null: all
-   * @param spans Unix seconds by the clock of the member that asks, which shows `askedAt`
+   * Returns this gateway's sums for the given pools and sites, and for the sites that use those
+   * pools.
+   * @param sites null selects all sites
+   * @param spans Unix seconds by the clock of the querying member, which read `askedAt` when it
+   * sent the query
    */
   async ownSums(
     {
@@ -204,7 +212,7 @@ export class FleetTraffic {
     return readings
   }
 
-  /** Sums up the gateways that `among` chooses and that respond. */
+  /** Sums up the usage of the gateways that `among` selects and that respond. */
   async usage(sites: readonly string[], among: (node: string) => boolean): Promise<Usage['sites']> {
     const parts = Array.from({ length: Math.ceil(sites.length / USAGE_SITES_MAX) }, (_, at) =>
       this.#usageOfFew(sites.slice(at * USAGE_SITES_MAX, (at + 1) * USAGE_SITES_MAX), among),
@@ -280,7 +288,7 @@ function isAmong({ gateway, group }: Query, id: string, catalog: Catalog): boole
   return id === (gateway ?? id) && (group === undefined || groupsOf(catalog, id).includes(group))
 }
 
-/** In the detail of a site, a gateway is not the worse for another site. */
+/** In the detail of one site, the problems of other sites do not affect a gateway's health. */
 function isAbout({ site }: Query, problem: ServingProblem): boolean {
   return site === undefined || (problem.site ?? site) === site
 }

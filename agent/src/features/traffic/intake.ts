@@ -1,4 +1,4 @@
-/** Takes the collector's batches: into the history, the metrics and the judgement of health. */
+/** Feeds the collector's batches into the history, the metrics and the health monitor. */
 import { messageOf } from '../../lib/error-message.ts'
 import type { Logger } from '../../lib/logger.ts'
 import type { Count } from '../../model/njs-types.ts'
@@ -18,7 +18,7 @@ import { sumsOf, totalOf } from './sums.ts'
 import type { Totals } from './totals.ts'
 
 export interface IntakeOptions {
-  /** of nginx's logs; null: nothing is counted */
+  /** The directory of nginx's traffic logs. If it is null, nothing is counted. */
   readonly directory: string | null
   readonly history: History
   readonly monitor: Pick<Monitor, 'add'>
@@ -27,7 +27,7 @@ export interface IntakeOptions {
   readonly sample: RequestSample
   readonly recent: RecentLines
   readonly connectChecks: Pick<ConnectChecks, 'add'>
-  /** null: nginx cannot reach this agent */
+  /** Null if nginx cannot reach this agent. */
   readonly busySites: BusySites | null
   readonly onHits?: (hits: readonly Count[]) => void
   catalog(): Promise<Catalog>
@@ -60,7 +60,7 @@ export class Intake {
     return this.#collector?.problem ?? null
   }
 
-  /** Takes all that nginx has written. */
+  /** Processes all lines that nginx has written so far. */
   async catchUp(): Promise<void> {
     await this.#started
     await this.#collector?.collect()
@@ -127,7 +127,7 @@ export function entriesOf({ second: at, sites, pools }: Tally, catalog: Catalog)
     return { of: 'site', name, server: '', at, sums: sumsOf(counts, refused) }
   })
   const ofPools = pools.flatMap(({ side, counts, servers }): Entry[] => {
-    // With `set $raft_pool $host`, visitors invent names.
+    // With `set $raft_pool $host`, visitors can invent pool names, so unknown pools share one row.
     const name = catalog.pools.has(side) || catalog === NO_CATALOG ? side : OTHER
     const attempts = Array.from(servers, ([server, own]): Entry => {
       return { of: 'server', name, server, at, sums: sumsOf(own) }

@@ -7,7 +7,7 @@ import type { Monitor } from './health/monitor.ts'
 import { AT, countOf, STATUS_CLASSES } from './sums.ts'
 import { NAMES_MAX, type Total, type Totals } from './totals.ts'
 
-/** Each is one of `LATENCY_BOUNDS_MS`, so its count is exact. */
+/** Each bound is one of `LATENCY_BOUNDS_MS`, so its count is exact. */
 const BOUNDS_MS = [2, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 30_000]
 
 const SUBJECTS = [
@@ -99,7 +99,9 @@ export function registerHealth(into: Metrics, monitor: Monitor): void {
   gauge('server_healthy', healthy, serverSamples(monitor))
 }
 
-/** Of the servers that are up; if they are too many, the unhealthy ones first. */
+/**
+ * Returns a sample for each backend that is up. If there are too many, the unhealthy ones are kept.
+ */
 function serverSamples(monitor: Monitor): Sample[] {
   const failing = new Set(monitor.failingServers().map(({ pool, address }) => `${pool} ${address}`))
   const samples = new Map<string, Sample>()

@@ -8,7 +8,7 @@ import { countOf, totalOf } from './sums.ts'
 
 export const PART_PATH = '/v1/traffic/self'
 
-/** A part has up to a million numbers: too many for a schema each. */
+/** A part has up to a million numbers, so validating each with its own schema would be too slow. */
 const numbers = z
   .unknown()
   .refine(value => Array.isArray(value) && value.length <= 400 && value.every(Number.isFinite))

@@ -1,8 +1,8 @@
-/** What the questions about traffic to other gateways share. */
+/** Helpers for the traffic queries that are sent to other gateways. */
 import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import type { Silence } from '../../platform/gather/topic.ts'
 
-/** The query of a URL. */
+/** Encodes the fields as the query string of a URL. */
 export function parametersOf({
   scopes,
   ...rest

@@ -31,16 +31,16 @@ import { countedSeconds, type Window, windowOf } from './window.ts'
 /** What the gateways have said to a query. */
 export interface Survey {
   readonly query: Query
-  /** Unix ms */
+  /** The time of the query, in Unix milliseconds. */
   readonly now: number
   readonly catalog: Catalog
   readonly parts: readonly Part[]
-  /** Null if none has answered. */
+  /** Null if no edge has responded. */
   readonly edges: Edges | null
   readonly silent: TrafficOverview['missing']
 }
 
-/** Making a row is as much `Work` as reading so many. */
+/** Building a row costs as much `Work` as reading this many rows. */
 const ROW_COST = 2
 
 export function* overviewOf(survey: Survey, by: Breakdown): Work<TrafficOverview> {
@@ -100,7 +100,7 @@ export function* detailOf(survey: Survey): Work<TrafficDetail> {
   }
 }
 
-/** `limit login` is `limit/login` everywhere else. */
+/** Converts `limit login` to `limit/login`, the form that is used everywhere else. */
 function ruleName(text: string): string {
   return text.trimEnd().replace(' ', '/')
 }
@@ -119,11 +119,11 @@ function canariesOf(pools: readonly TrafficRow[], catalog: Catalog): TrafficDeta
 
 class FleetSum {
   readonly window: Window
-  /** of each member, and of all edges */
+  /** The part of each member, and one part for all edges. */
   readonly parts: readonly (Part | Edges)[]
   readonly #survey: Survey
   readonly #health: RowHealth
-  /** in each step, and in all */
+  /** The number of counted seconds in each step. `#seconds` is their sum. */
   readonly #counted: readonly number[]
   readonly #seconds: number
 
@@ -174,7 +174,7 @@ class FleetSum {
     return { name, ...this.#health.ofGroup(name), ...figuresOf(sums, this.#seconds) }
   }
 
-  /** The busiest first. */
+  /** Returns the summed rows, the busiest first. */
   *series(): Work<Row[]> {
     const { query, catalog } = this.#survey
     const rows = new RowSum()
@@ -195,7 +195,7 @@ class FleetSum {
     return [...members, ...(edges?.gateways ?? [])].sort(byRequests)
   }
 
-  /** Each row is that of a gateway with the group's name. */
+  /** Returns a row for each group. It has the form of a gateway's row, with the group's name. */
   groups(): Row[] {
     const { query, catalog, parts, edges } = this.#survey
     const names = (catalog.groups?.names ?? []).filter(name => name === (query.group ?? name))
@@ -208,7 +208,7 @@ class FleetSum {
   }
 }
 
-/** They get a row even without requests. */
+/** Returns the series of stored sites, pools or backends, which get a row even without requests. */
 function storedSeries({ of, names, server }: Selector, { sites, pools }: Catalog): Series[] {
   const all = of === 'site' ? sites : pools
   const stored = names?.filter(name => all.has(name)) ?? [...all.keys()]

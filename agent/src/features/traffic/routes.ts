@@ -170,7 +170,7 @@ export const TRAFFIC_ROUTES: readonly RouteOf<FleetTraffic>[] = [
     async handle(traffic, request) {
       const question = await questionOf(traffic, request, filters)
       if (isRefusal(question)) return question
-      // A 404 means an older agent.
+      // The status is 400 because clients take a 404 to mean an older agent.
       const fault = await traffic.faultOf({ gateway: question.gateway })
       if (fault !== null) return refuse(400, 'BAD_QUERY', fault)
       const forwarded = await fromCore(request)
@@ -234,7 +234,7 @@ async function questionOf(
   return withScopes(traffic, caller, { ...parsed.data, site })
 }
 
-/** Adds what the caller may see, or refuses a subject that it may not. */
+/** Adds the caller's scopes to the query, or refuses a subject that the caller may not see. */
 async function withScopes<Fields extends Subject & Pick<Given, 'scopes'>>(
   traffic: FleetTraffic,
   caller: Request['caller'],
@@ -264,7 +264,10 @@ async function reply(
   return text === null ? busy(QUESTIONS_MAX) : jsonOf(text, request)
 }
 
-/** Only a member may ask all gateways. Null: this is one, or an edge without the core, which shows its own requests. */
+/**
+ * Forwards an edge's query to the leader, because only a member may query all gateways. Returns
+ * null on a member, and on an edge that cannot reach the core and so shows its own requests.
+ */
 async function fromCore(request: Request): Promise<Reply | Refusal | null> {
   const isFed = Boolean(request.api.node.status().edge?.parent)
   const forwarded = isFed ? await forwardToLeader(request.api, request, '') : null

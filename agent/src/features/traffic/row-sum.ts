@@ -2,13 +2,13 @@
 import { keyOf, OTHER, type Row, type Series } from './history/types.ts'
 import { addSums, countOf } from './sums.ts'
 
-/** A row that is only read. */
+/** A read-only row. */
 export type GivenRow = Series & Readonly<Record<'sums' | 'requests' | 'errors', readonly number[]>>
 
 export class RowSum {
   readonly #rows = new Map<string, Row>()
 
-  /** The series gets a row even without requests. */
+  /** Returns the row of a series, and creates it if necessary. */
   include({ of, name, server }: Series): Row {
     const key = keyOf({ of, name, server })
     const row = this.#rows.get(key) ?? { of, name, server, sums: [], requests: [], errors: [] }
@@ -28,12 +28,14 @@ export class RowSum {
     return this
   }
 
-  /** The busiest first. */
+  /** Returns the rows, the busiest first. */
   sorted(): Row[] {
     return [...this.#rows.values()].sort(byRequests)
   }
 
-  /** So many of each dimension. The others are summed up as `(other)`. */
+  /**
+   * Returns the `countMax` busiest rows of each dimension. The others are summed up as `(other)`.
+   */
   busiest(countMax: number): Row[] {
     const kept = new RowSum()
     const counts = new Map<string, number>()

@@ -20,7 +20,7 @@ export const AT = {
   bytesIn: 9,
   bytesOut: 10,
   latencyMs: 11,
-  /** the first of the buckets of `LATENCY_BOUNDS_MS` */
+  /** The position of the first bucket of `LATENCY_BOUNDS_MS`. */
   latency: 12,
 } as const
 
@@ -47,13 +47,13 @@ export function totalOf(all: Iterable<readonly number[]>): Sums {
   return total
 }
 
-/** In seconds; null without requests. */
+/** Returns the latency in seconds, or null if there are no requests. */
 export function percentileOf(quantile: number, sums: readonly number[]): number | null {
   const ms = latencyQuantile(quantile, sums.slice(AT.latency))
   return ms === null ? null : Math.round(ms * 10) / 10_000
 }
 
-/** Requests that are known to have taken longer. */
+/** Counts the requests that are known to have taken longer than `ms`. */
 export function slowerThan(ms: number, sums: readonly number[]): number {
   return sums.slice(AT.latency + bucketOf(ms) + 1).reduce((sum, count) => sum + count, 0)
 }
@@ -62,7 +62,7 @@ export function rateOf(count: number, seconds: number): number {
   return count === 0 ? 0 : Number((count / Math.max(1, seconds)).toPrecision(4))
 }
 
-/** @param seconds in which these were counted */
+/** @param seconds the period in which the requests were counted */
 export function figuresOf(sums: readonly number[], seconds: number): TrafficFigures {
   const of = (name: keyof typeof AT): number => countOf(sums, name)
   return {
@@ -86,7 +86,7 @@ export function figuresOf(sums: readonly number[], seconds: number): TrafficFigu
   }
 }
 
-/** Each number that is not 0, as its position in one byte and its value in LEB128. */
+/** Encodes each non-zero number as its position in one byte, followed by its value in LEB128. */
 export function pack(sums: readonly number[]): Buffer {
   const bytes: number[] = []
   for (let at = 0; at < sums.length; at++) {

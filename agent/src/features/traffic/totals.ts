@@ -3,17 +3,20 @@ import type { Tally } from './collect/tally.ts'
 import { type Entry, keyOf, OTHER, type Series } from './history/types.ts'
 import { addSums, type Sums } from './sums.ts'
 
-/** Sites, pools and servers with series of their own, each. Further ones share `(other)`. */
+/**
+ * The maximum number of series for sites, for pools and for backends. Further names share
+ * `(other)`.
+ */
 export const NAMES_MAX = 1_000
-/** In a full table, a name without requests for so many seconds makes room. */
+/** A full table drops names that have had no requests for this long. */
 const IDLE_SECONDS = 3_600
 const KINDS_MAX = 32
 
 export interface Total extends Series {
   readonly sums: Sums
-  /** by the kind of rule */
+  /** The refusals by kind of rule. */
   readonly refusals: Map<string, number>
-  /** the last second with a request */
+  /** The last second with a request. */
   at: number
 }
 
@@ -21,7 +24,7 @@ export class Totals {
   readonly site = new Map<string, Total>()
   readonly pool = new Map<string, Total>()
   readonly server = new Map<string, Total>()
-  /** in which requests may not have been counted */
+  /** The number of seconds in which requests may have gone uncounted. */
   lostSeconds = 0
   #sweptAt = 0
 
@@ -29,7 +32,7 @@ export class Totals {
     return Array.from(this.site.values(), ({ name }) => name)
   }
 
-  /** @param entries those of the tally */
+  /** @param entries the tally's entries, from `entriesOf` */
   add({ second, sites }: Tally, entries: readonly Entry[]): void {
     if (second > this.#sweptAt + 60) this.#sweep(second)
     for (const entry of entries) {

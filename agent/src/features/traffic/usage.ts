@@ -57,7 +57,7 @@ export function usageOf(
 ): Usage {
   const ofSite = (site: string): SiteUsage => {
     const { names, paths } = byPath.counts(site, now - USAGE_SECONDS, now + 1)
-    // All responses of a site that redirects are redirects.
+    // Redirects count as successes, because some sites do nothing but redirect.
     const top = (counts: typeof names): Ranking =>
       rankedBy(counts, each => each.succeededGet + each.succeededOther + each.redirects)
         .filter(([text]) => PRINTABLE.test(text))
@@ -99,7 +99,10 @@ function sumOf(entries: Ranking): Ranking {
     .slice(0, TEXTS_MAX)
 }
 
-/** The question is the sites. A write waits for the response, so a member gets little time. */
+/**
+ * Queries the gateways for the usage of some sites. The timeouts are short, because a write waits
+ * for the response.
+ */
 export function usageTopic(
   own: (sites: readonly string[]) => Promise<Usage>,
 ): Topic<readonly string[], Usage> {

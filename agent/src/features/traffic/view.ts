@@ -7,11 +7,11 @@ import type { Selection, Selector } from './history/types.ts'
 
 export type Subject = Readonly<Partial<Record<Breakdown, string | undefined>>>
 
-/** With `by`, an overview; else the detail of the subject. */
+/** A query with `by` asks for an overview. Without it, it asks for the detail of the subject. */
 export interface Query extends Subject {
   readonly range: Range
   readonly by?: Breakdown | undefined
-  /** Of a limited token; null: the caller sees everything. */
+  /** The scopes of a limited token, or null if the caller may see everything. */
   readonly scopes: readonly string[] | null
 }
 
@@ -40,7 +40,7 @@ export class View {
     return owner !== null && this.hasSite(owner)
   }
 
-  /** The scope that the subject needs; null if the caller has it. */
+  /** Returns the scope that the caller lacks for this subject, or null if it lacks none. */
   lackFor({ site, pool }: Subject): string | null {
     if (site !== undefined && !this.hasSite(site)) return `site:${site}`
     return pool !== undefined && !this.hasPool(pool) ? `pool:${pool}` : null

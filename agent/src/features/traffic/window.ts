@@ -18,11 +18,11 @@ const STEPS: Readonly<Record<Range, Record<'span' | 'fine' | 'coarse' | 'small',
 
 export interface Window {
   readonly from: number
-  /** the first second that is left out */
+  /** The first second after the window. */
   readonly end: number
   /** Seconds for each point of a curve. The last point lasts until `end`, so it covers 0.5 to 1.5 steps. */
   readonly step: number
-  /** number of points */
+  /** The number of points in a curve. */
   readonly steps: number
   /** The step of the stored counts from which curves are drawn. */
   readonly curveTier: number
@@ -38,7 +38,10 @@ export function windowOf(range: Range, nowMs: number, isDetail: boolean): Window
   return { from, end, step, steps: Math.round((end - from) / step), curveTier, sumTier: coarse }
 }
 
-/** One step. If it begins more than a minute ago, it has the steps of 10 s that begin within it. */
+/**
+ * Returns a window of one step. If it begins more than a minute ago, it covers the stored 10 s
+ * steps that begin within it.
+ */
 export function spanWindow(from: number, end: number, nowMs: number): Window {
   const tier = nowMs / 1000 - from > STEPS['1m'].span ? STEPS['1h'].fine : STEPS['1m'].fine
   return { from, end, step: end - from, steps: 1, curveTier: tier, sumTier: tier }
@@ -48,7 +51,10 @@ export function positionOf({ from, step, steps }: Window, second: number): numbe
   return Math.min(steps - 1, Math.floor((second - from) / step))
 }
 
-/** How many seconds of each step were counted. @param since the first second that was */
+/**
+ * Returns how many seconds of each step were counted.
+ * @param since the first second that was counted
+ */
 export function countedSeconds({ from, end, step, steps }: Window, since: number): number[] {
   return Array.from({ length: steps }, (_, at) => {
     const begin = from + at * step

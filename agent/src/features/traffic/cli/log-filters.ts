@@ -1,4 +1,7 @@
-/** The values of the options of `site logs`. One that could match no request is refused, or it would look like a site without failures. */
+/**
+ * Parsers for the options of `site logs`. A value that can match no request is refused, because the
+ * empty result would look like a site without failures.
+ */
 import { isIP } from 'node:net'
 import { InvalidArgumentError } from 'commander'
 import { parseDuration } from '../../../lib/duration.ts'

@@ -32,18 +32,21 @@ interface LogsOptions {
   readonly client?: string
   readonly backend?: string
   readonly gateway?: string
-  /** seconds */
+  /** The time to look back, in seconds. */
   readonly since?: number
   readonly lines: number
   readonly follow?: boolean
 }
 
 const POLL_MS = 1_000
-/** Each question of `--follow` overlaps the last one by this time, which a question may take to reach a gateway. */
+/**
+ * Each query of `--follow` overlaps the previous one by this time, because a query may take that
+ * long to reach a gateway.
+ */
 const OVERLAP_SECONDS = 10
 const SEEN_MAX = 20 * REQUESTS_MAX
 const TITLES = ['time', 'gateway', 'client', 'status', 'duration', 'backend', 'request', 'cause']
-/** A longer cell shifts its own line only. */
+/** The maximum width of a column. A longer cell shifts only its own line. */
 const COLUMN_CHARS_MAX = 48
 
 const EPILOGUE = `
@@ -83,7 +86,8 @@ async function logs(context: Context, name: string, options: LogsOptions): Promi
     gateway,
   }
   const askedAt = performance.now()
-  // A follower must also know those that it does not print, or it would take them for new.
+  // `--follow` must also fetch the requests that it does not print, or it would later report them
+  // as new.
   const limit = options.follow ? REQUESTS_MAX : lines
   const first = await fetchRequests(context, { ...filters, seconds: since, limit })
   const printer = new Printer(context)
@@ -102,7 +106,7 @@ async function logs(context: Context, name: string, options: LogsOptions): Promi
 
 type Filters = Readonly<Record<string, string | number | undefined>>
 
-/** The first question, and its response. */
+/** The first query and its response. */
 interface Start {
   readonly filters: Filters
   readonly since: number | undefined
@@ -117,7 +121,7 @@ async function follow(context: Context, printer: Printer, start: Start): Promise
   let { askedAt } = start
   while (await pause(POLL_MS, true, { signal }).catch(() => false)) {
     const now = performance.now()
-    // What --since has left out must not come now.
+    // The overlap must not reach back to requests that --since has excluded.
     const covered = (askedAt - start.askedAt) / 1000 + (start.since ?? OVERLAP_SECONDS)
     const overlap = Math.min(OVERLAP_SECONDS, covered)
     const seconds = ((now - askedAt) / 1000 + overlap).toFixed(3)
@@ -158,7 +162,9 @@ async function fetchRequests(
 /** Requests go to stdout, and all else to stderr. */
 class Printer {
   readonly #context: Context
-  /** Of the columns. They only grow; empty before the titles are printed. */
+  /**
+   * The widths of the columns. They only grow, and the list is empty until the titles are printed.
+   */
   readonly #widths: number[] = []
   #missing: ReadonlySet<string> = new Set()
 
@@ -170,7 +176,7 @@ class Printer {
     this.#context.stderr.write(`${harmless(text)}\n`)
   }
 
-  /** Names a gateway once, as long as it stays missing. */
+  /** Reports each missing gateway once, until it has responded again. */
   missing(all: SiteRequests['missing']): void {
     for (const { node, reason } of all)
       if (!this.#missing.has(node)) this.note(`missing: ${node}: ${reason}`)

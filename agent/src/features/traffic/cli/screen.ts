@@ -1,4 +1,4 @@
-/** `top` in a terminal: it takes the whole screen, and gives it back as it was. */
+/** The full-screen display of `top`. It restores the terminal when it ends. */
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Context } from '../../../cli/context.ts'
 import { messageOf } from '../../../lib/error-message.ts'
@@ -10,7 +10,7 @@ import type { Page } from './top-text.ts'
 
 export interface Choice {
   readonly by: Breakdown
-  /** null: the overview */
+  /** Null selects the overview. */
   readonly subject: Subject | null
   readonly range: Range
 }
@@ -27,7 +27,10 @@ interface Terminal {
   off?(event: 'resize', listener: () => void): void
 }
 
-/** The second screen, without the cursor and without wrapping; and back. */
+/**
+ * `ENTER` switches to the alternate screen, hides the cursor and turns wrapping off. `LEAVE` undoes
+ * that.
+ */
 const ENTER = '\x1b[?1049h\x1b[?25l\x1b[?7l'
 const LEAVE = '\x1b[?7h\x1b[?25h\x1b[?1049l'
 const STYLES = { head: '1', chosen: '7', bad: '31', warn: '33' } as const
@@ -38,7 +41,7 @@ const BY_KEY: Readonly<Record<string, Breakdown>> = {
   g: 'gateway',
   o: 'group',
 }
-/** In lines, by what a key sends after its escape character. */
+/** How many lines each key moves. Escape sequences are listed without the escape character. */
 const MOVES: Readonly<Record<string, number>> = {
   j: 1,
   '[B': 1,
@@ -63,7 +66,10 @@ export class Screen {
   #choice: Choice
   #layout: Layout | null = null
   #failure = ''
-  /** in `Page.body`: the chosen row of an overview, or the first line of a detail */
+  /**
+   * An index into `Page.body`: the selected row of an overview, or the first visible line of a
+   * detail.
+   */
   #line = 0
   #subjects: Page['subjects'] = []
   /** Aborted when the choice changes. */
@@ -76,7 +82,10 @@ export class Screen {
     this.#load = load
   }
 
-  /** Until q or Ctrl-C. @throws CommandError if the first question fails */
+  /**
+   * Runs until the user presses q or Ctrl-C.
+   * @throws CommandError if the first query fails
+   */
   async run(intervalMs: number): Promise<void> {
     const { stdin, stdout } = this.#context
     this.#layout = await this.#load(this.#choice, this.#quit.signal)

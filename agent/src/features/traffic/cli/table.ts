@@ -9,13 +9,16 @@ export interface Line {
 export interface Column<Row> {
   readonly title: string
   readonly cell: (row: Row) => string
-  /** Where room is short, the highest goes first. 0: it stays, and may be cut. */
+  /**
+   * In a narrow terminal, the columns with the highest rank are dropped first. A column of rank 0
+   * always stays.
+   */
   readonly rank: number
   readonly isText?: boolean
 }
 
 const GAP = '  '
-/** A name is cut to this before further columns go. */
+/** The name column is narrowed to this width before other columns are dropped. */
 const NAME_CHARS = 28
 const NAME_CHARS_MIN = 8
 const BARS = '▁▂▃▄▅▆▇█'
@@ -55,7 +58,10 @@ export function tableOf<Row>(
   )
 }
 
-/** At most `width` bars, each for the highest of its steps. A step without requests is blank. */
+/**
+ * Draws a curve as at most `width` bars. Each bar shows the maximum of its steps, and is blank if
+ * they have no requests.
+ */
 export function barsOf(curve: readonly (number | null)[], width: number): string {
   const size = Math.ceil(curve.length / Math.max(1, width))
   const most = Math.max(0, ...curve.map(value => value ?? 0))

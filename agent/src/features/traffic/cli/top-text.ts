@@ -27,7 +27,7 @@ type OverviewRow = TrafficOverview['rows'][number]
 export interface Page {
   readonly head: readonly Line[]
   readonly body: readonly Line[]
-  /** Of an overview: what the first lines of `body` stand for. */
+  /** In an overview, the subject of each of the first lines of `body`. */
   readonly subjects: readonly Subject[]
 }
 
@@ -157,13 +157,13 @@ function summaryOf({ requests, rate, errors, refused }: TrafficFigures): string 
   return `${countText(requests)} requests, ${rateText(rate)}/s, ${counts}`
 }
 
-/** Otherwise the order stays. */
+/** Sorts failing rows first and degraded rows next, and otherwise keeps the order. */
 function worstFirst<Row extends TrafficRow>(rows: readonly Row[]): Row[] {
   const badness = ({ health }: Row): number => ['degraded', 'failing'].indexOf(health)
   return rows.toSorted((a, b) => badness(b) - badness(a))
 }
 
-/** Empty without rows. */
+/** Returns the lines of a table, or none if it has no rows. */
 function rowLines<Row extends TrafficRow>(
   columns: readonly Column<Row>[],
   rows: readonly Row[],
@@ -189,7 +189,7 @@ function missingLines({ missing }: Pick<TrafficOverview, 'missing'>): Line[] {
   )
 }
 
-/** Each cause once. */
+/** Returns one line for each distinct cause of a failing or degraded row. */
 function causeLines(rows: readonly TrafficRow[]): Line[] {
   const lines = new Map<string, Line>()
   for (const { name, pool, health, cause } of worstFirst(rows)) {

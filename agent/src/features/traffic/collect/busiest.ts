@@ -8,11 +8,11 @@ export type Ranking = readonly (readonly [text: string, count: number])[]
  */
 export class Busiest {
   readonly #size: number
-  /** `missed`: how often the text may have come before it got this entry. */
+  /** `missed` is an upper bound on how often the text occurred before this entry was created. */
   readonly #entries = new Map<string, { count: number; readonly missed: number }>()
   #missed = 0
 
-  /** @param size it holds at most twice as many texts */
+  /** @param size the number of texts that are wanted; at most twice as many are stored */
   constructor(size: number) {
     this.#size = size
   }
@@ -27,7 +27,7 @@ export class Busiest {
     this.#entries.set(text, { count, missed: this.#missed })
   }
 
-  /** The most frequent first. */
+  /** Returns the most frequent texts, in descending order. */
   top(length: number = this.#size): Ranking {
     return Array.from(this.#entries, ([text, { count }]) => [text, count] as const)
       .sort((one, other) => other[1] - one[1])

@@ -9,18 +9,21 @@ import { busyMarkersOf } from '../../../nginx/traffic-logs.ts'
 import type { Clock } from '../../../os/clock.ts'
 import type { Tally } from './tally.ts'
 
-/** Requests a second. A site stays busy down to half of this. */
+/** A site becomes busy at this many requests a second, and stays busy down to half of it. */
 const BUSY_FROM = 2_000
 const STAYS_MS = 10_000
-/** The lines of one second come in several batches. */
+/** A second's sum is kept this long, because its lines arrive in several batches. */
 const OPEN_SECONDS = 3
-/** A server of the operator's may have any text as its name. */
+/**
+ * The operator's own `server` blocks may have any name, so only names that are safe as file names
+ * get a marker.
+ */
 const SITE_NAME = /^[\w*][\w.-]{0,252}$/
 
 export class BusySites {
   readonly #directory: string
   readonly #clock: Pick<Clock, 'now'>
-  /** By second, then by site. */
+  /** The numbers of requests, by second and then by site. */
   readonly #requests = new Map<number, Map<string, number>>()
   readonly #busyUntil = new Map<string, number>()
 
@@ -30,7 +33,7 @@ export class BusySites {
     this.clear()
   }
 
-  /** Call it for each batch, also an empty one. */
+  /** Call this for every batch, even an empty one, so that markers expire. */
   add(tallies: readonly Tally[]): void {
     for (const tally of tallies) this.#count(tally)
     for (const [name, until] of this.#busyUntil) {
@@ -64,7 +67,7 @@ export class BusySites {
   #mark(name: string): void {
     const marker = join(this.#directory, name)
     mkdirSync(marker, { recursive: true })
-    // nginx's workers are another user, whom the agent's umask would keep out.
+    // nginx's workers run as another user, and the agent's umask would deny them access.
     chmodSync(this.#directory, 0o711)
     chmodSync(marker, 0o755)
   }

@@ -2,37 +2,45 @@
 import { Busiest, type Ranking } from './busiest.ts'
 import { copyOf, plain, withoutParameters } from './plain.ts'
 
-/** Each request has exactly one. */
+/** Each request has exactly one of these outcomes. */
 export const OUTCOMES = [
-  /** a GET with 2xx or 304, and complete */
+  /** A GET got a complete response with 2xx or 304. */
   'succeededGet',
-  /** the same with another method, an upgrade to WebSocket, or a line of the older format, which has no method */
+  /**
+   * Any other success: another method, an upgrade to WebSocket, or a line of the older format,
+   * which has no method.
+   */
   'succeededOther',
-  /** the other 3xx */
+  /** The status is a 3xx other than 304. */
   'redirects',
   'notFound',
-  /** the other 4xx */
+  /** The status is a 4xx that no other outcome covers. */
   'clientErrors',
-  /** 499: the visitor has left before the response */
+  /** The status is 499: the visitor left before the response. */
   'abandoned',
-  /** by a rule, by maintenance, or by a site's passwords and address lists; whatever the status */
+  /**
+   * A rule, maintenance, or the site's passwords or address lists refused the request, with any
+   * status.
+   */
   'refused',
   'serverErrors',
-  /** 2xx, but the backend has broken off: see details.ts */
+  /** The status is 2xx, but the backend broke off its response. See details.ts. */
   'incomplete',
 ] as const
 export type Outcome = (typeof OUTCOMES)[number]
 
 export interface OutcomeTally {
-  /** As visitors have asked for them, in lower case and without a port. */
+  /** The requested host names, in lower case and without a port. */
   readonly names: Ranking
-  /** Without queries and parameters, not decoded, and cut to 128 bytes. */
+  /**
+   * The requested paths, without queries and parameters, not decoded, and truncated to 128 bytes.
+   */
   readonly paths: Ranking
   /** The last lines, for ../requests/recent.ts. */
   readonly lines: readonly string[]
 }
 
-/** A ranking keeps at least so many texts of a second. */
+/** A ranking keeps at least this many texts for each second. */
 export const RANKING_LENGTH = 50
 const LINES_MAX = 100
 
@@ -40,7 +48,7 @@ const LINES_MAX = 100
 export class OutcomeCounter {
   readonly names = new Busiest(RANKING_LENGTH)
   readonly paths = new Busiest(RANKING_LENGTH)
-  /** a ring */
+  /** A ring buffer of the latest lines. */
   readonly #lines: string[] = []
   #count = 0
 
@@ -61,7 +69,7 @@ export function isError(outcome: Outcome): boolean {
   return outcome === 'serverErrors' || outcome === 'incomplete'
 }
 
-/** For a complete response that is no refusal. */
+/** Classifies a complete response that is not a refusal. */
 export function outcomeOf(status: number, isGet: boolean): Outcome {
   if (status >= 500) return 'serverErrors'
   if (status === 499) return 'abandoned'

@@ -23,7 +23,7 @@ import type { Batch, Gap } from './tally.ts'
 export interface CollectorOptions {
   /** `traffic.directory` */
   readonly directory: string
-  /** The stored position; null: there is none. */
+  /** The stored position, or null if there is none. */
   readonly from: string | null
   /** Called about twice a second, also without requests, and more often during a backlog. The next batch waits for it. */
   readonly onBatch: (batch: Batch) => unknown
@@ -38,19 +38,19 @@ interface Position {
 }
 
 const POLL_MS = 500
-/** About 2,500 lines, and 2 ms. */
+/** The size of one read: about 2,500 lines, which take 2 ms to count. */
 const SLICE_BYTES = 2 ** 18
-/** A batch ends at either of these. */
+/** A batch ends when it reaches either of these limits. */
 const BATCH_BYTES = 2 ** 23
 const BATCH_CELLS = 2_000
-/** From this size on, a log is worth a write of the sums. */
+/** Once a log has this size, the sums are committed early so that the log can be emptied. */
 const FREE_FROM_BYTES = 2 ** 19
-/** Between a worker's write and the truncation of the same log. */
+/** The safety margin between a worker's write and the truncation of the same log. */
 const MARGIN_MS = 200
 const CLOSE_MS = 500
 
 export class Collector {
-  /** Why requests are not counted, or the logs not emptied. */
+  /** Why requests are not counted or the logs cannot be emptied. Null if all is well. */
   problem: string | null = null
   readonly #options: CollectorOptions
   readonly #logs: readonly LogFile[]
@@ -83,7 +83,7 @@ export class Collector {
     )
   }
 
-  /** The batches up to this position are stored, so their lines may go. */
+  /** Notes that the batches up to this position are stored, so their lines may be deleted. */
   release(position: string): void {
     this.#stored = positionOf(position).cursors
   }
@@ -96,7 +96,7 @@ export class Collector {
     return this.#running
   }
 
-  /** Hands over a last batch. A backlog waits for the next start. */
+  /** Delivers a last batch. Any backlog stays in the logs until the next start. */
   async close(): Promise<void> {
     this.#cancel()
     this.#endsAt = this.#options.clock.now() + CLOSE_MS
@@ -119,7 +119,7 @@ export class Collector {
     this.problem = problem
   }
 
-  /** @returns whether more lines wait */
+  /** @returns whether more lines are waiting */
   async #readBatch(): Promise<boolean> {
     const { clock, onBatch } = this.#options
     const counter = new LineCounter()
@@ -154,7 +154,10 @@ export class Collector {
     return waiting.length > 0
   }
 
-  /** Lines are lost with the directory, and while its file system is full. */
+  /**
+   * Returns a gap if lines were lost because the directory was recreated or its file system is
+   * full.
+   */
   #gapsOfDirectory(second: number): Gap[] {
     const { directory } = this.#options
     const from = Math.min(...this.#logs.map(log => log.cursor.second))
@@ -174,7 +177,9 @@ export class Collector {
     }
   }
 
-  /** Whether the log has no turn, and the workers have written what they held of its last one. */
+  /**
+   * Whether it is the other log's turn, and the workers have flushed their buffers for this log.
+   */
   #isIdle(at: number, marginMs: number): boolean {
     const sinceTurn = (this.#options.clock.wallMs() + (at === 0 ? TURN_MS : 0)) % (2 * TURN_MS)
     return sinceTurn > FLUSH_MS + marginMs && sinceTurn < TURN_MS - MARGIN_MS

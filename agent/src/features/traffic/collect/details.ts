@@ -11,9 +11,9 @@
  * A response without a length that nginx does not compress, and that breaks off after its first bytes, looks complete.
  */
 
-/** nginx escapes it in values. */
+/** The separator is safe because nginx escapes it in values. */
 export const SEPARATOR = '"'
-/** Between the attempts in `$upstream_addr` and its like. */
+/** Matches the separator between attempts in `$upstream_addr` and similar variables. */
 export const ATTEMPTS = /, | : /
 const LAST_CHUNK = '0\r\n\r\n'
 
@@ -40,7 +40,7 @@ const NO_DETAILS: Details = {
   limitedBy: null,
 }
 
-/** @param field the one that begins with `$upstream_response_time` */
+/** @param field the field of the log line that begins with `$upstream_response_time` */
 export function detailsOf(field: string): Details {
   const values = field.split(SEPARATOR)
   const [, , , , , , , , completion, connectTimes = '', connections, rate, , , request] = values
@@ -64,7 +64,7 @@ function connectionLimitOf(status: string): Details['limitedBy'] {
 
 /** The last fields of a log line: rule hits, host name and method. Consecutive requests mostly have the same ones. */
 export interface Ending {
-  /** with the separator before it; empty in a line of 1.2 */
+  /** The raw text, with its leading separator. Empty in a line of 1.2. */
   readonly text: string
   readonly name: string
   readonly isGet: boolean
@@ -92,7 +92,10 @@ export function isShort(field: string): boolean {
   return !isWhole && detailsOf(field).isShort
 }
 
-/** Whether a break shows with this status. The others have no body, or one that nginx may have replaced. */
+/**
+ * Whether a broken-off body can be detected for this status. Other responses have no body, or one
+ * that nginx may have replaced.
+ */
 export function hasBackendBody(status: number, attempts: number): boolean {
   return attempts > 0 && status >= 200 && status < 300 && status !== 204 && status !== 205
 }

@@ -3,17 +3,18 @@ import type { Count } from '../../../model/njs-types.ts'
 import { SEPARATOR } from './details.ts'
 import { plain } from './plain.ts'
 
-/** Where the pools of a request are in its line. */
+/** The fields of a log line that name the request's pools. */
 export interface PoolFields {
   /** `$raft_pool_name` */
   readonly pool: string
-  /** `$rn_id`, unless a rule has responded: the pool that was asked, and the one that was chosen */
+  /** `$rn_id`, unless a rule has responded. It names the requested pool and the chosen pool. */
   readonly sides: string
 }
 
 /**
- * @param fields `$raft_hits` and `$raft_purged`. The first is `pool`, and the ids of plain header rules.
- * @returns by `KIND ID`
+ * @param fields `$raft_hits` and `$raft_purged`. `$raft_hits` is the word `pool`, followed by the
+ * ids of plain header rules.
+ * @returns the hits by `KIND ID`
  */
 export function hitsOf(fields: string, { pool, sides }: PoolFields, requests: number): Count[] {
   const [logged = '', purge = ''] = fields.split(SEPARATOR).map(plain)

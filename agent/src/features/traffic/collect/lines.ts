@@ -13,14 +13,17 @@ const DOT = 46
 const ZERO = 48
 /** Unix time with milliseconds. The path follows at once. */
 export const TIME_CHARS = 14
-/** A response of nginx's own that is larger may have waited for the visitor, but has begun at once. */
+/**
+ * A larger response from nginx itself counts with a latency of 0: it began at once, but its
+ * duration depends on the visitor.
+ */
 const SMALL_BYTES = 2 ** 16
 const NONE = -1
 
 export class LineCounter {
-  /** For lines that are not whole, as after a write to a full disk. */
+  /** The gaps caused by damaged lines, for example after a write to a full disk. */
   readonly gaps: Gap[] = []
-  /** How many different kinds of request it holds, over all seconds. */
+  /** The number of distinct kinds of request, over all seconds. */
   cells = 0
   readonly #seconds = new Map<number, Second>()
   #bytes: Buffer = Buffer.alloc(0)
@@ -29,9 +32,10 @@ export class LineCounter {
   #current = new Second(0)
 
   /**
+   * Counts the lines.
    * @param lines whole lines
-   * @param since a second that is not after theirs
-   * @returns the same for the lines that follow
+   * @param since a second that is not later than that of any line
+   * @returns the value of `since` for the next call
    */
   add(lines: Buffer, since: number): number {
     this.#bytes = lines
@@ -58,7 +62,10 @@ export class LineCounter {
     return Array.from(this.#seconds.values(), second => second.tally())
   }
 
-  /** @returns its second; `NONE` if it is no line of nginx's */
+  /**
+   * Counts one line.
+   * @returns the line's second, or `NONE` if the line is malformed
+   */
   #count(start: number, end: number): number {
     const text = this.#text
     const pathEnd = text.indexOf('\t', start + TIME_CHARS)
@@ -74,7 +81,7 @@ export class LineCounter {
     const detailsAt = this.#at
     this.#at = (text.indexOf('\t', detailsAt) >>> 0) + 1
     if (this.#at > end || !(bytesIn >= 0 && bytesOut >= 0 && requestMs >= 0)) return NONE
-    // With `log_subrequest on`.
+    // Skips subrequests, which nginx logs with `log_subrequest on`.
     if (bytesIn === 0 && pathEnd > start + TIME_CHARS) return time
     const address = text.slice(pathEnd + 1, addressEnd)
     if (address === PROBE_ADDRESS) return time
@@ -101,7 +108,11 @@ export class LineCounter {
     return bytes[start + 10] === DOT ? second : NONE
   }
 
-  /** Passes over a field. @returns its digits without the dot; `NONE` if it has anything else, such as a dash or a list */
+  /**
+   * Consumes a field.
+   * @returns its digits without the dot, or `NONE` if it contains anything else, such as a dash or
+   * a list
+   */
   #number(): number {
     const bytes = this.#bytes
     let value = 0

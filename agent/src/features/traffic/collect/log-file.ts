@@ -5,21 +5,27 @@ import type { Gap } from './tally.ts'
 
 /** How far a log has been read. */
 export interface Cursor {
-  /** The beginning of the file, which is a time. Another one means that the file was emptied since. */
+  /**
+   * The first bytes of the file, which are a timestamp. If they change, the file was emptied in the
+   * meantime.
+   */
   readonly head: string
   readonly offset: number
-  /** The Unix second before which all its lines have been read. */
+  /** All lines from before this Unix second have been read. */
   readonly second: number
 }
 
-/** A time in milliseconds, with a dot. Or with `#` before it: nginx has emptied the file then (njs/src/traffic). */
+/**
+ * The head is a timestamp with milliseconds. A leading `#` means that nginx emptied the file at
+ * that time (njs/src/traffic).
+ */
 const HEAD_BYTES = 14
 const LINE_BREAK = 10
 
 export class LogFile {
   cursor: Cursor
   readonly #path: string
-  /** Of the file when it was last read to its end. */
+  /** The size and modification time of the file when it was last read to its end. */
   #seen = ''
 
   constructor(path: string, cursor: Cursor) {
@@ -29,7 +35,7 @@ export class LogFile {
 
   /**
    * @param second a time before which nginx has written all its lines
-   * @returns the next whole lines, in `buffer`; and what nginx has dropped before them
+   * @returns the next whole lines, in `buffer`, and a gap if lines were lost before them
    */
   async read(
     buffer: Buffer,
@@ -44,18 +50,20 @@ export class LogFile {
     }
     const { bytes, head } = await this.#using('r', async file => {
       const { bytesRead } = await file.read(buffer, 0, buffer.length, this.cursor.offset)
-      // In this order the head vouches for the bytes.
+      // The head is read after the bytes, so an unchanged head proves that the file was not emptied
+      // in between.
       return { bytes: buffer.subarray(0, bytesRead), head: await headOf(file) }
     })
     if (head !== this.cursor.head) return { lines: none, ...this.#begin(head), hasMore: true }
     if (size < this.cursor.offset) {
-      // A power failure has cut its end off.
+      // A power failure has truncated the file.
       const gap = { from: Math.min(this.cursor.second, second), to: second + 1 }
       this.cursor = { head, offset: size, second }
       return { lines: none, gap, hasMore: true }
     }
     const hasMore = bytes.length === buffer.length
-    // A line that fills the whole buffer is none of nginx's. The counter reports its parts.
+    // nginx never writes a line that fills the whole buffer. The counter reports such data as a
+    // gap.
     const length = bytes.lastIndexOf(LINE_BREAK) + 1 || (hasMore ? bytes.length : 0)
     const offset = this.cursor.offset + length
     this.cursor = { head, offset, second: hasMore ? this.cursor.second : second }
@@ -63,11 +71,14 @@ export class LogFile {
     return { lines: bytes.subarray(0, length), hasMore }
   }
 
-  /** Empties the file, unless it has more than `stored` covers. Call it only while no worker writes to this log. */
+  /**
+   * Empties the file, unless it has lines beyond `stored`. Call this only while no worker writes to
+   * this log.
+   */
   async free(stored: Cursor, isStillIdle: () => boolean): Promise<void> {
     await this.#using('r+', async file => {
       if ((await headOf(file)) !== stored.head) return
-      // Nothing may delay the step from this question to the truncation.
+      // Nothing may be awaited between this check and the truncation.
       if (!isStillIdle() || fstatSync(file.fd).size !== stored.offset) return
       await file.truncate()
       this.#begin('')

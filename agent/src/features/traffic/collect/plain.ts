@@ -1,4 +1,7 @@
-/** A field of a line as text. It is a copy: a part of a string would keep the whole slice of the log in memory. */
+/**
+ * Unescapes a field of a log line. The result is a copy, because a substring would keep the whole
+ * slice of the log in memory.
+ */
 export function plain(field: string): string {
   const bytes = field.includes('\\')
     ? field.replace(/\\x(\w\w)/g, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)))
@@ -6,7 +9,7 @@ export function plain(field: string): string {
   return field === '-' ? '' : Buffer.from(bytes, 'latin1').toString()
 }
 
-/** A part of the log as it is, but as a copy. */
+/** Copies a part of the log without unescaping it. */
 export function copyOf(text: string): string {
   return Buffer.from(text, 'latin1').toString('latin1')
 }

@@ -1,4 +1,7 @@
-/** The requests of one second. Those that agree in site, status, rule, pool and attempts share a cell until the tally is made. */
+/**
+ * The requests of one second. Requests with the same site, status, rule, pool and attempts share a
+ * cell until the tally is made.
+ */
 import type { Count } from '../../../model/njs-types.ts'
 import { Busiest } from './busiest.ts'
 import {
@@ -23,7 +26,10 @@ import {
 
 const FIELDS =
   /^([^\t]*)\t(\d{3}(?:x\d{1,3})?)\t([^\t]*)\t([^\t]*)\t([^\t]*)\t([^\t]*)\t([-\d, :]*)$/
-/** Those of nginx's own modules, which a site's passwords, address lists and auth service use. They have no id. */
+/**
+ * The refusals of nginx's own modules, which implement a site's passwords, address lists and auth
+ * service. They have no rule id.
+ */
 const OWN_REFUSALS = new Map([
   [401, 'login '],
   [403, 'access '],
@@ -37,16 +43,16 @@ interface Site {
 }
 
 interface Attempt {
-  /** Without a colon it is the name of an upstream block that had no server left. */
+  /** An address without a colon is the name of an upstream block that had no server left. */
   readonly address: string
-  /** NaN: the visitor has left before the response. */
+  /** NaN if the visitor left before the response. */
   readonly status: number
   readonly counts: Counts
 }
 
 export class Second {
   readonly second: number
-  /** By the end of the line, from `$server_name` on. */
+  /** The cells, keyed by the end of the line from `$server_name` on. */
   readonly cells = new Map<string, Cell>()
   readonly #sites = new Map<string, Site>()
 
@@ -54,7 +60,7 @@ export class Second {
     this.second = second
   }
 
-  /** Null if the text is not that of a line. */
+  /** Returns null if `kind` is not a valid end of a log line. */
   addCell(kind: string): Cell | null {
     const fields = FIELDS.exec(kind)?.slice(1).map(plain)
     if (fields === undefined) return null
@@ -71,7 +77,7 @@ export class Second {
     return cell
   }
 
-  /** Call it once. */
+  /** Call this only once, because it adds the cells to the counts of their sites. */
   tally(): Tally {
     const pools = new Map<string, PoolTally & { servers: Map<string, Counts> }>()
     for (const cell of this.cells.values()) {
@@ -106,9 +112,12 @@ type PoolOf = (pool: string, side: string) => { counts: Counts; servers: Map<str
 export class Cell {
   readonly site: Site
   readonly attempts: number
-  /** For how many requests each line counts: 20 if its status is `200x20`. */
+  /** The number of requests that each line stands for: 20 if its status is `200x20`. */
   readonly weight: number
-  /** nginx has waited for the visitor's request, which is no latency of the site. */
+  /**
+   * For a malformed request, the duration is the time that nginx waited for the visitor, and not a
+   * latency of the site.
+   */
   readonly isMalformed: boolean
   readonly hasBackendBody: boolean
   readonly #counts = noCounts()
@@ -118,7 +127,7 @@ export class Cell {
   readonly #pool: string
   readonly #attempts: readonly Attempt[]
   readonly #isRefusal: boolean
-  /** requests by the fields for `hitsOf` */
+  /** The numbers of requests, keyed by the fields that `hitsOf` parses. */
   readonly #hits = new Map<string, number>()
   #ending: Ending | null = null
   #incomplete = 0
@@ -154,7 +163,10 @@ export class Cell {
     this.#isRefusal = this.#refusal() !== null
   }
 
-  /** Call it once for each request. @returns where its name and its path count */
+  /**
+   * Call this once for each request.
+   * @returns the counter for the request's name and path
+   */
   addOutcome(isGet: boolean, isIncomplete: boolean): OutcomeCounter {
     if (isIncomplete) this.#incomplete++
     const ofComplete = this.#isRefusal ? 'refused' : outcomeOf(this.#status, isGet)
@@ -166,7 +178,10 @@ export class Cell {
     return counter
   }
 
-  /** Call it once for each request. Most have the ending of the one before. */
+  /**
+   * Call this once for each request. The previous ending is reused if it matches, as it usually
+   * does.
+   */
   addEnding(details: string): Ending {
     if (!this.#ending?.text || !details.endsWith(this.#ending.text))
       this.#ending = endingOf(details)
@@ -186,7 +201,7 @@ export class Cell {
     addRequest(this.#counts, ms, this.weight)
   }
 
-  /** @param headerMs negative if no response has come */
+  /** @param headerMs negative if the backend sent no response */
   addAttempted(bytesIn: number, bytesOut: number, headerMs: number, requestMs: number): void {
     if (headerMs < 0) this.#counts.failed++
     this.add(bytesIn, bytesOut, headerMs < 0 ? requestMs : headerMs)
@@ -222,12 +237,18 @@ export class Cell {
     return this.#rule === 'redirect' && this.#status < 400 ? null : `${this.#rule} ${this.#id}`
   }
 
-  /** Only the last attempt has sent a body. With a 5xx it is an error already. */
+  /**
+   * Returns the broken-off responses of an attempt. Only the last attempt sends a body, and a 5xx
+   * already counts as an error.
+   */
   #incompleteOf(attempt: number, status: number): number {
     return attempt === this.attempts - 1 && status < 500 ? this.#incomplete : 0
   }
 
-  /** A request that its canary has failed goes on to the stable side, and counts there. Its earlier attempts stay the canary's. */
+  /**
+   * A request that fails on the canary is retried on the stable pool, and counts there. Its earlier
+   * attempts count for the canary.
+   */
   #addToPool(counts: Counts, poolOf: PoolOf): void {
     const [pool = '', chosen = pool] = (this.#id || this.#pool).split(' ')
     // A response from the cache has not reached the pool.
@@ -260,7 +281,7 @@ function addRequest(counts: Counts, ms: number, weight = 1): void {
   counts.requests += weight
 }
 
-/** No status at all counts as 4xx, like nginx's 499. */
+/** A missing status counts as 4xx, like nginx's 499. */
 function withStatus(counts: Counts, status: number): Counts {
   const statuses: Counts['statuses'] = [0, 0, 0, 0, 0]
   statuses[status >= 100 ? Math.min(4, Math.floor(status / 100) - 1) : 3] = counts.requests

@@ -7,16 +7,18 @@ export interface Counts {
   requests: number
   /** Requests by the class of their status: 1xx to 5xx. */
   readonly statuses: [number, number, number, number, number]
-  /** The 5xx that no rule gave, and the responses that a backend has broken off. */
+  /**
+   * The 5xx responses that did not come from a rule, and the responses that a backend broke off.
+   */
   errors: number
-  /** Only of a server: attempts that it has not answered. A visitor who left is none. */
+  /** For a backend, the attempts that it did not respond to. A visitor who left does not count. */
   failed: number
-  /** With headers. A server has none: 0. */
+  /** The byte counts include headers. They are 0 for a backend. */
   bytesIn: number
   bytesOut: number
   /** Requests in each bucket of `LATENCY_BOUNDS_MS`, not cumulative. It ends with its last bucket that is not empty. */
   readonly latency: number[]
-  /** The sum of those times. */
+  /** The sum of the latencies. */
   latencyMs: number
 }
 
@@ -24,9 +26,12 @@ export type { Ranking }
 
 export interface SiteTally {
   readonly counts: Counts
-  /** Requests that a rule has answered, by `KIND ID`. The id may be empty, and may have spaces. Redirects are no refusals. */
+  /**
+   * The requests that a rule refused, by `KIND ID`. The id may be empty or contain spaces.
+   * Redirects do not count.
+   */
   readonly refusals: ReadonlyMap<string, number>
-  /** Without queries. */
+  /** The most requested paths, without queries. */
   readonly paths: Ranking
   readonly addresses: Ranking
   readonly outcomes: ReadonlyMap<Outcome, OutcomeTally>
@@ -37,24 +42,27 @@ export interface PoolTally {
   readonly pool: string
   /** The pool that got the requests: `pool` itself, which is the stable side, or its canary. */
   readonly side: string
-  /** Each request once, with the status that the visitor got. */
+  /** Each request counts once, with the status that the visitor got. */
   readonly counts: Counts
-  /** By address. Each attempt counts, with the server's status: 502 or 504 if it gave none. */
+  /**
+   * The counts by backend address. Each attempt counts with the backend's status, or with 502 or
+   * 504 if it sent none.
+   */
   readonly servers: ReadonlyMap<string, Counts>
 }
 
 /** A request belongs to the second in which it ended. One second may come in several tallies, and after later seconds. */
 export interface Tally {
-  /** Unix time. */
+  /** The second, in Unix time. */
   readonly second: number
-  /** By `$server_name`; `_` for a server without a name. */
+  /** The tallies by `$server_name`. A server without a name has the key `_`. */
   readonly sites: ReadonlyMap<string, SiteTally>
   readonly pools: readonly PoolTally[]
-  /** Of rules that have acted in a site without a script, by `KIND ID`. A rule may come several times. */
+  /** The hits of rules in sites without a script, by `KIND ID`. A rule may occur several times. */
   readonly hits?: readonly Count[]
 }
 
-/** From `from` to `to`, in Unix seconds and including both, requests may be missing. */
+/** A period in which requests may be missing. Both ends are inclusive, in Unix seconds. */
 export interface Gap {
   readonly from: number
   readonly to: number

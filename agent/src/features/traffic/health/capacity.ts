@@ -15,9 +15,9 @@ import type { Unanswered } from './unanswered.ts'
 export interface CapacityFacts {
   readonly node: string
   readonly catalog: Catalog
-  /** Unix time */
+  /** The current Unix second. */
   readonly second: number
-  /** undefined: no compiler tells */
+  /** Undefined if no compiler reports a budget. */
   readonly budget: SiteBudget | undefined
   readonly usage: WorkerUsage | undefined
   readonly unanswered: Pick<Unanswered, 'of'>
@@ -29,16 +29,22 @@ type TrafficFacts = Omit<CapacityFacts, 'budget'>
 /** Connections to the backends of one site. */
 interface Holding {
   readonly total: number
-  /** in one worker */
+  /** The highest number in one worker. */
   readonly most: number
-  /** those of its most widely shared backend; their connections are included */
+  /**
+   * The sites that use this site's most widely shared backend. The counts include their
+   * connections.
+   */
   readonly sites: readonly string[]
 }
 
 const NEARLY = 0.8
-/** Longer than a backend's idle connections stay, and than two looks at the workers take. */
+/**
+ * This is longer than idle connections to a backend stay open, and longer than two samples of the
+ * workers take.
+ */
 const LASTING_MS = 10_000
-/** A site hangs if so many visitors have given up, and it has not responded for so long. */
+/** A site hangs if this many visitors have given up and it has not responded for this long. */
 const HUNG = { visitors: 5, seconds: 15 } as const
 const NOTHING: Holding = { total: 0, most: 0, sites: [] }
 
@@ -51,7 +57,7 @@ export function capacitySuspicions(facts: CapacityFacts): Suspicion[] {
   return [...ofSites, ...crowdedGateway(facts, holdings)]
 }
 
-/** By site: the backends that may hang, or may only hold long polls. */
+/** Returns, by site, the backends that either hang or only hold long polls. */
 export function silentBackends(facts: TrafficFacts): Map<string, Backend[]> {
   const holdings = holdingsOf(facts)
   const silent = proxyingSites(facts).filter(
@@ -60,7 +66,7 @@ export function silentBackends(facts: TrafficFacts): Map<string, Backend[]> {
   return new Map(silent.map(([name, site]) => [name, unprovenPools(facts, site).flat()]))
 }
 
-/** The backends of each pool in which none passes a check of a path. */
+/** Returns the backends of each of the site's pools that does not pass a path check. */
 function unprovenPools({ catalog }: TrafficFacts, site: KnownSite): Backend[][] {
   return site.pools.flatMap(pool => {
     const known = catalog.pools.get(pool)
@@ -76,7 +82,10 @@ function proxyingSites({ catalog }: TrafficFacts): [string, KnownSite][] {
   )
 }
 
-/** The visitors who have given up on a site that has not responded for long; 0 if it has. */
+/**
+ * Returns how many visitors have given up on a silent site, or 0 if the site has responded
+ * recently.
+ */
 function abandoning(facts: TrafficFacts, name: string, site: KnownSite, held: Holding): number {
   const isSilent = (each: string) =>
     facts.second - facts.unanswered.of(each).answeredAt >= HUNG.seconds
@@ -130,7 +139,10 @@ function crowded(
   return { ...common, alert: 'RaftNginxSiteErrors', detail, fault: { problem, isDown: false } }
 }
 
-/** Also by what no share covers: the operator's own servers, and clients that never finish their header. */
+/**
+ * Reports a worker that is nearly out of connections or files. This includes use that no site's
+ * share covers: the operator's own servers, and clients that never finish their header.
+ */
 function crowdedGateway(facts: CapacityFacts, holdings: ReadonlyMap<string, Holding>): Suspicion[] {
   const { budget, usage, node } = facts
   if (budget === undefined || usage === undefined) return []
@@ -139,7 +151,8 @@ function crowdedGateway(facts: CapacityFacts, holdings: ReadonlyMap<string, Hold
   const use = isShortOfSockets
     ? `uses ${usage.sockets} of its ${budget.connections} connections`
     : `has ${usage.descriptors} of ${budget.openFiles} files open`
-  // A site holds two connections for each request. Those with a tenth of all are named.
+  // A site holds two connections for each request. Sites with at least a tenth of all connections
+  // are named.
   const holders = [...holdings].filter(([, { most }]) => 2 * most >= usage.sockets / 10)
   const names = namesText(holders.map(([name]) => name))
   const detail = `a worker of ${node} ${use}${holders.length > 0 ? `, mostly for ${names}` : ''}`

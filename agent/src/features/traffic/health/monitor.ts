@@ -31,21 +31,21 @@ import { Unanswered, versionOf } from './unanswered.ts'
 
 export interface MonitorOptions {
   readonly id: string
-  /** There may be a thousand, so an edge troubles a failing server less. */
+  /** An edge probes a failing backend less often, because there may be a thousand edges. */
   readonly isEdge?: boolean
   readonly clock: Pick<Clock, 'now' | 'wallMs' | 'every'>
-  /** whether this node has the cluster's newest rules */
+  /** Whether this node has the cluster's newest rules. */
   isCurrent(): boolean
   catalog(): Promise<Catalog>
   rules(): GatewayReport | null
-  /** undefined: no compiler tells */
+  /** Returns undefined if no compiler reports the usage. */
   usage?(): WorkerUsage | undefined
   lookAtNginx(): Promise<NginxVerdict>
   readonly probe: Probe
   /** Missing if this node has no pools. */
   readonly localChecks?: Pick<LocalChecks, 'verdictOf' | 'askStartPage'> | undefined
   readonly byPath: Pick<ByPath, 'counts'>
-  /** missing: this node has no sites */
+  /** Missing if this node has no sites. */
   readonly siteProbes?: SiteProbes | undefined
 }
 
@@ -61,13 +61,16 @@ const JUDGE_MS = 1_000
 const PROBE_MS = 2_000
 const START_PAGE_MS = 3_000
 const EDGE_PROBE_MS = 20_000
-/** Of one alert. One more problem stands for the rest. */
+/** The maximum number of problems listed for each alert. The rest become one summary entry. */
 export const LISTED_MAX = 10
-/** An election does not make the results of checks old. */
+/**
+ * Stored check results still count as current for this long, so that an election does not
+ * invalidate them.
+ */
 const CURRENT_MS = 10_000
 
 export class Monitor {
-  /** as of the last judgement */
+  /** The catalog that the last evaluation used. */
   catalog: Catalog = NO_CATALOG
   problems: readonly ServingProblem[] = []
   readonly #options: MonitorOptions
@@ -76,12 +79,12 @@ export class Monitor {
   readonly #unanswered = new Unanswered()
   readonly #failures = new ServerFailures()
   readonly #startPages: StartPages
-  /** by pool, the last second with a request */
+  /** The last second with a request, by pool. */
   readonly #askedFor = new Map<string, number>()
   #nginx = UNKNOWN
   #faults = new Map<ServingProblem, SiteFault>()
   #backendFaults: readonly SiteFault[] = []
-  /** by subject, since when it is suspected: monotonic and Unix ms */
+  /** When each subject was first suspected, in monotonic (`at`) and Unix (`since`) milliseconds. */
   #suspected = new Map<string, { readonly at: number; readonly since: number }>()
   #currentAt = Number.NEGATIVE_INFINITY
 
@@ -219,7 +222,10 @@ export class Monitor {
     )
   }
 
-  /** Short enough to read, whatever is wrong. */
+  /**
+   * Returns the status. It stays short however much is wrong, because the problems of each alert
+   * are capped.
+   */
   serving(isVisible: IsVisible = () => true): Serving {
     const visible = this.problems.filter(isVisible)
     const problems = [...new Set(visible.map(({ alert }) => alert))].flatMap(alert => {
@@ -255,7 +261,7 @@ export class Monitor {
     }
   }
 
-  /** An edge leaves a server to the checks once they have taken it out. */
+  /** An edge stops watching a backend once the health checks have taken it out of the pool. */
   #isWatched({ state, healthy, share }: KnownServer): boolean {
     return state === 'up' && !(this.#options.isEdge && healthy === false && share === 0)
   }

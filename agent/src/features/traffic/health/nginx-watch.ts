@@ -3,9 +3,9 @@ import { connect, type NetConnectOpts } from 'node:net'
 import type { NginxState } from '../../../model/traffic/problems.ts'
 
 export interface NginxSigns {
-  /** nginx's fill socket; null: none */
+  /** The path of nginx's fill socket, or null if there is none. */
   readonly socket: string | null
-  /** URL of this node's nginx; null: none */
+  /** The URL of this node's nginx, or null if there is none. */
   readonly gateway: string | null
   /** The state of edge reads, for which the agent is in touch with nginx anyway; null: off. */
   edgeState(): string | null
@@ -15,7 +15,7 @@ export interface NginxSigns {
 
 export interface NginxVerdict {
   readonly state: NginxState
-  /** why it is down or stuck */
+  /** Why nginx is down or stuck. */
   readonly cause: string
 }
 
@@ -27,7 +27,10 @@ export const UNKNOWN: NginxVerdict = { state: 'unknown', cause: '' }
 
 export class NginxWatch {
   readonly #signs: NginxSigns
-  /** A host may be unable to reach its own public address. But one that it has reached stops only if the backlog is full. */
+  /**
+   * A host may never be able to reach its own public address. Once it has, a failure to connect
+   * means that nginx's backlog is full.
+   */
   #wasReached = false
 
   constructor(signs: NginxSigns) {
@@ -65,8 +68,9 @@ export class NginxWatch {
 }
 
 /**
- * Connects, and closes this half. The kernel accepts for an nginx that hangs, but only a worker closes the other half. No
- * request is made, so no log and no count gets one.
+ * Connects and half-closes the connection. The kernel accepts connections even for an nginx that
+ * hangs, but only a worker closes the other half. No request is sent, so nothing is logged or
+ * counted.
  */
 function knock(address: NetConnectOpts): Promise<Knock> {
   const socket = connect({ ...address, timeout: KNOCK_MS }).unref()
@@ -87,6 +91,6 @@ const ERRORS: Readonly<Record<string, Knock>> = {
   ECONNREFUSED: 'refused',
   ENOENT: 'refused',
   ECONNRESET: 'answered',
-  // the backlog of a unix socket is full
+  // The backlog of a Unix socket is full.
   EAGAIN: 'ignored',
 }

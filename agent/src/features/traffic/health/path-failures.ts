@@ -2,39 +2,45 @@
 import type { ByPath, OutcomeCounts, SiteCounts } from '../by-path.ts'
 
 const PATH_LIMITS = {
-  /** It takes so many failures and no success, within the shorter or the longer time. */
+  /**
+   * A name or path fails if it has this many failures and no success within either of the two
+   * periods.
+   */
   failures: 5,
   seconds: [20, 60],
-  /** It has worked if it had so many successes in this time before, and this share of the site's. */
+  /**
+   * It used to work if it had this many successes in the last `beforeSeconds`, and at least this
+   * share of the site's successes.
+   */
   successes: 10,
   beforeSeconds: 590,
   share: 0.01,
 } as const
 
-/** In one second; the others wait their turn. */
+/** The maximum number of sites examined in one second. The others wait their turn. */
 const SITES_MAX = 5
 const REST_SECONDS = 5
 const PRINTABLE = /^[!-~]+$/
 
 export interface PathFailure {
-  /** a name, or a path with its first slash */
+  /** A host name, or a path with its leading slash. */
   readonly text: string
-  /** false: it gets 404 */
+  /** True if the requests get errors, false if they get 404. */
   readonly hasErrors: boolean
 }
 
 export class PathFailures {
-  /** by site */
+  /** The current failure of each site. */
   readonly failing = new Map<string, PathFailure>()
   readonly #byPath: Pick<ByPath, 'counts'>
-  /** By site, the oldest first: since when it waits to be looked at. */
+  /** The time at which each site was queued for examination, the oldest first. */
   readonly #waiting = new Map<string, number>()
 
   constructor(byPath: Pick<ByPath, 'counts'>) {
     this.#byPath = byPath
   }
 
-  /** The site has had an error or a 4xx status. */
+  /** Queues a site that has had an error or a 4xx status. */
   suspect(site: string, now: number): void {
     if (!this.#waiting.has(site)) this.#waiting.set(site, now)
   }
@@ -59,7 +65,8 @@ export class PathFailures {
       failingIn(this.#byPath.counts(site, now - length, now + 1)),
     )
     if (failing.length === 0) return undefined
-    // Errors stay a problem while they last. A 404 ends as one, since the page may be gone for good.
+    // Errors are reported for as long as they last. The report of a 404 expires, because the page
+    // may be gone for good.
     const known = this.failing.get(site)
     const lasting = failing.find(({ text, hasErrors }) => hasErrors && text === known?.text)
     const before = this.#byPath.counts(site, now - beforeSeconds, now + 1)

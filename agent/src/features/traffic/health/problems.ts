@@ -21,27 +21,32 @@ import type { ErrorRate } from './site-errors.ts'
 import type { Suspicion } from './suspicion.ts'
 
 export interface Facts extends Omit<CapacityFacts, 'budget'> {
-  /** false: the stored results of checks may be old */
+  /** False if the stored results of health checks may be stale. */
   readonly isCurrent: boolean
   readonly nginx: NginxVerdict
   readonly rules: GatewayReport | null
   readonly siteErrors: ReadonlyMap<string, ErrorRate>
-  /** by site */
+  /** The failing name or path of each site. */
   readonly failingPaths: ReadonlyMap<string, PathFailure>
-  /** by site, what its probes have found */
+  /** The probe failures of each site. */
   readonly unreachable: ReadonlyMap<string, Unreachable>
   readonly failures: Pick<ServerFailures, 'of'>
-  /** whether visitors have lately asked for this pool */
+  /** Whether visitors have recently sent requests to this pool. */
   isAskedFor(pool: string): boolean
 }
 
-/** A restart of nginx takes less. */
+/** A restart of nginx takes less than this. */
 const NGINX_MS = 3_000
-/** A site is served within 3 s. */
+/** A reload gets this long before it is a problem. A site is normally served within 3 s. */
 const RELOAD_MS = 8_000
-/** A new pool's names are looked up, and its servers register, meanwhile. */
+/**
+ * A new pool may be empty for this long, while its names are resolved and its backends register.
+ */
 const EMPTY_MS = 5_000
-/** Failed attempts that it takes, on all servers of a pool together. */
+/**
+ * The minimum number of failed attempts, over all backends of a pool, before the pool counts as
+ * down.
+ */
 const ATTEMPTS_MIN = 3
 const NOT_THE_LAST = 'does not serve the last change of'
 
@@ -51,7 +56,7 @@ export function suspicionsOf(facts: Facts): Suspicion[] {
   )
   const capacity = { ...facts, budget: facts.rules?.capacity }
   const errors = [...siteErrors(facts, pools), ...failingPaths(facts)]
-  // A site that answers errors is a problem at once.
+  // A capacity problem is reported at once if the site also responds with errors.
   const ofCapacity = capacitySuspicions(capacity).map(each =>
     each.fault && facts.siteErrors.has(each.site ?? '') ? { ...each, waitMs: 0 } : each,
   )
@@ -150,7 +155,10 @@ function siteErrors(facts: Facts, poolsDown: readonly Suspicion[]): Suspicion[] 
   })
 }
 
-/** Too few of the site's requests for `siteErrors`. */
+/**
+ * Reports failing names and paths that have too small a share of a site's requests for
+ * `siteErrors`.
+ */
 function failingPaths({
   node,
   catalog,

@@ -15,7 +15,7 @@ import type { EdgePart } from '../edge-part.ts'
 import { OTHER, type Series } from '../history/types.ts'
 import { type Findings, gatewayVerdict, is, OK, type Verdict } from './gateway-health.ts'
 
-/** With the names of the edges that it sums up. */
+/** The part of the edges, with the names of the edges that it sums up. */
 export type Edges = EdgePart & { readonly names: readonly string[] }
 
 export class RowHealth {
@@ -23,16 +23,16 @@ export class RowHealth {
   readonly #members: readonly Findings[]
   readonly #edges: Edges | null
   readonly #subject: string | undefined
-  /** by site */
+  /** The edges' `RaftNginxSiteNotServed` problem for each site. */
   readonly #notServed = new Map<string | undefined, EdgeProblem>()
-  /** by group, made when first needed */
+  /** The gateways of each group. The map is built on first use. */
   #gateways: Map<string, string[]> | null = null
-  /** the first of each `ALERT NAME` */
+  /** The first problem for each `ALERT NAME`. */
   readonly #problems = new Map<string, ServingProblem>()
-  /** by `POOL ADDRESS` */
+  /** The cause of each failing backend, by `POOL ADDRESS`. */
   readonly #failures = new Map<string, string>()
 
-  /** @param site the rows of gateways are about this site alone */
+  /** @param site if given, the rows of gateways describe only this site */
   constructor(
     catalog: Catalog,
     members: readonly Findings[],
@@ -58,7 +58,7 @@ export class RowHealth {
       this.#failures.set(`${pool} ${address}`, `requests fail on ${node}: ${cause}`)
   }
 
-  /** @param hasAnswered it has given a good response within the range */
+  /** @param hasAnswered whether the series had a good response within the range */
   of({ of, name, server }: Series, hasAnswered: boolean): Verdict {
     if (of === 'site') return this.#site(name)
     if (of === 'gateway') return this.#gateway(name)

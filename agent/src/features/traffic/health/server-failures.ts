@@ -8,24 +8,24 @@ import type { Backend, StartPages } from './start-pages.ts'
 /** Whether a server accepts a connection. Never rejects. */
 export type Probe = (address: string) => Promise<{ passed: boolean; detail: string }>
 
-/** A server that responds, but with 5xx, fails after so many in a row. */
+/** A backend that responds with 5xx counts as failing after this many errors in a row. */
 const ERRORS_MIN = 5
-/** Without a further sign, a failure is forgotten after this time. */
+/** A failure is forgotten after this time, unless there is new evidence. */
 const KEPT_SECONDS = 60
 const SERVERS_MAX = 10_000
-/** in one round */
+/** The maximum number of probes in one round. */
 const PROBES_MAX = 50
 
 interface Streak {
   readonly pool: string
   readonly address: string
-  /** in a row */
+  /** The number of consecutive failed attempts. */
   attempts: number
   unanswered: number
   at: number
-  /** why the last probe has failed; empty if none has */
+  /** Why the last probe failed. Empty if no probe has failed. */
   refusal: string
-  /** Its start page has failed too. */
+  /** Whether a request for the backend's start page has failed too. */
   hasFailedPage: boolean
 }
 
@@ -37,7 +37,7 @@ export interface Failure {
 }
 
 export class ServerFailures {
-  /** by `POOL ADDRESS`; the one that was probed last is at the end */
+  /** The streaks by `POOL ADDRESS`, with the most recently probed last. */
   readonly #streaks = new Map<string, Streak>()
 
   add(
@@ -64,7 +64,7 @@ export class ServerFailures {
     streak.at = Math.max(streak.at, at)
   }
 
-  /** Null unless it fails. */
+  /** Returns the backend's failure, or null if it is not failing. */
   of(pool: string, address: string | null): Failure | null {
     const streak = this.#streaks.get(`${pool} ${address}`)
     if (streak === undefined) return null
@@ -96,7 +96,10 @@ export class ServerFailures {
       if (Math.abs(now - at) > KEPT_SECONDS || !isListed(pool, address)) this.#streaks.delete(key)
   }
 
-  /** Without visitors, only this shows that a server is still dead, or is back. */
+  /**
+   * Probes the backends that did not respond. Without visitors, only a probe shows whether a
+   * backend is still down.
+   */
   async probe(probe: Probe, now: number): Promise<void> {
     const silent = [...this.#streaks].filter(([, { unanswered }]) => unanswered > 0)
     const probes = silent.slice(0, PROBES_MAX).map(async ([key, streak]) => {
@@ -104,7 +107,8 @@ export class ServerFailures {
       if (this.#streaks.get(key) !== streak) return
       this.#streaks.delete(key)
       if (!passed) this.#streaks.set(key, { ...streak, at: now, refusal: detail })
-      // One that has always accepted connections may hang, or close them.
+      // A backend that has always accepted connections keeps its streak, because it may hang or
+      // close them.
       else if (streak.refusal === '') this.#streaks.set(key, streak)
     })
     await Promise.all(probes)

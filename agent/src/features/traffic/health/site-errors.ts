@@ -1,14 +1,22 @@
 /** Tells a site that answers errors from one with a stray error, by its latest requests on this gateway. Times are Unix seconds. */
 
 export const ERROR_LIMITS = {
-  /** It takes so many errors, and this share of the requests. */
+  /**
+   * A site is failing if it has this many errors, and they are at least this share of its requests.
+   */
   errors: 5,
   share: 0.05,
-  /** The requests of so many seconds are judged; on a quiet site more, until there are `requests`, or up to `secondsMax`. */
+  /**
+   * The window is this many seconds. On a quiet site it grows until it has `requests` requests or
+   * reaches `secondsMax`.
+   */
   seconds: 10,
   requests: 100,
   secondsMax: 60,
-  /** A site fails entirely with so many errors within `seconds`, if they are this share of its requests. */
+  /**
+   * A site fails entirely if it has this many errors within `seconds`, and they are this share of
+   * its requests.
+   */
   total: { errors: 10, share: 0.95 },
 } as const
 
@@ -26,12 +34,12 @@ export interface Errors {
 }
 
 export interface ErrorRate extends Errors {
-  /** Next to all of the latest requests have failed. */
+  /** Whether nearly all of the latest requests have failed. */
   readonly isTotal: boolean
 }
 
 export class SiteErrors {
-  /** the newest first */
+  /** The counts of each site by second, the newest first. */
   readonly #bySite = new Map<string, Second[]>()
   readonly #changedAt = new Map<string, number>()
 
@@ -55,7 +63,7 @@ export class SiteErrors {
   failing(now: number): Map<string, ErrorRate> {
     const failing = new Map<string, ErrorRate>()
     for (const [site, seconds] of this.#bySite) {
-      // After the clock was set back.
+      // Drops seconds that lie in the future because the clock was set back.
       while ((seconds[0]?.at ?? now) > now + ERROR_LIMITS.seconds) seconds.shift()
       while ((seconds.at(-1)?.at ?? now) < now - ERROR_LIMITS.secondsMax) seconds.pop()
       if (seconds.length === 0) for (const map of [this.#bySite, this.#changedAt]) map.delete(site)

@@ -11,12 +11,12 @@ export interface Backend {
   readonly address: string
 }
 
-/** In one round. The backends that were asked longest ago go first. */
+/** The maximum number of requests in one round. The least recently asked backends go first. */
 const REQUESTS_MAX = 20
 
 export class StartPages {
   readonly #ask: AskStartPage
-  /** By `POOL ADDRESS`, the oldest first. */
+  /** The results by `POOL ADDRESS`, the oldest first. */
   readonly #results = new Map<string, boolean | null>()
 
   constructor(ask: AskStartPage) {
@@ -28,7 +28,7 @@ export class StartPages {
     return this.#results.get(keyOf(backend)) ?? null
   }
 
-  /** Forgets the results of all other backends. */
+  /** Requests the start pages of the suspects, and forgets the results of all other backends. */
   async ask(suspects: readonly Backend[]): Promise<void> {
     const wanted = new Map(suspects.map(each => [keyOf(each), each]))
     for (const key of this.#results.keys()) if (!wanted.has(key)) this.#results.delete(key)

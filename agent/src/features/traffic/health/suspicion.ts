@@ -1,8 +1,11 @@
 import type { ServingProblem, SiteFault } from '../../../model/traffic/problems.ts'
 
 export interface Suspicion extends Omit<ServingProblem, 'since'> {
-  /** It is a problem only when it has lasted so long. */
+  /** The suspicion becomes a problem once it has lasted this long. */
   readonly waitMs?: number
-  /** for the state of its site, if neither the gateway's report nor `sitesWithErrors` tells it */
+  /**
+   * The effect on the site's state. It is set only if neither the gateway's report nor
+   * `sitesWithErrors` covers it.
+   */
   readonly fault?: Omit<SiteFault, 'site'>
 }

@@ -5,7 +5,10 @@ import type { Outcome } from '../collect/by-path-tally.ts'
 import { bucketOf } from '../collect/latency.ts'
 import type { SiteTally } from '../collect/tally.ts'
 
-/** Not redirects and other client errors, which nginx often gives by itself. */
+/**
+ * The outcomes that show a working backend. Redirects and other client errors do not, because nginx
+ * often sends them itself.
+ */
 const ANSWERS: readonly Outcome[] = ['succeededGet', 'succeededOther', 'notFound']
 /** A client that leaves sooner, such as a scanner, has not waited for a response. */
 const PATIENCE_MS = 500
@@ -13,9 +16,9 @@ const PATIENCE_MS = 500
 const KEPT_SECONDS = 120
 
 export interface Silence {
-  /** when the site has last responded; -Infinity: not lately */
+  /** When the site last responded, or -Infinity if it has not responded recently. */
   readonly answeredAt: number
-  /** visitors who have given up waiting since then */
+  /** The number of visitors who have given up waiting since then. */
   readonly gaveUp: number
 }
 
@@ -39,13 +42,16 @@ export class Unanswered {
     return this.#bySite.get(site) ?? { answeredAt: Number.NEGATIVE_INFINITY, gaveUp: 0 }
   }
 
-  /** The site's backends do not respond to this gateway's own requests either. */
+  /**
+   * Renews a silence, because the site's backends do not respond to this gateway's own requests
+   * either.
+   */
   confirm(site: string, now: number): void {
     const known = this.#bySite.get(site)
     if (known !== undefined) this.#bySite.set(site, { ...known, at: now })
   }
 
-  /** What is old, and what a change of the site or of its backends may have fixed. */
+  /** Forgets silences that are old, or that a change of the site or its backends may have fixed. */
   forget(now: number, catalog: Catalog): void {
     for (const [site, { at, version, gaveUp }] of this.#bySite) {
       const isChanged = gaveUp > 0 && version !== versionOf(site, catalog)
@@ -54,7 +60,7 @@ export class Unanswered {
   }
 }
 
-/** It changes with the site, and with the backends of its pools. */
+/** Returns a text that changes whenever the site or the backends of its pools change. */
 export function versionOf(name: string, { sites, pools }: Catalog): string {
   const site = sites.get(name)
   const servers = site?.pools.flatMap(pool => pools.get(pool)?.servers ?? []) ?? []

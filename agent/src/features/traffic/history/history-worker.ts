@@ -1,11 +1,14 @@
-/** The thread that has the history's file, so that neither a slow disk nor a long reading holds up the agent. */
+/**
+ * The worker thread that owns the history's file, so that neither a slow disk nor a long query
+ * blocks the agent.
+ */
 import { parentPort, workerData } from 'node:worker_threads'
 import { messageOf } from '../../../lib/error-message.ts'
 import { Keeper } from './keeper.ts'
 
 export type Method = 'position' | 'add' | 'commit' | 'read' | 'close'
 export type Call = readonly [method: Method, argument: unknown]
-/** Each call gets a result or an error, in their order. */
+/** Each call gets a result or an error, in the order of the calls. */
 export type Message =
   { readonly result: unknown } | { readonly error: string } | { readonly warning: string }
 

@@ -8,7 +8,9 @@ import type { Call, Message, Method } from './history-worker.ts'
 import { Keeper } from './keeper.ts'
 import { type Additions, NOTHING, type Question, type Reading } from './types.ts'
 
-/** Further readings are refused, so that they cannot keep the counts waiting. */
+/**
+ * With this many calls waiting, further queries are refused so that they cannot delay the writes.
+ */
 const CALLS_MAX = 32
 /** The same warning is logged once in this time. */
 const REPEAT_MS = 600_000
@@ -29,14 +31,14 @@ export class History {
   readonly #waiters: Waiter[] = []
   #warned = { message: '', at: 0 }
 
-  /** @param file null: in memory */
+  /** @param file null keeps the history in memory */
   constructor(file: string | null, logger: Logger) {
     this.#file = file
     this.#logger = logger
     this.#isUsed = file !== null && existsSync(file)
   }
 
-  /** As of the last commit. */
+  /** Returns the collector's position as of the last commit. */
   async position(): Promise<string | null> {
     return this.#isUsed ? this.#call('position', undefined) : null
   }

@@ -7,7 +7,7 @@ import { Store } from './store.ts'
 import type { Additions, Question, Reading } from './types.ts'
 
 export const FILE_BYTES_MAX = 256 * 1024 * 1024
-/** Without a file. */
+/** The size limit of a history that is kept in memory. */
 export const MEMORY_BYTES_MAX = 32 * 1024 * 1024
 
 export class Keeper {
@@ -17,7 +17,7 @@ export class Keeper {
   /** The seconds of what was added since the last commit. */
   #unsaved: Gap | null = null
 
-  /** @param file null: in memory */
+  /** @param file null keeps the history in memory */
   constructor(file: string | null, warn: (message: string) => void) {
     this.#file = file
     this.#warn = warn
@@ -66,7 +66,7 @@ export class Keeper {
     }
   }
 
-  /** Goes back to the last commit, and notes what is lost. */
+  /** Rolls back to the last commit, and records the lost seconds as a gap. */
   #recover(error: unknown): void {
     this.#warn(`the latest counts are lost from the traffic history: ${messageOf(error)}`)
     this.#store.close()

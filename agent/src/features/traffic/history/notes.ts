@@ -6,9 +6,9 @@ export type Notes = Readonly<Record<'refusals' | 'paths' | 'addresses', Ranking>
 
 export const RANKED_MAX = 20
 export const REFUSALS_MAX = 100
-/** Visitors choose these texts. A longer one is cut. */
+/** Visitors choose these texts, so longer ones are truncated. */
 const TEXT_CHARS_MAX = 200
-/** So many texts are weighed against each other. */
+/** The number of candidates that each ranking tracks. */
 const CANDIDATES = 200
 
 export class NoteSum {
@@ -23,7 +23,7 @@ export class NoteSum {
     return this
   }
 
-  /** @param ranked how many paths, and how many addresses */
+  /** @param ranked the maximum number of paths, and of addresses */
   top(ranked = RANKED_MAX): Notes {
     return {
       refusals: this.#refusals.top(REFUSALS_MAX),

@@ -23,7 +23,10 @@ import {
   type Selector,
 } from './types.ts'
 
-/** Seconds of a step, and for how long its sums and its notes are kept. */
+/**
+ * Each tier has the length of its steps, and how long their sums and notes are kept, all in
+ * seconds.
+ */
 const TIERS = [
   { step: 1, kept: 75, notesKept: 75 },
   { step: 10, kept: 3_720, notesKept: 360 },
@@ -32,25 +35,31 @@ const TIERS = [
   { step: 3_600, kept: 612_000, notesKept: 612_000 },
 ] as const
 
-/** A step is summed up this long after its end. It exceeds what a window leaves out at its end. */
+/**
+ * A step is summed up this many seconds after its end. This is more than a window leaves out at its
+ * end.
+ */
 const SUM_AFTER = 10
 /** The sites of a step share this many paths, and as many addresses; but each keeps `RANKED_MIN`. */
 const RANKED_IN_STEP = 2_500
 const RANKED_MIN = 3
 const GAPS_MAX = 100
-/** Rows of one dimension in a reading. The least busy become one. */
+/**
+ * The maximum number of rows of one dimension in a reading. The least busy rows are merged into
+ * one.
+ */
 export const ROWS_MAX = 5_000
 /** Above this share of its limit, the history drops its oldest steps. */
 const FULL_SHARE = 0.75
 
 interface State {
   position: string | null
-  /** the first second with a request */
+  /** The first second with a request. */
   since: number | null
   gaps: Gap[]
-  /** by step */
+  /** The time up to which each tier is complete, keyed by the length of its steps. */
   readonly summedUntil: Record<number, number>
-  /** by step: earlier ones were dropped for lack of room */
+  /** The time before which each tier's steps were dropped for lack of space. */
   readonly droppedUntil: Record<number, number>
 }
 
@@ -61,7 +70,10 @@ export class Store {
   readonly #bytesMax: number
   readonly #state: State
 
-  /** @param file null: in memory @throws Error if it cannot be used */
+  /**
+   * @param file null keeps the history in memory
+   * @throws Error if the file cannot be used
+   */
   constructor(file: string | null, bytesMax: number) {
     this.#tables = new Tables(file, bytesMax)
     this.#bytesMax = bytesMax
@@ -78,7 +90,7 @@ export class Store {
     return this.#state.position
   }
 
-  /** Readings have it at once, and the file after `commit`. */
+  /** Adds counts. Readings include them at once, but they are durable only after `commit`. */
   add({ entries, notes, gaps }: Additions): void {
     const state = this.#state
     this.#tables.begin()
@@ -90,7 +102,7 @@ export class Store {
     if (gaps.length > 0) state.gaps = joined([...state.gaps, ...gaps]).slice(-GAPS_MAX)
   }
 
-  /** @param position the collector's, after all that was added */
+  /** @param position the collector's position after everything that was added */
   commit(position: string | null, now: number): void {
     this.#tables.begin()
     for (const [at, { step }] of TIERS.slice(1).entries())
@@ -127,7 +139,9 @@ export class Store {
     return step === 1 ? Number.POSITIVE_INFINITY : (this.#state.summedUntil[step] ?? 0)
   }
 
-  /** Together they have each request of the window once. */
+  /**
+   * Returns the steps of each tier that together contain every request of the window exactly once.
+   */
   #stretches(tier: number, { from, end }: Window): Stretch[] {
     let begin = from
     return TIERS.filter(({ step }) => step <= tier)
@@ -148,7 +162,7 @@ export class Store {
     return curve
   }
 
-  /** @param window null: without curves */
+  /** @param window null omits the curves */
   #rows(selector: Selector, stretches: readonly Stretch[], window: Window | null): Row[] {
     const rows = new Map<string, Row>()
     const zeros = (): number[] => new Array(window?.steps ?? 0).fill(0)
@@ -185,7 +199,7 @@ export class Store {
     }
   }
 
-  /** One step at a time, so that memory does not depend on how long this was put off. */
+  /** Sums up one step at a time, so that memory use does not grow with the backlog. */
   #sumUp(finer: number, step: number, until: number): void {
     const from = this.#summedUntil(step)
     if (until <= from) return
@@ -216,7 +230,9 @@ export class Store {
     return this.#tables.usedBytes > FULL_SHARE * this.#bytesMax
   }
 
-  /** Shortens each tier by a tenth, as far as the next one has its requests. */
+  /**
+   * Drops the oldest tenth of each tier, but only steps that the next tier has already summed up.
+   */
   #makeRoom(now: number): void {
     const { droppedUntil, since } = this.#state
     for (const [at, { step, kept }] of TIERS.entries()) {
@@ -228,7 +244,7 @@ export class Store {
   }
 }
 
-/** @param position in its curves; null: it has none */
+/** @param position the index in the row's curves, or null if it has no curves */
 function addToRow({ sums, requests, errors }: Row, packed: Buffer, position: number | null): void {
   const hadRequests = sums[AT.requests] ?? 0
   const hadErrors = sums[AT.errors] ?? 0
@@ -238,7 +254,7 @@ function addToRow({ sums, requests, errors }: Row, packed: Buffer, position: num
   errors[position] = (errors[position] ?? 0) + (sums[AT.errors] ?? 0) - hadErrors
 }
 
-/** @param other gets those beyond the limit */
+/** @param other the row that sums up all rows beyond the limit */
 function busiestRows(rows: Row[], other: Row): Row[] {
   if (rows.length <= ROWS_MAX) return rows
   rows.sort((a, b) => countOf(b.sums, 'requests') - countOf(a.sums, 'requests'))
@@ -263,7 +279,7 @@ function notesByStep(
   return byStep
 }
 
-/** Ascending, and without overlaps. */
+/** Sorts the gaps and merges those that overlap or touch. */
 function joined(gaps: Gap[]): Gap[] {
   const result: Gap[] = []
   for (const gap of gaps.sort((a, b) => a.from - b.from)) {

@@ -23,7 +23,7 @@ const IN_NAMES = 'AND name IN (SELECT value FROM json_each(:names))'
 /** Some stored steps of one tier. */
 export interface Stretch {
   readonly tier: number
-  /** when each begins */
+  /** The start time of each step. */
   readonly steps: readonly number[]
 }
 
@@ -33,7 +33,10 @@ export class Tables {
   readonly #db: Database.Database
   readonly #statements = new Map<string, Database.Statement>()
 
-  /** @param file null: in memory @throws SqliteError */
+  /**
+   * @param file null keeps the database in memory
+   * @throws SqliteError
+   */
   constructor(file: string | null, bytesMax: number) {
     const db = new Database(file ?? ':memory:')
     this.#db = db
@@ -59,7 +62,7 @@ export class Tables {
     return (count('page_count') - count('freelist_count')) * PAGE_BYTES
   }
 
-  /** Null in a new file. */
+  /** Returns the stored state, or null in a new file. */
   state(): string | null {
     return (this.#sql('SELECT json FROM state').pluck().get() as string | undefined) ?? null
   }
@@ -112,7 +115,10 @@ export class Tables {
     for (const [at, site, json] of rows) yield { at, site, notes: JSON.parse(json) as Notes }
   }
 
-  /** The steps that have requests, from `from` and before `end`. Each has a row for the gateway. */
+  /**
+   * Returns the steps with requests, from `from` until before `end`. Every such step has a row for
+   * the gateway.
+   */
   stretch(tier: number, from: number, end: number): Stretch {
     const sql = 'SELECT at FROM sums WHERE tier = ? AND dimension = ? AND at >= ? AND at < ?'
     const steps = this.#sql(sql).pluck().all(tier, DIMENSIONS.indexOf('gateway'), from, end)

@@ -11,9 +11,9 @@ export const OTHER = '(other)'
 /** What is counted. The one series of `gateway` has no name, and sums up the sites. */
 export interface Series {
   readonly of: Dimension
-  /** of the site or pool; for a server, of its pool */
+  /** The name of the site or pool. For a backend, this is the name of its pool. */
   readonly name: string
-  /** its address; else empty */
+  /** The address of a backend. Empty in other dimensions. */
   readonly server: string
 }
 
@@ -40,20 +40,20 @@ export interface Additions {
 
 export interface Selector {
   readonly of: Dimension
-  /** null: all */
+  /** Null selects all names. */
   readonly names: readonly string[] | null
-  /** missing: all */
+  /** If this is missing, all backends are selected. */
   readonly server?: string | undefined
 }
 
 export interface Selection {
-  /** These are summed up for each step. */
+  /** The series that are summed up for each step of the curve. */
   readonly curve: Selector | null
-  /** Each series of these gets a row. */
+  /** Each selected series gets a row. */
   readonly rows: readonly Selector[]
-  /** whether rows have curves */
+  /** Whether the rows have curves. */
   readonly isOverview: boolean
-  /** Sites, whose notes are summed up. */
+  /** The sites whose notes are summed up. */
   readonly notes: Selector | null
 }
 
@@ -63,7 +63,7 @@ export interface Question extends Selection {
 
 export interface Row extends Series {
   readonly sums: Sums
-  /** in each step; empty unless it is an overview */
+  /** The requests and errors in each step. Both lists are empty except in an overview. */
   readonly requests: number[]
   readonly errors: number[]
 }

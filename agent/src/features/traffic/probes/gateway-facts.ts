@@ -13,11 +13,14 @@ export interface GatewayFacts {
   readonly ports: Ports
   /** The sites of this gateway, also staged ones. The result is the same object until one changes. */
   sites(): ReadonlyMap<string, Site>
-  /** Whether nginx runs those. */
+  /** Whether nginx has loaded the current `sites()`. */
   hasLoadedSites(): boolean
-  /** By site: what the compiler has against it. */
+  /** The problem that the compiler reports for each site. */
   siteProblems(): ReadonlyMap<string, string>
-  /** Of the configuration that nginx runs; null: no compiler of this version tells. */
+  /**
+   * The sockets of the configuration that nginx runs, or null if no compiler of this version
+   * reports them.
+   */
   sockets(): readonly ProbeSocket[] | null
   /** Whether the cluster has a valid certificate for the name. */
   hasCertificate(name: string): boolean
@@ -36,7 +39,7 @@ interface Traffic {
 }
 
 const KIND = 'site'
-/** A busy page had so many successes in each of the last steps that are counted to their end. */
+/** A page is busy if it had this many successes in each of the last complete steps. */
 const BUSY = { successes: 10, stepSeconds: 10, steps: [1, 2, 3] } as const
 
 export function gatewayFacts(

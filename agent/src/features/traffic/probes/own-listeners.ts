@@ -1,4 +1,4 @@
-/** Probes a target at this gateway's own nginx, as far as its rules and its compiler say that this can be done. */
+/** Probes a target at this gateway's own nginx, if the rules and the compiler's report allow it. */
 import { isWildcard } from '../../../model/host-names.ts'
 import { SiteNames } from '../../../model/sites/names.ts'
 import type { Site } from '../../../model/sites/site.ts'
@@ -19,7 +19,10 @@ export class OwnListeners {
     return targetsOf(id, site, this.facts.ports)
   }
 
-  /** The site that has the name now. A catch-all site keeps a name that it has given up. */
+  /**
+   * Returns the site that serves the target's name now. A catch-all site still serves a name that
+   * was removed from it.
+   */
   siteOf(target: Target): string | undefined {
     const sites = this.facts.sites()
     if (this.#names?.of !== sites) this.#names = { of: sites, names: new SiteNames(sites) }
@@ -44,9 +47,9 @@ export class OwnListeners {
   async probe(target: Target): Promise<ProbeResult> {
     const { isTls, port, name } = target
     const sockets = this.facts.sockets()
-    // The state of the site's certificate tells of a missing one.
+    // A missing certificate is already reported in the state of the site's certificate.
     if (sockets === null || (isTls && !this.facts.hasCertificate(name))) return undefined
-    // A request that no site answers by itself might reach another application.
+    // No request is sent for a name without a site, because it might reach another application.
     if (!isTls && this.isDropped(target)) return 'no site has this name'
     const socket = sockets.find(each => each.port === port && each.isTls === isTls)
     if (socket === undefined || !isOnThisHost(socket)) return undefined

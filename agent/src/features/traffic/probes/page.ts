@@ -4,7 +4,7 @@ import { finished } from 'node:stream/promises'
 import { type HttpRequest, openRequest, RequestFailed, targetOf } from '../../../os/http-request.ts'
 
 export const PROBE_MS = 3_000
-/** A stream or a download is left after so long, or so many bytes. */
+/** The probe stops reading a stream or a download after this time or this many bytes. */
 const BODY_MS = 500
 const BODY_BYTES_MAX = 2 ** 20
 
@@ -19,7 +19,7 @@ export interface Route
 export interface Page {
   readonly status: number
   readonly hasLength: boolean
-  /** of the body, as far as it was read */
+  /** The number of body bytes that were read. */
   readonly bytes: number
   readonly isBrokenOff: boolean
 }

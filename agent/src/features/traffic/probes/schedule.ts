@@ -1,22 +1,28 @@
 /** Which targets are probed when, and which of them fail. No I/O of its own; times are monotonic ms. */
 import type { Target } from './targets.ts'
 
-/** Null: it passes. Undefined: it cannot be told now. */
+/**
+ * The cause of a failure, null if the probe passed, or undefined if the target cannot be probed
+ * now.
+ */
 export type ProbeResult = string | null | undefined
 
 export interface Budget {
-  /** Probes in one round: of targets that are new or hurried, of those that fail, and of all others. */
+  /**
+   * The probes in one round: for new or prioritized targets, for failing targets, and for all
+   * others.
+   */
   readonly urgent: number
   readonly failing: number
   readonly routine: number
-  /** A target that passes is left alone for so long. */
+  /** A target that passes is not probed again for this long. */
   readonly restMs: number
 }
 
 export interface ProbeFailure {
   readonly target: Target
   readonly cause: string
-  /** probes in a row */
+  /** The number of consecutive failed probes. */
   readonly count: number
   readonly since: number
 }
@@ -29,7 +35,7 @@ interface Entry {
 export class ProbeSchedule {
   readonly #budget: Budget
   readonly #probe: (target: Target) => Promise<ProbeResult>
-  /** These three are queues by URL. */
+  /** These three collections are queues, keyed by URL. */
   #entries = new Map<string, Entry>()
   readonly #urgent = new Set<string>()
   readonly #failures = new Map<string, ProbeFailure>()
@@ -44,7 +50,7 @@ export class ProbeSchedule {
     return [...this.#failures.values()]
   }
 
-  /** Those that it has not had come first. */
+  /** Replaces the targets. New targets are probed first. */
   setTargets(targets: readonly Target[]): void {
     const wanted = new Map(targets.map(target => [target.url, target]))
     const kept = [...this.#entries].filter(
@@ -60,7 +66,7 @@ export class ProbeSchedule {
     }
   }
 
-  /** Puts these before all others. */
+  /** Moves these targets to the front of the queue. */
   hurry(targets: readonly Target[]): void {
     const urls = targets.map(({ url }) => url).filter(url => this.#entries.has(url))
     const waiting = urls.length === 0 ? [] : [...this.#urgent]
@@ -68,7 +74,7 @@ export class ProbeSchedule {
     for (const url of [...urls, ...waiting]) this.#urgent.add(url)
   }
 
-  /** Does nothing while the last round runs. */
+  /** Runs one round of probes, unless the previous round is still running. */
   async round(now: number): Promise<void> {
     if (this.#isRunning) return
     const { urgent, failing, routine, restMs } = this.#budget

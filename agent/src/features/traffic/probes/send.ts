@@ -1,4 +1,7 @@
-/** One probe of this gateway's nginx. Only that of a front page reaches the rules and a backend. */
+/**
+ * One probe of this gateway's nginx. Only the probe of a front page reaches the rules and a
+ * backend.
+ */
 import { once } from 'node:events'
 import { connect, isIPv4, isIPv6, type Socket } from 'node:net'
 import { networkInterfaces } from 'node:os'
@@ -22,7 +25,10 @@ const CAUSES: Readonly<Record<string, string>> = {
   ERR_SSL_TLSV1_ALERT_INTERNAL_ERROR: 'nginx has no certificate for this name',
 }
 
-/** Without roots: which CAs visitors trust is unknown here, and loading them takes time. */
+/**
+ * The context has no root certificates: the agent does not know which CAs visitors trust, and
+ * loading them takes time.
+ */
 let secureContext: tls.SecureContext | undefined
 
 /** A floating address that another host holds would lead to that host's nginx. */
@@ -33,8 +39,8 @@ export function isOnThisHost({ address }: ProbeSocket): boolean {
 }
 
 /**
- * Resolves to why a visitor would not get through; null if one would.
- * @param site the one that must respond to plain HTTP
+ * Resolves to the reason why a visitor would not reach the site, or to null on success.
+ * @param site the site that must respond to plain HTTP
  */
 export function sendProbe(socket: ProbeSocket, host: string, site: string): Promise<string | null> {
   return overConnection(socket, {}, (connection, signal) =>
@@ -95,7 +101,10 @@ function using(socket: Socket): NonNullable<HttpRequest['connect']> {
   }
 }
 
-/** nginx asks for a client's certificate here, but refuses only the request that would follow. */
+/**
+ * Checks the TLS handshake. It passes without a client certificate, because nginx refuses only the
+ * request that would follow.
+ */
 async function handshakeFailure(
   socket: Socket,
   servername: string,

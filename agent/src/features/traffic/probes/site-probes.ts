@@ -15,14 +15,17 @@ import type { OwnListeners } from './own-listeners.ts'
 import { type ProbeFailure, ProbeSchedule } from './schedule.ts'
 import type { Target } from './targets.ts'
 
-/** For a round every 2 s. */
+/** The budget of one round, which runs every 2 s. */
 export const HEALTH_BUDGET = { urgent: 10, failing: 5, routine: 2, restMs: 60_000 } as const
-/** A reload or a new certificate takes less. */
+/** A failure is reported once it has lasted this long. A reload or a new certificate takes less. */
 const LASTING = { count: 3, ms: 10_000 }
-/** Visitors who fail in the handshake are in no log. So a site is probed when it has had none for so long. */
+/**
+ * Failed handshakes appear in no log, so a site is probed when its visitors have stopped coming for
+ * this long.
+ */
 const SILENCE_MS = 10_000
 
-/** Of one site. */
+/** The lasting probe failures of one site. */
 export interface Unreachable {
   readonly first: ProbeFailure
   readonly failing: number
@@ -34,9 +37,9 @@ export class SiteProbes {
   readonly #schedule: ProbeSchedule
   #sites: ReadonlyMap<string, Site> = new Map()
   #targets = new Map<string, readonly Target[]>()
-  /** those of which the compiler reports a problem */
+  /** The sites for which the compiler reports a problem. */
   #faulty: ReadonlyMap<string, string> = new Map()
-  /** by site, the oldest first */
+  /** The time of each site's last visit, the oldest first. */
   readonly #visitedAt = new Map<string, number>()
 
   constructor(listeners: OwnListeners) {
@@ -65,7 +68,7 @@ export class SiteProbes {
     await this.#schedule.round(now)
   }
 
-  /** By site. */
+  /** Returns the lasting probe failures of each site. */
   unreachable(now: number): Map<string, Unreachable> {
     const found = new Map<string, Unreachable>()
     const lasting = this.failures

@@ -6,20 +6,28 @@ import { namesOf } from '../../../model/sites/parts.ts'
 import type { Ports } from '../../../model/sites/ports.ts'
 import type { Site } from '../../../model/sites/site.ts'
 
-/** The source of a gateway's own requests for pages. They are no visitors, so their lines are not counted. */
+/**
+ * The source address of a gateway's own page requests. Their log lines are not counted as visits.
+ */
 export const PROBE_ADDRESS = '127.82.65.70'
 
 export interface Target {
   readonly site: string
-  /** as the site has it, so perhaps a wildcard */
+  /** The name as the site lists it, which may be a wildcard. */
   readonly name: string
   readonly isTls: boolean
   readonly port: number
-  /** Such as `https://shop.example`. It names only a further port, so it is the same on all gateways. */
+  /**
+   * A URL such as `https://shop.example`. It omits the gateway's HTTP and HTTPS ports, so it is the
+   * same on all gateways.
+   */
   readonly url: string
 }
 
-/** Without the port that only redirects to HTTPS, and without addresses by HTTPS, for which a client sends no name. */
+/**
+ * Returns a site's targets. It omits a port that only redirects to HTTPS, and IP addresses over
+ * HTTPS, for which clients send no SNI.
+ */
 export function targetsOf(id: string, site: Site, { http, https }: Ports): Target[] {
   const hasTls = site.tls !== 'off'
   const further = (site.ports ?? []).filter(port => port !== http && port !== https)

@@ -1,16 +1,16 @@
-/** Why a request has ended as it has, in words. Empty if nothing went wrong. */
+/** Describes why a request failed. The text is empty if nothing went wrong. */
 import type { Outcome } from '../collect/by-path-tally.ts'
 import type { ConnectCheck } from './connect-checks.ts'
 import type { Attempt, ParsedLine } from './parse.ts'
 
 /** What the agent knows besides the line. */
 export interface BackendFacts {
-  /** false: the site speaks TLS to none of its backends */
+  /** False if the site uses TLS to none of its backends. */
   readonly mayUseTls: boolean
   checkOf(backend: string): ConnectCheck | null
 }
 
-/** By the kind of the rule, which the name of the rule follows. */
+/** The description for each kind of rule. `ofRule` appends the rule's name. */
 const OF_RULES = new Map([
   ['deny', 'the address is banned'],
   ['limit', 'over the rate limit'],
@@ -20,7 +20,7 @@ const OF_RULES = new Map([
   ['unknown', 'nginx has not got its rules yet'],
 ])
 
-/** For statuses that no backend has given. */
+/** The descriptions of statuses that nginx itself sent. */
 const OF_NGINX = new Map([
   [400, 'malformed request, or a header is too large'],
   [401, 'password missing or wrong, or not signed in'],
@@ -42,7 +42,7 @@ export function causeOf(line: ParsedLine, outcome: Outcome, facts: BackendFacts)
   if (line.limitedBy === 'limit_conn')
     return `over the connection limit of the ${status === 429 ? 'client or the ' : ''}site`
   if (outcome === 'incomplete') return 'the backend broke off its response'
-  // nginx takes it for HTTP/0.9, passes it on, and logs the status 009.
+  // nginx treats such a response as HTTP/0.9, passes it on, and logs the status 009.
   if (status < 100 && attempts.at(-1)?.hasHeader) return "the backend's response is not HTTP"
   if (status === 499)
     return `the visitor left ${attempts.length > 0 ? 'while waiting for the backend' : 'before the response'}`

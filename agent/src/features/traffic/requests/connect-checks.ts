@@ -14,17 +14,20 @@ export interface ConnectCheck {
   to: number
 }
 
-/** A check says nothing about a request that is further from it. An edge checks every 20 s. */
+/** A check explains only requests within this time of it. An edge checks every 20 s. */
 const VALID_MS = 25_000
 const RESULTS_MAX = 8
 const BACKENDS_MAX = 1_000
-/** For one second of traffic. */
+/** The maximum number of first checks that one second of traffic starts. */
 const FIRST_CHECKS_MAX = 20
 
 export class ConnectChecks {
   readonly #probe: Probe
   readonly #clock: { wallMs(): number }
-  /** By address, the oldest first. The backend that was checked last is at the end. */
+  /**
+   * The results of each address, the oldest first. The most recently checked backend is last in the
+   * map.
+   */
   readonly #results = new Map<string, ConnectCheck[]>()
   readonly #running = new Set<string>()
 
@@ -57,7 +60,10 @@ export class ConnectChecks {
     for (const address of unchecked.slice(0, FIRST_CHECKS_MAX)) void this.probe(address)
   }
 
-  /** The first result after this time, or else the last one before it. Null if none is near. */
+  /**
+   * Returns the first result after `time`, or else the last one before it. Returns null if no
+   * result is close enough.
+   */
   at(address: string, time: number): ConnectCheck | null {
     const near = (this.#results.get(address) ?? []).filter(
       ({ from, to }) => time >= from - VALID_MS && time <= to + VALID_MS,

@@ -31,7 +31,7 @@ import { matches, type Question, question as questionSchema } from './question.t
 import type { KeptLine, RecentLines } from './recent.ts'
 
 export const OWN_REQUESTS_PATH = `${REQUESTS_PATH}/self`
-/** That are being answered. */
+/** The maximum number of queries that run at the same time. */
 export const REQUEST_QUESTIONS_MAX = 32
 
 export interface FleetRequestsOptions {
@@ -46,10 +46,10 @@ export interface FleetRequestsOptions {
 }
 
 const TIMEOUT_MS = 3_000
-/** For a member that gave no response the last time. */
+/** How long to wait for a member that did not respond last time. */
 const PATIENCE_MS = 300
 const FAILING_SECONDS = 3_600
-/** Edges that are named because they count nothing. */
+/** The maximum number of edges that are listed as not counting requests. */
 const MISSING_MAX = 10
 
 export class FleetRequests {
@@ -84,14 +84,19 @@ export class FleetRequests {
     })
   }
 
-  /** The first name of the site that has this name; else the name itself. */
+  /**
+   * Returns the first name of the site that has this name, or the name itself if no site has it.
+   */
   async siteOf(name: string): Promise<string> {
     const { sites } = await this.#options.catalog()
     if (sites.has(name)) return name
     return [...sites].find(([, { names }]) => names.includes(name))?.[0] ?? name
   }
 
-  /** Null: too many questions. @param token the caller's, for agents that do not authenticate each other */
+  /**
+   * Returns null if there are too many queries.
+   * @param token the caller's token, for agents that do not authenticate each other
+   */
   async reply(question: Question, token: string | null): Promise<SiteRequests | null> {
     if (this.#running >= REQUEST_QUESTIONS_MAX) return null
     this.#running++
@@ -180,7 +185,7 @@ function merge(parts: readonly RequestsPart[], limit: number): RequestsPart {
   }
 }
 
-/** A stolen edge must not speak for others. */
+/** Rejects a part that names other gateways, so that a compromised edge cannot speak for them. */
 function parseOfEdges(json: unknown, names: readonly string[]): RequestsPart {
   const part = requestsPart.parse(json)
   const own = new Set(names)

@@ -1,11 +1,14 @@
-/** All that one line of the traffic log says. Slower than collect/lines.ts, which has accepted the line before. */
+/**
+ * Parses all fields of a traffic log line that collect/lines.ts has already accepted. This is
+ * slower than counting it.
+ */
 import { ATTEMPTS, type Details, detailsOf } from '../collect/details.ts'
 import { TIME_CHARS } from '../collect/lines.ts'
 import { plain, withoutParameters } from '../collect/plain.ts'
 
 export interface Attempt {
   readonly backend: string
-  /** nginx's own, 502 or 504, if no header has come. NaN: the visitor has left. */
+  /** If no header arrived, the status is nginx's own 502 or 504. It is NaN if the visitor left. */
   readonly status: number
   /** Null in a line of the older format. */
   readonly wasConnected: boolean | null
@@ -13,12 +16,12 @@ export interface Attempt {
 }
 
 export interface ParsedLine extends Details {
-  /** Unix ms */
+  /** The time in Unix milliseconds. */
   readonly time: number
   readonly path: string
   readonly client: string
   readonly status: number
-  /** seconds */
+  /** The duration in seconds. */
   readonly duration: number
   readonly bytes: number
   /** The kind of the rule that has answered, and its id. */
@@ -43,7 +46,7 @@ export function parseLine(line: string): ParsedLine {
       hasHeader: hasTime(headerTimes, at),
     }),
   )
-  // Without a colon it is the name of an upstream block.
+  // An address without a colon is the name of an upstream block.
   const attempts = tried.filter(({ backend }) => backend.includes(':'))
   return {
     ...details,

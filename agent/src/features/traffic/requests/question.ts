@@ -1,4 +1,4 @@
-/** Which requests somebody wants to see. */
+/** The filters of a query for recent requests. */
 import { z } from 'zod'
 import {
   type LoggedRequest,
@@ -22,7 +22,7 @@ export const filters = z.object({
   limit: z.coerce.number().int().min(0).max(REQUESTS_MAX).default(REQUESTS_DEFAULT),
 })
 
-/** `scopes`: of a limited token; null: the caller sees everything. */
+/** `scopes` has the scopes of a limited token, or is null if the caller may see everything. */
 export const question = filters.extend({ scopes: z.array(z.string()).readonly().nullable() })
 
 export type Question = Readonly<z.output<typeof question>>
@@ -39,7 +39,9 @@ export function matches(
   )
 }
 
-/** The log has a path as it was sent, and browsers encode spaces and all but ASCII. */
+/**
+ * The log has paths as they were sent, and browsers percent-encode spaces and non-ASCII characters.
+ */
 function hasPath({ path }: LoggedRequest, prefix: string): boolean {
   const encoded = prefix.replace(/[^!-~\p{Cs}]+/gu, encodeURIComponent)
   return path.startsWith(prefix) || path.startsWith(encoded)

@@ -4,30 +4,33 @@ import { fairShare } from '../../../lib/fair-share.ts'
 import { isError, type Outcome } from '../collect/by-path-tally.ts'
 import type { Tally } from '../collect/tally.ts'
 
-/** Of one site and one outcome, so that no flood of other requests displaces an error. */
+/**
+ * These limits apply to each site and outcome, so that a flood of other requests cannot displace an
+ * error.
+ */
 const ERRORS_MAX = 250
 const OTHERS_MAX = 100
-/** Of all sites together. */
+/** The memory limit for all sites together. */
 export const RECENT_BYTES_MAX = 4 * 1024 * 1024
-/** What a line takes besides its text. */
+/** The memory that a line takes besides its text. */
 const OVERHEAD_BYTES = 80
 
 export interface KeptLine {
   readonly line: string
   readonly outcome: Outcome
   readonly number: number
-  /** When the collector has read it, by the monotonic clock. */
+  /** When the collector read the line, by the monotonic clock. */
   readonly readAt: number
 }
 
 interface Site {
-  /** The oldest first. */
+  /** The lines of each outcome, the oldest first. */
   readonly queues: Map<Outcome, KeptLine[]>
   bytes: number
 }
 
 export class RecentLines {
-  /** Tells the numbers of this process from those of an earlier one. */
+  /** Distinguishes the line numbers of this process from those of an earlier one. */
   readonly run = randomBytes(4).toString('hex')
   readonly #clock: { now(): number }
   readonly #sites = new Map<string, Site>()
@@ -63,14 +66,14 @@ export class RecentLines {
     if (this.#bytes > RECENT_BYTES_MAX) this.#makeRoom()
   }
 
-  /** Those that were read in the last `ms`, in no order. */
+  /** Returns a site's lines that were read in the last `ms`, in no particular order. */
   of(site: string, ms: number): KeptLine[] {
     const since = this.#clock.now() - ms
     const queues = [...(this.#sites.get(site)?.queues.values() ?? [])]
     return queues.flatMap(queue => queue.filter(({ readAt }) => readAt >= since))
   }
 
-  /** The sites that hold most give way. A site's errors go last. */
+  /** Shrinks the largest sites. A site's errors are dropped last. */
   #makeRoom(): void {
     const sizes = Array.from(this.#sites.values(), ({ bytes }) => bytes)
     const share = fairShare(sizes, 0.75 * RECENT_BYTES_MAX)
