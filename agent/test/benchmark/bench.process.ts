@@ -138,7 +138,7 @@ t.test('sites measures its rows, checks their rules, and leaves nothing behind',
   const rows = ['--only', 'sticky,bans', '--seconds', '0.3', '--entries', '10', '--no-rivals']
   const { stdout, stderr } = await bench(['sites', ...rows, '--data', data, '--base-port', '27100'])
   t.equal(
-    stdout.match(/\| sticky sessions +\| +\d+\.\d\d \| +≤ 1.3 \|/g)?.length,
+    stdout.match(/\| sticky sessions +\| +\d+\.\d\d \| +≤ 1.25 \|/g)?.length,
     2,
     stdout + stderr,
   )

@@ -1,6 +1,7 @@
 /** Measures the rows of `scripts/bench sites`. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
+import { poll } from '../../lib/until.ts'
 import { thousands } from '../figures.ts'
 import { writeRules } from '../rules/fleet.ts'
 import { CASES, hostOf, type Protocol } from './cases.ts'
@@ -26,6 +27,8 @@ export interface Row extends Comparison {
 export const CONTROL = 'control'
 /** The steps of downloads and handshakes are fewer and less alike than those of pages. */
 const LONGER = 2
+/** The last ban may still be on its way, because a rule takes up to a second to reach a site. */
+const LAST_BAN_MS = 2_000
 
 const POOL_HOST = hostOf('pool', 'http1')
 const withRules = new WeakSet<Stage>()
@@ -123,7 +126,9 @@ export async function measureBans(stage: Stage): Promise<Row> {
   const [ours] = await Promise.all([measured, ban()])
   const asker = askerOf(gatewayOf(node), POOL_HOST)
   for (const from of banned) {
-    if ((await asker({ from })).status !== 403) throw new Error(`${from} is not banned`)
+    const isBanned = async (): Promise<boolean> => (await asker({ from })).status === 403
+    if (!(await poll(isBanned, from === banned.at(-1) ? LAST_BAN_MS : 0)))
+      throw new Error(`${from} is not banned`)
   }
   return { label: 'these rules while a ban arrives every second', ...ours }
 }

@@ -16,15 +16,24 @@ export function shuffledMutations(seed: number): Mutation[] {
 
 /**
  * - invalid: it was not tried.
+ * - foreseen: it has reached no gateway, so the client cannot tell whether it would have done harm.
  * - intended: it has kept visitors out, as it says.
  * - unservable: the gateway says that it lacks something for the change, such as HTTP/3.
  * - idle: no page has worked before it, so it has lacked the traffic that the targets are for.
  */
 export type Kind =
-  'caught' | 'MISSED' | 'intended' | 'passed' | 'WITHDRAWN' | 'unservable' | 'idle' | 'invalid'
+  | 'caught'
+  | 'MISSED'
+  | 'intended'
+  | 'passed'
+  | 'WITHDRAWN'
+  | 'unservable'
+  | 'idle'
+  | 'foreseen'
+  | 'invalid'
 
 export function kindOf({ end, harm, reason, isDeliberate, wasServing }: Result): Kind {
-  if (end === 'invalid') return end
+  if (end === 'invalid' || end === 'foreseen') return end
   if (harm !== null && end === 'stopped') return 'caught'
   if (harm !== null) return isDeliberate && harm.outageSeconds === null ? 'intended' : 'MISSED'
   if (end === 'completed') return 'passed'
@@ -60,7 +69,7 @@ export function scoreOf(results: readonly Result[]): { holds: boolean; lines: st
       `${count('caught')} of ${harmful} harmful changes were stopped at the first stage; ${count('intended')} more have kept visitors out as they say, and passed`,
       `${quick} of ${outages.length} total outages were stopped within ${TARGETS.outageSeconds} s; ${outages.length - stopped.length} were not stopped, and the slowest stop took ${Math.max(0, ...stopped).toFixed(1)} s`,
       `${count('WITHDRAWN')} of ${harmless.length} harmless changes were withdrawn or held; ${harmless.filter(each => each.wasServing).length} of the ${harmless.length} were to a site that worked`,
-      `not counted: ${count('unservable')} that the gateway cannot serve in full, ${count('idle')} without traffic, ${count('invalid')} invalid`,
+      `not counted: ${count('foreseen')} withdrawn before any gateway got them, ${count('unservable')} that the gateway cannot serve in full, ${count('idle')} without traffic, ${count('invalid')} invalid`,
     ],
   }
 }

@@ -31,8 +31,11 @@ export interface TrialOptions {
 
 export interface Result {
   readonly label: string
-  /** invalid: no cluster would store the site as it is before or after */
-  readonly end: 'completed' | 'stopped' | 'stopped late' | 'invalid'
+  /**
+   * - foreseen: the replay of recent requests has withdrawn the change before any gateway got it.
+   * - invalid: no cluster would store the site as it is before or after.
+   */
+  readonly end: 'completed' | 'foreseen' | 'stopped' | 'stopped late' | 'invalid'
   readonly reason: string
   readonly harm: Harm | null
   /** Whether any page has worked before the change. */
@@ -123,11 +126,10 @@ export class Trial {
       const half = ended.length === 0 ? rest.length >> 1 : 0
       files.unshift(...[rest.slice(0, half), rest.slice(half)].filter(part => part.length > 0))
       if (isCompleted) for (const subject of file) stored.add(subject)
-      const stopped = rollout.stage === 1 ? 'stopped' : 'stopped late'
       const score = async (subject: Subject): Promise<void> => {
         // Responses are still on their way.
         await pause(PATIENCE_MS)
-        report(this.#resultOf(subject, isCompleted ? 'completed' : stopped, rollout.reason))
+        report(this.#resultOf(subject, endOf(rollout), rollout.reason))
         this.#visitors.get(subject.name)?.stop()
         this.#visitors.delete(subject.name)
       }
@@ -224,4 +226,10 @@ export class Trial {
   #cli(words: readonly string[], stdin = ''): Promise<Ran> {
     return run(['-e', this.#nodes.map(agentUrl).join(), '--timeout', '60', ...words], { stdin })
   }
+}
+
+function endOf({ state, stage, gateways, reason }: Rollout): Result['end'] {
+  if (state === 'completed') return state
+  if (gateways.length === 0 && reason.includes('--stage-expect')) return 'foreseen'
+  return stage === 1 ? 'stopped' : 'stopped late'
 }

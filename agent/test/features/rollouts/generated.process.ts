@@ -9,7 +9,7 @@ const TIMEOUT_MS = 900_000
 
 const EXPECTED: Readonly<Record<string, string>> = {
   'set tls on a site': 'caught',
-  'replace the alias by HTTPS': 'caught',
+  'replace the alias by HTTPS': 'foreseen',
   'remove a site by HTTP': 'caught',
   'a release that breaks off a response with a length always': 'caught',
   'a release that responds with 404 for /checkout': 'caught',

@@ -145,7 +145,7 @@ t.test('two sites that hang at once', async t => {
 })
 
 longTest('a smaller share', async t => {
-  await hang(t, 'small.example', { pool: 'hung', connectionShare: 25 }, 2 * 86)
+  await hang(t, 'small.example', { pool: 'hung', connectionShare: 25 }, limits.workers * 464)
 })
 
 t.test("with Debian's limits, a site takes as many streams of HTTP/2 as nginx can", async t => {
