@@ -1,4 +1,7 @@
-/** Rewrites, methods, fixed responses and error pages of a site: as features/sites/render/ has nginx do it. */
+/**
+ * Explains the rewrites, methods, fixed responses and error pages of a site. It mirrors
+ * features/sites/render/.
+ */
 import type { Outcome } from '../../model/explain.ts'
 import { pathLimitOf, type ResolvedLocation } from '../../model/sites/locations.ts'
 import { methodsOf, pathKey } from '../../model/sites/parts.ts'
@@ -42,7 +45,7 @@ export function methodRefusal(location: ResolvedLocation, method: string): Outco
   return refused('bad-request', 405, `only ${methods.join(', ')} are allowed here`)
 }
 
-/** @param path what the rewrite gives */
+/** @param path the result of the rewrite */
 export function rewriteRefusal(
   locations: readonly ResolvedLocation[],
   rewrite: string,
@@ -58,7 +61,10 @@ export function rewriteRefusal(
   return lengthRefusal(locations, path) ?? (isClosed() ? INTERNAL : null)
 }
 
-/** A success has the kind `directory`, since agents of 1.2.0 know no other for what nginx serves itself. */
+/**
+ * A successful fixed response has the kind `directory`, because agents of 1.2.0 know no other kind
+ * for what nginx serves itself.
+ */
 export function fixedOutcome(location: ResolvedLocation, status: number): Outcome {
   const text = `the site has a fixed response for ${pathKey(location)}`
   if (status >= 400) return refused('no-path', status, text)

@@ -8,12 +8,15 @@ const REASONS: Readonly<Record<string, Outcome['reason']>> = {
   maintenance: 'maintenance',
   limit: 'limit',
 }
-/** More than any limit allows. */
+/** A bucket with this debt exceeds every limit. */
 const FULL_MS = 1e12
 
 type Hit = Effects['hits'][number]
 
-/** @param kinds in their order @returns null if the request passes them */
+/**
+ * @param kinds the kinds of rule, in the order in which they apply
+ * @returns null if the request passes the rules
+ */
 export function applyRules(
   world: World,
   scene: Scene,
@@ -35,21 +38,27 @@ export function applyRules(
   return null
 }
 
-/** For the new path of a rewrite. @returns null if it is open */
+/**
+ * Applies the maintenance rules to the new path of a rewrite.
+ * @returns null if that path is open
+ */
 export function applyMaintenance(world: World, scene: Scene, trail: Trail): Outcome | null {
   const effects = runStep(scene, 'maintenance')
   const { raft_verdict: verdict } = effects.variables
   return verdict ? verdictOf(world, effects, trail) : null
 }
 
-/** With the hits of this kind, each once. */
+/** Runs the step of one kind of rule, and keeps only the distinct hits of that kind. */
 function runStep(scene: Scene, kind: string): Effects {
   const effects = runScript(scene, ({ steps }) => steps.only[kind])
   const own = effects.hits.filter(hit => hit.kind === kind)
   return { ...effects, hits: [...new Map(own.map(hit => [hit.id, hit])).values()] }
 }
 
-/** Only a limit that is exceeded counts a hit, so full buckets reveal the others that apply. */
+/**
+ * Notes the limits that apply but are not exceeded. Only an exceeded limit counts a hit, so the
+ * script is run again with full buckets.
+ */
 function noteLimits(
   { world, scene, trail }: { world: World; scene: Scene; trail: Trail },
   { hits, unknown }: Effects,

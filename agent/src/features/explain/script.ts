@@ -13,7 +13,7 @@ import { acceptedHeaders, headerValue, type Visit } from './visit.ts'
 type Variables = Record<string, string | undefined>
 type Handler<Result = string> = (r: object) => Result
 
-/** What is used of njs/src; scripts/build-njs.ts puts it together. */
+/** The parts of njs/src that this file uses. scripts/build-njs.ts bundles them. */
 interface SiteScript {
   readonly steps: { readonly only: Readonly<Record<string, Handler | undefined>> }
   readonly variables: Readonly<
@@ -24,24 +24,24 @@ interface SiteScript {
 
 export interface Scene {
   readonly visit: Visit
-  /** `$remote_addr` */
+  /** The value of `$remote_addr`. */
   readonly address: string
-  /** those that nginx's configuration would have set */
+  /** The variables that nginx's configuration would have set. */
   readonly variables: Readonly<Variables>
   row(name: string): string | undefined
-  /** Of a bucket of a rate limit, in ms. */
+  /** Returns the debt of a rate limit's bucket, in milliseconds. */
   debtOf(key: string): number
 }
 
 export interface Effects {
-  /** what the function has returned */
+  /** The return value of the script's function. */
   readonly result: string
   readonly variables: Variables
   readonly headers: Readonly<Record<string, string | string[]>>
-  /** the rules whose hits it has counted */
+  /** The rules for which the script counted a hit. */
   readonly hits: readonly { readonly kind: string; readonly id: string }[]
   readonly errors: readonly string[]
-  /** nginx's variables that it has read, and that only a real request has */
+  /** The nginx variables that the script read, but that only a real request has. */
   readonly unknown: readonly string[]
   readonly attempt: { readonly pool: string; readonly server: string } | undefined
 }
@@ -66,7 +66,7 @@ export function runScript(
     const space = name.indexOf(' ')
     hits.push({ kind: name.slice(0, space), id: name.slice(space + 1) })
   }
-  // As in nginx, each request gets the script anew.
+  // As in nginx, each request gets a fresh instance of the script.
   const script = load({ shared: zonesOf(scene, count) }, NJS, crypto).more
   const errors = [] as string[]
   const unknown = [] as string[]
@@ -154,7 +154,7 @@ function variablesOf(scene: Scene, onUnknown: (name: string) => void) {
   }
 }
 
-/** nginx takes the first one, whatever the case of its name. */
+/** Returns the first field with this name, ignoring case, as nginx does. */
 function fieldOf(pairs: readonly string[] | undefined, name: string): string | undefined {
   const start = `${name.toLowerCase()}=`
   return pairs?.find(pair => pair.toLowerCase().startsWith(start))?.slice(start.length)

@@ -29,13 +29,19 @@ export type Server = SiteServer | ({ readonly kind: 'own' } & OwnServer)
 export interface Port {
   readonly number: number
   readonly isTls: boolean
-  /** the operator's first, as in nginx's configuration */
+  /** The operator's servers come first, as in nginx's configuration. */
   readonly servers: readonly Server[]
-  /** The operator's default, or a catch-all site. Undefined: ours, which knows no name. */
+  /**
+   * The operator's default server, or a catch-all site. Undefined stands for our own default
+   * server, which serves no name.
+   */
   readonly fallback: Server | undefined
 }
 
-/** If nothing listens on the port of the URL, a load balancer may: the request is then taken to arrive at that of the sites. */
+/**
+ * Returns the port at which the request arrives. If nothing listens on the URL's port, a load
+ * balancer is assumed to forward it to the sites' port.
+ */
 export function portFor(world: World, { scheme, port }: Visit): Port {
   const written = port ?? (scheme === 'https' ? 443 : 80)
   const own = typeof world.ownServers === 'string' ? [] : world.ownServers
@@ -51,7 +57,7 @@ export function portFor(world: World, { scheme, port }: Visit): Port {
   const sites = sitesOn(world, number)
   const ownDefault =
     near.find(each => listensOn(number, each).some(one => one.isDefault)) ?? near[0]
-  // Of several, the gateway takes the first by name.
+  // If there are several catch-all sites, the gateway uses the first by name.
   const [catchAll] = sites
     .filter(({ site }) => site.catchAll)
     .sort((a, b) => (a.id < b.id ? -1 : 1))
@@ -65,7 +71,7 @@ export function portFor(world: World, { scheme, port }: Visit): Port {
   }
 }
 
-/** Undefined: nothing listens on that port. */
+/** Returns undefined if nothing listens on the port. */
 function hasTls(
   { ports }: World,
   port: number,
@@ -101,7 +107,7 @@ function sitesOn(world: World, port: number): SiteServer[] {
   })
 }
 
-/** The server that has the host, and by which of its names. */
+/** Returns the server for a host, and the server name that matched. */
 export function serverFor<Each extends { readonly names: readonly string[] }>(
   servers: readonly Each[],
   host: string,
@@ -116,7 +122,10 @@ interface Candidate extends LocationMatch {
   readonly locations: readonly Candidate[]
 }
 
-/** `addsSlash`: nginx redirects to the path with a slash at its end. */
+/**
+ * Returns the location for a path. `addsSlash` means that nginx redirects to the path with a
+ * trailing slash.
+ */
 export function locationFor(
   server: OwnServer,
   path: string,
@@ -137,7 +146,7 @@ export function locationFor(
 const TEST = new Script('regex.test(text)')
 let context: object | undefined
 
-/** The expression is the operator's, and may never finish. It then counts as no match. */
+/** The operator's regular expression may never finish, so a timeout counts as no match. */
 function testWithTimeout(regex: RegExp, text: string): boolean {
   context ??= createContext()
   try {

@@ -1,4 +1,7 @@
-/** What a site does with a request that has passed the rules: as features/sites/render/ has nginx do it. */
+/**
+ * Explains how a site handles a request that has passed the rules. It mirrors
+ * features/sites/render/.
+ */
 
 import { siteConditionOf } from '../../legacy/model/older-agents.ts'
 import type { Outcome } from '../../model/explain.ts'
@@ -61,7 +64,7 @@ export const CHALLENGE: Outcome = refused(
   'nginx answers ACME challenges itself, and knows only the tokens of running orders',
 )
 
-/** As in acme-site.conf. */
+/** This pattern must match the one in acme-site.conf. */
 const TOKEN_PATH = /^\/\.well-known\/acme-challenge\/[\w-]{1,128}$/
 
 const ODD_SPELLING: Outcome = refused(
@@ -76,7 +79,10 @@ const FOREIGN_LINKS =
 const DOT_NAME: Outcome = refused('no-path', 404, 'names that begin with a dot are not served')
 const SCRIPT_SOURCE: Outcome = refused('no-path', 404, NO_SOURCE)
 
-/** Other steps show what these options do, or they do not concern a request. */
+/**
+ * These options are not listed, because other steps show their effect or they do not affect a
+ * request.
+ */
 const UNLISTED: ReadonlySet<string> = new Set([
   ...TARGETS,
   ...Object.keys({ ...LIFECYCLE.options, ...GATEWAYS.options }),
@@ -157,7 +163,7 @@ function explainPath(arrival: Arrival, id: string, site: Site, isRewritten: bool
   return closed ?? explainPath({ ...arrival, scene: rewritten }, id, site, true)
 }
 
-/** Null: the request gets in, and is rewritten. */
+/** Returns null if the request is allowed and then rewritten. */
 function explainLocation(
   arrival: Arrival,
   id: string,
@@ -197,7 +203,7 @@ function noteLinks({ directory, followLinks }: ResolvedLocation, trail: Trail): 
   if (directory !== undefined && !followLinks) trail.note('path', FOREIGN_LINKS)
 }
 
-/** Those that hold for this location, also by inheritance. */
+/** Lists the options that apply to this location, including inherited ones. */
 export function listedOptions(site: Site, location: ResolvedLocation): string[] {
   const ofSite = Object.entries(site).filter(([name]) => OPTIONS.get(name)?.scope === 'site')
   const listed = [...ofSite, ...Object.entries(location)].filter(([name]) => !UNLISTED.has(name))
@@ -229,7 +235,7 @@ function targetOf(location: ResolvedLocation): string {
   return directory === undefined ? 'leads nowhere' : `is served from ${directory}`
 }
 
-/** What nginx decides before it checks the access. */
+/** Returns the response that nginx gives before it checks access, or null. */
 function beforeAccess(
   { world, scene: { visit } }: Arrival,
   id: string,
@@ -300,7 +306,7 @@ function ownAnswer(
   return trail.end('path', refused('no-path', 404, why))
 }
 
-/** Those that nginx looks for. */
+/** Names the files that nginx looks for. */
 function filesFor(location: ResolvedLocation, path: string): string {
   const { directory = '', extensions = [] } = location
   const file = `${directory.replace(/\/$/, '')}${fileOf(location, path)}`
@@ -308,7 +314,7 @@ function filesFor(location: ResolvedLocation, path: string): string {
   return [file, ...(isPage ? extensions.map(each => `${file}.${each}`) : [])].join(' or ')
 }
 
-/** Before the backends. */
+/** Notes the file that nginx tries before the backends. */
 function noteFile({ scene: { visit }, trail }: Arrival, location: ResolvedLocation): void {
   const path = String(visit.path)
   const isRead = visit.method === 'GET' || visit.method === 'HEAD'
@@ -333,7 +339,10 @@ function locationOf({ redirect = '', keepPath, base }: ResolvedLocation, visit: 
   return `${isBelow ? `${target.replace(/\/$/, '')}/${rest}` : target}${query}${fragment}`
 }
 
-/** Why the request shares only public responses; null if it has no credentials. */
+/**
+ * Says why the request gets only public responses from the cache. Returns null if it has no
+ * credentials.
+ */
 function credentialOf(visit: Visit, site: Site, place: ResolvedLocation): string | null {
   const header = credentialHeadersOf(place).find(name => headerValue(visit, name))
   if (header !== undefined) return `the request has the header ${header}`

@@ -5,26 +5,26 @@ import { badField } from '../../model/field-errors.ts'
 import { formatNetwork, parseNetwork } from '../../model/network.ts'
 
 export interface Visit {
-  /** Whether its server accepts underscores in the names of headers, as a site does. */
+  /** Whether the request's server accepts underscores in header names, as a site does. */
   readonly keepsUnderscores?: boolean
   /** Whether the request counts as having a valid password, although it has no such header. */
   readonly isSignedIn?: boolean
   readonly method: string
   readonly scheme: 'http' | 'https'
-  /** null: the URL names none */
+  /** Null if the URL names no port. */
   readonly port: number | null
-  /** the name in the TLS handshake; null for an address */
+  /** The name in the TLS handshake (SNI). Null if the URL has an IP address. */
   readonly serverName: string | null
-  /** `$host` */
+  /** The value of `$host`. */
   readonly host: string
-  /** `$request_uri` */
+  /** The value of `$request_uri`. */
   readonly target: string
-  /** `$uri`; null: nginx answers 400 */
+  /** The value of `$uri`. Null if nginx responds with 400. */
   readonly path: Buffer | null
   readonly query: string
-  /** with `Host` */
+  /** The request headers, including `Host`. */
   readonly headers: readonly (readonly [name: string, value: string])[]
-  /** of the connection; null: not given */
+  /** The source address of the connection. Null if the query gives none. */
   readonly from: string | null
   readonly url: string
 }
@@ -89,7 +89,10 @@ function addressOf(text: string): string {
   throw badField('from', 'must be an address such as 203.0.113.9 or 2001:db8::9')
 }
 
-/** As `ngx_http_parse_complex_uri`: escapes are decoded once, and then count as dots and slashes. */
+/**
+ * Normalizes a path like `ngx_http_parse_complex_uri`: escapes are decoded once, and then count as
+ * dots and slashes.
+ */
 function normalPath(written: string): Buffer | null {
   if (/%(?![\da-f]{2})|%00/i.test(written)) return null
   const segments = unescaped(written).toString('latin1').split('/').slice(1)
@@ -102,13 +105,16 @@ function normalPath(written: string): Buffer | null {
   return Buffer.from(`/${kept.join('/')}`, 'latin1')
 }
 
-/** nginx ignores a header whose name has other characters. */
+/**
+ * Returns the headers that nginx accepts. It ignores names with other characters than letters,
+ * digits, hyphens and perhaps underscores.
+ */
 export function acceptedHeaders({ headers, keepsUnderscores }: Visit): Visit['headers'] {
   const accepted = keepsUnderscores ? /^[\w-]+$/ : /^[a-z\d-]+$/i
   return headers.filter(([name]) => accepted.test(name))
 }
 
-/** `$http_NAME`; undefined if the request has none. */
+/** Returns the value of `$http_NAME`, or undefined if the request has no such header. */
 export function headerValue(visit: Visit, name: string): string | undefined {
   const wanted = name.toLowerCase().replaceAll('_', '-')
   const values = acceptedHeaders(visit).flatMap(([each, value]) =>

@@ -1,4 +1,4 @@
-/** All that an explanation is made from, and the record that its parts write. */
+/** The inputs of an explanation (`World`), and the record of its steps (`Trail`). */
 
 import type { OwnServer } from '../../compiler/operator/own-servers.ts'
 import type { ExplainStep, Explanation, Outcome } from '../../model/explain.ts'
@@ -7,31 +7,31 @@ import type { CommonFields } from '../../model/rules/api-types.ts'
 import type { SiteProblem } from '../../model/rules/compiled.ts'
 import type { Site } from '../../model/sites/site.ts'
 
-/** As one gateway has it. */
+/** The rules and the state of one gateway. */
 export interface World {
   readonly gateway: string
   readonly ports: { readonly http: number; readonly https: number }
-  /** also those that are switched off */
+  /** The sites of this gateway, including those that are switched off. */
   readonly sites: ReadonlyMap<string, Site>
-  /** those of groups that this gateway is not in */
+  /** The sites that are limited to groups which this gateway is not in. */
   readonly otherSites?: ReadonlyMap<string, Site>
-  /** those that it is in */
+  /** The groups that this gateway is in. */
   readonly groups?: readonly string[]
-  /** the one that runs, and whether its change has reached this gateway */
+  /** The running rollout, and whether its change has reached this gateway. */
   readonly rollout?: { readonly id: number; readonly isHere: boolean } | null
   readonly siteProblems: readonly SiteProblem[]
-  /** By id: why a site uses the snippets. Missing: the forms of sites are unknown. */
+  /** Why each site uses the snippets, by site id. Missing if that is unknown. */
   readonly snippetSites?: Readonly<Record<string, string>> | undefined
-  /** A string says why they are not known. */
+  /** The operator's own servers, or a text that says why they are unknown. */
   readonly ownServers: readonly OwnServer[] | string
-  /** Why nginx may act otherwise for now; null: it has all that is stored. */
+  /** Why nginx may behave differently for now. Null if it has applied all stored rules. */
   readonly lag: string | null
-  /** the kinds that act on each request, in their order */
+  /** The kinds of rule that apply to every request, in order. */
   readonly steps: readonly string[]
   rule(kind: string, id: string): { readonly rule: CommonFields; readonly summary: string } | null
-  /** of nginx's memory */
+  /** Returns a row of nginx's shared memory. */
   row(name: string): string | undefined
-  /** of a bucket of a rate limit, in ms */
+  /** Returns the debt of a rate limit's bucket, in milliseconds. */
   debtOf(key: string): number
   serversOf(pool: string): readonly ServerStatus[]
   /** The valid certificate that visitors get. */
