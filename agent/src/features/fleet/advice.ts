@@ -3,12 +3,12 @@ import type { Reason } from '../../model/gateways/reasons.ts'
 import type { AlertName, FleetProblem } from './fleet-types.ts'
 
 export interface Advice {
-  /** `…` stands for the members */
+  /** In the title, `…` is replaced by the names of the members. */
   readonly title: string
   readonly tone: 'warn' | 'bad'
-  /** with code in backticks */
+  /** The remedy has code in backticks. */
   readonly remedy: string
-  /** page and heading */
+  /** The page and the heading in the manual. */
   readonly manual: readonly [string, string]
 }
 
@@ -245,7 +245,7 @@ export const SPECIAL_CAUSES: Readonly<Partial<Record<Reason, Advice>>> = {
   },
 }
 
-/** For an alert that only a later version knows. */
+/** The advice for an alert that only a later version knows. */
 const UNKNOWN: Advice = {
   title: 'A newer agent reports a problem',
   tone: 'warn',
@@ -262,7 +262,7 @@ export function isUrgent(problem: Pick<FleetProblem, 'alert' | 'reason' | 'sites
   return adviceFor(problem).tone === 'bad' || problem.sites !== undefined
 }
 
-/** Sorts the worst first. */
+/** Returns a sort key that puts the worst problems first. */
 export function rankOf(problem: Pick<FleetProblem, 'alert' | 'reason' | 'sites'>): number {
   const order = Object.keys(ADVICE)
   return order.indexOf(problem.alert) + (isUrgent(problem) ? 0 : order.length + 1)

@@ -16,7 +16,7 @@ const oldStatus = z.looseObject({
   check: z.object({ verdict: z.string() }).nullable().default(null),
 })
 
-/** `isOld`: it runs version 1.0, and the report is made of its `/status`. */
+/** `isOld` means that the member runs version 1.0, so the report is derived from its `/status`. */
 export type MemberAnswer = Report & { readonly isOld: boolean }
 
 /** @param before the member's last report; only newer steps are asked for */

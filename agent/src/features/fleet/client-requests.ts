@@ -11,9 +11,9 @@ export const OTHER = '(other)'
 const DIRECT = '(direct)'
 export const HOSTS_MAX = 20
 const GATEWAYS_MAX = 128
-/** In a full table, a name without requests for so many steps (5 minutes) makes room. */
+/** A full table drops names that have had no requests for this many steps (5 minutes). */
 const IDLE_STEPS_MAX = 30
-/** Spellings of names, with ports and capitals, whose tally is remembered. */
+/** The maximum number of cached spellings of names, which may differ in port and case. */
 const SPELLINGS_MAX = 256
 const HOST = /^([\w.~-]{1,253}?|\[[0-9a-f:.]{2,45}\])\.?(?::\d{0,5})?$/
 
@@ -34,7 +34,7 @@ interface Served {
 export class Tally {
   readonly reads = new Histogram()
   readonly writes = new Histogram()
-  /** answers with a status from 500 */
+  /** The number of responses with a 5xx status. */
   errors = 0
   idleSteps = 0
   #taken: Counts = { reads: [], writes: [], errors: 0 }
@@ -57,7 +57,7 @@ export class Tally {
   }
 }
 
-/** Without the zeros at its end. */
+/** Returns the increase of each bucket, without trailing zeros. */
 function growth(before: readonly number[], now: readonly number[]): number[] {
   const grown = now.map((count, at) => count - (before[at] ?? 0))
   return grown.slice(0, grown.findLastIndex(count => count > 0) + 1)

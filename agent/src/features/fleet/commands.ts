@@ -1,4 +1,4 @@
-// For `status`.
+// The command `status` uses these exports.
 export { adviceFor } from './advice.ts'
 export { detailLines, edgeLines } from './cli/edges-text.ts'
 export type { EdgeDetail, EdgeFleet, TreeStatus } from './edge-types.ts'

@@ -22,7 +22,10 @@ export const ALERT_LIMITS = {
   configSyncStates: 'rejected|blocked|stopped|lost|none',
 } as const
 
-/** Those of a member's own disk, data and certificate. No feature's field of `/status` has them, so `health` does. */
+/**
+ * The alerts about a member's own disk, data, certificate and config sync. They appear in the field
+ * `health` of `/status`, because no feature's field covers them.
+ */
 export const HEALTH_ALERTS: ReadonlySet<AlertName> = new Set([
   'RaftNginxQuarantined',
   'RaftNginxDataUndecided',
@@ -33,14 +36,14 @@ export const HEALTH_ALERTS: ReadonlySet<AlertName> = new Set([
   'RaftNginxConfigSync',
 ])
 
-/** An older member does not tell the optional ones. */
+/** An older member does not report the optional facts. */
 export interface Facts {
   readonly notReady: string
   readonly quarantine: string | null
   readonly check: { readonly verdict: string } | null
   readonly structure: { readonly state: string } | null
   readonly rules?: GatewayReport | null
-  /** why this edge does not follow the log */
+  /** Why this edge does not follow the log. */
   readonly edgeProblem?: string | undefined
   readonly isDiskShort?: boolean
   readonly leaderChanges?: number
@@ -50,7 +53,7 @@ export interface Facts {
   readonly features?: Partial<Record<ProblemSource, readonly FeatureProblem[]>>
 }
 
-/** @param before a condition that held then keeps its `since` */
+/** @param before the previous conditions; one that still holds keeps its `since` */
 export function conditionsOf(facts: Facts, before: readonly Condition[], now: number): Condition[] {
   return detailsOf(facts).flatMap(([alert, holds, detail, rest]) => {
     const earlier = before.find(each => each.alert === alert && each.subject === rest?.subject)

@@ -6,10 +6,10 @@ import type { EdgesView } from './edges-view.ts'
 import { edgesWith } from './outliers.ts'
 
 const REUSE_MS = 10_000
-/** Older counts are not shown. */
+/** Counts that are older than this are not shown. */
 const VALID_MS = 300_000
 
-/** A scrape does not wait for the tree. It asks, and the next one has the result. */
+/** A scrape does not wait for the edges. It starts a query, and the next scrape gets the result. */
 export function registerEdges(into: Metrics, edges: EdgesView): void {
   into.gauge('fleet_edges', 'Edges of the cluster.', edges.total)
   const { last } = edges.fleet
@@ -34,7 +34,10 @@ export function registerEdges(into: Metrics, edges: EdgesView): void {
   )
 }
 
-/** On an edge. It does not ask the tree: 1,000 scrapes would ask 1,000 edges each. */
+/**
+ * Registers an edge's own metrics. It does not query the tree, or 1,000 scrapes would each query
+ * 1,000 edges.
+ */
 export function registerEdgeStatus(into: Metrics, { problem, depth, children }: EdgeStatus): void {
   into.gauge('tree_following', '1 while this edge follows the log.', Number(problem === null))
   into.gauge('tree_depth', '1 if a voter feeds this edge, 2 below it; 0: nobody does.', depth)

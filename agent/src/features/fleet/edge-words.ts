@@ -36,7 +36,10 @@ export function edgesSummary({ total, failure, off, troubled, versions }: Counts
   return `${head}: ${counts.join(', ')}${used.length > 0 ? `; version ${used.join(', ')}` : ''}`
 }
 
-/** Whether an edge responds that reaches no member. It cannot tell what is wrong with them. */
+/**
+ * Whether the responding agent is an edge that reaches no member. Such an edge cannot tell what is
+ * wrong with the members.
+ */
 export function isCutOff({ isEdge, members }: Pick<Fleet, 'isEdge' | 'members'>): boolean {
   return isEdge === true && members.every(({ status }) => status === null)
 }

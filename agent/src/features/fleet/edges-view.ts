@@ -53,7 +53,7 @@ interface Answer {
   readonly serving: readonly EdgeProblem[]
 }
 
-/** Only an edge that hangs takes so long. One that is not connected is not waited for. */
+/** Only an edge that hangs reaches this timeout. A disconnected edge is not waited for. */
 const GATHER_MS = 2_000
 const HANGS = `it is connected, but has not responded in ${GATHER_MS / 1000} s`
 const OF_SITES: readonly string[] = [
@@ -92,7 +92,7 @@ export class EdgesView {
   readonly #options: EdgesViewOptions
   readonly #askAll: Query<null, Answer>
   readonly #askOne: Query<string, OwnState | null>
-  /** when each edge last answered, Unix ms */
+  /** When each edge last responded, in Unix milliseconds. */
   #seenAt = new Map<string, number>()
   #problems: readonly NodeProblem[] = []
 
@@ -103,7 +103,7 @@ export class EdgesView {
       own: async () => answerOf(gather.self, await own()),
       edges: STATES,
     })
-    // Not a request to that edge: only a voter can send one.
+    // The query goes through the tree, because only a voter can send a request directly to an edge.
     this.#askOne = gather.topic<string, OwnState | null>({
       own: name => (name === gather.self ? own() : null),
       edges: {
@@ -119,7 +119,7 @@ export class EdgesView {
     return this.#options.roster.size
   }
 
-  /** As of the last result. */
+  /** Returns the problems that the last query found. */
   problems(): NodeProblem[] {
     if (this.total === 0) return []
     const serving = this.fleet.last?.value.serving ?? []
@@ -165,7 +165,7 @@ export class EdgesView {
     const { groups, members, version } = this.#options
     const { responses, isCutOff } = await this.#askAll(null)
     const silent = silentNames(responses)
-    // The figures of one edge would pass for those of the fleet.
+    // A cut-off edge reports no figures, because its own would be mistaken for those of the fleet.
     const merged = isCutOff ? undefined : responses.find(({ silence }) => silence === null)
     const value = merged?.value
     const summary = summaryOf({

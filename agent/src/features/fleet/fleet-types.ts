@@ -42,7 +42,7 @@ export type AlertName =
 
 const part = z.object({ state: z.string(), index: z.number().nullable() }).nullable().default(null)
 
-/** The fields that `/status` has too, in every version. */
+/** The fields that `/status` also has, in every version. */
 export const sharedState = z.object({
   role: z.enum(['leader', 'follower', 'candidate']),
   term: z.number(),
@@ -198,7 +198,7 @@ export type FleetMember = Json<typeof member>
 export type MemberState = Json<typeof memberState>
 export type Disk = Json<typeof disk>
 export type FleetProblem = Json<typeof problem>
-/** As one gateway reports it. */
+/** A problem as one gateway reports it. */
 export type NodeProblem = Omit<FleetProblem, 'id' | 'sites' | 'hasFurtherSites'>
 export type FleetHistory = Json<typeof fleetHistory>
 export type Curves = Json<typeof curves>

@@ -29,7 +29,7 @@ import { type Condition, HOUR_MS, ofLastHour, STEP_MS } from './report.ts'
 
 export interface FleetOptions extends RecorderOptions, Pick<Fleet, 'cluster' | 'machine'> {
   readonly gather: Gather
-  /** Missing: the cluster cannot have edges. */
+  /** Missing if the cluster cannot have edges. */
   readonly tree?: Pick<EdgesViewOptions, 'tree' | 'roster'>
   readonly groups?:
     | (EdgesViewOptions['groups'] & {
@@ -44,18 +44,18 @@ type Received = MemberAnswer & { readonly offsetMs: number }
 interface Known {
   last: Received | null
   failure: { readonly since: number; readonly detail: string } | null
-  /** monotonic ms */
+  /** When the member was last asked, in monotonic milliseconds. */
   askedAt: number
   asking: Promise<void> | null
 }
 
 /** A member is asked at most once in this time. */
 const REUSE_MS = 250
-/** The same for the edges. */
+/** The edges are asked at most once in this time. */
 const EDGES_REUSE_MS = 5_000
 /** A step is shown this long after its end, when all members have reported it. */
 const SETTLE_MS = 1_000
-/** A smaller difference between two clocks cannot be told from the time that a response takes. */
+/** A smaller clock skew cannot be distinguished from the latency of a response. */
 const SKEW_MS_MIN = 2_000
 
 const WITHOUT_EDGES = { tree: NO_TREE, roster: { size: 0, get: () => null } }
@@ -63,11 +63,11 @@ const WITHOUT_EDGES = { tree: NO_TREE, roster: { size: 0, get: () => null } }
 export class FleetView {
   readonly recorder: Recorder
   readonly edges: EdgesView
-  /** open event streams */
+  /** The number of open event streams. */
   viewers = 0
   readonly #options: FleetOptions
   readonly #known = new Map<string, Known>()
-  /** on an edge */
+  /** On an edge, the edge's own conditions. */
   #ownConditions: readonly Condition[] = []
   #history: { readonly key: string; readonly json: Promise<string> } | null = null
 
@@ -103,7 +103,8 @@ export class FleetView {
       }
       this.#known.set(member.id, known)
       if (known.asking === null && now - known.askedAt >= REUSE_MS) {
-        // Nobody has looked for a while, and the member may have been back meanwhile.
+        // An old failure is dropped, because the member may have recovered while nobody was
+        // looking.
         if (now - known.askedAt > STEP_MS) known.failure = null
         known.askedAt = now
         known.asking = this.#ask(member, known, token)
@@ -148,7 +149,7 @@ export class FleetView {
     throw new Error(status === null ? detail : `it answers ${status}: ${detail}`)
   }
 
-  /** As of the last answers. */
+  /** Returns the fleet as of the last responses. */
   fleet(): Fleet {
     const { node, gather, cluster, machine } = this.#options
     const { id, members } = node.status()
@@ -191,7 +192,10 @@ export class FleetView {
     return [...members.flatMap(member => this.#problemsOf(member.id)), ...this.edges.problems()]
   }
 
-  /** `FleetHistory`. The same string until there is a new step or mark. */
+  /**
+   * Returns the JSON of `FleetHistory`. The string stays the same until there is a new step or
+   * mark.
+   */
   historyJson(): Promise<string> {
     const end = Math.floor((Date.now() - SETTLE_MS) / STEP_MS) * STEP_MS
     const received = this.#received()
@@ -215,7 +219,7 @@ export class FleetView {
     return [...this.#known.values()].flatMap(({ last }) => last ?? [])
   }
 
-  /** Null unless the member has answered the last question. */
+  /** Returns the member's report, or null if it did not respond to the last request. */
   #current(id: string): Received | null {
     const known = this.#known.get(id)
     return known?.failure === null ? known.last : null

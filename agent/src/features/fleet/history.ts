@@ -6,17 +6,21 @@ import type { Curves, FleetHistory, Mark, NamedCurves } from './fleet-types.ts'
 import { type Counts, HOUR_MS, type Recording, STEP_MS, type Step } from './report.ts'
 
 export interface MemberRecording extends Recording {
-  /** added to its times, gives those of this agent */
+  /** Adding this to the member's times converts them to this agent's clock. */
   readonly offsetMs: number
 }
 
-/** The sums of one curve, by the position of their step; undefined: no requests. */
+/** The sums of one curve, indexed by step. A step without requests is undefined. */
 type Series = (Counts | undefined)[]
 
 const STEPS = HOUR_MS / STEP_MS
 const NO_REQUESTS: Counts = { reads: [], writes: [], errors: 0 }
 
-/** With pauses: a busy hour is too much work for one turn of a leader's event loop. @param end a multiple of `STEP_MS` */
+/**
+ * Builds the curves. It yields often, because a busy hour is too much work for one turn of a
+ * leader's event loop.
+ * @param end a multiple of `STEP_MS`
+ */
 export function* historyOf(
   members: readonly MemberRecording[],
   end: number,
@@ -56,7 +60,10 @@ export function* historyOf(
   }
 }
 
-/** Ascending. Each election once, at the time when the first member saw it. */
+/**
+ * Returns the marks in chronological order. Each election appears once, at the time when the first
+ * member saw it.
+ */
 export function marksOf(members: readonly MemberRecording[]): readonly Mark[] {
   const terms = new Set<number>()
   return members

@@ -23,7 +23,9 @@ export interface OwnState {
 export const DETAIL_CHARS_MAX = 400
 /** An idle edge's data are up to about a second old. */
 const BEHIND_MS = 10_000
-/** Further causes of one trouble, and further versions, are listed as one. */
+/**
+ * The maximum number of listed versions, and of causes for one trouble. The rest become one entry.
+ */
 const KINDS_MAX = 5
 
 const TROUBLE_OF: Partial<Record<AlertName, Trouble>> = {
@@ -45,7 +47,8 @@ export function edgeStateOf({ status, conditions }: OwnState): EdgeState {
     if (trouble !== undefined && !found.has(trouble)) found.set(trouble, detail)
   }
   if (nginx === 'down' || nginx === 'stuck') {
-    // The condition names the edge, and an nginx that is down has no rules.
+    // The condition's text is replaced because it names the edge. Problems with rules are dropped
+    // because they follow from nginx being down.
     found.set('nginx', `nginx is ${nginx}`)
     found.delete('rules')
   }
@@ -58,7 +61,7 @@ export function edgeStateOf({ status, conditions }: OwnState): EdgeState {
   return { version, findings }
 }
 
-/** @param newest the version of the agent that asks */
+/** @param newest the version of the querying agent */
 export function findingsOf({ version, findings }: EdgeState, newest: string): Finding[] {
   const isOld = version.localeCompare(newest, 'en', { numeric: true }) < 0
   const detail = `it runs ${version}, but the members run ${newest}`
@@ -103,7 +106,10 @@ export function summaryOf(census: Census): Omit<EdgeFleet, 'failure' | 'serving'
   }
 }
 
-/** The edges by key, the most frequent key first. Those of rare keys come last, under `rest`. */
+/**
+ * Groups the edges by key, the most frequent key first. The edges of rare keys come last, under the
+ * key `rest`.
+ */
 function commonest(
   pairs: readonly (readonly [string, readonly string[]])[],
   rest: string,
@@ -147,7 +153,10 @@ export function edgesWith({ outliers }: EdgeFleet, trouble: Trouble): string[] {
   return outliers.flatMap(each => (each.trouble === trouble ? each.nodes : []))
 }
 
-/** One for each trouble that an edge has. An old version is no problem: it is usual during an upgrade. */
+/**
+ * Returns one problem for each trouble that some edge has. An old version is not a problem, because
+ * it is normal during an upgrade.
+ */
 export function edgeProblemsIn(
   fleet: EdgeFleet,
 ): (Pick<FleetProblem, 'alert' | 'detail'> & Pick<Finding, 'trouble'>)[] {

@@ -3,11 +3,14 @@ import type { Work } from '../../lib/work.ts'
 import { finishInTurns } from '../../os/turns.ts'
 import { HOUR_MS, ofLastHour, type Recording, recording, STEP_MS } from './report.ts'
 
-/** Old elections are kept too: they tell that a term which a restarted member sees for the first time is not new. */
+/**
+ * Old elections are kept too, so that a restarted member does not take a known term for a new
+ * election.
+ */
 const MARKS_MAX = 100
-/** After so many lines the file is written anew, without the old steps. */
+/** After this many lines, the file is rewritten without the old steps. */
 const LINES_MAX = HOUR_MS / STEP_MS
-/** Reading a line is as much `Work` as so many rows. */
+/** Reading a line costs this many units of `Work`. */
 const LINE_COST = 16
 
 /**
@@ -16,7 +19,7 @@ const LINE_COST = 16
  */
 export class OwnHour {
   recording: Recording = { steps: [], marks: [] }
-  /** resolves when the file has been read, and everything was added */
+  /** Resolves when the file has been read and all additions are done. */
   settled: Promise<void> = Promise.resolve()
   readonly #path: string | null
   #file: FileHandle | null = null
@@ -59,7 +62,7 @@ export class OwnHour {
       try {
         if (line !== '') this.#merge(recording.parse(JSON.parse(line)))
       } catch {
-        // cut off by a crash or a full disk
+        // A crash or a full disk has truncated this line.
       }
     }
   }

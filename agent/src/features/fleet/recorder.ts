@@ -17,7 +17,7 @@ export interface RecorderOptions {
   readonly edgeCache: PartOfAgent | null
   readonly configSync: PartOfAgent | null
   readonly rules?: { report(): NonNullable<MemberState['rules']> } | null
-  /** null: the feature is off */
+  /** A source is null if its feature is off. */
   readonly features?: Partial<Record<ProblemSource, Reporter | null>>
   readonly visitors?: { serving(): Serving } | null
 }
@@ -32,7 +32,7 @@ interface PartOfAgent {
 
 /** What only an agent with a configuration has. */
 export interface Surroundings {
-  /** keeps the last hour over a restart; null: none */
+  /** The file that keeps the last hour across a restart, or null for none. */
   readonly hourFile: string | null
 }
 
@@ -51,16 +51,16 @@ export class Recorder {
   readonly requests = new ClientRequests(
     id => this.#status()?.members.some(one => one.id === id) ?? false,
   )
-  /** null while this member knows a leader */
+  /** Since when this member has known no leader. Null while it knows one. */
   leaderlessSince: number | null = null
-  /** the members to which this one has no Raft connection */
+  /** The members to which this one has no Raft connection, and since when. */
   unlinkedSince: ReadonlyMap<string, number> = new Map()
   readonly #options: RecorderOptions
   readonly #features: NonNullable<RecorderOptions['features']>
   #hour = new OwnHour(null)
   #stopObserving = (): void => {}
   #stepBeganAt = Date.now()
-  /** the last term in which a leader was seen; null before the first look */
+  /** The last term in which a leader was seen. Null before the first observation. */
   #term: number | null = null
   #conditions: Condition[] = []
   #samples: readonly Sample[] = []
@@ -70,7 +70,7 @@ export class Recorder {
     this.#features = { ...options.features }
   }
 
-  /** For a feature that starts after this one. */
+  /** Adds the problems of a feature that starts after this one. */
   addSource(source: ProblemSource, reporter: Reporter): void {
     this.#features[source] = reporter
   }
@@ -86,7 +86,7 @@ export class Recorder {
     return this.#hour.close()
   }
 
-  /** @param after only the steps that began later */
+  /** @param after only steps that began after this time are included */
   async report(after: number): Promise<Report> {
     const { node, version, edgeCache, configSync, rules } = this.#options
     const disk = await diskOf()
@@ -153,7 +153,7 @@ export class Recorder {
         PROBLEM_SOURCES.map(source => [source, this.#features[source]?.problems() ?? []]),
       ),
       notReadyReason: notReadyReason(status),
-      // On an edge it is a getter, which the spread leaves out.
+      // On an edge, `notReady` is a getter, which the spread omits.
       notReady: status.notReady,
       edgeProblem: status.edge?.problem?.message,
       isDiskShort: diskShort === 1,

@@ -6,8 +6,8 @@ export const STEP_MS = 10_000
 export const HOUR_MS = 3_600_000
 
 /**
- * Requests in each bucket of `LATENCY_BOUNDS_SECONDS`; zeros at the end are left out. An hour has up to 300,000 of
- * them: too many for a schema each.
+ * The requests in each bucket of `LATENCY_BOUNDS_SECONDS`, without trailing zeros. An hour has up
+ * to 300,000 numbers, so validating each with its own schema would be too slow.
  */
 const buckets = z
   .unknown()
@@ -35,7 +35,10 @@ export const report = recording.extend({
   lags: z.array(z.object({ peer: z.string(), lag: z.number() })),
 })
 
-/** The report between agents. An older page fails on an alert that it does not know, and its agent ignores this field. */
+/**
+ * The report as agents send it. An older page fails on unknown alerts, so these go into
+ * `newerConditions`, which an older agent ignores.
+ */
 export const sentReport = report.extend({
   newerConditions: z
     .array(condition)
@@ -91,7 +94,10 @@ export function parseSentReport(json: unknown): Report {
   return { ...rest, conditions: [...conditions, ...newerConditions] }
 }
 
-/** Also drops steps of the future, after a clock was set back. */
+/**
+ * Keeps the steps of the last hour. It also drops steps that lie in the future because a clock was
+ * set back.
+ */
 export function ofLastHour(steps: readonly Step[], now: number): Step[] {
   return steps.filter(({ at }) => at >= now - HOUR_MS - 2 * STEP_MS && at <= now)
 }

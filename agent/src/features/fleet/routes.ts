@@ -24,16 +24,19 @@ import { sentReport, toSentReport } from './report.ts'
 import { getUiFile } from './ui-files.ts'
 
 const VIEWERS_MAX = 100
-/** between two events `fleet` */
+/** The time between two `fleet` events. */
 const EVENT_MS = 500
-/** An event waits so long for slow members; their responses are in the next one. */
+/** An event waits this long for slow members. Later responses go into the next event. */
 const PATIENCE_MS = 200
-/** A viewer that reads nothing for so long is disconnected. */
+/** A viewer that reads nothing for this long is disconnected. */
 const BLOCKED_MS_MAX = 60_000
 
 const EDGES_REUSE_MS = 1_000
 
-/** `status` on a member asks as that member. */
+/**
+ * These routes are open to peers, because the command `status` on a member authenticates as that
+ * member.
+ */
 const OF_EDGES = { ...FOR_MONITORS, forPeers: true, forPage: true, tag: 'health' } as const
 
 export const FLEET_ROUTES: readonly RouteOf<FleetView>[] = [
@@ -168,7 +171,10 @@ function serveFleetEvents(
   return null
 }
 
-/** Until the viewer leaves, or its token is revoked. Each event replaces the one before, so a slow viewer just gets fewer. */
+/**
+ * Sends events until the viewer leaves or its token is revoked. Each event replaces the previous
+ * one, so a slow viewer just gets fewer.
+ */
 async function sendEvents(
   fleet: FleetView,
   exchange: Exchange,
