@@ -13,7 +13,7 @@ import { type DirectoryState, directoryState, type ThisHost } from './this-host.
 
 export const LOCAL_PATH = '/v1/pools/local'
 export const DIRECTORIES_MAX = 200
-/** A gateway has this time for its directories, which may be on a share that hangs. */
+/** The timeout for checking directories, which may be on a network share that hangs. */
 const DIRECTORIES_MS = 2_000
 const TRANSIT_MS = 1_000
 const LOST_LINK_MS = 300
@@ -75,7 +75,7 @@ export class EveryGateway {
     })
   }
 
-  /** This gateway's own results. */
+  /** Returns this gateway's own results. */
   async answer({ servers, check, directories }: Question): Promise<Answer> {
     const { host, isServing } = this.#options
     if (!isServing()) return { servers: [], directories: [] }
@@ -87,7 +87,10 @@ export class EveryGateway {
     return { servers: results, directories: states }
   }
 
-  /** A backend passes if it fails on no gateway. Those of which no gateway can tell are left out. */
+  /**
+   * Checks the backends on every gateway. A backend passes if it fails on none. Backends that no
+   * gateway can check are left out.
+   */
   async probe(
     servers: readonly string[],
     given: SiteCheck = CONNECT,

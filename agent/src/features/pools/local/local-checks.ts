@@ -18,7 +18,7 @@ import type { ThisHost } from './this-host.ts'
 const TICK_MS = 1_000
 /** A check that only connects costs the application nothing, so it runs at least this often. */
 const CONNECT_MS = 2_000
-/** In one tick. With more pools, those that have waited longest go first. */
+/** The maximum number of checks in one tick. The pools that have waited longest go first. */
 const CHECKS_MAX = 50
 const CONNECT = checkSchema.parse({ path: 'tcp' })
 const START_PAGE = checkSchema.parse({ path: '/', timeoutMs: SINGLE_MS_MAX })
@@ -43,7 +43,7 @@ interface Watch {
 export class LocalChecks {
   readonly #options: LocalChecksOptions
   #watches = new Map<string, Watch>()
-  /** Null after a change of the rules. */
+  /** This cache is reset to null when the rules change. */
   #requests: SiteRequests | null = null
 
   constructor(options: LocalChecksOptions) {
@@ -67,12 +67,18 @@ export class LocalChecks {
     return this.#watches.get(pool)?.verdicts[address]
   }
 
-  /** Whether any backend, local or not, accepts a connection from this gateway. Null if the agent cannot tell. */
+  /**
+   * Checks whether the backend, which need not be local, accepts a connection from this gateway.
+   * Null if the agent cannot tell.
+   */
   connect(address: string): Promise<ProbeResult | null> {
     return this.#options.host.checkBackend(address, CONNECT)
   }
 
-  /** Whether any backend responds to its site's request for `/` without a server error. Null if it cannot be asked. */
+  /**
+   * Checks whether the backend responds to its site's request for `/` without a server error. Null
+   * if it cannot be asked.
+   */
   async askStartPage(name: string, address: string): Promise<boolean | null> {
     const { book, host } = this.#options
     const pool = book.here.all(POOL).get(name)

@@ -19,7 +19,9 @@ export type DirectoryState = z.infer<typeof directoryState>
 
 const NGINX_MS = 1_000
 const accessAnswer = z.object({ code: z.string() })
-/** `ProtectHome` and `PrivateTmp` in host/units.ts hide these. */
+/**
+ * Matches the directories that `ProtectHome` and `PrivateTmp` in host/units.ts hide from the agent.
+ */
 const HIDDEN = /^\/(?:home|root|run\/user|tmp|var\/tmp)\//
 
 export class ThisHost {
@@ -32,7 +34,10 @@ export class ThisHost {
     this.#roots = roots
   }
 
-  /** One health check. Never rejects. @param address with an IP address, or a socket */
+  /**
+   * Runs one health check. Never rejects.
+   * @param address an IP address with a port, or a socket
+   */
   async checkBackend(address: string, check: SiteCheck): Promise<ProbeResult | null> {
     const path = socketPathOf(address)
     if (path === null) return probe(address, check, address)
@@ -42,12 +47,19 @@ export class ThisHost {
     return (await mayConnect(address)) ? probe(address, check, address) : null
   }
 
-  /** See `responds`. @param name the backend as its pool names it */
+  /**
+   * Checks whether a backend responds without a server error. Null if the agent may not connect to
+   * it.
+   * @param name the backend as its pool names it
+   */
   async responds(address: string, check: SiteCheck, name: string): Promise<boolean | null> {
     return (await mayConnect(address)) ? responds(address, check, name) : null
   }
 
-  /** It does not tell whether a directory outside the roots exists. Never rejects. */
+  /**
+   * Returns the state of a directory, without revealing whether one outside the roots exists. Never
+   * rejects.
+   */
   async directory(path: string): Promise<DirectoryState | null> {
     if (!(await this.#isBelowRoots(path))) return 'outside'
     const code = await this.#errorOf(`${path}/.`, constants.X_OK)
@@ -56,7 +68,10 @@ export class ThisHost {
     return (await isEmpty(path).catch(() => false)) ? 'empty' : 'filled'
   }
 
-  /** The error that a worker gets for a path. It is empty if there is none. */
+  /**
+   * Returns the error code that an nginx worker gets for a path: empty if there is no error, and
+   * null if that is unknown.
+   */
   async #errorOf(path: string, mode: number): Promise<string | null> {
     const ofNginx = await this.#askNginx(path, mode).catch(() => null)
     if (ofNginx !== null) return ofNginx
@@ -78,7 +93,7 @@ export class ThisHost {
     return accessAnswer.parse(JSON.parse(response.body.toString())).code
   }
 
-  /** Links are followed as far as the agent can. The compiler decides in the end. */
+  /** Follows links as far as the agent can see them. The compiler makes the final decision. */
   async #isBelowRoots(path: string): Promise<boolean> {
     const resolve = (each: string): Promise<string> => realpath(each).catch(() => each)
     const roots = [...this.#roots, ...(await Promise.all(this.#roots.map(resolve)))]
