@@ -25,8 +25,9 @@ export class Attendance {
   }
 
   /**
-   * The gateways by which the stage is judged now. In the first stage each stands for a part of the change, so all count.
-   * @param late those that do not answer, or have not loaded the change yet
+   * Returns the gateways by which the stage is judged now. In the first stage all count, because
+   * each stands for a part of the change.
+   * @param late the gateways that do not respond, or have not loaded the change yet
    */
   counted(late: readonly string[]): readonly string[] {
     const rest = this.watched.filter(node => !this.#edges.has(node) || !late.includes(node))
@@ -34,8 +35,8 @@ export class Attendance {
   }
 
   /**
-   * The edges that have kept the stage waiting for too long.
-   * @param absent those that do not answer, or have not received the change
+   * Returns the edges that have kept the stage waiting for too long.
+   * @param absent the gateways that do not respond, or have not received the change
    */
   overdue(absent: readonly string[], now: number): string[] {
     const holding = this.counted(absent).filter(

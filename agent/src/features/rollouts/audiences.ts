@@ -22,7 +22,8 @@ export function* audiencesOf({ writes, before }: Write, members: Audience): Work
     const old = before(name)
     const ownGroup = name.startsWith(`${GROUP_KIND}/`) ? name.slice(GROUP_KIND.length + 1) : null
     const [from, to] = [old, rule].map(each => ownGroup ?? each?.group)
-    // A rule that moves, or a group that selects anew, counts where it comes and where it goes.
+    // A rule that moves to another group, or a group with a new selector, has two audiences: the
+    // gateways that gain it and those that lose it.
     const moves = old !== null && rule !== null && (ownGroup !== null || from !== to)
     const had = (node: string): boolean => isIn(before, node, from)
     const has = (node: string): boolean => isIn(after, node, to)
@@ -36,9 +37,10 @@ export function* audiencesOf({ writes, before }: Write, members: Audience): Work
 }
 
 /**
- * One gateway, or as many as it takes to have one of each audience.
- * @param serving the best first
- * @param first the one that the author has chosen; none are returned unless it serves
+ * Chooses one gateway for the first stage, or as many as it takes to cover every audience.
+ * @param serving the candidates, the best first
+ * @param first the gateway that the author has chosen; the result is empty unless it is in
+ * `serving`
  */
 export function firstStage(
   serving: readonly string[],

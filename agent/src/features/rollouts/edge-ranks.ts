@@ -1,4 +1,7 @@
-/** Which edges suit a stage. Each edge works out its own score, and equal scores fold in the tree. */
+/**
+ * Ranks the edges for a stage. Each edge computes its own score, and equal scores are merged on
+ * their way up the tree.
+ */
 import { createHash } from 'node:crypto'
 import { z } from 'zod'
 import type { NodesBehind } from '../../model/gateways/progress-text.ts'
@@ -6,7 +9,7 @@ import type { EdgeResponse, FoldedEdges } from '../../platform/gather/topic.ts'
 import type { Scored } from './stages.ts'
 
 const question = z.object({ id: z.int(), span: z.tuple([z.int(), z.int()]), now: z.number() })
-/** A text says why the edge cannot take part. Null: it has no nginx. */
+/** An edge's score, a text that says why it cannot take part, or null if it has no nginx. */
 const standing = z.union([z.array(z.number()).max(8), z.string().max(200), z.null()])
 
 export type RankQuestion = z.output<typeof question>
@@ -15,11 +18,13 @@ export type Standing = z.output<typeof standing>
 export interface EdgeRanking {
   readonly scored: readonly Scored[]
   readonly unfit: readonly NodesBehind[]
-  /** how many have an nginx, or may have */
+  /** The number of edges that have, or may have, an nginx. */
   readonly gateways: number
 }
 
-/** @param own the standing of this edge for a rollout, by its traffic in that span */
+/**
+ * @param own returns this edge's standing for a rollout, based on its traffic in the query's span
+ */
 export function standingOfEdges(
   own: (question: RankQuestion) => Promise<Standing>,
 ): FoldedEdges<RankQuestion, Standing> {
@@ -32,7 +37,7 @@ export function standingOfEdges(
   }
 }
 
-/** @param id of the rollout */
+/** @param id the rollout's id, which seeds the order of equal edges */
 export function rankingOf(responses: readonly EdgeResponse<Standing>[], id: number): EdgeRanking {
   const answers = responses
     .map(({ nodes, value, silence }) => ({ nodes, value: silence?.detail ?? value }))
@@ -48,7 +53,10 @@ export function rankingOf(responses: readonly EdgeResponse<Standing>[], id: numb
   }
 }
 
-/** Names often begin with their region, and a stage should not be of one region, nor always the same. */
+/**
+ * Shuffles the edges. Names often begin with a region, and a stage should neither cover only one
+ * region nor always use the same edges.
+ */
 function shuffled(nodes: readonly string[], seed: number): string[] {
   const lots = nodes.map(node => ({
     node,

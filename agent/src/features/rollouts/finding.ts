@@ -7,7 +7,7 @@ export interface Finding {
   readonly signal: Signal
   /** The text is for an operator, and includes the figures. */
   readonly text: string
-  /** The requests that it is about, as the key of an `OutcomeReading`; `*` for all. */
+  /** The requests that the finding is about, as the key of an `OutcomeReading`, or `*` for all. */
   readonly key?: string
 }
 

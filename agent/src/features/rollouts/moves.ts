@@ -115,7 +115,7 @@ export class Moves {
     return commit(this.#options.node, [update(rollout, ending)])
   }
 
-  /** Gives a withdrawal its line in the history, and so in the journals. */
+  /** Records a withdrawal in the history, and thereby in the journals. */
   async log(rollout: StoredRollout, origin: Origin): Promise<boolean> {
     const draft = { origin, objects: [], summary: withdrawalText(rollout) }
     const own = update(rollout, { unlogged: undefined })

@@ -40,7 +40,10 @@ export class NameProbes {
     this.#options = options
   }
 
-  /** Starts a round, and returns what the earlier ones have found. Null: the rollout has no staged change here. */
+  /**
+   * Starts a round, and returns the failures that earlier rounds found. Returns null if the rollout
+   * has no staged change here.
+   */
   look(id: number): FailingName[] | null {
     const { book } = this.#options
     if (book.staged.current?.id !== id) return null

@@ -32,7 +32,7 @@ export interface ObserverOptions {
   readonly gather: Gather
   readonly node: Pick<NodeApi<never, unknown>, 'status'>
   readonly clock: Pick<Clock, 'now' | 'wallMs'>
-  /** @param id of a rollout */
+  /** @param id the id of a rollout */
   own(id: number, spans: readonly Span[], askedAt: number): Promise<Sample>
   ownStanding(question: RankQuestion): Promise<Standing>
   /** Returns a token for agents that do not authenticate each other. */
@@ -351,7 +351,7 @@ function sampleOrReason({ value, silence }: Outcome<Sample>): Sample | string {
     : `its agent does not answer: ${detail}`
 }
 
-/** @param own with the traffic of the last `RECENT_SECONDS` */
+/** @param own a sample with the traffic of the last `RECENT_SECONDS` */
 export function candidateOf(own: Sample, { sites }: StoredRollout, isLeader: boolean): Candidate {
   const isUnfit = isLeader || siteFaults(own, sites).length > 0
   return { node: own.node, reading: own.readings[0] ?? {}, seconds: RECENT_SECONDS, isUnfit }

@@ -240,7 +240,7 @@ function isPath(key: string): boolean {
   return key.includes(' /')
 }
 
-/** @param windows of the same seconds */
+/** @param windows windows that cover the same seconds */
 function joined(key: string, windows: readonly Window[]): Window {
   const steps = groupBy(
     windows.flatMap(window => window.steps),

@@ -9,7 +9,10 @@ import { withRemedy } from './finding.ts'
 export interface ProbeTarget {
   readonly node: string
   readonly host: string
-  /** Where it serves sites, for a URL without a port. Null: the URL is taken as it is, and its certificate is verified. */
+  /**
+   * The ports on which the gateway serves sites, for a URL without a port. If this is null, the
+   * URL's port is used and the certificate is verified.
+   */
   readonly ports: { readonly http: number; readonly https: number } | null
 }
 
@@ -26,7 +29,8 @@ export function probedAt(target: ProbeTarget): Probed {
 
 /**
  * Returns the first failure, or null.
- * @param unchanged a redirect fails where this gateway gives a page; null: redirects pass
+ * @param unchanged a gateway without the change. A redirect fails if that gateway serves a page
+ * instead. With null, redirects pass.
  */
 export async function probeAll(
   urls: readonly string[],

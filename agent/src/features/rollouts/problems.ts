@@ -5,7 +5,7 @@ import type { Rollout } from '../../model/rollouts/api-types.ts'
 import { withdrawalText } from '../../model/rollouts/words.ts'
 
 export const PROBLEM_NAMES = ['withdrawn', 'waiting'] as const
-/** A withdrawal is a problem for so long, unless a later rollout completes. */
+/** A withdrawal is reported for this long, unless a later rollout completes. */
 const WITHDRAWN_MS = 3_600_000
 
 const problem = z.object({

@@ -61,7 +61,7 @@ class Subjects {
   readonly #sites = new Set<string>()
   readonly #pools = new Set<string>()
   readonly #needs = new Map<string, readonly string[]>()
-  /** by each of its names */
+  /** The id of the stored site for each of its names. */
   readonly #storedSites = new Map<string, string>()
   #isEverywhere = false
 

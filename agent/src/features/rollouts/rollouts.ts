@@ -215,7 +215,10 @@ export class Rollouts {
     })
   }
 
-  /** @param move false: the leader's job has moved it meanwhile @throws RolloutRefusal, WriteFailed */
+  /**
+   * @param move returns false if the leader's job has changed the rollout in the meantime
+   * @throws RolloutRefusal, WriteFailed
+   */
   async #move(
     wanted: number | undefined,
     by: Operator,

@@ -39,7 +39,7 @@ export class Dispersion {
     return Math.max(1, this.#chiSquare / Math.max(1, this.#degrees))
   }
 
-  /** @param shares of several gateways in the same seconds */
+  /** @param shares the shares of several gateways in the same seconds */
   add(shares: readonly Share[]): void {
     const busy = shares.filter(({ whole }) => whole > 0)
     const sum = (field: keyof Share) => busy.reduce((all, share) => all + share[field], 0)

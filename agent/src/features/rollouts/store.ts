@@ -1,4 +1,7 @@
-/** The records of rollouts. Each change of one compares and sets it, in the transaction that moves its rules. */
+/**
+ * The records of rollouts. A record is updated by compare-and-set, in the same transaction that
+ * moves its rules.
+ */
 import type { Operation } from '../../machine/kv/transaction.ts'
 import type { Origin } from '../../model/history/api-types.ts'
 import {

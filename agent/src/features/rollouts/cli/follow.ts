@@ -25,7 +25,7 @@ import { type Listed, stageText, stateText } from './text.ts'
 export type Follower = Pick<Context, 'client' | 'stderr' | 'json'>
 
 const POLL_MS = 400
-/** Without a response for so long, a command gives up. The rollout goes on. */
+/** A command gives up after this time without a response. The rollout continues. */
 const SILENCE_MS = 30_000
 const REPEAT_MS = 15_000
 export const NO_AGENT = 'no agent answers'
@@ -58,7 +58,10 @@ export async function follow(follower: Follower, id: number): Promise<Listed> {
   })
 }
 
-/** The leader may be changing. @throws CommandError */
+/**
+ * Reads a rollout, and retries for a while because the leader may be changing.
+ * @throws CommandError
+ */
 async function readPatiently(follower: Follower, id: number): Promise<Listed> {
   const startedAt = performance.now()
   const read = (): Promise<Listed | string> =>
@@ -108,7 +111,7 @@ export async function requireGone(
   if (lines.length > 0) throw unsettled(text, 'These gateways may still apply it:', ...lines)
 }
 
-/** Waits until the gateways run a completed rollout. Null: no agent answers. */
+/** Waits until the gateways run a completed rollout. Returns null if no agent responds. */
 export async function awaitCompleted(
   follower: Follower,
   rollout: Rollout,
@@ -116,7 +119,7 @@ export async function awaitCompleted(
 ): Promise<Outcome | null> {
   const change = { versions: [rollout], needsReload: rollout.needsReload }
   const outcome = await awaitVerdict(follower, change, policy).catch(() => null)
-  // With edges, the count names them.
+  // In a fleet with edges, the count of gateways already names the unreachable ones.
   if (outcome !== null && !outcome.fleet.hasEdges)
     printWarnings(follower, unreachableWarnings(outcome))
   return outcome

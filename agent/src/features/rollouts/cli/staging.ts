@@ -76,7 +76,7 @@ function parseSignals(text: string, earlier: readonly string[] = []): readonly s
   throw new InvalidArgumentError(`It must be one or more of ${SIGNALS.join(', ')}.`)
 }
 
-/** Null: the cluster's default decides. */
+/** Returns null if the cluster's default decides. */
 function stagingOf(options: OptionValues): Staging | null {
   const { staged, stageTime, stageFirst: first, stageProbe: probes, stageExpect: expect } = options
   const details = { seconds: stageTime && stageTime / 1000, first, probes, expect }
@@ -86,7 +86,7 @@ function stagingOf(options: OptionValues): Staging | null {
   return { staged: true, ...details }
 }
 
-/** @param options the global ones */
+/** @param options the program's global options */
 export function stagedWrites(
   options: OptionValues,
   output: Pick<Context, 'stderr' | 'json'>,
@@ -108,7 +108,8 @@ export function stagedWrites(
     const { id, warnings } = staged
     const say = (line: string) => output.json || output.stderr.write(`rollout ${id}: ${line}\n`)
     say('the change goes out in stages, even if this command ends')
-    // The command gets the response too late for an abort, and not at all after a withdrawal.
+    // Warnings are printed now, because the command gets the response too late for an abort, and
+    // not at all after a withdrawal.
     for (const warning of warnings) say(`before it is stored: ${warning}`)
     const ended = await follow(follower, id)
     await requireCompleted(follower, ended)
@@ -121,9 +122,9 @@ export function stagedWrites(
 interface Written {
   readonly rollout?: unknown
   readonly findings?: readonly Finding[]
-  /** of a site */
+  /** The reply to a write of a site has its warnings here. */
   readonly warnings?: readonly string[]
-  /** of an import */
+  /** The reply to an import has the other fields here. */
   readonly counts?: Written
 }
 

@@ -5,14 +5,14 @@ import { gatewaysText } from '../../../model/rollouts/words.ts'
 
 export type Listed = RolloutList['rollouts'][number]
 
-/** Such as `stage 1 of 3 on gw2`. */
+/** Returns a text such as `stage 1 of 3 on gw2`. */
 export function stageText(rollout: Omit<Listed, 'progress'>): string {
   const { stage, stages, gateways } = rollout
   if (gateways.length === 0) return 'no gateway has it yet'
   return `stage ${stage} of ${stages.length} on ${gatewaysText(rollout)}`
 }
 
-/** One line, without the rollout's number. */
+/** Describes the state in one line, without the rollout's number. */
 export function stateText(rollout: Listed): string {
   const { state, reason, seconds, progress, gateways } = rollout
   if (state === 'completed') return `completed, on all gateways${reason && ` (${reason})`}`
