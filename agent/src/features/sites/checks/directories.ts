@@ -1,4 +1,7 @@
-/** Every gateway looks at the directories that a change brings. The change must not replace one that works there by one that does not. */
+/**
+ * Checks the new directories of a change on every gateway. The change must not replace a working
+ * directory with an unusable one.
+ */
 import type { Guard, Observation } from '../../../changes/guards/guard.ts'
 import { namesText } from '../../../model/gateways/progress-text.ts'
 import { DIRECTORY_LOST } from '../../../model/pools/reasons.ts'
@@ -14,7 +17,10 @@ import {
 import { fieldIn, observationOf, type SiteChange, siteChangesOf, siteNameOf } from './site-check.ts'
 
 const DIRECTORY_UNUSABLE = 'DIRECTORY_UNUSABLE'
-/** Further directories of one request are not checked. Each may bring the one that it replaces. */
+/**
+ * The maximum number of new directories that are checked in one request. The directory that each
+ * replaces may be checked too.
+ */
 const NEW_MAX = DIRECTORIES_MAX / 2
 
 type Fault = Exclude<DirectoryState, 'filled'>
