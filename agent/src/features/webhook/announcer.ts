@@ -16,7 +16,7 @@ interface Leader extends Poster {
 const LOOK_MS_MAX = 5_000
 const LOOKS_PER_DELAY = 3
 
-/** Until the lease is lost or the setting changes. */
+/** Runs until the lease is lost or the setting changes. */
 export async function announce(webhook: Leader, setting: Setting, lease: JobLease): Promise<void> {
   const { agent, sender } = webhook
   const { urlId, delayMs } = setting
@@ -35,14 +35,14 @@ export async function announce(webhook: Leader, setting: Setting, lease: JobLeas
     if (news && (await sender.send(newsMessage(fleet.cluster, news), delayMs)))
       tracker.markPosted(news, now)
     const { posted } = tracker
-    // If the write fails, the tracker must stay: a new one would post the same again.
+    // A failed write must not end the job, because a new tracker would post the same news again.
     if (posted !== stored && (await lease.write([POSTED.set('', posted)]).catch(() => null)))
       stored = posted
     await pause(Math.min(LOOK_MS_MAX, delayMs / LOOKS_PER_DELAY), null, { signal: lease.signal })
   }
 }
 
-/** A message that arrives disproves that none does. */
+/** Failed delivery is never posted, because a message that arrives would contradict it. */
 function isPostable({ alert, subject }: FleetProblem): boolean {
   return alert !== 'RaftNginxWebhook' || subject !== 'delivery'
 }

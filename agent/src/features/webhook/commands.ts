@@ -19,7 +19,7 @@ import {
 } from './api-types.ts'
 import { urlFault } from './url.ts'
 
-/** The agent waits for the receiver, or for the other voters. */
+/** The timeout for requests in which the agent waits for the receiver or for the other voters. */
 const SLOW_MS = 20_000
 const NO_WEBHOOK = 'there is no webhook; add one with "raft-nginx webhook set"'
 

@@ -9,7 +9,7 @@ import type { Message } from './message.ts'
 
 export interface Failure {
   readonly cause: string
-  /** what the receiver asks for; 0: nothing */
+  /** The delay that the receiver requested with Retry-After, or 0. */
   readonly retryAfterMs: number
 }
 

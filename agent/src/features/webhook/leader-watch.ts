@@ -6,15 +6,18 @@ export interface Leadership {
   readonly self: string
   readonly leader: string | null
   readonly term: number
-  /** monotonic ms */
+  /** The current time, in monotonic milliseconds. */
   readonly now: number
 }
 
-/** While the leader has not shown that it can post. */
+/** The leader is asked again at this interval until it has shown that it can post. */
 const ASK_AGAIN_MS = 10_000
 
 export class LeaderWatch {
-  /** Null also if another voter reports it. */
+  /**
+   * The name of a leader that is too old to post. Null if there is none, or if another voter
+   * reports it.
+   */
   olderLeader: string | null = null
   readonly #host: Pick<Poster, 'askVoters'>
   #asked = { term: -1, againAt: 0 }
@@ -23,7 +26,7 @@ export class LeaderWatch {
     this.#host = host
   }
 
-  /** On a voter, one call at a time. */
+  /** Call this only on a voter, and never concurrently. */
   async look({ self, leader, term, now }: Leadership): Promise<void> {
     if (leader !== this.olderLeader) this.olderLeader = null
     if (leader === null || leader === self) return

@@ -23,15 +23,20 @@ interface Content {
   readonly news: News
 }
 
-/** With the title, below Discord's 2,000 characters and ntfy's 4,096 bytes. */
+/**
+ * Together with the title, the lines stay below Discord's 2,000 characters and ntfy's 4,096 bytes.
+ */
 export const LINES_BYTES_MAX = 1_600
-/** Also the name of a cluster that was given none. */
+/** This is also the default name of a cluster. */
 const PRODUCT = 'raft-nginx'
 const TITLE_CHARS_MAX = 120
 const DETAIL_CHARS_MAX = 400
-/** Of `begun`, and of `ended`. ntfy reads at most 32 KiB of JSON. */
+/** The maximum number of entries in `begun` and in `ended`. ntfy reads at most 32 KiB of JSON. */
 const LISTED_MAX = 20
-/** The details that each kind of problem gets. The first number with which the message fits is used. */
+/**
+ * How many details to show for each kind of problem. The first number with which the message fits
+ * is used.
+ */
 const DETAIL_COUNTS = [5, 2, 1, 0] as const
 const CUT = '… see "raft-nginx status"'
 
@@ -41,7 +46,7 @@ const NTFY_STYLES = {
   good: { 'X-Priority': 'default', 'X-Tags': 'white_check_mark' },
 } as const
 
-/** What chat programs would act on, and a similar text that they leave alone. */
+/** Maps text that chat programs would interpret to a lookalike that they leave alone. */
 const LOOKALIKES: Readonly<Record<string, string>> = {
   '<': '‹',
   '>': '›',

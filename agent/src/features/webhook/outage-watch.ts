@@ -19,7 +19,7 @@ export interface OutageFacts {
   readonly self: string
   readonly setting: Setting
   readonly hasLeader: boolean
-  /** Unix ms */
+  /** The current time, in Unix milliseconds. */
   readonly now: number
 }
 
@@ -29,7 +29,7 @@ export class OutageWatch {
   #note: Outage | null
   #leaderlessSince: number | null = null
 
-  /** @param file carries the note over a restart; null: none */
+  /** @param file keeps the note across a restart; null for no file */
   constructor(host: Poster, file: string | null) {
     this.#host = host
     this.#file = file
@@ -43,7 +43,7 @@ export class OutageWatch {
     return this.#note
   }
 
-  /** On a voter, one call at a time. */
+  /** Call this only on a voter, and never concurrently. */
   async look(facts: OutageFacts): Promise<void> {
     const { setting, hasLeader, now } = facts
     const { open, outages } = this.#host.posted(setting.urlId)
@@ -53,7 +53,8 @@ export class OutageWatch {
     this.#leaderlessSince = hasLeader ? null : (this.#leaderlessSince ?? now)
     const since = this.#leaderlessSince
     if (since === null || now - since < setting.delayMs || this.#host.sender.isPaused) return
-    // The end of the last outage is not posted yet, so the receiver knows.
+    // The end of the last outage has not been posted yet, so the receiver already knows that there
+    // is no leader.
     if (this.#note !== null || open.some(({ id }) => id === NO_LEADER_ID)) return
     const fleet = await this.#host.lookAtFleet(setting.delayMs)
     if (fleet.leader !== null) return

@@ -4,9 +4,9 @@ import type { Clock } from '../../os/clock.ts'
 import type { Failure } from './delivery.ts'
 import type { Message } from './message.ts'
 
-/** In delays. */
+/** The longest pause between attempts, as a multiple of the setting's delay. */
 const PAUSE_MAX = 60
-/** With the usual delay, they take about a day. */
+/** With the default delay, this many attempts take about a day. */
 export const ATTEMPTS_MAX = 100
 
 export interface SenderOptions {
@@ -16,7 +16,7 @@ export interface SenderOptions {
 }
 
 export class Sender {
-  /** why the last attempt has failed; null if it has not */
+  /** Why the last attempt failed. Null if it succeeded. */
   failure: string | null = null
   readonly #options: SenderOptions
   #attempts = 0
@@ -43,7 +43,7 @@ export class Sender {
     return true
   }
 
-  /** Also during a pause, which a success ends. */
+  /** Makes one attempt, even during a pause. A success ends the pause. */
   async sendOnce(message: Message): Promise<Failure | null> {
     const { deliver, logger } = this.#options
     const failure = await deliver(message)

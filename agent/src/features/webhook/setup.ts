@@ -14,7 +14,7 @@ import { POSTED, SETTING, type Setting } from './stored.ts'
 import { urlFault } from './url.ts'
 import type { Webhook } from './webhook.ts'
 
-/** For the voters to fetch the key. */
+/** How long to wait for the voters to fetch the key. */
 const KEY_WAIT_MS = 5_000
 const POLL_MS = 200
 
@@ -66,7 +66,10 @@ function draftOf(
   return { origin, objects, summary: `${after === null ? 'removed' : 'set'} the webhook` }
 }
 
-/** Each voter may have to post: as the next leader, or when there is none. */
+/**
+ * Returns a warning for each voter that cannot post. Any voter may have to, as the next leader or
+ * when there is no leader.
+ */
 async function unableVoters(webhook: Webhook, urlId: string): Promise<string[]> {
   const deadline = performance.now() + KEY_WAIT_MS
   await webhook.url()

@@ -4,9 +4,9 @@ import { Records } from '../../platform/records.ts'
 import type { AlertName } from '../fleet/feature.ts'
 
 export const setting = z.object({
-  /** Random; another URL gets another one. */
+  /** A random id that changes with the URL. */
   urlId: z.string(),
-  /** of the key of the key file that encrypts the URL */
+  /** The id of the key in the key file that encrypts the URL. */
   keyId: z.string(),
   encryptedUrl: z.string(),
   delayMs: z.number(),
@@ -15,14 +15,14 @@ export const setting = z.object({
 /** As much of a problem as the message about its end needs. */
 const openProblem = z.object({
   id: z.string(),
-  /** A later version may have stored one that this version does not know. */
+  /** A later version may have stored an alert that this version does not know. */
   alert: z.string() as z.ZodType<AlertName>,
   node: z.string().nullable(),
   reason: z.string().optional(),
-  /** the site, pool or other subject; may be empty */
+  /** The site, pool or other subject of the problem. It may be empty. */
   name: z.string(),
   since: z.number(),
-  /** how often in a row it had ended lately when it began */
+  /** How many times in a row the problem had recently ended before it began this time. */
   returns: z.number().optional(),
 })
 
@@ -30,11 +30,11 @@ const openProblem = z.object({
 export const posted = z.object({
   urlId: z.string(),
   open: z.array(openProblem),
-  /** problems that have ended lately, and how often in a row */
+  /** The problems that have ended recently, and how many times in a row. */
   ended: z.array(z.object({ id: z.string(), at: z.number(), count: z.number() })),
-  /** of the last messages, ascending */
+  /** The times of the last messages, in ascending order. */
   times: z.array(z.number()),
-  /** ids of the last outages that a leader has taken over from the voters */
+  /** The ids of the last outages that a leader has taken over from the voters. */
   outages: z.array(z.string()),
 })
 

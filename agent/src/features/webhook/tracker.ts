@@ -10,21 +10,23 @@ import { type FleetProblem, isUrgent } from '../fleet/feature.ts'
 import type { Outage } from './api-types.ts'
 import type { OpenProblem, Posted } from './stored.ts'
 
-/** In delays. */
+/** The waiting times, as multiples of the setting's delay. */
 const WAITS = {
   urgent: 1,
   other: 4,
   /** The errors of a site stay in its figures for a minute after its pool has recovered. */
   formerConsequence: 5,
-  /** by how often the problem has ended lately */
+  /**
+   * The quiet time before an end is posted, indexed by how often the problem has ended recently.
+   */
   quiet: [2, 20, 120],
   betweenMessages: 2,
-  /** once `BURST` messages were posted within `MEMORY`, unless an outage has begun */
+  /** The interval once `BURST` messages were posted within `MEMORY`, unless an outage has begun. */
   afterBurst: 20,
 } as const
 /** Each restart of an agent, and each slow reload of nginx, causes these for a moment. */
 const ROUTINE: ReadonlySet<string> = new Set(['RaftNginxAgentDown', 'RaftNginxRulesNotInForce'])
-/** In delays: how long messages and ended problems count. */
+/** How long messages and ended problems are remembered, as a multiple of the setting's delay. */
 const MEMORY = 240
 const BURST = 10
 /** Further problems of one alert are tracked as one. */
@@ -46,10 +48,10 @@ export interface News {
 
 interface Entry {
   open: OpenProblem
-  /** the last report; null if only an earlier leader has seen it */
+  /** The last report of the problem. Null if only an earlier leader has seen it. */
   problem: FleetProblem | null
   state: 'waiting' | 'due' | 'posted'
-  /** how much longer it must last to be due */
+  /** How much longer the problem must last before it is posted. */
   leftMs: number
   seenAt: number
   /** The quiet time counts from here. */
@@ -61,7 +63,7 @@ export class Tracker {
   readonly #entries = new Map<string, Entry>()
   #posted: Posted
   #observedAt = Number.NEGATIVE_INFINITY
-  /** ids of the problems that had a cause at the last look */
+  /** The ids of the problems that had a `causedBy` in the last observation. */
   #consequences: ReadonlySet<string> = new Set()
 
   constructor(posted: Posted, delayMs: number, now: number) {
@@ -72,7 +74,7 @@ export class Tracker {
     for (const open of posted.open) this.#addPosted(open, now, quietFrom)
   }
 
-  /** To store. The same object until something changes. */
+  /** The state to store. It is the same object until something changes. */
   get posted(): Posted {
     return this.#posted
   }
@@ -158,7 +160,10 @@ export class Tracker {
     known.quietFrom = now
   }
 
-  /** Its age counts, so that a new leader does not start again. But it takes a second look. */
+  /**
+   * Returns how long a new problem must still last. Its age counts, so that a new leader does not
+   * restart the wait, but it must be seen twice.
+   */
   #firstWaitMs(problem: FleetProblem, now: number): number {
     if (this.#consequences.has(problem.id)) return WAITS.formerConsequence * this.#delayMs
     const waitMs = (isOutage(problem) ? WAITS.urgent : WAITS.other) * this.#delayMs
@@ -214,7 +219,10 @@ function isOutage(problem: FleetProblem): boolean {
   return isUrgent(problem) && !(ROUTINE.has(problem.alert) && problem.sites === undefined)
 }
 
-/** A problem may only seem to be gone: its member does not respond, or a list of its kind is cut short. */
+/**
+ * Returns a test for problems that may only seem to be gone, because their member does not respond
+ * or the list for their alert is truncated.
+ */
 function hiddenIn(listed: readonly FleetProblem[]): (open: OpenProblem) => boolean {
   const silent = new Set(
     listed.flatMap(({ alert, node }) => (alert === 'RaftNginxAgentDown' && node) || []),

@@ -3,7 +3,7 @@ import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 
 export const URL_CHARS_MAX = 2_000
 
-/** Why it cannot work; null if it may. */
+/** Says why the URL cannot work, or returns null if it may. */
 export function urlFault(text: string): string | null {
   if (text.length > URL_CHARS_MAX) return `the URL is longer than ${URL_CHARS_MAX} characters`
   const url = /[\s\p{Cc}]/u.test(text) ? null : parsedOrNull(() => new URL(text))

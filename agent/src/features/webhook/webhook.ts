@@ -65,7 +65,7 @@ interface Store {
 
 const TICK_MS = 1_000
 const ASK_MS = 2_000
-/** Longer than a post, and shorter than a follower waits for the leader's reply. */
+/** This timeout is longer than a post, and shorter than a follower waits for the leader's reply. */
 const TEST_MS = 12_000
 const VOTERS = { members: ({ role }: { readonly role: string }) => role === 'voter' } as const
 
@@ -78,7 +78,10 @@ export class Webhook {
   readonly #stored: () => { readonly setting: Setting | null; readonly posted: Posted | null }
   readonly #askState: Query<null, VoterState, never>
   readonly #askTest: Query<null, TestResult, never>
-  /** the last setting whose URL this member has tried to decrypt; null in `url`: it lacks the key */
+  /**
+   * The last setting whose URL this member has tried to decrypt. `url` is null if the member lacks
+   * the key.
+   */
   #opened: { readonly urlId: string; readonly url: URL | null } | null = null
 
   constructor(agent: WebhookAgent, { reader, feed }: Store, needs: Needs) {
@@ -102,7 +105,7 @@ export class Webhook {
     })
   }
 
-  /** @returns stops it */
+  /** @returns a function that stops the job and the checks */
   start(): Cancel {
     const { node, clock, logger } = this.agent
     const stopJob = startClusterJob({
@@ -133,7 +136,10 @@ export class Webhook {
     }
   }
 
-  /** From this member's own data. Null also while a snapshot replaces them. */
+  /**
+   * The setting in this member's own data. Null if there is none, or while a snapshot replaces the
+   * data.
+   */
   get setting(): Setting | null {
     return parsedOrNull(() => this.#stored().setting)
   }
@@ -143,7 +149,7 @@ export class Webhook {
     return posted?.urlId === urlId ? posted : nothingPosted(urlId)
   }
 
-  /** Null if there is none, or this member lacks its key. */
+  /** Returns the decrypted URL, or null if there is no webhook or this member lacks the key. */
   async url(): Promise<URL | null> {
     const { setting } = this
     if (setting === null) return null
@@ -163,7 +169,7 @@ export class Webhook {
     return this.#needs.fleet.fleet()
   }
 
-  /** Including this member. */
+  /** Returns the state of every voter, including this member. */
   async askVoters(): Promise<readonly GatewayResponse<VoterState, never>[]> {
     return (await this.#askState(null, VOTERS)).responses
   }
@@ -214,7 +220,7 @@ export class Webhook {
     return { node, error: failure?.cause ?? null }
   }
 
-  /** @param token of the caller, for agents that do not authenticate each other */
+  /** @param token the caller's token, for agents that do not authenticate each other */
   async testEveryVoter(token: string | null): Promise<TestResult[]> {
     const { responses } = await this.#askTest(null, { ...VOTERS, token })
     return responses.map(({ nodes: [node = ''], value, silence }) =>
