@@ -140,12 +140,19 @@ export class CompilerService {
     compiled: number | null,
   ): Pick<GatewayRules, 'inForce' | 'exceptBackends'> {
     if (inMemory === null) return { inForce: compiled }
-    if (this.#routes.outdated(this.#forms?.plainPools).length === 0) {
+    if (this.#hasCurrentBackends()) {
       this.#backendsIndex = inMemory
       return { inForce: inMemory }
     }
     const inForce = Math.min(inMemory, Math.max(this.#backendsIndex, compiled ?? 0))
     return { inForce, exceptBackends: inMemory }
+  }
+
+  #hasCurrentBackends(): boolean {
+    const { settings, siteCount } = this.#options
+    // nginx may run plain sites from before this agent's start. Only a compiler can tell their backends.
+    const isUnknown = this.#hasSites === null && settings.reload === 'auto' && siteCount() > 0
+    return !isUnknown && this.#routes.outdated(this.#forms?.plainPools).length === 0
   }
 
   /** Returns the forms of the sites that nginx runs, or null or undefined if they are unknown. */

@@ -146,3 +146,23 @@ t.test('a malformed request is refused', async t => {
   }
   t.strictSame(rules.workers.verified, [])
 })
+
+t.test('the backends of sites are not active before a compiler has reported', async t => {
+  const indexesOf = ({ service }: FakeRules) => {
+    const { inForce, exceptBackends } = service.state()
+    return { inForce, exceptBackends }
+  }
+  const start = (reload: 'auto' | 'manual', siteCount: number) => {
+    const rules = new FakeRules({ reload, clock: new ManualClock(), fillsMemory: true })
+    rules.siteCount = siteCount
+    rules.write({ 'pool/shop': {} })
+    return rules
+  }
+  const active = { inForce: 1, exceptBackends: undefined }
+  t.strictSame(indexesOf(start('auto', 0)), active, 'without sites')
+  t.strictSame(indexesOf(start('manual', 1)), active, 'with the snippets')
+  const rules = start('auto', 1)
+  t.strictSame(indexesOf(rules), { inForce: 0, exceptBackends: 1 })
+  rules.service.takeReport({ ...REPORT, hasMemory: true })
+  t.strictSame(indexesOf(rules), active)
+})
