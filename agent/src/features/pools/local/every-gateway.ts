@@ -51,6 +51,7 @@ export type DirectoryStates = ReadonlyMap<string, ReadonlyMap<string, DirectoryS
 export class EveryGateway {
   readonly #options: EveryGatewayOptions
   readonly #query: Query<Question, Answer>
+  #lastDirectory: Promise<unknown> = Promise.resolve()
 
   constructor(options: EveryGatewayOptions) {
     this.#options = options
@@ -82,9 +83,16 @@ export class EveryGateway {
     const late = pause(DIRECTORIES_MS, null, { ref: false })
     const [results, states] = await Promise.all([
       Promise.all(servers.map(address => host.checkBackend(address, check))),
-      Promise.all(directories.map(path => Promise.race([host.directory(path), late]))),
+      Promise.all(directories.map(path => Promise.race([this.#directory(path), late]))),
     ])
     return { servers: results, directories: states }
+  }
+
+  /** Checks one directory at a time, so that a hung share cannot take all threads of libuv. */
+  #directory(path: string): Promise<DirectoryState | null> {
+    const state = this.#lastDirectory.then(() => this.#options.host.directory(path))
+    this.#lastDirectory = state
+    return state
   }
 
   /**
