@@ -155,7 +155,12 @@ export class MockAgent {
       },
     } as unknown as SiteInfo
     const site = { ...parts, name: SITE, names: [SITE], summary: 'redirects', index: INDEX }
-    return { ...site, ...stateOf(STORED_SITE as Site, parts), spec: STORED_SITE }
+    const survey = { reports: { gateways: [], edges: [] } }
+    return {
+      ...site,
+      ...stateOf('shop.example', STORED_SITE as Site, parts, survey),
+      spec: STORED_SITE,
+    }
   }
 
   async #writeSite(spec: SiteSpec | null): Promise<object> {

@@ -108,7 +108,8 @@ t.test('edges that are off count against a site only if no gateway serves it', a
     }))
     const gateways = siteGateways(SHOP, { gateways: [], edges: own })
     const parts = { pools: [], certificate: { state: 'off' }, gateways } as unknown as SiteStatus
-    return { ...parts, name: names.join(), ...stateOf({} as Site, parts) }
+    const survey = { reports: { gateways: [], edges: [] } }
+    return { ...parts, name: names.join(), ...stateOf('shop.example', {} as Site, parts, survey) }
   }
   const sites = [siteOn('e001', 'e017'), siteOn('e017'), siteOn('e001', 'e017', 'e600')]
   t.strictSame(
