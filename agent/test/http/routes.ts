@@ -4,13 +4,14 @@ import { Acl, NO_ACL } from '../../src/features/tokens/acl.ts'
 import { openApi } from '../../src/http/openapi.ts'
 import { routeTable } from '../../src/http/target.ts'
 import { mountFeatures } from '../../src/main/features.ts'
+import { VERSION } from '../../src/os/package-files.ts'
 
 /** Options of a server on which every feature is off that can be. */
 export const BARE = mountFeatures({ tokens: new Acl(NO_ACL) })
 export const TABLE = routeTable(BARE.features.flatMap(({ routes }) => routes))
 export const { all: ROUTES, parse: parseTarget } = TABLE
 
-export const OPEN_API: object = openApi({ ...BARE, routes: TABLE, version: '1.2.3' })
+export const OPEN_API: object = openApi({ ...BARE, routes: TABLE, version: VERSION })
 
 type Schema = Parameters<typeof z.fromJSONSchema>[0]
 

@@ -162,7 +162,10 @@ export const CONFIG_SYNC_ROUTES: readonly RouteOf<ConfigSyncService>[] = [
     body: { ...BODY, schema: fileQuestion },
     reply: { description: 'Gateways that do not answer have an error.', schema: fileCheckReply },
     responses: REFUSED,
-    examples: [{ name: 'no paths', body: {}, status: 400 }],
+    examples: [
+      { name: 'a file', body: { needed: ['/etc/nginx/mime.types'], added: [] }, status: 200 },
+      { name: 'no paths', body: {}, status: 400 },
+    ],
     async handle({ fileCheck }, { api, body, target, head }) {
       if (!target.query.has('own')) return fileCheck.all(body, head.token)
       return { gateways: [{ ...(await fileCheck.own(body)), nodes: [api.node.status().id] }] }

@@ -6,7 +6,7 @@
  */
 import { z } from 'zod'
 import type { RuleBook } from '../../changes/rule-book.ts'
-import { inPath } from '../../http/operation.ts'
+import { inPath, TEXT_TYPE } from '../../http/operation.ts'
 import { contentReply, noStore, refuse } from '../../http/reply.ts'
 import { type RouteOf, route } from '../../http/route.ts'
 import { siteConditionOf } from '../../legacy/model/older-agents.ts'
@@ -24,7 +24,7 @@ const PATH = '/readyz/'
 const REUSE_MS = { member: 1_000, edge: 10_000 }
 /** How much of a site a gateway cannot serve. */
 const LOSS = { none: 0, part: 1, all: 2 } as const
-const TEXT = { type: 'text/plain', schema: z.string() } as const
+const TEXT = { type: TEXT_TYPE, schema: z.string() } as const
 
 export interface ReadinessOptions {
   readonly book: Pick<RuleBook, 'current' | 'all' | 'groups'>
@@ -104,9 +104,7 @@ export const READINESS_ROUTE: RouteOf<{ readonly readiness: Readiness }> = route
       const isReady = await readiness.isReady(target.path.slice(PATH.length).toLowerCase())
       if (isReady === null) return refuse(404, 'NOT_FOUND', 'no site has this name')
       const text = isReady ? 'ok\n' : 'another gateway serves this site better\n'
-      const reply = noStore(
-        contentReply({ type: 'text/plain; charset=utf-8', text }, api.node.status()),
-      )
+      const reply = noStore(contentReply({ type: TEXT_TYPE, text }, api.node.status()))
       // By this header nginx tells the verdict from the 503 of an agent that starts or stops.
       const headers = { ...reply.headers, 'X-Raft-Site': 'unready' }
       return isReady ? reply : { ...reply, status: 503, headers }
