@@ -61,6 +61,11 @@ export function failurePages(scope: SiteScope): Statements {
     .map(errorPage)
 }
 
+/** Returns the statuses of a pool's failure for which the site has no error page. */
+export function failuresWithoutPage(scope: SiteScope): number[] {
+  return RETRIED.filter(status => !statusesOf(scope).includes(status)).map(Number)
+}
+
 export function errorLocations(scope: SiteScope, settings: SettingsOf): Statements {
   const [ofSite = {}, ...others] = pageSetsOf(scope)
   const files = new PageFiles(scope, settings)
