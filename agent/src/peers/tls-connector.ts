@@ -2,7 +2,9 @@ import { createPublicKey, type X509Certificate } from 'node:crypto'
 import type { Socket } from 'node:net'
 import {
   connect,
+  createSecureContext,
   createServer,
+  type SecureContext,
   type SecureContextOptions,
   type TLSSocket,
   type TlsOptions,
@@ -172,6 +174,8 @@ export class TlsConnector implements Connector {
   readonly #owner: CredentialOwner
   readonly #keyLimits: KeyLimits
   #credentials: Credentials
+  /** For outgoing connections. It is kept, because making one takes milliseconds. */
+  #dialContext: SecureContext | null = null
   readonly #servers = new Set<TlsServer>()
   readonly #callbacks = new Set<() => void>()
   readonly #sessions = new WeakMap<Socket, Session>()
@@ -192,6 +196,7 @@ export class TlsConnector implements Connector {
   /** Uses these for new connections. `onCredentialsChange` lets others replace those that are no longer trusted. */
   replaceCredentials(credentials: Credentials): void {
     this.#credentials = credentials
+    this.#dialContext = null
     this.trust.ownKey = keyOf(credentials)
     for (const server of this.#servers) server.setSecureContext(contextOf(credentials))
     for (const callback of this.#callbacks) callback()
@@ -203,9 +208,10 @@ export class TlsConnector implements Connector {
   ): Socket {
     const credentials = this.#credentials
     const protocols = protocol === fallback ? [protocol] : [protocol, fallback]
+    this.#dialContext ??= createSecureContext(contextOf(credentials))
     const socket = connect({
       ...to,
-      ...contextOf(credentials),
+      secureContext: this.#dialContext,
       ALPNProtocols: protocols.map(each => ALPN_NAMES[each]),
       rejectUnauthorized: true,
       ...(credentials.kind === 'secret'
