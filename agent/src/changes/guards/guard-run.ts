@@ -19,6 +19,7 @@ import { splitName } from '../plan/validation.ts'
 import {
   type Guard,
   type GuardContext,
+  type GuardResult,
   type Observation,
   type RuleDiff,
   subjectOf,
@@ -92,11 +93,9 @@ export class GuardRun {
     if (earlier && earlier.fingerprint === fingerprintOf(changes)) return earlier.found
 
     const deadline = new AbortController()
-    const returned = guard.check(changes, this.#contextOf(plan, deadline.signal))
+    const context = this.#contextOf(plan, deadline.signal)
+    const { returned } = await finishInTurns(startGuard(guard, changes, context))
     if (Array.isArray(returned)) return returned
-    // The guard has returned `Work`, a long computation that pauses at each `yield`.
-    // `finishInTurns` runs it, and lets other requests pass in between.
-    if (!(returned instanceof Promise)) return finishInTurns(returned)
 
     // The guard is slow. If it runs out of time, that is reported as an observation.
     const timedOut: Observation = {
@@ -186,6 +185,20 @@ function findingsOf(
   if (reason === undefined) return findings
   const message = `and ${observations.length - FINDINGS_MAX} more`
   return [...findings, { reason, subjects: [], message, severity, refuses }]
+}
+
+/**
+ * Runs a guard's computation, but does not wait for its I/O. The result is wrapped in an object,
+ * because `await` would otherwise wait for a slow guard's promise.
+ */
+function* startGuard(
+  guard: Guard,
+  changes: readonly RuleDiff[],
+  context: GuardContext,
+): Work<{ readonly returned: GuardResult }> {
+  const started = guard.check(changes, context)
+  const isWork = !Array.isArray(started) && !(started instanceof Promise)
+  return { returned: isWork ? yield* started : started }
 }
 
 function fingerprintOf(changes: readonly RuleDiff[]): string {

@@ -60,6 +60,9 @@ export interface Observation extends Omit<Finding, 'severity' | 'refuses'> {
   readonly isAccepted?: boolean
 }
 
+/** The observations of a guard, or a promise of them if the guard waits for I/O. */
+export type GuardResult = Observation[] | Promise<Observation[]>
+
 export interface Guard {
   /**
    * The guard's reason codes with their default severities. A change that an earlier release
@@ -74,13 +77,11 @@ export interface Guard {
   concerns(change: RuleDiff): boolean
   /**
    * Checks the changes. A guard that does I/O returns a promise, and other writes go on meanwhile.
-   * A guard with a long computation returns `Work`, a generator that runs in small steps.
+   * A guard with a long computation returns `Work`, a generator that runs in small steps. Its
+   * result may be a promise too.
    * @param changes the changes that concern the guard; at least one
    */
-  check(
-    changes: readonly RuleDiff[],
-    context: GuardContext,
-  ): Observation[] | Work<Observation[]> | Promise<Observation[]>
+  check(changes: readonly RuleDiff[], context: GuardContext): GuardResult | Work<GuardResult>
 }
 
 /** Returns the rule's name as a finding lists it in `subjects`. */

@@ -18,6 +18,7 @@ import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promi
 import {
   type Guard,
   type GuardContext,
+  type GuardResult,
   type Observation,
   type RuleDiff,
   subjectOf,
@@ -42,11 +43,6 @@ import { SITE } from '../kind.ts'
 
 /** Maximum number of sites that the slow checks examine in one request. */
 const SLOW_SITES_MAX = 100
-/**
- * A slow check runs for this many sites at a time. Each site may need a connection to every member,
- * and a member closes connections when too many TLS handshakes are under way.
- */
-const SLOW_SITES_AT_ONCE = 32
 
 /** One version of a site. */
 export interface CheckedSite {
@@ -175,30 +171,31 @@ export function siteGuard(checks: readonly SiteCheck[]): Guard {
   }
 }
 
-/** Turns a slow check into a guard. The guard returns a promise only if some site needs I/O. */
+/**
+ * Turns a slow check into a guard. The guard yields after it has started each site's check. It ends
+ * with a promise only if some site needs I/O.
+ */
 export function slowSiteGuard({ reason, severity, check }: SlowSiteCheck): Guard {
   return {
     reasons: { [reason]: severity },
     concerns: change => siteNameOf(change) !== undefined,
-    check(changes, context) {
-      const sites = [...siteChangesOf(changes, context, SLOW_SITES_MAX)]
-      const remarks: Remark[][] = []
-      const checkRemaining = (): Observation[] | Promise<Observation[]> => {
-        while (remarks.length < sites.length && !context.signal.aborted) {
-          const batch = sites.slice(remarks.length, remarks.length + SLOW_SITES_AT_ONCE)
-          const results = batch.map(change => check(change, context))
-          if (!results.every(result => Array.isArray(result)))
-            return Promise.all(results).then(found => {
-              remarks.push(...found)
-              return checkRemaining()
-            })
-          remarks.push(...results)
-        }
-        return sites.flatMap(({ name }, index) =>
-          (remarks[index] ?? []).map(remark => observationOf(reason, name, remark)),
-        )
+    *check(changes, context): Work<GuardResult> {
+      const results: GuardResult[] = []
+      for (const change of siteChangesOf(changes, context, SLOW_SITES_MAX)) {
+        const observationsOf = (remarks: Remark[]): Observation[] =>
+          remarks.map(remark => observationOf(reason, change.name, remark))
+        const remarks = check(change, context)
+        const result = Array.isArray(remarks)
+          ? observationsOf(remarks)
+          : remarks.then(observationsOf)
+        // An error is passed on below, in a later turn. Until then it must not count as unhandled.
+        if (!Array.isArray(result)) result.catch(() => {})
+        results.push(result)
+        yield change.after?.locations.length ?? 1
       }
-      return checkRemaining()
+      return results.every(result => Array.isArray(result))
+        ? results.flat()
+        : Promise.all(results).then(all => all.flat())
     },
   }
 }
