@@ -28,6 +28,7 @@ import {
   SITES_PATH,
   type SiteInfo,
   type SiteList,
+  type SiteStatus,
   siteChanged,
   siteInfo,
   siteList,
@@ -37,6 +38,7 @@ import {
 import { namesOf } from '../../model/sites/parts.ts'
 import { type Site, siteName } from '../../model/sites/site.ts'
 import { bufferOf } from '../../os/buffers.ts'
+import { forEachInTurns } from '../../os/turns.ts'
 import { BadSite, parseSpec, storedSite } from './changes.ts'
 import { SITE } from './kind.ts'
 import type { Sites } from './sites.ts'
@@ -235,11 +237,13 @@ async function listSites(sites: Sites, request: Request): Promise<SiteList | Ref
     .filter(([name]) => seesAll || scopeRefusal(request, name) === null)
     .filter(([name, { rule }]) => search === '' || searchTextOf(name, rule).includes(search))
     .sort(([a], [b]) => (a < b ? -1 : 1))
-  const page = found.slice(offset, offset + limit)
-  return {
-    sites: page.map(([name, { rule }]) => sites.statusOf(name, rule, survey)),
-    total: found.length,
-  }
+
+  // Thousands of sites in one turn of the event loop would delay the leader's heartbeats.
+  const statuses: SiteStatus[] = []
+  await forEachInTurns(found.slice(offset, offset + limit), ([name, { rule }]) => {
+    statuses.push(sites.statusOf(name, rule, survey))
+  })
+  return { sites: statuses, total: found.length }
 }
 
 /**
