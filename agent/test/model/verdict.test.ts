@@ -32,6 +32,19 @@ t.test('reason codes decide, not the wording', async t => {
   t.equal(waitMsWith('build-failed'), GRACE_MS)
 })
 
+t.test('a compiler that may only be busy is awaited, unlike one that is absent', async t => {
+  const waitsWith = (reason: 'compiler-unresponsive' | 'compiler-absent'): number[] => {
+    const statuses = only({ ...LATE, conditions: [condition(reason, 'some words')] })
+    return [
+      verdict(RECEIPT, statuses, POLICIES.site).waitMs,
+      siteVerdict(siteGateways(RECEIPT, statuses)).waitMs,
+    ]
+  }
+  const { timeoutMs } = POLICIES.site
+  t.strictSame(waitsWith('compiler-unresponsive'), [timeoutMs, timeoutMs])
+  t.strictSame(waitsWith('compiler-absent'), [GRACE_MS, GRACE_MS])
+})
+
 t.test("a site's status is understood by version 1.2, and from it", async t => {
   const lacking = { node: 'n1', state: 'waiting', detail: 'the change is on its way' } as const
   t.strictSame(siteGateways(RECEIPT, only(LATE)), {

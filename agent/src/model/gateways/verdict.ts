@@ -12,6 +12,7 @@ import { membersFor, type RuleVersion } from '../rules/groups.ts'
 import type { Policy } from './policies.ts'
 import { type Finding, findingsOf, type Obstacle, type Target } from './progress.ts'
 import { countNodes, type NodesBehind } from './progress-text.ts'
+import { isReason } from './reasons.ts'
 import type { EdgeRules, MemberRules } from './report.ts'
 
 /** What a write has stored, and whom that concerns. */
@@ -88,8 +89,10 @@ export function verdictOn(
   const failures = failsByAll ? behind : untolerated
   const isFatal = failures.some(({ obstacle }) => policy.fatal.includes(obstacle))
   const awaited = (hasEdges && policy.awaitsWithEdges) || policy.awaits
-  const waitMsFor = ({ obstacle }: Behind): number => {
-    if (awaited.includes(obstacle)) return policy.timeoutMs
+  const waitMsFor = ({ obstacle, reason }: Behind): number => {
+    // A compiler that does not respond may only be busy with this change.
+    const mayBeBusy = obstacle === 'blocked' && isReason({ reason }, 'compiler-unresponsive')
+    if (awaited.includes(mayBeBusy ? 'pending' : obstacle)) return policy.timeoutMs
     return TRANSIENT.includes(obstacle) ? Math.min(GRACE_MS, policy.timeoutMs) : 0
   }
   return {
