@@ -6,22 +6,15 @@
  *     sendToPeerPort       over an authenticated connection to the Raft port
  */
 
-import { once } from 'node:events'
 import { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
-import { setTimeout as pause } from 'node:timers/promises'
 import { z } from 'zod'
 import { messageOf } from '../lib/error-message.ts'
 import type { Logger } from '../lib/logger.ts'
 import type { JoinPeer } from '../node/membership.ts'
 import type { NodeApi } from '../node/node-api.ts'
 import type { Cancel, Clock } from '../os/clock.ts'
-import {
-  type HttpRequest,
-  NO_RESPONSE_IN_TIME,
-  RequestFailed,
-  sendRequest,
-} from '../os/http-request.ts'
+import { type HttpRequest, sendRequest } from '../os/http-request.ts'
 import { type HostPort, parseHostPort } from '../os/sockets.ts'
 import { asNodeId, NODE_ID, type NodeId } from '../raft/types.ts'
 
@@ -51,13 +44,6 @@ export interface AgentRequest extends Pick<HttpRequest, 'method' | 'path' | 'hea
 
 /** Far above the largest response that one agent asks of another. */
 const RESPONSE_BYTES_MAX = 64 * 1024 * 1024
-
-/**
- * The least time between two new connections to one agent. A TLS handshake takes milliseconds of
- * CPU time at both ends. Hundreds of them in one turn of the event loop would delay the leader's
- * heartbeats until another node starts an election.
- */
-const CONNECTION_GAP_MS = 10
 
 /** Sends a request to another agent. Rejects unless a complete response arrives. */
 export type SendToAgent = (
@@ -91,7 +77,6 @@ export function sendToPeerPort(
     const found = raftBind ?? known.find(node => node.address === address)?.raftBind
     return found ?? leaderRaftAddress(address, signal)
   }
-  const pacer = new ConnectionPacer()
   return async (to, request, body) => {
     const raftBind = await raftBindOf(to, request.signal)
     const host = parseHostPort(raftBind)
@@ -101,24 +86,7 @@ export function sendToPeerPort(
       )
     }
     const peer = to.id === undefined ? null : asNodeId(to.id)
-    await pacer.wait(raftBind, request.signal)
     return exchange({ ...request, connect: onOpen => connect(host, onOpen, peer) }, body)
-  }
-}
-
-/** Spreads a burst of connections over time. A busy agent's timers are late, so it opens fewer. */
-class ConnectionPacer {
-  /** By address: resolves when the next request may open its connection. */
-  readonly #ready = new Map<string, Promise<void>>()
-
-  /** @throws RequestFailed if the signal ends the request first */
-  async wait(address: string, signal: AbortSignal): Promise<void> {
-    const ready = this.#ready.get(address) ?? Promise.resolve()
-    const next = ready.then(() => (signal.aborted ? undefined : pause(CONNECTION_GAP_MS)))
-    this.#ready.set(address, next)
-    await Promise.race([ready, once(signal, 'abort')])
-    if (signal.aborted)
-      throw new RequestFailed(NO_RESPONSE_IN_TIME, { wasConnected: false, isLate: true })
   }
 }
 

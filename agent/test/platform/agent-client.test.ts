@@ -1,6 +1,5 @@
 import { createServer } from 'node:http'
 import { type AddressInfo, connect } from 'node:net'
-import { setImmediate as nextTurn } from 'node:timers/promises'
 import t, { type Test } from 'tap'
 import { type ConnectToPeer, sendToPeerPort } from '../../src/platform/agent-client.ts'
 
@@ -98,43 +97,4 @@ t.test('a request times out while the other agent does not authenticate', async 
   const send = sendToPeerPort(({ host, port }) => connect(port, host), [])
   const request = { ...join(), signal: AbortSignal.timeout(20) }
   await t.rejects(send({ address, raftBind: address }, request, ''), /no response in time/)
-})
-
-t.test('a burst opens one connection to each agent in a turn of the event loop', async t => {
-  const agents = [await serve(t, 200, 'one'), await serve(t, 200, 'two')]
-  const { connected, dial } = recordingConnect()
-  const send = sendToPeerPort(dial, [])
-  const burst = agents.flatMap(({ address }) =>
-    Array.from({ length: 30 }, () => send({ address, raftBind: address }, join(), '')),
-  )
-  let most = 0
-  for (let opened = 0; opened < burst.length; await nextTurn()) {
-    const inThisTurn = connected.splice(0)
-    most = Math.max(most, inThisTurn.length)
-    opened += inThisTurn.length
-  }
-  await Promise.all(burst)
-  t.equal(most, agents.length)
-  t.strictSame(
-    agents.map(({ requests }) => requests.length),
-    [30, 30],
-  )
-})
-
-t.test('a request that ends while it waits fails at once, and opens no connection', async t => {
-  const { address } = await serve(t, 200, 'welcome')
-  const { connected, dial } = recordingConnect()
-  const send = sendToPeerPort(dial, [])
-  const ask = (signal = join().signal) =>
-    send({ address, raftBind: address }, { ...join(), signal }, '')
-  const stop = new AbortController()
-  const ahead = [ask(), ask(), ask()]
-  const ended = ask(stop.signal)
-  const behind = ask()
-  await nextTurn()
-  stop.abort()
-  await t.rejects(ended, { isLate: true, wasConnected: false })
-  t.ok(connected.length < ahead.length, 'it does not wait for the requests ahead of it')
-  await Promise.all([...ahead, behind])
-  t.equal(connected.length, 4)
 })

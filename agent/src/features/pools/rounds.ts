@@ -28,6 +28,7 @@ import { hasHostName, isLocal } from './addresses.ts'
 import type { EdgeCheckers } from './edge-checkers.ts'
 import { HEALTH, POOL, REGISTERED } from './kinds.ts'
 import type { EveryGateway } from './local/every-gateway.ts'
+import { Pacer } from './pacer.ts'
 import { PoolMonitor } from './pool-monitor.ts'
 import { probeServers, type ServerProbe } from './probe.ts'
 import {
@@ -129,6 +130,9 @@ export class Rounds {
   readonly #lookouts = new ByVersion<Lookout>()
   /** For each group, the id of the member that has most recently run checks for it. */
   readonly #lastCheckers = new Map<string, string>()
+  /** Probes have their own queue, so that a command does not wait behind the periodic rounds. */
+  readonly #roundPacer = new Pacer()
+  readonly #probePacer = new Pacer()
   /**
    * These two add a site's headers to a pool's check: one for stored rules, one for staged rules.
    */
@@ -154,19 +158,23 @@ export class Rounds {
     const round = await this.#askMemberOfGroup(pool.group, async (checker, member) => {
       const findings = await (member === null
         ? this.#runHere(name, isStaged)
-        : askAgent(send, member, { ...request, parse }))
+        : this.#roundPacer.run(() => askAgent(send, member, { ...request, parse })))
       return findings && { checker, findings }
     })
-    if (round !== null || pool.group === undefined) return round
+    const { group } = pool
+    if (round !== null || group === undefined || edges === null) return round
 
-    const sightings = await edges?.ask(pool.group, {
-      ...request,
-      parse: json => sightingSchema.parse((json as { sighting?: unknown }).sighting),
-    })
-    const findings = sightings?.length ? this.#findingsFromEdges(name, isStaged, sightings) : null
+    const sightings = await this.#roundPacer.run(() =>
+      edges.ask(group, {
+        ...request,
+        parse: json => sightingSchema.parse((json as { sighting?: unknown }).sighting),
+      }),
+    )
+    const findings =
+      sightings.length > 0 ? this.#findingsFromEdges(name, isStaged, sightings) : null
     // `checker` does not name the individual edges. Otherwise the `health` rule would have to be
     // written again whenever other edges take over.
-    return findings && { checker: `edges of ${pool.group}`, findings }
+    return findings && { checker: `edges of ${group}`, findings }
   }
 
   /** Runs one round on behalf of the member that coordinates the checks. */
@@ -239,17 +247,16 @@ export class Rounds {
     const found = await this.#askMemberOfGroup(group, async (_, member) =>
       member === null
         ? probeServers(servers, check)
-        : askAgent(this.#options.send, member, request),
+        : this.#probePacer.run(() => askAgent(this.#options.send, member, request)),
     )
     const { edges } = this.#options
     if (found !== null || group === undefined || !edges?.hasEdges(group))
       return found ?? probeServers(servers, check)
 
     const results = z.array(probeResult).length(servers.length)
-    const responses = await edges.ask(group, {
-      ...request,
-      parse: json => results.parse(request.parse(json)),
-    })
+    const responses = await this.#probePacer.run(() =>
+      edges.ask(group, { ...request, parse: json => results.parse(request.parse(json)) }),
+    )
     return servers.map((address, index) => ({
       address,
       // The majority of the edges decides.

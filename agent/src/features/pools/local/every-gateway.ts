@@ -15,6 +15,7 @@ import { SERVERS_MAX } from '../../../model/pools/api-types.ts'
 import type { Gather } from '../../../platform/gather/gather.ts'
 import type { Query } from '../../../platform/gather/topic.ts'
 import { isLocal, SERVER_ADDRESS } from '../addresses.ts'
+import { Pacer } from '../pacer.ts'
 import { type ServerProbe, SINGLE_MS_MAX } from '../probe.ts'
 import { checkSchema, type SiteCheck, siteCheckSchema } from '../schema.ts'
 import { probeResult } from '../sighting.ts'
@@ -87,6 +88,7 @@ function timeoutOf({ servers, check, streams }: LocalQuery): number {
 export class EveryGateway {
   readonly #options: EveryGatewayOptions
   readonly #sendQuery: Query<LocalQuery, LocalResponse>
+  readonly #pacer = new Pacer()
   /** Resolves when the last queued directory check has ended. */
   #lastDirectory: Promise<unknown> = Promise.resolve()
 
@@ -205,7 +207,8 @@ export class EveryGateway {
     group: string | undefined,
   ): Promise<{ node: string; answer: LocalResponse }[]> {
     const among = (node: string): boolean => this.#options.isIn(node, group)
-    const { responses } = await this.#sendQuery(query, { among, lostLinkMs: LOST_LINK_MS })
+    const scope = { among, lostLinkMs: LOST_LINK_MS }
+    const { responses } = await this.#pacer.run(() => this.#sendQuery(query, scope))
     // Edges with equal responses share one entry. The value is null if a gateway has not responded.
     return responses.flatMap(({ nodes, value: answer }) =>
       answer === null ? [] : nodes.map(node => ({ node, answer })),
