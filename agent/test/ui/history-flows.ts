@@ -121,7 +121,7 @@ export async function groupsAndBackups(t: Test, scene: SiteScene): Promise<void>
 
 export async function rollouts(t: Test, scene: SiteScene): Promise<void> {
   const { tab, open, shell, visit } = scene
-  const stage = async (from: string): Promise<string> => {
+  const stage = async (from: string, { isExpected = true } = {}): Promise<string> => {
     await open('rules')
     await tab.button('New rule').press('Enter')
     await tab.page
@@ -131,7 +131,7 @@ export async function rollouts(t: Test, scene: SiteScene): Promise<void> {
     await tab.field('Pattern').fill(from)
     await tab.field('Target').fill('/staged')
     await tab.page.getByLabel('In stages').check()
-    await tab.page.getByRole('checkbox', { name: 'redirects' }).check()
+    await tab.page.getByRole('checkbox', { name: 'redirects' }).setChecked(isExpected)
     return tab.confirm('It has reached node')
   }
   t.match(await stage('/first'), / --staged --stage-expect redirects$/)
@@ -152,7 +152,7 @@ export async function rollouts(t: Test, scene: SiteScene): Promise<void> {
   await tab.confirm('It had reached')
   t.notMatch(await shell('raft-nginx redirect list'), '/second')
 
-  await stage(`${SHOP}/*`)
+  await stage(`${SHOP}/*`, { isExpected: false })
   await until('the leader withdraws it', async () => {
     for (let count = 0; count < 30; count++) await visit(SHOP)
     return (await tab.page.getByText('It had reached').count()) > 0
