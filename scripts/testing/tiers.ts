@@ -119,11 +119,12 @@ export const ALSO_NEWEST_LONG: readonly string[] = ['sites/hand-written.process.
 
 /**
  * Run at the end, while the cores are not busy: benchmarks measure, fault runs must only see the faults that they have
- * made, and databases must keep their leases.
+ * made, databases must keep their leases, and an agent gives up a stop that takes 1.8 s.
  */
 export const CALM: readonly string[] = [
   'attackers.process.ts',
   'bench.process.ts',
+  'cluster/gateways.process.ts',
   'consul-go-client.process.ts',
   'consul-programs.process.ts',
   'nemesis.process.ts',
