@@ -219,6 +219,9 @@ const RULES: Readonly<Record<string, string>> = {
   ),
   'backends of one pool': count(SERVERS_MAX),
   'registered backends of one pool, in addition': count(SERVERS_MAX),
+  'rounds of health checks in a second on distant gateways of a group': count(
+    1000 / constantIn('features/pools', 'HEAD_START_MS'),
+  ),
   "sum of the weights in a pool with [nginx's hash](../topics/pools.md#balancing)": count(
     constantIn('features/pools', 'RING_WEIGHT_MAX'),
   ),
