@@ -221,7 +221,8 @@ function releasedStages(isComplete: boolean): Stage[] {
     name: `released data of ${version}`,
     command: [join(ROOT, program), ROOT, ...(isComplete ? [] : archives)],
     env: correctionsOf(version),
-    // The webhook in the data of 1.3.0 takes a problem as ended if it is not reported for 2 s.
+    // The data of 1.3.0 has a webhook, which counts a problem as ended after 2 s without a report.
+    // On a busy host, reports can be that late.
     isCalm: version === '1.3.0',
     lock: 'ports 21100 to 21386',
     skip: existsSync(join(ROOT, program)) ? null : `${program} is missing`,

@@ -174,7 +174,7 @@ export class TlsConnector implements Connector {
   readonly #owner: CredentialOwner
   readonly #keyLimits: KeyLimits
   #credentials: Credentials
-  /** For outgoing connections. It is kept, because making one takes milliseconds. */
+  /** The TLS context of outgoing connections. It is reused, because creating one is slow. */
   #dialContext: SecureContext | null = null
   readonly #servers = new Set<TlsServer>()
   readonly #callbacks = new Set<() => void>()

@@ -72,10 +72,7 @@ export class History {
     if (this.#isUsed) await this.#call('commit', { position, now })
   }
 
-  /**
-   * Returns the counts that a query (`Question`) selects, as a `Reading`. `NOTHING` is the empty
-   * result.
-   */
+  /** Returns the traffic counts that the query selects. */
   async read(query: Question): Promise<Reading> {
     if (this.#waiters.length >= CALLS_MAX)
       throw new Error('too many queries are waiting for the traffic history; try again')
