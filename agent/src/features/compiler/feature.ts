@@ -52,7 +52,8 @@ export const COMPILER: Feature<{ readonly gateways: Gateways }, Needs> = {
   },
   // The routes respond with this refusal if `start` has returned null.
   off: refuse(501, 'NO_KEYS', 'rules need the key-value state machine'),
-  // This adds the field `rules` to `/status`. The method `of` computes the field's value.
+  // `status` adds the field `rules` to the response of `/status`. The method `of` computes the
+  // field's value.
   status: {
     field: 'rules',
     schema: gatewayReport,

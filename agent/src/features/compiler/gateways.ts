@@ -1,6 +1,6 @@
 /**
- * Asks the gateways of the fleet which rules they run, and forwards requests to compile. It serves
- * the routes in routes.ts, and the features that wait for a change, such as sites.
+ * Asks the gateways of the fleet which rules they run, and forwards requests to compile. The routes
+ * in routes.ts use this class, and so do the features that wait for a change, such as sites.
  *
  * A gateway whose nginx has shared memory applies most changes at once. A gateway "without memory"
  * needs a reload for every change. Each command that changes rules must find the gateways without
@@ -117,7 +117,9 @@ export interface Reports {
 /** One gateway's report, or the reason why it gave none. The gateway's name is not included. */
 type Result = Omit<MemberReport, 'node' | 'groups'>
 
-/** The timeout that the method `promptly` gives a member whose Raft connection is down. */
+/**
+ * The timeout that the method `reportsWithShortWait` gives a member whose Raft connection is down.
+ */
 const LOST_LINK_TIMEOUT_MS = 300
 /**
  * A member with shared memory is asked again after this time, in the background, because the member
@@ -354,7 +356,10 @@ function withoutSiteHealth<Report extends Result>(report: Report): Omit<Report, 
   return rest
 }
 
-/** Converts a gateway's response, or the reason why it gave none (`silence`), into a `Result`. */
+/**
+ * Converts a gateway's response, or the reason why it gave none (`silence`), into a
+ * `ReportOrFailure`.
+ */
 function resultOf({ value, silence }: Outcome<RulesReport>): Result {
   if (silence !== null) {
     // `failureFields` gives the fields `failure` (a message) and `reason` (a code).

@@ -11,8 +11,9 @@
  *
  * In the report, `inForce` is the log index of the active rules, and `latest` is the log index of
  * the newest rules. `isSettled` is true if nginx runs files with the newest rules and certificates.
- * `compiled` is the log index of the rules in the files that nginx runs, and `written` is that of
- * the newest files on disk. A "condition" is one problem or notice that the report lists.
+ * `compiled` is the log index of the rules in the files that nginx runs, and `written` is the log
+ * index of the rules in the newest files on disk. A "condition" is one problem or notice that the
+ * report lists.
  */
 
 import { BLOCKED_MS } from '../../compiler/process/blocked.ts'

@@ -1,13 +1,13 @@
 /**
  * The agent's side of the protocol with its compiler process (compiler/protocol.ts). The compiler
- * long-polls for changes (`poll`), and reports what nginx runs (`takeReport`). The method `state`
+ * long-polls for changes (`poll`), and reports what nginx runs (`recordReport`). The method `state`
  * sums up these reports: which rules are active on this gateway, and what keeps newer ones from
  * becoming active.
  *
  * In `state` and in the compiler's report, `written` is the log index of the rules in the newest
- * files, and `compiled` is that of the files that nginx runs. A "condition" is one problem or
- * notice. `rules.inNginx()` is the state of nginx's shared memory, such as `off` or `full`. The
- * response to a poll is called `News`. The protocol's other terms:
+ * files, and `compiled` is the log index of the rules in the files that nginx runs. A "condition"
+ * is one problem or notice. `rules.inNginx()` is the state of nginx's shared memory, such as `off`
+ * or `full`. The response to a poll is called `News`. The protocol's other terms:
  *
  *     page      a batch of changed rules
  *     part      the certificates, which go into nginx's files besides the rules
@@ -145,7 +145,8 @@ export class CompilerService {
 
     // `inMemory` is the log index of the rules in the shared memory of a running nginx.
     const inMemory = hasMemory && report?.isNginxRunning !== false ? rules.inForce() : null
-    // These are the rate limits that have recently had no memory left to track a new visitor.
+    // `crowdedLimits` are the rate limits that have recently had no memory left to track a new
+    // visitor.
     const crowdedLimits = [...rules.crowdedLimits()]
     return {
       ...this.#activeIndexes(inMemory, compiled),
@@ -212,8 +213,8 @@ export class CompilerService {
 
   /**
    * Returns the problems and notices of the compiler's report. If the compiler hangs,
-   * `UNRESPONSIVE` replaces the reported problems. If the agent has not caught up with its cluster,
-   * `BEHIND` replaces the reasons why a reload waits.
+   * `COMPILER_UNRESPONSIVE` replaces the reported problems. If the agent has not caught up with its
+   * cluster, `AGENT_BEHIND` replaces the reasons why a reload waits.
    */
   #conditions(report: Report | null): readonly Condition[] {
     if (report === null) return [condition('compiler-absent', this.#options.noSocket() ?? ABSENT)]

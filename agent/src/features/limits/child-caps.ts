@@ -22,7 +22,7 @@ export interface Child {
 
 /** The maximum number of costs that a host accepts each second from all its children together. */
 export const TIER_COSTS_PER_SECOND = 40_000
-/** The same maximum for one plain edge, and for one feeder. */
+/** The maximum number of costs a second from one edge that is not a feeder, and from one feeder. */
 const EDGE_COSTS_PER_SECOND = 2_000
 const FEEDER_COSTS_PER_SECOND = 20_000
 /**
@@ -31,8 +31,8 @@ const FEEDER_COSTS_PER_SECOND = 20_000
  */
 const FEEDER_EDGES = 64
 /**
- * The children divide `TIER_COSTS_PER_SECOND` by weight. A plain edge has the weight 1, and a
- * feeder has this weight.
+ * The children divide `ALL_CHILDREN_COSTS_PER_SECOND` by weight. A plain edge has the weight 1, and
+ * a feeder has this weight.
  */
 const FEEDER_WEIGHT = 16
 /**
@@ -76,14 +76,14 @@ export class ChildCaps {
     return Math.min(max, (TIER_COSTS_PER_SECOND * weight) / Math.max(1, this.#totalWeight))
   }
 
-  /** Whether the child's budget allows reading one more notice. */
+  /** Deducts one notice from the child's budget, and returns whether the notice may be read. */
   admitsNotice(child: Child, now: number): boolean {
     return this.admitsCounts(child, NOTICE_COSTS, now) === NOTICE_COSTS
   }
 
   /**
-   * Returns how many of the child's `count` costs may be read now. A child that is not known yet is
-   * registered first.
+   * Returns how many of the child's `count` costs may be read now, and deducts them from its
+   * budget. A child that is not known yet is registered first.
    */
   admitsCounts({ name, feeds }: Child, count: number, now: number): number {
     let child = this.#children.get(name)

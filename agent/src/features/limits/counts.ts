@@ -41,8 +41,8 @@ import { TreeCounts, type TreeCountsOptions } from './tree-counts.ts'
 
 export interface CountsOptions extends Pick<TreeCountsOptions, 'tree' | 'followers'> {
   /**
-   * This is null if the host has no nginx with rules. The agent still adds up the hits of the other
-   * members.
+   * The client for the counters in this host's nginx, or null if the host has no nginx with rules.
+   * The agent still adds up the hits of the other members.
    */
   readonly nginx: Counters | null
   readonly findRule: FindRule
@@ -239,8 +239,8 @@ export class Counts {
 
   #findSilent(now: number): readonly NodeId[] {
     const { tree, peers, isGateway = () => true } = this.#options
-    // An edge `isRooted` if its chain of parents reaches a member. Otherwise all members are silent
-    // for it.
+    // `isRooted` is true if this edge's chain of parents reaches a member. Otherwise the edge gets
+    // no counts from the core, and reports all members as silent.
     if (tree.isEdge) return this.edges.neighbours.isRooted ? [] : peers()
     return this.#peers.filter(peer => this.#reports.isSilent(peer, now) && isGateway(peer))
   }

@@ -75,7 +75,9 @@ export class FleetBuckets {
     return this.#evicted
   }
 
-  /** Adds costs, less the part that would have drained by now if they had been reported at once. */
+  /**
+   * Adds costs, minus the part that would have drained by now if they had been reported at once.
+   */
   add({ costs, since, isLocal }: Usage, now: number): void {
     for (const [key, cost] of costs) {
       const bucket = this.#bucketAt(key, since)

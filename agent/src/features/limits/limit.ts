@@ -75,8 +75,8 @@ export const LIMIT: RuleKind<Limit> = {
   // For each request, nginx runs the scripts of all kinds by ascending `order`. The script for
   // limits may refuse with 429. It begins its search at the index row `limit#`.
   step: { order: 40, statuses: [429], head: 'limit#' },
-  // A token with `site:` scopes may set a limit if it has all the sites that `names` returns.
-  // `limits` is the text that explains a refusal.
+  // A token with `site:` scopes may set a limit if its scopes cover all the sites that `names`
+  // returns. `limits` is the text that explains a refusal.
   scope: {
     kind: 'site',
     names: (_, limit) => sitesOf(limit),

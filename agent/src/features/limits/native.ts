@@ -235,8 +235,8 @@ function triggersOf(limit: CompiledLimit, fields: readonly string[]): Trigger[] 
   const conditions = conditionsOf(limit)
   let triggers: Trigger[] = [{}]
 
-  // Splits each trigger by the values of one condition, unless that gives more than `PLACES_MAX`
-  // triggers.
+  // Splits each trigger by the values of one condition, unless that gives more than
+  // `COPIES_PER_LIMIT_MAX` triggers.
   const narrow = (variable: string, by: (value: string, trigger: Trigger) => Trigger): void => {
     const values = conditions.get(variable)
     if (values === undefined || triggers.length * values.length > PLACES_MAX) return

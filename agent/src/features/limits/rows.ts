@@ -48,8 +48,8 @@ interface Entry {
 }
 
 /**
- * The maximum number of places in the tree, that is, of rows, in which one limit appears. A limit
- * with more combinations of values is indexed by fewer of its conditions.
+ * The maximum number of rows in which one limit appears. A limit with more combinations of values
+ * is indexed by fewer of its conditions.
  */
 export const PLACES_MAX = 64
 /**

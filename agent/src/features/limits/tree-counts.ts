@@ -66,7 +66,7 @@ const PUBLISHED_DEBTS_MAX = 20_000
 const WAITING_MAX = 20_000
 /** The maximum number of debts that a newly connected child gets. */
 const CATCH_UP_DEBTS_MAX = 1_000
-/** The maximum number of buckets with which new sums begin. */
+/** The maximum number of buckets that are copied to a host when it starts to keep sums. */
 const CATCH_UP_SUMS_MAX = 10_000
 const FEEDER_BUCKETS_MAX = 50_000
 
@@ -143,8 +143,8 @@ export class TreeCounts {
   }
 
   /**
-   * Adds the costs that an nginx has charged from the time `since` on. Add the costs to `own`
-   * first.
+   * Adds the costs that an nginx has charged from the time `since` on. The caller must already have
+   * added these costs to the buckets `options.own`.
    * @param member the member that has reported the costs, or null for this host's nginx
    */
   add(costs: readonly Count[], since: number, member: NodeId | null): void {
@@ -258,8 +258,8 @@ export class TreeCounts {
 
   /**
    * Whether a bucket already had costs before the cost `ms`. Such a bucket may enter a full queue,
-   * up to twice `WAITING_MAX`. Otherwise a flood of one-time visitors would displace the visitors
-   * who send many requests.
+   * up to twice `UNSENT_COSTS_MAX`. Otherwise a flood of one-time visitors would displace the
+   * visitors who send many requests.
    */
   #isReturningVisitor(key: string, ms: number): boolean {
     const { own, clock } = this.#options

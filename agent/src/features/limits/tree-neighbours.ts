@@ -7,8 +7,8 @@
  * first gets the *sums*: the debts that another hub has added up so far.
  *
  * A notice is *dated* if its sender knew the receiver's clock, and gave the time by that clock.
- * Only the counts of dated notices are used. So a new child first sends `hello`, and the parent's
- * reply shows it the parent's clock.
+ * Only the counts of dated notices are used. So a new child first sends `hello`, and learns the
+ * parent's clock from the reply.
  */
 import { decodeOrNull } from '../../lib/bytes.ts'
 import type { Clock } from '../../os/clock.ts'

@@ -12,7 +12,7 @@
  * the receiver's earlier notices, which took some time to arrive. So the stated time is always too
  * early, and a bucket drains early rather than late, however slow the link is.
  *
- * Times and amounts are multiplied by 1,000 and rounded down (`thousandths`), and `readAmount`
+ * Times and amounts are multiplied by 1,000 and rounded down (`toThousandths`), and `readAmount`
  * divides them again.
  */
 

@@ -41,7 +41,8 @@ export function nativeProxies(stored: ProxyRule | undefined, operator: OwnRealIp
   // choose their address. In that case the setting is ignored, and audit.ts reports the line.
   const rule =
     operator.header === undefined || isSameHeader(operator.header, stored) ? stored : undefined
-  // The result has no rows, because no njs script looks this setting up.
+  // `rows` are the texts that njs scripts look up. No script looks this setting up, so there are
+  // none.
   if (rule === undefined && !operator.hasNetworks) return { rows: [] }
 
   const http = [

@@ -49,7 +49,8 @@ export function rulesFeature(kinds: readonly RuleKind[]): Feature<RuleBook> {
       peers.onNotice((from, notice) => zones.onNotice(from, notice))
 
       // These are the agent's socket and nginx's fill socket, which no rule may use as a backend.
-      // In the settings, `edge` stands for nginx's shared memory.
+      // The fill socket is the unix socket through which the agent writes nginx's shared memory.
+      // The settings `edge.*` are about that memory, not about edges.
       const ownSockets = [config.server.socket, config.edge.socket].filter(path => path !== null)
       // The book learns of changed keys from this feed.
       const feed = machine.changes
@@ -75,7 +76,7 @@ export function rulesFeature(kinds: readonly RuleKind[]): Feature<RuleBook> {
     // `serving` runs after all features have started. The book starts only then, so that no feature
     // misses a change of rules.
     serving: (rules, { closing }) => closing.addEventListener('abort', rules.start()),
-    // The routes give this response if `start` has returned null.
+    // The routes respond with `off` if `start` has returned null.
     off: refuse(501, 'NO_KEYS', 'rules need the key-value state machine'),
   }
 }

@@ -91,7 +91,9 @@ export class RuleFiller {
   readonly #options: RuleFillerOptions
   /** Calls `#sync` after each `fill()`, and gives it a function that sends requests to nginx. */
   readonly #sender: MemoryFiller<RulesRequest>
-  /** The kinds for which njs has a handler, in the order in which they run, each with its head. */
+  /**
+   * The kinds that have an njs handler, in the order in which njs runs them, with their head rows.
+   */
   readonly #handlerHeads: readonly StepHead[]
   /** All rows as nginx should have them. */
   readonly #rows = new Map<string, string>()
@@ -171,7 +173,7 @@ export class RuleFiller {
     return this.#sender.fill()
   }
 
-  /** Says how far the rows can be trusted. Nothing is sent to nginx before the first call. */
+  /** Sets how current the rows are. Nothing is sent to nginx before the first call. */
   trust(freshness: RowFreshness): void {
     this.#freshness = freshness
     void this.#sender.fill()

@@ -35,8 +35,8 @@ type Stored = ReadonlyMap<string, StoredRule>
 /**
  * Lists the rules, sorted by kind and id.
  * @param reader the reader's rights; null shows all rules
- * @throws BadRule if the query has an invalid kind or id, or names a rule that the reader may not
- * see
+ * @throws BadRule if the query has an invalid kind or id, and Forbidden if it names a rule that the
+ * reader may not see
  */
 export async function listRules(
   book: RuleBook,

@@ -90,8 +90,8 @@ export function withOrder<Rule extends OrderedRule>(
   { id, old, serial, stored }: Completion<Rule>,
 ): Rule {
   const pattern = parsePattern(id)
-  // `widened` returns the pattern without its scheme and port, and `stored` looks that rule up.
-  // `serial` is a number that grows with each change.
+  // `stored` returns the stored rule with a given id. `serial` is a number that grows with each
+  // change.
   const widerOrder = pattern.scheme || pattern.port ? stored(widened(pattern))?.order : undefined
   const order = rule.order ?? old?.order ?? (widerOrder === undefined ? serial : widerOrder - 1)
   const isHttpOnly =

@@ -2,7 +2,8 @@
  * Helps to decide what a limited token may do with redirects, headers and purges, whose ids are URL
  * patterns. A token with the scope `site:shop.example` owns the rules whose pattern has that host.
  * `mayOverlap` tells whether two rules can match the same request, in which case their order
- * matters. changes/plan/rights.ts uses `SITE_OF_PATTERN` and `mayOverlap` through the rule kinds.
+ * matters. changes/plan/rights.ts uses `PATTERN_SITE_SCOPE` and `mayOverlap` through the rule
+ * kinds.
  */
 import type { RuleScope } from '../../model/rules/kind.ts'
 import { hostOf, parsePattern } from './pattern.ts'
@@ -26,7 +27,7 @@ interface Reach {
   readonly isExact: boolean
 }
 
-/** Caches each rule's reach, because a rule is compared with many others. */
+/** Caches each rule's `MatchRange`, because a rule is compared with many others. */
 const reaches = new WeakMap<object, Reach>()
 
 type Entry = readonly [id: string, rule: object]
@@ -36,8 +37,7 @@ function reachOf([id, rule]: Entry): Reach {
   if (cached) return cached
   const pattern = parsePattern(id)
   const isExact = pattern.type === 'exact'
-  // `startOf` returns the literal text with which all matches of a prefix or regular expression
-  // begin.
+  // For a prefix or a regular expression, `path` is the literal text with which all matches begin.
   const path = isExact ? pattern.text.replace(/\?.*/, '').toLowerCase() : startOf(pattern)
   const reach = { host: pattern.host, path, isExact }
   reaches.set(rule, reach)

@@ -57,7 +57,7 @@ export function targetPlaceholder(target: string): string | null {
 
 /**
  * Returns an error if a target surely has another tool's placeholder. That is the case if the text
- * matches `CERTAIN`, or if the pattern has the same placeholder, as in `/blog/:slug` →
+ * matches `CERTAIN_PLACEHOLDER`, or if the pattern has the same placeholder, as in `/blog/:slug` →
  * `/news/:slug`.
  */
 export function foreignCapture(target: string, pattern: string): string | null {

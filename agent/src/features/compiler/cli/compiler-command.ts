@@ -123,7 +123,7 @@ async function runCompiler(
  * that directory is on a persistent volume.
  */
 function logDirectoryFor({ workDirectory }: LinkPaths): string {
-  // These are the compiler's directory and the log directory on an installed host.
+  // On an installed host, `compiled` is the compiler's directory, and `siteLogs` the log directory.
   const { compiled, siteLogs } = installationPaths('')
   return workDirectory === compiled ? siteLogs : join(workDirectory, 'logs')
 }

@@ -1,7 +1,7 @@
 /**
- * Implements two forms of `raft-nginx rules check`. `checkStored` checks that the stored rules are
- * valid, that the agent's nginx has them, and that the operator's nginx configuration does not
- * bypass them. `checkDump` checks only the last of these, in a saved output of `nginx -T`. A
+ * Implements two forms of `raft-nginx rules check`. `checkStoredRules` checks that the stored rules
+ * are valid, that the agent's nginx has them, and that the operator's nginx configuration does not
+ * bypass them. `checkNginxDump` checks only the last of these, in a saved output of `nginx -T`. A
  * finding is a line of the operator's configuration that keeps rules from working.
  */
 

@@ -198,7 +198,7 @@ async function printCoveringRules(
   }
 }
 
-/** Removes those of the given addresses that the source `owner` has added. */
+/** Removes each of the given addresses only if the source `owner` has added it. */
 async function removeOfSource(
   context: Context,
   kind: string,

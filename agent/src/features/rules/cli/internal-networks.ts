@@ -26,8 +26,8 @@ export interface InternalOptions {
   readonly skipInternal?: boolean
   readonly allowInternal?: boolean
   /**
-   * Whether the list comes from CrowdSec. An entry that would make another import fail is then only
-   * left out.
+   * Whether the list comes from CrowdSec. An entry that covers a gateway is then left out, and does
+   * not fail the import.
    */
   readonly isFeed?: boolean
 }

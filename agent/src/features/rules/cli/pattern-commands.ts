@@ -59,9 +59,9 @@ export function addPatternCommands(program: Command): void {
 }
 
 /**
- * Adds `purge`, whose only subcommands are `list` and `remove`. The other commands also have `add`,
- * `set` and `show`. `purge` cannot get those, because `purge add` already means "purge the host
- * named add", and that must keep working.
+ * Adds `purge`, whose only subcommands are `list` and `remove`. `redirect` and `header` also have
+ * `add`, `set` and `show`. `purge` cannot get those, because `purge add` already means "purge the
+ * host named add", and that must keep working.
  */
 function addPurgeCommands(parent: Command): void {
   withCommonOptions(parent)
@@ -262,7 +262,7 @@ async function importPatterns(
     const first = options.first ? -serialAt(Date.now()) - rules.size : firstOrder(rules, existing)
 
     // A rule for `https://shop.example/a` must come before a stored rule for `shop.example/a`,
-    // which would otherwise match first. `widened` returns the pattern without its scheme and port.
+    // which would otherwise match first.
     const otherOrders = new Map(
       existing
         .filter(({ id }) => !rules.has(id))

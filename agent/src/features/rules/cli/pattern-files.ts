@@ -196,15 +196,15 @@ export async function readHeaders(
   { name, ignoreColumn = [] }: HeaderOptions,
 ): Promise<PatternFile> {
   if (isMap(text)) return readHeaderMap(text, name)
-  // `FROM` matches the title of the pattern's column. A file with titles may also have the
-  // `SCOPE_COLUMNS`, such as `host` and `enabled`, which `scopeOf` and `isSwitchedOff` read.
+  // A file with titles may also have the `COMMON_COLUMNS`, such as `host` and `enabled`, which
+  // `readCommonColumns` and `isSwitchedOff` read.
   const sheet = await readCsv(text, FROM)
   const columns = {
     ...HEADER_COLUMNS,
     ...(sheet.titles && SCOPE_COLUMNS),
   } as typeof HEADER_COLUMNS & typeof SCOPE_COLUMNS
-  // `bind` finds the columns by their titles, and `rowOf` then reads a row's cells by our names.
-  // `holds` has tests of a column's values, for ambiguous titles such as `published`.
+  // `rowOf` reads a row's cells by the keys of `columns`. `holds` has tests of a column's values,
+  // for ambiguous titles such as `published`.
   const { rowOf, notes, warnings } = bind(sheet, { columns, holds: SCOPE_VALUES }, ignoreColumn)
 
   const disabledPlaces: string[] = []

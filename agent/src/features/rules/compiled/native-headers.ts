@@ -58,7 +58,7 @@ const NAMES_MAX = 12
 /** At most this many rules are considered as simple rules. All others need njs. */
 const CANDIDATES_MAX = 64
 const ID_BYTES_MAX = 200
-/** The number of slots for each server in the hash table of `serversWithOwnHeaders`. */
+/** The number of slots for each server in the hash table of `ownHeadersVariable`. */
 const SLOTS_PER_SERVER = 200
 /** Sites include this file beside their own `add_header` lines. */
 const SITES_FILE = 'plain-headers.conf'

@@ -94,7 +94,7 @@ export const HEADER: RuleKind<HeaderRule> = {
     id: 'HeaderRule',
     description: 'Adds headers to the responses to matching requests.',
   }),
-  // njs applies headers before all other kinds, which have higher numbers.
+  // njs applies headers before all other kinds, which have a higher `order`.
   step: { order: 10, statuses: [] },
   // These rules must leave 10 % of nginx's memory to more urgent rules.
   leavesFree: 0.1,
@@ -126,11 +126,13 @@ export const HEADER: RuleKind<HeaderRule> = {
   formerId: formerPatternId,
   // The reviewer warns if too many regular expressions begin with the same text.
   reviewer: () => new AlikeExpressions(),
-  // This lists what older releases cannot read, so that the leader refuses it until the upgrade.
+  // `newParts` lists what older releases cannot read. The leader refuses such a rule until all
+  // nodes are upgraded.
   newParts: newPatternParts,
   // A search for a URL finds the rules that match it.
   covering: coveringPatterns,
-  // `native` renders the static configuration. A busy gateway counts its hits from a sample.
+  // `native` renders the static configuration. `isSampled` makes a busy gateway count the hits of
+  // these rules from a sample of the requests.
   native: nativeHeaders,
   isSampled: true,
   compiler: () => new HeaderCompiler(),

@@ -55,8 +55,8 @@ function parseUrl(text: string): string {
   const isExpression = /^(?:https?:\/\/)?[^/]*~/i.test(text)
   const url = isExpression ? text : text.replace(/(?<!\?.*)(?:%[89a-f][\da-f])+/gi, asCompared)
 
-  // `widened` drops the scheme and the port, and writes a host without a dot as `*://intranet`.
-  // Release 1.1.0 stored such a host as `http://intranet`, and purges keep that id.
+  // `idWithoutSchemeAndPort` writes a host without a dot as `*://intranet`. Release 1.1.0 stored
+  // such a host as `http://intranet`, and purges keep that id.
   return widened(parsePattern(bareHost === undefined ? url : `http://${bareHost}/*`)).replace(
     /^\*:/,
     'http:',
@@ -114,7 +114,8 @@ export const PURGE: RuleKind<Purge> = {
     return id.startsWith(TAG) ? null : expressionFault(parsePattern(id), {})
   },
   warnings: (_, id) => (id.startsWith(TAG) ? [] : expressionWarnings({}, id)),
-  // This lists what older releases cannot read, so that the leader refuses it until the upgrade.
+  // `newParts` lists what older releases cannot read. The leader refuses such a rule until all
+  // nodes are upgraded.
   newParts: (_, id) => (id.startsWith(TAG) ? [] : newExpressionParts({}, id)),
   // The reviewer warns if too many regular expressions begin with the same text.
   reviewer: () => new AlikeExpressions(),

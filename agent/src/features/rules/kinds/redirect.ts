@@ -107,7 +107,8 @@ export const REDIRECT: RuleKind<Redirect> = {
   // The reviewers see all redirects together. They warn if too many regular expressions begin with
   // the same text, and refuse loops.
   reviewer: () => new AlikeExpressions<Redirect>(new LoopReviewer()),
-  // This lists what older releases cannot read, so that the leader refuses it until the upgrade.
+  // `newParts` lists what older releases cannot read. The leader refuses such a rule until all
+  // nodes are upgraded.
   newParts: newPatternParts,
   // A search for a URL finds the rules that match it.
   covering: coveringPatterns,

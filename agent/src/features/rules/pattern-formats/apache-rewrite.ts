@@ -159,7 +159,7 @@ function statusIn(flags: ReadonlyMap<string, string>, isLast: boolean): number |
 function wholePath(source: string, base: string | null): string {
   // A pattern with a leading slash comes from a server's own configuration, and needs no change.
   if (/^\^\\?\/(?![?*])/.test(source)) return source
-  // `withRoot` adds the path's first slash: `^old$` becomes `^/old$`.
+  // For example, `^old$` becomes `^/old$`.
   const rooted = withRoot(source)
   if (base === null || base === '/') return rooted
   if (rooted.startsWith('^/')) return `^${base.replaceAll('.', '\\.')}${rooted.slice(2)}`
@@ -179,7 +179,7 @@ function targetOf(
   { conditions, base }: RewriteContext,
 ): string {
   const hasQueryCaptures = conditions.at(-1)?.args[0] === '%{QUERY_STRING}'
-  // `withOurCaptures` rewrites other spellings of captures, such as `${1}`, as `$1`.
+  // `withDollarCaptures` rewrites other spellings of captures, such as `${1}`, as `$1`.
   const to = withOurCaptures(target.replace(/\\(?=\d)/g, ''))
     .replaceAll('%{REQUEST_URI}', () => '$0')
     .replace(/\\(.)|%(\d)|#/g, (whole, plain: string = whole, digit?: string) => {
@@ -235,7 +235,7 @@ export function rewriteRedirects(
     ...redirect,
     to: withHost(redirect.to, host),
   })
-  // `byExpression` turns a simple regular expression into an exact or prefix pattern.
+  // `redirectsForRegex` turns a simple regular expression into an exact or prefix pattern.
   if (hosts.length === 0)
     return byExpression(scheme && `${scheme}*`, source, redirectFor(context.host))
   return hosts.flatMap(host => byExpression(scheme + host, source, redirectFor(host)))

@@ -56,21 +56,21 @@ function aliasRedirects({ name, args }: Directive): Redirect[] {
   if (from === undefined || to === undefined || extra !== undefined)
     throw new Error('the directive must have a source and a target, and nothing after them')
 
-  // Apache passes the request's query on only if the target has no query (`ownQueryWins`).
+  // Apache passes the request's query on only if the target has no query.
   const base = { to, status, ...ownQueryWins(to), rank: [1] }
 
   if (name === 'redirectmatch') {
     checkDecoded(from, /\\\?/)
-    // `fromPcre` translates the regular expression for JavaScript. `byExpression` turns a simple
-    // one into an exact or prefix pattern, and its `''` stands for every host.
+    // `fromPcre` translates the regular expression for JavaScript. `redirectsForRegex` turns a
+    // simple one into an exact or prefix pattern, and its `''` stands for every host.
     const { source, ignoreCase } = fromPcre(from)
     return byExpression('', source, { ...base, to: withOurCaptures(to), ignoreCase })
   }
 
   checkDecoded(from, /\?/)
   if (!from.startsWith('/')) throw new Error(`the source ${quoted(from)} must begin with /`)
-  // `literal` turns the path into an exact pattern. `withSubpaths` adds a redirect for the paths
-  // below it, and `true` appends the rest of the path to the target.
+  // `withSubpaths` adds a redirect for the paths below `from`, and `true` appends the rest of the
+  // path to the target.
   return withSubpaths({ ...base, from: literal(from) }, true)
 }
 
@@ -117,7 +117,7 @@ export function readApache(text: string, host?: string): ParsedFile {
     else if (!REDIRECTING.test(name)) ignoredNames.add(name)
     else {
       const conditions = name === 'rewriterule' ? pendingConditions.splice(0) : null
-      // `lineAt` catches an error, and keeps it as the error of this line alone.
+      // `tryConvertLine` catches an error, and keeps it as the error of this line alone.
       const parsed = lineAt(`line ${line}`, args, () => {
         if (section !== undefined)
           throw new Error(

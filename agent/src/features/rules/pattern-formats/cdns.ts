@@ -6,7 +6,6 @@
  *
  * `from` is a redirect's source, and `to` its target. `row.flag` reads a cell as true or false,
  * `row.choice` maps a cell's value to a result, and `row.refusal` builds the error for a cell.
- * `literal` turns a URL into our pattern for exactly that URL.
  */
 
 import {

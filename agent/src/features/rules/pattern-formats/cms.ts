@@ -7,9 +7,8 @@
  * requests. `withEitherSlash` makes a redirect match both `/a` and `/a/`.
  *
  * `from` is a redirect's source, and `to` its target. `firstWins` says that the product uses the
- * first of two rows with the same source. `literal` turns a URL into our pattern for exactly that
- * URL, and `applicationPath` also drops its scheme. `rooted` adds a missing first slash.
- * `byExpression` builds the redirects for a regular expression, on one host or on all (`''`).
+ * first of two rows with the same source. The first argument of `redirectsForRegex` is a host, or
+ * `''` for all hosts.
  */
 
 import { fromPcre } from '../../../lib/pcre.ts'
@@ -63,7 +62,7 @@ export const DRUPAL = tableFormat({
 
 export const WAGTAIL = tableFormat({
   tool: 'Wagtail',
-  // This note tells the operator that the product redirects only paths that have no page.
+  // The note tells the operator that Wagtail redirects only paths that have no page.
   note: ONLY_MISSING_PAGES,
   fits: has => has('from', 'to', 'type', 'site'),
   columns: { from: /^from$/, to: /^to$/, status: /^type$/, site: /^site$/ },
@@ -130,7 +129,7 @@ export const TYPO3 = tableFormat({
       const { source, ignoreCase } = fromPcre(body)
       return byExpression(host, source, {
         ...base,
-        // `withOurCaptures` rewrites PHP's `\1` and `${1}` as `$1`.
+        // `withDollarCaptures` rewrites PHP's `\1` and `${1}` as `$1`.
         to: withOurCaptures(to),
         ignoreCase: ignoreCase || flags.includes('i'),
       })
@@ -142,8 +141,8 @@ export const TYPO3 = tableFormat({
         'seesQuery',
         'makes TYPO3 ignore the query, so this source, which has a query, never matches',
       )
-    // TYPO3 passes the query on. A pattern of ours with a query does not, so the target gets it
-    // here.
+    // TYPO3 passes the query on. Our rules do not pass it on if their pattern has a query, so the
+    // query is appended to the target here.
     if (query !== '' && !base.dropQuery) base.to += query.replace('?', to.includes('?') ? '&' : '?')
     return withEitherSlash({ ...base, from: host + applicationPath(from) })
   },
@@ -155,7 +154,7 @@ export const RETOUR = tableFormat({
   note: ONLY_MISSING_PAGES,
   fits: has => has('legacyurlpattern', 'redirectto'),
   firstWins: true,
-  // This names the column that tells the product's sites apart. A file may have only one site.
+  // `site` names the column that tells the product's sites apart. A file may have only one site.
   site: 'site',
   columns: {
     from: /^legacyurlpattern$/,
@@ -182,8 +181,8 @@ export const RETOUR = tableFormat({
       return [{ ...base, from: literal(rooted(row.text('from'))), to: rooted(row.text('to')) }]
     if (isFullUrl)
       throw new Error('a regular expression for the full URL is not supported; match the path')
-    // Retour replaces only the matched text. `replacing` adds captures that keep the rest of the
-    // path.
+    // Retour replaces only the matched text. `captureUnmatchedText` adds captures that keep the
+    // rest of the path.
     const { source, to } = replacing(fromPcre(row.text('from')), withOurCaptures(row.text('to')))
     // Retour matches a regular expression against the path with its query. If the expression ends
     // in `(.*)` and the target ends in a capture, Retour's target therefore includes the query.

@@ -4,8 +4,7 @@
  * slash, and replace the whole URL with the target. Many tools strip the slash first, or replace
  * only the matched part. `source` is the text of a regular expression, and `to` a target.
  *
- * In a `Redirect`, `from` is the pattern, and a `~` in it introduces a regular expression. `rooted`
- * adds a missing first slash to a target.
+ * In a `Redirect`, `from` is the pattern, and a `~` in it introduces a regular expression.
  */
 
 import type { TranslatedRegex } from '../../../lib/pcre.ts'

@@ -43,7 +43,7 @@ export function readGhostYaml(text: string): ParsedFile {
       // 301.
       const read = () =>
         ghostRedirects(from, to, status).map(redirect => ({ ...redirect, rank: [-status] }))
-      // `lineAt` catches an error of `read`, and keeps it as the error of this line alone.
+      // `tryConvertLine` catches an error of `read`, and keeps it as the error of this line alone.
       return lineAt(placeAt(isScalar(key) ? key.range?.[0] : 0), [from, to], read)
     })
   })

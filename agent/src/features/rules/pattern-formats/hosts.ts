@@ -3,14 +3,14 @@
  * `raft-nginx redirect import`. In each definition (table-format.ts), `fits` recognizes a file by
  * its column titles, `columns` maps our name for each column to its title, and `read` converts one
  * row into redirects that behave as in that service. A source with placeholders, such as
- * `/blog/:slug`, becomes a regular expression (templates.ts). `filled` then replaces the
- * placeholders in the target with `$1` to `$9`. `firstWins` says that the service uses the first of
- * two rows with the same source.
+ * `/blog/:slug`, becomes a regular expression (templates.ts). `placeholdersToCaptures` then
+ * replaces the placeholders in the target with `$1` to `$9`. `firstWins` says that the service uses
+ * the first of two rows with the same source.
  *
- * `from` is a redirect's source, and `to` its target. `literal` turns a URL into our pattern for
- * exactly that URL. `byExpression` builds the redirects for a regular expression, on one host or on
- * all (`''`). `withEitherSlash` makes a redirect match both `/a` and `/a/`. In the result of a
- * template, `source` is the regular expression, and `names` has the names of its captures.
+ * `from` is a redirect's source, and `to` its target. The first argument of `redirectsForRegex` is
+ * a host, or `''` for all hosts. `withEitherSlash` makes a redirect match both `/a` and `/a/`. In
+ * the result of a template, `source` is the regular expression, and `names` has the names of its
+ * captures.
  */
 
 import { fromPcre } from '../../../lib/pcre.ts'
@@ -38,9 +38,8 @@ import {
 const PARAMETER = /:(\w+)(?:[*+]|\?$)?/g
 
 /**
- * Reads Vercel's field `has`, which lists conditions, and is unrelated to the function `has` that
- * `fits` gets for testing titles. Returns the host if the only condition is a host name, and
- * otherwise null.
+ * Reads the JSON list of conditions in Vercel's column `has`. Returns the host if the only
+ * condition is a host name, and otherwise null.
  */
 function hostIn(conditions: string): string | null {
   const [first, second] = conditions.startsWith('[') ? (JSON.parse(conditions) as unknown[]) : []
@@ -206,7 +205,7 @@ export const HUBSPOT = tableFormat({
     onlyMissing: /^(?:disableifpageexists|isonlyafternotfound)$/,
     reason: /^notes?$/,
   },
-  // This column has no effect on requests.
+  // `bookkeeping` matches the columns that have no effect on requests.
   bookkeeping: /^portalid$/,
   read(row): Redirect[] {
     if (row.flag('onlyMissing'))

@@ -7,10 +7,9 @@
  * A source with placeholders becomes a prefix or a regular expression, and the placeholders in the
  * target become `$1` to `$9`.
  *
- * In a `Redirect`, `from` is the source and `to` the target. `literal` turns a URL into our pattern
- * for exactly that URL. `byExpression` builds the redirects for a regular expression, on one host
- * or on all (`''`). `filled` replaces the placeholders in a target, given the `names` of the
- * captures. `firstWins` says that the service uses the first of two lines with the same source.
+ * In a `Redirect`, `from` is the source and `to` the target. The first argument of
+ * `redirectsForRegex` is a host, or `''` for all hosts. `firstWins` says that the service uses the
+ * first of two lines with the same source.
  */
 
 import { byExpression } from './expressions.ts'
@@ -32,7 +31,7 @@ import { filled, templateOf } from './templates.ts'
 
 /**
  * Calls `read` with the words of each line. Comments and empty lines are skipped. If `read` throws,
- * `lineAt` keeps the error as that of this line alone.
+ * `tryConvertLine` records the error for that line, and the other lines are still read.
  */
 function eachLine(text: string, read: (words: string[]) => Redirect[]): Line[] {
   return text.split('\n').flatMap((line, index) => {
@@ -90,7 +89,7 @@ export function netlifyRedirects(line: readonly string[]): Redirect[] {
       `/* would redirect the pages that exist, too; write ${status ?? 301}! if that is intended`,
     )
 
-  // Netlify passes the request's query on only if the target has no query (`ownQueryWins`).
+  // Netlify passes the request's query on only if the target has no query.
   const redirect = { from, to, status, ...ownQueryWins(to) }
   if (targetIndex > 0 || /\/:[a-z_]/i.test(path))
     return withPlaceholders(redirect, words.slice(0, targetIndex))

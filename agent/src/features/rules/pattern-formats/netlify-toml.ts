@@ -44,7 +44,7 @@ export function readNetlifyToml(text: string): ParsedFile {
   const lines = tables.map((table, index) => {
     const place =
       startLines.length === tables.length ? `line ${startLines[index]}` : `entry ${index + 1}`
-    // `lineAt` catches an error, and keeps it as the error of this table alone.
+    // `tryConvertLine` catches an error, and keeps it as the error of this table alone.
     return lineAt(place, [JSON.stringify(table)], () => redirectsOf(table))
   })
 

@@ -7,8 +7,8 @@
  *
  * For redirects, the `return` line gives the status, and says whether the query is passed on.
  *
- * In a resulting `Redirect`, `from` is the pattern and `to` the target. `lineAt` converts one
- * entry, and keeps an error as the error of that entry alone.
+ * In a resulting `Redirect`, `from` is the pattern and `to` the target. `tryConvertLine` converts
+ * one entry, and keeps an error as the error of that entry alone.
  */
 
 import { fromPcre } from '../../../lib/pcre.ts'
@@ -93,7 +93,6 @@ function convertEntry({ name, args }: Directive, hasHost: boolean): Redirect[] {
   if (!key.startsWith('~')) {
     if (key.includes('*'))
       throw new Error('a * is not a wildcard in a map; write a regular expression such as ~^/docs/')
-    // `literal` turns a path into our pattern for exactly that path.
     const from = key.includes('/') ? literal(key) : key
     return [{ from, to: numbered(value, []), ignoreCase: true, rank: [0] }]
   }

@@ -31,8 +31,8 @@ export function hasRewrites(lines: readonly string[]): boolean {
  * query, as with `$is_args$args`, the query is passed on in any case
  */
 function targetOf(url: string, names: readonly string[], keepsQuery: boolean) {
-  // `QUERY` matches an ending such as `$is_args$args`. `numbered` turns named captures into `$1` to
-  // `$9`, and `$uri` into `$0`.
+  // `QUERY_SUFFIX` matches an ending such as `$is_args$args`. `variablesToCaptures` turns named
+  // captures into `$1` to `$9`, and `$uri` into `$0`.
   const hasQuery = QUERY.test(url) || /\$\{?request_uri/.test(url)
   return { to: numbered(url.replace(QUERY, ''), names), dropQuery: !keepsQuery && !hasQuery }
 }
@@ -57,7 +57,7 @@ function rewriteRedirects([pattern = '', url = '', flag, extra]: readonly string
   // A final `?` tells nginx to drop the request's query.
   const target = targetOf(url.replace(/\?$/, ''), names, !url.endsWith('?'))
   const status = flag === 'permanent' ? 301 : 302
-  // `byExpression` turns a simple regular expression into an exact or prefix pattern, and `''`
+  // `redirectsForRegex` turns a simple regular expression into an exact or prefix pattern, and `''`
   // stands for every host. The import tries lower ranks first: rewrites have 0, and locations 1.
   return byExpression('', source, { ...target, status, ignoreCase, rank: [0] })
 }
@@ -78,7 +78,6 @@ function locationRedirects({ args, block }: Directive): Redirect[] {
   const [code = '', url = ''] = /^\d/.test(only.args[0] ?? '') ? only.args : ['302', ...only.args]
 
   // A location's path is decoded text, so characters with a meaning in our patterns are escaped.
-  // `literal` then returns our pattern for exactly that path.
   const from = literal(path.replace(/[%?#]/g, encodeURIComponent))
   return [{ from, ...targetOf(url, [], false), status: statusOf(code), rank: [1] }]
 }
@@ -91,7 +90,7 @@ export function readRewrites(text: string): ParsedFile {
   const lines = directives
     .filter(({ name }) => name !== '')
     .map(directive =>
-      // `lineAt` catches an error, and keeps it as the error of this line alone.
+      // `tryConvertLine` catches an error, and keeps it as the error of this line alone.
       lineAt(places.get(directive) ?? '', directive.args, () => {
         if (directive.name === 'rewrite') return rewriteRedirects(directive.args)
         if (directive.name === 'location') return locationRedirects(directive)

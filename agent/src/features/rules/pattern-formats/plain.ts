@@ -10,8 +10,7 @@
  * a column (sheet.ts). `header import` shares the columns that select requests.
  *
  * The "source" of a redirect is its pattern, in the column `from`. `row.flag` reads a cell as true
- * or false, and `row.refusal` builds the error for a cell. `codeIn` reads an HTTP status from a
- * text such as `301` or `permanent`.
+ * or false, and `row.refusal` builds the error for a cell.
  */
 
 import { titleWord } from '../../../changes/cli/input.ts'
@@ -25,7 +24,7 @@ export const FROM = new RegExp(
   `^(?:(?:redirect)?from|source|src|old|origin(?:al)?|legacy|pattern|path|url)${URL_WORD}$|^request(?:ed)?(?:url|uri)?$`,
 )
 
-/** The columns that say to which requests a rule applies, for redirects and headers alike. */
+/** The optional columns that files of redirects and files of headers have in common. */
 export const SCOPE_COLUMNS = {
   reason: /^(?:reason|comments?|notes?)$/,
   host: /^(?:host(?:name)?|domain)$/,

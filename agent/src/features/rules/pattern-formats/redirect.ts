@@ -226,7 +226,7 @@ export function queryWith(parameters: readonly string[], others: 'allowed' | 're
 
 /**
  * Captures the whole query and appends it to the target. The redirect's regular expression must
- * have no captures, and must end with `queryWith(…, 'allowed')`.
+ * have no captures, and must end with `regexForQuery(…, 'allowed')`.
  */
 export function withWholeQuery(redirect: Redirect): Redirect {
   const to = redirect.to.replace(/^[^#]*/, url => `${url}${url.includes('?') ? '&' : '?'}$1`)

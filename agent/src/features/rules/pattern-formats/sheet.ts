@@ -1,8 +1,8 @@
 /**
  * Reads a CSV or JSON file for `redirect import` and `header import` as a sheet: rows with titled
  * columns. Each format names the columns that it knows by "roles", such as `from`, `to` and
- * `status`. `bind` finds the column of each role by its title, and `Row` then reads the cells by
- * role.
+ * `status`. `bindColumns` finds the column of each role by its title, and `Row` then reads the
+ * cells by role.
  *
  * A column that has values but no role is never dropped silently. It gives a note or a warning if
  * it looks harmless, and otherwise the file is refused until the user adds `--ignore-column`.
@@ -166,8 +166,7 @@ const WAY_OF_MATCHING = /prefix|wildcard|glob|regex|^(?:start|begin|end)s|^conta
  * Whether ignoring an unknown column could activate a disabled row, or change its status or scope.
  */
 function mayAffectRedirects(title: string, values: readonly string[]): boolean {
-  // `titleWord` puts a title into lower case, and drops spaces, `_` and `-`. `codeIn` reads an HTTP
-  // status from a text such as `301` or `permanent`.
+  // `titleWord` puts a title into lower case, and drops spaces, `_` and `-`.
   const word = titleWord(title)
   const isStatus = (value: string): boolean =>
     [302, 303, 307, 308, 410].includes(codeIn(value) ?? 0)

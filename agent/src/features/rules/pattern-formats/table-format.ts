@@ -62,14 +62,14 @@ export function tableFormat<Role extends string>(format: Definition<Role>): Tabl
       return format.fits((...required) => required.every(word => words.has(word)), sheet)
     },
     read(sheet, ignored) {
-      // `bind` finds the column of each role, and `rowOf` then reads a row's cells by role.
+      // `rowOf` reads a row's cells by role.
       const { rowOf, notes, warnings } = bind(sheet, format, ignored)
       const { tool, firstWins, note, site } = format
       let onlySite = ''
       const lines = sheet.rows.map(sheetRow => {
         const row = rowOf(sheetRow)
         let isOff = false
-        // `lineAt` catches an error, and keeps it as the error of this row alone.
+        // `tryConvertLine` catches an error, and keeps it as the error of this row alone.
         const line = lineAt(
           sheetRow.place,
           sheetRow.cells.filter(cell => cell !== undefined),

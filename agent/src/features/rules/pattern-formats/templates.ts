@@ -1,7 +1,7 @@
 /**
  * Converts the placeholders of other tools for `raft-nginx redirect import`. The source of a
  * redirect is the path that it matches. A source with placeholders becomes a `Template`, a regular
- * expression with named captures. `filled` then rewrites the target:
+ * expression with named captures. `placeholdersToCaptures` then rewrites the target:
  *
  *     source    /blog/:year/*          becomes    /blog/([^/]+)/(.*)
  *     target    /news/:year/:splat     becomes    /news/$1/$2
@@ -39,7 +39,7 @@ export function templateOf(
     return source
   })
 
-  // `escapedPath` normalizes its argument as a whole path, which could change slashes and dots at
+  // `regexForPath` normalizes its argument as a whole path, which could change slashes and dots at
   // the ends of a piece. So each piece is wrapped in `/x…x`, and the wrapping is cut off
   // afterwards.
   const parts = texts.map(
@@ -49,7 +49,7 @@ export function templateOf(
 }
 
 /**
- * Replaces the source's placeholders in a target with `$1` to `$9`. A placeholder that the source
+ * Replaces the placeholders in the target `to` with `$1` to `$9`. A placeholder that the source
  * does not have stays in the target, and the rule's validation reports it later.
  */
 export function filled(to: string, syntax: RegExp, names: readonly string[]): string {

@@ -7,9 +7,7 @@
  *
  * `from` is a redirect's source, and `to` its target; a `~` in `from` introduces a regular
  * expression. `firstWins` says that the plugin uses the first of two rows with the same source, and
- * a lower `rank` is tried first. `literal` turns a URL into our pattern for exactly that URL, and
- * `applicationPath` also drops its scheme. `rooted` adds a missing first slash, and
- * `withEitherSlash` makes a redirect match both `/a` and `/a/`.
+ * a lower `rank` is tried first. `withEitherSlash` makes a redirect match both `/a` and `/a/`.
  */
 
 import { fromPcre } from '../../../lib/pcre.ts'
@@ -41,13 +39,13 @@ import { tableFormat } from './table-format.ts'
 /**
  * Converts a regular expression of the plugin Redirection, which matches the path together with its
  * query.
- * @throws Error
+ * @throws Error if the regular expression or the target cannot be converted
  */
 function redirectionExpression(from: string, target: string) {
   const expression = fromPcre(from)
-  // The plugin replaces only the matched text, so `replacing` adds captures that keep the rest of
-  // the URL. `withOurCaptures` rewrites PHP's `\1` as `$1`. `source` is the regular expression's
-  // text.
+  // The plugin replaces only the matched text, so `captureUnmatchedText` adds captures that keep
+  // the rest of the URL. `withDollarCaptures` rewrites PHP's `\1` as `$1`. `source` is the regular
+  // expression's text.
   const { source, to } = replacing(expression, withOurCaptures(target))
   return { source, to, ignoreCase: expression.ignoreCase }
 }
@@ -138,7 +136,7 @@ function byPath(given: Redirect, mode: QueryMode, eitherSlash: boolean): Redirec
   const start = `${origin}~^${isSlashOptional ? `${escapedPath(bare)}/?` : escapedPath(path)}`
   if (query === '') return [{ ...given, from: `${start}\\??$` }]
   const parameters = query.slice(1).split('&').map(escaped)
-  // `queryWith` matches these parameters in any order, with further ones allowed or refused.
+  // `regexForQuery` matches these parameters in any order, with further ones allowed or refused.
   const withParameters = {
     ...given,
     from: start + queryWith(parameters, allowsOthers ? 'allowed' : 'refused'),
@@ -250,8 +248,8 @@ export const RANK_MATH = tableFormat({
       regex() {
         const expression = fromPcre(text.replace(/^\^\/\??/, '^'))
         const { source, to } = replacing(expression, withOurCaptures(row.text('to')), '/')
-        // `byExpression` turns a simple regular expression into an exact or prefix pattern, and
-        // `''` stands for every host.
+        // `redirectsForRegex` turns a simple regular expression into an exact or prefix pattern,
+        // and `''` stands for every host.
         return byExpression('', beforeLastSlash(source), {
           ...base,
           to,
@@ -290,7 +288,7 @@ export const SAFE_REDIRECT_MANAGER = tableFormat({
     const given = rooted(row.text('to'))
     if (row.flag('https') && !isUrl(given)) throw row.refusal('https', 'needs a target with a host')
     const target = row.flag('https') ? given.replace(/^http:/, 'https:') : given
-    // The plugin passes the request's query on only if the target has no query (`ownQueryWins`).
+    // The plugin passes the request's query on only if the target has no query.
     const base = { status, ignoreCase: true, reason: row.text('reason'), ...ownQueryWins(target) }
 
     if (row.flag('regex')) {

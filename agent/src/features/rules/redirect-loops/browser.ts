@@ -4,7 +4,7 @@
  * memory, as njs/src/rules/handlers/redirect-to.inner.ts does in nginx. `follow` is a generator
  * that can pause (`Work`), and each `yield` reports how much work was done.
  *
- * An `Entry` is one redirect rule with its parsed pattern, and `rule.to` is its target.
+ * An `entry` is one redirect rule with its parsed pattern, and `rule.to` is its target.
  */
 import { posix } from 'node:path'
 import type { Work } from '../../../lib/work.ts'
@@ -98,7 +98,7 @@ function isBefore(a: Entry, b: Entry): boolean {
 
 /**
  * A rule's regular expression, ready to run. `program` is the form that njs gets: the source, the
- * flags, and data about its cost. `comparisonOf` tells whether the expression ignores case, sees
+ * flags, and data about its cost. `matchOptionsOf` tells whether the expression ignores case, sees
  * the percent-encoded path (`isEncoded`), and sees the query (`hasQuery`).
  */
 type CompiledExpression = ReturnType<typeof comparisonOf> & {

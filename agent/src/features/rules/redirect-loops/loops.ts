@@ -12,8 +12,8 @@
  *
  * The generators can pause (`Work`), and each `yield` reports how much work was done.
  *
- * An `Entry` is one redirect rule with its parsed pattern. A `Hop` is a URL together with the entry
- * that redirects it. In a URL, the empty host stands for a host that no rule names.
+ * A `Hop` is a URL together with the rule that redirects it. In a URL, the empty host stands for a
+ * host that no rule names.
  */
 import type { Work } from '../../../lib/work.ts'
 import { examplesOf } from '../../../model/expressions/expression.ts'
@@ -106,7 +106,7 @@ export class LoopReviewer implements Reviewer<RedirectRule> {
     if (entry?.pattern.type !== 'exact' || !id.includes('?')) return null
     const matchKey = ({ pattern: { scheme, port, text } }: Entry) =>
       `${scheme} ${port} ${exactKey(text, false)}`
-    // `beside` returns the rules with the same host, path and normalized query.
+    // Entries with the same key have the same host, path and normalized query.
     const duplicate = this.#index
       .beside(entry)
       .find(other => other.rule.to !== entry.rule.to && matchKey(other) === matchKey(entry))

@@ -24,7 +24,6 @@ export interface Entry {
  * character of a path. So in a sorted list, the keys with the same start are neighbors.
  */
 function keyOf(pattern: Pattern): string {
-  // `exactKey` returns the path with its query normalized.
   const path = pattern.type === 'exact' ? exactKey(pattern.text, false) : startOf(pattern)
   return `${path.toLowerCase()} ${pattern.host}`
 }
@@ -37,9 +36,9 @@ export class RedirectIndex {
   /** The number of rules that name each host. */
   readonly #hosts = new Map<string, number>()
   /**
-   * All keys, in two sorted lists in which `below` does a binary search. New keys go into
-   * `#newerKeys`, which is short and so cheap to sort. From time to time, that list is merged into
-   * `#olderKeys`. Both lists may still contain the keys of removed rules.
+   * All keys, in two sorted lists in which `entriesStartingWith` does a binary search. New keys go
+   * into `#newerKeys`, which is short and so cheap to sort. From time to time, that list is merged
+   * into `#olderKeys`. Both lists may still contain the keys of removed rules.
    */
   #olderKeys: string[] = []
   #newerKeys: string[] = []
@@ -60,7 +59,7 @@ export class RedirectIndex {
     return this.#hosts.size > 0
   }
 
-  /** Whether some rule's pattern has this host. */
+  /** Whether the pattern of some rule names this host. */
   isNamed(host: string): boolean {
     return this.#hosts.has(host)
   }
@@ -75,7 +74,7 @@ export class RedirectIndex {
     this.#addOrRemove(entry, 1)
   }
 
-  /** Returns the entries with the same host and start as this one. */
+  /** Returns the entries that have the same host and start as the given entry. */
   beside({ pattern }: Entry): readonly Entry[] {
     return this.#byKey.get(keyOf(pattern)) ?? []
   }
@@ -133,8 +132,8 @@ export class RedirectIndex {
     if (entries.length > 0) this.#byKey.set(key, entries)
     else this.#byKey.delete(key)
 
-    // If `below` is never called, `#newerKeys` would grow without limit. So a list that has become
-    // too long is sorted here, which drops the keys of removed rules.
+    // If `entriesStartingWith` is never called, `#newerKeys` would grow without limit. So a list
+    // that has become too long is sorted here, which drops the keys of removed rules.
     if (others === undefined) {
       this.#newerKeys.push(key)
       this.#isSorted = false
