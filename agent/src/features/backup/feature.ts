@@ -148,9 +148,9 @@ async function serveBackup(
     }
     if (error instanceof InsufficientDiskSpace) return problemReply(NO_SPACE, api.node.status())
     // A snapshot from the leader may have replaced the data while it was copied.
-    const reason = checkComplete(api.node.status())
-    if (reason === null) throw error
-    return reason
+    const refusal = checkComplete(api.node.status())
+    if (refusal === null) throw error
+    return refusal
   } finally {
     outgoing.off('close', onClose)
     release()

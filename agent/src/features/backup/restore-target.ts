@@ -162,6 +162,7 @@ function refuseNodeData(data: string, names: readonly string[]): void {
   }
 }
 
+/** Whether `path` is `directory` itself, or lies below it. */
 export function isInside(path: string, directory: string): boolean {
   const steps = relative(directory, path)
   return steps !== '..' && !steps.startsWith('../')

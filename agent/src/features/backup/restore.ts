@@ -1,8 +1,8 @@
 /**
  * Turns a backup file into the data directory of a new cluster's first node: the state machine's
  * files, an empty Raft log, and the identity file. `raft-nginx restore` and `init --from` call it.
- * A line is one named record of the ledger. The identity file names the cluster and the node to
- * which a data directory belongs.
+ * The identity file names the cluster and the node to which a data directory belongs. The ledger is
+ * the set of named records ("lines") that Raft replicates with the membership.
  *
  * A legacy permission, which the code calls an opening, is an insecure right that an older release
  * granted. It is open until `raft-nginx secure` closes it. To adopt a backup is to rewrite a copy
@@ -216,8 +216,8 @@ async function createData(copy: string, restore: RestoreJob): Promise<RestoreRes
 /**
  * Returns the ledger of the new cluster. The ledger records which insecure legacy permissions are
  * closed (turned off): those that were closed in the backup, and those that the setting `secure`
- * closes. Of the backup's other lines, only `keptLines` are copied. The rest describe the hosts and
- * join tokens of the old cluster, and are useless in the new one.
+ * closes. Of the backup's other lines, only `keptLines` are copied. The rest describe the old
+ * cluster, such as its hosts and join tokens, and are useless in the new one.
  */
 function newLedger(
   { configuration }: BackupInfo,

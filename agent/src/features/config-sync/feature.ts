@@ -60,7 +60,7 @@ export const CONFIG_SYNC: Feature<ConfigSyncService, Pick<ConfigSyncService, 'to
   },
   serving({ revisions }, api) {
     // Notes who writes a configuration key without a push, as the author of the next revision.
-    // "Reserved" keys are the configuration keys, and `origin` says who has written one.
+    // `onReservedWrite` reports each write of a configuration key, and `origin` says who made it.
     api.onReservedWrite.add((index, origin) => revisions.plainWriters.note(index, origin))
   },
   // The routes respond with `off` while the feature is off. `replyFor` turns a handler's error into

@@ -78,10 +78,10 @@ const WAIT_MS_MAX = 600_000
 type Check = (exchange: Exchange, prefix: Uint8Array) => Refusal | null
 
 /**
- * Returns a route's `guard`, the check that runs before its body is read. It runs `check` for the
- * prefix of the configuration keys, and then calls `checkReservedKeys`, which admits only operators
- * and holders of a token, on the agent's own port. Every `check…` function returns a refusal, or
- * null to allow the request.
+ * Returns a route's `guard`, the check that runs before its body is read. The guard runs `check`
+ * for the prefix of the configuration keys, and then calls `checkReservedKeys`, which admits only
+ * operators and holders of a token, on the agent's own port. Every `check…` function returns a
+ * refusal, or null to allow the request.
  * @param shows whether the route reveals only the names of the keys, or their values too
  */
 function guardBy(check: Check, shows: 'names' | 'values' = 'values') {
@@ -98,6 +98,7 @@ const checkMonitor = ({ caller, target }: Exchange) =>
   checkPermission(caller, 'monitor', target.query)
 /** Allows a caller who has the role monitor, or who may read at least one configuration key. */
 const checkViewer: Check = (exchange, prefix) =>
+  // A refusal is truthy, so `&&` refuses only if both checks refuse.
   checkMonitor(exchange) && checkReadAny(exchange, prefix)
 /**
  * The first check of a push or rollback. `checkSessionUse` requires the right to write at least one
@@ -324,8 +325,8 @@ async function getRelease(
   const { api } = exchange
   const numbers = numberParameters(exchange, 'after', 'wait_ms')
   if (isRefusal(numbers)) return numbers
-  const behind = edgeHasData?.() ? null : await awaitConsistency(api, LINEARIZABLE)
-  if (behind !== null) return behind
+  const refusal = edgeHasData?.() ? null : await awaitConsistency(api, LINEARIZABLE)
+  if (refusal !== null) return refusal
 
   // Older companions never call this route. So a call proves that the companion supports trial
   // pushes.

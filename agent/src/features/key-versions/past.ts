@@ -223,8 +223,8 @@ function versionJson({ index, provenance, content }: Version): KeptVersion {
 
 /** Returns the time, cause and author of a version. The author is stored as JSON. */
 function provenanceJson({ timeMs, cause, author }: Provenance) {
-  const sent = parsedOrNull(() => JSON.parse(bufferOf(author).toString()) as Origin)
-  const origin: Partial<Origin> | null = cause === 'expiry' ? BY_THE_CLUSTER : sent
+  const storedOrigin = parsedOrNull(() => JSON.parse(bufferOf(author).toString()) as Origin)
+  const origin: Partial<Origin> | null = cause === 'expiry' ? BY_THE_CLUSTER : storedOrigin
   return { time: new Date(timeMs).toISOString(), cause, ...origin }
 }
 

@@ -92,8 +92,11 @@ async function enable(
   if (!context.preview) await send(context, 'enable', body)
 
   // A bound that the command does not give keeps its old value, or gets the default.
-  const kept = old ?? DEFAULT_BOUNDS
-  const bounds = boundsText({ maxBytes: size ?? kept.maxBytes, maxDays: days ?? kept.maxDays })
+  const fallback = old ?? DEFAULT_BOUNDS
+  const bounds = boundsText({
+    maxBytes: size ?? fallback.maxBytes,
+    maxDays: days ?? fallback.maxDays,
+  })
   const what = `versions of the keys below ${JSON.stringify(prefix)}`
   const changed = old && `${did(context, 'change')} ${what}: ${boundsText(old)} → ${bounds}`
   const line = changed ?? `${did(context, 'start')} keeping ${what}: ${bounds}`

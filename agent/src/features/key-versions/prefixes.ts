@@ -75,17 +75,17 @@ type Bounds = Pick<VersionedPrefix, 'maxBytes' | 'maxDays'>
 
 /**
  * Stores a prefix's new bounds if they differ, and records the change in the cluster's history.
- * @param bounds returns the new bounds, or null to turn versions off
+ * @param newBounds returns the new bounds, or null to turn versions off
  */
 async function changeBounds(
   request: Request<unknown>,
   prefix: string,
-  bounds: (old: Bounds | null) => Bounds | null,
+  newBounds: (old: Bounds | null) => Bounds | null,
 ): Promise<PrefixList | Refusal> {
   const { node } = request.api
   const old = (await listPrefixes(node)).find(stored => stored.prefix === prefix)
   const before = old ? { maxBytes: old.maxBytes, maxDays: old.maxDays } : null
-  const after = bounds(before)
+  const after = newBounds(before)
   const overlap = before === null ? checkOverlap(request, prefix) : null
   if (overlap !== null) return overlap
 

@@ -25,7 +25,7 @@ const RECORD_NAME = 'takeover'
 
 /** A voter that a takeover has removed. */
 export interface LostVoter extends Pick<Member, 'id' | 'address' | 'raftBind'> {
-  /** The digest that identifies its data directory: see `dataOf`. */
+  /** The digest that identifies its data directory: see `incarnationDigest`. */
   readonly data: string
 }
 
@@ -50,8 +50,7 @@ export function dataOf(incarnation: string): string {
 }
 
 /**
- * Returns the recorded takeovers, oldest first. `Lines` is the type of the ledger's records, by
- * name.
+ * Returns the takeovers that the ledger has recorded, oldest first.
  */
 export function recordsIn(ledger: Lines): readonly TakeoverRecord[] {
   return JSON.parse(ledger.get(RECORD_NAME) ?? '[]') as TakeoverRecord[]

@@ -124,14 +124,14 @@ export const TWO_HOSTS: Feature<TwoHosts> = {
     const detector = new TakeoverDetector({ agent, takeover, ask })
     await detector.start()
 
-    // These two support a voter without nginx. `gatewayMarks` tells the cluster that it is no
-    // gateway, and `handBack` passes its leadership on to a gateway.
-    const gatewayMarks = new GatewayMarks(agent)
-    const handBack = config.withoutNginx ? new HandBack(agent) : null
+    // If this voter has no nginx, `recorder` notes that in the ledger, and `handover` passes the
+    // leadership on to a gateway.
+    const recorder = new GatewayMarks(agent)
+    const handover = config.withoutNginx ? new HandBack(agent) : null
     const tick = (): void => {
-      gatewayMarks.tick()
+      recorder.tick()
       void detector.tick()
-      void handBack?.tick()
+      void handover?.tick()
     }
     untilStopping(agent, clock.every(TICK_MS, tick))
 

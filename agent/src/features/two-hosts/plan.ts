@@ -19,8 +19,8 @@ export interface TakeoverInput {
   /** What this node's log holds: its configurations, oldest first, and its entries. */
   readonly remains: Remains
   /**
-   * The state that each other member has reported, in the field `standing` (standing.ts). Members
-   * that did not respond are missing.
+   * The reply of each other member. Its `standing` says whether the member has a leader, and which
+   * log entry it has applied last. Members that did not respond are missing.
    */
   readonly answers: ReadonlyMap<NodeId, Answer>
   /** True if another voter has taken over before, and the operator has given `--force`. */

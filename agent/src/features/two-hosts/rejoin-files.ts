@@ -53,8 +53,9 @@ export function planRejoin(context: Context, config: Config, via: string): Promi
 }
 
 /**
- * Plans a rejoin with a join token. The node creates a new key, and requests a certificate for it
- * from `member`. `apply` sends that request, or with `step: 'check'` only tests it.
+ * Plans a rejoin with a join token. The node creates a new key, and applies to `member` for a
+ * certificate. The function `apply` sends that application; with `step: 'check'`, the cluster only
+ * tests it.
  */
 async function planWithToken(
   context: Context,
@@ -104,7 +105,7 @@ async function planWithoutToken(config: Config, via: string): Promise<RejoinPlan
   })
 
   const incarnation = incarnationIn(config)
-  // Each takeover lists the data directories that it removed in `lost`, as digests (`dataOf`).
+  // Each takeover lists in `lost` the digests of the data directories that it removed.
   const isRemoved =
     incarnation === null ||
     voterState.takeovers.some(({ lost }) => lost.includes(dataOf(incarnation)))

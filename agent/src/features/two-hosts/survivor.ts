@@ -56,8 +56,8 @@ export class Survivor {
     if (removals === null) return plan
 
     // Build the declaration, a signed statement of the takeover, and the record that the ledger
-    // keeps of it. `dropped` are the non-voting members that are removed too. `dataOf` makes a
-    // digest of a member's incarnation, the id of its data directory.
+    // keeps of it. `dropped` are the non-voting members that are removed too. A member's
+    // incarnation is the id of its data directory.
     const { remains: logState, voters, dropped } = removals
     const removed = [...voters, ...dropped]
     const declaration = declare(agent.config, {
@@ -74,8 +74,7 @@ export class Survivor {
     const { isComplete, supersededBy } = plan
     const outcome = { isComplete, supersededBy, dropped: plan.dropped }
 
-    // After `--force`, this node must forget the other voter's takeover, which keeps it out of
-    // Raft.
+    // After `--force`, this node is still fenced (kept out of Raft) by the other voter's takeover.
     await detector.forget()
     agent.logger.warn(plan, "this node takes over as the only voter, at an operator's command")
     takeover.begin(
@@ -95,6 +94,7 @@ export class Survivor {
     return null
   }
 
+  /** Checks that this node may take over, and decides which members it removes. */
   async #plan(force: boolean): Promise<Planned> {
     const { agent, takeover, lookout: detector, ask } = this.#options
     const self = agent.config.nodeId
@@ -103,15 +103,14 @@ export class Survivor {
     // Read what this node's log holds, and ask all other members. Their responses may show that
     // another voter has already taken over.
     const logState = await takeover.remains()
-    const asked = othersIn(logState, self).map(async member => {
+    const pendingAnswers = othersIn(logState, self).map(async member => {
       const answer = await ask(member)
       if (answer !== null) await detector.learn(answer)
       return answer === null ? [] : [[member.id, answer] as const]
     })
-    const answers = new Map((await Promise.all(asked)).flat())
+    const answers = new Map((await Promise.all(pendingAnswers)).flat())
 
-    // `supersession` returns the problem to report if another voter's takeover has removed this
-    // node.
+    // `earlierTakeover` is null unless another voter's takeover has removed this node.
     const earlierTakeover = detector.supersession()
     if (earlierTakeover !== null && !force) {
       throw new TakeoverRefused(

@@ -1,7 +1,8 @@
 /**
- * In a takeover, one voter (the survivor) removes the other voters and continues alone. This class
- * detects that this node was removed in that way, or that a removed voter is running again.
- * `status` reports what it finds. It sends requests in only two cases:
+ * In a takeover, one voter (the survivor) removes the other voters and continues alone.
+ * `TakeoverDetector` detects that this node was removed in that way, or that a removed voter is
+ * running again. `raft-nginx status` reports the findings. The detector sends requests in only two
+ * cases:
  *
  * - If a member cannot connect to a voter, it asks that voter whether it has taken over. A signed
  *   declaration proves a takeover. The member is then "superseded", and is fenced: it takes no
@@ -110,7 +111,7 @@ export class TakeoverDetector {
     if (missing.length + lost.length + this.#returnedProblems.length === 0) return
 
     this.#askAt = Number.POSITIVE_INFINITY
-    const learning = missing.map(async member => {
+    const fenceChecks = missing.map(async member => {
       const answer = await ask(member)
       if (answer !== null) await this.learn(answer)
     })
@@ -121,7 +122,7 @@ export class TakeoverDetector {
         agent.logger.error({}, `${risk}. ${remedy}`)
     }
     this.#returnedProblems = found
-    await Promise.all(learning)
+    await Promise.all(fenceChecks)
     this.#askAt = agent.clock.now() + ASK_MS
   }
 
@@ -183,8 +184,8 @@ export class TakeoverDetector {
 
   /**
    * Returns the members to ask. These are the voters whose connection fails, and the other members
-   * that refuse this node's connection. A read replica may refuse it because it follows a survivor
-   * that this node cannot reach.
+   * that refuse this node's connection. A read replica may refuse the connection because the
+   * replica follows a survivor that this node cannot reach.
    */
   #missingMembers(): MemberStatus[] {
     const { members, links } = this.#options.agent.node.status()

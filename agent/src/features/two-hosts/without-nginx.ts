@@ -1,7 +1,7 @@
 /**
  * Supports a voter without nginx, which a cluster with two gateways adds as its third vote.
- * `GatewayMarks` tells the cluster that such a voter is no gateway. `HandBack` makes it give up the
- * leadership as soon as a gateway can lead.
+ * `WithoutNginxRecorder` records in the ledger that such a voter is no gateway.
+ * `LeadershipHandover` makes the voter give up the leadership as soon as a gateway can lead.
  */
 import { z } from 'zod'
 import type { MemberStatus } from '../../node/node-api.ts'
@@ -69,7 +69,8 @@ export class GatewayMarks {
 
 /**
  * The initial delay before this node gives up the leadership. The delay doubles, up to
- * `WAIT_MS_MAX`, whenever the node becomes leader again within `CALM_MS` of its last transfer.
+ * `WAIT_MS_MAX`, whenever the node becomes leader again within `BACKOFF_RESET_MS` of its last
+ * transfer.
  */
 const FIRST_WAIT_MS = 1_000
 const WAIT_MS_MAX = 300_000
@@ -131,8 +132,8 @@ export class HandBack {
   }
 
   #nextWait(): number {
-    const isCalm = this.#agent.clock.now() - this.#transferredAt > CALM_MS
-    this.#waitMs = isCalm ? FIRST_WAIT_MS : Math.min(2 * this.#waitMs, WAIT_MS_MAX)
+    const isBackoffOver = this.#agent.clock.now() - this.#transferredAt > CALM_MS
+    this.#waitMs = isBackoffOver ? FIRST_WAIT_MS : Math.min(2 * this.#waitMs, WAIT_MS_MAX)
     return this.#waitMs
   }
 

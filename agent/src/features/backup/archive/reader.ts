@@ -207,12 +207,12 @@ export async function openSeries(
   }
 
   const source = { storage: await openStorage(access, options), place: access.place, secrets }
-  const all = await seriesIn(source)
-  const [found, ...others] = all.filter(series => series.backupsUntil(atMs).length > 0)
+  const allSeries = await seriesIn(source)
+  const [found, ...others] = allSeries.filter(series => series.backupsUntil(atMs).length > 0)
   if (found !== undefined && others.length === 0) return found
 
-  if (all.length === 0) throw new Error(`there is no backup in ${text}`)
-  const lines = all.map(({ text, backups }) => {
+  if (allSeries.length === 0) throw new Error(`there is no backup in ${text}`)
+  const lines = allSeries.map(({ text, backups }) => {
     const [from, to] = [backups[0], backups.at(-1)].map(backup => new Date(backup?.timeMs ?? 0))
     return `\n  ${text}    full backups from ${from?.toISOString()} to ${to?.toISOString()}`
   })

@@ -39,7 +39,7 @@ export async function contentsOf(machine: RecordReader): Promise<Contents> {
   const backends = pools.flatMap(([, pool]) => pool.servers.map(({ address }) => address))
   // A gateway's labels are stored as a rule too, with the node's name as its id.
   const gateways = await rulesOf<{ labels: Labels }>(machine, GATEWAY_KIND)
-  // A session is a client's lease for locking keys. The id null selects all sessions.
+  // A session is a client's lease for locking keys. `id: null` selects all sessions.
   const { sessions } = await query(machine, { kind: 'sessions', id: null })
 
   return {

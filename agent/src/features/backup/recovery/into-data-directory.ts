@@ -35,11 +35,11 @@ export function recoverIntoDataDirectory(
   request: Request,
   config: Config,
 ): Promise<RestoredData> {
-  // `withRecovered` replays the backup in a temporary directory below `scratch`, and passes the
-  // result to the callback as `file`. `say` would print its progress.
+  // The backup is replayed in a temporary directory below `scratch`, and the callback gets the
+  // result as `file`. `say` discards the progress messages.
   const replay = { ...request, machine: config.machine, scratch: tmpdir(), say: () => {} }
   return withRecovered(context, replay, async ({ file, keyFile, report, text }) => {
-    // `rehearseRestore` makes the same checks, but writes only to a temporary directory.
+    // A preview makes the same checks, but writes only to a temporary directory.
     const operation = context.preview ? rehearseRestore : restore
     const { skipIndexes } = request
     // The new cluster keeps one record of the old ledger: the schedule of backups.

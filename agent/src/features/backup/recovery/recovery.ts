@@ -69,7 +69,7 @@ export interface RecoveryReport {
   readonly notes: readonly string[]
 }
 
-/** The result of a recovery, which `withRecovered` passes to its callback `use`. */
+/** The result of a recovery, which `withReplayedBackup` passes to its callback `use`. */
 export interface Recovered {
   readonly report: RecoveryReport
   /** A description such as `the cluster prod as of …, with 3 keys, …`. */

@@ -41,8 +41,8 @@ export class Replay {
     const { machine } = configured
     await machine.open(IDENTITY)
     try {
-      // `adopt` rewrites the copy of the backup so that it belongs to this state machine. The copy
-      // keeps its log position and members, so that the old log can be applied to it.
+      // `adoptBackup` rewrites the copy of the backup so that it belongs to this state machine. The
+      // copy keeps its log position and members, so that the old log can be applied to it.
       let cluster: string | undefined
       await adopt(machine, backup, ({ clusterId, applied, configuration }: BackupInfo) => {
         cluster = clusterId

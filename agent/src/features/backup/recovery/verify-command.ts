@@ -28,8 +28,8 @@ export function addVerifyCommand(group: Command): void {
 
 async function verify(context: Context, from: string, options: RecoveryOptions): Promise<void> {
   const { withRecovered, reportLines } = await import('./recovery.ts')
-  // `withRecovered` replays the backup in a temporary directory below `scratch`. `say` would print
-  // its progress.
+  // The backup is replayed in a temporary directory below `scratch`. `say` discards the progress
+  // messages.
   const request = { ...options, from, scratch: tmpdir(), say: () => {} }
   const { report, text } = await withRecovered(context, request, recovered => recovered).catch(
     error => {

@@ -49,17 +49,18 @@ const SLOW = 'the storage is slow, or does not respond'
 const GAP =
   'the log was compacted before it was shipped, and the next full backup is not stored yet'
 
-/** What the job needs from the agent. `ShippedLog` adds the Raft log and the clock. */
+/** What the job needs from the agent. `LogShipperSource` adds the Raft log and the clock. */
 export interface JobParts extends ShippedLog {
   readonly schedule: Pick<Schedule, 'everyMs' | 'keepMs'>
   /**
-   * Returns the storage's location, and the public key that encrypts the files. @throws Error for
-   * the operator
+   * Returns the storage's location, and the public key that encrypts the files.
+   * @throws Error for the operator
    */
   readonly target: () => Target
   /**
    * Returns what a backup file holds besides its data: a manifest with these fields, and the
-   * leader's `certificates.key` and `agent.json`. @throws Error for the operator
+   * leader's `certificates.key` and `agent.json`.
+   * @throws Error for the operator
    */
   readonly label: (fields: Pick<Label['manifest'], 'kind' | 'timeMs' | 'index'>) => Label
   /** Copies this node's data into a file, for one caller at a time. */
@@ -140,10 +141,10 @@ export class BackupJob {
 
   /** Returns the cause of each current failure, by the name of the problem. */
   failures(): ReadonlyMap<TaskName, string> {
-    const found = new Map(this.#failures)
-    if (this.#hasGap) found.set('log', GAP)
-    else if (this.unshippedMs > UNSHIPPED_MS_MAX && !found.has('log')) found.set('log', SLOW)
-    return found
+    const causes = new Map(this.#failures)
+    if (this.#hasGap) causes.set('log', GAP)
+    else if (this.unshippedMs > UNSHIPPED_MS_MAX && !causes.has('log')) causes.set('log', SLOW)
+    return causes
   }
 
   /** Asks for a full backup at the next tick. */
@@ -220,6 +221,7 @@ export class BackupJob {
     this.#hasGap = true
   }
 
+  /** Replaces the log shipper with one that begins with the entry after `index`. */
   #shipAfter(index: number): void {
     this.#shipper = new LogShipper(this.#parts, index, batch => this.#putLog(batch))
   }

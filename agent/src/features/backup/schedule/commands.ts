@@ -159,7 +159,7 @@ function requestOf(
   if (destination === undefined && (s3Credentials ?? s3Endpoint ?? s3Region) !== undefined) {
     throw usageError('with the options --s3-…, also give the destination: s3://BUCKET/PREFIX')
   }
-  // `accessOf` parses the destination, and reads the credentials of a bucket.
+  // `access` is the destination, with the credentials if it is a bucket.
   const access = destination === undefined ? null : accessOf(destination, options, context.env)
   if (access?.place.kind === 'directory' && !destination?.startsWith('/')) {
     throw usageError(

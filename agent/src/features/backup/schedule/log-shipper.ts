@@ -100,7 +100,8 @@ export class LogShipper {
   }
 
   /**
-   * Searches the entries up to `end` for one that is not idle, and sets `#oldestMs` to its time.
+   * Searches the entries up to `end` for a change, and sets `#oldestMs` to its time. If too many
+   * idle entries are waiting, `#oldestMs` becomes the current time, so that they are shipped too.
    */
   async #findOldestChange(end: number): Promise<void> {
     const { clock, isIdle } = this.#source

@@ -150,6 +150,7 @@ export class Scheduler {
     return problemsOf({ schedule, series, failures, node: identity.nodeId, nowMs: clock.wallMs() })
   }
 
+  /** Starts, drives or ends the job, and keeps unshipped log entries from being compacted. */
   #tick(): void {
     const { node, ledger, clock, logReader } = this.agent
     const { role, term, id, members, quarantine } = node.status()
@@ -233,8 +234,8 @@ export class Scheduler {
       // own.
       isIdle: command => machine.kind === 'keys' && isRenewal(command),
       target: () => ({
-        // `unseal` returns the destination with its decrypted credentials. `recipient` is the
-        // public key for which the backups are encrypted.
+        // `access` is the destination with its decrypted credentials. `recipient` is the public key
+        // for which the backups are encrypted.
         access: unseal(schedule, keyFile),
         series: folder,
         recipient: schedule.recipient,

@@ -96,7 +96,7 @@ export async function setSchedule(
   )
   scheduler.refresh()
   // If the first full backup has failed under the old settings, the job is pausing before a retry.
-  // The request ends that pause.
+  // Asking for a full backup ends that pause.
   if (scheduler.status().last === null) scheduler.job?.request()
   return { ...scheduler.status(), warnings }
 }
@@ -132,8 +132,8 @@ async function mergeSchedule(
   }
 
   const schedule = { place, recipient, everyMs, keepMs, isLocal: false }
-  // A directory needs no credentials. For a bucket, `seal` encrypts them with a key of this host's
-  // key file (`certificates.key`), and `unseal` decrypts them.
+  // A directory needs no credentials. A bucket's credentials are encrypted with a key of this
+  // host's key file (`certificates.key`).
   if (place.kind === 'directory') return { ...schedule, credentials: null }
   try {
     if (request.credentials)

@@ -3,10 +3,10 @@
  * The agent calls them by name through `uploader.ts`, and they run in a child process. A series is
  * the cluster's folder in the storage, and a share is a directory on a network file system.
  *
- * `access` is a backup location (`place`) with its credentials. `pack` compresses a file and
- * encrypts it for the `recipient`, the public half of the operator's recovery key. A `Label` is
- * what a file holds besides its data: a manifest with time and log index, the leader's
- * `certificates.key`, and its `agent.json`.
+ * `access` is a backup location (`place`) with its credentials. Files are encrypted for the
+ * `recipient`, the public half of the operator's recovery key. A `Label` is what a file holds
+ * besides its data: a manifest with time and log index, the leader's `certificates.key`, and its
+ * `agent.json`.
  */
 import { createHash, randomBytes } from 'node:crypto'
 import { createReadStream } from 'node:fs'
@@ -68,7 +68,7 @@ export const TASKS = {
 
   /** Returns the last index and the total size of the log files that follow the entry `after`. */
   async logEnd(target: Target, after: number) {
-    // `logChain` finds the log files that continue the log without a gap.
+    // The chain consists of the log files that continue the log without a gap.
     const { files } = await logChain(await storageOf(target), target.series, after)
     const bytes = files.reduce((sum, file) => sum + file.bytes, 0)
     return { index: files.at(-1)?.index ?? after, bytes }
@@ -258,6 +258,7 @@ async function prepareDirectory(directory: string, dataDirectory: string | null)
     )
   }
 
+  // With systemd's `PrivateTmp`, /tmp and /var/tmp are mounts of the service's own directories.
   const mounts = await readFile('/proc/self/mountinfo', 'utf8').catch(() => '')
   const privateTmp = ['/tmp', '/var/tmp'].filter(path => mounts.includes(`/tmp ${path} `))
   if (mounts.includes('/systemd-private-') && privateTmp.some(isIn)) {

@@ -31,22 +31,22 @@ export class DirectoryStorage implements Storage {
   async put(path: string, content: AsyncIterable<Uint8Array>): Promise<void> {
     await this.#requireRoot()
     const target = join(this.#root, path)
-    const created = await mkdir(dirname(target), { recursive: true, mode: 0o700 })
+    const firstCreatedFolder = await mkdir(dirname(target), { recursive: true, mode: 0o700 })
 
     // The file gets its name only once it is complete and on disk.
-    const draft = `${target}.${randomBytes(4).toString('hex')}.part`
-    const file = await open(draft, 'wx', 0o600)
+    const partFile = `${target}.${randomBytes(4).toString('hex')}.part`
+    const file = await open(partFile, 'wx', 0o600)
     try {
       for await (const chunk of content) await file.writeFile(chunk)
       await file.sync()
-      await rename(draft, target)
+      await rename(partFile, target)
     } finally {
       await file.close()
-      await rm(draft, { force: true })
+      await rm(partFile, { force: true })
     }
 
     // Sync the file's directory, and the parent of each directory that `mkdir` has created.
-    const top = dirname(created ?? target)
+    const top = dirname(firstCreatedFolder ?? target)
     for (let folder = target; folder !== top; ) {
       folder = dirname(folder)
       await syncDirectory(folder)

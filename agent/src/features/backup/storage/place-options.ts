@@ -3,7 +3,7 @@
  * options `--s3-…` and the variables `AWS_…`. `backups set`, `backups verify`, `restore` and `init
  * --from` use it.
  *
- * In names, a `place` is such a backup location, and an `Access` is a location with its
+ * In names, a `place` is such a backup location, and a `StorageAccess` is a location with its
  * credentials.
  */
 import { readFileSync } from 'node:fs'

@@ -190,7 +190,6 @@ export function listRequest(input: ListObjectsV2CommandInput): S3Request<ListObj
     const page = await client.send(new ListObjectsV2Command(input), options)
     const { IsTruncated, Name, KeyCount, Contents, CommonPrefixes } = page
     const fields = [IsTruncated, Name, KeyCount, Contents, CommonPrefixes]
-    // A `ForeignResponse` is the error for a response that does not come from the storage.
     if (fields.every(field => field === undefined)) throw new ForeignResponse()
     return page
   }

@@ -27,6 +27,7 @@ interface ErrorResponse {
   readonly isClockCorrected: boolean
 }
 
+/** What an error message needs to know about the request that has failed. */
 export interface FailedRequest {
   readonly endpoint: string
   readonly bucket: string
@@ -45,7 +46,9 @@ const UNREACHED_RETRY_MS = 3_000
 const UNREACHED_CODES = /^(?:ENOTFOUND|ECONNREFUSED|EHOSTUNREACH|ENETUNREACH)$/
 const TRANSIENT_CODES =
   /^(?:BadDigest|IncompleteBody|InternalError|OperationAborted|RequestTimeout|SlowDown)$/
-/** These mean "not implemented", "HTTP version not supported" and "insufficient storage". */
+/**
+ * These statuses mean "not implemented", "HTTP version not supported" and "insufficient storage".
+ */
 const PERMANENT_SERVER_STATUSES = [501, 505, 507]
 const TLS_CODES = /CERT|^UNABLE_TO_|^ERR_(?:SSL|TLS)_|^EPROTO$/
 /**

@@ -212,9 +212,9 @@ export class S3Storage implements Storage {
       const body = Body as Readable
       const hasOtherSize =
         bytes > 0 && ContentLength !== undefined && position + ContentLength !== bytes
-      // A response of the wrong size, or an HTML page, cannot be the requested file: it is
-      // "foreign", for example the page of a load balancer. If its bytes were yielded, the caller
-      // would conclude that the backup is damaged.
+      // A response of the wrong size, or an HTML page, cannot be the requested file. It may be the
+      // page of a load balancer. If its bytes were yielded, the caller would conclude that the
+      // backup is damaged.
       if (hasOtherSize || ContentType?.startsWith('text/html')) {
         body.destroy()
         throw new ForeignResponse()
@@ -247,6 +247,7 @@ function withDigest(body: Buffer): { Body: Buffer; ContentMD5: string } {
   return { Body: body, ContentMD5: createHash('md5').update(body).digest('base64') }
 }
 
+/** Returns the files and folders on one page of a listing, sorted, and without `prefix`. */
 function namesIn(page: ListObjectsV2Output, prefix: string): ListedFile[] {
   const files = (page.Contents ?? []).map(({ Key = '', Size = 0 }) => ({ key: Key, bytes: Size }))
   const folders = (page.CommonPrefixes ?? []).map(({ Prefix = '' }) => ({ key: Prefix, bytes: 0 }))

@@ -27,7 +27,7 @@ export async function check(
   directory: string,
   { main, nginx, link }: CheckOptions,
 ): Promise<void> {
-  // `layoutOf` validates the files, and returns them as they would lie in a release.
+  // The layout has the files under the paths that they would have in a release.
   const layout = layoutOf(readFiles(directory), '')
   const files = [...layout.files.keys()]
   if (main !== undefined) await testWithNginx(layout, { main: resolve(main), nginx, link })

@@ -102,7 +102,7 @@ export async function askRevisions<T>(
   throw error
 }
 
-/** Like `askRevisions`, but fails if the endpoint keeps no revisions. */
+/** Like `tryRevisionRoute`, but fails if the endpoint keeps no revisions. */
 export async function requireRevisions<T>(
   context: Context,
   path: string,

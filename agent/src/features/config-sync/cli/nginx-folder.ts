@@ -62,8 +62,8 @@ export async function readNginxFolder(
   const folder = resolve(directory)
   const mainFile = join(folder, 'nginx.conf')
   // The argument is the root below which raft-nginx is installed: empty for /etc/nginx itself.
-  const places = installationPaths(folder.replace(/\/etc\/nginx$/, ''))
-  const binary = installedSettings(places)?.nginx ?? COMPANION_DEFAULTS.nginx
+  const installation = installationPaths(folder.replace(/\/etc\/nginx$/, ''))
+  const binary = installedSettings(installation)?.nginx ?? COMPANION_DEFAULTS.nginx
   const output = await testInPlace({ binary, mainFile, prefix: null, pidFile: null }, '-T')
   if (!output.ok) {
     const hint = process.getuid?.() === 0 ? '' : '\nRun this command with sudo'
@@ -100,7 +100,8 @@ class FileCollector {
   }
 
   /**
-   * Adds a configuration file and the files that it refers to, and notes the other paths as needs.
+   * Adds a configuration file and the files that it refers to, and records in `needs` the paths
+   * that cannot be pushed.
    */
   addConfiguration(path: string, text: string): void {
     const names = this.add(path)
@@ -163,7 +164,8 @@ class FileCollector {
   }
 
   /**
-   * Adds a regular file below the first folder that says who may read it. Returns its full name.
+   * Adds a regular file, and returns its pushed name. That name begins with `etc`, `etc-workers` or
+   * `etc-root`, according to who may read the file.
    */
   #setFile(name: string, path: string): string {
     const top = FOLDER_FOR[readersOfFile(path, this.#folder)]

@@ -198,7 +198,8 @@ function rejectionLimiter(): (verdict: Verdict, waitedMs: number) => number {
 }
 
 /**
- * Waits for the edges too, and prints the result of each gateway.
+ * Waits for the edges, after `awaitResults` has waited for the members. Then prints the result of
+ * each gateway.
  * @throws CommandError unless every nginx runs the configuration; offline edges do not count
  */
 export async function reportResults(

@@ -34,14 +34,14 @@ export async function pull(
   directory: string,
   { force, keep }: PullOptions,
 ): Promise<void> {
-  const { index, files: all } = await fetchStored(context)
+  const { index, files: storedFiles } = await fetchStored(context)
   // `history` is a random id of this cluster's revisions. A directory keeps one base for each such
   // id.
   const history = (await fetchFleetStatus(context))?.history ?? null
   // A stored file is skipped if a segment of its name is empty or begins with a dot. That name
   // could write a file outside the directory, or into the directory's `.git`.
   const files = new Map(
-    [...all].filter(([name]) => !isHidden(name) && !name.split('/').includes('')),
+    [...storedFiles].filter(([name]) => !isHidden(name) && !name.split('/').includes('')),
   )
 
   const local: Files = existsSync(directory) ? readFiles(directory) : new Map()

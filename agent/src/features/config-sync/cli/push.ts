@@ -67,8 +67,9 @@ interface PushOptions extends ChangeOptions {
 interface Plan {
   readonly directory: string
   readonly options: PushOptions
-  /** The files in the cluster. `local` has the files in the directory. */
+  /** The files in the cluster. */
   readonly stored: Stored
+  /** The files in the directory. */
   readonly local: Files
   readonly edits: Edits
   readonly diff: readonly FileDiff[]
@@ -175,7 +176,7 @@ async function makePlan(context: Context, directory: string, options: PushOption
   const stored = await fetchStored(context, isFolder)
   const source = isFolder ? await readNginxFolder(directory, stored.files.keys()) : null
   const local = source?.files ?? readFiles(directory)
-  // `layoutOf` throws if a file is invalid, so the push is refused before anything is written.
+  // This call throws if a file is invalid, so the push is refused before anything is written.
   layoutOf(local, stored.prefix)
 
   // A push of /etc/nginx always deletes the stored files that the folder lacks. Otherwise a
@@ -344,7 +345,7 @@ async function undoIfNameIsTaken(
 ): Promise<string | null> {
   const objections = members.flatMap(({ id, status }) => {
     // `tried` is the log index of the newest files that the member has tested. An error line about
-    // a conflict of server names contains the text `TAKEN_NAME`.
+    // a conflict of server names contains the text `TAKEN_NAME_MESSAGE`.
     const { tried, error } = status?.structure ?? {}
     const lines = (tried ?? -1) >= index ? (error ?? '').split('\n') : []
     return lines

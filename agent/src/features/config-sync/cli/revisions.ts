@@ -37,7 +37,7 @@ export interface ChangeOptions {
 const FILES_SHOWN = 10
 
 export async function log(context: Context, { limit }: { readonly limit?: number }): Promise<void> {
-  // `requireRevisions` calls `/v1/structure/<path>`, and fails if the agent keeps no revisions.
+  // `callRevisionRoute` calls `/v1/structure/<path>`, and fails if the agent keeps no revisions.
   const { gateways, canary } = await requireRevisions<FleetStatus>(context, 'status')
   const revisions = (await requireRevisions<RevisionList>(context, 'log')).revisions.slice(0, limit)
   const entries = revisions.map(revision => revisionText(revision, gateways))

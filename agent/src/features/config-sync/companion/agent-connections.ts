@@ -47,8 +47,8 @@ export function agentConnections(
     if (expected === null) return
     const owner = await ownerOf(socket)
 
-    // Root, the agent's user and this process's own user are trusted. So is `untold`, which means
-    // that the system does not reveal owners.
+    // Root, the agent's user and this process's own user are trusted. The owner `untold` also
+    // passes: it means that the system does not reveal owners.
     if (['untold', 0, expected, process.geteuid?.()].includes(owner ?? -1)) return
     const who = owner === null ? 'an unknown user' : `the user with the id ${owner}`
     throw new Error(

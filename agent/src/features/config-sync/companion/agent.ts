@@ -39,10 +39,10 @@ const REFUSED_PAUSE_MS = 2_000
 /**
  * The agent on the same host as the companion.
  *
- * The companion reads keys only while its agent accepts its reports. The agent refuses them if config sync is off, or if
- * the companion's token may not read all configuration keys. With such a token, a read would
- * silently omit the forbidden keys, and the companion would remove their `server` blocks from
- * nginx.
+ * The companion reads keys only while its agent accepts its reports. The agent refuses the reports
+ * if config sync is off, or if the companion's token may not read all configuration keys. With such
+ * a token, a read would silently omit the forbidden keys, and the companion would remove their
+ * `server` blocks from nginx.
  */
 export class LocalAgent implements SyncAgent {
   readonly #options: LocalAgentOptions

@@ -1,6 +1,6 @@
 /**
  * Gives the cluster's stored certificates to an nginx that cannot get them through shared memory.
- * `WithCertificateFiles` wraps the companion's agent client, and adds each certificate to the
+ * `AgentWithCertificateFiles` wraps the companion's agent client, and adds each certificate to the
  * configuration keys (the keys of the store that hold nginx's files) as `certs/NAME.pem` and
  * `certs/NAME.key`. The certificates thus become files of the next release, the directory that the
  * companion installs for nginx.

@@ -116,8 +116,8 @@ async function companion(context: Context, options: CompanionOptions): Promise<v
   const { store, nginx } = openNginx(options)
   const log = (line: string) => context.stderr.write(`companion: ${line}\n`)
   const config = agentConfig(context, options)
-  // The owner of the data directory is the agent's user. `agentConnections` refuses a listener of
-  // an untrusted user.
+  // The owner of the data directory is the agent's user. The connections refuse a listener that
+  // belongs to an untrusted user.
   const agentUid = () => config && agentUidOf(config.raftDir)
   const endpoint = { ...localEndpoint(context, config), connections: agentConnections(agentUid) }
   const agent = new LocalAgent({ endpoint, signal })
@@ -166,8 +166,8 @@ async function companion(context: Context, options: CompanionOptions): Promise<v
       // This wrapper adds the cluster's stored certificates to the files.
       agent: new WithCertificateFiles({ agent, client, agentUid, running, signal }),
       intervals: { ...DEFAULT_INTERVALS, reloadGapMs, retryMs },
-      // `WorkerBound` limits the old workers that reloads leave behind. The default, `retire`, ends
-      // the surplus ones.
+      // Reloads leave old workers behind. The default setting, `retire`, ends those that exceed the
+      // limits.
       oldWorkers: new WorkerBound({
         nginx,
         settings: config?.rules ?? { oldWorkers: 'retire' },

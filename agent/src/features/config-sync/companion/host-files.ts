@@ -68,7 +68,8 @@ export interface HostPlan {
 const ENABLING_FOLDERS = /\/(?:sites-enabled|conf\.d)\/[^/]+$/
 /**
  * Matches a directive that names a file by its absolute path. Only directives that resolve a
- * relative path against nginx's folder are matched, because `mirrored` makes the path relative.
+ * relative path against nginx's folder are matched, because `contentsForMirror` makes the path
+ * relative.
  */
 const FILE_DIRECTIVE =
   /(\b(?:include|\w*ssl_\w+|js_import(?:\s+\w+\s+from)?)\s+["']?)(\/[^\s;"']+)/g
@@ -151,7 +152,7 @@ export class HostFiles {
       )
       .flatMap(([path, entry]) => stepsFor(path, entry, this.#folder, group))
 
-    // Each step is one action on a file, and can be undone. `say` would print the steps.
+    // Each step is one action on a file, and can be undone. `say` discards the progress messages.
     const done = await performAll(steps, { dryRun: false, say: () => {} })
     this.#write(known)
     return async () => {
@@ -214,6 +215,7 @@ export class HostFiles {
     )
   }
 
+  /** Reads `host-files.json`, whose records are keyed by path. */
   #read(): Record<string, PathRecord> {
     return existsSync(this.#stateFile) ? JSON.parse(readFileSync(this.#stateFile, 'utf8')) : {}
   }
@@ -287,7 +289,7 @@ function stepsFor(path: string, entry: Entry, folder: string, group: string): St
 
 function linkStep(path: string, target: string): Step {
   return {
-    // The step needs no description. `holds` would say that the step is already done.
+    // The step needs no description (`what`), and never counts as already done (`holds`).
     what: '',
     holds: () => false,
     perform: () => {

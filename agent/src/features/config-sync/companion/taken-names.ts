@@ -11,7 +11,7 @@ import type { Server } from '../../../nginx/config/server.ts'
 import { expandName, isRegexName, matchesHost } from '../../../nginx/config/server-name.ts'
 
 /**
- * Every message of `takenNames` contains this text. `config-sync push` searches the gateways'
+ * Every message of `findTakenNames` contains this text. `config-sync push` searches the gateways'
  * errors for it.
  */
 export const TAKEN_NAME = "is a name of this host's own site"

@@ -100,12 +100,12 @@ function parseJson(text: string): { readonly value: unknown } | { readonly fault
  */
 function describeIssue(issue: z.core.$ZodIssue, value: unknown): string {
   const { path, unknown } = innermost(issue)
-  const place = path.join('.')
+  const field = path.join('.')
   if (unknown !== undefined) {
-    return `; ${place === '' ? 'it' : place} has the unknown field ${unknown}`
+    return `; ${field === '' ? 'it' : field} has the unknown field ${unknown}`
   }
   const found = path.reduce<unknown>((inner, key) => Object(inner)[key], value)
-  return place === '' ? '' : `; ${place} is ${JSON.stringify(found) ?? 'missing'}`
+  return field === '' ? '' : `; ${field} is ${JSON.stringify(found) ?? 'missing'}`
 }
 
 interface IssuePath {
@@ -122,9 +122,9 @@ function innermost(issue: z.core.$ZodIssue): IssuePath {
   const { path, code } = issue
   if (code === 'unrecognized_keys') return { path, unknown: issue.keys[0] }
   if (code !== 'invalid_union') return { path }
-  const places = issue.errors.flat().map(innermost)
+  const candidates = issue.errors.flat().map(innermost)
   const depth = ({ path: inner, unknown }: IssuePath) =>
     inner.length + (unknown === undefined ? 0 : 1)
-  const [best] = places.sort((one, other) => depth(other) - depth(one))
+  const [best] = candidates.sort((one, other) => depth(other) - depth(one))
   return { path: [...path, ...(best?.path ?? [])], unknown: best?.unknown }
 }

@@ -65,14 +65,14 @@ export class WorkerBound {
    */
   retire(): string | null {
     const { nginx, now } = this.#options
-    const due = this.#pendingRetirement
+    const pending = this.#pendingRetirement
     this.#pendingRetirement = null
     const master = nginx.masterPid()
-    if (due === null || master === null) return null
+    if (pending === null || master === null) return null
 
     // A new pid among the workers that accept connections proves that nginx was reloaded.
-    const isReloaded = this.#pids(false).some(pid => !due.serving.includes(pid))
-    return isReloaded ? this.#oldWorkers.retire(master, due.surplus, now()) : null
+    const isReloaded = this.#pids(false).some(pid => !pending.serving.includes(pid))
+    return isReloaded ? this.#oldWorkers.retire(master, pending.surplus, now()) : null
   }
 
   /**

@@ -62,12 +62,13 @@ async function findUnseen(store: RevisionStore, push: Push): Promise<string[]> {
     // Two people may share an account. So the last change counts as the author's own only if it
     // also came from the same directory.
     const isOwn = last?.kind === 'push' && hasSameAuthor(last, draft)
-    const isFromHere = isOwn && last.directory === draft.directory
-    if (known === null) return last !== undefined && !isFromHere
+    const isOwnFromSameDirectory = isOwn && last.directory === draft.directory
+    if (known === null) return last !== undefined && !isOwnFromSameDirectory
 
     // If the last push command was killed before it saved the base, the base is older than the
     // author's own push. That difference is no conflict.
-    const isOwnUnrecordedPush = isFromHere && draft.directory !== '' && base?.files !== undefined
+    const isOwnUnrecordedPush =
+      isOwnFromSameDirectory && draft.directory !== '' && base?.files !== undefined
     return known.get(name) !== stored.get(name) && !isOwnUnrecordedPush
   })
 }

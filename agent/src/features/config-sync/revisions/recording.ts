@@ -15,8 +15,7 @@ import type { Revision } from '../api-types.ts'
 import { changesBetween, type Manifest } from './files.ts'
 
 /**
- * The history lists the objects that each change has touched. This is the kind of an nginx file
- * there.
+ * The object kind under which the cluster's history lists a changed nginx file.
  */
 export const NGINX_FILE = 'nginx-file'
 

@@ -36,8 +36,8 @@ import { ConfigSyncRefusal } from './requests.ts'
 export type RevisionNode = NodeApi<KvQuery, KvAnswer>
 
 /**
- * The number of revisions that are kept. This many of the newest pushes and rollbacks are kept too,
- * so that frequent writes through `/v1/kv` cannot displace them.
+ * The number of newest revisions that are kept. The same number of newest pushes and rollbacks is
+ * kept even if they are older, so that frequent writes through `/v1/kv` cannot displace them.
  */
 const KEPT = 51
 /** Contents are written in log entries of about this size. */
@@ -275,7 +275,7 @@ export class RevisionStore {
       ...(edits.size === 0 && { index: state.index }),
     }
 
-    // Drop the revisions beyond `KEPT`.
+    // Drop the revisions beyond `REVISIONS_KEPT`.
     const all = [revision, ...(await this.revisions())]
     const pushes = all.filter(({ kind }) => kind !== 'keys').slice(0, KEPT)
     const kept = all.filter((entry, position) => position < KEPT || pushes.includes(entry))
