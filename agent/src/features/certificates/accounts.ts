@@ -166,8 +166,7 @@ async function signIn(
  */
 async function find(acme: Acme, url: string | null): Promise<boolean> {
   acme.account = url
-  // This reads the account. `false` turns off the retries for a CA whose replicas lag, and
-  // `nullIfFinal` turns a permanent refusal into null.
+  // This reads the account. `false` turns off the retries for a CA whose replicas lag.
   if (url !== null && (await acme.post(url, null, false).catch(nullIfFinal))) return true
   acme.account = null
   const { newAccount } = await acme.directory()
@@ -178,7 +177,7 @@ async function find(acme: Acme, url: string | null): Promise<boolean> {
 
 /**
  * Creates the account. If the key already has an account, the CA returns that one (RFC 8555,
- * 7.3.1). This helps with CAs that refuse the look-up in `find`.
+ * 7.3.1). This helps with CAs that refuse the look-up in `findAccount`.
  */
 async function create(acme: Acme, binding: AccountOptions['binding']): Promise<void> {
   const { newAccount, meta } = await acme.directory()

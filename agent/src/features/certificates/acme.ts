@@ -1,7 +1,7 @@
 /// <reference path="./acme-client.d.ts" />
 /**
  * Sends requests to an ACME CA (RFC 8555), with nonces, short retries and proxies. Accounts, orders
- * and revocations all use the class `Acme`.
+ * and revocations all use the class `AcmeClient`.
  *
  * The library `acme-client` only signs the requests and creates certificate signing requests. Its
  * ready-made order flow is not used, because that flow cannot be resumed by another process, hides

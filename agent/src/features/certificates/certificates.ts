@@ -97,7 +97,7 @@ export class Certificates {
   /** Asks members and edges for their reports of the certificates that their nginx serves. */
   readonly #askGateways: Query<ReportQuestion, GatewayReport, EdgeReport>
   readonly #stops: Cancel[] = []
-  /** The thumbprint of the ACME account key at the time when the edges were last waited for. */
+  /** The ACME account key's thumbprint when `#awaitChallengesServed` last waited for the edges. */
   #accountOnEdges: string | null = null
 
   constructor(options: CertificatesOptions, feed: ChangeFeed, trust: KeyTrust) {
@@ -193,7 +193,7 @@ export class Certificates {
   }
 
   /**
-   * Returns the edges, including offline ones, that would lose a certificate if this site were
+   * Returns the edges, including offline ones, that would lose a certificate if the site `id` were
    * removed.
    */
   async edgesDependingOn(id: string): Promise<string[]> {
@@ -252,7 +252,6 @@ export class Certificates {
   /** Runs the due tasks while this member holds the lock. Every write checks the lock. */
   #runAsLockHolder(lease: JobLease): Promise<void> {
     const { settings, logger } = this.options
-    // With `OWN_WORK`, the history names the cluster itself as the author.
     const writeWithHistory = recordingWrite(this.options.node, this.store, OWN_WORK)
     const write: Write = async operations => {
       // `lease.guard` makes the transaction fail unless this member still holds the lock.
@@ -266,7 +265,7 @@ export class Certificates {
     // The tasks write one at a time. Concurrent writes would fail each other's compare-and-set, and
     // would have to be planned again.
     const queue = oneAtATime()
-    // An `Orderer` is the context that each task gets.
+    // Each task gets this context, together with an abort signal of its own.
     const orderer: Omit<Orderer, 'signal'> = {
       store: this.store,
       dnsHook: settings.dnsHook,

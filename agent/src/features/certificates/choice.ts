@@ -1,7 +1,8 @@
 /**
  * Chooses which stored certificate visitors get for a host name: one for the exact name, or else a
- * wildcard (`*.shop.example` for `www.shop.example`). `chooseByHost` builds the table, and
- * `choiceFor` looks a name up in it. njs/src/certificates/rows.ts does the same lookup in nginx.
+ * wildcard (`*.shop.example` for `www.shop.example`). `bestCertificateByHost` builds the table, and
+ * `certificateForHost` looks a name up in it. njs/src/certificates/rows.ts does the same lookup in
+ * nginx.
  */
 import type { Issued } from './store.ts'
 

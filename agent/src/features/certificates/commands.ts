@@ -3,8 +3,7 @@
  * sites. Most of them send a request to the cluster, wait until the gateways serve the result, and
  * print it. The helpers are in `cli/`.
  *
- * `did(context, 'order')` gives "ordered", or "would order" with `--preview`. `checkReloaded`
- * throws if a gateway does not serve the change yet.
+ * `did(context, 'order')` gives "ordered", or "would order" with `--preview`.
  */
 import { existsSync } from 'node:fs'
 import { Option } from 'commander'

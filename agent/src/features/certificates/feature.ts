@@ -66,7 +66,8 @@ export const CERTIFICATES: Feature<CertificateService, Needs> = {
     )
     certificates.start()
 
-    // `SiteFollower` requests and releases certificates as sites are added and removed.
+    // `SiteCertificateReconciler` requests and releases certificates as sites are added and
+    // removed.
     const sites = new SiteFollower(certificates, storedSites(rules))
     // The internal CA issues a new site's certificate within moments. The compiler waits for that
     // certificate, so that site and certificate reach nginx with a single reload.

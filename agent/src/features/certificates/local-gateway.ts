@@ -4,7 +4,7 @@
  *
  *     shared memory             `filler.ts` writes them, and no reload is needed
  *     the compiler's files      `compiled/source.ts` offers them to the compiler
- *     the files of config sync  the companion process fetches them with `files`
+ *     the files of config sync  the companion process fetches them (`filesForCompanion`)
  *
  * The private keys in the store are encrypted with the "store key", a symmetric key. Each member
  * keeps it in a local file, its "key file". A member that lacks the store key fetches it from
@@ -134,7 +134,7 @@ export class LocalGateway {
     return this.#storeKey
   }
 
-  /** Passes changes on to nginx, and fills an nginx that has been restarted. Never rejects. */
+  /** Passes changes on to nginx, and refills its shared memory after a restart. Never rejects. */
   update(): Promise<void> {
     this.#runningUpdate ??= this.#update()
       .then(() => this.#keyProblem, messageOf)
@@ -172,7 +172,7 @@ export class LocalGateway {
       this.#storeKey !== null && this.#storeKey.id === secretsOf(this.#store.state)?.keyId
     const { served, at } = this.#companion
     const generation = this.source.running()
-    // `servedBy` combines what the three ways have delivered. A way that is not in use is null.
+    // nginx has up to three sources of certificates. A source that is not in use is null.
     const found = servedBy({
       memory: fill && (this.#rowsInNginx?.fingerprints ?? []),
       companion: clock.now() - at < COMPANION_LOST_MS ? served : null,

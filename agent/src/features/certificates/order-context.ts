@@ -98,7 +98,7 @@ export interface OrderContext {
 }
 
 /**
- * The context in which the lock holder runs each task, such as an order or a revocation. It adds to
+ * The context in which the lock holder runs each task, such as an order or a revocation. It extends
  * `AccountContext`, which has the store and the key that encrypts private keys.
  */
 export interface Orderer

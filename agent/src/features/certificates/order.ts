@@ -6,8 +6,7 @@
  *     store: private key ─► new order ─► store: URL ─► store: challenges ─► validation ─► finalize ─► download
  *
  * `context.wanted` has the names and settings to order. `OrderFailed` gives the order up. After any
- * other error the order stays stored, and the next attempt resumes it. `nullIfFinal` turns a
- * permanent refusal by the CA into null, and throws any other error again.
+ * other error the order stays stored, and the next attempt resumes it.
  */
 import { messageOf } from '../../lib/error-message.ts'
 import { type Acme, locationOf, newPrivateKey, signingRequest } from './acme.ts'

@@ -2,7 +2,7 @@
  * Implements the tasks that talk to an ACME CA and store the result: ordering a certificate, asking
  * when to renew it, changing the account key, and a trial order (`cert add --trial`). `tasks.ts`
  * starts them on the member that holds the lock of the cluster job `certificates`. Each task gets
- * an `Orderer`: the context with the store, the logger and the abort signals.
+ * an `OrdererContext`: the context with the store, the logger and the abort signals.
  *
  * In a `Certificate` record, `wanted` says what to order, `issued` is the current certificate,
  * `order` is the ACME order in progress, and `orderAt` is the time of the next order. `advice` is

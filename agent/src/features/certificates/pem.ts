@@ -19,8 +19,8 @@ const CHAIN_BYTES_MAX = 32 * 1024
 const TLS_CURVES = ['prime256v1', 'secp384r1', 'secp521r1']
 
 /**
- * A certificate chain with its decrypted private key, called a "pair" here. `Issued` is the form in
- * which a pair is stored.
+ * A certificate chain with its decrypted private key, called a "pair" here. `IssuedCertificate` is
+ * the form in which a pair is stored.
  */
 export interface KeyPair extends Omit<Issued, 'encryptedKey' | 'storedAt' | 'origin'> {
   readonly key: KeyObject

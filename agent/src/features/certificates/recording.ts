@@ -57,7 +57,8 @@ export function recordingWrite(
  * `CertificateStore.change` fails the write if another change has come first.
  */
 function historyObjectOf(state: State, operation: Operation): ChangedObject | null {
-  // `recordIn` returns the id and the new record if the operation writes this kind of record.
+  // `decodeRecordWrite` returns the id and the new record if the operation writes this kind of
+  // record.
   const certificate = recordIn('certificates', operation)
   if (certificate !== null) {
     const { id, record } = certificate

@@ -132,7 +132,7 @@ export function revocationOf(
     retry: null,
     endedAt: 0,
   }
-  // `withNewKey` makes a new order due now.
+  // `withOrderRestarted` makes a new order due now.
   const renewal = wanted === null ? [] : [put('certificates', name, withNewKey(certificate))]
   return [put('revocations', fingerprint, revocation), ...renewal]
 }

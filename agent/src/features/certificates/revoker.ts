@@ -97,7 +97,7 @@ async function awaitEdges({ edgeReports, signal }: Orderer, name: string): Promi
   await waitFor({
     first: await edgeReports(),
     read: edgeReports,
-    // `isComing` says that an edge will get its missing certificates without an operator's help.
+    // `willCatchUp` says that an edge will get its missing certificates without an operator's help.
     waitMs: reports =>
       reports.some(report => isComing(report) && report.lacking?.includes(name))
         ? EDGES_WAIT_MS

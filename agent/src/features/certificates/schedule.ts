@@ -54,14 +54,14 @@ export function withNewKey(certificate: Certificate): Certificate {
 
 /**
  * Whether an order may go on: nobody has removed, changed or replaced the certificate since the
- * order began with the record `begun`.
+ * order began. `atStart` is the record as it was then.
  */
-export function isSameAttempt(current: Certificate | undefined, begun: Certificate): boolean {
+export function isSameAttempt(current: Certificate | undefined, atStart: Certificate): boolean {
   return (
     current !== undefined &&
-    current.round === begun.round &&
-    current.issued?.fingerprint === begun.issued?.fingerprint &&
-    isSameRequest(current.wanted, begun.wanted)
+    current.round === atStart.round &&
+    current.issued?.fingerprint === atStart.issued?.fingerprint &&
+    isSameRequest(current.wanted, atStart.wanted)
   )
 }
 

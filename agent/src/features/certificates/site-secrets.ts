@@ -229,14 +229,15 @@ export class SiteSecrets {
   }
 
   /**
-   * Whether an operator has removed the last certificate. The cluster then replaces the ACME
-   * account key, and usually the key that encrypts private keys, because they may have leaked.
+   * Whether the cluster's keys are "spent": an operator has removed the last certificate. The
+   * cluster then replaces the ACME account key, and usually the key that encrypts private keys,
+   * because they may have leaked.
    */
   async areSpent(): Promise<boolean> {
     return secretsOf(await this.#read())?.isSpent === true
   }
 
-  /** Resets the flag that `areSpent` reads. */
+  /** Resets the flag that `areKeysSpent` reads. */
   clearSpent(): Promise<void> {
     return this.#inBatches(state => {
       const secrets = secretsOf(state)
@@ -285,7 +286,7 @@ function markAsReplaced({ name, issued }: Certificate): Operation[] {
   if (issued === null) return []
   const { fingerprint, notAfter, chain, origin, directory } = issued
   const leaf = String(new X509Certificate(chain))
-  // The cluster does not revoke imported certificates or those of the internal CA (`OWN_CA`).
+  // The cluster does not revoke imported certificates or those of the internal CA.
   const dataForRevocation =
     origin === 'imported' || directory === OWN_CA ? null : { ...issued, chain: leaf }
   const replaced: Replaced = {

@@ -76,7 +76,7 @@ export function stagingConflict(
 function isLive(certificate: Certificate | undefined): boolean {
   if (!certificate?.issued) return false
   const { issuer, notAfter, chain, directory, origin } = certificate.issued
-  // `OWN_CA` is the internal CA, which browsers do not trust either.
+  // Browsers do not trust the internal CA either.
   if (notAfter <= Date.now() || STAGING_ISSUERS.test(issuer) || directory === OWN_CA) return false
   if (origin === 'imported') {
     const [leaf] = certificatesIn(chain)

@@ -18,7 +18,7 @@ import {
   type Stored,
 } from '../../platform/records.ts'
 
-/** The cluster's keys, stored at `\0certs/secrets/`. */
+/** The cluster's ACME account key and the id of its `StoreKey`, stored at `\0certs/secrets/`. */
 export interface Secrets {
   /** The id of the `StoreKey` that encrypts every `encryptedKey`. */
   readonly keyId: string
@@ -396,7 +396,7 @@ export function recordsIn({ version: _version, bytes: _bytes, ...kinds }: State)
   )
 }
 
-/** Returns the cluster's keys. There is only one such record, and its id is empty. */
+/** Returns the one `Secrets` record, whose id is empty, or null if the cluster has none yet. */
 export function secretsOf({ secrets }: State): RecordKinds['secrets'] | null {
   return secrets.get('') ?? null
 }

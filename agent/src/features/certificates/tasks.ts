@@ -60,7 +60,7 @@ export function dueTasks(state: State, now: number): Task[] {
       run: async orderer => (await loadOrderer()).rollOver(orderer, directory),
     }))
 
-  // The internal CA (`OWN_CA`) needs no order: the leader signs its certificates directly.
+  // The internal CA needs no order: the leader signs its certificates directly.
   // `isSameAttempt` is false once the certificate has been removed, changed or replaced.
   const orders = certificates
     .filter(

@@ -30,7 +30,7 @@ import {
 
 const POLL_MS = 400
 const DEFAULT_WITHIN_MS = 60_000
-/** The command prints what a step waits for once it has waited this long. */
+/** After this long without progress, the command prints what the step is waiting for. */
 const QUIET_MS = 3_000
 const GET_STATUS = { method: 'GET', path: ROTATION_PATH, repeatable: true } as const
 

@@ -1,6 +1,7 @@
 /**
  * Reads and edits the ledger lines (records) in which a rotation of secrets keeps its state, so
- * that any leader can continue it. They hold nothing secret. Later releases must still read these
+ * that any leader can continue it. The ledger is a small table of text that is replicated as part
+ * of Raft's configuration. The lines hold nothing secret. Later releases must still read these
  * names and values.
  *
  *     rotation/state       the `Rotation`, also after it has ended
@@ -65,7 +66,7 @@ export function stateEdits(
 /**
  * Returns the edits that publish the new CA and the members' next certificates. `keyEdits` sets the
  * keys with which peers accept a member. Peers then accept both a member's present key and its next
- * key, until the edits of `closingEdits` are applied.
+ * key, until the edits of `finishCaChangeEdits` are applied.
  */
 export function certificateEdits(
   lines: LedgerReader,

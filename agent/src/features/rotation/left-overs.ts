@@ -82,8 +82,8 @@ export async function leftOvers(
       why: 'it was removed after it had got the new secrets. Run "raft-nginx rotate" again',
     })),
     ...(credentials === null ? [] : unconfirmed('credentials', [credentials])),
-    // `unrenewed` lists the certificates that the cluster does not renew, so their keys stay the
-    // same.
+    // `unrenewedCertificates` lists the certificates that the cluster does not renew, so their keys
+    // stay the same.
     ...(hasSites ? unconfirmed('imports', await sites.unrenewed(isPastSites)) : []),
     ...roots.map(({ what, why }) => ({
       what,

@@ -1,7 +1,7 @@
 /**
  * Does one member's part of a rotation of secrets: it updates the member's certificate files, or
  * fetches the new key of the key file (`certificates.key`), which encrypts the private keys in the
- * store. The leader calls `report` on every member until all have done the current step
+ * store. The leader calls `doStepAndReport` on every member until all have done the current step
  * (`rotator.ts` lists the steps). The member takes the step from its own ledger, never from the
  * leader's request.
  *
@@ -89,8 +89,7 @@ export class Member {
 
   async #doStep(rotation: Rotation): Promise<Omit<MemberReport, 'at'>> {
     const { step, keyId } = rotation
-    // `partOf` names the group of secrets that a step replaces. `positionOf` returns a text that
-    // identifies this rotation and its step.
+    // `partOf` names the group of secrets that a step replaces.
     if (partOf(step) === 'ca') return this.#replaceCa(step, positionOf(rotation))
     if (this.#sites === null) return DONE
     if (step === 'key-share' && keyId !== null) {

@@ -1,8 +1,8 @@
 /**
  * Updates a member's `peer_tls` files, with which agents authenticate each other, while
- * `raft-nginx rotate` replaces the cluster's CA. `member.ts` calls `prepareKey`, `trust`,
- * `switchTo` and `retireOthers`, in this order. A new key or certificate waits in a "next file"
- * (`nextFile`) beside the current one.
+ * `raft-nginx rotate` replaces the cluster's CA. `member.ts` calls `prepareKey`, `trustCa`,
+ * `switchToCertificate` and `retireOldCas`, in this order. A new key or certificate waits in a
+ * "next file" (`nextFile`) beside the current one.
  *
  * Each function can be repeated. After a crash at any point, the agent can start with the files,
  * and its peers accept it.
@@ -84,8 +84,8 @@ export function hasCaKey({ caKey }: NodeFiles, ca: X509Certificate): boolean {
 }
 
 /**
- * Completes an interrupted `switchTo`: if the new key is already in place, moves its certificate
- * from the next file into place too.
+ * Completes an interrupted `switchToCertificate`: if the new key is already in place, moves its
+ * certificate from the next file into place too.
  */
 async function finishSwitch({ cert, key }: NodeFiles): Promise<void> {
   const next = nextFile(cert)

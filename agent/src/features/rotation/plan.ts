@@ -61,8 +61,8 @@ export interface Rotation extends RotationStart {
   readonly step: Step
   readonly isCancelled: boolean
   /**
-   * Whether this rotation has replaced one that was past its point of no return (see
-   * `isPastReturn`). If so, it cannot be cancelled even in its first step.
+   * Whether this rotation has superseded an earlier rotation that was past its point of no return
+   * (see `isPastPointOfNoReturn`). If so, this rotation cannot be cancelled even in its first step.
    */
   readonly wasPastReturn: boolean
   /** The id of the key file's new key, or null until a leader has made it. */
@@ -123,7 +123,7 @@ export function atNextStep(rotation: Rotation): Rotation {
   return { ...rotation, step: firstStep(rotation, later) }
 }
 
-/** Returns a new rotation at its first step. @param previous the rotation that it replaces */
+/** Returns a new rotation at its first step. `previous` is the rotation that it replaces. */
 export function newRotation(
   previous: Rotation | null,
   scope: RotationScope,
@@ -224,8 +224,8 @@ export function evaluateReports(
   responses: readonly Response[],
 ): Item[] | 'lost' {
   const position = positionOf(rotation)
-  // The steps between these two depend on a new secret that the leader has created: the CA's key,
-  // or the key file's. `hasSecret` says that a member holds it.
+  // The steps from `ca-trust` to `key-share` depend on a new secret that the leader has created:
+  // the CA's key, or the key file's. `hasSecret` says that a member holds it.
   const needsSecret = isBefore('ca-keys', rotation.step) && isBefore(rotation.step, 'key-switch')
   if (
     needsSecret &&

@@ -1,7 +1,7 @@
 /**
- * Reports two problems with secrets for `status`, the page and the alert: a removed voter may still
- * have the CA's key, or a rotation (`raft-nginx rotate`) is running. Only the leader reports them,
- * since no other member knows what a step waits for.
+ * Reports two problems with secrets for `raft-nginx status`, the web page and the alert: a removed
+ * voter may still have the CA's key, or a rotation (`raft-nginx rotate`) is running. Only the
+ * leader reports them, since no other member knows what a step waits for.
  */
 
 import type { Item, SecretsProblem } from '../../model/rotation/api-types.ts'
@@ -39,14 +39,14 @@ function removedVoters({ lines, members, authorities }: SecretsState): SecretsPr
   // The role `edge` means a read replica, and `leaving` a voter that is being removed. `keys` are
   // the node keys that the voter had, and `everyKeyOf` returns those that the ledger has for it
   // now.
-  const isBack = ({ node, keys }: FormerVoter) =>
+  const hasRejoined = ({ node, keys }: FormerVoter) =>
     members.some(({ id, role }) => id === node && role !== 'edge' && role !== 'leaving') &&
     everyKeyOf(lines, node).some(key => keys.includes(key))
-  const away = formerVotersIn(lines).filter(voter => !isBack(voter))
+  const notRejoined = formerVotersIn(lines).filter(voter => !hasRejoined(voter))
 
   // A former voter's `authorities` are the CAs whose key it may have kept.
-  const trusted = away.length === 0 ? [] : authorities()
-  const names = away
+  const trusted = notRejoined.length === 0 ? [] : authorities()
+  const names = notRejoined
     .filter(voter => voter.authorities.some(ca => trusted.includes(ca)))
     .map(({ node }) => node)
 

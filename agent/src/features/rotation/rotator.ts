@@ -1,7 +1,8 @@
 /**
  * Drives `raft-nginx rotate`, which replaces the secrets that a stolen host could know. The state
- * is in the ledger, and whoever leads takes the next step (`steps.ts`). A step ends when every
- * member has done its part (`member.ts`), so members are never two steps apart.
+ * is in the ledger, a small table in Raft's configuration. Whichever member leads takes the next
+ * step (`steps.ts`). A step ends when every member has done its share (`member.ts`), so members are
+ * never two steps apart.
  *
  *     ca-keys      each member makes a new key; the leader makes a CA, and certifies those keys
  *     ca-trust     members trust both CAs
@@ -97,7 +98,7 @@ export class Rotator {
    * certificates.
    */
   readonly #needs: Needs
-  /** What the last attempt had to wait for, and at which step (`positionOf`). */
+  /** What the last attempt had to wait for, and at which step (`stepIdOf`). */
   #waiting: { readonly at: string; readonly items: readonly Item[] } = { at: '', items: [] }
   #pauseMs = 0
 
@@ -155,11 +156,10 @@ export class Rotator {
     const possible = possibleParts(config, this.#needs)
     const { parts = PARTS } = request
     if (!parts.some(part => possible.includes(part))) {
-      // Credentials are "foreign" if the operator supplies them, so that the cluster cannot replace
-      // them.
-      const foreign = parts.includes('ca') ? foreignCredentials(config) : null
+      // If the operator supplies the agents' credentials, the refusal says how to replace them.
+      const advice = parts.includes('ca') ? foreignCredentials(config) : null
       const none = `this cluster has no secrets of these kinds: ${parts.join(', ')}`
-      throw new LedgerRefused(foreign ? `${foreign.what}: ${foreign.why}` : none)
+      throw new LedgerRefused(advice ? `${advice.what}: ${advice.why}` : none)
     }
 
     const plan = (current: Rotation | null) =>
@@ -186,8 +186,8 @@ export class Rotator {
   }
 
   /**
-   * Records the operator's word that these kinds of secrets, which a rotation cannot replace, are
-   * newer than the theft.
+   * Records the operator's confirmation that these kinds of secrets, which a rotation cannot
+   * replace, are newer than the theft.
    */
   async confirm(kinds: readonly Kind[]): Promise<RotationStatus> {
     const next = await this.#change(current => {
@@ -289,14 +289,14 @@ export class Rotator {
 
   #askMembers(): Promise<Response[]> {
     const { node, peers } = this.#agent
-    const { id: own, members } = node.status()
-    // `peers.send` uses the other agent's encrypted port. It is null if agents do not authenticate
-    // each other.
+    const { id: ownId, members } = node.status()
     const question = { path: MEMBER_PATH, timeoutMs: MEMBER_MS, parse: memberReport.parse }
     const responses = members.map(member => {
       const { id } = member
+      // `peers.send` uses the other agent's encrypted port. It is null if agents do not
+      // authenticate each other.
       const pendingReport =
-        id === own
+        id === ownId
           ? this.member.report()
           : askAgent(peers.send ?? sendToOperatorPort, member, question)
       return pendingReport.then(

@@ -66,8 +66,9 @@ export async function takeStep(leader: LeaderAgent, rotation: Rotation): Promise
       return shareKey(leader, sites, rotation)
     case 'key-switch':
       await sites.useKey(rotation.keyId ?? '')
-      // `useKey` encrypts the stored private keys with the new key. A request that began earlier
-      // may still store one under the old key afterwards, so `useKey` runs again after a pause.
+      // `reencryptWithKey` encrypts the stored private keys with the new key. A request that began
+      // earlier may still store one under the old key afterwards, so `reencryptWithKey` runs again
+      // after a pause.
       await leader.settle()
       await sites.useKey(rotation.keyId ?? '')
       break
@@ -99,7 +100,7 @@ async function replaceCa(leader: LeaderAgent, rotation: Rotation): Promise<Outco
   const next = atNextStep(rotation)
   if (rotation.step === 'ca-keys') return { next, edits: await createCa(leader, responses) }
   await leader.settle()
-  // `closingEdits` makes the members' old keys and all join tokens invalid.
+  // `finishCaChangeEdits` makes the members' old keys and all join tokens invalid.
   return { next, edits: rotation.step === 'ca-share' ? closingEdits(leader.ledger) : [] }
 }
 

@@ -3,10 +3,10 @@
  * open. The code calls such a permission an "opening". It is something that an earlier release
  * allowed, and that an intruder could use; `platform/openings.ts` lists them.
  *
- * For `raft-nginx secure`, the leader writes an entry `closed/NAME` into the ledger. Every member
- * looks that entry up with `isClosed`. In a new cluster, each node follows its own setting `secure`
- * until the leader has stored that setting in the ledger. Open permissions appear as problems in
- * `raft-nginx status`, on the web page and in the metrics.
+ * For `raft-nginx secure`, the leader writes an entry `closed/NAME` into the ledger, a small table
+ * in Raft's configuration. Every member looks that entry up with `isClosed`. In a new cluster, each
+ * node follows its own setting `secure` until the leader has stored that setting in the ledger.
+ * Open permissions appear as problems in `raft-nginx status`, on the web page and in the metrics.
  *
  * What must never happen: a permission is open without being reported, or `secure` locks out the
  * person who runs it.

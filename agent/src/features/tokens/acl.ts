@@ -44,8 +44,8 @@ const SWITCH = new Records<StoredSwitch>('acl/switch')
 export const TOKENS = new Records<StoredToken>('acl/token/')
 
 /**
- * A token expires by this host's clock only this long after its expiry time. The margin keeps a
- * clock that runs ahead from ending tokens early.
+ * This host's clock ends a token only once the clock is this far past the token's expiry time. The
+ * margin keeps a clock that runs ahead from ending tokens early.
  */
 const CLOCK_SKEW_MS = 30_000
 
@@ -243,8 +243,8 @@ function rightsOfToken({ role, accessor, name, rules, allow = [] }: Token): Righ
 }
 
 /**
- * An empty file of this name in the data directory requests another bootstrap, after the admin token was lost. Whoever
- * can create it controls the node anyway.
+ * An empty file of this name in the data directory requests another bootstrap, after the admin
+ * token was lost. Whoever can create the file controls the node anyway.
  */
 const RESET_FILE = 'acl-bootstrap-reset'
 

@@ -55,7 +55,8 @@ function describeCaller(acl: Acl, request: Request): CallerJson | Refusal {
     rules: keyRules.map(rule =>
       isReadOnly && rule.access === 'write' ? { ...rule, access: 'read' } : rule,
     ),
-    // The two openings let a read replica, without a token, change rules and add members.
+    // While open, these two legacy permissions let a read replica change rules and add members
+    // without a token.
     mayOperate: isOperator && !isRefused('replica-commands'),
     mayAddMembers: isOperator && role === 'admin' && !isRefused('replica-admin'),
     reserved: reservedFor(acl, request),
@@ -76,7 +77,7 @@ function needsTokenToForward({ node, ledger }: Request['api'], opening: OpeningN
 
 /**
  * Returns the prefix of the reserved keys, in which config sync stores nginx's files, if the caller
- * may not use them, or else null.
+ * may not use those keys. Otherwise it returns null.
  */
 function reservedFor(acl: Acl, { api, incoming, head, target }: Request): string | null {
   const bytes = api.reservedPrefix

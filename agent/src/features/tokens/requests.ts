@@ -5,9 +5,9 @@
  * on old data.
  *
  * `Acl` holds the tokens that this node has applied. A token's `rules` give access to keys by
- * prefix, and `allow` lists its scopes: what else it may change, such as `pool:shop`. A `Write`
- * pairs an `operation` on the store with an `object`, which describes that change for the cluster's
- * history.
+ * prefix, and `allow` lists its scopes: what else it may change, such as `pool:shop`. A
+ * `RecordedWrite` pairs an `operation` on the store with an `object`, which describes that change
+ * for the cluster's history.
  */
 
 import { type Refusal, refuse } from '../../http/reply.ts'

@@ -65,7 +65,10 @@ export class Rules {
     return this.mayRead(prefix) && this.#accessBelow(prefix).every(access => access !== 'deny')
   }
 
-  /** Whether every possible key with this prefix may be written: deleting the prefix would delete all of them. */
+  /**
+   * Whether every possible key with this prefix may be written. Deleting by prefix needs this
+   * right.
+   */
   mayWriteAll(prefix: Uint8Array): boolean {
     return this.mayWrite(prefix) && this.#accessBelow(prefix).every(access => access === 'write')
   }
@@ -168,8 +171,8 @@ export type StoredToken = z.infer<typeof storedToken>
 export const storedSwitch = z.strictObject({ version: z.literal(1), enabled: z.boolean() })
 
 /**
- * Secrets are at least 232 random bits, which nobody can guess. So a plain SHA-256 is enough to store them; the slow hashes that
- * protect passwords are not needed.
+ * Secrets are at least 232 random bits, which nobody can guess. So a plain SHA-256 is enough to
+ * store a secret; the slow hashes that protect passwords are not needed.
  */
 const SECRET_BYTES = 32
 const SECRET_PATTERN = /^[A-Za-z0-9_-]{43}$/

@@ -58,7 +58,6 @@ export async function revoke(
   const replacement = list.certificates[0]?.serial
   const replaced = `${did(context, 'order')} a new certificate and private key for ${toRevoke.name} (serial ${replacement})`
   reportChange(context, { summary: [replaced, revoked], json: { ...toRevoke, replacement } })
-  // This throws if a gateway does not serve the replacement yet.
   checkReloaded(list)
 }
 

@@ -1,7 +1,7 @@
 /**
  * Defines the two messages about certificates between an agent and the compiler on its host. The
- * agent sends the stored certificates (`content`). The compiler writes them into a generation of
- * nginx's files, and reports what nginx then runs (`generationReport`).
+ * agent sends the stored certificates (`certificateContent`). The compiler writes them into a
+ * generation of nginx's files, and reports what nginx then runs (`generationReport`).
  */
 import { hash } from 'node:crypto'
 import { z } from 'zod'

@@ -60,7 +60,7 @@ export async function findRecord(
   // The zone is the longest suffix of the name that has NS records.
   const labels = name.split('.')
   for (const zone of labels.slice(0, -1).map((_, start) => labels.slice(start).join('.'))) {
-    // A CNAME is not a zone: a query for its NS records would return those of its target.
+    // A CNAME is not a zone: a query for its NS records would return the NS records of its target.
     const hosts = (await lookup('CNAME', zone)).length > 0 ? [] : await lookup('NS', zone)
     if (hosts.length === 0) continue
     const servers = (await Promise.all(hosts.map(host => addressesOf(lookup, host)))).flat()

@@ -51,7 +51,7 @@ export function audiencesOfCertificates(
   now: number,
 ): Map<string, string[]> {
   const issued = issuedIn(state)
-  // `choiceFor(chosen, host)` returns the certificate that visitors of that host name get.
+  // `certificateForHost(chosen, host)` returns the certificate that visitors of that host name get.
   const chosen = chooseByHost(issued, now)
 
   const groupsByCertificate = new Map(issued.map(({ name }) => [name, new Set<string>()]))

@@ -5,9 +5,9 @@
  *
  * The edge's private key decrypts its "grant". The grant holds the keys of the edge's "audiences"
  * (sets of edges), and those decrypt the "copies" of the certificates. The compiler and the
- * companion expect each private key to be encrypted with a key from their host's "key file", a
- * local file of secret keys. So the edge encrypts each private key again, with a key from its own
- * key file.
+ * companion of config sync, which write nginx's files, expect each private key to be encrypted with
+ * a key from their host's "key file", a local file of secret keys. So the edge encrypts each
+ * private key again, with a key from its own key file.
  *
  * To "open" a certificate is to decrypt its private key. The class `StoreKey` stands for any
  * symmetric key: an audience's key, or a key from the key file.

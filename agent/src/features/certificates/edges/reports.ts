@@ -1,8 +1,8 @@
 /**
  * Asks the edges which certificates they serve, and summarizes their reports for `cert list`.
- * `reportsOfEdges` defines the query and an edge's response; `summaryOf` runs on the member that
- * asks. Each edge reports only what it lacks, so that the equal reports of 1,000 edges merge into
- * one short response.
+ * `edgeReportsQuery` defines the query and an edge's response; `summarizeEdgeReports` runs on the
+ * member that asks. Each edge reports only what it lacks, so that the equal reports of 1,000 edges
+ * merge into one short response.
  *
  * An edge should serve a certificate if the edge belongs to one of the certificate's "audiences".
  * These are sets of edges, such as a gateway group (see `audiences.ts`).
@@ -122,7 +122,7 @@ async function ownReport(
   }
 }
 
-/** Counts, for each certificate, the edges that should serve it and those that do not. */
+/** Counts, for each certificate, the edges that should serve it, and how many of them lack it. */
 export function summaryOf(
   state: State,
   placement: Placement,

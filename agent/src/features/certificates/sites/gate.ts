@@ -1,7 +1,8 @@
 /**
  * Delays the ACME order for a site until the gateways serve that site, and so can answer its
  * HTTP-01 challenges. An earlier order would fail, and a CA allows only a few failed validations an
- * hour. `site-certificates.ts` calls `ask` regularly, and orders once `isOpen` says so.
+ * hour. `site-certificates.ts` calls `askInBackground` regularly, and requests the order once
+ * `mayOrder` returns true.
  *
  * A gateway reports two digests for each site that it serves: one of the site's id, and one of all
  * its names. The second digest shows that the gateway also has the latest aliases.
@@ -29,7 +30,7 @@ export class OrderGate {
   readonly #clock: Pick<Clock, 'now'>
   /** The time when a gateway first reported each site, by the digest of the site's names. */
   #servedSince = new Map<string, number>()
-  /** The digests of the sites that may be ordered, and the time when that was determined. */
+  /** The digests of the sites whose orders may start, and the time when that was determined. */
   #ready = { sites: new Set<string>(), at: 0 }
   #isAsking = false
 

@@ -1,13 +1,13 @@
 /**
  * Decides which certificate a site needs: for which names, from which CA, and in which record of
  * the store. Names that an operator's certificate covers (`cert add`, `cert import`) need no other.
- * The rest are ordered by ACME, or from the internal CA (`OWN_CA`) if no public CA can certify
+ * The rest are ordered by ACME, or from the internal CA if no public CA can certify
  * them. This file does no I/O; `site-certificates.ts` has the overview.
  *
  * The "operator's certificates" are those from `cert add` and `cert import`, as opposed to those
  * that sites have asked for. In a stored record, `wanted` says what to order, and `wanted.site`
  * names the site that has asked. `issued` is the current certificate. A CA is identified by
- * `directory`: the URL of its ACME directory, or `OWN_CA`.
+ * `directory`: the URL of its ACME directory, or `INTERNAL_CA`.
  */
 import { isIP } from 'node:net'
 import type { SiteTls } from '../../../model/sites/certificate.ts'
@@ -30,8 +30,8 @@ export interface CertificateNeed {
   /** The site's host names, and also its IP addresses if the internal CA is to certify them. */
   readonly names: readonly string[]
   /**
-   * An ACME directory or `OWN_CA`, or null if the site uses only certificates that an operator has
-   * stored.
+   * An ACME directory or `INTERNAL_CA`, or null if the site uses only certificates that an operator
+   * has stored.
    */
   readonly directory: string | null
   /**
@@ -62,7 +62,10 @@ export class CertificateIndex {
   readonly now: number
   /** The certificates that sites have asked for, by site id. */
   readonly owned = new Map<string, Certificate>()
-  /** This map and the next two give the best valid certificate for each host name. */
+  /**
+   * This map and the next two give the best valid certificate for each host name: among all
+   * certificates, among all but the leftovers, and among the operator's certificates.
+   */
   readonly #served: ReadonlyMap<string, ValidCertificate>
   readonly #withoutLeftOvers: ReadonlyMap<string, ValidCertificate>
   readonly #operatorCertificates: ReadonlyMap<string, ValidCertificate>

@@ -4,9 +4,10 @@
  * is in the store, encrypted like the sites' keys, so every leader can sign and a backup has it.
  * This CA is unrelated to the CA of the agents: no member trusts it.
  *
- * The code calls this CA `OWN_CA`. `context.storeKey()` returns the key that encrypts private keys
- * in the store. In a certificate's record, `wanted` says what to sign, `issued` is the current
- * certificate, and `orderAt` is the time at which the next one is due.
+ * Records name this CA by `INTERNAL_CA`, in place of an ACME directory URL. `context.storeKey()`
+ * returns the key that encrypts private keys in the store. In a certificate's record, `wanted` says
+ * what to sign, `issued` is the current certificate, and `orderAt` is the time at which the next
+ * one is due.
  */
 import { createPrivateKey, randomBytes } from 'node:crypto'
 import { setImmediate as nextTurn } from 'node:timers/promises'

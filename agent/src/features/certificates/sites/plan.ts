@@ -6,7 +6,7 @@
  *
  * In a record, `wanted` is the request: the names, the settings, and the site that asks. `issued`
  * is the current certificate. A CA is identified by `directory`: the URL of its ACME directory, or
- * `OWN_CA` for the internal CA. The "operators' certificates" come from `cert add` and
+ * `INTERNAL_CA` for the internal CA. The "operators' certificates" come from `cert add` and
  * `cert import`. `index` is the stored state, with look-ups by host name.
  */
 import { isDeepStrictEqual } from 'node:util'

@@ -1,8 +1,8 @@
 /**
- * Gives every site its certificate. `SiteFollower` watches the stored sites, and requests or
- * releases certificates to match. So a command that adds a site only writes the site. The
- * certificate follows even if that command is interrupted. The class also tells the site commands
- * the state of a site's certificate.
+ * Gives every site its certificate. `SiteCertificateReconciler` watches the stored sites, and
+ * requests or releases certificates to match. So a command that adds a site only writes the site.
+ * The certificate follows even if that command is interrupted. The class also tells the site
+ * commands the state of a site's certificate.
  *
  *     sites ─► needs.ts ─► plan.ts, gate.ts ─► store.ts ─┬► own-ca.ts signs at once (internal CA)
  *                                                        └► ../tasks.ts orders by ACME, with fallback.ts
@@ -14,9 +14,9 @@
  * stored; a site loses a valid certificate before it has a new one; a CA is asked to validate a
  * name whose challenges no gateway can answer yet.
  *
- * `needOf` returns what a site needs: `wanted` has the names and the CA, and `key` is the name of
- * the certificate's record. The CA `OWN_CA` is the internal CA. A `CertificateIndex` is the stored
- * state, with look-ups by host name.
+ * `certificateNeedOf` returns what a site needs: `wanted` has the names and the CA, and `key` is
+ * the name of the certificate's record. A `CertificateIndex` is the stored state, with look-ups by
+ * host name.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '../../../lib/error-message.ts'

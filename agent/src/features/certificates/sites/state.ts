@@ -1,13 +1,13 @@
 /**
- * Tells operators about a site's certificate. `stateOf` describes it for the site commands and the
- * web page, with a summary such as `valid until 2030-01-31, from the internal CA`. `faultOf`
- * checks, before a site is written, that the site can get the TLS that it asks for. This file does
- * no I/O.
+ * Tells operators about a site's certificate. `describeSiteCertificate` describes it for the site
+ * commands and the web page, with a summary such as `valid until 2030-01-31, from the internal CA`.
+ * `siteTlsError` checks, before a site is written, that the site can get the TLS that it asks for.
+ * This file does no I/O.
  *
- * `needOf` returns what a site needs: `wanted` has the names and the CA to order from, and `key` is
- * the name of the certificate's record. A CA is identified by `directory`: the URL of its ACME
- * directory, or `OWN_CA` for the internal CA. `index.served(name)` is the certificate that visitors
- * get, and an "operator's order" is one from `cert add`.
+ * `certificateNeedOf` returns what a site needs: `wanted` has the names and the CA to order from,
+ * and `key` is the name of the certificate's record. A CA is identified by `directory`: the URL of
+ * its ACME directory, or `INTERNAL_CA` for the internal CA. `index.served(name)` is the certificate
+ * that visitors get, and an "operator's order" is one from `cert add`.
  */
 
 import { messageOf } from '../../../lib/error-message.ts'
