@@ -230,8 +230,8 @@ export class RuleBook implements RuleView {
 
   /**
    * Returns a page of changed rules for the compiler. Before it returns the last page, it waits
-   * until the changes were sent to nginx's shared memory. So that memory is never older than the
-   * files that the compiler writes.
+   * until the changes were sent to nginx's shared memory. The shared memory is therefore never
+   * older than the files that the compiler writes.
    * @param cursor the cursor of the previous page
    * @returns null while this node's rules cannot be trusted
    */
@@ -272,7 +272,7 @@ export class RuleBook implements RuleView {
     }
   }
 
-  /** The rules that this member's gateway applies: see gateway-view.ts. */
+  /** The rules that this member's gateway applies. active/gateway-view.ts selects them. */
   get here(): RuleView {
     return this.#rules.here
   }

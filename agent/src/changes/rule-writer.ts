@@ -128,7 +128,7 @@ export interface Author extends Recorded {
    * gateways. It holds further operations for the same transaction.
    */
   readonly commits?: readonly Operation[]
-  /** The guards to run. If this is missing, none runs. */
+  /** The guards to run. If this field is missing, no guard runs. */
   readonly guards?: GuardSelection | undefined
   /** Whether strict mode is on, in which warnings refuse the write. By default it is off. */
   isStrict?(): Promise<boolean>
@@ -165,7 +165,7 @@ interface Submission {
   readonly changes: readonly RuleChange[]
   readonly node: RecordNode
   readonly author: Author
-  /** This is null if the request has not asked for guards. */
+  /** The run of the guards, or null if the request has not asked for any. */
   readonly guards: GuardRun | null
 }
 
@@ -396,7 +396,8 @@ export class RuleWriter {
     )
     if (staged !== null) return staged
 
-    // An import of several parts stores them ahead. One part is committed like an ordinary write.
+    // If the import has several parts, they are stored before the commit. An import of one part is
+    // committed like an ordinary write.
     const recorded = await this.#record(planned, node)
     const parts = await finishInTurns(collect(partsOf(plan.writes)))
     const ifIndex = parts.length > 1 ? await this.#store.writeParts(node, id, parts) : 0

@@ -38,8 +38,8 @@ export class GatewayView {
    */
   readonly here: CompiledRules
   /**
-   * The rules of other groups. They are compiled only so that the leader knows how much memory they
-   * take on the gateways of those groups.
+   * The rules that are limited to groups that this gateway is not in. They are compiled only so
+   * that the leader knows how much memory they take on the gateways of those groups.
    */
   readonly elsewhere: CompiledRules
   readonly #options: GatewayViewOptions
@@ -135,7 +135,7 @@ export class GatewayView {
       : stored
   }
 
-  /** Calls `place` for each rule in `#pendingNames`, and for the rules that depend on it. */
+  /** Calls `classifyRule` for each rule in `#pendingNames`, and for the rules that depend on it. */
   *#placePending(): Work<void> {
     for (const name of this.#pendingNames) {
       this.#pendingNames.delete(name)

@@ -105,7 +105,10 @@ export class RuleSet implements RuleView {
     this.#view.overrule(name, rule)
   }
 
-  /** The version of each kind as of the last `compile`, such as `deny=1f… pool=0 …`. */
+  /**
+   * The version (the digest of the rows) of each kind as of the last `compile`, such as
+   * `deny=1f… pool=0 …`.
+   */
   get versions(): string {
     return this.kinds.map(kind => `${kind.name}=${this.rowsOf(kind).version}`).join(' ')
   }

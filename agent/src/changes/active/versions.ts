@@ -67,9 +67,9 @@ export function digestOf(text: string): string {
 }
 
 /**
- * Returns the directory of the markers for `versions`, the versions of all kinds as one text. The
- * agent keeps a marker file there for each nginx worker that may use the static configuration
- * without asking njs.
+ * Returns the directory in which the agent keeps a marker file for each nginx worker that may use
+ * the static configuration without asking njs.
+ * @param versions the versions of all kinds, as one text
  */
 export function markerDirectory(agentSocket: string, versions: string): string {
   return `${markersOf(agentSocket)}/${digestOf(versions)}`

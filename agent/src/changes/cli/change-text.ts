@@ -78,7 +78,7 @@ function totalsOf(context: Context, planned: readonly PlannedChange[]): string {
   return `${parts.join(', ')}${count('none') > 0 ? `; ${count('none')} unchanged` : ''}`
 }
 
-/** Returns the usual, default line for one rule. */
+/** Returns the output line for one rule if the command has no `ChangeFormatter` for it. */
 export function usualLine(context: Context, change: PlannedChange): string {
   const { kind, id, action, before, after } = change
   const rule = after ?? before

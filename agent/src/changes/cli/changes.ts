@@ -68,15 +68,15 @@ interface ChangeOptions {
   readonly guards?: GuardChoice | undefined
 }
 
-/** Makes the changes, or previews them, and says what they do. */
+/** Makes or previews the changes, prints what they do, and waits until they are active. */
 export async function changeRules(
   context: Context,
   changes: readonly RuleChange[],
   { wording, existing, notes = [], unlessRemoved, guards }: ChangeOptions = {},
 ): Promise<void> {
   // A change that needs several requests is sent as an import, and the leader does not send back
-  // its plan. So the command plans the change itself. That also spares it the upload of an import
-  // that cannot fit into nginx's memory.
+  // its plan. So the command plans the change itself. The local plan also avoids uploading an
+  // import that cannot fit into nginx's memory.
   const local = isImport(changes) ? await planLocally(context, changes, existing) : undefined
   const receipt = await submitChanges(context, changes, guards, local)
   const { counts, planned = local?.plan.describe(changes) ?? [] } = receipt

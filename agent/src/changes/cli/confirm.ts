@@ -4,8 +4,8 @@
  *
  * Most rules become active through nginx's shared memory. Some kinds, such as sites, exist only in
  * nginx's files and need a reload. A change of labels or groups may need a reload too, because a
- * gateway can gain or lose sites. In a cluster with edges, the command also prints on how many
- * gateways the change is active.
+ * gateway can gain or lose sites. In a cluster with edges (gateways that are not Raft members), the
+ * command also prints on how many gateways the change is active.
  */
 
 import type { Context } from '../../cli/context.ts'
@@ -103,7 +103,10 @@ interface WaitOptions {
   readonly firstReportMs: number
 }
 
-/** Prints the warnings. In a cluster without edges it also waits for the members, and fails if one stays behind. */
+/**
+ * Prints warnings about the gateways. In a cluster without edges it also waits for the members, and
+ * fails if one stays behind.
+ */
 async function confirmOnMembers(
   context: Context,
   change: Change,
@@ -136,8 +139,8 @@ async function confirmOnMembers(
 }
 
 /**
- * Checks the outcome in a cluster without edges. `unsettled` makes the error with exit status 3.
- * @throws CommandError unless the verdict is `active`
+ * Checks that the change is active on the members, in a cluster without edges.
+ * @throws CommandError with exit status 3 unless the verdict is `active`
  */
 export function requireMembers({ failures, fleet }: Outcome): void {
   if (failures.length === 0) return
@@ -176,7 +179,8 @@ function ownWarnings(
 ): string[] {
   const own = ownReport(fleet, versions)
 
-  // That nginx does not matter if it is outside the rules' group, or if the node only votes.
+  // The own gateway's nginx does not matter if it is outside the rules' group, or if the node only
+  // votes.
   const isUnaffected = own === null ? versions.some(rule => rule?.group) : own.withoutNginx
   const problem = isUnaffected ? '' : ownProblem(own, nginx)
   return problem === ''

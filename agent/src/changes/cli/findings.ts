@@ -38,10 +38,10 @@ export async function settledFindings({ client }: Context, query = ''): Promise<
 }
 
 /**
- * Fails with exit status 3 (`unsettled`) if a member has not loaded the changes, or if a line of
- * the operator's own nginx configuration keeps them from working. `versions` are the changed rules
- * before and after, whose groups say which members are concerned.
+ * Fails with exit status 3 if a member has not loaded the changes, or if a line of the operator's
+ * own nginx configuration keeps them from working.
  * @param changes changes of kinds that need a reload
+ * @param versions the changed rules before and after; their groups say which members to ask
  */
 export async function confirmFiles(
   context: Context,

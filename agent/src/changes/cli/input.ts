@@ -1,6 +1,6 @@
 /**
  * Reads the file of an `import` command. `readInput` turns a file or standard input into text, and
- * unpacks gzip. `findTitles` and `readRecords` read that text as CSV with an unknown delimiter.
+ * unpacks gzip. `findTitles` and `readCsvRecords` read that text as CSV with an unknown delimiter.
  */
 import { createReadStream } from 'node:fs'
 import { gunzipSync } from 'node:zlib'
@@ -98,7 +98,7 @@ export function titleWord(title: string): string {
 /**
  * Finds the line with the column titles, and its delimiter. Returns null if there is none above the
  * data.
- * @param known matches the known titles, after `titleWord` has normalized them
+ * @param known matches the known titles, after `normalizeCsvTitle` has normalized them
  */
 export function findTitles(text: string, known: RegExp) {
   for (const [line, content] of text.split('\n', TOP_LINES).entries()) {

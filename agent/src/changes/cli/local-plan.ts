@@ -87,8 +87,8 @@ async function planOf(
   // `plan.finish()` is a generator that may pause. The function `finish` runs it without pauses.
   const counts = finish(plan.finish())
 
-  // Check that a large change fits into nginx's shared memory. `room` is the size and use of the
-  // smallest zone.
+  // Check that a large change fits into nginx's shared memory. `room` holds the capacity and the
+  // used bytes of the smallest gateway's zone.
   if (plan.writes.size > URGENT_CHANGES_MAX) {
     const { room } = await rulePage(context, { limit: '0' })
     // An empty `gateway` means that this agent knows no gateway's zone, and assumes the default
@@ -100,7 +100,7 @@ async function planOf(
   return { plan, counts }
 }
 
-/** Replaces `reviewerOf`, so that the plan skips the checks of all rules of a kind together. */
+/** Stands in for `reviewerOf`, so that the plan skips checks such as the one for redirect loops. */
 function* noReviewer(): Work<undefined> {
   yield 0
 }

@@ -1,7 +1,7 @@
 /**
  * Sends a command's changes of rules to the leader, which makes all of them or none. submit.ts
- * calls this. A small change is one request (a step). A large change is an import: it is uploaded
- * in parts, and the leader stores it after the last part.
+ * calls this. A small change is one request. A large change is an import: it is uploaded in parts,
+ * and the leader stores it after the last part.
  */
 
 import { randomUUID } from 'node:crypto'
@@ -87,15 +87,15 @@ async function post<Reply>(
   const { client, checks, preview, ruleKinds } = context
   // `pathOf` adds the command's `--strict` or `--no-strict` to the path.
   const request = jsonRequest('POST', checks.pathOf(path), body)
-  // In a preview the client refuses to send a POST. This one is allowed, since it writes nothing.
+  // In a preview the client refuses to send a POST. This POST is allowed, since it writes nothing.
   const sender = preview ? client.with({ mayWrite: true }) : client
-  const answer = await sender.send({ ...request, repeatable: true })
-  if (answer.status === 200) return parseBody<Reply>(answer)
-  const error = answerError(answer)
+  const response = await sender.send({ ...request, repeatable: true })
+  if (response.status === 200) return parseBody<Reply>(response)
+  const error = answerError(response)
   // If the agent is too old for a field of the changes, `explainedError` says so.
   if (error.code !== GUARD_REFUSED)
     throw await explainedError(context, error, () => newPartsIn(ruleKinds, body.changes))
-  return { refusal: parseBody<{ findings: Finding[] }>(answer).findings }
+  return { refusal: parseBody<{ findings: Finding[] }>(response).findings }
 }
 
 function outcomeOf({ checks }: Context, { findings, changes, ...counts }: RulesChanged): Outcome {

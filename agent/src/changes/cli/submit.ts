@@ -45,7 +45,7 @@ export interface GuardChoice {
   readonly wait?: { readonly reasons: readonly string[]; readonly ms: number }
   /** In strict mode, the user at a terminal is asked about findings of the severity `confirm`. */
   readonly ask?: YesOption
-  /** Words a finding for the command's user. Default: `findingText`. */
+  /** Formats a finding for the command's user. Default: `findingText`. */
   readonly describe?: (finding: Finding) => string
   /**
    * Guards that the command runs itself if the leader is too old to run them
@@ -111,8 +111,8 @@ export async function submitChanges(
 /** Tracks how long a command still waits for findings to go away. */
 class GuardWait {
   /**
-   * The reason codes of the findings that the command waits for to go away. The list is empty once
-   * the time is up.
+   * The command waits while there are findings with these reason codes. The list is empty once the
+   * time is up.
    */
   reasons: readonly string[]
   readonly #context: Context

@@ -1,7 +1,7 @@
 /**
  * Prints the verdict on a change of rules: whether it is active on all gateways, and which gateways
- * are behind and why. confirm.ts calls this after its wait. In a cluster with edges the output ends
- * with a count, such as "active on 998 of 1,000".
+ * are behind and why. confirm.ts calls this after its wait. In a cluster with edges (gateways that
+ * are not Raft members), the output ends with a count, such as "active on 998 of 1,000".
  */
 
 import { type Report, reportChange } from '../../cli/changes.ts'

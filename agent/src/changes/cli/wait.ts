@@ -26,7 +26,7 @@ export interface Change
 }
 
 export interface Outcome extends Verdict {
-  /** The last report of the fleet, which holds the reports of the single gateways. */
+  /** The last report that was read. It holds one report for each gateway. */
   readonly fleet: FleetRules
 }
 
@@ -44,7 +44,7 @@ const EDGES_POLL_MS = 150
  */
 const SLOW_MS = 1_000
 /**
- * The usual timeout for the first report of `memberReports`. It is short, because each command
+ * The usual timeout for the first report of `readMemberReports`. It is short, because each command
  * waits this long if a member hangs.
  */
 export const QUICK_MS = 400

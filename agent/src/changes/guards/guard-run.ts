@@ -1,7 +1,8 @@
 /**
  * Runs the guards (the safety checks of guard.ts) for one write of rules on the leader. A guard
- * reports observations, each with a reason code. The request chooses a severity for each reason. An
- * observation with its severity is a finding. This file decides which findings refuse the write.
+ * reports observations, each with a reason code. The request chooses a severity for each reason. A
+ * finding is an observation together with that severity. This file decides which findings refuse
+ * the write.
  *
  * A slow guard does I/O, such as connecting to a backend. rule-writer.ts lets other writes pass
  * meanwhile, and then plans this write again. A `GuardRun` keeps the results of slow guards from

@@ -1,8 +1,8 @@
 /**
  * The history lists each changed thing as an object, with its state `before` and `after`. This file
  * defines how `undo` and `rollback` treat the objects that are not rules, such as tokens, members
- * and certificates. A feature can supply its own undo as an `OtherKind`. For all remaining kinds,
- * `whyNotUndone` tells the user what to do instead.
+ * and certificates. A feature can implement the undo of its own kind of object with an
+ * `UndoHandler`. For all remaining kinds, `whyNotUndone` tells the user what to do instead.
  */
 import type { Operation } from '../../machine/kv/transaction.ts'
 import type { ChangedObject, Origin } from '../../model/history/api-types.ts'

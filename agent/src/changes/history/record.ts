@@ -41,8 +41,8 @@ export interface PreparedChange {
   readonly bytes: number
   /**
    * The operations to add to the change's transaction. For a small change, they write its only
-   * part. For a large change, the parts are already stored, and the operations delete the `OPEN`
-   * record, which marks those parts as uncommitted.
+   * part. For a large change, the parts are already stored, and the operations delete the
+   * `UNCOMMITTED_PARTS` record, which marks those parts as uncommitted.
    */
   readonly operations: readonly Operation[]
 }
@@ -107,9 +107,9 @@ export async function prepareChange(node: Node, draft: Draft): Promise<PreparedC
   )
   if (writes.length <= 1) return { change, parts, bytes, operations: writes }
 
-  // Several parts are stored ahead, one per log entry. An `OPEN` record lists these parts until the
-  // change is committed. If the commit never happens, that record lets the leader find and delete
-  // them.
+  // Several parts are stored ahead, one per log entry. An `UNCOMMITTED_PARTS` record lists these
+  // parts until the change is committed. If the commit never happens, that record lets the leader
+  // find and delete them.
   await commit(node, [OPEN.set(parts.id, { timeMs, count: parts.count })])
   for (const write of writes) await commit(node, [write])
   return { change, parts, bytes, operations: [OPEN.delete(parts.id)] }

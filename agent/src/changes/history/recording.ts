@@ -25,7 +25,7 @@ import {
 } from './secrets.ts'
 import type { RecordedObject } from './storage.ts'
 
-/** What a write tells the history, besides its rules. */
+/** The data that the history records about a write, besides its rules. */
 export interface Recorded {
   /** The author of the change, and the author's notes. */
   readonly origin: Origin
@@ -34,8 +34,8 @@ export interface Recorded {
    */
   readonly recordedAs?: readonly RecordedObject[]
   /**
-   * This is set for an undo or rollback. Such a write is never staged, and it drops a staged change
-   * that conflicts with it.
+   * `reverts` is set for an undo or rollback. Such a write is never staged, and it drops a staged
+   * change that conflicts with it.
    */
   readonly reverts?: {
     /** The number of the change that is undone, or to which the rules are rolled back. */
@@ -57,7 +57,7 @@ export type RegisteredBackends = CommonFields & {
 }
 type Writes = Iterable<readonly [name: string, rule: CommonFields | null]>
 
-/** This is recorded in place of a rule that could not be read. */
+/** The placeholder that the history records for a rule that could not be parsed. */
 export const UNREADABLE = { unreadable: true }
 /**
  * These fields are not recorded, because the leader generates them again when a rule is restored.

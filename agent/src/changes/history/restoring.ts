@@ -134,15 +134,15 @@ export class RuleRestorer {
       yield 0.5
       const { kind, id } = recordedObject
       const current = this.#currentState(recordedObject)
-      const after = this.#unexpiredSide(recordedObject, 'before')
+      const restored = this.#unexpiredSide(recordedObject, 'before')
       const digests = { before: current?.digest, after: recordedObject.digests?.before }
-      objects.push({ kind, id, before: current?.open ?? null, after, digests })
+      objects.push({ kind, id, before: current?.open ?? null, after: restored, digests })
       if (kind === 'registered') continue
 
       const secrets = formerSecrets.get(digests.after ?? '') ?? current?.secrets ?? []
       // The field `applied` names the file that owns the rule, and a write keeps the stored value
       // by default. `applied: null` removes it if the restored rule had no owner.
-      const rule = after && ({ applied: null, ...joinSecrets(after, secrets) } as object)
+      const rule = restored && ({ applied: null, ...joinSecrets(restored, secrets) } as object)
       const index = storedRule(this.#rules, kind, id)?.index ?? 0
       changes.push({ kind, id, rule: rule as RuleFields | null, index })
     }

@@ -1,9 +1,9 @@
 /**
- * Guesses whether a ban or purge is routine, that is, made by a program such as fail2ban. The
- * manual calls such a change automatic. The history keeps routine changes in a separate list, so
- * that they do not push out the changes of people. A program may run as the same user as an
- * operator, so the author is not enough. The guess also depends on what is written, and how often.
- * A wrong guess loses nothing: `undo` can take a change back from either list.
+ * Guesses whether a ban or purge is automatic, that is, made by a program such as fail2ban. The
+ * history keeps automatic changes in a separate list, so that they do not push out the changes of
+ * people. A program may run as the same user as an operator, so the author is not enough. The guess
+ * also depends on what is written, and how often. A wrong guess loses nothing: `undo` can take a
+ * change back from either list.
  */
 import type { ChangedObject, Origin } from '../../model/history/api-types.ts'
 
@@ -27,7 +27,7 @@ export class RoutineJudge {
   #previousCounts = new Map<string, number>()
 
   /**
-   * Counts the change, and returns whether it is routine.
+   * Counts the change, and returns whether it seems to be automatic.
    * @param isScoped whether the author is a token that is limited to certain rules, as those of
    * programs typically are
    */

@@ -8,8 +8,8 @@
  *     \0history-open/ID           marks parts whose change is not committed yet
  *
  * Changes are kept in two lists, called lanes: one for people and one for programs. Each has its
- * own size limit, so routine changes by programs never push out changes by people. The positions in
- * a lane have no gaps, and a later position has a higher change number and no earlier time.
+ * own size limit, so automatic changes by programs never push out changes by people. The positions
+ * in a lane have no gaps, and a later position has a higher change number and no earlier time.
  */
 
 import type { Change, ChangedObject } from '../../model/history/api-types.ts'

@@ -48,16 +48,16 @@ import {
 const EXPIRY_GRACE_MS = 300_000
 
 /**
- * Returns the first serial for a time. Each millisecond has room for `CHANGES_MAX` serials. A plain
- * counter would go back when a cluster is restored from a backup, and old cache generations would
- * be used again.
+ * Returns the first serial for a time. Each millisecond has `CHANGES_MAX` serials. Serials follow
+ * the clock because a plain counter would go back when a cluster is restored from a backup, and old
+ * cache generations would be used again.
  */
 export function serialAt(unixMs: number): number {
   return unixMs * CHANGES_MAX
 }
 
 /**
- * The stored rules that a plan reads: an agent's `RuleSet`, or what `snapshotOf` builds from a
+ * The stored rules that a plan reads: an agent's `RuleSet`, or what `rulesSnapshot` builds from a
  * list.
  */
 export type StoredRules = Pick<RuleSet, 'kinds' | 'faults' | 'stored' | 'all' | 'reviewerOf'>
@@ -79,7 +79,7 @@ export class ChangePlan implements RuleView {
   isOutdated = false
   /** Whether the plan restores rules exactly as they were once stored. */
   isRestoring = false
-  /** The cluster's feature level. */
+  /** The cluster's feature level, which limits rules to what all members and edges can read. */
   featureLevel: number = featureLevelOf(THIS_RELEASE)
   /** The serial for the next change. */
   serial: number
@@ -92,7 +92,7 @@ export class ChangePlan implements RuleView {
   /** Caches the results of `all`, by the name of the kind. */
   readonly #activeByKind = new Map<string, ReadonlyMap<string, CommonFields>>()
   #unchanged = 0
-  /** Caches the result of `requiredIn`. */
+  /** Caches the result of `dependentsByRequiredRule`. */
   #required: ReadonlyMap<string, string> | undefined
 
   /** @param rights the author's rights; null if they are unlimited */
@@ -282,7 +282,7 @@ export class ChangePlan implements RuleView {
 
   /**
    * Checks that the cluster's feature level allows every part of the written rule.
-   * @throws NeedsLevel if a member or an edge could not read the rule
+   * @throws FeatureLevelTooLow if a member or an edge could not read the rule
    */
   #requireLevel(kind: RuleKind, id: string): void {
     const rule = this.writes.get(`${kind.name}/${id}`)
@@ -303,8 +303,8 @@ export class ChangePlan implements RuleView {
   }
 
   /**
-   * Checks the rules that `rule` requires, such as a site's pool. Returns the first one that will
-   * not be active after the plan.
+   * Returns the first rule that `rule` requires, such as a site's pool, but that will not be active
+   * after the plan.
    */
   missingFor(kind: RuleKind, rule: CommonFields): { kind: string; id: string } | undefined {
     const { kinds } = this.#rules

@@ -26,8 +26,8 @@ type Entry = readonly [id: string, rule: OrderedRule]
 type Stored = ReadonlyMap<string, { readonly rule: OrderedRule }>
 
 /**
- * The maximum number of pairs of rules that `requireOrder` tests for overlapping patterns. With
- * more pairs, it assumes that all rules overlap.
+ * The maximum number of pairs of rules that `refuseOvertaking` tests for overlapping patterns.
+ * With more pairs, it assumes that all rules overlap.
  */
 const PAIRS_MAX = 10_000_000
 /**
@@ -64,8 +64,8 @@ export class RuleRights {
   }
 
   /**
-   * Returns which rules of a kind the token may read. Any scope for one of the kinds in `readers`
-   * allows all of them. For `some`, `mayRead` decides for each rule.
+   * Returns which rules of a kind the token may read. A token with a scope for one of the kinds in
+   * `readers` may read all rules of this kind. For `some`, `mayRead` decides for each rule.
    */
   readableOf({ name, scope, readers = [] }: RuleKind): 'all' | 'some' | 'none' {
     const has = (kind: string): boolean => this.#scopes.hasKind(kind)
@@ -124,7 +124,7 @@ export class RuleRights {
       )
     }
 
-    // Some backends, such as unix sockets, are reserved for admins, and `whyGuarded` returns the
+    // Some backends, such as unix sockets, are reserved for admins, and `whyAdminOnly` returns the
     // reason. Such a backend is allowed if one of the token's rules already has it.
     let granted: ReadonlySet<string> | undefined
     for (const backend of kind.servers?.(rule) ?? []) {
@@ -137,9 +137,9 @@ export class RuleRights {
   }
 
   /**
-   * Some fields of a rule need a further scope, or the role admin (`RuleKind.needs`). This method
-   * checks those needs. A need that the stored rule already has is waived, because an authorized
-   * client has set that field.
+   * Checks the fields of a rule that require a further scope, or the role admin (`RuleKind.needs`).
+   * A requirement that the stored rule already has is waived, because an authorized client has set
+   * that field.
    * @throws Forbidden
    */
   requireNeeds(
@@ -188,9 +188,9 @@ export class RuleRights {
       (lowest, [, { order = nextOrder }]) => Math.min(lowest, order),
       nextOrder,
     )
-    // The commands' option `--first`, which puts a rule before all others, sets the order to minus
-    // the current serial, so the latest use of it wins. A much lower order would stay ahead of an
-    // admin's later `--first`, and is refused.
+    // The option `--first` puts a rule before all others. It sets the order to minus the current
+    // serial, so the latest `--first` wins. A much lower order would stay ahead of an admin's later
+    // `--first`, and is refused.
     if (lowestOrder < -nextOrder - CLOCK_SKEW_SERIALS)
       throw this.#forbidden(`${kind.name}:* for the order ${lowestOrder}`)
 

@@ -41,13 +41,13 @@ const SHARE_WHILE_CHANGING = 0.85
 const FREE_SHARE_MIN = 0.01
 /**
  * A kind may declare a share of the zone that its rules must leave free for other kinds
- * (`leavesFree`). Only bulk kinds do so. If that share is above this value, changes of the kind are
- * never urgent.
+ * (`leavesFree`). Only kinds that are imported in bulk declare such a share. If the share is above
+ * this value, changes of the kind are never urgent.
  */
 const URGENT_LEAVES_FREE = 0.05
 /**
- * While a change is being applied, nginx keeps a row's old text beside the new one. This is the
- * overhead in bytes for that.
+ * While a change is being applied, nginx keeps a row's old text beside the new one. Keeping both
+ * texts costs this many extra bytes.
  */
 const OLD_TEXT_OVERHEAD_BYTES = 12
 /**
@@ -79,8 +79,9 @@ interface Growth {
 }
 
 /**
- * Whether the writes may use the room that imports leave free. That holds for a small write of
- * kinds such as bans, allowed addresses, purges, pools, limits or maintenance.
+ * Whether the writes are urgent, and so may use the room that imports leave free. A write is urgent
+ * if it is small, and has only kinds such as bans, allowed addresses, purges, pools, limits or
+ * maintenance.
  */
 export function isUrgent(kinds: readonly RuleKind[], writes: Writes): boolean {
   if (writes.size > URGENT_CHANGES_MAX) return false

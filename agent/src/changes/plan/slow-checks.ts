@@ -1,7 +1,7 @@
 /**
- * Runs the size checks that may take seconds (`RuleKind.slowSizeFault`), such as that of a large
- * site. The leader runs writes one at a time, in a queue. rule-writer.ts calls this before a write
- * joins the queue, so that checking a large site does not delay a ban.
+ * Checks that rules are not too large (`RuleKind.slowSizeFault`). For a large site, this check may
+ * take seconds. The leader runs writes one at a time, in a queue. rule-writer.ts calls this before
+ * a write joins the queue, so that checking a large site does not delay a ban.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { CommonFields, RuleChange } from '../../model/rules/api-types.ts'
@@ -12,8 +12,8 @@ import type { RuleRights } from './rights.ts'
 import { badRule, checkTyped } from './validation.ts'
 
 /**
- * Refuses rules that are too large or that fail `checkTyped`. All other mistakes are left to the
- * later checks in change-plan.ts.
+ * Refuses rules that are too large or that fail `checkRawFields`. All other mistakes are left to
+ * the later checks in change-plan.ts.
  * @param rights the author's rights, or null if they are unlimited
  * @throws BadRule
  */
@@ -45,7 +45,7 @@ export async function refuseLargeRules(
 /**
  * Returns the rule that a change produces. Returns undefined for a removal, and for a rule that
  * does not fit the kind's schema.
- * @throws BadRule if the change's fields fail `checkTyped`, which runs before the schema
+ * @throws BadRule if the change's fields fail `checkRawFields`, which runs before the schema
  */
 function ruleAfter(
   kind: RuleKind,
@@ -53,7 +53,8 @@ function ruleAfter(
   old: CommonFields | undefined,
 ): CommonFields | undefined {
   if (rule === null) return undefined
-  // `checkTyped` checks the user's raw input, for example that it does not have too many values.
+  // `checkRawFields` checks the user's raw input, for example that it does not have too many
+  // values.
   checkTyped(kind, id, rule)
   // With `merge`, the change's fields are laid over the old rule, and null removes a field.
   const fields = Object.entries({ ...(merge && old), ...rule }).filter(

@@ -311,8 +311,8 @@ export class StagedWriter implements Stages {
    */
   async #commitAndNotify(node: RecordNode, operations: Operation[], serial = 0): Promise<boolean> {
     const head = await this.#options.read()
-    // The head is the record that holds this version, and the serial number for the next changed
-    // rule.
+    // The head is the record that holds the version of the rules, and the serial number for the
+    // next changed rule.
     const next = headOperations({ ...head, serial: Math.max(head.serial, serial) }, { names: [] })
     if (!(await commit(node, [...operations, ...next]))) return false
     await this.#options.read()

@@ -33,7 +33,7 @@ export class ImportStore {
   }
 
   /**
-   * Stores the parts of an import. `tidy` must have finished with the previous import.
+   * Stores the parts of an import. `unpackOrDrop` must have finished with the previous import.
    * @returns the log index of the import's record, which the caller uses as the condition of its
    * commit, or null after a conflict
    */

@@ -12,9 +12,7 @@ import {
 import type { Cancel, Clock } from '../../os/clock.ts'
 import type { RuleWrite } from '../rule-writer.ts'
 
-/**
- * The state of an import. It is a `RuleWrite`, the result of the write, once the import has ended.
- */
+/** The state of an import. Once the import has ended, the state is the result of its write. */
 export type Progress =
   | RuleWrite
   | { readonly kind: 'receiving' }

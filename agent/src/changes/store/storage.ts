@@ -37,8 +37,8 @@ export interface Head {
   /** The number of writes so far. */
   readonly version: number
   /**
-   * Each changed rule gets a rising number, its serial. This value is greater than all serials used
-   * so far.
+   * A number greater than all serials used so far. A serial is the rising number that each changed
+   * rule gets.
    */
   readonly serial: number
   /** The log index of the head record, or 0 if no rule was ever written. */

@@ -1,7 +1,7 @@
 /**
  * Defines the request and response bodies of the routes for declarative files (`raft-nginx apply`):
  * `/v1/apply` applies a file for the web page, `/v1/apply/tls` checks the TLS of sites before they
- * are written, and `/v1/export` returns all rules as a file. A `…Question` is a request body.
+ * are written, and `/v1/export` returns all rules as a file.
  *
  * An entry is one site, pool or rule of a file. A file owns the entries that it has written, and
  * removes them when they are deleted from it.

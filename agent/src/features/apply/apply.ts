@@ -92,8 +92,8 @@ export async function applyFile(
   const plan = await planOnCluster(context, parsedFile)
   const difference = differenceOf(plan)
   await guardLeader(context, plan)
-  // With `true`, this only checks that the sites can get certificates. The second call, below, also
-  // creates their ACME accounts.
+  // With `preview` set to true, this call only checks that the sites can get certificates. The
+  // second call, below, also creates their ACME accounts.
   refuseMistakes(context, parsedFile, await tlsMistakes(context, plan, entries, true))
   if (!context.json)
     context.stdout.write(
@@ -104,7 +104,6 @@ export async function applyFile(
 
   const notes = [
     ...plan.notes,
-    // These notes name the backends that stay out of service, such as drained ones.
     ...idleNotes(plan),
     ...(context.preview ? [] : namingAdvice(parsedFile, plan)),
   ]
@@ -178,8 +177,8 @@ function refuseMistakes(
 
 /**
  * Writes the plan. If another client has changed one of the rules meanwhile, the file is planned
- * again. The write is retried only if the difference is still the one that the user has seen, as it
- * is after a backend was drained.
+ * again. The write is retried only if the difference is still the one that the user has seen. That
+ * is the case if, for example, the other client has only drained a backend.
  */
 async function write(
   context: Context,
@@ -210,7 +209,8 @@ async function write(
 }
 
 /**
- * Returns a function that words a guard's finding, with `FILE:LINE:` first if it is about a field.
+ * Returns a function that formats a guard's finding. A finding about a field begins with
+ * `FILE:LINE:`.
  */
 function describerOf({ label, entries }: ParsedFile): (finding: Finding) => string {
   const byName = new Map(entries.map(entry => [nameOf(entry), entry]))

@@ -1,8 +1,9 @@
 /**
- * Converts a stored rule to its declared form, in which a file for `raft-nginx apply` would write
- * it: without defaults, and without state that the cluster and its operators keep changing, such as
- * which backend is drained. `export` prints this form, and `apply` compares it and makes a rule's
- * digest from it. This file also defines `Stored`, the view of the rules that planning reads.
+ * Converts a stored rule to its declared form: the rule as a user would write it in a file for
+ * `raft-nginx apply`. That form has no defaults, and no state that the cluster and its operators
+ * keep changing, such as which backend is drained. `export` prints this form, and `apply` compares
+ * it and makes a rule's digest from it. This file also defines `RulesByKind`, the view of the rules
+ * that planning reads.
  */
 import { hash } from 'node:crypto'
 import type { ListedRule, RuleChange, RuleFields } from '../../model/rules/api-types.ts'
@@ -14,7 +15,7 @@ export type StoredEntry = Pick<ListedRule, 'id' | 'rule' | 'index'>
 /** Returns the stored rules of a kind, by id. */
 export type Stored = (kind: string) => ReadonlyMap<string, StoredEntry>
 
-/** Turns a list of rules into a `Stored` view. */
+/** Turns a list of rules into a `RulesByKind` view. */
 export function storedOf(rules: readonly (StoredEntry & { readonly kind: string })[]): Stored {
   const byKind = new Map<string, Map<string, StoredEntry>>()
   for (const entry of rules)

@@ -105,7 +105,7 @@ function valueText(name: string, value: string | undefined): string {
 function fieldTextsOf({ section, id }: Step, stored: Stored): FieldTexts {
   const entry = stored(section.kind.name).get(id)
   if (entry === undefined) return new Map()
-  // `declaredOf` returns the rule as a file would write it, without defaults.
+  // `declaredForm` returns the rule as a file would write it, without defaults.
   const { paths = [], ...fields } = declaredOf(section, entry, stored) as SiteSpec
 
   // Each path of a site is named by what it matches, so that a new path does not shift the others.
@@ -113,8 +113,8 @@ function fieldTextsOf({ section, id }: Step, stored: Stored): FieldTexts {
     pathKey({ path, exact, suffixes, pattern }),
     rest,
   ])
-  // Some paths match by suffix or pattern, and nginx tries those in order. So their order is shown
-  // as a field too.
+  // Some paths match by suffix or pattern, and nginx tries such paths in order. So their order is
+  // shown as a field too.
   const order = matcherKeys({ paths })
   const outOfService = section.kind.name === 'pool' ? backendsOutOfService(entry.rule) : []
   const all = {

@@ -3,8 +3,7 @@
  * into a file for `raft-nginx apply`, in its shortest form. Applying that file changes nothing.
  *
  * The file has one section for each kind of rule, and an entry is one rule in it. A file owns the
- * rules that it has applied, and their field `applied.file` names that file. `formOf` returns a
- * rule as a file would write it, without defaults.
+ * rules that it has applied, and their field `applied.file` names that file.
  */
 import { basename } from 'node:path'
 import { countOf } from '../../cli/changes.ts'
@@ -38,7 +37,9 @@ export interface Exported {
  */
 const LINE_CHARS_MAX = 70
 
-/** Returns the document for the selected rules, and notes on the rules that were left out. */
+/**
+ * Returns the file's contents for the selected rules, and notes on the rules that were left out.
+ */
 export function exportOf(
   sections: readonly Section[],
   stored: Stored,
@@ -143,7 +144,6 @@ function siteWithBackends(
 ): { spec: SiteSpec; pools: string[] } {
   const spec = specOf(id, rule, stored)
   const section = sections.find(({ kind }) => kind.name === 'pool') as Section
-  // `canonical` gives JSON with sorted keys.
   const text = (pool: RuleFields | undefined) => pool && canonical(formOf(section, pool))
 
   // `planSite` turns the inline form into rules. Compare the pools among them with the stored ones.
@@ -161,8 +161,8 @@ function sectionForm(entries: readonly (readonly [id: string, form: unknown])[])
 }
 
 /**
- * Replaces each object that has only its schema's `short` field with the value of that field: `{
- * rate: '10/s' }` becomes `'10/s'`.
+ * Replaces each object that has only its schema's `short` field with the value of that field.
+ * For example, `{ rate: '10/s' }` becomes `'10/s'`.
  */
 function shortened(value: unknown, shape: Shape): unknown {
   if (Array.isArray(value)) return value.map(item => shortened(item, shapeOf(shape.items) ?? {}))

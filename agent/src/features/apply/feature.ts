@@ -1,7 +1,7 @@
 /**
- * The agent's side of declarative files (`raft-nginx apply` and `export`). The commands mostly use
- * `/v1/rules`. This feature adds the routes for the file's JSON Schema and for checking the TLS of
- * sites, and those with which the web page applies and exports a file. plan.ts has the overview.
+ * Defines the agent's routes for declarative files (`raft-nginx apply` and `export`). The commands
+ * mostly use `/v1/rules`. The routes here serve the file's JSON Schema, check the TLS of sites, and
+ * let the web page apply and export a file. plan.ts has the overview.
  *
  * In the routes, `needsKeys` requires the key-value state machine, `operatorsOnly` refuses requests
  * that came through a gateway, and `forPage` lets the web page call the route. With `barrier`, the

@@ -4,8 +4,7 @@
  * (plan-thread.ts), checks the TLS of the sites, and writes the rules.
  *
  * An entry is one site, pool or rule of the file. The difference is the list of entries that would
- * be added, changed or removed. `FileQuestion` and `FileAnswer` are the bodies of the request and
- * the response.
+ * be added, changed or removed.
  */
 
 import { once } from 'node:events'

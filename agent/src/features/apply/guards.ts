@@ -77,7 +77,7 @@ export async function guardRemovals(
 }
 
 /**
- * Has the leader check the plan before the difference is shown, since only the leader knows the
+ * Asks the leader to check the plan before the difference is shown. Only the leader knows the
  * token's rights, the members' versions and the free memory. A plan too large for a preview is
  * checked when it is written.
  */
@@ -102,11 +102,11 @@ export async function guardLeader(context: Context, plan: Plan): Promise<void> {
     return
 
   // `mayWrite` allows this POST even in a preview, since it writes nothing.
-  const answer = await client.with({ mayWrite: true }).send({ ...request, repeatable: true })
+  const response = await client.with({ mayWrite: true }).send({ ...request, repeatable: true })
   // If the agent is too old for a field of the changes, `explainedError` says so.
-  if (answer.status !== 200)
-    throw await explainedError(context, answerError(answer), () => newPartsIn(ruleKinds, changes))
-  checks.warn(parseBody<RulesChanged>(answer).warnings)
+  if (response.status !== 200)
+    throw await explainedError(context, answerError(response), () => newPartsIn(ruleKinds, changes))
+  checks.warn(parseBody<RulesChanged>(response).warnings)
 }
 
 /** Returns the existing pools that the plan changes, before and after. */

@@ -5,7 +5,7 @@
  * since.
  *
  * An entry is one site, pool or rule of the file. The digest is made from the rule as a file would
- * write it (`declaredOf`). `findings` collects the file's mistakes and the notes for the user.
+ * write it (`declaredForm`).
  */
 import type { RuleFields } from '../../model/rules/api-types.ts'
 import type { SiteSpec } from '../../model/sites/site.ts'
@@ -55,7 +55,7 @@ export function ownRules(sections: readonly Section[], owner: Owner, stored: Sto
 export function marksOf(
   entries: readonly Entry[],
   input: OwnershipInput,
-  findings: Findings,
+  messages: Findings,
 ): Map<string, Mark> {
   const { owner, takesOver, changed, before, after } = input
   const marks = new Map<string, Mark>()
@@ -67,14 +67,14 @@ export function marksOf(
       if (canonical(mark) !== canonical(old ?? null)) marks.set(nameOf(entry), mark)
     } else if (changed.has(entry)) {
       const text = `${titleOf(entry)} belongs to the file ${JSON.stringify(old.file)}. If this is that file, add --name with that name; to move the entry here, add --take-over`
-      findings.mistakes.push({ line: entry.lineOf(''), text })
+      messages.mistakes.push({ line: entry.lineOf(''), text })
     } else {
       const titles = titlesByOtherFile.get(old.file) ?? []
       titles.push(titleOf(entry))
       titlesByOtherFile.set(old.file, titles)
     }
   }
-  findings.notes.push(...[...titlesByOtherFile].map(sharedNote))
+  messages.notes.push(...[...titlesByOtherFile].map(sharedNote))
   return marks
 }
 

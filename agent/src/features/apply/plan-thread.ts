@@ -75,11 +75,10 @@ export async function planInThread(kinds: readonly RuleKind[]): Promise<void> {
       difference,
       digest: hash('sha256', difference.join('\n'), 'base64url'),
       unchanged: plan.steps.length - difference.length,
-      // This counts the existing entries that the file owns from now on.
+      // `adopted` counts the existing entries that the file owns from now on.
       adopted: plan.adopted,
-      // `idleNotes` names the backends that stay out of service, such as drained ones.
       notes: isValid ? [...plan.notes, ...idleNotes(plan)] : [],
-      // This says why the file looks truncated or like the wrong file, if it does.
+      // `doubt` says why the file looks truncated or like the wrong file, if it does.
       doubt:
         entries.length === 0
           ? 'the file has no sites, pools or rules'

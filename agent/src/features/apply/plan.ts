@@ -4,7 +4,8 @@
  * that it has written, and removes them when their entries are deleted.
  *
  * 1. file/ reads the entries, and wanted.ts turns them into rules.
- * 2. This file adds the removals, and runs the leader's own checks (refusals.ts words the result).
+ * 2. This file adds the removals, and runs the leader's own checks. refusals.ts formats their
+ *    errors.
  * 3. marks.ts decides which rules the file owns from now on.
  * 4. apply.ts shows the difference, runs guards.ts, and sends the changes. Each change has the log
  *    index of the stored rule, so that the write fails if another client has changed the rule.
@@ -14,9 +15,8 @@
  * - Another file's rule is changed without `--take-over`.
  * - Applying the same file a second time writes anything.
  *
- * Here, `findings` are the file's mistakes and the notes for the user, and not the results of
- * guards. `Stored` is a function that returns the rules of a kind by id, and `overlay` applies
- * changes to it. A mark is a rule's field `applied`, which names the file that owns the rule.
+ * `RulesByKind` is a function that returns the rules of a kind by id. An owner mark is a rule's
+ * field `applied`, which names the file that owns the rule.
  */
 
 import type { ChangePlan } from '../../changes/plan/change-plan.ts'
@@ -77,15 +77,15 @@ export interface Plan extends Findings {
 export function planFile(input: Input): Plan {
   const { kinds, sections, owner, stored, nowMs } = input
   const before: Stored = stored ?? (() => new Map())
-  const findings: Findings = { mistakes: [], notes: [] }
+  const messages: Findings = { mistakes: [], notes: [] }
 
   // Turn the entries into the rules that the file wants.
-  const entries = input.entries.filter(entry => !hasExpired(entry, nowMs, findings))
+  const entries = input.entries.filter(entry => !hasExpired(entry, nowMs, messages))
   const ownedRules = new Map(ownRules(sections, owner, before).map(rule => [nameOf(rule), rule]))
   // A pool that was deleted from `pools:` may live on as a site's own pool. Such a pool is "freed":
   // it loses its owner, and belongs to the site.
   const freed = freedPools(entries, ownedRules, before)
-  const wanted = wantedOf(entries, overlay(before, freed), nowMs, findings)
+  const wanted = wantedOf(entries, overlay(before, freed), nowMs, messages)
 
   // Remove the owned rules that the file no longer has, unless somebody has edited them.
   const named = new Set([...entries.map(nameOf), ...wanted.keys()])
@@ -102,20 +102,19 @@ export function planFile(input: Input): Plan {
   // Check the changes as the leader would.
   const review = reviewChanges(kinds, draftChanges, before, nowMs)
   const after = overlay(before, review.after)
-  findings.mistakes.push(
+  messages.mistakes.push(
     ...mistakesOf(review.faults, { entries, wanted, after, isOffline: stored === null }),
   )
 
   // Find the entries that really change, and update the marks that say which file owns a rule.
-  // `canonical` gives JSON with sorted keys.
   const differs = ({ kind, id }: Pick<RuleChange, 'kind' | 'id'>): boolean =>
     canonical(before(kind).get(id)?.rule) !== canonical(after(kind).get(id)?.rule)
   const changed = new Set([...wanted.values()].filter(differs).map(({ entry }) => entry))
   const written = entries.filter(entry => wanted.has(nameOf(entry)))
-  const marks = marksOf(written, { ...input, changed, before, after }, findings)
+  const marks = marksOf(written, { ...input, changed, before, after }, messages)
   for (const { id } of freed) if (wanted.has(`pool/${id}`)) marks.set(`pool/${id}`, null)
   for (const edited of dropped.filter(({ wasEdited }) => wasEdited)) {
-    findings.notes.push(
+    messages.notes.push(
       `${titleOf(edited)} stays, because it was edited since this file wrote it; the file no longer owns it`,
     )
     marks.set(nameOf(edited), null)
@@ -135,7 +134,7 @@ export function planFile(input: Input): Plan {
   })
   const hasWrites = marks.size > 0 || draftChanges.some(differs)
   return {
-    ...findings,
+    ...messages,
     steps: [
       ...entries.map(stepOf),
       ...removed.map((rule): Step => ({ ...rule, action: 'remove' })),

@@ -3,8 +3,6 @@
  * a line of the file. A missing pool gets a message of its own, with a suggestion.
  *
  * An entry is one site, pool or rule of the file. A fault names a refused rule and the reason.
- * `nameOf` gives an entry's `kind/id`, and `titleOf` its name in messages, such as
- * `site shop.example`.
  */
 import type { ReviewFault } from '../../changes/plan/review.ts'
 import type { SiteSpec } from '../../model/sites/site.ts'

@@ -105,10 +105,10 @@ export async function report(
 }
 
 /**
- * Returns the sites that only get a warning although they are not active: unchanged sites that are
- * served only by edges which are offline. A file may have one site for each edge, and in a large
- * fleet some edge is always offline. But if this applies to every site of the file, the list is
- * empty and the command fails.
+ * Returns the unchanged sites that are served only by edges that are offline. Such a site is not
+ * active, but gets only a warning. A file may have one site for each edge, and in a large fleet
+ * some edge is always offline. If all sites of the file are such sites, however, the list is empty
+ * and the command fails.
  */
 export function excusedSites(
   sites: readonly SiteStatus[],

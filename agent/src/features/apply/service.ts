@@ -25,7 +25,8 @@ function tlsFaultOf(name: string, error: FieldError): TlsFaults['faults'][number
 
 /**
  * Checks that the sites can get certificates, and returns a fault for each site that cannot. For an
- * admin's request that is no preview, it also opens the accounts at the CAs that the sites name.
+ * admin's request that is no preview, it also creates the ACME accounts at the CAs that the sites
+ * name.
  */
 export async function checkTls(
   { certificates }: Service,

@@ -4,8 +4,8 @@
  * owns such a pool: it comes and goes with its site.
  *
  * An entry is one site, pool or rule of the file. A file owns the rules that it has written, and
- * their field `applied` names that file. `Stored` is a function that returns the rules of a kind by
- * id.
+ * their field `applied` names that file. `RulesByKind` is a function that returns the rules of a
+ * kind by id.
  */
 import type { RuleChange } from '../../model/rules/api-types.ts'
 import { poolsOf } from '../../model/sites/parts.ts'
@@ -57,13 +57,13 @@ export function unusedPools(
   named: ReadonlySet<string>,
   before: Stored,
 ): RuleChange[] {
-  // `overlay` gives the rules as they will be after the changes.
   const used = usedPools(overlay(before, otherChanges))
   const changedSites = new Map(
     otherChanges.flatMap(({ kind, id, rule }) => (kind === 'site' ? [[id, rule]] : [])),
   )
   return [...before('pool').values()].flatMap(({ id, rule: { site, applied } }) => {
-    // This is null if the plan removes the site, and undefined if the plan does not include it.
+    // `newSite` is null if the plan removes the site, and undefined if the plan does not include
+    // it.
     const newSite = changedSites.get(String(site))
     const wasUsed =
       newSite !== undefined && poolsOf(before('site').get(String(site))?.rule ?? {}).includes(id)

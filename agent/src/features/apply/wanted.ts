@@ -25,7 +25,7 @@ export interface Wanted {
   readonly entry: Entry
 }
 
-/** Collects what planning has to tell the user. These are not the findings of guards. */
+/** Collects the mistakes and notes that planning reports to the user. */
 export interface Findings {
   readonly mistakes: Mistake[]
   /** Remarks that do not stop the command, for example that a site stays in maintenance. */
@@ -33,8 +33,8 @@ export interface Findings {
 }
 
 /**
- * A file marks each rule that it writes with a digest, in `applied.digest`. This is the digest's
- * suffix for a site that the file itself has put into maintenance.
+ * A file marks each rule that it writes with a digest, in `applied.digest`. The digest gets this
+ * suffix if the file itself has put the site into maintenance.
  */
 export const CLOSED_BY_FILE = '-closed'
 
@@ -51,7 +51,7 @@ export function wantedOf(
   entries: readonly Entry[],
   stored: Stored,
   nowMs: number,
-  findings: Findings,
+  messages: Findings,
 ): Map<string, Wanted> {
   const orderedSections = new Set(
     entries.map(({ section }) => section).filter(({ isOrdered }) => isOrdered),
@@ -67,14 +67,14 @@ export function wantedOf(
 
   const wanted = new Map<string, Wanted>()
   for (const entry of entries.filter(({ fields }) => fields)) {
-    checkIndentation(entry, stored, findings)
+    checkIndentation(entry, stored, messages)
     const order = orders.get(entry.section)?.get(entry.id)
-    for (const produced of rulesOf(entry, stored, findings)) {
+    for (const produced of rulesOf(entry, stored, messages)) {
       const name = `${produced.kind}/${produced.id}`
       const other = wanted.get(name)?.entry
       if (other) {
         const text = `${titleOf(entry)}: the ${titleOf(other)} in line ${other.lineOf('')} defines the pool ${produced.id} too; give the site "pool: ${produced.id}" instead of its backends`
-        findings.mistakes.push({ line: entry.lineOf(''), text })
+        messages.mistakes.push({ line: entry.lineOf(''), text })
       } else
         wanted.set(name, {
           ...produced,
@@ -103,11 +103,11 @@ function checkIndentation(entry: Entry, stored: Stored, { mistakes, notes }: Fin
 }
 
 /** Returns the rules that an entry produces. The list is empty if the stored rule should stay. */
-function rulesOf(entry: Entry, stored: Stored, findings: Findings): Omit<Wanted, 'entry'>[] {
+function rulesOf(entry: Entry, stored: Stored, messages: Findings): Omit<Wanted, 'entry'>[] {
   const { section, id, fields } = entry
   const kind = section.kind.name
   const old = stored(kind).get(id)?.rule
-  if (kind === 'site') return siteRules(entry, stored, findings)
+  if (kind === 'site') return siteRules(entry, stored, messages)
   if (kind === 'pool') return [{ kind, id, rule: withStates(entry, old) }]
   // An existing purge is left alone, because each write of it would purge the cache again.
   if (kind === 'purge' && old) return []
@@ -136,13 +136,13 @@ function withStates({ fields, given }: Entry, old: RuleFields | undefined): Rule
 
 /**
  * Returns the site's rule, and the pools that `planSite` makes from the backends that the site
- * lists. After a mistake, it reports that and returns none.
+ * lists. If the site has a mistake, it reports the mistake and returns no rules.
  */
-function siteRules(entry: Entry, stored: Stored, findings: Findings): Omit<Wanted, 'entry'>[] {
+function siteRules(entry: Entry, stored: Stored, messages: Findings): Omit<Wanted, 'entry'>[] {
   try {
     const spec = {
-      ...withMaintenance(entry, stored, findings),
-      ...impliedTls(entry, stored, findings),
+      ...withMaintenance(entry, stored, messages),
+      ...impliedTls(entry, stored, messages),
     }
     const { changes } = planSite(entry.id, spec, stored)
     // The removal of pools is decided later, when all changes are known.
@@ -150,11 +150,11 @@ function siteRules(entry: Entry, stored: Stored, findings: Findings): Omit<Wante
   } catch (error) {
     if (!(error instanceof BadSite)) throw error
     if (entry.misplaced) {
-      findings.mistakes.push({ line: entry.lineOf(''), text: entry.misplaced.text })
+      messages.mistakes.push({ line: entry.lineOf(''), text: entry.misplaced.text })
       return []
     }
     for (const { field, message } of error.errors)
-      findings.mistakes.push({
+      messages.mistakes.push({
         line: entry.lineOf(field),
         text: `${titleOf(entry)}: ${field}: ${message}`,
       })

@@ -251,7 +251,8 @@ function withNormalizedEndpoints(saved: SavedContext): SavedContext {
 }
 
 /**
- * Asks all endpoints, unless `--no-check` is given, and moves those that respond to the front.
+ * Sends a test request to each endpoint, unless `--no-check` is given, and moves those that respond
+ * to the front.
  * @throws CommandError if none responds, or the token is refused
  */
 async function checkEndpoints(
@@ -284,11 +285,11 @@ async function checkEndpoints(
  */
 async function problemOf(endpoint: Endpoint, timeoutMs: number): Promise<string | null> {
   const request = { method: 'GET', path: '/status?brief=1' } as const
-  const answer = await fetchAnswer(endpoint, request, timeoutMs).catch(messageOf)
-  if (typeof answer === 'string') return answer
-  const isRefused = answer.status === 401 || answer.status === 403
-  if (isRefused && endpoint.token !== null) throw answerError(answer)
-  return isRefused || answer.status === 200 ? null : answerError(answer).message
+  const response = await fetchAnswer(endpoint, request, timeoutMs).catch(messageOf)
+  if (typeof response === 'string') return response
+  const isRefused = response.status === 401 || response.status === 403
+  if (isRefused && endpoint.token !== null) throw answerError(response)
+  return isRefused || response.status === 200 ? null : answerError(response).message
 }
 
 /**

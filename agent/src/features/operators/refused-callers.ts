@@ -66,8 +66,8 @@ export class RefusedCallers {
 
   /**
    * Whether the refusal no longer says anything about this user. That is so if the cluster now
-   * requires tokens. It is also so if the user can log in, and the legacy permission `login-users`
-   * is open, which admits all such users.
+   * requires tokens. It is also so if the user can log in, and the insecure legacy permission
+   * `login-users`, which admits all such users, still applies.
    */
   #isRefusalOutdated({ canLogIn }: User): boolean {
     const { ledger, requiresTokens } = this.#options

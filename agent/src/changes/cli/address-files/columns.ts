@@ -31,7 +31,9 @@ export type Cell = readonly [title: string, value: string]
 const anyOf = (patterns: string): RegExp =>
   new RegExp(`^(?:${patterns.trim().replace(/\s+/g, '|')})$`)
 
-/** The column titles for each role. The patterns match titles that `wordOf` has normalized. */
+/**
+ * The column titles for each role. The patterns match titles that `normalizeTitle` has normalized.
+ */
 const ROLES = {
   address: anyOf(`
     value ips? (?:ip|ipv4|ipv6)?addr(?:ess(?:es)?)? ipv[46] (?:ip|ipv4|ipv6|address|network)?(?:cidrs?|prefix(?:es)?|ranges?)
@@ -118,7 +120,7 @@ function isNetwork([title, value]: Cell): boolean {
   return role === 'address' && (startsWithAddress(value) ? /[/-]/.test(value) : mayBeLength(value))
 }
 
-/** The known values of columns, in lower case. */
+/** The patterns for the known values of cells. They match text in lower case. */
 export const WORDS = {
   deny: anyOf(
     'ban(?:ned)? den(?:y|ied) block(?:ed)? drop reject (?:black|block|deny)_?list(?:ed)?',

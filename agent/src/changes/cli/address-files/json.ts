@@ -5,10 +5,9 @@
  *
  *     {"region": "eu", "prefixes": ["192.0.2.0/24"]}   →   address=192.0.2.0/24, region=eu
  *
- * Each key counts as a column title. `roleOf` returns the meaning of a title, or null if it is
- * unknown: `address` for a key such as `cidr`, and `first` for the start of a range. `wordOf`
- * normalizes a title's spelling. CrowdSec is a program that detects attackers, and calls its bans
- * decisions.
+ * Each key counts as a column title. columns.ts gives each known title a role: `address` for a key
+ * such as `cidr`, and `first` for the start of a range. CrowdSec is a program that detects
+ * attackers, and calls its bans decisions.
  */
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import { type Cell, type Item, roleOf, WORDS, wordOf } from './columns.ts'

@@ -51,7 +51,7 @@ const FORMATS: readonly Format[] = [
     /^require all (granted|denied)$/i,
     ([, word = ''], list) => accessRule(/^g/i.test(word) ? 'allow' : 'deny', ['all'], '', list),
   ],
-  // This is an entry of nginx's `geo` block.
+  // An entry of nginx's `geo` block looks like `192.0.2.0/24 1;`.
   [
     /^([\da-f.:/-]+) 1; ?(?:#(.*))?$/i,
     ([, address = '', note = '']) => itemsWithNote([address], note),
@@ -231,7 +231,7 @@ function filterLine([, range = '', level, name = '']: readonly string[]): LineIt
 /** Reads `PREFIX,COUNTRY,REGION,CITY`. A line that only resembles that is read as a plain line. */
 function geofeed(match: readonly string[]): LineItem[] {
   const [line = '', address = '', country = '', region = '', city = ''] = match
-  // `WORDS.unlisted` matches words such as `disabled` and `expired`.
+  // `CELL_WORDS.unlisted` matches words such as `disabled` and `expired`.
   const hasStatusWord = [region, city].some(cell => WORDS.unlisted.test(cell.toLowerCase()))
   if (hasStatusWord || !/^(?:[A-Z]{2}-\w{1,3})?$/i.test(region)) return readPlain(line, false)
   return itemsWithNote([address], `${country} ${city}`, [

@@ -156,7 +156,7 @@ function belongsOnList(cellsByRole: CellsByRole, { list, isCrowdSec }: ReadOptio
 
   const isForList = (cell: Cell): boolean => {
     const word = cell[1].toLowerCase()
-    // `WORDS.family` matches types such as `ipv4`, which name no action.
+    // `CELL_WORDS.family` matches types such as `ipv4`, which name no action.
     if (WORDS[list].test(word) || WORDS.family.test(word)) return true
     // CrowdSec's users can define their own types of decision, so an unknown type is no mistake.
     if (

@@ -70,7 +70,7 @@ export function readPlain(line: string, hasCounts: boolean): LineItem[] {
   if (areSeveral && words.every(startsWithAddress))
     return [address, ...words].map(word => itemOf([['address', word]]))
 
-  // The count says on how many block lists the address is.
+  // The count is the number of block lists that contain the address.
   if (hasCounts && /^\d+$/.test(otherColumns.join()))
     return [
       itemOf([

@@ -47,7 +47,10 @@ export interface AddressFile {
   readonly notes: readonly string[]
   /** Warnings about the file as a whole. */
   readonly warnings: readonly string[]
-  /** Whether the file is a complete list of CrowdSec's decisions, even if it is short or empty. */
+  /**
+   * Whether the file is a complete list of CrowdSec's bans (decisions), even if it is short or
+   * empty.
+   */
   readonly isAllDecisions: boolean
 }
 

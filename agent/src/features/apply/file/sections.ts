@@ -29,7 +29,9 @@ export interface Section {
   readonly isOrdered: boolean
 }
 
-/** The ways in which a kind's section differs from the default. See `Section` for the fields. */
+/**
+ * The settings in which a kind's section differs from the default. See `Section` for the fields.
+ */
 interface SectionOverrides {
   readonly topKey?: string
   readonly idField?: string
