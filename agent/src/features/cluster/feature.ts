@@ -1,7 +1,7 @@
 /**
  * The feature that serves the routes for membership and leadership, and the status, health and
  * metrics of this node. It also records changes of the members in the history. It needs the roster
- * of edges (`Names`), so that no new member gets the name of an edge.
+ * of edges (`EdgeLookup`), so that no new member gets the name of an edge.
  */
 import type { Feature } from '../feature.ts'
 import type { Names } from './edge-names.ts'
@@ -14,7 +14,6 @@ export const CLUSTER: Feature<Names, Names> = {
   routes: [...STATUS_ROUTES, MEMBER_STATUS_ROUTE, ...MEMBER_ROUTES],
   start(agent, roster) {
     // Only the built-in key-value state machine (`keys`) has a history, and a plugin has none.
-    // `followMembers` records each change of the members in it.
     if (agent.machine.kind === 'keys') followMembers(agent)
     return roster
   },

@@ -39,7 +39,7 @@ const getReadyz: Handler = async (api, { target }) => {
   const isNotQuarantined = status.quarantine === null
   const maxStaleMs = maxStaleOf(target.query)
 
-  // An object is the error response for an invalid duration.
+  // For an invalid duration, `maxStaleOf` returns the error response, which is an object.
   if (maxStaleMs !== null && typeof maxStaleMs === 'object') return maxStaleMs
 
   // An edge that still needs a snapshot has no data yet.

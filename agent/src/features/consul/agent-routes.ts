@@ -168,8 +168,8 @@ async function catalogReply(
   if (isRefusal(options)) return options
 
   // An invalid filter is refused before the wait.
-  const refusal = contentOf(api.node.status())
-  if (isRefusal(refusal)) return refusal
+  const contentBeforeWait = contentOf(api.node.status())
+  if (isRefusal(contentBeforeWait)) return contentBeforeWait
 
   const { block } = options
   const waiting = { target: NEVER_CHANGES, block, incoming: exchange.incoming }

@@ -143,8 +143,8 @@ function expectedIndex({ target, head }: Exchange): number | null | Refusal {
     return parseWholeNumber(cas) ?? refuse(400, 'BAD_INDEX', detail)
   }
   const precondition = preconditionOf(head)
-  // A string is the name of the malformed header. `onlyIndex` is null unless exactly one index
-  // meets the condition.
+  // If `precondition` is a string, it names the malformed header. `onlyIndex` is null unless
+  // exactly one index meets the condition.
   if (typeof precondition === 'string') {
     const detail = `${precondition} must be * or ETags that reads have returned, such as "42" with its quotes`
     return refuse(400, 'BAD_PRECONDITION', detail)
@@ -213,8 +213,8 @@ export const deleteKv: Handler = async (api, exchange) => {
 }
 
 /**
- * The maximum number of attempts of `proposeChecked`. It tries again whenever another client has
- * changed the key between its read and its write.
+ * The maximum number of attempts of `readThenCompareAndSet`. It tries again whenever another client
+ * has changed the key between its read and its write.
  */
 const CONDITIONAL_ATTEMPTS_MAX = 8
 

@@ -32,7 +32,7 @@ export function readOptions({ target, head }: Exchange): ReadOptions | Refusal {
   const { query } = target
   const maxStaleMs = maxStaleOf(query)
 
-  // An object is the refusal of an invalid duration.
+  // For an invalid duration, `maxStaleOf` returns a refusal, which is an object.
   if (maxStaleMs !== null && typeof maxStaleMs === 'object') return maxStaleMs
   const stale = query.has('stale') || maxStaleMs !== null
   if (stale && query.has('consistent')) {

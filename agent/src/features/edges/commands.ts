@@ -47,8 +47,8 @@ async function list(context: Context): Promise<void> {
     `${joined.slice(0, 19)}Z`,
   ])
   const connected = edges.filter(({ parent }) => parent).length
-  // `FEEDS AT` is the address at which an edge passes the log on to other edges. `CUT_OFF` says
-  // that the answer is unknown, because the edge that was asked reaches no voter.
+  // `FEEDS AT` is the address at which an edge passes the log on to other edges. The text `CUT_OFF`
+  // says that the connections are unknown, because the edge that was asked reaches no voter.
   const text = [
     formatTable([['EDGE', 'PARENT', 'FEEDS AT', 'LABELS', 'JOINED'], ...rows]),
     edges.some(({ parent }) => parent === undefined)

@@ -1,5 +1,6 @@
 /**
- * Finds out which feature level the edges can read. The leader raises the cluster's level no
+ * Finds out which feature level the edges can read. A feature level is a number that says which
+ * kinds of log entries all members and edges can read. The leader raises the cluster's level no
  * further than that (node/feature-levels.ts).
  *
  * While the cluster is below this release's level (`FEATURE_LEVEL`), the leader regularly asks all

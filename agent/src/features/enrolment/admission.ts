@@ -1,8 +1,9 @@
 /**
  * Decides whether a join token admits a host as a member (`raft-nginx join`), and plans the changes
- * that record, list, revoke and expire tokens. Each token has a `JoinRecord` in the ledger, with
- * its role, its remaining uses and the hosts that have joined. The functions here do no I/O;
- * `token-keeper.ts` applies their plans on the leader.
+ * that record, list, revoke and expire tokens. Each token has a `JoinRecord` with its role, its
+ * remaining uses and the hosts that have joined. The records are in the ledger, a small table that
+ * is replicated as part of Raft's configuration. The functions here do no I/O; `token-keeper.ts`
+ * applies their plans on the leader.
  *
  * What must never happen: a host joins in another role than its token names, or a use is lost or
  * counted twice. So a use is counted in the log entry that adds the member, and given back in the
@@ -35,7 +36,10 @@ import { TOKEN_TTL_MS_MAX } from './join-token.ts'
 import type { AdmissionRequest, TokenEntry, TokenFacts, TokenList } from './messages.ts'
 import { EnrolmentRefused } from './registrar.ts'
 
-/** The name of the legacy permission that allows tokens with the role `any`. */
+/**
+ * The name of the legacy permission that allows tokens with the role `any`. A legacy permission
+ * allows something that older releases allowed, until an operator closes it.
+ */
 export const WITHOUT_ROLE = 'join-tokens-without-role'
 const ROLE_TEXTS = { voter: 'a voter', replica: 'a replica', any: 'members', edge: 'an edge' }
 const TOKENS_MAX = 256

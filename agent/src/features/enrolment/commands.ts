@@ -55,7 +55,8 @@ export function addEnrolCommands(program: Command): void {
       '--from <backup>',
       'begin with the data of a backup: a directory, s3://BUCKET/PREFIX, or a file',
     )
-    // `writes` sets the action. `reporting` turns its errors into messages without a stack trace.
+    // `writes` sets the action. `withCommandErrors` turns its errors into messages without a stack
+    // trace.
     .writes(reporting(init))
   withNodeOptions(addRecoveryOptions(initCommand)).examples(
     'sudo raft-nginx init --secure --name prod --address 10.0.0.1',

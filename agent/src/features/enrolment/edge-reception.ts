@@ -92,9 +92,10 @@ export class EdgeReception {
     const token = provenToken(request, application.token, 'edge', { authority, clock })
 
     // A token is verified with a public key in the token itself, so anybody can invent a token
-    // whose signature is valid. Only the ledger shows whether a token is real. This check keeps
-    // invented tokens away from the leader. If the token is missing, this node first catches up
-    // with the log, because a real token may just have been recorded.
+    // whose signature is valid. Only the ledger, the cluster's records about hosts, shows whether a
+    // token is real. This check keeps invented tokens away from the leader. If the token is
+    // missing, this node first catches up with the log, because a real token may just have been
+    // recorded.
     const isListed = () => ledger.get(JOIN_TOKEN_PREFIX + token.hash) !== null
     if (!isListed()) await this.#registrar.requireCurrentMembers()
     if (!isListed()) throw tokenRefusal(NOT_LISTED, 'edge')
@@ -113,7 +114,7 @@ export class EdgeReception {
     const welcome: EdgeWelcome = {
       ...admitted,
       ...common,
-      // A running companion shows that the cluster uses config sync.
+      // The companion is the process of config sync. If it runs, the cluster uses config sync.
       ...(this.#options.hasCompanion() && { hasCompanion: true }),
       voters,
       // `reachedAt` is the address at which the voter could connect back to the applicant.

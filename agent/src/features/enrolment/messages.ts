@@ -132,7 +132,10 @@ export const welcome = z.object({
    * were dropped.
    */
   takesLabels: z.boolean().optional(),
-  /** Whether the responding member runs the companion, which shows that config sync is in use. */
+  /**
+   * Whether the responding member runs the companion, the process that writes nginx's files for
+   * config sync. If it does, config sync is in use.
+   */
   hasCompanion: z.boolean().optional(),
   /** The settings for the new node's `agent.json`. */
   settings: z.record(z.string(), z.unknown()),

@@ -7,7 +7,8 @@
  * The host's request is an `Application` with one of three steps: `check` changes nothing, `join`
  * adds the member, and `withdraw` removes it again. Request and response travel as a
  * `ProvenMessage`: a text with its signature, the "proof". A token with the role `any` is one
- * without a role, as in release 1.1.0.
+ * without a role, as in release 1.1.0. The ledger is the cluster's replicated records about hosts,
+ * and lists the join tokens.
  */
 
 import { createPublicKey, type KeyObject } from 'node:crypto'
@@ -61,7 +62,9 @@ export interface ReceptionOptions extends RegistrarOptions {
   readonly ledger: Ledger
   /** The path of `peer_tls.ca_key`. */
   readonly caKey: string
-  /** Whether this host runs the companion of config sync. */
+  /**
+   * Whether this host runs the companion, the process that writes nginx's files for config sync.
+   */
   readonly hasCompanion: () => boolean
 }
 
@@ -182,7 +185,7 @@ export class Reception {
     const { members } = this.#options.node.status()
     // A single node has no ledger only while it starts. The error then says to try again.
     if (members.length === 1) throw noLedger({ members })
-    // `WITHOUT_ROLE` is the legacy permission that allows tokens without a role.
+    // Only a token without a role works here, and only while its legacy permission is open.
     if (token.role !== 'any' || isClosed(this.#options.ledger, WITHOUT_ROLE)) {
       throw tokenRefusal(NOT_LISTED, wantedRole(verified))
     }

@@ -53,7 +53,7 @@ const STATUSES = {
   CHANGE_PENDING: 503,
 } as const
 
-/** A request was refused. The message goes to its sender. */
+/** The refusal of a request. The error's message is sent to the requester. */
 export class EnrolmentRefused extends Error {
   override readonly name = 'EnrolmentRefused'
   readonly code: string

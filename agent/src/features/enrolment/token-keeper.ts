@@ -1,9 +1,9 @@
 /**
- * Carries out the leader's part of joining: it records, lists and revokes join tokens in the
- * ledger, and adds the hosts that present them. Voters send these requests (`token-routes.ts`),
- * after they have verified that the joining host has the token. `admission.ts` and
- * `edge-admission.ts` plan the changes. Nothing here needs the CA's key, which a new leader may
- * lack.
+ * Carries out the leader's part of joining: it records, lists and revokes join tokens in the ledger
+ * (a small table in Raft's configuration), and adds the hosts that present a token. Voters send
+ * these requests (`token-routes.ts`), after they have verified that the joining host has the token.
+ * `admission.ts` and `edge-admission.ts` plan the changes. Nothing here needs the CA's key, which a
+ * new leader may lack.
  *
  * A `join` has up to three steps: `check` changes nothing, `join` adds the host, and `withdraw`
  * removes it again. An `Origin` is the author of a change in the history. `machine.kind` is `keys`

@@ -39,7 +39,10 @@ const REQUEST_MS = 5_000
 const FIRST_CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/
 
 export interface UpkeepOptions extends RegistrarOptions {
-  /** Has the "incarnation": the id of this node's data directory, which requests must sign. */
+  /**
+   * Holds the "incarnation", the id of this node's data directory. The signature of each request
+   * covers that id.
+   */
   readonly identity: Identity
   readonly registrar: Registrar
   /** The paths of `peer_tls.cert` and `peer_tls.ca_key`. */
@@ -218,7 +221,7 @@ async function fetchCaKey(options: UpkeepOptions): Promise<void> {
   const ownFiles = readCertificates(config)
   const request = signedRequest('ca-key', ownFiles, options.identity)
   const key = await askVoters(options, CA_KEY_PATH, request, pem => {
-    // `caOf` throws unless the response is the key of this cluster's CA.
+    // `requireCaForKey` throws unless the response is the key of this cluster's CA.
     caOf(ownFiles, pem, 'the response')
     return pem
   })

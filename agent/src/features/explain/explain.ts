@@ -202,7 +202,7 @@ function routeRequest(request: Request, trail: Trail): Outcome {
   }
   if (whySiteIsSkipped !== null) trail.note('site', whySiteIsSkipped)
 
-  // `arrival` bundles all that the further steps need. Its `scene` is the input of the njs script.
+  // `arrival` bundles all that the further steps need. `scene` is the input of the njs script.
   const arrival = { world, scene: sceneOf(request, server), visitor, trail }
   const inexactMatch = name ? `, by ${name}` : `, as ${FALLBACK_NAMES[server.kind]}`
   const matchText = name === visit.host ? '' : inexactMatch

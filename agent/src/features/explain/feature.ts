@@ -91,7 +91,7 @@ export const EXPLAIN: Feature<Service, StartServices> = {
           // connection, and any other URL describes an HTTP request.
           const { connectionOf, explainConnection } = await import('./stream-steps.ts')
           const { explain } = await import('./explain.ts')
-          // `visitOf` parses the description of an HTTP request.
+          // `parseVisit` parses the description of an HTTP request.
           const subject = connectionOf(body) ?? visitOf(body)
           await api.node.readBarrier(READ_BARRIER_MS)
           const world = await worldOf(service)

@@ -3,9 +3,9 @@
  * are. The "home" pool is the one that the configuration names; a canary may send the request to
  * another pool instead. The njs script that nginx runs makes that choice (script.ts).
  *
- * The `World` has the gateway's rules and state, and a `Scene` is the script's input. The `Trail`
- * collects the steps that the command prints, and its `facts` record what has been chosen. The
- * types and reason codes call a backend a "server".
+ * The `World` has the gateway's rules and state, and `scene` is the input of the script. The
+ * `Trail` collects the steps that the command prints, and its `facts` record what has been chosen.
+ * The types and reason codes call a backend a "server".
  */
 import type { Outcome } from '../../model/explain.ts'
 import type { PoolRow } from '../../model/njs-types.ts'

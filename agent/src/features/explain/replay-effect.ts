@@ -7,8 +7,8 @@
  * statuses. An effect with a `signal` stops a staged change, unless the author names that signal in
  * `--stage-expect`.
  *
- * A `Version` is the set of all rules before or after the change. A `Visit` is a parsed request,
- * and an `Outcome` is the way in which `explain` predicts that it ends.
+ * A `RulesVersion` is the set of all rules before or after the change. A `Visit` is a parsed
+ * request, and an `Outcome` is the way in which `explain` predicts that it ends.
  */
 import { isIP } from 'node:net'
 import { isDeepStrictEqual } from 'node:util'

@@ -6,7 +6,7 @@
  * and simulates the limits' buckets. Some of the latest requests may be missing, so a real limit
  * may refuse more requests than predicted.
  *
- * An `Effect` is what would happen to a request. A `Version` is the set of all rules after the
+ * An `Effect` is what would happen to a request. A `RulesVersion` is the set of all rules after the
  * change. `explain` predicts how a gateway with these rules handles a request. A request's `client`
  * is the visitor's address, and its `name` is its host name.
  */
@@ -132,7 +132,8 @@ export function* refuserOf(
 function explainWithFullBuckets(version: Version, request: LatestRequest): Explanation | null {
   const [, site] = version.siteFor(request.name) ?? []
   if (site === undefined || isIP(request.client) === 0) return null
-  // `debtOf` returns the debt of a bucket, and `FULL_MS` is a debt that exceeds every limit.
+  // `debtOf` returns the debt of a bucket, and `FULL_BUCKET_DEBT_MS` is a debt that exceeds every
+  // limit.
   const world = { ...version.worldFor(request.name), debtOf: () => FULL_MS }
   return parsedOrNull(() => explain(world, visitOf(explainRequestOf(request, site, true))))
 }

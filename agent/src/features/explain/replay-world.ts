@@ -1,6 +1,6 @@
 /**
- * Builds a `Version`: the sites and rules as they are before or after a change that is not stored
- * yet. The replay (replay-effect.ts, replay-latest.ts) explains recent requests against such
+ * Builds a `RulesVersion`: the sites and rules as they are before or after a change that is not
+ * stored yet. The replay (replay-effect.ts, replay-latest.ts) explains recent requests against such
  * versions.
  *
  * `explain` reads a `World`, the rules and state of one gateway. A version builds a `World` for

@@ -3,10 +3,10 @@
  * limits, redirects and headers. It runs the njs script that nginx runs (script.ts), once for each
  * kind of rule, and turns the results into the steps that the command prints (the `Trail`).
  *
- * The `World` has the gateway's rules. A `Scene` is the script's input: the request and nginx's
- * variables. `Effects` is what one run of the script has done. An `Outcome` is the way in which the
- * request ends. A "hit" names a rule that matches the request. A count-only rule (`dryRun`) has
- * hits too, but does not act on the request.
+ * The `World` has the gateway's rules. `scene` is the script's input: the request and
+ * nginx's variables. `ScriptRun` is what one run of the script has done. An `Outcome` is the way in
+ * which the request ends. A "hit" names a rule that matches the request. A count-only rule
+ * (`dryRun`) has hits too, but does not act on the request.
  */
 import type { Outcome } from '../../model/explain.ts'
 import { type Effects, runScript, type Scene } from './script.ts'

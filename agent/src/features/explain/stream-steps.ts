@@ -140,8 +140,8 @@ function explainBackends(world: World, { pool = '', proxyProtocol }: Site, trail
   if (proxyProtocol) trail.note('site', "the PROXY protocol tells the backend the client's address")
   // A backend's `share` is its fraction of the pool's connections.
   const hasBackends = world.serversOf(pool).some(({ share }) => share > 0)
-  // A canary has no effect on a TCP or UDP site, so it is hidden from `explainPool`. So the
-  // configured pool (`home`) is the only one among the `pools` that may get the connection.
+  // A canary has no effect on a TCP or UDP site, so it is hidden from `explainPool`. Only the
+  // configured pool (`home`) can get the connection.
   const rule: World['rule'] = (kind, id) => (kind === 'canary' ? null : world.rule(kind, id))
   return explainPool({ ...world, rule }, { home: pool, pools: hasBackends ? [pool] : [] }, trail)
 }

@@ -33,7 +33,8 @@ export interface World {
   readonly siteProblems: readonly SiteProblem[]
   /**
    * Maps each site that is rendered in the snippet form to the reason why the plain form is not
-   * enough. The field is missing if the gateway does not report these sites.
+   * enough. In the plain form, the backends are in `upstream` blocks; in the snippet form, a script
+   * chooses each backend. The field is missing if the gateway does not report these sites.
    */
   readonly snippetSites?: Readonly<Record<string, string>> | undefined
   /** The operator's own `server` blocks, or a text that says why they are unknown. */

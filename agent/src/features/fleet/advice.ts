@@ -23,7 +23,7 @@ const NOT_READY = {
   manual: ['Troubleshooting', 'A node is not ready'],
 } as const
 
-/** The order matters: `rankOf` sorts problems by it. */
+/** The order matters: `problemSortKey` sorts problems by it. */
 export const ADVICE: Readonly<Record<AlertName, Advice>> = {
   RaftNginxNoLeader: {
     title: 'No leader: writes fail',

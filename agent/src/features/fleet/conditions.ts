@@ -2,7 +2,7 @@
  * Decides which alerts apply to one node, from facts about that node. A "condition" is an alert of
  * `agent/docs/alerts.yml` whose test holds now, such as a disk that is nearly full. So `status`,
  * the page and the webhook show the same problems as Prometheus would. recorder.ts calls
- * `conditionsOf` twice a second.
+ * `evaluateAlerts` twice a second.
  */
 
 import type { Reason } from '../../model/gateways/reasons.ts'
@@ -29,9 +29,9 @@ export const ALERT_LIMITS = {
 } as const
 
 /**
- * The alerts about a member's own disk, data, certificate and config sync. Other alerts appear in
- * `/status` under the feature that causes them. These alerts belong to no feature, and appear in
- * the field `health`.
+ * The alerts about a member's own disk, data, certificate and config sync. They belong to no
+ * feature, so `/status` shows them in its field `health`. Every other alert appears under the
+ * feature that causes it.
  */
 export const HEALTH_ALERTS: ReadonlySet<AlertName> = new Set([
   'RaftNginxQuarantined',
@@ -142,9 +142,9 @@ function testsOfRules(rules: GatewayReport): readonly AlertTest[] {
 }
 
 /**
- * Turns a feature's problem into an alert that holds. Three sources build `detail` exactly as
- * earlier releases did. Members of different releases then report the same text, and their problems
- * can be merged.
+ * Turns a feature's problem into an alert that holds. The sources `openings`, `takeover` and
+ * `operators` build `detail` exactly as earlier releases did. Members of different releases then
+ * report the same text, and their problems can be merged.
  */
 function testOfFeature(source: ProblemSource, problem: FeatureProblem): AlertTest {
   // `risk` describes the problem. The source `openings` reports legacy permissions.

@@ -99,7 +99,7 @@ export function marksOf(members: readonly MemberRecording[]): readonly Mark[] {
 
 /**
  * Returns the host names that get curves of their own. The other host names are summed up under the
- * name `(other)`, which is `OTHER`.
+ * name `(other)`, which is `OTHER_NAME`.
  */
 function* busiestHosts(steps: readonly Step[]): Work<readonly string[]> {
   const requests = new Map<string, number>()

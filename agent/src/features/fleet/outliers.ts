@@ -5,7 +5,7 @@
  * and has the trouble `off`.
  *
  * Each edge runs `edgeStateOf` on its own report. The agent that queries the edges (edges-view.ts)
- * runs `summaryOf` on the responses.
+ * runs `summarizeEdges` on the responses.
  */
 
 import { thousands } from '../../lib/thousands.ts'
@@ -101,7 +101,7 @@ export interface Census {
   /** The edges that have not responded. */
   readonly silent: readonly string[]
   readonly members: readonly string[]
-  // This is the version of the agent that has asked.
+  /** The version of the agent that has asked. */
   readonly version: string
   groupsOf(node: string): readonly string[]
 }

@@ -27,8 +27,8 @@ export interface RecorderOptions {
   readonly node: Pick<NodeApi<never, unknown>, 'status' | 'metrics'>
   readonly version: string
   /**
-   * The part of the agent that serves memory reads, or null if it is off. Despite its name, it has
-   * nothing to do with edges.
+   * The part of the agent that provides memory reads, which nginx answers from its own memory, or
+   * null if they are off. Despite its name, the field has nothing to do with edges.
    */
   readonly edgeCache: PartOfAgent | null
   readonly configSync: PartOfAgent | null
@@ -145,7 +145,7 @@ export class Recorder {
         startedAt: now - status.uptimeMs,
         disk,
         nginx,
-        // `OTHER` is the entry that sums up further host names.
+        // `OTHER_NAME` is the entry that sums up further host names.
         hosts: [...this.requests.hosts.byName.keys()].filter(name => name !== OTHER).sort(),
       },
       conditions: [...this.#conditions, ...problems],

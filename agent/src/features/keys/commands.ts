@@ -147,7 +147,7 @@ async function get(context: Context, key: string, { stale, at }: ReadOptions): P
 }
 
 async function getPast(context: Context, key: string, at: Moment): Promise<void> {
-  // `key` reads this one key with its value. In `list`, `keys` reads the names below a prefix.
+  // With the argument `'key'`, `readPast` reads this one key with its value.
   const [row] = await readPast(context, key, at, 'key')
   if (row === undefined)
     throw failure(`there was no key ${JSON.stringify(key)} at the time or index given with --at`)
@@ -217,8 +217,9 @@ function putText(context: Context, { key, body, ttl, old, written }: Put): strin
   const newText = valueText(context, body) + (ttl === undefined ? '' : `, for ${ttl}`)
   if (!old) return `${did(context, old === null ? 'add' : 'set')} ${name}: ${newText}`
   // Writing the same value normally changes nothing. The key is rewritten nevertheless if it gets a
-  // TTL now, or had a TTL or flags (a number that Consul's clients store with a value) before. In
-  // the second case, the key's modify index equals the log index of this write.
+  // TTL now, or had a TTL or flags (a number that Consul's clients store with a value) before. The
+  // result of the write reveals such a rewrite: the key's modify index equals the log index of this
+  // write.
   const isRewritten = ttl !== undefined || (written && written.modifyIndex === written.index)
   if (body.equals(old.bytes) && !isRewritten) return `unchanged: ${name}`
   return `${did(context, 'replace')} ${name}: ${valueText(context, old.bytes)} → ${newText}`

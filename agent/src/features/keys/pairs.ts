@@ -132,7 +132,8 @@ class Scanner {
   }
 
   /**
-   * Returns the refusal for a mistake at the current offset. @param expected what should be there
+   * Returns the refusal for a mistake at the current offset.
+   * @param expected what should be there
    */
   refuse(expected: string): Refusal {
     this.#skipSpace()

@@ -93,13 +93,13 @@ class Unreachable extends CommandError {
 
   constructor(reason: string) {
     const advice = 'Check that the agent runs there, and that no firewall blocks this port'
-    // This is exit status 3, which means that trying again may help.
+    // `EXIT.unsettled` is exit status 3, which means that trying again may help.
     super(EXIT.unsettled, `${reason}. ${advice}`, null)
     this.reason = reason
   }
 }
 
-/** Returns the message of an error from `addressTowards`, without its advice. */
+/** Returns the message of an error from `connectAndGetLocalIp`, without its advice. */
 export function reasonOf(error: unknown): string {
   return error instanceof Unreachable ? error.reason : messageOf(error)
 }

@@ -92,8 +92,8 @@ export function verifiedWelcome<Parsed extends Pick<Welcome, 'authorities'>>(
   const verified = parsedOrNull(() => {
     const { message, proof } = provenMessage.parse(exchange.reply)
     const parsed = schema.parse(JSON.parse(message))
-    // The welcome lists the certificates of the cluster's CAs. `namesCa` finds the one whose hash
-    // is in the token.
+    // The welcome lists the certificates of the cluster's CAs. `isTokenForCa` finds the one whose
+    // hash is in the token.
     const authority = parsed.authorities
       .map(pem => new X509Certificate(pem))
       .find(ca => namesCa(token, ca))

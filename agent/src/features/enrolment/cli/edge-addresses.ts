@@ -108,14 +108,14 @@ export interface VoterAddresses {
  */
 export async function reachVoters(
   { voters, via }: EdgeWelcome,
-  { port }: EdgeContact,
+  { port: joinPort }: EdgeContact,
 ): Promise<VoterAddresses> {
   const addressOf = async ({ id, address }: (typeof voters)[number]): Promise<string> => {
-    // `port` is the voter's port that has accepted the join request, and `port.to` is its address.
-    if (id === via && port.isFeedPort) return addressText(port.to)
+    // `joinPort` has accepted the join request, and `joinPort.to` is its address.
+    if (id === via && joinPort.isFeedPort) return addressText(joinPort.to)
     const recorded = parseHostPort(address) ?? { host: '', port: FEED_PORT }
-    const alternatives = id === via ? [{ ...recorded, host: port.to.host }] : []
-    // `addressTowards` opens a test connection, and rejects if that fails.
+    const alternatives = id === via ? [{ ...recorded, host: joinPort.to.host }] : []
+    // `connectAndGetLocalIp` opens a test connection, and rejects if that fails.
     const reach = (to: HostPort) => addressTowards(to).then(() => addressText(to))
     return Promise.any([recorded, ...alternatives].map(reach)).catch(({ errors }: AggregateError) =>
       Promise.reject(errors.at(-1)),

@@ -102,7 +102,7 @@ export class EdgeContact {
       isFeedPort: true,
     }
     const http = { to: voterAddress, isFeedPort: false }
-    // `addressTowards` opens a test connection, and returns its local address.
+    // `connectAndGetLocalIp` opens a test connection, and returns its local address.
     const contactAt = async (ports: VoterPort[], to: HostPort) =>
       new EdgeContact(ports, await addressTowards(to), token, retryLimits)
 

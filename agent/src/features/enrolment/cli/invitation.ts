@@ -81,7 +81,7 @@ export async function invite(config: Config, requested: InvitationOptions): Prom
   const token = createJoinToken(authority, new Date(Date.now() + ttlMs), role)
   const parsed = parseJoinToken(token)
   assert(parsed !== null, 'a new token is whole')
-  // `factsOf` returns the token's hash, role and expiry. The entry does not hold the secret.
+  // `readTokenFacts` returns the token's hash, role and expiry. The entry does not hold the secret.
   const entry = { ...factsOf(parsed), uses, revoked: false, labels }
 
   let isRecorded = true

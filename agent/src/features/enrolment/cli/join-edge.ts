@@ -233,7 +233,7 @@ async function repeatJoin(
     .then(contact => contact.apply(fields, key))
     .catch(error => {
       if (!(error instanceof CommandError)) throw error
-      // Another host has taken this edge's name.
+      // `BAD_CHANGE` means that another host has taken this edge's name.
       return error.code === 'BAD_CHANGE' ? { cluster: config.clusterName, wasEdge: false } : null
     })
   if (offer && offer.cluster !== config.clusterName)

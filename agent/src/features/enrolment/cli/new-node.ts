@@ -160,10 +160,10 @@ export async function checkNewHost(
 /** Writes `agent.json` and the key files of a new node, and starts its services. */
 export async function setUpNewNode(
   host: Host,
-  created: NewNode,
+  newNode: NewNode,
   options: NodeOptions,
 ): Promise<NodeOutcome> {
-  const { cluster, node, address, gateway, caKey, keyFile, restored } = created
+  const { cluster, node, address, gateway, caKey, keyFile, restored } = newNode
   const ownEntry = {
     id: node,
     address: addressText(address),
@@ -176,13 +176,13 @@ export async function setUpNewNode(
     nodes: [ownEntry],
     peer_tls: PEER_TLS_FILES,
     ...AUTO_RELOAD,
-    ...created.settings,
+    ...newNode.settings,
   }
 
   const files = [
-    { name: PEER_TLS_FILES.ca, content: created.authorities.join('') },
-    { name: PEER_TLS_FILES.cert, content: created.certificate },
-    { name: PEER_TLS_FILES.key, content: keyText(created.key) },
+    { name: PEER_TLS_FILES.ca, content: newNode.authorities.join('') },
+    { name: PEER_TLS_FILES.cert, content: newNode.certificate },
+    { name: PEER_TLS_FILES.key, content: keyText(newNode.key) },
     ...(caKey === undefined ? [] : [{ name: PEER_TLS_FILES.ca_key, content: keyText(caKey) }]),
     ...(keyFile === null ? [] : [{ name: 'tls/certificates.key', content: keyFile }]),
     ...(restored === undefined ? [] : [restored.origin]),

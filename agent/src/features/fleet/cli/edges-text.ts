@@ -1,6 +1,6 @@
 /**
- * Formats the edges for the terminal. `edgeLines` is the section about all edges in
- * `raft-nginx status`, and `detailLines` is the output of `raft-nginx status EDGE`. `harmless`
+ * Formats the edges for the terminal. `edgeSummaryLines` is the section about all edges in
+ * `raft-nginx status`, and `edgeDetailLines` is the output of `raft-nginx status EDGE`. `harmless`
  * keeps text from an edge from controlling the terminal.
  */
 import { firstLines } from '../../../cli/changes.ts'
