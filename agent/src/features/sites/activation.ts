@@ -42,7 +42,7 @@ export async function awaitActivation(
   // The policy says how long a write waits for a gateway that is behind.
   const policy = POLICIES.siteWrite
   const allowedWait = (ms: number): number => (wait && !api.closing.aborted ? ms : 0)
-  // The rule book's `index` is the log index of the newest change of rules.
+  // `sites.book` is the store of all rules. Its `index` is the log index of their newest change.
   const { index: writeIndex } = sites.book
   const { token } = head
   const probes = await probing

@@ -4,7 +4,7 @@
  *
  * A spec may list backends directly, as in `to: [10.0.0.8:80]`. These are stored as a separate pool
  * rule, the site's "own pool", and the site's rule names that pool. `planSite` turns a spec into
- * the changes of these rules, and `specOf` turns the stored rules back into a spec.
+ * the changes of these rules, and `storedSiteToSpec` turns the stored rules back into a spec.
  *
  * A "location" is the site itself or one entry of its option `paths`. `locationsOf` returns each
  * location with the prefix of its field names, such as `paths.0.`. `pathKey` returns a text that
@@ -153,7 +153,7 @@ export function specOf(name: string, site: Site, stored: Stored): SiteSpec {
   return specWith(name, site, pool => storedPool(pool, stored))
 }
 
-/** Like `specOf`, for pools that are not stored yet. */
+/** Like `storedSiteToSpec`, for pools that are not stored yet. */
 export function specWith(
   name: string,
   site: Site,
@@ -247,8 +247,8 @@ function siteFor(name: string, spec: SiteSpec, stored: Stored, pools: Map<string
       return fields
     }
 
-    // `poolFor` returns the pool and its `transport` (the protocol and TLS settings for reaching
-    // the backends), or a list of errors. `stream` is the first port of a TCP or UDP site.
+    // `buildOwnPool` returns the pool and its `transport` (the protocol and TLS settings for
+    // reaching the backends), or a list of errors. `stream` is the first port of a TCP or UDP site.
     const stream = streamPortsOf(spec)[0]
     const result = poolFor(location, { site: name, old, oldTransport: before, stream })
     if (Array.isArray(result)) {

@@ -85,7 +85,6 @@ async function showSite(
   const lines = [
     `site ${name}: ${state}`,
     ...settingLines(spec).map(line => `  ${line}`),
-    // These are the lines on the site's backends, certificate and gateways.
     ...partLines(site, { isBeforeProblems: true }),
     ...problems.map(problem => `problem: ${problem}`),
     ...(mayChange ? [`as a command: ${commandLine(name, spec)}`] : []),

@@ -55,7 +55,7 @@ export const SITES: Feature<Sites, Needs> = {
       prober,
       settings: agent.config.sites,
       self: { id: agent.config.nodeId, isEdge: agent.tree.isEdge },
-      // This returns which sites fail on this gateway, according to its traffic.
+      // `ownHealth` says which sites fail on this gateway, according to the gateway's traffic.
       ownHealth: () => traffic?.monitor.siteHealth() ?? {},
     })
 
@@ -81,7 +81,7 @@ export const SITES: Feature<Sites, Needs> = {
   },
   // The routes respond with this refusal if `start` has returned null.
   off: refuse(501, 'NO_KEYS', 'sites need the key-value state machine'),
-  // This turns an error that a route has thrown into a response.
+  // `replyFor` turns an error that a route has thrown into a response.
   replyFor: error =>
     error instanceof BadSite
       ? { ...refuse(400, 'BAD_SITE', error.message), errors: error.errors }

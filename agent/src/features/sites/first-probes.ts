@@ -35,9 +35,10 @@ function probe(
 }
 
 /**
- * Probes the pools that hold the backends of the site's spec, if their backends or health check
- * change. `SitePlan` has these pools and all rules that the write changes, and `stored` returns the
- * present rules of a kind. Returns the results by pool. Never rejects.
+ * Probes the pools that hold the backends which the site lists itself (option `to` or `php`), if
+ * their backends or health check change. `SitePlan` has these pools and all rules that the write
+ * changes, and `stored` returns the present rules of a kind. Returns the results by pool. Never
+ * rejects.
  */
 export function probeChanged(
   prober: Prober,

@@ -3,7 +3,7 @@
  * are the checks that the leader runs before it commits a change of rules. They return their
  * findings as `Observation`s.
  *
- * The guards of pools notice when backends change within one pool. `movedLocationGuard` covers the
+ * The guards of pools notice when backends change within one pool. `poolSwitchGuard` covers the
  * remaining case: a location (the site itself or one of its paths) switches from one pool to
  * another, and the new pool was created from the backends that the site lists. `siteGuardRequest`
  * says which findings of the guards refuse a write by `/v1/sites`.

@@ -99,7 +99,8 @@ export const SITE: RuleKind<Site> = {
   compiler: versionCompiler,
   // `native` says what a kind gives to nginx: directives, and `rows`, the named texts that njs
   // scripts read. Sites give no directives here, because the files in render/ write their `server`
-  // blocks. No script reads rows of sites, so the empty list replaces those of `versionCompiler`.
+  // blocks. No script reads rows of sites, so the empty list replaces the rows of
+  // `versionCompiler`.
   native: () => ({ rows: [] }),
 }
 
@@ -189,8 +190,8 @@ function conflictOfListeners(
 
 /**
  * Returns a hash of the fields that affect the site's `server` block, so the hash changes exactly
- * when the site needs a reload. The five fields that the parameter names are left out of the hash,
- * except for `maintenance.page`, which does affect the block.
+ * when the site needs a reload. The five destructured fields are left out of the hash, except for
+ * `maintenance.page`, which does affect the block.
  */
 export function versionOf({
   limits,
@@ -214,8 +215,8 @@ function hasSameServerBlock(site: Site, stored: Site | undefined): boolean {
 }
 
 /**
- * Produces one row for each site, which holds the site's hash from `versionOf`. The rows of other
- * kinds are data for an njs script. No script reads the rows of sites. They exist because the
+ * Produces one row for each site, which holds the site's hash from `serverBlockHash`. The rows of
+ * other kinds are data for an njs script. No script reads the rows of sites. They exist because the
  * version of a kind is computed from its rows, and must change when a site changes. `Compiler` is
  * here the interface that turns a kind's rules into rows, and not the compiler process.
  */

@@ -1,8 +1,8 @@
 /**
  * Converts between the backends that a site's spec lists for one location and the "own pool" that
  * stores them. For example, `to: [':3000', '10.0.0.9:80*2']` becomes a pool with two backends and a
- * TCP health check. changes.ts calls `poolFor` to store a spec, and `serverFieldsOf` to show it
- * again. This file does no I/O.
+ * TCP health check. changes.ts calls `buildOwnPool` to store a spec, and `poolToSpecFields` to show
+ * it again. This file does no I/O.
  *
  * A "location" is the site itself or one of its paths. Pools call a backend a `server`. A "word" is
  * a value as the user has typed it in the spec, such as the backend `10.0.0.9:80*2`. A health
@@ -111,7 +111,8 @@ export function poolFor(
 }
 
 /**
- * Returns the fields of a spec, such as `to` and `check`, from which `poolFor` builds this pool.
+ * Returns the fields of a spec, such as `to` and `check`, from which `buildOwnPool` builds this
+ * pool.
  */
 export function serverFieldsOf(
   pool: Pool,
@@ -124,7 +125,7 @@ export function serverFieldsOf(
       .map(({ address, weight }) => (weight === 1 ? address : `${address}*${weight}`))
   const backup = wordsOf(true)
 
-  // A TLS name that `poolFor` would derive anyway is left out.
+  // A TLS name that `buildOwnPool` would derive anyway is left out.
   const { name, ...rest } = serverTls ?? {}
   const isImplied = name !== undefined && name === commonName(pool.servers)
   return {

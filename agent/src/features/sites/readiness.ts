@@ -92,7 +92,7 @@ function lossOf(id: string, { rules, siteFaults = [] }: Report): number {
   const faults = siteFaults.filter(({ site }) => site === id)
   const problems = (rules?.siteProblems ?? [])
     .filter(({ sites }) => sites.includes(id))
-    // This adds the reason code, which the report of an older agent lacks.
+    // `siteConditionOf` adds the reason code, which the report of an older agent lacks.
     .map(siteConditionOf)
   if (faults.some(({ isDown }) => isDown) || problems.some(({ isServed }) => !isServed))
     return LOSS.all

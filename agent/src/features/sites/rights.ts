@@ -64,7 +64,6 @@ function indirectNeeds(site: Site, stored: Site | undefined): string[] {
   // A TCP or UDP site that leaves its group of gateways opens its ports on other gateways.
   const movedPorts = stored?.group && stored.group !== site.group ? streamPortsOf(site) : []
   return [
-    // `newlyShown` returns the paths on disk that an option exposes now, but did not expose before.
     ...newlyShown('listing', site, stored).map(folder => `listing the folders of ${folder}`),
     ...newlyShown('serveScripts', site, stored).map(path => `the source of the scripts in ${path}`),
     ...newlyShown('followLinks', site, stored).map(path => `following all links in ${path}`),

@@ -263,7 +263,7 @@ function searchTextOf(name: string, site: Site): string {
 async function showSite(sites: Sites, request: Request): Promise<SiteInfo | Refusal> {
   const requestedName = nameIn(request)
   await request.api.node.readBarrier(LEADER_WAIT_MS)
-  // The requested name may be an alias. `ownerOf` returns the first name of the site that has it.
+  // The requested name may be an alias. A site's id is its first name.
   const name = ownerOf(requestedName, await sites.stored())
   if (name === undefined) return noSuchSite(requestedName)
 

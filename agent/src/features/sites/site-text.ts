@@ -29,7 +29,7 @@ const checkedDigests = new Set<string>()
  * large
  */
 export function siteText(id: string, site: Site, settings: Config['sites']): string {
-  // This is the text with which an operator can take the site over and maintain it by hand.
+  // The "take-over" text is a file with which an operator can maintain the site by hand.
   const text = takeOverText(id, site, settings)
   const bytes = Buffer.byteLength(text)
   if (bytes <= TEXT_BYTES_MAX) return text

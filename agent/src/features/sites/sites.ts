@@ -75,8 +75,8 @@ export class Sites {
   readonly #gateways: SitesOptions['gateways']
   readonly settings: Config['sites']
   /**
-   * For each site: the rule as last seen, its hash from `versionOf`, and the log index at which
-   * that hash last changed. A gateway must have reloaded for that index.
+   * For each site: the rule as last seen, its hash from `serverBlockHash`, and the log index at
+   * which that hash last changed. A gateway must have reloaded for that index.
    */
   readonly #reloads = new Map<string, { site: Site; version: string; index: number }>()
 
@@ -148,8 +148,7 @@ export class Sites {
 
   /**
    * Returns the log indexes that a gateway needs in order to serve the stored site: it must have
-   * applied `index`, and reloaded for `reloadIndex`. `Target` means this goal, and not where the
-   * site sends its requests.
+   * applied `index`, and reloaded for `reloadIndex`.
    */
   targetOf(name: string, stored: Stored): Target {
     const { rule, index = 0 } = stored('site').get(name) ?? {}

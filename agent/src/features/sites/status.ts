@@ -2,9 +2,10 @@
  * Sums up a site's backends, certificate and gateways in one word, for `site list` and `site show`:
  * `live`, `pending`, `degraded`, `down`, `maintenance` or `off`. This file does no I/O.
  *
- * The pools, the certificate and the gateways are the `Parts` of a site's status. Each part yields
- * `Finding`s: a state with a line that describes the problem. `stateOf` takes the worst state, and
- * lists all problems. `serving` is the number of gateways that serve the site.
+ * The pools, the certificate and the gateways are the parts of a site's status (`StatusParts`).
+ * Each part yields `StateFinding`s: a state with a line that describes the problem.
+ * `summarizeSiteState` takes the worst state, and lists all problems. `serving` is the number of
+ * gateways that serve the site.
  *
  * A "fault" is a failure of the site that one gateway reports from its own traffic or checks. If
  * the cause is a pool, the fault's `backends` names that pool. A backend's `state` is what the

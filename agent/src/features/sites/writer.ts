@@ -3,9 +3,10 @@
  * changes of rules (changes.ts), checks them, commits them, and waits for the gateways
  * (activation.ts). A preview takes the same steps, but stops before the commit.
  *
- * The rule book's `preview` and `write` return a `kind`: `changed` for success, `refused` for an
- * invalid change, and `guarded` if a guard has refused the change. `failureOf` turns any failure
- * into an HTTP reply.
+ * A site's "spec" is its options as people write them. The "rule book" (`sites.book`) stores all
+ * rules, and "guards" are the checks that it runs before a commit. The rule book's `preview` and
+ * `write` return a `kind`: `changed` for success, `refused` for an invalid change, and `guarded` if
+ * a guard has refused the change. `failureOf` turns any failure into an HTTP reply.
  */
 
 import { setImmediate as nextTurn } from 'node:timers/promises'
@@ -88,8 +89,7 @@ export async function writeSite(
   // Parsing, planning and the rule book's checks each read the whole site, which may be large.
   // `nextTurn` lets the agent do other work between these steps.
   await nextTurn()
-  // `withHashes` replaces passwords by their hashes, and `finishInTurns` lets it pause between
-  // them.
+  // Hashing is slow, so `finishInTurns` lets the agent do other work between two passwords.
   const spec = await finishInTurns(withHashes(name, write.spec, await sites.stored()))
   await sites.certificates.refresh()
 

@@ -170,7 +170,6 @@ const SIGN_IN: SiteCheck = {
         remedy: 'begin it with https:// or /',
       }
     for (const [field, target] of Object.entries({ url, signIn })) {
-      // `ownPathOf` returns the URL's path if the URL leads to this same site, and null otherwise.
       const path = target?.includes('/') ? ownPathOf(site, target) : null
       if (path === null || locationAt(site, path)?.access?.service === undefined) continue
       yield {

@@ -1,8 +1,9 @@
 /**
- * A guard that asks every gateway about the directories that a change adds to a site: whether they
- * exist, have files, and can be read by nginx. An unusable directory is reported as
- * `DIRECTORY_UNUSABLE`. If that directory would replace one that works, or other working content,
- * the finding is `DIRECTORY_LOST`, and `site set` refuses the change unless it has `--force`.
+ * A guard, that is, a check that the leader runs before it commits a change. This guard asks every
+ * gateway about the directories that a change adds to a site: whether they exist, have files, and
+ * can be read by nginx. An unusable directory is reported as `DIRECTORY_UNUSABLE`. If that
+ * directory would replace one that works, or other working content, the finding is
+ * `DIRECTORY_LOST`, and `site set` refuses the change unless it has `--force`.
  *
  * A guard returns its findings as `Observation`s. A "location" is the site itself or one of its
  * paths. A gateway reports the state `filled` for a readable directory that has files.

@@ -1,7 +1,7 @@
 /**
  * A site check that reports options which are valid, but have no effect on any request of their
- * site or path, such as `cache` without backends. `NEEDS` lists what each option depends on. The
- * user sees the remarks as warnings when the site is written.
+ * site or path, such as `cache` without backends. `PREREQUISITES` lists what each option depends
+ * on. The user sees the remarks as warnings when the site is written.
  *
  * An `entry` is the site itself or one of its paths, with only the options that the user has set
  * there. A `location` is the same with all inherited options too.

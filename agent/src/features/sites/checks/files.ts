@@ -6,7 +6,7 @@
  * An `entry` is the site itself or one of its paths, as the user has written it. A `location` is
  * the same with all inherited options. A location's `owner` is the entry of `paths` that sets its
  * target, or undefined if the site does. The option `fallback` names the file that is served in
- * place of a missing one. `fieldIn` returns a field's full name, such as `paths.0.fallback`.
+ * place of a missing one. `fullFieldName` returns a field's full name, such as `paths.0.fallback`.
  */
 import { access } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -155,6 +155,7 @@ const UNSERVED_ERROR_PAGE: SiteCheck = {
   }),
 }
 
+/** The checks of this file that need no I/O. */
 export const FILE_CHECKS: readonly SiteCheck[] = [
   HIDDEN_FILE,
   PATH_ON_DISK,
@@ -197,6 +198,5 @@ async function exists(file: string): Promise<boolean> {
     () => true,
     () => false,
   )
-  // `within` resolves to undefined after the timeout.
   return (await within(FILE_TIMEOUT_MS, isAccessible)) ?? false
 }

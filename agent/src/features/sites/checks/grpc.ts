@@ -62,7 +62,6 @@ async function greetsWithHttp2(backend: string): Promise<boolean> {
   try {
     await once(socket, 'connect', { signal: AbortSignal.timeout(PROBE_MS_MAX) })
     const greeting = once(socket, 'data').then(([bytes]) => bytes as Buffer)
-    // `within` resolves to undefined after the timeout.
     const bytes = await within(GREETING_MS, greeting)
     return bytes?.toString('hex', 3, 9) === SETTINGS_HEAD
   } finally {

@@ -90,7 +90,7 @@ function cacheControlRemedy(value: string): string | null {
 
   // A quoted argument may contain commas and spaces, which must not split the directive.
   const parts = value
-    .replace(/=\s*"([^"]*)"/g, (_, inner) => `=${inner.replace(/[\s,]/g, '')}`)
+    .replace(/=\s*"([^"]*)"/g, (_, quoted) => `=${quoted.replace(/[\s,]/g, '')}`)
     .split(',')
   const directives = parts.map(part => part.trim()).filter(Boolean)
   for (const directive of directives) {
@@ -105,8 +105,8 @@ function cacheControlRemedy(value: string): string | null {
 
 /** Returns advice for one faulty directive, such as `1h` or `max-age=1h`, or null. */
 function directiveRemedy(directive: string): string | null {
-  const asTime = secondsOf(directive)
-  if (asTime !== null) return `write max-age=${asTime}`
+  const seconds = secondsOf(directive)
+  if (seconds !== null) return `write max-age=${seconds}`
   if (/[\s;:"']/.test(directive))
     return 'separate the directives with commas, as in public, max-age=3600'
   const [given = '', argument = ''] = directive.split('=')

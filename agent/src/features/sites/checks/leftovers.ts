@@ -21,12 +21,12 @@ export const KEPT_POOL_CHECK: SlowSiteCheck = {
   severity: 'inform',
   check({ name, before, after }, context) {
     const used = poolsOf(after?.stored ?? {})
-    // `userOfPool` says what still needs a pool, such as `the site x uses it`, or returns null.
+    // `keptBecause` is a text such as `the site x uses it`, or null if nothing needs the pool.
     return poolsOf(before?.stored ?? {})
       .filter(pool => !used.includes(pool) && context.after(POOL, pool)?.site === name)
-      .map(pool => ({ pool, user: userOfPool(pool, name, context.rules) }))
-      .filter(({ user }) => user !== null)
-      .map(({ pool, user }) => ({ message: `the pool ${pool} stays: ${user}` }))
+      .map(pool => ({ pool, keptBecause: userOfPool(pool, name, context.rules) }))
+      .filter(({ keptBecause }) => keptBecause !== null)
+      .map(({ pool, keptBecause }) => ({ message: `the pool ${pool} stays: ${keptBecause}` }))
   },
 }
 

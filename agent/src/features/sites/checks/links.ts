@@ -33,7 +33,6 @@ export const LINK_CHECK: SlowSiteCheck = {
 
 async function checkLinks(directory: string, field: string): Promise<Remark[]> {
   const search = foreignLinkIn(directory).catch(() => null)
-  // `within` resolves to undefined after the timeout.
   const link = await within(FILE_TIMEOUT_MS, search)
   if (!link) return []
   const message = `the link ${link} and its target have different owners, so nothing behind it is served`

@@ -33,7 +33,7 @@ interface Use {
 
 type UsesByAddress = ReadonlyMap<string, readonly Use[]>
 
-/** Caches the result of `usesOf`, which every changed site of one request needs. */
+/** Caches the result of `fpmUsesByAddress`, which every changed site of one request needs. */
 const usesByContext = new WeakMap<GuardContext, UsesByAddress>()
 
 /** Reports sites that share a php-fpm, but send it different PHP settings. */

@@ -1,7 +1,8 @@
 /**
- * A guard that refuses a TCP or UDP site whose new port cannot be opened. The guard asks every
- * gateway for its `StreamChances`: whether the gateway can serve TCP and UDP at all, and which
- * ports are taken. A gateway that does not respond is ignored.
+ * A guard, that is, a check that the leader runs before it commits a change. This guard refuses a
+ * TCP or UDP site whose new port cannot be opened. The guard asks every gateway for its
+ * `StreamChances`: whether the gateway can serve TCP and UDP at all, and which ports are taken. A
+ * gateway that does not respond is ignored.
  */
 import type { Guard, Observation } from '../../../changes/guards/guard.ts'
 import { overlap, type StreamChances } from '../../../compiler/operator/stream-ports.ts'

@@ -37,14 +37,14 @@ const QUOTED = /^(?:to|php|backup)\b/
  * @param withValue also show the field's value, if it is short
  */
 export function flagsOf(fullField: string, spec: object, withValue: boolean): string {
-  // `paths.0.to.1` is split into `holder`, the list entry `paths.0`, and its `field`, `to.1`.
-  const [, holder = '', field = ''] = /^(?:((?:paths|limits)\.\d+)\.)?(.*)$/s.exec(fullField) ?? []
-  const words = holder === '' ? [] : selectorWords(valueAt(spec, holder) ?? {}, field)
+  // `paths.0.to.1` is split into the `listEntry` `paths.0` and the `field` `to.1`.
+  const [, listEntry = '', field = ''] = /^(?:((?:paths|limits)\.\d+)\.)?(.*)$/s.exec(fullField) ?? []
+  const words = listEntry === '' ? [] : selectorWords(valueAt(spec, listEntry) ?? {}, field)
 
   // First looks for the flag of the field itself, or of an option that contains the field. An
   // object such as `access` has no flag, so it gets the flag of one of its fields that is set.
   const isSet = (knownField: string) =>
-    valueAt(spec, holder ? `${holder}.${knownField}` : knownField) !== undefined
+    valueAt(spec, listEntry ? `${listEntry}.${knownField}` : knownField) !== undefined
   const [, flag] =
     FLAG_NAMES.find(([knownField]) => `${field}.`.startsWith(`${knownField}.`)) ??
     FLAG_NAMES.find(([knownField]) => knownField.startsWith(`${field}.`) && isSet(knownField)) ??

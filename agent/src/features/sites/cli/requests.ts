@@ -38,6 +38,7 @@ export class SilentBackends extends CommandError {
   }
 }
 
+/** Validates and normalizes a site's name from the command line. Throws a usage error. */
 export function parseName(text: string): string {
   const { data, error } = siteName.safeParse(text)
   if (data === undefined) throw usageError(`${JSON.stringify(text)} ${error?.issues[0]?.message}`)

@@ -142,7 +142,6 @@ async function writeWithRetries(
       continue
     }
 
-    // `SilentBackends` is the leader's refusal because the new backends do not respond.
     if (!(result instanceof SilentBackends)) throw result
     await pauseForBackends(context, result, {
       isOver: performance.now() >= end,
@@ -212,7 +211,6 @@ async function awaitAndReport(
       : []
   const summary = [
     ...headlineOf(context, changed),
-    // These are the lines on the site's backends, certificate and gateways.
     ...partLines(site, { isPreview: preview }),
     ...undo,
   ]

@@ -2,9 +2,9 @@
  * Renders the option `access.service`: nginx asks a login service, such as Authelia or
  * oauth2-proxy, whether each request is allowed (`auth_request`).
  *
- * A protected location gets the lines of `askService`. The server block gets one internal location
- * for each service, which sends the subrequest, and the location `@sign-in`, which redirects a
- * visitor to the login page after a 401.
+ * A protected location gets the lines of `authRequestDirectives`. The server block gets one
+ * internal location for each service, which sends the subrequest, and the location `@sign-in`,
+ * which redirects a visitor to the login page after a 401.
  */
 import { isIP } from 'node:net'
 import {
@@ -91,6 +91,7 @@ export function askService(service: Service, scope: SiteScope): Statements {
   ]
 }
 
+/** Returns the line that sends a 401 to `@sign-in`, if the location has a login service. */
 export function signInErrorPage({ access }: SiteLocation): Statements {
   return when(access?.service, directive('error_page', 401, '=', SIGN_IN))
 }
@@ -118,10 +119,10 @@ function pathOf(service: Service, services: readonly Service[]): string {
 }
 
 /** Returns the content of the internal location that sends a request's headers to the service. */
-function subrequest(url: URL, context: SiteScope): Statements {
+function subrequest(url: URL, scope: SiteScope): Statements {
   const { protocol, host, hostname, port, pathname, search } = url
   // `addressOf` looks the name up in /etc/hosts, which nginx's resolver does not read.
-  const address = context.addressOf(hostname) ?? hostname
+  const address = scope.addressOf(hostname) ?? hostname
   const isIpAddress = isIP(address.replace(/[[\]]/g, '')) !== 0
 
   // nginx resolves the host name in `proxy_pass` at start-up, and does not start if that fails. If
@@ -130,21 +131,21 @@ function subrequest(url: URL, context: SiteScope): Statements {
   const lookupDeferral = isIpAddress ? '' : variable('is_args')
 
   const path = `${pathname}${search}`.replaceAll('$', '%24')
-  const resolver = directive('resolver', ...context.resolvers.map(verbatim), 'valid=10s')
+  const resolver = directive('resolver', ...scope.resolvers.map(verbatim), 'valid=10s')
   return [
     comment('Asks the login service. No visitor can send this path, because it lacks the slash.'),
     directive('internal'),
-    ...accelRedirectGuard(context),
+    ...accelRedirectGuard(scope),
     // `inherited` has the directives of the operator's `http {}`.
-    ...when(!isIpAddress && !context.inherited.has('resolver'), resolver),
-    ...(protocol === 'https:' ? tlsDirectives('proxy', { name: hostname }, context) : []),
+    ...when(!isIpAddress && !scope.inherited.has('resolver'), resolver),
+    ...(protocol === 'https:' ? tlsDirectives('proxy', { name: hostname }, scope) : []),
     directive('proxy_pass_request_body', 'off'),
     directive('client_max_body_size', 0),
     directive('proxy_http_version', '1.1'),
     directive('proxy_connect_timeout', '2s'),
     directive('proxy_read_timeout', '30s'),
-    ...responseBuffers('proxy', context),
-    ...setHeaders('proxy', [['Host', text(host)], ...serviceHeaders(context)]),
+    ...responseBuffers('proxy', scope),
+    ...setHeaders('proxy', [['Host', text(host)], ...serviceHeaders(scope)]),
     directive(
       'proxy_pass',
       template`${protocol}//${address}${port && `:${port}`}${path}${lookupDeferral}`,

@@ -16,7 +16,7 @@ const HEADERS_KB = 32
 /**
  * Returns the buffer sizes for a module, or nothing if the operator's header buffer is already
  * large enough. nginx requires related sizes, such as `proxy_busy_buffers_size`, to fit the header
- * buffer. So those that the operator has set are overridden too.
+ * buffer. So each related size that the operator has set is overridden too.
  */
 export function responseBuffers(
   module: 'proxy' | 'fastcgi' | 'uwsgi',

@@ -114,7 +114,7 @@ const STATUS = namedMap('rn_cache_state', verbatim(variablesOf(UNCACHED_HEADERS)
 
 /** Returns true if the location has the option `cache`, and has backends that are not gRPC. */
 export function usesCache(location: SiteLocation): boolean {
-  // For a location with `cache`, `hindersStreams` only tests that it has backends other than gRPC.
+  // For a location with `cache`, `breaksStreaming` only tests that it has backends other than gRPC.
   return hindersStreams(location) && Boolean(location.cache)
 }
 
@@ -225,7 +225,7 @@ export function cacheStatus({ cacheShared }: SiteLocation): Value {
 export function skipsCache({ cacheShared }: SiteLocation, scope: SiteScope): Value {
   const name = cacheShared ? 'rn_is_write' : 'rn_skip_cache'
   const headers = verbatim(cacheShared ? '' : variablesOf(UNCACHED_HEADERS))
-  const skips = namedMap(name, template`$request_method:${headers}`, [
+  const bypass = namedMap(name, template`$request_method:${headers}`, [
     VOLATILE,
     entry('GET:', ''),
     entry('HEAD:', ''),
@@ -233,11 +233,11 @@ export function skipsCache({ cacheShared }: SiteLocation, scope: SiteScope): Val
   ])
 
   const [isErrorPage] = errorPageFlags(scope)
-  if (isErrorPage === undefined) return skips
+  if (isErrorPage === undefined) return bypass
   return namedMap(`${name}_e`, isErrorPage, [
     comment('An error page cannot be handed to another location. It is never stored.'),
     VOLATILE,
-    entry('', skips),
+    entry('', bypass),
   ])
 }
 

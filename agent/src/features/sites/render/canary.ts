@@ -6,8 +6,8 @@
  * A request goes to the canary if one of the rule's `matches` applies, such as a header's value.
  * Otherwise the rule's `share` decides: of 10,000 visitors, that many go to the canary.
  *
- * The rule's `to` is the canary's name. `mapped` and `namedMap` define an nginx `map`, and return
- * its variable. `$raft_pool_name` is the pool that has got the request.
+ * The rule's `to` is the canary's name. `digestNamedMap` and `namedMap` define an nginx `map`, and
+ * return its variable. `$raft_pool_name` is the pool that has got the request.
  */
 import { hash } from 'node:crypto'
 import { block, comment, directive, entry, when } from '../../../compiler/output/directives.ts'
@@ -31,7 +31,8 @@ const NEW_NUMBER = namedMap('rn_new_number', REQUEST_ID, [
 
 /**
  * Returns a variable with the name of the pool that gets a request. The variable is a chain of
- * maps, one for each of the rule's `matches`. If no match applies, `byShare` chooses the pool.
+ * maps, one for each of the rule's `matches`. If no match applies, `poolChosenByShare` chooses the
+ * pool.
  */
 export function chosenPool(stable: string, canary: CanaryRow): Value {
   return canary.matches.reduce(

@@ -95,7 +95,7 @@ export function cgiParams(
   const params = new Map<string, Value>([
     ...headers.map(([name, value]): Param => [headerParam(name), value]),
     ...standard,
-    // This is `$request_uri`, or the path of the error page while nginx fetches one.
+    // The value is `$request_uri`, or the path of the error page while nginx fetches one.
     ['REQUEST_URI', requestTarget(scope)],
     // Without a password check, `$remote_user` is whatever name the visitor has sent.
     ...when<Param>(knowsUser(location.access), ['REMOTE_USER', variable('remote_user')]),

@@ -6,9 +6,8 @@
  * response, such as a 502 or the 401 of a login service. nginx adds the headers after its cache, so
  * they are never stored.
  *
- * `settable` declares an nginx variable that `set` may change. `corsOf` returns the CORS settings
- * of a location, or undefined if it has none. The first of `locations` is the site itself, and the
- * others are its paths.
+ * `corsOf` returns the CORS settings of a location, or undefined if it has none. The first of
+ * `locations` is the site itself, and the others are its paths.
  */
 import {
   comment,

@@ -1,8 +1,8 @@
 /**
  * Keeps the server blocks of sites short. The "default lines" are the directives that most sites
- * have, such as `gzip on`. They are written once, into shared files, and `Defaults.share` replaces
- * them in a block by an `include`. server.ts defines these lines, in sections such as "proxying"
- * and "compression".
+ * have, such as `gzip on`. They are written once, into shared files, and
+ * `SharedDefaults.replaceWithIncludes` replaces them in a block by an `include`. server.ts defines
+ * these lines, in sections such as "proxying" and "compression".
  *
  * A server block includes a file only if the block has every line of that file. So sharing never
  * changes what a site does.

@@ -1,6 +1,6 @@
 /**
- * Some error pages that are files need an internal location of their own. This file adds these
- * locations. error-pages.ts asks `PageFiles` for the path of each page.
+ * Renders the internal locations that serve error pages from files. error-pages.ts asks
+ * `ErrorPageFiles` for the path of each page.
  *
  * nginx fetches an error page with the headers of the refused request. So the location that
  * normally serves the page may refuse that request again, for example for its user agent or its
@@ -26,7 +26,7 @@ import { rewriteCause } from './changed-path.ts'
 import type { SiteScope } from './context.ts'
 import { rootDirectives } from './files.ts'
 
-/** The part of the class `Settings` (settings.ts) that error pages need. */
+/** The part of the class `BlockSettings` (settings.ts) that error pages need. */
 export interface SettingsOf {
   /**
    * Returns the settings of a location block.
@@ -39,6 +39,7 @@ export interface SettingsOf {
 const LOCATIONS_MAX = 32
 const ACCESS_DENIED = ['401', '403']
 
+/** Collects the internal locations for one site's error pages. */
 export class PageFiles {
   readonly #scope: SiteScope
   readonly #settings: SettingsOf
@@ -49,7 +50,7 @@ export class PageFiles {
     this.#settings = settings
   }
 
-  /** The internal locations that `pathOf` has added so far. */
+  /** The internal locations that `registerPage` has added so far. */
   get locations(): Statements {
     return [...this.#byPath.values()]
   }
@@ -81,7 +82,6 @@ export class PageFiles {
    * content that the access rules are meant to protect.
    */
   #skipsAccessChecks({ internal, access }: ResolvedLocation, status: string): boolean {
-    // `isGuarded` is true if the access rules restrict visitors in any way.
     const hasSiteAccess = access === this.#scope.locations[0].access
     return ACCESS_DENIED.includes(status) && internal === true && hasSiteAccess && isGuarded(access)
   }
@@ -117,7 +117,7 @@ export class PageFiles {
     return [
       comment('The error page, without the checks that may have refused the request.'),
       directive('internal'),
-      // `rewriteCause` returns a variable that is `error` while nginx fetches an error page.
+      // `pathChangeVariable` returns a variable that is `error` while nginx fetches an error page.
       ifBlock([rewriteCause(this.#scope), '!=', 'error'], [directive('return', 404)]),
       ...this.#settings.of(fileSettings, skipsAccess),
       ...rootDirectives(location),

@@ -88,11 +88,11 @@ export function failurePages(scope: SiteScope): Statements {
 }
 
 /**
- * Returns those of 502 and 504 that need a named location although the site has no page for them.
- * This keeps the behaviour of sites from before 1.4.0, which lack the field `site.defaults`. In
- * such a site, if it has the plain form, a 502 or 504 has the response headers of the site and not
- * of the path. And with `interceptErrors`, nginx's built-in page replaces a 502 or 504 that a
- * backend has sent.
+ * Returns the statuses, out of 502 and 504, that need a named location although the site has no
+ * page for them. These locations keep the behaviour of sites from before 1.4.0, which lack the
+ * field `site.defaults`. In such a site, if it has the plain form, a 502 or 504 has the response
+ * headers of the site and not of the path. And with `interceptErrors`, nginx's built-in page
+ * replaces a 502 or 504 that a backend has sent.
  */
 function failuresWithoutPage(scope: SiteScope): string[] {
   const { site, form, locations } = scope
@@ -110,7 +110,7 @@ function failuresWithoutPage(scope: SiteScope): string[] {
 export function errorLocations(scope: SiteScope, settings: SettingsOf): Statements {
   const [sitePages = {}, ...pathPageSets] = pageSetsOf(scope)
   const files = new PageFiles(scope, settings)
-  const choices = statusesOf(scope).map(status => {
+  const statusLocations = statusesOf(scope).map(status => {
     const fail = directive('return', Number(status))
     const maintenance = status === '503' ? maintenanceErrorPage(scope) : []
     // If a page set has no page for this status, `error_page` names this location once more. The
@@ -127,8 +127,6 @@ export function errorLocations(scope: SiteScope, settings: SettingsOf): Statemen
     return locationBlock({ named: nameOf(status) }, [
       comment('If the page fails too, nginx sends its own.'),
       directive('recursive_error_pages', 'off'),
-      // This records in a variable that nginx now serves an error page instead of the requested
-      // path.
       ...markRewritten('error', scope),
       ...when(
         maintenance.length > 0,
@@ -155,7 +153,7 @@ export function errorLocations(scope: SiteScope, settings: SettingsOf): Statemen
       directive('return', Number(status)),
     ]),
   )
-  return [...choices, ...withoutPage, ...files.locations]
+  return [...statusLocations, ...withoutPage, ...files.locations]
 }
 
 /**

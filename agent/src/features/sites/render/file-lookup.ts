@@ -5,8 +5,8 @@
  *
  * locations.ts puts the parts together. The location itself tries only the requested file
  * (`tryFile`). If that file is missing, the request goes to a named location, which runs
- * `otherFiles`, and then either `withoutFile` or the backends. The named location serves another
- * file by a rewrite, so that the rules for the other file's path apply too.
+ * `tryExtensionsAndIndex`, and then either `missingFileDirectives` or the backends. The named
+ * location serves another file by a rewrite, so that the rules for the other file's path apply too.
  *
  * Operators may keep files from `site show --nginx`, which define maps with the same names as this
  * file. So if the meaning of a map changes, the map needs a new name.
@@ -158,9 +158,9 @@ export function indexPage(location: ResolvedLocation): Statements {
 }
 
 /**
- * Returns the directives that follow `otherFiles` in a directory without backends. In this order,
- * they redirect `/about/` to `/about` if `about.html` exists, list a folder, and serve a 404 or the
- * fallback, the file that the site sends in place of a missing one.
+ * Returns the directives that follow `tryExtensionsAndIndex` in a directory without backends. In
+ * this order, they redirect `/about/` to `/about` if `about.html` exists, list a folder, and serve
+ * a 404 or the fallback, the file that the site sends in place of a missing one.
  */
 export function withoutFile(location: ResolvedLocation): Statements {
   const { extensions = [], listing } = location

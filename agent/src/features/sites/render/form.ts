@@ -4,8 +4,9 @@
  *     plain form     The backends are in ordinary `upstream` blocks, and change by a reload.
  *     snippet form   The site includes our snippets, and an njs script chooses each backend.
  *
- * A site gets the plain form whenever that form can serve the site correctly. A `Route` describes a
- * pool for the plain form: the backends that are up, the balancing method and the canary.
+ * The "snippets" are the nginx configuration files that raft-nginx installs on each host. A site
+ * gets the plain form whenever that form can serve the site correctly. A `Route` describes a pool
+ * for the plain form: the backends that are up, the balancing method and the canary.
  */
 import type { Route, Routes } from '../../../model/pools/route.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
@@ -82,8 +83,8 @@ function obstacleOf(
   const module = moduleOf(location)
 
   // With a wildcard name, the TLS name for the backends depends on the request. An `upstream` block
-  // would reuse a TLS session for one name in a request for another name.
-  // The protocols with TLS end in `s`. The TLS name is `serverTls.name`, or else the site's id.
+  // would reuse a TLS session for one name in a request for another name. The protocols with TLS,
+  // `https` and `grpcs`, end in `s`. The TLS name is `serverTls.name`, or else the site's id.
   if (protocol?.endsWith('s') && (serverTls?.name ?? id).startsWith('*'))
     return 'the name for TLS to its backends depends on the request'
   if (module === 'grpc') return route.canary ? 'it has gRPC with a canary' : null

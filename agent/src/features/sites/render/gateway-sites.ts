@@ -1,15 +1,16 @@
 /**
- * Renders single HTTP sites for one gateway. gateway.ts calls `GatewaySites.serve` for each site.
+ * Renders single HTTP sites for one gateway. gateway.ts calls `GatewaySites.renderSite` for each
+ * site.
  *
- * `serve` checks the site's names and ports against the operator's own server blocks (the
+ * `renderSite` checks the site's names and ports against the operator's own server blocks (the
  * `neighbours`), builds the context for server.ts, and prints the server block. It throws if the
  * site cannot be served at all. If only a part of the site cannot be served, such as an alias or a
  * directory, the result lists a problem. Results are cached, so unchanged sites are not rendered
  * again.
  *
  * The "default lines" are the directives that most sites have, such as `gzip on`. Sites include
- * them from shared files (`Defaults`). The "catch-all" site gets the requests for unknown host
- * names. An `Endpoint` is one port with one protocol. A `Condition` is a problem with a reason
+ * them from shared files (`SharedDefaults`). The "catch-all" site gets the requests for unknown
+ * host names. An `Endpoint` is one port with one protocol. A `Condition` is a problem with a reason
  * code.
  */
 import { hash } from 'node:crypto'
@@ -77,9 +78,11 @@ interface Placement {
   readonly rivals: Rivals
 }
 
-/** A cached result of `serve`. */
+/** A cached result of `renderSite`. */
 interface Rendered {
-  /** The other inputs of `serve` as JSON. The cached result is valid while they stay the same. */
+  /**
+   * The other inputs of `renderSite` as JSON. The cached result is valid while they stay the same.
+   */
   readonly inputs: string
   readonly locations: readonly ResolvedLocation[]
   readonly served: ServedSite

@@ -141,7 +141,7 @@ class Rendering {
     const versions = new Map(
       [...this.#served, ...this.#streams.served].map(([id, { site }]) => [id, site]),
     )
-    const secure = [...versions].filter(([, { tls }]) => tls !== 'off')
+    const tlsSites = [...versions].filter(([, { tls }]) => tls !== 'off')
 
     const forms = formsOf(this.#served)
     const sockets = endpointsOf(served).flatMap(({ sockets, isUdp }) =>
@@ -161,9 +161,10 @@ class Rendering {
         ...this.#sites.listeners.findings(endpointsOf(served)),
         ...served.flatMap(({ findings }) => findings),
       ],
-      // These are the names that need certificates. `secureStreams` lists the TCP sites with TLS.
-      names: secure.map(([id, site]) => namesOf(id, site)),
-      secureStreams: secure.filter(([, site]) => isStream(site)).map(([id]) => id),
+      // `names` lists the host names that need certificates. `secureStreams` lists the TCP sites
+      // with TLS.
+      names: tlsSites.map(([id, site]) => namesOf(id, site)),
+      secureStreams: tlsSites.filter(([, site]) => isStream(site)).map(([id]) => id),
       sockets: [...sockets, ...this.#streams.sockets],
       probeSockets: probeSocketsOf(endpointsOf(served), this.#sites.gateway.settings.address),
       // A "pool use" says how a location with our snippets connects to its pool.

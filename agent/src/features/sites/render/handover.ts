@@ -18,8 +18,8 @@ import { allowedUpgrade } from './upgrades.ts'
 
 /** Sends WebSockets, other allowed upgrades and event streams to the location `name`. */
 export function handOverStreams(location: SiteLocation, name: Value): Statements {
-  // `upgrade` is a variable that is not empty for an allowed upgrade. It is null if the location
-  // allows only WebSockets.
+  // `upgrade` is an nginx variable that is not empty for an allowed upgrade. `upgrade` is null if
+  // the location allows only WebSockets.
   const upgrade = allowedUpgrade(location)
   const onUpgrade = ifBlock(upgrade ? [upgrade] : ['$http_upgrade', '~*', 'websocket'], jump(name))
   return [
@@ -29,11 +29,11 @@ export function handOverStreams(location: SiteLocation, name: Value): Statements
   ]
 }
 
-/** Sends a request to the location `name` if the variable `skipsCache` is not empty. */
-export function handOverUncached(skipsCache: Value, name: Value): Statements {
+/** Sends a request to the location `name` if the variable `bypassVariable` is not empty. */
+export function handOverUncached(bypassVariable: Value, name: Value): Statements {
   return [
     comment('The cache would buffer the responses that it cannot store too.'),
-    ifBlock([skipsCache], jump(name)),
+    ifBlock([bypassVariable], jump(name)),
   ]
 }
 

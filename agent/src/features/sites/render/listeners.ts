@@ -34,6 +34,7 @@ import {
 } from './sockets.ts'
 import { tlsVersions } from './tls.ts'
 
+/** Returns the `listen` line for one socket. */
 export function listen(
   socket: Pick<Socket, 'address' | 'port'>,
   ...parameters: readonly ('ssl' | 'http2' | 'quic' | 'reuseport')[]
@@ -52,6 +53,7 @@ export interface Endpoint extends PortPlan {
 /** The advice in error messages about a port from a site's option `ports`. */
 export const OTHER_PORT = 'give the site another port'
 
+/** The endpoints of one gateway: HTTP, HTTPS, HTTP/3 and the additional ports of sites. */
 export class Listeners {
   readonly http: Endpoint
   readonly https: Endpoint

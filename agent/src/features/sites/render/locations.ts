@@ -4,8 +4,8 @@
  *
  * Each block has the location's settings, then its "guards" (`if` blocks that refuse a request),
  * and then its target: a directory, a pool of backends, a redirect, a rewrite or a fixed response.
- * Some targets also need named locations, such as `@retry-1` or `@stream-2`. The class collects
- * these, and writes them after the other blocks.
+ * Some targets also need named locations, such as `@retry-1` or `@stream-2`. The class `Locations`
+ * collects the named locations, and writes them after the other blocks.
  *
  * An entry "has a matcher" if it selects requests by suffixes or by a pattern. A location's `base`
  * is the URL prefix that its target leaves out, such as `/docs` for a directory that is served
@@ -85,12 +85,12 @@ class Locations {
   }
 
   /** Returns the directives of one block. */
-  #content(own: ResolvedLocation, match: LocationMatch): Statements {
+  #content(declaredLocation: ResolvedLocation, match: LocationMatch): Statements {
     // Once the exact block `= /api` matches, nginx tries no regular expressions. But one of the
     // site's patterns may match `/api` too, and should win. The exact block then gets the content
     // of that pattern's location.
     const location =
-      'exact' in match ? locationFor(this.#scope.locations, Buffer.from(match.exact)) : own
+      'exact' in match ? locationFor(this.#scope.locations, Buffer.from(match.exact)) : declaredLocation
     return [
       ...when(location.internal, directive('internal')),
       ...this.#settings.of(location),
@@ -129,13 +129,13 @@ class Locations {
     if (lacksSlash || !needsLookup(location))
       return directoryDirectives(location, 'prefix' in match)
 
-    const missing = this.#addNamed(location, isPhp ? 'php' : 'missing', [
+    const missingFileLocation = this.#addNamed(location, isPhp ? 'php' : 'missing', [
       // `true` skips the access checks, which the first location has already made.
       ...this.#settings.of(location, true),
       ...(isPhp ? phpDirectives(location, this.#scope) : otherFiles(location)),
       ...(pool === undefined ? withoutFile(location) : this.#poolLines(location)),
     ])
-    return tryFile(location, missing)
+    return tryFile(location, missingFileLocation)
   }
 
   /**
@@ -160,8 +160,7 @@ class Locations {
         ...this.#passLines(location, `${purpose}-retry`, lines),
       ])
 
-    // `uncached` and `stream` are the names of the two named locations.
-    const uncached = usesCache(location)
+    const uncachedName = usesCache(location)
       ? addVariant('uncached', [...settings, ...buffering])
       : null
 
@@ -170,12 +169,12 @@ class Locations {
     // because its streams must lack the header X-Cache, as they always did.
     const streamsShareUncached =
       !hindersStreams(uncachedLocation) && this.#scope.site.defaults !== undefined
-    const stream =
-      uncached && streamsShareUncached
-        ? uncached
+    const streamName =
+      uncachedName && streamsShareUncached
+        ? uncachedName
         : addVariant('stream', this.#settings.of({ ...uncachedLocation, timeout: undefined }))
 
-    const lines = uncached
+    const lines = uncachedName
       ? [...cacheDirectives(location, this.#scope), ...responseFileSize(location, this.#scope)]
       : buffering
     const pass = this.#passLines(location, 'retry', [...settings, ...lines])
@@ -185,8 +184,8 @@ class Locations {
     // have.
     const needsRecursion = this.#scope.form.isPlain && !contains(pass, 'recursive_error_pages')
     return [
-      ...handOverStreams(location, stream),
-      ...(uncached ? handOverUncached(skipsCache(location, this.#scope), uncached) : []),
+      ...handOverStreams(location, streamName),
+      ...(uncachedName ? handOverUncached(skipsCache(location, this.#scope), uncachedName) : []),
       ...when(needsRecursion, directive('recursive_error_pages', 'on')),
       ...lines,
       ...pass,

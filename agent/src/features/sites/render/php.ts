@@ -15,9 +15,9 @@
  * These lines do not rewrite `$uri`. So nginx checks the access only once, and a retry reaches the
  * same location again.
  *
- * `PATH` is the nginx variable with the request's path relative to the directory. `SCRIPT` names
- * the variable with the chosen script, which is empty while there is none. `INDEX_SCRIPT` is
- * `/index.php`. `REFUSED_PATH` matches dotfiles and `.php` names.
+ * `RELATIVE_PATH` is the nginx variable with the request's path relative to the directory.
+ * `SCRIPT_VARIABLE` names the variable with the chosen script, which is empty while there is none.
+ * `INDEX_SCRIPT` is `/index.php`. `REFUSED_PATH` matches dotfiles and `.php` names.
  *
  * What must never happen: php-fpm gets the name of a script that is not listed, or that does not
  * exist. For a missing script, php-fpm would search the path for another file to run.
@@ -106,9 +106,9 @@ export function phpDirectives(location: ResolvedLocation, scope: SiteScope): Sta
   // if the directory is served at `/`. `fileBaseOf` is the URL prefix at which the directory is
   // served.
   const refusesFolders = isBefore14 && fileBaseOf(location) === ''
-  // `refused` matches the other paths that get this 405: all of them, if there is no front
+  // `refusedPathRegex` matches the other paths that get this 405: all of them, if there is no front
   // controller.
-  const refused = frontControllerOf(location)?.script === undefined ? '^/' : REFUSED_PATH
+  const refusedPathRegex = frontControllerOf(location)?.script === undefined ? '^/' : REFUSED_PATH
   return [
     ...rootDirectives(location),
     ifBlock(['!-d', '$document_root'], NOT_FOUND),
@@ -131,7 +131,7 @@ export function phpDirectives(location: ResolvedLocation, scope: SiteScope): Sta
       ifBlock(['-f', template`$document_root${OTHER_METHOD_PATH}/index.html`], NOT_ALLOWED),
     ),
     ...indexPage(location),
-    ...when(isBefore14, ifBlock([OTHER_METHOD_PATH, '~*', verbatim(refused)], NOT_ALLOWED)),
+    ...when(isBefore14, ifBlock([OTHER_METHOD_PATH, '~*', verbatim(refusedPathRegex)], NOT_ALLOWED)),
     comment('Dotfiles and other scripts do not reach the front controller.'),
     ifBlock([PATH, '~*', verbatim(REFUSED_PATH)], NOT_FOUND),
     ifBlock([script, '=', ''], frontController(location)),

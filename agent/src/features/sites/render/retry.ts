@@ -44,9 +44,9 @@ const FAILURE = namedMap('rn_failure', template`$request_method $upstream_bytes_
   entry('default', '$upstream_status'),
 ])
 /**
- * Like `FAILURE`, but for a pool with one backend. There, a retry helps only if the backend has
- * just closed a keepalive connection. So a request is repeated only if its method only reads, it
- * has no body, and it got a 502 after it was sent.
+ * Like `FINAL_FAILURE_STATUS`, but for a pool with one backend. There, a retry helps only if the
+ * backend has just closed a keepalive connection. So a request is repeated only if its method only
+ * reads, it has no body, and it got a 502 after it was sent.
  */
 const SINGLE_BACKEND_FAILURE = namedMap(
   'rn_sole_fails',
@@ -94,7 +94,7 @@ export function onFailure(module: Module, retry: Value): Statements {
 
 /** Returns the directives for the retry location. */
 export function retryDirectives(route: Route, module: Module): Statements {
-  // `hasAlternative` is true if the pool has a second backend, a backup or a canary.
+  // `hasAlternativeBackend` is true if the pool has a second backend, a backup or a canary.
   const failure = hasAlternative(route) ? FAILURE : SINGLE_BACKEND_FAILURE
   return [
     comment(`${module}_next_upstream alone would send a PUT or DELETE twice.`),

@@ -28,13 +28,13 @@ export function rewriteDirectives(location: ResolvedLocation, scope: SiteScope):
   const { rewrite = '', owner = location } = location
   const notFound = [directive('return', 404)]
   // `closedPaths` returns the paths with the option `internal` that a visitor could choose through
-  // a capture. `regexOf` and `strictOf` return regular expressions that match such a path.
+  // a capture.
   const internalPaths = closedPaths(rewrite, scope.locations).map(path =>
     hasMatcher(path) ? regexOf(path) : `^${strictOf(path)}`,
   )
   return [
     comment('A request is rewritten only once.'),
-    // `rewriteCause` returns a variable that `markRewritten` sets to `rewrite`.
+    // `pathChangeVariable` returns a variable that `recordPathChange` sets to `rewrite`.
     ifBlock([rewriteCause(scope), '=', 'rewrite'], notFound),
     ...markRewritten('rewrite', scope),
     // The schema allows `$` only before the digit of a capture.

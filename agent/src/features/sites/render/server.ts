@@ -73,7 +73,7 @@ export function serverDirectives(site: Site, context: SiteContext): Statements {
     ...verifyClients(scope),
     directive('server_name', ...scope.names.map(verbatim)),
     BLANK_LINE,
-    // `share` replaces the directives that most sites have by an `include` of a shared file.
+    // The directives that most sites have come from shared files: see defaults.ts.
     ...(scope.defaults?.share(serverSettings) ?? serverSettings),
     BLANK_LINE,
     ...beforeLocations(scope),

@@ -54,6 +54,7 @@ const GROUPS: readonly Group[] = [
   { render: responseHeaders },
 ]
 
+/** Computes the settings of one site's server block, and of each of its location blocks. */
 export class Settings {
   readonly #scope: SiteScope
   /** The server block's directives, in the order of `GROUPS`. */
@@ -85,7 +86,7 @@ export class Settings {
       ...(access === siteAccess ? [] : accessDirectives(access, siteAccess, this.#scope)),
       ...(skipsAccess ? [] : signInErrorPage(location)),
       ...locationErrorPages(location, this.#scope),
-      // `share` replaces the directives that most sites have by an `include` of a shared file.
+      // The directives that most sites have come from shared files: see defaults.ts.
       ...(this.#scope.defaults?.share(differing) ?? differing),
       ...when(
         opensFiles(location) && this.#scope.form.isPlain,

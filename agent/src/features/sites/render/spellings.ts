@@ -11,8 +11,7 @@
  * are written so that no input causes much backtracking.
  *
  * A "location" is the site itself or one entry of its `paths`, with all options that it inherits.
- * `hasMatcher` is true for an entry that selects requests by suffixes or by a pattern. `isGuarded`
- * is true for access rules that restrict visitors.
+ * `hasMatcher` is true for an entry that selects requests by suffixes or by a pattern.
  */
 
 import {

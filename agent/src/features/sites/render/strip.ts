@@ -99,12 +99,12 @@ export function stripDirectives(location: ResolvedLocation, scope: SiteScope): S
   const { base, keepRedirects } = location
 
   // After a rewrite or a backend's X-Accel-Redirect, `$request_uri` is no longer the path to serve,
-  // so `REST` must be empty. The prefix is therefore placed between two variables, one of which is
-  // not empty in these cases. The map for `REST` then does not match. `rewriteCause` returns the
-  // variable that a rewrite sets.
-  const start = template`${rewriteCause(scope)}${asUrl(base)}$upstream_http_x_accel_redirect`
+  // so `STRIPPED_URI` must be empty. The prefix is therefore placed between two variables, one of
+  // which is not empty in these cases. The map for `STRIPPED_URI` then does not match.
+  // `pathChangeVariable` returns the variable that a rewrite sets.
+  const prefixToMatch = template`${rewriteCause(scope)}${asUrl(base)}$upstream_http_x_accel_redirect`
   return [
-    ...when(keepsSpelling(location), set(BASE, start)),
+    ...when(keepsSpelling(location), set(BASE, prefixToMatch)),
     directive('rewrite', verbatim(`(?s)^${escapeRegex(base)}/?(.*)`), '/$1', 'break'),
     ...(isHttp(location) && !keepRedirects ? prefixResponses(asUrl(base), scope.names) : []),
   ]

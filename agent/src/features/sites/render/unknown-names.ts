@@ -47,14 +47,14 @@ export function endpointsOf(served: readonly ServedSite[]): Endpoint[] {
  * site or one of the operator's server blocks.
  */
 export function defaultServer(sites: GatewaySites, served: readonly ServedSite[]): PrintedServer {
-  const secure = served.filter(({ site }) => site.tls !== 'off')
+  const tlsSites = served.filter(({ site }) => site.tls !== 'off')
   // A site may have an IP address as its name. Clients send no SNI for an IP address, so their
   // handshake reaches the default server, which therefore needs that site's certificate.
-  const byAddress = secure.find(({ names }) => names.some(isIPv4))
-  const certificates = byAddress?.server.certificates
+  const siteNamedByIp = tlsSites.find(({ names }) => names.some(isIPv4))
+  const certificates = siteNamedByIp?.server.certificates
   const endpoints = endpointsOf(served)
-  // This is true if one of the operator's server blocks on a TLS port sets headers for its
-  // backends.
+  // `sharesTlsWithProxy` is true if one of the operator's server blocks on a TLS port sets headers
+  // for its backends.
   const sharesTlsWithProxy = sites.sharesTlsWithProxy(endpoints)
   const statements = [
     // `true` makes this block set the socket options, which nginx accepts only once for each
@@ -64,8 +64,8 @@ export function defaultServer(sites: GatewaySites, served: readonly ServedSite[]
     directive('server_name', 'no-site.invalid'),
     // nginx applies the default server's header settings until it has read `Host`. So the default
     // server must accept the same headers as the sites.
-    ...acceptedHeaders({ ...sites.shared, sharesTlsWithProxy }, secure.length > 0),
-    byAddress ? certificateDirective(certificates) : REJECT_HANDSHAKE,
+    ...acceptedHeaders({ ...sites.shared, sharesTlsWithProxy }, tlsSites.length > 0),
+    siteNamedByIp ? certificateDirective(certificates) : REJECT_HANDSHAKE,
     ...when(endpoints.includes(sites.listeners.quic), ifBlock(['$http3'], [MISDIRECTED])),
     snippet('acme-challenge'),
     location({ prefix: '/' }, [directive('return', 404)]),

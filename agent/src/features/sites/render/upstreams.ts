@@ -91,11 +91,11 @@ export function upstreamOf(backends: Backends, transport: Transport): Value {
   const { pool, servers, ids = [] } = backends
   const byCookie = servers.map((server, index) => {
     const others = [...servers.slice(index + 1), ...servers.slice(0, index)].slice(0, 2)
-    const own = upstream(`${pool}.${ids[index]}`, transport, [
+    const backendUpstream = upstream(`${pool}.${ids[index]}`, transport, [
       serverLine(server, NEVER_AVOID),
       ...others.map(other => serverLine(other, 'backup', NEVER_AVOID)),
     ])
-    return entry(`~(?:^|; *)${escapeRegex(cookie)}=${ids[index]}(?:;|$)`, own)
+    return entry(`~(?:^|; *)${escapeRegex(cookie)}=${ids[index]}(?:;|$)`, backendUpstream)
   })
   return mapped('sticky', variable('http_cookie'), [
     comment('The cookie names the backend of a visitor. New visitors take turns.'),
@@ -128,8 +128,8 @@ export function stickyCookie(backends: Backends, transport: Transport): Value {
   ])
 }
 
-function upstream(start: string, { suffix, keepalive }: Transport, lines: Statements): Value {
-  const name = start + suffix
+function upstream(namePrefix: string, { suffix, keepalive }: Transport, lines: Statements): Value {
+  const name = namePrefix + suffix
   const statements = [block('upstream', [verbatim(name)], [...lines, ...keepalive])]
   return { source: name, definitions: [{ name: `upstream ${name}`, statements }] }
 }
