@@ -138,7 +138,7 @@ async function log(
   const list = await search(context, { ...query, automatic: all || isSearch }, limit)
   const changes = [...list.changes]
 
-  // Without `--all` or a search, the list so far has only changes by people. Add the latest few
+  // Without `--all` or a search, `changes` so far has only changes by people. Add the latest few
   // automatic changes.
   if (!all && !isSearch && list.automatic > 0) {
     const latest = await listUpTo(context, { ...query, automatic: true }, limit)

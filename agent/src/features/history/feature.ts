@@ -44,14 +44,13 @@ export const HISTORY: Feature<Service, Needs> = {
     // The history is off unless the state machine is the key-value store (`keys`).
     if (machine.kind !== 'keys' || rules === null) return null
 
-    // The journal writes a line into the agent's log for each new change.
-    const journal = new Journal(node, logger, clock.wallMs())
+    const changeLogger = new Journal(node, logger, clock.wallMs())
     // `oneAtATime` makes a queue that runs its tasks one after the other.
     const runAlone = oneAtATime()
     // Both jobs start here, and are stopped when the agent stops.
     untilStopping(
       agent,
-      followChanges({ feed: machine.changes, clock }, () => runAlone(() => journal.writeNew())),
+      followChanges({ feed: machine.changes, clock }, () => runAlone(() => changeLogger.writeNew())),
       keepTrimmed(agent),
     )
 

@@ -1,11 +1,11 @@
 /**
- * Answers the queries of `log` (`listChanges`) and `diff` (`differenceOf`), with only the objects
+ * Answers the queries of `log` (`listChanges`) and `diff` (`readDifference`), with only the objects
  * that the caller may see. The history has two lists of changes, called lanes: `people`, and
  * `programs` for automatic changes such as bans. A point is the number of a change, or a time.
  *
  * An object is one thing that a change has touched, such as a site. An `Entry` is the stored record
- * of a change, and `fold` reads and combines the objects of several entries. `Visibility` says
- * which objects the caller may see: `all`, `some` or `none` of each kind.
+ * of a change, and `foldChanges` reads and combines the objects of several entries. `Visibility`
+ * says which objects the caller may see: `all`, `some` or `none` of each kind.
  */
 import { z } from 'zod'
 import { type Entry, LANES } from '../../changes/history/storage.ts'
@@ -29,7 +29,6 @@ const SEARCHED_MAX = 5_000
  */
 const SUMMARIZED_MAX = 200
 
-/** A query parameter that is a whole number. */
 export const whole = z
   .string()
   .regex(/^\d{1,15}$/, 'must be a whole number')

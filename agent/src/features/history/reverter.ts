@@ -86,7 +86,6 @@ export class Reverter {
       `change ${number} cannot be undone`,
       async context => {
         const entry = await context.history.find(number)
-        // `fold` reads the objects of the change.
         const objects = [...(await fold(context.history, [entry])).values()]
         const author = authorOf(httpRequest)
         // `rights` is null for a caller without restrictions.
@@ -274,7 +273,7 @@ export class Reverter {
 
 /** Returns the number of the last change that is not automatic, or 0. */
 async function lastChangeByPerson(history: History): Promise<number> {
-  // The list `people` has the changes that are not automatic, and `next` is the position at its
-  // end.
+  // The history's list `people` has the changes that are not automatic. `next` is the position
+  // after the last of them.
   return (await history.at('people', history.head.people.next - 1))?.change.number ?? 0
 }

@@ -39,11 +39,11 @@ import { historyClientOf } from './history-client.ts'
 import {
   differenceOf,
   diffQuery,
-  flag as flagParameter,
+  flag,
   listChanges,
   listQuery,
-  point as pointParameter,
-  whole as wholeNumberParameter,
+  point,
+  whole,
 } from './listing.ts'
 import { History } from './reader.ts'
 import type { Reverter } from './reverter.ts'
@@ -87,9 +87,8 @@ const REVERTING = {
   },
 } as const
 /**
- * Guards are checks that warn about a risky change. The client asks for them with a query
- * parameter, which an older agent ignores. No check is lost that way, because an older agent has no
- * guards for an undo.
+ * Guards are checks that warn about a risky change. The client asks for the guards with a query
+ * parameter. An older agent, which has no guards for an undo, ignores the parameter.
  */
 const GUARD_PARAMETERS = [
   query(
@@ -188,7 +187,7 @@ export const HISTORY_ROUTES: readonly RouteOf<Service>[] = [
     ],
     examples: [{ name: 'no such change', target: `${UNDO_PATH}?change=999999`, status: 404 }],
     handle: withQuery(
-      z.object({ change: wholeNumberParameter }),
+      z.object({ change: whole }),
       async (service, request, parameters) =>
         withDetails(service, request, await service.reverter.undo(request, parameters, true)),
     ),
@@ -214,7 +213,7 @@ export const HISTORY_ROUTES: readonly RouteOf<Service>[] = [
     ],
     examples: [{ name: 'no such change', target: `${ROLLBACK_PATH}?to=999999`, status: 404 }],
     handle: withQuery(
-      z.object({ to: pointParameter, withBans: flagParameter }),
+      z.object({ to: point, withBans: flag }),
       async (service, request, parameters) =>
         withDetails(service, request, await service.reverter.rollBack(request, parameters, true)),
     ),

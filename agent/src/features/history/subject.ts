@@ -1,9 +1,9 @@
 /**
- * Decides which objects of the change history match a search such as `log site shop.example`. The
- * search, called the subject, has an optional kind and an optional id. An object is one thing that
- * a change has touched, such as a site or a ban. A search for a site also matches the site's own
- * pools, which were created for the site and are named after it. It matches the canaries of these
- * pools too, and the backends that have registered themselves in them.
+ * Decides which objects of the change history match a search such as `log site shop.example`. A
+ * search has an optional kind and an optional id. An object is one thing that a change has touched,
+ * such as a site or a ban. A search for a site also matches the site's own pools, which were
+ * created for the site and are named after it. It matches the canaries of these pools too, and the
+ * backends that have registered themselves in them.
  */
 import type { ChangedObject } from '../../model/history/api-types.ts'
 import { SITE_PART_KINDS, siteOf } from '../../model/history/site-parts.ts'

@@ -4,11 +4,12 @@
  * means writing `before`. This file also finds the later changes that forbid an undo. It writes
  * nothing; reverter.ts does.
  *
- * The history has two lanes: `people`, and `programs` for automatic changes such as bans.
+ * The history has two lists of changes, called lanes: `people`, and `programs` for automatic
+ * changes such as bans.
  *
  * `restorer` compares recorded rules with the stored ones: `isAs(rule, 'after')` says whether a
- * rule is still as the change has left it. `fold` combines the effects of several changes on each
- * object into a `NetChange`, whose `by` is the last of these changes.
+ * rule is still as the change has left it. `foldChanges` combines the effects of several changes on
+ * each object into a `NetChange`, whose `by` is the last of these changes.
  */
 
 import { whyNotUndone } from '../../changes/history/other-kinds.ts'
@@ -152,19 +153,19 @@ export async function rollbackTargets(
 async function liftedProgramBans(
   history: History,
   number: number,
-  byPeople: ReadonlyMap<string, NetChange>,
+  changesByPeople: ReadonlyMap<string, NetChange>,
 ): Promise<string[]> {
   const isLifted = ({ kind, before, after }: NetChange): boolean =>
     kind === 'deny' && before !== null && after === null
-  const lifted = await finishInTurns(filterInTurns(byPeople.values(), isLifted))
-  const byAll = await laterChangesOf(history, { number }, lifted)
-  return [...byAll].filter(([, { before }]) => before === null).map(([name]) => name)
+  const lifted = await finishInTurns(filterInTurns(changesByPeople.values(), isLifted))
+  const netChanges = await laterChangesOf(history, { number }, lifted)
+  return [...netChanges].filter(([, { before }]) => before === null).map(([name]) => name)
 }
 
 /**
  * Sorts objects into rules, other objects, and notes on what cannot be restored. Rules that already
  * equal their `before` are left out. Each `yield` reports the work done, so that `finishInTurns`
- * can pause.
+ * can let the event loop run in between.
  */
 function* classifyObjects(
   { restorer, otherKinds }: RevertContext,
@@ -186,7 +187,10 @@ function* classifyObjects(
   return { rules, others, left }
 }
 
-/** Filters a long list. Each `yield` reports the work done, so that `finishInTurns` can pause. */
+/**
+ * Filters a long list. Each `yield` reports the work done, so that `finishInTurns` can let the
+ * event loop run in between.
+ */
 function* filterInTurns<Item>(
   items: Iterable<Item>,
   isWanted: (item: Item) => boolean,

@@ -1,12 +1,12 @@
 /**
- * The two background jobs of the change history. With `trim`, the leader drops changes that are too
- * old or exceed the size limit. With `Journal`, each agent writes a line for each change into its
- * own log.
+ * The two background jobs of the change history. With `trimHistory`, the leader drops changes that
+ * are too old or exceed the size limit. With `ChangeLogger`, each agent writes a line for each
+ * change into its own log.
  *
- * The history has two lanes with separate limits: `people`, and `programs` for automatic changes.
- * Each change has one record in `ENTRIES`. The objects that it has touched, such as sites, are
- * stored in further records, its *parts*. The record `HEAD` has each lane's size, and the range of
- * its positions, from `first` to just before `next`.
+ * The history has two lists of changes, called lanes, with separate limits: `people`, and
+ * `programs` for automatic changes. Each change has one record in `ENTRIES`. The objects that it
+ * has touched, such as sites, are stored in further records, its *parts*. The record `HEAD` has
+ * each lane's size, and the range of its positions, from `first` to just before `next`.
  */
 
 import {
@@ -47,7 +47,7 @@ const ABANDONED_MS = 3_600_000
 type Node = Pick<RecordNode, 'query' | 'propose'>
 
 /**
- * Drops the oldest changes, and the parts of writes that have failed. It works only on the leader.
+ * Drops the oldest changes, and the parts of writes that have failed. Call this only on the leader.
  * @throws WriteFailed
  */
 export async function trim(node: Node, nowMs: number, bounds = BOUNDS): Promise<void> {

@@ -5,7 +5,7 @@
  *
  *     traffic.byPath.counts('shop.example', from, end).paths.get('/checkout')?.serverErrors
  *
- * Counts are kept in time intervals, called *steps*, of 1 s, 10 s and 5 minutes. The steps of one
+ * Counts are kept in time buckets, called *steps*, of 1 s, 10 s and 5 minutes. The steps of one
  * length form a *tier*. Within a step, requests are divided by their *outcome*, such as `notFound`.
  * An *entry* is one stored host name or path with its count. The counts are in memory only, so a
  * restart forgets them. If there are very many different names or paths, a count may be too low and

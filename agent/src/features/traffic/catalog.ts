@@ -3,9 +3,9 @@
  * traffic log has only names and addresses, so the traffic feature looks up the rest here, for
  * example which pools a site uses and whether a backend passes its health check.
  *
- * In the names of fields and types, `server` means a backend. `book.all` returns the stored rules.
- * `book.here` has the rules that this gateway applies, which differ from the stored ones during a
- * rollout.
+ * In the names of fields and types, `server` means a backend. The `RuleBook` holds all of the
+ * cluster's rules, including sites and pools. `book.all` returns the stored rules. `book.here` has
+ * the rules that this gateway applies, which differ from the stored ones during a rollout.
  */
 
 import { isDeepStrictEqual } from 'node:util'
@@ -103,8 +103,8 @@ export function passesPathCheck(pool: KnownPool | undefined): boolean {
 export const NO_CATALOG: Catalog = { sites: new Map(), pools: new Map() }
 
 /**
- * Returns a function that reads the catalog. It never rejects: while the rules cannot be read, it
- * returns the last catalog.
+ * Returns a function that reads the catalog. That function never rejects: while the rules cannot be
+ * read, it returns the last catalog.
  */
 export function catalogOf(book: RuleBook | null, isEdge = false): () => Promise<Catalog> {
   let last = { cacheKey: '', catalog: NO_CATALOG }

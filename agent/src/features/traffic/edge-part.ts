@@ -1,7 +1,8 @@
 /**
- * Sums up the traffic of many edges for `top` and the web page. A gateway's contribution to a
- * traffic query is called its part (part.ts). Each edge converts its part into an `EdgePart`, and
- * each parent in the tree merges those of its children. So the member that was asked gets one
+ * Sums up the traffic of many edges for `top` and the web page. An edge is a gateway that is not a
+ * Raft member. Edges are connected to the members in a tree. A gateway's contribution to a traffic
+ * query is called its part (part.ts). Each edge converts its part into an `EdgePart`, and each
+ * parent in the tree merges those of its children. So the member that was asked gets one
  * `EdgePart`, whose size does not grow with the number of edges.
  *
  * A *row* has the counts of one site, pool, backend or gateway. Its field `of`, the *dimension*,
@@ -59,7 +60,6 @@ const row = z.object({
   errors: counts,
 })
 const ranking = z.array(z.tuple([text, count])).max(100)
-/** The health of an edge that is not ok, and the cause. */
 const trouble = z.object({ health: z.enum(['failing', 'degraded', 'unknown', 'off']), cause: text })
 
 const edgePart = z.object({

@@ -100,9 +100,9 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
     if (needs.rules)
       needs.rules.failingPools = () => monitor.failingServers().map(({ pool }) => pool)
 
-    // A command that changes a pool reads the state of the pool's sites right afterwards. The
-    // change may have fixed a problem, so the monitor evaluates the problems at once, and not only
-    // at its next periodic run.
+    // After a command has changed a pool, the command reads the state of the pool's sites.
+    // The change may have fixed a problem, so the monitor evaluates the problems at once, and not
+    // only at its next periodic run.
     const onRulesChanged = (kinds: ReadonlySet<string>): void => {
       if (kinds.has('pool') && monitor.problems.length > 0) void monitor.judge()
     }
@@ -134,9 +134,9 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
     of({ monitor }, { incoming, caller }) {
       const rights = caller.rights()
 
-      // A caller who is refused, or who comes through nginx without a token (`accessor` is null),
-      // sees no problems. For any other caller, `View` leaves out the sites and pools that its
-      // token does not cover.
+      // No problems are shown to a caller who is refused, or who comes through nginx without a
+      // token (`accessor` is null). For any other caller, `CallerView` leaves out the sites and
+      // pools that its token does not cover.
       if (isRefusal(rights) || (rights.accessor === null && cameThroughGateway(incoming)))
         return monitor.serving(() => false)
       const view = new View(scopesOf(rights), monitor.catalog)

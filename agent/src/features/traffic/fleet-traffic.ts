@@ -98,7 +98,7 @@ export const QUESTIONS_MAX = 64
 const PART_WAIT_MS = 4_000
 /**
  * How long to wait for a member that did not respond last time. The request continues in the
- * background. If it succeeds, the next query waits the full time again.
+ * background. If the request succeeds, the next query waits the full time again.
  */
 const SLOW_MEMBER_WAIT_MS = 300
 /**
@@ -191,8 +191,9 @@ export class FleetTraffic {
   }
 
   /**
-   * Returns this gateway's counts and problems for a query. If the two clocks roughly agree, it
-   * uses the time of the querying member, so that all gateways cover the same seconds.
+   * Returns this gateway's counts and problems for a query. If this gateway's clock roughly agrees
+   * with the clock of the querying member, that member's time is used, so that all gateways cover
+   * the same seconds.
    * @param askedAt Unix milliseconds, by the clock of the querying member
    */
   async ownPart(query: Query, askedAt: number): Promise<Part> {
@@ -216,9 +217,9 @@ export class FleetTraffic {
   }
 
   /**
-   * Returns this gateway's request counts in each of `spans`. They cover the given sites, the given
-   * pools, and the sites that use these pools. A rollout uses the counts to decide whether its
-   * change does harm.
+   * Returns this gateway's request counts in each of `spans`. The counts cover the given sites, the
+   * given pools, and the sites that use these pools. A rollout uses the counts to decide whether
+   * its change does harm.
    * @param sites null selects all sites
    * @param spans time ranges in Unix seconds, by the clock of the querying member
    * @param askedAt the time of the query in Unix milliseconds, by the same clock

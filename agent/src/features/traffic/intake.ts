@@ -165,7 +165,7 @@ export function entriesOf({ second: at, sites, pools }: Tally, catalog: Catalog)
     // `side` is the name of the pool that got the requests. An operator may derive that name from
     // the request, as in `set $raft_pool $host`, and then visitors can invent any number of names.
     // So all unknown pools are counted under one name, `OTHER`. While the rules have not been read
-    // yet (`NO_CATALOG`), every name is accepted.
+    // yet (`EMPTY_CATALOG`), every name is accepted.
     const name = catalog.pools.has(side) || catalog === NO_CATALOG ? side : OTHER
     const attempts = Array.from(servers, ([server, serverCounts]): Entry => {
       return { of: 'server', name, server, at, sums: sumsOf(serverCounts) }

@@ -3,9 +3,9 @@
  * counters and latency histograms of each site, pool and backend. `registerHealth` writes gauges
  * for the state of nginx and for the monitor's problems. Metric names say `server` for a backend.
  *
- * A `Total` has the counters of one site, pool or backend since the agent started. They are in the
- * array `sums`, at the positions that `AT` lists. An *attempt* is one try of a request on a
- * backend. `into.many` adds a metric whose samples are produced by a function.
+ * A `Total` has the counters of one site, pool or backend since the agent started. The counters are
+ * in the array `sums`, at the positions that `COUNTER_INDEX` lists. An *attempt* is one try of a
+ * request on a backend. `into.many` adds a metric whose samples are produced by a function.
  */
 
 import { NGINX_STATES, type ServingAlert } from '../../model/traffic/problems.ts'
@@ -136,9 +136,9 @@ export function registerHealth(into: Metrics, monitor: Monitor): void {
     alertSamples('pool', 'RaftNginxPoolDown'),
   )
 
-  const isCrowded = problems.some(({ alert }) => alert === 'RaftNginxCapacity')
+  const isCapacityLow = problems.some(({ alert }) => alert === 'RaftNginxCapacity')
   const capacityHelp = '1 while a site or a worker has nearly used up its connections.'
-  gauge('capacity_low', capacityHelp, [[Number(isCrowded), {}]])
+  gauge('capacity_low', capacityHelp, [[Number(isCapacityLow), {}]])
 
   const healthyHelp =
     '0 while the backend fails its check, or the requests of this gateway; else 1.'

@@ -8,10 +8,10 @@
  * The functions are generators (`Work`). Each `yield` says how much work was just done, and lets
  * the caller pause. So a large response does not block the event loop.
  *
- * `Sums` is an array of request counters, and `figuresOf` turns it into the API's figures. A
- * *series* identifies a row: its field `of` is the kind of row, and `server` means a backend.
- * *Notes* are rankings, such as the busiest paths. The *window* is the queried period, divided into
- * time steps. The *catalog* is a summary of the stored sites and pools.
+ * `Sums` is an array of request counters. A *series* identifies a row: its field `of` is the kind
+ * of row, and `server` means a backend. *Notes* are rankings, such as the busiest paths. The
+ * *window* is the queried period, divided into time steps. The *catalog* is a summary of the stored
+ * sites and pools.
  */
 import type { Work } from '../../lib/work.ts'
 import { namesText } from '../../model/gateways/progress-text.ts'

@@ -80,7 +80,10 @@ export class RequestSample {
     }
   }
 
-  /** Returns at most `limit` requests of a site. If there are more strata than that, the rarest are left out. */
+  /**
+   * Returns at most `limit` requests of a site. If the site has more strata than that, the rarest
+   * strata are left out.
+   */
   of(site: string, limit: number): SampledRequest[] {
     const all = [...(this.#sites.get(site)?.values() ?? [])]
     for (const stratum of all) expire(stratum, this.#oldest())
@@ -125,7 +128,10 @@ export class RequestSample {
     return stratum
   }
 
-  /** Drops what is older than an hour. If too much is left, the sites with the most strata lose their rarest ones. */
+  /**
+   * Drops the counts and lines that are older than an hour. If too many strata are left, the sites
+   * with the most strata lose their rarest ones.
+   */
   #sweep(): void {
     const sites = Array.from(this.#sites, ([site, strata]) => {
       for (const stratum of strata.values()) expire(stratum, this.#oldest())

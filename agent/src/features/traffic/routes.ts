@@ -7,8 +7,7 @@
  *
  * A token's *scopes*, such as `site:shop.example`, limit what its caller may see. A route with
  * `forPage` is called by the web page, and one with `forPeers` by other agents without a token. In
- * parameters, `server` means a backend. The type `Query` is a query for the overview or a detail,
- * and `Question` is a query for recent requests.
+ * parameters, `server` means a backend. The type `Query` is a query for the overview or a detail.
  */
 import { z } from 'zod'
 import { forwardToLeader } from '../../http/leader-forwarding.ts'

@@ -1,14 +1,17 @@
 /**
  * Defines `Sums`: the counters of a set of requests as one array of whole numbers, which is cheap
  * to add, to send between agents and to store. The array begins with the counters whose positions
- * are listed in `AT`, and ends with the latency histogram. For example, `sums[AT.errors]` is the
- * number of errors.
+ * are listed in `COUNTER_INDEX`, and ends with the latency histogram. For example,
+ * `sums[COUNTER_INDEX.errors]` is the number of errors.
  */
 import type { TrafficFigures } from '../../model/traffic/api-types.ts'
 import { bucketOf, latencyQuantile } from './collect/latency.ts'
 import type { Counts } from './collect/tally.ts'
 
-/** The counters, at the positions given by `AT`. Zeros at the end of the array may be left out. */
+/**
+ * The counters, at the positions given by `COUNTER_INDEX`. Zeros at the end of the array may be
+ * left out.
+ */
 export type Sums = number[]
 
 /**

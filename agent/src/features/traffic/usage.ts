@@ -4,7 +4,7 @@
  * gateways and replays it (features/explain/replay.ts), to find requests that the change would
  * break.
  *
- * `usageOf` builds one gateway's response, and `mergeUsage` adds up several.
+ * `buildOwnUsage` builds one gateway's response, and `mergeUsage` adds up several.
  */
 import { z } from 'zod'
 import { requestsOfRankings } from '../../legacy/model/older-usage.ts'

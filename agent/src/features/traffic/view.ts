@@ -106,7 +106,8 @@ export class View {
     if (pool !== undefined) return { of: 'pool', names }
     // A caller who may see everything and names no site gets the total of all traffic.
     if (site === undefined && this.#scopes === null) return { of: 'gateway', names: null }
-    // A token without site scopes gets the sum of its pools. Others get that of the chosen sites.
+    // A token without site scopes gets the sum of its pools. Any other caller gets the sum of the
+    // chosen sites.
     return this.#scopes?.hasKind('site') === false ? selectors.pool : selectors.site
   }
 

@@ -62,8 +62,8 @@ export async function announce(
       tracker.markPosted(news, now)
 
     const { posted } = tracker
-    // A failed write is tried again in the next round. If its error ended the job, the restarted
-    // job would read the old record, and would post the same news again.
+    // A failed write is tried again in the next round. The error must not end the job, because the
+    // restarted job would read the old record, and would post the same news again.
     if (posted !== lastStored && (await lease.write([POSTED.set('', posted)]).catch(() => null)))
       lastStored = posted
     await pause(Math.min(POLL_MS_MAX, delayMs / POLLS_PER_DELAY), null, { signal: lease.signal })

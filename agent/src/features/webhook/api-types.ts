@@ -9,7 +9,10 @@ import type { Json } from '../../lib/json-type.ts'
 
 export const WEBHOOK_PATH = '/v1/webhook'
 export const TEST_PATH = `${WEBHOOK_PATH}/test`
-/** Voters ask each other at the two paths below `/self`. */
+/**
+ * These two paths are for requests between voters: to read a voter's state, and to make it post a
+ * test.
+ */
 export const SELF_PATH = `${WEBHOOK_PATH}/self`
 export const SELF_TEST_PATH = `${SELF_PATH}/test`
 

@@ -68,8 +68,8 @@ export class OutageWatch {
     // The sender pauses for a while after a failed attempt to post.
     if (since === null || now - since < setting.delayMs || this.#webhook.sender.isPaused) return
 
-    // An earlier message "no leader" may still be the last word at the receiver, because no leader
-    // has posted the end of that outage. A second message would then add nothing.
+    // If "no leader" has been posted already, and no leader has posted the end of that outage yet,
+    // a second message would add nothing.
     if (this.#note !== null || open.some(({ id }) => id === NO_LEADER_ID)) return
     // Another member may know a leader that this voter cannot reach.
     const fleet = await this.#webhook.fetchFleet(setting.delayMs)

@@ -73,7 +73,7 @@ async function encryptUrl(url: string, keyFile: string): Promise<Omit<Setting, '
   return { urlId: randomBytes(4).toString('hex'), keyId: key.id, encryptedUrl: key.encrypt(url) }
 }
 
-/** Returns the entry for the history. */
+/** Returns the entry for the change history, with the URL's id in place of the URL. */
 function historyEntryOf(
   origin: Origin,
   before: Setting | null,

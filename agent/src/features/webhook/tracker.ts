@@ -13,9 +13,9 @@
  * - All problems that are due go into one message, and a minimum interval separates two messages.
  *
  * An `OpenProblem` is the stored form of a problem that has been posted and has not ended. Its
- * `returns` counts how often in a row the problem has come back soon after its end. `Posted` is the
- * stored record with the open problems, the recently `ended` problems, and the `times` of the last
- * messages.
+ * `returns` counts how often in a row the problem has come back soon after its end. `PostingRecord`
+ * is the stored record with the open problems, the recently `ended` problems, and the `times` of
+ * the last messages.
  */
 import { FURTHER, problemId } from '../../model/problems.ts'
 import { type FleetProblem, isUrgent } from '../fleet/feature.ts'

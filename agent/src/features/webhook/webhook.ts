@@ -206,7 +206,7 @@ export class Webhook {
   /** Returns the data for `raft-nginx webhook show`. */
   status(): WebhookStatus {
     const { setting } = this
-    // `open` has the posted problems that have not ended, and `times` are those of the last
+    // `open` has the posted problems that have not ended, and `times` has the times of the last
     // messages.
     const { open = [], times = [] } = setting ? this.posted(setting.urlId) : {}
     return {
@@ -219,8 +219,8 @@ export class Webhook {
   }
 
   /**
-   * Returns why this member cannot post, as a list of at most one problem. Its `risk` describes the
-   * problem.
+   * Returns why this member cannot post, as a list of at most one problem. The field `risk`
+   * describes the problem.
    */
   problems(): WebhookProblem[] {
     if (this.#decrypted === null || this.#decrypted.urlId !== this.setting?.urlId) return []

@@ -58,8 +58,8 @@ const LISTED_LINES_MAX = 5
 const CURVE_WIDTH = 15
 
 /**
- * The columns that all tables share. A narrow terminal drops those with the highest `rank` first,
- * and never those with the rank 0. A column with `isText` is aligned to the left.
+ * The columns that all tables share. In a narrow terminal, the columns with the highest `rank` are
+ * dropped first. A column of rank 0 always stays. A column with `isText` is aligned to the left.
  */
 const FIGURES: readonly Column<TrafficRow>[] = [
   { title: 'health', rank: 0, isText: true, cell: row => row.health },

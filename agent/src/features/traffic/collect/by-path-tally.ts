@@ -3,8 +3,8 @@
  * second and outcome, `OutcomeCounter` counts the busiest host names and paths, and keeps the last
  * log lines. lines.ts fills the counters, and ../by-path.ts keeps the results for an hour.
  *
- * A *ranking* lists the most frequent texts with their counts, and `Busiest` computes one in
- * bounded memory. A *tally* is the finished result of a counter.
+ * A *ranking* lists the most frequent texts with their counts. A *tally* is the finished result of
+ * a counter.
  */
 import { Busiest, type Ranking } from './busiest.ts'
 import { copyOf, plain, withoutParameters } from './plain.ts'

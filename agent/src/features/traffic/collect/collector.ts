@@ -5,9 +5,9 @@
  *     nginx ─► 0.log, 1.log ─► log-file.ts ─► lines.ts ─► second.ts ─► onBatch
  *
  * nginx writes a line for each request, or for a sample of them (busy-sites.ts). A log cannot be
- * emptied without loss while workers append to it, so nginx alternates between two logs every 2.5
- * s. The log that nginx is not writing to is *idle*. The collector empties the idle log once
- * intake.ts has stored all counts from that log and has called `release`.
+ * emptied without loss while workers append to it, so nginx switches between two logs, once every
+ * 2.5 seconds. The log that nginx is not writing to is *idle*. The collector empties the idle log
+ * once intake.ts has stored all counts from that log and has called `release`.
  *
  * While no agent runs, a script in nginx (njs/src/traffic) empties a log that has grown too large,
  * and says so in the log's new first line. The collector reports such a loss as a *gap*: a period

@@ -25,7 +25,7 @@ export const SEPARATOR = '"'
  * `$upstream_addr` and similar variables.
  */
 export const ATTEMPTS = /, | : /
-/** The index of `$request_completion` among the values. The values before it describe the body. */
+/** The index of `$request_completion` among the values. The earlier values describe the body. */
 const COMPLETION_INDEX = 8
 const LAST_CHUNK = '0\r\n\r\n'
 
@@ -114,7 +114,7 @@ export function endingOf(field: string): Ending {
 }
 
 /**
- * Returns `detailsOf(field).isBrokenOff`. In most responses, the number of sent bytes equals the
+ * Returns `parseDetails(field).isBrokenOff`. In most responses, the number of sent bytes equals the
  * Content-Length. That case is recognized without parsing the whole field.
  */
 export function isBrokenOff(field: string): boolean {

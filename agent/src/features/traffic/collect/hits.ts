@@ -24,8 +24,7 @@ export interface PoolFields {
  * Returns the hits for a number of requests that have the same log fields, such as `[['pool shop',
  * 3], ['header cors', 3]]`.
  * @param fields the logged values of two variables. `$raft_hits` is the word `pool`, followed by
- * the ids of the header rules that have acted. `$raft_purged` is the id of a purge rule. `plain`
- * decodes nginx's log escapes in both.
+ * the ids of the header rules that have acted. `$raft_purged` is the id of a purge rule.
  */
 export function hitsOf(
   fields: string,

@@ -5,9 +5,10 @@
  *     time and path | client address | bytes in | bytes out | request time | header time | details
  *     | server name | status | rule | rule id | pool | backend addresses | backend statuses
  *
- * This code runs for each request of a visitor, so it scans a line once and avoids splitting it.
- * Many requests have the same text from the server name to the end of the line. Within one second,
- * all these requests are counted in one *cell* (second.ts), and that text is parsed only once.
+ * This code runs for each request of a visitor, so it scans a line once instead of splitting the
+ * line into fields. Many requests have the same text from the server name to the end of the line.
+ * Within one second, all these requests are counted in one *cell* (second.ts), and that text is
+ * parsed only once.
  *
  * An *attempt* is one try of a request on a backend. An *outcome* is a class of results, such as
  * `notFound`. A *gap* is a period in which requests may be missing, and a *tally* has the finished
@@ -88,7 +89,7 @@ export class LineCounter {
 
   /**
    * Counts one line.
-   * @returns the line's second, or `NONE` if the line is malformed
+   * @returns the line's second, or `MALFORMED` if the line is malformed
    */
   #countLine(start: number, end: number): number {
     const text = this.#text
@@ -133,7 +134,7 @@ export class LineCounter {
     return time
   }
 
-  /** Parses the ten digits before the dot of a line's time, or returns `NONE`. */
+  /** Parses the ten digits before the dot of a line's time, or returns `MALFORMED`. */
   #secondAt(start: number): number {
     const bytes = this.#bytes
     let second = 0
@@ -147,7 +148,7 @@ export class LineCounter {
 
   /**
    * Consumes a numeric field. The dot is ignored, so the time `0.025` gives 25 milliseconds.
-   * @returns `NONE` if the field contains anything else, such as a dash or a list
+   * @returns `MALFORMED` if the field contains anything else, such as a dash or a list
    */
   #readNumber(): number {
     const bytes = this.#bytes

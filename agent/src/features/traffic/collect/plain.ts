@@ -13,8 +13,8 @@ export function plain(field: string): string {
 }
 
 /**
- * Returns a copy of a text from the log, for the same reason as `plain`, but leaves its escapes as
- * they are.
+ * Returns a copy of a text from the log, for the same reason as `decodeLogField`, but leaves its
+ * escapes as they are.
  */
 export function copyOf(text: string): string {
   return Buffer.from(text, 'latin1').toString('latin1')

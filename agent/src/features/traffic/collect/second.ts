@@ -3,12 +3,12 @@
  * backend. lines.ts calls this for each log line, so the work for one request must be small.
  *
  * Requests with the same site, status, rule, pool and attempts share one `Cell`, which parses these
- * fields once. An *attempt* is one try of a request on a backend. Only `Second.tally` distributes
- * the cells' counts to sites, pools and backends.
+ * fields once. An *attempt* is one try of a request on a backend. Only `SecondCounter.tally`
+ * distributes the cells' counts to sites, pools and backends.
  *
  * A *refusal* is a request that a rule or an access check of nginx has turned away. An *outcome* is
- * a class of results, such as `notFound`. `Busiest` finds the most frequent paths or addresses. In
- * the names of fields and types, `server` means a backend.
+ * a class of results, such as `notFound`. In the names of fields and types, `server` means a
+ * backend.
  */
 import type { Count } from '../../../model/njs-types.ts'
 import { Busiest } from './busiest.ts'
@@ -79,7 +79,6 @@ export class Second {
 
   /** Creates the cell for `key`. Returns null if that is not a valid end of a log line. */
   addCell(key: string): Cell | null {
-    // `plain` decodes nginx's log escapes, and turns `-` into an empty text.
     const fields = FIELDS.exec(key)?.slice(1).map(plain)
     if (fields === undefined) return null
     const name = fields[0] || '_'
@@ -261,7 +260,8 @@ export class Cell {
   }
 
   /**
-   * Counts a request with several attempts. Its latency is the sum of theirs.
+   * Counts a request with several attempts. The request's latency is the sum of the attempts'
+   * latencies.
    * @param times the lists `$upstream_header_time` and `$upstream_response_time`, with a tab after
    * each
    */

@@ -135,7 +135,7 @@ function visitorsWhoGaveUp(
 }
 
 /**
- * Returns a suspicion if visitors give up waiting for the site. There is none if each of the site's
+ * Returns a suspicion if visitors give up waiting for the site. Returns null if each of the site's
  * pools has a backend that passes its health check or answers the request for `/`.
  */
 function hungSite(
@@ -191,8 +191,8 @@ function siteShortOfConnections(
 
 /**
  * Reports a worker that is nearly out of connections or files. That can happen although each site
- * keeps to its share, because the operator's own servers and clients that never finish their header
- * use connections too.
+ * keeps to its share, because the operator's own `server` blocks and clients that never finish
+ * their header use connections too.
  */
 function workerShortOfResources(
   facts: CapacityFacts,

@@ -13,9 +13,9 @@ export interface Verdict {
 }
 
 /**
- * The fields that describe a gateway's health, from its response to a traffic query (`Part`).
- * `hasNginx` says whether the host is meant to have an nginx, and `nginx` is that nginx's current
- * state. `failingServers` lists failing backends.
+ * The fields that describe a gateway's health, from its response to a traffic query
+ * (`GatewayPart`). `hasNginx` says whether the host is meant to have an nginx, and `nginx` is that
+ * nginx's current state. `failingServers` lists failing backends.
  */
 export type Findings = Pick<Part, 'node' | 'nginx' | 'hasNginx' | 'problems' | 'failingServers'>
 

@@ -7,9 +7,9 @@
  * *streak*: a record of the site's failures and successes, which lasts until the site recovers. The
  * start page is the path `/`. Times are Unix seconds.
  *
- * A `SiteTally` has a site's requests of one second. It groups them by *outcome*, such as
- * `notFound`, and has the busiest paths and the last log lines for each outcome. The *catalog* is a
- * summary of the stored sites.
+ * A `SiteTally` has a site's requests of one second. The tally groups the requests by *outcome*,
+ * such as `notFound`, and has the busiest paths and the last log lines for each outcome. The
+ * *catalog* is a summary of the stored sites.
  */
 import type { Catalog, KnownSite } from '../catalog.ts'
 import type { Outcome } from '../collect/by-path-tally.ts'
@@ -215,8 +215,8 @@ function addFailure(
 }
 
 /**
- * Remembers the names and paths that work. It also ends the site's streak if one of the failing
- * pages works again, or if most requests succeed.
+ * Remembers the names and paths that work. Also ends the site's streak if one of the failing pages
+ * works again, or if most requests succeed.
  */
 function addSuccesses(state: SiteState, site: KnownSite, { outcomes }: SiteTally): void {
   const { names = [], paths = [] } = outcomes.get('succeededGet') ?? {}

@@ -1,10 +1,10 @@
 /**
  * Watches whether this gateway serves its visitors, and keeps the list of problems for `/status`,
- * `top` and the metrics. It asks no other member, so it works without a leader.
+ * `top` and the metrics. The monitor asks no other member, so it works without a leader.
  *
  * Each kind of failure has a detector in this folder. The monitor gives the detectors the traffic
  * of each second (`add`), and the results of the probes that it runs periodically (`start`). Once a
- * second, `judge` lets problems.ts turn their findings into *suspicions*. A suspicion that lasts
+ * second, `evaluate` lets problems.ts turn their findings into *suspicions*. A suspicion that lasts
  * long enough becomes a problem. A backend's *start page* is its response to the agent's own
  * request for `/`. A *fault* is the effect of a problem on the status of a site, such as "down".
  *
@@ -89,9 +89,9 @@ const EDGE_PROBE_MS = 20_000
 /** The maximum number of problems listed for each alert. The rest become one summary entry. */
 export const LISTED_MAX = 10
 /**
- * A node that lacks the newest rules may also have outdated results of health checks, and then
- * ignores them. It does so only after this grace period, so that a short election does not make
- * problems vanish.
+ * If this node has been behind on the rules for this long, the monitor ignores the stored results
+ * of health checks, because they may be outdated too. The grace period keeps problems from
+ * vanishing during a short election.
  */
 const STALE_RULES_GRACE_MS = 10_000
 
@@ -101,9 +101,9 @@ export class Monitor {
   problems: readonly ServingProblem[] = []
   readonly #options: MonitorOptions
   /**
-   * The detectors find, in this order: sites with a high error rate, single paths that always fail,
-   * sites whose visitors give up waiting, backends that fail, start pages that fail, and pages that
-   * used to work but now get 403 or 404.
+   * The six detectors below find, in the order of their fields: sites with a high error rate,
+   * single paths that always fail, sites whose visitors give up waiting, backends that fail, start
+   * pages that fail, and pages that used to work but now get 403 or 404.
    */
   readonly #siteErrors = new SiteErrors()
   readonly #pathFailures: PathFailures
@@ -265,8 +265,7 @@ export class Monitor {
     const second = this.#second()
 
     // If a failing site or its backends have changed, the change may be a fix. So the site's
-    // earlier errors are allowed to expire. `versionOf` returns a text that differs after such a
-    // change.
+    // earlier errors are allowed to expire.
     for (const { site = '' } of this.problems) {
       if (versionOf(site, catalog) === versionOf(site, this.catalog)) continue
       this.#siteErrors.noteChange(site, second)
@@ -313,9 +312,10 @@ export class Monitor {
   }
 
   /**
-   * Whether the site's errors must stay reported until a visitor's request succeeds. That is not
-   * needed if the agent's own checks of a backend will show the recovery. The result is also false
-   * for the operator's own servers, because the agent would not notice a change that fixes them.
+   * Whether the site's errors must stay reported until a visitor's request succeeds. Waiting for a
+   * visitor is not needed if the agent's own checks of a backend will show the recovery. The result
+   * is also false for the operator's own `server` blocks, because the agent would not notice a
+   * change that fixes them.
    */
   #needsVisitorToRecover(name: string): boolean {
     const site = this.catalog.sites.get(name)

@@ -1,7 +1,8 @@
 /**
- * Finds out whether the nginx of this host is up, down or stuck. monitor.ts calls `look` every 2 s.
- * The result combines two sources: whether a worker reacts to a test connection, and whether the
- * compiler finds nginx's master process.
+ * Finds out whether the nginx of this host is up, down or stuck. monitor.ts calls `checkState`
+ * every 2 s. The result combines two sources: whether a worker reacts to a test connection, and
+ * whether the compiler, the process that writes nginx's configuration, finds nginx's master
+ * process.
  */
 import { connect, type NetConnectOpts } from 'node:net'
 import type { NginxState } from '../../../model/traffic/problems.ts'

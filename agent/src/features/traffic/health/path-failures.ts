@@ -1,8 +1,8 @@
 /**
  * Finds a host name or a path of a site that used to work on this gateway, and now fails every
  * request. A broken `/checkout` may be too small a share of the site's traffic to raise its error
- * rate. monitor.ts queues each site that has had a failure, and calls `judge` once a second. Times
- * are Unix seconds.
+ * rate. monitor.ts queues each site that has had a failure, and calls `examineDueSites` once a
+ * second. Times are Unix seconds.
  *
  * An *error* is a 5xx status or a response that broke off. A *failure* is an error or a 404.
  */

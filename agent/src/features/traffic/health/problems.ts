@@ -1,7 +1,7 @@
 /**
  * Turns the findings of the health detectors into the problems that an operator reads in `status`,
- * each with a description and a remedy. monitor.ts calls `suspicionsOf` once a second. A suspicion
- * becomes a problem once it has lasted for its `waitMs`. This file does no I/O.
+ * each with a description and a remedy. monitor.ts calls `findSuspicions` once a second. A
+ * suspicion becomes a problem once it has lasted for its `waitMs`. This file does no I/O.
  *
  * A suspicion's `alert` names the kind of problem, and `causedBy` is the id of another problem that
  * explains it. Its `fault` is what the status of the site shows: a text, and whether the site is
@@ -9,8 +9,8 @@
  *
  * `facts.catalog` is a summary of the stored sites and pools. There, `isClosed` means that a site
  * is in maintenance, and `servers` are a pool's backends. A backend is `up` unless an operator has
- * drained it or set it down. It `isCheckedHere` if this gateway makes its health check. An
- * *attempt* is one try of a request on a backend.
+ * drained it or set it down. `isCheckedHere` means that this gateway makes the backend's health
+ * check. An *attempt* is one try of a request on a backend.
  */
 
 import {

@@ -127,8 +127,8 @@ export class RowHealth {
     const down = namesWithHealth('failing', this.#edges?.down)
     const degraded = namesWithHealth('degraded', this.#edges?.degraded)
 
-    const countText = (some: readonly string[]) =>
-      `${thousands(some.length)} of ${thousands(names.length)} gateways: ${namesText(some)}`
+    const countText = (affected: readonly string[]) =>
+      `${thousands(affected.length)} of ${thousands(names.length)} gateways: ${namesText(affected)}`
     if (down.length > 0)
       return verdictOf(
         down.length === names.length ? 'failing' : 'degraded',

@@ -1,11 +1,11 @@
 /**
- * Tracks the backends on which this gateway's latest attempts have all failed. That finds the dead
- * backends of a pool without health checks, and backends that only this gateway cannot reach.
+ * Tracks the backends on which this gateway's latest attempts have all failed. This reveals the
+ * dead backends of a pool without health checks, and backends that only this gateway cannot reach.
  *
  * A *streak* is a backend's run of failed attempts, and any successful attempt ends it. An attempt
- * is one try of a request on a backend. monitor.ts adds the attempts from the traffic log. It
- * confirms a streak with a *probe*, which is a test connection, or with a request for the backend's
- * start page, `/`. Times are Unix seconds. In the names here, `server` means a backend.
+ * is one try of a request on a backend. monitor.ts adds the attempts from the traffic log. The
+ * monitor confirms a streak with a *probe*, which is a test connection, or with a request for the
+ * backend's start page, `/`. Times are Unix seconds.
  */
 import type { Counts } from '../collect/tally.ts'
 import type { Backend, StartPages } from './start-pages.ts'

@@ -1,7 +1,7 @@
 /**
  * The worker thread that owns the SQLite file of the traffic history, so that neither a slow disk
  * nor a long query blocks the agent. history.ts starts the thread and sends it calls. Each call
- * runs one method of `Keeper`.
+ * runs one method of `RecoveringStore`.
  */
 import { parentPort, workerData } from 'node:worker_threads'
 import { messageOf } from '../../../lib/error-message.ts'

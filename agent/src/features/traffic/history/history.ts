@@ -2,10 +2,10 @@
  * The main thread's interface to the traffic history: this gateway's request counts of the last
  * week, which `top` shows. intake.ts adds counts, and fleet-traffic.ts reads them.
  *
- * Each call goes to a `Keeper` in a worker thread (history-worker.ts). The `Keeper` is the class
- * that owns the SQLite database and recovers from its errors. A thread costs memory, so an agent
- * that is set to save memory runs the `Keeper` in the main thread instead. An agent that has never
- * counted a request has no thread and no file.
+ * Each call goes to a `RecoveringStore` (keeper.ts) in a worker thread (history-worker.ts). That
+ * class owns the SQLite database and recovers from its errors. A thread costs memory, so an agent
+ * that is set to save memory runs the `RecoveringStore` in the main thread instead. An agent that
+ * has never counted a request has no thread and no file.
  */
 import { existsSync } from 'node:fs'
 import type { Worker } from 'node:worker_threads'
@@ -33,7 +33,7 @@ interface Waiter {
 export class History {
   readonly #file: string | null
   readonly #logger: Logger
-  /** The keeper in the main thread, if this agent saves memory. */
+  /** The store in the main thread, if this agent saves memory. */
   #keeper: Keeper | null = null
   /** Whether the file exists or counts were added. Until then, no call opens the database. */
   #isUsed: boolean

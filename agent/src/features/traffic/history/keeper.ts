@@ -1,6 +1,6 @@
 /**
  * Wraps the store of the traffic history (store.ts), and recovers from its errors. A damaged file
- * or a full disk may lose counts, but must never stop the agent. So after a failed write the keeper
+ * or a full disk may lose counts, but must never stop the agent. So after a failed write this class
  * reopens the store, replaces a damaged file, and falls back to memory if the file cannot be used.
  */
 import { mkdirSync, rmSync } from 'node:fs'
@@ -54,8 +54,8 @@ export class Keeper {
   }
 
   /**
-   * Reads the counts that a query, which the type calls `Question`, selects. If that fails because
-   * the file is damaged, the file is replaced by an empty one. The error is thrown in any case.
+   * Reads the counts that a query selects. If that fails because the file is damaged, the file is
+   * replaced by an empty one. The error is thrown in any case.
    */
   read(query: Question): Reading {
     try {

@@ -1,7 +1,8 @@
 /**
- * Defines a site's *notes* in the traffic history: the three rankings that a detail of `top` shows.
- * They are the rules that refused the most requests, the busiest paths, and the busiest client
- * addresses. `NoteSum` adds up the notes of several seconds or gateways in bounded memory.
+ * Defines the three rankings that the traffic history keeps for a site, and that `top SITE` shows:
+ * the rules that refused the most requests, the busiest paths, and the busiest client addresses.
+ * Fields and tables that hold these rankings are named `notes`. `RankingsSum` adds up the rankings
+ * of several seconds or gateways in bounded memory.
  */
 import { Busiest } from '../collect/busiest.ts'
 import type { Ranking } from '../collect/tally.ts'

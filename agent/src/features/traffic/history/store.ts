@@ -142,9 +142,8 @@ export class Store {
   }
 
   /**
-   * Answers a query, which the type calls `Question`. `curve`, `rows` and `notes` each select
-   * series. `window.sumTier` is the tier from which totals are read. With `isOverview`, each row
-   * also gets a small curve of its own.
+   * Answers a query. `curve`, `rows` and `notes` each select series. `window.sumTier` is the tier
+   * from which totals are read. With `isOverview`, each row also gets a small curve of its own.
    */
   read({ window, curve, rows, isOverview, notes }: Question): Reading {
     const { since, droppedUntil, gaps } = this.#state
@@ -193,7 +192,6 @@ export class Store {
   #curve(selector: Selector, window: Window): Sums[] {
     const curve = Array.from({ length: window.steps }, (): Sums => [])
     for (const stepList of this.#stepsCovering(window.curveTier, window)) {
-      // `positionOf` returns the index of the point that contains the time `at`.
       for (const [at, , , packed] of this.#tables.sums(stepList, selector))
         addPacked(curve[positionOf(window, at)] as Sums, packed)
     }
@@ -296,8 +294,7 @@ export class Store {
 }
 
 /**
- * Adds the packed sums of one step to a row's totals and curves. `AT` has the position of each
- * counter in the sums.
+ * Adds the packed sums of one step to a row's totals and curves.
  * @param point the index in the row's curves, or null if it has no curves
  */
 function addToRow({ sums, requests, errors }: Row, packed: Buffer, point: number | null): void {

@@ -1,9 +1,9 @@
 /**
  * The types that are written to the traffic history and read from it. The history has counts over
  * time for each *series*: one site, pool or backend, or the gateway as a whole. intake.ts writes
- * `Additions`. A reader, such as `top`, passes a query (`Question`) and gets its result
- * (`Reading`). `Sums` is an array of request counters, and a `Window` is a period that is divided
- * into equal time steps. Times are Unix seconds.
+ * `Additions`. A reader, such as `top`, passes a `HistoryQuery` and gets a `HistoryResult`. `Sums`
+ * is an array of request counters, and a `Window` is a period that is divided into equal time
+ * steps. Times are Unix seconds.
  */
 import type { Dimension } from '../../../model/traffic/api-types.ts'
 import type { Gap } from '../collect/tally.ts'
@@ -112,7 +112,7 @@ export interface Reading {
   readonly notes: Notes
 }
 
-/** The reading of a history without any counts. */
+/** The result of any query on a history without counts. */
 export const NOTHING: Reading = {
   age: null,
   lostSeconds: 0,

@@ -68,7 +68,6 @@ export class OwnListeners {
     const socket = sockets.find(candidate => candidate.port === port && candidate.isTls === isTls)
     if (socket === undefined || !isOnThisHost(socket)) return undefined
 
-    // `hostOf` returns the host name to send. For a wildcard, it makes up a matching name.
     const failure = await sendProbe(socket, hostOf(target), this.siteOf(target) ?? '')
     // If the probe has passed, the front page `/` may be requested too, to see whether its response
     // breaks off.

@@ -3,7 +3,7 @@
  *
  * - Over HTTPS, `sendProbe` makes a TLS handshake and checks the certificate.
  * - Over HTTP, it requests a special path that the site's `server` block answers itself.
- * - `frontPageFailure` requests `/`. Only this probe reaches the rules and a backend.
+ * - `probeFrontPage` requests `/`. Only this probe reaches the rules and a backend.
  */
 import { once } from 'node:events'
 import { connect, isIPv4, isIPv6, type Socket } from 'node:net'
@@ -79,12 +79,12 @@ export async function frontPageFailure(socket: ProbeSocket, host: string): Promi
 }
 
 /**
- * Connects to nginx, runs the check `failureOf` on the connection, and turns errors into a cause.
+ * Connects to nginx, runs the check `findFailure` on the connection, and turns errors into a cause.
  */
 async function overConnection(
   socket: ProbeSocket,
   source: { readonly localAddress?: string },
-  failureOf: (connection: Socket, signal: AbortSignal) => Promise<string | null>,
+  findFailure: (connection: Socket, signal: AbortSignal) => Promise<string | null>,
 ): Promise<string | null> {
   const connection = connect({ host: socket.address, port: socket.port, ...source }).unref()
   const signal = AbortSignal.timeout(PROBE_MS)
@@ -93,7 +93,7 @@ async function overConnection(
     await once(connection, 'connect', { signal })
     if (socket.hasProxyProtocol)
       await new Promise(written => connection.write('PROXY UNKNOWN\r\n', written))
-    return await failureOf(connection, signal)
+    return await findFailure(connection, signal)
   } catch (error) {
     if (signal.aborted) return `nginx does not respond in ${PROBE_MS / 1000} s`
     return CAUSES[codeOf(error) ?? ''] ?? messageOf(error).trim().slice(0, CAUSE_CHARS_MAX)

@@ -1,7 +1,7 @@
 /**
  * Probes all sites of this gateway in the background, for the health monitor. A probe is a test
- * connection to this host's nginx. It shows whether a visitor can reach the site at all, which the
- * traffic log cannot show. A target is one URL of a site, such as `https://shop.example`.
+ * connection to this host's nginx. A probe shows whether a visitor can reach the site at all, which
+ * the traffic log cannot show. A target is one URL of a site, such as `https://shop.example`.
  *
  *     targets.ts ─► schedule.ts ─► own-listeners.ts ─► send.ts, page.ts ─► this gateway's nginx
  *
@@ -81,7 +81,6 @@ export class SiteProbes {
     const { facts } = this.listeners
     if (facts.sites().size + this.#sites.size === 0 || !facts.hasLoadedSites()) return
     this.#compilerProblems = facts.siteProblems()
-    // `hurry` puts these targets at the front of the queue.
     this.#schedule.hurry([...this.#updateTargets(), ...this.#targetsOfSilentSites(now)])
     await this.#schedule.round(now)
   }

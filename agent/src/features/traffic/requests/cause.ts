@@ -1,7 +1,7 @@
 /**
- * Writes the column `cause` of `site logs`: why a logged request failed, such as
- * `timeout: the backend did not answer` or `over the rate limit`. The text is empty if nothing went
- * wrong. It is derived from the log line, from the site's settings, and from the agent's own test
+ * Writes the column `cause` of `site logs`: why a logged request failed, such as `timeout: the
+ * backend did not answer` or `over the rate limit`. The text is empty if nothing went wrong. The
+ * cause is derived from the log line, from the site's settings, and from the agent's own test
  * connections to the backend. An attempt is one try of a request on a backend, and its `hasHeader`
  * says whether the backend sent a response header.
  */

@@ -10,9 +10,9 @@
  * Gateways keep no state for `site logs --follow`. The command repeatedly asks for the requests of
  * the last few seconds, and skips the ids that it has seen.
  *
- * A *request* in this file is a logged request of a visitor. A *query*, which the type calls
- * `Question`, has the filters of `site logs`. The *catalog* is a summary of the stored sites. A
- * response's field `missing` lists the gateways whose requests it lacks, each with a reason.
+ * A *request* in this file is a logged request of a visitor. A *query* has the filters of `site
+ * logs`. The *catalog* is a summary of the stored sites. A response's field `missing` lists the
+ * gateways whose requests it lacks, each with a reason.
  */
 import { namesText } from '../../../model/gateways/progress-text.ts'
 import {

@@ -1,8 +1,8 @@
 /**
  * Parses one line of nginx's traffic log into all its fields, for `site logs` and the request
  * samples. `FIELDS` in nginx/render/traffic.ts lists the fields in order. collect/lines.ts has a
- * second, faster parser, which reads only the fields needed for counting. That parser must have
- * accepted the line before, because this one does not validate it.
+ * second, faster parser, which reads only the fields needed for counting. Pass only lines that the
+ * faster parser has accepted, because `parseLine` validates nothing.
  */
 import { ATTEMPTS, type Details, detailsOf } from '../collect/details.ts'
 import { TIME_CHARS } from '../collect/lines.ts'
@@ -51,12 +51,10 @@ export function parseLine(line: string): ParsedLine {
     detailsField = '',
     ...rest
   ] = line.split('\t')
-  // `plain` decodes nginx's log escapes, and turns `-` into an empty text.
   const [, status, kind = '', id = '', pool = '', addresses = '', statuses = ''] = rest.map(plain)
   // The details field has further values, such as the host name, the method and the connect times.
   const details = detailsOf(detailsField)
 
-  // `ATTEMPTS` matches the separator in nginx's lists of attempts, such as `$upstream_addr`.
   const tried = (addresses === '' ? [] : addresses.split(ATTEMPTS)).map(
     (backend, attempt): Attempt => ({
       backend,

@@ -1,7 +1,7 @@
 /**
  * Defines the filters of `site logs` (`GET /v1/traffic/requests`), and tests a logged request
- * against them. `filters` is the schema of the URL's parameters. A `Question` is these filters plus
- * the caller's scopes, in the form in which an agent sends them to the other gateways.
+ * against them. `filters` is the schema of the URL's parameters. A `RequestsQuery` is these filters
+ * plus the caller's scopes, in the form in which an agent sends them to the other gateways.
  */
 import { z } from 'zod'
 import {
