@@ -24,7 +24,7 @@ export const CACHE_FORMAT = 4
 /** The format version for a copy of only some keys (see read-keys.ts). */
 export const PARTIAL_FORMAT = 5
 
-/** The fields that are the same in all batches of one filler. */
+/** The fields that are the same in all batches that one `CacheFiller` (filler.ts) sends. */
 export interface BatchHeader {
   /**
    * Identifies the store's log and the choice of cached keys. While the epoch stays the same, a log
@@ -196,9 +196,10 @@ export function parseWatermark(body: string): Watermark | null {
 type PartialBatch = Pick<Batch, 'kind' | 'from' | 'to'> & Partial<Batch>
 
 /**
- * Yields the batches of a full copy, page by page. Keys may change meanwhile: their changes are sent
- * between the pages, so that after the last batch nginx has the state after exactly one log entry. Ends without a
- * `last` batch if changes are no longer available: then a new copy is needed.
+ * Yields the batches of a full copy, page by page. Keys may change meanwhile. Their changes are
+ * sent between the pages, so that after the last batch nginx has the state after exactly one log
+ * entry. If those changes are no longer available, the generator ends without a `last` batch, and a
+ * new copy is needed.
  * @param id identifies this copy
  * @param knownAt returns the value of `Batch.knownAt` for the last batch
  */

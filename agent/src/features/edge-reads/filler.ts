@@ -122,7 +122,7 @@ export class CacheFiller {
    * nginx may have no access rules, and then answers no reads itself.
    */
   #accessVersion: number | null = null
-  /** The state of the partial copy. It is null as long as all keys fit into nginx's memory. */
+  /** The state of the partial copy, or null as long as all keys fit into nginx's memory. */
   #overflow: Overflow | null = null
   #state: EdgeCacheState = 'starting'
   #counts = { batches: 0, copies: 0, free: 0, capacity: 0, missed: 0 }

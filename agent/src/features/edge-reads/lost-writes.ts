@@ -36,8 +36,8 @@ export class LostWrites {
   readonly #node: LocalNode
   readonly #clock: Pick<Clock, 'now'>
   /**
-   * The pending index that nginx has reported last. `#since` is when it first did so, in monotonic
-   * ms.
+   * The pending index that nginx has reported last. `#since` is when nginx first reported that
+   * index, in monotonic ms.
    */
   #pending = 0
   #since = 0

@@ -1,7 +1,7 @@
 /**
  * Defines what filler.ts reads from this node to keep nginx's copy of the key-value store up to
  * date: the changes of applied log entries, the current rows (each key's value and metadata), and
- * how old they may be. `sourceOf` implements that interface on a running node.
+ * how old they may be. `createCacheSource` implements that interface on a running node.
  */
 
 import type { ChangeFeed } from '../../machine/kv/change-feed.ts'
@@ -94,7 +94,7 @@ export function sourceOf({ feed, acl, node }: NodeParts): CacheSource {
   }
 }
 
-/** Hides all keys with this prefix. */
+/** Wraps a source so that it hides all keys with this prefix. */
 export function withoutPrefix(source: CacheSource, prefix: Uint8Array | null): CacheSource {
   if (prefix === null) return source
   const isVisible = ({ key }: { readonly key: Uint8Array }) =>

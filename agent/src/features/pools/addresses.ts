@@ -103,7 +103,7 @@ export const REGISTERED_ADDRESS = SERVER_ADDRESS.refine(
   'must not be srv:NAME',
 )
 
-/** The syntax of a backend on the command line, for help texts and errors. */
+/** Describes how a backend is written on the command line, for help texts and errors. */
 export const SERVER_WORDS = 'HOST:PORT, unix:/PATH or srv:NAME, each optionally with *WEIGHT'
 
 /**

@@ -2,9 +2,9 @@
  * The guard that keeps a change from replacing a pool's working backends with backends that do not
  * respond. A guard is a check that the leader runs before it commits a change. This guard probes
  * the new backends. If they fail, it also probes the old ones, to see whether the change makes
- * things worse. The guard reports each problem as an `Observation`, which is a finding that has no
- * severity yet. It has a reason code from model/pools/reasons.ts. Each code has a severity, which
- * says whether the change gets a warning, needs a confirmation, or is refused.
+ * things worse. The guard reports each problem as an `Observation`, which has a message and a
+ * reason code from model/pools/reasons.ts. The severity of that code decides whether the change
+ * gets a warning, needs a confirmation, or is refused.
  *
  * To probe a backend is to run one health check of it. A pool's backends (its field `servers`) are
  * either listed by an operator, or have registered themselves with `raft-nginx pool register`.
@@ -89,7 +89,7 @@ export function backendGuard(prober: Prober): Guard {
     // The leader passes only these changes to `check`.
     concerns: changesBackends,
     async check(changes, context) {
-      // A probe sends the same headers as the site that uses the pool. `addedTo` adds these headers
+      // A probe sends the same headers as the site that uses the pool, so these headers are added
       // to the pool's health check.
       const requests = new SiteRequests(context.rules)
       const pools = poolChanges(changes, context).map(({ id, before, after }) => ({
@@ -212,7 +212,10 @@ export function poolChanges(changes: readonly RuleDiff[], context: GuardContext)
   })
 }
 
-/** Whether the pool gets requests: it is neither switched off nor count-only (`dryRun`). */
+/**
+ * Whether the pool gets requests: it is not switched off, and does not merely count hits
+ * (`dryRun`).
+ */
 export function isServing({ off, dryRun }: Pool): boolean {
   return !off && !dryRun
 }

@@ -1,8 +1,8 @@
 /**
  * Builds the CGI variables for the health check of a FastCGI (PHP) or uwsgi backend. They equal the
  * variables that nginx sends for a visitor (features/sites/render/cgi-params.ts), so the check runs
- * the same script. site-requests.ts calls `cgiOf` once for a site, and probe.ts calls `checkParams`
- * for each request.
+ * the same script. site-requests.ts calls `cgiSettingsFor` once for a site, and probe.ts calls
+ * `buildCgiParams` for each request.
  */
 import { fileBaseOf, type ResolvedLocation } from '../../model/sites/locations.ts'
 import { checkedScript, decodedPath, headerParam, runsPhp } from '../../model/sites/php.ts'

@@ -28,7 +28,8 @@ export { probe } from './cli/probe.ts'
 export { SiteRequests } from './site-requests.ts'
 
 /**
- * The commands that set a backend's state: the state, the verb for the output, and the help text.
+ * One entry for each command that sets a backend's state: the state, the verb for the output, and
+ * the help text.
  */
 const STATES = [
   ['drain', 'drain', 'send backends no new requests; running ones finish, and checks go on'],

@@ -28,8 +28,9 @@ export interface Connections {
  * Counts nginx's open connections to each of the addresses.
  * @param knownPids the pids of some of nginx's workers. If none of these workers runs, the
  * connections of every nginx on the host count
- * @param fillSocket the path of this nginx's fill socket, or null if it has none. nginx's processes
- * may be hidden from the agent. If the kernel lists this socket, nginx is running nevertheless
+ * @param fillSocket the path of the unix socket on which this nginx takes the agent's requests, or
+ * null if it has none. nginx's processes may be hidden from the agent. If the kernel lists this
+ * socket, nginx is running nevertheless
  */
 export async function connectionsOfNginx(
   addresses: readonly string[],
@@ -54,9 +55,9 @@ export async function connectionsOfNginx(
     tcpAddresses.map(parseHostPort) as HostPort[],
     netDirectory,
   )
-  const isOfNginx = await ownerTest(tcpConnections.length > 0 ? workers : [])
+  const belongsToNginx = await ownerTest(tcpConnections.length > 0 ? workers : [])
   // `at` is the position of the connection's address in `tcpAddresses`.
-  for (const connection of tcpConnections.filter(isOfNginx))
+  for (const connection of tcpConnections.filter(belongsToNginx))
     count(tcpAddresses[connection.at] as string)
 
   // The table of unix sockets is needed for backends on a socket, and to find the fill socket if no

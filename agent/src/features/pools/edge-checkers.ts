@@ -1,9 +1,9 @@
 /**
  * A pool can be limited to a group of gateways. If no member of that group is reachable, edges of
- * the group run the pool's health checks, and this file chooses those edges. rounds.ts calls `ask`
- * on a member, which sends the same request to three edges. The same three edges are used as long
- * as they respond. An edge that fails moves to the end of the group's list, and the next edge
- * replaces it.
+ * the group run the pool's health checks, and this file chooses those edges. An edge is a node that
+ * follows the log without being a member. On a member, rounds.ts calls `ask`, which sends the same
+ * request to three edges. The same three edges are used as long as they respond. An edge that fails
+ * moves to the end of the group's list, and the next edge replaces it.
  */
 import { createHash } from 'node:crypto'
 import type { RuleBook } from '../../changes/rule-book.ts'
@@ -27,6 +27,7 @@ const NOT_FAILED = -Infinity
 
 export interface EdgeCheckersOptions {
   readonly book: Pick<RuleBook, 'groups' | 'index'>
+  /** The list of the cluster's edges. */
   readonly roster: Pick<Roster, 'size' | 'get' | 'all'>
   /** Sends a request down the tree of edges, to one edge. */
   readonly tree: Pick<Tree, 'send'>

@@ -12,8 +12,8 @@
  * - On the leader, registry.ts removes backends whose registration has expired.
  * - On each gateway, open-requests.ts tells whether a drained backend still has requests, and
  *   local/ checks the backends on unix sockets and loopback ports.
- * - edge-checkers.ts chooses the edges that check a pool for their group. With own-checks.ts, an
- *   edge that is cut off from the core checks pools by itself.
+ * - edge-checkers.ts chooses the edges (nodes that follow the log without being members) that check
+ *   a pool for their group. With own-checks.ts, an edge that reaches no voter checks pools itself.
  */
 
 import type { RuleBook } from '../../changes/rule-book.ts'
@@ -77,7 +77,8 @@ export const POOLS: Feature<Pools, Needs> = {
   start(agent, { book, gateway }) {
     if (book === null || gateway === null) return null
     const { config, node, peers, gather, tree, roster, clock, logger } = agent
-    // In the settings, `edge` stands for nginx's shared memory, and not for an edge node.
+    // The fill socket is the unix socket on which nginx takes the agent's requests. In its setting,
+    // `edge` stands for nginx's shared memory, and not for an edge node.
     const fillSocket = config.edge.socket
     const registry = new Registry({ book, node, clock, logger })
     // A request to another member uses the connection between the agents, or else its HTTP port.
@@ -109,7 +110,8 @@ export const POOLS: Feature<Pools, Needs> = {
     const rounds = new Rounds({ book, node, send, edges: edgeCheckers, everyGateway })
 
     book.addGuards(poolGuards(rounds))
-    // Each call below returns a function that ends its work. These run when the agent stops.
+    // Each call below returns a function that ends its work. `untilStopping` calls these functions
+    // when the agent stops.
     untilStopping(
       agent,
       startHealthChecks({ book, rounds, node, clock, logger }),
@@ -119,7 +121,7 @@ export const POOLS: Feature<Pools, Needs> = {
       book.onChange(kinds => requests.noteChange(kinds)),
     )
 
-    // This node is an edge. While it is cut off from the core, it checks pools by itself.
+    // This node is an edge. While it reaches no voter, it checks pools by itself.
     if (edgeCheckers === null) {
       const stalenessMs = () => node.status().stalenessMs ?? node.status().uptimeMs
       untilStopping(

@@ -38,7 +38,7 @@ export function poolFindings(nginx: HostNginx): Finding[] {
   // `nginx.expanded` is the parsed configuration, with our snippets in place of their `include`.
   const locations = poolLocations(nginx.expanded)
   // The compiler can copy most hidden `proxy_set_header` lines, so that they work again.
-  // `hidden.headers` has these headers, and `hidden.lost` has the lines that it cannot copy.
+  // `hidden.headers` has these headers, and `hidden.lost` has the lines that cannot be copied.
   const hidden = hiddenHeaders(locations)
   const lostHeaders = hidden.lost.flatMap(({ line, isRemoved }) =>
     findingAt(nginx, line, {

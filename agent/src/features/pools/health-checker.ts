@@ -34,6 +34,7 @@ const PAUSE_MS_MIN = 50
 const LOOKUP_MS = 5_000
 
 export interface HealthCheckerOptions extends Pick<ClusterJobOptions, 'node' | 'clock' | 'logger'> {
+  /** The rule book, through which rules are read and written. */
   readonly book: RuleBook
   readonly rounds: Pick<Rounds, 'run'>
 }

@@ -1,6 +1,6 @@
 /**
  * Resolves the backends of a pool that are given as `NAME:PORT` or `srv:NAME`. The health checker
- * (sighting.ts) keeps one `HostNames` for each pool, and calls `resolve` before each round, in
+ * (sighting.ts) keeps one `HostNameCache` for each pool, and calls `resolve` before each round, in
  * which it checks all backends of the pool once. The addresses are cached and refreshed in the
  * background, so that a slow DNS server does not hold up the checks.
  */

@@ -41,7 +41,7 @@ import { withPreviousServers } from './servers.ts'
  * kind cannot be imported, because the sites feature imports this one.
  */
 export const SITE = { name: 'site' } as RuleKind<Site>
-/** This value of `salt` marks a pool that uses nginx's consistent hash. See `saltOf`. */
+/** This value of `salt` marks a pool that uses nginx's consistent hash. See `chooseSalt`. */
 const CONSISTENT_HASH_MARK = '0'.repeat(32)
 
 export const POOL: RuleKind<Pool> = {
@@ -228,9 +228,9 @@ function featureOfRelease12({ servers, balance, slowStartMs, site }: Pool): stri
   if (site !== undefined) return 'a site'
   if (servers.length === 0) return 'a pool without backends'
   if (balance ?? slowStartMs) return 'a pool with balance or slow start'
-  const isNew = ({ address, backup }: PoolServer): boolean =>
+  const needsRelease12 = ({ address, backup }: PoolServer): boolean =>
     (backup ?? socketPathOf(address) ?? serviceOf(address)) !== null
-  return servers.some(isNew) ? 'a backup, unix socket or SRV record' : null
+  return servers.some(needsRelease12) ? 'a backup, unix socket or SRV record' : null
 }
 
 function describeServer({ address, weight, state, backup }: PoolServer): string {

@@ -1,8 +1,8 @@
 /**
- * Builds the `upstream` blocks of pools for native.ts. Most are for requests whose backend the njs
- * script chooses (njs/src/pools/handlers/pool-target.ts, pool-block.ts). nginx keeps connections
- * alive only within an `upstream` block, so each backend gets a block of its own. The script finds
- * the name of a block in a row, which is an entry of its lookup table:
+ * Builds the `upstream` blocks of pools for native.ts. Most blocks are for requests whose backend
+ * the njs script chooses (njs/src/pools/handlers/pool-target.ts, pool-block.ts). nginx keeps
+ * connections alive only within an `upstream` block, so each backend gets a block of its own. The
+ * script finds the name of a block in a row, which is an entry of its lookup table:
  *
  *     pool@ADDRESS         one backend, for all pools (if no location uses TLS or gRPC)
  *     pool@POOL ADDRESS    one backend, for proxy_pass
@@ -103,7 +103,7 @@ export function closingServers(pools: Pools, names: readonly string[] = []): Set
 /**
  * Returns the contents of an `upstream` block.
  * @param withoutKeepalive the backends whose connections must not be kept alive: see
- * `closingServers`
+ * `serversWithoutKeepalive`
  */
 export function upstreamDirectives(
   { servers, countsConnections, key }: Upstream,

@@ -71,14 +71,14 @@ export function nativePools({ rows, surroundings }: NativeInput<unknown>): Nativ
     .filter(([row]) => row.startsWith('pool '))
     .map(([row, text]) => [row.slice('pool '.length), JSON.parse(text)])
 
-  // A site in the plain form runs no script, and has upstream blocks of its own. So a pool that
-  // only such sites use gets no blocks here. The exception is the canary of a pool that needs
-  // blocks. The pool's row is still written. If the operator adds a location with that pool, the
-  // script can then serve it at once.
-  const unscripted = new Set(surroundings.poolsOfPlainSites)
+  // A "plain" site runs no script, and has upstream blocks of its own. So a pool that only such
+  // sites use gets no blocks here. The exception is the canary of a pool that needs blocks. The
+  // pool's row is still written. If the operator adds a location with that pool, the script can
+  // then serve it at once.
+  const poolsWithoutBlocks = new Set(surroundings.poolsOfPlainSites)
   for (const [name, { canary }] of all)
-    if (canary && !unscripted.has(name)) unscripted.delete(canary.to)
-  const pools = all.filter(([name]) => !unscripted.has(name))
+    if (canary && !poolsWithoutBlocks.has(name)) poolsWithoutBlocks.delete(canary.to)
+  const pools = all.filter(([name]) => !poolsWithoutBlocks.has(name))
 
   const servers = [...new Set(pools.flatMap(([, pool]) => serversOf(pool)))]
   // `poolUses` describes the protocol and TLS settings of each location with a pool.

@@ -36,6 +36,7 @@ export interface OpenRequestsOptions {
   readonly book: RuleBook
   readonly gather: Gather
   readonly report: () => GatewayReport
+  /** The unix socket on which nginx takes the agent's requests. */
   readonly fillSocket: string | null
 }
 

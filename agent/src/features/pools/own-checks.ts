@@ -1,9 +1,10 @@
 /**
- * Lets an edge run health checks by itself while it is cut off from the core. Such an edge gets no
- * new results of health checks and DNS lookups. It keeps using the old results as long as requests
- * succeed. When requests to a pool fail, the edge checks that pool's backends. It then overrides
- * the pool's `health` rule, which stores such results, for its own nginx, until it reaches the core
- * again.
+ * Lets an edge run health checks by itself while it is cut off from the core, that is, while it
+ * reaches no voter. An edge is a node that follows the log without being a member. A cut-off edge
+ * gets no new results of health checks and DNS lookups. It keeps using the old results as long as
+ * requests succeed. When requests to a pool fail, the edge checks that pool's backends. It then
+ * overrides the pool's `health` rule, which stores such results, for its own nginx, until it
+ * reaches the core again.
  *
  * A thousand edges may check the same backends at once. So the pause between two checks doubles for
  * as long as no request fails.
@@ -91,8 +92,8 @@ export class OwnChecks {
   }
 
   /**
-   * Schedules checks of the pool. If it has a schedule already, its pause goes back to the minimum.
-   * `needsMonitor` leaves out a pool without a health check, a slow start or host names.
+   * Schedules checks of the pool. If the pool has a schedule already, its pause goes back to the
+   * minimum. A pool is not checked unless it has a health check, a slow start or host names.
    */
   #noteFailingRequests(name: string): void {
     const { book, logger } = this.#options
@@ -121,7 +122,8 @@ export class OwnChecks {
     const configured = new SiteRequests(book.here).checkOf(name, schedule.pool)
     const check = configured && { ...configured, rise: 1, fall: 1 }
     const pool = withRegistered({ ...schedule.pool, check }, book.here.all(REGISTERED).get(name))
-    // `round` looks up and checks every backend once, including those that registered themselves.
+    // `runRound` looks up and checks every backend once, including those that registered
+    // themselves.
     const health: Health = { checker: id, ...(await new PoolMonitor(known).round(pool)) }
 
     schedule.checkedAt = clock.now()

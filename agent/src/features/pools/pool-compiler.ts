@@ -19,10 +19,10 @@ interface Compiled {
 }
 
 /**
- * @param partsOf returns the other rules that belong to pools: the results of health checks, the
- * canaries, and the backends that have registered themselves
+ * @param relatedRulesOf returns the other rules that belong to pools: the results of health checks,
+ * the canaries, and the backends that have registered themselves
  */
-export function poolCompiler(partsOf: (view: RuleView) => Parts): Compiler<Pool> {
+export function poolCompiler(relatedRulesOf: (view: RuleView) => Parts): Compiler<Pool> {
   const pools = new Map<string, Pool>()
   const compiled = new Map<string, Compiled>()
   return {
@@ -31,19 +31,19 @@ export function poolCompiler(partsOf: (view: RuleView) => Parts): Compiler<Pool>
       else pools.set(name, pool)
     },
     compile(view) {
-      const parts = partsOf(view)
-      const inCanaries = new Set([...parts.canaries].flatMap(([from, { to }]) => [from, to]))
+      const related = relatedRulesOf(view)
+      const inCanaries = new Set([...related.canaries].flatMap(([from, { to }]) => [from, to]))
       const sourcesOf = (name: string): Compiled['sources'] =>
         inCanaries.has(name)
           ? null
-          : [pools.get(name), parts.health.get(name), parts.registered.get(name)]
+          : [pools.get(name), related.health.get(name), related.registered.get(name)]
       const isStale = (name: string): boolean =>
         !isSame(compiled.get(name)?.sources, sourcesOf(name))
       // Agents may have read the rules in different orders. Sorting makes their rows identical.
       const stale = [...pools]
         .filter(([name]) => isStale(name))
         .sort(([a], [b]) => (a < b ? -1 : 1))
-      const rows = poolRows(new Map(stale), parts)
+      const rows = poolRows(new Map(stale), related)
 
       const removed = [...compiled.keys()].filter(name => !pools.has(name))
       const replaced = [...removed, ...stale.map(([name]) => name)]

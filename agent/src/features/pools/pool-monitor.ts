@@ -17,7 +17,7 @@ import { servingServers } from './servers.ts'
 import { Lookout, type Sighting } from './sighting.ts'
 
 export class PoolMonitor {
-  /** Runs the DNS lookups and the checks. It returns their raw results as a `Sighting`. */
+  /** Runs the DNS lookups and the checks. Their raw results are called a `Sighting`. */
   readonly #lookout: Lookout
   #verdicts: Health['servers']
   /** The time at which the slow start of each backend began, or 0 if it is over. */

@@ -1,6 +1,7 @@
 /**
  * Runs one health check of one backend: a TCP connection, a UDP datagram, or a request by HTTP,
- * FastCGI or uwsgi. The periodic checks (sighting.ts), the guards and the commands all use it.
+ * FastCGI or uwsgi. The periodic checks (sighting.ts), the leader's checks of a change (guards.ts)
+ * and the commands all use this file.
  *
  * An HTTP check knows two kinds of request. The site's request has the headers that nginx sends for
  * a visitor of the pool's site (`check.request`). The plain request has only `Host` and
@@ -130,10 +131,13 @@ export function hostOf(name: string, { host, tls }: Check): string {
 /**
  * Checks backends once, whether or not a pool has them. A name passes if one of its addresses does.
  * Never rejects.
- * @param given the check to run. Without it, a backend passes if it accepts a connection
+ * @param givenCheck the check to run. Without it, a backend passes if it accepts a connection
  */
-export function probeServers(names: readonly string[], given?: SiteCheck): Promise<ServerProbe[]> {
-  const check = given ?? checkSchema.parse({ path: 'tcp' })
+export function probeServers(
+  names: readonly string[],
+  givenCheck?: SiteCheck,
+): Promise<ServerProbe[]> {
+  const check = givenCheck ?? checkSchema.parse({ path: 'tcp' })
   const timeoutMs = Math.min(check.timeoutMs, SINGLE_MS_MAX)
   const probeServer = async (name: string): Promise<ServerProbe> => {
     // A unix socket is a different backend on each gateway, so it is not checked here.

@@ -1,7 +1,7 @@
 /**
  * Runs a round of health checks, which looks up and checks all backends of one pool once, on a node
  * that can reach them. health-checker.ts calls `run` on the member that coordinates the checks, and
- * the guards call `probe` for one-off checks.
+ * the guards, which vet a change before it is committed, call `probe` for one-off checks.
  *
  * - For a pool of all gateways, this member runs the round itself.
  * - For a pool that is limited to a group, a member of that group runs it (in `answer`), because
@@ -14,7 +14,7 @@
  * and a staged version, which are checked separately.
  *
  * A monitor (`PoolMonitor`) remembers a pool's earlier results, and derives the findings from them.
- * A lookout (`Lookout`) only makes sightings.
+ * An observer (`PoolObserver`) only makes sightings.
  */
 import { z } from 'zod'
 import type { RuleBook } from '../../changes/rule-book.ts'
@@ -134,7 +134,8 @@ export class Rounds {
   readonly #roundPacer = new Pacer()
   readonly #probePacer = new Pacer()
   /**
-   * These two add a site's headers to a pool's check: one for stored rules, one for staged rules.
+   * `#siteRequests` adds a site's headers to a pool's check. `#stagedRequests` does the same with
+   * the staged rules.
    */
   #siteRequests: SiteRequests
   #stagedRequests: SiteRequests
@@ -192,10 +193,10 @@ export class Rounds {
     // This node is an edge, so it returns only the raw results.
     const version = this.#versionOf(pool, isStaged)
     if (version === null) return { findings: null }
-    const lookouts = this.#lookouts.of(isStaged)
-    const lookout = lookouts.get(pool) ?? new Lookout(version.stored)
-    lookouts.set(pool, lookout)
-    return { findings: null, sighting: await lookout.observe(version.pool) }
+    const observers = this.#lookouts.of(isStaged)
+    const observer = observers.get(pool) ?? new Lookout(version.stored)
+    observers.set(pool, observer)
+    return { findings: null, sighting: await observer.observe(version.pool) }
   }
 
   /**
@@ -211,16 +212,16 @@ export class Rounds {
       addresses.length === 0 ? [] : this.probeOnce(addresses, check, group)
     // A local backend is a unix socket or a loopback port.
     const local = servers.filter(address => isLocal(address) && !hasHostName(address))
-    const [everywhere, others] = await Promise.all([
+    const [localResults, remoteResults] = await Promise.all([
       this.#options.everyGateway.probe(local, check, group),
       probeFromOneGateway(servers.filter(address => !local.includes(address))),
     ])
 
     // If no gateway could check a local backend, that backend is probed from one gateway after all.
     const unchecked = local.filter(address =>
-      everywhere.every(result => result.address !== address),
+      localResults.every(result => result.address !== address),
     )
-    const results = [...everywhere, ...others, ...(await probeFromOneGateway(unchecked))]
+    const results = [...localResults, ...remoteResults, ...(await probeFromOneGateway(unchecked))]
     return servers.flatMap(address => results.find(result => result.address === address) ?? [])
   }
 
@@ -265,9 +266,9 @@ export class Rounds {
   }
 
   /**
-   * Must be called after each change of rules. It drops the monitors and lookouts of removed pools.
-   * It also drops a monitor if another node has checked its pool in the meantime, because the
-   * monitor's results are then out of date.
+   * Must be called after each change of rules. It drops the monitors and observers of removed
+   * pools. It also drops a monitor if another node has checked its pool in the meantime, because
+   * the monitor's results are then out of date.
    */
   forgetOutdated(kinds: ReadonlySet<string>): void {
     const { book, node } = this.#options

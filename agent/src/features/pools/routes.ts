@@ -47,7 +47,7 @@ const probeQuestion = z.strictObject({
   ),
 })
 
-/** Returns a test of whether the caller may read a pool. */
+/** Returns a function that tells whether the caller may read a pool. */
 function readPermissionOf(request: Request<unknown>): (id: string, rule: CommonFields) => boolean {
   const { caller, target } = request
   const callerRights = caller.rights()

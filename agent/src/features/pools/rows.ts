@@ -42,23 +42,23 @@ interface Balancing {
   readonly hasNativeHash?: boolean
 }
 
-export function poolRows(pools: ReadonlyMap<string, Pool>, parts: Parts): Map<string, string> {
+export function poolRows(pools: ReadonlyMap<string, Pool>, related: Parts): Map<string, string> {
   const balancings = new Map([...pools].map(([name, pool]) => [name, balancingOf(name, pool)]))
 
   // If a canary's pool has no `balance` of its own, it uses the method of the stable pool.
   // Otherwise visitors who are sent to the canary would lose their sticky sessions.
   for (const [name, pool] of pools) {
-    const canaryPool = parts.canaries.get(name)?.to ?? ''
+    const canaryPool = related.canaries.get(name)?.to ?? ''
     if (pool.balance && !pools.get(canaryPool)?.balance)
       balancings.set(canaryPool, balancingOf(name, pool))
   }
 
   const rows = [...pools].flatMap(([name, listed]): [string, string][] => {
-    const pool = withRegistered(listed, parts.registered.get(name))
+    const pool = withRegistered(listed, related.registered.get(name))
     const balancing = balancings.get(name) as Balancing
-    const canary = parts.canaries.get(name)
+    const canary = related.canaries.get(name)
     const row: PoolRow = {
-      ...backendFields(pool, parts.health.get(name), balancing),
+      ...backendFields(pool, related.health.get(name), balancing),
       canary: canary && canaryField(name, canary, balancing),
     }
     const poolRow: [string, string] = [`pool ${name}`, JSON.stringify(row)]
@@ -74,8 +74,8 @@ function balancingOf(name: string, { balance = 'round-robin', salt = '' }: Pool)
   const variable = balance === 'path' ? 'request_uri' : variableOf(balance)
 
   // A pool with a hash has a salt only as a mark that it may use nginx's consistent hash (see
-  // `saltOf` in kinds.ts). Even then, the script must hash a header or cookie whose name has a dot
-  // or a dash, because nginx's `hash` directive cannot name such a variable.
+  // `chooseSalt` in kinds.ts). Even then, the script must hash a header or cookie whose name has a
+  // dot or a dash, because nginx's `hash` directive cannot name such a variable.
   const hasNativeHash = salt !== '' && /^\w+$/.test(variable)
   return { balance: { hash: variable }, salt: '', hasNativeHash }
 }

@@ -204,7 +204,10 @@ export type Findings = z.infer<typeof findingsSchema>
 export type Verdict = z.infer<typeof verdict>
 export type Health = z.infer<typeof healthSchema>
 
-/** Whether the check sends an HTTP request, and does not only try the port. */
+/**
+ * Whether the check requests a path, as opposed to a `tcp` or `udp` check, which only tries the
+ * port.
+ */
 export function requestsPath({ path }: Pick<Check, 'path'>): boolean {
   return path.startsWith('/')
 }

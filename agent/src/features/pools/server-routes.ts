@@ -1,8 +1,8 @@
 /**
  * The routes that change single backends of a pool. With `register` and `deregister`, a backend
  * joins a pool, renews its registration and leaves; `raft-nginx pool register` calls them. With
- * `state`, a client drains backends, takes them down or puts them back. All run on the leader, and
- * `registry.enqueue` runs their writes one at a time.
+ * `state`, a client drains backends, takes them down or puts them back. All three routes run on the
+ * leader, and `registry.enqueue` runs their writes one at a time.
  */
 
 import { authorOf, writeRules } from '../../changes/requests.ts'
@@ -179,7 +179,6 @@ async function setState({ book, registry }: Service, request: Request<StateChang
     return checkScope(request, id) ?? refuse(400, 'BAD_RULE', `there is no pool ${id}`)
 
   const { servers } = withRegistered(rule, stored.registered.rule)
-  // `spelled` normalizes an address to the form in which it is stored.
   const addresses = request.body.servers.map(spelled)
   const unknown = addresses.find(name => !servers.some(server => server.address === name))
   if (unknown !== undefined)

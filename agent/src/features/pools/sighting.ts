@@ -1,8 +1,8 @@
 /**
  * A sighting is what one gateway observes of a pool at one moment: the addresses of its host names,
- * and the result of one health check for each address. `Lookout` makes sightings. When several
- * edges check the same pool, `agreedSighting` merges theirs by majority. pool-monitor.ts then
- * decides from successive sightings which backends are healthy.
+ * and the result of one health check for each address. `PoolObserver` makes sightings. When several
+ * edges check the same pool, `majoritySighting` merges their sightings by majority. pool-monitor.ts
+ * then decides from successive sightings which backends are healthy.
  */
 import { z } from 'zod'
 import { LINE } from '../../model/rules/kind.ts'

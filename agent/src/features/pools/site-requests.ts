@@ -23,7 +23,10 @@ import { type Check, type Pool, requestsPath, type SiteCheck, type SiteRequest }
  */
 const VISITOR_ADDRESS = '127.0.0.1'
 
-/** The requests that sites send to pools, for one state of the rules. */
+/**
+ * Adds a site's headers, TLS and CGI settings to the health checks of pools. The object caches
+ * which sites use each pool, so it must be replaced when the sites change.
+ */
 export class SiteRequests {
   readonly #rules: RuleView
   /** The names of the sites that use each pool. The map is built at its first use. */
@@ -61,7 +64,7 @@ export class SiteRequests {
     // The backends of a TCP site may have a health path, but they get no headers from nginx.
     if (isStream(site)) return check
 
-    // `cgiOf` returns null if no script handles the check's path.
+    // `cgiSettingsFor` returns null if no script handles the check's path.
     const cgi = usesCgi(location) ? cgiOf(location, check.path) : undefined
     if (cgi === null) return connectOnly
     const request = { ...requestOf({ id, site, location }, check), ...(cgi && { cgi }) }

@@ -1,7 +1,7 @@
 /**
  * Turns the SRV records (RFC 2782) of a backend `srv:NAME` into addresses, each with a weight and a
- * priority. host-names.ts queries the records and calls this. Priorities are shifted so that the
- * best is 0, and weights are scaled to the range of a pool, 1 to 1000.
+ * priority. host-names.ts queries the records and calls `resolveSrvTargets`. Priorities are shifted
+ * so that the best is 0, and weights are scaled to the range of a pool, 1 to 1000.
  */
 import type { SrvRecord } from 'node:dns'
 import { SERVERS_MAX } from '../../model/pools/api-types.ts'
@@ -18,12 +18,12 @@ const NO_ADDRESS_CODES = ['ENOTFOUND', 'ENODATA']
 
 /**
  * Resolves the targets of SRV records, and returns the weight and priority of each address.
- * @param addressesOf resolves `HOST:PORT`
+ * @param resolveTarget resolves `HOST:PORT`
  * @throws if DNS fails for one of the targets
  */
 export async function serviceRecords(
   listed: readonly SrvRecord[],
-  addressesOf: (server: string) => Promise<string[]>,
+  resolveTarget: (server: string) => Promise<string[]>,
 ): Promise<ServiceRecords> {
   const records = listed
     // The target `.` says that there is no such service.
@@ -33,7 +33,7 @@ export async function serviceRecords(
 
   const resolved = await Promise.all(
     records.map(async record => {
-      const addresses = await addressesOf(`${record.name}:${record.port}`).catch(error =>
+      const addresses = await resolveTarget(`${record.name}:${record.port}`).catch(error =>
         NO_ADDRESS_CODES.includes(codeOf(error) ?? '') ? [] : Promise.reject(error),
       )
       return addresses.map(address => ({ ...record, address }))

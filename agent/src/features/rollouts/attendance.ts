@@ -1,8 +1,8 @@
 /**
  * Decides which gateways of a rollout's stage count for the stage's verdict, and which edges the
- * leader must replace by other gateways. An edge may go offline at any time, so a rollout does not
- * wait long for an absent edge. observer.ts keeps one `Attendance` for each stage. Times are
- * monotonic milliseconds.
+ * leader must replace by other gateways. An edge, a node that follows the log without being a
+ * member, may go offline at any time, so a rollout does not wait long for an absent edge.
+ * observer.ts keeps one `Attendance` for each stage. Times are monotonic milliseconds.
  *
  * An edge is "absent" if it does not respond or has not received the change. It is "late" if it
  * does not respond or is still loading the change.
@@ -65,7 +65,8 @@ export class Attendance {
   }
 
   /**
-   * Returns the edges that have kept the stage waiting for too long.
+   * Updates the time for which absent edges have held up the stage. Once that time reaches
+   * `ABSENCE_MS`, returns those edges.
    * @param absent the gateways that do not respond, or have not received the change
    */
   overdue(absent: readonly string[], now: number): string[] {

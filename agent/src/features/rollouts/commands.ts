@@ -145,7 +145,7 @@ async function promote(
 
   const rollout = await post(context, PROMOTE_PATH, { id, stage, all })
   const report = { json: rollout, summary: [`rollout ${id}: ${stateText(rollout)}`] }
-  // A rollout consists either `of` rules, or of the nginx files of config sync.
+  // The field `of` says what the rollout carries: rules, or the nginx files of config sync.
   if (rollout.state !== 'completed' || rollout.of !== 'rules') return reportChange(context, report)
 
   // The rules are now stored for all gateways. Wait until the gateways have applied them.

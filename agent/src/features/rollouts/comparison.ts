@@ -18,8 +18,8 @@ import {
 import { Dispersion } from './statistics.ts'
 
 /**
- * The traffic of one gateway for some seconds, by "subject": `site NAME`, `pool NAME`, or `ALL` for
- * their total. `Sums` is an array of request counters, by status and latency.
+ * The traffic of one gateway for some seconds, by "subject": `site NAME`, `pool NAME`, or
+ * `ALL_TRAFFIC` for their total. `Sums` is an array of request counters, by status and latency.
  */
 export type Reading = Readonly<Record<string, Sums>>
 
@@ -63,7 +63,9 @@ export const ALL = 'the affected traffic'
 export const REQUESTS_MIN = 30
 /** A stage also needs this many requests in the last third of its time. */
 const LATE_REQUESTS_MIN = 5
-/** At most this many sites and pools are tested separately. The others count only in `ALL`. */
+/**
+ * At most this many sites and pools are tested separately. The others count only in `ALL_TRAFFIC`.
+ */
 export const SUBJECTS_MAX = 200
 /** Only this many of the latest intervals are kept. */
 const INTERVALS_MAX = 600
@@ -79,7 +81,7 @@ interface Series {
   /** The cumulative sums, one for each entry of `#times`. */
   readonly sums: TrafficWindow[]
   /**
-   * How much the control gateways differ from each other, for each signal that is `Counted` from
+   * How much the control gateways differ from each other, for each signal that is counted from
    * response statuses.
    */
   readonly dispersions: ReadonlyMap<Counted, Dispersion>
@@ -87,13 +89,13 @@ interface Series {
   readonly before: ReadonlyMap<string, Sums>
   /**
    * Each gateway's requests per second in the baseline. A gateway with too little or too irregular
-   * traffic has none.
+   * traffic has no entry.
    */
   readonly rates: ReadonlyMap<string, BaselineRate>
   /**
    * Whether the change removes this site or pool and the rollout has no probes. If so, and either
-   * group has no baseline rates, a changed gateway is expected to get as many requests as the mean
-   * that the control gateways serve.
+   * group has no baseline rates, each changed gateway is expected to get the control gateways' mean
+   * number of requests without a 4xx status.
    */
   readonly isRemovedWithoutProbes: boolean
 }
@@ -155,10 +157,10 @@ export class Comparison {
 
     const shortfalls = subjectLists.flatMap(subjects => {
       const all = requestsOf(subjects, seconds)
-      const late = requestsOf(subjects, seconds / 3)
+      const inLastThird = requestsOf(subjects, seconds / 3)
       if (all < REQUESTS_MIN)
         return `${subjects[0]} had ${all} of the ${REQUESTS_MIN} requests needed`
-      return late < LATE_REQUESTS_MIN ? `${subjects[0]} has fallen silent` : []
+      return inLastThird < LATE_REQUESTS_MIN ? `${subjects[0]} has fallen silent` : []
     })
 
     const more = shortfalls.length > 3 ? `, and ${shortfalls.length - 3} more have too few` : ''
@@ -199,21 +201,21 @@ export class Comparison {
 
   /**
    * Runs a test on each subject, and returns the first finding. Sites come before pools, and pools
-   * before `ALL`.
+   * before `ALL_TRAFFIC`.
    */
   #firstFinding(test: typeof regressionIn): Finding | null {
     const { expect, endings, hasProbes } = this.#expectations
     const rankOf = (subject: string): number => (subject === ALL ? 2 : Number(isPool(subject)))
     for (const [subject, series] of [...this.#series].sort(([a], [b]) => rankOf(a) - rankOf(b))) {
       const ending = endings?.get(subject)
-      const beforeAt = (side: Side): Sums =>
+      const baselineOf = (side: Side): Sums =>
         totalOf(
           [...this.#lastInterval[side].keys()].map(gateway => series.before.get(gateway) ?? []),
         )
       // The evidence is the input of the statistical tests for one subject.
       const evidence: Evidence = {
         seconds: this.#elapsedSeconds - (this.#times[0] ?? 0),
-        before: { changed: beforeAt('changed'), unchanged: beforeAt('unchanged') },
+        before: { changed: baselineOf('changed'), unchanged: baselineOf('unchanged') },
         window: (fromAgo, toAgo) => this.#window(subject, fromAgo, toAgo),
         dispersion: signal => series.dispersions.get(signal)?.factor ?? 1,
         // Burstiness says how unevenly requests arrive. The higher it is, the more requests must be
@@ -292,8 +294,7 @@ function addInterval(series: Series, subject: string, interval: Interval): void 
       rate: rates.get(gateway),
     }))
   const hasRates = SIDES.every(side => ratesAt(side).some(({ rate }) => rate))
-  // Estimate how many requests the changed gateways would have had without the change. `servedOf`
-  // counts the requests without a 4xx status.
+  // Estimate how many requests the changed gateways would have had without the change.
   const expected =
     isRemovedWithoutProbes && !hasRates && unchanged.length > 0
       ? (servedOf(totalOf(unchanged)) * changed.length) / unchanged.length

@@ -6,8 +6,8 @@
  * A rollout carries either staged rules (`of: 'rules'`) or a trial push of config sync
  * (`of: 'files'`), which tries new nginx files on one gateway first. `book` is the rule book, and
  * `book.staged` has the staged rules. A "watch" (observer.ts) follows the traffic of one stage, and
- * `moves` (moves.ts) writes each transition to the Raft log: `widen` starts a stage, `hold` sets
- * the state `waiting`, `complete` stores the change, and `withdraw` takes it back.
+ * `moves` (moves.ts) writes each transition to the Raft log: `startStage`, `setWaiting`, `complete`
+ * (which stores the change) and `withdraw`.
  */
 import { setTimeout as pause } from 'node:timers/promises'
 import type { RuleBook } from '../../changes/rule-book.ts'
@@ -259,8 +259,8 @@ export class Driver {
     const others = this.#affectedGateways(rollout).filter(node => !inRollouts.includes(node))
 
     // A gateway runs the change once it has applied the log index of the staged rules. The
-    // rollout's record usually has the same index, but its index grows when the rollout is set to
-    // `waiting`.
+    // rollout's record usually has the same index, but the record's index grows when the rollout is
+    // set to `waiting`.
     const index = Math.min(rollout.index, this.#options.book.staged.current?.index ?? Infinity)
     const goal = { index, conditionOf: this.#conditionCheckOf(rollout, index) }
 

@@ -30,7 +30,8 @@ export interface Intent {
   signalsAt(site: string, path: string): readonly Signal[]
   /**
    * An "ending" says that the change removes a site or pool (`removed`), or turns a site's HTTPS
-   * off (`https`). The keys are `site NAME`, `pool NAME`, and `ALL` for the total of the traffic.
+   * off (`https`). The keys are `site NAME`, `pool NAME`, and `ALL_TRAFFIC` for the total of the
+   * traffic.
    */
   readonly endings: ReadonlyMap<string, Ending>
 }
@@ -67,7 +68,7 @@ export function* intentOf({ writes, before }: Write): Work<Intent> {
   }
 
   // If all changed sites are removed, or all lose HTTPS, the same is recorded for their total,
-  // `ALL`.
+  // `ALL_TRAFFIC`.
   const [commonEnding, ...otherEndings] = new Set(
     Array.from(signalsBySite.keys(), id => endings.get(`site ${id}`)),
   )
@@ -89,8 +90,7 @@ function endingOf(before: Site, after: Site | null): Ending | null {
 
 /** Returns a function that gives the intended signals for each path of one changed site. */
 function signalsOf(before: Site, after: Site | null): (path: string) => readonly Signal[] {
-  // A site that is removed or switched off may respond with any status. `COUNTED` has the signals
-  // of all classes of statuses.
+  // A site that is removed or switched off may respond with any status.
   if (after === null || after.off) return () => COUNTED
 
   const changesLimitsOrMaintenance =

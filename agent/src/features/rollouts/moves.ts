@@ -2,10 +2,10 @@
  * Writes the state transitions of a rollout to the Raft log. The leader's job (driver.ts) makes
  * these transitions, and so do `rollout promote` and `rollout abort`.
  *
- *     widen      gives the change to the gateways of a stage
- *     hold       lets the rollout wait for more traffic or for a person
- *     complete   stores the change for all gateways
- *     withdraw   takes the change back
+ *     startStage   gives the change to the gateways of a stage
+ *     setWaiting   lets the rollout wait for more traffic or for a person
+ *     complete     stores the change for all gateways
+ *     withdraw     takes the change back
  *
  * A rollout carries either staged rules (`book.staged`) or a trial push of config sync, which tries
  * new nginx files on one gateway first. Config sync stores the state of a trial push itself.
@@ -61,8 +61,7 @@ export class Moves {
     next: Pick<RolloutRecord, 'gateways' | 'stages' | 'stage' | 'replacements'>,
   ): Promise<boolean> {
     const { book, logger } = this.#options
-    // `update` only builds the operation that changes the rollout's record. The rule book commits
-    // that operation together with the staged rules.
+    // The rule book commits the update of the rollout's record together with the staged rules.
     const recordUpdate = update(rollout, { ...next, state: 'running', reason: '' })
     const isWritten = succeeded(await book.staged.widen(rollout.id, next.gateways, [recordUpdate]))
     const stage = `stage ${next.stage} of ${next.stages.length}`
@@ -115,7 +114,8 @@ export class Moves {
       // `accessor` is the id of the token that has started a rollout.
       accessor: null,
       startedAt: trial.time,
-      // The traffic of all sites is watched, and only its total (`ALL`) needs enough requests.
+      // The traffic of all sites is watched, and only its total (`ALL_TRAFFIC`) needs enough
+      // requests.
       sites: null,
       pools: [],
       needs: [[ALL]],
@@ -137,9 +137,9 @@ export class Moves {
 
     const isPromoted = trial?.state === 'promoted'
     const reason = isPromoted ? remark : (trial?.reason ?? 'config sync has ended it')
-    // Work out who has ended the trial push. If `by` names no person, it was normally the leader
-    // (null). It was another change if a request has withdrawn the push (`withdrawnBy` is set), or
-    // if a later push has replaced it (`trial` is null).
+    // Work out who has ended the trial push. If `by` names no person, the initiator is normally the
+    // leader (null). The initiator is `BY_ANOTHER_CHANGE` if a request has withdrawn the push
+    // (`withdrawnBy` is set), or if a later push has replaced it (`trial` is null).
     const initiator = by ?? (trial && trial.withdrawnBy === undefined ? null : BY_ANOTHER_CHANGE)
     const ending = await this.endFields(
       rollout,

@@ -103,7 +103,7 @@ export class NameProbes {
       return wasServed ? listeners.targetsOf(name, site) : []
     })
 
-    // The function returns the cause of a failure, null for a success, or undefined to skip a
+    // The callback returns the cause of a failure, null for a success, or undefined to skip a
     // target that no site has any more.
     const schedule = new ProbeSchedule(BUDGET, async target =>
       listeners.isServed(target)

@@ -3,12 +3,12 @@
  *
  * `Observer` asks gateways for a "sample": their state, and their traffic in some spans of seconds
  * (sample.ts). With the samples it ranks the gateways for a stage, and reads the baseline, the
- * traffic before the change. A `Watch` then samples the stage's gateways and a control group
+ * traffic before the change. A `TrafficWatch` then samples the stage's gateways and a control group
  * without the change once a second, and gets a verdict from stage-watch.ts.
  *
- * A sample has one "reading" for each span: the request counters by site and pool. Its `outcomes`
- * count the responses by host name and path. Its `rules` are the gateway's report on its rules.
- * `gather` is the service that sends queries to members and edges.
+ * A sample has one "reading" for each span: the request counters by site and pool. The sample's
+ * field `outcomes` counts the responses by host name and path, and its field `rules` is the
+ * gateway's report on its rules. `gather` is the service that sends queries to members and edges.
  */
 import { reasonLines } from '../../model/gateways/progress-text.ts'
 import type { Condition } from '../../model/rollouts/trials.ts'
@@ -47,7 +47,10 @@ export interface ObserverOptions {
   own(id: number, spans: readonly Span[], askedAt: number): Promise<Sample>
   /** On an edge, returns how well the edge suits a stage (edge-ranks.ts). */
   ownStanding(question: RankQuestion): Promise<Standing>
-  /** Returns a token for agents that do not authenticate each other. */
+  /**
+   * Returns the token to send with requests for samples, if the agents do not authenticate each
+   * other.
+   */
   token(): string | null
 }
 
@@ -83,8 +86,8 @@ const CONTROLS_MAX = 8
  */
 const BASELINE = { stepSeconds: STEP_SECONDS, steps: 12, stepsBack: 60 }
 /**
- * Gateways are ranked by the traffic of this many seconds. A `Watch` also asks for at most this
- * many seconds at once.
+ * Gateways are ranked by the traffic of this many seconds. A `TrafficWatch` also asks for at most
+ * this many seconds at once.
  */
 const RECENT_SECONDS = 30
 /** After a withdrawal, the gateways may still run the withdrawn change for this long. */
@@ -235,7 +238,7 @@ export class Observer {
       ...rollout,
       hasProbes: rollout.probes.length > 0,
       isTakenOver,
-      // A rollout `of` files carries the nginx files of config sync instead of rules.
+      // With `of: 'files'`, the rollout carries the nginx files of config sync instead of rules.
       passesWithoutTraffic: rollout.of === 'files' || isLastStage(rollout),
     }
     // Set up the tests: of whole sites and pools, of single paths, and of the pages to which the
@@ -303,8 +306,9 @@ interface WatchOptions extends Goal {
   readonly from: number
 }
 
-/** Samples the gateways during one stage, and passes the results to the stage's `StageWatch`. */
+/** Samples the gateways during one stage, and passes the results to the stage's `StageJudge`. */
 export class Watch {
+  /** The judge of the stage. */
   readonly stage: StageWatch
   /** The absent edges that must be replaced, as the last call of `step` has found them. */
   overdue: readonly string[] = []
@@ -408,18 +412,18 @@ export class Watch {
     const { rollout, controls } = this.#options
     const { probes, expect, of } = rollout
     if (probes.length === 0) return null
-    const targetOf = (node: string) =>
+    const proberOf = (node: string) =>
       this.#observer.probeTargetOf(rollout, node, samples.get(node))
 
-    const targets = await Promise.all(gateways.map(targetOf))
-    if (targets.includes(null)) return 'the address of a gateway is unknown'
-    const changed = targets.flatMap(target => target ?? [])
+    const probers = await Promise.all(gateways.map(proberOf))
+    if (probers.includes(null)) return 'the address of a gateway is unknown'
+    const changed = probers.flatMap(prober => prober ?? [])
     if (changed.length === 0) return 'no edge of the stage has sent the probes'
 
     // A redirect fails the probe if a gateway without the change serves a page at that URL.
     const control = samplesOf(samples, controls).find(isServing)
     const comparesRedirects = control && of === 'rules' && !expect.includes('redirects')
-    const unchanged = comparesRedirects ? await targetOf(control.node) : null
+    const unchanged = comparesRedirects ? await proberOf(control.node) : null
     return probeAll(probes, changed, unchanged ?? null)
   }
 }

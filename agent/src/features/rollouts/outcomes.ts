@@ -10,8 +10,8 @@ import { z } from 'zod'
 import type { OutcomeCounts, SiteCounts } from '../traffic/feature.ts'
 
 /**
- * The five counts of one host name or path. `OUTCOME_AT` has the position of each count. The order
- * must not change, because agents of other versions read these arrays.
+ * The five counts of one host name or path. `OUTCOME_INDEX` has the position of each count. The
+ * order must not change, because agents of other versions read these arrays.
  */
 export type Outcomes = Readonly<z.output<typeof outcomes>>
 export const OUTCOME_AT = { good: 0, errors: 1, missing: 2, refusals: 3, redirects: 4 } as const

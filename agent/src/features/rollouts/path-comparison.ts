@@ -13,9 +13,10 @@
  * 2. The second test adds up a site's "reliable" paths, which almost never had bad responses.
  * Scanners rarely request these paths, so a few percent of 404s on them are a regression.
  *
- * `Outcomes` counts the responses of one key by class: good, and the four signals in `COUNTED`,
- * which are `errors`, `missing` (4xx), `refusals` and `redirects`. A `Share` is `part` responses
- * out of `whole`. A `Finding` describes a regression. A name, in this file, is a host name.
+ * `Outcomes` counts the responses of one key by class: good, and the four signals in
+ * `STATUS_SIGNALS`, which are `errors`, `missing` (4xx), `refusals` and `redirects`. A `Share` is
+ * `part` responses out of `whole`. A `Finding` describes a regression. A name, in this file, is a
+ * host name.
  */
 import { groupBy } from '../../lib/group-by.ts'
 import type { Signal } from '../../model/rollouts/api-types.ts'

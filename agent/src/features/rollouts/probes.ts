@@ -22,7 +22,7 @@ export interface ProbeTarget {
   readonly ports: { readonly http: number; readonly https: number } | null
 }
 
-/** A gateway, and how it responds to the probes. */
+/** Gets the results of probes from one gateway, whose name is `node`. */
 export interface Probed {
   readonly node: string
   /** Resolves to the HTTP status, or to a text that says why the request has failed. */
@@ -55,7 +55,7 @@ export async function probeAll(
     const isPageElsewhere = unchangedStatus >= 200 && unchangedStatus < 300
     if (!isPageElsewhere) return null
     const text = `${label} answers ${status}, and ${unchangedStatus} elsewhere`
-    // `withRemedy` appends the advice to add `--stage-expect redirects` if the redirect is
+    // `textWithRemedy` appends the advice to add `--stage-expect redirects` if the redirect is
     // intended.
     return withRemedy({ signal: 'redirects', text })
   }

@@ -1,15 +1,15 @@
 /**
  * Inspects a write of rules for stager.ts. If changes are staged by default, `isUrgent` says
- * whether a write may skip the stages. `reachOf` returns the write's "reach": the sites and pools
- * whose traffic the rollout must watch.
+ * whether a write may skip the stages. `findAffectedTraffic` returns the sites and pools whose
+ * traffic the rollout must watch.
  *
- * For example, a change of the site `shop.example` has this reach:
+ * For example, a change of the site `shop.example` gives this result:
  *
  *     { sites: ['shop.example'], pools: [], needs: [['site shop.example']], … }
  *
  * `sites: null` means all traffic. Each entry of `needs` lists "subjects" (`site NAME`,
- * `pool NAME`, or `ALL` for all traffic) that together must get enough requests before a stage can
- * pass.
+ * `pool NAME`, or `ALL_TRAFFIC` for all traffic) that together must get enough requests before a
+ * stage can pass.
  *
  * The functions are generators (`Work`). Each `yield` reports the cost of the work so far, so that
  * the caller can let other requests run.
@@ -106,8 +106,8 @@ class Subjects {
   add(kind: RuleKind, id: string, rule: CommonFields, isKept: boolean): void {
     // With more than `SUBJECTS_MAX` sites and pools, only the total of all traffic is watched.
     if (this.#sites.size + this.#pools.size > SUBJECTS_MAX) return
-    // A canary affects its own pool and the pool `to` which it sends requests. For other kinds of
-    // rule, `scope.names` returns the host names to which the rule is limited.
+    // A canary affects its own pool and the pool that gets a part of the requests (`to`). For other
+    // kinds of rule, `scope.names` returns the host names to which the rule is limited.
     if (kind.name === 'site') this.#addSite(id)
     else if (kind.name === 'pool') this.#addPools([id], isKept)
     else if (kind.name === 'canary')

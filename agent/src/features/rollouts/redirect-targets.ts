@@ -7,7 +7,7 @@
  * observer.ts adds the responses once a second.
  *
  * An `Impact` of the replay is a group of requests that the change affects, and its `sample` lists
- * them. `Outcomes` counts responses by class, and `OUTCOME_AT` has the position of each class. A
+ * them. `Outcomes` counts responses by class, and `OUTCOME_INDEX` has the position of each class. A
  * "reading" has one gateway's outcomes by path. The baseline consists of the readings from before
  * the change.
  */

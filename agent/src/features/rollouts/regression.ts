@@ -14,7 +14,7 @@
  *
  * A "signal" names a kind of difference: `errors`, `refusals`, `redirects`, `missing` (other 4xx
  * statuses), `latency`, or `rate` (lost requests). The first four are counted from statuses, and
- * have the type `Counted`. A `Finding` describes a regression. `Sums` is an array of request
+ * have the type `StatusSignal`. A `Finding` describes a regression. `Sums` is an array of request
  * counters, and a `Share` is `part` requests out of `whole`.
  */
 import type { Signal } from '../../model/rollouts/api-types.ts'
@@ -146,7 +146,7 @@ function trafficStopIn(evidence: Evidence): Finding | null {
       ? expected >= EXPECTED_MIN
       : expected >= EXPECTED_MIN * burstiness && servedOf(unchanged) > 0
     // When nginx hangs, visitors give up and are logged with 499. So the traffic counts as stopped
-    // even if there are a few 4xx responses. `servedOf` counts the requests without a 4xx status.
+    // even if there are a few 4xx responses.
     const hasStopped = servedOf(changed) === 0 && countOf(changed, 'requests') < expected / 2
     if (expectsTraffic && hasStopped)
       return lostRequestsFinding({ changed, unchanged, expected }, seconds)
@@ -175,9 +175,9 @@ function worseShareIn(evidence: Evidence, intended: readonly Signal[]): Finding 
       if (isSevere && !measure.canBeSevere) return false
       const usual = usualShareOf(measure, fullWindow, evidence.before)
       const margin = isSevere ? SEVERE.margin : measure.margin
-      return thirds.every(part => {
-        const observed = shareWithoutScanners(measure, part)
-        const reference = Math.max(usual, fractionOf(measure.shareOf(part.unchanged)))
+      return thirds.every(window => {
+        const observed = shareWithoutScanners(measure, window)
+        const reference = Math.max(usual, fractionOf(measure.shareOf(window.unchanged)))
         return (
           observed.part >= 2 &&
           confidenceInterval(observed, measure.dispersion).low > limitOf(reference, margin)

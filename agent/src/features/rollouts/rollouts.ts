@@ -215,10 +215,10 @@ export class Rollouts {
   }
 
   /**
-   * Returns this edge's "standing": a score that says how well the edge suits a stage, or a text
-   * that says why the edge cannot take part. Returns null if the edge has no nginx. If the rollout
-   * is unknown here, `sample` asks the leader for the latest log index. This method only waits,
-   * because all edges run it at once and would flood the leader.
+   * Returns a score that says how well this edge suits a stage, or a text that says why the edge
+   * cannot take part. Returns null if the edge has no nginx. If the rollout is unknown here, this
+   * method only waits for the rollout's record. Unlike `sample`, it does not ask the leader for the
+   * latest log index, because all edges run it at once and would flood the leader.
    */
   async #standing({ id, span, now: askedAt }: RankQuestion): Promise<Standing> {
     const find = async () => (await this.all()).find(stored => stored.id === id)

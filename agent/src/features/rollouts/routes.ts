@@ -208,7 +208,7 @@ async function setDefault(request: Request<StagingDefault>) {
 
   const objects = [{ kind: 'rollout-default', id: 'cluster', before, after: body }]
   const draft = { origin: originOf(request), objects, summary: `from now on ${defaultText(body)}` }
-  // Store the default (the record `DEFAULT`), together with its entry in the change history.
+  // Store the default, together with its entry in the change history.
   await recordChange(api.node, draft, [DEFAULT.set('', body)])
   return body
 }

@@ -7,8 +7,8 @@
  * and `conditionOf`.
  *
  * A "reading" has the request counters (`Sums`) of one span, under the keys `site NAME`,
- * `pool NAME`, and `ALL` for the total. The sample's field `rules` is the gateway's report on its
- * rules, and `sites` has the ports and the address at which it serves sites.
+ * `pool NAME`, and `ALL_TRAFFIC` for the total. The sample's field `rules` is the gateway's report
+ * on its rules, and `sites` has the ports and the address at which it serves sites.
  */
 
 import { z } from 'zod'
@@ -151,8 +151,7 @@ export function siteFaults({ rules }: Sample, sites: Rollout['sites']): string[]
 
 /**
  * Tells how far a gateway has come with the staged rules, which have the log index `goal.index`.
- * The gateway is running them, is still loading them, is stuck, or has failed because it cannot
- * serve a site.
+ * The result is `running`, `loading`, `stuck`, or `failed` if the gateway cannot serve a site.
  * @param knownFaults faults of sites that the change has not caused
  */
 export function conditionOf(

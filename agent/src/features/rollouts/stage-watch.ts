@@ -144,8 +144,8 @@ export class StageWatch {
     )
 
     // Withdraw the change if a gateway has failed or has been stuck for too long, or if the traffic
-    // shows a regression. `withRemedy` adds the `--stage-expect` option that would let the change
-    // pass.
+    // shows a regression. `textWithRemedy` adds the `--stage-expect` option that would let the
+    // change pass.
     const stuck = notRunning.find(({ kind }) => kind === 'stuck')
     this.#stuckSince = stuck ? (this.#stuckSince ?? now) : null
     const isStuckTooLong = now - (this.#stuckSince ?? now) >= STUCK_MS

@@ -49,8 +49,8 @@ export function stagerOf(options: StagerOptions): Stager<Author> {
 
       checkStaging(options, requested, write)
       const { seconds = clusterDefault.seconds, probes = [], expect = [], first } = requested
-      // The record starts without stages and gateways. `reachOf` adds the sites and pools whose
-      // traffic the rollout must watch.
+      // The record starts without stages and gateways. `findAffectedTraffic` adds the sites and
+      // pools whose traffic the rollout must watch.
       const newRollout = creationOf(await readRollouts(node), {
         ...(await finishInTurns(reachOf(write, book))),
         // The rollout consists of rules, and not of config sync's files.

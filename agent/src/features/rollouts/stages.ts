@@ -1,7 +1,7 @@
 /**
  * Decides how many gateways each stage of a rollout has, and which gateways suit a stage best. A
  * fleet of 50 gateways has stages of 1, 5 and 50. The best gateway has enough of the affected
- * traffic for a verdict, but no more, so that few visitors meet a mistake.
+ * traffic for a verdict, but no more, so that a faulty change affects few visitors.
  */
 import type { Rollout } from '../../model/rollouts/api-types.ts'
 import { countOf } from '../traffic/feature.ts'
@@ -11,8 +11,8 @@ import { ALL, REQUESTS_MIN, type Reading } from './comparison.ts'
 export interface Candidate {
   readonly node: string
   /**
-   * The gateway's request counters of the last `seconds`, for each site and pool, and under `ALL`
-   * for the total.
+   * The gateway's request counters of the last `seconds`, for each site and pool, and under
+   * `ALL_TRAFFIC` for the total.
    */
   readonly reading: Reading
   readonly seconds: number
@@ -44,16 +44,18 @@ interface StageSettings {
  * The middle stage has at most this many gateways, because the rollout's record lists them by name.
  */
 const MIDDLE_STAGE_MAX = 100
-/** More requests in a stage add little to a verdict, and more visitors would meet a mistake. */
+/**
+ * More requests in a stage add little to a verdict, and a faulty change would affect more visitors.
+ */
 const ENOUGH_REQUESTS = 1_000
 
 /**
- * Returns the number of gateways in each stage: `first`, then a tenth of the fleet (2 to 100), then
- * all. A fleet of up to three gateways has no middle stage.
+ * Returns the number of gateways in each stage: `firstSize`, then a tenth of the fleet (2 to 100),
+ * then all. A fleet of up to three gateways has no middle stage.
  */
-export function stagesFor(gateways: number, first: number): number[] {
+export function stagesFor(gateways: number, firstSize: number): number[] {
   const tenth = Math.min(MIDDLE_STAGE_MAX, Math.max(2, Math.ceil(gateways / 10)))
-  return [first, ...(gateways > 3 && tenth > first ? [tenth] : []), gateways]
+  return [firstSize, ...(gateways > 3 && tenth > firstSize ? [tenth] : []), gateways]
 }
 
 /**

@@ -3,7 +3,7 @@
  * requests in 30 s failed (mostly status 502)". That reason is called a `Finding`. The rollout's
  * comparisons of traffic only count classes of statuses, such as 5xx. So each gateway also reports
  * its latest unsuccessful requests (`ownStatuses`), and the leader collects them during a stage
- * (`Statuses`).
+ * (`StatusCollector`).
  */
 import { z } from 'zod'
 import { groupBy } from '../../lib/group-by.ts'
@@ -37,7 +37,7 @@ const SIGNAL_OF = {
   abandoned: 'missing',
 } as const
 
-/** The unsuccessful requests that a gateway reports. `COUNTED` lists the values of `SIGNAL_OF`. */
+/** The unsuccessful requests that a gateway reports to the leader. */
 export const seenStatuses = z
   .array(
     z.object({

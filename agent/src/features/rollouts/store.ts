@@ -83,7 +83,7 @@ export function update(
   return ROLLOUTS.set(`${record.id}`, { ...record, ...changed }, { ifIndex: index })
 }
 
-/** The fields that `creationOf` fills in. */
+/** The fields that `planCreation` fills in. */
 type InitialFields = 'id' | 'state' | 'endedAt' | 'stage' | 'reason' | 'endedBy' | 'withdrawals'
 
 /**

@@ -99,8 +99,8 @@ function endCanary(
   id: string,
   { promote, ...options }: GuardOptions & { readonly promote?: boolean },
 ): Promise<void> {
-  // `wording` returns the output for each changed rule, and `withUndo` adds the commands that
-  // restore the pool. A promotion also copies the rule `health`, which has the results of the
+  // `wording` returns the output for each changed rule, and `wordingWithUndo` adds the commands
+  // that restore the pool. A promotion also copies the rule `health`, which has the results of the
   // health checks, but prints no line about that copy.
   const wording: Wording = change => (change.kind === 'health' ? '' : withUndo(context)(change))
   return updateRules(
@@ -136,7 +136,7 @@ function endCanary(
       ]
     },
     wording,
-    // These settings let the leader refuse a promotion whose backends do not respond.
+    // These guard settings let the leader refuse a promotion whose backends do not respond.
     whenReplacing(context, options),
   )
 }

@@ -27,9 +27,9 @@ const POLL_MS_MAX = 1_000
  */
 const FAST_POLLING_MS = 5_000
 /**
- * How long the command waits for silent edges, which are edges that do not respond. The time is
- * enough for an edge to find a new parent. The command does not wait longer, because a large fleet
- * always has some edges that are offline.
+ * How long the command waits for edges that do not respond. An edge is a node that gets the log
+ * from a parent node, without being a member. The time is enough for an edge to find a new parent.
+ * The command does not wait longer, because a large fleet always has some edges that are offline.
  */
 const SILENT_EDGES_MS = 10_000
 

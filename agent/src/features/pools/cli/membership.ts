@@ -1,8 +1,8 @@
 /**
  * Keeps one backend in a pool for `raft-nginx pool register` (register-command.ts). A registration
- * expires after its lifetime, `ttlMs`. So `keep` registers the backend as soon as it accepts
- * connections, and renews the registration three times per lifetime. `leave` deregisters the
- * backend, and waits until the gateways' requests to it have ended.
+ * expires after its lifetime, `ttlMs`. So `keepRegistered` registers the backend as soon as it
+ * accepts connections, and renews the registration three times per lifetime. `leave` deregisters
+ * the backend, and waits until the gateways' requests to it have ended.
  */
 import { once } from 'node:events'
 import { connect } from 'node:net'
@@ -95,8 +95,8 @@ export class Membership {
 
     const fetchOpenRequests = (): Promise<OpenRequests> =>
       this.#agents.post(REQUESTS_PATH, { pool, servers: [address] }, OPEN_REQUESTS_TIMEOUT_MS)
-    // `awaitEnd` polls until the requests have ended. If the deadline comes first, it returns a
-    // line for each gateway that still has open requests.
+    // `pollUntilDrained` polls until the requests have ended. If the deadline comes first, it
+    // returns a line for each gateway that still has open requests.
     const stillOpen = deadline.signal.aborted
       ? []
       : await awaitEnd(this.#context, fetchOpenRequests, deadline.signal).catch(error => [

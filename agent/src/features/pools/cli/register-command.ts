@@ -136,8 +136,8 @@ async function registerOnce(context: Context, body: RegistrationBody): Promise<v
 
 /** Waits until the gateways have applied the registration, and fails if they do not. */
 async function confirmPool(context: Context, pool: string): Promise<void> {
-  // `reports` say which changes each member's gateway has applied. An older agent has no reports.
-  // `QUICK_MS` is a short timeout for the first round of reports, `reports.first`.
+  // Each member reports which changes its gateway has applied. `reports.first` is the first round
+  // of these reports, which has the short timeout `QUICK_MS`. An older agent has no reports.
   const reports = await memberReports(context, QUICK_MS)
   if (reports === null) return
   // `awaitVerdict` polls the reports, with the timeouts for rules (`POLICIES.rules`).

@@ -1,9 +1,9 @@
 /**
  * The commands that edit single backends of a pool: `raft-nginx pool add`, `drain`, `down`, `up`
  * and `remove`. Each command passes two functions to `editServers`: `edit` changes the list of
- * backends, and `describe` words the change for the output. The list has the backends that an
- * operator has listed and those that have registered themselves. `words` are the backends as typed,
- * such as `10.0.0.8:80*3`.
+ * backends, and `describe` returns the text to print. The list has the backends that an operator
+ * has listed and those that have registered themselves. `words` are the backends as typed, such as
+ * `10.0.0.8:80*3`.
  *
  * In names, "server" means a backend, and `name` or `id` is the pool's name. `did(context, 'add')`
  * returns "added", or "would add" in a preview.
@@ -110,13 +110,13 @@ interface Replacement extends YesOption {
   /** Returns what takes the backend's place: the backend in a new state, or nothing. */
   replace(server: PoolServer): PoolServer[]
   /**
-   * Words the change for the output.
+   * Returns the text to print for the change.
    * @param addresses the addresses of the backends that change
    */
   describe(addresses: string): string
 }
 
-/** Replaces each backend that `words` name. */
+/** Applies `replace` to each backend in `words`, the backends as typed, and stores the pool. */
 export function replaceServers(
   context: Context,
   name: string,
@@ -202,7 +202,7 @@ async function editServers(
     hasPrintedSummary = true
     return lines.join('\n')
   }
-  // `whenEditing` returns the settings for the leader's guards.
+  // The guards are the checks that the leader runs before it commits the change.
   await updateRules(context, planChanges, wording, whenEditing(context, { yes }))
 }
 

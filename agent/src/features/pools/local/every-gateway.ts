@@ -1,11 +1,12 @@
 /**
  * Asks every gateway about things that differ from host to host: whether its local backends (unix
  * sockets and loopback ports) respond, whether nginx can read some directories, and which TCP and
- * UDP ports it can use. The guards of pools and sites call this before a change is committed.
+ * UDP ports it can use. The leader's checks of pools and sites (the guards) ask these questions
+ * before a change is committed.
  *
- * The class both asks and responds. `probe`, `directories` and `streamChances` send a query to all
- * gateways, and `answer` responds to it on each gateway. A gateway that is down, does not respond
- * or runs an older release is left out of the results.
+ * The class both asks and responds. `probe`, `directories` and `streamChances` (for ports) send a
+ * query to all gateways, and `answer` responds to it on each gateway. A gateway that is down, does
+ * not respond or runs an older release is left out of the results.
  */
 import { setTimeout as pause } from 'node:timers/promises'
 import { z } from 'zod'

@@ -124,7 +124,7 @@ export class LocalChecks {
 
     // Many sites may have the same backend. Identical checks of it run only once.
     const started = new Map<string, Promise<ProbeResult | null>>()
-    const rounds: Promise<void>[] = []
+    const updates: Promise<void>[] = []
     for (const poolChecks of due.sort((a, b) => a.dueAt - b.dueAt)) {
       if (started.size >= CHECKS_MAX) break
       const results = poolChecks.servers.map(address => {
@@ -133,21 +133,21 @@ export class LocalChecks {
         started.set(key, result)
         return result
       })
-      rounds.push(this.#updateVerdicts(poolChecks, Promise.all(results)))
+      updates.push(this.#updateVerdicts(poolChecks, Promise.all(results)))
     }
-    await Promise.all(rounds)
+    await Promise.all(updates)
   }
 
   async #updateVerdicts(
     poolChecks: PoolChecks,
-    checking: Promise<(ProbeResult | null)[]>,
+    pendingResults: Promise<(ProbeResult | null)[]>,
   ): Promise<void> {
     const { pool, check, servers, monitor } = poolChecks
     const startedAt = this.#options.clock.now()
     poolChecks.dueAt = Number.POSITIVE_INFINITY
 
     const results: Record<string, ProbeResult> = {}
-    for (const [index, result] of (await checking).entries())
+    for (const [index, result] of (await pendingResults).entries())
       if (result !== null) results[servers[index] ?? ''] = result
     // `names` is for resolved host names, and stays empty because these backends have none.
     poolChecks.verdicts = monitor.judge(pool, { results, names: {} }).servers
@@ -172,11 +172,10 @@ export class LocalChecks {
     this.#checksByPool = new Map()
 
     for (const [name, listed] of here.all(POOL)) {
-      // A pool also has the backends that have registered themselves. `upOf` leaves out the
-      // backends that an operator has drained or taken down.
+      // A pool also has the backends that have registered themselves. Backends that an operator has
+      // drained or taken down are not checked.
       const pool = withRegistered(listed, here.all(REGISTERED).get(name))
       const servers = upOf(pool).filter(address => isLocal(address) && !hasHostName(address))
-      // This `isServing` is about the pool: it must be neither switched off nor count-only.
       const isChecked = servers.length > 0 && isServing(pool) && requests.hasSite(name)
       const check = isChecked && requests.checkOf(name, pool)
       if (!check) continue

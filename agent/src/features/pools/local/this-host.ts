@@ -3,9 +3,10 @@
  * every-gateway.ts and local-checks.ts. A result of null means that the state is unknown.
  *
  * What matters is whether nginx's workers can use a path. The agent runs as another user, and its
- * systemd unit hides some directories from it. So the agent asks nginx about paths, through the
- * fill socket (njs/src/pools/access.ts). The agent is in the workers' group, so it can connect to
- * most backend sockets itself. For the remaining sockets, it lets nginx try the connection.
+ * systemd unit hides some directories from it. So the agent asks nginx about paths
+ * (njs/src/pools/access.ts), through the fill socket, the unix socket on which nginx takes the
+ * agent's requests. The agent is in the workers' group, so it can connect to most backend sockets
+ * itself. For the remaining sockets, it lets nginx try the connection.
  */
 import { constants } from 'node:fs'
 import { access, opendir, readFile, realpath } from 'node:fs/promises'

@@ -27,10 +27,7 @@ import {
 import { waitFor } from '../../../platform/wait.ts'
 import { type Listed, stageText, stateText } from './text.ts'
 
-/**
- * The parts of a command's context that are needed to follow the progress of a rollout. The name
- * has nothing to do with Raft's followers.
- */
+/** The parts of a command's context that are needed to follow the progress of a rollout. */
 export type Follower = Pick<Context, 'client' | 'stderr' | 'json'>
 
 const POLL_MS = 400
@@ -135,8 +132,8 @@ export async function requireWithdrawn(
   rollout: Rollout,
   text: string,
 ): Promise<void> {
-  // The gateways report which rules they run, but not which files of config sync. So the withdrawal
-  // of a rollout that consists `of` files cannot be checked.
+  // A rollout carries either rules, or nginx files that config sync distributes (`of: 'files'`).
+  // The gateways report only which rules they run, so the withdrawal of files cannot be checked.
   if (rollout.of === 'files') return
   const change = { nodes: new Set(rollout.gateways), needsReload: rollout.needsReload }
   // `awaitVerdict` waits for the gateways, and the policy says which obstacles it tolerates. The
