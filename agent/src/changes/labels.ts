@@ -5,7 +5,7 @@
 import type { Operation } from '../machine/kv/transaction.ts'
 import { GATEWAY_KIND, type Labels } from '../model/rules/groups.ts'
 import type { RuleBook } from './rule-book.ts'
-import type { RuleWrite } from './rule-writer.ts'
+import type { RuleWriteResult } from './rule-writer.ts'
 
 /** Replaces the labels of a node. Works on the leader only. */
 export function writeLabels(
@@ -13,6 +13,6 @@ export function writeLabels(
   node: string,
   labels: Labels,
   conditions: readonly Operation[] = [],
-): Promise<RuleWrite> {
+): Promise<RuleWriteResult> {
   return book.write([{ kind: GATEWAY_KIND, id: node, rule: { labels } }], conditions)
 }

@@ -24,7 +24,7 @@ import { hasLevelSoon, withOlderEdges } from '../platform/feature-level.ts'
 import { ROUTE_OVERRIDE, strictRefusal } from '../platform/strict.ts'
 import { Forbidden, RuleRights } from './plan/rights.ts'
 import type { RuleBook } from './rule-book.ts'
-import type { Author, RuleWrite } from './rule-writer.ts'
+import type { Author, RuleWriteResult } from './rule-writer.ts'
 
 export function authorOf(request: Pick<Request, 'api' | 'caller' | 'incoming'>): Author {
   const { api, caller } = request
@@ -43,24 +43,24 @@ export function authorOf(request: Pick<Request, 'api' | 'caller' | 'incoming'>):
   }
 }
 
-type Sender = Pick<Request, 'api' | 'caller' | 'incoming' | 'target'>
+type AuthorRequest = Pick<Request, 'api' | 'caller' | 'incoming' | 'target'>
 
 /**
  * Like `authorOf`, for a route that supports strict mode and safety checks (guards). Without
  * `guards`, no safety check runs.
  */
-export function checkedAuthorOf(request: Sender, guards?: GuardRequest): Author {
+export function authorWithChecks(request: AuthorRequest, guards?: GuardRequest): Author {
   return { ...authorOf(request), guards, isStrict: () => isStrict(request.api, request.target) }
 }
 
 /** Makes the changes of a request, or previews them. */
 export async function writeRules(
   book: RuleBook,
-  request: Sender & { readonly body: RuleChanges },
+  request: AuthorRequest & { readonly body: RuleChanges },
   { preview = false }: { readonly preview?: boolean | undefined } = {},
 ): Promise<RulesChanged | Reply | Refusal> {
   const { api, body } = request
-  const author = checkedAuthorOf(request, body.guards)
+  const author = authorWithChecks(request, body.guards)
   // The write goes through `api.node` rather than the book's own node, because `api.node` refuses
   // writes while a disk is nearly full.
   const written = await retryAtNewLevel(api, () =>
@@ -68,7 +68,7 @@ export async function writeRules(
       ? book.preview(body.changes, api.node, author)
       : book.write(body.changes, [], api.node, author),
   )
-  return written.kind === 'changed' ? written.counts : failureOf(written, api)
+  return written.kind === 'changed' ? written.counts : writeFailureResponse(written, api)
 }
 
 /**
@@ -77,16 +77,16 @@ export async function writeRules(
  */
 async function retryAtNewLevel(
   api: Request['api'],
-  write: () => Promise<RuleWrite>,
-): Promise<RuleWrite> {
+  write: () => Promise<RuleWriteResult>,
+): Promise<RuleWriteResult> {
   const written = await write()
   if (written.kind !== 'refused' || written.needsLevel === undefined) return written
   return (await hasLevelSoon(api.node, written.needsLevel)) ? write() : written
 }
 
 /** Returns the response for a write that has not succeeded. */
-export function failureOf(
-  written: Exclude<RuleWrite, { kind: 'changed' }>,
+export function writeFailureResponse(
+  written: Exclude<RuleWriteResult, { kind: 'changed' }>,
   api: Request['api'],
 ): Reply | Refusal {
   switch (written.kind) {

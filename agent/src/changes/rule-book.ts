@@ -62,11 +62,11 @@ import type { Guard } from './guards/guard.ts'
 import { REACH_GUARDS } from './guards/reach.ts'
 import { URGENT_CHANGES_MAX } from './plan/room.ts'
 import type { ZoneSizes } from './plan/zone-sizes.ts'
-import { type Author, type RuleWrite, RuleWriter, THE_CLUSTER } from './rule-writer.ts'
+import { type Author, CLUSTER_AUTHOR, type RuleWriteResult, RuleWriter } from './rule-writer.ts'
 import { StagedWriter } from './staging/staged-writer.ts'
 import type { WritingNode } from './store/import-store.ts'
-import { ImportUploads, type Progress } from './store/import-uploads.ts'
-import { SlowLane } from './store/slow-lane.ts'
+import { ImportUploads, type UploadProgress } from './store/import-uploads.ts'
+import { BackgroundWriteQueue } from './store/slow-lane.ts'
 
 export interface RuleBookOptions {
   readonly kinds: readonly RuleKind[]
@@ -107,13 +107,13 @@ export interface LocalNginx {
   countRequests(requests: number): void
 }
 
-export type HitsOf = (kind: string, id: string) => number
+export type HitCountLookup = (kind: string, id: string) => number
 
 export class RuleBook implements RuleView {
   // Other features replace the following functions when they start. The defaults report nothing.
 
   /** Returns a rule's hits on this gateway and all other members. */
-  hitsOf: HitsOf = () => 0
+  hitsOf: HitCountLookup = () => 0
   /** Adds hits of rules that were counted outside njs. Each count is named `KIND ID`. */
   addHits: (hits: readonly Count[]) => void = () => {}
   /** Returns the hits on the edges, by `KIND ID`. */
@@ -151,7 +151,7 @@ export class RuleBook implements RuleView {
   readonly #reader: RuleReader
   readonly #writer: RuleWriter
   /** Queues the cluster's own writes, for `writeBehind`. */
-  readonly #slowLane: SlowLane
+  readonly #slowLane: BackgroundWriteQueue
   readonly #uploads: ImportUploads
 
   constructor(options: RuleBookOptions) {
@@ -187,8 +187,8 @@ export class RuleBook implements RuleView {
       inTurn: this.#writer.inTurn,
       import: (id, changes, author) => this.#writer.import(id, changes, node, author),
     })
-    this.#slowLane = new SlowLane(
-      (changes, conditions) => this.#writer.write(changes, conditions, node, THE_CLUSTER),
+    this.#slowLane = new BackgroundWriteQueue(
+      (changes, conditions) => this.#writer.write(changes, conditions, node, CLUSTER_AUTHOR),
       clock,
     )
     this.#uploads = new ImportUploads(clock)
@@ -326,21 +326,29 @@ export class RuleBook implements RuleView {
     changes: readonly RuleChange[],
     conditions: readonly Operation[] = [],
     node: RecordNode = this.#options.node,
-    author: Author = THE_CLUSTER,
-  ): Promise<RuleWrite> {
-    this.#slowLane.giveWay()
+    author: Author = CLUSTER_AUTHOR,
+  ): Promise<RuleWriteResult> {
+    this.#slowLane.noteOperatorWrite()
     return this.#writer.write(changes, conditions, node, author)
   }
 
   /** Like `write`, for any number of changes. */
-  writeAll(changes: readonly RuleChange[], node: RecordNode, author: Author): Promise<RuleWrite> {
+  writeAll(
+    changes: readonly RuleChange[],
+    node: RecordNode,
+    author: Author,
+  ): Promise<RuleWriteResult> {
     return changes.length > URGENT_CHANGES_MAX
       ? this.#writer.import(randomUUID(), changes, node, author)
       : this.write(changes, [], node, author)
   }
 
   /** Returns what `write` would return, but writes nothing. */
-  preview(changes: readonly RuleChange[], node: RecordNode, author: Author): Promise<RuleWrite> {
+  preview(
+    changes: readonly RuleChange[],
+    node: RecordNode,
+    author: Author,
+  ): Promise<RuleWriteResult> {
     return this.#writer.preview(changes, node, author)
   }
 
@@ -348,7 +356,7 @@ export class RuleBook implements RuleView {
    * Like `write`, for the cluster's own changes, such as the results of health checks. Hundreds may
    * come at once, so they are queued and batched, and operators' writes go first.
    */
-  writeBehind(change: RuleChange, condition: Operation): Promise<RuleWrite> {
+  writeBehind(change: RuleChange, condition: Operation): Promise<RuleWriteResult> {
     return this.#slowLane.add(change, condition)
   }
 
@@ -359,8 +367,8 @@ export class RuleBook implements RuleView {
   async import(
     part: ImportPart,
     node: RecordNode,
-    author: Author = THE_CLUSTER,
-  ): Promise<Progress> {
+    author: Author = CLUSTER_AUTHOR,
+  ): Promise<UploadProgress> {
     const store = (changes: readonly RuleChange[]) =>
       part.preview
         ? this.#writer.preview(changes, node, author)
@@ -373,7 +381,7 @@ export class RuleBook implements RuleView {
 
     try {
       // The previous leader may have stored this import.
-      const counts = await this.#writer.countsOf(part.id)
+      const counts = await this.#writer.committedImportCounts(part.id)
       return counts === null ? progress : { kind: 'changed', counts }
     } catch (error) {
       if (error instanceof WriteFailed) return { kind: 'failed', outcome: error.outcome }

@@ -35,16 +35,16 @@ import type { RuleSet } from './active/rule-set.ts'
 import type { Guard } from './guards/guard.ts'
 import { GuardRun, type GuardSelection } from './guards/guard-run.ts'
 import { commitChange, type PreparedChange } from './history/record.ts'
-import { type Recorded, RuleRecorder } from './history/recording.ts'
+import { type HistoryMetadata, RuleRecorder } from './history/recording.ts'
 import { ChangePlan } from './plan/change-plan.ts'
 import { refuseOwnSockets } from './plan/own-sockets.ts'
 import { Forbidden, type RuleRights } from './plan/rights.ts'
 import { checkRoom, isUrgent, NoRoom, URGENT_CHANGES_MAX } from './plan/room.ts'
 import { refuseLargeRules } from './plan/slow-checks.ts'
-import { BadRule, NeedsLevel, RolloutRunning } from './plan/validation.ts'
+import { BadRule, FeatureLevelTooLow, RolloutRunning } from './plan/validation.ts'
 import { ImportStore, type WritingNode } from './store/import-store.ts'
 import { type Head, headOperations, ruleOperations } from './store/storage.ts'
-import { IMPORT, partsOf, type RuleWrites } from './store/stored-import.ts'
+import { IMPORT, type RuleWrites, splitIntoParts } from './store/stored-import.ts'
 
 export interface RuleWriterOptions {
   readonly node: WritingNode
@@ -59,14 +59,14 @@ export interface RuleWriterOptions {
    */
   readonly room: (mayWait: boolean) => Promise<RuleRoom>
   readonly clock: Clock
-  readonly stages: () => Stages
+  readonly stages: () => StagingHooks
   readonly guards: readonly Guard[]
   /** The names of all members and edges. */
   readonly gateways: () => readonly string[]
 }
 
 /** Runs a step in the queue of writes, so that no other write runs at the same time. */
-export type Serializer = <Result>(step: () => Promise<Result>) => Promise<Result>
+export type RunInWriteQueue = <Result>(step: () => Promise<Result>) => Promise<Result>
 
 /** A write that has passed all checks. */
 export interface CheckedWrite {
@@ -77,7 +77,7 @@ export interface CheckedWrite {
 }
 
 /** The hooks for staged changes, which staged-writer.ts implements. */
-export interface Stages {
+export interface StagingHooks {
   /**
    * Stages a write if a rollout is wanted, and otherwise returns null.
    * @param lastStep runs the step that stores the change; null in a preview
@@ -87,8 +87,8 @@ export interface Stages {
     write: CheckedWrite,
     node: RecordNode,
     conditions: readonly Operation[],
-    lastStep: Serializer | null,
-  ): Promise<RuleWrite | null>
+    lastStep: RunInWriteQueue | null,
+  ): Promise<RuleWriteResult | null>
   /**
    * Returns the operations that an unstaged write must apply to the staged change.
    * @throws RolloutRunning
@@ -98,7 +98,7 @@ export interface Stages {
   countsOf(write: CheckedWrite): RulesChanged
 }
 
-export type RuleWrite =
+export type RuleWriteResult =
   /** The write has succeeded. `change` is the number of an undo or rollback in the history. */
   | { readonly kind: 'changed'; readonly counts: RulesChanged; readonly change?: number }
   /** At least one finding refuses the write. */
@@ -118,7 +118,7 @@ export type RuleWrite =
   | { readonly kind: 'failed'; readonly outcome: WriteOutcome }
 
 /** The author of a write. */
-export interface Author extends Recorded {
+export interface Author extends HistoryMetadata {
   /** The public id of the author's token, or null without a token. */
   readonly accessor: string | null
   /** The request header that asks for a rollout, or for none. The rollout feature validates it. */
@@ -140,14 +140,14 @@ export interface Author extends Recorded {
 }
 
 /** The author of the writes that the cluster makes by itself. It has all rights. */
-export const THE_CLUSTER: Author = { accessor: null, origin: BY_THE_CLUSTER, rights: () => null }
+export const CLUSTER_AUTHOR: Author = { accessor: null, origin: BY_THE_CLUSTER, rights: () => null }
 
-interface Planned extends CheckedWrite {
+interface PlannedWrite extends CheckedWrite {
   /** The Raft term of the plan. While that term lasts, no other node can have written rules. */
   readonly term: number
 }
 
-interface PreparedWrite extends Planned {
+interface PreparedWrite extends PlannedWrite {
   /** The history entry, or null if there is nothing to record. */
   readonly entry: PreparedChange | null
 }
@@ -158,7 +158,7 @@ interface PreparedWrite extends Planned {
  */
 const GUARDS_RUNNING = { kind: 'guards-running' } as const
 
-type Attempt = RuleWrite | typeof GUARDS_RUNNING
+type AttemptResult = RuleWriteResult | typeof GUARDS_RUNNING
 
 /** One request, through all its attempts. */
 interface Submission {
@@ -175,7 +175,7 @@ interface Submission {
  */
 const ATTEMPTS_MAX = 3
 
-export const CONFLICT: RuleWrite = { kind: 'conflict' }
+export const CONFLICT: RuleWriteResult = { kind: 'conflict' }
 /**
  * The delay before a committed import is unpacked. It gives the members time to read the few large
  * parts, which is faster than reading one record per rule.
@@ -188,7 +188,7 @@ export class RuleWriter {
   readonly #recorder: RuleRecorder
   readonly #writeQueue = oneAtATime()
   /** Runs a step while no write is running. */
-  readonly inTurn: Serializer = this.#writeQueue
+  readonly inTurn: RunInWriteQueue = this.#writeQueue
   readonly #importQueue = oneAtATime()
   /**
    * The running import. Other writes of the listed `kinds` wait until it ends, because they could
@@ -216,9 +216,9 @@ export class RuleWriter {
     conditions: readonly Operation[],
     node: RecordNode,
     author: Author,
-  ): Promise<RuleWrite> {
+  ): Promise<RuleWriteResult> {
     const isLarge = changes.length > URGENT_CHANGES_MAX
-    const store = async (planned: Planned): Promise<RuleWrite> => {
+    const store = async (planned: PlannedWrite): Promise<RuleWriteResult> => {
       const staged = await this.#options.stages().stageIfWanted(planned, node, conditions, step => {
         this.#checkTerm(planned.term)
         return step()
@@ -236,9 +236,13 @@ export class RuleWriter {
   }
 
   /** Returns what `write` or `import` would return, but writes nothing. */
-  preview(changes: readonly RuleChange[], node: RecordNode, author: Author): Promise<RuleWrite> {
+  preview(
+    changes: readonly RuleChange[],
+    node: RecordNode,
+    author: Author,
+  ): Promise<RuleWriteResult> {
     const queue = changes.length > CHANGES_MAX ? this.#importQueue : this.#writeQueue
-    const predictResult = async (planned: Planned): Promise<RuleWrite> => {
+    const predictResult = async (planned: PlannedWrite): Promise<RuleWriteResult> => {
       const staged = await this.#options.stages().stageIfWanted(planned, node, [], null)
       if (staged === null) await this.#options.stages().resolveOverlap(planned)
       return staged ?? { kind: 'changed', counts: planned.counts }
@@ -254,8 +258,8 @@ export class RuleWriter {
     changes: readonly RuleChange[],
     node: RecordNode,
     author: Author,
-  ): Promise<RuleWrite> {
-    const attempt = async (submission: Submission): Promise<Attempt> => {
+  ): Promise<RuleWriteResult> {
+    const attempt = async (submission: Submission): Promise<AttemptResult> => {
       // Wait for the writes that started before `#runningImport` was set.
       await this.#writeQueue(async () => {})
       return this.#attempt(submission, planned => this.#storeImport(id, planned, node))
@@ -263,7 +267,7 @@ export class RuleWriter {
     return this.#submit(changes, node, author, submission =>
       this.#importQueue(async () => {
         // The previous import must be unpacked or dropped first.
-        if (!(await this.#store.tidy(this.#writeQueue))) return CONFLICT
+        if (!(await this.#store.unpackOrDrop(this.#writeQueue))) return CONFLICT
         const result = attempt(submission).finally(() => {
           this.#runningImport = null
           this.scheduleTidy()
@@ -281,7 +285,7 @@ export class RuleWriter {
    * Returns the counts of this import if it was the last one committed, and otherwise null.
    * @throws WriteFailed
    */
-  async countsOf(id: string): Promise<RulesChanged | null> {
+  async committedImportCounts(id: string): Promise<RulesChanged | null> {
     const { node } = this.#options
     // Wait until this node has applied every acknowledged write.
     await catchUp(node)
@@ -310,7 +314,7 @@ export class RuleWriter {
     // become leader and have to finish the job.
     const tidy = async (): Promise<boolean> =>
       node.status().role === 'leader' && clock.now() >= this.#unpackAt
-        ? this.#store.tidy(this.#writeQueue)
+        ? this.#store.unpackOrDrop(this.#writeQueue)
         : !(await IMPORT.get(node))?.json().parts
     void this.#importQueue(tidy)
       .catch(() => false)
@@ -325,13 +329,13 @@ export class RuleWriter {
     changes: readonly RuleChange[],
     node: RecordNode,
     author: Author,
-    attempt: (submission: Submission) => Promise<Attempt>,
-  ): Promise<RuleWrite> {
+    attempt: (submission: Submission) => Promise<AttemptResult>,
+  ): Promise<RuleWriteResult> {
     const refusal = await this.#checkSizes(changes, author)
     if (refusal !== null) return refusal
     const guards = this.#guardsFor(author)
     for (let attempts = 1; ; attempts++) {
-      const outcome = await attempt({ changes, node, author, guards }).catch(outcomeOf)
+      const outcome = await attempt({ changes, node, author, guards }).catch(errorToWriteResult)
       if (outcome.kind !== 'guards-running') return outcome
       if (attempts === ATTEMPTS_MAX) return CONFLICT
       await guards?.settled()
@@ -342,13 +346,16 @@ export class RuleWriter {
    * Refuses rules that are too large. An undo and the commit of a rollout are exempt, since their
    * rules were accepted before.
    */
-  async #checkSizes(changes: readonly RuleChange[], author: Author): Promise<RuleWrite | null> {
+  async #checkSizes(
+    changes: readonly RuleChange[],
+    author: Author,
+  ): Promise<RuleWriteResult | null> {
     if (author.reverts !== undefined || author.commits !== undefined) return null
     try {
       await refuseLargeRules(changes, this.#options.rules, author.rights())
       return null
     } catch (error) {
-      return outcomeOf(error)
+      return errorToWriteResult(error)
     }
   }
 
@@ -365,8 +372,8 @@ export class RuleWriter {
    */
   async #attempt(
     { changes, node, author, guards }: Submission,
-    store: (planned: Planned) => Promise<RuleWrite>,
-  ): Promise<Attempt> {
+    store: (planned: PlannedWrite) => Promise<RuleWriteResult>,
+  ): Promise<AttemptResult> {
     const planned = await this.#plan(changes, node, author)
     if (planned === null) return CONFLICT
 
@@ -385,11 +392,15 @@ export class RuleWriter {
    * Stages or commits a planned import. Only the last step runs in the queue of writes, so the term
    * and the author's rights are checked again there.
    */
-  async #storeImport(id: string, planned: Planned, node: RecordNode): Promise<RuleWrite> {
+  async #storeImport(
+    id: string,
+    planned: PlannedWrite,
+    node: RecordNode,
+  ): Promise<RuleWriteResult> {
     const { plan, counts, term, author } = planned
     const staged = await this.#options.stages().stageIfWanted(planned, node, [], step =>
       this.#writeQueue(async () => {
-        await finishInTurns(plan.confirm(author.rights()))
+        await finishInTurns(plan.recheckRights(author.rights()))
         this.#checkTerm(term)
         return step()
       }),
@@ -399,13 +410,13 @@ export class RuleWriter {
     // If the import has several parts, they are stored before the commit. An import of one part is
     // committed like an ordinary write.
     const recorded = await this.#record(planned, node)
-    const parts = await finishInTurns(collect(partsOf(plan.writes)))
+    const parts = await finishInTurns(collect(splitIntoParts(plan.writes)))
     const ifIndex = parts.length > 1 ? await this.#store.writeParts(node, id, parts) : 0
     return this.#writeQueue(async () => {
       const head = await this.#options.read()
       this.#checkTerm(term)
       if (ifIndex === null) return CONFLICT
-      await finishInTurns(plan.confirm(author.rights()))
+      await finishInTurns(plan.recheckRights(author.rights()))
       if (parts.length <= 1) return this.#commit(recorded, [], node)
 
       const serial = Math.max(head.serial, plan.serial)
@@ -449,7 +460,7 @@ export class RuleWriter {
     changes: readonly RuleChange[],
     node: RecordNode,
     author: Author,
-  ): Promise<Planned | null> {
+  ): Promise<PlannedWrite | null> {
     const { rules, read, room } = this.#options
     await catchUp(node)
     const { term } = this.#options.node.status()
@@ -483,7 +494,7 @@ export class RuleWriter {
     planned: PreparedWrite,
     conditions: readonly Operation[],
     node: RecordNode,
-  ): Promise<RuleWrite> {
+  ): Promise<RuleWriteResult> {
     const { read } = this.#options
     const { plan, counts, term } = planned
     const stagingOperations = await this.#options.stages().resolveOverlap(planned)
@@ -508,7 +519,7 @@ export class RuleWriter {
   }
 
   /** Prepares the history entry of a write. */
-  async #record(planned: Planned, node: RecordNode): Promise<PreparedWrite> {
+  async #record(planned: PlannedWrite, node: RecordNode): Promise<PreparedWrite> {
     const { plan, author } = planned
     // `isScoped` says that the author's token is limited to certain rules.
     const recorded = { ...author, isScoped: author.rights() !== null }
@@ -523,7 +534,7 @@ export class RuleWriter {
     { entry, author, counts }: PreparedWrite,
     writeOperations: readonly Operation[],
     node: RecordNode,
-  ): Promise<RuleWrite> {
+  ): Promise<RuleWriteResult> {
     const operations = [...writeOperations, ...(author.reverts?.operations ?? [])]
     const change = entry && (await commitChange(node, entry, operations, this.#nowMs()))
     const isCommitted = entry ? change !== null : await commit(node, operations)
@@ -576,11 +587,11 @@ function* collect(parts: Iterable<RuleWrites>): Work<RuleWrites[]> {
 }
 
 /** Turns an expected error of a write into its outcome, and throws any other error again. */
-export function outcomeOf(error: unknown): RuleWrite {
+export function errorToWriteResult(error: unknown): RuleWriteResult {
   if (error instanceof WriteFailed) return { kind: 'failed', outcome: error.outcome }
   if (!(error instanceof BadRule)) throw error
   if (error instanceof RolloutRunning) return { kind: 'rollout-running', why: error.message }
-  if (error instanceof NeedsLevel)
+  if (error instanceof FeatureLevelTooLow)
     return { kind: 'refused', why: error.message, needsLevel: error.level }
   if (error instanceof Forbidden) return { kind: 'forbidden', why: error.message }
   if (error instanceof NoRoom) return { kind: 'no-room', why: error.message }

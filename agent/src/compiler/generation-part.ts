@@ -57,12 +57,12 @@ export interface PartFiles {
  */
 export type PartRenderer = (json: unknown, context: PartContext) => PartFiles
 
-/** The name of a site's folder in `certificates/`. */
-export function certificateFolderOf(siteId: string): string {
+/** Returns a site's id in a form that is safe for the names of files and folders: `_` replaces `*`. */
+export function siteFileName(siteId: string): string {
   return siteId.replace('*', '_')
 }
 
 /** The same for a site for TCP. No script can choose its certificate, so the folder exists only while it has one. */
 export function streamFolderOf(siteId: string): string {
-  return `${certificateFolderOf(siteId)}+tcp`
+  return `${siteFileName(siteId)}+tcp`
 }

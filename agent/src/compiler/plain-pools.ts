@@ -1,12 +1,12 @@
 /** Whether the `upstream` blocks of plain sites are those of the stored pools. The compiler and its agent both ask that. */
-import { digestOf, type RowsOfKind } from '../changes/active/versions.ts'
+import { type RowsOfKind, shortDigest } from '../changes/active/versions.ts'
 import { type Route, routeOf } from '../model/pools/route.ts'
 
 /** For each pool that a plain site names, the digest of its route. */
 export type PlainPools = Readonly<Record<string, string>>
 
 export function digestOfRoute(route: Route): string {
-  return digestOf(JSON.stringify(route))
+  return shortDigest(JSON.stringify(route))
 }
 
 /** Derives the route of a pool once for each version of the rows. */

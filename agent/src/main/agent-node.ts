@@ -2,7 +2,7 @@
 
 import { randomBytes } from 'node:crypto'
 import type { Config } from '../config/config.ts'
-import { joinSetting } from '../features/enrolment/feature.ts'
+import { effectiveJoinSetting } from '../features/enrolment/feature.ts'
 import { withoutKeyQueries } from '../http/exchange.ts'
 import type { HttpOptions } from '../http/server.ts'
 import { RaftNode } from '../node/node.ts'
@@ -73,7 +73,7 @@ export async function startNode(config: Config, context: AgentContext): Promise<
 async function createNode(config: Config, context: AgentContext): Promise<AgentNode> {
   const storage = await prepareStorage(config)
   const { identity, rejoin, configuredMachine } = storage
-  const join = rejoin ?? (await joinSetting(config, identity))
+  const join = rejoin ?? (await effectiveJoinSetting(config, identity))
   const logReader: LogReader = { needsAfter: null }
   const options = nodeOptions(config, context, { storage, join, logReader })
   const rest = { join, storage, logReader, transport: options.transport }

@@ -6,7 +6,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import type { Config } from '../config/config.ts'
 import { isEdge } from '../config/tree.ts'
 import { reservedPrefixOf } from '../features/config-sync/feature.ts'
-import { operatorCertificateOf } from '../features/enrolment/feature.ts'
+import { operatorCertificateSource } from '../features/enrolment/feature.ts'
 import type { Agent } from '../features/feature.ts'
 import { HostUsers } from '../http/host-users.ts'
 import { startHttp } from '../http/server.ts'
@@ -78,7 +78,7 @@ export async function runAgent(config: Config, { clock, logger, reach }: Process
     version,
     log: logger,
     sendToAgent: core.peers.send,
-    operatorCertificate: operatorCertificateOf(config),
+    operatorCertificate: operatorCertificateSource(config),
     peerInsecure: config.peersOpen,
     allowedPages: config.allowedPages,
   })

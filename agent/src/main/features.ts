@@ -8,9 +8,9 @@ import { CLUSTER } from '../features/cluster/feature.ts'
 import { COMPILER } from '../features/compiler/feature.ts'
 import {
   CONFIG_SYNC,
+  createTrialControl,
   filesInHistory,
   reservedPrefixOf,
-  trialsOf,
 } from '../features/config-sync/feature.ts'
 import { CONSUL } from '../features/consul/feature.ts'
 import { EDGE_READS } from '../features/edge-reads/feature.ts'
@@ -122,7 +122,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     localChecks: pools?.localChecks ?? null,
     certificates: certificates?.sites ?? null,
   })
-  const trials = configSync && trialsOf(configSync.revisions)
+  const trials = configSync && createTrialControl(configSync.revisions)
   const explain = await start(EXPLAIN, {
     rules,
     gateway,

@@ -3,7 +3,7 @@
 import t from 'tap'
 import { settings } from '../../src/config/settings.ts'
 import { OPERATIONS_MAX } from '../../src/features/consul/txn.ts'
-import { BOUNDS, type Bounds } from '../../src/features/history/upkeep.ts'
+import { RETENTION_LIMITS, type RetentionLimits } from '../../src/features/history/upkeep.ts'
 import { DEFAULT_BOUNDS } from '../../src/features/key-versions/api-types.ts'
 import { HTTP_LIMITS } from '../../src/http/limits.ts'
 import { IDEMPOTENCY_KEY_LIFETIME_MS, IDEMPOTENCY_KEYS_MAX } from '../../src/machine/idempotency.ts'
@@ -140,7 +140,7 @@ const RULES: Readonly<Record<string, string>> = {
     constantIn('../../njs/src/rules', 'BOUNDED_STEPS_MAX'),
   ),
   'regular expressions of one kind of rule that begin with the same text': count(
-    constantIn('features/rules', 'ALIKE_EXPRESSIONS_MAX'),
+    constantIn('features/rules', 'EXPRESSIONS_PER_START_MAX'),
   ),
   'rules that an import removes from its `--source`': `half of them; ${constantIn('changes/cli', 'FREE_REMOVALS')} are allowed if any remain`,
   'networks in one [file of addresses](../topics/rules.md#address-lists), after ranges are split':
@@ -351,14 +351,15 @@ const SITES: Readonly<Record<string, string>> = {
 
 const TRAFFIC_CODE = 'features/traffic'
 
-const bound = ({ bytes: size, days }: Bounds['people']): string => `${bytes(size)}, ${days} days`
+const bound = ({ bytes: size, days }: RetentionLimits['people']): string =>
+  `${bytes(size)}, ${days} days`
 
 const CHANGES: Readonly<Record<string, string>> = {
-  'changes made by people': bound(BOUNDS.people),
+  'changes made by people': bound(RETENTION_LIMITS.people),
   'file of `--recovery-key` or `--certificates-key`': bytes(
     constantIn('features/backup', 'KEY_FILE_BYTES_MAX'),
   ),
-  'automatic changes': bound(BOUNDS.programs),
+  'automatic changes': bound(RETENTION_LIMITS.programs),
   'replaced secrets that the history keeps': `${constantIn('changes/history', 'FORMER_SECRETS_DAYS')} days`,
   'characters of a message, or of a claimed author': count(
     constantIn('model/history', 'NOTE_LENGTH_MAX'),

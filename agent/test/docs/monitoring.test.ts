@@ -65,7 +65,7 @@ async function scrapeAll(t: Test): Promise<Scrape> {
   const hits = new HitCounts(() => ({}))
   hits.addOwn([['limit login', 1]])
   const crowding = new Crowding({ clock: stoppedClock, logger: pino({ level: 'silent' }) })
-  crowding.note([], 1)
+  crowding.recordRefusals([], 1)
   const counts = { hits, crowding, buckets: new FleetBuckets(), silentMembers: [] }
   const config = await configWithCertificates(temporaryDirectory(t))
   const traffic = new FakeGateway()

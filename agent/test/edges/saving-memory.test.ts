@@ -3,9 +3,9 @@ import { statSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { EdgeStore } from '../../src/edges/node/edge-store.ts'
-import { NO_CATALOG } from '../../src/features/traffic/catalog.ts'
+import { EMPTY_CATALOG } from '../../src/features/traffic/catalog.ts'
 import { History } from '../../src/features/traffic/history/history.ts'
-import { entriesOf, notesOf } from '../../src/features/traffic/intake.ts'
+import { toHistoryEntries, toRankingsEntries } from '../../src/features/traffic/intake.ts'
 import { KvStateMachine } from '../../src/machine/kv/kv-state-machine.ts'
 import { walOf } from '../../src/machine/sqlite/checksums/wal-reader.ts'
 import { encodeEnvelope } from '../../src/node/envelope.ts'
@@ -61,7 +61,11 @@ t.test('the history of traffic is kept without a thread', async t => {
   const file = join(temporaryDirectory(t), 'history.sqlite')
   const first = new History(file, logger)
   const tally = tallyOf(START, countsOf(3), {})
-  await first.add({ entries: entriesOf(tally, NO_CATALOG), notes: notesOf(tally), gaps: [] })
+  await first.add({
+    entries: toHistoryEntries(tally, EMPTY_CATALOG),
+    notes: toRankingsEntries(tally),
+    gaps: [],
+  })
   await first.commit('three', START)
   await first.close()
   const second = new History(file, logger)

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { BackupSource } from '../../src/features/backup/backup-writer.ts'
 import { openBackups } from '../../src/features/backup/feature.ts'
-import { SiteFollower } from '../../src/features/certificates/sites/site-certificates.ts'
+import { SiteCertificateReconciler } from '../../src/features/certificates/sites/site-certificates.ts'
 import { FileCheck } from '../../src/features/config-sync/file-check.ts'
 import { Revisions } from '../../src/features/config-sync/revisions/revisions.ts'
 import type { ConfigSyncTracker } from '../../src/features/config-sync/status.ts'
@@ -131,7 +131,7 @@ export async function serve(
     ...(settings.traffic && { traffic: settings.traffic.service(gather) }),
     certificates: {
       certificates,
-      sites: new SiteFollower(certificates, {
+      sites: new SiteCertificateReconciler(certificates, {
         read: async () => new Map(),
         now: () => new Map(),
         onChange: () => () => {},

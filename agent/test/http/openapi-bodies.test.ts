@@ -4,7 +4,7 @@ import t from 'tap'
 import { z } from 'zod'
 import { parseSession, sessionBody } from '../../src/features/consul/sessions.ts'
 import { parseTransaction, transactionBody } from '../../src/features/consul/txn.ts'
-import { pairsBody, parsePairs } from '../../src/features/keys/pairs.ts'
+import { pairsBodySchema, parsePairs } from '../../src/features/keys/pairs.ts'
 import { checkKey } from '../../src/http/key-names.ts'
 import { isRefusal } from '../../src/http/reply.ts'
 
@@ -14,7 +14,7 @@ t.comment(`SEED=${seed}`)
 
 /** Small, so that random values are often above and below each limit. */
 const LIMITS = { keyBytesMax: 9, valueBytesMax: 8, pairsMax: 3 }
-const PAIRS = pairsBody(LIMITS)
+const PAIRS = pairsBodySchema(LIMITS)
 
 type Schema = Parameters<typeof z.fromJSONSchema>[0]
 

@@ -2,7 +2,7 @@ import t from 'tap'
 import { certificateProblems } from '../../src/features/certificates/problems.ts'
 import { emptyCertificate } from '../../src/features/certificates/schedule.ts'
 import type { Certificate } from '../../src/features/certificates/store.ts'
-import { ADVICE, adviceFor, SPECIAL_CAUSES } from '../../src/features/fleet/advice.ts'
+import { ADVICE, ADVICE_BY_REASON, adviceFor } from '../../src/features/fleet/advice.ts'
 import {
   affectedText,
   listProblems,
@@ -77,11 +77,11 @@ t.test('advice goes by the reason code, which is derived for an older member', a
   const alert = 'RaftNginxNotReady'
   const adviceOf = (rest: object) =>
     adviceFor({ ...listProblems([problem('NotReady', 'a', rest)])[0], alert })
-  t.equal(adviceOf({ reason: 'peer-refused' }), SPECIAL_CAUSES['peer-refused'])
+  t.equal(adviceOf({ reason: 'peer-refused' }), ADVICE_BY_REASON['peer-refused'])
   t.equal(adviceOf({ reason: 'agent-behind', detail: 'b refused: x' }), ADVICE[alert])
   t.equal(
     adviceOf({ detail: 'b refused: a was known with another data directory' }),
-    SPECIAL_CAUSES['data-directory-replaced'],
+    ADVICE_BY_REASON['data-directory-replaced'],
   )
 })
 

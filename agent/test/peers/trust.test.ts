@@ -1,8 +1,8 @@
 /** Recorded keys, revocation and roles, without a network: the leader's edits, and what a node concludes from them. */
 import { Socket } from 'node:net'
 import t from 'tap'
-import { returnEdits, selfJoinProblem } from '../../src/features/cluster/self-join.ts'
-import { problemsIn } from '../../src/features/rotation/problems.ts'
+import { returnRightEdits, selfJoinProblem } from '../../src/features/cluster/self-join.ts'
+import { secretsProblems } from '../../src/features/rotation/problems.ts'
 import { assert } from '../../src/lib/assert.ts'
 import { KeyKeeper } from '../../src/node/key-keeper.ts'
 import { replicaMessages } from '../../src/node/replica-messages.ts'
@@ -160,7 +160,7 @@ t.test('a removed voter is a problem until it is back, or the CA is another', as
   const named = (ca = 'ca') => {
     const lines = { get: (name: string) => leader.lines.get(name) ?? null, list: () => new Map() }
     const { members } = leader.configuration
-    const [problem] = problemsIn({ lines, members, authorities: () => [ca], waiting: [] })
+    const [problem] = secretsProblems({ lines, members, authorities: () => [ca], waiting: [] })
     return problem?.risk.split(': ')[1] ?? ''
   }
   const add = async (id: typeof a, key: string) => {
@@ -208,7 +208,7 @@ t.test('who may add itself', async t => {
     const remove = (byItself: boolean) => {
       const members = leader.configuration.members.map(each => ({ ...each, identified: true }))
       const links = [{ peer: r, connected, lastError: null, refused: false, stranger: false }]
-      const ledger = returnEdits({ id: a, members, links }, r, byItself, moment())
+      const ledger = returnRightEdits({ id: a, members, links }, r, byItself, moment())
       leader.change({ kind: 'remove', id: r, ledger })
     }
     remove(isRepair)

@@ -2,12 +2,12 @@ import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import fc from 'fast-check'
 import t from 'tap'
-import { ADVICE, SPECIAL_CAUSES } from '../../src/features/fleet/advice.ts'
+import { ADVICE, ADVICE_BY_REASON } from '../../src/features/fleet/advice.ts'
 import { classify, indentJson, lineEndOf } from '../../ui/keys/values.ts'
 import { shellWord } from '../../ui/lib/format.ts'
 
 t.test('each advice of the page links to a section of the manual', async t => {
-  for (const { manual } of Object.values({ ...ADVICE, ...SPECIAL_CAUSES })) {
+  for (const { manual } of Object.values({ ...ADVICE, ...ADVICE_BY_REASON })) {
     const [page, heading] = manual
     const file = new URL(`../../docs/topics/${page.toLowerCase()}.md`, import.meta.url)
     t.ok(readFileSync(file, 'utf8').includes(`## ${heading}\n`), `${page}: ${heading}`)

@@ -1,6 +1,11 @@
 /** What is wrong, since when, and what to do. */
 import type { JSX } from 'preact'
-import { type Advice, adviceFor, isUrgent, rankOf } from '../../src/features/fleet/advice.ts'
+import {
+  type Advice,
+  adviceFor,
+  isUrgent,
+  problemSortKey,
+} from '../../src/features/fleet/advice.ts'
 import { isCutOff } from '../../src/features/fleet/edge-words.ts'
 import type { Fleet, FleetProblem } from '../../src/features/fleet/fleet-types.ts'
 import { affectedText, rootCauses } from '../../src/model/problems.ts'
@@ -31,7 +36,9 @@ function textOf(problem: FleetProblem): string {
 }
 
 function findingsOf({ problems }: Fleet): Finding[] {
-  const causes = rootCauses(problems).sort((one, other) => rankOf(one) - rankOf(other))
+  const causes = rootCauses(problems).sort(
+    (one, other) => problemSortKey(one) - problemSortKey(other),
+  )
   return [...new Set(causes.map(adviceFor))].map(advice => {
     const same = causes.filter(problem => adviceFor(problem) === advice)
     const bySubject = new Map(same.map(problem => [problem.pool ?? problem.site, problem]))

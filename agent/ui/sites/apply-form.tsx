@@ -2,7 +2,7 @@
 
 import type { JSX } from 'preact'
 import { useRef } from 'preact/hooks'
-import type { FileAnswer } from '../../src/features/apply/api-types.ts'
+import type { ApplyResponse } from '../../src/features/apply/api-types.ts'
 import { messagesOf } from '../../src/model/rules/guards.ts'
 import { fieldsOf, optionsOf, type Section, type Values } from '../forms/fields.ts'
 import { Form } from '../forms/form.tsx'
@@ -62,9 +62,9 @@ function commandOf(values: Values, isForced: boolean): string {
 }
 
 export function ApplyForm(): JSX.Element {
-  const shown = useRef<FileAnswer | null>(null)
+  const shown = useRef<ApplyResponse | null>(null)
   const preview = async (values: Values, signal?: AbortSignal): Promise<JSX.Element> => {
-    const ask = (more: object): Promise<FileAnswer> =>
+    const ask = (more: object): Promise<ApplyResponse> =>
       askJson('/v1/apply?strict=false', { ...values, preview: true, ...more }, signal)
     // An older leader rejects `guards`, and a refusal must not hide the difference.
     const answer = await ask({ guards: PREVIEW_GUARDS }).catch(() => ask({}))
@@ -76,7 +76,7 @@ export function ApplyForm(): JSX.Element {
   const save = async (values: Values, isForced: boolean): Promise<Done> => {
     const { digest, pools = [] } = shown.current ?? {}
     const answer = await withGuards({ isForced, changesBackends: pools.length > 0 }, fields =>
-      postJson<FileAnswer>('/v1/apply', { ...values, digest, ...fields }),
+      postJson<ApplyResponse>('/v1/apply', { ...values, digest, ...fields }),
     )
     const [first] = answer.mistakes
     if (first) throw new Error(`nothing was changed: line ${first.line}: ${first.text}`)
@@ -104,7 +104,7 @@ export function ApplyForm(): JSX.Element {
   )
 }
 
-function totalsOf({ difference, unchanged }: FileAnswer): string {
+function totalsOf({ difference, unchanged }: ApplyResponse): string {
   const counts = Object.entries({ '+': 'new', '~': 'changed', '-': 'removed' }).flatMap(
     ([sign, word]) => {
       const { length } = difference.filter(line => line.startsWith(sign))
@@ -114,7 +114,7 @@ function totalsOf({ difference, unchanged }: FileAnswer): string {
   return [...counts, `${formatNumber(unchanged)} unchanged`].join(', ')
 }
 
-function Mistakes({ mistakes, text }: FileAnswer & { readonly text: string }): JSX.Element {
+function Mistakes({ mistakes, text }: ApplyResponse & { readonly text: string }): JSX.Element {
   const lines = text.split(/\r{0,2}\n|\r/)
   return (
     <Notice tone="bad" title={`The file has ${plural(mistakes.length, 'mistake')}`}>
@@ -128,7 +128,7 @@ function Mistakes({ mistakes, text }: FileAnswer & { readonly text: string }): J
   )
 }
 
-function Plan(answer: FileAnswer): JSX.Element {
+function Plan(answer: ApplyResponse): JSX.Element {
   const { difference, notes, doubt, adopted, name, findings } = answer
   const all = [
     ...(name === null ? ['the file has no name, so it owns nothing, and removes nothing'] : []),

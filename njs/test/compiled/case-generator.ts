@@ -2,7 +2,7 @@
 import fc from 'fast-check'
 import {
   BadRule,
-  checkTyped,
+  checkRawFields,
   kindNamed,
   parseId,
   parseRule,
@@ -218,7 +218,7 @@ function storedId(rule: Rule): string | null {
   const kind = kindNamed(RULE_KINDS, rule.kind)
   try {
     const id = parseId(kind, change.id)
-    checkTyped(kind, id, change.rule)
+    checkRawFields(kind, id, change.rule)
     parseRule(kind, id, change.rule)
     return `${rule.kind}/${id}`
   } catch (error) {

@@ -1,7 +1,7 @@
 import { equal } from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
-import { encodeKey, publicAccessFrom } from '../../../agent/src/features/edge-reads/rows.ts'
+import { createPublicAccessReader, encodeKey } from '../../../agent/src/features/edge-reads/rows.ts'
 import {
   type AclSource,
   aclSource,
@@ -9,7 +9,7 @@ import {
   switchWrite,
   TOKENS,
 } from '../../../agent/src/features/tokens/acl.ts'
-import { type Access, ANONYMOUS, Rules } from '../../../agent/src/features/tokens/token.ts'
+import { type Access, ANONYMOUS, PrefixRules } from '../../../agent/src/features/tokens/token.ts'
 import { commit } from '../../../agent/src/platform/records.ts'
 import { SimulatedNode } from '../../../agent/test/http/simulated-node.ts'
 import { mayAnswer, sendsToken } from '../../src/edge-reads/acl.ts'
@@ -36,9 +36,9 @@ t.test('nginx shows a key to clients without a token exactly if the agent would'
   const rules = fc.array(fc.record({ prefix: text, access }), { maxLength: 6 })
   await fc.assert(
     fc.asyncProperty(rules, text, async (list, key) => {
-      const { open } = publicAccessFrom(await sourceWith(list))()
+      const { open } = createPublicAccessReader(await sourceWith(list))()
       const bytes = Buffer.from(key)
-      equal(mayAnswer(open, encodeKey(bytes), false), new Rules(list).mayRead(bytes))
+      equal(mayAnswer(open, encodeKey(bytes), false), new PrefixRules(list).mayRead(bytes))
       equal(mayAnswer(open, encodeKey(bytes), true), false)
     }),
     { numRuns: 3_000 },
@@ -49,18 +49,22 @@ t.test('nginx shows a key to clients without a token exactly if the agent would'
 t.test(
   'nginx shows every key if tokens are off, and none if the access rules are unreadable',
   async t => {
-    t.equal(publicAccessFrom(NO_ACL)().open, null)
-    t.equal(publicAccessFrom(await sourceWith([], false))().open, null)
+    t.equal(createPublicAccessReader(NO_ACL)().open, null)
+    t.equal(createPublicAccessReader(await sourceWith([], false))().open, null)
     t.ok(mayAnswer(null, 'a', true))
     const unreadable = () => {
       throw new Error('the state machine is not open')
     }
-    t.strictSame(publicAccessFrom({ ...NO_ACL, state: unreadable })().open, [])
+    t.strictSame(createPublicAccessReader({ ...NO_ACL, state: unreadable })().open, [])
     const many = Array.from({ length: 64 }, (_, at) => ({
       prefix: `${at}`.padEnd(100, 'x'),
       access: 'read' as const,
     }))
-    t.strictSame(publicAccessFrom(await sourceWith(many))().open, [], 'rules longer than 4 kB')
+    t.strictSame(
+      createPublicAccessReader(await sourceWith(many))().open,
+      [],
+      'rules longer than 4 kB',
+    )
   },
 )
 

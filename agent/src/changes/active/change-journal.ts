@@ -15,7 +15,7 @@ import { randomUUID } from 'node:crypto'
 const EXTRA_REMOVED_MAX = 10_000
 
 /** One page of the journal. */
-export interface NamesSince {
+export interface JournalPage {
   /** The cursor to pass for the next page. */
   readonly cursor: string
   /**
@@ -50,7 +50,7 @@ export class ChangeJournal {
   }
 
   /** Returns the names of up to `countMax` rules that have changed after the cursor. */
-  since(cursor: string | null, countMax: number): NamesSince {
+  since(cursor: string | null, countMax: number): JournalPage {
     const [epoch, number] = cursor?.split(' ') ?? []
     const isReset = epoch !== this.#epoch
     let lastRead = isReset ? 0 : Number(number)

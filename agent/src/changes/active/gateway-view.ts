@@ -85,7 +85,7 @@ export class GatewayView {
    * Puts a rule into `here` or into `elsewhere`, depending on its group. Call this after each
    * change of a stored rule.
    */
-  place(kind: RuleKind, id: string): void {
+  classifyRule(kind: RuleKind, id: string): void {
     // A rule that holds labels or defines a group is not applied, but may change this gateway's
     // groups.
     if (isMembershipKind(kind.name)) {
@@ -141,7 +141,7 @@ export class GatewayView {
       this.#pendingNames.delete(name)
       const [kindName, id] = splitName(name)
       for (const kind of this.#options.kinds)
-        if (kind.name === kindName || kind.follows?.kind === kindName) this.place(kind, id)
+        if (kind.name === kindName || kind.follows?.kind === kindName) this.classifyRule(kind, id)
       yield 1
     }
   }
@@ -160,7 +160,7 @@ export class GatewayView {
     // with the rule that implies them.
     for (const kind of this.#options.kinds) {
       for (const [id, { group }] of this.#allOf(kind)) {
-        if (group !== undefined && old.has(group) !== groups.has(group)) this.place(kind, id)
+        if (group !== undefined && old.has(group) !== groups.has(group)) this.classifyRule(kind, id)
         yield group === undefined ? 0.01 : 1
       }
     }

@@ -14,7 +14,7 @@ import { forEachInTurns } from '../../os/turns.ts'
 import type { RecordReader, Stored } from '../../platform/records.ts'
 import { readStaged } from '../staging/stored-stage.ts'
 import { type Head, RULES, readHead, readJournal } from '../store/storage.ts'
-import { readPacked, readPart } from '../store/stored-import.ts'
+import { readPackedImport, readPart } from '../store/stored-import.ts'
 import type { RuleSet } from './rule-set.ts'
 
 /** The number of rules that are read before other work gets a turn of the event loop. */
@@ -93,7 +93,7 @@ export class RuleReader {
    * given and a part has already been unpacked
    */
   async #readParts(namesRead?: Set<string>): Promise<string | null> {
-    const packed = await readPacked(this.#node)
+    const packed = await readPackedImport(this.#node)
     if (packed === null) return null
     const { id, parts } = packed.json()
     for (let number = 0; number < parts; number++) {

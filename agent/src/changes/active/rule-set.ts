@@ -16,7 +16,7 @@ import type { CommonFields, RuleFault } from '../../model/rules/api-types.ts'
 import { introduce, type Reviewer, type RuleKind, type RuleView } from '../../model/rules/kind.ts'
 import type { Stored } from '../../platform/records.ts'
 import { kindNamed, parseRule, splitName } from '../plan/validation.ts'
-import type { Staged } from '../staging/stored-stage.ts'
+import type { LoadedStagedChange } from '../staging/stored-stage.ts'
 import { ActiveRules, type CompiledRules, type RowsChanged } from './active-rules.ts'
 import { GatewayView } from './gateway-view.ts'
 import { KindRows, type RowsOfKind } from './versions.ts'
@@ -58,7 +58,7 @@ export class RuleSet implements RuleView {
    */
   readonly #view: GatewayView
   readonly #node: string | null
-  #staged: Staged | null = null
+  #staged: LoadedStagedChange | null = null
 
   /**
    * @param onChange called with the `kind/id` of each changed rule of this gateway
@@ -82,12 +82,12 @@ export class RuleSet implements RuleView {
     return this.#view.here.active
   }
 
-  get staged(): Staged | null {
+  get staged(): LoadedStagedChange | null {
     return this.#staged
   }
 
   /** Sets the staged change, which takes effect with the next `compile`. */
-  setStaged(staged: Staged | null): void {
+  setStaged(staged: LoadedStagedChange | null): void {
     if (staged === this.#staged) return
 
     // New staged rules may expire earlier than all others, so the next `expire` must check.
@@ -203,7 +203,7 @@ export class RuleSet implements RuleView {
 
     const kind = this.kinds.find(candidate => candidate.name === kindName)
     // Let the view decide again whether this gateway applies the rule.
-    if (kind !== undefined) this.#view.place(kind, id)
+    if (kind !== undefined) this.#view.classifyRule(kind, id)
   }
 
   /**

@@ -30,7 +30,7 @@ export class KindRows {
   set(name: string, text: string | null): void {
     const old = this.rows.get(name) ?? null
     if (old === text) return
-    this.#sum = (this.#sum + MODULUS - hashOf(name, old) + hashOf(name, text)) % MODULUS
+    this.#sum = (this.#sum + MODULUS - rowHash(name, old) + rowHash(name, text)) % MODULUS
     this.bytes += rowBytes(name, text) - rowBytes(name, old)
     if (text === null) this.rows.delete(name)
     else this.rows.set(name, text)
@@ -58,11 +58,11 @@ export function slabBytes(bytes: number): number {
   return bytes === 0 ? 0 : 2 ** (32 - Math.clz32(Math.max(8, bytes) - 1))
 }
 
-function hashOf(name: string, text: string | null): number {
-  return text === null ? 0 : Number.parseInt(digestOf(`${name}\t${text}`), 16)
+function rowHash(name: string, text: string | null): number {
+  return text === null ? 0 : Number.parseInt(shortDigest(`${name}\t${text}`), 16)
 }
 
-export function digestOf(text: string): string {
+export function shortDigest(text: string): string {
   return hash('sha256', text).slice(0, DIGITS)
 }
 
@@ -72,10 +72,10 @@ export function digestOf(text: string): string {
  * @param versions the versions of all kinds, as one text
  */
 export function markerDirectory(agentSocket: string, versions: string): string {
-  return `${markersOf(agentSocket)}/${digestOf(versions)}`
+  return `${markerRootDirectory(agentSocket)}/${shortDigest(versions)}`
 }
 
 /** Returns the parent of all marker directories. */
-export function markersOf(agentSocket: string): string {
+export function markerRootDirectory(agentSocket: string): string {
   return `${agentSocket}.now`
 }

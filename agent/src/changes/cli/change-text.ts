@@ -12,25 +12,25 @@ import { kindNamed } from '../plan/validation.ts'
  * Lets a command choose its own output line for a changed rule. The function returns null to use
  * the default line, or an empty string to print nothing.
  */
-export type Wording = (change: PlannedChange) => string | null
+export type ChangeFormatter = (change: PlannedChange) => string | null
 
-interface Outcome {
+interface SummaryInput {
   /** What the change does to each rule that it names. */
   readonly planned: readonly PlannedChange[]
   readonly counts: RulesChanged
   /** Further lines, which are printed after the rules. */
   readonly notes: readonly string[]
-  readonly wording: Wording | undefined
+  readonly wording: ChangeFormatter | undefined
 }
 
 /**
  * The fields that the output leaves out. `off` and `dryRun` appear as the rule's mode, and the
  * others are internal.
  */
-const UNSHOWN = ['serial', 'previous', 'salt', 'off', 'dryRun', 'applied']
+const OMITTED_FIELDS = ['serial', 'previous', 'salt', 'off', 'dryRun', 'applied']
 
 /** Returns a rule's mode. The field `dryRun` marks a count-only rule. */
-export function modeOf({ off, dryRun }: CommonFields): string {
+export function ruleMode({ off, dryRun }: CommonFields): string {
   if (off) return 'off'
   return dryRun ? 'count-only' : 'on'
 }
@@ -38,23 +38,23 @@ export function modeOf({ off, dryRun }: CommonFields): string {
 /**
  * Returns a line for each rule. For many rules, it returns only the first changes and the totals.
  */
-export function summaryOf(
+export function changeSummaryLines(
   context: Context,
-  { planned, counts, notes, wording }: Outcome,
+  { planned, counts, notes, wording }: SummaryInput,
 ): string[] {
   const changed = planned.filter(change => change.action !== 'none')
   const isLong = planned.length > LINES_MAX
   const lineOf = (change: PlannedChange): string => {
     const customLine = wording?.(change) ?? null
     const usesDefault = customLine === null || (customLine !== '' && change.action === 'none')
-    return usesDefault ? usualLine(context, change) : customLine
+    return usesDefault ? defaultChangeLine(context, change) : customLine
   }
 
   const shown = isLong ? changed.slice(0, LINES_MAX) : planned
   const lines = [
     ...shown.map(lineOf).filter(line => line !== ''),
     ...(isLong && changed.length > LINES_MAX ? [`and ${changed.length - LINES_MAX} more`] : []),
-    ...(isLong ? [totalsOf(context, planned)] : []),
+    ...(isLong ? [totalsLine(context, planned)] : []),
     ...firstLines(notes),
   ]
 
@@ -68,7 +68,7 @@ export function summaryOf(
   return lines.length > 0 ? lines : ['unchanged: no rule needs a change']
 }
 
-function totalsOf(context: Context, planned: readonly PlannedChange[]): string {
+function totalsLine(context: Context, planned: readonly PlannedChange[]): string {
   const count = (action: string): number =>
     planned.filter(change => change.action === action).length
   const parts = (['add', 'change', 'remove'] as const)
@@ -79,7 +79,7 @@ function totalsOf(context: Context, planned: readonly PlannedChange[]): string {
 }
 
 /** Returns the output line for one rule if the command has no `ChangeFormatter` for it. */
-export function usualLine(context: Context, change: PlannedChange): string {
+export function defaultChangeLine(context: Context, change: PlannedChange): string {
   const { kind, id, action, before, after } = change
   const rule = after ?? before
   if (action === 'none') return `unchanged: ${rule ? '' : 'there is no '}${kind} ${id}`
@@ -91,7 +91,7 @@ export function usualLine(context: Context, change: PlannedChange): string {
     kindNamed(context.ruleKinds, kind).summary(fields, id)
 
   if (before === null || after === null) {
-    const mode = modeOf(rule)
+    const mode = ruleMode(rule)
     const until = after?.expires && `until ${timeText(after.expires)}`
     const details = [
       summary(rule),
@@ -118,8 +118,8 @@ export function usualLine(context: Context, change: PlannedChange): string {
 /** Returns the fields of a rule as strings. Nested fields get names such as `check.path`. */
 export function fieldTexts(rule: CommonFields): Record<string, string> {
   const fields = Object.entries({ ...rule, expires: rule.expires && timeText(rule.expires) })
-  const shown = fields.filter(([name]) => !UNSHOWN.includes(name))
-  return { mode: modeOf(rule), ...Object.fromEntries(shown.flatMap(flattenField)) }
+  const shown = fields.filter(([name]) => !OMITTED_FIELDS.includes(name))
+  return { mode: ruleMode(rule), ...Object.fromEntries(shown.flatMap(flattenField)) }
 }
 
 function flattenField([name, value]: [string, unknown]): [string, string][] {

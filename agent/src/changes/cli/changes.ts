@@ -12,20 +12,20 @@ import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import type { ListedRule, RuleChange } from '../../model/rules/api-types.ts'
 import { GUARD_REFUSED, type Severities } from '../../model/rules/guards.ts'
 import { kindNamed, parseId } from '../plan/validation.ts'
-import { summaryOf, type Wording } from './change-text.ts'
+import { type ChangeFormatter, changeSummaryLines } from './change-text.ts'
 import { confirmChanges } from './confirm.ts'
 import { listRules } from './list-rules.ts'
 import { planLocally } from './local-plan.ts'
 import { isImport } from './send.ts'
-import { type GuardChoice, submitChanges } from './submit.ts'
+import { type GuardSettings, submitChanges } from './submit.ts'
 import { reportAndConfirm } from './verdict-text.ts'
 
 /** The maximum number of attempts of `updateRules`. */
-const ATTEMPTS = 30
+const ATTEMPTS_MAX = 30
 /** The longest random pause between two attempts. */
 const PAUSE_MS_MAX = 200
 
-interface Stored<Rule> {
+interface RuleWithIndex<Rule> {
   readonly rule: Rule
   /** The log index of the rule's last change, to pass as `RuleChange.index`. */
   readonly index: number
@@ -36,7 +36,7 @@ export async function readRule<Rule>(
   context: Context,
   kind: string,
   id: string,
-): Promise<Stored<Rule | null>> {
+): Promise<RuleWithIndex<Rule | null>> {
   const found = (await listRules(context, { kind, id })).find(listed => listed.id === id)
   return { rule: (found?.rule ?? null) as Rule | null, index: found?.index ?? 0 }
 }
@@ -46,7 +46,7 @@ export async function existingRule<Rule>(
   context: Context,
   kind: string,
   id: string,
-): Promise<Stored<Rule>> {
+): Promise<RuleWithIndex<Rule>> {
   const { rule, index } = await readRule<Rule>(context, kind, id)
   if (rule === null) throw failure(`there is no ${kind} ${id}; see "raft-nginx ${kind} list"`)
   return { rule, index }
@@ -57,7 +57,7 @@ export function noSuchRule(kind: string, ids: readonly string[]): CommandError {
 }
 
 interface ChangeOptions {
-  readonly wording?: Wording | undefined
+  readonly wording?: ChangeFormatter | undefined
   /** All rules that the changes touch, if the caller has already read them. */
   readonly existing?: readonly ListedRule[]
   /** Lines to print about rules that were left unchanged. */
@@ -65,7 +65,7 @@ interface ChangeOptions {
   /** If this is given and no rule is removed, this error is thrown and no report is printed. */
   readonly unlessRemoved?: CommandError
   /** The settings for the leader's safety checks. */
-  readonly guards?: GuardChoice | undefined
+  readonly guards?: GuardSettings | undefined
 }
 
 /** Makes or previews the changes, prints what they do, and waits until they are active. */
@@ -86,7 +86,7 @@ export async function changeRules(
     ...change,
     ...(context.preview && { before, after }),
   }))
-  const summary = summaryOf(context, { planned, counts, notes, wording })
+  const summary = changeSummaryLines(context, { planned, counts, notes, wording })
   const report = { summary, json: { ...counts, changes: listed } }
   await reportAndConfirm(context, report, async countingContext => {
     // Confirm even if nothing has changed: the user may be repeating a command whose change was
@@ -167,8 +167,8 @@ export async function storedIds(
 export async function updateRules(
   context: Context,
   buildChanges: () => Promise<readonly RuleChange[]>,
-  wording?: Wording,
-  guards?: GuardChoice,
+  wording?: ChangeFormatter,
+  guards?: GuardSettings,
 ): Promise<void> {
   for (let attempt = 1; ; attempt++) {
     const changes = await buildChanges()
@@ -181,7 +181,7 @@ export async function updateRules(
         error instanceof CommandError &&
         error.status === 409 &&
         !['NO_ROOM', 'ROLLOUT_RUNNING', GUARD_REFUSED].includes(error.code ?? '')
-      if (!isConflict || attempt === ATTEMPTS) throw error
+      if (!isConflict || attempt === ATTEMPTS_MAX) throw error
     }
     await pause(randomInt(PAUSE_MS_MAX))
   }

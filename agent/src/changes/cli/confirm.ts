@@ -21,21 +21,27 @@ import {
   type RuleVersion,
   selects,
 } from '../../model/rules/groups.ts'
-import { confirmFiles } from './findings.ts'
-import { listRules, rulePage } from './list-rules.ts'
-import { ownProblem, ownReport } from './own-gateway.ts'
-import { STEP_CHANGES_MAX } from './send.ts'
+import { confirmReloaded } from './findings.ts'
+import { fetchRulePage, listRules } from './list-rules.ts'
+import { ownGatewayProblem, ownGatewayReport } from './own-gateway.ts'
+import { SINGLE_REQUEST_CHANGES_MAX } from './send.ts'
 import {
+  behindGatewayLines,
   type CountingContext,
-  gatewayLines,
   NOT_EVERYWHERE,
   NOT_ON_EVERY_GATEWAY,
+  notActiveError,
   printWarnings,
-  reportCount,
+  reportActiveCount,
   unreachableWarnings,
-  unsettled,
 } from './verdict-text.ts'
-import { awaitVerdict, type Change, memberReports, type Outcome, QUICK_MS } from './wait.ts'
+import {
+  type AwaitedChange,
+  awaitVerdict,
+  FIRST_REPORT_TIMEOUT_MS,
+  readMemberReports,
+  type VerdictWithFleet,
+} from './wait.ts'
 
 /**
  * The kinds of rule that decide a site's backends. `registered` holds the backends that have added
@@ -56,7 +62,7 @@ export async function confirmChanges(
   versions: readonly RuleVersion[],
 ): Promise<void> {
   // A change that is too large for one request is an import, which gets more time.
-  const isImport = changes.length > STEP_CHANGES_MAX
+  const isImport = changes.length > SINGLE_REQUEST_CHANGES_MAX
   const reloadChanges = changes.filter(({ kind }) =>
     context.ruleKinds.some(({ name, needsReload }) => needsReload && name === kind),
   )
@@ -66,7 +72,8 @@ export async function confirmChanges(
   // With `isLastWriteOnly`, it is enough that this write fits into nginx's memory, even if earlier
   // rules do not. With `ignoresBackends`, the wait does not include reloads for changed backends.
   const change = { versions, isLastWriteOnly: hasWritten && !isImport, ignoresBackends }
-  const firstReportMs = ignoresBackends && !isImport ? QUICK_MS : context.client.timeoutMs
+  const firstReportMs =
+    ignoresBackends && !isImport ? FIRST_REPORT_TIMEOUT_MS : context.client.timeoutMs
 
   const { hasEdges } = await confirmOnMembers(context, change, {
     hasWritten,
@@ -74,7 +81,7 @@ export async function confirmChanges(
     firstReportMs,
   })
 
-  const checkFiles = () => confirmFiles(context, reloadChanges, versions)
+  const checkFiles = () => confirmReloaded(context, reloadChanges, versions)
   // The membership kinds are labels and groups.
   const mayMoveSites = async () =>
     changes.some(({ kind }) => isMembershipKind(kind)) && hasGroupRulesInFiles(context)
@@ -87,7 +94,7 @@ export async function confirmChanges(
   // In a cluster with edges, `confirmOnMembers` has not waited. The wait below covers both the
   // members and the edges.
   const needsReload = reloadChanges.length > 0 || (await mayMoveSites())
-  const nodes = await regroupedBy(context, changes, versions)
+  const nodes = await regroupedGateways(context, changes, versions)
   // A policy says how long to wait, and which gateways that are behind fail the command.
   const policy = withTimeout(
     reloadChanges.length > 0 ? POLICIES.rulesInFiles : POLICIES.rules,
@@ -109,7 +116,7 @@ interface WaitOptions {
  */
 async function confirmOnMembers(
   context: Context,
-  change: Change,
+  change: AwaitedChange,
   { hasWritten, isImport, firstReportMs }: WaitOptions,
 ): Promise<{ readonly hasEdges: boolean }> {
   const warnings: string[] = []
@@ -120,8 +127,8 @@ async function confirmOnMembers(
   // The rules are already stored, so a failure of these requests must not fail the command. The
   // empty page of rules (`limit: '0'`) tells the state of nginx's shared memory.
   const [reports, list] = await Promise.all([
-    memberReports(context, firstReportMs).catch(warnOfError),
-    hasWritten && !context.json ? rulePage(context, { limit: '0' }).catch(() => null) : null,
+    readMemberReports(context, firstReportMs).catch(warnOfError),
+    hasWritten && !context.json ? fetchRulePage(context, { limit: '0' }).catch(() => null) : null,
   ])
 
   const hasEdges = reports?.first.hasEdges === true
@@ -130,11 +137,11 @@ async function confirmOnMembers(
 
   const fleet = outcome?.fleet ?? reports?.first
   if (list !== null && !outcome?.failures.length)
-    warnings.unshift(...ownWarnings(fleet, change.versions ?? [], list))
+    warnings.unshift(...ownGatewayWarnings(fleet, change.versions ?? [], list))
   if (outcome !== null) warnings.push(...unreachableWarnings(outcome))
   if (!hasWritten && !isImport) warnings.push(...rolloutWarnings(fleet))
   if (!context.json) printWarnings(context, warnings)
-  if (outcome !== null) requireMembers(outcome)
+  if (outcome !== null) requireActiveOnMembers(outcome)
   return { hasEdges }
 }
 
@@ -142,14 +149,14 @@ async function confirmOnMembers(
  * Checks that the change is active on the members, in a cluster without edges.
  * @throws CommandError with exit status 3 unless the verdict is `active`
  */
-export function requireMembers({ failures, fleet }: Outcome): void {
+export function requireActiveOnMembers({ failures, fleet }: VerdictWithFleet): void {
   if (failures.length === 0) return
   const failing = new Set(failures.flatMap(({ nodes }) => nodes))
   const hasMemory = fleet.gateways.some(({ node, rules }) => failing.has(node) && rules?.hasMemory)
   const title = hasMemory
     ? NOT_EVERYWHERE
     : 'stored, but not active where nginx has no shared memory:'
-  throw unsettled(title, ...gatewayLines(failures))
+  throw notActiveError(title, ...behindGatewayLines(failures))
 }
 
 /**
@@ -158,31 +165,31 @@ export function requireMembers({ failures, fleet }: Outcome): void {
  */
 export async function confirmWithEdges(
   context: CountingContext,
-  change: Change,
+  change: AwaitedChange,
   policy: Policy,
   check?: () => Promise<void>,
 ): Promise<void> {
   const outcome = await awaitVerdict(context, change, policy).catch((error: unknown) => {
-    throw unsettled(`stored, but the state of the edges is unknown: ${messageOf(error)}`)
+    throw notActiveError(`stored, but the state of the edges is unknown: ${messageOf(error)}`)
   })
-  await reportCount(context, outcome, check)
+  await reportActiveCount(context, outcome, check)
 }
 
 /**
  * Returns a warning if rules are missing on the command's own gateway, which is the one whose agent
  * the command talks to.
  */
-function ownWarnings(
+function ownGatewayWarnings(
   fleet: FleetRules | undefined,
   versions: readonly RuleVersion[],
   { nginx }: RuleList,
 ): string[] {
-  const own = ownReport(fleet, versions)
+  const own = ownGatewayReport(fleet, versions)
 
   // The own gateway's nginx does not matter if it is outside the rules' group, or if the node only
   // votes.
   const isUnaffected = own === null ? versions.some(rule => rule?.group) : own.withoutNginx
-  const problem = isUnaffected ? '' : ownProblem(own, nginx)
+  const problem = isUnaffected ? '' : ownGatewayProblem(own, nginx)
   return problem === ''
     ? []
     : [`stored, but this agent's nginx does not have all rules: ${problem}`]
@@ -203,14 +210,15 @@ async function confirmRegrouped(context: Context, changes: readonly RuleChange[]
   const nodes = changes.some(({ kind }) => kind === GROUP_KIND) ? undefined : new Set(labelled)
   const change = { nodes, needsReload: true, isLastWriteOnly: true }
   const { failures } = await awaitVerdict(context, change, POLICIES.regrouping)
-  if (failures.length > 0) throw unsettled(NOT_ON_EVERY_GATEWAY, ...gatewayLines(failures))
+  if (failures.length > 0)
+    throw notActiveError(NOT_ON_EVERY_GATEWAY, ...behindGatewayLines(failures))
 }
 
 /**
  * Returns the gateways that a change of labels or groups affects. Returns undefined, which stands
  * for all gateways, if the change includes rules of other kinds.
  */
-async function regroupedBy(
+async function regroupedGateways(
   context: Context,
   changes: readonly RuleChange[],
   versions: readonly RuleVersion[],

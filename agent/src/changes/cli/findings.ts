@@ -18,7 +18,7 @@ import {
 } from '../../model/rules/findings.ts'
 import { membersFor, type RuleVersion } from '../../model/rules/groups.ts'
 import { waitFor } from '../../platform/wait.ts'
-import { NOT_ON_EVERY_GATEWAY, unsettled } from './verdict-text.ts'
+import { NOT_ON_EVERY_GATEWAY, notActiveError } from './verdict-text.ts'
 
 const POLL_MS = 400
 
@@ -26,7 +26,10 @@ const POLL_MS = 400
  * Returns a gateway's findings once its compiler has no reload pending.
  * @param query the query string, without `?`
  */
-export async function settledFindings({ client }: Context, query = ''): Promise<MemberFindings> {
+export async function awaitFindingsAfterReload(
+  { client }: Context,
+  query = '',
+): Promise<MemberFindings> {
   const slowClient = client.with({ timeoutMs: client.timeoutMs + FINDINGS_MS })
   const read = () => slowClient.get<MemberFindings>(FINDINGS_PATH + (query && `?${query}`))
   return waitFor({
@@ -43,7 +46,7 @@ export async function settledFindings({ client }: Context, query = ''): Promise<
  * @param changes changes of kinds that need a reload
  * @param versions the changed rules before and after; their groups say which members to ask
  */
-export async function confirmFiles(
+export async function confirmReloaded(
   context: Context,
   changes: readonly RuleChange[],
   versions: readonly RuleVersion[],
@@ -53,7 +56,7 @@ export async function confirmFiles(
   const lines = await findingLines(context, topics, versions).catch((error: unknown) => [
     `the gateways cannot be asked: ${messageOf(error)}`,
   ])
-  if (lines.length > 0) throw unsettled(NOT_ON_EVERY_GATEWAY, ...lines)
+  if (lines.length > 0) throw notActiveError(NOT_ON_EVERY_GATEWAY, ...lines)
 }
 
 /**
@@ -67,7 +70,7 @@ async function findingLines(
   const { index, gateways } = await context.client.get<FleetRules>(GATEWAYS_PATH)
   const results = await Promise.all(
     membersFor(gateways, versions).map(({ node }) =>
-      settledFindings(context, `node=${node}&index=${index}`),
+      awaitFindingsAfterReload(context, `node=${node}&index=${index}`),
     ),
   )
   return results.flatMap(({ node, lack: whyNotLoaded, findings }) => {

@@ -25,11 +25,11 @@ import type { RuleKind } from '../../model/rules/kind.ts'
 import { firstWarnings, strictRefusal } from '../../platform/strict.ts'
 import {
   badRule,
-  checkTyped,
+  checkRawFields,
   kindNamed,
   parseId,
   parseRule,
-  warningsOf,
+  ruleWarnings,
 } from '../plan/validation.ts'
 import { changeRules, groupGuardSeverities } from './changes.ts'
 import type { Entry } from './input.ts'
@@ -134,7 +134,9 @@ export async function importRules(
   const rulesToWrite = importer.arrange(rules, existing)
   const changes = [...changesOf(rulesToWrite), ...outdated]
   const notes = [
-    ...[...rules.keys()].filter(id => !rulesToWrite.has(id)).map(id => outlastsNote(kind, id)),
+    ...[...rules.keys()]
+      .filter(id => !rulesToWrite.has(id))
+      .map(id => storedLastsLongerNote(kind, id)),
     ...changes
       .filter(({ id }) => untouchedIds.has(id))
       .map(({ id }) => `unchanged: ${kind} ${id}, since an import does not switch rules on or off`),
@@ -253,7 +255,7 @@ function checkAgainstEachOther(
   return faults
 }
 
-export function outlastsNote(kind: string, id: string): string {
+export function storedLastsLongerNote(kind: string, id: string): string {
   return `unchanged: ${kind} ${id}, because the stored rule lasts at least as long`
 }
 
@@ -276,14 +278,14 @@ function checkEntries(
     try {
       if (entry.fault !== undefined) throw new Error(entry.fault)
       const id = parseId(kind, entry.id)
-      checkTyped(kind, id, entry.rule)
+      checkRawFields(kind, id, entry.rule)
       const checked = (fields: RuleFields) => ({ ...parseRule(kind, id, fields) })
       const first = rules.get(id)
       const rule = checked({ ...defaults, ...entry.rule })
 
       const entryWarnings = [
         ...(entry.warning ? [entry.warning] : []),
-        ...warningsOf(kind, id, rule),
+        ...ruleWarnings(kind, id, rule),
       ]
       if (options.isStrict && entryWarnings.length > 0) throw new Error(entryWarnings[0])
       warnings.push(...entryWarnings.map(warning => `${entry.place}: ${warning}`))

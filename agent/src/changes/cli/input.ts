@@ -31,7 +31,7 @@ const INPUT_MIB_MAX = 64
 /** The first bytes, in hex, of ZIP (also xlsx), xls, gzip, xz, zstd and bzip2 files. */
 const ARCHIVE_MAGIC = /^(?:504b0304|d0cf11e0|1f8b|fd377a58|28b52ffd|425a683)/
 
-async function bytesOf(chunks: AsyncIterable<Uint8Array | string>): Promise<Buffer> {
+async function readAllBytes(chunks: AsyncIterable<Uint8Array | string>): Promise<Buffer> {
   const parts: Uint8Array[] = []
   let size = 0
   for await (const chunk of chunks) {
@@ -68,7 +68,7 @@ export async function readInput<Content>(
   parse: (text: string) => Content | Promise<Content>,
 ): Promise<Content> {
   try {
-    const bytes = decompress(await bytesOf(file === '-' ? stdin : createReadStream(file)))
+    const bytes = decompress(await readAllBytes(file === '-' ? stdin : createReadStream(file)))
     const isTar =
       bytes.toString('latin1', 257, 263) === 'ustar\0' ||
       bytes.toString('latin1', 257, 265) === 'ustar  \0'
@@ -91,7 +91,7 @@ const DELIMITERS = ['\t', ',', ';', '|']
 const TOP_LINES = 30
 
 /** Normalizes a title, so that `Status Code`, `status_code` and `statusCode` are equal. */
-export function titleWord(title: string): string {
+export function normalizeCsvTitle(title: string): string {
   return title.toLowerCase().replace(/[\s"_-]/g, '')
 }
 
@@ -109,7 +109,7 @@ export function findTitles(text: string, known: RegExp) {
     // A cell that starts like a path, a regular expression, a URL or an address is already data.
     if (cells.some(cell => /^[\s"]*(?:[/~]|https?:|\d+(?:\.\d+){3}|\w{4}:\w*:)/.test(cell)))
       return null
-    if (cells.some(cell => known.test(titleWord(cell)))) return { line, delimiter }
+    if (cells.some(cell => known.test(normalizeCsvTitle(cell)))) return { line, delimiter }
   }
   return null
 }
@@ -134,7 +134,7 @@ export interface CsvRecord {
  * @param start the first line, counted from 0, and the delimiter. By default, reading starts at the
  * top and the delimiter is guessed
  */
-export async function readRecords(
+export async function readCsvRecords(
   whole: string,
   start?: { readonly line: number; readonly delimiter: string } | null,
 ): Promise<{ records: CsvRecord[]; delimiter: string }> {

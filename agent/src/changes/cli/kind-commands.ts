@@ -12,9 +12,9 @@ import { parseDays } from '../../lib/duration.ts'
 import type { ListedRule, RuleFields } from '../../model/rules/api-types.ts'
 import { ALL_GATEWAYS } from '../../model/rules/groups.ts'
 import { kindNamed } from '../plan/validation.ts'
-import { fieldTexts, modeOf } from './change-text.ts'
+import { fieldTexts, ruleMode } from './change-text.ts'
 import { noSuchRule, removeRules } from './changes.ts'
-import { listRules, type Query, rulePage } from './list-rules.ts'
+import { fetchRulePage, listRules, type Query } from './list-rules.ts'
 
 const DAY_MS = 86_400_000
 
@@ -77,7 +77,7 @@ export async function printRules(context: Context, query: Query): Promise<void> 
       kind,
       id,
       rule.group ? `${summary} (group ${rule.group})` : summary,
-      modeOf(rule),
+      ruleMode(rule),
       String(hits),
       expires,
       rule.reason ?? '',
@@ -93,7 +93,7 @@ export async function printRules(context: Context, query: Query): Promise<void> 
  * members whose counts do not arrive, because the limits then let more requests through.
  */
 async function warnOfSilentMembers(context: Context): Promise<void> {
-  const names = (await rulePage(context, { limit: '0' })).silentMembers.join(', ')
+  const names = (await fetchRulePage(context, { limit: '0' })).silentMembers.join(', ')
   if (names === '') return
   context.stderr.write(
     `warning: the rate limits of this gateway do not count the requests of ${names}: no counts arrive from there\n`,
@@ -115,7 +115,7 @@ export async function showRule(context: Context, kind: string, id: string): Prom
   printResult(context, listed, `${kind} ${listed.id}: ${summary}\n${formatTable(rows)}`)
 }
 
-export function addList(
+export function addListCommand(
   parent: Command,
   kind: string,
   search = 'only rules that contain this text',
@@ -129,7 +129,7 @@ export function addList(
 }
 
 /** Adds the subcommand `show`. `example` is a rule's id for the example in the help. */
-export function addShow(parent: Command, kind: string, example: string): void {
+export function addShowCommand(parent: Command, kind: string, example: string): void {
   parent
     .command('show')
     .description('show a rule with all its fields')
@@ -138,7 +138,7 @@ export function addShow(parent: Command, kind: string, example: string): void {
     .reads((context, id: string) => showRule(context, kind, id))
 }
 
-export function addRemove(parent: Command, kind: string, example: string): Command {
+export function addRemoveCommand(parent: Command, kind: string, example: string): Command {
   return parent
     .command('remove')
     .description('remove rules')
@@ -149,8 +149,8 @@ export function addRemove(parent: Command, kind: string, example: string): Comma
 
 /** Adds `remove`, `list` and `show` to the command of a kind, and returns the `remove` command. */
 export function addRemoveListShow(parent: Command, kind: string, example: string): Command {
-  const remove = addRemove(parent, kind, example)
-  addList(parent, kind)
-  addShow(parent, kind, example)
+  const remove = addRemoveCommand(parent, kind, example)
+  addListCommand(parent, kind)
+  addShowCommand(parent, kind, example)
   return remove
 }

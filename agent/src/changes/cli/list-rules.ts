@@ -3,7 +3,7 @@
 import type { Context } from '../../cli/context.ts'
 import { type ListedRule, PAGE_RULES_MAX, type RuleList } from '../../model/rules/api-types.ts'
 
-const RULES = '/v1/rules'
+const RULES_PATH = '/v1/rules'
 
 export type Query = Partial<
   Record<'kind' | 'id' | 'search' | 'hits' | 'offset' | 'limit', string | undefined>
@@ -13,11 +13,11 @@ export type Query = Partial<
  * Reads one page of rules. With `limit: '0'`, the page has no rules, and only the general fields,
  * such as the total and the state of nginx's memory.
  */
-export function rulePage({ client }: Context, query: Query): Promise<RuleList> {
+export function fetchRulePage({ client }: Context, query: Query): Promise<RuleList> {
   const parameters = Object.entries(query).flatMap(([name, value]) =>
     value === undefined ? [] : `${name}=${encodeURIComponent(value)}`,
   )
-  return client.get(`${RULES}?${parameters.join('&')}`)
+  return client.get(`${RULES_PATH}?${parameters.join('&')}`)
 }
 
 /**
@@ -28,7 +28,7 @@ export async function listRules(context: Context, query: Query): Promise<ListedR
   const rules: ListedRule[] = []
   for (;;) {
     const paging = { offset: String(rules.length), limit: String(PAGE_RULES_MAX) }
-    const page = await rulePage(context, { hits: 'members', ...query, ...paging })
+    const page = await fetchRulePage(context, { hits: 'members', ...query, ...paging })
     rules.push(...page.rules)
     if (page.rules.length === 0 || rules.length >= page.total) return rules
   }

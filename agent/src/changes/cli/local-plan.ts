@@ -14,9 +14,9 @@ import { ChangePlan, type StoredRules } from '../plan/change-plan.ts'
 import type { MemberAddresses } from '../plan/guarded-servers.ts'
 import { RuleRights } from '../plan/rights.ts'
 import { checkRoom, NoRoom, URGENT_CHANGES_MAX } from '../plan/room.ts'
-import { snapshotOf } from '../plan/snapshot.ts'
+import { rulesSnapshot } from '../plan/snapshot.ts'
 import { BadRule, kindNamed, parseId } from '../plan/validation.ts'
-import { listRules, type Query, rulePage } from './list-rules.ts'
+import { fetchRulePage, listRules, type Query } from './list-rules.ts'
 
 /**
  * Up to this many rules are read one by one. For more changes, all rules of their kind are read.
@@ -41,7 +41,7 @@ export async function planLocally(
   existing?: readonly ListedRule[],
 ): Promise<LocalPlan | null> {
   try {
-    return await planOf(context, changes, existing)
+    return await buildLocalPlan(context, changes, existing)
   } catch (error) {
     const isRefusal =
       error instanceof BadRule || (error instanceof CommandError && error.exitCode === EXIT.failed)
@@ -50,7 +50,7 @@ export async function planLocally(
   }
 }
 
-async function planOf(
+async function buildLocalPlan(
   context: Context,
   changes: readonly RuleChange[],
   existing: readonly ListedRule[] | undefined,
@@ -60,24 +60,24 @@ async function planOf(
   // A stored rule that cannot be parsed can still be removed, so its id is not validated. Even an
   // empty page of rules lists such rules, in `faults`.
   const hasRemoval = changes.some(({ rule }) => rule === null)
-  const faults = hasRemoval ? (await rulePage(context, { limit: '0' })).faults : []
+  const faults = hasRemoval ? (await fetchRulePage(context, { limit: '0' })).faults : []
   const unreadable = new Set(faults.map(({ kind, id }) => `${kind}/${id}`))
   const normalized = changes
     .filter(({ kind, id, rule }) => rule !== null || !unreadable.has(`${kind}/${id}`))
     .map(change => ({ ...change, id: parseId(kindNamed(kinds, change.kind), change.id) }))
 
-  const rights = preview ? await ownRights(context) : null
+  const rights = preview ? await fetchTokenRights(context) : null
   const listed = await withGroups(
     context,
     normalized,
-    existing ?? (await readTouched(context, normalized)),
+    existing ?? (await readRulesForPlan(context, normalized)),
   )
   // A preview should fail if the token may not read one of the rules. A listing would silently omit
   // that rule, so request each rule by its id, which the agent refuses.
   for (const { kind, id } of rights ? normalized.slice(0, SINGLE_READS_MAX) : [])
-    await rulePage(context, { kind, id })
+    await fetchRulePage(context, { kind, id })
 
-  const snapshot = snapshotOf(kinds, byKind(listed), faults)
+  const snapshot = rulesSnapshot(kinds, byKind(listed), faults)
   // A reviewer checks a change against all rules of its kind, for example for redirect loops. Only
   // a preview needs that here, because the leader runs the reviewers for a write.
   const stored: StoredRules = preview ? snapshot : { ...snapshot, reviewerOf: noReviewer }
@@ -90,7 +90,7 @@ async function planOf(
   // Check that a large change fits into nginx's shared memory. `room` holds the capacity and the
   // used bytes of the smallest gateway's zone.
   if (plan.writes.size > URGENT_CHANGES_MAX) {
-    const { room } = await rulePage(context, { limit: '0' })
+    const { room } = await fetchRulePage(context, { limit: '0' })
     // An empty `gateway` means that this agent knows no gateway's zone, and assumes the default
     // size. The leader may know the real size, so in that case a write leaves the check to the
     // leader.
@@ -109,7 +109,7 @@ function* noReviewer(): Work<undefined> {
  * Returns the rights of the command's token, or null unless the token is limited to certain rules
  * (scopes).
  */
-async function ownRights(context: Context): Promise<RuleRights | null> {
+async function fetchTokenRights(context: Context): Promise<RuleRights | null> {
   const scopes = await ownScopes(context)
   if (scopes === null) return null
   const { members } = await context.client.get<{ members: MemberAddresses[] }>(
@@ -122,7 +122,7 @@ async function ownRights(context: Context): Promise<RuleRights | null> {
  * Reads the rules that the plan needs: the rules that the changes name, the rules with which they
  * could conflict, and the rules that the safety checks (guards) read.
  */
-async function readTouched(
+async function readRulesForPlan(
   context: Context,
   changes: readonly RuleChange[],
 ): Promise<ListedRule[]> {

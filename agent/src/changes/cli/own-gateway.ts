@@ -17,7 +17,7 @@ const NO_SITES = 'no site includes rules.conf or pool.conf, and rules.reload is 
  * if the rules are limited to groups that this gateway is not in.
  * @param versions the changed rules, each before and after the change
  */
-export function ownReport(
+export function ownGatewayReport(
   fleet: FleetRules | undefined,
   versions: readonly RuleVersion[] = [],
 ): GatewayReport | null {
@@ -30,7 +30,7 @@ export function ownReport(
  * no problem.
  * @param memory the state of nginx's shared memory
  */
-export function ownProblem(report: GatewayReport | null, memory: RuleList['nginx']): string {
+export function ownGatewayProblem(report: GatewayReport | null, memory: RuleList['nginx']): string {
   // With shared memory, or without a report, `memory.detail` says what is wrong, if anything.
   if (report === null || report.hasMemory) return memory.detail
 

@@ -24,7 +24,7 @@ import { type Finding, GUARD_REFUSED, type GuardRequest } from '../../model/rule
  * The maximum number of changes in one request; more are sent as an import. The limit keeps a log
  * entry small, because an agent does nothing else while it applies the entry.
  */
-export const STEP_CHANGES_MAX = 250
+export const SINGLE_REQUEST_CHANGES_MAX = 250
 /**
  * A request takes no further changes once it has this size, which is half of the largest body that
  * an agent accepts.
@@ -37,7 +37,7 @@ const BATCH_BYTES_MAX = 512 * 1024
 const IMPORT_ATTEMPTS = 4
 
 /** The leader's response. */
-export interface Outcome {
+export interface SendResult {
   /** The numbers of written, removed and unchanged rules. They are missing after a refusal. */
   readonly counts?: RulesChanged
   /** The risks that the leader's safety checks (guards) have found. */
@@ -47,7 +47,7 @@ export interface Outcome {
 
 /** Whether the changes are too many or too large for one request. */
 export function isImport(changes: readonly RuleChange[]): boolean {
-  const [first = []] = batchesOf(changes, STEP_CHANGES_MAX)
+  const [first = []] = splitIntoBatches(changes, SINGLE_REQUEST_CHANGES_MAX)
   return first.length < changes.length
 }
 
@@ -60,8 +60,8 @@ export async function sendChanges(
   context: Context,
   changes: readonly RuleChange[],
   guards?: GuardRequest,
-): Promise<Outcome> {
-  if (!isImport(changes)) return sendStep(context, changes, guards)
+): Promise<SendResult> {
+  if (!isImport(changes)) return sendSingleRequest(context, changes, guards)
   try {
     return await importWithRetries(context, changes, guards)
   } catch (error) {
@@ -72,7 +72,7 @@ export async function sendChanges(
   // The leader is too old for imports, so the changes go in separate requests.
   const note = TOO_OLD_FOR.imports
   if (!context.json) context.stderr.write(`warning: ${note}\n`)
-  return sendInSteps(context, changes)
+  return sendInSeparateRequests(context, changes)
 }
 
 /**
@@ -98,29 +98,32 @@ async function post<Reply>(
   return { refusal: parseBody<{ findings: Finding[] }>(response).findings }
 }
 
-function outcomeOf({ checks }: Context, { findings, changes, ...counts }: RulesChanged): Outcome {
+function warnAndBuildResult(
+  { checks }: Context,
+  { findings, changes, ...counts }: RulesChanged,
+): SendResult {
   checks.warn(counts.warnings)
   return { counts, findings, planned: changes }
 }
 
-async function sendStep(
+async function sendSingleRequest(
   context: Context,
   changes: readonly RuleChange[],
   guards?: GuardRequest,
-): Promise<Outcome> {
+): Promise<SendResult> {
   const path = context.preview ? '/v1/rules/preview' : '/v1/rules'
   const reply = await post<RulesChanged>(context, path, { changes, guards })
   if ('refusal' in reply) return { findings: reply.refusal }
   const { written, removed, unchanged } = reply
-  return { ...outcomeOf(context, reply), counts: { written, removed, unchanged } }
+  return { ...warnAndBuildResult(context, reply), counts: { written, removed, unchanged } }
 }
 
 async function importWithRetries(
   context: Context,
   changes: readonly RuleChange[],
   guards: GuardRequest | undefined,
-): Promise<Outcome> {
-  const batches = [...batchesOf(changes, CHANGES_MAX)]
+): Promise<SendResult> {
+  const batches = [...splitIntoBatches(changes, CHANGES_MAX)]
   for (let attempt = 1; ; attempt++) {
     try {
       return await sendImport(context, batches, guards)
@@ -136,7 +139,7 @@ async function sendImport(
   context: Context,
   batches: readonly (readonly RuleChange[])[],
   guards: GuardRequest | undefined,
-): Promise<Outcome> {
+): Promise<SendResult> {
   const common = { id: randomUUID(), guards, ...(context.preview && { preview: true }) }
   for (let part = 0; ; part++) {
     const isLast = part >= batches.length - 1
@@ -158,16 +161,19 @@ async function sendImport(
       )
     })
     if ('refusal' in reply) return { findings: reply.refusal }
-    if (reply.counts !== undefined) return outcomeOf(context, reply.counts)
+    if (reply.counts !== undefined) return warnAndBuildResult(context, reply.counts)
   }
 }
 
 /** Sends the changes in separate requests. Unlike an import, this can fail half-way. */
-async function sendInSteps(context: Context, changes: readonly RuleChange[]): Promise<Outcome> {
+async function sendInSeparateRequests(
+  context: Context,
+  changes: readonly RuleChange[],
+): Promise<SendResult> {
   const sum = { written: 0, removed: 0, unchanged: 0 }
   let done = 0
-  for (const batch of batchesOf(changes, STEP_CHANGES_MAX)) {
-    const { counts } = await sendStep(context, batch).catch(error => {
+  for (const batch of splitIntoBatches(changes, SINGLE_REQUEST_CHANGES_MAX)) {
+    const { counts } = await sendSingleRequest(context, batch).catch(error => {
       if (done === 0 || !(error instanceof CommandError)) throw error
       const progress = `${done} of ${changes.length} changes were made. Run the command again for the rest.`
       throw new CommandError(EXIT.unsettled, `${error.message}\n${progress}`, null)
@@ -180,7 +186,10 @@ async function sendInSteps(context: Context, changes: readonly RuleChange[]): Pr
 }
 
 /** Splits the changes into batches, each ending at `countMax` changes or at `BATCH_BYTES_MAX`. */
-function* batchesOf(changes: readonly RuleChange[], countMax: number): Generator<RuleChange[]> {
+function* splitIntoBatches(
+  changes: readonly RuleChange[],
+  countMax: number,
+): Generator<RuleChange[]> {
   let batch: RuleChange[] = []
   let bytes = 0
   for (const change of changes) {

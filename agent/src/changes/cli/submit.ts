@@ -30,12 +30,12 @@ import {
 import { strictRefusal } from '../../platform/strict.ts'
 import type { Guard } from '../guards/guard.ts'
 import { type LocalPlan, planLocally } from './local-plan.ts'
-import { type Outcome, sendChanges } from './send.ts'
+import { type SendResult, sendChanges } from './send.ts'
 
 const PAUSE_MS = 250
 
 /** A command's settings for the guards. By default guards only warn, and refuse in strict mode. */
-export interface GuardChoice {
+export interface GuardSettings {
   /**
    * The severities by reason code. If a reason is listed here, a refusal suggests the option that
    * overrides it, such as `--force`. So list a reason only if the command has that option.
@@ -55,7 +55,7 @@ export interface GuardChoice {
 }
 
 /** The result of a change that the leader has accepted. */
-export interface Receipt {
+export interface AcceptedChange {
   readonly counts: RulesChanged
   readonly findings?: readonly Finding[]
   /** The planned changes, which the leader does not return for an import. */
@@ -70,13 +70,13 @@ export interface Receipt {
 export async function submitChanges(
   context: Context,
   changes: readonly RuleChange[],
-  choice: GuardChoice = {},
+  choice: GuardSettings = {},
   local?: LocalPlan | null,
-): Promise<Receipt> {
+): Promise<AcceptedChange> {
   const { checks } = context
   // By default, the command behaves as with `--yes`, and asks nothing.
   const { severities, ask = { yes: true }, forOlderLeader = [], describe = findingText } = choice
-  const send = senderFor(context, changes, forOlderLeader, local)
+  const send = createSender(context, changes, forOlderLeader, local)
   const guardWait = new GuardWait(context, choice.wait)
   let confirm = mayAsk(context, ask) && (await checks.isStrict())
   for (;;) {
@@ -95,7 +95,7 @@ export async function submitChanges(
     const refusing = findings.filter(({ refuses }) => refuses)
     const notAwaited = refusing.filter(({ reason }) => !awaitedReasons.includes(reason))
     const fatal = notAwaited.filter(({ severity }) => severity !== 'confirm')
-    if (fatal.length > 0) throw refusalOf(fatal, choice)
+    if (fatal.length > 0) throw guardRefusalError(fatal, choice)
     if (notAwaited.length === 0) {
       await guardWait.pause(refusing)
       continue
@@ -120,7 +120,7 @@ class GuardWait {
   readonly #end: number
   #hasWaited = false
 
-  constructor(context: Context, wait: GuardChoice['wait']) {
+  constructor(context: Context, wait: GuardSettings['wait']) {
     this.#context = context
     this.#ms = context.preview ? 0 : (wait?.ms ?? 0)
     this.#end = performance.now() + this.#ms
@@ -142,12 +142,12 @@ class GuardWait {
  * Returns a function that sends the changes to the leader, which runs the guards. If the leader
  * cannot run them, for example because it is too old, the function runs them locally from then on.
  */
-function senderFor(
+function createSender(
   context: Context,
   changes: readonly RuleChange[],
   guards: readonly Guard[],
   existingPlan: LocalPlan | null | undefined,
-): (request: GuardRequest) => Promise<Outcome> {
+): (request: GuardRequest) => Promise<SendResult> {
   let local = existingPlan
   let asksLeader = true
   return async request => {
@@ -169,9 +169,9 @@ function senderFor(
 }
 
 /** Builds the error for a refused change, with the option that would override the refusal. */
-function refusalOf(
+function guardRefusalError(
   findings: readonly Finding[],
-  { severities = {}, wait, describe = findingText }: GuardChoice,
+  { severities = {}, wait, describe = findingText }: GuardSettings,
 ): CommandError {
   // A finding of the severity `refuse` always refuses. Any other finding has refused the change
   // only because strict mode is on.

@@ -16,7 +16,7 @@ import {
 import type { Verdict } from '../../model/gateways/verdict.ts'
 
 /** The field `inForce` of `--json`: the change is active on `count` out of `of` gateways. */
-interface Count {
+interface ActiveCount {
   readonly count: number
   readonly of: number
   /** The gateways that are behind, grouped by the reason. */
@@ -25,7 +25,7 @@ interface Count {
 
 export interface CountingContext extends Context {
   /** Receives the count, so that `reportAndConfirm` can add it to the JSON output. */
-  readonly onCount?: (count: Count) => void
+  readonly onCount?: (count: ActiveCount) => void
 }
 
 export const NOT_EVERYWHERE = 'stored, but not active everywhere:'
@@ -46,7 +46,7 @@ export async function reportAndConfirm(
     return confirm(context)
   }
   let { json } = report
-  const onCount = (count: Count): void => {
+  const onCount = (count: ActiveCount): void => {
     json = { ...json, inForce: count }
   }
   try {
@@ -57,12 +57,12 @@ export async function reportAndConfirm(
 }
 
 /** Returns the error for a change that is stored but not known to be active: exit status 3. */
-export function unsettled(...lines: readonly string[]): CommandError {
+export function notActiveError(...lines: readonly string[]): CommandError {
   return new CommandError(EXIT.unsettled, lines.join('\n'), null)
 }
 
 /** Returns one line for each gateway that is behind. */
-export function gatewayLines(behind: readonly NodesBehind[]): string[] {
+export function behindGatewayLines(behind: readonly NodesBehind[]): string[] {
   return behind.flatMap(({ nodes, why }) => nodes.map(node => `${node}: ${why}`))
 }
 
@@ -84,7 +84,7 @@ export function printWarnings({ stderr }: Pick<Context, 'stderr'>, lines: readon
  * @param check a further check, which runs just before success is reported
  * @throws CommandError unless the verdict is `active`
  */
-export async function reportCount(
+export async function reportActiveCount(
   context: CountingContext,
   { result, total, behind, failures }: Verdict,
   check?: () => Promise<void>,
@@ -98,7 +98,7 @@ export async function reportCount(
 
   // These lines give the count, and then the gateways that are behind.
   const text = activeLines(total, sorted).join('\n')
-  if (result !== 'active') throw unsettled(`stored, but only ${text}`)
+  if (result !== 'active') throw notActiveError(`stored, but only ${text}`)
   await check?.()
   if (!context.json && total > 0) context.stdout.write(`${text}\n`)
 }

@@ -20,18 +20,18 @@ type ClientContext = Pick<Context, 'client'>
  * concerns. The change has no log index: the index is taken from the first report after the write,
  * so that the command does not wait for later writes of other clients.
  */
-export interface Change
+export interface AwaitedChange
   extends Pick<Receipt, 'versions' | 'nodes' | 'isLastWriteOnly' | 'ignoresBackends'> {
   readonly needsReload?: boolean | undefined
 }
 
-export interface Outcome extends Verdict {
+export interface VerdictWithFleet extends Verdict {
   /** The last report that was read. It holds one report for each gateway. */
   readonly fleet: FleetRules
 }
 
 /** A source of reports: the first one, and a function that reads the next. */
-export interface Reports {
+export interface ReportSource {
   readonly first: FleetRules
   read(): Promise<FleetRules | null>
 }
@@ -42,12 +42,12 @@ const EDGES_POLL_MS = 150
  * If the first report takes longer than this, some edges have timed out. They may be busy rather
  * than down, so the command reads at least one more report.
  */
-const SLOW_MS = 1_000
+const SLOW_REPORT_MS = 1_000
 /**
  * The usual timeout for the first report of `readMemberReports`. It is short, because each command
  * waits this long if a member hangs.
  */
-export const QUICK_MS = 400
+export const FIRST_REPORT_TIMEOUT_MS = 400
 
 /**
  * Polls for at most the policy's timeout or the client's, whichever is longer.
@@ -56,10 +56,10 @@ export const QUICK_MS = 400
  */
 export async function awaitVerdict(
   { client }: ClientContext,
-  change: Change,
+  change: AwaitedChange,
   policy: Policy,
-  reports?: Reports,
-): Promise<Outcome> {
+  reports?: ReportSource,
+): Promise<VerdictWithFleet> {
   const startedAt = performance.now()
   const readAll = () => client.get<FleetRules>(WITH_EDGES_PATH)
   const { first, read } = reports ?? { first: await readAll(), read: readAll }
@@ -71,9 +71,9 @@ export async function awaitVerdict(
   const reloadMs = hasEdges && change.needsReload ? RELOAD_MS : 0
   // The timeout becomes the longest of the policy's, the client's and `reloadMs`.
   const extendedPolicy = withTimeout(policy, client.timeoutMs, reloadMs)
-  const wasSlow = hasEdges && performance.now() - startedAt > SLOW_MS
+  const wasSlow = hasEdges && performance.now() - startedAt > SLOW_REPORT_MS
 
-  const outcomeOf = (fleet: FleetRules): Outcome => {
+  const outcomeOf = (fleet: FleetRules): VerdictWithFleet => {
     const current = verdict(receipt, fleet, extendedPolicy)
     const behind = new Set(current.behind.flatMap(({ nodes }) => nodes))
     for (const node of allGateways(fleet).flatMap(({ nodes }) => nodes))
@@ -128,13 +128,13 @@ function withDuration(behind: Behind, waitedMs: number): Behind {
  * @param firstMs the timeout for the members with shared memory. If any of them takes longer, the
  * first report leaves them all out
  */
-export async function memberReports(
+export async function readMemberReports(
   { client }: ClientContext,
   firstMs: number,
-): Promise<Reports | null> {
+): Promise<ReportSource | null> {
   const read = async (timeoutMs: number): Promise<FleetRules | null> => {
     const [fleet, fullReport] = await Promise.all([
-      readWithoutMemory({ client }),
+      readMembersWithoutMemory({ client }),
       client
         .with({ timeoutMs })
         .get<FleetRules>(GATEWAYS_PATH)
@@ -155,7 +155,7 @@ export async function memberReports(
  * Reads the reports of the agent that is asked and of the members without shared memory. Returns
  * null if the agent is older than version 1.2.
  */
-export function readWithoutMemory({ client }: ClientContext): Promise<FleetRules | null> {
+export function readMembersWithoutMemory({ client }: ClientContext): Promise<FleetRules | null> {
   return client.get<FleetRules>(`${GATEWAYS_PATH}?only=without-memory`).catch((error: unknown) => {
     if (error instanceof CommandError && error.status === 404) return null
     throw error

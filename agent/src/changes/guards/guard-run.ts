@@ -18,12 +18,12 @@ import { finishInTurns } from '../../os/turns.ts'
 import type { ChangePlan } from '../plan/change-plan.ts'
 import { splitName } from '../plan/validation.ts'
 import {
+  findingSubject,
   type Guard,
   type GuardContext,
   type GuardResult,
   type Observation,
   type RuleDiff,
-  subjectOf,
 } from './guard.ts'
 
 /** The time limit of a guard that does I/O. It is shorter than a command's default timeout. */
@@ -101,7 +101,7 @@ export class GuardRun {
     // The guard is slow. If it runs out of time, that is reported as an observation.
     const timedOut: Observation = {
       reason: this.#reasonsOf(guard)[0] ?? '',
-      subjects: changes.slice(0, FINDINGS_MAX).map(subjectOf),
+      subjects: changes.slice(0, FINDINGS_MAX).map(findingSubject),
       message: `the safety check of this change did not finish within ${SLOW_GUARD_MS / 1000} s`,
       override: '--force',
     }
@@ -144,8 +144,8 @@ export class GuardRun {
       const isWaived = ({ isAccepted }: Observation) => isAccepted === true && severity === 'warn'
       const notWaived = withReason.filter(observation => !isWaived(observation))
       if (notWaived.length > 0)
-        findings.push(...findingsOf(notWaived, severity, await this.#refuses(severity)))
-      findings.push(...findingsOf(withReason.filter(isWaived), 'inform', false))
+        findings.push(...cappedFindings(notWaived, severity, await this.#refuses(severity)))
+      findings.push(...cappedFindings(withReason.filter(isWaived), 'inform', false))
     }
     return findings
   }
@@ -171,7 +171,7 @@ export class GuardRun {
  * Returns at most `FINDINGS_MAX` findings, and one more that counts the rest.
  * @param observations all have the same reason
  */
-function findingsOf(
+function cappedFindings(
   observations: readonly Observation[],
   severity: Severity,
   refuses: boolean,
@@ -203,7 +203,7 @@ function* startGuard(
 }
 
 function fingerprintOf(changes: readonly RuleDiff[]): string {
-  return JSON.stringify(changes.map(change => [subjectOf(change), change.before]))
+  return JSON.stringify(changes.map(change => [findingSubject(change), change.before]))
 }
 
 /** Returns, for each guard, the planned changes that concern it. */

@@ -85,6 +85,6 @@ export interface Guard {
 }
 
 /** Returns the rule's name as a finding lists it in `subjects`. */
-export function subjectOf({ kind, id }: Pick<RuleDiff, 'kind' | 'id'>): string {
+export function findingSubject({ kind, id }: Pick<RuleDiff, 'kind' | 'id'>): string {
   return `${kind}/${id}`
 }

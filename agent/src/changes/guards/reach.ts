@@ -8,7 +8,7 @@
  */
 import { ALL_GATEWAYS } from '../../model/rules/groups.ts'
 import { Groups } from '../active/groups.ts'
-import { type Guard, type RuleDiff, subjectOf } from './guard.ts'
+import { findingSubject, type Guard, type RuleDiff } from './guard.ts'
 
 /**
  * Reports a count-only rule that replaces an active one. The guard is off by default, since the
@@ -21,7 +21,7 @@ const COUNT_ONLY_GUARD: Guard = {
   check: changes =>
     changes.map(({ kind, id }) => ({
       reason: 'REPLACED_BY_COUNT_ONLY',
-      subjects: [subjectOf({ kind, id })],
+      subjects: [findingSubject({ kind, id })],
       message: `the ${kind} rule ${id} is active, and a count-only rule would replace it. If that is intended, first run "raft-nginx rules count-only ${kind} '${id}'"`,
     })),
 }
@@ -38,7 +38,7 @@ const WIDENING_GUARD: Guard = {
   check: changes =>
     changes.map(({ kind, id, before }) => ({
       reason: 'GROUP_WIDENED',
-      subjects: [subjectOf({ kind, id })],
+      subjects: [findingSubject({ kind, id })],
       message: `the ${kind} ${id} is limited to the group ${before?.group}`,
       override: `--group ${before?.group} to keep that, or --group ${ALL_GATEWAYS}`,
     })),
@@ -48,13 +48,15 @@ const WIDENING_GUARD: Guard = {
 const NARROWING_GUARD: Guard = {
   reasons: { GROUP_NARROWED: 'inform' },
   concerns: change =>
-    isLimited(change) && change.before !== null && change.before.group !== change.after?.group,
+    isLimitedToGroup(change) &&
+    change.before !== null &&
+    change.before.group !== change.after?.group,
   check: changes =>
     changes.map(({ kind, id, before, after }) => {
       const was = before?.group ? `the group ${before.group}` : 'all gateways'
       return {
         reason: 'GROUP_NARROWED',
-        subjects: [subjectOf({ kind, id })],
+        subjects: [findingSubject({ kind, id })],
         message: `the ${kind} ${id} was for ${was}; gateways outside ${after?.group} no longer apply it`,
       }
     }),
@@ -63,7 +65,7 @@ const NARROWING_GUARD: Guard = {
 /** Tells the user that a rule is limited to a group that has no gateways. */
 const EMPTY_GROUP_GUARD: Guard = {
   reasons: { GROUP_EMPTY: 'inform' },
-  concerns: isLimited,
+  concerns: isLimitedToGroup,
   check(changes, { rules, gateways }) {
     const groups = new Groups(rules)
     const named = new Set(changes.flatMap(({ after }) => after?.group ?? []))
@@ -71,7 +73,7 @@ const EMPTY_GROUP_GUARD: Guard = {
       .filter(group => !gateways().some(gateway => groups.isIn(gateway, group)))
       .map(group => ({
         reason: 'GROUP_EMPTY',
-        subjects: [subjectOf({ kind: 'group', id: group })],
+        subjects: [findingSubject({ kind: 'group', id: group })],
         message: `no gateway is in the group ${group}; see "raft-nginx group list"`,
       }))
   },
@@ -81,7 +83,7 @@ const EMPTY_GROUP_GUARD: Guard = {
  * Whether the rule is limited to a group. A pool that belongs to a site does not count, because the
  * site itself already gets the same finding.
  */
-function isLimited({ after }: RuleDiff): boolean {
+function isLimitedToGroup({ after }: RuleDiff): boolean {
   return after?.group !== undefined && !('site' in after && after.site)
 }
 

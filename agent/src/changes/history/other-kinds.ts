@@ -31,7 +31,7 @@ export interface UndoPlan {
 }
 
 /** A feature's undo for one kind of object. */
-export interface OtherKind {
+export interface UndoHandler {
   readonly kind: string
   /**
    * Plans to bring each object from `after` back to `before`. The method must write nothing,

@@ -20,10 +20,18 @@ import type { Change, Origin } from '../../model/history/api-types.ts'
 import { outlineOf } from '../../model/history/words.ts'
 import { finishInTurns } from '../../os/turns.ts'
 import { commit, execute, type RecordNode } from '../../platform/records.ts'
-import { ENTRIES, type Entry, HEAD, OPEN, PARTS, type RecordedObject, readHead } from './storage.ts'
+import {
+  ENTRIES,
+  type Entry,
+  HEAD,
+  PARTS,
+  type RecordedObject,
+  readHead,
+  UNCOMMITTED_PARTS,
+} from './storage.ts'
 
 /** A change to record. It does not have a number yet. */
-export interface Draft extends Pick<Change, 'automatic' | 'undoes' | 'rollsBackTo'> {
+export interface ChangeDraft extends Pick<Change, 'automatic' | 'undoes' | 'rollsBackTo'> {
   readonly origin: Origin
   /** The changed objects, each listed at most once. */
   readonly objects: readonly RecordedObject[]
@@ -61,7 +69,7 @@ const OVERHEAD_BYTES = 200
  */
 export async function recordChange(
   node: Node,
-  draft: Draft,
+  draft: ChangeDraft,
   operations: readonly Operation[] = [],
 ): Promise<number | null> {
   return commitChange(node, await prepareChange(node, draft), operations, draft.timeMs)
@@ -73,7 +81,7 @@ export async function recordChange(
  */
 export async function recordAfterwards(
   { node, log }: { readonly node: Node; readonly log: Logger },
-  draft: Draft,
+  draft: ChangeDraft,
 ): Promise<void> {
   try {
     await recordChange(node, draft)
@@ -92,7 +100,7 @@ export async function recordAfterwards(
  * `commitChange`.
  * @throws WriteFailed
  */
-export async function prepareChange(node: Node, draft: Draft): Promise<PreparedChange> {
+export async function prepareChange(node: Node, draft: ChangeDraft): Promise<PreparedChange> {
   const { origin, objects, summary, timeMs = Date.now(), ...flags } = draft
   // `outlineOf` gives what a list of changes shows: a summary, counts, and the first few objects.
   const change = { ...origin, ...outlineOf(objects), ...(summary && { summary }), ...flags }
@@ -110,9 +118,9 @@ export async function prepareChange(node: Node, draft: Draft): Promise<PreparedC
   // Several parts are stored ahead, one per log entry. An `UNCOMMITTED_PARTS` record lists these
   // parts until the change is committed. If the commit never happens, that record lets the leader
   // find and delete them.
-  await commit(node, [OPEN.set(parts.id, { timeMs, count: parts.count })])
+  await commit(node, [UNCOMMITTED_PARTS.set(parts.id, { timeMs, count: parts.count })])
   for (const write of writes) await commit(node, [write])
-  return { change, parts, bytes, operations: [OPEN.delete(parts.id)] }
+  return { change, parts, bytes, operations: [UNCOMMITTED_PARTS.delete(parts.id)] }
 }
 
 /**

@@ -16,7 +16,7 @@ import { commit, type RecordNode } from '../../platform/records.ts'
 import type { RuleSet } from '../active/rule-set.ts'
 import { splitName } from '../plan/validation.ts'
 import { type PreparedChange, prepareChange } from './record.ts'
-import { RoutineJudge } from './routine.ts'
+import { AutomaticChangeDetector } from './routine.ts'
 import {
   type FieldsAndSecrets,
   FORMER_SECRETS,
@@ -26,7 +26,7 @@ import {
 import type { RecordedObject } from './storage.ts'
 
 /** The data that the history records about a write, besides its rules. */
-export interface Recorded {
+export interface HistoryMetadata {
   /** The author of the change, and the author's notes. */
   readonly origin: Origin
   /**
@@ -69,7 +69,7 @@ const SECRETS_PER_ENTRY = 50
 
 export class RuleRecorder {
   readonly #rules: StoredView
-  readonly #routineJudge = new RoutineJudge()
+  readonly #routineJudge = new AutomaticChangeDetector()
 
   constructor(rules: StoredView) {
     this.#rules = rules
@@ -84,7 +84,7 @@ export class RuleRecorder {
   async prepare(
     node: RecordNode,
     writes: Writes,
-    { origin, reverts, recordedAs, isScoped }: Recorded & { readonly isScoped: boolean },
+    { origin, reverts, recordedAs, isScoped }: HistoryMetadata & { readonly isScoped: boolean },
     timeMs: number,
   ): Promise<PreparedChange | null> {
     if (recordedAs) return prepareChange(node, { origin, objects: recordedAs, timeMs })
@@ -100,7 +100,8 @@ export class RuleRecorder {
     // The change counts as automatic if a backend has registered itself, or if the change looks
     // like a ban or purge by a program. An undo or rollback (`marks`) is never automatic.
     const isAutomatic =
-      !marks && (isRegistration || this.#routineJudge.isRoutine(objects, origin, isScoped, timeMs))
+      !marks &&
+      (isRegistration || this.#routineJudge.countAndDetect(objects, origin, isScoped, timeMs))
     const draft = { origin, objects, timeMs, ...marks, ...(isAutomatic && { automatic: true }) }
     return prepareChange(node, draft)
   }
@@ -127,7 +128,7 @@ export class RuleRecorder {
       } else if (kind !== 'health') {
         const before = recordedState(name, this.#rules.faults.has(name) ? UNREADABLE : old)
         const after = recordedState(name, rule)
-        objects.push(...objectOf(kind, id, before, after))
+        objects.push(...toRecordedObjects(kind, id, before, after))
         if (before?.digest && before.digest !== after?.digest)
           secrets.push(FORMER_SECRETS.set(before.digest, before.secrets, { ttlMs: SECRETS_TTL_MS }))
       }
@@ -160,7 +161,7 @@ export function recordedState(name: string, rule: object | null): FieldsAndSecre
 }
 
 /** Returns the object to record for one rule, or an empty list if the rule has not changed. */
-function objectOf(
+function toRecordedObjects(
   kind: string,
   id: string,
   before: FieldsAndSecrets | null,

@@ -53,7 +53,7 @@ export function mayAccess(
 ): boolean {
   const kind = kinds.find(({ name }) => name === object.kind)
   if (kind === undefined) return false
-  const id = kind.name === 'registered' ? backendOf(object).pool : object.id
+  const id = kind.name === 'registered' ? splitBackendId(object).pool : object.id
   return [object.before, object.after].every(rule => {
     if (rule === null) return true
     // The history has no fields of a rule that could not be parsed, so only its id can decide.
@@ -79,7 +79,7 @@ export class RuleRestorer {
    * Returns why the rule cannot be restored, as a clause for an error message, or null if it can
    * be.
    */
-  obstacle(object: RecordedObject): string | null {
+  whyNotRestorable(object: RecordedObject): string | null {
     if (object.kind === 'purge') return 'a cache purge cannot be undone'
     if (isDeepStrictEqual(object.before, UNREADABLE)) return 'it was invalid'
     const isGone = object.kind === 'registered' && this.#currentState(object) === null
@@ -87,7 +87,7 @@ export class RuleRestorer {
   }
 
   /** Whether the stored rule equals the given side of the change. */
-  isAs(object: RecordedObject, side: Side): boolean {
+  matchesSide(object: RecordedObject, side: Side): boolean {
     const current = this.#currentState(object)
     const recorded = this.#unexpiredSide(object, side)
     if (current === null || recorded === null) return current === recorded
@@ -154,7 +154,7 @@ export class RuleRestorer {
   *#backendChanges(recordedObjects: readonly RecordedObject[]): Generator<RuleChange> {
     const backends = recordedObjects.filter(({ kind }) => kind === 'registered')
     const states = new Map(backends.map(({ id, before }) => [id, before]))
-    for (const id of new Set(backends.map(recordedObject => backendOf(recordedObject).pool))) {
+    for (const id of new Set(backends.map(recordedObject => splitBackendId(recordedObject).pool))) {
       const { rule, index = 0 } = storedRule(this.#rules, 'registered', id) ?? {}
       const servers = (rule as RegisteredBackends | undefined)?.servers.map(server => ({
         ...server,
@@ -171,7 +171,7 @@ export class RuleRestorer {
     const { kind, id } = object
     if (kind !== 'registered')
       return recordedState(`${kind}/${id}`, storedRule(this.#rules, kind, id)?.rule ?? null)
-    const { pool, address } = backendOf(object)
+    const { pool, address } = splitBackendId(object)
     const rule = storedRule(this.#rules, kind, pool)?.rule as RegisteredBackends | undefined
     const server = rule?.servers.find(backend => backend.address === address)
     return recordedState(id, server ? { state: server.state } : null)
@@ -184,7 +184,7 @@ export class RuleRestorer {
   }
 }
 
-function backendOf({ id }: RecordedObject): { pool: string; address: string } {
+function splitBackendId({ id }: RecordedObject): { pool: string; address: string } {
   const space = id.indexOf(' ')
   return { pool: id.slice(0, space), address: id.slice(space + 1) }
 }

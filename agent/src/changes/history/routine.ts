@@ -17,7 +17,7 @@ const ADDRESSES_MAX = 10
 /** Matches one visitor: an address, or an IPv6 network with a prefix of at least 64 bits. */
 const ONE_VISITOR = /^[^/]+$|\/(?:6[4-9]|[7-9]\d|1\d\d)$/
 
-export class RoutineJudge {
+export class AutomaticChangeDetector {
   #minute = 0
   /**
    * The number of changes by origin (the author together with the notes, such as a message), in
@@ -31,7 +31,7 @@ export class RoutineJudge {
    * @param isScoped whether the author is a token that is limited to certain rules, as those of
    * programs typically are
    */
-  isRoutine(
+  countAndDetect(
     objects: readonly ChangedObject[],
     origin: Origin,
     isScoped: boolean,

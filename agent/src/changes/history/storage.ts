@@ -59,7 +59,7 @@ export const ENTRIES = new Records<Entry>('history/')
 /** The parts of changes, by `ID/NUMBER`. Each is a deflated JSON list of `RecordedObject`. */
 export const PARTS = new Records<Buffer>('history-parts/')
 /** The sets of parts that are still being written, by ID. */
-export const OPEN = new Records<{ readonly timeMs: number; readonly count: number }>(
+export const UNCOMMITTED_PARTS = new Records<{ readonly timeMs: number; readonly count: number }>(
   'history-open/',
 )
 

@@ -27,18 +27,18 @@ import type { RuleKind, RuleView } from '../../model/rules/kind.ts'
 import { needsUpgrade } from '../../platform/feature-level.ts'
 import type { RuleSet } from '../active/rule-set.ts'
 import { groupConflict } from './group-checks.ts'
-import { type NamedSocket, socketsOf } from './own-sockets.ts'
+import { backendSockets, type NamedSocket } from './own-sockets.ts'
 import type { RuleRights } from './rights.ts'
 import {
-  aboutRule,
   badRule,
-  checkTyped,
+  checkRawFields,
+  FeatureLevelTooLow,
   kindNamed,
-  NeedsLevel,
   parseId,
   parseRule,
+  ruleWarnings,
   splitName,
-  warningsOf,
+  withRuleName,
 } from './validation.ts'
 
 /**
@@ -112,7 +112,7 @@ export class ChangePlan implements RuleView {
     const givenName = `${change.kind}/${change.id}`
     // `faults` has the stored rules that cannot be parsed. Such a rule can still be removed.
     if (change.rule === null && this.#rules.faults.has(givenName)) {
-      this.#rights?.requireId(change.kind, change.id)
+      this.#rights?.requireOwnsId(change.kind, change.id)
       this.writes.set(givenName, null)
       return
     }
@@ -141,8 +141,8 @@ export class ChangePlan implements RuleView {
     rule: CommonFields | null,
     old: CommonFields | undefined,
   ): void {
-    const found = warningsOf(kind, id, rule)
-    const known = found.length > 0 ? warningsOf(kind, id, old && { ...old, off: false }) : []
+    const found = ruleWarnings(kind, id, rule)
+    const known = found.length > 0 ? ruleWarnings(kind, id, old && { ...old, off: false }) : []
     this.warnings.push(...found.filter(warning => !known.includes(warning)))
 
     // Release 1.1.0 spelled some ids differently. So a removal may find no rule under its id,
@@ -156,7 +156,7 @@ export class ChangePlan implements RuleView {
       !this.writes.has(`${kind.name}/${former}`)
     )
       this.warnings.push(
-        aboutRule(kind, id, `there is no such rule; the similar rule ${former} is not removed`),
+        withRuleName(kind, id, `there is no such rule; the similar rule ${former} is not removed`),
       )
   }
 
@@ -181,7 +181,7 @@ export class ChangePlan implements RuleView {
     }
     this.writes.set(name, rule)
     // `servers` lists the backends of a rule.
-    if (rule && kind.servers) this.sockets.push(...socketsOf(kind, id, rule))
+    if (rule && kind.servers) this.sockets.push(...backendSockets(kind, id, rule))
     this.#activeByKind.delete(kind.name)
     this.#planned.push({ kind, id, rule: rule?.off ? null : rule })
   }
@@ -221,7 +221,7 @@ export class ChangePlan implements RuleView {
    * token since the plan was made.
    * @throws Forbidden
    */
-  *confirm(rights: RuleRights | null): Work<void> {
+  *recheckRights(rights: RuleRights | null): Work<void> {
     if (rights === null) return
     for (const { kind, id } of this.#planned) {
       const rule = this.writes.get(`${kind.name}/${id}`)
@@ -299,14 +299,20 @@ export class ChangePlan implements RuleView {
 
     const part = newestPart(parts)
     if (part === undefined || this.featureLevel >= featureLevelOf(part.since)) return
-    throw new NeedsLevel(featureLevelOf(part.since), aboutRule(kind, id, needsUpgrade(part)))
+    throw new FeatureLevelTooLow(
+      featureLevelOf(part.since),
+      withRuleName(kind, id, needsUpgrade(part)),
+    )
   }
 
   /**
    * Returns the first rule that `rule` requires, such as a site's pool, but that will not be active
    * after the plan.
    */
-  missingFor(kind: RuleKind, rule: CommonFields): { kind: string; id: string } | undefined {
+  firstMissingRequirement(
+    kind: RuleKind,
+    rule: CommonFields,
+  ): { kind: string; id: string } | undefined {
     const { kinds } = this.#rules
     const required = kind.requires?.(rule) ?? []
     const missing = required.find(
@@ -322,11 +328,11 @@ export class ChangePlan implements RuleView {
   #dependencyError(kind: RuleKind, id: string, rule: CommonFields | null): string | null {
     const { kinds } = this.#rules
     if (rule !== null) {
-      const missing = this.missingFor(kind, rule)
+      const missing = this.firstMissingRequirement(kind, rule)
       if (missing === undefined) return null
       return `there is no ${missing.kind} ${missing.id}; create it with "raft-nginx ${missing.kind} set"`
     }
-    this.#required ??= requiredIn(kinds, this)
+    this.#required ??= dependentsByRequiredRule(kinds, this)
     const dependent = this.#required.get(`${kind.name}/${id}`)
     return dependent ? `the ${dependent} uses it; first change or remove the ${dependent}` : null
   }
@@ -339,8 +345,8 @@ export class ChangePlan implements RuleView {
     rule: CommonFields,
   ): void {
     const rules = this.#rules
-    rights?.requireNew(kind, id, rule, rules.stored(kind))
-    rights?.requireNeeds(
+    rights?.requireMayWrite(kind, id, rule, rules.stored(kind))
+    rights?.requireFieldScopes(
       kind,
       [rule, rules.stored(kind).get(id)?.rule],
       (requiredKind, requiredId) =>
@@ -352,8 +358,8 @@ export class ChangePlan implements RuleView {
   #checkRightsToStored(rights: RuleRights | null, kind: RuleKind, id: string): void {
     if (rights === null) return
     // The owner of an unreadable rule is unknown, so the rights must cover its id.
-    if (this.#rules.faults.has(`${kind.name}/${id}`)) rights.requireId(kind.name, id)
-    rights.requireStored(kind, id, this.#rules.stored(kind).get(id)?.rule)
+    if (this.#rules.faults.has(`${kind.name}/${id}`)) rights.requireOwnsId(kind.name, id)
+    rights.requireOwnsStored(kind, id, this.#rules.stored(kind).get(id)?.rule)
   }
 
   /**
@@ -367,7 +373,7 @@ export class ChangePlan implements RuleView {
         const rule = other === kind && this.writes.get(`${kind.name}/${id}`)
         return rule ? [[id, rule] as const] : []
       })
-      yield* rights.requireOrder(kind, changes, this.#rules.stored(kind), this.#firstSerial)
+      yield* rights.refuseOvertaking(kind, changes, this.#rules.stored(kind), this.#firstSerial)
     }
   }
 
@@ -381,7 +387,7 @@ export class ChangePlan implements RuleView {
     const refusal = yield* reviewer.refusal(byId)
     if (refusal) throw badRule(kind, ...refusal)
     const warning = reviewer.warning && !this.isRestoring && (yield* reviewer.warning(byId))
-    if (warning) this.warnings.push(aboutRule(kind, ...warning))
+    if (warning) this.warnings.push(withRuleName(kind, ...warning))
   }
 
   /** Returns the complete, validated rule that a change produces. @throws BadRule */
@@ -389,7 +395,7 @@ export class ChangePlan implements RuleView {
     const { id, merge } = change
     if (merge && old === undefined) throw badRule(kind, id, 'there is no such rule')
     // Check the fields as the user typed them, before they are normalized.
-    if (!this.isRestoring) checkTyped(kind, id, change.rule)
+    if (!this.isRestoring) checkRawFields(kind, id, change.rule)
 
     const merged = () =>
       Object.entries({ ...old, ...change.rule }).filter(field => field[1] !== null)
@@ -439,7 +445,7 @@ function actionOf(before: object | null, after: object | null): PlannedChange['a
 }
 
 /** Maps the `kind/id` of each required rule to one rule that requires it. */
-function requiredIn(kinds: readonly RuleKind[], view: RuleView): Map<string, string> {
+function dependentsByRequiredRule(kinds: readonly RuleKind[], view: RuleView): Map<string, string> {
   const dependents = new Map<string, string>()
   for (const kind of kinds.filter(({ requires }) => requires)) {
     for (const [id, rule] of view.all(kind)) {

@@ -33,7 +33,7 @@ const LOCALHOST = /(?:^|\.)(?:localhost|localhost\.localdomain|ip6-localhost|ip6
  * anyone may. The ports of the agents and of the store are reserved whatever the backend's host is,
  * because any host name could resolve to a member.
  */
-export function whyGuarded(backend: string, members: readonly MemberAddresses[]): string | null {
+export function whyAdminOnly(backend: string, members: readonly MemberAddresses[]): string | null {
   const address = parseHostPort(backend)
   // A backend without `HOST:PORT` is either a DNS SRV name (`srv:…`) or a unix socket.
   if (address === null)

@@ -16,7 +16,7 @@ export interface NamedSocket {
 }
 
 /** Returns the unix sockets among a rule's backends, which `RuleKind` calls `servers`. */
-export function socketsOf(kind: RuleKind, id: string, rule: CommonFields): NamedSocket[] {
+export function backendSockets(kind: RuleKind, id: string, rule: CommonFields): NamedSocket[] {
   return (kind.servers?.(rule) ?? [])
     .filter(backend => backend.startsWith('unix:/'))
     .map(backend => ({ kind, id, path: backend.slice('unix:'.length) }))

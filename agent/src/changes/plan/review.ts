@@ -9,7 +9,7 @@ import type { CommonFields, RuleChange, RuleFault } from '../../model/rules/api-
 import type { Reviewer, RuleKind } from '../../model/rules/kind.ts'
 import type { StoredRule } from '../active/rule-set.ts'
 import { ChangePlan } from './change-plan.ts'
-import { snapshotOf } from './snapshot.ts'
+import { rulesSnapshot } from './snapshot.ts'
 import { BadRule, kindNamed } from './validation.ts'
 
 export interface ReviewFault extends RuleFault {
@@ -44,7 +44,7 @@ export function reviewChanges(
   stored: (kind: string) => ReadonlyMap<string, StoredRule>,
   nowMs: number,
 ): Review {
-  const rules = snapshotOf(kinds, stored)
+  const rules = rulesSnapshot(kinds, stored)
   // 0 is the lowest serial number for the changed rules, which does not matter for a check.
   const plan = new ChangePlan(rules, 0, nowMs)
 
@@ -68,7 +68,7 @@ export function reviewChanges(
 
       // If the kind itself sees no conflict, the cause may be a required rule that is missing.
       const mayLackRequired = rule && !kind.conflict?.(id, rule, plan)
-      const missing = mayLackRequired ? plan.missingFor(kind, rule) : undefined
+      const missing = mayLackRequired ? plan.firstMissingRequirement(kind, rule) : undefined
       faults.push({ kind: kind.name, id, fault, missing })
     }
     // `reviewerOf` is a generator that may pause. `finish` runs it without pauses.

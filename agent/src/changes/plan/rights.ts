@@ -15,7 +15,7 @@ import type { Work } from '../../lib/work.ts'
 import { CHANGES_MAX, type CommonFields } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
 import type { Scopes } from '../../model/scopes.ts'
-import { type MemberAddresses, whyGuarded } from './guarded-servers.ts'
+import { type MemberAddresses, whyAdminOnly } from './guarded-servers.ts'
 import { BadRule } from './validation.ts'
 
 export class Forbidden extends BadRule {}
@@ -23,7 +23,7 @@ export class Forbidden extends BadRule {}
 type OrderedRule = CommonFields & { readonly order?: number }
 type Entry = readonly [id: string, rule: OrderedRule]
 /** All rules of one kind, by id. */
-type Stored = ReadonlyMap<string, { readonly rule: OrderedRule }>
+type StoredRulesOfKind = ReadonlyMap<string, { readonly rule: OrderedRule }>
 
 /**
  * The maximum number of pairs of rules that `refuseOvertaking` tests for overlapping patterns.
@@ -67,14 +67,14 @@ export class RuleRights {
    * Returns which rules of a kind the token may read. A token with a scope for one of the kinds in
    * `readers` may read all rules of this kind. For `some`, `mayRead` decides for each rule.
    */
-  readableOf({ name, scope, readers = [] }: RuleKind): 'all' | 'some' | 'none' {
+  readAccess({ name, scope, readers = [] }: RuleKind): 'all' | 'some' | 'none' {
     const has = (kind: string): boolean => this.#scopes.hasKind(kind)
     if (readers.some(has)) return 'all'
     return has(name) || (scope && has(scope.kind)) ? 'some' : 'none'
   }
 
   mayRead(kind: RuleKind, id: string, rule: CommonFields): boolean {
-    const readable = this.readableOf(kind)
+    const readable = this.readAccess(kind)
     if (readable !== 'some') return readable === 'all'
     // A shared rule acts on everybody's requests, so everybody may read it.
     return this.owns(kind, id, rule) || kind.scope?.isShared?.(id) === true
@@ -86,14 +86,14 @@ export class RuleRights {
    * @throws Forbidden
    */
   requireReadable(kind: RuleKind, id: string, stored: CommonFields | undefined): void {
-    if (stored && !this.mayRead(kind, id, stored)) this.requireStored(kind, id, stored)
+    if (stored && !this.mayRead(kind, id, stored)) this.requireOwnsStored(kind, id, stored)
   }
 
   /**
    * Requires the scope `KIND:ID`.
    * @throws Forbidden
    */
-  requireId(kind: string, id: string): void {
+  requireOwnsId(kind: string, id: string): void {
     if (!this.ownsId(kind, id)) throw this.#forbidden(`${kind}:${id}`)
   }
 
@@ -101,7 +101,7 @@ export class RuleRights {
    * Requires that the token owns the stored version of a rule, if there is one.
    * @throws Forbidden
    */
-  requireStored(kind: RuleKind, id: string, stored: CommonFields | undefined): void {
+  requireOwnsStored(kind: RuleKind, id: string, stored: CommonFields | undefined): void {
     if (stored === undefined || this.owns(kind, id, stored)) return
     throw this.#forbidden(
       `${this.#missingScope(kind, id, stored)}, which the stored ${kind.name} ${id} needs`,
@@ -112,7 +112,7 @@ export class RuleRights {
    * Requires that the token owns the new version of a rule, and may use its backends.
    * @throws Forbidden
    */
-  requireNew(kind: RuleKind, id: string, rule: CommonFields, stored: Stored): void {
+  requireMayWrite(kind: RuleKind, id: string, rule: CommonFields, stored: StoredRulesOfKind): void {
     if (!this.owns(kind, id, rule)) {
       const missingScope = this.#missingScope(kind, id, rule)
       // Some rules reach beyond any scope. The message then adds `limits`, a text that says which
@@ -128,7 +128,7 @@ export class RuleRights {
     // reason. Such a backend is allowed if one of the token's rules already has it.
     let granted: ReadonlySet<string> | undefined
     for (const backend of kind.servers?.(rule) ?? []) {
-      const why = whyGuarded(backend, this.#members)
+      const why = whyAdminOnly(backend, this.#members)
       if (why === null) continue
       granted ??= this.#ownBackends(kind, stored)
       if (!granted.has(backend))
@@ -142,7 +142,7 @@ export class RuleRights {
    * that field.
    * @throws Forbidden
    */
-  requireNeeds(
+  requireFieldScopes(
     kind: RuleKind,
     [rule, old]: readonly [rule: CommonFields, stored: CommonFields | undefined],
     isStored: (kind: string, id: string) => boolean,
@@ -162,7 +162,7 @@ export class RuleRights {
    * of the token's pools, the token may also use it in its other pools. Promoting a canary needs
    * that.
    */
-  #ownBackends(kind: RuleKind, stored: Stored): ReadonlySet<string> {
+  #ownBackends(kind: RuleKind, stored: StoredRulesOfKind): ReadonlySet<string> {
     const ownRules = [...stored].filter(([id, { rule }]) => this.owns(kind, id, rule))
     return new Set(ownRules.flatMap(([, { rule }]) => kind.servers?.(rule) ?? []))
   }
@@ -174,10 +174,10 @@ export class RuleRights {
    * to come after all others
    * @throws Forbidden
    */
-  *requireOrder(
+  *refuseOvertaking(
     kind: RuleKind,
     changes: readonly Entry[],
-    stored: Stored,
+    stored: StoredRulesOfKind,
     nextOrder: number,
   ): Work<void> {
     const { rivals: mayOverlap } = kind

@@ -161,13 +161,13 @@ function* addGrowth(
     yield 1
   }
 
-  const oldRows = yield* rowsOf(oldCompiler.compile(before))
-  const rows = yield* rowsOf(newCompiler.compile(before))
-  yield* addRows(growth, oldRows, rows)
+  const oldRows = yield* collectRows(oldCompiler.compile(before))
+  const rows = yield* collectRows(newCompiler.compile(before))
+  yield* addRowGrowth(growth, oldRows, rows)
   checkLengths(kind, oldRows, rows, before.rowsOf?.(kind).rows ?? oldRows)
 }
 
-function* rowsOf(changes: RowChanges): Work<Rows> {
+function* collectRows(changes: RowChanges): Work<Rows> {
   const rows = new Map<string, string>()
   for (const [name, text] of changes) {
     if (text !== null) rows.set(name, text)
@@ -180,7 +180,7 @@ function* rowsOf(changes: RowChanges): Work<Rows> {
  * Adds the growth in bytes that results when `rows` replace `oldRows`. `rowBytes` is the size of a
  * whole row in the zone, and `slabBytes` rounds a size up as nginx's allocator does.
  */
-function* addRows(growth: Growth, oldRows: Rows, rows: Rows): Work<void> {
+function* addRowGrowth(growth: Growth, oldRows: Rows, rows: Rows): Work<void> {
   for (const [name, old] of oldRows) {
     const bytes = Buffer.byteLength(old)
     growth.finalBytes -= rowBytes(name, old)

@@ -9,7 +9,7 @@ import type { RuleKind } from '../../model/rules/kind.ts'
 import { forEachInTurns } from '../../os/turns.ts'
 import type { StoredRules } from './change-plan.ts'
 import type { RuleRights } from './rights.ts'
-import { badRule, checkTyped } from './validation.ts'
+import { badRule, checkRawFields } from './validation.ts'
 
 /**
  * Refuses rules that are too large or that fail `checkRawFields`. All other mistakes are left to
@@ -55,7 +55,7 @@ function ruleAfter(
   if (rule === null) return undefined
   // `checkRawFields` checks the user's raw input, for example that it does not have too many
   // values.
-  checkTyped(kind, id, rule)
+  checkRawFields(kind, id, rule)
   // With `merge`, the change's fields are laid over the old rule, and null removes a field.
   const fields = Object.entries({ ...(merge && old), ...rule }).filter(
     ([, value]) => value !== null,

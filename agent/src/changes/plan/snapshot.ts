@@ -12,7 +12,7 @@ import type { StoredRules } from './change-plan.ts'
  * @param stored returns the rules of a kind by id
  * @param faults the rules that cannot be read
  */
-export function snapshotOf(
+export function rulesSnapshot(
   kinds: readonly RuleKind[],
   stored: (kind: string) => ReadonlyMap<string, StoredRule>,
   faults: readonly RuleFault[] = [],

@@ -29,7 +29,7 @@ export class BadRule extends Error {
 }
 
 /** An error for a write that needs a higher feature level than the cluster has. */
-export class NeedsLevel extends BadRule {
+export class FeatureLevelTooLow extends BadRule {
   readonly level: number
 
   constructor(level: number, message: string) {
@@ -56,7 +56,7 @@ function valueText(value: unknown): string {
 }
 
 /** Puts the rule's name before a message: `deny "192.0.2.1": TEXT`. */
-export function aboutRule(kind: RuleKind, id: string, text: string): string {
+export function withRuleName(kind: RuleKind, id: string, text: string): string {
   return `${kind.name} ${valueText(id)}: ${text}`
 }
 
@@ -66,7 +66,7 @@ export function badRule(
   fault: string,
   errors?: readonly FieldError[],
 ): BadRule {
-  return new BadRule(aboutRule(kind, id, fault), fault, errors)
+  return new BadRule(withRuleName(kind, id, fault), fault, errors)
 }
 
 /** Splits `kind/id` at the first slash. */
@@ -102,7 +102,7 @@ export function parseId(kind: RuleKind, id: string): string {
  * Checks new fields as the user typed them, before `parseRule` normalizes them.
  * @throws BadRule
  */
-export function checkTyped(kind: RuleKind, id: string, fields: object | null): void {
+export function checkRawFields(kind: RuleKind, id: string, fields: object | null): void {
   // A fault is the text of a mistake. The first check refuses a rule with too many values, and the
   // second is the kind's own.
   const fault = valueCountFault(fields) ?? kind.typedFault?.({ ...fields }, id) ?? null
@@ -110,13 +110,13 @@ export function checkTyped(kind: RuleKind, id: string, fields: object | null): v
 }
 
 /** Returns a rule's warnings, each prefixed with the rule's name. */
-export function warningsOf(
+export function ruleWarnings(
   kind: RuleKind,
   id: string,
   rule: CommonFields | null | undefined,
 ): string[] {
   if (!rule || rule.off) return []
-  return kind.warnings?.(rule, id).map(warning => aboutRule(kind, id, warning)) ?? []
+  return kind.warnings?.(rule, id).map(warning => withRuleName(kind, id, warning)) ?? []
 }
 
 /**

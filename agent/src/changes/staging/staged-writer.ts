@@ -32,8 +32,8 @@ import { storedRule } from '../history/recording.ts'
 import { ChangePlan } from '../plan/change-plan.ts'
 import {
   BadRule,
+  FeatureLevelTooLow,
   kindNamed,
-  NeedsLevel,
   parseId,
   RolloutRunning,
   splitName,
@@ -41,18 +41,18 @@ import {
 import {
   type Author,
   type CheckedWrite,
+  CLUSTER_AUTHOR,
   CONFLICT,
-  outcomeOf,
-  type RuleWrite,
-  type Serializer,
-  type Stages,
-  THE_CLUSTER,
+  errorToWriteResult,
+  type RuleWriteResult,
+  type RunInWriteQueue,
+  type StagingHooks,
 } from '../rule-writer.ts'
 import type { WritingNode } from '../store/import-store.ts'
 import { type Head, headOperations } from '../store/storage.ts'
-import { partsOf, type RuleWrites } from '../store/stored-import.ts'
+import { type RuleWrites, splitIntoParts } from '../store/stored-import.ts'
 import type { RolloutStart, RuleWriteMap, Stager } from './staged.ts'
-import { STAGED, STAGED_PARTS, type Staged, type StagedRecord } from './stored-stage.ts'
+import { type LoadedStagedChange, STAGED, STAGED_PARTS, type StagedRecord } from './stored-stage.ts'
 
 /**
  * A write of only these kinds is never staged: the results of health checks, the backends that have
@@ -75,11 +75,11 @@ export interface StagedWriterOptions {
   /** Updates `rules` from this node's records. */
   read(): Promise<Head>
   /** Runs a step while no other write of rules is running. */
-  readonly inTurn: Serializer
-  import(id: string, changes: readonly RuleChange[], author: Author): Promise<RuleWrite>
+  readonly inTurn: RunInWriteQueue
+  import(id: string, changes: readonly RuleChange[], author: Author): Promise<RuleWriteResult>
 }
 
-export class StagedWriter implements Stages {
+export class StagedWriter implements StagingHooks {
   /** The stager decides which writes are staged. While it is null, no write is staged. */
   stager: Stager<Author> | null = null
   readonly #options: StagedWriterOptions
@@ -124,7 +124,7 @@ export class StagedWriter implements Stages {
     id: number,
     gateways: readonly string[],
     extraOperations: readonly Operation[],
-  ): Promise<RuleWrite> {
+  ): Promise<RuleWriteResult> {
     return this.#updateStaged(id, ({ change, record }) => [
       ...extraOperations,
       STAGED.set('', { ...change, gateways }, { ifIndex: record.index }),
@@ -132,7 +132,7 @@ export class StagedWriter implements Stages {
   }
 
   /** Drops the staged change of rollout `id`, so that all gateways apply the stored rules again. */
-  drop(id: number, extraOperations: readonly Operation[]): Promise<RuleWrite> {
+  drop(id: number, extraOperations: readonly Operation[]): Promise<RuleWriteResult> {
     return this.#updateStaged(id, staged => [...extraOperations, ...removalOperations(staged)])
   }
 
@@ -140,7 +140,7 @@ export class StagedWriter implements Stages {
    * Ends a rollout by storing its staged rules, unchanged, for all gateways. The history shows them
    * as one change by their original author. The rules are checked again.
    */
-  async commit(id: number, extraOperations: readonly Operation[]): Promise<RuleWrite> {
+  async commit(id: number, extraOperations: readonly Operation[]): Promise<RuleWriteResult> {
     try {
       const staged = await this.#read(id)
       if (staged === null) return CONFLICT
@@ -154,7 +154,7 @@ export class StagedWriter implements Stages {
       const author = { accessor: null, origin: staged.change.origin, rights: () => null, commits }
       return await this.#options.import(randomUUID(), changes, author)
     } catch (error) {
-      return outcomeOf(error)
+      return errorToWriteResult(error)
     }
   }
 
@@ -166,19 +166,19 @@ export class StagedWriter implements Stages {
     write: CheckedWrite,
     node: RecordNode,
     conditions: readonly Operation[],
-    lastStep: Serializer | null,
-  ): Promise<RuleWrite | null> {
+    lastStep: RunInWriteQueue | null,
+  ): Promise<RuleWriteResult | null> {
     const { plan, counts, changes, author } = write
     const { rules } = this.#options
     if (this.stager === null || !mayBeStaged(write)) return null
 
     const { before } = this
-    const group = groupOf(plan.writes, before)
+    const group = commonGroup(plan.writes, before)
     const start = await this.stager.begin({ writes: plan.writes, before, group, author })
     if (start === null) return null
 
     if (this.#options.node.status().featureLevel < featureLevelOf('1.2'))
-      throw new NeedsLevel(
+      throw new FeatureLevelTooLow(
         featureLevelOf('1.2'),
         needsUpgrade({ since: '1.2', what: 'a staged change' }),
       )
@@ -216,7 +216,7 @@ export class StagedWriter implements Stages {
     if (author.commits || staged === null) return author.commits ?? []
 
     const { change, record } = staged
-    const shared = await finishInTurns(sharedNames(rules, changes, staged.writes))
+    const shared = await finishInTurns(overlappingRuleNames(rules, changes, staged.writes))
     const blockedName = shared.find(name => !INDEPENDENT_KINDS.includes(splitName(name)[0]))
     const conflict = blockedName
       ? `changes the ${splitName(blockedName).join(' ')} too`
@@ -243,7 +243,7 @@ export class StagedWriter implements Stages {
    */
   countsOf({ changes, counts, plan }: CheckedWrite): RulesChanged {
     const names = changes.flatMap(change =>
-      change.rule ? [] : nameOf(this.#options.rules, change),
+      change.rule ? [] : normalizedRuleName(this.#options.rules, change),
     )
     const count = names.filter(name => this.writes.get(name) && !plan.writes.has(name)).length
     return { ...counts, removed: counts.removed + count, unchanged: counts.unchanged - count }
@@ -257,11 +257,11 @@ export class StagedWriter implements Stages {
     { plan, counts, author }: CheckedWrite,
     { id, gateways, operations }: RolloutStart,
     facts: Pick<StagedRecord, 'group' | 'digest'>,
-    [node, lastStep]: readonly [RecordNode, Serializer],
-  ): Promise<RuleWrite> {
+    [node, lastStep]: readonly [RecordNode, RunInWriteQueue],
+  ): Promise<RuleWriteResult> {
     let parts = 0
     let lastPart: RuleWrites = []
-    for (const rules of partsOf(plan.writes)) {
+    for (const rules of splitIntoParts(plan.writes)) {
       if (parts > 0) await commit(node, [STAGED_PARTS.set(`${parts - 1}`, { id, rules: lastPart })])
       lastPart = rules
       parts++
@@ -284,21 +284,24 @@ export class StagedWriter implements Stages {
    * Commits the operations for the staged change of rollout `id`, or returns a conflict if it has
    * ended.
    */
-  #updateStaged(id: number, operationsFor: (staged: Staged) => Operation[]): Promise<RuleWrite> {
+  #updateStaged(
+    id: number,
+    operationsFor: (staged: LoadedStagedChange) => Operation[],
+  ): Promise<RuleWriteResult> {
     const { node, inTurn } = this.#options
-    return inTurn(async (): Promise<RuleWrite> => {
+    return inTurn(async (): Promise<RuleWriteResult> => {
       const staged = await this.#read(id)
       if (staged === null || !(await this.#commitAndNotify(node, operationsFor(staged))))
         return CONFLICT
       return { kind: 'changed', counts: staged.change.counts }
-    }).catch(outcomeOf)
+    }).catch(errorToWriteResult)
   }
 
   /**
    * Reads the staged change, or returns null unless it has this id.
    * @throws WriteFailed
    */
-  async #read(id: number): Promise<Staged | null> {
+  async #read(id: number): Promise<LoadedStagedChange | null> {
     const { node, read, rules } = this.#options
     await catchUp(node)
     await read()
@@ -321,12 +324,12 @@ export class StagedWriter implements Stages {
 }
 
 /** Returns the operations that delete the staged change, unless it was updated meanwhile. */
-function removalOperations({ record }: Staged): Operation[] {
+function removalOperations({ record }: LoadedStagedChange): Operation[] {
   return [STAGED.check(record), STAGED.delete(''), STAGED_PARTS.deleteAll()]
 }
 
 function mayBeStaged({ author, plan }: CheckedWrite): boolean {
-  if (author === THE_CLUSTER || author.reverts || author.commits) return false
+  if (author === CLUSTER_AUTHOR || author.reverts || author.commits) return false
   const kinds = new Set(Array.from(plan.writes.keys(), name => splitName(name)[0]))
   // A backend's self-registration is never staged, even if it also creates the pool. The backend
   // soon renews its registration, and needs the stored pool for that.
@@ -337,7 +340,7 @@ function mayBeStaged({ author, plan }: CheckedWrite): boolean {
  * Returns the group to which all written rules are limited, both before and after the write.
  * Returns null if there is no such single group.
  */
-function groupOf(
+function commonGroup(
   writes: RuleWriteMap,
   before: (name: string) => CommonFields | null,
 ): string | null {
@@ -358,7 +361,7 @@ function* digestOf(changes: readonly RuleChange[]): Work<string> {
   return digest.digest('base64url')
 }
 
-function nameOf({ kinds }: RuleSet, { kind, id }: RuleChange): string {
+function normalizedRuleName({ kinds }: RuleSet, { kind, id }: RuleChange): string {
   return `${kind}/${parsedOrNull(() => parseId(kindNamed(kinds, kind), id)) ?? id}`
 }
 
@@ -367,14 +370,14 @@ function nameOf({ kinds }: RuleSet, { kind, id }: RuleChange): string {
  * stored rule. Its author would believe that this version is active everywhere, while some gateways
  * apply the staged version.
  */
-function* sharedNames(
+function* overlappingRuleNames(
   rules: RuleSet,
   changes: readonly RuleChange[],
   staged: RuleWriteMap,
 ): Work<string[]> {
   const names = new Set<string>()
   for (const change of changes) {
-    const name = nameOf(rules, change)
+    const name = normalizedRuleName(rules, change)
     if (staged.has(name)) names.add(name)
     yield 1
   }

@@ -31,7 +31,7 @@ export interface StagedRecord extends StagedChange {
 export const STAGED = new Records<StagedRecord>('rules-staged')
 export const STAGED_PARTS = new Records<{ id: number; rules: RuleWrites }>('rules-staged-parts/')
 
-export interface Staged {
+export interface LoadedStagedChange {
   readonly record: Stored<StagedRecord>
   readonly change: StagedRecord
   /** The staged writes, without the rules that later writes have replaced (`change.skipped`). */
@@ -46,8 +46,8 @@ export interface Staged {
 export async function readStaged(
   node: RecordReader,
   kinds: readonly RuleKind[],
-  known: Staged | null,
-): Promise<Staged | null> {
+  known: LoadedStagedChange | null,
+): Promise<LoadedStagedChange | null> {
   const record = await STAGED.get(node)
   if (record === null) return null
   if (record.index === known?.record.index) return known

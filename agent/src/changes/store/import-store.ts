@@ -12,7 +12,7 @@ import type { Operation } from '../../machine/kv/transaction.ts'
 import type { NodeStatus } from '../../node/node-api.ts'
 import { commit, type RecordNode } from '../../platform/records.ts'
 import { headOperations, readHead, ruleOperations } from './storage.ts'
-import { IMPORT, PARTS, type RuleWrites, readPacked, readPart } from './stored-import.ts'
+import { IMPORT, PARTS, type RuleWrites, readPackedImport, readPart } from './stored-import.ts'
 
 export type WritingNode = RecordNode & {
   status(): Pick<NodeStatus, 'featureLevel' | 'role' | 'term' | 'leader'>
@@ -63,7 +63,7 @@ export class ImportStore {
    * if another leader has interfered.
    */
   async unpackPartsWith(names: Iterable<string>): Promise<boolean> {
-    const record = await readPacked(this.#node)
+    const record = await readPackedImport(this.#node)
     if (record === null) {
       this.#packed = null
       return true
@@ -82,7 +82,7 @@ export class ImportStore {
    * Unpacks the last import, or drops it if it is not committed. Returns false after a conflict.
    * @param inTurn runs a step in the queue of writes, so that no other write runs at the same time
    */
-  async tidy(inTurn: (step: () => Promise<boolean>) => Promise<boolean>): Promise<boolean> {
+  async unpackOrDrop(inTurn: (step: () => Promise<boolean>) => Promise<boolean>): Promise<boolean> {
     const record = await IMPORT.get(this.#node)
     const stored = record?.json()
     if (record === null || !stored?.parts) return true

@@ -10,18 +10,18 @@ import {
   type RuleChange,
 } from '../../model/rules/api-types.ts'
 import type { Cancel, Clock } from '../../os/clock.ts'
-import type { RuleWrite } from '../rule-writer.ts'
+import type { RuleWriteResult } from '../rule-writer.ts'
 
 /** The state of an import. Once the import has ended, the state is the result of its write. */
-export type Progress =
-  | RuleWrite
+export type UploadProgress =
+  | RuleWriteResult
   | { readonly kind: 'receiving' }
   | { readonly kind: 'storing' }
   /** This leader has not received an earlier part. */
   | { readonly kind: 'unknown' }
   | { readonly kind: 'busy'; readonly why: string }
 
-type Store = (changes: readonly RuleChange[]) => Promise<RuleWrite>
+type Store = (changes: readonly RuleChange[]) => Promise<RuleWriteResult>
 
 /** One import, from its first part until it is forgotten. */
 interface Upload {
@@ -31,7 +31,7 @@ interface Upload {
   /** The size of the changes as JSON. It is reset to 0 when the import has ended. */
   bytes: number
   /** The result of storing the import, or null until the last part has come. */
-  result: Promise<RuleWrite> | null
+  result: Promise<RuleWriteResult> | null
   cancelTimer: Cancel
 }
 
@@ -55,7 +55,7 @@ export class ImportUploads {
    * Adds a part. A repeated part changes nothing.
    * @param store called once, with all changes
    */
-  async add({ id, part, changes, isLast }: ImportPart, store: Store): Promise<Progress> {
+  async add({ id, part, changes, isLast }: ImportPart, store: Store): Promise<UploadProgress> {
     if (part === 0 && !this.#uploads.has(id)) {
       if ([...this.#uploads.values()].filter(({ bytes }) => bytes > 0).length >= UPLOADS_MAX)
         return { kind: 'busy', why: `${UPLOADS_MAX} imports are under way; try again in a minute` }
@@ -91,7 +91,7 @@ export class ImportUploads {
   /**
    * Adds the changes of a part to the upload. Returns a refusal if that exceeds a limit, else null.
    */
-  #append(upload: Upload, changes: readonly RuleChange[]): Progress | null {
+  #append(upload: Upload, changes: readonly RuleChange[]): UploadProgress | null {
     upload.parts++
     upload.changes.push(...changes)
     upload.bytes += JSON.stringify(changes).length
@@ -105,7 +105,7 @@ export class ImportUploads {
     return { kind: 'busy', why: 'other large imports are under way; try again in a minute' }
   }
 
-  #store(upload: Upload, store: Store): Promise<RuleWrite> {
+  #store(upload: Upload, store: Store): Promise<RuleWriteResult> {
     const result = store(upload.changes)
     const release = (): void => {
       upload.changes = []
@@ -115,7 +115,7 @@ export class ImportUploads {
     return result
   }
 
-  #awaitBriefly(result: Promise<RuleWrite>): Promise<Progress> {
+  #awaitBriefly(result: Promise<RuleWriteResult>): Promise<UploadProgress> {
     return new Promise((resolve, reject) => {
       const cancel = this.#clock.after(WAIT_MS, () => resolve({ kind: 'storing' }))
       void result.then(resolve, reject).finally(cancel)

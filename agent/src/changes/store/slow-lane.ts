@@ -7,19 +7,19 @@ import type { Operation } from '../../machine/kv/transaction.ts'
 import type { RuleChange } from '../../model/rules/api-types.ts'
 import type { Clock } from '../../os/clock.ts'
 import { URGENT_CHANGES_MAX } from '../plan/room.ts'
-import type { RuleWrite } from '../rule-writer.ts'
+import type { RuleWriteResult } from '../rule-writer.ts'
 
 interface QueuedChange {
   readonly change: RuleChange
   /** A condition of the transaction. Only changes with the same condition share a batch. */
   readonly condition: Operation
-  readonly settle: (result: Promise<RuleWrite>) => void
+  readonly settle: (result: Promise<RuleWriteResult>) => void
 }
 
 type Write = (
   changes: readonly RuleChange[],
   conditions: readonly Operation[],
-) => Promise<RuleWrite>
+) => Promise<RuleWriteResult>
 
 /**
  * The limits for the number of changes in a batch. `usual` is small, because an operator's write
@@ -35,7 +35,7 @@ const PAUSE_MS = 25
  */
 const LONG_PAUSE_MS = 250
 
-export class SlowLane {
+export class BackgroundWriteQueue {
   readonly #write: Write
   readonly #clock: Pick<Clock, 'after'>
   #waiting: QueuedChange[] = []
@@ -47,7 +47,7 @@ export class SlowLane {
     this.#clock = clock
   }
 
-  add(change: RuleChange, condition: Operation): Promise<RuleWrite> {
+  add(change: RuleChange, condition: Operation): Promise<RuleWriteResult> {
     return new Promise(settle => {
       this.#waiting.push({ change, condition, settle })
       if (!this.#isRunning) void this.#run()
@@ -55,7 +55,7 @@ export class SlowLane {
   }
 
   /** Notes that an operator is writing, so that the queue pauses longer. */
-  giveWay(): void {
+  noteOperatorWrite(): void {
     this.#hasOperatorWritten = this.#isRunning
   }
 
@@ -63,7 +63,7 @@ export class SlowLane {
     this.#isRunning = true
     for (let [first] = this.#waiting; first !== undefined; [first] = this.#waiting) {
       const { condition } = first
-      const batch = batchOf(this.#waiting.filter(queued => queued.condition === condition))
+      const batch = nextBatch(this.#waiting.filter(queued => queued.condition === condition))
       const taken = new Set(batch)
       this.#waiting = this.#waiting.filter(queued => !taken.has(queued))
 
@@ -86,7 +86,7 @@ export class SlowLane {
 }
 
 /** Returns the next batch: a tenth of the queue, within the limits of `BATCH`. */
-function batchOf(queue: readonly QueuedChange[]): QueuedChange[] {
+function nextBatch(queue: readonly QueuedChange[]): QueuedChange[] {
   const count = Math.min(URGENT_CHANGES_MAX, Math.floor(queue.length * BATCH.partOfQueue))
   const larger = queue.slice(0, Math.max(BATCH.usual, count))
   const chars = JSON.stringify(larger.map(({ change }) => change)).length

@@ -62,14 +62,14 @@ export async function readPart(
  * Returns the record of the last import if it is committed and not yet fully unpacked, and
  * otherwise null.
  */
-export async function readPacked(node: RecordReader): Promise<Stored<ImportRecord> | null> {
+export async function readPackedImport(node: RecordReader): Promise<Stored<ImportRecord> | null> {
   const record = await IMPORT.get(node)
   const { parts = 0, counts } = record?.json() ?? {}
   return parts > 0 && counts !== undefined ? record : null
 }
 
 /** Splits the writes into parts of limited count and size. */
-export function* partsOf(writes: Iterable<RuleWrites[number]>): Generator<RuleWrites> {
+export function* splitIntoParts(writes: Iterable<RuleWrites[number]>): Generator<RuleWrites> {
   let part: RuleWrites[number][] = []
   let bytes = 0
   for (const write of writes) {

@@ -1,6 +1,6 @@
 /** Reads from the operator's configuration what the static configuration must take care of. */
 
-import { digestOf } from '../../changes/active/versions.ts'
+import { shortDigest } from '../../changes/active/versions.ts'
 import type { OwnRealIp, Surroundings } from '../../model/rules/compiled.ts'
 import type { ConfigTree, HostNginx } from '../../nginx/config/host-nginx.ts'
 import { allLocations } from '../../nginx/config/location.ts'
@@ -68,7 +68,7 @@ function realIpOf(tree: ConfigTree): OwnRealIp {
       .map(({ name }) => name),
   ])
   return {
-    ...(inServers.length > 0 && { digest: digestOf([...new Set(inServers)].sort().join()) }),
+    ...(inServers.length > 0 && { digest: shortDigest([...new Set(inServers)].sort().join()) }),
     ...(named(flatten(http), 'set_real_ip_from').length > 0 && { hasNetworks: true }),
     ...(header !== undefined && { header }),
     ...(named(http, 'real_ip_recursive').length > 0 && { hasRecursive: true }),

@@ -23,7 +23,7 @@ import {
   UNQUOTED_SITES_LINE_TEXT,
 } from '../../nginx/sites-line.ts'
 import { STREAM_LINE_FILE, STREAM_LINE_TEXT, STREAM_SITES_FILE } from '../../nginx/stream-line.ts'
-import { certificateFolderOf, streamFolderOf } from '../generation-part.ts'
+import { siteFileName, streamFolderOf } from '../generation-part.ts'
 import { Neighbours } from '../operator/neighbours.ts'
 import { type StreamChances, streamChancesOf } from '../operator/stream-ports.ts'
 import { gatewayText, type PrintedGateway, printGateway, SITES } from '../output/gateway-config.ts'
@@ -286,7 +286,7 @@ export class SiteBuilder {
     const present = certificates && new Set(Object.keys(certificates.folders ?? {}))
     const { names, secureStreams } = this.#last.rendered
     const needed = [
-      ...names.map(([id = '']) => certificateFolderOf(id)),
+      ...names.map(([id = '']) => siteFileName(id)),
       ...secureStreams.map(streamFolderOf),
     ]
     const rendered = needed.some(folder => present?.has(folder) === false)

@@ -14,7 +14,7 @@
  */
 
 import { RuleSet } from '../../changes/active/rule-set.ts'
-import { digestOf, markerDirectory, type RowsOfKind } from '../../changes/active/versions.ts'
+import { markerDirectory, type RowsOfKind, shortDigest } from '../../changes/active/versions.ts'
 import { parseId } from '../../changes/plan/validation.ts'
 import type { CommonFields, RuleFault } from '../../model/rules/api-types.ts'
 import type { CompiledSite, NativePart, Surroundings } from '../../model/rules/compiled.ts'
@@ -185,7 +185,7 @@ export class RuleFiles {
     const { index, agentSocket, surroundings, extra = '' } = request
     const rules = this.#rules
     for (const work = rules.compile(); !work.next().done; );
-    const around = digestOf(JSON.stringify(surroundings))
+    const around = shortDigest(JSON.stringify(surroundings))
     const parts = rules.kinds.map(kind => {
       const from = `${rules.rowsOf(kind).version} ${around}`
       return {
@@ -222,7 +222,7 @@ export class RuleFiles {
       ],
     ])
     const { versions } = rules
-    const id = digestOf(`${versions} ${around} ${agentSocket} ${extra}`)
+    const id = shortDigest(`${versions} ${around} ${agentSocket} ${extra}`)
     const look = [...parts.map(part => part.look ?? ''), triggersLook].join('')
     const hasMarkers = PLAIN_PATH.test(agentSocket ?? '')
     const markers = markerDirectory(agentSocket ?? '', versions)
@@ -256,10 +256,10 @@ export class RuleFiles {
     if (!surroundings.sizesRequestPools) files.set('server.conf', SERVER_LINES)
     return {
       id,
-      ...(reloaded !== '' && { reloadKey: digestOf(reloaded) }),
+      ...(reloaded !== '' && { reloadKey: shortDigest(reloaded) }),
       ...(gate.text !== '' && { cachedMarkers: markers }),
       files: files.set('http.conf', print(main)),
-      testKey: digestOf(`${from} ${extra}`),
+      testKey: shortDigest(`${from} ${extra}`),
       slots: new Map([...parts.flatMap(({ slots = [] }) => slots), ...gate.slots]),
       servers: parts.flatMap(({ servers = [] }) => servers),
       grpcServers: parts.flatMap(({ grpcServers = [] }) => grpcServers),

@@ -25,7 +25,7 @@ const site = siteSchema
   .extend({ name: siteName })
 
 /** The request of `POST /v1/apply/tls`. */
-export const tlsQuestion = z.strictObject({
+export const tlsCheckRequest = z.strictObject({
   sites: z.array(site).max(TLS_SITES_MAX),
   preview: z.boolean().optional().describe('Only check the sites; create no accounts at CAs.'),
 })
@@ -50,7 +50,7 @@ export const exportedFile = z.strictObject({
 export const FILE_NAME = LINE.trim().min(1).max(300)
 
 /** The request of `POST /v1/apply`. */
-export const fileQuestion = z.strictObject({
+export const applyRequest = z.strictObject({
   text: z.string().describe('YAML or JSON'),
   name: FILE_NAME.optional().describe(
     'The name under which the file owns its entries. Default: the file\'s "name:".',
@@ -74,7 +74,7 @@ export const fileQuestion = z.strictObject({
 const pool = z.looseObject({})
 
 /** The response of `POST /v1/apply`. */
-export const fileAnswer = z.strictObject({
+export const applyResponse = z.strictObject({
   name: z
     .string()
     .nullable()
@@ -109,7 +109,7 @@ export const fileAnswer = z.strictObject({
     .describe('The pools that change. Their backends are tested only if the request has `guards`.'),
 })
 
-export type FileQuestion = z.output<typeof fileQuestion>
-export type FileAnswer = Json<typeof fileAnswer>
-export type TlsQuestion = z.output<typeof tlsQuestion>
+export type ApplyRequest = z.output<typeof applyRequest>
+export type ApplyResponse = Json<typeof applyResponse>
+export type TlsCheckRequest = z.output<typeof tlsCheckRequest>
 export type TlsFaults = Json<typeof tlsFaults>

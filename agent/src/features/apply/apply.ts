@@ -8,29 +8,29 @@
 
 import { readInput } from '../../changes/cli/input.ts'
 import { listRules } from '../../changes/cli/list-rules.ts'
-import { type GuardChoice, submitChanges } from '../../changes/cli/submit.ts'
+import { type GuardSettings, submitChanges } from '../../changes/cli/submit.ts'
 import { countOf, firstLines } from '../../cli/changes.ts'
 import { CommandError, failure } from '../../cli/command-error.ts'
 import { type Context, printResult } from '../../cli/context.ts'
 import { type Finding, findingText } from '../../model/rules/guards.ts'
-import { storedOf } from './declared.ts'
-import { type Difference, differenceOf, idleNotes } from './difference.ts'
-import { limitedTo, readEntries } from './file/entries.ts'
-import { inOrder, type Mistake } from './file/mistakes.ts'
-import { sectionsOf } from './file/sections.ts'
+import { indexRulesByKind } from './declared.ts'
+import { type Difference, describeDifference, outOfServiceNotes } from './difference.ts'
+import { readEntries, withDefaultGroup } from './file/entries.ts'
+import { type Mistake, sortedUniqueMistakes } from './file/mistakes.ts'
+import { fileSections } from './file/sections.ts'
 import { FILE_MIB_MAX } from './file/tree.ts'
 import {
+  applyGuardSettings,
   checkOffline,
-  guardLeader,
-  guardRemovals,
-  guardsOfFile,
+  checkTlsOnLeader,
+  confirmRemovals,
+  previewOnLeader,
   type RemovalOptions,
-  tlsMistakes,
 } from './guards.ts'
-import { ownerOf } from './owner.ts'
-import { type Input, type Plan, planFile } from './plan.ts'
-import { report, totalsOf } from './report.ts'
-import { nameOf } from './wanted.ts'
+import { identifyOwner } from './owner.ts'
+import { type Plan, type PlanInput, planFile } from './plan.ts'
+import { entryTotalsText, reportApplyResult } from './report.ts'
+import { entryKey } from './wanted.ts'
 
 export interface ApplyOptions extends RemovalOptions {
   readonly name?: string
@@ -40,7 +40,7 @@ export interface ApplyOptions extends RemovalOptions {
 }
 
 /** The parsed file, with all input for `planFile` except the stored rules and the time. */
-interface ParsedFile extends Omit<Input, 'stored' | 'nowMs'> {
+interface ParsedFile extends Omit<PlanInput, 'stored' | 'nowMs'> {
   /** The file's name in messages. */
   readonly label: string
   readonly text: string
@@ -54,7 +54,7 @@ const MISTAKES_SHOWN = 100
  */
 const LINES_SHOWN = 100
 /** How often the write is tried if other clients change the same rules meanwhile. */
-const ATTEMPTS = 5
+const ATTEMPTS_MAX = 5
 
 export async function applyFile(
   context: Context,
@@ -69,7 +69,9 @@ export async function applyFile(
   if (options.check || parsedFile.hasMistakes || entries.length === 0) {
     // The file's mistakes are reported even if no agent responds.
     const asksCluster = !options.check && entries.length > 0
-    const stored = asksCluster ? await listRules(context, {}).then(storedOf, () => null) : null
+    const stored = asksCluster
+      ? await listRules(context, {}).then(indexRulesByKind, () => null)
+      : null
     const plan = planFile({ ...parsedFile, stored, nowMs: Date.now() })
     refuseMistakes(context, parsedFile, plan.mistakes)
     if (entries.length === 0 && !options.allowRemoval)
@@ -78,44 +80,44 @@ export async function applyFile(
       )
     if (options.check) {
       printNotes(context, plan.notes)
-      const findings = await checkOffline(context, plan, describerOf(parsedFile))
+      const findings = await checkOffline(context, plan, findingFormatter(parsedFile))
       const checkedEntries = entries.map(({ section, id }) => ({ kind: section.kind.name, id }))
       return printResult(
         context,
         { valid: true, entries: checkedEntries, findings },
-        `${label} is valid: ${totalsOf(entries)}`,
+        `${label} is valid: ${entryTotalsText(entries)}`,
       )
     }
   }
 
   // Plan against the stored rules, let the leader check the plan, and show the difference.
   const plan = await planOnCluster(context, parsedFile)
-  const difference = differenceOf(plan)
-  await guardLeader(context, plan)
+  const difference = describeDifference(plan)
+  await previewOnLeader(context, plan)
   // With `preview` set to true, this call only checks that the sites can get certificates. The
   // second call, below, also creates their ACME accounts.
-  refuseMistakes(context, parsedFile, await tlsMistakes(context, plan, entries, true))
+  refuseMistakes(context, parsedFile, await checkTlsOnLeader(context, plan, entries, true))
   if (!context.json)
     context.stdout.write(
-      linesOf(context, difference)
+      differenceLines(context, difference)
         .map(line => `${line}\n`)
         .join(''),
     )
 
   const notes = [
     ...plan.notes,
-    ...idleNotes(plan),
+    ...outOfServiceNotes(plan),
     ...(context.preview ? [] : namingAdvice(parsedFile, plan)),
   ]
   printNotes(context, notes)
 
   // Confirm removals, prepare the certificates, write, and wait for the gateways.
-  await guardRemovals(context, plan, parsedFile.text, options)
+  await confirmRemovals(context, plan, parsedFile.text, options)
   if (!context.preview)
-    refuseMistakes(context, parsedFile, await tlsMistakes(context, plan, entries, false))
-  const guards = { ...guardsOfFile(context, options), describe: describerOf(parsedFile) }
-  const findings = await write(context, parsedFile, plan, guards)
-  await report(
+    refuseMistakes(context, parsedFile, await checkTlsOnLeader(context, plan, entries, false))
+  const guards = { ...applyGuardSettings(context, options), describe: findingFormatter(parsedFile) }
+  const findings = await writePlan(context, parsedFile, plan, guards)
+  await reportApplyResult(
     context,
     { name: parsedFile.owner.name, plan, difference, notes, findings },
     options.wait,
@@ -128,7 +130,7 @@ async function readFile(
   options: ApplyOptions,
 ): Promise<ParsedFile> {
   const { ruleKinds: kinds } = context
-  const sections = sectionsOf(kinds)
+  const sections = fileSections(kinds)
   const { text, name, entries, mistakes } = await readInput(context, file, async text => {
     if (Buffer.byteLength(text) > FILE_MIB_MAX * 2 ** 20)
       throw new Error(
@@ -138,7 +140,7 @@ async function readFile(
   })
 
   const label = file === '-' ? 'standard input' : file
-  const owner = ownerOf(file, options.name ?? name)
+  const owner = identifyOwner(file, options.name ?? name)
   if (owner.name === null && options.takeOver)
     throw failure(`--take-over needs a name for ${label}: add --name, or a line "name: …"`)
   return {
@@ -146,7 +148,7 @@ async function readFile(
     text,
     kinds,
     sections,
-    entries: entries.map(entry => limitedTo(options.group, entry)),
+    entries: entries.map(entry => withDefaultGroup(options.group, entry)),
     mistakes,
     owner,
     takesOver: options.takeOver ?? false,
@@ -155,7 +157,7 @@ async function readFile(
 }
 
 async function planOnCluster(context: Context, parsedFile: ParsedFile): Promise<Plan> {
-  const stored = storedOf(await listRules(context, {}))
+  const stored = indexRulesByKind(await listRules(context, {}))
   const plan = planFile({ ...parsedFile, stored, nowMs: Date.now() })
   refuseMistakes(context, parsedFile, plan.mistakes)
   return plan
@@ -167,7 +169,7 @@ function refuseMistakes(
   { label, mistakes: fileMistakes }: ParsedFile,
   furtherMistakes: readonly Mistake[],
 ): void {
-  const mistakes = inOrder([...fileMistakes, ...furtherMistakes])
+  const mistakes = sortedUniqueMistakes([...fileMistakes, ...furtherMistakes])
   if (mistakes.length === 0) return
   if (context.json) printResult(context, { valid: false, mistakes }, '')
   const lines = mistakes.map(({ line, text }) => `${label}:${line}: ${text}`)
@@ -180,14 +182,14 @@ function refuseMistakes(
  * again. The write is retried only if the difference is still the one that the user has seen. That
  * is the case if, for example, the other client has only drained a backend.
  */
-async function write(
+async function writePlan(
   context: Context,
   parsedFile: ParsedFile,
   shownPlan: Plan,
-  guards: GuardChoice,
+  guards: GuardSettings,
 ): Promise<readonly Finding[]> {
   const textOf = (plan: Plan): string =>
-    differenceOf(plan)
+    describeDifference(plan)
       .map(({ line }) => line)
       .join('\n')
   for (let plan = shownPlan, attempt = 1; plan.changes.length > 0; attempt++) {
@@ -200,7 +202,7 @@ async function write(
     // If a response was lost, the repeated request conflicts with its own first attempt. The new
     // plan then has no changes, and the loop ends.
     plan = await planOnCluster(context, parsedFile)
-    if (plan.changes.length > 0 && (attempt === ATTEMPTS || textOf(plan) !== textOf(shownPlan)))
+    if (plan.changes.length > 0 && (attempt === ATTEMPTS_MAX || textOf(plan) !== textOf(shownPlan)))
       throw failure(
         'nothing was changed: somebody else has changed these rules meanwhile. Run the command again to see the new difference',
       )
@@ -212,8 +214,8 @@ async function write(
  * Returns a function that formats a guard's finding. A finding about a field begins with
  * `FILE:LINE:`.
  */
-function describerOf({ label, entries }: ParsedFile): (finding: Finding) => string {
-  const byName = new Map(entries.map(entry => [nameOf(entry), entry]))
+function findingFormatter({ label, entries }: ParsedFile): (finding: Finding) => string {
+  const byName = new Map(entries.map(entry => [entryKey(entry), entry]))
   return finding => {
     const { subjects, field } = finding
     const line = field === undefined ? undefined : byName.get(subjects[0] ?? '')?.lineOf(field)
@@ -221,7 +223,7 @@ function describerOf({ label, entries }: ParsedFile): (finding: Finding) => stri
   }
 }
 
-function linesOf({ preview }: Context, difference: readonly Difference[]): string[] {
+function differenceLines({ preview }: Context, difference: readonly Difference[]): string[] {
   return (['add', 'change', 'remove'] as const).flatMap(action => {
     const lines = difference.filter(item => item.action === action).map(({ line }) => line)
     return preview ? lines : firstLines(lines, LINES_SHOWN)

@@ -17,10 +17,10 @@ import { HIDDEN } from '../../model/sites/secrets.ts'
 import { PACKAGE_ROOT } from '../../os/package-files.ts'
 import { FILE_NAME } from './api-types.ts'
 import { type ApplyOptions, applyFile } from './apply.ts'
-import { storedOf } from './declared.ts'
-import { exportOf, type Selection, yamlOf } from './export.ts'
+import { indexRulesByKind } from './declared.ts'
+import { buildExport, formatYaml, type Selection } from './export.ts'
 import { SCHEMA_FILE, schemaText } from './file/json-schema.ts'
-import { sectionsOf } from './file/sections.ts'
+import { fileSections } from './file/sections.ts'
 
 export function addApplyCommands(program: Command): void {
   program
@@ -80,12 +80,16 @@ async function printExport(context: Context, selection: Selection): Promise<void
       `no file named ${selection.name} owns anything${owners.length > 0 ? `; the files that own entries are: ${owners.join(', ')}` : ''}`,
     )
 
-  const { document, notes } = exportOf(sectionsOf(ruleKinds), storedOf(rules), selection)
+  const { document, notes } = buildExport(
+    fileSections(ruleKinds),
+    indexRulesByKind(rules),
+    selection,
+  )
   const schema = join(PACKAGE_ROOT, SCHEMA_FILE)
   stdout.write(
     json
       ? `${JSON.stringify({ $schema: schema, ...document }, null, 2)}\n`
-      : await yamlOf(document, schema),
+      : await formatYaml(document, schema),
   )
 
   for (const note of notes) stderr.write(`note: ${note}\n`)

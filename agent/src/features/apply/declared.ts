@@ -7,16 +7,18 @@
  */
 import { hash } from 'node:crypto'
 import type { ListedRule, RuleChange, RuleFields } from '../../model/rules/api-types.ts'
-import { specOf } from '../sites/feature.ts'
+import { storedSiteToSpec } from '../sites/feature.ts'
 import type { Section } from './file/sections.ts'
-import { type Shape, shapeOf } from './file/typed.ts'
+import { asShape, type Shape } from './file/typed.ts'
 
 export type StoredEntry = Pick<ListedRule, 'id' | 'rule' | 'index'>
 /** Returns the stored rules of a kind, by id. */
-export type Stored = (kind: string) => ReadonlyMap<string, StoredEntry>
+export type RulesByKind = (kind: string) => ReadonlyMap<string, StoredEntry>
 
 /** Turns a list of rules into a `RulesByKind` view. */
-export function storedOf(rules: readonly (StoredEntry & { readonly kind: string })[]): Stored {
+export function indexRulesByKind(
+  rules: readonly (StoredEntry & { readonly kind: string })[],
+): RulesByKind {
   const byKind = new Map<string, Map<string, StoredEntry>>()
   for (const entry of rules)
     byKind.set(entry.kind, (byKind.get(entry.kind) ?? new Map()).set(entry.id, entry))
@@ -24,12 +26,15 @@ export function storedOf(rules: readonly (StoredEntry & { readonly kind: string 
 }
 
 /** Returns the declared form of a stored rule. A site gets the backends of its own pools inline. */
-export function declaredOf(
+export function declaredForm(
   section: Section,
   { id, rule }: StoredEntry,
-  stored: Stored,
+  stored: RulesByKind,
 ): RuleFields {
-  return formOf(section, section.kind.name === 'site' ? specOf(id, rule, stored) : rule)
+  return declaredFields(
+    section,
+    section.kind.name === 'site' ? storedSiteToSpec(id, rule, stored) : rule,
+  )
 }
 
 /** The fields of a site that are printed first, because they matter most to a reader. */
@@ -39,7 +44,7 @@ const FIRST_FIELDS = ['aliases', 'to', 'backup', 'check', 'pool', 'redirect', 'd
  * Returns only the fields that a file may have, without defaults. The section describes the rule's
  * kind, and its `shape` is the JSON Schema of these fields.
  */
-export function formOf({ kind, shape }: Section, rule: RuleFields): RuleFields {
+export function declaredFields({ kind, shape }: Section, rule: RuleFields): RuleFields {
   const { servers, maintenance, ...rest } = withoutDefaults(rule, shape) as RuleFields
   if (kind.name === 'pool') return { servers: (servers as Server[]).map(backendForm), ...rest }
 
@@ -72,12 +77,12 @@ function backendForm({ address, weight, state, ...rest }: Server): unknown {
  */
 function withoutDefaults(value: unknown, shape: Shape): unknown {
   if (Array.isArray(value))
-    return value.map(item => withoutDefaults(item, shapeOf(shape.items) ?? {}))
+    return value.map(item => withoutDefaults(item, asShape(shape.items) ?? {}))
   if (typeof value !== 'object' || value === null || shape.properties === undefined) return value
   const given = new Map(Object.entries(value))
   const fields = Object.entries(shape.properties).flatMap(([name, fieldSchema]) => {
     const fieldValue = given.get(name)
-    const fieldShape = shapeOf(fieldSchema) ?? {}
+    const fieldShape = asShape(fieldSchema) ?? {}
     const isDefault =
       fieldValue === undefined || JSON.stringify(fieldValue) === JSON.stringify(fieldShape.default)
     return isDefault ? [] : [[name, withoutDefaults(fieldValue, fieldShape)]]
@@ -90,12 +95,12 @@ function withoutDefaults(value: unknown, shape: Shape): unknown {
  * that somebody has edited the rule. Switching a rule off or to count-only (`dryRun`), or a site
  * into maintenance, does not count as an edit.
  */
-export function digestOf({ off, dryRun, maintenance, ...rest }: RuleFields): string {
-  return hash('sha256', canonical(rest), 'base64url').slice(0, 12)
+export function declaredDigest({ off, dryRun, maintenance, ...rest }: RuleFields): string {
+  return hash('sha256', canonicalJson(rest), 'base64url').slice(0, 12)
 }
 
 /** Returns JSON with sorted keys, so that the order of fields does not matter. */
-export function canonical(value: unknown): string {
+export function canonicalJson(value: unknown): string {
   return JSON.stringify(value, (_key, field: unknown) =>
     typeof field === 'object' && field !== null && !Array.isArray(field)
       ? Object.fromEntries(Object.entries(field).sort(([a], [b]) => (a < b ? -1 : 1)))
@@ -104,7 +109,7 @@ export function canonical(value: unknown): string {
 }
 
 /** Returns a view of the rules as they will be after these changes. */
-export function overlay(before: Stored, rules: readonly RuleChange[]): Stored {
+export function withChangesApplied(before: RulesByKind, rules: readonly RuleChange[]): RulesByKind {
   const byKind = new Map<string, Map<string, StoredEntry>>()
   for (const { kind, id, rule } of rules) {
     const all = byKind.get(kind) ?? new Map(before(kind))

@@ -13,10 +13,10 @@ import type { RuleFields } from '../../model/rules/api-types.ts'
 import { matcherKeys } from '../../model/sites/command-words.ts'
 import { pathKey, poolsOf } from '../../model/sites/parts.ts'
 import type { SiteSpec } from '../../model/sites/site.ts'
-import { declaredOf, type Server, type Stored } from './declared.ts'
+import { declaredForm, type RulesByKind, type Server } from './declared.ts'
 import { byOrder } from './order.ts'
 import type { Plan, Step } from './plan.ts'
-import { titleOf } from './wanted.ts'
+import { entryTitle } from './wanted.ts'
 
 const SIGNS = { add: '+', change: '~', remove: '-' } as const
 const VALUE_CHARS_MAX = 200
@@ -24,7 +24,7 @@ const VALUE_CHARS_MAX = 200
  * The values of these fields are hidden: hashes, tokens for backends and long texts do not belong
  * in a CI log.
  */
-const UNSHOWN = /(?:^|\.)(?:users\.|requestHeaders\.|ca$|page$)/
+const HIDDEN_VALUE_FIELDS = /(?:^|\.)(?:users\.|requestHeaders\.|ca$|page$)/
 
 /** An entry's fields as text, by names such as `check.path`. */
 type FieldTexts = ReadonlyMap<string, string>
@@ -37,7 +37,7 @@ export interface Difference {
 }
 
 /** Returns the plan's difference. Removals come last, where the user sees them. */
-export function differenceOf(plan: Plan): Difference[] {
+export function describeDifference(plan: Plan): Difference[] {
   const moved = movedSteps(plan)
 
   return plan.steps.flatMap(step => {
@@ -53,7 +53,7 @@ export function differenceOf(plan: Plan): Difference[] {
     // rule. So it gets no line.
     if (action === 'change' && parts.length === 0 && section.isOrdered) return []
     const note = wasEdited ? ' (it was edited since this file wrote it)' : ''
-    const line = `${SIGNS[action]} ${titleOf(step)}${parts.length > 0 ? ': ' : ''}${parts.join(', ')}${note}`
+    const line = `${SIGNS[action]} ${entryTitle(step)}${parts.length > 0 ? ': ' : ''}${parts.join(', ')}${note}`
     return { kind: section.kind.name, id, action, line }
   })
 }
@@ -89,7 +89,7 @@ function fieldChanges(
     const current = after.get(name)
     if (old === current) return []
     if (action !== 'change') return `${name} ${valueText(name, old ?? current)}`
-    return old && current && UNSHOWN.test(name)
+    return old && current && HIDDEN_VALUE_FIELDS.test(name)
       ? `${name} changes`
       : `${name} ${valueText(name, old)} → ${valueText(name, current)}`
   })
@@ -97,16 +97,16 @@ function fieldChanges(
 
 function valueText(name: string, value: string | undefined): string {
   if (value === undefined) return 'none'
-  if (UNSHOWN.test(name)) return '(not shown)'
+  if (HIDDEN_VALUE_FIELDS.test(name)) return '(not shown)'
   return value.length > VALUE_CHARS_MAX ? `${value.slice(0, VALUE_CHARS_MAX)}…` : value || '""'
 }
 
 /** Returns an entry's fields as strings. Nested fields get names such as `check.path`. */
-function fieldTextsOf({ section, id }: Step, stored: Stored): FieldTexts {
+function fieldTextsOf({ section, id }: Step, stored: RulesByKind): FieldTexts {
   const entry = stored(section.kind.name).get(id)
   if (entry === undefined) return new Map()
   // `declaredForm` returns the rule as a file would write it, without defaults.
-  const { paths = [], ...fields } = declaredOf(section, entry, stored) as SiteSpec
+  const { paths = [], ...fields } = declaredForm(section, entry, stored) as SiteSpec
 
   // Each path of a site is named by what it matches, so that a new path does not shift the others.
   const byPath = paths.map(({ path, exact, suffixes, pattern, ...rest }) => [
@@ -155,7 +155,7 @@ function backendsOutOfService({ servers }: RuleFields): string[] {
  * Returns notes on backends that stay out of service. A backend that an operator has drained keeps
  * that state, even though the file lists it.
  */
-export function idleNotes({ steps, before, after }: Plan): string[] {
+export function outOfServiceNotes({ steps, before, after }: Plan): string[] {
   const pools = steps.flatMap(({ section: { kind }, id, action }) => {
     if (action === 'remove') return []
     if (kind.name === 'site') return poolsOf(after('site').get(id)?.rule ?? {})

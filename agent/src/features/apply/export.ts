@@ -11,12 +11,18 @@ import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import type { RuleFields } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
 import type { SiteSpec } from '../../model/sites/site.ts'
-import { planSite, specOf } from '../sites/feature.ts'
-import { canonical, formOf, type Stored, type StoredEntry, storedOf } from './declared.ts'
+import { planSite, storedSiteToSpec } from '../sites/feature.ts'
+import {
+  canonicalJson,
+  declaredFields,
+  indexRulesByKind,
+  type RulesByKind,
+  type StoredEntry,
+} from './declared.ts'
 import { SCHEMA_FILE } from './file/json-schema.ts'
 import type { Section } from './file/sections.ts'
-import { sectionsOf } from './file/sections.ts'
-import { type Shape, shapeOf } from './file/typed.ts'
+import { fileSections } from './file/sections.ts'
+import { asShape, type Shape } from './file/typed.ts'
 import { byOrder } from './order.ts'
 
 export interface Selection {
@@ -26,7 +32,7 @@ export interface Selection {
   readonly all?: boolean | undefined
 }
 
-export interface Exported {
+export interface ExportResult {
   readonly document: Record<string, unknown>
   readonly notes: readonly string[]
 }
@@ -40,11 +46,11 @@ const LINE_CHARS_MAX = 70
 /**
  * Returns the file's contents for the selected rules, and notes on the rules that were left out.
  */
-export function exportOf(
+export function buildExport(
   sections: readonly Section[],
-  stored: Stored,
+  stored: RulesByKind,
   { name, all }: Selection,
-): Exported {
+): ExportResult {
   const isChosen = ({ rule }: StoredEntry): boolean =>
     name === undefined || rule.applied?.file === name
   const sites = new Map(
@@ -79,7 +85,7 @@ export function exportOf(
         // An entry of a top-level section is never shortened to a bare value.
         const shape = isTop ? { ...section.shape, short: '' } : section.shape
         const formFor = ({ id, rule }: StoredEntry) =>
-          formOf(section, (kind === 'site' && sites.get(id)?.spec) || rule)
+          declaredFields(section, (kind === 'site' && sites.get(id)?.spec) || rule)
         return [
           section.topKey ?? kind,
           sectionForm(kept.map(entry => [entry.id, shortened(formFor(entry), shape)])),
@@ -104,9 +110,12 @@ export function exportOf(
 /** Returns the export as YAML for `GET /v1/export`, which runs this in the job thread. */
 export function exportText(
   kinds: readonly RuleKind[],
-  rules: Parameters<typeof storedOf>[0],
+  rules: Parameters<typeof indexRulesByKind>[0],
 ): Promise<string> {
-  return yamlOf(exportOf(sectionsOf(kinds), storedOf(rules), {}).document, basename(SCHEMA_FILE))
+  return formatYaml(
+    buildExport(fileSections(kinds), indexRulesByKind(rules), {}).document,
+    basename(SCHEMA_FILE),
+  )
 }
 
 /**
@@ -139,12 +148,13 @@ export function isTransient(kind: string, { source, expires, applied }: RuleFiel
  */
 function siteWithBackends(
   { id, rule }: StoredEntry,
-  stored: Stored,
+  stored: RulesByKind,
   sections: readonly Section[],
 ): { spec: SiteSpec; pools: string[] } {
-  const spec = specOf(id, rule, stored)
+  const spec = storedSiteToSpec(id, rule, stored)
   const section = sections.find(({ kind }) => kind.name === 'pool') as Section
-  const text = (pool: RuleFields | undefined) => pool && canonical(formOf(section, pool))
+  const text = (pool: RuleFields | undefined) =>
+    pool && canonicalJson(declaredFields(section, pool))
 
   // `planSite` turns the inline form into rules. Compare the pools among them with the stored ones.
   const pools = [...(parsedOrNull(() => planSite(id, spec, () => new Map()))?.pools ?? [])]
@@ -165,11 +175,11 @@ function sectionForm(entries: readonly (readonly [id: string, form: unknown])[])
  * For example, `{ rate: '10/s' }` becomes `'10/s'`.
  */
 function shortened(value: unknown, shape: Shape): unknown {
-  if (Array.isArray(value)) return value.map(item => shortened(item, shapeOf(shape.items) ?? {}))
+  if (Array.isArray(value)) return value.map(item => shortened(item, asShape(shape.items) ?? {}))
   if (typeof value !== 'object' || value === null || shape.properties === undefined) return value
   const fields = Object.entries(value).map(
     ([name, fieldValue]) =>
-      [name, shortened(fieldValue, shapeOf(shape.properties?.[name]) ?? {})] as const,
+      [name, shortened(fieldValue, asShape(shape.properties?.[name]) ?? {})] as const,
   )
   const [[name, only] = []] = fields
   return fields.length === 1 && name === shape.short ? only : Object.fromEntries(fields)
@@ -179,7 +189,7 @@ function shortened(value: unknown, shape: Shape): unknown {
  * Returns the document as YAML, with short lists on one line.
  * @param schema where an editor finds the JSON Schema
  */
-export async function yamlOf(document: object, schema: string): Promise<string> {
+export async function formatYaml(document: object, schema: string): Promise<string> {
   const { Document, isScalar, visit } = (await import('yaml')).default
   // Tools for YAML 1.1 would read `off` as false.
   const yaml = new Document(document, { aliasDuplicateObjects: false, compat: 'yaml-1.1' })

@@ -15,11 +15,11 @@ import type { RuleFields } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
 import { inJobThread } from '../../os/job-thread.ts'
 import type { Feature } from '../feature.ts'
-import { exportedFile, TLS_PATH, tlsFaults, tlsQuestion } from './api-types.ts'
+import { exportedFile, TLS_PATH, tlsCheckRequest, tlsFaults } from './api-types.ts'
 import type { StoredEntry } from './declared.ts'
 import { isTransient } from './export.ts'
 import { fileSchema } from './file/json-schema.ts'
-import { sectionsOf } from './file/sections.ts'
+import { fileSections } from './file/sections.ts'
 import { FILE_ROUTE } from './file-route.ts'
 import { checkTls, NO_SITES, type Service } from './service.ts'
 
@@ -75,7 +75,7 @@ export function applyFeature(kinds: readonly RuleKind[]): Feature<Service, Servi
         tag: 'cluster',
         summary:
           'Check that sites can get certificates, and create their ACME accounts. Call this before writing the sites.',
-        body: { schema: tlsQuestion, large: true },
+        body: { schema: tlsCheckRequest, large: true },
         reply: { description: 'The sites that cannot get a certificate.', schema: tlsFaults },
         responses: THROUGH_GATEWAY,
         examples: [
@@ -96,7 +96,7 @@ async function exportAll({ rules: book }: Service) {
   if (book === null) return NO_SITES
 
   const current = await book.current()
-  const sections = sectionsOf(book.kinds)
+  const sections = fileSections(book.kinds)
   const rules: (StoredEntry & { kind: string })[] = []
   let omittedCount = 0
   for (const { kind } of sections.filter(section => section.kind.name !== 'purge')) {

@@ -22,10 +22,10 @@ import { CHANGES_MAX, type RuleFields } from '../../model/rules/api-types.ts'
 import { severitiesOf } from '../../model/rules/guards.ts'
 import { startWorkerThread } from '../../os/worker-files.ts'
 import { offlineSiteGuard } from '../sites/feature.ts'
-import { type FileAnswer, type FileQuestion, fileAnswer, fileQuestion } from './api-types.ts'
+import { type ApplyRequest, type ApplyResponse, applyRequest, applyResponse } from './api-types.ts'
 import type { StoredEntry } from './declared.ts'
 import { isTransient } from './export.ts'
-import type { Planned } from './plan-thread.ts'
+import type { ThreadPlanResult } from './plan-thread.ts'
 import { checkTls, NO_SITES, type Service } from './service.ts'
 
 /**
@@ -65,10 +65,10 @@ export const FILE_ROUTE: RouteOf<Service> = route('POST /v1/apply', {
   on: 'leader',
   tag: 'cluster',
   summary: 'Change sites, pools and rules to match a file, in one transaction.',
-  body: { schema: fileQuestion, large: true },
+  body: { schema: applyRequest, large: true },
   reply: {
     description: 'The mistakes in the file, or its difference from the stored rules.',
-    schema: fileAnswer,
+    schema: applyResponse,
   },
   responses: {
     400: { description: 'The leader refuses a rule.' },
@@ -96,10 +96,10 @@ export const FILE_ROUTE: RouteOf<Service> = route('POST /v1/apply', {
  * a new field as unknown, so this function adds advice to such mistakes. The advice says "if",
  * because the follower does not parse the file and cannot tell a new field from a typing error.
  */
-function withUpgradeAdvice(_: Service, { api }: Request<FileQuestion>, reply: Reply): Reply {
+function withUpgradeAdvice(_: Service, { api }: Request<ApplyRequest>, reply: Reply): Reply {
   const isUpgraded = api.node.status().featureLevel >= featureLevelOf(THIS_RELEASE)
   if (isUpgraded || reply.status !== 200) return reply
-  const answer = JSON.parse(String(reply.body)) as FileAnswer
+  const answer = JSON.parse(String(reply.body)) as ApplyResponse
   const advice = `. If it is new in version ${THIS_RELEASE}, finish the upgrade first`
   const mistakes = answer.mistakes.map(({ line, text }) => ({
     line,
@@ -114,8 +114,8 @@ function tooMany(what: string): Refusal {
 
 async function applyFile(
   service: Service,
-  request: Request<FileQuestion>,
-): Promise<FileAnswer | Reply | Refusal> {
+  request: Request<ApplyRequest>,
+): Promise<ApplyResponse | Reply | Refusal> {
   const { rules: book } = service
   const { body, caller } = request
   if (book === null) return NO_SITES
@@ -157,7 +157,7 @@ async function applyFile(
  * differ), or the file may be truncated or the wrong one (`doubt`) and the client has not confirmed
  * the removals.
  */
-function refusalOfWrite(body: FileQuestion, { digest, doubt }: FileAnswer): Refusal | null {
+function refusalOfWrite(body: ApplyRequest, { digest, doubt }: ApplyResponse): Refusal | null {
   if (body.preview) return null
   if ((body.digest ?? digest) !== digest) return OUTDATED
   if (doubt === null || body.allowRemoval) return null
@@ -169,7 +169,7 @@ function refusalOfWrite(body: FileQuestion, { digest, doubt }: FileAnswer): Refu
  * for each unchanged entry, which only detects concurrent edits. These are dropped if the changes
  * do not fit otherwise.
  */
-function withinLimit({ changes }: Planned): Planned['changes'] | null {
+function withinLimit({ changes }: ThreadPlanResult): ThreadPlanResult['changes'] | null {
   const writing = changes.filter(({ merge, rule }) => !merge || Object.keys(rule ?? {}).length > 0)
   return [changes, writing].find(({ length }) => length <= CHANGES_MAX) ?? null
 }
@@ -178,7 +178,10 @@ function withinLimit({ changes }: Planned): Planned['changes'] | null {
  * Plans the file in a worker thread. The thread first sends the names of the file's entries, then
  * gets the stored rules, and responds with the plan.
  */
-async function planInWorker(book: RuleBook, requestBody: FileQuestion): Promise<Planned | Refusal> {
+async function planInWorker(
+  book: RuleBook,
+  requestBody: ApplyRequest,
+): Promise<ThreadPlanResult | Refusal> {
   if (runningThreads >= THREADS_MAX) return BUSY
   const worker = startWorkerThread('main/apply-worker', requestBody)
   runningThreads++

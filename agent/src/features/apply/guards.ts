@@ -8,7 +8,7 @@
  * the entries that it has written, and removes them when they are deleted from it.
  */
 
-import type { GuardChoice } from '../../changes/cli/submit.ts'
+import type { GuardSettings } from '../../changes/cli/submit.ts'
 import { GuardRun } from '../../changes/guards/guard-run.ts'
 import { askTerminal } from '../../cli/ask.ts'
 import { countOf } from '../../cli/changes.ts'
@@ -21,10 +21,10 @@ import { CHANGES_MAX, type RulesChanged } from '../../model/rules/api-types.ts'
 import type { Finding } from '../../model/rules/guards.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { SystemClock } from '../../os/clock.ts'
-import { type GuardOptions, whenReplacing } from '../pools/commands.ts'
+import { type GuardOptions, guardSettingsForReplace } from '../pools/commands.ts'
 import type { Pool } from '../pools/feature.ts'
 import { offlineSiteGuard } from '../sites/commands.ts'
-import { TLS_PATH, TLS_SITES_MAX, type TlsFaults, type TlsQuestion } from './api-types.ts'
+import { TLS_PATH, TLS_SITES_MAX, type TlsCheckRequest, type TlsFaults } from './api-types.ts'
 import type { Entry } from './file/entries.ts'
 import type { Mistake } from './file/mistakes.ts'
 import type { Plan } from './plan.ts'
@@ -38,7 +38,7 @@ export interface RemovalOptions extends GuardOptions {
  * remove most entries of a small file. The allowance does not apply if the file removes all entries
  * that it owns.
  */
-const FREE_REMOVALS = 2
+const UNSUSPICIOUS_REMOVALS_MAX = 2
 const CUT_OFF =
   'the file would remove entries, and ends in the middle of a line, as if it were cut off'
 const PREVIEW_BYTES_MAX = 1_000_000
@@ -49,7 +49,7 @@ const PREVIEW_BYTES_MAX = 1_000_000
 export function suspiciousRemoval({ steps, owned }: Plan, text: string): string | null {
   const removals = steps.filter(({ action }) => action === 'remove').length
   if (removals === 0) return null
-  if (removals === owned || (removals > FREE_REMOVALS && 2 * removals > owned))
+  if (removals === owned || (removals > UNSUSPICIOUS_REMOVALS_MAX && 2 * removals > owned))
     return `the file would remove ${removals} of the ${owned} entries that it owns`
 
   // A complete file ends with a line break, or with the closing brace of JSON.
@@ -57,7 +57,7 @@ export function suspiciousRemoval({ steps, owned }: Plan, text: string): string 
 }
 
 /** Refuses suspicious removals, and asks the user at a terminal before sites are removed. */
-export async function guardRemovals(
+export async function confirmRemovals(
   context: Context,
   plan: Plan,
   text: string,
@@ -81,7 +81,7 @@ export async function guardRemovals(
  * token's rights, the members' versions and the free memory. A plan too large for a preview is
  * checked when it is written.
  */
-export async function guardLeader(context: Context, plan: Plan): Promise<void> {
+export async function previewOnLeader(context: Context, plan: Plan): Promise<void> {
   const { client, checks, ruleKinds } = context
 
   // The plan has an empty merge for each unchanged rule, which only detects concurrent edits. A
@@ -120,17 +120,17 @@ export function changedPools(plan: Plan): { id: string; before: Pool; after: Poo
 }
 
 /**
- * Returns the settings for the leader's safety checks (guards). `whenReplacing` supplies the
+ * Returns the settings for the leader's safety checks (guards). `guardSettingsForReplace` supplies the
  * settings that `pool set` uses when it replaces working backends. `apply` is stricter in two ways:
  * every new backend must respond, and a site's new directory must exist on every gateway.
  */
-export function guardsOfFile(context: Context, options: GuardOptions): GuardChoice {
+export function applyGuardSettings(context: Context, options: GuardOptions): GuardSettings {
   const directorySeverity = options.force ? 'inform' : 'refuse'
   const severities = {
     [SOME_BACKENDS_DOWN]: 'refuse',
     [DIRECTORY_LOST]: directorySeverity,
   } as const
-  const choice = whenReplacing(context, { ...options, yes: true }, severities)
+  const choice = guardSettingsForReplace(context, { ...options, yes: true }, severities)
   // The command runs the guards in `forOlderLeader` itself if the leader is too old to run them.
   return { ...choice, forOlderLeader: [...(choice.forOlderLeader ?? []), offlineSiteGuard()] }
 }
@@ -160,7 +160,7 @@ export async function checkOffline(
 }
 
 /** Returns the TLS settings of the sites that the plan adds or changes, unless their TLS is off. */
-export function tlsSites({ steps, after }: Plan): TlsQuestion['sites'] {
+export function tlsSites({ steps, after }: Plan): TlsCheckRequest['sites'] {
   return steps.flatMap(({ section, id: name, action }) => {
     const site = section.kind.name === 'site' && action !== 'none' && after('site').get(name)?.rule
     const { aliases, tls, acme, off } = (site || {}) as Site
@@ -172,7 +172,7 @@ export function tlsSites({ steps, after }: Plan): TlsQuestion['sites'] {
  * Asks the leader whether the changed sites can get their certificates.
  * @param preview if false, the leader also creates the ACME accounts that the sites need
  */
-export async function tlsMistakes(
+export async function checkTlsOnLeader(
   { client }: Context,
   plan: Plan,
   entries: readonly Entry[],

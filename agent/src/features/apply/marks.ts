@@ -9,17 +9,17 @@
  */
 import type { RuleFields } from '../../model/rules/api-types.ts'
 import type { SiteSpec } from '../../model/sites/site.ts'
-import { canonical, declaredOf, digestOf, type Stored } from './declared.ts'
+import { canonicalJson, declaredDigest, declaredForm, type RulesByKind } from './declared.ts'
 import type { Entry } from './file/entries.ts'
 import type { Section } from './file/sections.ts'
-import { type Owner, owns } from './owner.ts'
-import { CLOSED_BY_FILE, type Findings, nameOf, titleOf } from './wanted.ts'
+import { isSameOwner, type Owner } from './owner.ts'
+import { entryKey, entryTitle, MAINTENANCE_BY_FILE_SUFFIX, type PlanMessages } from './wanted.ts'
 
 /** The value of a rule's field `applied`. Null removes the field. */
-export type Mark = NonNullable<RuleFields['applied']> | null
+export type OwnerMark = NonNullable<RuleFields['applied']> | null
 
 /** A stored rule that this file owns. */
-export interface OwnRule {
+export interface OwnedRule {
   readonly section: Section
   readonly id: string
   /** Whether the stored rule differs from what this file last wrote. */
@@ -32,17 +32,23 @@ interface OwnershipInput {
   readonly takesOver: boolean
   /** The entries whose rules the plan changes. */
   readonly changed: ReadonlySet<Entry>
-  readonly before: Stored
-  readonly after: Stored
+  readonly before: RulesByKind
+  readonly after: RulesByKind
 }
 
 /** Returns the stored rules that this file owns. */
-export function ownRules(sections: readonly Section[], owner: Owner, stored: Stored): OwnRule[] {
+export function findOwnedRules(
+  sections: readonly Section[],
+  owner: Owner,
+  stored: RulesByKind,
+): OwnedRule[] {
   return sections.flatMap(section =>
     [...stored(section.kind.name).values()].flatMap(entry => {
       const { applied } = entry.rule
-      if (applied === undefined || !owns(owner, applied.file)) return []
-      const wasEdited = !applied.digest.startsWith(digestOf(declaredOf(section, entry, stored)))
+      if (applied === undefined || !isSameOwner(owner, applied.file)) return []
+      const wasEdited = !applied.digest.startsWith(
+        declaredDigest(declaredForm(section, entry, stored)),
+      )
       return { section, id: entry.id, wasEdited }
     }),
   )
@@ -52,25 +58,25 @@ export function ownRules(sections: readonly Section[], owner: Owner, stored: Sto
  * Returns the marks that change, by `kind/id`. If another file owns an entry, its mark stays. Such
  * an entry is reported as a mistake if the plan would change it, and otherwise in a note.
  */
-export function marksOf(
+export function changedOwnerMarks(
   entries: readonly Entry[],
   input: OwnershipInput,
-  messages: Findings,
-): Map<string, Mark> {
+  messages: PlanMessages,
+): Map<string, OwnerMark> {
   const { owner, takesOver, changed, before, after } = input
-  const marks = new Map<string, Mark>()
+  const marks = new Map<string, OwnerMark>()
   const titlesByOtherFile = new Map<string, string[]>()
   for (const entry of entries) {
     const old = before(entry.section.kind.name).get(entry.id)?.rule.applied
-    if (old === undefined || takesOver || owns(owner, old.file)) {
-      const mark = markOf(entry, owner, after)
-      if (canonical(mark) !== canonical(old ?? null)) marks.set(nameOf(entry), mark)
+    if (old === undefined || takesOver || isSameOwner(owner, old.file)) {
+      const mark = ownerMark(entry, owner, after)
+      if (canonicalJson(mark) !== canonicalJson(old ?? null)) marks.set(entryKey(entry), mark)
     } else if (changed.has(entry)) {
-      const text = `${titleOf(entry)} belongs to the file ${JSON.stringify(old.file)}. If this is that file, add --name with that name; to move the entry here, add --take-over`
+      const text = `${entryTitle(entry)} belongs to the file ${JSON.stringify(old.file)}. If this is that file, add --name with that name; to move the entry here, add --take-over`
       messages.mistakes.push({ line: entry.lineOf(''), text })
     } else {
       const titles = titlesByOtherFile.get(old.file) ?? []
-      titles.push(titleOf(entry))
+      titles.push(entryTitle(entry))
       titlesByOtherFile.set(old.file, titles)
     }
   }
@@ -88,12 +94,15 @@ function sharedNote([file, [first, ...more]]: [string, string[]]): string {
  * because removing it later would bring the purged pages back. A rule that belongs to an imported
  * list (`source`) gets no owner either.
  */
-function markOf({ section, id, given }: Entry, { name }: Owner, after: Stored): Mark {
+function ownerMark({ section, id, given }: Entry, { name }: Owner, after: RulesByKind): OwnerMark {
   const stored = after(section.kind.name).get(id)
   if (name === null || stored === undefined || section.kind.name === 'purge' || 'source' in given)
     return null
 
   // A suffix of the digest records that the file itself has put the site into maintenance.
-  const maintenanceSuffix = (given as SiteSpec).maintenance?.on ? CLOSED_BY_FILE : ''
-  return { file: name, digest: digestOf(declaredOf(section, stored, after)) + maintenanceSuffix }
+  const maintenanceSuffix = (given as SiteSpec).maintenance?.on ? MAINTENANCE_BY_FILE_SUFFIX : ''
+  return {
+    file: name,
+    digest: declaredDigest(declaredForm(section, stored, after)) + maintenanceSuffix,
+  }
 }

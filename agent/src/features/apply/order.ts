@@ -24,7 +24,7 @@ export function byOrder(a: StoredEntry, b: StoredEntry): number {
  * @param ids the ids in the order of the file
  * @param defaultOrder the order that a rule gets if it is added now
  */
-export function ordersFor(
+export function assignOrders(
   ids: readonly string[],
   stored: ReadonlyMap<string, StoredEntry>,
   defaultOrder: number,

@@ -23,18 +23,18 @@ const PLACE_CHARS_MAX = 280
  * @param file the path of the file, or `-` for standard input
  * @param name the file's `name:` or `--name`, if it has one
  */
-export function ownerOf(file: string, name: string | null): Owner {
-  const place = placeOf(file)
+export function identifyOwner(file: string, name: string | null): Owner {
+  const place = hostAndPath(file)
   return { name: name ?? place, place }
 }
 
 /** Returns true if `file`, the owner that a rule has recorded in `applied.file`, is this owner. */
-export function owns({ name, place }: Owner, file: string | undefined): boolean {
+export function isSameOwner({ name, place }: Owner, file: string | undefined): boolean {
   return file === name || file === place
 }
 
 /** Returns `HOST:PATH` of a file, or null for a pipe. */
-function placeOf(file: string): string | null {
+function hostAndPath(file: string): string | null {
   if (file === '-' || /^\/(?:dev\/(?:stdin$|fd\/)|proc\/)/.test(file) || !statSync(file).isFile())
     return null
   const place = `${hostname()}:${realpathSync(file)}`.replace(/\p{Cc}/gu, '?')

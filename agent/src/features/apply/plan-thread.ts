@@ -13,38 +13,38 @@ import { once } from 'node:events'
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads'
 import type { RuleChange } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
-import type { FileAnswer, FileQuestion, TlsQuestion } from './api-types.ts'
-import { storedOf } from './declared.ts'
-import { differenceOf, idleNotes } from './difference.ts'
-import { limitedTo, readEntries } from './file/entries.ts'
-import { inOrder } from './file/mistakes.ts'
-import { sectionsOf } from './file/sections.ts'
+import type { ApplyRequest, ApplyResponse, TlsCheckRequest } from './api-types.ts'
+import { indexRulesByKind } from './declared.ts'
+import { describeDifference, outOfServiceNotes } from './difference.ts'
+import { readEntries, withDefaultGroup } from './file/entries.ts'
+import { sortedUniqueMistakes } from './file/mistakes.ts'
+import { fileSections } from './file/sections.ts'
 import { changedPools, suspiciousRemoval, tlsSites } from './guards.ts'
 import { planFile } from './plan.ts'
-import { nameOf } from './wanted.ts'
+import { entryKey } from './wanted.ts'
 
-export interface Planned {
+export interface ThreadPlanResult {
   /** The response to the request, before the rules are written. */
-  readonly answer: FileAnswer
+  readonly answer: ApplyResponse
   readonly changes: readonly RuleChange[]
   /** The sites whose TLS must be checked before the write. */
-  readonly sites: TlsQuestion['sites']
+  readonly sites: TlsCheckRequest['sites']
   /** The line number of each site's field `tls` in the file, by the site's name. */
   readonly lines: ReadonlyMap<string, number>
 }
 
 export async function planInThread(kinds: readonly RuleKind[]): Promise<void> {
   const port = parentPort as MessagePort
-  const request = workerData as FileQuestion
+  const request = workerData as ApplyRequest
 
   // Normalize the line ends and remove byte order marks, as the command does.
   const text = request.text.replace(/\r{0,2}\n|\r/g, '\n').replaceAll('\ufeff', '')
-  const sections = sectionsOf(kinds)
+  const sections = fileSections(kinds)
   const file = await readEntries(text, sections)
   // Limit the entries that name no group to the group of the request.
-  const entries = file.entries.map(entry => limitedTo(request.group, entry))
+  const entries = file.entries.map(entry => withDefaultGroup(request.group, entry))
 
-  port.postMessage(new Set(entries.map(nameOf)))
+  port.postMessage(new Set(entries.map(entryKey)))
   const [rules] = await once(port, 'message')
 
   const name = request.name ?? file.name
@@ -58,15 +58,15 @@ export async function planInThread(kinds: readonly RuleKind[]): Promise<void> {
     entries,
     // The file owns its rules by its name alone. Its host and path (`place`) are unknown here.
     owner: { name, place: null },
-    stored: storedOf(rules),
+    stored: indexRulesByKind(rules),
     takesOver,
     hasMistakes: fileMistakes.length > 0,
     nowMs: Date.now(),
   })
 
-  const mistakes = inOrder([...fileMistakes, ...plan.mistakes])
+  const mistakes = sortedUniqueMistakes([...fileMistakes, ...plan.mistakes])
   const isValid = mistakes.length === 0
-  const difference = isValid ? differenceOf(plan).map(({ line }) => line) : []
+  const difference = isValid ? describeDifference(plan).map(({ line }) => line) : []
   const sites = entries.filter(({ section }) => section.kind.name === 'site')
   port.postMessage({
     answer: {
@@ -77,7 +77,7 @@ export async function planInThread(kinds: readonly RuleKind[]): Promise<void> {
       unchanged: plan.steps.length - difference.length,
       // `adopted` counts the existing entries that the file owns from now on.
       adopted: plan.adopted,
-      notes: isValid ? [...plan.notes, ...idleNotes(plan)] : [],
+      notes: isValid ? [...plan.notes, ...outOfServiceNotes(plan)] : [],
       // `doubt` says why the file looks truncated or like the wrong file, if it does.
       doubt:
         entries.length === 0
@@ -88,5 +88,5 @@ export async function planInThread(kinds: readonly RuleKind[]): Promise<void> {
     changes: plan.changes,
     sites: isValid ? tlsSites(plan) : [],
     lines: new Map(sites.map(({ id, lineOf }) => [id, lineOf('tls')])),
-  } satisfies Planned)
+  } satisfies ThreadPlanResult)
 }

@@ -23,16 +23,16 @@ import type { ChangePlan } from '../../changes/plan/change-plan.ts'
 import { reviewChanges } from '../../changes/plan/review.ts'
 import type { RuleChange, RuleFields } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
-import { canonical, overlay, type Stored } from './declared.ts'
+import { canonicalJson, type RulesByKind, withChangesApplied } from './declared.ts'
 import type { Entry } from './file/entries.ts'
 import type { Section } from './file/sections.ts'
-import { type Mark, marksOf, type OwnRule, ownRules } from './marks.ts'
+import { changedOwnerMarks, findOwnedRules, type OwnedRule, type OwnerMark } from './marks.ts'
 import type { Owner } from './owner.ts'
-import { mistakesOf } from './refusals.ts'
-import { freedPools, unusedPools } from './site-pools.ts'
-import { type Findings, nameOf, titleOf, wantedOf } from './wanted.ts'
+import { faultsToMistakes } from './refusals.ts'
+import { poolHandoversToSites, unusedPoolRemovals } from './site-pools.ts'
+import { buildWantedRules, entryKey, entryTitle, type PlanMessages } from './wanted.ts'
 
-export interface Input {
+export interface PlanInput {
   readonly kinds: readonly RuleKind[]
   readonly sections: readonly Section[]
   readonly entries: readonly Entry[]
@@ -41,7 +41,7 @@ export interface Input {
    * The stored rules, or null if there is no cluster to ask. Pools that the file lacks are then
    * assumed to exist.
    */
-  readonly stored: Stored | null
+  readonly stored: RulesByKind | null
   /** Whether the file may change and take over the entries of other files (`--take-over`). */
   readonly takesOver: boolean
   /** Whether some entries could not be read. No entry counts as removed then. */
@@ -50,14 +50,14 @@ export interface Input {
 }
 
 /** The planned action for an entry that the file has, or used to have. */
-export interface Step extends OwnRule {
+export interface Step extends OwnedRule {
   readonly action: 'add' | 'change' | 'remove' | 'none'
 }
 
-export interface Plan extends Findings {
+export interface Plan extends PlanMessages {
   readonly steps: readonly Step[]
-  readonly before: Stored
-  readonly after: Stored
+  readonly before: RulesByKind
+  readonly after: RulesByKind
   /**
    * The changes as the leader would plan them. `apply --check` runs its safety checks on this plan.
    */
@@ -74,50 +74,52 @@ export interface Plan extends Findings {
   readonly adopted: number
 }
 
-export function planFile(input: Input): Plan {
+export function planFile(input: PlanInput): Plan {
   const { kinds, sections, owner, stored, nowMs } = input
-  const before: Stored = stored ?? (() => new Map())
-  const messages: Findings = { mistakes: [], notes: [] }
+  const before: RulesByKind = stored ?? (() => new Map())
+  const messages: PlanMessages = { mistakes: [], notes: [] }
 
   // Turn the entries into the rules that the file wants.
   const entries = input.entries.filter(entry => !hasExpired(entry, nowMs, messages))
-  const ownedRules = new Map(ownRules(sections, owner, before).map(rule => [nameOf(rule), rule]))
+  const ownedRules = new Map(
+    findOwnedRules(sections, owner, before).map(rule => [entryKey(rule), rule]),
+  )
   // A pool that was deleted from `pools:` may live on as a site's own pool. Such a pool is "freed":
   // it loses its owner, and belongs to the site.
-  const freed = freedPools(entries, ownedRules, before)
-  const wanted = wantedOf(entries, overlay(before, freed), nowMs, messages)
+  const freed = poolHandoversToSites(entries, ownedRules, before)
+  const wanted = buildWantedRules(entries, withChangesApplied(before, freed), nowMs, messages)
 
   // Remove the owned rules that the file no longer has, unless somebody has edited them.
-  const named = new Set([...entries.map(nameOf), ...wanted.keys()])
+  const named = new Set([...entries.map(entryKey), ...wanted.keys()])
   const dropped = [...ownedRules.values()].filter(
-    rule => !named.has(nameOf(rule)) && !input.hasMistakes,
+    rule => !named.has(entryKey(rule)) && !input.hasMistakes,
   )
   const removed = dropped.filter(({ wasEdited }) => !wasEdited)
   const draftChanges: RuleChange[] = [
     ...[...wanted.values()].map(({ kind, id, rule }) => ({ kind, id, rule })),
     ...removed.map(({ section, id }) => ({ kind: section.kind.name, id, rule: null })),
   ]
-  draftChanges.push(...unusedPools(draftChanges, named, before))
+  draftChanges.push(...unusedPoolRemovals(draftChanges, named, before))
 
   // Check the changes as the leader would.
   const review = reviewChanges(kinds, draftChanges, before, nowMs)
-  const after = overlay(before, review.after)
+  const after = withChangesApplied(before, review.after)
   messages.mistakes.push(
-    ...mistakesOf(review.faults, { entries, wanted, after, isOffline: stored === null }),
+    ...faultsToMistakes(review.faults, { entries, wanted, after, isOffline: stored === null }),
   )
 
   // Find the entries that really change, and update the marks that say which file owns a rule.
   const differs = ({ kind, id }: Pick<RuleChange, 'kind' | 'id'>): boolean =>
-    canonical(before(kind).get(id)?.rule) !== canonical(after(kind).get(id)?.rule)
+    canonicalJson(before(kind).get(id)?.rule) !== canonicalJson(after(kind).get(id)?.rule)
   const changed = new Set([...wanted.values()].filter(differs).map(({ entry }) => entry))
-  const written = entries.filter(entry => wanted.has(nameOf(entry)))
-  const marks = marksOf(written, { ...input, changed, before, after }, messages)
+  const written = entries.filter(entry => wanted.has(entryKey(entry)))
+  const marks = changedOwnerMarks(written, { ...input, changed, before, after }, messages)
   for (const { id } of freed) if (wanted.has(`pool/${id}`)) marks.set(`pool/${id}`, null)
   for (const edited of dropped.filter(({ wasEdited }) => wasEdited)) {
     messages.notes.push(
-      `${titleOf(edited)} stays, because it was edited since this file wrote it; the file no longer owns it`,
+      `${entryTitle(edited)} stays, because it was edited since this file wrote it; the file no longer owns it`,
     )
-    marks.set(nameOf(edited), null)
+    marks.set(entryKey(edited), null)
     draftChanges.push({ kind: edited.section.kind.name, id: edited.id, rule: {} })
   }
 
@@ -130,7 +132,7 @@ export function planFile(input: Input): Plan {
     section: entry.section,
     id: entry.id,
     action: actionOf(entry),
-    wasEdited: ownedRules.get(nameOf(entry))?.wasEdited ?? false,
+    wasEdited: ownedRules.get(entryKey(entry))?.wasEdited ?? false,
   })
   const hasWrites = marks.size > 0 || draftChanges.some(differs)
   return {
@@ -143,11 +145,11 @@ export function planFile(input: Input): Plan {
     after,
     reviewed: review.plan,
     changes: hasWrites
-      ? draftChanges.map(draft => changeOf(draft, differs(draft), marks, before))
+      ? draftChanges.map(draft => conditionalChange(draft, differs(draft), marks, before))
       : [],
     owned: ownedRules.size,
     adopted: written.filter(
-      entry => exists(entry) && marks.get(nameOf(entry)) && !ownedRules.has(nameOf(entry)),
+      entry => exists(entry) && marks.get(entryKey(entry)) && !ownedRules.has(entryKey(entry)),
     ).length,
   }
 }
@@ -157,11 +159,11 @@ export function planFile(input: Input): Plan {
  * only the owner's mark (`applied`). The leader still checks the rule's index, and so detects a
  * concurrent edit.
  */
-function changeOf(
+function conditionalChange(
   { kind, id, rule }: RuleChange,
   isChanged: boolean,
-  marks: ReadonlyMap<string, Mark>,
-  before: Stored,
+  marks: ReadonlyMap<string, OwnerMark>,
+  before: RulesByKind,
 ): RuleChange {
   const index = before(kind).get(id)?.index ?? 0
   const applied = marks.get(`${kind}/${id}`)
@@ -171,9 +173,9 @@ function changeOf(
 }
 
 /** Returns true, and adds a note, if the entry's `expires` has passed. */
-function hasExpired(entry: Entry, nowMs: number, { notes }: Findings): boolean {
+function hasExpired(entry: Entry, nowMs: number, { notes }: PlanMessages): boolean {
   const expires = entry.fields?.expires
   if (expires === undefined || Date.parse(expires) > nowMs) return false
-  notes.push(`${titleOf(entry)} in line ${entry.lineOf('')} is left out: it has expired`)
+  notes.push(`${entryTitle(entry)} in line ${entry.lineOf('')} is left out: it has expired`)
   return true
 }

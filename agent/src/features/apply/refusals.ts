@@ -6,23 +6,23 @@
  */
 import type { ReviewFault } from '../../changes/plan/review.ts'
 import type { SiteSpec } from '../../model/sites/site.ts'
-import type { Stored } from './declared.ts'
+import type { RulesByKind } from './declared.ts'
 import type { Entry } from './file/entries.ts'
 import type { Mistake } from './file/mistakes.ts'
 import { didYouMean } from './file/typed.ts'
-import { nameOf, titleOf, type Wanted } from './wanted.ts'
+import { entryKey, entryTitle, type WantedRule } from './wanted.ts'
 
 interface RefusalContext {
   readonly entries: readonly Entry[]
   /** The rules that the file's entries produce, by `kind/id`. */
-  readonly wanted: ReadonlyMap<string, Wanted>
+  readonly wanted: ReadonlyMap<string, WantedRule>
   /** The rules as they will be after the plan. */
-  readonly after: Stored
+  readonly after: RulesByKind
   /** Without a cluster, pools that the file lacks are assumed to exist. */
   readonly isOffline: boolean
 }
 
-export function mistakesOf(
+export function faultsToMistakes(
   faults: readonly ReviewFault[],
   { entries, wanted, after, isOffline }: RefusalContext,
 ): Mistake[] {
@@ -31,8 +31,10 @@ export function mistakesOf(
   // mistake.
   const failedEntries = new Set(
     entries
-      .filter(entry => !wanted.has(nameOf(entry)) || !after(entry.section.kind.name).has(entry.id))
-      .map(nameOf),
+      .filter(
+        entry => !wanted.has(entryKey(entry)) || !after(entry.section.kind.name).has(entry.id),
+      )
+      .map(entryKey),
   )
 
   const poolProblem = (pool: string): string | null => {
@@ -52,11 +54,12 @@ export function mistakesOf(
       }
 
     const pool = missing?.kind === 'pool' ? missing.id : missingCanaryPool(kind, id, after)
-    if (pool === undefined) return { line: entry.lineOf(''), text: `${titleOf(entry)}: ${fault}` }
+    if (pool === undefined)
+      return { line: entry.lineOf(''), text: `${entryTitle(entry)}: ${fault}` }
     const problem = poolProblem(pool)
     return problem === null
       ? []
-      : { line: lineOfPool(entry, pool), text: `${titleOf(entry)}: ${problem}` }
+      : { line: lineOfPool(entry, pool), text: `${entryTitle(entry)}: ${problem}` }
   })
 }
 
@@ -65,7 +68,7 @@ export function mistakesOf(
  * first of them that is missing or switched off. Returns undefined for other kinds, and for an
  * invalid canary, which is not in `after`.
  */
-function missingCanaryPool(kind: string, id: string, after: Stored): string | undefined {
+function missingCanaryPool(kind: string, id: string, after: RulesByKind): string | undefined {
   const canary = kind === 'canary' ? after(kind).get(id)?.rule : undefined
   const isMissing = (pool: string) => !after('pool').has(pool) || after('pool').get(pool)?.rule.off
   const { to } = canary ?? {}

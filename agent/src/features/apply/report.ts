@@ -18,12 +18,18 @@ import { areAllOff, namesBehind, siteVerdict } from '../../model/sites/gateways.
 import { poolsOf } from '../../model/sites/parts.ts'
 import { probe, SiteRequests } from '../pools/commands.ts'
 import type { Pool } from '../pools/feature.ts'
-import { awaitRemoval, awaitSites, partLines, requireActive, viewOf } from '../sites/commands.ts'
+import {
+  awaitRemoval,
+  awaitSites,
+  requireActive,
+  siteStatusLines,
+  toRuleView,
+} from '../sites/commands.ts'
 import type { Difference } from './difference.ts'
 import type { Section } from './file/sections.ts'
 import type { Plan } from './plan.ts'
 
-export interface Outcome {
+export interface ApplyOutcome {
   /** The name of the file. */
   readonly name: string | null
   readonly plan: Plan
@@ -33,7 +39,7 @@ export interface Outcome {
 }
 
 /** Returns a text such as `2 sites, 1 pool, 5 rules`. */
-export function totalsOf(entries: readonly { readonly section: Section }[]): string {
+export function entryTotalsText(entries: readonly { readonly section: Section }[]): string {
   const count = (kind: string): number =>
     entries.filter(({ section }) => section.kind.name === kind).length
   const sites = count('site')
@@ -45,9 +51,9 @@ export function totalsOf(entries: readonly { readonly section: Section }[]): str
  * Waits for the gateways and prints the result. It waits even if nothing has changed, because the
  * user may be repeating a command whose change did not become active (exit status 3).
  */
-export async function report(
+export async function reportApplyResult(
   context: Context,
-  outcome: Outcome,
+  outcome: ApplyOutcome,
   waitMs: number | undefined,
 ): Promise<void> {
   const { name, plan, difference, notes, findings } = outcome
@@ -60,21 +66,21 @@ export async function report(
     const count = difference.filter(item => item.action === action).length
     return count > 0 ? `${did(context, action)} ${count}` : []
   })
-  // `partLines` gives a site's status, with lines for its backends, certificate and gateways.
+  // `siteStatusLines` gives a site's status, with lines for its backends, certificate and gateways.
   const summary = [
     done.length === 0
-      ? `unchanged: ${totalsOf(plan.steps)}`
+      ? `unchanged: ${entryTotalsText(plan.steps)}`
       : `${done.join(', ')}; ${unchanged} unchanged`,
     ...shown
       .slice(0, LINES_MAX)
-      .flatMap(site => [site.name, ...partLines(site).map(line => `  ${line}`)]),
+      .flatMap(site => [site.name, ...siteStatusLines(site).map(line => `  ${line}`)]),
     ...(shown.length > LINES_MAX
       ? [`and ${shown.length - LINES_MAX} more; see "raft-nginx site list"`]
       : []),
   ]
 
-  const excused = excusedSites(sites, changed)
-  const warnings = excused.map(offWarning)
+  const excused = sitesOnOfflineEdges(sites, changed)
+  const warnings = excused.map(offlineEdgesWarning)
   const owns = context.preview ? 'would own' : 'now owns'
   // `adopted` counts the entries that existed before, and that the file owns from now on.
   const remarks = [
@@ -110,7 +116,7 @@ export async function report(
  * some edge is always offline. If all sites of the file are such sites, however, the list is empty
  * and the command fails.
  */
-export function excusedSites(
+export function sitesOnOfflineEdges(
   sites: readonly SiteStatus[],
   changed: ReadonlySet<string>,
 ): SiteStatus[] {
@@ -118,12 +124,12 @@ export function excusedSites(
   return off.length === sites.length ? [] : off
 }
 
-function offWarning({ name, gateways }: SiteStatus): string {
+function offlineEdgesWarning({ name, gateways }: SiteStatus): string {
   return `all edges of the site ${name} are off: ${namesBehind(siteVerdict(gateways).behind)}`
 }
 
 /** Waits until the removal of sites, and the changes to everything other than sites, are active. */
-async function confirmRest(context: Context, { plan, difference }: Outcome): Promise<void> {
+async function confirmRest(context: Context, { plan, difference }: ApplyOutcome): Promise<void> {
   // All removed sites of one group of gateways disappear with the same reload, so wait for only one
   // site per group.
   const removed = difference.filter(({ kind, action }) => kind === 'site' && action === 'remove')
@@ -162,12 +168,12 @@ async function siteStatuses(
     .sort()
     .slice(0, LINES_MAX)
   const pools = new Set(shown.flatMap(name => poolsOf(after('site').get(name)?.rule ?? {})))
-  // A backend should be tested with requests like those that its site sends. So `requests.addedTo`
+  // A backend should be tested with requests like those that its site sends. So `requests.poolWithSiteRequest`
   // adds the site's settings to the health check of its pool.
-  const requests = new SiteRequests(viewOf(after))
+  const requests = new SiteRequests(toRuleView(after))
   const probing = [...pools].map(async name => {
     const pool = (after('pool').get(name)?.rule ?? { servers: [] }) as Pool
-    const { servers, check, group } = requests.addedTo(name, pool)
+    const { servers, check, group } = requests.poolWithSiteRequest(name, pool)
     // Unix sockets are not probed, because each gateway has its own.
     const up = servers.flatMap(({ address, state }) =>
       state === 'up' && !address.startsWith('unix:') ? address : [],

@@ -9,7 +9,7 @@ import type { Request } from '../../http/route.ts'
 import { errorText, type FieldError } from '../../model/field-errors.ts'
 import type { SiteCertificates } from '../../model/sites/certificate.ts'
 import { namesOf } from '../../model/sites/parts.ts'
-import type { TlsFaults, TlsQuestion } from './api-types.ts'
+import type { TlsCheckRequest, TlsFaults } from './api-types.ts'
 
 export const NO_SITES: Refusal = refuse(501, 'NO_KEYS', 'sites need the key-value state machine')
 
@@ -30,7 +30,7 @@ function tlsFaultOf(name: string, error: FieldError): TlsFaults['faults'][number
  */
 export async function checkTls(
   { certificates }: Service,
-  { caller, body }: Pick<Request<TlsQuestion>, 'caller' | 'body'>,
+  { caller, body }: Pick<Request<TlsCheckRequest>, 'caller' | 'body'>,
 ): Promise<TlsFaults | Refusal> {
   const rights = caller.rights()
   if (isRefusal(rights)) return rights

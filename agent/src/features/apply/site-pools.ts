@@ -10,13 +10,13 @@
 import type { RuleChange } from '../../model/rules/api-types.ts'
 import { poolsOf } from '../../model/sites/parts.ts'
 import { isPoolNameOf } from '../../model/sites/pool-names.ts'
-import { overlay, type Stored } from './declared.ts'
+import { type RulesByKind, withChangesApplied } from './declared.ts'
 import type { Entry } from './file/entries.ts'
-import type { OwnRule } from './marks.ts'
-import { nameOf } from './wanted.ts'
+import type { OwnedRule } from './marks.ts'
+import { entryKey } from './wanted.ts'
 
 /** Returns the ids of the pools that sites, canaries or registered backends use. */
-function usedPools(stored: Stored): Set<string> {
+function usedPools(stored: RulesByKind): Set<string> {
   const ofSites = [...stored('site').values()].flatMap(({ rule }) => poolsOf(rule))
   const ofCanaries = [...stored('canary').values()].flatMap(({ id, rule: { to } }) => [
     id,
@@ -31,12 +31,12 @@ function usedPools(stored: Stored): Set<string> {
  * would get the same name.
  * @param ownedRules the stored rules that the file owns, by `kind/id`
  */
-export function freedPools(
+export function poolHandoversToSites(
   entries: readonly Entry[],
-  ownedRules: ReadonlyMap<string, OwnRule>,
-  before: Stored,
+  ownedRules: ReadonlyMap<string, OwnedRule>,
+  before: RulesByKind,
 ): RuleChange[] {
-  const named = new Set(entries.map(nameOf))
+  const named = new Set(entries.map(entryKey))
   const sites = entries.filter(({ section }) => section.kind.name === 'site')
   return [...before('pool').values()].flatMap(({ id, rule }) => {
     const isDropped = ownedRules.has(`pool/${id}`) && !named.has(`pool/${id}`)
@@ -52,12 +52,12 @@ export function freedPools(
  * @param otherChanges the other changes of the plan
  * @param named the `kind/id` of every entry of the file
  */
-export function unusedPools(
+export function unusedPoolRemovals(
   otherChanges: readonly RuleChange[],
   named: ReadonlySet<string>,
-  before: Stored,
+  before: RulesByKind,
 ): RuleChange[] {
-  const used = usedPools(overlay(before, otherChanges))
+  const used = usedPools(withChangesApplied(before, otherChanges))
   const changedSites = new Map(
     otherChanges.flatMap(({ kind, id, rule }) => (kind === 'site' ? [[id, rule]] : [])),
   )

@@ -11,13 +11,13 @@ import { serialAt } from '../../changes/plan/change-plan.ts'
 import type { RuleFields } from '../../model/rules/api-types.ts'
 import type { SiteSpec } from '../../model/sites/site.ts'
 import { BadSite, planSite } from '../sites/commands.ts'
-import type { Server, Stored } from './declared.ts'
+import type { RulesByKind, Server } from './declared.ts'
 import type { Entry } from './file/entries.ts'
 import { fieldsAmongHeaders } from './file/indentation.ts'
 import type { Mistake } from './file/mistakes.ts'
-import { ordersFor } from './order.ts'
+import { assignOrders } from './order.ts'
 
-export interface Wanted {
+export interface WantedRule {
   readonly kind: string
   readonly id: string
   readonly rule: RuleFields
@@ -26,7 +26,7 @@ export interface Wanted {
 }
 
 /** Collects the mistakes and notes that planning reports to the user. */
-export interface Findings {
+export interface PlanMessages {
   readonly mistakes: Mistake[]
   /** Remarks that do not stop the command, for example that a site stays in maintenance. */
   readonly notes: string[]
@@ -36,23 +36,23 @@ export interface Findings {
  * A file marks each rule that it writes with a digest, in `applied.digest`. The digest gets this
  * suffix if the file itself has put the site into maintenance.
  */
-export const CLOSED_BY_FILE = '-closed'
+export const MAINTENANCE_BY_FILE_SUFFIX = '-closed'
 
-export function nameOf({ section, id }: Pick<Entry, 'section' | 'id'>): string {
+export function entryKey({ section, id }: Pick<Entry, 'section' | 'id'>): string {
   return `${section.kind.name}/${id}`
 }
 
-export function titleOf({ section, id }: Pick<Entry, 'section' | 'id'>): string {
+export function entryTitle({ section, id }: Pick<Entry, 'section' | 'id'>): string {
   return `${section.kind.name} ${id}`
 }
 
 /** Returns the wanted rules by `kind/id`. Entries with mistakes are left out. */
-export function wantedOf(
+export function buildWantedRules(
   entries: readonly Entry[],
-  stored: Stored,
+  stored: RulesByKind,
   nowMs: number,
-  messages: Findings,
-): Map<string, Wanted> {
+  messages: PlanMessages,
+): Map<string, WantedRule> {
   const orderedSections = new Set(
     entries.map(({ section }) => section).filter(({ isOrdered }) => isOrdered),
   )
@@ -61,19 +61,19 @@ export function wantedOf(
   const orders = new Map(
     [...orderedSections].map(section => {
       const ids = entries.filter(entry => entry.section === section).map(({ id }) => id)
-      return [section, ordersFor(ids, stored(section.kind.name), serialAt(nowMs))]
+      return [section, assignOrders(ids, stored(section.kind.name), serialAt(nowMs))]
     }),
   )
 
-  const wanted = new Map<string, Wanted>()
+  const wanted = new Map<string, WantedRule>()
   for (const entry of entries.filter(({ fields }) => fields)) {
     checkIndentation(entry, stored, messages)
     const order = orders.get(entry.section)?.get(entry.id)
-    for (const produced of rulesOf(entry, stored, messages)) {
+    for (const produced of rulesForEntry(entry, stored, messages)) {
       const name = `${produced.kind}/${produced.id}`
       const other = wanted.get(name)?.entry
       if (other) {
-        const text = `${titleOf(entry)}: the ${titleOf(other)} in line ${other.lineOf('')} defines the pool ${produced.id} too; give the site "pool: ${produced.id}" instead of its backends`
+        const text = `${entryTitle(entry)}: the ${entryTitle(other)} in line ${other.lineOf('')} defines the pool ${produced.id} too; give the site "pool: ${produced.id}" instead of its backends`
         messages.mistakes.push({ line: entry.lineOf(''), text })
       } else
         wanted.set(name, {
@@ -91,7 +91,11 @@ export function wantedOf(
  * certain and the entry is new. If the entry is already stored, it gets only a note, so that a file
  * that was accepted before can still be applied.
  */
-function checkIndentation(entry: Entry, stored: Stored, { mistakes, notes }: Findings): void {
+function checkIndentation(
+  entry: Entry,
+  stored: RulesByKind,
+  { mistakes, notes }: PlanMessages,
+): void {
   const { section, id, fields, misplaced } = entry
   const line = entry.lineOf('')
   if (misplaced?.isCertain && !stored(section.kind.name).has(id))
@@ -103,12 +107,16 @@ function checkIndentation(entry: Entry, stored: Stored, { mistakes, notes }: Fin
 }
 
 /** Returns the rules that an entry produces. The list is empty if the stored rule should stay. */
-function rulesOf(entry: Entry, stored: Stored, messages: Findings): Omit<Wanted, 'entry'>[] {
+function rulesForEntry(
+  entry: Entry,
+  stored: RulesByKind,
+  messages: PlanMessages,
+): Omit<WantedRule, 'entry'>[] {
   const { section, id, fields } = entry
   const kind = section.kind.name
   const old = stored(kind).get(id)?.rule
   if (kind === 'site') return siteRules(entry, stored, messages)
-  if (kind === 'pool') return [{ kind, id, rule: withStates(entry, old) }]
+  if (kind === 'pool') return [{ kind, id, rule: withBackendStates(entry, old) }]
   // An existing purge is left alone, because each write of it would purge the cache again.
   if (kind === 'purge' && old) return []
 
@@ -123,7 +131,7 @@ function rulesOf(entry: Entry, stored: Stored, messages: Findings): Omit<Wanted,
 }
 
 /** Returns a pool whose backends keep their stored states, unless the file sets one. */
-function withStates({ fields, given }: Entry, old: RuleFields | undefined): RuleFields {
+function withBackendStates({ fields, given }: Entry, old: RuleFields | undefined): RuleFields {
   const serversOf = (pool: RuleFields | null | undefined) =>
     (pool as { servers?: Server[] } | null)?.servers ?? []
   const states = new Map(serversOf(old).map(({ address, state }) => [address, state]))
@@ -138,7 +146,11 @@ function withStates({ fields, given }: Entry, old: RuleFields | undefined): Rule
  * Returns the site's rule, and the pools that `planSite` makes from the backends that the site
  * lists. If the site has a mistake, it reports the mistake and returns no rules.
  */
-function siteRules(entry: Entry, stored: Stored, messages: Findings): Omit<Wanted, 'entry'>[] {
+function siteRules(
+  entry: Entry,
+  stored: RulesByKind,
+  messages: PlanMessages,
+): Omit<WantedRule, 'entry'>[] {
   try {
     const spec = {
       ...withMaintenance(entry, stored, messages),
@@ -156,7 +168,7 @@ function siteRules(entry: Entry, stored: Stored, messages: Findings): Omit<Wante
     for (const { field, message } of error.errors)
       messages.mistakes.push({
         line: entry.lineOf(field),
-        text: `${titleOf(entry)}: ${field}: ${message}`,
+        text: `${entryTitle(entry)}: ${field}: ${message}`,
       })
     return []
   }
@@ -167,12 +179,16 @@ function siteRules(entry: Entry, stored: Stored, messages: Findings): Omit<Wante
  * site with TLS keeps it, because browsers remember the redirect to HTTPS and could no longer reach
  * the site.
  */
-function impliedTls(entry: Entry, stored: Stored, { notes }: Findings): Pick<SiteSpec, 'tls'> {
+function impliedTls(
+  entry: Entry,
+  stored: RulesByKind,
+  { notes }: PlanMessages,
+): Pick<SiteSpec, 'tls'> {
   const { tls, acme, keepHttp } = entry.fields as SiteSpec
   if (!/^http:\/\//i.test(entry.givenId) || (tls ?? acme ?? keepHttp) !== undefined) return {}
   const old = stored('site').get(entry.id)?.rule as SiteSpec | undefined
   if (old === undefined || old.tls === 'off') return { tls: 'off' }
-  notes.push(`${titleOf(entry)} keeps its TLS despite http://; to end that, add "tls: off"`)
+  notes.push(`${entryTitle(entry)} keeps its TLS despite http://; to end that, add "tls: off"`)
   return {}
 }
 
@@ -180,7 +196,7 @@ function impliedTls(entry: Entry, stored: Stored, { notes }: Findings): Pick<Sit
  * Returns the site's fields, with the stored maintenance kept where the file does not set `on`. A
  * deployment must not open a site that an operator has put into maintenance.
  */
-function withMaintenance(entry: Entry, stored: Stored, { notes }: Findings): SiteSpec {
+function withMaintenance(entry: Entry, stored: RulesByKind, { notes }: PlanMessages): SiteSpec {
   const spec = entry.fields as SiteSpec
   const given = entry.given as SiteSpec
   const old = stored('site').get(entry.id)?.rule
@@ -194,7 +210,7 @@ function withMaintenance(entry: Entry, stored: Stored, { notes }: Findings): Sit
   }
 
   // If this file had turned maintenance on, deleting that line ends it.
-  if (old?.applied?.digest.endsWith(CLOSED_BY_FILE)) return spec
-  notes.push(`${titleOf(entry)} stays in maintenance, which an operator has turned on`)
+  if (old?.applied?.digest.endsWith(MAINTENANCE_BY_FILE_SUFFIX)) return spec
+  notes.push(`${entryTitle(entry)} stays in maintenance, which an operator has turned on`)
   return { ...spec, maintenance: { ...maintenance, ...spec.maintenance, on: true } }
 }

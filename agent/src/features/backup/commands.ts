@@ -25,7 +25,7 @@ import { certificateProblem } from '../../cli/local-agent.ts'
 import { type Config, readConfig } from '../../config/config.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import { createFilesPrivately, syncDirectory } from '../../os/files.ts'
-import { EXTENSION } from './archive/names.ts'
+import { ARCHIVE_EXTENSION } from './archive/names.ts'
 import { addRecoveryOptions, type RecoveryOptions } from './recovery/options.ts'
 import { SKIP_INDEXES } from './restore-target.ts'
 
@@ -346,7 +346,7 @@ function needsRecovery({ from, ...options }: RestoreCommandOptions): boolean {
   return (
     [at, certificatesKey, s3Endpoint, s3Region, s3Credentials].some(given => given !== undefined) ||
     from.startsWith('s3://') ||
-    from.endsWith(EXTENSION) ||
+    from.endsWith(ARCHIVE_EXTENSION) ||
     statSync(from, { throwIfNoEntry: false })?.isDirectory() === true
   )
 }
@@ -362,7 +362,7 @@ async function restoreData(context: Context, options: RestoreCommandOptions, con
   }
   const operations = await import('./restore.ts')
   const file = resolve(options.from)
-  const operation = context.preview ? operations.rehearseRestore : operations.restore
+  const operation = context.preview ? operations.previewRestore : operations.restore
   const restored = await operation({ file, config, skipIndexes: options.skipIndexes })
   const { clusterId, applied } = restored.backup
   const line = `${did(context, 'restore')} ${file}, a backup of cluster ${clusterId} up to log entry ${applied.index}`

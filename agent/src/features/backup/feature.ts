@@ -116,7 +116,7 @@ async function serveBackup(
   outgoing: ServerResponse,
 ): Promise<Reply | Refusal | null> {
   const { api } = exchange
-  const incomplete = checkComplete(api.node.status())
+  const incomplete = checkDataComplete(api.node.status())
   if (incomplete !== null) return incomplete
   const consistency = parseConsistency(exchange)
   if (isRefusal(consistency)) return consistency
@@ -133,7 +133,7 @@ async function serveBackup(
   try {
     const problem = await consistencyProblem(api, consistency)
     if (problem !== null) return problemReply(problem, api.node.status())
-    return await send(api, backups, { outgoing, signal: disconnected.signal, release })
+    return await copyAndSend(api, backups, { outgoing, signal: disconnected.signal, release })
   } catch (error) {
     if (disconnected.signal.aborted) {
       api.log.info({}, 'the client disconnected before it had the whole backup')
@@ -148,7 +148,7 @@ async function serveBackup(
     }
     if (error instanceof InsufficientDiskSpace) return problemReply(NO_SPACE, api.node.status())
     // A snapshot from the leader may have replaced the data while it was copied.
-    const refusal = checkComplete(api.node.status())
+    const refusal = checkDataComplete(api.node.status())
     if (refusal === null) throw error
     return refusal
   } finally {
@@ -158,7 +158,7 @@ async function serveBackup(
 }
 
 /** Refuses if this node lacks data of the cluster: the file would look like a backup, but miss keys. */
-function checkComplete(status: NodeStatus): Refusal | null {
+function checkDataComplete(status: NodeStatus): Refusal | null {
   const { quarantine, snapshots, appliedIndex, firstIndex, members } = status
   const refuseBackup = (detail: string) => refuse(503, 'NOT_SERVING', detail)
   // A node is in quarantine if its data differs from that of the majority.
@@ -192,7 +192,7 @@ interface Transfer {
 }
 
 /** Copies the node's data, and streams the copy to the client. */
-async function send(
+async function copyAndSend(
   api: Api,
   backups: BackupWriter,
   { outgoing, signal, release }: Transfer,
@@ -204,7 +204,7 @@ async function send(
     outgoing.shouldKeepAlive = false
     // Disconnects a client that accepts no data for this long.
     outgoing.setTimeout(api.limits.sendStallMs)
-    outgoing.writeHead(200, headersOf(api, backups.clusterId, copy))
+    outgoing.writeHead(200, backupHeaders(api, backups.clusterId, copy))
     await pipeline(chunksOf(copy, release), outgoing, { signal })
     const ms = Math.round(performance.now() - began)
     api.log.info({ index: applied.index, bytes, ms }, 'backup sent')
@@ -229,7 +229,7 @@ async function* chunksOf({ file, bytes }: BackupCopy, release: () => void): Asyn
   }
 }
 
-function headersOf(api: Api, clusterId: string, copy: BackupCopy): Record<string, string> {
+function backupHeaders(api: Api, clusterId: string, copy: BackupCopy): Record<string, string> {
   const { applied, bytes, sha256, isSqlite } = copy
   const status = api.node.status()
   const cluster = clusterId.replace(/[^A-Za-z0-9._-]/g, '_')

@@ -81,7 +81,7 @@ export class RestoreTarget {
     const names = existsSync(data) ? await target.#namesInData() : []
     refuseNodeData(data, names)
     if (names.includes(UNFINISHED_RESTORE)) return
-    if (names.length > 0) throw notEmpty(data, names)
+    if (names.length > 0) throw notEmptyError(data, names)
     if (existsSync(log)) await target.#requireEmptyLog()
   }
 
@@ -106,7 +106,7 @@ export class RestoreTarget {
   async #requireEmpty(): Promise<void> {
     const { data } = this.#directories
     const names = await this.#namesInData()
-    if (names.length > 0) throw notEmpty(data, names)
+    if (names.length > 0) throw notEmptyError(data, names)
     await this.#requireEmptyLog()
   }
 
@@ -116,7 +116,7 @@ export class RestoreTarget {
     await makeDirectoryDurably(systemDisk, log)
     // `unexpectedFiles` returns the names, except harmless ones and those in its second argument.
     const names = unexpectedFiles(await systemDisk.list(log), ['owner.lock'])
-    if (names.length > 0) throw notEmpty(log, names)
+    if (names.length > 0) throw notEmptyError(log, names)
   }
 
   /** Deletes the files that an interrupted restore has left. */
@@ -177,7 +177,7 @@ function parseMarker(text: string): unknown {
   }
 }
 
-function notEmpty(directory: string, names: readonly string[]): RestoreError {
+function notEmptyError(directory: string, names: readonly string[]): RestoreError {
   const listed = [...names].sort().slice(0, LISTED_NAMES_MAX).join(', ')
   const more = names.length > LISTED_NAMES_MAX ? ` and ${names.length - LISTED_NAMES_MAX} more` : ''
   return new RestoreError(

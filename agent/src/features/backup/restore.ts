@@ -101,7 +101,7 @@ export async function restore(options: RestoreOptions): Promise<RestoreResult> {
     const copy = join(data, WORKING_COPY)
     await copyBackup(file, copy)
     onStep('copied')
-    restored = await createData(copy, { ...options, identity, onStep })
+    restored = await createStateAndLog(copy, { ...options, identity, onStep })
     onStep('log begun')
     await saveIdentity(data, identity)
     onStep('identified')
@@ -117,7 +117,7 @@ export async function restore(options: RestoreOptions): Promise<RestoreResult> {
  * Previews a restore. It fails where `restore` would fail, but writes only to a temporary
  * directory.
  */
-export async function rehearseRestore(options: RestoreOptions): Promise<RestoreResult> {
+export async function previewRestore(options: RestoreOptions): Promise<RestoreResult> {
   const { config } = options
   await checkOptions(options)
   await RestoreTarget.check({ data: config.raftDir, log: config.log.dir, configFile: config.file })
@@ -175,7 +175,7 @@ type RestoreJob = RestoreOptions & {
  * Writes the state machine's files and the log.
  * @param copy a copy of the backup, which may be changed and moved
  */
-async function createData(copy: string, restore: RestoreJob): Promise<RestoreResult> {
+async function createStateAndLog(copy: string, restore: RestoreJob): Promise<RestoreResult> {
   const { config, identity } = restore
   const stateMachine = await openStateMachine(config, identity)
   let backup: BackupInfo | null = null
@@ -192,7 +192,7 @@ async function createData(copy: string, restore: RestoreJob): Promise<RestoreRes
       const configuration = encodeConfiguration(singleVoter(config, identity, ledger))
       return { position, configuration }
     }
-    const { index, term, configuration } = await adopt(
+    const { index, term, configuration } = await adoptBackup(
       stateMachine,
       { file: restore.file, copy },
       begin,
@@ -254,7 +254,7 @@ async function openStateMachine(
   return machine
 }
 
-export interface BackupCopy {
+export interface CopyToAdopt {
   /** The backup's name in error messages. */
   readonly file: string
   /** A copy of the backup, which may be changed and moved. */
@@ -266,9 +266,9 @@ export interface BackupCopy {
  * @param begin gets the backup's cluster and position, and returns how the new cluster starts
  * @throws RestoreError
  */
-export async function adopt(
+export async function adoptBackup(
   stateMachine: RestorableStateMachine,
-  { file, copy }: BackupCopy,
+  { file, copy }: CopyToAdopt,
   begin: (backup: BackupInfo) => ClusterStart,
 ) {
   if (stateMachine.adopt === undefined) {

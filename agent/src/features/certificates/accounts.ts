@@ -15,9 +15,9 @@ import { assert } from '../../lib/assert.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import { oneAtATime } from '../../os/one-at-a-time.ts'
 import type { StoreKey } from '../../platform/key-file.ts'
-import { Acme, locationOf } from './acme.ts'
-import { AcmeProblem, nullIfFinal } from './acme-problem.ts'
-import { accountAt } from './replacing.ts'
+import { AcmeClient, locationOf } from './acme.ts'
+import { AcmeProblem, nullIfPermanentRefusal } from './acme-problem.ts'
+import { accountForCa } from './replacing.ts'
 import { nextRetry } from './schedule.ts'
 import {
   type Account,
@@ -39,8 +39,8 @@ export interface AccountContext {
 }
 
 /** An ACME client that signs with one account key. */
-export interface Session {
-  readonly acme: Acme
+export interface AccountSession {
+  readonly acme: AcmeClient
   /** The thumbprint of the key with which `acme` signs. */
   readonly thumbprint: string
 }
@@ -70,35 +70,38 @@ export async function openAccount(
   context: AccountContext,
   directory: string,
   options: AccountOptions = {},
-): Promise<Session> {
-  const { url, formerKeys } = accountAt(await context.store.read(), directory)
-  if (url !== null && formerKeys.length === 0) return open(context, directory, options)
+): Promise<AccountSession> {
+  const { url, formerKeys } = accountForCa(await context.store.read(), directory)
+  if (url !== null && formerKeys.length === 0) return openSession(context, directory, options)
 
   const queue = queues.get(directory) ?? oneAtATime()
   queues.set(directory, queue)
-  return queue(() => open(context, directory, options))
+  return queue(() => openSession(context, directory, options))
 }
 
-async function open(
+async function openSession(
   context: AccountContext,
   directory: string,
   { address, binding, verifiesUrl = false }: AccountOptions,
-): Promise<Session> {
+): Promise<AccountSession> {
   const { store, signal } = context
   await store.read()
-  const stored = accountAt(store.state, directory)
+  const stored = accountForCa(store.state, directory)
   const accountKey = secretsOf(store.state)
   assert(accountKey !== null, 'a cluster with a CA has an account key')
   // `ca` holds the root certificates that verify the CA's HTTPS server.
   const { email, ca } = address ?? stored
 
-  const sessionWith = ({ encryptedKey, thumbprint }: AccountKey): Session => {
+  const sessionWith = ({ encryptedKey, thumbprint }: AccountKey): AccountSession => {
     const key = context.storeKey().decrypt(encryptedKey)
-    return { acme: new Acme({ authority: { directory, email, ca }, key, signal }), thumbprint }
+    return {
+      acme: new AcmeClient({ authority: { directory, email, ca }, key, signal }),
+      thumbprint,
+    }
   }
   const save = (changes: Partial<Account>) =>
     context.change(state => {
-      const account = { ...accountAt(state, directory), email, ca, ...changes }
+      const account = { ...accountForCa(state, directory), email, ca, ...changes }
       const isKeyReplaced = secretsOf(state)?.thumbprint !== accountKey.thumbprint
       const isStored = isDeepStrictEqual(account, state.accounts.get(directory))
       return isKeyReplaced || isStored ? [] : [put('accounts', directory, account)]
@@ -120,7 +123,8 @@ async function open(
     const url = accepted?.acme.account ?? stored.url
     await save({ url, retry: nextRetry(stored.retry, error) })
     // Renewals go on with the former key for as long as the CA accepts it.
-    if (accepted !== undefined && !binding && (await find(accepted.acme, url))) return accepted
+    if (accepted !== undefined && !binding && (await findAccount(accepted.acme, url)))
+      return accepted
     throw error
   }
 
@@ -142,35 +146,37 @@ async function open(
  * current key is found or created.
  */
 async function signIn(
-  { acme }: Session,
-  formerSessions: readonly Session[],
+  { acme }: AccountSession,
+  formerSessions: readonly AccountSession[],
   url: string | null,
   binding: AccountOptions['binding'],
 ): Promise<void> {
   for (const { acme: old } of formerSessions) {
-    if (!(await find(old, url))) continue
+    if (!(await findAccount(old, url))) continue
     if (acme.account === null && (await changeKey(old, acme))) continue
     // Some CAs, such as step-ca, cannot change an account's key. The new key then gets a new
     // account, and the old account is deactivated, so that the former key becomes useless.
-    if (!(await find(acme, acme.account))) await create(acme, binding)
+    if (!(await findAccount(acme, acme.account))) await createAccount(acme, binding)
     // Both keys may lead to the same account: an earlier key change has succeeded, but the CA still
     // has the former key in its cache. That account must not be deactivated.
     if (acme.account !== old.account) await old.post(old.account ?? '', { status: 'deactivated' })
   }
-  if (acme.account === null && !(await find(acme, url))) await create(acme, binding)
+  if (acme.account === null && !(await findAccount(acme, url))) await createAccount(acme, binding)
 }
 
 /**
  * Looks for the key's account, first at `url`, and sets `acme.account`.
  * @returns whether the CA has an account for the key
  */
-async function find(acme: Acme, url: string | null): Promise<boolean> {
+async function findAccount(acme: AcmeClient, url: string | null): Promise<boolean> {
   acme.account = url
   // This reads the account. `false` turns off the retries for a CA whose replicas lag.
-  if (url !== null && (await acme.post(url, null, false).catch(nullIfFinal))) return true
+  if (url !== null && (await acme.post(url, null, false).catch(nullIfPermanentRefusal))) return true
   acme.account = null
   const { newAccount } = await acme.directory()
-  const found = await acme.post(newAccount, { onlyReturnExisting: true }).catch(nullIfFinal)
+  const found = await acme
+    .post(newAccount, { onlyReturnExisting: true })
+    .catch(nullIfPermanentRefusal)
   acme.account = found?.headers.location ?? null
   return acme.account !== null
 }
@@ -179,7 +185,7 @@ async function find(acme: Acme, url: string | null): Promise<boolean> {
  * Creates the account. If the key already has an account, the CA returns that one (RFC 8555,
  * 7.3.1). This helps with CAs that refuse the look-up in `findAccount`.
  */
-async function create(acme: Acme, binding: AccountOptions['binding']): Promise<void> {
+async function createAccount(acme: AcmeClient, binding: AccountOptions['binding']): Promise<void> {
   const { newAccount, meta } = await acme.directory()
   const externalAccountBinding =
     binding &&
@@ -189,10 +195,11 @@ async function create(acme: Acme, binding: AccountOptions['binding']): Promise<v
   const created = await send({ termsOfServiceAgreed: true, ...contactOf(acme) }).catch(
     async error => {
       // An error that a retry may fix is thrown here.
-      nullIfFinal(error)
+      nullIfPermanentRefusal(error)
       // Some CAs allow only one new account per external account binding. If the binding has been
       // used already, the same binding can still look the existing account up.
-      const found = binding && (await send({ onlyReturnExisting: true }).catch(nullIfFinal))
+      const found =
+        binding && (await send({ onlyReturnExisting: true }).catch(nullIfPermanentRefusal))
       if (found) return found
       const asksForBinding =
         error instanceof AcmeProblem && error.type === 'externalAccountRequired'
@@ -209,19 +216,19 @@ async function create(acme: Acme, binding: AccountOptions['binding']): Promise<v
  * Moves an account to a new key (RFC 8555, 7.3.5).
  * @returns false if the CA does not offer key changes, or refuses
  */
-async function changeKey(old: Acme, next: Acme): Promise<boolean> {
+async function changeKey(old: AcmeClient, next: AcmeClient): Promise<boolean> {
   const { keyChange } = await old.directory()
   if (!keyChange) return false
   const inner = next.createSignedBody(keyChange, { account: old.account, oldKey: old.getJwk() })
-  if ((await old.post(keyChange, inner, false).catch(nullIfFinal)) === null) return false
+  if ((await old.post(keyChange, inner, false).catch(nullIfPermanentRefusal)) === null) return false
   next.account = old.account
   return true
 }
 
-export async function updateContact(acme: Acme): Promise<void> {
+export async function updateContact(acme: AcmeClient): Promise<void> {
   await acme.post(acme.account ?? '', contactOf(acme))
 }
 
-function contactOf({ authority: { email } }: Acme): object {
+function contactOf({ authority: { email } }: AcmeClient): object {
   return email === null ? {} : { contact: [`mailto:${email}`] }
 }

@@ -15,7 +15,7 @@ export class AcmeProblem extends Error {
   readonly retryAfterMs: number | null
 
   constructor(response: Response) {
-    super(`the CA answered: ${detailOf(response.data) ?? `HTTP ${response.status}`}`)
+    super(`the CA answered: ${problemDetailText(response.data) ?? `HTTP ${response.status}`}`)
     this.status = response.status
     this.type = String(Object(response.data).type ?? '').replace('urn:ietf:params:acme:error:', '')
     this.retryAfterMs = retryAfterMs(response)
@@ -52,7 +52,7 @@ export class AcmeProblem extends Error {
 }
 
 /** For `.catch`: returns null if the CA has refused for good, and throws any other error again. */
-export function nullIfFinal(error: unknown): null {
+export function nullIfPermanentRefusal(error: unknown): null {
   if (error instanceof AcmeProblem && error.isFinal) return null
   throw error
 }
@@ -61,7 +61,7 @@ export function nullIfFinal(error: unknown): null {
  * Returns a problem's detail, with the details for single names and the URL that the operator is
  * asked to visit.
  */
-export function detailOf(problem: unknown): string | null {
+export function problemDetailText(problem: unknown): string | null {
   const { detail, subproblems, instance } = Object(problem)
   const subdetails = Array.isArray(subproblems)
     ? subproblems.map(subproblem => Object(subproblem).detail)

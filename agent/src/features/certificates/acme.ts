@@ -21,7 +21,7 @@ import { codeOf } from '../../os/files.ts'
 import { agentFor, proxyFor } from '../../os/proxy.ts'
 import { isUnknownCa } from '../../os/trusted-roots.ts'
 import { AuthorityKeyIdentifierExtension, X509Certificate } from '../../os/x509.ts'
-import { AcmeProblem, nullIfFinal } from './acme-problem.ts'
+import { AcmeProblem, nullIfPermanentRefusal } from './acme-problem.ts'
 import type { CaAddress } from './store.ts'
 
 // By default the library sleeps when a CA reports a rate limit, and then retries. The interceptors
@@ -74,7 +74,7 @@ interface Route {
 }
 
 /** An ACME client that sends one request at a time. */
-export class Acme extends HttpClient {
+export class AcmeClient extends HttpClient {
   readonly authority: CaAddress
   /**
    * The account's URL. While the URL is null, signed requests identify the account by its public
@@ -107,7 +107,7 @@ export class Acme extends HttpClient {
 
   /** Fetches the CA's directory: the URLs of its operations, and its metadata. */
   async directory(): Promise<z.infer<typeof directorySchema>> {
-    const answer = await this.getDirectory().catch(nullIfFinal)
+    const answer = await this.getDirectory().catch(nullIfPermanentRefusal)
     const { data } = directorySchema.safeParse(answer)
     if (data !== undefined) return data
     throw new Error(

@@ -38,21 +38,21 @@ import { followChanges } from '../../platform/records.ts'
 import { asLogIndex } from '../../raft/types.ts'
 import type { CertificateInfo, CertificateList } from './api-types.ts'
 import { edgesLosingCertificate, type Placement } from './edges/audiences.ts'
-import { OpenedCertificates } from './edges/opener.ts'
+import { EdgeCertificateStore } from './edges/opener.ts'
 import {
   type EdgeReport,
+  edgeReportsQuery,
   type ReportQuestion,
-  reportsOfEdges,
   SITES_MAX,
-  summaryOf,
+  summarizeEdgeReports,
 } from './edges/reports.ts'
 import { LocalGateway, type LocalOptions, type LocalStore } from './local-gateway.ts'
 import { GATEWAY_PATH, type GatewayReport, gatewayReport, type MemberReport } from './messages.ts'
 import { type KeyTrust, NameLists } from './name-lists.ts'
-import type { Orderer } from './order-context.ts'
+import type { OrdererContext } from './order-context.ts'
 import { certificateProblems } from './problems.ts'
-import { OWN_WORK, recordingWrite } from './recording.ts'
-import { errorOf, nextOrderAt } from './schedule.ts'
+import { CLUSTER_AS_AUTHOR, createWriteWithHistory } from './recording.ts'
+import { certificateErrorText, nextOrderAt } from './schedule.ts'
 import {
   accountThumbprintOf,
   type Certificate,
@@ -60,7 +60,7 @@ import {
   type State,
   type Write,
 } from './store.ts'
-import { changeTask, dueTasks, runTasks, type Task } from './tasks.ts'
+import { dueTasks, runTasks, type Task, writeTaskIfNeeded } from './tasks.ts'
 
 /**
  * The interval at which the agent updates nginx's shared memory. If nginx gets no update for twice
@@ -110,7 +110,7 @@ export class Certificates {
     // `edgeKey` is set only on an edge. An edge serves only the certificates whose private keys
     // have been shared with it.
     this.local = privateKey
-      ? new OpenedCertificates({
+      ? new EdgeCertificateStore({
           name: node.status().id,
           privateKey,
           keyFile: settings.keyFile,
@@ -132,7 +132,7 @@ export class Certificates {
           parse: gatewayReport.parse,
         }),
       },
-      edges: reportsOfEdges({
+      edges: edgeReportsQuery({
         self: gather.self,
         store: this.store,
         gateway: this.gateway,
@@ -214,7 +214,7 @@ export class Certificates {
     const edgeResponses = byRole(gathered).edges
     const edges =
       edgeResponses.length > 0
-        ? summaryOf(state, await this.options.placement(), edgeResponses)
+        ? summarizeEdgeReports(state, await this.options.placement(), edgeResponses)
         : null
     const allMembers = memberReportsIn(gathered)
     // Without any certificates, a member is listed only if its nginx still needs a reload.
@@ -231,7 +231,10 @@ export class Certificates {
     return {
       certificates: [...state.certificates.values()].map(certificate => {
         const serving = edges?.serving.get(certificate.name)
-        return { ...describe(certificate, state, shownMembers), ...(serving && { edges: serving }) }
+        return {
+          ...describeCertificate(certificate, state, shownMembers),
+          ...(serving && { edges: serving }),
+        }
       }),
       gateways: [
         ...shownMembers.map(({ node, problem, reload }) => ({
@@ -252,7 +255,11 @@ export class Certificates {
   /** Runs the due tasks while this member holds the lock. Every write checks the lock. */
   #runAsLockHolder(lease: JobLease): Promise<void> {
     const { settings, logger } = this.options
-    const writeWithHistory = recordingWrite(this.options.node, this.store, OWN_WORK)
+    const writeWithHistory = createWriteWithHistory(
+      this.options.node,
+      this.store,
+      CLUSTER_AS_AUTHOR,
+    )
     const write: Write = async operations => {
       // `lease.guard` makes the transaction fail unless this member still holds the lock.
       if (await writeWithHistory([lease.guard, ...operations])) return true
@@ -266,7 +273,7 @@ export class Certificates {
     // would have to be planned again.
     const queue = oneAtATime()
     // Each task gets this context, together with an abort signal of its own.
-    const orderer: Omit<Orderer, 'signal'> = {
+    const orderer: Omit<OrdererContext, 'signal'> = {
       store: this.store,
       dnsHook: settings.dnsHook,
       lockLost: lease.signal,
@@ -313,7 +320,7 @@ export class Certificates {
 
   #dueTasks(): Task[] {
     const { state } = this.store
-    const listTasks = changeTask('lists', state, current => this.#lists.changes(current))
+    const listTasks = writeTaskIfNeeded('lists', state, current => this.#lists.changes(current))
     return [...listTasks, ...dueTasks(state, Date.now())]
   }
 }
@@ -323,12 +330,12 @@ function memberReportsIn(reports: Reports): MemberReport[] {
   return byRole(reports).members.map(({ nodes: [node], value, silence }) =>
     silence === null
       ? { ...value, node }
-      : { hasKey: false, served: [], problem: problemOf(silence), node },
+      : { hasKey: false, served: [], problem: whyNoReport(silence), node },
   )
 }
 
 /** Says why a member has sent no report. */
-function problemOf({ reason, detail }: Silence): string {
+function whyNoReport({ reason, detail }: Silence): string {
   if (reason === 'agent-too-old') return 'its agent is too old: upgrade it'
   return reason === 'agent-error' ? detail : `its agent does not answer: ${detail}`
 }
@@ -337,7 +344,7 @@ function problemOf({ reason, detail }: Silence): string {
  * Builds a certificate's entry in the list. In the stored record, `wanted` says what to order, and
  * `issued` is the current certificate. Either may be null.
  */
-function describe(
+function describeCertificate(
   certificate: Certificate,
   state: State,
   reports: readonly MemberReport[],
@@ -357,7 +364,7 @@ function describe(
     expires: issued && new Date(issued.notAfter).toISOString(),
     daysLeft: issued && Math.floor((issued.notAfter - now) / DAY_MS),
     nextOrder: wanted && new Date(Math.max(now, orderAt)).toISOString(),
-    error: errorOf(certificate, state, now),
+    error: certificateErrorText(certificate, state, now),
     servedBy: reports
       .filter(({ served }) => issued !== null && served.includes(issued.fingerprint))
       .map(({ node }) => node),

@@ -4,15 +4,15 @@
  * `certificateForHost` looks a name up in it. njs/src/certificates/rows.ts does the same lookup in
  * nginx.
  */
-import type { Issued } from './store.ts'
+import type { IssuedCertificate } from './store.ts'
 
-type Candidate = Pick<Issued, 'names' | 'notAfter' | 'storedAt'>
+type Candidate = Pick<IssuedCertificate, 'names' | 'notAfter' | 'storedAt'>
 
 /**
  * Maps each name to its newest certificate, preferring valid ones. A name with only an expired
  * certificate is left out if a valid wildcard covers it.
  */
-export function chooseByHost<Entry extends Candidate>(
+export function bestCertificateByHost<Entry extends Candidate>(
   certificates: readonly Entry[],
   now: number,
 ): Map<string, Entry> {
@@ -31,7 +31,7 @@ export function chooseByHost<Entry extends Candidate>(
   return chosen
 }
 
-export function choiceFor<Entry>(
+export function certificateForHost<Entry>(
   chosen: ReadonlyMap<string, Entry>,
   host: string,
 ): Entry | undefined {

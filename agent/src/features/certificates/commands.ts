@@ -15,25 +15,25 @@ import { keyText } from '../../os/key-pairs.ts'
 import type { CertificateList, RemovedName, RootInfo } from './api-types.ts'
 import {
   awaitServed,
-  change,
   fetchList,
-  fetchOne,
+  fetchListForName,
   notVisibleYetError,
+  postChange,
   type WaitOptions,
 } from './cli/cluster.ts'
 import { readCertificates, readImportFiles, readText } from './cli/input-files.ts'
 import { importText, listText, lossesText, orderText } from './cli/list-text.ts'
 import {
-  certificateNamed,
   checkRenewal,
   checkScopes,
   previewImport,
   previewIssue,
   previewRemoval,
+  requireCertificate,
 } from './cli/preview.ts'
-import { awaitReloads, checkReloaded } from './cli/reloads.ts'
+import { awaitLateGateways, requireActiveOnGateways } from './cli/reloads.ts'
 import { revoke } from './cli/revoke.ts'
-import { trial } from './cli/trial.ts'
+import { runTrialCommand } from './cli/trial.ts'
 import { type IssueRequest, ROOT_PATH, revokeRequest } from './messages.ts'
 import { servedText } from './served-text.ts'
 import { isStaging } from './staging.ts'
@@ -102,7 +102,7 @@ export function addCertCommands(program: Command): void {
   cert
     .command('list')
     .description('show names, issuer, days left, and the gateways that serve each certificate')
-    .reads(async context => print(context, await fetchList(context)))
+    .reads(async context => printList(context, await fetchList(context)))
 
   cert
     .command('show')
@@ -191,7 +191,7 @@ function withWaitOptions(command: Command): Command {
 }
 
 /** Checks the options of `cert add`, and builds the body of its request. */
-async function requestOf(
+async function buildIssueRequest(
   names: string[],
   options: Omit<IssueOptions, keyof WaitOptions>,
 ): Promise<object> {
@@ -222,14 +222,14 @@ async function requestOf(
 async function issue(context: Context, names: string[], options: IssueOptions): Promise<void> {
   const { trial: isTrial, wait, within, ...rest } = options
   const { fromKey } = rest
-  const request = await requestOf(names, rest)
-  if (isTrial) return trial(context, request, { wait, within })
+  const request = await buildIssueRequest(names, rest)
+  if (isTrial) return runTrialCommand(context, request, { wait, within })
 
   // The list before the change is undefined if it cannot be read. Only a preview fails without it.
   const before = await stateBefore(context, fetchList)
   if (context.preview && before) return previewIssue(context, before, request)
 
-  const { name } = await change(context, 'issue', request)
+  const { name } = await postChange(context, 'issue', request)
   if (fromKey !== undefined) {
     const text = `the names in ${name} get certificates from now on: see "raft-nginx cert list"`
     return reportChange(context, { summary: [text], json: { list: name } })
@@ -242,14 +242,14 @@ async function issue(context: Context, names: string[], options: IssueOptions): 
   const line = isUnchanged
     ? `unchanged: ${name} has its certificate, which is renewed when it is due`
     : orderText(context, current?.names ?? [name], old)
-  report(context, line, list)
+  reportWithList(context, line, list)
 
   if (isStaging(current?.directory ?? '')) {
     context.stderr.write(
       `warning: browsers do not trust the staging CA ${current?.directory}: name another with --directory\n`,
     )
   }
-  if (wait) checkReloaded(list)
+  if (wait) requireActiveOnGateways(list)
 }
 
 /** Implements `cert import`. */
@@ -275,19 +275,20 @@ async function importFiles(
     return previewImport(context, certificates, pair)
   }
 
-  const reply = await change(context, 'import', { pem: pair.chain + keyText(pair.key) })
+  const reply = await postChange(context, 'import', { pem: pair.chain + keyText(pair.key) })
   const { name } = reply
   checks.warn(reply.warnings)
-  const stored = await fetchOne(context, name)
+  const stored = await fetchListForName(context, name)
   if (stored === null) throw notVisibleYetError(name)
 
-  const list = await awaitReloads(stored, () => fetchOne(context, name))
+  const list = await awaitLateGateways(stored, () => fetchListForName(context, name))
   const [after] = list.certificates
   // Another client has already removed the certificate.
-  if (after === undefined) return report(context, `imported a certificate for ${name}`, list)
+  if (after === undefined)
+    return reportWithList(context, `imported a certificate for ${name}`, list)
 
   const before = certificates.find(certificate => certificate.name === name)
-  report(
+  reportWithList(
     context,
     reply.isNewChain
       ? `imported another chain for the certificate ${name}`
@@ -295,11 +296,11 @@ async function importFiles(
     list,
   )
   if (before) context.stderr.write(lossesText(before, after))
-  checkReloaded(list)
+  requireActiveOnGateways(list)
 }
 
 async function show(context: Context, name: string): Promise<void> {
-  const certificate = certificateNamed(await fetchList(context), name)
+  const certificate = requireCertificate(await fetchList(context), name)
   const { edges: _, ...fields } = { ...certificate, servedBy: servedText(certificate, ' ') }
   const rows = Object.entries(fields).map(([field, value]) => [
     field,
@@ -317,9 +318,13 @@ async function renew(context: Context, name: string, options: WaitOptions): Prom
     return reportChange(context, { summary: [line] })
   }
 
-  const list = await awaitServed(context, (await change(context, 'renew', { name })).name, options)
-  report(context, line, list)
-  if (options.wait) checkReloaded(list)
+  const list = await awaitServed(
+    context,
+    (await postChange(context, 'renew', { name })).name,
+    options,
+  )
+  reportWithList(context, line, list)
+  if (options.wait) requireActiveOnGateways(list)
 }
 
 /**
@@ -341,7 +346,7 @@ async function remove(
     site,
   }: RemovedName = before
     ? previewRemoval(before, { name, list: listKey })
-    : await change(context, 'remove', { name, list: listKey })
+    : await postChange(context, 'remove', { name, list: listKey })
 
   const line = listKey
     ? `${did(context, 'stop')} following the key ${removed}; its certificates stay, but are not renewed`
@@ -354,14 +359,17 @@ async function remove(
   if (replacesKeys) context.stderr.write(`${LAST_CERTIFICATE_NOTE}\n`)
 
   // A gateway that reads the certificate from a file serves it until nginx is reloaded.
-  const stored = context.preview || listKey ? null : await fetchOne(context, removed)
-  if (stored) checkReloaded(await awaitReloads(stored, () => fetchOne(context, removed)))
+  const stored = context.preview || listKey ? null : await fetchListForName(context, removed)
+  if (stored)
+    requireActiveOnGateways(
+      await awaitLateGateways(stored, () => fetchListForName(context, removed)),
+    )
 }
 
-function print(context: Context, list: CertificateList): void {
+function printList(context: Context, list: CertificateList): void {
   printResult(context, list, listText(list))
 }
 
-function report(context: Context, line: string, list: CertificateList): void {
+function reportWithList(context: Context, line: string, list: CertificateList): void {
   reportChange(context, { summary: [line], json: list, data: listText(list) })
 }

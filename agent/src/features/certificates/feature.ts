@@ -12,17 +12,17 @@ import type { Metrics } from '../../platform/metrics.ts'
 import { isClosed } from '../../platform/openings.ts'
 import { type Feature, untilStopping } from '../feature.ts'
 import { Certificates } from './certificates.ts'
-import { placementIn } from './edges/placement.ts'
+import { createPlacementReader } from './edges/placement.ts'
 import { KeySharer } from './edges/sharer.ts'
 import { CertificateFiller } from './filler.ts'
-import { ownCertificates } from './problems.ts'
+import { certificatesStatusField } from './problems.ts'
 import { CERTIFICATE_ROUTES, type CertificateService } from './routes.ts'
-import { SiteFollower } from './sites/site-certificates.ts'
+import { SiteCertificateReconciler } from './sites/site-certificates.ts'
 import { storedSites } from './sites/stored-sites.ts'
 import type { Certificate } from './store.ts'
 
 export { SiteSecrets } from './site-secrets.ts'
-export type { SiteFollower }
+export type { SiteCertificateReconciler }
 
 export interface Needs {
   readonly tokens: Tokens
@@ -44,7 +44,7 @@ export const CERTIFICATES: Feature<CertificateService, Needs> = {
     // `edgeKey` is this node's private key if the node is an edge, and undefined on a member.
     const edgeKey = agent.edge?.key
     // The placement says which gateways serve which sites.
-    const placement = placementIn(rules)
+    const placement = createPlacementReader(rules)
 
     const certificates = new Certificates(
       { settings, node, gather, placement, sendToPeer: peers.send, fill, edgeKey, clock, logger },
@@ -68,7 +68,7 @@ export const CERTIFICATES: Feature<CertificateService, Needs> = {
 
     // `SiteCertificateReconciler` requests and releases certificates as sites are added and
     // removed.
-    const sites = new SiteFollower(certificates, storedSites(rules))
+    const sites = new SiteCertificateReconciler(certificates, storedSites(rules))
     // The internal CA issues a new site's certificate within moments. The compiler waits for that
     // certificate, so that site and certificate reach nginx with a single reload.
     certificates.gateway.source.isComing = () => sites.isIssuing()
@@ -91,7 +91,7 @@ export const CERTIFICATES: Feature<CertificateService, Needs> = {
   off: refuse(501, 'NO_KEYS', 'certificates need the key-value state machine'),
   status: {
     field: 'certificates',
-    schema: ownCertificates,
+    schema: certificatesStatusField,
     of: ({ certificates }, { incoming, caller }) => ({
       // The problems name hosts. So they are not shown to a request that came through nginx, or
       // whose token may not see the whole cluster.

@@ -16,8 +16,13 @@ import type { CertificatesRequest } from '../../model/njs-types.ts'
 import type { Clock } from '../../os/clock.ts'
 import type { StoreKey } from '../../platform/key-file.ts'
 import { FillRefused, MemoryFiller, type Send, splitUpdates } from '../../platform/nginx-memory.ts'
-import { chooseByHost } from './choice.ts'
-import { accountThumbprintOf, type Issued, issuedIn, type State } from './store.ts'
+import { bestCertificateByHost } from './choice.ts'
+import {
+  accountThumbprintOf,
+  type IssuedCertificate,
+  issuedCertificates,
+  type State,
+} from './store.ts'
 
 /**
  * Rows by name. A row is null if its text is not available, as when this host cannot decrypt a
@@ -134,10 +139,10 @@ export function nginxRows(
   isComplete: boolean,
 ): NginxRows {
   const rows = new Map<string, string | null>()
-  const all = issuedIn(state)
+  const all = issuedCertificates(state)
   for (const certificate of all)
     rows.set(`pair ${certificate.name}`, decryptionKey && pairRow(certificate, decryptionKey))
-  for (const [host, { name }] of chooseByHost(all, now)) rows.set(`host ${host}`, name)
+  for (const [host, { name }] of bestCertificateByHost(all, now)) rows.set(`host ${host}`, name)
   for (const [token, value] of httpChallenges(state)) rows.set(`token ${token}`, value)
   // `authorities` are the ACME CAs that the cluster uses.
   if (state.authorities.size > 0) rows.set('account', accountThumbprintOf(state))
@@ -145,7 +150,10 @@ export function nginxRows(
   return rows.set('#complete', isComplete ? '1' : null)
 }
 
-function pairRow({ chain, encryptedKey }: Issued, decryptionKey: StoreKey): string | null {
+function pairRow(
+  { chain, encryptedKey }: IssuedCertificate,
+  decryptionKey: StoreKey,
+): string | null {
   try {
     return `${chain}|${decryptionKey.decrypt(encryptedKey)}`
   } catch {

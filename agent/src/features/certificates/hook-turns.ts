@@ -21,7 +21,7 @@ type Call = () => Promise<void>
  * has ended or used up its turn. Each used-up turn halves the length of the following turns, until
  * the queue is empty.
  */
-export function hookTurns(
+export function createHookQueue(
   pause = (ms: number): Promise<void> => sleep(ms, undefined, { ref: false }),
 ): (call: Call) => Promise<void> {
   const queue = oneAtATime()

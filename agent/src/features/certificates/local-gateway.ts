@@ -33,8 +33,8 @@ import {
   type GatewayReport,
   STORE_KEY_PATH,
 } from './messages.ts'
-import { servedBy, whyBehind } from './served.ts'
-import { type CertificateStore, issuedIn, secretsOf } from './store.ts'
+import { servedCertificates, whyBehind } from './served.ts'
+import { type CertificateStore, issuedCertificates, secretsOf } from './store.ts'
 
 const KEY_REQUEST_MS = 3_000
 const KEY_RETRY_MS = 1_000
@@ -173,7 +173,7 @@ export class LocalGateway {
     const { served, at } = this.#companion
     const generation = this.source.running()
     // nginx has up to three sources of certificates. A source that is not in use is null.
-    const found = servedBy({
+    const found = servedCertificates({
       memory: fill && (this.#rowsInNginx?.fingerprints ?? []),
       companion: clock.now() - at < COMPANION_LOST_MS ? served : null,
       generation,
@@ -190,7 +190,7 @@ export class LocalGateway {
   async whyOutdated(): Promise<string | null> {
     const { served, problem } = await this.reportAt(0)
     const { fill, settings } = this.#options
-    const all = issuedIn(await this.#store.read())
+    const all = issuedCertificates(await this.#store.read())
     if (all.length === 0) return null
     const firstMissing = (fingerprints: readonly string[], wanted = all) =>
       wanted.find(({ fingerprint }) => !fingerprints.includes(fingerprint))?.name
@@ -238,7 +238,7 @@ export class LocalGateway {
    * Returns the response to an HTTP challenge for an nginx without shared memory. With shared
    * memory, njs/src/certificates/rows.ts does this.
    */
-  async challenge(token: string): Promise<string | null> {
+  async challengeResponse(token: string): Promise<string | null> {
     const state = await this.#store.read()
     // A node without contact with the leader may not have received the challenge. So it computes
     // the response from the token and the thumbprint of the account key (RFC 8555, 8.1).
@@ -253,11 +253,11 @@ export class LocalGateway {
    * response (`known`), and the fingerprints of the certificates in the companion's files
    * (`served`).
    */
-  async files({ known, served }: FilesRequest): Promise<FilesReply> {
+  async filesForCompanion({ known, served }: FilesRequest): Promise<FilesReply> {
     const { settings, fill, clock } = this.#options
     this.#companion = { served, at: clock.now() }
     const state = await this.#store.read()
-    const all = fill === null || settings.files ? issuedIn(state) : []
+    const all = fill === null || settings.files ? issuedCertificates(state) : []
     const hash = createHash('sha256')
     for (const { fingerprint, storedAt } of all) hash.update(`${fingerprint} ${storedAt}`)
     const digest = all.length === 0 ? '' : hash.digest('hex')
@@ -283,7 +283,7 @@ export class LocalGateway {
     if (cacheKey !== this.#builtRows.cacheKey) {
       const now = clock.wallMs()
       const rows: NginxRows = fill ? nginxRows(state, key, now, this.#hasCaughtUp) : new Map()
-      const readable = issuedIn(state).filter(({ name }) => rows.get(`pair ${name}`))
+      const readable = issuedCertificates(state).filter(({ name }) => rows.get(`pair ${name}`))
       this.#builtRows = {
         cacheKey,
         rows,

@@ -25,7 +25,7 @@ import {
   type NameList,
   put,
   type State,
-  type Wanted,
+  type WantedCertificate,
 } from './store.ts'
 
 /** The maximum number of records in one write. */
@@ -85,7 +85,7 @@ export class NameLists {
 
       const parsed =
         entry === null || whyRefused !== null
-          ? unreadable(whyRefused ?? 'there is no such key')
+          ? unreadableList(whyRefused ?? 'there is no such key')
           : parseNameList(entry.value)
       this.#parsed.set(key, { ...parsed, index })
       this.#upToDateState = null
@@ -94,7 +94,7 @@ export class NameLists {
 
   /** Returns what is wrong with a list, for `cert list`. */
   faultsOf(key: string, { certificates }: State): readonly string[] {
-    const { names, faults } = this.#parsed.get(key) ?? unreadable('it has not been read yet')
+    const { names, faults } = this.#parsed.get(key) ?? unreadableList('it has not been read yet')
     const exceedsLimit =
       certificates.size >= CERTIFICATES_MAX &&
       [...names.keys()].some(name => !certificates.has(name))
@@ -156,7 +156,7 @@ export function parseNameList(value: Uint8Array): ParsedNameList {
     const text = decodeText(value)
     lines = /^\s*\[/.test(text) ? JSON.parse(text).map(String) : text.split(/\r\n?|\n/)
   } catch (error) {
-    return unreadable(error instanceof SyntaxError ? 'it is not valid JSON' : messageOf(error))
+    return unreadableList(error instanceof SyntaxError ? 'it is not valid JSON' : messageOf(error))
   }
 
   const names = new Map<string, readonly string[]>()
@@ -169,7 +169,7 @@ export function parseNameList(value: Uint8Array): ParsedNameList {
     if (data === undefined) faults.push(`line ${lineIndex + 1}: ${error.issues[0]?.message}`)
     else names.set(data[0] ?? '', data)
     if (names.size + faults.length > CERTIFICATES_MAX) {
-      return unreadable(`it has more than ${CERTIFICATES_MAX} lines`)
+      return unreadableList(`it has more than ${CERTIFICATES_MAX} lines`)
     }
   }
   return { names, faults: faults.slice(0, FAULTS_MAX) }
@@ -179,12 +179,12 @@ export function parseNameList(value: Uint8Array): ParsedNameList {
  * Applies a list's request to a record that is new, or is not being renewed. If the record still
  * has a certificate for these names, that certificate is kept until its usual renewal time.
  */
-function withFirstRequest(before: Certificate, wanted: Wanted): Certificate {
+function withFirstRequest(before: Certificate, wanted: WantedCertificate): Certificate {
   const { issued } = before
   const covers = issued !== null && wanted.names.every(name => issued.names.includes(name))
   return { ...withWanted(before, wanted), orderAt: covers ? renewalTime(issued) : 0 }
 }
 
-function unreadable(fault: string): ParsedNameList {
+function unreadableList(fault: string): ParsedNameList {
   return { names: new Map(), faults: [fault] }
 }

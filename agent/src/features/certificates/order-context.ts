@@ -9,11 +9,11 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '../../lib/error-message.ts'
 import type { Logger } from '../../lib/logger.ts'
 import type { AccountContext } from './accounts.ts'
-import type { Acme } from './acme.ts'
+import type { AcmeClient } from './acme.ts'
 import { AcmeProblem, retryAfterMs } from './acme-problem.ts'
 import type { EdgeReport } from './edges/reports.ts'
 import type { MemberReport } from './messages.ts'
-import type { Order, Wanted } from './store.ts'
+import type { Order, WantedCertificate } from './store.ts'
 
 /**
  * Polling the CA fails after this long, so that operators see an error about the delay. The order
@@ -68,9 +68,9 @@ export type DecryptedOrder = Omit<Order, 'encryptedKey'> & { readonly key: strin
 
 export interface OrderContext {
   /** The ACME client, with the account's URL set. */
-  readonly acme: Acme
+  readonly acme: AcmeClient
   /** The names and the settings of the certificate to order. */
-  readonly wanted: Wanted
+  readonly wanted: WantedCertificate
   /**
    * The id (RFC 9773) of the certificate that this order renews, or null if there is no such id.
    */
@@ -101,7 +101,7 @@ export interface OrderContext {
  * The context in which the lock holder runs each task, such as an order or a revocation. It extends
  * `AccountContext`, which has the store and the key that encrypts private keys.
  */
-export interface Orderer
+export interface OrdererContext
   extends AccountContext,
     Pick<OrderContext, 'dnsHook' | 'lockLost' | 'logger' | 'publish'> {
   /** Asks each member which certificates its nginx serves. */
@@ -138,6 +138,6 @@ export async function poll<Body>(
  * Turns a refusal by the CA into `OrderFailed`, which gives the order up. A refusal that may be due
  * to lagging replicas inside the CA is returned unchanged, so that the order is retried.
  */
-export function failedUnlessLag(error: unknown): unknown {
+export function toOrderFailedUnlessLag(error: unknown): unknown {
   return error instanceof AcmeProblem && error.mayBeLag ? error : new OrderFailed(messageOf(error))
 }

@@ -9,16 +9,16 @@
  * other error the order stays stored, and the next attempt resumes it.
  */
 import { messageOf } from '../../lib/error-message.ts'
-import { type Acme, locationOf, newPrivateKey, signingRequest } from './acme.ts'
-import { AcmeProblem, nullIfFinal } from './acme-problem.ts'
+import { type AcmeClient, locationOf, newPrivateKey, signingRequest } from './acme.ts'
+import { AcmeProblem, nullIfPermanentRefusal } from './acme-problem.ts'
 import {
   type DecryptedOrder,
-  failedUnlessLag,
   type OrderContext,
   OrderFailed,
   type PlacedOrder,
   poll,
   type RemoteOrder,
+  toOrderFailedUnlessLag,
 } from './order-context.ts'
 import { type KeyPair, readKeyPair } from './pem.ts'
 import { validate, whyInvalid } from './validation.ts'
@@ -73,7 +73,7 @@ async function placeOrder(
   await context.save(unplaced)
 
   // An earlier attempt may have placed an order without storing its URL.
-  const lostUrl = storedOrder && (await findLostOrder(context).catch(nullIfFinal))
+  const lostUrl = storedOrder && (await findLostOrder(context).catch(nullIfPermanentRefusal))
   const order = { ...unplaced, ...(lostUrl ? { url: lostUrl } : await newOrder(context)) }
   await context.save(order)
   return order
@@ -111,7 +111,7 @@ async function findLostOrder({ acme, wanted }: OrderContext): Promise<string | n
 
   for (const url of urls.slice(-LOST_ORDER_REQUESTS).reverse()) {
     // `false` turns off the retries that allow for lagging replicas inside the CA.
-    const found = await acme.post<RemoteOrder>(url, null, false).catch(nullIfFinal)
+    const found = await acme.post<RemoteOrder>(url, null, false).catch(nullIfPermanentRefusal)
     const { status, identifiers = [] } = found?.data ?? {}
     const hasSameNames =
       identifiers.length === wanted.names.length &&
@@ -151,7 +151,7 @@ async function finalize(context: OrderContext, order: PlacedOrder): Promise<stri
  * the request before it crashed.
  */
 async function sendSigningRequest(
-  acme: Acme,
+  acme: AcmeClient,
   url: string,
   remote: RemoteOrder,
   csr: string,
@@ -161,11 +161,11 @@ async function sendSigningRequest(
     return true
   } catch (error) {
     // An error that a retry may fix is thrown here.
-    nullIfFinal(error)
+    nullIfPermanentRefusal(error)
     if (error instanceof AcmeProblem && error.type === 'orderNotReady') return false
     const { status } = (await acme.post<RemoteOrder>(url)).data
     if (status === 'processing' || status === 'valid') return true
     // The refusal gives the order up, unless it may be due to a lagging replica inside the CA.
-    throw failedUnlessLag(error)
+    throw toOrderFailedUnlessLag(error)
   }
 }

@@ -12,18 +12,18 @@
 import { assert } from '../../lib/assert.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
-import { openAccount, type Session } from './accounts.ts'
-import { Acme, renewalId } from './acme.ts'
-import { AcmeProblem, nullIfFinal, retryAfterMs } from './acme-problem.ts'
+import { type AccountSession, openAccount } from './accounts.ts'
+import { AcmeClient, renewalId } from './acme.ts'
+import { AcmeProblem, nullIfPermanentRefusal, retryAfterMs } from './acme-problem.ts'
 import { completeOrder } from './order.ts'
 import {
   type DecryptedOrder,
-  type Orderer,
+  type OrdererContext,
   OrderFailed,
   type RemoteOrder,
 } from './order-context.ts'
 import { encryptKeyPair, type KeyPair } from './pem.ts'
-import { accountAt } from './replacing.ts'
+import { accountForCa } from './replacing.ts'
 import {
   adviceIntervalMs,
   backOffMs,
@@ -34,7 +34,14 @@ import {
 } from './schedule.ts'
 import { namesToLeaveOut, namesToOrder } from './sites/fallback.ts'
 import { stagingConflict } from './staging.ts'
-import { type Certificate, type Order, put, type State, type Trial, type Wanted } from './store.ts'
+import {
+  type Certificate,
+  type Order,
+  put,
+  type State,
+  type Trial,
+  type WantedCertificate,
+} from './store.ts'
 
 export { revoke } from './revoker.ts'
 
@@ -52,14 +59,19 @@ class Superseded extends Error {}
 /**
  * Makes one attempt to get a certificate. A failure is stored with the time of the next attempt.
  */
-export async function orderCertificate(orderer: Orderer, certificate: Certificate): Promise<void> {
+export async function orderCertificate(
+  orderer: OrdererContext,
+  certificate: Certificate,
+): Promise<void> {
   const { name, order } = certificate
   assert(certificate.wanted !== null, 'only a wanted certificate is ordered')
   const wanted = { ...certificate.wanted, names: namesToOrder(certificate) }
   try {
     refuseStaging(orderer.store.state, wanted)
     orderer.logger.info({ name, resumed: order !== null }, 'ordering a certificate')
-    await withAccount(orderer, wanted, session => obtain(orderer, session, certificate, wanted))
+    await withAccount(orderer, wanted, session =>
+      obtainCertificate(orderer, session, certificate, wanted),
+    )
   } catch (error) {
     if (error instanceof Superseded || orderer.signal.aborted) return
     await recordFailure(orderer, certificate, error)
@@ -72,9 +84,9 @@ export async function orderCertificate(orderer: Orderer, certificate: Certificat
  * `act` runs once more.
  */
 async function withAccount<Result>(
-  orderer: Orderer,
-  { settings: { directory } }: Wanted,
-  act: (session: Session) => Promise<Result>,
+  orderer: OrdererContext,
+  { settings: { directory } }: WantedCertificate,
+  act: (session: AccountSession) => Promise<Result>,
 ): Promise<Result> {
   const session = await openAccount(orderer, directory)
   try {
@@ -93,11 +105,11 @@ async function withAccount<Result>(
  * in the store, and `raft-nginx rotate` may replace it during the order. So each write encrypts the
  * private key anew.
  */
-async function obtain(
-  orderer: Orderer,
-  session: Session,
+async function obtainCertificate(
+  orderer: OrdererContext,
+  session: AccountSession,
   certificate: Certificate,
-  wanted: Wanted,
+  wanted: WantedCertificate,
 ): Promise<void> {
   const { name, issued: old, advice, leftOut } = certificate
   const { directory } = wanted.settings
@@ -131,19 +143,22 @@ async function obtain(
   orderer.logger.info({ name, expires: new Date(pair.notAfter) }, `a certificate was ${origin}`)
 }
 
-function withDecryptedKey({ encryptedKey, ...rest }: Order, orderer: Orderer): DecryptedOrder {
+function withDecryptedKey(
+  { encryptedKey, ...rest }: Order,
+  orderer: OrdererContext,
+): DecryptedOrder {
   return { ...rest, key: orderer.storeKey().decrypt(encryptedKey) }
 }
 
 /** Throws if a certificate from a staging CA (a test CA) would replace one that browsers trust. */
-function refuseStaging(state: State, wanted: Wanted, pair?: KeyPair): void {
+function refuseStaging(state: State, wanted: WantedCertificate, pair?: KeyPair): void {
   const conflict = stagingConflict(state, wanted, pair?.issuer)
   if (conflict !== null) throw new Error(conflict)
 }
 
 /** Stores the error, the time of the next attempt, and any rate limit of the account. */
 async function recordFailure(
-  orderer: Orderer,
+  orderer: OrdererContext,
   certificate: Certificate,
   error: unknown,
 ): Promise<void> {
@@ -165,12 +180,12 @@ async function recordFailure(
 
   const holdNewOrders = (state: State): Operation[] => {
     if (!problem?.isAccountLimit || limitedUntil === 0) return []
-    const account = accountAt(state, certificate.wanted?.settings.directory ?? '')
+    const account = accountForCa(state, certificate.wanted?.settings.directory ?? '')
     return [put('accounts', account.directory, { ...account, limitedUntil })]
   }
 
   const failureFields = (current: Certificate, state: State): Partial<Certificate> => {
-    const order = current.order && orderAfter(current.order, error, now)
+    const order = current.order && orderToKeepAfterError(current.order, error, now)
     const result = { order, orderAt, failure: { message, count, limitedUntil } }
     if (order !== null) return result
     // The order has been given up. For a site, a second order without the failing names may follow
@@ -187,7 +202,7 @@ async function recordFailure(
  * the order's certificate, and a new order would cause a second one. So an order is given up only
  * if it cannot succeed any more.
  */
-export function orderAfter(order: Order, error: unknown, now: number): Order | null {
+export function orderToKeepAfterError(order: Order, error: unknown, now: number): Order | null {
   if (error instanceof OrderFailed) return null
   const { refusedSince = now, ...rest } = order
   const problem = error instanceof AcmeProblem ? error : null
@@ -205,7 +220,10 @@ export function orderAfter(order: Order, error: unknown, now: number): Order | n
  * Asks the CA when to renew (RFC 9773). The record keeps the response in its field `advice`. If the
  * CA does not respond, the planned renewal time stays.
  */
-export async function askForAdvice(orderer: Orderer, certificate: Certificate): Promise<void> {
+export async function updateRenewalWindow(
+  orderer: OrdererContext,
+  certificate: Certificate,
+): Promise<void> {
   const { name, advice, issued, wanted } = certificate
   assert(advice !== null && issued !== null, 'only an issued certificate has advice')
   let { window } = advice
@@ -213,9 +231,9 @@ export async function askForAdvice(orderer: Orderer, certificate: Certificate): 
   let waitMs = adviceIntervalMs(null)
 
   try {
-    const authority = accountAt(orderer.store.state, wanted?.settings.directory ?? '')
+    const authority = accountForCa(orderer.store.state, wanted?.settings.directory ?? '')
     // The request is not signed, so it needs no account key.
-    const acme = new Acme({ authority, key: '', signal: orderer.signal })
+    const acme = new AcmeClient({ authority, key: '', signal: orderer.signal })
     const base = (await acme.directory()).renewalInfo?.replace(/\/$/, '')
     if (!base) throw new Error('the CA no longer suggests renewal times')
     const response = await acme.request(`${base}/${advice.id}`, 'get')
@@ -244,7 +262,10 @@ export async function askForAdvice(orderer: Orderer, certificate: Certificate): 
 }
 
 /** Has the CA move the account to the new account key. `openAccount` does the work. */
-export async function rollOver(orderer: Orderer, directory: string): Promise<void> {
+export async function rollOverAccountKey(
+  orderer: OrdererContext,
+  directory: string,
+): Promise<void> {
   await openAccount(orderer, directory)
   const failure = (await orderer.store.read()).accounts.get(directory)?.retry?.message
   if (failure === undefined) orderer.logger.info({ directory }, 'the CA has the new account key')
@@ -255,7 +276,7 @@ export async function rollOver(orderer: Orderer, directory: string): Promise<voi
  * Runs a whole order as a test, and stores only its outcome: neither certificate nor key. After a
  * crash the trial starts again.
  */
-export async function runTrial(orderer: Orderer, trial: Trial): Promise<void> {
+export async function runTrial(orderer: OrdererContext, trial: Trial): Promise<void> {
   // `round` is a random id, which tells this trial from a later one for the same name.
   const { name, round, wanted, challenges } = trial
   const change = (changes: Partial<Trial>) =>
@@ -265,7 +286,7 @@ export async function runTrial(orderer: Orderer, trial: Trial): Promise<void> {
     })
 
   const validated = new Set<string>()
-  const runOrder = async (session: Session): Promise<KeyPair> => {
+  const runOrder = async (session: AccountSession): Promise<KeyPair> => {
     let url: string | null = null
     const save = (saved: DecryptedOrder) => {
       url = saved.url
@@ -276,7 +297,8 @@ export async function runTrial(orderer: Orderer, trial: Trial): Promise<void> {
     try {
       return await completeOrder(context, unfinished)
     } finally {
-      if (url !== null) await forgetValidations(orderer, session, wanted, url).catch(() => {})
+      if (url !== null)
+        await deactivateAuthorizations(orderer, session, wanted, url).catch(() => {})
     }
   }
 
@@ -298,10 +320,10 @@ export async function runTrial(orderer: Orderer, trial: Trial): Promise<void> {
  * trial would validate nothing. They are kept if a real certificate from the same CA has one of the
  * names.
  */
-async function forgetValidations(
-  { store }: Orderer,
-  { acme }: Session,
-  { names, settings }: Wanted,
+async function deactivateAuthorizations(
+  { store }: OrdererContext,
+  { acme }: AccountSession,
+  { names, settings }: WantedCertificate,
   orderUrl: string,
 ): Promise<void> {
   const isShared = [...(await store.read()).certificates.values()].some(
@@ -312,7 +334,7 @@ async function forgetValidations(
   if (isShared) return
 
   for (const url of (await acme.post<RemoteOrder>(orderUrl)).data.authorizations) {
-    await acme.post(url, { status: 'deactivated' }).catch(nullIfFinal)
+    await acme.post(url, { status: 'deactivated' }).catch(nullIfPermanentRefusal)
   }
 }
 
@@ -322,7 +344,7 @@ async function forgetValidations(
  * @param atStart the record as it was when the task began
  */
 async function updateCertificate(
-  orderer: Orderer,
+  orderer: OrdererContext,
   atStart: Certificate,
   changes: (current: Certificate, state: State) => Partial<Certificate>,
   moreOperations: (state: State) => Operation[] = () => [],

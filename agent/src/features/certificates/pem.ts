@@ -11,8 +11,8 @@ import { messageOf } from '../../lib/error-message.ts'
 import { normalName } from '../../model/host-names.ts'
 import { keyText } from '../../os/key-pairs.ts'
 import type { StoreKey } from '../../platform/key-file.ts'
-import { chainFrom } from './import/chain.ts'
-import type { Issued } from './store.ts'
+import { buildChain } from './import/chain.ts'
+import type { IssuedCertificate } from './store.ts'
 
 const BLOCK = /-----BEGIN ([A-Z0-9 ]{1,40})-----([^-]*)-----END \1-----/g
 const CHAIN_BYTES_MAX = 32 * 1024
@@ -22,7 +22,7 @@ const TLS_CURVES = ['prime256v1', 'secp384r1', 'secp521r1']
  * A certificate chain with its decrypted private key, called a "pair" here. `IssuedCertificate` is
  * the form in which a pair is stored.
  */
-export interface KeyPair extends Omit<Issued, 'encryptedKey' | 'storedAt' | 'origin'> {
+export interface KeyPair extends Omit<IssuedCertificate, 'encryptedKey' | 'storedAt' | 'origin'> {
   readonly key: KeyObject
 }
 
@@ -41,13 +41,13 @@ export function readKeyPair(text: string, withAddresses = false): KeyPair {
       'the private key does not belong to the certificate; check that both files are from the same order',
     )
 
-  const chain = chainFrom(leaf, all).join('')
+  const chain = buildChain(leaf, all).join('')
   checkUsable(chain, key)
   return pairOf(leaf, chain, key, namesIn(leaf, withAddresses))
 }
 
 /** Builds the pair for a certificate that this agent has just signed, without checking it. */
-export function ownPair(chain: string, key: KeyObject, names: readonly string[]): KeyPair {
+export function uncheckedPair(chain: string, key: KeyObject, names: readonly string[]): KeyPair {
   return pairOf(new X509Certificate(chain), chain, key, names)
 }
 
@@ -75,8 +75,8 @@ function pairOf(
 export function encryptKeyPair(
   { key, ...rest }: KeyPair,
   encryptionKey: StoreKey,
-  origin: Issued['origin'],
-): Issued {
+  origin: IssuedCertificate['origin'],
+): IssuedCertificate {
   return {
     ...rest,
     encryptedKey: encryptionKey.encrypt(keyPemForNginx(key)),

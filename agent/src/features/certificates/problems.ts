@@ -11,7 +11,7 @@ import { type FeatureProblem, FURTHER } from '../../model/problems.ts'
 import type { Certificate } from './store.ts'
 
 /** The field `certificates` of `/status`. */
-export const ownCertificates = z.object({
+export const certificatesStatusField = z.object({
   problems: z
     .array(
       z.object({
@@ -50,8 +50,8 @@ export function certificateProblems(
   }
 
   return [
-    ...problemsOfKind('fails', failing, failureOf),
-    ...problemsOfKind('expires', expiring, certificate => expiryOf(certificate, nowMs)),
+    ...problemsOfKind('fails', failing, describeFailure),
+    ...problemsOfKind('expires', expiring, certificate => describeExpiry(certificate, nowMs)),
   ]
 }
 
@@ -82,7 +82,7 @@ function problemsOfKind(
   return [...first, { name: `${kind}/${FURTHER}`, subject: FURTHER, risk, remedy }]
 }
 
-function failureOf({
+function describeFailure({
   name,
   issued,
   failure,
@@ -93,7 +93,7 @@ function failureOf({
   }
 }
 
-function expiryOf(
+function describeExpiry(
   { name, wanted, issued }: CertificateState,
   nowMs: number,
 ): Pick<FeatureProblem, 'risk' | 'remedy'> {

@@ -5,14 +5,14 @@
  * encrypted one.
  */
 
-import { type Draft, recordChange } from '../../changes/history/record.ts'
+import { type ChangeDraft, recordChange } from '../../changes/history/record.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
 import { BY_THE_CLUSTER, type ChangedObject } from '../../model/history/api-types.ts'
 import { commit, type RecordNode } from '../../platform/records.ts'
 import {
   type Certificate,
   type CertificateStore,
-  recordIn,
+  decodeRecordWrite,
   type State,
   type Write,
 } from './store.ts'
@@ -23,7 +23,7 @@ type Node = Pick<RecordNode, 'query' | 'propose'>
  * The history's author (which the history calls `origin`) for the changes that no operator has
  * made: orders, renewals and the certificates that sites request.
  */
-export const OWN_WORK = { origin: BY_THE_CLUSTER, automatic: true } as const
+export const CLUSTER_AS_AUTHOR = { origin: BY_THE_CLUSTER, automatic: true } as const
 
 /**
  * Returns a write function that commits operations and adds a history entry for the changes that an
@@ -31,10 +31,10 @@ export const OWN_WORK = { origin: BY_THE_CLUSTER, automatic: true } as const
  * @param attribution the author of the changes. If it has a `summary`, even a certificate that
  * looks unchanged is recorded
  */
-export function recordingWrite(
+export function createWriteWithHistory(
   node: Node,
   store: CertificateStore,
-  attribution: Omit<Draft, 'objects'>,
+  attribution: Omit<ChangeDraft, 'objects'>,
 ): Write {
   return async operations => {
     const changedObjects = operations
@@ -59,7 +59,7 @@ export function recordingWrite(
 function historyObjectOf(state: State, operation: Operation): ChangedObject | null {
   // `decodeRecordWrite` returns the id and the new record if the operation writes this kind of
   // record.
-  const certificate = recordIn('certificates', operation)
+  const certificate = decodeRecordWrite('certificates', operation)
   if (certificate !== null) {
     const { id, record } = certificate
     const before = publicFactsOf(state.certificates.get(id) ?? null)
@@ -68,7 +68,7 @@ function historyObjectOf(state: State, operation: Operation): ChangedObject | nu
   }
 
   // A list is a request of `cert add --from-key`: a key of the store whose value lists host names.
-  const list = recordIn('lists', operation)
+  const list = decodeRecordWrite('lists', operation)
   if (list !== null) {
     const before = state.lists.get(list.id)?.settings
     const after = list.record?.settings
@@ -76,7 +76,7 @@ function historyObjectOf(state: State, operation: Operation): ChangedObject | nu
     return { kind: 'certificate-list', id: list.id, before: shown(before), after: shown(after) }
   }
 
-  const revocation = recordIn('revocations', operation)
+  const revocation = decodeRecordWrite('revocations', operation)
   if (!revocation?.record) return null
   const { name, serial, reason, state: progress } = revocation.record
   const old = state.revocations.get(revocation.id)

@@ -14,13 +14,13 @@ import type { Operation } from '../../machine/kv/transaction.ts'
 import { createKeyPair, keyText } from '../../os/key-pairs.ts'
 import type { StoreKey } from '../../platform/key-file.ts'
 import { certificatesIn } from './pem.ts'
-import { withNewKey } from './schedule.ts'
+import { withOrderRestarted } from './schedule.ts'
 import { LETS_ENCRYPT } from './staging.ts'
 import {
   type Account,
   type CaAddress,
   type Certificate,
-  OWN_CA,
+  INTERNAL_CA,
   put,
   type Revocation,
   type Secrets,
@@ -54,7 +54,7 @@ export function newSecrets(encryptionKey: StoreKey): Secrets {
  * Returns the stored account at a CA, or a blank one. The result has the e-mail address and the
  * trusted root certificates that an operator has last given for this CA.
  */
-export function accountAt({ accounts, authorities }: State, directory: string): Account {
+export function accountForCa({ accounts, authorities }: State, directory: string): Account {
   const stored = accounts.get(directory)
   const { email = null, ca = null } = authorities.get(directory) ?? stored ?? {}
   const blank = { url: null, formerKeys: [], retry: null, limitedUntil: 0 }
@@ -63,14 +63,14 @@ export function accountAt({ accounts, authorities }: State, directory: string): 
 
 function allAccounts(state: State): Account[] {
   const directories = new Set([...state.authorities.keys(), ...state.accounts.keys()])
-  return [...directories].map(directory => accountAt(state, directory))
+  return [...directories].map(directory => accountForCa(state, directory))
 }
 
 /**
  * Gives the cluster a new account key. Each account record keeps the former key until its CA has
  * accepted the new key.
  */
-export function accountKeyChange(state: State, encryptionKey: StoreKey): Operation[] {
+export function newAccountKeyWrites(state: State, encryptionKey: StoreKey): Operation[] {
   const secrets = secretsOf(state)
   if (secrets === null) return []
   const { encryptedKey, thumbprint } = secrets
@@ -97,7 +97,7 @@ export interface RevocationOptions {
  * have it ordered again, with a new private key.
  * @throws Error for the operator
  */
-export function revocationOf(
+export function revocationWrites(
   state: State,
   certificate: Certificate,
   { reason, now = false, authority }: RevocationOptions,
@@ -108,7 +108,7 @@ export function revocationOf(
     throw new Error(`${name} has not been issued yet: there is nothing to revoke`)
   const { fingerprint, serial, notAfter, encryptedKey, chain } = issued
   if (notAfter <= Date.now()) throw new Error(`${name} has expired: there is nothing to revoke`)
-  if (issued.directory === OWN_CA)
+  if (issued.directory === INTERNAL_CA)
     throw new Error(
       `the internal CA cannot revoke certificates: to replace the certificate and its private key, run "raft-nginx cert renew ${name}"`,
     )
@@ -133,7 +133,8 @@ export function revocationOf(
     endedAt: 0,
   }
   // `withOrderRestarted` makes a new order due now.
-  const renewal = wanted === null ? [] : [put('certificates', name, withNewKey(certificate))]
+  const renewal =
+    wanted === null ? [] : [put('certificates', name, withOrderRestarted(certificate))]
   return [put('revocations', fingerprint, revocation), ...renewal]
 }
 

@@ -20,22 +20,22 @@ import { ownKey, type StoreKey } from '../../platform/key-file.ts'
 import { ROUTE_OVERRIDE, strictRefusal } from '../../platform/strict.ts'
 import type { ImportedName, RemovedName, RevokedName, TrialInfo } from './api-types.ts'
 import type { Certificates } from './certificates.ts'
-import { choiceFor, chooseByHost } from './choice.ts'
+import { bestCertificateByHost, certificateForHost } from './choice.ts'
 import { NO_DNS_HOOK } from './dns-hook.ts'
 import type { readPem } from './import/import.ts'
 import type { IssueRequest, RemoveRequest, RevokeRequest } from './messages.ts'
 import { parseNameList, whyUntrusted } from './name-lists.ts'
 import { certificatesIn, encryptKeyPair } from './pem.ts'
-import { accountAt, newSecrets, revocationOf } from './replacing.ts'
-import { dueNow, emptyCertificate, withWanted } from './schedule.ts'
+import { accountForCa, newSecrets, revocationWrites } from './replacing.ts'
+import { emptyCertificate, withOrderDueNow, withWanted } from './schedule.ts'
 import { defaultDirectory, stagingConflict, trialDirectory } from './staging.ts'
 import {
   type AcmeCa,
   CERTIFICATES_MAX,
   type Certificate,
-  issuedIn,
+  INTERNAL_CA,
+  issuedCertificates,
   type OrderSettings,
-  OWN_CA,
   put,
   type State,
   secretsOf,
@@ -72,7 +72,7 @@ export const issue: Action<IssueRequest> = async (certificates, write, request) 
   const [name = ''] = names
   const before = await store.read()
   const earlier = list ? before.lists.get(list) : before.certificates.get(name)?.wanted
-  const settings = settingsOf(request, earlier?.settings, before)
+  const settings = orderSettingsFor(request, earlier?.settings, before)
 
   checkDnsHook(certificates, names, settings)
   for (const hostNames of list ? await namesInList(certificates, list) : [names]) {
@@ -81,7 +81,7 @@ export const issue: Action<IssueRequest> = async (certificates, write, request) 
     if (conflict !== null) throw new Error(conflict)
   }
 
-  const authority = await register(certificates, write, { ...request, ...settings })
+  const authority = await registerAccount(certificates, write, { ...request, ...settings })
   await store.change(write, state => [
     put('authorities', authority.directory, authority),
     list
@@ -108,7 +108,11 @@ export const startTrial: Action<IssueRequest, TrialInfo> = async (certificates, 
   checkFeatureLevel(certificates, 'a trial')
 
   const before = await store.read()
-  const realSettings = settingsOf(request, before.certificates.get(name)?.wanted?.settings, before)
+  const realSettings = orderSettingsFor(
+    request,
+    before.certificates.get(name)?.wanted?.settings,
+    before,
+  )
   const settings = { ...realSettings, directory: trialDirectory(realSettings.directory) }
   checkDnsHook(certificates, names, settings)
 
@@ -117,17 +121,17 @@ export const startTrial: Action<IssueRequest, TrialInfo> = async (certificates, 
   // existing account.
   const agreeToTerms = request.agreeToTerms || before.authorities.has(realSettings.directory)
   const email = hasAgreedToTerms(before, settings.directory) ? undefined : request.email
-  await register(certificates, write, { ...request, ...settings, agreeToTerms, email })
+  await registerAccount(certificates, write, { ...request, ...settings, agreeToTerms, email })
 
   const wanted = { names, settings, list: null }
   // `round` tells this trial from a later one for the same name.
   const trial = { name, round: randomUUID(), wanted, challenges: [], result: null }
-  await store.change(write, state => [...roomForTrial(state, name), put('trials', name, trial)])
+  await store.change(write, state => [...trialEviction(state, name), put('trials', name, trial)])
   return describeTrial(trial)
 }
 
 /** Returns the deletion of the oldest finished trial, if the limit of trials is reached. */
-function roomForTrial({ trials }: State, name: string): Operation[] {
+function trialEviction({ trials }: State, name: string): Operation[] {
   if (trials.size < TRIALS_MAX || trials.has(name)) return []
   const ended = [...trials.values()].flatMap(trial =>
     trial.result ? { ...trial.result, ...trial } : [],
@@ -158,9 +162,9 @@ export const revoke: Action<RevokeRequest, RevokedName> = async (certificates, w
   const authority = directory === undefined ? undefined : { directory, email: null, ca: roots }
   let serial = ''
   await certificates.store.change(write, state => {
-    const certificate = existing(state, name)
+    const certificate = requireCertificate(state, name)
     serial = certificate.issued?.serial ?? ''
-    return revocationOf(state, certificate, { reason, now, authority })
+    return revocationWrites(state, certificate, { reason, now, authority })
   })
   return { name, serial }
 }
@@ -202,11 +206,11 @@ export const importPair: Action<{ pem: string; isStrict?: boolean }, ImportedNam
 
   // A missing intermediate is taken from the stored chains. The chains that visitors get now are
   // needed to check that no visitor loses an intermediate.
-  const chosen = chooseByHost(issuedIn(before), Date.now())
-  const replaced = [old, ...names.map(host => choiceFor(chosen, host))].flatMap(
+  const chosen = bestCertificateByHost(issuedCertificates(before), Date.now())
+  const replaced = [old, ...names.map(host => certificateForHost(chosen, host))].flatMap(
     issued => issued?.chain ?? [],
   )
-  const stored = issuedIn(before).map(({ chain }) => chain)
+  const stored = issuedCertificates(before).map(({ chain }) => chain)
   const { pair, warnings: found } = withStoredIntermediates(given, { stored, replaced }, Date.now())
   const warnings = [...given.strictWarnings, ...found]
 
@@ -224,8 +228,9 @@ export const importPair: Action<{ pem: string; isStrict?: boolean }, ImportedNam
 
 export const renew: Action<{ name: string }> = async ({ store }, write, { name }) => {
   await store.change(write, state => {
-    const certificate = existing(state, name)
-    if (certificate.wanted !== null) return [put('certificates', name, dueNow(certificate))]
+    const certificate = requireCertificate(state, name)
+    if (certificate.wanted !== null)
+      return [put('certificates', name, withOrderDueNow(certificate))]
     throw new Error(
       `${name} cannot be renewed, because the cluster does not order it from a CA: import a newer certificate, or use "cert add"`,
     )
@@ -263,7 +268,7 @@ export const remove: Action<RemoveRequest, RemovedName> = async (certificates, w
  */
 function markKeysSpent(state: State, name: string): Operation[] {
   const secrets = secretsOf(state)
-  const [last, other] = issuedIn(state)
+  const [last, other] = issuedCertificates(state)
   const isLast = secrets !== null && last?.name === name && other === undefined
   return isLast ? [put('secrets', '', { ...secrets, isSpent: true })] : []
 }
@@ -277,7 +282,7 @@ function listRemoval({ lists }: State, key: string): Operation {
 }
 
 function certificateRemoval(state: State, name: string): Operation {
-  const key = existing(state, name).wanted?.list
+  const key = requireCertificate(state, name).wanted?.list
   if (key && state.lists.has(key))
     throw new Error(
       `the store key ${key} lists ${name}, so its certificate would be ordered again: first remove the name from that list`,
@@ -297,12 +302,12 @@ function nameForImport({ certificates }: State, names: readonly string[]): strin
  * Returns the order settings of a request. A setting that the request omits keeps its earlier
  * value.
  */
-export function settingsOf(
+export function orderSettingsFor(
   request: IssueRequest,
   earlier: OrderSettings | undefined,
   state: State,
 ): OrderSettings {
-  const earlierDirectory = earlier?.directory === OWN_CA ? undefined : earlier?.directory
+  const earlierDirectory = earlier?.directory === INTERNAL_CA ? undefined : earlier?.directory
   const directory = request.directory ?? earlierDirectory ?? defaultDirectory(state)
   return {
     directory,
@@ -338,7 +343,7 @@ function hasAgreedToTerms({ authorities, accounts }: State, directory: string): 
  * The CA is contacted during the operator's request and not in the background, so that mistakes
  * show at once and the secret of an external account binding need not be stored.
  */
-export async function register(
+export async function registerAccount(
   certificates: Certificates,
   write: Write,
   request: Omit<IssueRequest, keyof OrderSettings> & OrderSettings,
@@ -349,7 +354,7 @@ export async function register(
   await ensureStoreKey(certificates, write)
 
   const known = hasAgreedToTerms(store.state, directory)
-    ? accountAt(store.state, directory)
+    ? accountForCa(store.state, directory)
     : undefined
   const address = {
     directory,
@@ -361,11 +366,11 @@ export async function register(
   const hasSameContact = known?.email === address.email && known.ca === address.ca
   if (hasSameContact && !binding && !profile) return authority
 
-  const { Acme } = await import('./acme.ts')
+  const { AcmeClient } = await import('./acme.ts')
   const { openAccount, updateContact } = await import('./accounts.ts')
   const signal = AbortSignal.timeout(CA_TIMEOUT_MS)
   // Reading the directory needs no account key.
-  const { meta } = await new Acme({ authority, key: '', signal }).directory()
+  const { meta } = await new AcmeClient({ authority, key: '', signal }).directory()
 
   if (meta.termsOfService && !known && !request.agreeToTerms) {
     const advice = `read the CA's terms at ${meta.termsOfService}`
@@ -437,7 +442,7 @@ function storedOrNew({ certificates }: State, name: string): Certificate {
   throw new Error(`a cluster has at most ${CERTIFICATES_MAX} certificates`)
 }
 
-function existing({ certificates }: State, name: string): Certificate {
+function requireCertificate({ certificates }: State, name: string): Certificate {
   const found = certificates.get(name)
   if (found !== undefined) return found
   const other = [...certificates.values()].find(({ issued, wanted }) =>

@@ -10,18 +10,18 @@ import { X509Certificate } from 'node:crypto'
 import { POLICIES } from '../../model/gateways/policies.ts'
 import { waitFor } from '../../platform/wait.ts'
 import { openAccount } from './accounts.ts'
-import { Acme } from './acme.ts'
+import { AcmeClient } from './acme.ts'
 import { AcmeProblem } from './acme-problem.ts'
-import { isComing } from './edges/reports.ts'
-import type { Orderer } from './order-context.ts'
-import { accountAt, REASON_CODES } from './replacing.ts'
+import { willCatchUp } from './edges/reports.ts'
+import type { OrdererContext } from './order-context.ts'
+import { accountForCa, REASON_CODES } from './replacing.ts'
 import { nextRetry } from './schedule.ts'
 import { type CaAddress, put, type Revocation } from './store.ts'
 
 const EDGES_WAIT_MS = 5_000
 const POLL_MS = 500
 
-export async function revoke(orderer: Orderer, revocation: Revocation): Promise<void> {
+export async function revoke(orderer: OrdererContext, revocation: Revocation): Promise<void> {
   const { name, fingerprint, serial } = revocation
   let failure: unknown = null
   try {
@@ -56,7 +56,7 @@ export async function revoke(orderer: Orderer, revocation: Revocation): Promise<
  * respond.
  */
 async function awaitReplacement(
-  orderer: Orderer,
+  orderer: OrdererContext,
   { name, fingerprint }: Revocation,
 ): Promise<void> {
   const { store, signal } = orderer
@@ -93,13 +93,13 @@ async function awaitReplacement(
  * Waits briefly until the edges serve the replacement, and then returns even if some do not. An
  * edge must not be able to block a revocation, because that edge may have been stolen.
  */
-async function awaitEdges({ edgeReports, signal }: Orderer, name: string): Promise<void> {
+async function awaitEdges({ edgeReports, signal }: OrdererContext, name: string): Promise<void> {
   await waitFor({
     first: await edgeReports(),
     read: edgeReports,
     // `willCatchUp` says that an edge will get its missing certificates without an operator's help.
     waitMs: reports =>
-      reports.some(report => isComing(report) && report.lacking?.includes(name))
+      reports.some(report => willCatchUp(report) && report.lacking?.includes(name))
         ? EDGES_WAIT_MS
         : 0,
     pollMs: POLL_MS,
@@ -111,7 +111,7 @@ async function awaitEdges({ edgeReports, signal }: Orderer, name: string): Promi
  * Tries each possible CA, with each way of signing, until one revokes the certificate.
  * @throws the first error, if none does
  */
-async function askAuthorities(orderer: Orderer, revocation: Revocation): Promise<void> {
+async function askAuthorities(orderer: OrdererContext, revocation: Revocation): Promise<void> {
   const { leaf, reason, authorities } = revocation
   const payload = { certificate: new X509Certificate(leaf).raw.toString('base64url'), reason }
   const errors: unknown[] = []
@@ -142,18 +142,22 @@ async function askAuthorities(orderer: Orderer, revocation: Revocation): Promise
  * tried first only for the reason `keyCompromise`.
  */
 function signersAt(
-  orderer: Orderer,
+  orderer: OrdererContext,
   { fingerprint, reason }: Revocation,
   { directory, ca }: CaAddress,
-): (() => Promise<Acme>)[] {
+): (() => Promise<AcmeClient>)[] {
   const { store, signal } = orderer
-  const account = accountAt(store.state, directory)
+  const account = accountForCa(store.state, directory)
   // `ca` holds the root certificates that verify the CA's HTTPS server.
   const address = { ...account, ca: ca ?? account.ca }
 
   const withCertificateKey = async () => {
     const encrypted = (await store.read()).revocations.get(fingerprint)?.encryptedKey ?? ''
-    return new Acme({ authority: address, key: orderer.storeKey().decrypt(encrypted), signal })
+    return new AcmeClient({
+      authority: address,
+      key: orderer.storeKey().decrypt(encrypted),
+      signal,
+    })
   }
   // If the cluster has no account at this CA, only the certificate's key can sign.
   if (account.url === null && !store.state.authorities.has(directory)) return [withCertificateKey]

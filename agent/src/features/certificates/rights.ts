@@ -9,11 +9,11 @@ import { isRefusal } from '../../http/reply.ts'
 import type { Scopes } from '../../model/scopes.ts'
 import type { CertificateList } from './api-types.ts'
 import type { IssueRequest } from './messages.ts'
-import { settingsOf } from './requests.ts'
+import { orderSettingsFor } from './requests.ts'
 import {
   type Certificate,
   type CertificateStore,
-  recordIn,
+  decodeRecordWrite,
   type State,
   type Write,
 } from './store.ts'
@@ -56,7 +56,9 @@ export function checkOrder(caller: Caller, state: State, request: IssueRequest):
 
   // The usual CA is the one that a request without options would use: the certificate's own CA, or
   // else the default CA. It is undefined if the cluster has no record of that CA yet.
-  const usualCa = state.authorities.get(settingsOf({}, stored?.wanted?.settings, state).directory)
+  const usualCa = state.authorities.get(
+    orderSettingsFor({}, stored?.wanted?.settings, state).directory,
+  )
   const adminOnly = {
     '--from-key': list !== undefined,
     'the first order at a CA': usualCa === undefined,
@@ -75,15 +77,15 @@ export function checkOrder(caller: Caller, state: State, request: IssueRequest):
  * Wraps `write`, so that it throws `Forbidden` for a record outside the caller's scopes. The check
  * cannot be outdated, because `CertificateStore.change` fails the write if the state has changed.
  */
-export function checkedWrite(caller: Caller, store: CertificateStore, write: Write): Write {
+export function withScopeCheck(caller: Caller, store: CertificateStore, write: Write): Write {
   return operations => {
     const scopes = scopesOf(caller)
     if (scopes === null) return write(operations)
     for (const operation of operations) {
       // A `lists` record is the request of `--from-key`: a key of the store that lists host names.
-      if (recordIn('lists', operation) !== null)
+      if (decodeRecordWrite('lists', operation) !== null)
         throw new Forbidden(scopes.lacking('the role admin for --from-key'))
-      const written = recordIn('certificates', operation)
+      const written = decodeRecordWrite('certificates', operation)
       if (written === null) continue
       const before = store.state.certificates.get(written.id)
       requireNames(scopes, [...namesOf(before), ...namesOf(written.record ?? undefined)])
@@ -91,7 +93,9 @@ export function checkedWrite(caller: Caller, store: CertificateStore, write: Wri
 
     // The CA that was used last becomes the cluster's default. A token with scopes must not change
     // that default, so the write of the CA's record (in `authorities`) is dropped.
-    return write(operations.filter(operation => recordIn('authorities', operation) === null))
+    return write(
+      operations.filter(operation => decodeRecordWrite('authorities', operation) === null),
+    )
   }
 }
 
@@ -99,7 +103,7 @@ export function checkedWrite(caller: Caller, store: CertificateStore, write: Wri
  * Filters the list for the caller. A token with the role `client` sees only the certificates with a
  * name that its scopes cover. Other roles see all certificates.
  */
-export function visibleTo(caller: Caller, list: CertificateList): CertificateList {
+export function listVisibleTo(caller: Caller, list: CertificateList): CertificateList {
   const rights = caller.rights()
   if (!isRefusal(rights) && rights.role !== 'client') return list
   const certificates = list.certificates.filter(({ names }) =>

@@ -50,7 +50,7 @@ import {
   STORE_KEY_PATH,
   TRIAL_PATH,
 } from './messages.ts'
-import { recordingWrite } from './recording.ts'
+import { createWriteWithHistory } from './recording.ts'
 import {
   type Action,
   describeTrial,
@@ -61,14 +61,14 @@ import {
   revoke,
   startTrial,
 } from './requests.ts'
-import { checkedWrite, checkOrder, Forbidden, visibleTo } from './rights.ts'
-import type { SiteFollower } from './sites/site-certificates.ts'
+import { checkOrder, Forbidden, listVisibleTo, withScopeCheck } from './rights.ts'
+import type { SiteCertificateReconciler } from './sites/site-certificates.ts'
 import { rootOf, secretsOf } from './store.ts'
 
 export interface CertificateService {
   readonly certificates: Certificates
   /** Requests and releases the certificates that sites need. */
-  readonly sites: SiteFollower
+  readonly sites: SiteCertificateReconciler
   /** The prefix of the keys that the companion may read, or null if config sync is off. */
   readonly configPrefix: string | null
 }
@@ -118,7 +118,7 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
     },
     examples: [{ name: 'all', status: 200 }],
     async handle({ certificates }, { api, target, caller }) {
-      const list = async () => visibleTo(caller, await certificates.list())
+      const list = async () => listVisibleTo(caller, await certificates.list())
       if (target.query.has('consistent'))
         return (await awaitConsistency(api, LINEARIZABLE)) ?? list()
       await api.node.readBarrier(BARRIER_MS)
@@ -158,7 +158,7 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
       },
     ],
     handle: (service, request) =>
-      handlerOf<IssueRequest>(async (certificates, write, body) => {
+      actionHandler<IssueRequest>(async (certificates, write, body) => {
         checkOrder(request.caller, await certificates.store.read(), body)
         return issue(certificates, write, body)
       })(service, request),
@@ -175,7 +175,9 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
     reply: { description: 'Stored.', schema: importedName },
     async handle({ certificates }: CertificateService, request) {
       const body = { ...request.body, isStrict: await isStrict(request.api, request.target) }
-      return importPair(certificates, writeOf(certificates, request), body).catch(refused)
+      return importPair(certificates, createCheckedWrite(certificates, request), body).catch(
+        refusalForError,
+      )
     },
   }),
   route(`POST ${CERTIFICATES_PATH}/renew`, {
@@ -186,7 +188,7 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
     summary: 'Have a certificate renewed now.',
     body: { schema: renewRequest },
     examples: [UNKNOWN_NAME_EXAMPLE],
-    handle: handlerOf(renew, ({ name }) => `asked to renew certificate ${name}`),
+    handle: actionHandler(renew, ({ name }) => `asked to renew certificate ${name}`),
   }),
   route(`POST ${CERTIFICATES_PATH}/remove`, {
     ...CHANGE,
@@ -198,7 +200,9 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
     examples: [UNKNOWN_NAME_EXAMPLE],
     reply: { description: 'Stored.', schema: removedName },
     handle: ({ certificates }, request) =>
-      remove(certificates, writeOf(certificates, request), request.body).catch(refused),
+      remove(certificates, createCheckedWrite(certificates, request), request.body).catch(
+        refusalForError,
+      ),
   }),
   route(`POST ${CERTIFICATES_PATH}/revoke`, {
     ...CHANGE,
@@ -211,7 +215,9 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
       schema: revokedName,
     },
     handle: ({ certificates }, request) =>
-      revoke(certificates, writeOf(certificates, request), request.body).catch(refused),
+      revoke(certificates, createCheckedWrite(certificates, request), request.body).catch(
+        refusalForError,
+      ),
   }),
   route(`POST ${TRIAL_PATH}`, {
     ...CHANGE,
@@ -221,7 +227,9 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
     examples: [{ name: 'a key in place of names', body: { list: 'sites/names' }, status: 409 }],
     reply: { description: 'The trial has begun.', schema: trialInfo },
     handle: ({ certificates }, { api, body }) =>
-      startTrial(certificates, operations => commit(api.node, operations), body).catch(refused),
+      startTrial(certificates, operations => commit(api.node, operations), body).catch(
+        refusalForError,
+      ),
   }),
   route(`GET ${TRIAL_PATH}`, {
     ...ADMIN,
@@ -306,7 +314,7 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
         const key = isInUse ? gateway.storeKey() : keyFromFile(options.settings.keyFile, id)
         return { key: key.line() }
       } catch (error) {
-        return refused(error)
+        return refusalForError(error)
       }
     },
   }),
@@ -326,7 +334,7 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
     handle: ({ certificates, configPrefix }, { body }) =>
       configPrefix === null
         ? refuse(409, 'STRUCTURE_OFF', 'config sync is off')
-        : certificates.gateway.files(body),
+        : certificates.gateway.filesForCompanion(body),
   }),
   route('GET /.well-known/acme-challenge/{token}', {
     name: 'acme-challenge',
@@ -342,7 +350,7 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
     },
     examples: [{ name: 'unknown', target: '/.well-known/acme-challenge/abc', status: 404 }],
     async handle({ certificates }, { api, target }) {
-      const text = await certificates.gateway.challenge(target.path.split('/').at(-1) ?? '')
+      const text = await certificates.gateway.challengeResponse(target.path.split('/').at(-1) ?? '')
       if (text === null) return refuse(404, 'NOT_FOUND', 'there is no such challenge')
       return noStore(contentReply({ type: TEXT.type, text }, api.node.status()))
     },
@@ -353,24 +361,29 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
  * Turns an action into a route handler that responds with the changed name.
  * @param summary returns the text of the change's entry in the history
  */
-function handlerOf<Body>(act: Action<Body>, summary?: (body: Body) => string) {
+function actionHandler<Body>(act: Action<Body>, summary?: (body: Body) => string) {
   return ({ certificates }: CertificateService, request: Request<Body>) =>
-    act(certificates, writeOf(certificates, request, summary?.(request.body)), request.body).then(
-      name => ({ name }),
-      refused,
-    )
+    act(
+      certificates,
+      createCheckedWrite(certificates, request, summary?.(request.body)),
+      request.body,
+    ).then(name => ({ name }), refusalForError)
 }
 
 /**
  * Returns a write function that checks the caller's scopes, and records the change in the history.
  */
-function writeOf({ store }: Certificates, request: Request<unknown>, summary?: string) {
+function createCheckedWrite({ store }: Certificates, request: Request<unknown>, summary?: string) {
   const attribution = { origin: originOf(request), ...(summary && { summary }) }
-  return checkedWrite(request.caller, store, recordingWrite(request.api.node, store, attribution))
+  return withScopeCheck(
+    request.caller,
+    store,
+    createWriteWithHistory(request.api.node, store, attribution),
+  )
 }
 
 /** Turns an action's error into a response. A failed write is left to the server's own handling. */
-function refused(error: unknown): Refusal {
+function refusalForError(error: unknown): Refusal {
   if (error instanceof WriteFailed) throw error
   if (error instanceof Forbidden) return refuse(403, 'FORBIDDEN', error.message)
   const errors = error instanceof BadFields ? error.errors : undefined

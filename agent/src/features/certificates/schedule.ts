@@ -7,7 +7,7 @@
 import { randomInt, randomUUID } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import { messageOf } from '../../lib/error-message.ts'
-import type { Certificate, Issued, Retry, State, Wanted } from './store.ts'
+import type { Certificate, IssuedCertificate, Retry, State, WantedCertificate } from './store.ts'
 
 const MINUTE_MS = 60_000
 const HOUR_MS = 3_600_000
@@ -27,20 +27,20 @@ export function emptyCertificate(name: string): Certificate {
  * Returns the record with `wanted` replaced. If the names and settings are unchanged, no order
  * becomes due, unless the last order has failed.
  */
-export function withWanted(before: Certificate, wanted: Wanted): Certificate {
+export function withWanted(before: Certificate, wanted: WantedCertificate): Certificate {
   if (isSameRequest(before.wanted, wanted)) {
-    return { ...(before.failure === null ? before : dueNow(before)), wanted }
+    return { ...(before.failure === null ? before : withOrderDueNow(before)), wanted }
   }
   return { ...emptyCertificate(before.name), issued: before.issued, wanted }
 }
 
-export function isSameRequest(a: Wanted | null, b: Wanted | null): boolean {
-  const comparable = ({ names, settings }: Wanted) => [[...names].sort(), settings]
+export function isSameRequest(a: WantedCertificate | null, b: WantedCertificate | null): boolean {
+  const comparable = ({ names, settings }: WantedCertificate) => [[...names].sort(), settings]
   return a !== null && b !== null && isDeepStrictEqual(comparable(a), comparable(b))
 }
 
 /** Makes the next order due now, or at `limitedUntil`, when the CA's rate limit ends. */
-export function dueNow(certificate: Certificate): Certificate {
+export function withOrderDueNow(certificate: Certificate): Certificate {
   return { ...certificate, orderAt: certificate.failure?.limitedUntil ?? 0 }
 }
 
@@ -48,8 +48,8 @@ export function dueNow(certificate: Certificate): Certificate {
  * Makes a certificate due now and abandons any order in progress, whose private key may have
  * leaked.
  */
-export function withNewKey(certificate: Certificate): Certificate {
-  return { ...dueNow(certificate), round: randomUUID(), order: null }
+export function withOrderRestarted(certificate: Certificate): Certificate {
+  return { ...withOrderDueNow(certificate), round: randomUUID(), order: null }
 }
 
 /**
@@ -85,7 +85,7 @@ export function nextOrderAt(certificate: Certificate, { accounts }: State): numb
  * from the certificate's storing (`storedAt`) to its expiry has passed. The second limit matters if
  * the CA has backdated the certificate.
  */
-export function renewalTime({ notBefore, notAfter, storedAt }: Issued): number {
+export function renewalTime({ notBefore, notAfter, storedAt }: IssuedCertificate): number {
   const usual = notBefore + ((notAfter - notBefore) * 2) / 3
   return Math.round(Math.max(usual, storedAt + (notAfter - storedAt) / 3))
 }
@@ -95,7 +95,11 @@ export function renewalTime({ notBefore, notAfter, storedAt }: Issued): number {
  * least a minute after the certificate was stored, and at most 95% of the way from then to its
  * expiry. So a wrong window causes neither a loop of orders nor an expiry.
  */
-export function timeInWindow({ storedAt, notAfter }: Issued, start: number, end: number): number {
+export function timeInWindow(
+  { storedAt, notAfter }: IssuedCertificate,
+  start: number,
+  end: number,
+): number {
   const usableMs = notAfter - storedAt
   const randomFraction = randomInt(1e6) / 1e6
   const chosen = Math.max(start + randomFraction * (end - start), storedAt + MINUTE_MS)
@@ -132,7 +136,11 @@ export function adviceIntervalMs(retryAfterMs: number | null): number {
 }
 
 /** Returns what is wrong with a certificate, in words for the operator, or null. */
-export function errorOf(certificate: Certificate, state: State, now: number): string | null {
+export function certificateErrorText(
+  certificate: Certificate,
+  state: State,
+  now: number,
+): string | null {
   const { wanted, issued, failure, orderAt } = certificate
   const isRevoked = state.revocations.get(issued?.fingerprint ?? '')?.state === 'revoked'
   const isRateLimited = wanted !== null && orderAt <= now && nextOrderAt(certificate, state) > now

@@ -20,7 +20,7 @@ export interface CertificateSources {
   readonly generation: RunningGeneration | null
 }
 
-type Served = Omit<GatewayReport, 'hasKey'>
+type ServedReport = Omit<GatewayReport, 'hasKey'>
 
 const NO_SOURCE_TEXT =
   'nginx has no shared memory, and no compiler reports what it runs: start nginx and raft-nginx-compiler'
@@ -35,7 +35,11 @@ const RELOAD_TEXTS = {
  * Returns the fingerprints of the served certificates, and why nginx lacks the last change, if it
  * does.
  */
-export function servedBy({ memory, companion, generation }: CertificateSources): Served {
+export function servedCertificates({
+  memory,
+  companion,
+  generation,
+}: CertificateSources): ServedReport {
   // nginx serves what its memory holds, except in `server` blocks that read an older certificate
   // from a file. `displaced` lists the certificates that those blocks should serve.
   if (memory !== null) {
@@ -71,7 +75,7 @@ export function whyBehind({ isFresh, reload }: RunningGeneration): string {
 function problemAndReload(
   generation: RunningGeneration | null,
   affectsVisitors: boolean,
-): Omit<Served, 'served'> {
+): Omit<ServedReport, 'served'> {
   if (!generation?.isBehind || !affectsVisitors) return { problem: generation?.problem ?? null }
   if (!generation.isFresh) return { problem: OLD_FILE_TEXT, reload: 'manual' }
   const reload = generation.reload === 'auto' ? 'due' : 'manual'

@@ -15,16 +15,16 @@ import type { Operation } from '../../machine/kv/transaction.ts'
 import { fingerprintOf } from '../../peers/member-keys.ts'
 import { addToKeyFile, keyFromFile, StoreKey } from '../../platform/key-file.ts'
 import type { Certificates } from './certificates.ts'
-import { OWN_WORK, recordingWrite } from './recording.ts'
-import { accountKeyChange, revocationOf } from './replacing.ts'
-import { emptyCertificate, nextOrderAt, withNewKey } from './schedule.ts'
+import { CLUSTER_AS_AUTHOR, createWriteWithHistory } from './recording.ts'
+import { newAccountKeyWrites, revocationWrites } from './replacing.ts'
+import { emptyCertificate, nextOrderAt, withOrderRestarted } from './schedule.ts'
 import { replaceRoot } from './sites/own-ca.ts'
 import {
   type Certificate,
-  type Issued,
-  OWN_CA,
+  INTERNAL_CA,
+  type IssuedCertificate,
   put,
-  type Replaced,
+  type ReplacedCertificate,
   type Retry,
   recordsIn,
   rootOf,
@@ -37,16 +37,16 @@ const BATCH = 32
 const REPLACED_MAX = 2_000
 
 /** Something that a rotation has not finished, and the reason, in words for the operator. */
-interface OpenItem {
+interface UnfinishedItem {
   readonly what: string
   readonly why: string
 }
 
 /** The steps of a rotation that still wait for a CA. */
 interface Progress {
-  readonly accounts: readonly OpenItem[]
-  readonly orders: readonly OpenItem[]
-  readonly revocations: readonly OpenItem[]
+  readonly accounts: readonly UnfinishedItem[]
+  readonly orders: readonly UnfinishedItem[]
+  readonly revocations: readonly UnfinishedItem[]
   /** The fingerprints of replaced certificates that are still valid and not yet being revoked. */
   readonly revocable: readonly string[]
 }
@@ -82,7 +82,7 @@ export class SiteSecrets {
    * Re-encrypts everything in the store with the key `id`, the account key first. While this runs,
    * the store holds values under both keys, so readers try each key of their key file.
    */
-  async useKey(id: string): Promise<void> {
+  async reencryptWithKey(id: string): Promise<void> {
     const key = keyFromFile(this.#keyFile, id)
     await this.#inBatches(state => {
       const secrets = secretsOf(state)
@@ -108,7 +108,7 @@ export class SiteSecrets {
     const { gateway } = this.#certificates
     await this.#inBatches(state =>
       secretsOf(state)?.thumbprint === thumbprint
-        ? [accountKeyChange(state, gateway.storeKey())]
+        ? [newAccountKeyWrites(state, gateway.storeKey())]
         : [],
     )
   }
@@ -121,7 +121,7 @@ export class SiteSecrets {
   async replaceSiteKeys(rotationId: string): Promise<void> {
     const { store, gateway, options } = this.#certificates
     // This write adds a history entry, with the cluster itself as the author.
-    const write = recordingWrite(options.node, store, OWN_WORK)
+    const write = createWriteWithHistory(options.node, store, CLUSTER_AS_AUTHOR)
     // The internal CA gets its new root first, so that the new root signs the new certificates.
     await replaceRoot(
       { store, change: plan => store.change(write, plan), storeKey: () => gateway.storeKey() },
@@ -132,7 +132,10 @@ export class SiteSecrets {
       [...state.certificates.values()]
         .filter(certificate => certificate.round !== rotationId)
         .map(certificate => [
-          put('certificates', certificate.name, { ...withNewKey(certificate), round: rotationId }),
+          put('certificates', certificate.name, {
+            ...withOrderRestarted(certificate),
+            round: rotationId,
+          }),
           ...markAsReplaced(certificate),
         ]),
     )
@@ -179,7 +182,9 @@ export class SiteSecrets {
         if (issued === null) return []
         const former = { ...emptyCertificate(name), issued }
         const isDone = issued.notAfter <= Date.now() || state.revocations.has(id)
-        const revocation = isDone ? [] : revocationOf(state, former, { reason: 'keyCompromise' })
+        const revocation = isDone
+          ? []
+          : revocationWrites(state, former, { reason: 'keyCompromise' })
         return [[...revocation, put('replaced', id, null)]]
       }),
     )
@@ -191,7 +196,7 @@ export class SiteSecrets {
    * @param areMarked whether `replaceSiteKeys` has marked the possibly leaked keys. If so, only the
    * certificates that still have such a key are returned
    */
-  async unrenewed(areMarked: boolean): Promise<OpenItem[]> {
+  async unrenewedCertificates(areMarked: boolean): Promise<UnfinishedItem[]> {
     const { certificates, replaced } = await this.#read()
     const leakedKeys = new Set([...replaced.values()].map(({ publicKey }) => publicKey))
     return [...certificates.values()]
@@ -212,7 +217,7 @@ export class SiteSecrets {
    * @param rotationId identifies the rotation, or is null if the rotation has not replaced the root
    * yet
    */
-  async formerRoot(rotationId: string | null): Promise<OpenItem[]> {
+  async formerRootWarning(rotationId: string | null): Promise<UnfinishedItem[]> {
     const root = rootOf(await this.#read())
     if (root === null || (rotationId !== null && root.round !== rotationId)) return []
     const why =
@@ -233,7 +238,7 @@ export class SiteSecrets {
    * cluster then replaces the ACME account key, and usually the key that encrypts private keys,
    * because they may have leaked.
    */
-  async areSpent(): Promise<boolean> {
+  async areKeysSpent(): Promise<boolean> {
     return secretsOf(await this.#read())?.isSpent === true
   }
 
@@ -256,7 +261,7 @@ export class SiteSecrets {
   async #inBatches(plan: (state: State) => readonly (readonly Operation[])[]): Promise<void> {
     const { store, options } = this.#certificates
     for (let hasMore = true; hasMore; ) {
-      await store.change(recordingWrite(options.node, store, OWN_WORK), state => {
+      await store.change(createWriteWithHistory(options.node, store, CLUSTER_AS_AUTHOR), state => {
         const batch = plan(state).slice(0, BATCH).flat()
         hasMore = batch.length > 0
         return batch
@@ -288,8 +293,8 @@ function markAsReplaced({ name, issued }: Certificate): Operation[] {
   const leaf = String(new X509Certificate(chain))
   // The cluster does not revoke imported certificates or those of the internal CA.
   const dataForRevocation =
-    origin === 'imported' || directory === OWN_CA ? null : { ...issued, chain: leaf }
-  const replaced: Replaced = {
+    origin === 'imported' || directory === INTERNAL_CA ? null : { ...issued, chain: leaf }
+  const replaced: ReplacedCertificate = {
     name,
     notAfter,
     publicKey: publicKeyOf(issued),
@@ -316,7 +321,7 @@ function fingerprintsIn({ certificates }: State): Set<string> {
   return new Set([...certificates.values()].flatMap(({ issued }) => issued?.fingerprint ?? []))
 }
 
-function publicKeyOf({ chain }: Issued): string {
+function publicKeyOf({ chain }: IssuedCertificate): string {
   return fingerprintOf(new X509Certificate(chain).publicKey)
 }
 

@@ -3,9 +3,15 @@
  * against staging CAs: test CAs whose certificates no browser trusts. A staging certificate must
  * never replace a "live" one, which is valid and comes from a real CA.
  */
-import { choiceFor, chooseByHost } from './choice.ts'
+import { bestCertificateByHost, certificateForHost } from './choice.ts'
 import { certificatesIn } from './pem.ts'
-import { type Certificate, issuedIn, OWN_CA, type State, type Wanted } from './store.ts'
+import {
+  type Certificate,
+  INTERNAL_CA,
+  issuedCertificates,
+  type State,
+  type WantedCertificate,
+} from './store.ts'
 
 export const LETS_ENCRYPT = 'https://acme-v02.api.letsencrypt.org/directory'
 const LETS_ENCRYPT_STAGING = 'https://acme-staging-v02.api.letsencrypt.org/directory'
@@ -59,15 +65,18 @@ export function defaultDirectory({ authorities }: Pick<State, 'authorities'>): s
  */
 export function stagingConflict(
   state: State,
-  { names, settings: { directory } }: Wanted,
+  { names, settings: { directory } }: WantedCertificate,
   issuer = '',
 ): string | null {
   if (!isStaging(directory) && !STAGING_ISSUERS.test(issuer)) return null
 
-  const certificatesByHost = chooseByHost(issuedIn(state), Date.now())
+  const certificatesByHost = bestCertificateByHost(issuedCertificates(state), Date.now())
   // The new certificate would replace the one that is stored under its first name, and those that
   // visitors get for its names now.
-  const displaced = [names[0], ...names.map(host => choiceFor(certificatesByHost, host)?.name)]
+  const displaced = [
+    names[0],
+    ...names.map(host => certificateForHost(certificatesByHost, host)?.name),
+  ]
   const live = displaced.find(name => isLive(state.certificates.get(name ?? '')))
   if (live === undefined) return null
   return `${directory} is a staging CA, which browsers do not trust, and its certificate would replace the live one of ${live}. To try it, use "raft-nginx cert add --trial"; to replace that certificate, first "raft-nginx cert remove ${live}"`
@@ -77,7 +86,8 @@ function isLive(certificate: Certificate | undefined): boolean {
   if (!certificate?.issued) return false
   const { issuer, notAfter, chain, directory, origin } = certificate.issued
   // Browsers do not trust the internal CA either.
-  if (notAfter <= Date.now() || STAGING_ISSUERS.test(issuer) || directory === OWN_CA) return false
+  if (notAfter <= Date.now() || STAGING_ISSUERS.test(issuer) || directory === INTERNAL_CA)
+    return false
   if (origin === 'imported') {
     const [leaf] = certificatesIn(chain)
     // A self-signed certificate is only a placeholder.

@@ -93,10 +93,10 @@ export interface Retry {
 }
 
 /** This value stands for the internal CA, in place of a directory URL. */
-export const OWN_CA = 'internal'
+export const INTERNAL_CA = 'internal'
 
 /** The root of the internal CA, stored at `\0certs/roots/`. */
-export interface Root {
+export interface InternalCaRoot {
   /** The root's common name. */
   readonly name: string
   readonly pem: string
@@ -129,7 +129,7 @@ export interface NameList {
 }
 
 /** A request for a certificate, which the cluster orders and keeps renewing. */
-export interface Wanted {
+export interface WantedCertificate {
   readonly names: readonly string[]
   readonly settings: OrderSettings
   /**
@@ -142,7 +142,7 @@ export interface Wanted {
 }
 
 /** A certificate that a CA has issued or an operator has imported, with its private key. */
-export interface Issued {
+export interface IssuedCertificate {
   readonly names: readonly string[]
   /** The chain in PEM, leaf first. */
   readonly chain: string
@@ -192,8 +192,8 @@ export interface Certificate {
    */
   readonly round?: string
   /** What to order, or null if the certificate is not renewed. */
-  readonly wanted: Wanted | null
-  readonly issued: Issued | null
+  readonly wanted: WantedCertificate | null
+  readonly issued: IssuedCertificate | null
   readonly order: Order | null
   /** The time of the next order. */
   readonly orderAt: number
@@ -222,7 +222,7 @@ export interface Certificate {
 }
 
 /** A revocation, stored at `\0certs/revocations/<fingerprint>`. */
-export interface Revocation extends Pick<Issued, 'fingerprint' | 'serial' | 'notAfter'> {
+export interface Revocation extends Pick<IssuedCertificate, 'fingerprint' | 'serial' | 'notAfter'> {
   readonly name: string
   /** The certificate in PEM. */
   readonly leaf: string
@@ -245,7 +245,7 @@ export interface Trial {
   readonly name: string
   /** A random id, which tells this trial from a later one for the same name. */
   readonly round: string
-  readonly wanted: Wanted
+  readonly wanted: WantedCertificate
   readonly challenges: readonly Challenge[]
   readonly result: {
     readonly error: string | null
@@ -260,7 +260,7 @@ export interface Trial {
  * A certificate whose private key may have leaked, because it was in use when `raft-nginx rotate`
  * began. It is stored at `\0certs/replaced/<fingerprint>`.
  */
-export interface Replaced extends Pick<Issued, 'notAfter'> {
+export interface ReplacedCertificate extends Pick<IssuedCertificate, 'notAfter'> {
   readonly name: string
   /** The fingerprint of the certificate's public key. */
   readonly publicKey: string
@@ -268,7 +268,7 @@ export interface Replaced extends Pick<Issued, 'notAfter'> {
    * The data that a revocation needs. It is null if the certificate was imported, or is from the
    * internal CA.
    */
-  readonly issued: Issued | null
+  readonly issued: IssuedCertificate | null
 }
 
 interface RecordKinds {
@@ -279,8 +279,8 @@ interface RecordKinds {
   readonly accounts: Account
   readonly revocations: Revocation
   readonly trials: Trial
-  readonly replaced: Replaced
-  readonly roots: Root
+  readonly replaced: ReplacedCertificate
+  readonly roots: InternalCaRoot
 }
 
 /** All records, by `kind/id`. */
@@ -378,7 +378,7 @@ export function put<Kind extends keyof RecordKinds>(
 }
 
 /** Decodes an operation that `put` has made. Returns null if it is about another kind of record. */
-export function recordIn<Kind extends keyof RecordKinds>(
+export function decodeRecordWrite<Kind extends keyof RecordKinds>(
   kind: Kind,
   { key, value }: Operation,
 ): { readonly id: string; readonly record: RecordKinds[Kind] | null } | null {
@@ -401,7 +401,7 @@ export function secretsOf({ secrets }: State): RecordKinds['secrets'] | null {
   return secrets.get('') ?? null
 }
 
-export function rootOf({ roots }: State): Root | null {
+export function rootOf({ roots }: State): InternalCaRoot | null {
   return roots.get('') ?? null
 }
 
@@ -414,7 +414,9 @@ export function accountThumbprintOf(state: State): string | null {
 }
 
 /** Returns the issued and imported certificates, each with the name of its record. */
-export function issuedIn({ certificates }: State): (Issued & { readonly name: string })[] {
+export function issuedCertificates({
+  certificates,
+}: State): (IssuedCertificate & { readonly name: string })[] {
   return [...certificates.values()].flatMap(({ name, issued }) =>
     issued ? { ...issued, name } : [],
   )
@@ -431,11 +433,11 @@ export async function storedCertificates(
   const byDns = [...state.certificates.values()].filter(
     ({ wanted }) =>
       wanted !== null &&
-      wanted.settings.directory !== OWN_CA &&
+      wanted.settings.directory !== INTERNAL_CA &&
       (wanted.settings.dns || wanted.names.some(name => name.startsWith('*'))),
   )
   return {
-    count: issuedIn(state).length,
+    count: issuedCertificates(state).length,
     keyId: secretsOf(state)?.keyId ?? null,
     byDns: byDns.map(({ name }) => name),
   }

@@ -13,13 +13,20 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '../../lib/error-message.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
-import type { Orderer } from './order-context.ts'
+import type { OrdererContext } from './order-context.ts'
 import { backOffMs, isSameAttempt, nextOrderAt } from './schedule.ts'
-import { type Certificate, OWN_CA, put, type State, secretsOf, type Wanted } from './store.ts'
+import {
+  type Certificate,
+  INTERNAL_CA,
+  put,
+  type State,
+  secretsOf,
+  type WantedCertificate,
+} from './store.ts'
 
 /**
- * At most this many tasks start within `START_WINDOW_MS`, because each task requests a nonce, and
- * Let's Encrypt accepts a burst of only 10 such requests from one IP address.
+ * At most this many running tasks may be younger than `START_WINDOW_MS`, because each task requests a
+ * nonce, and Let's Encrypt accepts a burst of only 10 such requests from one IP address.
  */
 const STARTS_MAX = 8
 const START_WINDOW_MS = 1_000
@@ -36,7 +43,7 @@ export interface Task {
   /**
    * Runs the task. `orderer` is its context: the store, the logger and the signals that stop it.
    */
-  run(orderer: Orderer): Promise<void>
+  run(orderer: OrdererContext): Promise<void>
 }
 
 /** The code of the tasks is loaded on demand, because the ACME library is slow to load. */
@@ -57,7 +64,7 @@ export function dueTasks(state: State, now: number): Task[] {
     .map<Task>(({ directory }) => ({
       id: `account ${directory}`,
       isWanted: hasSameAccountKey,
-      run: async orderer => (await loadOrderer()).rollOver(orderer, directory),
+      run: async orderer => (await loadOrderer()).rollOverAccountKey(orderer, directory),
     }))
 
   // The internal CA needs no order: the leader signs its certificates directly.
@@ -65,7 +72,8 @@ export function dueTasks(state: State, now: number): Task[] {
   const orders = certificates
     .filter(
       certificate =>
-        nextOrderAt(certificate, state) <= now && certificate.wanted?.settings.directory !== OWN_CA,
+        nextOrderAt(certificate, state) <= now &&
+        certificate.wanted?.settings.directory !== INTERNAL_CA,
     )
     .sort(byUrgency)
     .map<Task>(certificate => ({
@@ -93,10 +101,10 @@ export function dueTasks(state: State, now: number): Task[] {
     .map<Task>(certificate => ({
       id: `advice ${certificate.name}`,
       isWanted: later => isSameAttempt(later.certificates.get(certificate.name), certificate),
-      run: async orderer => (await loadOrderer()).askForAdvice(orderer, certificate),
+      run: async orderer => (await loadOrderer()).updateRenewalWindow(orderer, certificate),
     }))
 
-  const tidying = changeTask('tidy', state, later => oldResultDeletions(later, now))
+  const tidying = writeTaskIfNeeded('tidy', state, later => oldResultDeletions(later, now))
   return [
     ...rollOvers,
     ...revocationTasks(state, now),
@@ -108,7 +116,11 @@ export function dueTasks(state: State, now: number): Task[] {
 }
 
 /** Returns a task that writes what `plan` returns, or no task if there is nothing to write. */
-export function changeTask(id: string, state: State, plan: (state: State) => Operation[]): Task[] {
+export function writeTaskIfNeeded(
+  id: string,
+  state: State,
+  plan: (state: State) => Operation[],
+): Task[] {
   if (plan(state).length === 0) return []
   return [{ id, isWanted: always, run: orderer => orderer.change(plan) }]
 }
@@ -117,7 +129,7 @@ export function changeTask(id: string, state: State, plan: (state: State) => Ope
  * Returns the task id of an order. Orders for the same names share an id, because Let's Encrypt
  * answers them with the same order, which can be finalized only once.
  */
-function orderId(wanted: Wanted | null): string {
+function orderId(wanted: WantedCertificate | null): string {
   return `order ${wanted?.settings.directory} ${[...(wanted?.names ?? [])].sort()}`
 }
 
@@ -167,7 +179,7 @@ function oldResultDeletions(
   return [...trialDeletions, ...revocationDeletions].slice(0, DELETIONS_MAX)
 }
 
-interface Running {
+interface RunningTask {
   readonly task: Task
   readonly stop: AbortController
   readonly startedAt: number
@@ -178,18 +190,18 @@ interface Running {
  * @param refresh updates `store.state`, and any other data that `findDue` reads
  */
 export async function runTasks(
-  orderer: Omit<Orderer, 'signal'>,
+  orderer: Omit<OrdererContext, 'signal'>,
   refresh: () => Promise<unknown>,
   findDue: () => Task[],
 ): Promise<void> {
   const { store, lockLost } = orderer
-  const running = new Set<Running>()
+  const running = new Set<RunningTask>()
   while (!lockLost.aborted) {
     await refresh()
     // There must be no `await` until the tasks have started. Otherwise a task could end meanwhile,
     // and still look due in the state that was just read.
     for (const { task, stop } of running) if (!task.isWanted(store.state)) stop.abort()
-    for (const task of startable(findDue(), [...running])) {
+    for (const task of startableTasks(findDue(), [...running])) {
       const entry = { task, stop: new AbortController(), startedAt: performance.now() }
       const signal = AbortSignal.any([lockLost, entry.stop.signal])
       running.add(entry)
@@ -201,7 +213,7 @@ export async function runTasks(
 }
 
 /** Picks the due tasks that may start now: one per id, and within the limit of starts. */
-function startable(due: readonly Task[], running: readonly Running[]): Task[] {
+function startableTasks(due: readonly Task[], running: readonly RunningTask[]): Task[] {
   const busy = new Set(
     running.filter(({ stop }) => !stop.signal.aborted).map(({ task }) => task.id),
   )
@@ -214,7 +226,7 @@ function startable(due: readonly Task[], running: readonly Running[]): Task[] {
 }
 
 /** Runs a task and never rejects. Afterwards `store.state` shows what the task has written. */
-async function runTask(orderer: Orderer, task: Task): Promise<void> {
+async function runTask(orderer: OrdererContext, task: Task): Promise<void> {
   const { store, signal, logger } = orderer
   try {
     await task.run(orderer)

@@ -10,19 +10,19 @@
 import { createHash } from 'node:crypto'
 import { messageOf } from '../../lib/error-message.ts'
 import { isWildcard } from '../../model/host-names.ts'
-import type { Acme } from './acme.ts'
-import { detailOf, nullIfFinal } from './acme-problem.ts'
+import type { AcmeClient } from './acme.ts'
+import { nullIfPermanentRefusal, problemDetailText } from './acme-problem.ts'
 import { runDnsHook } from './dns-hook.ts'
-import { hookTurns } from './hook-turns.ts'
+import { createHookQueue } from './hook-turns.ts'
 import {
   type Authorization,
-  failedUnlessLag,
   type OrderContext,
   OrderFailed,
   type PlacedOrder,
   poll,
   type RemoteChallenge,
   type RemoteOrder,
+  toOrderFailedUnlessLag,
 } from './order-context.ts'
 import type { Challenge } from './store.ts'
 
@@ -30,7 +30,7 @@ import type { Challenge } from './store.ts'
 type Wanted = OrderContext['wanted']
 
 /** Runs the calls of the DNS hook one at a time, but does not let a hanging call block the rest. */
-const queueHookCall = hookTurns()
+const queueHookCall = createHookQueue()
 
 const CHALLENGE_SERVER = 'a server that includes snippets/raft-nginx/acme-challenge.conf'
 const ADVICE_FOR_OWN_SERVERS = `Port 80 of this name must lead to ${CHALLENGE_SERVER}`
@@ -60,7 +60,7 @@ export async function validate(context: OrderContext, order: PlacedOrder): Promi
     }
 
     keepsTxtRecords = true
-    await prove(context, unproven)
+    await validateNames(context, unproven)
     keepsTxtRecords = false
   } catch (error) {
     // `validated` is set only in a test order. Such an order is never resumed, so its TXT records
@@ -79,7 +79,7 @@ export async function validate(context: OrderContext, order: PlacedOrder): Promi
  * Has the CA validate each name. The order of a site goes on after a name has failed, to find all
  * failing names. The site's next order can then leave those names out.
  */
-async function prove(
+async function validateNames(
   context: OrderContext,
   unproven: readonly { readonly authorization: Authorization; readonly offer: RemoteChallenge }[],
 ): Promise<void> {
@@ -108,12 +108,12 @@ async function requestValidation(
   if (status !== 'pending') return
   const { data } = await acme.post<RemoteChallenge>(url, {}).catch(async error => {
     // An error that a retry may fix is thrown here.
-    nullIfFinal(error)
+    nullIfPermanentRefusal(error)
     // Another member may have sent this request just before it crashed, and some CAs refuse the
     // repetition. So the refusal counts only if the challenge is still pending.
     const known = await acme.post<RemoteChallenge>(url)
     // The refusal gives the order up, unless it may be due to a lagging replica inside the CA.
-    if (known.data.status === 'pending') throw failedUnlessLag(error)
+    if (known.data.status === 'pending') throw toOrderFailedUnlessLag(error)
     return known
   })
   checkChallenge(wanted, authorization, data)
@@ -131,7 +131,9 @@ function awaitValid(
     if (challenge !== undefined) checkChallenge(context.wanted, authorization, challenge)
     const state = `the validation of ${nameOf(authorization)} is`
     if (status !== 'pending') throw new OrderFailed(`${state} ${status}`)
-    return [`${state} still pending at the CA`, detailOf(challenge?.error) ?? []].flat().join(': ')
+    return [`${state} still pending at the CA`, problemDetailText(challenge?.error) ?? []]
+      .flat()
+      .join(': ')
   })
 }
 
@@ -204,7 +206,7 @@ function nameOf({ identifier: { value }, wildcard }: Authorization): string {
   return wildcard ? `*.${value}` : value
 }
 
-async function authorizationsOf(acme: Acme, order: RemoteOrder): Promise<Authorization[]> {
+async function authorizationsOf(acme: AcmeClient, order: RemoteOrder): Promise<Authorization[]> {
   const all: Authorization[] = []
   for (const url of order.authorizations)
     all.push({ ...(await acme.post<Authorization>(url)).data, url })
@@ -232,7 +234,7 @@ function whyFailed(
   { identifier }: Authorization,
   { type, error }: RemoteChallenge,
 ): string {
-  const detail = detailOf(error) ?? 'the CA gives no reason'
+  const detail = problemDetailText(error) ?? 'the CA gives no reason'
   const advice =
     type === 'http-01'
       ? httpAdvice(detail, site !== undefined)
@@ -250,5 +252,5 @@ export async function whyInvalid(
     const failed = authorization.challenges.find(({ error }) => error)
     if (failed !== undefined) return whyFailed(wanted, authorization, failed)
   }
-  return `the order is invalid: ${detailOf(order.error) ?? 'the CA gives no reason'}`
+  return `the order is invalid: ${problemDetailText(order.error) ?? 'the CA gives no reason'}`
 }

@@ -6,7 +6,11 @@ import type { Command } from '../../cli/command.ts'
 import { add, list, remove, show, showLeader, transfer } from './cli/members.ts'
 import { status } from './cli/status.ts'
 
-export { fetchMemberStatuses, fetchStatusAsNode, isRemovedAt } from './cli/member-statuses.ts'
+export {
+  fetchMemberStatuses,
+  fetchStatusAsNode,
+  memberReportsRemoval,
+} from './cli/member-statuses.ts'
 export { configSyncText } from './cli/status-text.ts'
 
 /** Adds `status`, `members`, `leader`, and the short forms `add`, `remove` and `transfer`. */

@@ -26,7 +26,7 @@ const APPLY_MS = 2_000
 type Node = Agent['node']
 
 /** Starts the regular comparison, which does nothing while this node is not the leader. */
-export function followMembers(agent: Agent): void {
+export function startRecordingMemberChanges(agent: Agent): void {
   const { node, clock } = agent
   let recordedState = ''
   let isBusy = false

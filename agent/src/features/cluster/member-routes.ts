@@ -26,8 +26,8 @@ import { keyEdits, type Proof } from '../../peers/member-keys.ts'
 import { isClosed } from '../../platform/openings.ts'
 import { planChange } from '../../raft/configuration.ts'
 import { asNodeId, NODE_ID, type NodeId } from '../../raft/types.ts'
-import { checkName, type Names } from './edge-names.ts'
-import { type JoinState, returnEdits, selfJoinProblem } from './self-join.ts'
+import { type EdgeLookup, refuseEdgeName } from './edge-names.ts'
+import { returnRightEdits, type SelfJoinState, selfJoinProblem } from './self-join.ts'
 
 const MEMBERS = '/v1/cluster/members'
 const MEMBER_ID = /^[A-Za-z0-9._-]{1,64}$/
@@ -125,8 +125,8 @@ const ADD = {
     expected:
       'the body must be {"id": "<name>", "addr": "<host:port of its Raft port>"}; add "voter": false for a node that never votes',
   },
-  handle: (edges: Names | null, request: Request<NewMember>) =>
-    checkName(edges, request.body) ?? changeMembers(request, additionOf(request.body)),
+  handle: (edges: EdgeLookup | null, request: Request<NewMember>) =>
+    refuseEdgeName(edges, request.body) ?? changeMembers(request, additionOf(request.body)),
 } as const
 
 const MEMBER_CONNECTED = refuse(
@@ -136,7 +136,7 @@ const MEMBER_CONNECTED = refuse(
 )
 const NO_MEMBER = refuse(404, 'NOT_FOUND', 'the member ID in the path is not valid')
 
-export const MEMBER_ROUTES: readonly RouteOf<Names>[] = [
+export const MEMBER_ROUTES: readonly RouteOf<EdgeLookup>[] = [
   route(`GET ${MEMBERS}`, {
     ...FOR_MONITORS,
     permission: 'viewer',
@@ -150,7 +150,7 @@ export const MEMBER_ROUTES: readonly RouteOf<Names>[] = [
       { name: 'the members', status: 200 },
       { name: 'refused through a gateway', headers: { 'X-Raft-Hop': '1' }, status: 403 },
     ],
-    handle: (_none, { api }) => listOf(api.node.status()),
+    handle: (_none, { api }) => memberListOf(api.node.status()),
   }),
   route(`POST ${MEMBERS}`, {
     ...ADD,
@@ -179,7 +179,7 @@ export const MEMBER_ROUTES: readonly RouteOf<Names>[] = [
       { name: 'a node', body: { id: 'node4', addr: '127.0.0.1:8586', voter: false }, status: 200 },
       { name: 'an unknown field', body: { id: 'a', addr: 'h:1', port: 1 }, status: 400 },
     ],
-    handle: (edges, request) => checkName(edges, request.body) ?? join(request),
+    handle: (edges, request) => refuseEdgeName(edges, request.body) ?? join(request),
   }),
   // A node whose data directory was damaged removes itself with `?incarnation=`, before it joins
   // again with an empty directory.
@@ -208,7 +208,7 @@ export const MEMBER_ROUTES: readonly RouteOf<Names>[] = [
       const incarnation = target.query.get('incarnation')
       const removal = (): MembershipChange => {
         // The ledger records whether the member may later add itself again.
-        const ledger = returnEdits(api.node.status(), id, !!incarnation, joinStateOf(api))
+        const ledger = returnRightEdits(api.node.status(), id, !!incarnation, joinStateOf(api))
         return {
           kind: 'remove',
           id,
@@ -284,7 +284,7 @@ function additionOf({ id, addr, voter }: NewMember): Addition {
 }
 
 /** Returns what self-join.ts needs to know: the ledger, its legacy permissions, and the time. */
-function joinStateOf({ ledger }: Api): JoinState {
+function joinStateOf({ ledger }: Api): SelfJoinState {
   const isOpen = !isClosed(ledger, 'rejoin')
   const votersReturn = !isClosed(ledger, 'voters-return')
   return { lines: ledger, isOpen, votersReturn, nowMs: Date.now() }
@@ -359,7 +359,7 @@ async function addItself(
     incarnation: member.identified ? '?' : '',
   }))
   const plan = planChange({ members, outgoing: [], featureLevel: 0 }, addition)
-  return plan.kind === 'refused' ? refuse(409, 'BAD_CHANGE', plan.why) : listOf(status)
+  return plan.kind === 'refused' ? refuse(409, 'BAD_CHANGE', plan.why) : memberListOf(status)
 }
 
 /** Proposes a membership change, and turns its outcome into the response. */
@@ -376,7 +376,7 @@ async function changeMembers(
   switch (outcome.kind) {
     case 'applied':
     case 'unchanged':
-      return listOf(status)
+      return memberListOf(status)
     case 'refused':
       return problemReply(
         { status: 409, code: 'BAD_CHANGE', detail: outcome.why, retryable: false },
@@ -420,7 +420,7 @@ async function transfer(
   }
 }
 
-function listOf({ leader, members }: NodeStatus): MemberList {
+function memberListOf({ leader, members }: NodeStatus): MemberList {
   return { leader, members: members.map(memberJson) }
 }
 

@@ -30,7 +30,7 @@ import type { NodeId } from '../../raft/types.ts'
 /** How long a node may return after it has left for a repair. */
 const REPAIR_MS = 3_600_000
 
-export interface JoinState {
+export interface SelfJoinState {
   /** The entries of the ledger, the cluster's records about hosts. */
   readonly lines: Lines
   /** Whether the legacy permission `rejoin` is open. */
@@ -48,7 +48,7 @@ export interface JoinState {
 export function selfJoinProblem(
   proof: Proof,
   wantedRole: HostRole,
-  state: JoinState,
+  state: SelfJoinState,
 ): string | null {
   // Look for a valid right to return. After a repair, the right lasts until its deadline (`until`).
   // Without a deadline, it lasts while the legacy permissions are open.
@@ -75,11 +75,11 @@ export function selfJoinProblem(
  * Returns the ledger edits to commit with a member's removal, which record whether it may return.
  * @param isRepair whether the member itself asks, to repair its log
  */
-export function returnEdits(
+export function returnRightEdits(
   { id: ownId, members, links }: Pick<NodeStatus, 'id' | 'members' | 'links'>,
   node: NodeId,
   isRepair: boolean,
-  { lines: ledger, isOpen, votersReturn, nowMs }: JoinState,
+  { lines: ledger, isOpen, votersReturn, nowMs }: SelfJoinState,
 ): LedgerEdit[] {
   const returns = returnsIn(ledger)
   const member = members.find(({ id }) => id === node)

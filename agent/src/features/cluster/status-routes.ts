@@ -196,12 +196,12 @@ function jsonReply(value: object, status: NodeStatus): Reply {
   return contentReply({ type: 'application/json', text: JSON.stringify(value) }, status)
 }
 
-const NAMED = z.looseObject({ id: z.string(), address: z.string() })
+const ID_AND_ADDRESS = z.looseObject({ id: z.string(), address: z.string() })
 
 const statusSchema = z.looseObject({
-  me: NAMED,
-  leader: NAMED.describe('Empty strings while no leader is known.'),
-  followers: z.array(NAMED),
+  me: ID_AND_ADDRESS,
+  leader: ID_AND_ADDRESS.describe('Empty strings while no leader is known.'),
+  followers: z.array(ID_AND_ADDRESS),
   role: z.enum(['leader', 'follower', 'candidate']),
   term: index,
   commitIndex: index,

@@ -19,7 +19,7 @@ import type { SiteProblem } from '../../model/rules/compiled.ts'
 import { type Agent, type Feature, untilStopping } from '../feature.ts'
 import { Gateways } from './gateways.ts'
 import { localGateway } from './local-gateway.ts'
-import { registerRules } from './metrics.ts'
+import { addRuleMetrics } from './metrics.ts'
 import { COMPILER_ROUTES } from './routes.ts'
 import { CompilerService } from './service.ts'
 import { serveCompiler } from './socket.ts'
@@ -79,7 +79,7 @@ export const COMPILER: Feature<{ readonly gateways: Gateways }, Needs> = {
       }
     },
   },
-  metrics: ({ gateways }, into) => registerRules(into, gateways.local.report()),
+  metrics: ({ gateways }, into) => addRuleMetrics(into, gateways.local.report()),
 }
 
 /**

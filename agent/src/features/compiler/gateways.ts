@@ -92,7 +92,7 @@ export interface GatewaysOptions {
 }
 
 /** A request to one gateway to compile, or to report its findings. */
-export interface Order {
+export interface GatewayOrder {
   /** The log index of the rules that the gateway must have. */
   readonly index: number
   readonly timeoutMs: number
@@ -115,7 +115,7 @@ export interface Reports {
 }
 
 /** One gateway's report, or the reason why it gave none. The gateway's name is not included. */
-type Result = Omit<MemberReport, 'node' | 'groups'>
+type ReportOrFailure = Omit<MemberReport, 'node' | 'groups'>
 
 /**
  * The timeout that the method `reportsWithShortWait` gives a member whose Raft connection is down.
@@ -183,7 +183,7 @@ export class Gateways {
    * Returns the reports of all gateways, including which sites respond with errors there. A member
    * whose Raft connection is down gets a short timeout, so that it does not delay the result.
    */
-  promptly(token: string | null): Promise<Reports> {
+  reportsWithShortWait(token: string | null): Promise<Reports> {
     return this.#reports({ token, lostLinkMs: LOST_LINK_TIMEOUT_MS })
   }
 
@@ -230,9 +230,9 @@ export class Gateways {
   }
 
   /** Makes one gateway compile, and returns its report, or null if there is no such gateway. */
-  async compile(node: string, order: Order): Promise<MemberRules | null> {
+  async compile(node: string, order: GatewayOrder): Promise<MemberRules | null> {
     const { index, timeoutMs, token, signal } = order
-    const outcome = await this.#options.gather.ask<Result>(node, {
+    const outcome = await this.#options.gather.ask<ReportOrFailure>(node, {
       method: 'POST',
       path: COMPILE_PATH,
       body: { index, timeoutMs },
@@ -249,7 +249,7 @@ export class Gateways {
   }
 
   /** Returns the findings of one gateway, or null if there is no such gateway. */
-  async findings(node: string, order: Order): Promise<MemberFindings | null> {
+  async findings(node: string, order: GatewayOrder): Promise<MemberFindings | null> {
     const { index, timeoutMs, token, signal } = order
     const outcome = await this.#options.gather.ask<Omit<MemberFindings, 'node'>>(node, {
       path: `${FINDINGS_PATH}?index=${index}`,
@@ -280,8 +280,8 @@ export class Gateways {
    * Returns one element for each combination of groups among these edges, which have all sent the
    * same report.
    */
-  #splitByGroups(names: readonly string[], result: Result): EdgeReport[] {
-    const byGroups = new Map<string, Result & { nodes: string[] }>()
+  #splitByGroups(names: readonly string[], result: ReportOrFailure): EdgeReport[] {
+    const byGroups = new Map<string, ReportOrFailure & { nodes: string[] }>()
     for (const name of names) {
       const { node, ...membership } = this.#nameAndGroups(name)
       const key = membership.groups?.join() ?? ''
@@ -300,7 +300,7 @@ export class Gateways {
     id: string,
     linkError: string | null,
     token: string | null,
-  ): Promise<Result | null> {
+  ): Promise<ReportOrFailure | null> {
     const known = this.#memoryByMember.get(id)
     if (linkError !== null) {
       // The member is down, and may come back without shared memory. So a record that it has shared
@@ -326,7 +326,7 @@ export class Gateways {
    * Asks a member for its report, and records whether the member has shared memory. Returns null if
    * the node has left the cluster.
    */
-  async #askAboutMemory(id: string, token: string | null): Promise<Result | null> {
+  async #askAboutMemory(id: string, token: string | null): Promise<ReportOrFailure | null> {
     const { gather, clock } = this.#options
     const askedAt = clock.now()
     const outcome = await gather.ask(id, { ...RULES_REQUEST, token })
@@ -351,7 +351,9 @@ export class Gateways {
  * Removes the health of sites from a report. The caller of a route must not learn which sites of
  * other owners respond with errors.
  */
-function withoutSiteHealth<Report extends Result>(report: Report): Omit<Report, keyof SiteHealth> {
+function withoutSiteHealth<Report extends ReportOrFailure>(
+  report: Report,
+): Omit<Report, keyof SiteHealth> {
   const { sitesWithErrors: _, siteFaults: _f, ...rest } = report
   return rest
 }
@@ -360,7 +362,7 @@ function withoutSiteHealth<Report extends Result>(report: Report): Omit<Report, 
  * Converts a gateway's response, or the reason why it gave none (`silence`), into a
  * `ReportOrFailure`.
  */
-function resultOf({ value, silence }: Outcome<RulesReport>): Result {
+function resultOf({ value, silence }: Outcome<RulesReport>): ReportOrFailure {
   if (silence !== null) {
     // `failureFields` gives the fields `failure` (a message) and `reason` (a code).
     return { rules: null, ...failureFields(condition(silence.reason, failureText(silence))) }

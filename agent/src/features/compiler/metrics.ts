@@ -6,7 +6,7 @@ import { type GatewayReport, RULES_STATES } from '../../model/gateways/report.ts
 import { hasProblem } from '../../model/gateways/state.ts'
 import type { Metrics } from '../../platform/metrics.ts'
 
-export function registerRules(metrics: Metrics, report: GatewayReport): void {
+export function addRuleMetrics(metrics: Metrics, report: GatewayReport): void {
   const { state, latest, inForce, compiled, written, hasMemory, reload, compiler, waiting } = report
   metrics.states(
     {

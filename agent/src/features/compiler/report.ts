@@ -34,7 +34,7 @@ const CERTIFICATES_BLOCKED = condition(
   'because of that, visitors have not got the newest certificates for over a minute',
 )
 
-export interface Facts {
+export interface ReportInputs {
   readonly state: GatewayState
   readonly hasRules: boolean
   /** Whether a site includes a snippet for rules or pools. Null until a compiler has checked. */
@@ -68,7 +68,7 @@ export class Reporter {
     written: null,
   }
 
-  report(given: Facts, now: number): GatewayReport {
+  report(given: ReportInputs, now: number): GatewayReport {
     const facts = { ...given, state: this.#withLastSeen(given.state) }
     const state = this.#stateOf(facts, now)
     // `statusFields` returns the conditions, and sums them up in the texts `problem` and `waiting`.
@@ -88,7 +88,7 @@ export class Reporter {
    */
   #withBlockedCertificates(
     conditions: readonly Condition[],
-    facts: Facts,
+    facts: ReportInputs,
     now: number,
   ): readonly Condition[] {
     const isBlocked =
@@ -117,7 +117,7 @@ export class Reporter {
     return { ...state, ...this.#lastSeen, inForce }
   }
 
-  #stateOf(facts: Facts, now: number): RulesState {
+  #stateOf(facts: ReportInputs, now: number): RulesState {
     const { inForce, latest, isSettled, hasMemory, compiler } = facts.state
     const wasStuck = this.#stuck
     this.#stuck = null
@@ -140,7 +140,7 @@ export class Reporter {
  * Returns the conditions to report. If the gateway is behind because its shared memory lacks rules,
  * that problem replaces the compiler's problems. A node without nginx reports no problems.
  */
-function conditionsFrom(facts: Facts, state: RulesState): readonly Condition[] {
+function conditionsFrom(facts: ReportInputs, state: RulesState): readonly Condition[] {
   const { conditions } = facts.state
   const notices = conditions.filter(({ severity }) => severity !== 'problem')
   if (state === 'behind' && facts.memoryProblem !== '')
@@ -153,6 +153,6 @@ function conditionsFrom(facts: Facts, state: RulesState): readonly Condition[] {
  * such cases. Either the host has no nginx, or it has none of these: shared memory, automatic
  * reloads, a site that uses the rules. Version 1.1 allowed rules on such hosts.
  */
-function isOnlyStored({ state, hasNginx, hasSites }: Facts): boolean {
+function isOnlyStored({ state, hasNginx, hasSites }: ReportInputs): boolean {
   return !hasNginx || (!state.hasMemory && state.reload === 'manual' && hasSites !== true)
 }

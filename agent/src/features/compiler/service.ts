@@ -80,13 +80,13 @@ const RECHECK_MS = 100
 /** The longest time for which new rules are held back until their certificates are ready. */
 const CERTIFICATES_WAIT_MS = 1_000
 
-const ABSENT =
+const COMPILER_ABSENT_MESSAGE =
   'no compiler runs on this host, or it hangs, so the files of nginx do not follow the rules: restart raft-nginx-compiler.service, or run "raft-nginx compiler"'
-const UNRESPONSIVE = condition(
+const COMPILER_UNRESPONSIVE = condition(
   'compiler-unresponsive',
   'the compiler does not respond, so the files of nginx do not follow the rules. If that lasts, it hangs: restart raft-nginx-compiler.service',
 )
-const BEHIND = condition(
+const AGENT_BEHIND = condition(
   'agent-behind',
   'the agent has not caught up with its cluster; if that lasts, check that it reaches the leader',
 )
@@ -110,7 +110,7 @@ export class CompilerService {
    * The compiler's last report on how the sites reach their backends: by `upstream` blocks or by
    * njs. This report is kept when the compiler stops, because nginx keeps running those sites.
    */
-  #forms: Report['forms']
+  #siteForms: Report['forms']
   /**
    * The newest log index at which both the shared memory and the `upstream` blocks were current.
    */
@@ -198,12 +198,12 @@ export class CompilerService {
 
     // `outdated` lists the pools whose backends have changed since nginx's files were written.
     // `plainPools` has a digest of each pool's backends as they are in those files.
-    return !isUnknown && this.#poolRoutes.outdated(this.#forms?.plainPools).length === 0
+    return !isUnknown && this.#poolRoutes.outdated(this.#siteForms?.plainPools).length === 0
   }
 
   /** Returns how the running sites reach their backends, or null or undefined if unknown. */
   forms(): Report['forms'] {
-    return this.#forms
+    return this.#siteForms
   }
 
   /** Returns the connections and files that nginx's workers have open, if they are known. */
@@ -217,12 +217,16 @@ export class CompilerService {
    * cluster, `AGENT_BEHIND` replaces the reasons why a reload waits.
    */
   #conditions(report: Report | null): readonly Condition[] {
-    if (report === null) return [condition('compiler-absent', this.#options.noSocket() ?? ABSENT)]
+    if (report === null)
+      return [condition('compiler-absent', this.#options.noSocket() ?? COMPILER_ABSENT_MESSAGE)]
     let conditions = conditionsOf(report)
     if (this.#isCompilerLate())
-      conditions = [UNRESPONSIVE, ...conditions.filter(({ severity }) => severity !== 'problem')]
+      conditions = [
+        COMPILER_UNRESPONSIVE,
+        ...conditions.filter(({ severity }) => severity !== 'problem'),
+      ]
     if (!this.#isCaughtUp)
-      conditions = [...conditions.filter(({ severity }) => severity !== 'waiting'), BEHIND]
+      conditions = [...conditions.filter(({ severity }) => severity !== 'waiting'), AGENT_BEHIND]
     return conditions
   }
 
@@ -252,7 +256,7 @@ export class CompilerService {
   async compileNow(index: number, signal: AbortSignal): Promise<GatewayState> {
     const isDone = await this.#sendOrder(index, signal, true)
     const state = this.state()
-    return isDone === null ? { ...state, isSettled: false, conditions: [BEHIND] } : state
+    return isDone === null ? { ...state, isSettled: false, conditions: [AGENT_BEHIND] } : state
   }
 
   /**
@@ -260,10 +264,10 @@ export class CompilerService {
    * the compiler has found, or an error message.
    */
   async audit(index: number, signal: AbortSignal): Promise<NonNullable<Report['audit']> | string> {
-    if (this.#freshReport() !== null && !this.#isCaughtUp) return BEHIND.message
+    if (this.#freshReport() !== null && !this.#isCaughtUp) return AGENT_BEHIND.message
     const isDone = await this.#sendOrder(index, signal, false)
     const problem = messagesOf(this.state().conditions, 'problem')
-    if (isDone === null) return BEHIND.message
+    if (isDone === null) return AGENT_BEHIND.message
     return (isDone && this.#report?.audit) || problem || 'the compiler is busy: try again'
   }
 
@@ -345,18 +349,18 @@ export class CompilerService {
   }
 
   /** Records the compiler's report on what nginx runs. */
-  takeReport(report: Report): void {
+  recordReport(report: Report): void {
     const { rules, clock } = this.#options
     this.#report = report
     this.#hasSites = report.hasSites ?? this.#hasSites
-    this.#forms = report.forms ?? this.#forms
+    this.#siteForms = report.forms ?? this.#siteForms
     this.#lastContactAt = clock.now()
     rules.setWorkers(report.workers)
     if (this.#waitingCallers > 0) this.wake()
   }
 
   /** Records which certificates nginx runs. */
-  takePart({ digest, report }: RunningPart): void {
+  recordRunningCertificates({ digest, report }: RunningPart): void {
     this.#options.part?.setRunning(digest, report)
   }
 

@@ -64,8 +64,8 @@ async function respond(
   if (incoming.url === POLL_PATH) {
     return JSON.stringify(await service.poll(poll.parse(json), disconnected.signal))
   }
-  if (incoming.url === REPORT_PATH) service.takeReport(report.parse(json))
-  else if (incoming.url === PART_PATH) service.takePart(runningPart.parse(json))
+  if (incoming.url === REPORT_PATH) service.recordReport(report.parse(json))
+  else if (incoming.url === PART_PATH) service.recordRunningCertificates(runningPart.parse(json))
   else throw new Error(`unknown request ${incoming.url}`)
   return ''
 }

@@ -6,7 +6,7 @@
  * (`companion/`), installs the files. `structure` is the feature's released name.
  */
 
-import type { OtherKind } from '../../changes/history/other-kinds.ts'
+import type { UndoHandler } from '../../changes/history/other-kinds.ts'
 import type { Config } from '../../config/config.ts'
 import { cameThroughGateway } from '../../http/access.ts'
 import { refuse } from '../../http/reply.ts'
@@ -25,9 +25,9 @@ import {
   configSyncStatus,
 } from './status.ts'
 
-export { trialsOf } from './revisions/trials.ts'
+export { createTrialControl } from './revisions/trials.ts'
 
-const STATUS_OF = { CONFLICT: 409, NO_REVISION: 404, FORBIDDEN: 403 } as const
+const HTTP_STATUS_BY_CODE = { CONFLICT: 409, NO_REVISION: 404, FORBIDDEN: 403 } as const
 const HIDDEN_MESSAGE = "shown on the agent's own port only"
 
 /** The feature is off unless `structure.enabled` is set. */
@@ -72,7 +72,7 @@ export const CONFIG_SYNC: Feature<ConfigSyncService, Pick<ConfigSyncService, 'to
   ),
   replyFor: error =>
     error instanceof ConfigSyncRefusal
-      ? refuse(STATUS_OF[error.code], error.code, error.message)
+      ? refuse(HTTP_STATUS_BY_CODE[error.code], error.code, error.message)
       : null,
   status: {
     field: 'structure',
@@ -93,7 +93,7 @@ export const CONFIG_SYNC: Feature<ConfigSyncService, Pick<ConfigSyncService, 'to
 }
 
 /** Lets the history commands `undo`, `rollback` and `diff` work on the nginx files. */
-export function filesInHistory({ revisions }: ConfigSyncService): OtherKind {
+export function filesInHistory({ revisions }: ConfigSyncService): UndoHandler {
   return new FilesInHistory(revisions.store, revisions.prefix)
 }
 

@@ -43,7 +43,7 @@ export class FileCheck {
     // A topic says how each gateway is asked: this one directly (`own`), members over HTTP, and
     // edges by a message. `question` and `value` validate an edge's question and answer.
     this.#askAllGateways = gather.topic<FileQuestion, FileAnswer>({
-      own: question => this.own(question),
+      own: question => this.askOwnCompanion(question),
       members: { request: body => ({ method: 'POST', path, body, timeoutMs: TIMEOUT_MS, parse }) },
       edges: {
         name: 'config-sync-files',
@@ -68,7 +68,7 @@ export class FileCheck {
   }
 
   /** Asks this host's companion. Resolves with `NO_ANSWER` if it does not answer in time. */
-  own(question: FileQuestion): Promise<FileAnswer> {
+  askOwnCompanion(question: FileQuestion): Promise<FileAnswer> {
     const id = ++this.#lastId
     return new Promise(resolve => {
       const answer = (given: FileAnswer): void => {
@@ -82,7 +82,7 @@ export class FileCheck {
   }
 
   /** Asks all gateways. For a gateway that does not respond, the result has only an `error`. */
-  async all(question: FileQuestion, token: string | null): Promise<FileCheckReply> {
+  async askGateways(question: FileQuestion, token: string | null): Promise<FileCheckReply> {
     const { responses } = await this.#askAllGateways(question, { token })
     // `value` is the answer of the gateways in `nodes`. If they gave none, `silence` says why.
     const gateways = responses.map(({ nodes, value, silence }) => {

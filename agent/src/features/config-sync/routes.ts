@@ -72,7 +72,7 @@ export interface ConfigSyncService {
 }
 
 /** How long a read waits for the leader. After that, the read returns this node's own data. */
-const FRESH_MS = 2_000
+const LEADER_WAIT_MS = 2_000
 const WAIT_MS_MAX = 600_000
 
 type Check = (exchange: Exchange, prefix: Uint8Array) => Refusal | null
@@ -84,7 +84,7 @@ type Check = (exchange: Exchange, prefix: Uint8Array) => Refusal | null
  * refusal, or null to allow the request.
  * @param shows whether the route reveals only the names of the keys, or their values too
  */
-function guardBy(check: Check, shows: 'names' | 'values' = 'values') {
+function createGuard(check: Check, shows: 'names' | 'values' = 'values') {
   return (service: ConfigSyncService | null, request: Request): Refusal | null => {
     const bytes = Buffer.from(service?.tracker.prefix ?? '')
     return (
@@ -115,7 +115,7 @@ const NOT_KEPT = { 404: { description: 'The revision is not kept.' } }
 const READ = { ...FOR_KEYS, tag: 'cluster', responses: REFUSED } as const
 const CHANGE = {
   ...READ,
-  guard: guardBy(checkWriter),
+  guard: createGuard(checkWriter),
   on: 'leader',
   responses: {
     ...REFUSED,
@@ -194,8 +194,10 @@ export const CONFIG_SYNC_ROUTES: readonly RouteOf<ConfigSyncService>[] = [
       { name: 'no paths', body: {}, status: 400 },
     ],
     async handle({ fileCheck }, { api, body, target, head }) {
-      if (!target.query.has('own')) return fileCheck.all(body, head.token)
-      return { gateways: [{ ...(await fileCheck.own(body)), nodes: [api.node.status().id] }] }
+      if (!target.query.has('own')) return fileCheck.askGateways(body, head.token)
+      return {
+        gateways: [{ ...(await fileCheck.askOwnCompanion(body)), nodes: [api.node.status().id] }],
+      }
     },
   }),
   route('POST /v1/structure/push', {
@@ -247,14 +249,14 @@ export const CONFIG_SYNC_ROUTES: readonly RouteOf<ConfigSyncService>[] = [
       schema: fleetStatus,
     },
     examples: [{ name: 'all members', status: 200 }],
-    guard: guardBy(checkViewer, 'names'),
+    guard: createGuard(checkViewer, 'names'),
     async handle({ revisions }, request) {
-      await request.api.node.readBarrier(FRESH_MS)
+      await request.api.node.readBarrier(LEADER_WAIT_MS)
       const { newest, ...status } = await revisions.status(
         request.head.token,
         request.target.query.has('edges'),
       )
-      return { ...status, newest: newest && visiblePart(newest, request, revisions) }
+      return { ...status, newest: newest && withoutHiddenFiles(newest, request, revisions) }
     },
   }),
   route('GET /v1/structure/log', {
@@ -264,12 +266,12 @@ export const CONFIG_SYNC_ROUTES: readonly RouteOf<ConfigSyncService>[] = [
     summary: "The revisions of nginx's configuration.",
     reply: { description: 'The revisions, newest first.', schema: revisionList },
     examples: [{ name: 'all revisions', status: 200 }],
-    guard: guardBy(checkViewer, 'names'),
+    guard: createGuard(checkViewer, 'names'),
     async handle({ revisions }, request) {
-      await request.api.node.readBarrier(FRESH_MS)
+      await request.api.node.readBarrier(LEADER_WAIT_MS)
       return {
         revisions: (await revisions.log()).map(revision =>
-          visiblePart(revision, request, revisions),
+          withoutHiddenFiles(revision, request, revisions),
         ),
       }
     },
@@ -286,13 +288,13 @@ export const CONFIG_SYNC_ROUTES: readonly RouteOf<ConfigSyncService>[] = [
     reply: { description: 'The files that differ.', schema: revisionDiff },
     responses: { ...REFUSED, ...NOT_KEPT },
     examples: [{ name: 'the last change', status: 200 }],
-    guard: guardBy(checkReadAny),
+    guard: createGuard(checkReadAny),
     async handle({ revisions }, request) {
       const numbers = numberParameters(request, 'from', 'to')
       if (isRefusal(numbers)) return numbers
-      await request.api.node.readBarrier(FRESH_MS)
+      await request.api.node.readBarrier(LEADER_WAIT_MS)
       const diff = await revisions.diff(numbers[0] ?? null, numbers[1] ?? null)
-      return { ...diff, files: diff.files.filter(isReadable(request, revisions)) }
+      return { ...diff, files: diff.files.filter(readableFileFilter(request, revisions)) }
     },
   }),
   route('GET /v1/structure/release', {
@@ -308,7 +310,7 @@ export const CONFIG_SYNC_ROUTES: readonly RouteOf<ConfigSyncService>[] = [
       schema: z.array(z.strictObject({ Key: z.string(), Value: z.string() })),
     },
     examples: [{ name: 'without waiting', status: 200 }],
-    guard: guardBy(checkReadAll),
+    guard: createGuard(checkReadAll),
     handle: getRelease,
   }),
 ]
@@ -340,7 +342,7 @@ async function getRelease(
     otherListeners: revisions.trialListeners,
   } as const
   const release = await blockingRead(api, query, async () => {
-    const { index, files } = await revisions.store.release(api.node.status().id)
+    const { index, files } = await revisions.store.readRelease(api.node.status().id)
     // As in `/v1/kv`, the index is never 0. A companion refuses an index that goes backwards, so in
     // a restored cluster the index is at least the index at which the new log began.
     return { index: Math.max(1, index, restoredIndex(api.node.status())), files }
@@ -400,15 +402,19 @@ function requesterOf(
   }
 }
 
-function isReadable(exchange: Exchange, { prefix }: Revisions) {
+function readableFileFilter(exchange: Exchange, { prefix }: Revisions) {
   return ({ name }: Pick<FileChange, 'name'>) =>
     checkRead(exchange, Buffer.from(prefix + name)) === null
 }
 
 /** Removes the names of the keys that are hidden from the caller. */
-function visiblePart(revision: Revision, exchange: Exchange, revisions: Revisions): Revision {
+function withoutHiddenFiles(
+  revision: Revision,
+  exchange: Exchange,
+  revisions: Revisions,
+): Revision {
   if (checkMonitor(exchange) === null) return revision
-  const mayRead = isReadable(exchange, revisions)
+  const mayRead = readableFileFilter(exchange, revisions)
   // `forced` and `replaced` list the files in which the revision overwrote changes of others.
   const forced = revision.forced.filter(name => mayRead({ name }))
   const replaced = revision.replaced.filter(mayRead)

@@ -26,8 +26,8 @@ import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts
 import { fallback, type RouteOf, route } from '../../http/route.ts'
 import type { MemberStatus, NodeStatus } from '../../node/node-api.ts'
 import { applyFilter, applyNodeFilters } from './filters.ts'
-import { readOptions } from './read-options.ts'
-import { textError } from './routes.ts'
+import { parseReadOptions } from './read-options.ts'
+import { textErrorDoc } from './routes.ts'
 
 /** `GET /v1/status/leader`: the leader's Raft address, or `""` while no leader is known. */
 const getStatusLeader: Handler = async api => {
@@ -164,7 +164,7 @@ async function catalogReply(
   exchange: Exchange,
   contentOf: (node: NodeStatus) => object | Refusal,
 ): Promise<Reply | Refusal> {
-  const options = readOptions(exchange)
+  const options = parseReadOptions(exchange)
   if (isRefusal(options)) return options
 
   // An invalid filter is refused before the wait.
@@ -193,7 +193,7 @@ function splitAddress(address: string): { host: string; port: number } {
   }
 }
 
-const BAD_FILTER = textError('The filter is not supported.')
+const BAD_FILTER = textErrorDoc('The filter is not supported.')
 const FILTER = query(
   'filter',
   'A comparison of one text field, such as Node == "node1".',

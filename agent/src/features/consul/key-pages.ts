@@ -23,7 +23,7 @@ const NOTHING = new Uint8Array(0)
  * The number of keys that are read at a time for a caller who may not see all keys. Even with names
  * of the maximum length, one read stays within the size limit of the state machine's results.
  */
-const FILTERED_KEYS = 250
+const SCAN_BATCH_KEYS = 250
 
 /**
  * Parses `limit` and `cursor`; without either there is no page. The returned page's limit is one
@@ -78,7 +78,7 @@ export async function readFilteredPage(
   // This first read only provides the log position for the response.
   const { applied } = await readStateMachine(api, { ...query, page: { ...page, limit: 1 } })
   const { prefix, separator } = query
-  for await (const name of namesOf(api, exchange, query, page.after)) {
+  for await (const name of scanKeyNames(api, exchange, query, page.after)) {
     // A name that was cut at the separator is a folder. It is visible if one of its keys is.
     const isFolder =
       separator.length > 0 && bufferOf(name).includes(bufferOf(separator), prefix.length)
@@ -95,7 +95,7 @@ export async function readFilteredPage(
 async function hasReadableKey(api: Api, exchange: Exchange, prefix: Uint8Array): Promise<boolean> {
   if (checkReadAll(exchange, prefix) === null) return true
   if (checkReadAny(exchange, prefix) !== null) return false
-  for await (const key of namesOf(
+  for await (const key of scanKeyNames(
     api,
     exchange,
     { kind: 'keys', prefix, separator: NOTHING },
@@ -110,7 +110,7 @@ async function hasReadableKey(api: Api, exchange: Exchange, prefix: Uint8Array):
  * Yields the names after `start`. It ends early if the client has left, because there may be
  * millions of hidden keys.
  */
-async function* namesOf(
+async function* scanKeyNames(
   api: Api,
   { incoming }: Exchange,
   query: KeysQuery,
@@ -119,9 +119,9 @@ async function* namesOf(
   for (let after: Uint8Array | undefined = start; after !== undefined; ) {
     await nextTurn()
     if (incoming.socket.destroyed) return
-    const page: KeyPage = { after, limit: FILTERED_KEYS }
+    const page: KeyPage = { after, limit: SCAN_BATCH_KEYS }
     const { keys } = await readStateMachine(api, { ...query, page })
     yield* keys ?? []
-    after = keys?.[FILTERED_KEYS - 1]
+    after = keys?.[SCAN_BATCH_KEYS - 1]
   }
 }

@@ -26,14 +26,14 @@ import type { AnswerTo, KvQuery } from '../../machine/kv/query.ts'
 import { ANSWER_ROWS_BYTES_MAX, KEY_LIST_BYTES_MAX, type KeyedRow } from '../../machine/kv/row.ts'
 import { bufferOf } from '../../os/buffers.ts'
 import { parsePage, readFilteredPage, splitPage } from './key-pages.ts'
-import { readOptions } from './read-options.ts'
+import { parseReadOptions } from './read-options.ts'
 
 type KeysQuery = Extract<KvQuery, { kind: 'keys' }>
 
 /** Checks the request, waits for consistency and perhaps for a change, and builds the response. */
 export const getKv: Handler = async (api, exchange) => {
   const { incoming } = exchange
-  const options = readOptions(exchange)
+  const options = parseReadOptions(exchange)
   if (isRefusal(options)) return options
   const query = parseQuery(exchange)
   if (isRefusal(query)) return query

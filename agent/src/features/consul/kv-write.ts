@@ -228,7 +228,7 @@ interface ConditionalOperation {
  * the key's index, tests the condition, and writes with compare-and-set on that index. If the key
  * has changed meanwhile, it starts again.
  */
-async function proposeChecked(
+async function readThenCompareAndSet(
   api: Api,
   exchange: Exchange,
   { operation, precondition }: ConditionalOperation,
@@ -281,7 +281,7 @@ async function proposeOperation(
   const precondition = preconditionOf(head)
   // A condition that several indexes can meet needs a read first.
   if (precondition !== null && typeof precondition === 'object' && precondition.onlyIndex === null)
-    return proposeChecked(api, exchange, { operation, precondition })
+    return readThenCompareAndSet(api, exchange, { operation, precondition })
 
   const denied = checkOperations(exchange, [operation])
   if (denied !== null) return denied

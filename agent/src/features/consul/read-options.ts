@@ -28,7 +28,7 @@ const WAIT_MS_MAX = 10 * 60_000
  * through another must see its own write. With `stale` or `max_stale` this node answers from its
  * own data, even without a leader.
  */
-export function readOptions({ target, head }: Exchange): ReadOptions | Refusal {
+export function parseReadOptions({ target, head }: Exchange): ReadOptions | Refusal {
   const { query } = target
   const maxStaleMs = maxStaleOf(query)
 

@@ -50,29 +50,29 @@ const row = z
   .meta({ id: 'ConsulKey' })
 
 /** Documents an error response, which is one line of text, as in Consul. */
-export const textError = (description: string): ResponseDoc => ({ description, content: TEXT })
+export const textErrorDoc = (description: string): ResponseDoc => ({ description, content: TEXT })
 
 const ERRORS: Readonly<Record<number, ResponseDoc>> = {
-  400: textError('A parameter, the key or the body is not valid.'),
-  421: textError(
+  400: textErrorDoc('A parameter, the key or the body is not valid.'),
+  421: textErrorDoc(
     'This node is not the leader; nothing was changed. Gateways send the request on to the leader themselves.',
   ),
-  500: textError(
+  500: textErrorDoc(
     'Replaces 503 and 504 if the request has neither X-Raft-Min-Index nor Idempotency-Key. Try again, as with Consul.',
   ),
-  503: textError('There is no leader, or too many requests are waiting; nothing was changed.'),
-  504: textError(
+  503: textErrorDoc('There is no leader, or too many requests are waiting; nothing was changed.'),
+  504: textErrorDoc(
     'A write was not committed in time and may still take effect; or a read did not see X-Raft-Min-Index in time.',
   ),
 }
 /** The errors of requests that go through the Raft log. */
 const RAFT_LOG_ERRORS = {
   ...ERRORS,
-  422: textError('This Idempotency-Key was used for a different request before.'),
+  422: textErrorDoc('This Idempotency-Key was used for a different request before.'),
 }
 const WRITE_ERRORS = {
   ...RAFT_LOG_ERRORS,
-  412: textError('The condition of If-Match or If-None-Match is false.'),
+  412: textErrorDoc('The condition of If-Match or If-None-Match is false.'),
 }
 
 const TRUE_OR_FALSE = jsonContent(z.boolean())
@@ -107,7 +107,7 @@ export const KV_ROUTES: readonly RouteOf<unknown>[] = [
         description: 'True if the key was set; false if a condition was not met.',
         content: TRUE_OR_FALSE,
       },
-      413: textError('The value is too large.'),
+      413: textErrorDoc('The value is too large.'),
       ...WRITE_ERRORS,
     },
     examples: [
@@ -176,7 +176,7 @@ export const KV_ROUTES: readonly RouteOf<unknown>[] = [
       },
       304: { description: 'Not changed since the response with that ETag.', content: null },
       404: { description: 'The key does not exist.', content: null },
-      413: textError('With recurse: the keys are too large for one response.'),
+      413: textErrorDoc('With recurse: the keys are too large for one response.'),
       ...ERRORS,
     },
     examples: [
@@ -220,7 +220,7 @@ export const KV_ROUTES: readonly RouteOf<unknown>[] = [
         description: 'True after the deletion; false if a condition was not met.',
         content: TRUE_OR_FALSE,
       },
-      413: textError('With recurse: too many keys for one log entry.'),
+      413: textErrorDoc('With recurse: too many keys for one log entry.'),
       ...WRITE_ERRORS,
     },
     examples: [
@@ -255,7 +255,7 @@ export const KV_ROUTES: readonly RouteOf<unknown>[] = [
           }),
         ),
       },
-      413: textError('More than 128 operations, or a value that is too large.'),
+      413: textErrorDoc('More than 128 operations, or a value that is too large.'),
       ...RAFT_LOG_ERRORS,
     },
     examples: [
@@ -301,7 +301,7 @@ export const KV_ROUTES: readonly RouteOf<unknown>[] = [
         description: 'A gzipped tar archive that a Consul server can restore.',
         content: { type: 'application/x-gzip', schema: z.string() },
       },
-      413: textError('The keys are too large for one response: use raft-nginx backup.'),
+      413: textErrorDoc('The keys are too large for one response: use raft-nginx backup.'),
       ...ERRORS,
     },
     examples: [{ name: 'all keys', status: 200 }],

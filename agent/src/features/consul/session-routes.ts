@@ -22,7 +22,7 @@ import {
   type ResponseDoc,
 } from '../../http/operation.ts'
 import { FOR_KEYS, type RouteOf, route } from '../../http/route.ts'
-import { textError } from './routes.ts'
+import { textErrorDoc } from './routes.ts'
 import {
   createSession,
   destroySession,
@@ -37,17 +37,17 @@ const ID = inPath('id', 'The ID that /v1/session/create returned.')
 const UNKNOWN_ID = '00000000-0000-4000-8000-000000000000'
 
 const ERRORS: Readonly<Record<number, ResponseDoc>> = {
-  400: textError('A parameter or the body is not valid.'),
-  500: textError(
+  400: textErrorDoc('A parameter or the body is not valid.'),
+  500: textErrorDoc(
     'Replaces 503 and 504 if the request has neither X-Raft-Min-Index nor Idempotency-Key. Try again, as with Consul.',
   ),
-  503: textError('There is no leader, or too many requests are waiting; nothing was changed.'),
-  504: textError('Not committed in time; the change may still take effect.'),
+  503: textErrorDoc('There is no leader, or too many requests are waiting; nothing was changed.'),
+  504: textErrorDoc('Not committed in time; the change may still take effect.'),
 }
 
 const WRITE_ERRORS = {
   ...ERRORS,
-  422: textError('This Idempotency-Key was used for a different request before.'),
+  422: textErrorDoc('This Idempotency-Key was used for a different request before.'),
 }
 
 const session = z
@@ -97,7 +97,7 @@ export const SESSION_ROUTES: readonly RouteOf<unknown>[] = [
     parameters: [ID, IDEMPOTENCY, PREFER],
     responses: {
       200: { description: 'The session.', content: SESSIONS },
-      404: textError('The session does not exist.'),
+      404: textErrorDoc('The session does not exist.'),
       ...WRITE_ERRORS,
     },
     examples: [

@@ -30,7 +30,7 @@ import { isWellFormed, misspeltField, pickFields } from '../../http/values.ts'
 import { DURATION_PATTERN, parseDuration } from '../../lib/duration.ts'
 import { encodeCommand, type NewSession, type Session } from '../../machine/kv/command.ts'
 import { proposeCommand } from './kv-write.ts'
-import { readOptions } from './read-options.ts'
+import { parseReadOptions } from './read-options.ts'
 
 /** Consul's limits on a session's TTL and lock delay. */
 const TTL_MS = { min: 10_000, max: 24 * 3_600_000 }
@@ -241,7 +241,7 @@ export const createSession: Handler = async (api, exchange) => {
 
 /** `PUT /v1/session/renew/<id>`. Renewals go through the log, so that a new leader knows of them. */
 export const renewSession: Handler = async (api, exchange) => {
-  const id = idOf(exchange.target.key)
+  const id = sessionIdInPath(exchange.target.key)
   if (id === '') return missingId()
   const denied = checkSessionOwner(exchange, id)
   if (denied !== null) return denied
@@ -259,7 +259,7 @@ export const renewSession: Handler = async (api, exchange) => {
 
 /** `PUT /v1/session/destroy/<id>`: `true` even if no such session exists. */
 export const destroySession: Handler = async (api, exchange) => {
-  const id = idOf(exchange.target.key)
+  const id = sessionIdInPath(exchange.target.key)
   if (id === '') return missingId()
   const denied =
     checkSessionOwner(exchange, id) ??
@@ -294,7 +294,7 @@ async function checkLockedKeys(
 
 /** `GET /v1/session/info/<id>`: an array with the session, or an empty one. */
 export const getSession: Handler = (api, exchange) => {
-  const id = idOf(exchange.target.key)
+  const id = sessionIdInPath(exchange.target.key)
   if (id === '') return Promise.resolve(missingId())
   return readSessions(api, exchange, { id, matches: () => true })
 }
@@ -324,7 +324,7 @@ async function readSessions(
   exchange: Exchange,
   { id, matches }: Selection,
 ): Promise<Reply | Refusal> {
-  const options = readOptions(exchange)
+  const options = parseReadOptions(exchange)
   if (isRefusal(options)) return options
   const denied = checkSessionUse(exchange)
   if (denied !== null) return denied
@@ -352,7 +352,7 @@ async function readSessions(
 }
 
 /** Returns the session id at the end of the path, or '' if it is malformed. */
-function idOf(key: Uint8Array): string {
+function sessionIdInPath(key: Uint8Array): string {
   const id = Buffer.from(key).toString('latin1')
   return ID.test(id) ? id : ''
 }

@@ -18,7 +18,7 @@ import { consistencyProblem, readStateMachine } from '../../http/read-write.ts'
 import { isRefusal } from '../../http/reply.ts'
 import { checkReservedKeys } from '../../http/reserved-keys.ts'
 import { ANSWER_ROWS_BYTES_MAX, type KeyedRow } from '../../machine/kv/row.ts'
-import { readOptions } from './read-options.ts'
+import { parseReadOptions } from './read-options.ts'
 
 const ALL_KEYS = { kind: 'prefix', bytes: new Uint8Array(0) } as const
 const TOO_LARGE = {
@@ -27,7 +27,7 @@ const TOO_LARGE = {
 }
 
 export const getSnapshot: Handler = async (api, exchange) => {
-  const options = readOptions(exchange)
+  const options = parseReadOptions(exchange)
   if (isRefusal(options)) return options
   // The caller must be allowed to read every key, also the reserved ones in which config sync
   // stores nginx's files.
@@ -55,7 +55,7 @@ export const getSnapshot: Handler = async (api, exchange) => {
     Size: state.length,
   }
 
-  const body = await promisify(gzip)(archive(Buffer.from(JSON.stringify(meta)), state))
+  const body = await promisify(gzip)(buildTarArchive(Buffer.from(JSON.stringify(meta)), state))
   const reply = withIndexHeaders(jsonReply(node, { text: '' }), node, {
     index: applied.index,
     applied: applied.index,
@@ -120,7 +120,7 @@ const BLOCK = 512
 /** The offsets of the fields in a tar header. */
 const OFFSET = { name: 0, mode: 100, time: 136, checksum: 148, magic: 257 }
 
-function archive(meta: Buffer, state: Buffer): Buffer {
+function buildTarArchive(meta: Buffer, state: Buffer): Buffer {
   const sums = Object.entries({ 'meta.json': meta, 'state.bin': state })
     .map(([name, bytes]) => `${createHash('sha256').update(bytes).digest('hex')}  ${name}\n`)
     .join('')

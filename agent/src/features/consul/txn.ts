@@ -28,7 +28,7 @@ import {
   type Verb,
 } from '../../machine/kv/transaction.ts'
 import { proposeCommand } from './kv-write.ts'
-import { readOptions } from './read-options.ts'
+import { parseReadOptions } from './read-options.ts'
 import { resultJson } from './txn-results.ts'
 
 /** The maximum number of operations in one transaction, as in Consul. */
@@ -206,7 +206,7 @@ async function readTransaction(
   exchange: Exchange,
   operations: readonly Operation[],
 ): Promise<Reply | Refusal> {
-  const options = readOptions(exchange)
+  const options = parseReadOptions(exchange)
   if (isRefusal(options)) return options
   const problem = await consistencyProblem(api, options)
   if (problem !== null) return textReply(problem, api.node.status())

@@ -7,7 +7,14 @@ import { InvalidArgumentError } from 'commander'
 import type { Command } from '../../cli/command.ts'
 import { installationPaths } from '../../config/installation-paths.ts'
 import { printInvitation } from './invitation.ts'
-import { add, list, remove, set, show, use } from './saved.ts'
+import {
+  addContext,
+  listContexts,
+  removeContext,
+  setContext,
+  showContext,
+  useContext,
+} from './saved.ts'
 import { openUi } from './ui.ts'
 
 const EPILOGUE = `
@@ -46,22 +53,22 @@ export function addContextCommands(program: Command): void {
       'raft-nginx context add prod --endpoint 10.0.0.1,10.0.0.2 --cluster-ca sha256:…',
       'raft-nginx context add web --endpoint https://ops.example/ui/ --token-file token',
     )
-    .writes(add)
+    .writes(addContext)
   command('set', 'replace the endpoints, the CA or the token of a context')
     .argument(...NAME)
     .option(...NO_CHECK)
     .examples('raft-nginx context set prod --token-file token')
-    .writes(set)
+    .writes(setContext)
   command('use', 'make a context the current one; "local": the agent on this host')
     .argument(...NAME)
-    .writes(use)
-  command('list', 'list the contexts').reads(list)
+    .writes(useContext)
+  command('list', 'list the contexts').reads(listContexts)
   command('show', 'show a context, without its token')
     .argument('[name]', 'name of the context (default: the one that commands use now)')
-    .reads(show)
+    .reads(showContext)
   command('remove', 'delete a context from the file. Its token stays valid')
     .argument(...NAME)
-    .writes(remove)
+    .writes(removeContext)
   command('invite', 'print the "context add" line for this cluster; as root, on any member')
     .option('--config <file>', 'configuration of the agent', installationPaths('').config)
     .reads(printInvitation)

@@ -44,7 +44,7 @@ type CommanderArguments = [own: object, command: Command]
 const ENDPOINTS_MAX = 32
 
 /** Implements `context add`. Adding the same cluster again under the same name is allowed. */
-export async function add(
+export async function addContext(
   context: Context,
   name: string,
   ...[, command]: CommanderArguments
@@ -103,7 +103,7 @@ export async function add(
  * Implements `context set`. It reads only the command's flags, so that an environment variable that
  * happens to be set cannot overwrite a part of the context.
  */
-export async function set(
+export async function setContext(
   context: Context,
   name: string,
   ...[, command]: CommanderArguments
@@ -129,7 +129,7 @@ export async function set(
   reportChange(context, { summary, json: contextJson(checked, current) })
 }
 
-export async function use(context: Context, name: string): Promise<void> {
+export async function useContext(context: Context, name: string): Promise<void> {
   await editContexts(context, saved => ({
     ...saved,
     current: name === LOCAL ? null : findContext(saved, name).name,
@@ -148,7 +148,7 @@ export async function use(context: Context, name: string): Promise<void> {
  * Implements `context remove`. If the removed context was the current one, no other context takes
  * its place. Otherwise the next command would go to a cluster that nobody has chosen.
  */
-export async function remove(context: Context, name: string): Promise<void> {
+export async function removeContext(context: Context, name: string): Promise<void> {
   const wasCurrent = readContexts(context.env).current === name
   await editContexts(context, saved => {
     const gone = findContext(saved, name)
@@ -162,7 +162,7 @@ export async function remove(context: Context, name: string): Promise<void> {
   reportChange(context, { summary })
 }
 
-export function list(context: Context): void {
+export function listContexts(context: Context): void {
   const { contexts, current } = readContexts(context.env)
   const all = contexts.map(saved => contextJson(saved, current))
   const rows = all.map(item => [item.current ? '*' : '', item.name, item.endpoints.join()])
@@ -177,7 +177,7 @@ export function list(context: Context): void {
     )
 }
 
-export function show(
+export function showContext(
   context: Context,
   name: string | undefined,
   ...[, command]: CommanderArguments
@@ -266,7 +266,7 @@ async function checkEndpoints(
   if (!check) return { checked: saved, notes: [] }
 
   const endpoints = endpointsOf({ ...saved, name: null }, timeout)
-  const problems = await Promise.all(endpoints.map(endpoint => problemOf(endpoint, timeout)))
+  const problems = await Promise.all(endpoints.map(endpoint => probeEndpoint(endpoint, timeout)))
   const notes = problems.flatMap((problem, position) =>
     problem ? `${saved.endpoints[position]}: ${problem}` : [],
   )
@@ -283,7 +283,7 @@ async function checkEndpoints(
  * Returns why an endpoint is unusable, or null if it responds. If the context has no token, a 401
  * or 403 is expected, and counts as a response. If it has a token, such a refusal throws.
  */
-async function problemOf(endpoint: Endpoint, timeoutMs: number): Promise<string | null> {
+async function probeEndpoint(endpoint: Endpoint, timeoutMs: number): Promise<string | null> {
   const request = { method: 'GET', path: '/status?brief=1' } as const
   const response = await fetchAnswer(endpoint, request, timeoutMs).catch(messageOf)
   if (typeof response === 'string') return response

@@ -78,7 +78,7 @@ export interface Batch extends BatchHeader {
 }
 
 /** nginx's response to a batch that it has applied. Older scripts send only the sizes, in bytes. */
-export interface Accepted {
+export interface AcceptedBatchResponse {
   readonly free: number
   readonly capacity: number
   /** True if nginx confirms `Batch.noted`: its reads now check the agent's file. */
@@ -203,7 +203,7 @@ type PartialBatch = Pick<Batch, 'kind' | 'from' | 'to'> & Partial<Batch>
  * @param id identifies this copy
  * @param knownAt returns the value of `Batch.knownAt` for the last batch
  */
-export async function* fullCopy(
+export async function* fullCopyBatches(
   source: CacheSource,
   only: readonly string[],
   { id, knownAt }: { readonly id: string; readonly knownAt: () => number },
@@ -220,7 +220,7 @@ export async function* fullCopy(
   yield { kind: 'reset', ...common, part }
 
   let sentUpTo = start
-  const pages = pagesOf(source, only)
+  const pages = cachedRowPages(source, only)
   for (;;) {
     const { done: hasAllPages, value: rows = [] } = await pages.next()
     const updates = rows.map(row => rowUpdate(encodeKey(row.key), row.value, row))
@@ -247,14 +247,14 @@ export async function* fullCopy(
  * Yields the rows whose keys have a cached prefix. Each prefix is scanned separately, because
  * scanning all keys of a large store would block the event loop.
  */
-async function* pagesOf(
+async function* cachedRowPages(
   source: CacheSource,
   only: readonly string[],
 ): AsyncGenerator<readonly KeyedRow[], undefined> {
-  for (const prefix of only.length === 0 ? [''] : only) yield* pagesBelow(source, prefix)
+  for (const prefix of only.length === 0 ? [''] : only) yield* rowPagesWithPrefix(source, prefix)
 }
 
-async function* pagesBelow(
+async function* rowPagesWithPrefix(
   source: CacheSource,
   prefix: string,
 ): AsyncGenerator<readonly KeyedRow[]> {

@@ -29,7 +29,7 @@ import { CACHE_FORMAT } from './batch.ts'
 import { CacheFiller, type FillerOptions } from './filler.ts'
 import { type LocalNode, LostWrites } from './lost-writes.ts'
 import { encodeKey } from './rows.ts'
-import { type NodeParts, sourceOf, withoutPrefix } from './source.ts'
+import { createCacheSource, type NodeParts, withoutPrefix } from './source.ts'
 import { EDGE_CACHE_STATES, type EdgeCacheStatus, edgeCacheStatus } from './status.ts'
 
 /**
@@ -92,10 +92,10 @@ export const EDGE_READS: Feature<EdgeReads, Needs> = {
     const ready = state !== 'stuck'
     return { name: 'edge', ready, detail: ready ? state : NGINX_STUCK }
   },
-  metrics: (filler, into) => registerEdgeCache(into, filler.status()),
+  metrics: (filler, into) => addEdgeCacheMetrics(into, filler.status()),
 }
 
-function registerEdgeCache(into: Metrics, cache: EdgeCacheStatus): void {
+function addEdgeCacheMetrics(into: Metrics, cache: EdgeCacheStatus): void {
   into.states(
     {
       name: 'edge_state',
@@ -161,7 +161,7 @@ export function createCacheFiller(settings: EdgeCacheSettings): CacheFiller {
       node: identity.nodeId,
       only: encodedPrefixes,
     },
-    source: withoutPrefix(sourceOf(parts), excludedPrefix),
+    source: withoutPrefix(createCacheSource(parts), excludedPrefix),
     acknowledged: settings.acknowledged,
     lostWrites: new LostWrites(parts.node, clock),
     post: body => client.post(body),

@@ -18,13 +18,13 @@ import { type Pause, WakeableTimer } from '../../os/wakeable-timer.ts'
 import type { AcknowledgedWrites } from '../../platform/acknowledged-writes.ts'
 import type { CacheResponse } from '../../platform/nginx-memory.ts'
 import {
-  type Accepted,
+  type AcceptedBatchResponse,
   type Batch,
   type BatchHeader,
   buildDelta,
   CACHE_FORMAT,
   encodeBatch,
-  fullCopy,
+  fullCopyBatches,
   isCachedKey,
   PARTIAL_FORMAT,
   parseWatermark,
@@ -86,7 +86,7 @@ const MISSED_MAX = 3
 const FREE_SHARE_MIN = 0.2
 
 /** What the filler knows about nginx's copy. */
-type Copy =
+type CopyState =
   | { readonly kind: 'unknown' }
   /** A full copy has to be sent. */
   | { readonly kind: 'unusable' }
@@ -110,7 +110,7 @@ type Copy =
 export class CacheFiller {
   readonly #options: FillerOptions
   readonly #timer: WakeableTimer
-  #copy: Copy = { kind: 'unknown' }
+  #copy: CopyState = { kind: 'unknown' }
   /**
    * The last `knownAt` that a delta has sent: the latest time, in Unix ms, at which nginx's copy is
    * known to have been up to date.
@@ -218,7 +218,7 @@ export class CacheFiller {
   /** Returns how long to wait before the next step. A newly applied entry ends the wait early. */
   async #step(): Promise<Pause> {
     if (!this.#options.source.isTrusted()) {
-      await this.#withhold()
+      await this.#clearWhileUntrusted()
       return { minMs: HEARTBEAT_MS, maxMs: HEARTBEAT_MS }
     }
 
@@ -270,7 +270,7 @@ export class CacheFiller {
   /**
    * Empties nginx's copy while the node serves no reads, so that nginx does not serve them either.
    */
-  async #withhold(): Promise<void> {
+  async #clearWhileUntrusted(): Promise<void> {
     if (this.#state === 'withheld') return
     this.#overflow = null
     const last = this.#options.source.lastApplied()
@@ -287,7 +287,7 @@ export class CacheFiller {
   }
 
   /** Sends the changes since `index`, the state that nginx has. */
-  async #sendDelta({ index, next }: Extract<Copy, { kind: 'valid' }>): Promise<void> {
+  async #sendDelta({ index, next }: Extract<CopyState, { kind: 'valid' }>): Promise<void> {
     const { source, header } = this.#options
     // The agent was restarted and has not applied the log up to nginx's state yet.
     if (source.lastApplied() < next) return
@@ -366,7 +366,7 @@ export class CacheFiller {
   async #sendFullCopy(): Promise<void> {
     const { source, header } = this.#options
     const options = { id: randomUUID(), knownAt: () => this.#lastUpToDateAt() }
-    for await (const part of fullCopy(source, header.only, options)) {
+    for await (const part of fullCopyBatches(source, header.only, options)) {
       if (this.#isStopped || !(await this.#send(part))) return
     }
   }
@@ -431,7 +431,7 @@ export class CacheFiller {
       this.#copy = { kind: 'unusable' }
       this.#setState('unreachable', 'nginx runs scripts of another version: reload nginx')
     } else if (status === 409) {
-      this.#copy = this.#copyFrom(body)
+      this.#copy = this.#copyStateFromWatermark(body)
       if (this.#copy.kind === 'valid') this.#hasRetriedAtOnce = false
     } else if (status === 507) {
       // nginx's memory is full, so switch to a partial copy.
@@ -453,7 +453,7 @@ export class CacheFiller {
   #onAccepted(batch: Batch, body: string): void {
     const { kind, from, to, more } = batch
     this.#counts.batches += 1
-    const result = JSON.parse(body) as Accepted
+    const result = JSON.parse(body) as AcceptedBatchResponse
     this.#options.lostWrites?.onAccepted(batch, result.pending ?? 0)
     this.#options.acknowledged?.onResponse(result.noted === true)
     this.#acceptsLongRows = result.appendix === true
@@ -487,7 +487,7 @@ export class CacheFiller {
    * be of the same store (`epoch`) and complete (`whole`), and this node must still have all
    * changes since (`feedStart`).
    */
-  #copyFrom(body: string): Copy {
+  #copyStateFromWatermark(body: string): CopyState {
     const watermark = parseWatermark(body)
     const { source } = this.#options
     if (

@@ -25,7 +25,7 @@ import type { Batch } from './batch.ts'
 const DOUBT_MS = 1_000
 const BARRIER_MS = 5_000
 
-type Fields = Pick<Batch, 'doubted' | 'settled'>
+type LostWriteFields = Pick<Batch, 'doubted' | 'settled'>
 
 export interface LocalNode {
   status(): Pick<NodeStatus, 'lastIndex' | 'edge'>
@@ -66,7 +66,7 @@ export class LostWrites {
    * Returns the field `doubted` or `settled` for the next batch, if one is due. Only a `delta`, a
    * batch that continues nginx's copy from the log index `from`, has these fields.
    */
-  fieldsFor({ kind, from }: Pick<Batch, 'kind' | 'from'>): Fields {
+  fieldsFor({ kind, from }: Pick<Batch, 'kind' | 'from'>): LostWriteFields {
     if (kind !== 'delta' || this.#pending === 0 || this.#clock.now() - this.#since < DOUBT_MS)
       return {}
     if (this.#barrier === null) return { doubted: this.#pending }
@@ -77,7 +77,7 @@ export class LostWrites {
    * Advances the steps after nginx has accepted a batch with these fields.
    * @param pending the greatest index that nginx's reads still wait for, or 0
    */
-  onAccepted({ doubted, settled }: Fields, pending: number): void {
+  onAccepted({ doubted, settled }: LostWriteFields, pending: number): void {
     if (doubted !== undefined) void this.#awaitBarrier()
     else if (settled !== undefined) this.#startOver()
     else if (this.#barrier === null && pending !== this.#pending) {

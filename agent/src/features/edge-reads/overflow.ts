@@ -4,7 +4,7 @@
  * when to try a full copy again, and when to empty the partial copy.
  */
 import { randomUUID } from 'node:crypto'
-import { ReadKeys } from './read-keys.ts'
+import { PartialCopyKeys } from './read-keys.ts'
 
 /** The minimum time until a full copy is tried again, unless nginx's memory has grown. */
 const RETRY_MS = 30_000
@@ -31,7 +31,7 @@ export interface MemoryState {
 
 /** Exists from the moment that the keys did not fit until the next attempt at a full copy. */
 export class Overflow {
-  keys: ReadKeys = new ReadKeys()
+  keys: PartialCopyKeys = new PartialCopyKeys()
   /**
    * The id of the partial copy. It is random, so that the filler never mistakes an earlier copy in
    * nginx for this one.
@@ -71,7 +71,7 @@ export class Overflow {
 
   /** Forgets the keys, because nginx's copy is about to be emptied. */
   renew(now: number): void {
-    this.keys = new ReadKeys()
+    this.keys = new PartialCopyKeys()
     this.epoch = randomUUID()
     this.#renewedAt = now
   }

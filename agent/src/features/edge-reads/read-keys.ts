@@ -27,7 +27,7 @@ const WANTED_MAX = 1_000
  */
 const CHANGES_MAX = 3
 
-export class ReadKeys {
+export class PartialCopyKeys {
   /** Keys whose rows nginx may have, with the number of changes that were sent. */
   readonly #held = new Map<string, number>()
   /**

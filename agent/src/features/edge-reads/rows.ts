@@ -99,7 +99,7 @@ export interface PublicAccess {
  * rules are unreadable or exceed `PUBLIC_BYTES_MAX`, nothing is public, and the agent checks every
  * read.
  */
-export function publicAccessFrom(source: AclSource): () => PublicAccess {
+export function createPublicAccessReader(source: AclSource): () => PublicAccess {
   const acl = new Acl(source)
   return () => ({ version: source.version(), open: publicPrefixesOf(acl) })
 }

@@ -9,7 +9,7 @@ import type { KvAnswer, KvQuery } from '../../machine/kv/query.ts'
 import type { KeyedRow, KvRow } from '../../machine/kv/row.ts'
 import type { NodeApi } from '../../node/node-api.ts'
 import type { AclSource } from '../tokens/feature.ts'
-import { type PublicAccess, publicAccessFrom } from './rows.ts'
+import { createPublicAccessReader, type PublicAccess } from './rows.ts'
 
 export interface KeyChange {
   readonly key: Uint8Array
@@ -70,9 +70,9 @@ export interface NodeParts {
 
 const PAGE_BYTES = 256 * 1024
 
-export function sourceOf({ feed, acl, node }: NodeParts): CacheSource {
+export function createCacheSource({ feed, acl, node }: NodeParts): CacheSource {
   return {
-    publicAccess: publicAccessFrom(acl),
+    publicAccess: createPublicAccessReader(acl),
     feedStart: () => feed.since,
     lastApplied: () => feed.appliedIndex,
     changesAfter: after => feed.read(after, Number.MAX_SAFE_INTEGER),

@@ -12,18 +12,18 @@ import { recordFeedKeys } from '../../edges/roster/feed-keys.ts'
 import { EdgeRegistry } from '../../edges/roster/registry.ts'
 import { refuse } from '../../http/reply.ts'
 import { type Feature, untilStopping } from '../feature.ts'
-import { labelStoreOf } from './labels.ts'
+import { createLabelStore } from './labels.ts'
 import { EdgeLevels } from './levels.ts'
-import { EDGE_ROUTES, type Edges } from './routes.ts'
+import { EDGE_ROUTES, type EdgeServices } from './routes.ts'
 
 /** The feature's `start` gets the `RuleBook`, in which the edges' labels are stored. */
 export const EDGES = {
   routes: EDGE_ROUTES,
-  start(agent, rules): Edges {
+  start(agent, rules): EdgeServices {
     // The registry reads and changes the roster.
     const registry = new EdgeRegistry({
       ...agent,
-      labels: rules && labelStoreOf(rules, agent.node),
+      labels: rules && createLabelStore(rules, agent.node),
     })
     untilStopping(agent, recordFeedKeys(agent))
     const levels = new EdgeLevels({ ...agent, registry })
@@ -31,7 +31,7 @@ export const EDGES = {
     // Before the leader raises the cluster's feature level, it calls `agent.edgeLevel.read` for the
     // highest level that all edges support.
     if (agent.edgeLevel !== undefined) {
-      agent.edgeLevel.read = () => levels.readable()
+      agent.edgeLevel.read = () => levels.highestReadableLevel()
       untilStopping(agent, levels.startSurveys())
     }
     // The tree is this node's connections to its parent and its children.
@@ -49,4 +49,4 @@ export const EDGES = {
   off: refuse(409, 'NO_EDGES', 'edges are not available on this agent'),
   replyFor: error =>
     error instanceof EdgesRefused ? refuse(409, 'BAD_CHANGE', error.message) : null,
-} satisfies Feature<Edges, RuleBook | null>
+} satisfies Feature<EdgeServices, RuleBook | null>

@@ -9,7 +9,7 @@ import type { LabelStore } from '../../edges/roster/registry.ts'
 import { GATEWAY_KIND } from '../../model/rules/groups.ts'
 import { type RecordNode, WriteFailed } from '../../platform/records.ts'
 
-export function labelStoreOf(rules: RuleBook, node: RecordNode): LabelStore {
+export function createLabelStore(rules: RuleBook, node: RecordNode): LabelStore {
   return {
     of: name => rules.groups.labelsOf(name),
     async refresh() {

@@ -88,7 +88,7 @@ export class EdgeLevels {
    * Returns the highest level that all edges can read. Runs on the leader.
    * @throws WriteFailed
    */
-  async readable(): Promise<number> {
+  async highestReadableLevel(): Promise<number> {
     await catchUp(this.#options.node)
     // If the recorded levels would let the cluster's level rise, ask the edges once more. An edge
     // may have been downgraded since the last survey.

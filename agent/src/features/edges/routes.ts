@@ -27,7 +27,7 @@ import { joinRecords } from '../../platform/join-records.ts'
 import { catchUp } from '../../platform/records.ts'
 import type { Agent } from '../feature.ts'
 
-export interface Edges {
+export interface EdgeServices {
   readonly registry: EdgeRegistry
   /** The tree of connections along which the edges get the log. */
   readonly tree: Tree
@@ -65,7 +65,7 @@ const CHANGE = {
 } as const
 const EXAMPLE = { name: 'shop-17', key: '11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo' }
 
-export const EDGE_ROUTES: readonly RouteOf<Edges>[] = [
+export const EDGE_ROUTES: readonly RouteOf<EdgeServices>[] = [
   route(`GET ${EDGES_PATH}`, {
     ...FOR_MONITORS,
     permission: 'viewer',
@@ -113,7 +113,7 @@ export const EDGE_ROUTES: readonly RouteOf<Edges>[] = [
 ]
 
 async function list(
-  { registry, tree }: Edges,
+  { registry, tree }: EdgeServices,
   parameters: ReadonlyMap<string, string>,
 ): Promise<EdgeList> {
   // An edge's position names its current parent.

@@ -40,7 +40,7 @@ import { EnrolmentRefused } from './registrar.ts'
  * The name of the legacy permission that allows tokens with the role `any`. A legacy permission
  * allows something that older releases allowed, until an operator closes it.
  */
-export const WITHOUT_ROLE = 'join-tokens-without-role'
+export const ROLELESS_TOKENS_PERMISSION = 'join-tokens-without-role'
 const ROLE_TEXTS = { voter: 'a voter', replica: 'a replica', any: 'members', edge: 'an edge' }
 const TOKENS_MAX = 256
 /** A token's record lists at most this many hosts, the latest ones. */
@@ -69,7 +69,7 @@ export function tokenRefusal(problem: string, wanted: WantedRole): EnrolmentRefu
   return new EnrolmentRefused('BAD_JOIN_TOKEN', `the join token ${problem}. ${advice}`)
 }
 
-export const NOT_LISTED = 'is not valid: "join-token list" does not have it'
+export const TOKEN_NOT_LISTED_TEXT = 'is not valid: "join-token list" does not have it'
 
 /**
  * Plans one step of `join`: `check` changes nothing, `join` adds the host as a member, and
@@ -82,7 +82,7 @@ export function planAdmission(
   request: AdmissionRequest,
 ): { readonly node: NodeId; readonly change: MembershipChange | null } {
   const { token, step, raftBind, voter, key } = request
-  const record = validRecord(state, token, wantedRole(request))
+  const record = requireValidRecord(state, token, wantedRole(request))
   const node = chooseName(request, state.members, state.isEdge)
 
   // If a member has this name, the host is repeating an interrupted `join`. If the earlier attempt
@@ -92,7 +92,11 @@ export function planAdmission(
   const others = record.joined.filter(host => host !== earlier)
   const withUses = (usesDelta: number, joined: JoinRecord['joined']) => {
     const usesLeft = record.usesLeft === null ? null : record.usesLeft + usesDelta
-    return recordEdit(state, token.hash, { ...record, usesLeft, joined: joined.slice(-JOINED_MAX) })
+    return tokenRecordEdit(state, token.hash, {
+      ...record,
+      usesLeft,
+      joined: joined.slice(-JOINED_MAX),
+    })
   }
 
   if (step === 'withdraw') {
@@ -134,19 +138,23 @@ function keyReplacementEdits({ ledger }: ClusterState, node: NodeId, key: string
  * Returns the token's record, if the token is valid for the wanted role.
  * @throws EnrolmentRefused
  */
-export function validRecord(
+export function requireValidRecord(
   state: ClusterState,
   token: TokenFacts,
   wanted: WantedRole,
 ): JoinRecord {
-  const record = recordOf(state, token.hash) ?? unlistedRecord(state, token)
-  if (record === null) throw tokenRefusal(NOT_LISTED, wanted)
-  const problem = problemOf(state, record, wanted)
+  const record = readTokenRecord(state, token.hash) ?? recordForUnlistedToken(state, token)
+  if (record === null) throw tokenRefusal(TOKEN_NOT_LISTED_TEXT, wanted)
+  const problem = whyTokenIsRefused(state, record, wanted)
   if (problem !== null) throw tokenRefusal(problem, wanted)
   return record
 }
 
-function problemOf(state: ClusterState, record: JoinRecord, wanted: WantedRole): string | null {
+function whyTokenIsRefused(
+  state: ClusterState,
+  record: JoinRecord,
+  wanted: WantedRole,
+): string | null {
   const { role, expires } = record
   if (expires <= state.nowMs) return `expired at ${new Date(expires).toISOString()}`
   if (isRevoked(state, record)) return 'was revoked'
@@ -158,7 +166,10 @@ function problemOf(state: ClusterState, record: JoinRecord, wanted: WantedRole):
  * Release 1.1.0 did not record its tokens. This function returns a new record for such a token, or
  * null if such tokens are no longer accepted. The record is stored when the token is first used.
  */
-function unlistedRecord(state: ClusterState, { role, expires }: TokenFacts): JoinRecord | null {
+function recordForUnlistedToken(
+  state: ClusterState,
+  { role, expires }: TokenFacts,
+): JoinRecord | null {
   if (role !== 'any' || expires > (unlistedUntil(state) ?? 0)) return null
   return { role, usesLeft: null, expires, revoked: false, madeBy: '', joined: [] }
 }
@@ -173,7 +184,9 @@ function unlistedUntil({ ledger, nowMs }: ClusterState): number | null {
   // `UPGRADED_AT` holds the time of the upgrade from 1.1.0. `isExposed(ledger, null)` is true if a
   // removed voter has the key of any CA, and `isClosed` if the legacy permission is closed.
   const until = Number(ledger.get(UPGRADED_AT) ?? Number.NEGATIVE_INFINITY) + TOKEN_TTL_MS_MAX
-  return until > nowMs && !isExposed(ledger, null) && !isClosed(ledger, WITHOUT_ROLE) ? until : null
+  return until > nowMs && !isExposed(ledger, null) && !isClosed(ledger, ROLELESS_TOKENS_PERMISSION)
+    ? until
+    : null
 }
 
 /**
@@ -182,7 +195,7 @@ function unlistedUntil({ ledger, nowMs }: ClusterState): number | null {
  */
 function isRevoked({ members, ledger }: ClusterState, record: JoinRecord): boolean {
   if (record.revoked) return true
-  if (record.role === 'any') return isClosed(ledger, WITHOUT_ROLE)
+  if (record.role === 'any') return isClosed(ledger, ROLELESS_TOKENS_PERMISSION)
   return !members.some(({ id, role }) => id === record.madeBy && role === 'voter')
 }
 
@@ -223,18 +236,23 @@ export function chooseName(
  * nothing: its uses are not reset, and a revoked token stays revoked.
  * @throws EnrolmentRefused
  */
-export function planEntry(state: ClusterState, entry: TokenEntry, madeBy: string): LedgerEdit[] {
+export function planTokenEntry(
+  state: ClusterState,
+  entry: TokenEntry,
+  madeBy: string,
+): LedgerEdit[] {
   const { role, uses, expires, revoked, labels } = entry
-  const known = recordOf(state, entry.hash)
-  if (known !== null) return revoked ? [recordEdit(state, entry.hash, { ...known, revoked })] : []
+  const known = readTokenRecord(state, entry.hash)
+  if (known !== null)
+    return revoked ? [tokenRecordEdit(state, entry.hash, { ...known, revoked })] : []
   if (!revoked) checkNewToken(state, entry)
   const record = { role, usesLeft: uses, expires, revoked, madeBy, joined: [], labels }
-  return [recordEdit(state, entry.hash, record)]
+  return [tokenRecordEdit(state, entry.hash, record)]
 }
 
 function checkNewToken(state: ClusterState, { role, expires }: TokenEntry): void {
   const { ledger, nowMs } = state
-  if (role === 'any' && isClosed(ledger, WITHOUT_ROLE)) {
+  if (role === 'any' && isClosed(ledger, ROLELESS_TOKENS_PERMISSION)) {
     throw new EnrolmentRefused(
       'ROLE_REQUIRED',
       'this cluster accepts no join tokens without a role: add --voter, --replica or --edge',
@@ -259,11 +277,11 @@ function checkNewToken(state: ClusterState, { role, expires }: TokenEntry): void
  * no longer a voter, it marks the token as revoked. Otherwise the token would become valid again
  * when a new voter joins under the maker's name.
  */
-export function planTidying(state: ClusterState): LedgerEdit[] {
+export function planTokenCleanup(state: ClusterState): LedgerEdit[] {
   const edits = joinRecords(state.ledger).flatMap(([hash, record]) => {
-    if (record.expires <= state.nowMs) return recordEdit(state, hash, null)
+    if (record.expires <= state.nowMs) return tokenRecordEdit(state, hash, null)
     if (record.revoked || !isRevoked(state, record)) return []
-    return recordEdit(state, hash, { ...record, revoked: true })
+    return tokenRecordEdit(state, hash, { ...record, revoked: true })
   })
   const isUpgradeOver = state.ledger.get(UPGRADED_AT) !== null && unlistedUntil(state) === null
   return isUpgradeOver ? [...edits, { name: UPGRADED_AT, value: null }] : edits
@@ -284,7 +302,7 @@ export function listTokens(state: ClusterState): TokenList {
   }
 }
 
-function recordOf({ ledger }: ClusterState, hash: string): JoinRecord | null {
+function readTokenRecord({ ledger }: ClusterState, hash: string): JoinRecord | null {
   return JSON.parse(ledger.get(JOIN_TOKEN_PREFIX + hash) ?? 'null')
 }
 
@@ -292,7 +310,7 @@ function recordOf({ ledger }: ClusterState, hash: string): JoinRecord | null {
  * Returns the edit that stores or deletes a token's record, on condition that the record has not
  * changed since it was read.
  */
-export function recordEdit(
+export function tokenRecordEdit(
   { ledger }: ClusterState,
   hash: string,
   record: JoinRecord | null,

@@ -50,14 +50,14 @@ export function readCertificates({ file, peers, clusterName, nodeId }: Config): 
 export function readCa(config: Config): Ca | null {
   const { caKey: file } = config
   if (file === undefined || !existsSync(file)) return null
-  return caOf(readCertificates(config), decodeAsciiText(readPrivately(file)), file)
+  return requireCaForKey(readCertificates(config), decodeAsciiText(readPrivately(file)), file)
 }
 
 /**
  * Finds the CA that a key belongs to.
  * @param source names the key in error messages
  */
-export function caOf(
+export function requireCaForKey(
   { authorities }: Pick<Certificates, 'authorities'>,
   pem: string,
   source: string,
@@ -78,7 +78,7 @@ export function caOf(
 export { issuerOf } from '../../peers/credentials.ts'
 
 /** The node that a certificate is for. */
-export interface Subject {
+export interface CertificateSubject {
   readonly cluster: string
   readonly node: NodeId
   /**
@@ -93,11 +93,11 @@ export interface Subject {
  * Returns the subject of a member's next certificate: its current role, with the hosts and the key
  * of its old certificate.
  */
-export function subjectOf(
+export function nextCertificateSubject(
   cluster: string,
   member: Pick<Member, 'id' | 'role'>,
   { publicKey, subjectAltName = '' }: X509Certificate,
-): Subject {
+): CertificateSubject {
   const hosts = subjectAltName.match(/(?<=DNS:|IP Address:)[\w.:*-]+/g) ?? []
   // A certificate's role is `voter` or `replica`. A learner gets the role `voter`.
   return { cluster, node: member.id, role: hostRoleOf(member), hosts, publicKey }
@@ -108,9 +108,9 @@ export function subjectOf(
  * when the CA's does. The current time is not used as the start, because this voter's clock may
  * have jumped ahead. The other hosts would then refuse the new certificate as not yet valid.
  */
-export async function certify(
+export async function certifyNodeKey(
   { certificate, key }: Ca,
-  { publicKey, ...names }: Subject,
+  { publicKey, ...names }: CertificateSubject,
   nowMs: number,
 ): Promise<string> {
   // The X.509 library is imported on demand: it is slow to load, and is rarely needed.

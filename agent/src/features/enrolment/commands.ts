@@ -14,14 +14,14 @@ import { parseAddress } from './cli/addresses.ts'
 import { parseFeed } from './cli/edge-addresses.ts'
 import { init } from './cli/init.ts'
 import { join } from './cli/join.ts'
-import { reporting } from './cli/reporting.ts'
+import { withCommandErrors } from './cli/reporting.ts'
 import { addTokenCommands, parseLabel } from './cli/token-commands.ts'
 
 export { addressText, parseAddress } from './cli/addresses.ts'
-export { apply } from './cli/apply.ts'
-export { joinTokenOf } from './cli/join.ts'
+export { sendApplication } from './cli/apply.ts'
+export { requireJoinToken } from './cli/join.ts'
 export { reportNode, waitUntilVoter } from './cli/new-node.ts'
-export { reporting } from './cli/reporting.ts'
+export { withCommandErrors } from './cli/reporting.ts'
 export { addTlsCommands } from './cli/tls-commands.ts'
 export { looksLikeJoinToken } from './join-token.ts'
 export type { Welcome } from './messages.ts'
@@ -38,7 +38,7 @@ export function addEnrolCommands(program: Command): void {
     .option(
       '--name <name>',
       'name of the cluster (required; with --from, default: the old name)',
-      parserOf(settings.shape.cluster_name),
+      settingParser(settings.shape.cluster_name),
     )
     .option(
       '--address <address>',
@@ -48,7 +48,7 @@ export function addEnrolCommands(program: Command): void {
     .option(
       '--machine <name>',
       'state machine; cannot be changed later (default: sqlite-kv)',
-      parserOf(settings.shape.machine),
+      settingParser(settings.shape.machine),
     )
     .option('--secure', 'start without insecure legacy permissions: see "secure --help"')
     .option(
@@ -57,8 +57,8 @@ export function addEnrolCommands(program: Command): void {
     )
     // `writes` sets the action. `withCommandErrors` turns its errors into messages without a stack
     // trace.
-    .writes(reporting(init))
-  withNodeOptions(addRecoveryOptions(initCommand)).examples(
+    .writes(withCommandErrors(init))
+  addNodeOptions(addRecoveryOptions(initCommand)).examples(
     'sudo raft-nginx init --secure --name prod --address 10.0.0.1',
     'sudo raft-nginx init --from /var/backups/raft-nginx/nas --recovery-key recovery.key --at 14:05',
   )
@@ -85,8 +85,8 @@ export function addEnrolCommands(program: Command): void {
       parseFeed,
     )
     .option('--without-nginx', 'a voter that is no gateway, such as the third beside two gateways')
-    .writes(reporting(join))
-  withNodeOptions(joinCommand).examples(
+    .writes(withCommandErrors(join))
+  addNodeOptions(joinCommand).examples(
     'sudo raft-nginx join 10.0.0.1 --token rn2.AABr…',
     'sudo raft-nginx join core.example --token rn2.AABr… --feed off',
     'sudo raft-nginx join fd00::1 --token-file token --node gw2 --preview',
@@ -96,19 +96,19 @@ export function addEnrolCommands(program: Command): void {
 }
 
 /** Adds the options that `init` and `join` share. */
-function withNodeOptions(command: Command): Command {
+function addNodeOptions(command: Command): Command {
   // These are the schemas of two fields of an entry in the setting `nodes`.
   const { id, gateway } = settings.shape.nodes.element.shape
   command
     .option(
       '--node <name>',
       "name of this node (default: the host's name, followed by its address if that name is taken)",
-      parserOf(id),
+      settingParser(id),
     )
     .option(
       '--gateway <url>',
       'URL of this nginx for redirected clients (default: from --listen)',
-      parserOf(gateway),
+      settingParser(gateway),
     )
     .option(
       '--label <name=value>',
@@ -122,7 +122,7 @@ function withNodeOptions(command: Command): Command {
  * Returns an option parser that checks the value with the schema of a setting. The value is later
  * written to that setting in `agent.json`.
  */
-function parserOf(setting: z.ZodType): (text: string) => string {
+function settingParser(setting: z.ZodType): (text: string) => string {
   return text => {
     const issue = setting.safeParse(text).error?.issues.at(-1)
     if (issue === undefined) return text

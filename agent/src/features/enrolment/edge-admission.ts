@@ -13,10 +13,15 @@ import { EdgesRefused, type RosterDraft } from '../../edges/roster/draft.ts'
 import { FIRST_EDGE_LEVEL } from '../../edges/roster/roster.ts'
 import type { JoinRecord } from '../../platform/join-records.ts'
 import { type RecordReader, Records } from '../../platform/records.ts'
-import { type ClusterState, recordEdit, tokenRefusal, validRecord } from './admission.ts'
-import type { Admitted, Applicant, EdgeAdmissions, Verdict } from './edge-messages.ts'
+import {
+  type ClusterState,
+  requireValidRecord,
+  tokenRecordEdit,
+  tokenRefusal,
+} from './admission.ts'
+import type { AdmittedEdge, Applicant, EdgeAdmissions, EdgeVerdict } from './edge-messages.ts'
 import { TOKEN_TTL_MS_MAX } from './join-token.ts'
-import { ID_CHARS } from './messages.ts'
+import { TOKEN_ID_CHARS } from './messages.ts'
 import { EnrolmentRefused } from './registrar.ts'
 
 /**
@@ -28,7 +33,7 @@ const USES = new Records<number>('edges/uses/')
  * Returns the uses of a token that are counted in a hidden key, and not in its ledger record.
  * @param store the key-value store, or null if the cluster runs another state machine
  */
-export function usesCounted(store: RecordReader | null, hash: string): number {
+export function usesCountedInStore(store: RecordReader | null, hash: string): number {
   return (store && USES.getNow(store, hash)?.json()) ?? 0
 }
 
@@ -38,22 +43,22 @@ export function usesCounted(store: RecordReader | null, hash: string): number {
  * applicant does not stop the others.
  * @throws EnrolmentRefused if the token is not valid
  */
-export function planEdges(
+export function planEdgeAdmissions(
   state: ClusterState & { readonly keys: RecordReader | null; readonly featureLevel: number },
   draft: RosterDraft,
   { token, applicants }: EdgeAdmissions,
-): Verdict[] {
-  const record = validRecord(state, token, 'edge')
-  const usesInStore = usesCounted(state.keys, token.hash)
+): EdgeVerdict[] {
+  const record = requireValidRecord(state, token, 'edge')
+  const usesInStore = usesCountedInStore(state.keys, token.hash)
   const usesLeftBefore = (record.usesLeft ?? 0) - usesInStore
   const tokenUse = {
-    id: token.hash.slice(0, ID_CHARS),
+    id: token.hash.slice(0, TOKEN_ID_CHARS),
     record,
     usesLeft: usesLeftBefore,
     nowMs: state.nowMs,
   }
 
-  const verdicts = applicants.map((applicant): Verdict => {
+  const verdicts = applicants.map((applicant): EdgeVerdict => {
     try {
       return admit(draft, tokenUse, applicant, state.featureLevel)
     } catch (error) {
@@ -65,7 +70,8 @@ export function planEdges(
 
   const { usesLeft } = tokenUse
   // The uses are saved in the same log entry: by an edit of the ledger, or by a write to the store.
-  if (state.keys === null) draft.edits.push(recordEdit(state, token.hash, { ...record, usesLeft }))
+  if (state.keys === null)
+    draft.edits.push(tokenRecordEdit(state, token.hash, { ...record, usesLeft }))
   else {
     const uses = usesInStore + usesLeftBefore - usesLeft
     draft.operations.push(USES.set(token.hash, uses, { ttlMs: 2 * TOKEN_TTL_MS_MAX }))
@@ -90,7 +96,7 @@ function admit(
   tokenUse: TokenUse,
   applicant: Applicant,
   featureLevel: number,
-): Admitted {
+): AdmittedEdge {
   // `key` is the applicant's public key, and `address` is where it will feed other edges. `level`
   // is the highest feature level that it can read; release 1.2.0 sends none.
   const { step, names, key, address, level = FIRST_EDGE_LEVEL } = applicant

@@ -50,11 +50,11 @@ function signedPart(token: string, { step, names, address }: Applicant): Buffer 
   return Buffer.from(JSON.stringify(['raft-nginx edge application', token, step, names, address]))
 }
 
-export function edgeSignature(token: string, fields: Applicant, key: KeyObject): string {
+export function signEdgeApplication(token: string, fields: Applicant, key: KeyObject): string {
   return sign(null, signedPart(token, fields), key).toString('base64url')
 }
 
-export function hasEdgeSignature(fields: EdgeApplication): boolean {
+export function hasValidEdgeSignature(fields: EdgeApplication): boolean {
   const signed = signedPart(fields.token, fields)
   const signature = fields.signature
   const check = () =>
@@ -79,7 +79,7 @@ const admitted = z.strictObject({
     .record(z.string(), z.string())
     .describe('The labels that the join token gives the edge.'),
 })
-export type Admitted = z.infer<typeof admitted>
+export type AdmittedEdge = z.infer<typeof admitted>
 
 const refused = z.strictObject({ code: z.enum(['BAD_JOIN_TOKEN', 'BAD_CHANGE']), why: z.string() })
 
@@ -88,7 +88,7 @@ export const edgeVerdicts = z.strictObject({
     .array(z.union([admitted, refused]))
     .describe('One verdict for each applicant, in the same order.'),
 })
-export type Verdict = z.infer<typeof edgeVerdicts>['verdicts'][number]
+export type EdgeVerdict = z.infer<typeof edgeVerdicts>['verdicts'][number]
 
 /**
  * The voter's response to a new edge. It holds no secret. It shares some fields with a member's

@@ -17,20 +17,20 @@ import { connect } from 'node:net'
 import { EDGES_PER_ENTRY_MAX, type EdgeRegistry } from '../../edges/roster/registry.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import { JOIN_TOKEN_PREFIX } from '../../platform/join-records.ts'
-import { NOT_LISTED, tokenRefusal } from './admission.ts'
+import { TOKEN_NOT_LISTED_TEXT, tokenRefusal } from './admission.ts'
 import { type Ca, readCertificates } from './ca.ts'
 import {
-  type Admitted,
+  type AdmittedEdge,
   type Applicant,
   EDGE_ADMISSION_PATH,
   type EdgeApplication,
   type EdgeWelcome,
   edgeApplication,
   edgeVerdicts,
-  hasEdgeSignature,
+  hasValidEdgeSignature,
 } from './edge-messages.ts'
 import type { ProvenMessage, TokenFacts } from './messages.ts'
-import { askLeader, provenToken, type ReceptionOptions, signedWelcome } from './reception.ts'
+import { askLeader, type ReceptionOptions, signedWelcome, verifyTokenProof } from './reception.ts'
 import { EnrolmentRefused, type Registrar } from './registrar.ts'
 import { sharedSettings } from './shared-settings.ts'
 
@@ -50,12 +50,12 @@ interface CachedCa {
 interface QueuedApplicant {
   readonly token: TokenFacts
   readonly applicant: Applicant
-  resolve(admitted: Admitted): void
+  resolve(admitted: AdmittedEdge): void
   reject(error: unknown): void
 }
 
 /** Parses an edge's application, or returns null if the message is not from a new edge. */
-export function edgeApplicationIn({ message }: ProvenMessage): EdgeApplication | null {
+export function parseEdgeApplication({ message }: ProvenMessage): EdgeApplication | null {
   return parsedOrNull(() => edgeApplication.parse(JSON.parse(message)))
 }
 
@@ -82,14 +82,14 @@ export class EdgeReception {
   async enrol(request: ProvenMessage, sender: string | undefined): Promise<ProvenMessage> {
     const { ledger, clock } = this.#options
     const { authority, common } = this.#readCa()
-    const application = edgeApplicationIn(request)
-    if (application === null || !hasEdgeSignature(application))
+    const application = parseEdgeApplication(request)
+    if (application === null || !hasValidEdgeSignature(application))
       throw new EnrolmentRefused(
         'BAD_BODY',
         'the message is not a valid request from `raft-nginx join`',
       )
     // This throws unless the request was signed with the token.
-    const token = provenToken(request, application.token, 'edge', { authority, clock })
+    const token = verifyTokenProof(request, application.token, 'edge', { authority, clock })
 
     // A token is verified with a public key in the token itself, so anybody can invent a token
     // whose signature is valid. Only the ledger, the cluster's records about hosts, shows whether a
@@ -98,7 +98,7 @@ export class EdgeReception {
     // recorded.
     const isListed = () => ledger.get(JOIN_TOKEN_PREFIX + token.hash) !== null
     if (!isListed()) await this.#registrar.requireCurrentMembers()
-    if (!isListed()) throw tokenRefusal(NOT_LISTED, 'edge')
+    if (!isListed()) throw tokenRefusal(TOKEN_NOT_LISTED_TEXT, 'edge')
 
     const { step, names, key, address, level, probe } = application
     const admitted = await this.#admit(token, { step, names, key, address, level })
@@ -118,7 +118,7 @@ export class EdgeReception {
       ...(this.#options.hasCompanion() && { hasCompanion: true }),
       voters,
       // `reachedAt` is the address at which the voter could connect back to the applicant.
-      reachedAt: host && probe && (await sendsNonce(host, probe)) ? host : null,
+      reachedAt: host && probe && (await respondsWithNonce(host, probe)) ? host : null,
     }
     return signedWelcome(request, welcome, authority)
   }
@@ -130,7 +130,7 @@ export class EdgeReception {
   #readCa(): CachedCa {
     const { config, node, clock } = this.#options
     if (this.#cachedCa !== null && clock.now() < this.#cachedCa.until) return this.#cachedCa
-    const authority = this.#registrar.authority()
+    const authority = this.#registrar.requireAuthority()
     const common = {
       cluster: config.clusterName,
       authorities: readCertificates(config).authorities.map(String),
@@ -143,7 +143,7 @@ export class EdgeReception {
   }
 
   /** Queues an applicant for the next batch, and resolves with the leader's decision. */
-  #admit(token: TokenFacts, applicant: Applicant): Promise<Admitted> {
+  #admit(token: TokenFacts, applicant: Applicant): Promise<AdmittedEdge> {
     if (this.#waiting.length >= WAITING_MAX)
       throw new EnrolmentRefused('CHANGE_PENDING', 'too many hosts are joining. Try again')
     return new Promise((resolve, reject) => {
@@ -186,7 +186,7 @@ export class EdgeReception {
  * needed because, behind NAT, another machine may listen there. The probe cannot be aimed at other
  * hosts: the voter connects only to the address that the request came from, and sends no data.
  */
-function sendsNonce(
+function respondsWithNonce(
   host: string,
   { port, nonce }: NonNullable<EdgeApplication['probe']>,
 ): Promise<boolean> {

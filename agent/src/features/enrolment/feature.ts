@@ -11,7 +11,7 @@ import { route } from '../../http/route.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
 import { type Feature, untilStopping } from '../feature.ts'
 import { serveApplicant } from './applicant-port.ts'
-import { EdgeReception, edgeApplicationIn } from './edge-reception.ts'
+import { EdgeReception, parseEdgeApplication } from './edge-reception.ts'
 import { CA_KEY_PATH, ENROLMENT_PATH, pemReply, provenMessage, RENEWAL_PATH } from './messages.ts'
 import { Reception, type ReceptionOptions } from './reception.ts'
 import { EnrolmentRefused, Registrar } from './registrar.ts'
@@ -19,9 +19,9 @@ import { TokenKeeper } from './token-keeper.ts'
 import { TOKEN_ROUTES } from './token-routes.ts'
 import { startUpkeep } from './upkeep.ts'
 
-export { certify, newCa, readCertificates, subjectOf } from './ca.ts'
-export { joinSetting } from './known-members.ts'
-export { operatorCertificateOf } from './operator-certificate.ts'
+export { certifyNodeKey, newCa, nextCertificateSubject, readCertificates } from './ca.ts'
+export { effectiveJoinSetting } from './known-members.ts'
+export { operatorCertificateSource } from './operator-certificate.ts'
 
 /**
  * `registrar` renews members' certificates and shares the CA's key. `reception` handles the `join`
@@ -84,7 +84,7 @@ export const ENROLMENT: Feature<
         'For `raft-nginx join`: add a host that has a join token, and issue its certificate.',
       reply: { description: VALID_PROOF_TEXT, schema: provenMessage },
       handle: ({ reception, edgeReception }, { body, incoming }) =>
-        edgeApplicationIn(body) === null
+        parseEdgeApplication(body) === null
           ? reception.enrol(body)
           : edgeReception.enrol(body, incoming.socket.remoteAddress),
     }),
@@ -126,7 +126,7 @@ export const ENROLMENT: Feature<
 
     // This sends the leader the tokens that wait in files. Errors are ignored: the next tick tries
     // again, and a host that joins is told the reason.
-    const record = () => reception.recordWaiting().catch(() => {})
+    const record = () => reception.sendWaitingTokens().catch(() => {})
     untilStopping(
       agent,
       clock.every(TOKEN_TASKS_MS, () => void record()),

@@ -84,7 +84,7 @@ export function parseJoinToken(text: string): JoinToken | null {
 }
 
 /** Returns what a token's id says: its hash, its role, and its expiry in Unix ms. */
-export function factsOf({ id }: Id): TokenFacts {
+export function readTokenFacts({ id }: Id): TokenFacts {
   return {
     // The ledger gets only a hash of the id, because anyone with the CA's key could derive the
     // secret of an `rn1` token from its id.
@@ -101,7 +101,7 @@ function roleOf({ id }: Id): JoinRole {
 }
 
 /** Whether the token was made for the cluster with this CA. */
-export function namesCa({ id }: Id, certificate: X509Certificate): boolean {
+export function isTokenForCa({ id }: Id, certificate: X509Certificate): boolean {
   return id.subarray(-HASH_BYTES).equals(hashOfCa(certificate))
 }
 
@@ -111,7 +111,12 @@ export function tokenProof({ id, secret }: JoinToken, message: string): string {
   return sign(null, Buffer.from(message), signingKeyOf(secret)).toString('base64url')
 }
 
-export function isTokenProof(authority: Ca, { id }: Id, message: string, proof: string): boolean {
+export function isValidTokenProof(
+  authority: Ca,
+  { id }: Id,
+  message: string,
+  proof: string,
+): boolean {
   if (isRn1({ id })) {
     const given = Buffer.from(proof)
     const expected = Buffer.from(tokenProof({ id, secret: derivedSecret(authority, id) }, message))

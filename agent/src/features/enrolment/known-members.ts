@@ -27,11 +27,11 @@ const knownMembers = z.object({
  * whether it wants to vote. For a node whose data directory was replaced, it adds the members that
  * the node knew last.
  */
-export async function joinSetting(
+export async function effectiveJoinSetting(
   config: Config,
   { incarnation }: Identity,
 ): Promise<Config['join']> {
-  const known = await readKnown(config)
+  const known = await readKnownMembers(config)
   if (!known?.addresses.length || known.incarnation === incarnation) return config.join
   const { via = [], voter = true } = config.join ?? {}
   return { via: [...new Set([...known.addresses, ...via])], voter }
@@ -40,7 +40,10 @@ export async function joinSetting(
 /** Returns the addresses of the other members, as far as the files of this host know them. */
 export async function knownAddresses(config: Config): Promise<string[]> {
   const listed = config.nodes.filter(({ id }) => id !== config.nodeId).map(({ address }) => address)
-  const known = (await readKnown(config))?.addresses ?? [...listed, ...(config.join?.via ?? [])]
+  const known = (await readKnownMembers(config))?.addresses ?? [
+    ...listed,
+    ...(config.join?.via ?? []),
+  ]
   return [...new Set(known)]
 }
 
@@ -50,9 +53,9 @@ export async function rememberMembers(
   identity: Identity,
   addresses: readonly string[],
 ): Promise<void> {
-  const file = fileOf(config)
+  const file = knownMembersPath(config)
   if (file === null) return
-  const { incarnation } = (await readKnown(config)) ?? identity
+  const { incarnation } = (await readKnownMembers(config)) ?? identity
   await replaceDurably(
     file,
     `${JSON.stringify({ cluster: config.clusterName, incarnation, addresses })}\n`,
@@ -63,13 +66,13 @@ export async function rememberMembers(
  * Returns the file's path, or null if this node keeps no such file: it has no `peer_tls.ca_key`,
  * its configuration lists other nodes, or it runs in memory.
  */
-function fileOf({ caKey, nodes, inMemory }: Config): string | null {
+function knownMembersPath({ caKey, nodes, inMemory }: Config): string | null {
   if (caKey === undefined || nodes.length > 1 || inMemory) return null
   return join(dirname(caKey), 'known-members.json')
 }
 
-async function readKnown(config: Config): Promise<z.infer<typeof knownMembers> | null> {
-  const file = fileOf(config)
+async function readKnownMembers(config: Config): Promise<z.infer<typeof knownMembers> | null> {
+  const file = knownMembersPath(config)
   const bytes = file === null ? null : await readIfExists(file)
   if (bytes === null) return null
   const known = parsedOrNull(() => knownMembers.parse(JSON.parse(Buffer.from(bytes).toString())))

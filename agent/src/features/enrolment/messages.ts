@@ -19,11 +19,11 @@ export const JOIN_TOKENS_PATH = '/v1/cluster/join-tokens'
 export const ADMISSION_PATH = '/v1/cluster/admission'
 
 /** The maximum number of members that one join token may admit. */
-export const USES_MAX = 1000
+export const MEMBER_USES_MAX = 1000
 /** The maximum number of edges that one join token may admit. */
 export const EDGE_USES_MAX = EDGES_MAX
 /** Commands show a join token by this many digits of its hash. */
-export const ID_CHARS = 12
+export const TOKEN_ID_CHARS = 12
 
 /**
  * A message with a signature or an HMAC (the "proof") that authenticates its author. So it can
@@ -146,15 +146,19 @@ export type Welcome = z.infer<typeof welcome>
  * What a signature covers. The purpose keeps a signature from being reused in another request. An
  * "incarnation" is the id of a member's data directory.
  */
-export type Statement =
+export type SignedStatement =
   | readonly [purpose: 'welcome', application: string, welcome: string]
   | readonly [purpose: 'renewal' | 'ca-key', certificate: string, incarnation: string]
 
-export function signatureOf(statement: Statement, key: KeyObject): string {
+export function signStatement(statement: SignedStatement, key: KeyObject): string {
   return sign('sha256', Buffer.from(JSON.stringify(statement)), key).toString('base64url')
 }
 
-export function isSignature(statement: Statement, key: KeyObject, signature: string): boolean {
+export function isValidSignature(
+  statement: SignedStatement,
+  key: KeyObject,
+  signature: string,
+): boolean {
   const signed = Buffer.from(JSON.stringify(statement))
   return verify('sha256', signed, key, Buffer.from(signature, 'base64url'))
 }

@@ -21,7 +21,7 @@ const REUSE_MS = 1000
 const VERSION = { minVersion: 'TLSv1.3' } as const
 
 /** Returns the source of the certificate for operators, or null if this agent has no `peer_tls`. */
-export function operatorCertificateOf(config: Config): OperatorCertificate | null {
+export function operatorCertificateSource(config: Config): OperatorCertificate | null {
   if (config.peers?.kind !== 'certificates') return null
 
   // The TLS context is built again only when the certificate files have changed.
@@ -33,7 +33,8 @@ export function operatorCertificateOf(config: Config): OperatorCertificate | nul
     // `source` joins the contents of those files, to notice a change.
     const source = `${ca}${cert}${clusterCa?.certificate}`
     if (last?.source === source) return last.context
-    const presented = clusterCa === null ? { ca, cert, key } : await voterChain(clusterCa, cert)
+    const presented =
+      clusterCa === null ? { ca, cert, key } : await issueVoterChain(clusterCa, cert)
     last = { source, context: createSecureContext({ ...VERSION, ...presented }) }
     return last.context
   }
@@ -54,7 +55,7 @@ export function operatorCertificateOf(config: Config): OperatorCertificate | nul
  * Creates a voter's certificate for operators. The chain ends with the CA, because the command line
  * knows only the CA's fingerprint and needs the certificate itself.
  */
-async function voterChain(
+async function issueVoterChain(
   clusterCa: Ca,
   ownCertificate: string,
 ): Promise<{ cert: string; key: string }> {

@@ -26,14 +26,14 @@ import { isClosed } from '../../platform/openings.ts'
 import { asNodeId, type NodeId } from '../../raft/types.ts'
 import {
   chooseName,
-  NOT_LISTED,
+  ROLELESS_TOKENS_PERMISSION,
+  TOKEN_NOT_LISTED_TEXT,
   tokenRefusal,
   type WantedRole,
-  WITHOUT_ROLE,
   wantedRole,
 } from './admission.ts'
-import { type Ca, certify, readCertificates } from './ca.ts'
-import { factsOf, isTokenProof, namesCa } from './join-token.ts'
+import { type Ca, certifyNodeKey, readCertificates } from './ca.ts'
+import { isTokenForCa, isValidTokenProof, readTokenFacts } from './join-token.ts'
 import {
   ADMISSION_PATH,
   type AdmissionRequest,
@@ -42,13 +42,18 @@ import {
   application,
   JOIN_TOKENS_PATH,
   type ProvenMessage,
-  signatureOf,
+  signStatement,
   type TokenFacts,
   type Welcome,
 } from './messages.ts'
-import { EnrolmentRefused, noLeader, type Registrar, type RegistrarOptions } from './registrar.ts'
+import {
+  EnrolmentRefused,
+  noLeaderError,
+  type Registrar,
+  type RegistrarOptions,
+} from './registrar.ts'
 import { sharedSettings } from './shared-settings.ts'
-import { noLedger } from './token-keeper.ts'
+import { noLedgerError } from './token-keeper.ts'
 import { recordWaitingTokens } from './waiting-tokens.ts'
 
 /** The timeout of a request to the leader. */
@@ -85,9 +90,9 @@ export class Reception {
    */
   async enrol(request: ProvenMessage): Promise<ProvenMessage> {
     const { config, members, ledger } = this.#options
-    const authority = this.#registrar.authority()
+    const authority = this.#registrar.requireAuthority()
     const { publicKey: pem, ...rest } = this.#verifiedApplication(request, authority)
-    const publicKey = publicKeyIn(pem)
+    const publicKey = parseP256PublicKey(pem)
     const verified = { ...rest, key: fingerprintOf(publicKey) }
     const joins = verified.step === 'join'
 
@@ -124,10 +129,10 @@ export class Reception {
    * (see `waiting-tokens.ts`). A token that the leader refuses for good is dropped.
    * @throws EnrolmentRefused if some tokens are still not recorded
    */
-  recordWaiting(): Promise<void> {
+  sendWaitingTokens(): Promise<void> {
     const { caKey, clock, ledger, log } = this.#options
     this.#recording ??= recordWaitingTokens(caKey, clock.wallMs(), async entry => {
-      if (!ledger.isAvailable) throw noLedger(this.#options.node.status())
+      if (!ledger.isAvailable) throw noLedgerError(this.#options.node.status())
       await askLeader(this.#options, 'POST', JOIN_TOKENS_PATH, entry).catch(
         (error: EnrolmentRefused) => {
           if (error.status !== 409) throw error
@@ -152,19 +157,19 @@ export class Reception {
       )
     }
     const { clock } = this.#options
-    const token = provenToken(request, parsed.token, wantedRole(parsed), { authority, clock })
+    const token = verifyTokenProof(request, parsed.token, wantedRole(parsed), { authority, clock })
     return { ...parsed, token }
   }
 
   /** Asks the leader to carry out the application's step, and returns the host's name. */
   async #admit(verified: AdmissionRequest): Promise<NodeId> {
     const { token } = verified
-    await this.recordWaiting()
+    await this.sendWaitingTokens()
     // A token with a role is verified with a public key in the token itself, so anybody can invent
     // such a token with a valid proof. Only the ledger shows whether a token is real. This check
     // keeps invented tokens away from the leader.
     if (token.role !== 'any' && !(await this.#isListed(token.hash))) {
-      throw tokenRefusal(NOT_LISTED, wantedRole(verified))
+      throw tokenRefusal(TOKEN_NOT_LISTED_TEXT, wantedRole(verified))
     }
     const reply = await askLeader(this.#options, 'POST', ADMISSION_PATH, verified)
     return asNodeId(admissionReply.parse(JSON.parse(reply)).node)
@@ -184,10 +189,10 @@ export class Reception {
     const { token, step, raftBind, voter } = verified
     const { members } = this.#options.node.status()
     // A single node has no ledger only while it starts. The error then says to try again.
-    if (members.length === 1) throw noLedger({ members })
+    if (members.length === 1) throw noLedgerError({ members })
     // Only a token without a role works here, and only while its legacy permission is open.
-    if (token.role !== 'any' || isClosed(this.#options.ledger, WITHOUT_ROLE)) {
-      throw tokenRefusal(NOT_LISTED, wantedRole(verified))
+    if (token.role !== 'any' || isClosed(this.#options.ledger, ROLELESS_TOKENS_PERMISSION)) {
+      throw tokenRefusal(TOKEN_NOT_LISTED_TEXT, wantedRole(verified))
     }
 
     const id = chooseName(verified, members)
@@ -209,7 +214,7 @@ export class Reception {
     log.info(details, 'issuing a certificate to a host with a join token')
     const hosts = [parseHostPort(raftBind)?.host ?? '']
     const role = verified.voter ? 'voter' : 'replica'
-    return certify(
+    return certifyNodeKey(
       ca,
       { cluster: config.clusterName, node, role, hosts, publicKey },
       clock.wallMs(),
@@ -230,7 +235,7 @@ export async function askLeader(
 ): Promise<string> {
   const { leader, members } = node.status()
   const to = members.find(({ id }) => id === leader)
-  if (to === undefined) throw noLeader()
+  if (to === undefined) throw noLeaderError()
 
   const request = { method, path, signal: AbortSignal.timeout(LEADER_TIMEOUT_MS) }
   const response = await send(to, request, body ? JSON.stringify(body) : '').catch(error => {
@@ -249,7 +254,7 @@ export async function askLeader(
  * Verifies the request's proof of the token, and returns the fields of the token's id.
  * @throws EnrolmentRefused
  */
-export function provenToken(
+export function verifyTokenProof(
   { message, proof }: ProvenMessage,
   idText: string,
   wanted: WantedRole,
@@ -257,9 +262,9 @@ export function provenToken(
 ): TokenFacts {
   const id = { id: Buffer.from(idText, 'base64url') }
   const refusal = (problem: string) => tokenRefusal(problem, wanted)
-  if (!namesCa(id, authority.certificate)) throw refusal('is for another cluster')
-  if (!isTokenProof(authority, id, message, proof)) throw refusal('is not valid')
-  const token = factsOf(id)
+  if (!isTokenForCa(id, authority.certificate)) throw refusal('is for another cluster')
+  if (!isValidTokenProof(authority, id, message, proof)) throw refusal('is not valid')
+  const token = readTokenFacts(id)
   if (token.expires <= clock.wallMs()) {
     throw refusal(`expired at ${new Date(token.expires).toISOString()}`)
   }
@@ -269,10 +274,10 @@ export function provenToken(
 /** Signs a response with the CA's key. The signature also covers the request that it answers. */
 export function signedWelcome(request: ProvenMessage, welcome: object, { key }: Ca): ProvenMessage {
   const message = JSON.stringify(welcome)
-  return { message, proof: signatureOf(['welcome', request.message, message], key) }
+  return { message, proof: signStatement(['welcome', request.message, message], key) }
 }
 
-function publicKeyIn(pem: string): KeyObject {
+function parseP256PublicKey(pem: string): KeyObject {
   const key = parsedOrNull(() => createPublicKey(pem))
   if (key !== null && isP256(key)) return key
   throw new EnrolmentRefused('BAD_BODY', 'publicKey must be a P-256 key in PEM format')

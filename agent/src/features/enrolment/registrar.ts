@@ -35,8 +35,15 @@ import { doubtAbout, proofOf } from '../../peers/trust.ts'
 import type { SendToAgent } from '../../platform/agent-client.ts'
 import type { Member } from '../../raft/configuration.ts'
 import type { NodeId } from '../../raft/types.ts'
-import { type Ca, certify, issuerOf, readCa, readCertificates, subjectOf } from './ca.ts'
-import { isSignature, type ProvenMessage } from './messages.ts'
+import {
+  type Ca,
+  certifyNodeKey,
+  issuerOf,
+  nextCertificateSubject,
+  readCa,
+  readCertificates,
+} from './ca.ts'
+import { isValidSignature, type ProvenMessage } from './messages.ts'
 
 /** The timeout of the read barrier that confirms that this node knows the current members. */
 export const BARRIER_MS = 2_000
@@ -95,7 +102,7 @@ export class Registrar {
    */
   async renew(request: ProvenMessage): Promise<string> {
     const { config, node, clock, log } = this.#options
-    const authority = this.authority()
+    const authority = this.requireAuthority()
     this.#authenticatedMember('renewal', request)
 
     // The sender is checked again after this node has caught up, since it may have been removed. If
@@ -105,8 +112,12 @@ export class Registrar {
     const member = this.#authenticatedMember('renewal', request)
 
     log.info({ member: member.id }, 'issuing a new certificate to a member')
-    const subject = subjectOf(config.clusterName, member, new X509Certificate(request.message))
-    return certify(authority, subject, clock.wallMs())
+    const subject = nextCertificateSubject(
+      config.clusterName,
+      member,
+      new X509Certificate(request.message),
+    )
+    return certifyNodeKey(authority, subject, clock.wallMs())
   }
 
   /**
@@ -117,7 +128,7 @@ export class Registrar {
     const votersOnly = "only voters get the key of the CA, and only on the agents' encrypted port"
     if (peer === null) throw new EnrolmentRefused('NOT_A_MEMBER', votersOnly)
 
-    const { key } = this.authority()
+    const { key } = this.requireAuthority()
     await this.requireCurrentMembers()
     const { id, role } = this.#authenticatedMember('ca-key', request)
     if (id !== peer || role !== 'voter') throw new EnrolmentRefused('NOT_A_MEMBER', votersOnly)
@@ -126,7 +137,7 @@ export class Registrar {
   }
 
   /** Returns the CA with its key, or refuses if this node cannot issue certificates. */
-  authority(): Ca {
+  requireAuthority(): Ca {
     const { config } = this.#options
     let problem = 'it does not have the key of the CA. Ask a voter'
     try {
@@ -144,7 +155,7 @@ export class Registrar {
   /** Waits until this node has applied all committed changes, or refuses if there is no leader. */
   async requireCurrentMembers(): Promise<void> {
     const { kind } = await this.#options.node.readBarrier(BARRIER_MS)
-    if (kind !== 'ready') throw noLeader()
+    if (kind !== 'ready') throw noLeaderError()
   }
 
   /**
@@ -168,7 +179,7 @@ export class Registrar {
     const whyUntrusted = this.#whyUntrusted(member, certificate)
     if (whyUntrusted !== null) throw new EnrolmentRefused('NOT_A_MEMBER', whyUntrusted)
 
-    if (isSignature([purpose, message, member.incarnation], certificate.publicKey, proof))
+    if (isValidSignature([purpose, message, member.incarnation], certificate.publicKey, proof))
       return member
     throw new EnrolmentRefused(
       'NOT_A_MEMBER',
@@ -194,7 +205,7 @@ export class Registrar {
   }
 }
 
-export function noLeader(): EnrolmentRefused {
+export function noLeaderError(): EnrolmentRefused {
   return new EnrolmentRefused(
     'NO_LEADER',
     'the cluster has no leader: a majority of its voters must be running',

@@ -28,14 +28,14 @@ import {
   type ClusterState,
   listTokens,
   planAdmission,
-  planEntry,
-  planTidying,
+  planTokenCleanup,
+  planTokenEntry,
 } from './admission.ts'
-import { planEdges, usesCounted } from './edge-admission.ts'
-import type { EdgeAdmissions, Verdict } from './edge-messages.ts'
+import { planEdgeAdmissions, usesCountedInStore } from './edge-admission.ts'
+import type { EdgeAdmissions, EdgeVerdict } from './edge-messages.ts'
 import {
   type AdmissionRequest,
-  ID_CHARS,
+  TOKEN_ID_CHARS,
   type TokenEntry,
   type TokenFacts,
   type TokenList,
@@ -79,10 +79,10 @@ export class TokenKeeper {
   }
 
   /** Carries out the steps of a batch of new edges, and returns the decision for each of them. */
-  admitEdges(request: EdgeAdmissions): Promise<Verdict[]> {
+  admitEdges(request: EdgeAdmissions): Promise<EdgeVerdict[]> {
     const plan = (draft: RosterDraft) => {
       const { featureLevel } = this.#options.node.status()
-      return planEdges({ ...this.#state(), featureLevel }, draft, request)
+      return planEdgeAdmissions({ ...this.#state(), featureLevel }, draft, request)
     }
     return this.#options.edges.change(originOf(request.token), plan).catch(error => {
       throw error instanceof EdgesRefused
@@ -98,7 +98,7 @@ export class TokenKeeper {
   async #storeLabels(node: NodeId, { labels, step }: AdmissionRequest): Promise<void> {
     const { rules } = this.#options
     if (labels === undefined || step === 'withdraw') return
-    if (!rules) throw noLabels()
+    if (!rules) throw labelsUnsupportedError()
     if (step === 'check') return
     const written = await writeLabels(rules, node, labels)
     // `failed` means that the log entry was not committed. `changed` means success.
@@ -117,10 +117,10 @@ export class TokenKeeper {
   async record(entry: TokenEntry, madeBy: NodeId, origin: Origin): Promise<void> {
     const { node, logger: log, machine } = this.#options
     const { hash, ...rest } = entry
-    if (entry.labels && !this.#options.rules) throw noLabels()
+    if (entry.labels && !this.#options.rules) throw labelsUnsupportedError()
     const { change, wasValid } = await this.#change(
       state => ({
-        change: ledgerChange(planEntry(state, entry, madeBy)),
+        change: ledgerChange(planTokenEntry(state, entry, madeBy)),
         wasValid: listTokens(state).tokens.some(token => token.hash === hash && !token.revoked),
       }),
       origin,
@@ -143,8 +143,8 @@ export class TokenKeeper {
     const withEdgeUses = tokens.map(token => {
       if (token.role !== 'edge') return token
       const edges = [...this.#options.edges.roster.all().values()]
-      const joined = edges.filter(edge => edge.token === token.hash.slice(0, ID_CHARS))
-      const usesLeft = (token.usesLeft ?? 0) - usesCounted(state.keys, token.hash)
+      const joined = edges.filter(edge => edge.token === token.hash.slice(0, TOKEN_ID_CHARS))
+      const usesLeft = (token.usesLeft ?? 0) - usesCountedInStore(state.keys, token.hash)
       return { ...token, usesLeft, joined: joined.map(({ name }) => name).sort() }
     })
     return { tokens: withEdgeUses, unlistedUntil }
@@ -157,7 +157,7 @@ export class TokenKeeper {
   tidy(): void {
     const { node, ledger } = this.#options
     if (node.status().role !== 'leader' || this.#isTidying) return
-    const edits = planTidying(this.#state())
+    const edits = planTokenCleanup(this.#state())
     if (edits.length === 0) return
     this.#isTidying = true
     void ledger
@@ -200,7 +200,7 @@ export class TokenKeeper {
 
   async #catchUp(): Promise<void> {
     await catchUp(this.#options.node)
-    if (!this.#options.ledger.isAvailable) throw noLedger(this.#state())
+    if (!this.#options.ledger.isAvailable) throw noLedgerError(this.#state())
   }
 
   #state(): ClusterState & { readonly keys: RecordReader | null } {
@@ -216,20 +216,20 @@ export class TokenKeeper {
   }
 }
 
-export const NO_LEDGER = TOO_OLD_FOR.joinTokenRoles
+export const NO_LEDGER_MESSAGE = TOO_OLD_FOR.joinTokenRoles
 
 /**
  * Returns the error for a cluster that has no ledger. The ledger is created once all members run
  * release 1.2.0 or later. If the cluster has only one node, that node has just started and will
  * create the ledger within a second, so the error says to try again.
  */
-export function noLedger({ members }: Pick<ClusterState, 'members'>): EnrolmentRefused {
+export function noLedgerError({ members }: Pick<ClusterState, 'members'>): EnrolmentRefused {
   return members.length === 1
     ? new EnrolmentRefused('CHANGE_PENDING', 'the cluster is starting. Try again')
-    : new EnrolmentRefused('NO_LEDGER', NO_LEDGER)
+    : new EnrolmentRefused('NO_LEDGER', NO_LEDGER_MESSAGE)
 }
 
-function noLabels(): EnrolmentRefused {
+function labelsUnsupportedError(): EnrolmentRefused {
   return new EnrolmentRefused(
     'BAD_CHANGE',
     'labels need the key-value state machine: leave out --label',
@@ -237,7 +237,7 @@ function noLabels(): EnrolmentRefused {
 }
 
 function originOf({ hash }: TokenFacts): Origin {
-  return { author: { kind: 'token', name: `${hash.slice(0, ID_CHARS)} (join token)` } }
+  return { author: { kind: 'token', name: `${hash.slice(0, TOKEN_ID_CHARS)} (join token)` } }
 }
 
 /** Describes a token for the history. */
@@ -251,7 +251,7 @@ function historyObjectOf({
 }: TokenEntry): ChangedObject {
   const state = { role, uses, expires: new Date(expires).toISOString(), ...(labels && { labels }) }
   const [before, after] = revoked ? [state, null] : [null, state]
-  return { kind: 'join-token', id: hash.slice(0, ID_CHARS), before, after }
+  return { kind: 'join-token', id: hash.slice(0, TOKEN_ID_CHARS), before, after }
 }
 
 function ledgerChange(ledger: readonly LedgerEdit[]): MembershipChange | null {

@@ -22,9 +22,15 @@ import { fingerprintOf, isExposed } from '../../peers/member-keys.ts'
 import { type SendToAgent, sendToOperatorPort } from '../../platform/agent-client.ts'
 import { askAgent } from '../../platform/gather/members.ts'
 import type { Identity } from '../../raft/types.ts'
-import { type Certificates, caOf, issuerOf, readCa, readCertificates } from './ca.ts'
+import { type Certificates, issuerOf, readCa, readCertificates, requireCaForKey } from './ca.ts'
 import { rememberMembers } from './known-members.ts'
-import { CA_KEY_PATH, type ProvenMessage, pemReply, RENEWAL_PATH, signatureOf } from './messages.ts'
+import {
+  CA_KEY_PATH,
+  type ProvenMessage,
+  pemReply,
+  RENEWAL_PATH,
+  signStatement,
+} from './messages.ts'
 import { BARRIER_MS, type Registrar, type RegistrarOptions } from './registrar.ts'
 
 /**
@@ -222,7 +228,7 @@ async function fetchCaKey(options: UpkeepOptions): Promise<void> {
   const request = signedRequest('ca-key', ownFiles, options.identity)
   const key = await askVoters(options, CA_KEY_PATH, request, pem => {
     // `requireCaForKey` throws unless the response is the key of this cluster's CA.
-    caOf(ownFiles, pem, 'the response')
+    requireCaForKey(ownFiles, pem, 'the response')
     return pem
   })
   await replaceDurably(files.caKey, key)
@@ -291,7 +297,7 @@ function signedRequest(
 ): ProvenMessage {
   // The certificate is re-encoded, because the text of its file may contain the private key too.
   const message = new X509Certificate(cert).toString()
-  return { message, proof: signatureOf([purpose, message, incarnation], createPrivateKey(key)) }
+  return { message, proof: signStatement([purpose, message, incarnation], createPrivateKey(key)) }
 }
 
 function expiryOf({ validTo }: X509Certificate): number {

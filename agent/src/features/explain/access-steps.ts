@@ -13,7 +13,7 @@ import type { Outcome } from '../../model/explain.ts'
 import { contains, parseNetwork } from '../../model/network.ts'
 import type { SiteLocation } from '../../model/sites/parts.ts'
 import { hashPassword } from '../../model/sites/passwords.ts'
-import { credentialsOf } from './script.ts'
+import { basicCredentialsOf } from './script.ts'
 import type { Visit } from './visit.ts'
 import { refused, type Trail } from './world.ts'
 
@@ -88,7 +88,7 @@ function networksText(networks: readonly string[]): string {
 function checkUser({ users }: Access, visit: Visit, trail: Trail): Outcome | null {
   // `isSignedIn` is set for a replayed request, which is known to have had the right password.
   if (users === undefined || visit.isSignedIn) return null
-  const credentials = credentialsOf(visit)
+  const credentials = basicCredentialsOf(visit)
   const refuse = (text: string) => refused('authentication', 401, text)
   if (credentials === null)
     return refuse('the site asks for a user and a password, and the request has none')

@@ -32,20 +32,20 @@ import { streamPortsOf } from '../../model/sites/streams.ts'
 import { primaryName } from '../../nginx/config/server-name.ts'
 import { checkClientCertificate } from './certificate-steps.ts'
 import { choosePool, explainPool } from './pool-steps.ts'
-import { type Visitor, visitorOf } from './proxy.ts'
+import { resolveVisitor, type Visitor } from './proxy.ts'
 import { applyRules } from './rule-steps.ts'
-import { runScript, type Scene } from './script.ts'
+import { runScript, type ScriptInput } from './script.ts'
 import {
   isOnPort,
-  locationFor,
+  ownLocationFor,
   type Port,
   portFor,
-  problemsOf,
+  problemsOfSite,
   type Server,
   serverFor,
 } from './servers.ts'
 import {
-  type Arrival,
+  type ArrivedRequest,
   CHALLENGE_NOT_FOUND,
   CHALLENGE_PREFIX,
   explainSite,
@@ -68,7 +68,7 @@ export function explain(world: World, visit: Visit): Explanation {
   const port = portFor(world, visit)
   const handshakeFailure =
     visit.scheme === 'https' && port.isTls ? checkHandshake(world, visit, port, trail) : null
-  const visitor = visitorOf(world, visit, trail)
+  const visitor = resolveVisitor(world, visit, trail)
   const outcome =
     checkMalformed(visit, port) ?? routeRequest({ world, visit, port, visitor }, trail)
 
@@ -203,7 +203,7 @@ function routeRequest(request: Request, trail: Trail): Outcome {
   if (whySiteIsSkipped !== null) trail.note('site', whySiteIsSkipped)
 
   // `arrival` bundles all that the further steps need. `scene` is the input of the njs script.
-  const arrival = { world, scene: sceneOf(request, server), visitor, trail }
+  const arrival = { world, scene: buildScriptInput(request, server), visitor, trail }
   const inexactMatch = name ? `, by ${name}` : `, as ${FALLBACK_NAMES[server.kind]}`
   const matchText = name === visit.host ? '' : inexactMatch
   if (server.kind === 'own') {
@@ -216,7 +216,7 @@ function routeRequest(request: Request, trail: Trail): Outcome {
     rule: { kind: 'site', id: server.id },
   })
   notePlainOrSnippets(world, server.id, trail)
-  for (const { problem } of problemsOf(world, server.id)) trail.note('site', problem)
+  for (const { problem } of problemsOfSite(world, server.id)) trail.note('site', problem)
   return (
     checkClientCertificate(server.site, visit, trail) ??
     applyRules(world, arrival.scene, world.steps, trail) ??
@@ -253,7 +253,7 @@ function whyNoSite(
   if (site.tls === 'off' && scheme === 'https') return `the site ${id} has no TLS`
   if (!isOnPort(world, id, site, port.number) && !site.ports?.includes(port.number))
     return `the site ${id} does not listen on port ${port.number}`
-  const [problem] = problemsOf(world, id)
+  const [problem] = problemsOfSite(world, id)
   return problem
     ? `this gateway does not serve the site ${id} under this name: ${problem.problem}`
     : null
@@ -263,7 +263,7 @@ function whyNoSite(
  * Builds the input of the njs script: the request, and the variables that nginx's configuration
  * would have set in this server.
  */
-function sceneOf({ world, visit, port, visitor }: Request, server: Server): Scene {
+function buildScriptInput({ world, visit, port, visitor }: Request, server: Server): ScriptInput {
   // `row` reads a row of the compiled rules, and `debtOf` returns the debt of a rate limit's
   // bucket.
   const { row, debtOf } = world
@@ -302,7 +302,7 @@ function sceneOf({ world, visit, port, visitor }: Request, server: Server): Scen
  * the block includes are predicted. An "intricate" block has lines such as `if` or `rewrite`, which
  * may change the result.
  */
-function explainOwnServer({ world, scene, trail }: Arrival, server: OwnServer): Outcome {
+function explainOwnServer({ world, scene, trail }: ArrivedRequest, server: OwnServer): Outcome {
   const noteUncertainty = (where: string) =>
     trail.note('server', `your own lines in ${where} may answer, or send it elsewhere`, {
       effect: 'may-answer',
@@ -318,7 +318,7 @@ function explainOwnServer({ world, scene, trail }: Arrival, server: OwnServer): 
   const path = String(scene.visit.path)
   if (server.answersChallenges && path.startsWith(CHALLENGE_PREFIX))
     return trail.end('path', CHALLENGE_NOT_FOUND)
-  const { location, addsSlash } = locationFor(server, path) ?? {}
+  const { location, addsSlash } = ownLocationFor(server, path) ?? {}
   if (addsSlash) return trail.end('path', finalSlashRedirect(scene.visit))
   const ownOutcome = served('own-server', `your lines in ${(location ?? server).place} answer`)
 

@@ -17,18 +17,18 @@ import { obstacleOf } from '../../model/gateways/state.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { isStream } from '../../model/sites/streams.ts'
 import type { Gather } from '../../platform/gather/gather.ts'
-import type { SiteFollower } from '../certificates/feature.ts'
+import type { SiteCertificateReconciler } from '../certificates/feature.ts'
 import type { LocalGateway } from '../compiler/feature.ts'
 import type { Agent, Feature } from '../feature.ts'
 import { serversOfPool } from '../pools/feature.ts'
 import type { FleetTraffic } from '../traffic/feature.ts'
 import { Replay } from './replay.ts'
 import { replayGuard } from './replay-guard.ts'
-import { visitOf } from './visit.ts'
+import { parseVisit } from './visit.ts'
 import type { World } from './world.ts'
 
 export { REPLAYED_CHANGES_MAX, REPLAYED_KINDS } from './replay.ts'
-export { anonymousText, type Impact, impactText } from './replay-text.ts'
+export { type Impact, impactText, redactedImpactText } from './replay-text.ts'
 export type { Replay }
 
 /** The timeout for catching up with the leader. */
@@ -43,7 +43,7 @@ export interface Needs {
   // serves.
   readonly rules: RuleBook
   readonly gateway: LocalGateway
-  readonly certificates: SiteFollower
+  readonly certificates: SiteCertificateReconciler
   /** The buckets of rate limits. `debtOf` returns the milliseconds until a bucket has drained. */
   readonly buckets: { debtOf(key: string, now: number): number }
 }
@@ -89,12 +89,12 @@ export const EXPLAIN: Feature<Service, StartServices> = {
         try {
           // These modules are loaded at their first use. A `tcp://` or `udp://` URL describes a
           // connection, and any other URL describes an HTTP request.
-          const { connectionOf, explainConnection } = await import('./stream-steps.ts')
+          const { parseConnectionUrl, explainConnection } = await import('./stream-steps.ts')
           const { explain } = await import('./explain.ts')
           // `parseVisit` parses the description of an HTTP request.
-          const subject = connectionOf(body) ?? visitOf(body)
+          const subject = parseConnectionUrl(body) ?? parseVisit(body)
           await api.node.readBarrier(READ_BARRIER_MS)
-          const world = await worldOf(service)
+          const world = await collectWorld(service)
           return 'transport' in subject
             ? explainConnection(world, subject)
             : explain(world, subject)
@@ -141,7 +141,13 @@ async function askEdge(gather: Gather, name: string, body: object): Promise<Expl
 }
 
 /** Collects the current rules and state of this node's gateway. */
-async function worldOf({ agent, rules, gateway, certificates, buckets }: Service): Promise<World> {
+async function collectWorld({
+  agent,
+  rules,
+  gateway,
+  certificates,
+  buckets,
+}: Service): Promise<World> {
   const ownServers = await gateway.ownServers(AbortSignal.timeout(COMPILER_MS))
   await certificates.refresh()
   const ruleSet = await rules.current()

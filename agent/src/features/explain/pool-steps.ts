@@ -11,7 +11,7 @@ import type { Outcome } from '../../model/explain.ts'
 import type { PoolRow } from '../../model/njs-types.ts'
 import type { ServerStatus } from '../../model/pools/api-types.ts'
 import { noteHit } from './rule-steps.ts'
-import { runScript, type Scene } from './script.ts'
+import { runScript, type ScriptInput } from './script.ts'
 import { refused, served, type Trail, type World } from './world.ts'
 
 /**
@@ -21,7 +21,7 @@ import { refused, served, type Trail, type World } from './world.ts'
  */
 const REQUEST_IDS = ['5f5', 'bad'].map(end => end.padStart(32, '0'))
 
-export interface Choice {
+export interface PoolChoice {
   readonly home: string
   /**
    * The pool that gets the request, or two pools if a canary chooses between them at random. Empty
@@ -31,7 +31,7 @@ export interface Choice {
 }
 
 /** Runs the script's choice of a pool for the request in `scene`. */
-export function choosePool(scene: Scene, home: string): Choice {
+export function choosePool(scene: ScriptInput, home: string): PoolChoice {
   const pools = REQUEST_IDS.map(request_id => {
     // The script reads the home pool from `$raft_pool`. The empty `$raft_stage` says that no
     // backend has been chosen yet. The script's choice is returned as `attempt`.
@@ -42,7 +42,7 @@ export function choosePool(scene: Scene, home: string): Choice {
 }
 
 /** Adds the pool, its canary and its backends to the printed steps, and returns the outcome. */
-export function explainPool(world: World, { home, pools }: Choice, trail: Trail): Outcome {
+export function explainPool(world: World, { home, pools }: PoolChoice, trail: Trail): Outcome {
   const [firstPool = home] = pools
   const statuses = (pools.length > 0 ? pools : [home]).flatMap(pool =>
     world.serversOf(pool).map(server => ({ pool, server })),

@@ -9,7 +9,7 @@
  */
 import { isIP } from 'node:net'
 import { contains, formatNetwork, parseNetwork } from '../../model/network.ts'
-import { PROXY_ID, PROXY_PROTOCOL, type ProxyRule, schemeOf } from '../proxies/feature.ts'
+import { PROXY_ID, PROXY_PROTOCOL, type ProxyRule, schemeSourceOf } from '../proxies/feature.ts'
 import { headerValue, type Visit } from './visit.ts'
 import type { Trail, World } from './world.ts'
 
@@ -32,7 +32,7 @@ const SCHEMES: Readonly<Record<string, string>> = {
 }
 
 /** Returns the visitor of a request, and notes in the printed steps whether a proxy was trusted. */
-export function visitorOf(world: World, visit: Visit, trail: Trail): Visitor {
+export function resolveVisitor(world: World, visit: Visit, trail: Trail): Visitor {
   const { from } = visit
   const direct = { address: from, scheme: visit.scheme, variables: {} }
   // There is at most one rule of the kind `proxy`. Its `from` lists the networks of the trusted
@@ -81,7 +81,7 @@ export function visitorOf(world: World, visit: Visit, trail: Trail): Visitor {
 
 /** Returns the scheme that the visitor has used to reach the proxy. */
 function forwardedScheme(rule: ProxyRule, visit: Visit): string {
-  const source = schemeOf(rule)
+  const source = schemeSourceOf(rule)
   // `source` says where the scheme comes from. A value with a hyphen is the name of a header. Any
   // other value is a fixed scheme, or the word `port`, which selects the scheme of the connection.
   if (!source.includes('-')) return SCHEMES[source] ?? visit.scheme

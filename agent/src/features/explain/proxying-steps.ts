@@ -16,7 +16,7 @@ import {
   originExpression,
 } from '../../model/sites/cors.ts'
 import type { SiteLocation } from '../../model/sites/parts.ts'
-import { needsLength } from '../sites/feature.ts'
+import { requiresContentLength } from '../sites/feature.ts'
 import { headerValue, type Visit } from './visit.ts'
 import { refused, served, type Trail } from './world.ts'
 
@@ -34,7 +34,7 @@ export function checkProxying(location: SiteLocation, visit: Visit, trail: Trail
   if (preflight !== null) return trail.end('cors', preflight)
 
   // FastCGI without request buffering cannot take a body of unknown length.
-  if (needsLength(location) && headerValue(visit, 'transfer-encoding')) {
+  if (requiresContentLength(location) && headerValue(visit, 'transfer-encoding')) {
     const text = 'FastCGI without request buffering needs a Content-Length'
     return trail.end('path', refused('bad-request', 411, text))
   }

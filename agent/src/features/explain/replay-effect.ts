@@ -27,8 +27,8 @@ import type { Site } from '../../model/sites/site.ts'
 import { SITE } from '../sites/feature.ts'
 import type { SampledRequest } from '../traffic/feature.ts'
 import { explain } from './explain.ts'
-import { type StoredRules, type Version, versionOf } from './replay-world.ts'
-import { type Visit, visitOf } from './visit.ts'
+import { buildRulesVersion, type RulesVersion, type StoredRules } from './replay-world.ts'
+import { parseVisit, type Visit } from './visit.ts'
 
 export interface Effect {
   /**
@@ -52,15 +52,15 @@ export interface Effect {
 }
 
 /** How one version of the rules handles a request. */
-interface Result {
+interface ExplainedRequest {
   readonly outcome: Outcome
   readonly site: Site
   readonly location: ResolvedLocation
 }
 
 interface Change {
-  readonly before: Version
-  readonly after: Version
+  readonly before: RulesVersion
+  readonly after: RulesVersion
   /** Whether the request's site gets a new name. */
   readonly isRenamed: boolean
   /** The backends of these pools do not speak TLS. */
@@ -80,15 +80,15 @@ const PREFLIGHT = ['Origin: https://origin.invalid', 'Access-Control-Request-Met
  * @param group the group of gateways to which the changes are limited, or null
  * @param withoutTls the pools whose backends do not speak TLS
  */
-export function* comparerOf(
+export function* createEffectComparer(
   stored: StoredRules,
   changes: readonly RuleDiff[],
   group: string | null,
   withoutTls: readonly string[],
 ): Work<(site: string, request: SampledRequest) => Effect | null> {
   // Building a version may take long, so this function is a generator (`Work`) that can pause.
-  const before = yield* versionOf(stored, changes, { side: 'before', group })
-  const after = yield* versionOf(stored, changes, { side: 'after', group })
+  const before = yield* buildRulesVersion(stored, changes, { side: 'before', group })
+  const after = yield* buildRulesVersion(stored, changes, { side: 'after', group })
   const renamedSites = new Set(changes.filter(isRenaming).map(({ id }) => id))
   const effectCache = new Map<string, Effect | null>()
   return (id, request) => {
@@ -105,7 +105,7 @@ export function* comparerOf(
 
     const key = JSON.stringify(explainRequest)
     const change = { before, after, isRenamed: renamedSites.has(id), withoutTls }
-    if (!effectCache.has(key)) effectCache.set(key, effectOn(visitOf(explainRequest), change))
+    if (!effectCache.has(key)) effectCache.set(key, effectOn(parseVisit(explainRequest), change))
     const effect = effectCache.get(key) ?? null
 
     // A gateway of release 1.3 reports a request without its address and method. For such a
@@ -146,7 +146,7 @@ function hasAddressLists(site: Site | undefined): boolean {
  * Explains a request with one version of the rules. Returns null if no site gets the request, or if
  * the request's path is invalid.
  */
-function resultOf(version: Version, visit: Visit): Result | null {
+function explainWithVersion(version: RulesVersion, visit: Visit): ExplainedRequest | null {
   const [, site] = version.siteFor(visit.host) ?? []
   if (site === undefined || visit.path === null) return null
   const { outcome } = explain(version.worldFor(visit.host), visit)
@@ -158,14 +158,14 @@ function effectOn(
   anonymous: Visit,
   { before, after, isRenamed, withoutTls }: Change,
 ): Effect | null {
-  const anonymousResult = resultOf(before, anonymous)
+  const anonymousResult = explainWithVersion(before, anonymous)
   // Only successful requests are replayed. So if the old rules ask for a password, the visitor must
   // have sent the right password.
   const visit = { ...anonymous, isSignedIn: anonymousResult?.outcome.status === 401 }
-  const oldResult = visit.isSignedIn ? resultOf(before, visit) : anonymousResult
+  const oldResult = visit.isSignedIn ? explainWithVersion(before, visit) : anonymousResult
   if (oldResult === null || isRefusal(oldResult.outcome)) return null
 
-  const newResult = resultOf(after, visit)
+  const newResult = explainWithVersion(after, visit)
   // A lost host name is taken for a mistake if the site also gets a new name. The signal `rate`
   // stands for lost requests.
   if (newResult === null)
@@ -202,7 +202,7 @@ function isRefusal({ kind, reason }: Outcome): boolean {
  * Whether the change obviously intends the refusal: by maintenance, by removing the path's target,
  * or by new access settings. rollouts/intent.ts accepts the same refusals during the stages.
  */
-function isIntended(oldResult: Result, newResult: Result): boolean {
+function isIntended(oldResult: ExplainedRequest, newResult: ExplainedRequest): boolean {
   const { status, reason } = newResult.outcome
   if (reason === 'maintenance') return true
   if (dropsTarget(oldResult, newResult)) return (status ?? 0) < 500
@@ -212,11 +212,11 @@ function isIntended(oldResult: Result, newResult: Result): boolean {
   )
 }
 
-function dropsTarget(oldResult: Result, newResult: Result): boolean {
+function dropsTarget(oldResult: ExplainedRequest, newResult: ExplainedRequest): boolean {
   return losesTarget({ before: oldResult.location, after: newResult.location }, newResult.site)
 }
 
-function refusalEffect(oldResult: Result, newResult: Result): Effect {
+function refusalEffect(oldResult: ExplainedRequest, newResult: ExplainedRequest): Effect {
   const { status, reason } = newResult.outcome
   const isDenied = status === 401 || status === 403
   const otherSignal = (status ?? 0) >= 500 ? 'errors' : 'missing'
@@ -234,8 +234,11 @@ function refusalEffect(oldResult: Result, newResult: Result): Effect {
  * `explain` lets such requests pass, because only the real request shows whether the visitor has
  * the credentials.
  */
-function credentialsEffect(oldResult: Result, newResult: Result): Effect | null {
-  const needsCertificate = ({ site: { clientCertificates } }: Result): boolean =>
+function credentialsEffect(
+  oldResult: ExplainedRequest,
+  newResult: ExplainedRequest,
+): Effect | null {
+  const needsCertificate = ({ site: { clientCertificates } }: ExplainedRequest): boolean =>
     clientCertificates !== undefined && !clientCertificates.optional
   if (needsCertificate(newResult) && !needsCertificate(oldResult))
     return { text: 'would need a client certificate', signal: 'missing' }
@@ -249,7 +252,7 @@ function credentialsEffect(oldResult: Result, newResult: Result): Effect | null 
  * rewrite or a fixed response. The replay cannot know whether the new target has the page. So the
  * effect has no signal, and the traffic during the stages decides.
  */
-function routeEffect(oldResult: Result, newResult: Result): Effect | null {
+function routeEffect(oldResult: ExplainedRequest, newResult: ExplainedRequest): Effect | null {
   const from = targetText(oldResult.location)
   const to = targetText(newResult.location)
   if (oldResult.outcome.location !== null) return { text: 'would no longer be redirected' }

@@ -6,7 +6,7 @@
  * replays recent requests against the change (replay.ts). The result is a warning if the change
  * takes away a host name or a path that has visitors. Any other effect is reported as information.
  */
-import { type Guard, type Observation, subjectOf } from '../../changes/guards/guard.ts'
+import { findingSubject, type Guard, type Observation } from '../../changes/guards/guard.ts'
 import { expectationText } from '../../model/rollouts/words.ts'
 import { TRAFFIC_AFFECTED, TRAFFIC_DROPPED } from '../../model/traffic/reasons.ts'
 import { SITE } from '../sites/feature.ts'
@@ -22,7 +22,7 @@ export function replayGuard(replay: Replay): Guard {
     concerns: ({ kind }) => kind !== 'deny' && REPLAYED_KINDS.includes(kind),
     check(changes, context) {
       // The result reveals traffic, so only sites for which the author has rights are replayed.
-      const sites = replay.sitesOf(changes).filter(id => context.owns(SITE.name, id))
+      const sites = replay.sitesToReplay(changes).filter(id => context.owns(SITE.name, id))
       if (sites.length === 0) return []
       return replay.run(changes, sites).then(impacts => impacts.map(observationOf))
     },
@@ -39,7 +39,7 @@ function observationOf(impact: Impact): Observation {
   const { drops, signal } = impact.effect
   return {
     reason: drops ? TRAFFIC_DROPPED : TRAFFIC_AFFECTED,
-    subjects: [subjectOf({ kind: SITE.name, id: impact.site })],
+    subjects: [findingSubject({ kind: SITE.name, id: impact.site })],
     message: impactText(impact),
     ...(signal && { remedy: `in stages, that needs ${expectationText([signal])}` }),
   }

@@ -21,9 +21,14 @@ import { parseRate } from '../../model/rules/limit-fields.ts'
 import type { LatestRequest } from '../traffic/feature.ts'
 import { explain } from './explain.ts'
 import { type Effect, explainRequestOf } from './replay-effect.ts'
-import { derivedChanges, type StoredRules, type Version, versionOf } from './replay-world.ts'
-import { FULL_MS } from './rule-steps.ts'
-import { visitOf } from './visit.ts'
+import {
+  buildRulesVersion,
+  derivedChanges,
+  type RulesVersion,
+  type StoredRules,
+} from './replay-world.ts'
+import { FULL_BUCKET_DEBT_MS } from './rule-steps.ts'
+import { parseVisit } from './visit.ts'
 
 /**
  * A rate limit. `by` says what gets a bucket: `ip` for each address, or `all` for one shared
@@ -44,7 +49,7 @@ interface Charge {
  * Returns the refusal of a site's request, or null. Each call fills the simulated buckets, so the
  * caller must pass a site's requests from the oldest to the newest.
  */
-type Refuser = (site: string, request: LatestRequest) => Effect | null
+type RefusalSimulator = (site: string, request: LatestRequest) => Effect | null
 
 /** These kinds of rule can refuse a visitor, and apply in this order. */
 const VISITOR_KINDS = ['deny', 'limit']
@@ -54,11 +59,11 @@ const VISITOR_KINDS = ['deny', 'limit']
  * limit that can be evaluated.
  * @param group the group of gateways to which the changes are limited, or null
  */
-export function* refuserOf(
+export function* createRefusalSimulator(
   stored: StoredRules,
   changes: readonly RuleDiff[],
   group: string | null,
-): Work<Refuser | null> {
+): Work<RefusalSimulator | null> {
   const groupChanges = changes.filter(({ after }) => (after?.group ?? group) === group)
   // `derivedChanges` adds the rules that come from a site's options, such as the site's limits.
   // Rules that are switched off or count-only (`dryRun`) refuse nobody.
@@ -82,7 +87,7 @@ export function* refuserOf(
     kinds: stored.kinds,
     all: kind => (VISITOR_KINDS.includes(kind.name) ? new Map() : stored.all(kind)),
   }
-  const version = yield* versionOf(storedWithoutLimits, groupChanges, {
+  const version = yield* buildRulesVersion(storedWithoutLimits, groupChanges, {
     side: 'after',
     group,
     // Only these kinds of rule are applied.
@@ -114,7 +119,7 @@ export function* refuserOf(
     const limitIds = new Set(steps.map(({ rule }) => (rule?.kind === 'limit' ? rule.id : '')))
     const charges = [...limitIds].flatMap(id => {
       const limit = limits.get(id)
-      return limit ? chargeOf(buckets, `${site} ${id}`, limit, request) : []
+      return limit ? computeCharge(buckets, `${site} ${id}`, limit, request) : []
     })
 
     const exceeded = charges.find(({ isExceeded }) => isExceeded)
@@ -129,13 +134,13 @@ export function* refuserOf(
  * Explains a request as if all buckets were full. Every limit that applies to the request is then
  * exceeded, and so appears in the explanation.
  */
-function explainWithFullBuckets(version: Version, request: LatestRequest): Explanation | null {
+function explainWithFullBuckets(version: RulesVersion, request: LatestRequest): Explanation | null {
   const [, site] = version.siteFor(request.name) ?? []
   if (site === undefined || isIP(request.client) === 0) return null
   // `debtOf` returns the debt of a bucket, and `FULL_BUCKET_DEBT_MS` is a debt that exceeds every
   // limit.
-  const world = { ...version.worldFor(request.name), debtOf: () => FULL_MS }
-  return parsedOrNull(() => explain(world, visitOf(explainRequestOf(request, site, true))))
+  const world = { ...version.worldFor(request.name), debtOf: () => FULL_BUCKET_DEBT_MS }
+  return parsedOrNull(() => explain(world, parseVisit(explainRequestOf(request, site, true))))
 }
 
 /**
@@ -143,7 +148,7 @@ function explainWithFullBuckets(version: Version, request: LatestRequest): Expla
  * @param buckets the time at which each bucket is empty, in ms relative to the present. A request's
  * own time is `-ageMs`.
  */
-function chargeOf(
+function computeCharge(
   buckets: ReadonlyMap<string, number>,
   prefix: string,
   { rate, burst, by }: Limit,

@@ -55,7 +55,7 @@ export function impactText(impact: Impact): string {
 }
 
 /** Describes an impact for an author who may not see the site's traffic. */
-export function anonymousText(impact: Impact): string {
+export function redactedImpactText(impact: Impact): string {
   const { seconds, effect } = impact
   return seconds === undefined
     ? `requests that succeeded in the last hour ${effect.text}`

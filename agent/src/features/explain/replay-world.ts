@@ -18,7 +18,7 @@ import type { World } from './world.ts'
 
 export type StoredRules = Pick<RuleBook, 'kinds' | 'all'>
 
-export interface Version {
+export interface RulesVersion {
   /** Whether an `allow` rule exempts some addresses from maintenance. */
   readonly hasAllowRules: boolean
   /** Returns the site that gets the requests for a host name. */
@@ -66,11 +66,11 @@ interface VersionOptions {
   readonly steps?: readonly string[]
 }
 
-export function* versionOf(
+export function* buildRulesVersion(
   stored: StoredRules,
   changes: readonly RuleDiff[],
   options: VersionOptions,
-): Work<Version> {
+): Work<RulesVersion> {
   const { steps: kindNames = DEFAULT_KINDS } = options
 
   // Compile the rules to the rows that the njs script reads from nginx's shared memory.
@@ -85,13 +85,13 @@ export function* versionOf(
     const rules = new Map(
       kept.filter(([, { group }]) => (group ?? options.group) === options.group),
     )
-    for (const [id, rule] of withChanges(rules, kind, allChanges, options)) {
+    for (const [id, rule] of applyRuleChanges(rules, kind, allChanges, options)) {
       compiled.active.set(kind, id, rule)
       yield 1
     }
   }
   yield* compiled.compile(new Map())
-  const sites = withChanges(new Map(stored.all(SITE)), SITE, changes, options)
+  const sites = applyRuleChanges(new Map(stored.all(SITE)), SITE, changes, options)
 
   const kindsWithRules = kindNames.filter(name => compiled.active.all({ name }).size > 0)
   // The row `#` lists the kinds of rule that the script applies.
@@ -102,7 +102,7 @@ export function* versionOf(
 
   const names = new SiteNames(sites)
   const catchAll = [...sites.keys()].filter(id => sites.get(id)?.catchAll).sort()[0]
-  const siteFor: Version['siteFor'] = host => {
+  const siteFor: RulesVersion['siteFor'] = host => {
     const id = names.siteOf(host) ?? catchAll ?? ''
     const site = sites.get(id)
     return site && [id, site]
@@ -121,7 +121,7 @@ export function* versionOf(
  * Sets each changed rule of one kind in `rules` to its state before or after the change, as `side`
  * says. A rule that is switched off counts as deleted.
  */
-function withChanges<Rule extends CommonFields>(
+function applyRuleChanges<Rule extends CommonFields>(
   rules: Map<string, Rule>,
   { name }: { readonly name: string },
   changes: readonly RuleDiff[],

@@ -85,7 +85,7 @@ export class Replay {
   }
 
   /** Returns the stored sites whose requests the changes may concern. */
-  sitesOf(changes: readonly RuleDiff[]): string[] {
+  sitesToReplay(changes: readonly RuleDiff[]): string[] {
     if (changes.length > REPLAYED_CHANGES_MAX) return []
     const { book } = this.#options
     const storedSites = book.all(SITE)
@@ -130,12 +130,12 @@ export class Replay {
       // `compare` returns the effect on one sampled request, and `refuse` applies the new bans and
       // limits to one of the latest requests. `finishInTurns` runs a generator (`Work`) with
       // pauses.
-      const { comparerOf } = await import('./replay-effect.ts')
-      const { refuserOf } = await import('./replay-latest.ts')
+      const { createEffectComparer } = await import('./replay-effect.ts')
+      const { createRefusalSimulator } = await import('./replay-latest.ts')
       const compare = changes.some(({ kind }) => SAMPLED_KINDS.includes(kind))
-        ? await finishInTurns(comparerOf(book, changes, group, withoutTls))
+        ? await finishInTurns(createEffectComparer(book, changes, group, withoutTls))
         : null
-      const refuse = await finishInTurns(refuserOf(book, changes, group))
+      const refuse = await finishInTurns(createRefusalSimulator(book, changes, group))
 
       const deadline = clock.now() + EVALUATION_MS
       const impacts = compare

@@ -9,7 +9,7 @@
  * (`dryRun`) has hits too, but does not act on the request.
  */
 import type { Outcome } from '../../model/explain.ts'
-import { type Effects, runScript, type Scene } from './script.ts'
+import { runScript, type ScriptInput, type ScriptRun } from './script.ts'
 import { redirected, refused, type Trail, type World } from './world.ts'
 
 /** The reason of a refusal, by the kind of rule that refuses. */
@@ -22,9 +22,9 @@ const REASONS: Readonly<Record<string, Outcome['reason']>> = {
  * A bucket's "debt" is the time until the bucket of a rate limit has drained. A bucket with this
  * debt exceeds every limit.
  */
-export const FULL_MS = 1e12
+export const FULL_BUCKET_DEBT_MS = 1e12
 
-type Hit = Effects['hits'][number]
+type Hit = ScriptRun['hits'][number]
 
 /**
  * Returns the refusal or redirect of the first rule that ends the request, or null if the request
@@ -33,7 +33,7 @@ type Hit = Effects['hits'][number]
  */
 export function applyRules(
   world: World,
-  scene: Scene,
+  scene: ScriptInput,
   kinds: readonly string[],
   trail: Trail,
 ): Outcome | null {
@@ -49,7 +49,7 @@ export function applyRules(
     const effects = runKind(scene, kind)
     for (const error of effects.errors) trail.note(kind, error.replace(/^raft-nginx: /, ''))
     if (kind === 'limit') noteLimits({ world, scene, trail }, effects, allowed.result === '1')
-    const outcome = verdictOf(world, effects, trail)
+    const outcome = noteHitsAndDecide(world, effects, trail)
     if (outcome !== null) return outcome
   }
   return null
@@ -59,15 +59,15 @@ export function applyRules(
  * Applies the maintenance rules to the new path of a rewrite.
  * @returns null if that path is open
  */
-export function applyMaintenance(world: World, scene: Scene, trail: Trail): Outcome | null {
+export function applyMaintenance(world: World, scene: ScriptInput, trail: Trail): Outcome | null {
   const effects = runKind(scene, 'maintenance')
   // The script sets `$raft_verdict` only if a rule ends the request.
   const { raft_verdict: verdict } = effects.variables
-  return verdict ? verdictOf(world, effects, trail) : null
+  return verdict ? noteHitsAndDecide(world, effects, trail) : null
 }
 
 /** Runs the script for one kind of rule, and keeps only the distinct hits of that kind. */
-function runKind(scene: Scene, kind: string): Effects {
+function runKind(scene: ScriptInput, kind: string): ScriptRun {
   // `steps.only` has one function of the script for each kind of rule.
   const effects = runScript(scene, ({ steps }) => steps.only[kind])
   const ofKind = effects.hits.filter(hit => hit.kind === kind)
@@ -79,14 +79,17 @@ function runKind(scene: Scene, kind: string): Effects {
  * script is run again with full buckets.
  */
 function noteLimits(
-  { world, scene, trail }: { world: World; scene: Scene; trail: Trail },
-  { hits, unknown: unknownVariables }: Effects,
+  { world, scene, trail }: { world: World; scene: ScriptInput; trail: Trail },
+  { hits, unknown: unknownVariables }: ScriptRun,
   isExempt: boolean,
 ): void {
   // The empty `$raft_allowed` ignores any `allow` rule, so the limits of an exempt visitor are
   // found too. `debtOf` returns the debt of a bucket.
   const variables = { ...scene.variables, raft_allowed: '' }
-  const applicable = runKind({ ...scene, variables, debtOf: () => FULL_MS }, 'limit').hits
+  const applicable = runKind(
+    { ...scene, variables, debtOf: () => FULL_BUCKET_DEBT_MS },
+    'limit',
+  ).hits
   for (const hit of applicable.filter(({ id }) => !hits.some(exceeded => exceeded.id === id)))
     noteHit(world, trail, hit, `this visitor is ${isExempt ? 'exempt' : 'within it now'}`)
 
@@ -100,7 +103,7 @@ function noteLimits(
  * Notes the hits of one run of the script. Returns the refusal or redirect that the script has
  * chosen, or null.
  */
-function verdictOf(world: World, effects: Effects, trail: Trail): Outcome | null {
+function noteHitsAndDecide(world: World, effects: ScriptRun, trail: Trail): Outcome | null {
   const { hits } = effects
   const {
     raft_verdict: verdict,

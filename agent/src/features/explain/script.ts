@@ -32,7 +32,7 @@ interface SiteScript {
 }
 
 /** The input of one run of the script. */
-export interface Scene {
+export interface ScriptInput {
   /** The request. */
   readonly visit: Visit
   /** The value of `$remote_addr`. */
@@ -46,7 +46,7 @@ export interface Scene {
 }
 
 /** What one run of the script has done. */
-export interface Effects {
+export interface ScriptRun {
   /** The return value of the script's function. */
   readonly result: string
   readonly variables: Variables
@@ -77,9 +77,9 @@ let instantiate: ((...globals: unknown[]) => { readonly more: SiteScript }) | un
  * @param choose picks that function
  */
 export function runScript(
-  scene: Scene,
+  scene: ScriptInput,
   choose: (script: SiteScript) => Handler | undefined,
-): Effects {
+): ScriptRun {
   // The bundle is an ES module. Removing its imports and replacing its export by `return` turns the
   // bundle into the body of a function.
   instantiate ??= compileFunction(
@@ -96,11 +96,11 @@ export function runScript(
     hits.push({ kind: name.slice(0, space), id: name.slice(space + 1) })
   }
   // As in nginx, each request gets a fresh instance of the script.
-  const script = instantiate({ shared: zonesOf(scene, countHit) }, NJS, crypto).more
+  const script = instantiate({ shared: simulateSharedZones(scene, countHit) }, NJS, crypto).more
 
   const errors = [] as string[]
   const unknown = [] as string[]
-  const { variables, rawVariables } = variablesOf(scene, name => unknown.push(name))
+  const { variables, rawVariables } = simulateVariables(scene, name => unknown.push(name))
   const { visit, address } = scene
   const r = {
     variables,
@@ -132,7 +132,10 @@ export function runScript(
  * Imitates `ngx.shared`. The zone `raft_rules` has the rows, and `raft_hits` counts the hits. The
  * zone `raft_limits` has the time at which each bucket of a rate limit is empty.
  */
-function zonesOf({ row, debtOf }: Scene, countHit: (name: string) => void): object {
+function simulateSharedZones(
+  { row, debtOf }: ScriptInput,
+  countHit: (name: string) => void,
+): object {
   const nothing = () => undefined
   const emptyAt = (key: string) => (debtOf(key) > 0 ? Date.now() + debtOf(key) : undefined)
   return {
@@ -153,7 +156,7 @@ function zonesOf({ row, debtOf }: Scene, countHit: (name: string) => void): obje
  * Imitates `r.variables` and `r.rawVariables`. `onUnknown` is called for a variable of nginx that
  * is not simulated.
  */
-function variablesOf(scene: Scene, onUnknown: (name: string) => void) {
+function simulateVariables(scene: ScriptInput, onUnknown: (name: string) => void) {
   const { visit, address } = scene
   const known: Variables = {
     host: visit.host,
@@ -166,7 +169,7 @@ function variablesOf(scene: Scene, onUnknown: (name: string) => void) {
     is_args: visit.query && '?',
     remote_addr: address,
     https: visit.scheme === 'https' ? 'on' : '',
-    remote_user: credentialsOf(visit)?.user,
+    remote_user: basicCredentialsOf(visit)?.user,
     // This value tells the script that the rules in nginx's configuration files are outdated. The
     // script then reads every rule from the rows in shared memory.
     raft_behind: '* 0',
@@ -207,7 +210,7 @@ function fieldOf(pairs: readonly string[] | undefined, name: string): string | u
 }
 
 /** Returns the user and password of HTTP basic authentication, or null if the request has none. */
-export function credentialsOf(visit: Visit): { user: string; password: string } | null {
+export function basicCredentialsOf(visit: Visit): { user: string; password: string } | null {
   const encoded = /^basic +(\S+)$/i.exec(headerValue(visit, 'authorization') ?? '')?.[1] ?? ''
   const [, user, password = ''] =
     /^([^:]+):(.*)/s.exec(String(Buffer.from(encoded, 'base64'))) ?? []

@@ -99,14 +99,14 @@ export function isOnPort(world: World, id: string, site: Site, port: number): bo
   if (port === world.ports.https) return site.tls !== 'off'
   // The site may name further ports. The gateway leaves such a port out if it is unavailable on
   // this host. `siteConditionOf` gives a problem its reason code.
-  const isLeftOut = problemsOf(world, id)
+  const isLeftOut = problemsOfSite(world, id)
     .map(siteConditionOf)
     .some(condition => isReason(condition, 'port-unavailable') && isAbout(condition, `${port}`))
   return site.ports?.includes(port) === true && !isLeftOut
 }
 
 /** Returns the problems that keep this gateway from serving a site, or a part of it. */
-export function problemsOf({ siteProblems }: World, id: string): World['siteProblems'] {
+export function problemsOfSite({ siteProblems }: World, id: string): World['siteProblems'] {
   return siteProblems.filter(({ sites }) => sites.includes(id))
 }
 
@@ -116,7 +116,7 @@ export function problemsOf({ siteProblems }: World, id: string): World['siteProb
  */
 function sitesOn(world: World, port: number): SiteServer[] {
   return [...world.sites].flatMap(([id, site]) => {
-    const problems = problemsOf(world, id)
+    const problems = problemsOfSite(world, id)
     const isLeftOut = site.off || problems.some(({ isServed }) => !isServed)
     if (isLeftOut || !isOnPort(world, id, site, port)) return []
     const names = namesOf(id, site).filter(
@@ -146,7 +146,7 @@ interface Candidate extends LocationMatch {
  * Returns the location of an operator's server that gets a path. `addsSlash` means that nginx
  * redirects to the path with a trailing slash.
  */
-export function locationFor(
+export function ownLocationFor(
   server: OwnServer,
   path: string,
 ): { readonly location: OwnLocation; readonly addsSlash: boolean } | undefined {

@@ -40,12 +40,12 @@ import { fallbackOf, isHiddenName, isHiddenScript } from '../../model/sites/scri
 import type { Site } from '../../model/sites/site.ts'
 import { bytesOfSize } from '../../model/sites/sizes.ts'
 import {
-  asUrl,
   bodySizeOf,
+  escapeForUrl,
   isOddSpelling,
   needsFinalSlash,
   needsLookup,
-  pageRequestOf,
+  slashRedirectRequestRegex,
 } from '../sites/feature.ts'
 import { checkAccess } from './access-steps.ts'
 import { lacksClientCertificate, NO_CLIENT_CERTIFICATE } from './certificate-steps.ts'
@@ -63,8 +63,8 @@ import {
   userAgentRefusal,
 } from './routing-steps.ts'
 import { applyMaintenance, noteHit } from './rule-steps.ts'
-import { runScript, type Scene } from './script.ts'
-import { problemsOf } from './servers.ts'
+import { runScript, type ScriptInput } from './script.ts'
+import { problemsOfSite } from './servers.ts'
 import { headerValue, type Visit } from './visit.ts'
 import { redirected, refused, served, type Trail, type World } from './world.ts'
 
@@ -111,10 +111,10 @@ const UNLISTED_OPTIONS: ReadonlySet<string> = new Set([
 ])
 
 /** A request that has arrived at a server, with all that the steps need to explain it. */
-export interface Arrival {
+export interface ArrivedRequest {
   readonly world: World
   /** The request, and the variables that nginx's njs script would see. */
-  readonly scene: Scene
+  readonly scene: ScriptInput
   /**
    * The visitor's real address and scheme, even if the request has come through a trusted proxy.
    */
@@ -122,7 +122,7 @@ export interface Arrival {
   readonly trail: Trail
 }
 
-export function explainSite(arrival: Arrival, id: string, site: Site): Outcome {
+export function explainSite(arrival: ArrivedRequest, id: string, site: Site): Outcome {
   const { world, scene, visitor, trail } = arrival
   const { visit } = scene
   const path = String(visit.path)
@@ -146,7 +146,12 @@ export function explainSite(arrival: Arrival, id: string, site: Site): Outcome {
   return explainPath(arrival, id, site, false)
 }
 
-function explainPath(arrival: Arrival, id: string, site: Site, isRewritten: boolean): Outcome {
+function explainPath(
+  arrival: ArrivedRequest,
+  id: string,
+  site: Site,
+  isRewritten: boolean,
+): Outcome {
   const { scene, trail } = arrival
   const path = scene.visit.path ?? Buffer.alloc(0)
   const locations = resolveLocations(site)
@@ -190,7 +195,7 @@ function explainPath(arrival: Arrival, id: string, site: Site, isRewritten: bool
  * it.
  */
 function explainLocation(
-  arrival: Arrival,
+  arrival: ArrivedRequest,
   id: string,
   location: ResolvedLocation,
   locations: readonly ResolvedLocation[],
@@ -222,7 +227,7 @@ function explainLocation(
 }
 
 function phpRouteFor(
-  { world, scene }: Arrival,
+  { world, scene }: ArrivedRequest,
   id: string,
   location: ResolvedLocation,
   locations: readonly ResolvedLocation[],
@@ -251,7 +256,7 @@ export function listedOptions(site: Site, location: ResolvedLocation): string[] 
  * challenge. The script is nginx's njs script, which `runScript` runs here once for each kind of
  * rule.
  */
-function isExemptAsChallenge(scene: Scene, kinds: readonly string[]): boolean {
+function isExemptAsChallenge(scene: ScriptInput, kinds: readonly string[]): boolean {
   const marked = { ...scene, variables: { ...scene.variables, rn_ax: '' } }
   const effects = kinds.map(kind => runScript(marked, ({ steps }) => steps.only[kind]))
   return effects.some(({ variables: { rn_ax: mark } }) => mark)
@@ -282,7 +287,7 @@ function targetText(location: ResolvedLocation): string {
 
 /** Returns the response that nginx gives before it checks access, or null. */
 function responseBeforeAccessCheck(
-  { world, scene: { visit } }: Arrival,
+  { world, scene: { visit } }: ArrivedRequest,
   id: string,
   location: ResolvedLocation,
   locations: readonly ResolvedLocation[],
@@ -297,8 +302,8 @@ function responseBeforeAccessCheck(
   if (refusal !== null) return refusal
 
   // Some locations redirect `/app` to `/app/`, but only for a browser's request of a page.
-  // `pageRequestOf` gives a pattern for the method and the headers of such a request.
-  const isPage = new RegExp(pageRequestOf(locations)).test(
+  // `slashRedirectRequestRegex` gives a pattern for the method and the headers of such a request.
+  const isPage = new RegExp(slashRedirectRequestRegex(locations)).test(
     `${visit.method}${headerValue(visit, 'upgrade') ?? ''} ${headerValue(visit, 'accept') ?? ''}`,
   )
   if (isPage && needsFinalSlash(location) && String(visit.path) === location.base)
@@ -326,7 +331,7 @@ function directoryResponse(location: ResolvedLocation, visit: Visit): Outcome | 
 
 /** Returns the redirect to the same path with a final slash. */
 export function finalSlashRedirect(visit: Visit): Outcome {
-  const location = `${asUrl(String(visit.path))}/${queryOf(visit)}`
+  const location = `${escapeForUrl(String(visit.path))}/${queryOf(visit)}`
   return redirected(301, location, 'this path needs a final slash')
 }
 
@@ -339,7 +344,7 @@ function directoryFault(
   id: string,
   { directory }: ResolvedLocation,
 ): string | undefined {
-  return problemsOf(world, id)
+  return problemsOfSite(world, id)
     .map(siteConditionOf)
     .find(condition => isReason(condition, 'directory-forbidden') && isAbout(condition, directory))
     ?.message
@@ -349,7 +354,7 @@ function directoryFault(
  * Returns the outcome of a location that uses no backend: a fixed response, a redirect or a file.
  */
 function outcomeWithoutBackend(
-  { world, scene: { visit }, trail }: Arrival,
+  { world, scene: { visit }, trail }: ArrivedRequest,
   id: string,
   location: ResolvedLocation,
 ): Outcome {
@@ -389,7 +394,7 @@ function filesFor(location: ResolvedLocation, path: string): string {
 }
 
 /** Notes the file that nginx tries before the backends. */
-function noteFile({ scene: { visit }, trail }: Arrival, location: ResolvedLocation): void {
+function noteFile({ scene: { visit }, trail }: ArrivedRequest, location: ResolvedLocation): void {
   const path = String(visit.path)
   const isRead = visit.method === 'GET' || visit.method === 'HEAD'
   if (!isRead || isHiddenName(path) || isHiddenScript(path, location)) return
@@ -411,8 +416,8 @@ function queryOf({ query }: Visit): string {
  */
 function redirectUrlOf({ redirect = '', keepPath, base }: ResolvedLocation, visit: Visit): string {
   const [, target = '', query = queryOf(visit), fragment = ''] =
-    /^([^?#]*)(\?[^#]*)?(#.*)?$/.exec(asUrl(redirect)) ?? []
-  const start = `${asUrl(base)}/`
+    /^([^?#]*)(\?[^#]*)?(#.*)?$/.exec(escapeForUrl(redirect)) ?? []
+  const start = `${escapeForUrl(base)}/`
   const isBelow = keepPath && visit.target.toLowerCase().startsWith(start.toLowerCase())
   const rest = visit.target.slice(start.length).replace(/^[/\\]+|\?.*/g, '')
   return `${isBelow ? `${target.replace(/\/$/, '')}/${rest}` : target}${query}${fragment}`
@@ -432,7 +437,11 @@ function whyHasCredentials(visit: Visit, site: Site, location: ResolvedLocation)
   return hasUnnamedVisitors(location) ? 'the access service may have recognised the visitor' : null
 }
 
-function noteCache({ world, scene, trail }: Arrival, id: string, location: ResolvedLocation): void {
+function noteCache(
+  { world, scene, trail }: ArrivedRequest,
+  id: string,
+  location: ResolvedLocation,
+): void {
   const header = UNCACHED_HEADERS.find(name => headerValue(scene.visit, name))
   if (!location.cacheShared && header !== undefined) {
     trail.note('cache', `bypassed: the request has the header ${header}`)

@@ -15,8 +15,8 @@ import type { Site } from '../../model/sites/site.ts'
 import { portText, type Transport } from '../../model/sites/streams.ts'
 import { checkAddress } from './access-steps.ts'
 import { explainPool } from './pool-steps.ts'
-import { problemsOf } from './servers.ts'
-import { addressOf } from './visit.ts'
+import { problemsOfSite } from './servers.ts'
+import { parseVisitorAddress } from './visit.ts'
 import { refused, Trail, type World } from './world.ts'
 
 export interface Connection {
@@ -29,7 +29,7 @@ export interface Connection {
 }
 
 /** Returns null unless the URL begins with `tcp://` or `udp://`. */
-export function connectionOf({ url, from }: ExplainRequest): Connection | null {
+export function parseConnectionUrl({ url, from }: ExplainRequest): Connection | null {
   const transport = /^(tcp|udp):\/\//.exec(url.trim().toLowerCase())?.[1] as Transport | undefined
   if (transport === undefined) return null
   const { hostname = '', port = '' } = URL.parse(url.trim().toLowerCase()) ?? {}
@@ -38,7 +38,7 @@ export function connectionOf({ url, from }: ExplainRequest): Connection | null {
     transport,
     host: hostname,
     port: port === '' ? null : Number(port),
-    from: from === undefined ? null : addressOf(from),
+    from: from === undefined ? null : parseVisitorAddress(from),
   }
 }
 
@@ -47,7 +47,7 @@ export function explainConnection(world: World, connection: Connection): Explana
   const trail = new Trail()
   // `lag` is a warning that nginx has not applied all stored rules yet.
   if (world.lag !== null) trail.note('gateway', world.lag, { effect: 'may-answer' })
-  const outcome = outcomeOf(world, connection, trail)
+  const outcome = routeConnection(world, connection, trail)
   return {
     method: transport.toUpperCase(),
     url: `${transport}://${host}${port === null ? '' : `:${port}`}`,
@@ -84,7 +84,7 @@ function whyNoSite(world: World, connection: Connection): string {
     : `no site has ${portText({ transport, port })}`
 }
 
-function outcomeOf(world: World, connection: Connection, trail: Trail): Outcome {
+function routeConnection(world: World, connection: Connection, trail: Trail): Outcome {
   const { transport, from } = connection
   const matching = sitesFor(world.streams, connection)
   const [id, site] = matching.find(([, { off }]) => !off) ?? matching[0] ?? []
@@ -92,7 +92,7 @@ function outcomeOf(world: World, connection: Connection, trail: Trail): Outcome 
   if (id === undefined || site === undefined) return noSite(whyNoSite(world, connection))
   if (site.off) return noSite(`the site ${id} is switched off`)
 
-  const problems = problemsOf(world, id)
+  const problems = problemsOfSite(world, id)
   const fatalProblem = problems.find(({ isServed }) => !isServed)
   if (fatalProblem)
     return noSite(`this gateway does not serve the site ${id}: ${fatalProblem.problem}`)

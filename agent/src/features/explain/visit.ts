@@ -47,7 +47,7 @@ const HEADER = /^([\w!#$%&'*+.^`|~-]+):[ \t]*([^\0\r\n]*)$/
  * other clients do not.
  * @throws BadFields
  */
-export function visitOf({ url, from, method = 'GET', headers = [] }: ExplainRequest): Visit {
+export function parseVisit({ url, from, method = 'GET', headers = [] }: ExplainRequest): Visit {
   const [, typedScheme = 'https', hostAndPort = '', rest = ''] = URL_PARTS.exec(url.trim()) ?? []
   const scheme =
     { ws: 'http', wss: 'https' }[typedScheme.toLowerCase()] ?? typedScheme.toLowerCase()
@@ -60,7 +60,7 @@ export function visitOf({ url, from, method = 'GET', headers = [] }: ExplainRequ
   const queryStart = target.indexOf('?')
 
   // Add the headers that a client derives from the URL.
-  const lines = headers.map(headerOf)
+  const lines = headers.map(parseHeaderLine)
   const hasHeader = (name: string) =>
     lines.some(([headerName]) => headerName.toLowerCase() === name)
   if (!hasHeader('host')) lines.unshift(['Host', origin.host])
@@ -80,7 +80,7 @@ export function visitOf({ url, from, method = 'GET', headers = [] }: ExplainRequ
     path: normalPath(queryStart < 0 ? target : target.slice(0, queryStart)),
     query: queryStart < 0 ? '' : target.slice(queryStart + 1),
     headers: lines,
-    from: from === undefined ? null : addressOf(from),
+    from: from === undefined ? null : parseVisitorAddress(from),
     url: `${scheme}://${origin.host}${target}`,
   }
 }
@@ -98,7 +98,7 @@ function hostOf(hostAndPort: string): string {
   return hostAndPort.toLowerCase().replace(/:\d*$/, '').replace(/\.$/, '')
 }
 
-function headerOf(line: string, index: number): [string, string] {
+function parseHeaderLine(line: string, index: number): [string, string] {
   const [, name, value = ''] = HEADER.exec(line) ?? []
   if (name !== undefined) return [name, value.trimEnd()]
   throw badField(`headers.${index}`, 'must be a line such as "Cookie: beta=1"')
@@ -108,7 +108,7 @@ function headerOf(line: string, index: number): [string, string] {
  * Returns an IP address in its canonical form.
  * @throws BadFields
  */
-export function addressOf(text: string): string {
+export function parseVisitorAddress(text: string): string {
   const bare = text.trim().replace(/^\[(.*)\]$/, '$1')
   if (isIP(bare) !== 0 && !bare.includes('%')) return formatNetwork(parseNetwork(bare))
   throw badField('from', 'must be an address such as 203.0.113.9 or 2001:db8::9')

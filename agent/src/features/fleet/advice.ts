@@ -230,7 +230,7 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
  * A problem may have a reason code, which is more specific than its alert. For these reason codes,
  * this advice replaces the general advice of the alert.
  */
-export const SPECIAL_CAUSES: Readonly<Partial<Record<Reason, Advice>>> = {
+export const ADVICE_BY_REASON: Readonly<Partial<Record<Reason, Advice>>> = {
   'leader-unknown': {
     ...NOT_READY,
     remedy: 'If all agents run and there is still no leader, the agents cannot reach each other.',
@@ -263,7 +263,7 @@ const UNKNOWN: Advice = {
 }
 
 export function adviceFor({ alert, reason }: Pick<FleetProblem, 'alert' | 'reason'>): Advice {
-  return SPECIAL_CAUSES[reason as Reason] ?? ADVICE[alert] ?? UNKNOWN
+  return ADVICE_BY_REASON[reason as Reason] ?? ADVICE[alert] ?? UNKNOWN
 }
 
 /**
@@ -275,7 +275,7 @@ export function isUrgent(problem: Pick<FleetProblem, 'alert' | 'reason' | 'sites
 }
 
 /** Returns a sort key that puts the worst problems first. */
-export function rankOf(problem: Pick<FleetProblem, 'alert' | 'reason' | 'sites'>): number {
+export function problemSortKey(problem: Pick<FleetProblem, 'alert' | 'reason' | 'sites'>): number {
   const order = Object.keys(ADVICE)
   return order.indexOf(problem.alert) + (isUrgent(problem) ? 0 : order.length + 1)
 }

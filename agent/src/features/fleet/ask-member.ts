@@ -5,7 +5,7 @@
  */
 import { z } from 'zod'
 import type { GatewayRequest } from '../../platform/gather/topic.ts'
-import { conditionsOf } from './conditions.ts'
+import { evaluateAlerts } from './conditions.ts'
 import { sharedState } from './fleet-types.ts'
 import { parseSentReport, type Report } from './report.ts'
 
@@ -64,7 +64,7 @@ function reportOfStatus(json: unknown, previous: Report | null): Report {
     },
     // `conditions` are the alerts that apply to the member, and `marks` are its restarts and
     // elections. Release 1.0 reports neither the `lags` of its peers nor request counts (`steps`).
-    conditions: conditionsOf({ ...status, ...shared }, previous?.conditions ?? [], now),
+    conditions: evaluateAlerts({ ...status, ...shared }, previous?.conditions ?? [], now),
     lags: [],
     steps: [],
     marks: [{ kind: 'restart', at: startedAt, node }],

@@ -6,13 +6,13 @@
  */
 import type { Entrance } from '../../http/exchange.ts'
 import { Histogram } from '../../lib/histogram.ts'
-import type { Counts, Step } from './report.ts'
+import type { RequestCounts, Step } from './report.ts'
 
 /**
  * Requests are counted under this name if their own name is invalid, or if the table of names is
  * full. No host or node can have this name.
  */
-export const OTHER = '(other)'
+export const OTHER_NAME = '(other)'
 /** Stands for the gateway if a client connects to the agent's own port. */
 const DIRECT = '(direct)'
 export const HOSTS_MAX = 20
@@ -48,7 +48,7 @@ interface ServedRequest {
 }
 
 /** The requests of one gateway, or of one host name. */
-export class Tally {
+export class RequestTally {
   readonly reads = new Histogram()
   readonly writes = new Histogram()
   /** The number of responses with a 5xx status. */
@@ -56,7 +56,7 @@ export class Tally {
   /** The number of steps in a row without a request. */
   idleSteps = 0
   /** The counts at the end of the previous step. */
-  #lastCounts: Counts = { reads: [], writes: [], errors: 0 }
+  #lastCounts: RequestCounts = { reads: [], writes: [], errors: 0 }
 
   add(isRead: boolean, status: number, seconds: number): void {
     if (isRead) this.reads.observe(seconds)
@@ -65,7 +65,7 @@ export class Tally {
   }
 
   /** Ends a step. Returns the requests since the last call, or null if there were none. */
-  endStep(): Counts | null {
+  endStep(): RequestCounts | null {
     const before = this.#lastCounts
     const now = { reads: this.reads.counts(), writes: this.writes.counts(), errors: this.errors }
     this.#lastCounts = now
@@ -85,9 +85,9 @@ function growth(before: readonly number[], now: readonly number[]): number[] {
 
 /** A table of tallies by name. Its size is limited, because clients choose the names. */
 class Tallies {
-  readonly byName = new Map<string, Tally>()
+  readonly byName = new Map<string, RequestTally>()
   /** Caches the tally for each name as it was sent, such as `Shop.example:443`. */
-  readonly #bySpelling = new Map<string, Tally>()
+  readonly #bySpelling = new Map<string, RequestTally>()
   readonly #namesMax: number
   readonly #nameOf: (spelling: string) => string
 
@@ -96,18 +96,18 @@ class Tallies {
     this.#nameOf = nameOf
   }
 
-  tallyFor(spelling: string): Tally {
+  tallyFor(spelling: string): RequestTally {
     return this.#bySpelling.get(spelling) ?? this.#findOrCreate(spelling)
   }
 
   get #isFull(): boolean {
-    return this.byName.size - (this.byName.has(OTHER) ? 1 : 0) >= this.#namesMax
+    return this.byName.size - (this.byName.has(OTHER_NAME) ? 1 : 0) >= this.#namesMax
   }
 
-  #findOrCreate(spelling: string): Tally {
+  #findOrCreate(spelling: string): RequestTally {
     const ownName = this.#nameOf(spelling)
-    const name = !this.#isFull || this.byName.has(ownName) ? ownName : OTHER
-    const tally = this.byName.get(name) ?? new Tally()
+    const name = !this.#isFull || this.byName.has(ownName) ? ownName : OTHER_NAME
+    const tally = this.byName.get(name) ?? new RequestTally()
     this.byName.set(name, tally)
     if (this.#bySpelling.size < SPELLINGS_MAX) this.#bySpelling.set(spelling, tally)
     return tally
@@ -128,11 +128,13 @@ class Tallies {
 }
 
 export class ClientRequests {
-  readonly hosts = new Tallies(HOSTS_MAX, host => HOST.exec(host.toLowerCase())?.[1] ?? OTHER)
+  readonly hosts = new Tallies(HOSTS_MAX, host => HOST.exec(host.toLowerCase())?.[1] ?? OTHER_NAME)
   readonly gateways: Tallies
 
   constructor(isMember: (id: string) => boolean) {
-    this.gateways = new Tallies(GATEWAYS_MAX, id => (id === DIRECT || isMember(id) ? id : OTHER))
+    this.gateways = new Tallies(GATEWAYS_MAX, id =>
+      id === DIRECT || isMember(id) ? id : OTHER_NAME,
+    )
   }
 
   /**

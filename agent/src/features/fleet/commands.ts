@@ -3,8 +3,8 @@
  * uses these exports to show problems and edges.
  */
 export { adviceFor } from './advice.ts'
-export { detailLines, edgeLines } from './cli/edges-text.ts'
+export { edgeDetailLines, edgeSummaryLines } from './cli/edges-text.ts'
 export type { EdgeDetail, EdgeFleet, TreeStatus } from './edge-types.ts'
 export { EDGES_PATH } from './edge-words.ts'
-export { edgeProblemsIn } from './outliers.ts'
+export { problemsByTrouble } from './outliers.ts'
 export type { Condition } from './report.ts'

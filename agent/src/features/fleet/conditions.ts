@@ -52,7 +52,7 @@ export interface DataDirectories {
 }
 
 /** The state of a node. For a member of an older release, the optional facts are unknown. */
-export interface Facts {
+export interface NodeAlertFacts {
   /** Why the node is not ready, or an empty string. */
   readonly notReady: string
   /**
@@ -85,8 +85,12 @@ export interface Facts {
  * Returns the conditions that hold.
  * @param before the previous result. A condition that still holds keeps its `since`.
  */
-export function conditionsOf(facts: Facts, before: readonly Condition[], now: number): Condition[] {
-  return testsOf(facts).flatMap(([alert, holds, detail, rest]) => {
+export function evaluateAlerts(
+  facts: NodeAlertFacts,
+  before: readonly Condition[],
+  now: number,
+): Condition[] {
+  return testAllAlerts(facts).flatMap(([alert, holds, detail, rest]) => {
     const earlier = before.find(
       condition => condition.alert === alert && condition.subject === rest?.subject,
     )
@@ -132,7 +136,7 @@ type AlertTest = readonly [
   rest?: Pick<Condition, 'subject' | 'reason' | 'remedy'> | undefined,
 ]
 
-function testsOfRules(rules: GatewayReport): readonly AlertTest[] {
+function testRuleAlerts(rules: GatewayReport): readonly AlertTest[] {
   const alert = alertOf(rules)
   if (alert === null) return []
   // `inForce` is the log index of the active rules. `obstacleOf` says why they are not the newest.
@@ -146,7 +150,7 @@ function testsOfRules(rules: GatewayReport): readonly AlertTest[] {
  * `operators` build `detail` exactly as earlier releases did. Members of different releases then
  * report the same text, and their problems can be merged.
  */
-function testOfFeature(source: ProblemSource, problem: FeatureProblem): AlertTest {
+function featureAlertTest(source: ProblemSource, problem: FeatureProblem): AlertTest {
   // `risk` describes the problem. The source `openings` reports legacy permissions.
   const { name, subject = name, risk, remedy } = problem
   const alert = featureAlert(source, name)
@@ -156,7 +160,7 @@ function testOfFeature(source: ProblemSource, problem: FeatureProblem): AlertTes
   return [alert, true, risk, { subject, remedy }]
 }
 
-function testOfDisk({ isDiskShort = false, freeBytes, directories }: Facts): AlertTest {
+function testDiskAlert({ isDiskShort = false, freeBytes, directories }: NodeAlertFacts): AlertTest {
   const detail = `its disk is ${(freeBytes ?? FULL_BYTES) < FULL_BYTES ? 'full' : 'nearly full'}`
   if (!directories) return ['RaftNginxDiskNearlyFull', isDiskShort, detail]
   const { data, log } = directories
@@ -165,18 +169,18 @@ function testOfDisk({ isDiskShort = false, freeBytes, directories }: Facts): Ale
   return ['RaftNginxDiskNearlyFull', isDiskShort, detail, { remedy }]
 }
 
-function testsOfEdge({ edgeProblem }: Facts): readonly AlertTest[] {
+function testEdgeAlerts({ edgeProblem }: NodeAlertFacts): readonly AlertTest[] {
   return edgeProblem ? [['RaftNginxEdgeNotFollowing', true, edgeProblem]] : []
 }
 
-function testsOf(facts: Facts): readonly AlertTest[] {
+function testAllAlerts(facts: NodeAlertFacts): readonly AlertTest[] {
   const { notReady, quarantine, check, structure, leaderChanges = 0, persistP99 = 0 } = facts
   const { certificateDays: days = Number.POSITIVE_INFINITY } = facts
   const syncState = structure?.state ?? ''
   return [
     ['RaftNginxQuarantined', quarantine !== null, quarantine ?? ''],
     ['RaftNginxDataUndecided', check?.verdict === 'undecided', 'no majority has the same data'],
-    testOfDisk(facts),
+    testDiskAlert(facts),
     [
       'RaftNginxNotReady',
       notReady !== '' && quarantine === null && !facts.edgeProblem,
@@ -203,10 +207,10 @@ function testsOf(facts: Facts): readonly AlertTest[] {
       ALERT_LIMITS.configSyncStates.split('|').includes(syncState),
       `the state of config sync is "${syncState}"`,
     ],
-    ...testsOfEdge(facts),
-    ...(facts.rules ? testsOfRules(facts.rules) : []),
+    ...testEdgeAlerts(facts),
+    ...(facts.rules ? testRuleAlerts(facts.rules) : []),
     ...PROBLEM_SOURCES.flatMap(source =>
-      (facts.features?.[source] ?? []).map(problem => testOfFeature(source, problem)),
+      (facts.features?.[source] ?? []).map(problem => featureAlertTest(source, problem)),
     ),
   ]
 }

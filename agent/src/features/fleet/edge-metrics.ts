@@ -8,7 +8,7 @@ import type { EdgeStatus } from '../../node/node-api.ts'
 import type { Metrics } from '../../platform/metrics.ts'
 import { TROUBLE_NAMES } from './edge-words.ts'
 import type { EdgesView } from './edges-view.ts'
-import { edgesWith } from './outliers.ts'
+import { edgesWithTrouble } from './outliers.ts'
 
 /** Scrapes reuse the result of the last query of the edges for this long. */
 const REUSE_MS = 10_000
@@ -30,7 +30,7 @@ export function registerEdges(metrics: Metrics, edges: EdgesView): void {
   const fleet = last.value
   metrics.gauges(
     { name: 'fleet_outliers', help: 'Edges that have this trouble.', labels: ['trouble'] },
-    TROUBLE_NAMES.map(trouble => [edgesWith(fleet, trouble).length, { trouble }]),
+    TROUBLE_NAMES.map(trouble => [edgesWithTrouble(fleet, trouble).length, { trouble }]),
   )
   metrics.gauges(
     {

@@ -37,11 +37,11 @@ import type { NodeProblem } from './fleet-types.ts'
 import {
   DETAIL_CHARS_MAX,
   type EdgeState,
-  edgeProblemsIn,
   edgeStateOf,
-  findingsOf,
+  findingsWithVersionCheck,
   type OwnState,
-  summaryOf,
+  problemsByTrouble,
+  summarizeEdges,
 } from './outliers.ts'
 import { report } from './report.ts'
 
@@ -185,7 +185,7 @@ export class EdgesView {
         .map(([child]) => child)
         .sort(),
       status: state?.status ?? null,
-      findings: state ? findingsOf(edgeStateOf(state), version) : [offFinding],
+      findings: state ? findingsWithVersionCheck(edgeStateOf(state), version) : [offFinding],
       conditions: state?.conditions ?? [],
     }
   }
@@ -208,7 +208,7 @@ export class EdgesView {
     // one without a `silence` (the reason for not responding) has the merged values.
     const merged = isCutOff ? undefined : responses.find(({ silence }) => silence === null)
     const value = merged?.value
-    const summary = summaryOf({
+    const summary = summarizeEdges({
       states: value?.states ?? [],
       silent: isCutOff ? [] : silent,
       version,
@@ -235,7 +235,7 @@ export class EdgesView {
     const silentEdges = new Set(silent)
     this.#seenAt = new Map([...this.#seenAt].filter(([name]) => silentEdges.has(name)))
     for (const name of answered) this.#seenAt.set(name, now)
-    this.#problems = edgeProblemsIn(fleet).map(({ trouble, ...problem }) => ({
+    this.#problems = problemsByTrouble(fleet).map(({ trouble, ...problem }) => ({
       ...problem,
       node: null,
       subject: trouble,

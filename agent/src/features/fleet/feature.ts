@@ -7,14 +7,14 @@ import type { Config } from '../../config/config.ts'
 import { cameThroughGateway } from '../../http/access.ts'
 import type { Metrics } from '../../platform/metrics.ts'
 import type { Feature } from '../feature.ts'
-import type { Tally } from './client-requests.ts'
+import type { RequestTally } from './client-requests.ts'
 import { registerEdgeStatus, registerEdges } from './edge-metrics.ts'
 import { treeStatus } from './edge-types.ts'
 import { ownHealth } from './fleet-types.ts'
 import { type FleetOptions, FleetView } from './fleet-view.ts'
 import { FLEET_ROUTES } from './routes.ts'
 
-export { adviceFor, isUrgent, rankOf } from './advice.ts'
+export { adviceFor, isUrgent, problemSortKey } from './advice.ts'
 export type { AlertName, Fleet, FleetProblem } from './fleet-types.ts'
 export type { FleetView }
 
@@ -93,7 +93,7 @@ export function fileBesideSocket(config: Config, extension: string): string | nu
 function registerRequests(
   metrics: Metrics,
   label: string,
-  tallies: ReadonlyMap<string, Tally>,
+  tallies: ReadonlyMap<string, RequestTally>,
 ): void {
   const help = `Reads and writes of clients that this agent has answered, by ${label}.`
   metrics.histograms(

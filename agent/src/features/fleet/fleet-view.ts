@@ -25,9 +25,9 @@ import { refusalReason } from './conditions.ts'
 import { isCutOff } from './edge-words.ts'
 import { EdgesView, type EdgesViewOptions } from './edges-view.ts'
 import type { Fleet, FleetHistory, FleetMember, NodeProblem } from './fleet-types.ts'
-import { historyOf, marksOf } from './history.ts'
+import { buildHistory, mergeMarks } from './history.ts'
 import { Recorder, type RecorderOptions } from './recorder.ts'
-import { type Condition, HOUR_MS, ofLastHour, STEP_MS } from './report.ts'
+import { type Condition, HOUR_MS, STEP_MS, stepsOfLastHour } from './report.ts'
 
 export interface FleetOptions extends RecorderOptions, Pick<Fleet, 'cluster' | 'machine'> {
   readonly gather: Gather
@@ -138,7 +138,7 @@ export class FleetView {
     try {
       const report = await this.#fetchReport(member.id, previous, token)
       const skewMs = Date.now() - report.now
-      const steps = ofLastHour([...(previous?.steps ?? []), ...report.steps], report.now)
+      const steps = stepsOfLastHour([...(previous?.steps ?? []), ...report.steps], report.now)
       record.last = { ...report, steps, offsetMs: Math.abs(skewMs) < SKEW_MS_MIN ? 0 : skewMs }
       record.failure = null
     } catch (error) {
@@ -234,7 +234,7 @@ export class FleetView {
 
     const key = JSON.stringify([end, incomplete, recordingEnds])
     if (this.#history?.key !== key) {
-      const json = finishInTurns(historyOf(reports, end)).then(curves =>
+      const json = finishInTurns(buildHistory(reports, end)).then(curves =>
         JSON.stringify({ ...curves, incomplete } satisfies FleetHistory),
       )
       this.#history = { key, json }
@@ -263,7 +263,7 @@ export class FleetView {
       .sort((a, b) => b.term - a.term)
     if (!newest?.leader) return null
     const { leader: id, term } = newest
-    const election = marksOf(this.#lastReports()).find(
+    const election = mergeMarks(this.#lastReports()).find(
       mark => mark.kind === 'election' && mark.term === term,
     )
     return { id, term, since: election?.at ?? now }

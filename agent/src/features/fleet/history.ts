@@ -7,9 +7,9 @@
  */
 import { quantileOf } from '../../lib/histogram.ts'
 import type { Work } from '../../lib/work.ts'
-import { HOSTS_MAX, OTHER } from './client-requests.ts'
+import { HOSTS_MAX, OTHER_NAME } from './client-requests.ts'
 import type { Curves, FleetHistory, Mark, NamedCurves } from './fleet-types.ts'
-import { type Counts, HOUR_MS, type Recording, STEP_MS, type Step } from './report.ts'
+import { HOUR_MS, type Recording, type RequestCounts, STEP_MS, type Step } from './report.ts'
 
 /** One member's steps, and its "marks": the elections and restarts that it has seen. */
 export interface MemberRecording extends Recording {
@@ -21,10 +21,10 @@ export interface MemberRecording extends Recording {
  * The summed counts for one chart, with one entry for each step of the hour. A step without
  * requests is undefined.
  */
-type Series = (Counts | undefined)[]
+type Series = (RequestCounts | undefined)[]
 
 const STEPS = HOUR_MS / STEP_MS
-const NO_REQUESTS: Counts = { reads: [], writes: [], errors: 0 }
+const NO_REQUESTS: RequestCounts = { reads: [], writes: [], errors: 0 }
 
 /**
  * Builds the curves. The work for a busy hour could block the event loop long enough to delay a
@@ -32,7 +32,7 @@ const NO_REQUESTS: Counts = { reads: [], writes: [], errors: 0 }
  * between.
  * @param end the end of the hour, a multiple of `STEP_MS`
  */
-export function* historyOf(
+export function* buildHistory(
   members: readonly MemberRecording[],
   end: number,
 ): Work<Omit<FleetHistory, 'incomplete'>> {
@@ -50,7 +50,7 @@ export function* historyOf(
 
   // Before the first mark or step, no agent is known to have run, so the curves have null there
   // instead of 0.
-  const marks = marksOf(members)
+  const marks = mergeMarks(members)
   let firstPosition = Math.floor(((marks[0]?.at ?? start) - start) / STEP_MS)
 
   const total: Series = []
@@ -61,10 +61,10 @@ export function* historyOf(
     firstPosition = Math.min(firstPosition, position)
     for (const counts of step.gateways) {
       add(total, position, counts)
-      add(seriesOf(gateways, counts.name), position, counts)
+      add(getOrAddSeries(gateways, counts.name), position, counts)
     }
     for (const counts of step.hosts)
-      add(hosts.get(counts.name) ?? seriesOf(hosts, OTHER), position, counts)
+      add(hosts.get(counts.name) ?? getOrAddSeries(hosts, OTHER_NAME), position, counts)
     yield step.gateways.length + step.hosts.length
   }
 
@@ -84,7 +84,7 @@ export function* historyOf(
  * Returns the marks, the elections and restarts of all members, in chronological order. Each
  * election appears once, at the time when the first member saw it.
  */
-export function marksOf(members: readonly MemberRecording[]): readonly Mark[] {
+export function mergeMarks(members: readonly MemberRecording[]): readonly Mark[] {
   const seenTerms = new Set<number>()
   return members
     .flatMap(({ marks, offsetMs }) => marks.map(mark => ({ ...mark, at: mark.at + offsetMs })))
@@ -108,18 +108,18 @@ function* busiestHosts(steps: readonly Step[]): Work<readonly string[]> {
       requests.set(name, (requests.get(name) ?? 0) + sum(reads) + sum(writes))
     yield hosts.length
   }
-  requests.delete(OTHER)
+  requests.delete(OTHER_NAME)
   const ranked = [...requests].sort(([, a], [, b]) => b - a)
   return ranked.slice(0, HOSTS_MAX).map(([name]) => name)
 }
 
-function seriesOf(seriesByName: Map<string, Series>, name: string): Series {
+function getOrAddSeries(seriesByName: Map<string, Series>, name: string): Series {
   const series = seriesByName.get(name) ?? []
   seriesByName.set(name, series)
   return series
 }
 
-function add(series: Series, position: number, { reads, writes, errors }: Counts): void {
+function add(series: Series, position: number, { reads, writes, errors }: RequestCounts): void {
   const sums = series[position] ?? { reads: [], writes: [], errors: 0 }
   series[position] = sums
   addTo(sums.reads, reads)
@@ -145,7 +145,7 @@ function* namedCurves(
  */
 function curvesOf(series: Series, firstPosition: number): Curves {
   const steps = Array.from({ length: STEPS }, (_, position) => series[position] ?? NO_REQUESTS)
-  const rates = (count: (step: Counts) => number) =>
+  const rates = (count: (step: RequestCounts) => number) =>
     steps
       .map(count)
       .map((requests, index) => (index < firstPosition ? null : requests / (STEP_MS / 1000)))

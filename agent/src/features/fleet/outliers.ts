@@ -88,14 +88,17 @@ export function edgeStateOf({ status, conditions }: OwnState): EdgeState {
  * Returns the edge's own findings, and the finding `old-version` if the edge runs an older version.
  * @param newest the version of the agent that has asked
  */
-export function findingsOf({ version, findings }: EdgeState, newest: string): Finding[] {
+export function findingsWithVersionCheck(
+  { version, findings }: EdgeState,
+  newest: string,
+): Finding[] {
   const isOld = version.localeCompare(newest, 'en', { numeric: true }) < 0
   const detail = `it runs ${version}, but the members run ${newest}`
   return [...findings, ...(isOld ? [{ trouble: 'old-version' as const, detail }] : [])]
 }
 
 /** The result of asking all edges. */
-export interface Census {
+export interface EdgeQueryResult {
   /** Each distinct state, with the names of the edges that have it. */
   readonly states: Folded<EdgeState>
   /** The edges that have not responded. */
@@ -110,10 +113,10 @@ export interface Census {
  * Summarizes all edges. The caller adds the query's `failure`, and the problems of sites and pools
  * (`serving`).
  */
-export function summaryOf(result: Census): Omit<EdgeFleet, 'failure' | 'serving'> {
+export function summarizeEdges(result: EdgeQueryResult): Omit<EdgeFleet, 'failure' | 'serving'> {
   const { states, silent, version } = result
   const findings = states.flatMap(({ value, names }) =>
-    findingsOf(value, version).map(finding => ({ ...finding, nodes: names })),
+    findingsWithVersionCheck(value, version).map(finding => ({ ...finding, nodes: names })),
   )
   const troubled = new Set(findings.flatMap(({ nodes }) => nodes))
   const edges = [...states.flatMap(({ names }) => names), ...silent].sort()
@@ -137,7 +140,7 @@ export function summaryOf(result: Census): Omit<EdgeFleet, 'failure' | 'serving'
     off: silent.length,
     troubled: troubled.size,
     versions: versions.map(([version, { length }]) => ({ version, edges: length })),
-    groups: groupsOf(result, edges, troubled),
+    groups: summarizeGroups(result, edges, troubled),
     outliers,
   }
 }
@@ -161,8 +164,8 @@ function groupByFrequency(
  * Lists the members and edges of each group, by name. The gateways without a group come last, in an
  * entry whose name is null.
  */
-function groupsOf(
-  result: Census,
+function summarizeGroups(
+  result: EdgeQueryResult,
   edges: readonly string[],
   troubled: ReadonlySet<string>,
 ): EdgeGroup[] {
@@ -190,7 +193,7 @@ function groupsOf(
 }
 
 /** Returns the names of the edges that have this trouble. */
-export function edgesWith({ outliers }: EdgeFleet, trouble: Trouble): string[] {
+export function edgesWithTrouble({ outliers }: EdgeFleet, trouble: Trouble): string[] {
   return outliers.filter(outlier => outlier.trouble === trouble).flatMap(({ nodes }) => nodes)
 }
 
@@ -198,11 +201,11 @@ export function edgesWith({ outliers }: EdgeFleet, trouble: Trouble): string[] {
  * Returns one problem for each trouble that some edge has. An old version is not a problem, because
  * it is normal during an upgrade.
  */
-export function edgeProblemsIn(
+export function problemsByTrouble(
   fleet: EdgeFleet,
 ): (Pick<FleetProblem, 'alert' | 'detail'> & Pick<Finding, 'trouble'>)[] {
   return TROUBLE_NAMES.flatMap(trouble => {
-    const nodes = edgesWith(fleet, trouble)
+    const nodes = edgesWithTrouble(fleet, trouble)
     if (nodes.length === 0 || trouble === 'old-version') return []
     const share = `${thousands(nodes.length)} of ${thousands(fleet.total)}`
     const alert = trouble === 'off' ? 'RaftNginxEdgesOff' : 'RaftNginxEdgesInTrouble'

@@ -9,7 +9,7 @@
 import { type FileHandle, open, readFile, rm } from 'node:fs/promises'
 import type { Work } from '../../lib/work.ts'
 import { finishInTurns } from '../../os/turns.ts'
-import { HOUR_MS, ofLastHour, type Recording, recording, STEP_MS } from './report.ts'
+import { HOUR_MS, type Recording, recording, STEP_MS, stepsOfLastHour } from './report.ts'
 
 /**
  * This many marks are kept, even if they are older than an hour. After a restart, a member records
@@ -25,7 +25,7 @@ const LINES_MAX = HOUR_MS / STEP_MS
  */
 const LINE_COST = 16
 
-export class OwnHour {
+export class LastHourStore {
   recording: Recording = { steps: [], marks: [] }
   /** Resolves when the file has been read and all additions are done. */
   settled: Promise<void> = Promise.resolve()
@@ -61,7 +61,7 @@ export class OwnHour {
 
   #merge({ steps, marks }: Recording): void {
     this.recording = {
-      steps: ofLastHour([...this.recording.steps, ...steps], Date.now()),
+      steps: stepsOfLastHour([...this.recording.steps, ...steps], Date.now()),
       marks: [...this.recording.marks, ...marks].slice(-MARKS_MAX),
     }
   }

@@ -10,17 +10,17 @@ import { type FeatureProblem, PROBLEM_SOURCES, type ProblemSource } from '../../
 import type { Serving } from '../../model/traffic/problems.ts'
 import type { NodeApi, NodeStatus } from '../../node/node-api.ts'
 import { onBeat } from '../../os/beat.ts'
-import { ClientRequests, OTHER } from './client-requests.ts'
+import { ClientRequests, OTHER_NAME } from './client-requests.ts'
 import {
   ALERT_LIMITS,
-  conditionsOf,
   type DataDirectories,
+  evaluateAlerts,
   HEALTH_ALERTS,
   notReadyReason,
 } from './conditions.ts'
 import type { Disk, MemberState } from './fleet-types.ts'
 import { sharedState } from './fleet-types.ts'
-import { OwnHour } from './own-hour.ts'
+import { LastHourStore } from './own-hour.ts'
 import { type Condition, type Report, STEP_MS } from './report.ts'
 
 export interface RecorderOptions {
@@ -34,12 +34,12 @@ export interface RecorderOptions {
   readonly configSync: PartOfAgent | null
   readonly rules?: { report(): NonNullable<MemberState['rules']> } | null
   /** The features that report problems of their own. An entry is null if its feature is off. */
-  readonly features?: Partial<Record<ProblemSource, Reporter | null>>
+  readonly features?: Partial<Record<ProblemSource, ProblemReporter | null>>
   /** Reports whether nginx is up, and the problems of sites and pools. */
   readonly visitors?: { serving(): Serving } | null
 }
 
-interface Reporter {
+interface ProblemReporter {
   problems(): readonly FeatureProblem[]
 }
 
@@ -79,7 +79,7 @@ export class Recorder {
   readonly #options: RecorderOptions
   readonly #features: NonNullable<RecorderOptions['features']>
   /** The steps and marks of the last hour. */
-  #hour = new OwnHour(null)
+  #hour = new LastHourStore(null)
   #directories: DataDirectories | null = null
   #stopObserving = (): void => {}
   #stepBeganAt = Date.now()
@@ -97,13 +97,13 @@ export class Recorder {
    * Registers another feature that reports problems. It is for features that start after the
    * fleet's feature.
    */
-  addSource(source: ProblemSource, reporter: Reporter): void {
+  addSource(source: ProblemSource, reporter: ProblemReporter): void {
     this.#features[source] = reporter
   }
 
   start({ hourFile = null, directories = null }: Partial<RecorderPaths>): void {
     this.#directories = directories
-    this.#hour = new OwnHour(hourFile)
+    this.#hour = new LastHourStore(hourFile)
     this.#stopObserving = onBeat(TICK_MS, () => void this.#observe())
   }
 
@@ -119,7 +119,7 @@ export class Recorder {
    */
   async report(after: number): Promise<Report> {
     const { node, version, edgeCache, configSync, rules } = this.#options
-    const disk = await diskOf()
+    const disk = await readDiskSpace()
     await this.#observe()
     // Wait until the last hour has been read from its file, and has the latest additions.
     await this.#hour.settled
@@ -146,7 +146,7 @@ export class Recorder {
         disk,
         nginx,
         // `OTHER_NAME` is the entry that sums up further host names.
-        hosts: [...this.requests.hosts.byName.keys()].filter(name => name !== OTHER).sort(),
+        hosts: [...this.requests.hosts.byName.keys()].filter(name => name !== OTHER_NAME).sort(),
       },
       conditions: [...this.#conditions, ...problems],
       // On a leader, these are the numbers of log entries that the peers have not confirmed.
@@ -172,9 +172,9 @@ export class Recorder {
 
   /** Ends the current step if its time is over, and updates the marks and conditions. */
   async #observe(): Promise<void> {
-    const diskShort = await gaugeOf('raft_nginx_disk_short')
-    const freeBytes = await gaugeOf('raft_nginx_disk_free_bytes')
-    const expirySeconds = await gaugeOf('raft_nginx_peer_certificate_expiry_timestamp_seconds')
+    const diskShort = await readGauge('raft_nginx_disk_short')
+    const freeBytes = await readGauge('raft_nginx_disk_free_bytes')
+    const expirySeconds = await readGauge('raft_nginx_peer_certificate_expiry_timestamp_seconds')
     const status = this.#status()
     const now = Date.now()
     if (status === null) return
@@ -203,7 +203,7 @@ export class Recorder {
       directories: this.#directories,
       ...(expirySeconds !== null && { certificateDays: (expirySeconds * 1000 - now) / DAY_MS }),
     }
-    this.#conditions = conditionsOf(facts, this.#conditions, now)
+    this.#conditions = evaluateAlerts(facts, this.#conditions, now)
   }
 
   /** Records a restart or an election, and since when the leader or a peer has been missing. */
@@ -262,12 +262,12 @@ export class Recorder {
  * Reads a gauge of `/metrics`, so that the conditions agree with Prometheus. Returns null if this
  * agent has no such gauge.
  */
-async function gaugeOf(name: string): Promise<number | null> {
+async function readGauge(name: string): Promise<number | null> {
   return (await register.getSingleMetric(name)?.get())?.values[0]?.value ?? null
 }
 
-async function diskOf(): Promise<Disk | null> {
-  const freeBytes = await gaugeOf('raft_nginx_disk_free_bytes')
-  const sizeBytes = await gaugeOf('raft_nginx_disk_size_bytes')
+async function readDiskSpace(): Promise<Disk | null> {
+  const freeBytes = await readGauge('raft_nginx_disk_free_bytes')
+  const sizeBytes = await readGauge('raft_nginx_disk_size_bytes')
   return freeBytes === null || sizeBytes === null ? null : { freeBytes, sizeBytes }
 }

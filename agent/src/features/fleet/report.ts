@@ -55,7 +55,7 @@ export const sentReport = report.extend({
     .describe('Conditions of the alerts that are newer than release 1.2.0.'),
 })
 
-export type Counts = Omit<z.infer<typeof namedCounts>, 'name'>
+export type RequestCounts = Omit<z.infer<typeof namedCounts>, 'name'>
 export type Step = z.infer<typeof step>
 export type Recording = z.infer<typeof recording>
 export type Condition = z.infer<typeof condition>
@@ -110,6 +110,6 @@ export function parseSentReport(json: unknown): Report {
  * Keeps the steps of the last hour. If the clock was set back, some steps may lie in the future,
  * and these steps are dropped too.
  */
-export function ofLastHour(steps: readonly Step[], now: number): Step[] {
+export function stepsOfLastHour(steps: readonly Step[], now: number): Step[] {
   return steps.filter(({ at }) => at >= now - HOUR_MS - 2 * STEP_MS && at <= now)
 }

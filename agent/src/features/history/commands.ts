@@ -114,7 +114,7 @@ function parsePoint(text: string): Point {
   }
 }
 
-function pathWith(path: string, query: Query): string {
+function pathWithQuery(path: string, query: Query): string {
   const given = Object.entries(query).flatMap(([name, value]) =>
     value === undefined ? [] : `${name}=${encodeURIComponent(value)}`,
   )
@@ -141,7 +141,7 @@ async function log(
   // Without `--all` or a search, `changes` so far has only changes by people. Add the latest few
   // automatic changes.
   if (!all && !isSearch && list.automatic > 0) {
-    const latest = await listUpTo(context, { ...query, automatic: true }, limit)
+    const latest = await fetchChanges(context, { ...query, automatic: true }, limit)
     changes.push(...latest.changes.filter(change => change.automatic).slice(0, AUTOMATIC_SHOWN))
     changes.sort((a, b) => b.number - a.number).splice(limit)
   }
@@ -161,20 +161,20 @@ async function log(
  * `log shop.example`. So if an unknown kind finds nothing, the word is tried as an id.
  */
 async function search(context: Context, query: Query, limit: number): Promise<ChangeList> {
-  const list = await listUpTo(context, query, limit)
+  const list = await fetchChanges(context, query, limit)
   const { kind, id, ...rest } = query
   const mayBeId = kind && id === undefined && !context.ruleKinds.some(({ name }) => name === kind)
   return mayBeId && list.changes.length === 0
-    ? listUpTo(context, { ...rest, id: kind }, limit)
+    ? fetchChanges(context, { ...rest, id: kind }, limit)
     : list
 }
 
 /** Fetches pages of changes until it has `limit` of them, or there are no more. */
-async function listUpTo({ client }: Context, query: Query, limit: number): Promise<ChangeList> {
+async function fetchChanges({ client }: Context, query: Query, limit: number): Promise<ChangeList> {
   const changes: ChangeList['changes'][number][] = []
   for (let before: number | undefined; ; ) {
     const size = Math.max(1, Math.min(PAGE_CHANGES, limit - changes.length))
-    const path = pathWith(CHANGES_PATH, { ...query, before, limit: size })
+    const path = pathWithQuery(CHANGES_PATH, { ...query, before, limit: size })
     const page: ChangeList = await client.get(path)
     changes.push(...page.changes)
     before = page.next
@@ -197,7 +197,7 @@ async function diff(
 
   const objects: Difference['objects'][number][] = []
   for (;;) {
-    const path = pathWith(DIFF_PATH, { ...query, limit, offset: objects.length })
+    const path = pathWithQuery(DIFF_PATH, { ...query, limit, offset: objects.length })
     const page = await context.client.get<Difference>(path)
     objects.push(...page.objects)
     if (wantsAllObjects && page.objects.length > 0 && objects.length < page.total) continue
@@ -236,7 +236,7 @@ async function revert(
   { path, body, what, involved }: RevertRequest,
 ): Promise<void> {
   // The timeout grows with the number of objects to restore.
-  const { changes } = await listUpTo(context, { ...involved, automatic: true }, PAGE_CHANGES)
+  const { changes } = await fetchChanges(context, { ...involved, automatic: true }, PAGE_CHANGES)
   const size = changes.reduce((sum, { counts }) => sum + totalOf(counts), 0)
   const timeoutMs = context.client.timeoutMs + Math.floor(size * MS_PER_OBJECT)
   const client = context.client.with({ timeoutMs })
@@ -244,7 +244,7 @@ async function revert(
   // `guards: true` asks the leader to run its guards. `checks` adds the option for strict mode to
   // the path, and prints the guards' findings as warnings.
   const { checks, preview } = context
-  const requestPath = checks.pathOf(pathWith(path, { ...(preview && body), guards: true }))
+  const requestPath = checks.pathOf(pathWithQuery(path, { ...(preview && body), guards: true }))
   const request = preview
     ? ({ method: 'GET', path: requestPath } as const)
     : jsonRequest('POST', requestPath, body)

@@ -15,7 +15,7 @@
  * caller has no rights.
  */
 
-import type { OtherKind } from '../../changes/history/other-kinds.ts'
+import type { UndoHandler } from '../../changes/history/other-kinds.ts'
 import { Forbidden } from '../../changes/plan/rights.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { refuse } from '../../http/reply.ts'
@@ -27,12 +27,12 @@ import { type Agent, type Feature, untilStopping } from '../feature.ts'
 import { NotInHistory } from './reader.ts'
 import { Reverter } from './reverter.ts'
 import { HISTORY_ROUTES, type Service } from './routes.ts'
-import { Journal, trim } from './upkeep.ts'
+import { ChangeLogger, trimHistory } from './upkeep.ts'
 
 export interface Needs {
   readonly rules: RuleBook | null
   /** The kinds of objects that are not rules and have their own undo, such as nginx files. */
-  readonly others: readonly OtherKind[]
+  readonly others: readonly UndoHandler[]
 }
 
 const TRIM_MS = 5_000
@@ -44,13 +44,15 @@ export const HISTORY: Feature<Service, Needs> = {
     // The history is off unless the state machine is the key-value store (`keys`).
     if (machine.kind !== 'keys' || rules === null) return null
 
-    const changeLogger = new Journal(node, logger, clock.wallMs())
+    const changeLogger = new ChangeLogger(node, logger, clock.wallMs())
     // `oneAtATime` makes a queue that runs its tasks one after the other.
     const runAlone = oneAtATime()
     // Both jobs start here, and are stopped when the agent stops.
     untilStopping(
       agent,
-      followChanges({ feed: machine.changes, clock }, () => runAlone(() => changeLogger.writeNew())),
+      followChanges({ feed: machine.changes, clock }, () =>
+        runAlone(() => changeLogger.writeNew()),
+      ),
       keepTrimmed(agent),
     )
 
@@ -73,7 +75,7 @@ function keepTrimmed({ node, clock, logger, stopping }: Agent): Cancel {
     const { role, ready } = node.status()
     if (isRunning || role !== 'leader' || !ready) return
     isRunning = true
-    void trim(node, clock.wallMs())
+    void trimHistory(node, clock.wallMs())
       .catch((error: unknown) => {
         if (!(error instanceof WriteFailed || stopping.aborted))
           logger.warn(

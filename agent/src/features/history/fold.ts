@@ -26,7 +26,7 @@ interface Filter {
   readonly object?: (object: RecordedObject) => boolean
 }
 
-export function nameOf({ kind, id }: Pick<ChangedObject, 'kind' | 'id'>): string {
+export function objectKey({ kind, id }: Pick<ChangedObject, 'kind' | 'id'>): string {
   return `${kind} ${id}`
 }
 
@@ -34,7 +34,7 @@ export function nameOf({ kind, id }: Pick<ChangedObject, 'kind' | 'id'>): string
  * Returns the combined effect on each object. The keys are `KIND ID`, such as `site shop.example`.
  * @param entries the changes, oldest first
  */
-export async function fold(
+export async function foldChanges(
   history: History,
   entries: AsyncIterable<Entry> | Iterable<Entry>,
   { kind: hasKind = () => true, object: hasObject = () => true }: Filter = {},
@@ -49,7 +49,7 @@ export async function fold(
       for (const object of part.filter(
         candidate => hasKind(candidate.kind, change) && hasObject(candidate),
       ))
-        all.set(nameOf(object), combine(all.get(nameOf(object)), object, change))
+        all.set(objectKey(object), combine(all.get(objectKey(object)), object, change))
     }
   }
   return all
@@ -73,7 +73,7 @@ export function isChanged({ before, after, digests }: RecordedObject): boolean {
  * Returns one page of a difference. Kinds with few objects come first, so that one changed site is
  * not listed after thousands of redirects.
  */
-export function pageOf(
+export function differencePage(
   all: readonly RecordedObject[],
   { offset, limit }: { readonly offset: number; readonly limit: number },
 ): Pick<Difference, 'counts' | 'objects' | 'total'> {

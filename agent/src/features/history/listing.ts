@@ -11,9 +11,9 @@ import { z } from 'zod'
 import { type Entry, LANES } from '../../changes/history/storage.ts'
 import type { Change, ChangeList, Difference } from '../../model/history/api-types.ts'
 import { authorText, outlineOf, summaryBySite, totalOf } from '../../model/history/words.ts'
-import { fold, isChanged, pageOf } from './fold.ts'
+import { differencePage, foldChanges, isChanged } from './fold.ts'
 import { type History, isAfter, NotInHistory } from './reader.ts'
-import { Subject } from './subject.ts'
+import { ObjectSearch } from './subject.ts'
 import type { Visibility } from './visibility.ts'
 
 const CHANGES_MAX = 1_000
@@ -29,36 +29,36 @@ const SEARCHED_MAX = 5_000
  */
 const SUMMARIZED_MAX = 200
 
-export const whole = z
+export const wholeNumberParameter = z
   .string()
   .regex(/^\d{1,15}$/, 'must be a whole number')
   .transform(Number)
 /** A query parameter that is the number of a change, or a time. */
-export const point = z.union([whole, z.iso.datetime({ offset: true })], {
+export const pointParameter = z.union([wholeNumberParameter, z.iso.datetime({ offset: true })], {
   error: 'must be the number of a change, or a time such as 2026-12-24T14:05:00Z',
 })
 /** A boolean query parameter, which is false by default. */
-export const flag = z
+export const flagParameter = z
   .stringbool({ truthy: ['1', 'true', ''], falsy: ['0', 'false'] })
   .default(false)
 
 export const listQuery = z.object({
-  limit: whole.pipe(z.number().min(1).max(CHANGES_MAX)).default(50),
-  before: whole.optional(),
-  since: point.optional(),
+  limit: wholeNumberParameter.pipe(z.number().min(1).max(CHANGES_MAX)).default(50),
+  before: wholeNumberParameter.optional(),
+  since: pointParameter.optional(),
   kind: z.string().optional(),
   id: z.string().optional(),
   author: z.string().optional(),
-  automatic: flag,
+  automatic: flagParameter,
 })
 
 export const diffQuery = z
   .object({
-    change: whole.optional(),
-    since: point.optional(),
-    automatic: flag,
-    offset: whole.default(0),
-    limit: whole.pipe(z.number().max(OBJECTS_MAX)).default(1_000),
+    change: wholeNumberParameter.optional(),
+    since: pointParameter.optional(),
+    automatic: flagParameter,
+    offset: wholeNumberParameter.default(0),
+    limit: wholeNumberParameter.pipe(z.number().max(OBJECTS_MAX)).default(1_000),
   })
   .refine(({ change, since }) => (change === undefined) !== (since === undefined), {
     path: ['change'],
@@ -110,7 +110,8 @@ async function changeIfMatching(
   // the client has given.
   const authors = [authorText(change.author), change.author.accessor, change.claimed]
   if (author !== undefined && !authors.some(text => text?.includes(author))) return null
-  if (!(await hasMatchingObject(history, entry, new Subject(kind, id), visibility))) return null
+  if (!(await hasMatchingObject(history, entry, new ObjectSearch(kind, id), visibility)))
+    return null
   return visibleChange(history, entry, visibility)
 }
 
@@ -118,7 +119,7 @@ async function changeIfMatching(
 async function hasMatchingObject(
   history: History,
   entry: Entry,
-  search: Subject,
+  search: ObjectSearch,
   visibility: Visibility,
 ): Promise<boolean> {
   const { change } = entry
@@ -130,7 +131,7 @@ async function hasMatchingObject(
   // match, the objects need not be read.
   const listsAllObjects = totalOf(change.counts) === change.objects.length
   if (listsAllObjects && !change.objects.some(object => search.mayInclude(object))) return false
-  const found = await fold(history, [entry], {
+  const found = await foldChanges(history, [entry], {
     kind: kind => search.mayIncludeKind(kind) && visibility.ofKind(kind) !== 'none',
     object: object => search.includes(object) && visibility.sees(object),
   })
@@ -160,7 +161,9 @@ async function visibleChange(
   const mayNameSites = kinds.includes('pool') && totalOf(change.counts) <= SUMMARIZED_MAX
   if (seesAll && !mayNameSites) return change
 
-  const objects = [...(await fold(history, [entry], filterOf(visibility))).values()]
+  const objects = [
+    ...(await foldChanges(history, [entry], visibleObjectsFilter(visibility))).values(),
+  ]
   if (objects.length === 0) return null
   // The outline has the generated summary, the counts, and the names of the objects.
   const outline = outlineOf(objects)
@@ -169,7 +172,7 @@ async function visibleChange(
   return { ...change, ...outline, summary: summaryBySite(objects) ?? outline.summary }
 }
 
-function filterOf(visibility: Visibility) {
+function visibleObjectsFilter(visibility: Visibility) {
   return { kind: (kind: string) => visibility.ofKind(kind) !== 'none', object: visibility.sees }
 }
 
@@ -177,7 +180,7 @@ function filterOf(visibility: Visibility) {
  * Returns one page of the objects of a single change, or of all changes since a point.
  * @throws NotInHistory
  */
-export async function differenceOf(
+export async function readDifference(
   history: History,
   query: z.output<typeof diffQuery>,
   visibility: Visibility,
@@ -186,13 +189,13 @@ export async function differenceOf(
     const entry = await history.find(query.change)
     const change = await visibleChange(history, entry, visibility)
     if (change === null) throw new NotInHistory(`this token may not see change ${query.change}`)
-    const objects = await fold(history, [entry], filterOf(visibility))
-    return { change, ...pageOf([...objects.values()], query) }
+    const objects = await foldChanges(history, [entry], visibleObjectsFilter(visibility))
+    return { change, ...differencePage([...objects.values()], query) }
   }
 
-  const since = await history.numberAt(query.since ?? 0)
+  const since = await history.lastChangeNumberAt(query.since ?? 0)
   const entries = history.after(query.automatic ? LANES : ['people'], since)
-  const objects = await fold(history, entries, filterOf(visibility))
+  const objects = await foldChanges(history, entries, visibleObjectsFilter(visibility))
   const automatic = history.head.programs.next - (await history.positionAfter('programs', since))
-  return { since, automatic, ...pageOf([...objects.values()].filter(isChanged), query) }
+  return { since, automatic, ...differencePage([...objects.values()].filter(isChanged), query) }
 }

@@ -90,7 +90,7 @@ export class History {
    * @throws NotInHistory if the history has already dropped a person's change that came after the
    * point
    */
-  async numberAt(point: Point): Promise<number> {
+  async lastChangeNumberAt(point: Point): Promise<number> {
     // `forgotten` is the newest change that the lane has dropped.
     const { forgotten } = this.head.people
     if (forgotten && isAfter(forgotten, point))

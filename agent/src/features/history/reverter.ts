@@ -9,12 +9,12 @@
  * restores. `left` has a note for each object that is not restored.
  */
 
-import type { OtherKind, UndoPlan } from '../../changes/history/other-kinds.ts'
+import type { UndoHandler, UndoPlan } from '../../changes/history/other-kinds.ts'
 import { mayAccess, RuleRestorer } from '../../changes/history/restoring.ts'
 import type { RecordedObject } from '../../changes/history/storage.ts'
-import { authorOf, checkedAuthorOf, failureOf } from '../../changes/requests.ts'
+import { authorOf, authorWithChecks, writeFailureResponse } from '../../changes/requests.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
-import type { RuleWrite } from '../../changes/rule-writer.ts'
+import type { RuleWriteResult } from '../../changes/rule-writer.ts'
 import { type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import type { Request } from '../../http/route.ts'
 import type {
@@ -27,7 +27,7 @@ import type { GuardRequest } from '../../model/rules/guards.ts'
 import type { Clock } from '../../os/clock.ts'
 import { oneAtATime } from '../../os/one-at-a-time.ts'
 import { catchUp } from '../../platform/records.ts'
-import { fold, pageOf } from './fold.ts'
+import { differencePage, foldChanges } from './fold.ts'
 import { historyClientOf } from './history-client.ts'
 import { History } from './reader.ts'
 import {
@@ -58,7 +58,7 @@ const NOTES_MAX = 20
 
 export class Reverter {
   readonly #book: RuleBook
-  readonly #others: readonly OtherKind[]
+  readonly #others: readonly UndoHandler[]
   readonly #clock: Pick<Clock, 'wallMs'>
   readonly #oneAtATime = oneAtATime()
   /**
@@ -68,7 +68,7 @@ export class Reverter {
    */
   readonly #running = new Map<string, Promise<Outcome>>()
 
-  constructor(book: RuleBook, others: readonly OtherKind[], clock: Pick<Clock, 'wallMs'>) {
+  constructor(book: RuleBook, others: readonly UndoHandler[], clock: Pick<Clock, 'wallMs'>) {
     this.#book = book
     this.#others = others
     this.#clock = clock
@@ -86,7 +86,7 @@ export class Reverter {
       `change ${number} cannot be undone`,
       async context => {
         const entry = await context.history.find(number)
-        const objects = [...(await fold(context.history, [entry])).values()]
+        const objects = [...(await foldChanges(context.history, [entry])).values()]
         const author = authorOf(httpRequest)
         // `rights` is null for a caller without restrictions.
         const rights = author.rights()
@@ -121,7 +121,7 @@ export class Reverter {
     isPreview: boolean,
   ): Promise<Outcome> {
     return this.#revert(httpRequest, isPreview, 'the rollback is not possible', async context => {
-      const number = await context.history.numberAt(request.to)
+      const number = await context.history.lastChangeNumberAt(request.to)
       // A time before the first recorded change is refused, because the state at that time is
       // unknown. In a young cluster, a mistyped date would otherwise remove everything. `head.last`
       // is the number of the newest change.
@@ -164,7 +164,7 @@ export class Reverter {
         if (written.kind === 'changed') return report
         if (written.kind === 'refused') throw new CannotRevert(written.why)
         if (written.kind !== 'conflict' || attempt === ATTEMPTS)
-          return failureOf(written, httpRequest.api)
+          return writeFailureResponse(written, httpRequest.api)
       }
     }
 
@@ -202,7 +202,7 @@ export class Reverter {
       isPreview,
       guards,
     }: { readonly isPreview: boolean; readonly guards: GuardRequest | undefined },
-  ): Promise<{ readonly written: RuleWrite; readonly report: Reverted }> {
+  ): Promise<{ readonly written: RuleWriteResult; readonly report: Reverted }> {
     const { node } = httpRequest.api
     // The second argument is the node from which replaced secrets are read. A string in place of a
     // plan says why the rules cannot be restored.
@@ -214,7 +214,7 @@ export class Reverter {
     const { left, ...others } = await this.#planOtherKinds(httpRequest, revertTargets.others)
 
     const author = {
-      ...checkedAuthorOf(httpRequest, guards),
+      ...authorWithChecks(httpRequest, guards),
       reverts: { marks: revertTargets.marks, ...others },
     }
     const written = isPreview
@@ -225,7 +225,7 @@ export class Reverter {
     const omitted = notes.length - NOTES_MAX
     const report = {
       ...(written.kind === 'changed' && written.change && { change: written.change }),
-      ...pageOf([...plan.objects, ...others.objects], FIRST_PAGE),
+      ...differencePage([...plan.objects, ...others.objects], FIRST_PAGE),
       left: [...notes.slice(0, NOTES_MAX), ...(omitted > 0 ? [`and ${omitted} more stay`] : [])],
       newest: await lastChangeByPerson(history),
       ...(written.kind === 'changed' && { findings: written.counts.findings }),

@@ -8,7 +8,7 @@
  */
 
 import { z } from 'zod'
-import type { OtherKind } from '../../changes/history/other-kinds.ts'
+import type { UndoHandler } from '../../changes/history/other-kinds.ts'
 import { checkOperator } from '../../http/access.ts'
 import { header, query, THROUGH_GATEWAY, index as wholeNumberSchema } from '../../http/operation.ts'
 import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
@@ -37,13 +37,13 @@ import {
 import type { RuleKind } from '../../model/rules/kind.ts'
 import { historyClientOf } from './history-client.ts'
 import {
-  differenceOf,
   diffQuery,
-  flag,
+  flagParameter,
   listChanges,
   listQuery,
-  point,
-  whole,
+  pointParameter,
+  readDifference,
+  wholeNumberParameter,
 } from './listing.ts'
 import { History } from './reader.ts'
 import type { Reverter } from './reverter.ts'
@@ -52,7 +52,7 @@ import { visibilityOf } from './visibility.ts'
 export interface Service {
   readonly kinds: readonly RuleKind[]
   /** The kinds of objects that are not rules and have their own undo, such as nginx files. */
-  readonly others: readonly OtherKind[]
+  readonly others: readonly UndoHandler[]
   readonly reverter: Reverter
   /**
    * Computes one difference at a time, because a difference may hold millions of objects in memory.
@@ -143,7 +143,7 @@ export const HISTORY_ROUTES: readonly RouteOf<Service>[] = [
       const undoable = [...kinds.map(({ name }) => name), ...others.map(({ kind }) => kind)]
       const canUndo = (kind: string): boolean => kind !== 'purge' && undoable.includes(kind)
       return listChanges(
-        await historyFor(request),
+        await readLatestHistory(request),
         parameters,
         visibilityOf(request, kinds),
         canUndo,
@@ -170,9 +170,9 @@ export const HISTORY_ROUTES: readonly RouteOf<Service>[] = [
     responses: { ...BAD_QUERY, ...THROUGH_GATEWAY, ...NOT_FOUND },
     examples: [{ name: 'everything', target: `${DIFF_PATH}?since=0`, status: 200 }],
     handle: withQuery(diffQuery, async (service, request, parameters) => {
-      const history = await historyFor(request)
+      const history = await readLatestHistory(request)
       const visibility = visibilityOf(request, service.kinds)
-      const found = await service.inTurn(() => differenceOf(history, parameters, visibility))
+      const found = await service.inTurn(() => readDifference(history, parameters, visibility))
       return withDetails(service, request, found)
     }),
   }),
@@ -187,7 +187,7 @@ export const HISTORY_ROUTES: readonly RouteOf<Service>[] = [
     ],
     examples: [{ name: 'no such change', target: `${UNDO_PATH}?change=999999`, status: 404 }],
     handle: withQuery(
-      z.object({ change: whole }),
+      z.object({ change: wholeNumberParameter }),
       async (service, request, parameters) =>
         withDetails(service, request, await service.reverter.undo(request, parameters, true)),
     ),
@@ -213,7 +213,7 @@ export const HISTORY_ROUTES: readonly RouteOf<Service>[] = [
     ],
     examples: [{ name: 'no such change', target: `${ROLLBACK_PATH}?to=999999`, status: 404 }],
     handle: withQuery(
-      z.object({ to: point, withBans: flag }),
+      z.object({ to: pointParameter, withBans: flagParameter }),
       async (service, request, parameters) =>
         withDetails(service, request, await service.reverter.rollBack(request, parameters, true)),
     ),
@@ -242,7 +242,7 @@ function withQuery<Schema extends z.ZodObject, Result>(
   }
 }
 
-async function historyFor({ api }: Request): Promise<History> {
+async function readLatestHistory({ api }: Request): Promise<History> {
   await api.node.readBarrier(LEADER_WAIT_MS)
   return History.of(api.node)
 }

@@ -9,7 +9,7 @@ import type { ChangedObject } from '../../model/history/api-types.ts'
 import { SITE_PART_KINDS, siteOf } from '../../model/history/site-parts.ts'
 import { isPoolNameOf } from '../../model/sites/pool-names.ts'
 
-type Named = Pick<ChangedObject, 'kind' | 'id'>
+type ObjectIdentity = Pick<ChangedObject, 'kind' | 'id'>
 
 /**
  * Objects of these kinds belong to a pool. Their ids begin with the pool's name, and their records
@@ -17,7 +17,7 @@ type Named = Pick<ChangedObject, 'kind' | 'id'>
  */
 const POOL_PART_KINDS: readonly string[] = ['canary', 'registered']
 
-export class Subject {
+export class ObjectSearch {
   readonly #kind: string | undefined
   /**
    * The searched id in two spellings: as typed, and in lower case, because host names and addresses
@@ -48,7 +48,7 @@ export class Subject {
    * Whether an object may match, judged only by its kind and id. With this test, the caller can
    * skip a change without reading its full objects.
    */
-  mayInclude(object: Named): boolean {
+  mayInclude(object: ObjectIdentity): boolean {
     if (this.#matchesDirectly(object)) return true
     if (!this.#includesSites) return false
     return (object.kind === 'pool' && this.#ids === null) || this.#belongsToSitePool(object)
@@ -72,12 +72,12 @@ export class Subject {
     return this.#ids === null || this.#ids.includes(id)
   }
 
-  #matchesDirectly({ kind, id }: Named): boolean {
+  #matchesDirectly({ kind, id }: ObjectIdentity): boolean {
     return this.#isKind(kind) && this.#isId(id)
   }
 
   /** Whether the object is, or belongs to, a pool that is named after the searched site. */
-  #belongsToSitePool({ kind, id }: Named): boolean {
+  #belongsToSitePool({ kind, id }: ObjectIdentity): boolean {
     if (kind !== 'pool' && !POOL_PART_KINDS.includes(kind)) return false
     const [pool = id] = id.split(' ')
     return (this.#ids ?? []).some(site => isPoolNameOf(site, pool))

@@ -20,7 +20,7 @@ import type { Change, RollbackRequest } from '../../model/history/api-types.ts'
 import { SITE_PART_KINDS, siteOf } from '../../model/history/site-parts.ts'
 import { authorText } from '../../model/history/words.ts'
 import { finishInTurns } from '../../os/turns.ts'
-import { fold, isChanged, type NetChange, nameOf } from './fold.ts'
+import { foldChanges, isChanged, type NetChange, objectKey } from './fold.ts'
 import { type History, isAfter } from './reader.ts'
 
 /**
@@ -70,12 +70,12 @@ export async function undoTargets(
   // An object is a conflict if a later change has edited it. Its current state then equals neither
   // its `after` nor its `before`.
   const editedRules = await finishInTurns(
-    filterInTurns(rules, rule => !context.restorer.isAs(rule, 'after')),
+    filterInTurns(rules, rule => !context.restorer.matchesSide(rule, 'after')),
   )
   const later = await laterChangesOf(context.history, change, [...editedRules, ...others])
   // An object that is not a rule has no `restorer`, so its current state is taken from the history.
   // `isChanged` compares an object's `before` with its `after`.
-  const currentStateOf = (object: RecordedObject) => (later.get(nameOf(object)) ?? object).after
+  const currentStateOf = (object: RecordedObject) => (later.get(objectKey(object)) ?? object).after
   const notYetRestored = others.filter(object =>
     isChanged({ ...object, after: currentStateOf(object) }),
   )
@@ -85,7 +85,7 @@ export async function undoTargets(
   ]
   if (conflicts.length > 0) throw new CannotRevert(conflictText(change, conflicts, later))
 
-  const laterChangeNotes = await laterChangesOfSites(context.history, change, objects, rules)
+  const laterChangeNotes = await laterSiteChangeNotes(context.history, change, objects, rules)
   return { rules, others: notYetRestored, left: [...left, ...laterChangeNotes] }
 }
 
@@ -95,7 +95,7 @@ export async function undoTargets(
  * @param objects all objects of the change
  * @param restored the objects that the undo writes
  */
-async function laterChangesOfSites(
+async function laterSiteChangeNotes(
   history: History,
   { number }: Change,
   objects: readonly RecordedObject[],
@@ -103,10 +103,10 @@ async function laterChangesOfSites(
 ): Promise<string[]> {
   const sites = new Set(restored.flatMap(object => siteOf(object) ?? []))
   if (sites.size === 0) return []
-  const namesInChange = new Set(objects.map(nameOf))
-  const later = await fold(history, history.after(['people'], number), {
+  const namesInChange = new Set(objects.map(objectKey))
+  const later = await foldChanges(history, history.after(['people'], number), {
     kind: kind => SITE_PART_KINDS.includes(kind),
-    object: object => sites.has(siteOf(object) ?? '') && !namesInChange.has(nameOf(object)),
+    object: object => sites.has(siteOf(object) ?? '') && !namesInChange.has(objectKey(object)),
   })
   const notes = [...later.values()].filter(isChanged).map(object => {
     const { by } = object
@@ -127,7 +127,7 @@ export async function rollbackTargets(
 ): Promise<Targets> {
   const { history, restorer } = context
   const entries = history.after(withBans ? LANES : ['people'], number)
-  const folded = await fold(history, entries, {
+  const folded = await foldChanges(history, entries, {
     kind: (kind, { automatic }) => !automatic || kind === 'deny',
   })
   if (!withBans)
@@ -137,7 +137,7 @@ export async function rollbackTargets(
   // then changed the ban since, and the ban is restored only with `withBans`.
   const isTarget = (object: NetChange): boolean => {
     if (!restorer.isRule(object)) return isChanged(object)
-    return withBans || object.kind !== 'deny' || restorer.isAs(object, 'after')
+    return withBans || object.kind !== 'deny' || restorer.matchesSide(object, 'after')
   }
 
   const targets = await finishInTurns(filterInTurns(folded.values(), isTarget))
@@ -179,9 +179,9 @@ function* classifyObjects(
     if (otherKinds.includes(object.kind)) others.push(object)
     else if (!restorer.isRule(object)) left.push(whyNotUndone(object))
     else {
-      const obstacle = restorer.obstacle(object)
-      if (obstacle !== null) left.push(`${nameOf(object)} stays as it is: ${obstacle}`)
-      else if (!restorer.isAs(object, 'before')) rules.push(object)
+      const obstacle = restorer.whyNotRestorable(object)
+      if (obstacle !== null) left.push(`${objectKey(object)} stays as it is: ${obstacle}`)
+      else if (!restorer.matchesSide(object, 'before')) rules.push(object)
     }
   }
   return { rules, others, left }
@@ -211,10 +211,10 @@ async function laterChangesOf(
 ): Promise<ReadonlyMap<string, NetChange>> {
   if (objects.length === 0) return new Map()
   const kinds = new Set(objects.map(({ kind }) => kind))
-  const names = new Set(objects.map(nameOf))
-  return fold(history, history.after(LANES, number), {
+  const names = new Set(objects.map(objectKey))
+  return foldChanges(history, history.after(LANES, number), {
     kind: kind => kinds.has(kind),
-    object: object => names.has(nameOf(object)),
+    object: object => names.has(objectKey(object)),
   })
 }
 
@@ -224,11 +224,11 @@ function conflictText(
   later: ReadonlyMap<string, NetChange>,
 ): string {
   const lines = conflicts.slice(0, CONFLICTS_SHOWN).map(object => {
-    const { by, after } = later.get(nameOf(object)) ?? {}
-    if (by === undefined) return `${nameOf(object)} has changed since`
+    const { by, after } = later.get(objectKey(object)) ?? {}
+    if (by === undefined) return `${objectKey(object)} has changed since`
     const reason = by.message === undefined ? '' : ` (${by.message})`
     const verb = after === null ? 'removed' : 'changed'
-    return `change ${by.number} by ${authorText(by.author)}${reason} has ${verb} ${nameOf(object)}`
+    return `change ${by.number} by ${authorText(by.author)}${reason} has ${verb} ${objectKey(object)}`
   })
   const more = conflicts.length - lines.length
   return [

@@ -16,9 +16,9 @@ import {
   LANES,
   type Lane,
   type LaneName,
-  OPEN,
   PARTS,
   readHead,
+  UNCOMMITTED_PARTS,
 } from '../../changes/history/storage.ts'
 import type { Logger } from '../../lib/logger.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
@@ -26,9 +26,11 @@ import { authorText, titleOf } from '../../model/history/words.ts'
 import { commit, type RecordNode, type RecordReader } from '../../platform/records.ts'
 import { History } from './reader.ts'
 
-export type Bounds = Readonly<Record<LaneName, { readonly bytes: number; readonly days: number }>>
+export type RetentionLimits = Readonly<
+  Record<LaneName, { readonly bytes: number; readonly days: number }>
+>
 
-export const BOUNDS: Bounds = {
+export const RETENTION_LIMITS: RetentionLimits = {
   people: { bytes: 64 * 2 ** 20, days: 90 },
   programs: { bytes: 16 * 2 ** 20, days: 7 },
 }
@@ -50,7 +52,11 @@ type Node = Pick<RecordNode, 'query' | 'propose'>
  * Drops the oldest changes, and the parts of writes that have failed. Call this only on the leader.
  * @throws WriteFailed
  */
-export async function trim(node: Node, nowMs: number, bounds = BOUNDS): Promise<void> {
+export async function trimHistory(
+  node: Node,
+  nowMs: number,
+  bounds = RETENTION_LIMITS,
+): Promise<void> {
   for (const name of LANES) {
     for (;;) {
       const { head, index } = await readHead(node)
@@ -63,13 +69,17 @@ export async function trim(node: Node, nowMs: number, bounds = BOUNDS): Promise<
     }
   }
 
-  // `OPEN` has a record for each write that has stored parts but has not committed yet.
-  for (const record of await OPEN.all(node)) {
+  // `UNCOMMITTED_PARTS` has a record for each write that has stored parts but has not committed yet.
+  for (const record of await UNCOMMITTED_PARTS.all(node)) {
     const { timeMs, count } = record.json()
     if (timeMs + ABANDONED_MS > nowMs) continue
     const parts = partDeletions({ id: record.id, count })
     // `check` makes the transaction fail if the record has changed meanwhile.
-    await commit(node, [OPEN.check(record), OPEN.delete(record.id), ...parts])
+    await commit(node, [
+      UNCOMMITTED_PARTS.check(record),
+      UNCOMMITTED_PARTS.delete(record.id),
+      ...parts,
+    ])
   }
 }
 
@@ -77,7 +87,12 @@ export async function trim(node: Node, nowMs: number, bounds = BOUNDS): Promise<
  * Plans the deletion of a lane's oldest changes. The size limit never drops the newest change,
  * because somebody may want to undo that change.
  */
-async function planDeletions(history: History, name: LaneName, nowMs: number, bounds: Bounds) {
+async function planDeletions(
+  history: History,
+  name: LaneName,
+  nowMs: number,
+  bounds: RetentionLimits,
+) {
   const { bytes, days } = bounds[name]
   const operations: Operation[] = []
   let lane: Lane = history.head[name]
@@ -99,7 +114,7 @@ function partDeletions({ id, count }: Entry['parts']): Operation[] {
   return Array.from({ length: count }, (_, number) => PARTS.delete(`${id}/${number}`))
 }
 
-export class Journal {
+export class ChangeLogger {
   readonly #node: RecordReader
   readonly #logger: Logger
   /**

@@ -34,7 +34,7 @@ export function visibilityOf(request: Request, kinds: readonly RuleKind[]): Visi
     if (rights === null) return 'all'
     if (isMonitor) return FOR_ADMINS_ONLY.includes(name) ? 'none' : 'all'
     const kind = kinds.find(candidate => candidate.name === name)
-    return kind ? rights.readableOf(kind) : 'none'
+    return kind ? rights.readAccess(kind) : 'none'
   }
   return {
     ofKind,

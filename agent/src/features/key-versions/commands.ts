@@ -85,7 +85,7 @@ export function atOption(): Option {
  * @param what `key` reads one key with its value; `keys` reads the names of all keys with this
  * prefix
  */
-export async function readPast(
+export async function fetchKeysAtMoment(
   { client }: Context,
   key: string,
   at: Moment,

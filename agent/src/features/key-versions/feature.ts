@@ -23,7 +23,7 @@ export const KEY_VERSIONS: Feature<object> = {
     const tick = async (): Promise<void> => {
       if (isBusy) return
       isBusy = true
-      await trim(agent).catch(error =>
+      await trimOldVersions(agent).catch(error =>
         logger.warn(
           {},
           `cannot remove old versions of keys: ${messageOf(error)}; the agent will try again`,
@@ -44,7 +44,7 @@ export const KEY_VERSIONS: Feature<object> = {
  * Removes old versions. Each write already removes the old versions of its own prefix. This
  * function covers the prefixes that get no writes, and those whose versions were turned off.
  */
-async function trim({ node, clock, stopping }: Agent): Promise<void> {
+async function trimOldVersions({ node, clock, stopping }: Agent): Promise<void> {
   const nowMs = clock.wallMs()
   for (;;) {
     const { role, ready, featureLevel } = node.status()

@@ -43,7 +43,7 @@ import {
   type RolledBack,
   type VersionPage,
 } from './api-types.ts'
-import { checkNotConfigSync, jsonResult, listPrefixes } from './prefixes.ts'
+import { checkNotConfigSync, listPrefixes, parseCommandResult } from './prefixes.ts'
 
 /** The default (`usual`) and the maximum number of versions on one page. */
 export const PAGE_VERSIONS = { usual: 20, max: 1_000 } as const
@@ -95,7 +95,7 @@ export async function readVersions(request: Request): Promise<VersionPage | Refu
 }
 
 /** Reads a key, or the keys below a prefix, as they were at the moment `?at=`. */
-export async function readPast(request: Request): Promise<PastKeys | Refusal> {
+export async function readKeysAtMoment(request: Request): Promise<PastKeys | Refusal> {
   const { api, target } = request
   const { key: bytes, query } = target
   const hasValues = !query.has('keys')
@@ -123,7 +123,9 @@ export async function previewRollback(request: Request): Promise<RolledBack | Re
   const to = checkRollback(request, prefix) ?? parseMomentParameter(query, 'to')
   if (isRefusal(to)) return to
   const { found } = await readStateMachine(request.api, { kind: 'rollback-plan', prefix, to })
-  return typeof found === 'string' ? refusalFor(request, prefix, found) : jsonOf(summarize(found))
+  return typeof found === 'string'
+    ? refusalFor(request, prefix, found)
+    : rollbackJson(summarize(found))
 }
 
 /** Restores the keys below a prefix in one log entry, and records that in the cluster's history. */
@@ -142,7 +144,7 @@ export async function rollBack(request: Request<RollbackRequest>): Promise<Rolle
 
   const outcome = await proposeKeyWrite(api, request, { kind: 'roll-back', prefix, to })
   // `index` is the log index of this request, and `result.index` that of the rollback.
-  const { result, index } = jsonResult<RollbackSummary | NoPast>(outcome)
+  const { result, index } = parseCommandResult<RollbackSummary | NoPast>(outcome)
   if (typeof result === 'string') return refusalFor(request, prefix, result)
 
   const { add: added, replace: changed, remove: removed } = result.counts
@@ -156,7 +158,7 @@ export async function rollBack(request: Request<RollbackRequest>): Promise<Rolle
       summary: `rolled the keys below ${body.prefix} back to index ${result.to}`,
     })
   }
-  return jsonOf(result)
+  return rollbackJson(result)
 }
 
 /**
@@ -209,7 +211,7 @@ async function refusalFor(
   return refuse(413, 'TOO_LARGE', detail)
 }
 
-function jsonOf(summary: RollbackSummary): RolledBack {
+function rollbackJson(summary: RollbackSummary): RolledBack {
   return { ...summary, keys: [...summary.keys] }
 }
 

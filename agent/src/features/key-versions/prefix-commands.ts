@@ -66,7 +66,7 @@ function parseDays(text: string): number {
   throw new InvalidArgumentError('It must be a whole number from 1 to 3650.')
 }
 
-async function prefixesOf({ client }: Context): Promise<readonly VersionedPrefix[]> {
+async function fetchVersionedPrefixes({ client }: Context): Promise<readonly VersionedPrefix[]> {
   return (await client.get<PrefixList>(VERSIONS_PATH)).prefixes
 }
 
@@ -76,7 +76,7 @@ async function enable(
   { size, days }: EnableOptions,
 ): Promise<void> {
   if (prefix === '') throw failure('the prefix is empty; give one such as app/')
-  const versioned = await prefixesOf(context)
+  const versioned = await fetchVersionedPrefixes(context)
   const old = versioned.find(stored => stored.prefix === prefix)
   const overlapping = versioned.find(
     stored => prefix.startsWith(stored.prefix) || stored.prefix.startsWith(prefix),
@@ -105,7 +105,7 @@ async function enable(
 }
 
 async function disable(context: Context, prefix: string): Promise<void> {
-  const versioned = await prefixesOf(context)
+  const versioned = await fetchVersionedPrefixes(context)
   const old = versioned.find(stored => stored.prefix === prefix)
   const overlapping = versioned.find(
     stored => prefix.startsWith(stored.prefix) || stored.prefix.startsWith(prefix),
@@ -129,7 +129,7 @@ async function send({ client }: Context, route: string, body: object): Promise<v
 }
 
 async function list(context: Context): Promise<void> {
-  const prefixes = await prefixesOf(context)
+  const prefixes = await fetchVersionedPrefixes(context)
   const rows = prefixes.map(stored => [
     JSON.stringify(stored.prefix),
     boundsText(stored),

@@ -28,7 +28,7 @@ import {
 } from './api-types.ts'
 
 const OLDER_MEMBERS = refuse(409, 'CONFLICT', TOO_OLD_FOR.keyVersions)
-const TOO_MANY = refuse(
+const TOO_MANY_PREFIXES = refuse(
   409,
   'CONFLICT',
   `at most ${VERSIONED_PREFIXES_MAX} prefixes can have versions: replace several of them with one shorter prefix`,
@@ -48,7 +48,7 @@ export async function listPrefixes(node: RecordReader): Promise<VersionedPrefix[
     }))
 }
 
-export async function turnOn(request: Request<KeepRequest>): Promise<PrefixList | Refusal> {
+export async function enableVersions(request: Request<KeepRequest>): Promise<PrefixList | Refusal> {
   const { api, body } = request
   const bytes = Buffer.from(body.prefix)
   const invalid = checkKey(bytes, api.limits.keyBytesMax) ?? checkNotConfigSync(api, bytes)
@@ -63,7 +63,7 @@ export async function turnOn(request: Request<KeepRequest>): Promise<PrefixList 
   }))
 }
 
-export async function turnOff(
+export async function disableVersions(
   request: Request<unknown>,
   prefix: string,
 ): Promise<PrefixList | Refusal> {
@@ -112,11 +112,13 @@ async function proposeBounds(
     bytesMax,
     ageMsMax: maxDays * DAY_MS,
   }
-  const { result } = jsonResult<KeepResult>(await request.api.node.propose(encodeCommand(command)))
+  const { result } = parseCommandResult<KeepResult>(
+    await request.api.node.propose(encodeCommand(command)),
+  )
   if (result === 'done') return null
 
   // The state machine refuses only an overlap or too many prefixes.
-  return checkOverlap(request, prefix) ?? TOO_MANY
+  return checkOverlap(request, prefix) ?? TOO_MANY_PREFIXES
 }
 
 /**
@@ -138,7 +140,10 @@ function checkOverlap({ api }: Request<unknown>, prefix: string): Refusal | null
 }
 
 /** Returns the state machine's result of a command about versions. @throws WriteFailed */
-export function jsonResult<Result>(outcome: WriteOutcome): { result: Result; index: number } {
+export function parseCommandResult<Result>(outcome: WriteOutcome): {
+  result: Result
+  index: number
+} {
   if (outcome.kind !== 'applied' || outcome.result.kind !== 'done' || !outcome.result.value)
     throw new WriteFailed(outcome)
   const result = JSON.parse(bufferOf(outcome.result.value).toString()) as Result

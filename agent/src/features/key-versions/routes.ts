@@ -24,11 +24,11 @@ import {
   PAGE_VERSIONS,
   previewRollback,
   readChanges,
-  readPast,
+  readKeysAtMoment,
   readVersions,
   rollBack,
 } from './past.ts'
-import { listPrefixes, turnOff, turnOn } from './prefixes.ts'
+import { disableVersions, enableVersions, listPrefixes } from './prefixes.ts'
 
 /**
  * With `FOR_KEYS`, the handler checks the caller's rights key by key. `barrier` first waits until
@@ -76,7 +76,7 @@ export const VERSION_ROUTES: readonly RouteOf<unknown>[] = [
       { name: 'for a week', body: { prefix: 'flags/', maxDays: 7 }, status: 200 },
       { name: 'inside that prefix', body: { prefix: 'flags/shop/' }, status: 409 },
     ],
-    handle: (_none, request) => turnOn(request),
+    handle: (_none, request) => enableVersions(request),
   }),
   route(`GET ${VERSIONS_PATH}`, {
     ...READ_ROUTE,
@@ -132,7 +132,7 @@ export const VERSION_ROUTES: readonly RouteOf<unknown>[] = [
       { name: 'too early', target: `${VERSIONS_PATH}/kv/flags/?recurse&at=0`, status: 410 },
       { name: 'without a moment', target: `${VERSIONS_PATH}/kv/flags/shop`, status: 400 },
     ],
-    handle: (_none, request) => readPast(request),
+    handle: (_none, request) => readKeysAtMoment(request),
   }),
   route(`GET ${VERSIONS_PATH}/rollback`, {
     ...READ_ROUTE,
@@ -165,6 +165,6 @@ export const VERSION_ROUTES: readonly RouteOf<unknown>[] = [
     summary: 'Delete all versions of a prefix, and keep no more. The keys stay.',
     body: { schema: keepRequest.pick({ prefix: true }) },
     examples: [{ name: 'a prefix', body: { prefix: 'flags/' }, status: 200 }],
-    handle: (_none, request) => turnOff(request, request.body.prefix),
+    handle: (_none, request) => disableVersions(request, request.body.prefix),
   }),
 ]

@@ -22,7 +22,12 @@ import { watchJson } from '../../client/watch.ts'
 import { HTTP_LIMITS } from '../../http/limits.ts'
 import { parseDuration } from '../../lib/duration.ts'
 import { bufferOf } from '../../os/buffers.ts'
-import { addVersionCommands, atOption, type Moment, readPast } from '../key-versions/commands.ts'
+import {
+  addVersionCommands,
+  atOption,
+  fetchKeysAtMoment,
+  type Moment,
+} from '../key-versions/commands.ts'
 
 interface ReadOptions {
   readonly stale?: boolean
@@ -142,13 +147,13 @@ async function get(context: Context, key: string, { stale, at }: ReadOptions): P
   if (at !== undefined) return getPast(context, key, at)
   const entry = await context.client.withKeys(key, keys => keys.get(key, { stale }))
   if (entry === null) throw failure(`there is no key ${JSON.stringify(key)}`)
-  if (context.json) printResult(context, resultOf(entry), '')
+  if (context.json) printResult(context, entryJson(entry), '')
   else printValue(context, bufferOf(entry.bytes))
 }
 
 async function getPast(context: Context, key: string, at: Moment): Promise<void> {
-  // With the argument `'key'`, `readPast` reads this one key with its value.
-  const [row] = await readPast(context, key, at, 'key')
+  // With the argument `'key'`, `fetchKeysAtMoment` reads this one key with its value.
+  const [row] = await fetchKeysAtMoment(context, key, at, 'key')
   if (row === undefined)
     throw failure(`there was no key ${JSON.stringify(key)} at the time or index given with --at`)
   const content = contentOf(row.value, row.flags)
@@ -201,7 +206,7 @@ async function put(
   reportChange(context, { summary, json: { index: written?.index }, data: '' })
 }
 
-interface Put {
+interface PutDetails {
   readonly key: string
   readonly body: Buffer
   readonly ttl: string | undefined
@@ -212,7 +217,7 @@ interface Put {
 }
 
 /** Says what `kv set` has done: added, replaced, or left the key unchanged. */
-function putText(context: Context, { key, body, ttl, old, written }: Put): string {
+function putText(context: Context, { key, body, ttl, old, written }: PutDetails): string {
   const name = `key ${JSON.stringify(key)}`
   const newText = valueText(context, body) + (ttl === undefined ? '' : `, for ${ttl}`)
   if (!old) return `${did(context, old === null ? 'add' : 'set')} ${name}: ${newText}`
@@ -312,7 +317,7 @@ async function list(
   const { keys } =
     at === undefined
       ? await context.client.withKeys(prefix, store => store.keys(prefix, { separator, stale }))
-      : { keys: (await readPast(context, prefix, at, 'keys')).map(({ key }) => key) }
+      : { keys: (await fetchKeysAtMoment(context, prefix, at, 'keys')).map(({ key }) => key) }
   if (context.json || keys.length > 0) printResult(context, keys, keys.join('\n'))
 }
 
@@ -321,7 +326,7 @@ function parseIndex(text: string): number {
 }
 
 /** Returns what `kv show --json` prints. */
-function resultOf({ key, createIndex, modifyIndex, ...content }: Entry): object {
+function entryJson({ key, createIndex, modifyIndex, ...content }: Entry): object {
   return { key, ...contentResult(content), createIndex, modifyIndex }
 }
 

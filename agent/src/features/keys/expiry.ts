@@ -25,7 +25,7 @@ interface ExpiryTimer extends Expiry {
  * A session lives for twice its TTL after a renewal, as in Consul. Consul's clients renew after
  * half of the TTL, and rely on the extra time when an election or a slow network delays them.
  */
-const SESSION_TTLS = 2
+const SESSION_TTL_FACTOR = 2
 
 /** The timers of everything that can expire. */
 export class ExpiryTimers {
@@ -40,8 +40,8 @@ export class ExpiryTimers {
 
   /** Starts or restarts a timer with its whole lifetime. */
   start({ lifetimeMs, ...expiry }: Lifetime, now: number): void {
-    const at = now + lifetimeMs * (expiry.kind === 'session' ? SESSION_TTLS : 1)
-    this.#byName.set(nameOf(expiry), { ...expiry, at })
+    const at = now + lifetimeMs * (expiry.kind === 'session' ? SESSION_TTL_FACTOR : 1)
+    this.#byName.set(timerName(expiry), { ...expiry, at })
     this.#earliest = Math.min(this.#earliest, at)
   }
 
@@ -50,10 +50,10 @@ export class ExpiryTimers {
     const known = new Map(this.#byName)
     this.clear()
     for (const lifetime of lifetimes) {
-      const before = known.get(nameOf(lifetime))
+      const before = known.get(timerName(lifetime))
       this.start(lifetime, now)
       if (before === undefined || before.index !== lifetime.index) continue
-      this.#byName.set(nameOf(lifetime), before)
+      this.#byName.set(timerName(lifetime), before)
       this.#earliest = Math.min(this.#earliest, before.at)
     }
   }
@@ -76,13 +76,13 @@ export class ExpiryTimers {
   /** Removes timers that have expired, unless they were renewed meanwhile. */
   forget(expiries: readonly Expiry[]): void {
     for (const expiry of expiries) {
-      const name = nameOf(expiry)
+      const name = timerName(expiry)
       if (this.#byName.get(name)?.index === expiry.index) this.#byName.delete(name)
     }
   }
 }
 
-function nameOf({ kind, id }: Expiry): string {
+function timerName({ kind, id }: Expiry): string {
   return `${kind} ${latin1(id)}`
 }
 
@@ -102,7 +102,7 @@ const TICK_MS = 250
  */
 const STEP_MS_MAX = 2 * TICK_MS
 /** The maximum number of expired things in one log entry. */
-const BATCH = 512
+const EXPIRIES_PER_ENTRY_MAX = 512
 
 /**
  * Lets sessions, keys with a time to live, and lock delays expire.
@@ -171,7 +171,7 @@ export class Expirer {
       await this.#readAllLifetimes()
     } else if (!this.#readNewLifetimes()) await this.#readAllLifetimes()
 
-    const due = this.#timers.due(this.#now, BATCH)
+    const due = this.#timers.due(this.#now, EXPIRIES_PER_ENTRY_MAX)
     if (due.length > 0 && this.#cancel !== null) await this.#proposeExpiry(due)
   }
 

@@ -21,7 +21,7 @@ const LONE_SURROGATE = /\p{Surrogate}/u
  * Returns the schema of the body of `POST /key`, for the OpenAPI document. It must accept the same
  * as `parsePairs`: a test compares them.
  */
-export function pairsBody({ keyBytesMax, valueBytesMax, pairsMax }: PairLimits) {
+export function pairsBodySchema({ keyBytesMax, valueBytesMax, pairsMax }: PairLimits) {
   const isWellFormed = (text: string): boolean => !LONE_SURROGATE.test(text)
   const fitsInBytes = (max: number) => (text: string) => Buffer.byteLength(text) <= max
   const name = z.string().min(1).max(keyBytesMax).regex(KEY_PATTERN)

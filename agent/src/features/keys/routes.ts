@@ -33,7 +33,7 @@ import { assert } from '../../lib/assert.ts'
 import type { KvCommand } from '../../machine/kv/command.ts'
 import type { KeyScope } from '../../machine/kv/query.ts'
 import { pairText } from './pair-text.ts'
-import { pairsBody, parsePairs } from './pairs.ts'
+import { pairsBodySchema, parsePairs } from './pairs.ts'
 
 /** `POST /key {"k":"v",…}` sets all pairs in one log entry, so the write is atomic. */
 const postPairs: Handler = async (api, exchange) => {
@@ -130,7 +130,7 @@ export const KEY_ROUTES: readonly RouteOf<unknown>[] = [
     tag: 'keys',
     summary: 'Set one or more keys in one atomic write.',
     parameters: [IDEMPOTENCY, PREFER],
-    body: { type: JSON_TYPE, schema: pairsBody(HTTP_LIMITS) },
+    body: { type: JSON_TYPE, schema: pairsBodySchema(HTTP_LIMITS) },
     responses: {
       200: {
         description: 'A majority of nodes has all pairs on disk, and this node has applied them.',

@@ -21,7 +21,7 @@ export interface Child {
 }
 
 /** The maximum number of costs that a host accepts each second from all its children together. */
-export const TIER_COSTS_PER_SECOND = 40_000
+export const ALL_CHILDREN_COSTS_PER_SECOND = 40_000
 /** The maximum number of costs a second from one edge that is not a feeder, and from one feeder. */
 const EDGE_COSTS_PER_SECOND = 2_000
 const FEEDER_COSTS_PER_SECOND = 20_000
@@ -73,19 +73,19 @@ export class ChildCaps {
     const [weight, max] = this.#children.get(name)?.feeds
       ? [FEEDER_WEIGHT, FEEDER_COSTS_PER_SECOND]
       : [1, EDGE_COSTS_PER_SECOND]
-    return Math.min(max, (TIER_COSTS_PER_SECOND * weight) / Math.max(1, this.#totalWeight))
+    return Math.min(max, (ALL_CHILDREN_COSTS_PER_SECOND * weight) / Math.max(1, this.#totalWeight))
   }
 
   /** Deducts one notice from the child's budget, and returns whether the notice may be read. */
-  admitsNotice(child: Child, now: number): boolean {
-    return this.admitsCounts(child, NOTICE_COSTS, now) === NOTICE_COSTS
+  tryAdmitNotice(child: Child, now: number): boolean {
+    return this.takeCostAllowance(child, NOTICE_COSTS, now) === NOTICE_COSTS
   }
 
   /**
    * Returns how many of the child's `count` costs may be read now, and deducts them from its
    * budget. A child that is not known yet is registered first.
    */
-  admitsCounts({ name, feeds }: Child, count: number, now: number): number {
+  takeCostAllowance({ name, feeds }: Child, count: number, now: number): number {
     let child = this.#children.get(name)
     if (child?.feeds !== feeds) {
       this.forget(name)
@@ -103,7 +103,7 @@ export class ChildCaps {
    * visitor's bucket. An honest nginx lets a visitor send one burst, and after that only the
    * limit's rate. So a child that reports more than that is not believed.
    */
-  admitsCost(
+  acceptCostMs(
     child: Child,
     [key, ms]: readonly [string, number],
     limit: KnownLimit,

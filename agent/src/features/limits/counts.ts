@@ -39,7 +39,7 @@ import { type FindRule, HitCounts } from './hit-counts.ts'
 import { decodeReport, encodeReport, PeerReports, type Report, SILENCE_MS } from './report.ts'
 import { TreeCounts, type TreeCountsOptions } from './tree-counts.ts'
 
-export interface CountsOptions extends Pick<TreeCountsOptions, 'tree' | 'followers'> {
+export interface CountExchangeOptions extends Pick<TreeCountsOptions, 'tree' | 'followers'> {
   /**
    * The client for the counters in this host's nginx, or null if the host has no nginx with rules.
    * The agent still adds up the hits of the other members.
@@ -96,14 +96,14 @@ const CATCH_UP_MAX = 10_000
  */
 const RESERVED_ZONE_BYTES = 32 * 1024 * 1024
 
-export class Counts {
+export class CountExchange {
   readonly hits: HitCounts
   readonly buckets = new FleetBuckets()
   /** Tracks the free memory of nginx's zone, and the limits that have no room for new visitors. */
   readonly crowding: Crowding
   /** The exchange of counts with edges. */
   readonly edges: TreeCounts
-  readonly #options: CountsOptions
+  readonly #options: CountExchangeOptions
   /** Tracks when each member last sent a report, and the offset of that member's clock. */
   readonly #reports = new PeerReports()
   /**
@@ -124,7 +124,7 @@ export class Counts {
   #peers: readonly NodeId[] = []
   #silentMembers: readonly NodeId[] = []
 
-  constructor(options: CountsOptions) {
+  constructor(options: CountExchangeOptions) {
     this.#options = options
     this.hits = new HitCounts(options.findRule)
     this.crowding = new Crowding(options)
@@ -173,7 +173,7 @@ export class Counts {
   onNotice(from: NodeId, notice: Uint8Array): void {
     const report = this.#running === null ? null : decodeOrNull(decodeReport, notice)
     if (report === null) {
-      this.edges.neighbours.fromMember(from, notice)
+      this.edges.neighbours.onMemberNotice(from, notice)
       return
     }
 
@@ -183,12 +183,12 @@ export class Counts {
     // The sender is new, has restarted or was silent, so it may have missed reports.
     if (isBack) {
       this.#send([from], 'limitDebts', this.buckets.greatestDebts(CATCH_UP_MAX, now))
-      this.hits.sendAllAgain()
+      this.hits.markAllUnsent()
       this.edges.neighbours.onMemberBack(from)
     }
 
     const { kind, counts, periodMs } = report
-    if (kind === 'ruleHits') this.hits.setPeer(from, counts)
+    if (kind === 'ruleHits') this.hits.setPeerTotals(from, counts)
     else if (kind === 'limitDebts') this.buckets.raise(counts, sentAt)
     else {
       this.buckets.add({ costs: counts, since: sentAt - periodMs, isLocal: false }, now)
@@ -284,11 +284,14 @@ export class Counts {
 
     // If the budget does not allow sending all costs, the costs of the fullest buckets are sent.
     const perSecond = FLEET_COSTS_PER_SECOND / (this.#peers.length + 1)
-    const shared = this.buckets.fullest(costs, this.#budget.take(costs.length, perSecond, now))
+    const shared = this.buckets.costsOfFullestBuckets(
+      costs,
+      this.#budget.take(costs.length, perSecond, now),
+    )
     if (shared.length > 0) this.#send(this.#peers, 'limitCosts', shared, periodMs)
 
     this.hits.addOwn(hits)
-    this.crowding.note(hits, freeBytes)
+    this.crowding.recordRefusals(hits, freeBytes)
     // nginx counts its requests among the hits, under the key `request `.
     this.#options.onRequests?.(hits.find(([key]) => key === 'request ')?.[1] ?? 0)
 

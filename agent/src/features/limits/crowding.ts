@@ -42,7 +42,7 @@ export class Crowding {
    * Records the refusals for lack of memory among the hits that were just collected from nginx, and
    * the zone's free memory.
    */
-  note(hits: readonly Count[], freeBytes: number | undefined): void {
+  recordRefusals(hits: readonly Count[], freeBytes: number | undefined): void {
     this.freeBytes = freeBytes
     for (const [key, count] of hits.filter(([name]) => name.startsWith(CROWDED_PREFIX))) {
       const limit = key.slice(CROWDED_PREFIX.length)

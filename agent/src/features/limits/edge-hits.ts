@@ -29,15 +29,15 @@ const hitList = z.array(
 )
 
 /** Tells `Gather` how to query the edges, and how to merge their responses. */
-const HITS: MergedEdges<null, readonly Count[], readonly Count[]> = {
+const EDGE_HITS_TOPIC: MergedEdges<null, readonly Count[], readonly Count[]> = {
   name: 'rule-hits',
   timeoutMs: 2_000,
   // Callers who ask within this time share one result.
   reuseMs: 1_000,
   // The query has no parameters.
   question: () => null,
-  parse: json => busiest(hitList.parse(json)),
-  merge: hitLists => busiest(hitLists.flat()),
+  parse: json => sumAndKeepBusiest(hitList.parse(json)),
+  merge: hitLists => sumAndKeepBusiest(hitLists.flat()),
   // The merged response is passed on as one value, which stands for all the edges in `names`.
   unpack: (value, names) => [{ value, names }],
 }
@@ -47,11 +47,14 @@ const HITS: MergedEdges<null, readonly Count[], readonly Count[]> = {
  * because this agent already has their hits (counts.ts).
  * @param ownHits returns this host's hits by `KIND ID`
  */
-export function edgeHitsOf(
+export function registerEdgeHitsQuery(
   gather: Gather,
   ownHits: () => Iterable<Count>,
 ): () => Promise<ReadonlyMap<string, number>> {
-  const query = gather.topic<null, readonly Count[]>({ own: () => busiest(ownHits()), edges: HITS })
+  const query = gather.topic<null, readonly Count[]>({
+    own: () => sumAndKeepBusiest(ownHits()),
+    edges: EDGE_HITS_TOPIC,
+  })
   return async () => {
     const { responses } = await query(null)
     return new Map(responses.flatMap(({ value }) => value ?? []))
@@ -59,7 +62,7 @@ export function edgeHitsOf(
 }
 
 /** Adds up the hits of each rule, and keeps the busiest rules that fit into one response. */
-function busiest(counts: Iterable<Count>): Count[] {
+function sumAndKeepBusiest(counts: Iterable<Count>): Count[] {
   const sums = new Map<string, number>()
   for (const [key, hits] of counts)
     if (key.length <= KEY_CHARS_MAX) sums.set(key, Math.min(2 ** 48, (sums.get(key) ?? 0) + hits))

@@ -7,11 +7,11 @@
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { Metrics } from '../../platform/metrics.ts'
 import { type Feature, untilStopping } from '../feature.ts'
-import { Counts, NginxCounters } from './counts.ts'
-import { edgeHitsOf } from './edge-hits.ts'
-import { bucketsOf, type KnownLimit, LIMIT, type Limit } from './limit.ts'
+import { CountExchange, NginxCounters } from './counts.ts'
+import { registerEdgeHitsQuery } from './edge-hits.ts'
+import { bucketParametersOf, type KnownLimit, LIMIT, type Limit } from './limit.ts'
 
-type LimitCounts = Pick<Counts, 'hits' | 'buckets' | 'crowding' | 'silentMembers'>
+type LimitCounts = Pick<CountExchange, 'hits' | 'buckets' | 'crowding' | 'silentMembers'>
 
 export const LIMITS: Feature<LimitCounts, RuleBook | null> = {
   routes: [],
@@ -22,7 +22,7 @@ export const LIMITS: Feature<LimitCounts, RuleBook | null> = {
     // settings `edge.*` are about shared memory, not about edges.
     const { socket } = config.edge
     const kinds = new Map(rules.kinds.map(kind => [kind.name, kind]))
-    const counts = new Counts({
+    const counts = new CountExchange({
       nginx: socket === null ? null : new NginxCounters(socket),
       // `rules.here` has the rules that this gateway applies, including those of a rollout.
       // `rules.all` has the stored rules.
@@ -52,12 +52,12 @@ export const LIMITS: Feature<LimitCounts, RuleBook | null> = {
 
     // A notice is a message between members that gets no response.
     peers.onNotice((from, notice) => counts.onNotice(from, notice))
-    const edgeHits = edgeHitsOf(agent.gather, () => counts.hits.own)
+    const edgeHits = registerEdgeHitsQuery(agent.gather, () => counts.hits.own)
 
     // The rule book shows these figures in its lists and its status. A member is *silent* if its
     // counts do not arrive. A limit is *crowded* if nginx has no memory left to count new visitors
     // for it.
-    rules.hitsOf = (kind, id) => counts.hits.ofFleet(kind, id)
+    rules.hitsOf = (kind, id) => counts.hits.totalOnMembers(kind, id)
     rules.addHits = hits => counts.hits.addOwn(hits)
     rules.hitsOfEdges = edgeHits
     rules.silentMembers = () => counts.silentMembers
@@ -101,7 +101,7 @@ function knownLimits(rules: RuleBook): Map<string, KnownLimit> {
   // does.
   const entriesOf = (limits: Iterable<readonly [string, Limit]>, isHere: boolean) =>
     Array.from(limits, ([id, limit]): [string, KnownLimit] => {
-      const { prefix, ...rate } = bucketsOf(id, limit)
+      const { prefix, ...rate } = bucketParametersOf(id, limit)
       return [
         prefix,
         { ...rate, isHere, isFor: gateway => rules.groups.isIn(gateway, limit.group) },

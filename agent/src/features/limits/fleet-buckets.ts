@@ -125,13 +125,13 @@ export class FleetBuckets {
   }
 
   /** Returns at most `countMax` costs, preferring the fullest buckets of each limit. */
-  fullest<Cost extends readonly [key: string, ...number[]]>(
+  costsOfFullestBuckets<Cost extends readonly [key: string, ...number[]]>(
     costs: readonly Cost[],
     countMax: number,
   ): readonly Cost[] {
     if (costs.length <= countMax) return costs
     const levelOf = (key: string): number => this.#buckets.get(key)?.emptyAt ?? 0
-    const isKept = fairShare(
+    const isKept = fairShareFilter(
       costs.map(([key]) => key),
       levelOf,
       countMax,
@@ -147,7 +147,7 @@ export class FleetBuckets {
   greatestDebts(countMax: number, now: number): Count[] {
     const debtOf = (key: string): number => (this.#buckets.get(key)?.emptyAt ?? now) - now
     const keys = [...this.#buckets.keys()].filter(key => debtOf(key) > LATE_MS)
-    return keys.filter(fairShare(keys, debtOf, countMax)).map(key => [key, debtOf(key)])
+    return keys.filter(fairShareFilter(keys, debtOf, countMax)).map(key => [key, debtOf(key)])
   }
 
   /** Returns up to `countMax` debts that have changed, and marks them as delivered. */
@@ -202,7 +202,7 @@ export class FleetBuckets {
   #makeRoom(now: number): void {
     if (this.size <= this.#sizeMax) return
     const levelOf = (key: string): number => this.#buckets.get(key)?.emptyAt ?? now
-    const isKept = fairShare(this.#buckets.keys(), levelOf, Math.floor(this.#sizeMax * 0.75))
+    const isKept = fairShareFilter(this.#buckets.keys(), levelOf, Math.floor(this.#sizeMax * 0.75))
     for (const [key, { emptyAt }] of this.#buckets) {
       if (isKept(key)) continue
       if (emptyAt > now) this.#evicted++
@@ -222,7 +222,7 @@ export class FleetBuckets {
  * @param levelOf returns how full a bucket is
  * @returns a filter, to be called once for each key
  */
-function fairShare(
+function fairShareFilter(
   keys: Iterable<string>,
   levelOf: (key: string) => number,
   countMax: number,

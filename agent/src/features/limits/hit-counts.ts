@@ -51,7 +51,7 @@ export class HitCounts {
   /** Adds new hits of this gateway. Hits of rules that no longer exist are ignored. */
   addOwn(counts: readonly Count[]): void {
     for (const [key, hits] of counts) {
-      const [kind, id] = split(key)
+      const [kind, id] = splitRuleKey(key)
       const rule = this.#find(kind, id)
       if (rule === undefined) continue
       this.#own.set(key, (this.#own.get(key) ?? 0) + hits)
@@ -67,7 +67,7 @@ export class HitCounts {
   }
 
   /** Stores the totals that another member has sent. */
-  setPeer(peer: NodeId, counts: readonly Count[]): void {
+  setPeerTotals(peer: NodeId, counts: readonly Count[]): void {
     const totals = this.#peers.get(peer) ?? new Map<string, number>()
     for (const [key, hits] of counts) totals.set(key, hits)
     this.#peers.set(peer, totals)
@@ -78,7 +78,7 @@ export class HitCounts {
   }
 
   /** Returns a rule's hits on this gateway and all other members. */
-  ofFleet(kind: string, id: string): number {
+  totalOnMembers(kind: string, id: string): number {
     const key = `${kind} ${id}`
     let sum = this.#own.get(key) ?? 0
     for (const totals of this.#peers.values()) sum += totals.get(key) ?? 0
@@ -97,7 +97,7 @@ export class HitCounts {
   }
 
   /** Makes `takeUnsent` return all totals again, for a member that may have missed some. */
-  sendAllAgain(): void {
+  markAllUnsent(): void {
     for (const key of this.#own.keys()) this.#unsent.add(key)
   }
 
@@ -116,7 +116,7 @@ export class HitCounts {
   forgetRemovedRules(): void {
     for (const totals of [this.#own, ...this.#peers.values()]) {
       for (const key of totals.keys()) {
-        const [kind, id] = split(key)
+        const [kind, id] = splitRuleKey(key)
         if (this.#find(kind, id) !== undefined) continue
         totals.delete(key)
         this.#series.get(kind)?.delete(id)
@@ -125,7 +125,7 @@ export class HitCounts {
   }
 }
 
-function split(key: string): readonly [kind: string, id: string] {
+function splitRuleKey(key: string): readonly [kind: string, id: string] {
   const space = key.indexOf(' ')
   return [key.slice(0, space), key.slice(space + 1)]
 }

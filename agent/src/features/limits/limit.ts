@@ -23,7 +23,7 @@ import { FIELD, LIMIT_FIELDS, parseRate, RUNS_RULES } from '../../model/rules/li
 import { SITE_VARIABLE, siteOfOwnRule } from '../../model/sites/own-rules.ts'
 import { PREFIX_LENGTH } from './fleet-buckets.ts'
 import { nativeLimits } from './native.ts'
-import { type Conditions, rowsOf } from './rows.ts'
+import { buildLimitRows, type Conditions } from './rows.ts'
 
 /**
  * A cost is rounded down to a multiple of this value. nginx's script can then add it to a Unix time
@@ -83,7 +83,7 @@ export const LIMIT: RuleKind<Limit> = {
     limits: 'with a "site:" scope, a limit needs --match host:NAME, and cannot use "var:"',
   },
   summary: (limit, id) =>
-    `${limit.rate} by ${limit.by}, burst ${limit.burst}, for ${coverageOf(limit, id)}`,
+    `${limit.rate} by ${limit.by}, burst ${limit.burst}, for ${coverageText(limit, id)}`,
   // `fault` returns why a limit is refused, or null. `RUNS_RULES` matches the variables of our own
   // snippets that run the rules.
   fault({ by, match }) {
@@ -96,7 +96,7 @@ export const LIMIT: RuleKind<Limit> = {
   complete: (rule, { old, serial }) => ({ ...rule, serial: old?.serial ?? serial }),
   // `compiler` makes the dynamic rules for nginx's memory, and `native` the static configuration.
   // `wholeCompiler` rebuilds all rows after each change.
-  compiler: () => wholeCompiler(limits => rowsOf(compileAll(limits))),
+  compiler: () => wholeCompiler(limits => buildLimitRows(compileAll(limits))),
   native: ({ rules, rows, surroundings }) => nativeLimits(compileAll(rules), rows, surroundings),
 }
 
@@ -115,7 +115,7 @@ export interface KnownLimit {
 }
 
 /** Returns a limit's cost and capacity, and the prefix of its buckets' keys. */
-export function bucketsOf(
+export function bucketParametersOf(
   id: string,
   { rate, by, burst, serial }: Limit,
 ): Pick<KnownLimit, 'costMs' | 'capacityMs'> & { readonly prefix: string } {
@@ -139,7 +139,7 @@ function sitesOf({ match, by }: Limit): string[] {
 }
 
 /** Describes which requests a limit covers, and whether several sites share its counters. */
-function coverageOf({ match, by }: Limit, id: string): string {
+function coverageText({ match, by }: Limit, id: string): string {
   const requests = match.join(' ') || 'every request'
   const hosts = match.filter(text => /^(?:host:|(?:header|var):host=)/i.test(text))
   const isOneSite = hosts.length === 1 && !hosts[0]?.includes('*')
@@ -211,7 +211,7 @@ function normalizedValue(text: string): string {
 function compile(id: string, limit: Limit, conditions: Conditions): CompiledLimit {
   const { rate, by, dryRun = false, headers = false } = limit
   const { count, seconds } = parseRate(rate)
-  const { prefix, costMs, capacityMs } = bucketsOf(id, limit)
+  const { prefix, costMs, capacityMs } = bucketParametersOf(id, limit)
   // `by` says what identifies a visitor: a word such as `ip`, or a field that becomes an nginx
   // variable.
   const visitor = by.includes(':') ? `$${variableOf(by)}` : by

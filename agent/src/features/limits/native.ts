@@ -37,7 +37,7 @@ import {
 } from '../../model/rules/compiled.ts'
 import { SiteReach } from '../../model/rules/site-reach.ts'
 import { SITE_LIMIT_VARIABLE, SITE_VARIABLE } from '../../model/sites/own-rules.ts'
-import { conditionsOf, PLACES_MAX } from './rows.ts'
+import { COPIES_PER_LIMIT_MAX, conditionsOf } from './rows.ts'
 
 /**
  * Matches the variables that always exist. nginx refuses a configuration that names an unknown
@@ -95,7 +95,7 @@ export function nativeLimits(
     // `needsCaptures` means that the operator's configuration uses `$1`, which a regular expression
     // of ours would overwrite. Only triggers can be used then.
     const field =
-      needsCaptures || !limitTriggers.some(matchesMostRequests) ? undefined : neededField(limit)
+      needsCaptures || !limitTriggers.some(matchesMostRequests) ? undefined : requiredFieldOf(limit)
     if (field === undefined) triggers.push(...limitTriggers)
     else rareFields.add(field)
   }
@@ -106,7 +106,7 @@ export function nativeLimits(
   // every request.
   if (patterns === null) return { rows, triggers: [{}] }
 
-  const [mark, ...definitions] = markOf(globalLimit, limitBySite.size > 0)
+  const [mark, ...definitions] = singleLimitMark(globalLimit, limitBySite.size > 0)
   const http = [
     ...definitions,
     ...patterns.map(([subject, expression], index) =>
@@ -142,7 +142,7 @@ export function nativeLimits(
  * Returns the text for `look` that marks a request with a single known limit, followed by the
  * directives that define that text.
  */
-function markOf(
+function singleLimitMark(
   globalLimit: CompiledLimit | null,
   hasSites: boolean,
 ): [mark: string, ...Statements] {
@@ -239,7 +239,7 @@ function triggersOf(limit: CompiledLimit, fields: readonly string[]): Trigger[] 
   // `COPIES_PER_LIMIT_MAX` triggers.
   const narrow = (variable: string, by: (value: string, trigger: Trigger) => Trigger): void => {
     const values = conditions.get(variable)
-    if (values === undefined || triggers.length * values.length > PLACES_MAX) return
+    if (values === undefined || triggers.length * values.length > COPIES_PER_LIMIT_MAX) return
     triggers = triggers.flatMap(current =>
       values.map(value => ({ ...current, ...by(value, current) })),
     )
@@ -265,7 +265,7 @@ function matchesMostRequests({ host, path, fields = [] }: Trigger): boolean {
 }
 
 /** Returns a parameter, cookie or header that every request must have to match the limit. */
-function neededField(limit: CompiledLimit): string | undefined {
+function requiredFieldOf(limit: CompiledLimit): string | undefined {
   return (limit[CONDITIONS] || []).find(
     ([name, ...values]) =>
       name !== 'request_method' && KNOWN_FIELD.test(name) && !values.includes(''),

@@ -45,7 +45,11 @@ const UTF8 = new TextDecoder()
 
 export function encodeReport({ kind, run, sentAt, periodMs, counts }: Report): Uint8Array[] {
   const startNotice = () =>
-    new ByteWriter().u8(NOTICE[kind]).u32(run).f64(thousandths(sentAt)).f64(thousandths(periodMs))
+    new ByteWriter()
+      .u8(NOTICE[kind])
+      .u32(run)
+      .f64(toThousandths(sentAt))
+      .f64(toThousandths(periodMs))
   const notices: Uint8Array[] = []
   let writer = startNotice()
   for (const [key, amount] of counts) {
@@ -55,7 +59,7 @@ export function encodeReport({ kind, run, sentAt, periodMs, counts }: Report): U
       notices.push(writer.view())
       writer = startNotice()
     }
-    writer.bytes(bytes).f64(thousandths(amount))
+    writer.bytes(bytes).f64(toThousandths(amount))
   }
   return [...notices, writer.view()]
 }
@@ -80,7 +84,7 @@ export function readAmount(reader: ByteReader): number {
   return reader.f64() / 1000
 }
 
-export function thousandths(amount: number): number {
+export function toThousandths(amount: number): number {
   return Math.min(Math.floor(amount * 1000), Number.MAX_SAFE_INTEGER)
 }
 
@@ -121,14 +125,18 @@ export class PeerReports {
   record(from: NodeId, report: Pick<Report, 'run' | 'sentAt'>, now: number): Arrival {
     const isBack = this.#lastReports.get(from)?.run !== report.run || this.isSilent(from, now)
     this.#lastReports.set(from, { run: report.run, at: now })
-    return { sentAt: report.sentAt + this.setClock(from, report, now), isBack }
+    return { sentAt: report.sentAt + this.updateClockOffset(from, report, now), isBack }
   }
 
   /**
    * Updates and returns the estimated offset: this agent's clock minus the peer's. The estimate is
    * too high by the travel time of the quickest notice.
    */
-  setClock(from: string, { run, sentAt }: Pick<Report, 'run' | 'sentAt'>, now: number): number {
+  updateClockOffset(
+    from: string,
+    { run, sentAt }: Pick<Report, 'run' | 'sentAt'>,
+    now: number,
+  ): number {
     const known = this.#clocks.get(from)
     const offset = Math.min(known?.run === run ? offsetOf(known, now) : Infinity, now - sentAt)
     this.#clocks.set(from, { run, setAt: now, offset })

@@ -51,7 +51,7 @@ interface Entry {
  * The maximum number of rows in which one limit appears. A limit with more combinations of values
  * is indexed by fewer of its conditions.
  */
-export const PLACES_MAX = 64
+export const COPIES_PER_LIMIT_MAX = 64
 /**
  * A row with at most this many limits is not split further, because testing these limits takes no
  * longer than reading another row.
@@ -64,7 +64,7 @@ const ROW_LIMITS_MAX = 2
  */
 const NAMES_MAX = 4
 /** The prefixes of nginx's variables for query parameters, cookies and headers. */
-const SOURCES = ['arg_', 'cookie_', 'http_']
+const FIELD_PREFIXES = ['arg_', 'cookie_', 'http_']
 /**
  * Matches the beginning of a path that the index uses. It ends before the first non-ASCII
  * character, because nginx's script may compute another length for such text than the agent does.
@@ -85,7 +85,7 @@ export function conditionsOf(limit: CompiledLimit): Conditions {
  * Returns all rows by name.
  * @param limits the limits, sorted by id
  */
-export function rowsOf(limits: readonly CompiledLimit[]): ReadonlyMap<string, string> {
+export function buildLimitRows(limits: readonly CompiledLimit[]): ReadonlyMap<string, string> {
   const rows = rowsForOldScripts(limits)
   const entries = limits.map(limit => ({
     limit,
@@ -156,7 +156,7 @@ function writeSubtree(
 
   // Group the limits into child rows, by question and answer.
   const asked = [...new Set(answers.map(([question]) => question))]
-  const sourcesWithManyNames = SOURCES.filter(
+  const sourcesWithManyNames = FIELD_PREFIXES.filter(
     source => asked.filter(question => question.startsWith(source)).length > NAMES_MAX,
   )
   const childRows = new Map<string, Entry[]>()
@@ -170,7 +170,7 @@ function writeSubtree(
     childRows.set(row, siblings)
   }
   for (const [row, rowEntries] of childRows)
-    rows.set(row, JSON.stringify(rowOf(rows, row, rowEntries)))
+    rows.set(row, JSON.stringify(buildIndexRow(rows, row, rowEntries)))
 
   const others = chosen
     .filter(({ variable }) => variable === undefined)
@@ -183,7 +183,11 @@ function writeSubtree(
  * `LimitIndex` is a triple of the row's own limits, its questions, and the text with which the
  * names of its child rows begin.
  */
-function rowOf(rows: Map<string, string>, row: string, entries: readonly Entry[]): LimitIndex {
+function buildIndexRow(
+  rows: Map<string, string>,
+  row: string,
+  entries: readonly Entry[],
+): LimitIndex {
   if (entries.length <= ROW_LIMITS_MAX) return [entries.map(({ limit }) => limit), [], '']
   const name = `limit#${createHash('sha256').update(row).digest('base64url').slice(0, 12)}`
   const { questions, others } = writeSubtree(rows, name, entries)
@@ -203,7 +207,7 @@ function rarestVariable(
     Math.max(...values.map(value => limitCounts.get(`${variable} ${value}`) ?? 0)) +
     (variable === 'request_method' ? 0.5 : 0)
   return [...conditions]
-    .filter(([, values]) => copies * values.length <= PLACES_MAX)
+    .filter(([, values]) => copies * values.length <= COPIES_PER_LIMIT_MAX)
     .sort((a, b) => rank(a) - rank(b))[0]?.[0]
 }
 

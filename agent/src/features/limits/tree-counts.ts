@@ -30,7 +30,7 @@
 import type { Count } from '../../model/njs-types.ts'
 import type { NodeId } from '../../raft/types.ts'
 import { Budget } from './budget.ts'
-import { type Child, TIER_COSTS_PER_SECOND } from './child-caps.ts'
+import { ALL_CHILDREN_COSTS_PER_SECOND, type Child } from './child-caps.ts'
 import { FleetBuckets, LATE_MS, PREFIX_LENGTH } from './fleet-buckets.ts'
 import type { KnownLimit } from './limit.ts'
 import { type NeighbourOptions, Neighbours } from './tree-neighbours.ts'
@@ -57,13 +57,13 @@ const NEARLY_FULL = 0.75
  * Several gateways together may let more requests pass than a limit allows. The visitor must then
  * wait until the excess has drained, but at most this long.
  */
-const PAYBACK_MS_MAX = 3_600_000
+const EXCESS_DEBT_MS_MAX = 3_600_000
 /** The maximum number of debts that a host sends to its children each second. */
 const DEBTS_PER_SECOND = 1_000
 /** The maximum number of buckets in `publishedDebts`. */
 const PUBLISHED_DEBTS_MAX = 20_000
 /** The maximum number of costs that wait to be sent. They pile up while an edge has no parent. */
-const WAITING_MAX = 20_000
+const UNSENT_COSTS_MAX = 20_000
 /** The maximum number of debts that a newly connected child gets. */
 const CATCH_UP_DEBTS_MAX = 1_000
 /** The maximum number of buckets that are copied to a host when it starts to keep sums. */
@@ -187,9 +187,9 @@ export class TreeCounts {
       const since = Math.max(receiver.at - ageMs, now - LATE_MS)
       const undrained = reported - (since - (receiver.at - ageMs))
       const accepted = child
-        ? this.neighbours.caps.admitsCost(child, [key, undrained], limit, now)
+        ? this.neighbours.caps.acceptCostMs(child, [key, undrained], limit, now)
         : undrained
-      const ms = Math.min(accepted, limit.capacityMs + PAYBACK_MS_MAX - sums.debtOf(key, now))
+      const ms = Math.min(accepted, limit.capacityMs + EXCESS_DEBT_MS_MAX - sums.debtOf(key, now))
       if (ms <= 0) continue
       sums.add({ costs: [[key, ms]], since, isLocal: false }, now)
       this.#publishIfNearlyFull(sums, key, since)
@@ -201,7 +201,7 @@ export class TreeCounts {
     for (const [key, debt] of counts) {
       const limit = this.limitOf(key)
       if (limit)
-        this.#publishDebt(key, Math.min(debt, limit.capacityMs + PAYBACK_MS_MAX), receiver.at)
+        this.#publishDebt(key, Math.min(debt, limit.capacityMs + EXCESS_DEBT_MS_MAX), receiver.at)
     }
   }
 
@@ -251,7 +251,7 @@ export class TreeCounts {
     if (waiting !== undefined) {
       waiting.ms += ms
       waiting.since = Math.min(waiting.since, since)
-    } else if (this.#unsentCosts.size < WAITING_MAX || this.#isReturningVisitor(key, ms))
+    } else if (this.#unsentCosts.size < UNSENT_COSTS_MAX || this.#isReturningVisitor(key, ms))
       this.#unsentCosts.set(key, { ms, since })
     this.#flushSoon()
   }
@@ -264,7 +264,8 @@ export class TreeCounts {
   #isReturningVisitor(key: string, ms: number): boolean {
     const { own, clock } = this.#options
     return (
-      this.#unsentCosts.size < 2 * WAITING_MAX && (this.#sums ?? own).debtOf(key, clock.now()) > ms
+      this.#unsentCosts.size < 2 * UNSENT_COSTS_MAX &&
+      (this.#sums ?? own).debtOf(key, clock.now()) > ms
     )
   }
 
@@ -284,7 +285,7 @@ export class TreeCounts {
 
   #sendCosts(now: number): void {
     const { tree, own } = this.#options
-    const perSecond = tree.isEdge ? this.neighbours.costsPerSecond : TIER_COSTS_PER_SECOND
+    const perSecond = tree.isEdge ? this.neighbours.costsPerSecond : ALL_CHILDREN_COSTS_PER_SECOND
     if (perSecond === null || this.#unsentCosts.size === 0) return
     const all = Array.from(
       this.#unsentCosts,
@@ -292,7 +293,10 @@ export class TreeCounts {
     )
     this.#unsentCosts.clear()
     // If the budget does not allow all costs, those of the fullest buckets are sent.
-    const sent = (this.#sums ?? own).fullest(all, this.#budgets.up.take(all.length, perSecond, now))
+    const sent = (this.#sums ?? own).costsOfFullestBuckets(
+      all,
+      this.#budgets.up.take(all.length, perSecond, now),
+    )
     if (sent.length > 0) this.neighbours.sendCosts(sent)
   }
 
@@ -306,7 +310,7 @@ export class TreeCounts {
         ([, debt]) => debt > 0,
       )
     const all = debtsOf(this.#keysForChildren)
-    const sent = this.publishedDebts.fullest(
+    const sent = this.publishedDebts.costsOfFullestBuckets(
       all,
       this.#budgets.down.take(all.length, DEBTS_PER_SECOND, now),
     )

@@ -148,7 +148,7 @@ export class Neighbours {
   }
 
   /** Handles a notice from another member. Only a member with children sends costs. */
-  fromMember(from: NodeId, notice: Uint8Array): void {
+  onMemberNotice(from: NodeId, notice: Uint8Array): void {
     const report = this.#read(from, notice)
     if (report === null || !this.#isDated(report)) return
     if (report.kind === 'costs') {
@@ -251,7 +251,7 @@ export class Neighbours {
 
   #fromChild(notice: Uint8Array, child: Child): void {
     const now = this.#options.clock.now()
-    const report = this.caps.admitsNotice(child, now) ? this.#read(child.name, notice) : null
+    const report = this.caps.tryAdmitNotice(child, now) ? this.#read(child.name, notice) : null
     if (report === null) return
 
     // A new child, or one that does not know this host's clock, gets the greatest debts. A
@@ -265,7 +265,10 @@ export class Neighbours {
 
     if (!isDated) return
     // Costs beyond the child's cap are dropped.
-    const counts = report.counts.slice(0, this.caps.admitsCounts(child, report.counts.length, now))
+    const counts = report.counts.slice(
+      0,
+      this.caps.takeCostAllowance(child, report.counts.length, now),
+    )
     this.#listener.onCosts({ ...report, counts }, child)
   }
 
@@ -278,7 +281,7 @@ export class Neighbours {
     const report = run() === 0 ? null : decodeOrNull(decodeTreeReport, notice)
     if (report === null) return null
     const now = clock.now()
-    clocks.setClock(from, report, now)
+    clocks.updateClockOffset(from, report, now)
     return { ...report, receiver: { ...report.receiver, at: Math.min(report.receiver.at, now) } }
   }
 

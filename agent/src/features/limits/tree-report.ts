@@ -18,7 +18,7 @@
 
 import { ByteReader, ByteWriter, DecodeError } from '../../lib/bytes.ts'
 import { NOTICE, NOTICE_BYTES_MAX } from '../../node/notices.ts'
-import { readAmount, thousandths } from './report.ts'
+import { readAmount, toThousandths } from './report.ts'
 
 const KINDS = ['hello', 'costs', 'debts', 'sums'] as const
 
@@ -81,8 +81,8 @@ export function encodeCounts(counts: readonly TreeCount[]): Uint8Array[] {
     }
     writer
       .bytes(bytes)
-      .f64(thousandths(ms))
-      .f64(thousandths(Math.ceil(ageMs)))
+      .f64(toThousandths(ms))
+      .f64(toThousandths(Math.ceil(ageMs)))
   }
   return [...bodies, writer.view()]
 }
@@ -93,9 +93,9 @@ export function encodeTreeReport(header: TreeHeader, body: Uint8Array): Uint8Arr
     .u8(NOTICE.treeCounts)
     .u8(KINDS.indexOf(kind) | (isRooted ? ROOTED : 0))
     .u32(run)
-    .f64(thousandths(sentAt))
+    .f64(toThousandths(sentAt))
     .u32(receiver.run)
-    .f64(thousandths(Math.max(0, receiver.at)))
+    .f64(toThousandths(Math.max(0, receiver.at)))
     .u32(Math.floor(share))
     .raw(body)
     .view()

@@ -38,7 +38,7 @@ export function isLocal(address: string): boolean {
 }
 
 /** Returns the NAME of `srv:NAME`, or null for any other form. `srv:80` is a host and a port. */
-export function serviceOf(address: string): string | null {
+export function srvNameOf(address: string): string | null {
   return /^srv:(?![0-9]*$)/.test(address) ? address.slice('srv:'.length) : null
 }
 
@@ -48,7 +48,7 @@ export function hasHostName(address: string): boolean {
 }
 
 /** Returns the spelling in which an address is stored: lower case, unless it is a socket path. */
-export function spelled(address: string): string {
+export function normalizeAddress(address: string): string {
   return socketPathOf(address) === null ? address.toLowerCase() : address
 }
 
@@ -63,7 +63,7 @@ function isHostAndPort(text: string): boolean {
 /** Returns what is wrong with an address, as the end of a sentence, or null if it is valid. */
 function problemWith(text: string): string | null {
   const path = socketPathOf(text)
-  const service = serviceOf(text)
+  const service = srvNameOf(text)
 
   if (path !== null) {
     if (path.length > SOCKET_PATH_BYTES_MAX)
@@ -87,7 +87,7 @@ function problemWith(text: string): string | null {
 /** The schema of a backend's address. In this file's names, "server" means a backend. */
 export const SERVER_ADDRESS = z
   .string()
-  .overwrite(spelled)
+  .overwrite(normalizeAddress)
   .refine(text => problemWith(text) === null, {
     error: ({ input }) => `${JSON.stringify(input)} ${problemWith(String(input))}`,
   })
@@ -99,12 +99,12 @@ export const IP_AND_PORT = SERVER_ADDRESS.refine(
 
 /** The address of a backend that registers itself, as with `raft-nginx pool register`. */
 export const REGISTERED_ADDRESS = SERVER_ADDRESS.refine(
-  text => serviceOf(text) === null,
+  text => srvNameOf(text) === null,
   'must not be srv:NAME',
 )
 
 /** Describes how a backend is written on the command line, for help texts and errors. */
-export const SERVER_WORDS = 'HOST:PORT, unix:/PATH or srv:NAME, each optionally with *WEIGHT'
+export const BACKEND_SYNTAX = 'HOST:PORT, unix:/PATH or srv:NAME, each optionally with *WEIGHT'
 
 /**
  * Parses a backend from the command line: `App1*3` gives the address `app1:80` and the weight 3.
@@ -114,5 +114,8 @@ export function parseServerWord(word: string): { address: string; weight: number
   const [, host, weight = '1'] = /^(unix:[^*]+|[^*/]+)(?:\*([0-9]{1,9}))?$/.exec(word) ?? []
   if (host === undefined) return null
   const hasPortOrPrefix = /:[^\]]*$/.test(host)
-  return { address: spelled(hasPortOrPrefix ? host : `${host}:80`), weight: Number(weight) }
+  return {
+    address: normalizeAddress(hasPortOrPrefix ? host : `${host}:80`),
+    weight: Number(weight),
+  }
 }

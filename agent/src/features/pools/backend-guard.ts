@@ -10,11 +10,11 @@
  * either listed by an operator, or have registered themselves with `raft-nginx pool register`.
  */
 import {
+  findingSubject,
   type Guard,
   type GuardContext,
   type Observation,
   type RuleDiff,
-  subjectOf,
 } from '../../changes/guards/guard.ts'
 import {
   BACKENDS_DOWN,
@@ -77,7 +77,7 @@ const CONNECT_CHECK: Check = {
 
 export function backendGuard(prober: Prober): Guard {
   const observe = async (change: PoolChange): Promise<Observation[]> => {
-    const failing = await failingBackends(prober, change)
+    const failing = await findFailingBackends(prober, change)
     return failing === null ? [] : [observationOf(change, failing)]
   }
   return {
@@ -94,8 +94,8 @@ export function backendGuard(prober: Prober): Guard {
       const requests = new SiteRequests(context.rules)
       const pools = poolChanges(changes, context).map(({ id, before, after }) => ({
         id,
-        before: requests.addedTo(id, before),
-        after: requests.addedTo(id, after),
+        before: requests.poolWithSiteRequest(id, before),
+        after: requests.poolWithSiteRequest(id, after),
       }))
 
       const observations: Observation[] = []
@@ -110,7 +110,7 @@ export function backendGuard(prober: Prober): Guard {
 
 function observationOf({ id, before }: PoolChange, { reason, list }: FailingBackends): Observation {
   // `subjects` names the rule concerned, and `override` the option that forces the change.
-  const subjects = [subjectOf({ kind: POOL.name, id })]
+  const subjects = [findingSubject({ kind: POOL.name, id })]
   if (reason === REMAINING_BACKENDS_DOWN)
     return {
       reason,
@@ -121,7 +121,7 @@ function observationOf({ id, before }: PoolChange, { reason, list }: FailingBack
   const message = `new backends of the pool ${id} do not answer: ${list}`
   if (reason === SOME_BACKENDS_DOWN) return { reason, subjects, message, override: '--force' }
   // `ifRefused` replaces the message if the change is refused.
-  const ifRefused = `the pool ${id} keeps ${listOf(upOf(before))}, because new backends do not answer: ${list}`
+  const ifRefused = `the pool ${id} keeps ${truncatedList(upAddresses(before))}, because new backends do not answer: ${list}`
   return { reason, subjects, message, ifRefused, override: '--force' }
 }
 
@@ -129,22 +129,22 @@ function observationOf({ id, before }: PoolChange, { reason, list }: FailingBack
  * Probes the backends that get the requests after a change, and returns those that fail. Returns
  * null if these backends respond, or if the change removes no working backend.
  */
-export async function failingBackends(
+export async function findFailingBackends(
   prober: Prober,
   { before, after }: Pick<PoolChange, 'before' | 'after'>,
 ): Promise<FailingBackends | null> {
   const removed = upOnlyIn(before, after)
   const added = upOnlyIn(after, before)
-  if (!isServing(before) || removed.length === 0 || upOf(after).length === 0) return null
+  if (!isPoolServing(before) || removed.length === 0 || upAddresses(after).length === 0) return null
 
   // If the change adds backends, only the added ones are probed at first. Otherwise an unchanged
   // backend that hangs would delay every change of its pool.
-  const takingOver = added.length > 0 ? added : upOf(after)
+  const takingOver = added.length > 0 ? added : upAddresses(after)
   const results = await prober.probe(takingOver, after.check, after.group)
   const failed = results.filter(({ passed }) => !passed)
   const isAnyAnswering = failed.length < results.length
   if (failed.length === 0 || (added.length === 0 && isAnyAnswering)) return null
-  const unchanged = upOf(after).filter(address => !takingOver.includes(address))
+  const unchanged = upAddresses(after).filter(address => !takingOver.includes(address))
 
   // Some backends have failed. That matters only if the change removes a backend that works.
   const [losesWorking, otherResults] = await Promise.all([
@@ -153,7 +153,7 @@ export async function failingBackends(
   ])
   if (!losesWorking) return null
 
-  const list = listOf(failed.map(({ address, detail }) => `${address} (${detail})`))
+  const list = truncatedList(failed.map(({ address, detail }) => `${address} (${detail})`))
   if (added.length === 0) return { reason: REMAINING_BACKENDS_DOWN, list }
   const isAnyLeft = isAnyAnswering || otherResults.some(({ passed }) => passed)
   return { reason: isAnyLeft ? SOME_BACKENDS_DOWN : BACKENDS_DOWN, list }
@@ -171,7 +171,7 @@ async function isAnyWorking(
 ): Promise<boolean> {
   const { check, group } = pool
   const [checked, connected] = await Promise.all([
-    check ? prober.probe(upOf(pool), checkWithShortTimeout(pool), group) : [],
+    check ? prober.probe(upAddresses(pool), checkWithShortTimeout(pool), group) : [],
     check?.path === 'udp' ? [] : prober.probe(servers, CONNECT_CHECK, group),
   ])
   const healthy = checked.filter(passesAnywhere)
@@ -216,7 +216,7 @@ export function poolChanges(changes: readonly RuleDiff[], context: GuardContext)
  * Whether the pool gets requests: it is not switched off, and does not merely count hits
  * (`dryRun`).
  */
-export function isServing({ off, dryRun }: Pool): boolean {
+export function isPoolServing({ off, dryRun }: Pool): boolean {
   return !off && !dryRun
 }
 
@@ -224,17 +224,17 @@ export function isServing({ off, dryRun }: Pool): boolean {
  * Returns the addresses of the backends in the state `up`, whatever their health. `up` means that
  * no operator has drained the backend or taken it down.
  */
-export function upOf(pool: Pool | undefined): string[] {
+export function upAddresses(pool: Pool | undefined): string[] {
   return (pool?.servers ?? []).filter(({ state }) => state === 'up').map(({ address }) => address)
 }
 
 /** Returns the addresses that are up in `pool` but not in `other`. */
 function upOnlyIn(pool: Pool, other: Pool): string[] {
-  const unchanged = new Set(upOf(other))
-  return upOf(pool).filter(address => !unchanged.has(address))
+  const unchanged = new Set(upAddresses(other))
+  return upAddresses(pool).filter(address => !unchanged.has(address))
 }
 
-function listOf(items: readonly string[]): string {
+function truncatedList(items: readonly string[]): string {
   const more = items.length - LISTED_MAX
   return [...items.slice(0, LISTED_MAX), ...(more > 0 ? [`and ${more} more`] : [])].join(', ')
 }

@@ -12,14 +12,14 @@ import type { SiteRequest } from './schema.ts'
  * The CGI settings of a site. `php` has the document root and the script to run, and `params` has
  * the variables that the site sets in addition.
  */
-type Cgi = NonNullable<SiteRequest['cgi']>
+type CgiSettings = NonNullable<SiteRequest['cgi']>
 
 /**
  * Returns the CGI settings for the health check of `path`. In the result, `base` is the URL prefix
  * under which the site serves the application. Returns null if no script handles `path`.
  * @param location a location that uses FastCGI or uwsgi
  */
-export function cgiOf(location: ResolvedLocation, path: string): Cgi | null {
+export function cgiSettingsFor(location: ResolvedLocation, path: string): CgiSettings | null {
   // With `strip`, the site removes the prefix `base` from a path before the application sees it.
   // `phpRoot` is the document root as PHP sees it.
   const { strip, base, directory = '', phpRoot = directory, params = {} } = location
@@ -36,8 +36,8 @@ export function cgiOf(location: ResolvedLocation, path: string): Cgi | null {
  * Returns all CGI variables of one request.
  * @param target the path below `base`, with its query, such as `/health?full=1`
  */
-export function checkParams(
-  { base, php, params }: Cgi,
+export function buildCgiParams(
+  { base, php, params }: CgiSettings,
   headers: SiteRequest['headers'],
   target: string,
 ): Record<string, string> {
@@ -78,7 +78,7 @@ export function checkParams(
 
 /** Returns the variables that tell PHP which script to run. */
 function scriptParams(
-  { root, script }: NonNullable<Cgi['php']>,
+  { root, script }: NonNullable<CgiSettings['php']>,
   base: string,
   path: string,
 ): Record<string, string> {

@@ -49,14 +49,14 @@ const CODECS: Readonly<Record<CgiRequest['protocol'], Codec>> = {
     // split between two records.
     encode: params =>
       Buffer.concat([
-        record(FASTCGI.begin, AS_RESPONDER),
+        fastcgiRecord(FASTCGI.begin, AS_RESPONDER),
         ...params.map(pair =>
-          record(FASTCGI.params, Buffer.concat([...pair.map(fastcgiLength), ...pair])),
+          fastcgiRecord(FASTCGI.params, Buffer.concat([...pair.map(fastcgiLength), ...pair])),
         ),
-        record(FASTCGI.params, EMPTY),
-        record(FASTCGI.stdin, EMPTY),
+        fastcgiRecord(FASTCGI.params, EMPTY),
+        fastcgiRecord(FASTCGI.stdin, EMPTY),
       ]),
-    decode: standardOutput,
+    decode: decodeFastcgiStdout,
   },
   uwsgi: {
     name: 'uwsgi',
@@ -94,7 +94,7 @@ export function sendCgi(request: CgiRequest): Promise<CgiResponse> {
       if (text === null) fail(`the response is not ${name}`)
       else if (head !== undefined) {
         socket.off('data', read)
-        resolve(responseOf(head))
+        resolve(parseResponseHead(head))
       } else if (received.length > headBytesMax) fail('the headers of the response are too long')
     }
 
@@ -108,7 +108,7 @@ export function sendCgi(request: CgiRequest): Promise<CgiResponse> {
  * Parses the head as nginx does: the status comes from a status line, or else from the CGI header
  * `Status`.
  */
-function responseOf(head: string): CgiResponse {
+function parseResponseHead(head: string): CgiResponse {
   const cookies = head.match(/(?<=^set-cookie:).*/gim)?.map(line => line.trim()) ?? []
   const location = /^location:[ \t]*(.*)/im.exec(head)?.[1]
   const status = (/^HTTP\/\S+ (\d{3})/.exec(head) ?? /^status:[ \t]*(\d{3})/im.exec(head))?.[1]
@@ -116,7 +116,7 @@ function responseOf(head: string): CgiResponse {
 }
 
 /** Returns a FastCGI record with the request id 1 and no padding. */
-function record(type: number, content: Buffer): Buffer {
+function fastcgiRecord(type: number, content: Buffer): Buffer {
   const head = Buffer.from([FASTCGI.version, type, 0, 1, 0, 0, 0, 0])
   head.writeUInt16BE(content.length, 4)
   return Buffer.concat([head, content])
@@ -131,7 +131,7 @@ function fastcgiLength({ length }: Buffer): Buffer {
 }
 
 /** Joins the contents of the FCGI_STDOUT records. Returns null if the bytes are not FastCGI. */
-function standardOutput(received: Buffer): string | null {
+function decodeFastcgiStdout(received: Buffer): string | null {
   let text = ''
   for (let offset = 0; offset + FASTCGI.headBytes <= received.length; ) {
     if (received[offset] !== FASTCGI.version) return null

@@ -12,18 +12,18 @@ import { YES_OPTION, type YesOption } from '../../cli/ask.ts'
 import { did } from '../../cli/changes.ts'
 import type { Command } from '../../cli/command.ts'
 import type { Context } from '../../cli/context.ts'
-import { SERVER_WORDS } from './addresses.ts'
+import { BACKEND_SYNTAX } from './addresses.ts'
 import { addCanaryCommands } from './cli/canary-commands.ts'
-import { confirmEnded, type WaitOption, withWaitOption } from './cli/drain-wait.ts'
+import { type WaitOption, waitForDrainIfAsked, withWaitOption } from './cli/drain-wait.ts'
 import { withGuardOptions } from './cli/guards.ts'
 import { printPools, printUpstreams, showPool } from './cli/pool-reports.ts'
 import { addRegisterCommand } from './cli/register-command.ts'
-import { addServers, remove, replaceServers } from './cli/server-commands.ts'
+import { addServers, removeServersOrPool, replaceServers } from './cli/server-commands.ts'
 import { setPool, withPoolOptions } from './cli/set-command.ts'
 import { BACKUP_OPTION, parseServer } from './cli/stored-pool.ts'
 
 export { parseServerWord } from './addresses.ts'
-export { type GuardOptions, whenReplacing } from './cli/guards.ts'
+export { type GuardOptions, guardSettingsForReplace } from './cli/guards.ts'
 export { probe } from './cli/probe.ts'
 export { SiteRequests } from './site-requests.ts'
 
@@ -50,11 +50,11 @@ export function addPoolCommands(program: Command): void {
   )
   withCommonOptions(withGuardOptions(withPoolOptions(set)))
     .argument('<pool>', 'its name')
-    .argument('[backend...]', SERVER_WORDS)
+    .argument('[backend...]', BACKEND_SYNTAX)
     .writes(setPool)
   command('add', 'add backends to a pool, or change their weights', 'shop 10.0.0.10:80')
     .argument('<pool>', 'its name')
-    .argument('[backend...]', SERVER_WORDS)
+    .argument('[backend...]', BACKEND_SYNTAX)
     .option(...BACKUP_OPTION)
     .writes(addServers)
 
@@ -74,7 +74,7 @@ export function addPoolCommands(program: Command): void {
       })
       const servers = words.map(word => parseServer(word).address)
       // With `--wait`, this waits until the requests to these backends have ended.
-      await confirmEnded(context, { pool: name, servers }, options)
+      await waitForDrainIfAsked(context, { pool: name, servers }, options)
     }
     const change = command(state, description, 'shop 10.0.0.8:80')
       .argument('<pool>', 'its name')
@@ -87,7 +87,7 @@ export function addPoolCommands(program: Command): void {
     .argument('<pool>', 'its name')
     .argument('[backend...]', 'HOST:PORT')
     .option(...YES_OPTION)
-    .writes(remove)
+    .writes(removeServersOrPool)
 
   addRegisterCommand(pool)
 

@@ -32,7 +32,7 @@ export interface Connections {
  * null if it has none. nginx's processes may be hidden from the agent. If the kernel lists this
  * socket, nginx is running nevertheless
  */
-export async function connectionsOfNginx(
+export async function countNginxConnections(
   addresses: readonly string[],
   knownPids: readonly number[],
   fillSocket: string | null,
@@ -55,7 +55,7 @@ export async function connectionsOfNginx(
     tcpAddresses.map(parseHostPort) as HostPort[],
     netDirectory,
   )
-  const belongsToNginx = await ownerTest(tcpConnections.length > 0 ? workers : [])
+  const belongsToNginx = await createOwnerTest(tcpConnections.length > 0 ? workers : [])
   // `at` is the position of the connection's address in `tcpAddresses`.
   for (const connection of tcpConnections.filter(belongsToNginx))
     count(tcpAddresses[connection.at] as string)
@@ -66,7 +66,7 @@ export async function connectionsOfNginx(
   const unixTable = needsUnix ? await unixSockets(netDirectory) : []
   for (const address of addresses) {
     const path = socketPathOf(address)
-    if (path !== null) for (const _ of acceptedAt(path, unixTable)) count(address)
+    if (path !== null) for (const _ of acceptedConnections(path, unixTable)) count(address)
   }
   return {
     open,
@@ -99,7 +99,9 @@ function allWorkers(): number[] {
  * the connection's socket among the workers' file descriptors. Only the workers' own user may read
  * those. For any other user, the function compares the connection's user id with the workers'.
  */
-async function ownerTest(workers: readonly number[]): Promise<(connection: Connection) => boolean> {
+async function createOwnerTest(
+  workers: readonly number[],
+): Promise<(connection: Connection) => boolean> {
   if (workers.length === 0) return () => true
   const sockets = await Promise.all(workers.map(socketsOf))
   if (!sockets.includes(null)) return ({ inode }) => sockets.some(inodes => inodes?.has(inode))
@@ -131,7 +133,7 @@ async function unixSockets(netDirectory: string): Promise<UnixSocket[]> {
  * to bind(2), which may be relative or inside a container. So if no path matches exactly, only the
  * file names are compared.
  */
-function acceptedAt(path: string, sockets: readonly UnixSocket[]): UnixSocket[] {
+function acceptedConnections(path: string, sockets: readonly UnixSocket[]): UnixSocket[] {
   const spellings = [path, parsedOrNull(() => realpathSync(path)) ?? path]
   const exact = sockets.filter(socket => spellings.includes(socket.path))
   const names = spellings.map(spelling => basename(spelling))

@@ -51,7 +51,7 @@ export class EdgeCheckers {
   }
 
   hasEdges(group: string): boolean {
-    return this.#candidatesOf(group).size > 0
+    return this.#edgesByPreference(group).size > 0
   }
 
   /**
@@ -61,7 +61,7 @@ export class EdgeCheckers {
    */
   ask<Reply>(group: string, request: AgentQuestion<Reply>): Promise<Reply[]> {
     const { clock } = this.#options
-    const edges = this.#candidatesOf(group)
+    const edges = this.#edgesByPreference(group)
     const names = this.#available(edges, ATTEMPTS_MAX)
     const replies = [] as Reply[]
     const startedAt = clock.now()
@@ -123,7 +123,7 @@ export class EdgeCheckers {
    * its first edges has left the group. It is also rebuilt if too few of its edges work, and the
    * rules or the roster have changed.
    */
-  #candidatesOf(group: string): Candidates['edges'] {
+  #edgesByPreference(group: string): Candidates['edges'] {
     const { book, roster } = this.#options
     const cached = this.#byGroup.get(group)
     const version = `${book.index} ${roster.size}`

@@ -50,7 +50,7 @@ interface BusyEdges {
  * @param ownRequests returns the open requests of this edge, or null if the edge has none or does
  * not serve the pool
  */
-export function requestsOfEdges(
+export function openRequestsEdgeQuery(
   timeoutMs: number,
   ownRequests: (query: RequestsQuestion) => Promise<GatewayRequests | null>,
 ): MergedEdges<RequestsQuestion, readonly GatewayRequests[], BusyEdges> {

@@ -41,7 +41,10 @@ export function registeredChange(
  * Splits the edited backends between the two rules, and returns the changes that store them.
  * @param servers the edited backends of both rules, in one list
  */
-export function changesFor(stored: StoredPool, servers: readonly PoolServer[]): RuleChange[] {
+export function ruleChangesForServers(
+  stored: StoredPool,
+  servers: readonly PoolServer[],
+): RuleChange[] {
   const { id, pool, registered } = stored
   const listed = servers.filter(server => !isRegistered(server))
 

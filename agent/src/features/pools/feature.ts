@@ -30,15 +30,15 @@ import { startHealthChecks } from './health-checker.ts'
 import { EveryGateway, type EveryGatewayOptions } from './local/every-gateway.ts'
 import { LocalChecks } from './local/local-checks.ts'
 import { ThisHost } from './local/this-host.ts'
-import { RequestWatch } from './open-requests.ts'
-import { OwnChecks } from './own-checks.ts'
+import { OpenRequestCounter } from './open-requests.ts'
+import { CutOffEdgeChecks } from './own-checks.ts'
 import { Registry } from './registry.ts'
 import { Rounds } from './rounds.ts'
 import { POOL_ROUTES } from './routes.ts'
 import { SERVER_ROUTES } from './server-routes.ts'
 
 export { isLocal, parseServerWord } from './addresses.ts'
-export { failingBackends, type Prober, upOf } from './backend-guard.ts'
+export { findFailingBackends, type Prober, upAddresses } from './backend-guard.ts'
 export { CANARY, HEALTH, POOL, REGISTERED, SITE } from './kinds.ts'
 export { DIRECTORIES_MAX, type DirectoryStates } from './local/every-gateway.ts'
 export type { DirectoryState } from './local/this-host.ts'
@@ -53,7 +53,7 @@ export interface Pools {
   readonly book: RuleBook
   readonly registry: Registry
   /** Tells whether the requests to a drained backend have ended. */
-  readonly requests: RequestWatch
+  readonly requests: OpenRequestCounter
   /** Runs rounds of health checks. A round checks each backend of one pool once. */
   readonly rounds: Rounds
   /** Asks all gateways about their own sockets, ports and directories. */
@@ -83,7 +83,7 @@ export const POOLS: Feature<Pools, Needs> = {
     const registry = new Registry({ book, node, clock, logger })
     // A request to another member uses the connection between the agents, or else its HTTP port.
     const send = peers.send ?? sendToOperatorPort
-    const requests = new RequestWatch({
+    const requests = new OpenRequestCounter({
       book,
       gather,
       fillSocket,
@@ -126,7 +126,7 @@ export const POOLS: Feature<Pools, Needs> = {
       const stalenessMs = () => node.status().stalenessMs ?? node.status().uptimeMs
       untilStopping(
         agent,
-        new OwnChecks({ id: config.nodeId, book, stalenessMs, clock, logger }).start(),
+        new CutOffEdgeChecks({ id: config.nodeId, book, stalenessMs, clock, logger }).start(),
       )
     }
 

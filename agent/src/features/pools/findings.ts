@@ -51,7 +51,7 @@ export function poolFindings(nginx: HostNginx): Finding[] {
   return [
     ...lostHeaders,
     // `isFinal` is false if the compiler is about to replace its files anyway.
-    ...(nginx.isFinal && hidden.headers ? notYetCopied(nginx, locations, hidden.headers) : []),
+    ...(nginx.isFinal && hidden.headers ? uncopiedHeaders(nginx, locations, hidden.headers) : []),
     ...locations.flatMap(location =>
       [missingTlsName, pathAfterPool, replacedHeaders, hiddenErrorPages].flatMap(find =>
         find(nginx, location),
@@ -64,7 +64,7 @@ export function poolFindings(nginx: HostNginx): Finding[] {
  * Finds the hidden `proxy_set_header` lines that this gateway's compiler has not copied yet. The
  * compiler copies such lines into a file that pool.conf includes, which makes them work again.
  */
-function notYetCopied(
+function uncopiedHeaders(
   nginx: HostNginx,
   locations: readonly PoolLocation[],
   { values }: PoolHeaders,

@@ -9,28 +9,28 @@
  * `Observation`, `subjects` names the rule, and `override` the option that forces the change.
  */
 import {
+  findingSubject,
   type Guard,
   type Observation,
   type RuleDiff,
-  subjectOf,
 } from '../../changes/guards/guard.ts'
 import { BACKENDS_UNRESOLVED, NO_BACKEND_UP, POOL_EXPIRES } from '../../model/pools/reasons.ts'
 import { hasHostName } from './addresses.ts'
 import {
   backendGuard,
   changesBackends,
-  isServing,
+  isPoolServing,
   type Prober,
   poolChanges,
-  upOf,
+  upAddresses,
 } from './backend-guard.ts'
-import { addressesOf } from './host-names.ts'
+import { resolveBackendName } from './host-names.ts'
 import { POOL } from './kinds.ts'
 import type { Pool } from './schema.ts'
 
 /** @param prober runs one health check of some backends */
 export function poolGuards(prober: Prober): Guard[] {
-  return [nameGuard(addressesOf), backendGuard(prober), EMPTY_POOL_GUARD, EXPIRY_GUARD]
+  return [nameGuard(resolveBackendName), backendGuard(prober), EMPTY_POOL_GUARD, EXPIRY_GUARD]
 }
 
 /**
@@ -43,10 +43,10 @@ const EMPTY_POOL_GUARD: Guard = {
   concerns: changesBackends,
   check: (changes, context) =>
     poolChanges(changes, context)
-      .filter(({ after }) => isServing(after) && upOf(after).length === 0)
+      .filter(({ after }) => isPoolServing(after) && upAddresses(after).length === 0)
       .map(({ id }) => ({
         reason: NO_BACKEND_UP,
-        subjects: [subjectOf({ kind: POOL.name, id })],
+        subjects: [findingSubject({ kind: POOL.name, id })],
         message: `no backend of ${id} is up, so gateways answer 503`,
         override: '--yes',
       })),
@@ -64,7 +64,7 @@ const EXPIRY_GUARD: Guard = {
   check: changes =>
     changes.map(change => ({
       reason: POOL_EXPIRES,
-      subjects: [subjectOf(change)],
+      subjects: [findingSubject(change)],
       message: `the whole pool ${change.id} will be removed at ${change.after?.expires}`,
       override: '--yes',
     })),
@@ -85,7 +85,12 @@ export function nameGuard(lookUp: (name: string) => Promise<unknown>): Guard {
     if (isAnyResolved) return []
     const message = `cannot look up ${names.join(', ')}, so the pool would have no backend`
     return [
-      { reason: BACKENDS_UNRESOLVED, subjects: [subjectOf(change)], message, override: '--force' },
+      {
+        reason: BACKENDS_UNRESOLVED,
+        subjects: [findingSubject(change)],
+        message,
+        override: '--force',
+      },
     ]
   }
   return {

@@ -25,7 +25,7 @@ import {
   startClusterJob,
 } from '../../platform/cluster-job.ts'
 import { HEALTH, POOL, REGISTERED } from './kinds.ts'
-import { needsMonitor, type Round, type Rounds, stagedPool } from './rounds.ts'
+import { needsRounds, type Round, type Rounds, stagedPool } from './rounds.ts'
 import type { Health, Pool, RegisteredServers } from './schema.ts'
 
 /** Minimum pause between two searches for pools that are due. */
@@ -40,7 +40,7 @@ export interface HealthCheckerOptions extends Pick<ClusterJobOptions, 'node' | '
 }
 
 /** The two versions of a pool, and the registered backends that both versions share. */
-interface Versions {
+interface PoolVersions {
   readonly stored: Pool | undefined
   readonly staged: Pool | undefined
   readonly registered: RegisteredServers | undefined
@@ -51,7 +51,7 @@ interface Schedule {
   /**
    * The pool's rules at the start of the last round. If they change, a new round is due at once.
    */
-  readonly versions: Versions
+  readonly versions: PoolVersions
   dueAt: number
   /** True while a round is running. */
   isBusy: boolean
@@ -78,12 +78,12 @@ function poolsToWatch(book: RuleBook): Set<string> {
   const names = [...book.all(POOL).keys(), ...book.staged.idsOf(POOL.name)].filter(name => {
     const { stored, staged, registered } = versionsOf(book, name)
     // A pool needs rounds if it has a health check, a slow start, or a backend with a host name.
-    return [stored, staged].some(pool => pool && needsMonitor(pool, registered))
+    return [stored, staged].some(pool => pool && needsRounds(pool, registered))
   })
   return new Set([...names, ...book.all(HEALTH).keys()])
 }
 
-function versionsOf(book: RuleBook, name: string): Versions {
+function versionsOf(book: RuleBook, name: string): PoolVersions {
   const stored = book.all(POOL).get(name)
   const registered = book.all(REGISTERED).get(name)
   return { stored, staged: stagedPool(book, name), registered }
@@ -166,7 +166,7 @@ async function runRound(
 ): Promise<void> {
   const { versions } = schedule
   const check = (pool: Pool | undefined, isStaged: boolean) =>
-    pool && needsMonitor(pool, versions.registered) ? rounds.run(name, pool, isStaged) : undefined
+    pool && needsRounds(pool, versions.registered) ? rounds.run(name, pool, isStaged) : undefined
   // A result is undefined if that version needs no round, and null if no gateway has responded.
   const [storedRound, stagedRound] = await Promise.all([
     check(versions.stored, false),
@@ -185,7 +185,7 @@ async function runRound(
   const health =
     storedRound === null
       ? stored
-      : healthOf(storedRound, stagedRound, versions.staged !== undefined)
+      : buildHealthRule(storedRound, stagedRound, versions.staged !== undefined)
   if (!signal.aborted && hasSameRules(book, name, schedule) && !isDeepStrictEqual(health, stored)) {
     // `writeBehind` queues the write behind those of operators. `guard` makes the write fail if
     // another member has taken over the job.
@@ -201,7 +201,7 @@ async function runRound(
  * The addresses of the staged version's host names are also added to the stored version's `names`.
  * So every gateway already has these addresses when the staged change is committed.
  */
-function healthOf(
+function buildHealthRule(
   storedRound: Round | undefined,
   stagedRound: Round | null | undefined,
   isStaged: boolean,

@@ -9,9 +9,9 @@ import { lookup, Resolver } from 'node:dns/promises'
 import { setTimeout as pause } from 'node:timers/promises'
 import { DnsRecords } from '../../os/dns-records.ts'
 import { type HostPort, parseHostPort } from '../../os/sockets.ts'
-import { serviceOf } from './addresses.ts'
+import { srvNameOf } from './addresses.ts'
 import type { Health } from './schema.ts'
-import { type ServiceRecords, serviceRecords } from './srv.ts'
+import { resolveSrvTargets, type ServiceRecords } from './srv.ts'
 
 /** The time between two lookups of the same name. */
 const REFRESH_MS = 4_500
@@ -51,7 +51,7 @@ interface Entry {
   dueAt: number
 }
 
-export class HostNames {
+export class HostNameCache {
   readonly #dns: Dns
   #entries: Map<string, Entry>
 
@@ -95,7 +95,7 @@ export class HostNames {
 }
 
 function newEntry(name: string, answer: LookupResult, dns: Dns): Entry {
-  const service = serviceOf(name)
+  const service = srvNameOf(name)
   const lookUp =
     service === null ? hostLookup(name, answer.addresses, dns) : serviceLookup(service, dns)
   return { lookUp, answer, dueAt: 0 }
@@ -118,7 +118,7 @@ async function refresh(entry: Entry): Promise<void> {
 function hostLookup(name: string, known: readonly string[], dns: Dns): Entry['lookUp'] {
   const records = new DnsRecords<string>(address => address, known)
   return async () => {
-    const addresses = await records.lookUp(() => addressesOfHost(name, dns))
+    const addresses = await records.lookUp(() => resolveHostAndPort(name, dns))
     return { addresses: addresses.sort(byHost) }
   }
 }
@@ -127,24 +127,24 @@ function serviceLookup(service: string, dns: Dns): Entry['lookUp'] {
   const cache = new DnsRecords<SrvRecord>(({ name, port }) => `${name}:${port}`)
   return async () => {
     const found = await cache.lookUp(() => dns.services(service))
-    const records = await serviceRecords(found, target => addressesOfHost(target, dns))
+    const records = await resolveSrvTargets(found, target => resolveHostAndPort(target, dns))
     return { addresses: Object.keys(records), records }
   }
 }
 
 /** Resolves a name with a single query, which may return only some of its addresses. */
-export async function addressesOf(name: string): Promise<string[]> {
-  const resolveHost = (host: string): Promise<string[]> => addressesOfHost(host, SYSTEM_DNS)
-  const service = serviceOf(name)
+export async function resolveBackendName(name: string): Promise<string[]> {
+  const resolveHost = (host: string): Promise<string[]> => resolveHostAndPort(host, SYSTEM_DNS)
+  const service = srvNameOf(name)
   if (service === null) return resolveHost(name)
-  return Object.keys(await serviceRecords(await SYSTEM_DNS.services(service), resolveHost))
+  return Object.keys(await resolveSrvTargets(await SYSTEM_DNS.services(service), resolveHost))
 }
 
 /**
  * Resolves `NAME:PORT` to a list of `IP:PORT`. IPv6 addresses are used only if the name has no IPv4
  * address, because many backends, such as those on `localhost`, listen on IPv4 alone.
  */
-async function addressesOfHost(name: string, dns: Dns): Promise<string[]> {
+async function resolveHostAndPort(name: string, dns: Dns): Promise<string[]> {
   const { host, port } = parseHostPort(name) as HostPort
   const found = await dns.addresses(host)
   const ipv4 = found.filter(({ family }) => family === 4).map(({ address }) => address)

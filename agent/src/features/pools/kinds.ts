@@ -17,7 +17,7 @@ import { RULE_NAME, type RuleKind, wholeCompiler } from '../../model/rules/kind.
 import { isPoolNameOf } from '../../model/sites/pool-names.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { isStream } from '../../model/sites/streams.ts'
-import { serviceOf, socketPathOf } from './addresses.ts'
+import { socketPathOf, srvNameOf } from './addresses.ts'
 import { poolFindings } from './findings.ts'
 import { nativePools } from './native.ts'
 import { poolCompiler } from './pool-compiler.ts'
@@ -32,7 +32,7 @@ import {
   poolSchema,
   type RegisteredServers,
   registeredSchema,
-  requestsPath,
+  sendsRequest,
 } from './schema.ts'
 import { withPreviousServers } from './servers.ts'
 
@@ -71,7 +71,7 @@ export const POOL: RuleKind<Pool> = {
   complete: (pool, { old, featureLevel }) => ({
     ...withPreviousServers(pool, old),
     site: pool.site ?? old?.site,
-    salt: saltOf(pool, old, featureLevel),
+    salt: chooseSalt(pool, old, featureLevel),
   }),
   // Lists the features of this pool that older releases cannot read. The leader refuses the pool
   // until all nodes are upgraded.
@@ -87,7 +87,7 @@ export const POOL: RuleKind<Pool> = {
     const duplicate = duplicateError(servers)
     if (duplicate !== null) return duplicate
     const hasHttpOptions = check?.host !== undefined || check?.status !== undefined || check?.tls
-    return check && !requestsPath(check) && hasHttpOptions
+    return check && !sendsRequest(check) && hasHttpOptions
       ? `a ${check.path} check cannot have host, status or tls`
       : null
   },
@@ -207,7 +207,7 @@ export const HEALTH: RuleKind<Health> = {
  *
  * While `balance` stays the same, the salt stays too, so that no client moves to another backend.
  */
-function saltOf(
+function chooseSalt(
   { balance, servers }: Pool,
   old: Pool | undefined,
   featureLevel: number,
@@ -229,7 +229,7 @@ function featureOfRelease12({ servers, balance, slowStartMs, site }: Pool): stri
   if (servers.length === 0) return 'a pool without backends'
   if (balance ?? slowStartMs) return 'a pool with balance or slow start'
   const needsRelease12 = ({ address, backup }: PoolServer): boolean =>
-    (backup ?? socketPathOf(address) ?? serviceOf(address)) !== null
+    (backup ?? socketPathOf(address) ?? srvNameOf(address)) !== null
   return servers.some(needsRelease12) ? 'a backup, unix socket or SRV record' : null
 }
 

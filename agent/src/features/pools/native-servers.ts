@@ -46,9 +46,9 @@ export interface Upstream {
   readonly key?: Value
 }
 
-export type Block = readonly [name: string, upstream: Upstream]
+export type NamedUpstream = readonly [name: string, upstream: Upstream]
 
-export type Pools = readonly (readonly [name: string, pool: PoolRow])[]
+export type NamedPoolRows = readonly (readonly [name: string, pool: PoolRow])[]
 
 interface ServerBlocks {
   /** The upstream blocks by name. */
@@ -79,7 +79,7 @@ interface PoolWithCanary {
 export type PoolBlocks = ReadonlyMap<string, string> | null
 
 /** Returns the addresses of all backends, including those that get no requests at present. */
-export function serversOf({ servers, idle = [] }: PoolRow): string[] {
+export function allBackendAddresses({ servers, idle = [] }: PoolRow): string[] {
   return [...servers, ...idle]
 }
 
@@ -89,13 +89,16 @@ export function serversOf({ servers, idle = [] }: PoolRow): string[] {
  * it for reuse. The next request would sometimes get that closed connection, and fail.
  * @param names the pools that use FastCGI. Their canaries use it too
  */
-export function closingServers(pools: Pools, names: readonly string[] = []): Set<string> {
+export function serversWithoutKeepalive(
+  pools: NamedPoolRows,
+  names: readonly string[] = [],
+): Set<string> {
   const byName = new Map(pools)
   const all = names.flatMap(name => [name, byName.get(name)?.canary?.to ?? name])
   return new Set(
     all
       .flatMap(name => byName.get(name) ?? [])
-      .flatMap(serversOf)
+      .flatMap(allBackendAddresses)
       .map(upstreamAddress),
   )
 }
@@ -138,7 +141,7 @@ export function ringUpstream({ servers, weights, balance }: PoolRow): Upstream {
  * of the stable pool, as backups.
  * @param stablePool if `pool` is a canary, the pool from which it takes a part of the requests
  */
-export function wholeUpstream(pool: PoolRow, stablePool: PoolRow = pool): Upstream {
+export function wholePoolUpstream(pool: PoolRow, stablePool: PoolRow = pool): Upstream {
   const linesOf = ({ servers, weights }: ServerGroup, ...flags: string[]): Directive[] =>
     servers.map((server, index) =>
       serverLine(server, `weight=${weights[index]}`, ...flags, ...AVOID_AFTER_FAILURE),
@@ -154,7 +157,7 @@ export function wholeUpstream(pool: PoolRow, stablePool: PoolRow = pool): Upstre
 }
 
 /** Whether all locations with this pool may share connections. */
-export function isUniform(name: string, uses: readonly PoolUse[] = []): boolean {
+export function canShareConnections(name: string, uses: readonly PoolUse[] = []): boolean {
   return sharedTransportOf(usesOf(name, uses)) !== null
 }
 
@@ -163,7 +166,7 @@ export function isUniform(name: string, uses: readonly PoolUse[] = []): boolean 
  * @param uses the locations that use pools, or undefined if none of them uses TLS or gRPC
  */
 export function serverBlocks(
-  pools: Pools,
+  pools: NamedPoolRows,
   uses: readonly PoolUse[] | undefined,
   poolBlocks: PoolBlocks = new Map(),
 ): ServerBlocks {
@@ -178,7 +181,7 @@ export function serverBlocks(
   }
 
   // If no location uses TLS or gRPC, all pools share one block for each backend.
-  for (const server of new Set(uses ? [] : pools.flatMap(([, pool]) => serversOf(pool))))
+  for (const server of new Set(uses ? [] : pools.flatMap(([, pool]) => allBackendAddresses(pool))))
     result.rows.push([`pool@${server}`, addServerBlock(result, server, '')])
   return result
 }
@@ -193,7 +196,9 @@ function addPoolBlocks(
   uses: readonly PoolUse[],
 ): string[] {
   const { name, pool, canary } = pair
-  const servers = [...new Set([...serversOf(pool), ...(canary ? serversOf(canary) : [])])]
+  const servers = [
+    ...new Set([...allBackendAddresses(pool), ...(canary ? allBackendAddresses(canary) : [])]),
+  ]
   const addServerRows = (mark: string, sharingKey: string): void => {
     for (const server of servers)
       result.rows.push([`pool${mark}${name} ${server}`, addServerBlock(result, server, sharingKey)])
@@ -284,7 +289,7 @@ function addWholePoolBlocks(
     // chooses by itself, the script must use that same block, or the counts would be split.
     const shared = usesLeastConn(pool) ? pair.block : undefined
     const block = shared ?? blockName(row)
-    if (shared === undefined) blocks.set(block, wholeUpstream(pool, pair.pool))
+    if (shared === undefined) blocks.set(block, wholePoolUpstream(pool, pair.pool))
     const text = blockKey(pool, pair.pool) + block
     rows.push([row, text])
     if (usesLeastConn(pool)) leastKeys.push(text)

@@ -35,15 +35,15 @@ import type { NativePart, Surroundings } from '../../model/rules/compiled.ts'
 import type { NativeInput } from '../../model/rules/kind.ts'
 import { nativeHeaders } from './native-headers.ts'
 import {
-  type Block,
-  closingServers,
-  isUniform,
-  type Pools,
+  allBackendAddresses,
+  canShareConnections,
+  type NamedPoolRows,
+  type NamedUpstream,
   ringUpstream,
   serverBlocks,
-  serversOf,
+  serversWithoutKeepalive,
   upstreamDirectives,
-  wholeUpstream,
+  wholePoolUpstream,
 } from './native-servers.ts'
 
 const ZONE_KB_MIN = 1024
@@ -67,7 +67,7 @@ const FEW_POOLS_MAX = 24
 const KEY_BYTES_MAX = 12
 
 export function nativePools({ rows, surroundings }: NativeInput<unknown>): NativePart {
-  const all: Pools = [...rows]
+  const all: NamedPoolRows = [...rows]
     .filter(([row]) => row.startsWith('pool '))
     .map(([row, text]) => [row.slice('pool '.length), JSON.parse(text)])
 
@@ -80,7 +80,7 @@ export function nativePools({ rows, surroundings }: NativeInput<unknown>): Nativ
     if (canary && !poolsWithoutBlocks.has(name)) poolsWithoutBlocks.delete(canary.to)
   const pools = all.filter(([name]) => !poolsWithoutBlocks.has(name))
 
-  const servers = [...new Set(pools.flatMap(([, pool]) => serversOf(pool)))]
+  const servers = [...new Set(pools.flatMap(([, pool]) => allBackendAddresses(pool)))]
   // `poolUses` describes the protocol and TLS settings of each location with a pool.
   // `skipsPoolChoice` means that the operator's locations leave every choice to the script.
   const { poolUses, skipsPoolChoice } = surroundings
@@ -88,7 +88,9 @@ export function nativePools({ rows, surroundings }: NativeInput<unknown>): Nativ
 
   // A pool can have one block for all its locations only if they agree on the protocol and on TLS.
   // If nginx can also balance the pool, its requests need no script.
-  const uniform = skipsPoolChoice ? [] : pools.filter(([name]) => isUniform(name, poolUses))
+  const uniform = skipsPoolChoice
+    ? []
+    : pools.filter(([name]) => canShareConnections(name, poolUses))
   const balanced = balancedByNginx(uniform, pools, surroundings)
   const names = balanced.map(([name]) => name)
   const isFew = names.length <= FEW_POOLS_MAX
@@ -98,14 +100,14 @@ export function nativePools({ rows, surroundings }: NativeInput<unknown>): Nativ
 
   const upstream = `${isFew ? '' : '$rn_u.'}$raft_chosen.raft`
   // Connections to FastCGI backends must not be kept alive.
-  const withoutKeepalive = closingServers(pools, surroundings.fastCgiPools)
+  const withoutKeepalive = serversWithoutKeepalive(pools, surroundings.fastCgiPools)
 
   const lines = [
     ...upstreams(
       balanced.map(([name, pool]) => [
         blockOf(name),
         // `ring` marks a pool that uses nginx's consistent hash.
-        pool.ring ? ringUpstream(pool) : wholeUpstream(pool),
+        pool.ring ? ringUpstream(pool) : wholePoolUpstream(pool),
       ]),
       [...scripted.blocks],
       withoutKeepalive,
@@ -142,10 +144,10 @@ export function nativePools({ rows, surroundings }: NativeInput<unknown>): Nativ
  * only in case are left out, because nginx ignores case in the names of upstream blocks.
  */
 function balancedByNginx(
-  candidates: Pools,
-  all: Pools,
+  candidates: NamedPoolRows,
+  all: NamedPoolRows,
   { poolsNeedCaptures }: Surroundings,
-): Pools {
+): NamedPoolRows {
   const countByName = new Map<string, number>()
   for (const [name] of all)
     countByName.set(name.toLowerCase(), (countByName.get(name.toLowerCase()) ?? 0) + 1)
@@ -175,11 +177,11 @@ function balancedByNginx(
  * that all workers share the round-robin position, the failures and the connection counts.
  */
 function upstreams(
-  poolBlocks: readonly Block[],
-  others: readonly Block[],
+  poolBlocks: readonly NamedUpstream[],
+  others: readonly NamedUpstream[],
   withoutKeepalive: ReadonlySet<string>,
 ): Statements {
-  const usesLeastConn = ([, upstream]: Block): boolean => upstream.countsConnections
+  const usesLeastConn = ([, upstream]: NamedUpstream): boolean => upstream.countsConnections
   const inZone = [...poolBlocks, ...others.filter(usesLeastConn)]
   const peers = inZone.reduce((sum, [, { servers }]) => sum + servers.length, 0)
   const zone = directive(
@@ -187,7 +189,7 @@ function upstreams(
     'raft_upstreams',
     verbatim(`${ZONE_KB_MIN + ZONE_KB_PER_SERVER * peers}k`),
   )
-  const blockOf = ([name, upstream]: Block, first: Statements): Directive =>
+  const blockOf = ([name, upstream]: NamedUpstream, first: Statements): Directive =>
     block(
       'upstream',
       [verbatim(name)],
@@ -255,10 +257,10 @@ function lookupByList(names: readonly string[]): Statements {
  * The one here matches only if the slot holds another pool's name. To keep that from happening,
  * hash functions are tried until every pool has a slot of its own.
  */
-function lookupByHash(all: Pools, balanced: Pools): Statements {
+function lookupByHash(all: NamedPoolRows, balanced: NamedPoolRows): Statements {
   for (let attempt = 0; ; attempt++) {
     const keyHash = new KeyHash('rn_p', Math.max(TABLE_SLOTS_MIN, all.length ** 2), attempt)
-    const byAddress = (pools: Pools) =>
+    const byAddress = (pools: NamedPoolRows) =>
       new Map(pools.map(([name]) => [`${keyHash.addressOf(name)}.0`, name]))
     if (byAddress(all).size < all.length && attempt < ATTEMPTS_MAX) continue
     return [

@@ -24,10 +24,10 @@ import {
 import type { Gather } from '../../platform/gather/gather.ts'
 import type { GatewayResponse, Query } from '../../platform/gather/topic.ts'
 import { hasHostName } from './addresses.ts'
-import { connectionsOfNginx } from './connections.ts'
-import { requestsOfEdges } from './edge-requests.ts'
+import { countNginxConnections } from './connections.ts'
+import { openRequestsEdgeQuery } from './edge-requests.ts'
 import { HEALTH, POOL, REGISTERED } from './kinds.ts'
-import { lookUp } from './probe.ts'
+import { resolveOrEmpty } from './probe.ts'
 import { usableServers, withRegistered } from './servers.ts'
 
 const RESPONSE_TIMEOUT_MS = 5_000
@@ -42,7 +42,7 @@ export interface OpenRequestsOptions {
 
 type Counts = Omit<GatewayRequests, 'node'>
 
-export class RequestWatch {
+export class OpenRequestCounter {
   readonly #options: OpenRequestsOptions
   /**
    * The log index of the last change of any pool's backends. A gateway must have applied the log up
@@ -69,7 +69,7 @@ export class RequestWatch {
           parse: json => [{ ...(openRequests.parse(json).gateways[0] as Counts), node: id }],
         }),
       },
-      edges: requestsOfEdges(RESPONSE_TIMEOUT_MS, query => this.#ownRequestsIfBusy(query)),
+      edges: openRequestsEdgeQuery(RESPONSE_TIMEOUT_MS, query => this.#ownRequestsIfBusy(query)),
     })
   }
 
@@ -133,13 +133,15 @@ export class RequestWatch {
     // addresses of its host names.
     const names = book.here.all(HEALTH).get(pool)?.names
     const resolved = await Promise.all(
-      servers.map(async name => (hasHostName(name) ? (names?.[name] ?? lookUp(name)) : [name])),
+      servers.map(async name =>
+        hasHostName(name) ? (names?.[name] ?? resolveOrEmpty(name)) : [name],
+      ),
     )
     const addresses = [...new Set(resolved.flat())]
     const stillUsed = this.#usableAddresses(pool).find(address => addresses.includes(address))
 
     // `book.workers` has the process ids of nginx's workers.
-    const count = () => connectionsOfNginx(addresses, book.workers, fillSocket)
+    const count = () => countNginxConnections(addresses, book.workers, fillSocket)
     const first = await count()
 
     // A result without connections is verified by a second count, because the kernel may skip an

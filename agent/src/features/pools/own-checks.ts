@@ -15,7 +15,7 @@ import type { Logger } from '../../lib/logger.ts'
 import type { Cancel, Clock } from '../../os/clock.ts'
 import { HEALTH, POOL, REGISTERED } from './kinds.ts'
 import { PoolMonitor } from './pool-monitor.ts'
-import { needsMonitor } from './rounds.ts'
+import { needsRounds } from './rounds.ts'
 import type { Health, Pool } from './schema.ts'
 import { withRegistered } from './servers.ts'
 import { SiteRequests } from './site-requests.ts'
@@ -34,7 +34,7 @@ const HANDOVER_MS = 15_000
 const PAUSE_MS_MIN = 10_000
 const PAUSE_MS_MAX = 300_000
 
-export interface OwnChecksOptions {
+export interface CutOffEdgeChecksOptions {
   /** This edge's name. */
   readonly id: string
   /**
@@ -56,12 +56,12 @@ interface Schedule {
   pauseMs: number
 }
 
-export class OwnChecks {
-  readonly #options: OwnChecksOptions
+export class CutOffEdgeChecks {
+  readonly #options: CutOffEdgeChecksOptions
   readonly #schedules = new Map<string, Schedule>()
   #lastCutOffAt = Number.NEGATIVE_INFINITY
 
-  constructor(options: OwnChecksOptions) {
+  constructor(options: CutOffEdgeChecksOptions) {
     this.#options = options
   }
 
@@ -101,7 +101,7 @@ export class OwnChecks {
     const schedule = this.#schedules.get(name)
     if (schedule !== undefined)
       schedule.pauseMs = Math.max(PAUSE_MS_MIN, pool?.check?.intervalMs ?? 0)
-    else if (pool !== undefined && needsMonitor(pool, book.here.all(REGISTERED).get(name))) {
+    else if (pool !== undefined && needsRounds(pool, book.here.all(REGISTERED).get(name))) {
       logger.warn(
         { pool: name },
         'requests fail and no voter is reachable, so this edge checks the pool itself',
@@ -124,7 +124,7 @@ export class OwnChecks {
     const pool = withRegistered({ ...schedule.pool, check }, book.here.all(REGISTERED).get(name))
     // `runRound` looks up and checks every backend once, including those that registered
     // themselves.
-    const health: Health = { checker: id, ...(await new PoolMonitor(known).round(pool)) }
+    const health: Health = { checker: id, ...(await new PoolMonitor(known).runRound(pool)) }
 
     schedule.checkedAt = clock.now()
     schedule.pauseMs = Math.min(PAUSE_MS_MAX, 2 * schedule.pauseMs)

@@ -5,11 +5,11 @@
  * `compile` returns the rebuilt rows, and null for each row that must be deleted.
  */
 import type { Compiler, RuleView } from '../../model/rules/kind.ts'
-import { type Parts, poolRows } from './rows.ts'
+import { poolRows, type RelatedRules } from './rows.ts'
 import type { Pool } from './schema.ts'
 
 /** What the compiler remembers about one pool. */
-interface Compiled {
+interface CompiledPool {
   /**
    * The rules from which the pool's rows were made. The value is null for a pool that has a canary
    * or is one. The rows of these two pools depend on each other, so they are rebuilt every time.
@@ -22,9 +22,9 @@ interface Compiled {
  * @param relatedRulesOf returns the other rules that belong to pools: the results of health checks,
  * the canaries, and the backends that have registered themselves
  */
-export function poolCompiler(relatedRulesOf: (view: RuleView) => Parts): Compiler<Pool> {
+export function poolCompiler(relatedRulesOf: (view: RuleView) => RelatedRules): Compiler<Pool> {
   const pools = new Map<string, Pool>()
-  const compiled = new Map<string, Compiled>()
+  const compiled = new Map<string, CompiledPool>()
   return {
     update(name, pool) {
       if (pool === null) pools.delete(name)
@@ -33,7 +33,7 @@ export function poolCompiler(relatedRulesOf: (view: RuleView) => Parts): Compile
     compile(view) {
       const related = relatedRulesOf(view)
       const inCanaries = new Set([...related.canaries].flatMap(([from, { to }]) => [from, to]))
-      const sourcesOf = (name: string): Compiled['sources'] =>
+      const sourcesOf = (name: string): CompiledPool['sources'] =>
         inCanaries.has(name)
           ? null
           : [pools.get(name), related.health.get(name), related.registered.get(name)]
@@ -58,6 +58,9 @@ export function poolCompiler(relatedRulesOf: (view: RuleView) => Parts): Compile
   }
 }
 
-function isSame(old: Compiled['sources'] | undefined, current: Compiled['sources']): boolean {
+function isSame(
+  old: CompiledPool['sources'] | undefined,
+  current: CompiledPool['sources'],
+): boolean {
   return current?.every((source, index) => old?.[index] === source) ?? false
 }

@@ -14,11 +14,11 @@ import { isRedirectDetail } from '../../legacy/model/check-details.ts'
 import type { ProbeResult } from './probe.ts'
 import type { Check, Findings, Health, Pool, Verdict } from './schema.ts'
 import { servingServers } from './servers.ts'
-import { Lookout, type Sighting } from './sighting.ts'
+import { PoolObserver, type Sighting } from './sighting.ts'
 
 export class PoolMonitor {
   /** Runs the DNS lookups and the checks. Their raw results are called a `Sighting`. */
-  readonly #lookout: Lookout
+  readonly #observer: PoolObserver
   #verdicts: Health['servers']
   /** The time at which the slow start of each backend began, or 0 if it is over. */
   #started: Health['started']
@@ -27,14 +27,14 @@ export class PoolMonitor {
 
   /** @param stored the findings to continue from, which another node may have made */
   constructor(stored: Findings | undefined) {
-    this.#lookout = new Lookout(stored)
+    this.#observer = new PoolObserver(stored)
     this.#started = stored?.started
     this.#verdicts = stored?.servers ?? {}
   }
 
   /** Looks up all host names and checks all backends, once. Never rejects. */
-  async round(pool: Pool): Promise<Findings> {
-    return this.judge(pool, await this.#lookout.observe(pool))
+  async runRound(pool: Pool): Promise<Findings> {
+    return this.judge(pool, await this.#observer.observe(pool))
   }
 
   /** Whether these are the findings of this monitor's last round. */

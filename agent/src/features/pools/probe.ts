@@ -19,16 +19,16 @@ import { OWN_SOCKETS } from '../../model/pools/details.ts'
 import { codeOf } from '../../os/files.ts'
 import { type HttpRequest, openRequest, RequestFailed } from '../../os/http-request.ts'
 import { type HostPort, parseHostPort } from '../../os/sockets.ts'
-import { hasHostName, serviceOf, socketPathOf } from './addresses.ts'
-import { checkParams } from './cgi-check.ts'
+import { hasHostName, socketPathOf, srvNameOf } from './addresses.ts'
+import { buildCgiParams } from './cgi-check.ts'
 import { CgiFailure, type CgiRequest, sendCgi } from './cgi-request.ts'
-import { addressesOf } from './host-names.ts'
+import { resolveBackendName } from './host-names.ts'
 import {
   type Check,
   checkSchema,
-  requestsPath,
   type SiteCheck,
   type SiteRequest,
+  sendsRequest,
 } from './schema.ts'
 import { probeUdp } from './udp-check.ts'
 
@@ -51,7 +51,7 @@ type Endpoint = CgiRequest['server']
  * The maximum timeout of a one-off check. Together with the DNS lookup, such a check stays below
  * the default `--timeout` of a command.
  */
-export const SINGLE_MS_MAX = 5_000
+export const ONE_OFF_CHECK_MS_MAX = 5_000
 const LOOKUP_MS_MAX = 3_000
 /** The maximum size of a response's headers. No site accepts larger headers from its backends. */
 const HEADER_BYTES_MAX = 65_536
@@ -59,7 +59,7 @@ const HEADER_BYTES_MAX = 65_536
 export const USER_AGENT = 'raft-nginx health check'
 
 /** The text that operators see for each error code. */
-const CAUSES: Readonly<Record<string, string>> = {
+const ERROR_TEXTS: Readonly<Record<string, string>> = {
   EAGAIN: 'its queue of connections is full',
   ECONNREFUSED: 'connection refused',
   ECONNRESET: 'connection closed without a response',
@@ -79,8 +79,8 @@ export async function probe(address: string, check: SiteCheck, name: string): Pr
   try {
     if (check.path === 'udp' && 'port' in server)
       return { passed: true, detail: await probeUdp(server, check.timeoutMs) }
-    if (!requestsPath(check)) return await probeTcp(server, signal)
-    const http = { server, check: { ...check, host: hostOf(name, check) }, signal }
+    if (!sendsRequest(check)) return await probeTcp(server, signal)
+    const http = { server, check: { ...check, host: hostHeaderFor(name, check) }, signal }
     return await probeHttp(http, check.request)
   } catch (error) {
     if (signal.aborted) return { passed: false, detail: `no response in ${check.timeoutMs} ms` }
@@ -97,7 +97,7 @@ export function responds(
 ): Promise<boolean> {
   const http = {
     server: endpointOf(address),
-    check: { ...check, host: hostOf(name, check) },
+    check: { ...check, host: hostHeaderFor(name, check) },
     signal: AbortSignal.timeout(check.timeoutMs),
   }
   const response = check.request
@@ -117,14 +117,14 @@ function endpointOf(address: string): Endpoint {
 function causeOf(error: unknown): string {
   if (error instanceof CgiFailure) return error.message
   const code = codeOf(error) ?? 'request failed'
-  return CAUSES[code] ?? code
+  return ERROR_TEXTS[code] ?? code
 }
 
 /** Returns the `Host` header of a check. Node.js also uses it as the TLS server name. */
-export function hostOf(name: string, { host, tls }: Check): string {
+export function hostHeaderFor(name: string, { host, tls }: Check): string {
   if (socketPathOf(name) !== null) return host ?? 'localhost'
   // `_http._tcp.shop.internal` is a service of `shop.internal`.
-  const domain = serviceOf(name)?.replace(/^(?:_[^.]*\.)+|\.$/g, '')
+  const domain = srvNameOf(name)?.replace(/^(?:_[^.]*\.)+|\.$/g, '')
   return host ?? domain ?? name.replace('.:', ':').replace(tls ? /:443$/ : /:80$/, '')
 }
 
@@ -138,12 +138,12 @@ export function probeServers(
   givenCheck?: SiteCheck,
 ): Promise<ServerProbe[]> {
   const check = givenCheck ?? checkSchema.parse({ path: 'tcp' })
-  const timeoutMs = Math.min(check.timeoutMs, SINGLE_MS_MAX)
+  const timeoutMs = Math.min(check.timeoutMs, ONE_OFF_CHECK_MS_MAX)
   const probeServer = async (name: string): Promise<ServerProbe> => {
     // A unix socket is a different backend on each gateway, so it is not checked here.
     // `OWN_SOCKETS` is the text that says so.
     if (socketPathOf(name) !== null) return { address: name, passed: true, detail: OWN_SOCKETS }
-    const addresses = hasHostName(name) ? await lookUp(name) : [name]
+    const addresses = hasHostName(name) ? await resolveOrEmpty(name) : [name]
     const results = await Promise.all(
       addresses.map(address => probe(address, { ...check, timeoutMs }, name)),
     )
@@ -154,9 +154,9 @@ export function probeServers(
 }
 
 /** Resolves a backend's host name. Returns an empty list if the lookup fails or takes too long. */
-export function lookUp(name: string): Promise<string[]> {
+export function resolveOrEmpty(name: string): Promise<string[]> {
   const timeout = pause<string[]>(LOOKUP_MS_MAX, [], { ref: false })
-  return Promise.race([addressesOf(name).catch(() => []), timeout])
+  return Promise.race([resolveBackendName(name).catch(() => []), timeout])
 }
 
 async function probeTcp(server: Endpoint, signal: AbortSignal): Promise<ProbeResult> {
@@ -253,7 +253,7 @@ function sendSiteRequest(
 ): Promise<CheckResponse> {
   const { cgi, serverTls } = request
   if (cgi) {
-    const params = checkParams(cgi, { 'User-Agent': USER_AGENT, ...request.headers }, path)
+    const params = buildCgiParams(cgi, { 'User-Agent': USER_AGENT, ...request.headers }, path)
     return sendCgi({ ...http, protocol: cgi.protocol, params, headBytesMax: HEADER_BYTES_MAX })
   }
   const { name, ca, verify } = serverTls

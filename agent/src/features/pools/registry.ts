@@ -32,7 +32,7 @@ export interface RegistryOptions {
 }
 
 /** The two rules of a pool, `pool` and `registered`. Either may be missing. */
-type Stored = Omit<StoredPool, 'pool'> & { readonly pool: Indexed<Pool | undefined> }
+type StoredPoolRules = Omit<StoredPool, 'pool'> & { readonly pool: Indexed<Pool | undefined> }
 
 export class Registry {
   /**
@@ -66,7 +66,7 @@ export class Registry {
   }
 
   /** Returns the current `pool` and `registered` rules of a pool, each with its log index. */
-  async stored(id: string): Promise<Stored> {
+  async readPoolRules(id: string): Promise<StoredPoolRules> {
     const rules = await this.#options.book.current()
     const [pool, registered] = [POOL, REGISTERED].map(kind => rules.stored(kind).get(id))
     return {
@@ -115,7 +115,7 @@ export class Registry {
 
   async #expire(pool: string): Promise<void> {
     const { book, logger } = this.#options
-    const { registered } = await this.stored(pool)
+    const { registered } = await this.readPoolRules(pool)
     const servers = registered.rule?.servers ?? []
     const expired = servers.filter(server => hasExpired(this.#ages, pool, server))
     if (expired.length === 0) return
@@ -143,8 +143,8 @@ function hasExpired(
  * Returns the changes that register a backend, and that create its pool if necessary. The list is
  * empty for a mere renewal. A backend that an operator has drained or taken down keeps that state.
  */
-export function registration(
-  stored: Stored,
+export function registrationChanges(
+  stored: StoredPoolRules,
   requested: Omit<RegisteredServer, 'state'>,
 ): RuleChange[] {
   const { id, pool, registered } = stored

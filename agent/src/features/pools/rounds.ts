@@ -39,13 +39,13 @@ import {
   probeAnswer,
   type RegisteredServers,
   type SiteCheck,
-  withoutRequest,
+  withoutSiteRequest,
 } from './schema.ts'
 import { withRegistered } from './servers.ts'
 import {
-  agreedResult,
-  agreedSighting,
-  Lookout,
+  majorityResult,
+  majoritySighting,
+  PoolObserver,
   probeResult,
   type Sighting,
   sightingSchema,
@@ -60,7 +60,7 @@ const SPARE_MS = 5_000
  * index.
  */
 const APPLY_MS = 1_000
-const NO_CHECKER = { passed: false, detail: 'no gateway of the group answers' }
+const NO_GATEWAY_RESULT = { passed: false, detail: 'no gateway of the group answers' }
 
 /** The body of a request for a round. */
 export const roundQuestion = z.strictObject({
@@ -96,7 +96,7 @@ export interface Round {
 /**
  * Whether a pool needs rounds: it has a health check, a slow start, or a backend with a host name.
  */
-export function needsMonitor(pool: Pool, registered: RegisteredServers | undefined): boolean {
+export function needsRounds(pool: Pool, registered: RegisteredServers | undefined): boolean {
   if ((pool.check ?? pool.slowStartMs) !== undefined) return true
   return withRegistered(pool, registered).servers.some(server => hasHostName(server.address))
 }
@@ -127,7 +127,7 @@ export class Rounds {
   /** On a member, the monitors that get the results of edges. */
   readonly #edgeMonitors = new ByVersion<PoolMonitor>()
   /** On an edge, the objects that run the lookups and checks for a member. */
-  readonly #lookouts = new ByVersion<Lookout>()
+  readonly #observers = new ByVersion<PoolObserver>()
   /** For each group, the id of the member that has most recently run checks for it. */
   readonly #lastCheckers = new Map<string, string>()
   /** Probes have their own queue, so that a command does not wait behind the periodic rounds. */
@@ -193,8 +193,8 @@ export class Rounds {
     // This node is an edge, so it returns only the raw results.
     const version = this.#versionOf(pool, isStaged)
     if (version === null) return { findings: null }
-    const observers = this.#lookouts.of(isStaged)
-    const observer = observers.get(pool) ?? new Lookout(version.stored)
+    const observers = this.#observers.of(isStaged)
+    const observer = observers.get(pool) ?? new PoolObserver(version.stored)
     observers.set(pool, observer)
     return { findings: null, sighting: await observer.observe(version.pool) }
   }
@@ -209,7 +209,7 @@ export class Rounds {
     group?: string,
   ): Promise<ServerProbe[]> {
     const probeFromOneGateway = async (addresses: readonly string[]): Promise<ServerProbe[]> =>
-      addresses.length === 0 ? [] : this.probeOnce(addresses, check, group)
+      addresses.length === 0 ? [] : this.probeFromGroup(addresses, check, group)
     // A local backend is a unix socket or a loopback port.
     const local = servers.filter(address => isLocal(address) && !hasHostName(address))
     const [localResults, remoteResults] = await Promise.all([
@@ -229,7 +229,7 @@ export class Rounds {
    * Checks backends once, from one member of the group. If no member responds, the group's edges
    * check them. If the group has no edges either, this member does.
    */
-  async probeOnce(
+  async probeFromGroup(
     servers: readonly string[],
     check?: SiteCheck,
     group?: string,
@@ -240,7 +240,7 @@ export class Rounds {
       body: { servers, check },
       // An agent of an older release refuses `check.request`, the site's headers, and gets this
       // body.
-      olderBody: check?.request && { servers, check: withoutRequest(check) },
+      olderBody: check?.request && { servers, check: withoutSiteRequest(check) },
       timeoutMs: Math.min(check?.timeoutMs ?? SPARE_MS, SPARE_MS) + SPARE_MS,
       parse: (json: unknown) => probeAnswer.parse(json).servers,
     } as const
@@ -261,7 +261,8 @@ export class Rounds {
     return servers.map((address, index) => ({
       address,
       // The majority of the edges decides.
-      ...(agreedResult(responses.flatMap(response => response[index] ?? [])) ?? NO_CHECKER),
+      ...(majorityResult(responses.flatMap(response => response[index] ?? [])) ??
+        NO_GATEWAY_RESULT),
     }))
   }
 
@@ -278,10 +279,10 @@ export class Rounds {
     this.#stagedRequests = new SiteRequests(stagedView(book))
 
     keepOnly([stored], name => (book.all(HEALTH).get(name)?.checker ?? id) === id)
-    keepOnly([staged, this.#edgeMonitors.staged, this.#lookouts.staged], name =>
+    keepOnly([staged, this.#edgeMonitors.staged, this.#observers.staged], name =>
       Boolean(stagedPool(book, name)),
     )
-    keepOnly([stored, this.#edgeMonitors.stored, this.#lookouts.stored], name =>
+    keepOnly([stored, this.#edgeMonitors.stored, this.#observers.stored], name =>
       book.all(POOL).has(name),
     )
   }
@@ -292,7 +293,7 @@ export class Rounds {
     const monitors = this.#monitors.of(isStaged)
     const monitor = monitors.get(name) ?? new PoolMonitor(version.stored)
     monitors.set(name, monitor)
-    return monitor.round(version.pool)
+    return monitor.runRound(version.pool)
   }
 
   #findingsFromEdges(
@@ -309,7 +310,7 @@ export class Rounds {
     // stored findings.
     const monitor = last?.matchesLastRound(stored) ? last : new PoolMonitor(stored)
     monitors.set(name, monitor)
-    return monitor.judge(pool, agreedSighting(pool, sightings, stored))
+    return monitor.judge(pool, majoritySighting(pool, sightings, stored))
   }
 
   /**
@@ -324,7 +325,7 @@ export class Rounds {
     const stored = (isStaged && health?.staged) || health
     const requests = isStaged ? this.#stagedRequests : this.#siteRequests
     const registered = book.all(REGISTERED).get(name)
-    return { pool: withRegistered(requests.addedTo(name, pool), registered), stored }
+    return { pool: withRegistered(requests.poolWithSiteRequest(name, pool), registered), stored }
   }
 
   /**

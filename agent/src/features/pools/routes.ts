@@ -29,7 +29,7 @@ import type { Tree } from '../../platform/gather/tree.ts'
 import { SERVER_ADDRESS } from './addresses.ts'
 import { POOL } from './kinds.ts'
 import { type EveryGateway, LOCAL_PATH, localAnswer, localQuestion } from './local/every-gateway.ts'
-import type { RequestWatch } from './open-requests.ts'
+import type { OpenRequestCounter } from './open-requests.ts'
 import { ROUND_PATH, type Rounds, roundAnswer, roundQuestion } from './rounds.ts'
 import { PROBE_PATH, probeAnswer, siteCheckSchema } from './schema.ts'
 import { poolStatus } from './status.ts'
@@ -82,7 +82,7 @@ const FOR_VIEWERS = {
 export const POOL_ROUTES: readonly RouteOf<{
   book: RuleBook
   /** Finds the open requests to some backends. */
-  requests: RequestWatch
+  requests: OpenRequestCounter
   /** Runs health checks. A round checks each backend of one pool once. */
   rounds: Rounds
   /** Checks this gateway's own sockets, loopback ports and directories. */
@@ -167,7 +167,7 @@ export const POOL_ROUTES: readonly RouteOf<{
         canProbeHere || !tree.hasEdges()
           ? null
           : await leaderReply(request.api, request, JSON.stringify(request.body))
-      return fromLeader ?? { servers: await rounds.probeOnce(servers, check, group) }
+      return fromLeader ?? { servers: await rounds.probeFromGroup(servers, check, group) }
     },
   }),
   route(`POST ${LOCAL_PATH}`, {

@@ -12,7 +12,7 @@
 import { hash } from 'node:crypto'
 import type { Balance, CanaryRow, PoolRow, Ramp, ServerGroup } from '../../model/njs-types.ts'
 import { variableOf } from '../../model/rules/kind.ts'
-import { RING_WEIGHT_MAX, ringOf } from './ring.ts'
+import { encodeRing, RING_WEIGHT_MAX } from './ring.ts'
 import type { Canary, Health, Pool, PoolServer, RegisteredServers } from './schema.ts'
 import { resolvedServers, serverGroups, withRegistered } from './servers.ts'
 
@@ -25,7 +25,7 @@ const ID_DIGITS = 16
  * The other rules that belong to a pool: the results of its health checks, its canary, and the
  * backends that have registered themselves. The key of each map is the pool's name.
  */
-export interface Parts {
+export interface RelatedRules {
   readonly health: ReadonlyMap<string, Health>
   readonly canaries: ReadonlyMap<string, Canary>
   readonly registered: ReadonlyMap<string, RegisteredServers>
@@ -42,7 +42,10 @@ interface Balancing {
   readonly hasNativeHash?: boolean
 }
 
-export function poolRows(pools: ReadonlyMap<string, Pool>, related: Parts): Map<string, string> {
+export function poolRows(
+  pools: ReadonlyMap<string, Pool>,
+  related: RelatedRules,
+): Map<string, string> {
   const balancings = new Map([...pools].map(([name, pool]) => [name, balancingOf(name, pool)]))
 
   // If a canary's pool has no `balance` of its own, it uses the method of the stable pool.
@@ -62,7 +65,7 @@ export function poolRows(pools: ReadonlyMap<string, Pool>, related: Parts): Map<
       canary: canary && canaryField(name, canary, balancing),
     }
     const poolRow: [string, string] = [`pool ${name}`, JSON.stringify(row)]
-    return row.ring ? [poolRow, [`ring ${name}`, ringOf(row)]] : [poolRow]
+    return row.ring ? [poolRow, [`ring ${name}`, encodeRing(row)]] : [poolRow]
   })
   return new Map(rows)
 }
@@ -93,11 +96,11 @@ function backendFields(pool: Pool, health: Health | undefined, balancing: Balanc
     .map(({ address }) => address)
     .filter(address => !servers.some(server => server.address === address))
 
-  const total = weightOf(servers)
+  const total = totalWeight(servers)
   // The ring is the table of the consistent hash, and has room for a limited total weight. The
   // weights of drained and unhealthy backends count too. Otherwise a failing backend could make the
   // pool fit the ring, and so switch it to another hash function.
-  const fitsRing = total > 0 && Math.max(total, weightOf(resolved)) <= RING_WEIGHT_MAX
+  const fitsRing = total > 0 && Math.max(total, totalWeight(resolved)) <= RING_WEIGHT_MAX
   // A row with a ring also says whether the pool has a health check.
   const ring = pool.check ? 'checked' : 'unchecked'
 
@@ -111,12 +114,12 @@ function backendFields(pool: Pool, health: Health | undefined, balancing: Balanc
     idle: idle.length > 0 ? idle : undefined,
     backups: backups.length > 0 ? backups.map(group => serverListOf(group, balancing)) : undefined,
     balance: balancing.balance,
-    ramp: rampOf(pool, servers, health),
+    ramp: slowStartField(pool, servers, health),
     ring: balancing.hasNativeHash && fitsRing ? ring : undefined,
   }
 }
 
-function weightOf(servers: readonly PoolServer[]): number {
+function totalWeight(servers: readonly PoolServer[]): number {
   return servers.reduce((sum, server) => sum + server.weight, 0)
 }
 
@@ -135,7 +138,7 @@ function serverListOf(servers: readonly PoolServer[], { balance, salt }: Balanci
  * requests. The time 0 means that the backend's slow start is over. The time -1 means that the
  * health checker has not noted the start yet. Returns undefined if no backend is in slow start.
  */
-function rampOf(
+function slowStartField(
   { slowStartMs: ms }: Pool,
   servers: readonly PoolServer[],
   health: Health | undefined,

@@ -208,11 +208,11 @@ export type Health = z.infer<typeof healthSchema>
  * Whether the check requests a path, as opposed to a `tcp` or `udp` check, which only tries the
  * port.
  */
-export function requestsPath({ path }: Pick<Check, 'path'>): boolean {
+export function sendsRequest({ path }: Pick<Check, 'path'>): boolean {
   return path.startsWith('/')
 }
 
 /** Removes the field `request` from a check, because an agent of an older release refuses it. */
-export function withoutRequest({ request, ...check }: SiteCheck): Check {
+export function withoutSiteRequest({ request, ...check }: SiteCheck): Check {
   return check
 }

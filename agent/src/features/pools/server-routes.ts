@@ -27,10 +27,10 @@ import {
 } from '../../model/pools/api-types.ts'
 import { type RuleChange, rulesChanged } from '../../model/rules/api-types.ts'
 import { catchUp } from '../../platform/records.ts'
-import { REGISTERED_ADDRESS, spelled } from './addresses.ts'
-import { changesFor, registeredChange } from './edits.ts'
+import { normalizeAddress, REGISTERED_ADDRESS } from './addresses.ts'
+import { registeredChange, ruleChangesForServers } from './edits.ts'
 import { POOL } from './kinds.ts'
-import { type Registry, registration } from './registry.ts'
+import { type Registry, registrationChanges } from './registry.ts'
 import { withRegistered } from './servers.ts'
 
 interface Service {
@@ -105,7 +105,7 @@ export const SERVER_ROUTES: readonly RouteOf<Service>[] = [
       return service.registry.enqueue(async () => {
         // `catchUp` waits until this node has applied every acknowledged write.
         await catchUp(request.api.node)
-        const { registered: stored } = await service.registry.stored(pool)
+        const { registered: stored } = await service.registry.readPoolRules(pool)
         const servers = stored.rule?.servers ?? []
         const remaining = servers.filter(server => server.address !== address)
         if (remaining.length === servers.length) return { wasRegistered: false }
@@ -152,9 +152,14 @@ async function register(
   await catchUp(request.api.node)
 
   const plan = async () => {
-    const stored = await registry.stored(pool)
+    const stored = await registry.readPoolRules(pool)
     const old = stored.registered.rule?.servers.find(server => server.address === address)
-    const changes = registration(stored, { address, weight, ttlMs, ...(backup && { backup }) })
+    const changes = registrationChanges(stored, {
+      address,
+      weight,
+      ttlMs,
+      ...(backup && { backup }),
+    })
     return { changes, reply: { isNew: old === undefined, state: old?.state ?? 'up', ttlMs } }
   }
 
@@ -171,7 +176,7 @@ async function register(
 async function setState({ book, registry }: Service, request: Request<StateChange>) {
   const { pool: id, state } = request.body
   await catchUp(request.api.node)
-  const stored = await registry.stored(id)
+  const stored = await registry.readPoolRules(id)
   const { rule, index } = stored.pool
   // `rights()` is null for a caller whom no scopes limit.
   const mayChange = rule !== undefined && authorOf(request).rights()?.owns(POOL, id, rule) !== false
@@ -179,7 +184,7 @@ async function setState({ book, registry }: Service, request: Request<StateChang
     return checkScope(request, id) ?? refuse(400, 'BAD_RULE', `there is no pool ${id}`)
 
   const { servers } = withRegistered(rule, stored.registered.rule)
-  const addresses = request.body.servers.map(spelled)
+  const addresses = request.body.servers.map(normalizeAddress)
   const unknown = addresses.find(name => !servers.some(server => server.address === name))
   if (unknown !== undefined)
     return refuse(400, 'BAD_RULE', `the pool ${id} has no backend ${JSON.stringify(unknown)}`)
@@ -188,6 +193,6 @@ async function setState({ book, registry }: Service, request: Request<StateChang
     addresses.includes(server.address) ? { ...server, state } : server,
   )
   // The listed backends go into the rule `pool`, and the others into the rule `registered`.
-  const changes = changesFor({ ...stored, pool: { rule, index } }, after)
+  const changes = ruleChangesForServers({ ...stored, pool: { rule, index } }, after)
   return writeRules(book, { ...request, body: { changes } })
 }

@@ -7,8 +7,8 @@
 import { z } from 'zod'
 import { LINE } from '../../model/rules/kind.ts'
 import { parseHostPort } from '../../os/sockets.ts'
-import { hasHostName, IP_AND_PORT, serviceOf, socketPathOf } from './addresses.ts'
-import { HostNames } from './host-names.ts'
+import { hasHostName, IP_AND_PORT, socketPathOf, srvNameOf } from './addresses.ts'
+import { HostNameCache } from './host-names.ts'
 import { type ProbeResult, probe } from './probe.ts'
 import { type Check, type Findings, findingsSchema, type Pool } from './schema.ts'
 import { resolvedServers } from './servers.ts'
@@ -31,7 +31,7 @@ export const sightingSchema = findingsSchema
   )
 
 export type Sighting = z.infer<typeof sightingSchema>
-type Names = Pick<Findings, 'names' | 'services'>
+type ResolvedNames = Pick<Findings, 'names' | 'services'>
 
 /** The TCP checks in progress, by address and timeout. */
 const connecting = new Map<string, Promise<ProbeResult>>()
@@ -50,12 +50,12 @@ function probeShared(address: string, check: Check, name: string): Promise<Probe
 }
 
 /** Makes the sightings of one pool, and caches its DNS lookups between them. */
-export class Lookout {
-  readonly #names: HostNames
+export class PoolObserver {
+  readonly #names: HostNameCache
 
   /** @param known addresses that are kept while DNS fails */
-  constructor(known: Names | undefined) {
-    this.#names = new HostNames(known ?? { names: {} })
+  constructor(known: ResolvedNames | undefined) {
+    this.#names = new HostNameCache(known ?? { names: {} })
   }
 
   /** Looks up all host names and checks all backends, once. Never rejects. */
@@ -74,10 +74,10 @@ export class Lookout {
  * Merges the sightings of several edges by majority. So a single edge can neither mark a backend as
  * failed nor add an address. Names and addresses that do not belong to the pool are ignored.
  */
-export function agreedSighting(
+export function majoritySighting(
   pool: Pool,
   sightings: readonly Sighting[],
-  stored: Names | undefined,
+  stored: ResolvedNames | undefined,
 ): Sighting {
   const names: Sighting['names'] = {}
   const services: NonNullable<Sighting['services']> = {}
@@ -85,10 +85,10 @@ export function agreedSighting(
     const lists = sightings.map(({ names: reported }) =>
       (reported[name] ?? []).filter(address => canBelongTo(name, address)),
     )
-    const addresses = agreedAddresses(lists, stored?.names[name] ?? [])
+    const addresses = majorityAddresses(lists, stored?.names[name] ?? [])
     names[name] = addresses
     // Only a name of the form `srv:NAME` has SRV records.
-    if (serviceOf(name) === null) continue
+    if (srvNameOf(name) === null) continue
     const records = addresses.flatMap(address => {
       const record = majorityValue(
         sightings.flatMap(sighting => sighting.services?.[name]?.[address] ?? []),
@@ -100,7 +100,7 @@ export function agreedSighting(
 
   const found = { names, ...(Object.keys(services).length > 0 && { services }) }
   const results = [...(pool.check ? checkedServers(pool, found).keys() : [])].flatMap(address => {
-    const result = agreedResult(sightings.flatMap(sighting => sighting.results[address] ?? []))
+    const result = majorityResult(sightings.flatMap(sighting => sighting.results[address] ?? []))
     return result === undefined ? [] : [[address, result] as const]
   })
   return { ...found, results: Object.fromEntries(results) }
@@ -110,7 +110,7 @@ export function agreedSighting(
  * Merges several results for one backend. The backend fails if more than half of the results are
  * failures. Returns undefined if there are no results.
  */
-export function agreedResult<Result extends ProbeResult>(
+export function majorityResult<Result extends ProbeResult>(
   results: readonly Result[],
 ): Result | undefined {
   const failed = results.filter(({ passed }) => !passed)
@@ -125,7 +125,7 @@ export function agreedResult<Result extends ProbeResult>(
  * otherwise the first edge's list is used.
  * @param lists the addresses that each edge has found
  */
-function agreedAddresses(
+function majorityAddresses(
   lists: readonly (readonly string[])[],
   stored: readonly string[],
 ): string[] {
@@ -143,7 +143,7 @@ function agreedAddresses(
 
 /** Whether the address can belong to the name. Only SRV records may change the port. */
 function canBelongTo(name: string, address: string): boolean {
-  return serviceOf(name) !== null || parseHostPort(name)?.port === parseHostPort(address)?.port
+  return srvNameOf(name) !== null || parseHostPort(name)?.port === parseHostPort(address)?.port
 }
 
 /**
@@ -160,7 +160,7 @@ function hostNamesOf({ servers }: Pool): string[] {
 }
 
 /** Maps the IP address of each backend to be checked to its name in the pool. */
-function checkedServers({ servers }: Pool, found: Names): Map<string, string> {
+function checkedServers({ servers }: Pool, found: ResolvedNames): Map<string, string> {
   const checked = servers
     .filter(server => server.state !== 'down' && socketPathOf(server.address) === null)
     .flatMap(server =>

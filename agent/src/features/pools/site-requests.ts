@@ -13,9 +13,9 @@ import { locationsOf, poolsOf } from '../../model/sites/parts.ts'
 import { usesCgi } from '../../model/sites/php.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { isStream } from '../../model/sites/streams.ts'
-import { cgiOf } from './cgi-check.ts'
+import { cgiSettingsFor } from './cgi-check.ts'
 import { CANARY, HEALTH, SITE } from './kinds.ts'
-import { type Check, type Pool, requestsPath, type SiteCheck, type SiteRequest } from './schema.ts'
+import { type Check, type Pool, type SiteCheck, type SiteRequest, sendsRequest } from './schema.ts'
 
 /**
  * The client address in a check's headers. Applications expect such an address, and their allow
@@ -44,7 +44,7 @@ export class SiteRequests {
     { check, site: owner }: Pick<Pool, 'check' | 'site'>,
   ): SiteCheck | undefined {
     // A check whose path is `tcp` or `udp` only tries the port, and needs no headers.
-    if (check === undefined || !requestsPath(check)) return check
+    if (check === undefined || !sendsRequest(check)) return check
 
     // The pool of a canary has no site of its own. So it is checked like the stable pool, which is
     // the pool from which the canary takes requests.
@@ -65,7 +65,7 @@ export class SiteRequests {
     if (isStream(site)) return check
 
     // `cgiSettingsFor` returns null if no script handles the check's path.
-    const cgi = usesCgi(location) ? cgiOf(location, check.path) : undefined
+    const cgi = usesCgi(location) ? cgiSettingsFor(location, check.path) : undefined
     if (cgi === null) return connectOnly
     const request = { ...requestOf({ id, site, location }, check), ...(cgi && { cgi }) }
     // With `mayRedirect`, a backend that passes with a redirect today keeps passing that way.
@@ -105,7 +105,7 @@ export class SiteRequests {
   }
 
   /** Adds the site's request to the pool's check. The result must never be stored. */
-  addedTo(name: string, pool: Pool): Pool {
+  poolWithSiteRequest(name: string, pool: Pool): Pool {
     return { ...pool, check: this.checkOf(name, pool) }
   }
 

@@ -21,7 +21,7 @@ const NO_ADDRESS_CODES = ['ENOTFOUND', 'ENODATA']
  * @param resolveTarget resolves `HOST:PORT`
  * @throws if DNS fails for one of the targets
  */
-export async function serviceRecords(
+export async function resolveSrvTargets(
   listed: readonly SrvRecord[],
   resolveTarget: (server: string) => Promise<string[]>,
 ): Promise<ServiceRecords> {
@@ -52,7 +52,7 @@ export async function serviceRecords(
     .map(server => {
       const peers = servers.filter(({ priority }) => priority === server.priority)
       const record = {
-        weight: weightAmong(server, peers),
+        weight: scaledWeight(server, peers),
         priority: server.priority - bestPriority,
       }
       return [server.address, record] as const
@@ -65,7 +65,7 @@ export async function serviceRecords(
  * priority (`peers`). SRV weights go up to 65,535. An SRV weight of 0 means "hardly ever", and
  * becomes 1.
  */
-function weightAmong({ weight }: SrvRecord, peers: readonly SrvRecord[]): number {
+function scaledWeight({ weight }: SrvRecord, peers: readonly SrvRecord[]): number {
   const highest = Math.max(...peers.map(peer => peer.weight))
   if (highest === 0) return 1
   const fits = highest <= WEIGHT_MAX && peers.every(peer => peer.weight > 0)

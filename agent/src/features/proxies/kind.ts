@@ -8,7 +8,7 @@ import { z } from 'zod'
 import { type RuleKind, wholeCompiler } from '../../model/rules/kind.ts'
 import { proxyFindings } from './audit.ts'
 import { nativeProxies } from './native.ts'
-import { PROXY_ID, PROXY_PROTOCOL, type ProxyRule, proxySchema, schemeOf } from './schema.ts'
+import { PROXY_ID, PROXY_PROTOCOL, type ProxyRule, proxySchema, schemeSourceOf } from './schema.ts'
 
 const NETWORKS_SHOWN = 4
 
@@ -29,7 +29,7 @@ export const PROXY: RuleKind<ProxyRule> = {
     return [
       `${from.slice(0, NETWORKS_SHOWN).join(' ')}${more}: address from ${header}`,
       // A value with a dash is the name of a header, such as X-Forwarded-Proto.
-      `scheme ${schemeOf(rule).includes('-') ? 'from ' : ''}${schemeOf(rule)}`,
+      `scheme ${schemeSourceOf(rule).includes('-') ? 'from ' : ''}${schemeSourceOf(rule)}`,
       ...(hostHeader ? [`host from ${hostHeader}`] : []),
       ...(portHeader ? [`port from ${portHeader}`] : []),
     ].join(', ')

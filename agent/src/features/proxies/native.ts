@@ -27,7 +27,7 @@ import {
 import { text, type Value, variable, verbatim } from '../../compiler/output/values.ts'
 import type { NativePart, OwnRealIp } from '../../model/rules/compiled.ts'
 import { variableOf } from '../../model/rules/kind.ts'
-import { type ProxyRule, schemeOf } from './schema.ts'
+import { type ProxyRule, schemeSourceOf } from './schema.ts'
 
 /**
  * Returns the directives for the http level.
@@ -170,7 +170,7 @@ function fleetProxyLines(rule: ProxyRule, operator: OwnRealIp): Statements {
       operator.hasNetworks,
       map('$rn_ft', 'rn_via', [entry('1', 1), entry('default', '$rn_own')]),
     ),
-    schemeLine(schemeOf(rule)),
+    schemeLine(schemeSourceOf(rule)),
     ...headers.flatMap(([name, header]) =>
       header
         ? [map('$rn_via', name, [entry('1', headerValue(header))]), jsVar(`${name}n`, text(header))]

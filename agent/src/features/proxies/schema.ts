@@ -81,6 +81,6 @@ export const proxySchema = z.strictObject({
 export type ProxyRule = z.output<typeof proxySchema>
 
 /** Returns where the visitor's scheme comes from: the field `scheme`, or its default. */
-export function schemeOf({ header, scheme }: ProxyRule): string {
+export function schemeSourceOf({ header, scheme }: ProxyRule): string {
   return scheme ?? (header === PROXY_PROTOCOL ? 'port' : 'X-Forwarded-Proto')
 }

@@ -57,7 +57,7 @@ export class Attendance {
    * stage may be the only one that tests a part of the change.
    * @param late the gateways that do not respond, or have not loaded the change yet
    */
-  counted(late: readonly string[]): readonly string[] {
+  countedGateways(late: readonly string[]): readonly string[] {
     const remaining = this.watched.filter(
       node => !this.#replaceableEdges.has(node) || !late.includes(node),
     )
@@ -69,8 +69,8 @@ export class Attendance {
    * `ABSENCE_MS`, returns those edges.
    * @param absent the gateways that do not respond, or have not received the change
    */
-  overdue(absent: readonly string[], now: number): string[] {
-    const blockingEdges = this.counted(absent).filter(
+  trackOverdueEdges(absent: readonly string[], now: number): string[] {
+    const blockingEdges = this.countedGateways(absent).filter(
       node => this.#replaceableEdges.has(node) && absent.includes(node),
     )
     if (blockingEdges.length > 0) this.#absentMs += now - (this.#lastCheckedAt ?? now)

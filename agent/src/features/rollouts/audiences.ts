@@ -19,7 +19,7 @@ type Write = Pick<StagedWrite<unknown>, 'writes' | 'before'>
  * A rule of the kind `gateway` has `labels`, and a rule of the kind `group` has `select`, which
  * chooses gateways by their labels.
  */
-type Membership = { readonly labels?: Labels; readonly select?: Labels } | null
+type GatewayOrGroupRule = { readonly labels?: Labels; readonly select?: Labels } | null
 type RuleLookup = (name: string) => unknown
 
 /** The gateways on which one part of a change has an effect. */
@@ -50,8 +50,8 @@ export function* audiencesOf({ writes, before }: Write, gateways: Audience): Wor
 
     // A rule that moves to another group, or a group with a new selector, has two audiences: the
     // gateways that the rule or group now covers, and the gateways that it no longer covers.
-    const hadRule = (node: string): boolean => isIn(before, node, oldGroup)
-    const hasRule = (node: string): boolean => isIn(after, node, newGroup)
+    const hadRule = (node: string): boolean => isInGroup(before, node, oldGroup)
+    const hasRule = (node: string): boolean => isInGroup(after, node, newGroup)
     if (changesAudience) {
       addAudience(`${oldGroup} to ${newGroup}: comes`, node => hasRule(node) && !hadRule(node))
       addAudience(`${oldGroup} to ${newGroup}: goes`, node => hadRule(node) && !hasRule(node))
@@ -71,7 +71,7 @@ export function* audiencesOf({ writes, before }: Write, gateways: Audience): Wor
  * @param first the gateway that `--stage-first` names. If that gateway is not in `candidates`, the
  * result is empty.
  */
-export function firstStage(
+export function chooseFirstStageGateways(
   candidates: readonly string[],
   audiences: readonly Audience[],
   first: string | undefined,
@@ -90,9 +90,9 @@ export function firstStage(
 }
 
 /** Whether a gateway is in a group. A rule without a group applies to all gateways. */
-function isIn(ruleOf: RuleLookup, node: string, group: string | undefined): boolean {
+function isInGroup(ruleOf: RuleLookup, node: string, group: string | undefined): boolean {
   if (group === undefined) return true
-  const select = (ruleOf(`${GROUP_KIND}/${group}`) as Membership)?.select
-  const labels = (ruleOf(`${GATEWAY_KIND}/${node}`) as Membership)?.labels
+  const select = (ruleOf(`${GROUP_KIND}/${group}`) as GatewayOrGroupRule)?.select
+  const labels = (ruleOf(`${GATEWAY_KIND}/${node}`) as GatewayOrGroupRule)?.labels
   return select !== undefined && selects(select, labels ?? {})
 }

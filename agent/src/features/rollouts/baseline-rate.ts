@@ -54,11 +54,11 @@ const OUTLIER = { requests: 10, growthFactor: 3 }
  */
 export function baselineRateOf(steps: readonly Sums[]): BaselineRate | null {
   const latestCounts = Array.from({ length: TRAFFIC_MIN.steps }, (_, index) =>
-    servedOf(steps[index] ?? []),
+    non4xxCount(steps[index] ?? []),
   )
   if (latestCounts.includes(0)) return null
 
-  const busySteps = steps.filter(sums => servedOf(sums) > 0)
+  const busySteps = steps.filter(sums => non4xxCount(sums) > 0)
   // If the traffic began within the oldest step, that partial step would inflate the variance.
   const completeSteps =
     busySteps.length < steps.length && busySteps.length > TRAFFIC_MIN.steps
@@ -70,10 +70,10 @@ export function baselineRateOf(steps: readonly Sums[]): BaselineRate | null {
   const typicalCount = (count: (sums: Sums) => number): number =>
     busySteps.map(count).sort((a, b) => a - b)[Math.floor(busySteps.length / 3)] ?? 0
   const requests = typicalCount(requestsOf)
-  const served = typicalCount(servedOf)
+  const served = typicalCount(non4xxCount)
   if (served < TRAFFIC_MIN.requests) return null
 
-  const burstiness = burstinessOf(completeSteps.map(servedOf))
+  const burstiness = burstinessOf(completeSteps.map(non4xxCount))
   return { requests: requests / STEP_SECONDS, served: served / STEP_SECONDS, burstiness }
 }
 
@@ -116,7 +116,7 @@ export function expectedCount(
  */
 function equivalentSeconds(gateways: readonly GatewayRate[]): number | null {
   const controls = gateways
-    .flatMap(({ now, rate }) => (rate ? { served: servedOf(now), rate: rate.served } : []))
+    .flatMap(({ now, rate }) => (rate ? { served: non4xxCount(now), rate: rate.served } : []))
     .sort((a, b) => b.served / b.rate - a.served / a.rate)
   const pooledSeconds = (group: typeof controls): number =>
     sum(group.map(({ served }) => served)) / sum(group.map(({ rate }) => rate))
@@ -135,7 +135,7 @@ function requestsOf(sums: Sums): number {
 }
 
 /** Returns the number of requests that did not get a 4xx status. */
-export function servedOf(sums: Sums): number {
+export function non4xxCount(sums: Sums): number {
   return requestsOf(sums) - countOf(sums, '4xx')
 }
 

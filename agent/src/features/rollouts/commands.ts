@@ -1,15 +1,15 @@
 /**
  * The command `raft-nginx rollout`, with `show`, `list`, `promote`, `abort` and `default`. A
  * rollout is a change that goes out in stages; `EPILOGUE` describes the stages and the exit
- * statuses. `unsettled` makes the error for the exit status 3.
+ * statuses. `notActiveError` makes the error for the exit status 3.
  */
 
 import { Argument } from 'commander'
 import {
-  gatewayLines,
+  behindGatewayLines,
   NOT_EVERYWHERE,
-  reportCount,
-  unsettled,
+  notActiveError,
+  reportActiveCount,
 } from '../../changes/cli/verdict-text.ts'
 import { reportChange } from '../../cli/changes.ts'
 import { jsonRequest, parseBody } from '../../cli/client.ts'
@@ -35,11 +35,11 @@ import { defaultText } from '../../model/rollouts/words.ts'
 import {
   awaitCompleted,
   followRollout,
-  NO_AGENT,
+  NO_AGENT_TEXT,
   readRollouts,
   requireWithdrawn,
 } from './cli/follow.ts'
-import { detailText, type Listed, stateText } from './cli/text.ts'
+import { detailText, type ListedRollout, stateText } from './cli/text.ts'
 
 export { addStagingOptions } from './cli/staging.ts'
 export type { RolloutProblem } from './problems.ts'
@@ -111,7 +111,7 @@ async function showRollout(context: Context, id: number | undefined, options: { 
 
   // The errors below only set the exit status. Their messages are empty, because the output already
   // has the reason.
-  if (isUnderWay(rollout)) throw unsettled('')
+  if (isUnderWay(rollout)) throw notActiveError('')
   if (rollout.state === 'completed') return
   // `requireWithdrawn` throws the exit status 3 if a gateway may still apply the change.
   await requireWithdrawn(context, rollout, `rollout ${rollout.id} is withdrawn`)
@@ -152,11 +152,11 @@ async function promote(
   const outcome = await awaitCompleted(context, rollout, POLICIES.promotion)
   reportChange(context, report)
   // The outcome is null if no agent responds. `NOT_EVERYWHERE` begins the error message. In a fleet
-  // with edges, `reportCount` prints a count of the gateways instead of their names.
-  if (outcome === null) throw unsettled(NOT_EVERYWHERE, NO_AGENT)
-  if (outcome.fleet.hasEdges) return reportCount(context, outcome)
+  // with edges, `reportActiveCount` prints a count of the gateways instead of their names.
+  if (outcome === null) throw notActiveError(NOT_EVERYWHERE, NO_AGENT_TEXT)
+  if (outcome.fleet.hasEdges) return reportActiveCount(context, outcome)
   if (outcome.result !== 'active')
-    throw unsettled(NOT_EVERYWHERE, ...gatewayLines(outcome.failures))
+    throw notActiveError(NOT_EVERYWHERE, ...behindGatewayLines(outcome.failures))
 }
 
 async function abort(context: Context, requestedId: number | undefined): Promise<void> {
@@ -190,7 +190,7 @@ async function setDefault(context: Context, mode: string | undefined, { time }: 
  * Normally the leader refuses to promote or abort a rollout that has ended. `--preview` sends no
  * such request to the leader, so this function makes that check for a preview.
  */
-async function findRollout(context: Context, id: number | undefined): Promise<Listed> {
+async function findRollout(context: Context, id: number | undefined): Promise<ListedRollout> {
   const { rollouts } = await readRollouts(context)
   const found = rollouts.find(listed => (id === undefined ? isUnderWay(listed) : listed.id === id))
   if (found && context.preview && !isUnderWay(found))
@@ -206,7 +206,7 @@ function noSuchRollout(id: number): CommandError {
   return failure(`there is no rollout ${id}; "raft-nginx rollout list" shows the recent rollouts`)
 }
 
-async function post({ client }: Context, path: string, body: object): Promise<Listed> {
+async function post({ client }: Context, path: string, body: object): Promise<ListedRollout> {
   const response = await client.expect({ ...jsonRequest('POST', path, body), repeatable: true })
   return { ...parseBody<Rollout>(response), progress: null }
 }

@@ -6,13 +6,13 @@
  */
 import type { Figures, Progress, Signal } from '../../model/rollouts/api-types.ts'
 import { countOf, percentileOf, type Sums, totalOf } from '../traffic/feature.ts'
-import { type BaselineRate, baselineRateOf, expectedCount, servedOf } from './baseline-rate.ts'
-import { COUNTED, type Counted, type Finding } from './finding.ts'
+import { type BaselineRate, baselineRateOf, expectedCount, non4xxCount } from './baseline-rate.ts'
+import { type Finding, STATUS_SIGNALS, type StatusSignal } from './finding.ts'
 import {
   type Evidence,
-  regressionIn,
+  findRegression,
+  findSuspectedRegression,
   shareOf,
-  suspectedRegressionIn,
   type TrafficWindow,
 } from './regression.ts'
 import { Dispersion } from './statistics.ts'
@@ -21,20 +21,20 @@ import { Dispersion } from './statistics.ts'
  * The traffic of one gateway for some seconds, by "subject": `site NAME`, `pool NAME`, or
  * `ALL_TRAFFIC` for their total. `Sums` is an array of request counters, by status and latency.
  */
-export type Reading = Readonly<Record<string, Sums>>
+export type TrafficReading = Readonly<Record<string, Sums>>
 
 /** The readings of all gateways for the same seconds, by gateway name. */
 export interface Interval {
   readonly seconds: number
-  readonly changed: ReadonlyMap<string, Reading>
-  readonly unchanged: ReadonlyMap<string, Reading>
+  readonly changed: ReadonlyMap<string, TrafficReading>
+  readonly unchanged: ReadonlyMap<string, TrafficReading>
 }
 
 /**
  * The baseline has each gateway's readings before the change, in steps of `STEP_SECONDS`, the
  * newest first.
  */
-export type Baseline = ReadonlyMap<string, readonly Reading[]>
+export type Baseline = ReadonlyMap<string, readonly TrafficReading[]>
 
 /**
  * How a change ends a site or pool: it is `removed`, or a site loses `https` but is still served by
@@ -58,7 +58,7 @@ export interface Expectations {
 }
 
 /** This subject is the sum of all affected traffic. */
-export const ALL = 'the affected traffic'
+export const ALL_TRAFFIC = 'the affected traffic'
 /** A stage needs this many requests at the changed gateways. */
 export const REQUESTS_MIN = 30
 /** A stage also needs this many requests in the last third of its time. */
@@ -84,7 +84,7 @@ interface Series {
    * How much the control gateways differ from each other, for each signal that is counted from
    * response statuses.
    */
-  readonly dispersions: ReadonlyMap<Counted, Dispersion>
+  readonly dispersions: ReadonlyMap<StatusSignal, Dispersion>
   /** The baseline totals by gateway. */
   readonly before: ReadonlyMap<string, Sums>
   /**
@@ -100,7 +100,7 @@ interface Series {
   readonly isRemovedWithoutProbes: boolean
 }
 
-export class Comparison {
+export class TrafficComparison {
   readonly #baseline: Baseline
   readonly #expectations: Expectations
   /** The series by subject. */
@@ -112,7 +112,7 @@ export class Comparison {
   constructor(baseline: Baseline, expectations: Expectations) {
     this.#baseline = baseline
     this.#expectations = expectations
-    this.#startSeries(ALL)
+    this.#startSeries(ALL_TRAFFIC)
   }
 
   add(interval: Interval): void {
@@ -132,12 +132,12 @@ export class Comparison {
 
   /** Returns a description (`Finding`) of a significant regression, or null. */
   regression(): Finding | null {
-    return this.#firstFinding(regressionIn)
+    return this.#firstFinding(findRegression)
   }
 
   /** Returns a difference in the latest requests that is not significant yet, or null. */
   suspectedRegression(): Finding | null {
-    return this.#firstFinding(suspectedRegressionIn)
+    return this.#firstFinding(findSuspectedRegression)
   }
 
   /**
@@ -169,7 +169,7 @@ export class Comparison {
 
   /** Returns the totals that `rollout show` prints. */
   figures(): Pick<Progress, 'changed' | 'unchanged'> {
-    const { changed, unchanged } = this.#series.get(ALL)?.sums.at(-1) ?? NO_TRAFFIC
+    const { changed, unchanged } = this.#series.get(ALL_TRAFFIC)?.sums.at(-1) ?? NO_TRAFFIC
     return {
       changed: figuresOf(changed, this.#lastInterval.changed.size),
       unchanged: figuresOf(unchanged, this.#lastInterval.unchanged.size),
@@ -192,7 +192,7 @@ export class Comparison {
       if (rate !== null) rates.set(gateway, rate)
     }
 
-    const dispersions = new Map(COUNTED.map(signal => [signal, new Dispersion()]))
+    const dispersions = new Map(STATUS_SIGNALS.map(signal => [signal, new Dispersion()]))
     const { endings, hasProbes } = this.#expectations
     const isRemovedWithoutProbes = endings?.get(subject) === 'removed' && !hasProbes
     const sums = this.#times.map(() => NO_TRAFFIC)
@@ -203,9 +203,10 @@ export class Comparison {
    * Runs a test on each subject, and returns the first finding. Sites come before pools, and pools
    * before `ALL_TRAFFIC`.
    */
-  #firstFinding(test: typeof regressionIn): Finding | null {
+  #firstFinding(test: typeof findRegression): Finding | null {
     const { expect, endings, hasProbes } = this.#expectations
-    const rankOf = (subject: string): number => (subject === ALL ? 2 : Number(isPool(subject)))
+    const rankOf = (subject: string): number =>
+      subject === ALL_TRAFFIC ? 2 : Number(isPool(subject))
     for (const [subject, series] of [...this.#series].sort(([a], [b]) => rankOf(a) - rankOf(b))) {
       const ending = endings?.get(subject)
       const baselineOf = (side: Side): Sums =>
@@ -297,7 +298,7 @@ function addInterval(series: Series, subject: string, interval: Interval): void 
   // Estimate how many requests the changed gateways would have had without the change.
   const expected =
     isRemovedWithoutProbes && !hasRates && unchanged.length > 0
-      ? (servedOf(totalOf(unchanged)) * changed.length) / unchanged.length
+      ? (non4xxCount(totalOf(unchanged)) * changed.length) / unchanged.length
       : expectedCount(ratesAt('changed'), ratesAt('unchanged'), interval.seconds)
 
   sums.push({
@@ -308,7 +309,7 @@ function addInterval(series: Series, subject: string, interval: Interval): void 
 }
 
 function figuresOf(sums: Sums, gateways: number): Figures {
-  const partOf = (signal: Counted): number => shareOf(signal, sums).part
+  const partOf = (signal: StatusSignal): number => shareOf(signal, sums).part
   return {
     gateways,
     requests: countOf(sums, 'requests'),

@@ -19,13 +19,13 @@ import type { Clock } from '../../os/clock.ts'
 import { finishInTurns } from '../../os/turns.ts'
 import { restoredIndex } from '../../platform/restored.ts'
 import type { Impact, Replay } from '../explain/feature.ts'
-import { audiencesOf, firstStage } from './audiences.ts'
-import { forecastOf, unexpectedRefusals } from './forecast.ts'
+import { audiencesOf, chooseFirstStageGateways } from './audiences.ts'
+import { forecastImpacts, unexpectedRefusals } from './forecast.ts'
 import { intentOf, NO_INTENT } from './intent.ts'
 import type { Initiator, Moves } from './moves.ts'
-import type { ConditionOf, Observer, Watch } from './observer.ts'
+import type { ConditionCheck, Observer, TrafficWatch } from './observer.ts'
 import { conditionOf } from './sample.ts'
-import { stagesFor } from './stages.ts'
+import { stageSizes } from './stages.ts'
 import type { StoredRollout } from './store.ts'
 
 export interface DriverOptions {
@@ -61,7 +61,7 @@ const LAST_STAGE_MAX = 1_000
 export class Driver {
   readonly #options: DriverOptions
   /** The watch of each rollout's current stage, by the rollout's id. */
-  readonly #watches = new Map<number, { readonly stage: number; readonly watch: Watch }>()
+  readonly #watches = new Map<number, { readonly stage: number; readonly watch: TrafficWatch }>()
   /** The rollouts as they were when this leader began to drive them. */
   #inheritedRollouts: readonly StoredRollout[] = []
   /** Caches the predicted effects of the staged rules on recent requests (forecast.ts). */
@@ -124,7 +124,7 @@ export class Driver {
       0,
       isNextLast ? LAST_STAGE_MAX : stages[stage],
     )
-    return moves.widen(rollout, { gateways: nextGateways, stages, stage: stage + 1 })
+    return moves.startStage(rollout, { gateways: nextGateways, stages, stage: stage + 1 })
   }
 
   /**
@@ -168,13 +168,13 @@ export class Driver {
     if (!rollout.gateways.some(gateway => affected.includes(gateway)))
       return moves.withdraw(rollout, 'its gateways have left the group or the cluster', null)
 
-    const watch = await this.#watchOf(rollout, rollouts)
+    const watch = await this.#getOrStartWatch(rollout, rollouts)
     const { kind, why } = await watch.step(clock.now())
     if (kind === 'withdraw') return moves.withdraw(rollout, why, null)
     // `overdue` has the edges of the stage that have been absent for too long.
     if (watch.overdue.length > 0) return this.#replaceEdges(rollout, watch.overdue)
     if (kind === 'pass') return this.advance(rollout, why, null)
-    return kind === 'hold' && rollout.state === 'running' && moves.hold(rollout, why)
+    return kind === 'hold' && rollout.state === 'running' && moves.setWaiting(rollout, why)
   }
 
   /**
@@ -185,7 +185,11 @@ export class Driver {
    */
   async #startFirstStage(rollout: StoredRollout): Promise<boolean> {
     const { book, moves, observer, clock } = this.#options
-    const refusal = unexpectedRefusals(await this.#impactsOf(rollout), rollout.expect, book.staged)
+    const refusal = unexpectedRefusals(
+      await this.#cachedForecast(rollout),
+      rollout.expect,
+      book.staged,
+    )
     if (refusal !== null) return moves.withdraw(rollout, refusal, null)
 
     // `unfit` says why the other gateways cannot take part, and `gateways` counts all affected
@@ -195,24 +199,24 @@ export class Driver {
       this.#affectedGateways(rollout),
     )
     const first = await this.#firstStageGateways(rollout, serving)
-    const stages = stagesFor(gateways, first.length)
-    if (first.length > 0) return moves.widen(rollout, { gateways: first, stages, stage: 1 })
+    const stages = stageSizes(gateways, first.length)
+    if (first.length > 0) return moves.startStage(rollout, { gateways: first, stages, stage: 1 })
 
     if (rollout.state === 'waiting' || clock.wallMs() < rollout.startedAt + FIRST_STAGE_SEARCH_MS)
       return false
     const causes = unfit.slice(0, 3).join('; ') || 'its group is empty'
-    return moves.hold(rollout, `no gateway can take the first stage (${causes})`)
+    return moves.setWaiting(rollout, `no gateway can take the first stage (${causes})`)
   }
 
   /**
    * Returns the "impacts" of the staged rules: the groups of recent requests that they would
    * affect.
    */
-  async #impactsOf({ id, of }: StoredRollout): Promise<readonly Impact[]> {
+  async #cachedForecast({ id, of }: StoredRollout): Promise<readonly Impact[]> {
     const { book, replay } = this.#options
     if (of !== 'rules' || replay === null) return []
     if (this.#forecast?.id !== id)
-      this.#forecast = { id, impacts: await forecastOf(replay, book.staged) }
+      this.#forecast = { id, impacts: await forecastImpacts(replay, book.staged) }
     return this.#forecast.impacts
   }
 
@@ -222,7 +226,7 @@ export class Driver {
     // An audience is the set of gateways that one part of the change affects. The first stage needs
     // a gateway from each audience. `rollout.first` is the gateway of `--stage-first`.
     const audiences = await finishInTurns(audiencesOf(book.staged, gatewaysIn(null)))
-    return firstStage(serving, audiences, rollout.first)
+    return chooseFirstStageGateways(serving, audiences, rollout.first)
   }
 
   /**
@@ -246,11 +250,14 @@ export class Driver {
         : candidates.slice(0, stages[stage - 1])
     if (gateways.length === 0) return false
     this.#watches.delete(id)
-    return moves.widen(rollout, { gateways, stages, stage, replacements: replacements + 1 })
+    return moves.startStage(rollout, { gateways, stages, stage, replacements: replacements + 1 })
   }
 
   /** Returns the watch of the rollout's current stage, and starts one if there is none. */
-  async #watchOf(rollout: StoredRollout, rollouts: readonly StoredRollout[]): Promise<Watch> {
+  async #getOrStartWatch(
+    rollout: StoredRollout,
+    rollouts: readonly StoredRollout[],
+  ): Promise<TrafficWatch> {
     const { id, stage } = rollout
     const existing = this.#watches.get(id)
     if (existing?.stage === stage) return existing.watch
@@ -267,7 +274,7 @@ export class Driver {
     const { book, observer } = this.#options
     // The intent lists the differences in traffic that the change is obviously meant to cause.
     const intent = rollout.of === 'rules' ? await finishInTurns(intentOf(book.staged)) : NO_INTENT
-    const impacts = await this.#impactsOf(rollout)
+    const impacts = await this.#cachedForecast(rollout)
     const isTakenOver = this.#inheritedRollouts.some(
       other => other.id === id && other.stage === stage && other.gateways.length > 0,
     )
@@ -282,7 +289,7 @@ export class Driver {
    * Returns the function that tells whether a gateway runs the change. That function reads the
    * gateway's "sample", in which the gateway reports its state and traffic.
    */
-  #conditionCheckOf(rollout: StoredRollout, index: number): ConditionOf {
+  #conditionCheckOf(rollout: StoredRollout, index: number): ConditionCheck {
     const { trials } = this.#options
     if (rollout.of === 'files' && trials) return node => trials.conditionOf(node)
     return (_, sample, knownFaults) =>

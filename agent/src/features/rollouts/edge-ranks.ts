@@ -11,7 +11,7 @@ import { createHash } from 'node:crypto'
 import { z } from 'zod'
 import type { NodesBehind } from '../../model/gateways/progress-text.ts'
 import type { EdgeResponse, FoldedEdges } from '../../platform/gather/topic.ts'
-import type { Scored } from './stages.ts'
+import type { ScoredGateway } from './stages.ts'
 
 /**
  * The leader's query, which the types call a "question": the rollout's id, the Unix seconds whose
@@ -22,13 +22,13 @@ const querySchema = z.object({ id: z.int(), span: z.tuple([z.int(), z.int()]), n
  * An edge's score, or a text that says why the edge cannot take part, or null if the edge has no
  * nginx.
  */
-const standingSchema = z.union([z.array(z.number()).max(8), z.string().max(200), z.null()])
+const scoreOrReasonSchema = z.union([z.array(z.number()).max(8), z.string().max(200), z.null()])
 
 export type RankQuestion = z.output<typeof querySchema>
-export type Standing = z.output<typeof standingSchema>
+export type ScoreOrReason = z.output<typeof scoreOrReasonSchema>
 
 export interface EdgeRanking {
-  readonly scored: readonly Scored[]
+  readonly scored: readonly ScoredGateway[]
   /** The edges that cannot take part, grouped by reason. */
   readonly unfit: readonly NodesBehind[]
   /** The number of edges, except those that report that they have no nginx. */
@@ -39,16 +39,16 @@ export interface EdgeRanking {
  * Defines the query for the edges, in the form that platform/gather takes.
  * @param ownStanding computes this node's standing. It is called only on an edge.
  */
-export function standingOfEdges(
-  ownStanding: (query: RankQuestion) => Promise<Standing>,
-): FoldedEdges<RankQuestion, Standing> {
+export function edgeRankingQuery(
+  ownStanding: (query: RankQuestion) => Promise<ScoreOrReason>,
+): FoldedEdges<RankQuestion, ScoreOrReason> {
   return {
     // `question` and `value` parse the query and one edge's response. `FoldedEdges` means that
     // equal responses are merged.
     name: 'rollout',
     timeoutMs: 3_000,
     question: json => querySchema.parse(json),
-    value: json => standingSchema.parse(json),
+    value: json => scoreOrReasonSchema.parse(json),
     own: ownStanding,
   }
 }
@@ -59,7 +59,7 @@ export function standingOfEdges(
  * @param rolloutId seeds the order of edges with equal scores
  */
 export function rankingOf(
-  responses: readonly EdgeResponse<Standing>[],
+  responses: readonly EdgeResponse<ScoreOrReason>[],
   rolloutId: number,
 ): EdgeRanking {
   // Each response stands for the edges in `nodes`. If they have not responded, `silence` says why,

@@ -14,10 +14,10 @@ import type { Trials } from '../../model/rollouts/trials.ts'
 import type { Replay } from '../explain/feature.ts'
 import type { Feature } from '../feature.ts'
 import type { FleetTraffic } from '../traffic/feature.ts'
-import { ownRollouts, PROBLEM_NAMES } from './problems.ts'
+import { PROBLEM_NAMES, rolloutsStatusSchema } from './problems.ts'
 import { RolloutRefusal, Rollouts } from './rollouts.ts'
 import { ROLLOUT_ROUTES } from './routes.ts'
-import { withdrawalsOf } from './store.ts'
+import { withdrawalCount } from './store.ts'
 
 /** The services of other features that rollouts use. A service is null if its feature is off. */
 export interface Needs {
@@ -54,7 +54,9 @@ export const ROLLOUTS: Feature<Rollouts, Needs> = {
       : null,
   status: {
     field: 'rollouts',
-    schema: ownRollouts.describe('Only for monitors and admins, and not through a gateway.'),
+    schema: rolloutsStatusSchema.describe(
+      'Only for monitors and admins, and not through a gateway.',
+    ),
     of(rollouts, { incoming, caller }) {
       // The problems are hidden from requests through nginx, and from callers without the role
       // `monitor`. `checkPermission` returns a refusal, or null.
@@ -75,7 +77,7 @@ export const ROLLOUTS: Feature<Rollouts, Needs> = {
     metrics.counter(
       'rollouts_withdrawn_total',
       'Rollouts that the leader has withdrawn by itself, in the whole cluster.',
-      withdrawalsOf(known),
+      withdrawalCount(known),
     )
     const help = '1 while a rollout waits for a person, or for an hour after a withdrawal.'
     metrics.gauges(

@@ -28,11 +28,11 @@ export interface Finding {
  * `refusals` are requests that a rule has refused, and `missing` are all other requests with a 4xx
  * status.
  */
-export const COUNTED = ['errors', 'refusals', 'redirects', 'missing'] as const
-export type Counted = (typeof COUNTED)[number]
+export const STATUS_SIGNALS = ['errors', 'refusals', 'redirects', 'missing'] as const
+export type StatusSignal = (typeof STATUS_SIGNALS)[number]
 
 /** For each signal, the words that say what happened to the requests. */
-export const WORDS: Readonly<Record<Counted, string>> = {
+export const SIGNAL_PHRASES: Readonly<Record<StatusSignal, string>> = {
   errors: 'failed',
   refusals: 'were refused',
   redirects: 'were redirected',
@@ -68,6 +68,6 @@ function percent(share: Share): string {
  * Returns the finding's text, followed by the `--stage-expect` option that would let the change
  * pass.
  */
-export function withRemedy({ signal, text }: Finding): string {
+export function textWithRemedy({ signal, text }: Finding): string {
   return `${text}. If that is intended, add ${expectationText([signal])}`
 }

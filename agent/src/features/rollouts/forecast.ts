@@ -11,12 +11,12 @@ import type { Signal } from '../../model/rollouts/api-types.ts'
 import { expectationText } from '../../model/rollouts/words.ts'
 import type { Site } from '../../model/sites/site.ts'
 import {
-  anonymousText,
   type Impact,
   impactText,
   REPLAYED_CHANGES_MAX,
   REPLAYED_KINDS,
   type Replay,
+  redactedImpactText,
 } from '../explain/feature.ts'
 import { POOL, type Pool } from '../pools/feature.ts'
 import { poolsWithoutTls, SITE } from '../sites/feature.ts'
@@ -31,7 +31,10 @@ type Write = Pick<StagedWrite<unknown>, 'writes' | 'before'>
  * Returns the impacts of the change, the largest first. A very large change is not replayed, and
  * gives an empty list.
  */
-export async function forecastOf(replay: Replay, { writes, before }: Write): Promise<Impact[]> {
+export async function forecastImpacts(
+  replay: Replay,
+  { writes, before }: Write,
+): Promise<Impact[]> {
   const changes: RuleDiff[] = []
   for (const [name, after] of writes) {
     const [kind, id] = splitName(name)
@@ -47,7 +50,7 @@ export async function forecastOf(replay: Replay, { writes, before }: Write): Pro
     return (writes.has(name) ? writes.get(name) : before(name)) as Pool | null
   }
   // These are the stored sites whose requests the change may affect.
-  const sites = replay.sitesOf(changes)
+  const sites = replay.sitesToReplay(changes)
   const tlsChecks = changes
     .filter(
       ({ kind, id, before, after }) => kind === SITE.name && before && after && sites.includes(id),
@@ -75,7 +78,9 @@ export function unexpectedRefusals(
 
   // The change's author will read this text, and may have no right to see the traffic of other
   // sites. So the text has details only if the change itself writes the affected site.
-  const text = writes.has(`site/${largest.site}`) ? impactText(largest) : anonymousText(largest)
+  const text = writes.has(`site/${largest.site}`)
+    ? impactText(largest)
+    : redactedImpactText(largest)
   const signals = new Set(refusals.flatMap(({ effect }) => effect.signal ?? []))
   return `${text}. If that is intended, add ${expectationText([...signals])}`
 }

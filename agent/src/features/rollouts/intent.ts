@@ -16,8 +16,8 @@ import type { Work } from '../../lib/work.ts'
 import type { Signal } from '../../model/rollouts/api-types.ts'
 import { losesTarget, type PathChange, pathChangesOf } from '../../model/sites/path-changes.ts'
 import type { Site } from '../../model/sites/site.ts'
-import { ALL, type Ending } from './comparison.ts'
-import { COUNTED } from './finding.ts'
+import { ALL_TRAFFIC, type Ending } from './comparison.ts'
+import { STATUS_SIGNALS } from './finding.ts'
 
 /**
  * `writes` has the new rules by `kind/id`, with null for a deletion. `before` returns a stored
@@ -72,7 +72,8 @@ export function* intentOf({ writes, before }: Write): Work<Intent> {
   const [commonEnding, ...otherEndings] = new Set(
     Array.from(signalsBySite.keys(), id => endings.get(`site ${id}`)),
   )
-  if (commonEnding !== undefined && otherEndings.length === 0) endings.set(ALL, commonEnding)
+  if (commonEnding !== undefined && otherEndings.length === 0)
+    endings.set(ALL_TRAFFIC, commonEnding)
   return {
     endings,
     signalsAt: (site, path) => [...ruleSignals, ...(signalsBySite.get(site)?.(path) ?? [])],
@@ -91,7 +92,7 @@ function endingOf(before: Site, after: Site | null): Ending | null {
 /** Returns a function that gives the intended signals for each path of one changed site. */
 function signalsOf(before: Site, after: Site | null): (path: string) => readonly Signal[] {
   // A site that is removed or switched off may respond with any status.
-  if (after === null || after.off) return () => COUNTED
+  if (after === null || after.off) return () => STATUS_SIGNALS
 
   const changesLimitsOrMaintenance =
     differ(before, after, 'limits') || differ(before, after, 'maintenance')

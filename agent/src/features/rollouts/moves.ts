@@ -14,7 +14,7 @@
 
 import { recordChange } from '../../changes/history/record.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
-import type { RuleWrite } from '../../changes/rule-writer.ts'
+import type { RuleWriteResult } from '../../changes/rule-writer.ts'
 import type { Logger } from '../../lib/logger.ts'
 import { BY_THE_CLUSTER, type Origin } from '../../model/history/api-types.ts'
 import { authorText } from '../../model/history/words.ts'
@@ -22,14 +22,14 @@ import type { Trial, Trials } from '../../model/rollouts/trials.ts'
 import { withdrawalText } from '../../model/rollouts/words.ts'
 import type { Clock } from '../../os/clock.ts'
 import { commit, type RecordNode, WriteFailed } from '../../platform/records.ts'
-import { ALL } from './comparison.ts'
+import { ALL_TRAFFIC } from './comparison.ts'
 import {
-  creationOf,
+  planCreation,
   type RolloutRecord,
   readRollouts,
   type StoredRollout,
-  update,
-  withdrawalsOf,
+  updateOperation,
+  withdrawalCount,
 } from './store.ts'
 
 export interface MovesOptions {
@@ -56,13 +56,13 @@ export class Moves {
     this.#options = options
   }
 
-  async widen(
+  async startStage(
     rollout: StoredRollout,
     next: Pick<RolloutRecord, 'gateways' | 'stages' | 'stage' | 'replacements'>,
   ): Promise<boolean> {
     const { book, logger } = this.#options
     // The rule book commits the update of the rollout's record together with the staged rules.
-    const recordUpdate = update(rollout, { ...next, state: 'running', reason: '' })
+    const recordUpdate = updateOperation(rollout, { ...next, state: 'running', reason: '' })
     const isWritten = succeeded(await book.staged.widen(rollout.id, next.gateways, [recordUpdate]))
     const stage = `stage ${next.stage} of ${next.stages.length}`
     if (isWritten)
@@ -70,10 +70,10 @@ export class Moves {
     return isWritten
   }
 
-  async hold(rollout: StoredRollout, why: string): Promise<boolean> {
+  async setWaiting(rollout: StoredRollout, why: string): Promise<boolean> {
     const { node, logger } = this.#options
     const reason = oneLine(why)
-    const isWritten = await commit(node, [update(rollout, { state: 'waiting', reason })])
+    const isWritten = await commit(node, [updateOperation(rollout, { state: 'waiting', reason })])
     if (isWritten) logger.warn({}, `rollout ${rollout.id} waits: ${reason}`)
     return isWritten
   }
@@ -84,7 +84,10 @@ export class Moves {
    */
   async complete(rollout: StoredRollout, remark: string, by: Initiator): Promise<boolean> {
     if (rollout.trial !== undefined) return this.#finishTrial(rollout, null, remark, by)
-    const recordUpdate = update(rollout, await this.endFields(rollout, 'completed', remark, by))
+    const recordUpdate = updateOperation(
+      rollout,
+      await this.endFields(rollout, 'completed', remark, by),
+    )
     const written = await this.#options.book.staged.commit(rollout.id, [recordUpdate])
     // Only the result of a refused write has the field `why`.
     if (!('why' in written)) return succeeded(written)
@@ -93,7 +96,10 @@ export class Moves {
 
   async withdraw(rollout: StoredRollout, reason: string, by: Initiator): Promise<boolean> {
     if (rollout.trial !== undefined) return this.#finishTrial(rollout, reason, '', by)
-    const recordUpdate = update(rollout, await this.endFields(rollout, 'withdrawn', reason, by))
+    const recordUpdate = updateOperation(
+      rollout,
+      await this.endFields(rollout, 'withdrawn', reason, by),
+    )
     return succeeded(await this.#options.book.staged.drop(rollout.id, [recordUpdate]))
   }
 
@@ -106,7 +112,7 @@ export class Moves {
     earlier: readonly StoredRollout[],
     gatewayCount: number,
   ): Promise<boolean> {
-    const { operations } = creationOf(earlier, {
+    const { operations } = planCreation(earlier, {
       of: 'files',
       trial: trial.id,
       summary: 'a trial push of config sync',
@@ -118,7 +124,7 @@ export class Moves {
       // requests.
       sites: null,
       pools: [],
-      needs: [[ALL]],
+      needs: [[ALL_TRAFFIC]],
       needsReload: true,
       stages: [1, gatewayCount],
       gateways: [trial.node],
@@ -147,13 +153,13 @@ export class Moves {
       reason,
       initiator,
     )
-    return commit(this.#options.node, [update(rollout, ending)])
+    return commit(this.#options.node, [updateOperation(rollout, ending)])
   }
 
   /** Records a withdrawal in the change history. Each agent then also writes it to its own log. */
   async logWithdrawal(rollout: StoredRollout, origin: Origin): Promise<boolean> {
     const draft = { origin, objects: [], summary: withdrawalText(rollout) }
-    const recordUpdate = update(rollout, { unlogged: undefined })
+    const recordUpdate = updateOperation(rollout, { unlogged: undefined })
     return (await recordChange(this.#options.node, draft, [recordUpdate])) !== null
   }
 
@@ -169,7 +175,7 @@ export class Moves {
     const common = { state, reason: oneLine(reason), endedBy, endedAt: Math.round(clock.wallMs()) }
     if (state === 'completed') return { ...common, stage: Math.max(1, rollout.stages.length) }
 
-    const withdrawals = withdrawalsOf(await readRollouts(node)) + (by === null ? 1 : 0)
+    const withdrawals = withdrawalCount(await readRollouts(node)) + (by === null ? 1 : 0)
     // `withdrawals` counts the leader's own withdrawals, for the metrics. `unlogged` has the author
     // of a withdrawal that is not in the change history yet. When the leader's job sees that field,
     // it calls `logWithdrawal`.
@@ -198,7 +204,7 @@ export class Moves {
  */
 export const BY_ANOTHER_CHANGE: Origin = { ...BY_THE_CLUSTER }
 
-function succeeded(written: RuleWrite): boolean {
+function succeeded(written: RuleWriteResult): boolean {
   if (written.kind === 'failed') throw new WriteFailed(written.outcome)
   return written.kind === 'changed'
 }

@@ -88,7 +88,7 @@ export class NameProbes {
     this.#siteProblems = nginxState.siteProblems()
     // If nginx has loaded a new configuration since the last round, all targets become urgent
     // again.
-    if (run.sites !== nginxState.sites()) run.schedule.hurry(run.targets)
+    if (run.sites !== nginxState.sites()) run.schedule.prioritize(run.targets)
     run.sites = nginxState.sites()
     void run.schedule.round(now)
   }

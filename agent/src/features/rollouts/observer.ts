@@ -26,17 +26,17 @@ import type { Impact } from '../explain/feature.ts'
 import { SETTLE_SECONDS } from '../traffic/feature.ts'
 import { Attendance } from './attendance.ts'
 import { STEP_SECONDS } from './baseline-rate.ts'
-import { Comparison, type Reading } from './comparison.ts'
-import { type RankQuestion, rankingOf, type Standing, standingOfEdges } from './edge-ranks.ts'
+import { TrafficComparison, type TrafficReading } from './comparison.ts'
+import { edgeRankingQuery, type RankQuestion, rankingOf, type ScoreOrReason } from './edge-ranks.ts'
 import type { Intent } from './intent.ts'
 import { nameVerdict } from './name-verdict.ts'
 import { type OutcomeSides, PathComparison } from './path-comparison.ts'
-import { type Probed, probeAll, probedAt } from './probes.ts'
+import { createGatewayProber, type GatewayProber, probeAll } from './probes.ts'
 import { RedirectTargets } from './redirect-targets.ts'
 import { isServing, SAMPLE_PATH, type Sample, type Span, sample, siteFaults } from './sample.ts'
-import { type StageState, StageWatch, type Verdict } from './stage-watch.ts'
-import { type Candidate, isLastStage, ranked } from './stages.ts'
-import { Statuses } from './statuses.ts'
+import { StageJudge, type StageState, type Verdict } from './stage-watch.ts'
+import { type Candidate, isLastStage, rankGateways } from './stages.ts'
+import { StatusCollector } from './statuses.ts'
 import type { StoredRollout } from './store.ts'
 
 export interface ObserverOptions {
@@ -46,7 +46,7 @@ export interface ObserverOptions {
   /** Returns the sample of this node's own gateway, for the rollout with this id. */
   own(id: number, spans: readonly Span[], askedAt: number): Promise<Sample>
   /** On an edge, returns how well the edge suits a stage (edge-ranks.ts). */
-  ownStanding(question: RankQuestion): Promise<Standing>
+  ownStanding(question: RankQuestion): Promise<ScoreOrReason>
   /**
    * Returns the token to send with requests for samples, if the agents do not authenticate each
    * other.
@@ -63,7 +63,7 @@ export type Samples = ReadonlyMap<string, Sample | string>
  * Tells whether a gateway of the stage runs the change.
  * @param knownFaults faults of sites that the change has not caused
  */
-export type ConditionOf = (
+export type ConditionCheck = (
   node: string,
   response: Sample | string,
   knownFaults: ReadonlySet<string>,
@@ -73,7 +73,7 @@ export type ConditionOf = (
 interface Goal {
   /** The log index of the staged rules. */
   readonly index: number
-  readonly conditionOf: ConditionOf
+  readonly conditionOf: ConditionCheck
 }
 
 const SAMPLE_TIMEOUT_MS = 2_000
@@ -95,7 +95,7 @@ const AFTERMATH_SECONDS = 3
 
 export class Observer {
   readonly #options: ObserverOptions
-  readonly #askRanks: Query<RankQuestion, Sample, Standing>
+  readonly #askRanks: Query<RankQuestion, Sample, ScoreOrReason>
   /** The faults of sites that members had before they got the change of this rollout. */
   #oldFaults = { id: 0, faults: new Set<string>() }
 
@@ -103,10 +103,10 @@ export class Observer {
     this.#options = options
     // This defines the query for the ranking. Members respond with a sample, and edges with their
     // "standing": a score, or the reason why they cannot take part.
-    this.#askRanks = options.gather.topic<RankQuestion, Sample, Standing>({
+    this.#askRanks = options.gather.topic<RankQuestion, Sample, ScoreOrReason>({
       own: ({ id, span, now }) => options.own(id, [span], now),
       members: { request: ({ id, span, now }) => sampleRequest(id, [span], now) },
-      edges: standingOfEdges(options.ownStanding),
+      edges: edgeRankingQuery(options.ownStanding),
     })
   }
 
@@ -122,7 +122,7 @@ export class Observer {
    * Asks these gateways for a sample. With `withProbes`, an edge also requests the `--stage-probe`
    * URLs.
    */
-  async ask(
+  async fetchSamples(
     rollout: StoredRollout,
     nodes: readonly string[],
     spans: readonly Span[],
@@ -174,7 +174,7 @@ export class Observer {
         ? []
         : candidateOf(response, rollout, node === gather.self),
     )
-    const serving = ranked(candidates, rollout, edgeRanking.scored)
+    const serving = rankGateways(candidates, rollout, edgeRanking.scored)
 
     // Collect the reasons of the members that cannot take part.
     const unfit = samples
@@ -214,7 +214,7 @@ export class Observer {
       readonly impacts: readonly Impact[]
       readonly isTakenOver: boolean
     },
-  ): Promise<Watch> {
+  ): Promise<TrafficWatch> {
     // `attendance` decides which gateways of the stage are watched, and which absent edges must be
     // replaced.
     const attendance = new Attendance(rollout, node => this.#options.gather.roleOf(node) === 'edge')
@@ -225,8 +225,12 @@ export class Observer {
         : others
 
     // Read the baseline of both groups.
-    const spans = spansBefore(rollout, earlier)
-    const baselineSamples = await this.ask(rollout, [...attendance.watched, ...controls], spans)
+    const spans = baselineSpans(rollout, earlier)
+    const baselineSamples = await this.fetchSamples(
+      rollout,
+      [...attendance.watched, ...controls],
+      spans,
+    )
     const baseline = new Map(
       Array.from(baselineSamples, ([node, response]) => {
         const readings = typeof response === 'string' ? [] : response.readings
@@ -243,13 +247,13 @@ export class Observer {
     }
     // Set up the tests: of whole sites and pools, of single paths, and of the pages to which the
     // change redirects. `rollout.expect` has the differences that `--stage-expect` allows.
-    const comparison = new Comparison(baseline, { ...settings, endings: intent.endings })
+    const comparison = new TrafficComparison(baseline, { ...settings, endings: intent.endings })
     const outcomes = outcomesOf(baselineSamples, attendance.watched, controls)
     const paths = new PathComparison(outcomes, (site, path) => [
       ...rollout.expect,
       ...intent.signalsAt(site, path),
     ])
-    const stage = new StageWatch(settings, comparison, paths, this.#options.clock.now())
+    const stage = new StageJudge(settings, comparison, paths, this.#options.clock.now())
     const redirects = new RedirectTargets(impacts, outcomes.changed, rollout.expect)
 
     // A fault of a site is not blamed on the change if the control group has it too. The last stage
@@ -257,7 +261,7 @@ export class Observer {
     const hasOldFaults = isLastStage(rollout) && this.#oldFaults.id === rollout.id
     const oldFaults = hasOldFaults ? [...this.#oldFaults.faults] : []
     const options = { rollout, controls, stage, redirects, oldFaults, from, attendance }
-    return new Watch(this, { ...options, ...goal })
+    return new TrafficWatch(this, { ...options, ...goal })
   }
 
   /**
@@ -266,24 +270,24 @@ export class Observer {
    * at the address that it reports for its sites. Other members are not trusted to report an
    * address, and are probed at their Raft host.
    */
-  async probeTargetOf(
+  async proberFor(
     rollout: StoredRollout,
     node: string,
     response: Sample | string | undefined,
-  ): Promise<Probed | null | undefined> {
+  ): Promise<GatewayProber | null | undefined> {
     const member = this.#member(node)
-    if (member === undefined) return this.#edgeProbeTargetOf(rollout, node)
+    if (member === undefined) return this.#edgeProberFor(rollout, node)
 
     // A sample's `sites` has the address and the ports at which the gateway serves sites.
     const sites = rollout.of === 'rules' && typeof response === 'object' ? response.sites : null
     const host =
       (member?.role === 'voter' && sites?.address) || parseHostPort(member?.address ?? '')?.host
-    return host ? probedAt({ node, host, ports: sites }) : null
+    return host ? createGatewayProber({ node, host, ports: sites }) : null
   }
 
   /** An edge has no open port, so it requests the URLs itself and reports the results. */
-  async #edgeProbeTargetOf(rollout: StoredRollout, node: string): Promise<Probed | undefined> {
-    const [response] = samplesOf(await this.ask(rollout, [node], [], true), [node])
+  async #edgeProberFor(rollout: StoredRollout, node: string): Promise<GatewayProber | undefined> {
+    const [response] = samplesOf(await this.fetchSamples(rollout, [node], [], true), [node])
     const resultOf = async (url: string) =>
       response?.probes?.[rollout.probes.indexOf(url)] ?? 'no result'
     return response && { node, resultOf }
@@ -294,11 +298,11 @@ export class Observer {
   }
 }
 
-interface WatchOptions extends Goal {
+interface TrafficWatchOptions extends Goal {
   readonly attendance: Attendance
   readonly rollout: StoredRollout
   readonly controls: readonly string[]
-  readonly stage: StageWatch
+  readonly stage: StageJudge
   readonly redirects: RedirectTargets
   /** These faults of sites are not caused by the change. */
   readonly oldFaults: readonly string[]
@@ -307,18 +311,18 @@ interface WatchOptions extends Goal {
 }
 
 /** Samples the gateways during one stage, and passes the results to the stage's `StageJudge`. */
-export class Watch {
+export class TrafficWatch {
   /** The judge of the stage. */
-  readonly stage: StageWatch
+  readonly stage: StageJudge
   /** The absent edges that must be replaced, as the last call of `step` has found them. */
   overdue: readonly string[] = []
   readonly #observer: Observer
-  readonly #options: WatchOptions
-  readonly #statuses = new Statuses()
+  readonly #options: TrafficWatchOptions
+  readonly #statuses = new StatusCollector()
   /** The first Unix second whose traffic has not been compared yet. */
   #from: number
 
-  constructor(observer: Observer, options: WatchOptions) {
+  constructor(observer: Observer, options: TrafficWatchOptions) {
     this.#observer = observer
     this.#options = options
     this.stage = options.stage
@@ -335,7 +339,7 @@ export class Watch {
     const end = this.#observer.countedUntil
     const from = Math.max(this.#from, end - RECENT_SECONDS)
     const spans: Span[] = from < end ? [[from, end]] : []
-    const samples = await this.#observer.ask(rollout, [...watched, ...controls], spans)
+    const samples = await this.#observer.fetchSamples(rollout, [...watched, ...controls], spans)
 
     // Find out which gateways run the change, and which of them count for the verdict.
     const knownFaults = new Set([
@@ -348,7 +352,7 @@ export class Watch {
           [node, await conditionOf(node, samples.get(node) ?? '', knownFaults)] as const,
       ),
     )
-    const counted = attendance.counted(
+    const counted = attendance.countedGateways(
       allConditions.flatMap(([node, { kind }]) => (kind === 'loading' ? node : [])),
     )
     // A silent agent does not hold up the last stage. Its gateway gets the stored change when the
@@ -360,7 +364,7 @@ export class Watch {
     const upToDate = samplesOf(samples, watched).filter(
       ({ rules }) => (rules?.latest ?? 0) >= index,
     )
-    this.overdue = attendance.overdue(
+    this.overdue = attendance.trackOverdueEdges(
       watched.filter(node => upToDate.every(response => response.node !== node)),
       now,
     )
@@ -398,7 +402,7 @@ export class Watch {
       conditions: new Map(conditions),
       names,
       brokenRedirect: redirects.regression(),
-      withStatus: finding => this.#statuses.describe(finding),
+      withStatus: finding => this.#statuses.appendStatus(finding),
       probe: () => this.#probe(gateways, samples),
     }
     return this.stage.judge(state, now)
@@ -412,8 +416,7 @@ export class Watch {
     const { rollout, controls } = this.#options
     const { probes, expect, of } = rollout
     if (probes.length === 0) return null
-    const proberOf = (node: string) =>
-      this.#observer.probeTargetOf(rollout, node, samples.get(node))
+    const proberOf = (node: string) => this.#observer.proberFor(rollout, node, samples.get(node))
 
     const probers = await Promise.all(gateways.map(proberOf))
     if (probers.includes(null)) return 'the address of a gateway is unknown'
@@ -476,7 +479,7 @@ function samplesOf(samples: Samples, nodes: readonly string[]): Sample[] {
   return nodes.map(node => samples.get(node)).filter(response => typeof response === 'object')
 }
 
-function readingsOf(samples: Samples, nodes: readonly string[]): Map<string, Reading> {
+function readingsOf(samples: Samples, nodes: readonly string[]): Map<string, TrafficReading> {
   return new Map(
     samplesOf(samples, nodes).flatMap(({ node, readings: [reading] }) =>
       reading ? [[node, reading] as const] : [],
@@ -495,7 +498,7 @@ function outcomesOf(
 }
 
 /** Returns the steps of the baseline, the newest first. */
-function spansBefore({ startedAt }: StoredRollout, earlier: readonly StoredRollout[]): Span[] {
+function baselineSpans({ startedAt }: StoredRollout, earlier: readonly StoredRollout[]): Span[] {
   const { stepSeconds, steps, stepsBack } = BASELINE
   const last = Math.floor((startedAt / 1000 - SETTLE_SECONDS) / stepSeconds) * stepSeconds
   const withdrawn = earlier.filter(({ state }) => state === 'withdrawn')

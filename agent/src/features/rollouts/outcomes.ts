@@ -14,7 +14,7 @@ import type { OutcomeCounts, SiteCounts } from '../traffic/feature.ts'
  * order must not change, because agents of other versions read these arrays.
  */
 export type Outcomes = Readonly<z.output<typeof outcomes>>
-export const OUTCOME_AT = { good: 0, errors: 1, missing: 2, refusals: 3, redirects: 4 } as const
+export const OUTCOME_INDEX = { good: 0, errors: 1, missing: 2, refusals: 3, redirects: 4 } as const
 export const NO_OUTCOMES: Outcomes = [0, 0, 0, 0, 0]
 
 /**
@@ -74,7 +74,7 @@ export function outcomeReadingOf(
       .slice(0, RANKED_MAX)
   const kept = [
     ...topKeysBy(([good]) => good),
-    ...topKeysBy(counts => requestsOf(counts) - counts[OUTCOME_AT.good]),
+    ...topKeysBy(counts => requestsOf(counts) - counts[OUTCOME_INDEX.good]),
   ]
   return Object.fromEntries(kept.map(({ key, counts }) => [key, counts]))
 }

@@ -20,10 +20,16 @@
  */
 import { groupBy } from '../../lib/group-by.ts'
 import type { Signal } from '../../model/rollouts/api-types.ts'
-import { COUNTED, type Counted, differenceText, type Finding, WORDS } from './finding.ts'
+import {
+  differenceText,
+  type Finding,
+  SIGNAL_PHRASES,
+  STATUS_SIGNALS,
+  type StatusSignal,
+} from './finding.ts'
 import {
   NO_OUTCOMES,
-  OUTCOME_AT,
+  OUTCOME_INDEX,
   type OutcomeReading,
   type Outcomes,
   requestsOf,
@@ -42,23 +48,23 @@ export interface OutcomeSides {
 }
 
 /** Returns the signals that are not tested for a path of a site. */
-export type Intended = (site: string, path: string) => readonly Signal[]
+export type IntendedSignals = (site: string, path: string) => readonly Signal[]
 
 /** The counts of one key, added up for the changed gateways and for the control group. */
-interface Pair {
+interface OutcomePair {
   readonly changed: Outcomes
   readonly unchanged: Outcomes
 }
 
 /** The counts of one key in one interval of about a second. */
-interface Step extends Pair {
+interface Step extends OutcomePair {
   /** The end of the step, in seconds since the stage began. */
   readonly at: number
 }
 
 /** The counts of one key: its baseline from before the change, and its steps during the stage. */
 interface Series {
-  readonly before: Pair
+  readonly before: OutcomePair
   /** The steps that had requests, the oldest first. */
   readonly steps: Step[]
 }
@@ -71,8 +77,8 @@ interface Window {
   readonly key: string
   readonly seconds: number
   readonly steps: readonly Step[]
-  readonly before: Pair
-  readonly now: Pair
+  readonly before: OutcomePair
+  readonly now: OutcomePair
 }
 
 /** The lengths of the windows that are tested, in seconds. */
@@ -114,12 +120,12 @@ const SUSPICION = { bad: 2, usual: 0.2 }
 
 export class PathComparison {
   readonly #baseline: OutcomeSides
-  readonly #intended: Intended
+  readonly #intended: IntendedSignals
   readonly #series = new Map<string, Series>()
   /** The seconds of traffic that `add` has received since the stage began. */
   #elapsedSeconds = 0
 
-  constructor(baseline: OutcomeSides, intended: Intended) {
+  constructor(baseline: OutcomeSides, intended: IntendedSignals) {
     this.#baseline = baseline
     this.#intended = intended
     this.#trackWorking([...baseline.changed, ...baseline.unchanged])
@@ -174,7 +180,7 @@ export class PathComparison {
     for (const key of readings.flatMap(Object.keys)) {
       if (this.#series.has(key) || this.#series.size >= SERIES_MAX) continue
       const isRecurring =
-        readings.reduce((sum, reading) => sum + (reading[key]?.[OUTCOME_AT.good] ?? 0), 0) > 1
+        readings.reduce((sum, reading) => sum + (reading[key]?.[OUTCOME_INDEX.good] ?? 0), 0) > 1
       if (isRecurring) this.#series.set(key, { before: pairOf(this.#baseline, key), steps: [] })
     }
   }
@@ -183,14 +189,14 @@ export class PathComparison {
    * Returns a finding for the first key, window and signal that `isWorse` accepts and that the
    * change does not intend.
    */
-  #firstFinding(isWorse: (window: Window, signal: Counted) => boolean): Finding | null {
+  #firstFinding(isWorse: (window: Window, signal: StatusSignal) => boolean): Finding | null {
     for (const key of this.#series.keys()) {
       // regression.ts tests the totals of a site.
       if (siteOf(key) === key || this.#isAllGood(key)) continue
       for (const window of WINDOW_SECONDS.map(seconds => this.#window(key, seconds)).filter(
         worksWithoutChange,
       )) {
-        const signal = COUNTED.find(
+        const signal = STATUS_SIGNALS.find(
           signal =>
             isWorse(window, signal) &&
             (signal === 'errors' || this.#hasLostVisitors(window)) &&
@@ -208,7 +214,9 @@ export class PathComparison {
     for (const [site, keys] of groupBy(paths, siteOf)) {
       if (keys.filter(key => !this.#isAllGood(key)).length < ACROSS_PATHS.paths) continue
       const windows = keys.map(key => this.#window(key, KEPT_SECONDS)).filter(worksWithoutChange)
-      const [found] = COUNTED.flatMap(signal => this.#regressionAcross(site, windows, signal) ?? [])
+      const [found] = STATUS_SIGNALS.flatMap(
+        signal => this.#regressionAcross(site, windows, signal) ?? [],
+      )
       if (found !== undefined) return found
     }
     return null
@@ -217,7 +225,11 @@ export class PathComparison {
   /**
    * Tests the reliable paths of one site for one signal. `windows` has one window for each path.
    */
-  #regressionAcross(site: string, windows: readonly Window[], signal: Counted): Finding | null {
+  #regressionAcross(
+    site: string,
+    windows: readonly Window[],
+    signal: StatusSignal,
+  ): Finding | null {
     const badOf = ({ now }: Window): number => shareOf(signal, now.changed).part
     if (windows.filter(badOf).length < ACROSS_PATHS.paths) return null
 
@@ -246,7 +258,7 @@ export class PathComparison {
    * Whether the change intends this signal for a key. For a folder or a host name, it is enough
    * that the signal is intended for one path below it.
    */
-  #isIntended(key: string, signal: Counted): boolean {
+  #isIntended(key: string, signal: StatusSignal): boolean {
     const site = siteOf(key)
     const pathKey = isPath(key) ? key : `${site} /*`
     const prefix = pathKey.replace(/\*$/, '')
@@ -264,7 +276,7 @@ export class PathComparison {
    * reported if the bad responses are confined to it, which means that the rest of the site has
    * less than half of the key's share of bad responses.
    */
-  #windowToReport(window: Window, signal: Counted): Window {
+  #windowToReport(window: Window, signal: StatusSignal): Window {
     const seconds = this.#secondsSinceOnset(window, signal)
     const site = this.#window(siteOf(window.key), seconds)
     const observed = shareOf(signal, this.#window(window.key, seconds).now.changed)
@@ -275,7 +287,7 @@ export class PathComparison {
   }
 
   /** Returns the seconds since the window's first bad response with this signal. */
-  #secondsSinceOnset({ steps }: Window, signal: Counted): number {
+  #secondsSinceOnset({ steps }: Window, signal: StatusSignal): number {
     const first = steps.find(({ changed }) => shareOf(signal, changed).part > 0)
     return this.#elapsedSeconds - (first?.at ?? 0) + 1
   }
@@ -323,7 +335,7 @@ export class PathComparison {
   }
 }
 
-function pairOf({ changed, unchanged }: OutcomeSides, key: string): Pair {
+function pairOf({ changed, unchanged }: OutcomeSides, key: string): OutcomePair {
   const sumAt = (readings: readonly OutcomeReading[]): Outcomes =>
     readings.some(reading => Object.hasOwn(reading, key))
       ? sumOf(readings.map(reading => reading[key]))
@@ -332,7 +344,7 @@ function pairOf({ changed, unchanged }: OutcomeSides, key: string): Pair {
 }
 
 function goodOf(outcomes: Outcomes): number {
-  return outcomes[OUTCOME_AT.good]
+  return outcomes[OUTCOME_INDEX.good]
 }
 
 function isPath(key: string): boolean {
@@ -356,19 +368,19 @@ function sumOfWindows(key: string, windows: readonly Window[]): Window {
   }
 }
 
-function totalOf(pairs: readonly Pair[]): Pair {
+function totalOf(pairs: readonly OutcomePair[]): OutcomePair {
   return {
     changed: sumOf(pairs.map(({ changed }) => changed)),
     unchanged: sumOf(pairs.map(({ unchanged }) => unchanged)),
   }
 }
 
-function badShareOf(signal: Counted, { changed, unchanged }: Pair): number {
+function badShareOf(signal: StatusSignal, { changed, unchanged }: OutcomePair): number {
   return fractionOf(shareOf(signal, sumOf([changed, unchanged])))
 }
 
-function shareOf(signal: Counted, outcomes: Outcomes): Share {
-  return { part: outcomes[OUTCOME_AT[signal]], whole: requestsOf(outcomes) }
+function shareOf(signal: StatusSignal, outcomes: Outcomes): Share {
+  return { part: outcomes[OUTCOME_INDEX[signal]], whole: requestsOf(outcomes) }
 }
 
 /** Returns the outcomes of all requests without the change: the baseline and the control group. */
@@ -393,7 +405,11 @@ function isServedElsewhere({ before, now }: Window): boolean {
  * change.
  * @param estimate turns counts into a fraction, such as the upper confidence bound
  */
-function usualShareOf(window: Window, signal: Counted, estimate: (share: Share) => number): number {
+function usualShareOf(
+  window: Window,
+  signal: StatusSignal,
+  estimate: (share: Share) => number,
+): number {
   const elsewhere = shareOf(signal, window.now.unchanged)
   return Math.max(
     estimate(shareOf(signal, referenceOf(window))),
@@ -405,7 +421,7 @@ function usualShareOf(window: Window, signal: Counted, estimate: (share: Share) 
 /**
  * Returns the share of bad responses at the changed gateways, without the worst `BURST_SECONDS`.
  */
-function withoutBurst(steps: readonly Step[], signal: Counted): Share {
+function withoutBurst(steps: readonly Step[], signal: StatusSignal): Share {
   const shares = steps.map(({ at, changed }) => ({ at, ...shareOf(signal, changed) }))
   const total = (parts: readonly Share[]): Share => ({
     part: parts.reduce((sum, { part }) => sum + part, 0),
@@ -422,14 +438,14 @@ function withoutBurst(steps: readonly Step[], signal: Counted): Share {
   return { part: all.part - worst.part, whole: all.whole - worst.whole }
 }
 
-function findingOf({ key, seconds, now, before }: Window, signal: Counted): Finding {
+function findingOf({ key, seconds, now, before }: Window, signal: StatusSignal): Finding {
   const [site, nameOrPath] = key.split(' ')
   const partText =
     nameOrPath === undefined ? '' : `, ${isPath(key) ? 'path' : 'name'} ${nameOrPath}`
   const shareIfAny = (outcomes: Outcomes): Share | null =>
     requestsOf(outcomes) > 0 ? shareOf(signal, outcomes) : null
   const figures = differenceText({
-    words: WORDS[signal],
+    words: SIGNAL_PHRASES[signal],
     seconds,
     changed: shareOf(signal, now.changed),
     unchanged: shareIfAny(now.unchanged),

@@ -8,7 +8,7 @@
  */
 import { messageOf } from '../../lib/error-message.ts'
 import { BROKEN_OFF, requestPage } from '../traffic/feature.ts'
-import { withRemedy } from './finding.ts'
+import { textWithRemedy } from './finding.ts'
 
 /** The gateway to which probes are sent: its name, its address (`host`) and its ports. */
 export interface ProbeTarget {
@@ -23,14 +23,17 @@ export interface ProbeTarget {
 }
 
 /** Gets the results of probes from one gateway, whose name is `node`. */
-export interface Probed {
+export interface GatewayProber {
   readonly node: string
   /** Resolves to the HTTP status, or to a text that says why the request has failed. */
   resultOf(url: string): Promise<number | string>
 }
 
-export function probedAt(target: ProbeTarget): Probed {
-  return { node: target.node, resultOf: url => resultAt(new URL(url), target).catch(messageOf) }
+export function createGatewayProber(target: ProbeTarget): GatewayProber {
+  return {
+    node: target.node,
+    resultOf: url => requestFromGateway(new URL(url), target).catch(messageOf),
+  }
 }
 
 /**
@@ -40,10 +43,10 @@ export function probedAt(target: ProbeTarget): Probed {
  */
 export async function probeAll(
   urls: readonly string[],
-  changed: readonly Probed[],
-  unchanged: Probed | null,
+  changed: readonly GatewayProber[],
+  unchanged: GatewayProber | null,
 ): Promise<string | null> {
-  const failureOf = async (url: string, gateway: Probed): Promise<string | null> => {
+  const failureOf = async (url: string, gateway: GatewayProber): Promise<string | null> => {
     const { origin, pathname } = new URL(url)
     const label = `${gateway.node}: ${origin}${pathname}`
     const status = await gateway.resultOf(url)
@@ -57,7 +60,7 @@ export async function probeAll(
     const text = `${label} answers ${status}, and ${unchangedStatus} elsewhere`
     // `textWithRemedy` appends the advice to add `--stage-expect redirects` if the redirect is
     // intended.
-    return withRemedy({ signal: 'redirects', text })
+    return textWithRemedy({ signal: 'redirects', text })
   }
 
   const failures = urls.flatMap(url => changed.map(gateway => failureOf(url, gateway)))
@@ -68,7 +71,10 @@ export async function probeAll(
  * Requests the URL from one gateway. It connects to the gateway's address, because DNS could
  * resolve the URL's host to any gateway of the fleet.
  */
-async function resultAt(url: URL, { host, ports }: ProbeTarget): Promise<number | string> {
+async function requestFromGateway(
+  url: URL,
+  { host, ports }: ProbeTarget,
+): Promise<number | string> {
   const { status, isBrokenOff } = await requestPage(url, {
     host,
     userAgent: 'raft-nginx canary',

@@ -19,7 +19,7 @@ const problem = z.object({
   remedy: z.string(),
 })
 /** The field `rollouts` of `/status`. */
-export const ownRollouts = z.object({ problems: z.array(problem) })
+export const rolloutsStatusSchema = z.object({ problems: z.array(problem) })
 
 export type RolloutProblem = Json<typeof problem>
 

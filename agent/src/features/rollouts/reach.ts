@@ -26,7 +26,7 @@ import type { CommonFields } from '../../model/rules/api-types.ts'
 import type { RuleKind, RuleView } from '../../model/rules/kind.ts'
 import { namesOf } from '../../model/sites/parts.ts'
 import type { Site } from '../../model/sites/site.ts'
-import { ALL, SUBJECTS_MAX } from './comparison.ts'
+import { ALL_TRAFFIC, SUBJECTS_MAX } from './comparison.ts'
 import type { RolloutRecord } from './store.ts'
 
 /**
@@ -35,7 +35,7 @@ import type { RolloutRecord } from './store.ts'
  */
 type Write = Pick<StagedWrite<unknown>, 'writes' | 'before'>
 type Rules = RuleView & { readonly kinds: readonly RuleKind[] }
-type Reach = Pick<RolloutRecord, 'summary' | 'sites' | 'pools' | 'needs' | 'needsReload'>
+type AffectedTraffic = Pick<RolloutRecord, 'summary' | 'sites' | 'pools' | 'needs' | 'needsReload'>
 
 /**
  * Rules of these kinds must not wait: they stop an attack, close a site, purge the cache, record
@@ -66,8 +66,11 @@ export function* isUrgent({ writes }: Write): Work<boolean> {
   return true
 }
 
-export function* reachOf({ writes, before }: Write, rules: Rules): Work<Reach> {
-  const subjects = new Subjects(rules)
+export function* findAffectedTraffic(
+  { writes, before }: Write,
+  rules: Rules,
+): Work<AffectedTraffic> {
+  const subjects = new SubjectCollector(rules)
   const objects: ChangedObject[] = []
   let needsReload = false
   for (const [name, after] of writes) {
@@ -87,7 +90,7 @@ export function* reachOf({ writes, before }: Write, rules: Rules): Work<Reach> {
 }
 
 /** Collects the sites and pools that the rules of a write affect. */
-class Subjects {
+class SubjectCollector {
   readonly #sites = new Set<string>()
   readonly #pools = new Set<string>()
   readonly #needs = new Map<string, readonly string[]>()
@@ -115,10 +118,10 @@ class Subjects {
     else this.#addHosts(kind.scope?.kind === 'site' ? kind.scope.names(id, rule) : [])
   }
 
-  result(): Pick<Reach, 'sites' | 'pools' | 'needs'> {
+  result(): Pick<AffectedTraffic, 'sites' | 'pools' | 'needs'> {
     if (this.#sites.size + this.#pools.size > SUBJECTS_MAX)
-      return { sites: null, pools: [], needs: [[ALL]] }
-    const needs = this.#needs.size > 0 ? [...this.#needs.values()] : [[ALL]]
+      return { sites: null, pools: [], needs: [[ALL_TRAFFIC]] }
+    const needs = this.#needs.size > 0 ? [...this.#needs.values()] : [[ALL_TRAFFIC]]
     return { sites: this.#isEverywhere ? null : [...this.#sites], pools: [...this.#pools], needs }
   }
 
@@ -142,7 +145,7 @@ class Subjects {
       host => this.#siteIdByName.get(host) ?? (isWildcard(host) ? null : host),
     )
     this.#isEverywhere ||= hosts.length === 0 || hosts.some(host => !this.#siteIdByName.has(host))
-    if (sites.length === 0 || sites.includes(null)) this.#requireTraffic([ALL])
+    if (sites.length === 0 || sites.includes(null)) this.#requireTraffic([ALL_TRAFFIC])
     for (const site of sites) if (site !== null) this.#addSite(site)
   }
 

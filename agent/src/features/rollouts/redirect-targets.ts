@@ -13,11 +13,11 @@
  */
 import type { Signal } from '../../model/rollouts/api-types.ts'
 import type { Impact } from '../explain/feature.ts'
-import { differenceText, type Finding, WORDS } from './finding.ts'
+import { differenceText, type Finding, SIGNAL_PHRASES } from './finding.ts'
 import {
   folderOf,
   NO_OUTCOMES,
-  OUTCOME_AT,
+  OUTCOME_INDEX,
   type OutcomeReading,
   type Outcomes,
   requestsOf,
@@ -62,7 +62,7 @@ export class RedirectTargets {
 
       // The replay finds only some of the targets, such as `/product/7`. So the whole folder
       // `/product/` is watched too, unless requests to that folder failed before the change.
-      if (folder !== undefined && SIGNALS.every(signal => before[OUTCOME_AT[signal]] === 0))
+      if (folder !== undefined && SIGNALS.every(signal => before[OUTCOME_INDEX[signal]] === 0))
         this.#outcomes.set(folderKey, NO_OUTCOMES)
       this.#outcomes.set(`${target.site} ${pathname}`, NO_OUTCOMES)
     }
@@ -78,11 +78,11 @@ export class RedirectTargets {
   regression(): Finding | null {
     for (const [key, outcomes] of this.#outcomes) {
       for (const signal of this.#signals) {
-        const changed = { part: outcomes[OUTCOME_AT[signal]], whole: requestsOf(outcomes) }
+        const changed = { part: outcomes[OUTCOME_INDEX[signal]], whole: requestsOf(outcomes) }
         if (confidenceInterval(changed).low <= FAILURE_RATE_MAX) continue
 
         const figures = differenceText({
-          words: WORDS[signal],
+          words: SIGNAL_PHRASES[signal],
           seconds: this.#seconds,
           changed,
           unchanged: null,

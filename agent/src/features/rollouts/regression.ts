@@ -19,8 +19,14 @@
  */
 import type { Signal } from '../../model/rollouts/api-types.ts'
 import { countOf, percentileOf, type Sums, slowerThan, totalOf } from '../traffic/feature.ts'
-import { servedOf } from './baseline-rate.ts'
-import { COUNTED, type Counted, differenceText, type Finding, WORDS } from './finding.ts'
+import { non4xxCount } from './baseline-rate.ts'
+import {
+  differenceText,
+  type Finding,
+  SIGNAL_PHRASES,
+  STATUS_SIGNALS,
+  type StatusSignal,
+} from './finding.ts'
 import { confidenceInterval, fractionOf, type Share } from './statistics.ts'
 
 /** The request counters of the gateways with the change, and of the control group. */
@@ -49,7 +55,7 @@ export interface Evidence {
    * Returns how many requests count as one independent observation. A higher number widens the
    * confidence intervals.
    */
-  dispersion(signal: Counted): number
+  dispersion(signal: StatusSignal): number
   /**
    * How unevenly requests arrive at the changed gateways: 1 for independent arrivals, more for
    * bursts, and infinite if it is unknown.
@@ -75,7 +81,7 @@ const MARGINS = { errors: 0.01, refusals: 0.05, redirects: 0.05, missing: 0.05 }
  * The three latency tests. In each, a request is slow if it takes longer than twice the usual
  * latency at this quantile plus 50 ms, and longer than `floorMs`.
  */
-const SLOW = [
+const LATENCY_TESTS = [
   { quantile: 0.5, floorMs: 0, margin: 0.1 },
   { quantile: 0.95, floorMs: 0, margin: 0.1 },
   { quantile: 0.99, floorMs: 2_000, margin: 0.01 },
@@ -109,7 +115,7 @@ interface Measure {
   shareOf(sums: Sums): Share
 }
 
-export function shareOf(signal: Counted, sums: Sums): Share {
+export function shareOf(signal: StatusSignal, sums: Sums): Share {
   const whole = countOf(sums, 'requests')
   const refused = countOf(sums, 'refused')
   const parts = {
@@ -126,7 +132,7 @@ export function shareOf(signal: Counted, sums: Sums): Share {
  * Returns a significant regression, or null.
  * @param intended the signals that are not tested
  */
-export function regressionIn(evidence: Evidence, intended: readonly Signal[]): Finding | null {
+export function findRegression(evidence: Evidence, intended: readonly Signal[]): Finding | null {
   return (
     worseShareIn(evidence, intended) ?? (intended.includes('rate') ? null : trafficStopIn(evidence))
   )
@@ -144,10 +150,10 @@ function trafficStopIn(evidence: Evidence): Finding | null {
     const { changed, unchanged, expected } = evidence.window(seconds, 0)
     const expectsTraffic = isEnding
       ? expected >= EXPECTED_MIN
-      : expected >= EXPECTED_MIN * burstiness && servedOf(unchanged) > 0
+      : expected >= EXPECTED_MIN * burstiness && non4xxCount(unchanged) > 0
     // When nginx hangs, visitors give up and are logged with 499. So the traffic counts as stopped
     // even if there are a few 4xx responses.
-    const hasStopped = servedOf(changed) === 0 && countOf(changed, 'requests') < expected / 2
+    const hasStopped = non4xxCount(changed) === 0 && countOf(changed, 'requests') < expected / 2
     if (expectsTraffic && hasStopped)
       return lostRequestsFinding({ changed, unchanged, expected }, seconds)
   }
@@ -180,7 +186,8 @@ function worseShareIn(evidence: Evidence, intended: readonly Signal[]): Finding 
         const reference = Math.max(usual, fractionOf(measure.shareOf(window.unchanged)))
         return (
           observed.part >= 2 &&
-          confidenceInterval(observed, measure.dispersion).low > limitOf(reference, margin)
+          confidenceInterval(observed, measure.dispersion).low >
+            highestAllowedShare(reference, margin)
         )
       })
     })
@@ -196,7 +203,7 @@ function worseShareIn(evidence: Evidence, intended: readonly Signal[]): Finding 
  * Returns a difference in the latest requests that is not significant yet. Such a suspicion delays
  * the end of the stage.
  */
-export function suspectedRegressionIn(
+export function findSuspectedRegression(
   evidence: Evidence,
   intended: readonly Signal[],
 ): Finding | null {
@@ -208,16 +215,19 @@ export function suspectedRegressionIn(
   const measure = measuresOf(evidence, last, intended).find(measure => {
     const observed = shareWithoutScanners(measure, last)
     const usual = usualShareOf(measure, last, evidence.before, fractionOf)
-    return observed.part >= SUSPICION.bad && fractionOf(observed) > limitOf(usual, measure.margin)
+    return (
+      observed.part >= SUSPICION.bad &&
+      fractionOf(observed) > highestAllowedShare(usual, measure.margin)
+    )
   })
   return measure ? findingOf(measure, last, evidence.before, seconds) : null
 }
 
 /** Returns the shares to test: one for each class of statuses, and the latency tests. */
 function measuresOf(evidence: Evidence, now: Sides, intended: readonly Signal[]): Measure[] {
-  const statusMeasures = COUNTED.map(signal => ({
+  const statusMeasures = STATUS_SIGNALS.map(signal => ({
     signal,
-    words: WORDS[signal],
+    words: SIGNAL_PHRASES[signal],
     dispersion: evidence.dispersion(signal),
     margin: MARGINS[signal],
     canBeSevere: true,
@@ -227,7 +237,7 @@ function measuresOf(evidence: Evidence, now: Sides, intended: readonly Signal[])
   // The usual latency is the higher of the control group's and the baseline's. Without either,
   // latency is not tested.
   const references = [now.unchanged, evidence.before.changed].filter(hasEnoughRequests)
-  const latencyMeasures = (references.length === 0 ? [] : SLOW).map(
+  const latencyMeasures = (references.length === 0 ? [] : LATENCY_TESTS).map(
     ({ quantile, floorMs, margin }): Measure => {
       const usualMs = 1000 * Math.max(...references.map(sums => percentileOf(quantile, sums) ?? 0))
       const ms = Math.round(Math.max(floorMs, 2 * usualMs + 50))
@@ -314,7 +324,7 @@ function shareWithoutScanners(
  * Returns the highest share that is no regression. A share near 50 % varies most by chance, so the
  * middle term allows more in that range.
  */
-function limitOf(usual: number, margin: number): number {
+function highestAllowedShare(usual: number, margin: number): number {
   return usual + Math.max(0, (usual * (1 - usual)) / 2) + margin
 }
 

@@ -40,15 +40,15 @@ import { cachedUntilChange, catchUp, type RecordFeed } from '../../platform/reco
 import type { Replay } from '../explain/feature.ts'
 import type { Agent } from '../feature.ts'
 import { Driver } from './driver.ts'
-import type { RankQuestion, Standing } from './edge-ranks.ts'
+import type { RankQuestion, ScoreOrReason } from './edge-ranks.ts'
 import { Moves } from './moves.ts'
 import { NameProbes } from './name-probes.ts'
 import { candidateOf, Observer } from './observer.ts'
 import { siteOf } from './outcomes.ts'
-import { probedAt } from './probes.ts'
+import { createGatewayProber } from './probes.ts'
 import { problemsOf, type RolloutProblem } from './problems.ts'
 import { isServing, type OwnGateway, ownSample, type Sample, type Span } from './sample.ts'
-import { stagerOf } from './stager.ts'
+import { createStager } from './stager.ts'
 import { scoreOf } from './stages.ts'
 import { ownStatuses } from './statuses.ts'
 import { readRollouts, type StoredRollout } from './store.ts'
@@ -132,7 +132,7 @@ export class Rollouts {
       clock,
       gather,
       own: (id, spans, askedAt) => this.sample(id, spans, askedAt),
-      ownStanding: question => this.#standing(question),
+      ownStanding: question => this.#ownScoreOrReason(question),
       // `peers.send` is null if the agents do not authenticate each other.
       token: () => (peers.send === null ? this.token : null),
     })
@@ -149,7 +149,7 @@ export class Rollouts {
       read: this.#read,
     })
     // The rule book asks the stager at each write whether the write goes out in stages.
-    book.staged.stager = stagerOf({ node, book, moves, clock, gatewaysIn })
+    book.staged.stager = createStager({ node, book, moves, clock, gatewaysIn })
   }
 
   start(): Cancel {
@@ -206,7 +206,7 @@ export class Rollouts {
     // `sites` has the address and the ports at which this gateway serves sites.
     const { node, sites } = sample
     const ports = rollout.of === 'rules' ? sites : null
-    const { resultOf } = probedAt({ node, host: sites.address ?? '127.0.0.1', ports })
+    const { resultOf } = createGatewayProber({ node, host: sites.address ?? '127.0.0.1', ports })
     const results = await Promise.all(rollout.probes.map(resultOf))
     return {
       ...sample,
@@ -220,7 +220,7 @@ export class Rollouts {
    * method only waits for the rollout's record. Unlike `sample`, it does not ask the leader for the
    * latest log index, because all edges run it at once and would flood the leader.
    */
-  async #standing({ id, span, now: askedAt }: RankQuestion): Promise<Standing> {
+  async #ownScoreOrReason({ id, span, now: askedAt }: RankQuestion): Promise<ScoreOrReason> {
     const find = async () => (await this.all()).find(stored => stored.id === id)
     const rollout = (await find()) ?? (await pause(RECORD_WAIT_MS).then(find))
     const { stalenessMs } = this.#agent.node.status()

@@ -41,7 +41,7 @@ import { hasLevelSoon } from '../../platform/feature-level.ts'
 import { catchUp } from '../../platform/records.ts'
 import type { Operator, Rollouts } from './rollouts.ts'
 import { SAMPLE_PATH, type Span, sample } from './sample.ts'
-import { DEFAULT, publicRollout, readDefault, type StoredRollout } from './store.ts'
+import { publicRollout, readDefault, STAGING_DEFAULT_RECORD, type StoredRollout } from './store.ts'
 
 /**
  * The fields that most routes share. The routes need the key-value state machine (`needsKeys`), may
@@ -209,6 +209,6 @@ async function setDefault(request: Request<StagingDefault>) {
   const objects = [{ kind: 'rollout-default', id: 'cluster', before, after: body }]
   const draft = { origin: originOf(request), objects, summary: `from now on ${defaultText(body)}` }
   // Store the default, together with its entry in the change history.
-  await recordChange(api.node, draft, [DEFAULT.set('', body)])
+  await recordChange(api.node, draft, [STAGING_DEFAULT_RECORD.set('', body)])
   return body
 }

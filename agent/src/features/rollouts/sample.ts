@@ -23,7 +23,7 @@ import { PROBES_MAX, type Rollout } from '../../model/rollouts/api-types.ts'
 import type { Condition } from '../../model/rollouts/trials.ts'
 import { NGINX_STATES } from '../../model/traffic/problems.ts'
 import { countOf, type FleetTraffic, type Sums, totalOf } from '../traffic/feature.ts'
-import { ALL, type Reading, SUBJECTS_MAX } from './comparison.ts'
+import { ALL_TRAFFIC, SUBJECTS_MAX, type TrafficReading } from './comparison.ts'
 import { failingNames } from './name-verdict.ts'
 import { type OutcomeReading, outcomeReading, outcomeReadingOf } from './outcomes.ts'
 import { seenStatuses } from './statuses.ts'
@@ -63,7 +63,7 @@ export const sample = z.object({
 
 export type Sample = Omit<Json<typeof sample>, 'readings' | 'outcomes'> & {
   readonly outcomes?: OutcomeReading | undefined
-  readonly readings: readonly (Reading | null)[]
+  readonly readings: readonly (TrafficReading | null)[]
 }
 
 export interface OwnGateway {
@@ -112,11 +112,11 @@ export async function ownSample(
  * its site and for its pool. To count it only once, the total adds up the sites, and uses the pools
  * only if there are no sites.
  */
-function readingOf(rows: readonly { of: string; name: string; sums: Sums }[]): Reading {
+function readingOf(rows: readonly { of: string; name: string; sums: Sums }[]): TrafficReading {
   const siteRows = rows.filter(({ of }) => of === 'site')
   const busiest = busiestOf(rows)
   return {
-    [ALL]: totalOf((siteRows.length > 0 ? siteRows : rows).map(({ sums }) => sums)),
+    [ALL_TRAFFIC]: totalOf((siteRows.length > 0 ? siteRows : rows).map(({ sums }) => sums)),
     ...Object.fromEntries(busiest.map(({ of, name, sums }) => [`${of} ${name}`, sums])),
   }
 }

@@ -13,8 +13,8 @@
  */
 import type { Progress } from '../../model/rollouts/api-types.ts'
 import type { Condition } from '../../model/rollouts/trials.ts'
-import type { Comparison } from './comparison.ts'
-import { type Finding, withRemedy } from './finding.ts'
+import type { TrafficComparison } from './comparison.ts'
+import { type Finding, textWithRemedy } from './finding.ts'
 import type { NameVerdict } from './name-verdict.ts'
 import type { PathComparison } from './path-comparison.ts'
 
@@ -92,9 +92,9 @@ const FAILED_PROBES_MAX = 3
 const SUSPICION_MS = 60_000
 const NO_REGRESSION = 'no harm so far'
 
-export class StageWatch {
+export class StageJudge {
   /** Compares the totals of each site and pool at the gateways with and without the change. */
-  readonly comparison: Comparison
+  readonly comparison: TrafficComparison
   /** Makes the same comparison for single host names and paths. */
   readonly paths: PathComparison
   readonly #settings: StageSettings
@@ -112,7 +112,12 @@ export class StageWatch {
   /** Why the stage's time was last restarted, or null if it never was. */
   #restartReason: string | null
 
-  constructor(settings: StageSettings, comparison: Comparison, paths: PathComparison, now: number) {
+  constructor(
+    settings: StageSettings,
+    comparison: TrafficComparison,
+    paths: PathComparison,
+    now: number,
+  ) {
     this.#settings = settings
     this.comparison = comparison
     this.paths = paths
@@ -152,19 +157,20 @@ export class StageWatch {
     const failed = isStuckTooLong ? stuck : notRunning.find(({ kind }) => kind === 'failed')
     if (failed) return { kind: 'withdraw', why: failed.why }
     const regression = this.#regression(state)
-    if (regression !== null) return { kind: 'withdraw', why: withRemedy(regression) }
+    if (regression !== null) return { kind: 'withdraw', why: textWithRemedy(regression) }
 
     // Wait while a gateway does not run the change. `isSilent` means that its agent does not
     // respond.
     const isBriefSilence =
       notRunning.every(({ isSilent }) => isSilent) && now - this.#allRunningAt <= SILENCE_MS
     if (notRunning[0] && isBriefSilence) return { kind: 'watch', why: notRunning[0].why }
-    if (notRunning[0]) return this.#interrupt(notRunning[0].why, now > this.#deadline)
+    if (notRunning[0]) return this.#resetOrWithdraw(notRunning[0].why, now > this.#deadline)
     this.#allRunningAt = now
     this.#deadline = now + ABSENCE_MS
 
     const failure = await probe()
-    if (failure !== null) return this.#interrupt(failure, ++this.#failedProbes >= FAILED_PROBES_MAX)
+    if (failure !== null)
+      return this.#resetOrWithdraw(failure, ++this.#failedProbes >= FAILED_PROBES_MAX)
 
     this.#runningSince ??= now
     // A gateway's report may be some seconds old, and nginx may have died since. So the watched
@@ -188,7 +194,7 @@ export class StageWatch {
   }
 
   /** Resets the stage's time. With `isFinal`, the change is withdrawn. */
-  #interrupt(why: string, isFinal: boolean): Verdict {
+  #resetOrWithdraw(why: string, isFinal: boolean): Verdict {
     if (this.#runningSince !== null) this.#restartReason = why
     this.#runningSince = null
     this.#watchedMs = 0
@@ -200,7 +206,7 @@ export class StageWatch {
     const { needs, hasProbes, passesWithoutTraffic } = this.#settings
     const suspected = nameFailure ?? this.comparison.suspectedRegression()
     if (suspected !== null && overtimeMs >= SUSPICION_MS)
-      return { kind: 'hold', why: `possible harm: ${withRemedy(suspected)}` }
+      return { kind: 'hold', why: `possible harm: ${textWithRemedy(suspected)}` }
     // A single path may never get enough requests for a verdict. So a suspicion about a path only
     // extends the stage, and never makes the rollout wait for a person.
     const suspicion =

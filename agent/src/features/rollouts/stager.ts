@@ -18,8 +18,8 @@ import type { Clock } from '../../os/clock.ts'
 import { finishInTurns } from '../../os/turns.ts'
 import type { RecordReader } from '../../platform/records.ts'
 import { BY_ANOTHER_CHANGE, type Moves } from './moves.ts'
-import { isUrgent, reachOf } from './reach.ts'
-import { creationOf, readDefault, readRollouts, update } from './store.ts'
+import { findAffectedTraffic, isUrgent } from './reach.ts'
+import { planCreation, readDefault, readRollouts, updateOperation } from './store.ts'
 
 export interface StagerOptions {
   readonly node: RecordReader
@@ -33,7 +33,7 @@ export interface StagerOptions {
 /** An error lists at most this many gateways. */
 const CHOICES_MAX = 20
 
-export function stagerOf(options: StagerOptions): Stager<Author> {
+export function createStager(options: StagerOptions): Stager<Author> {
   const { node, book, moves, clock } = options
   return {
     // Returns the new rollout, or null if the write goes to all gateways at once.
@@ -51,8 +51,8 @@ export function stagerOf(options: StagerOptions): Stager<Author> {
       const { seconds = clusterDefault.seconds, probes = [], expect = [], first } = requested
       // The record starts without stages and gateways. `findAffectedTraffic` adds the sites and
       // pools whose traffic the rollout must watch.
-      const newRollout = creationOf(await readRollouts(node), {
-        ...(await finishInTurns(reachOf(write, book))),
+      const newRollout = planCreation(await readRollouts(node), {
+        ...(await finishInTurns(findAffectedTraffic(write, book))),
         // The rollout consists of rules, and not of config sync's files.
         of: 'rules',
         startedAt: Math.round(clock.wallMs()),
@@ -74,7 +74,12 @@ export function stagerOf(options: StagerOptions): Stager<Author> {
     async overtaken({ id }, why) {
       const rollout = (await readRollouts(node)).find(stored => stored.id === id)
       return rollout
-        ? [update(rollout, await moves.endFields(rollout, 'withdrawn', why, BY_ANOTHER_CHANGE))]
+        ? [
+            updateOperation(
+              rollout,
+              await moves.endFields(rollout, 'withdrawn', why, BY_ANOTHER_CHANGE),
+            ),
+          ]
         : []
     },
   }

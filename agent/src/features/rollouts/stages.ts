@@ -5,7 +5,7 @@
  */
 import type { Rollout } from '../../model/rollouts/api-types.ts'
 import { countOf } from '../traffic/feature.ts'
-import { ALL, REQUESTS_MIN, type Reading } from './comparison.ts'
+import { ALL_TRAFFIC, REQUESTS_MIN, type TrafficReading } from './comparison.ts'
 
 /** A gateway that could take part in a stage. */
 export interface Candidate {
@@ -14,7 +14,7 @@ export interface Candidate {
    * The gateway's request counters of the last `seconds`, for each site and pool, and under
    * `ALL_TRAFFIC` for the total.
    */
-  readonly reading: Reading
+  readonly reading: TrafficReading
   readonly seconds: number
   /**
    * Whether the gateway is only a last choice: it can take part, but others should be preferred.
@@ -28,7 +28,7 @@ export interface Candidate {
 /**
  * A score is a list of numbers. The first number that differs decides, and the higher number wins.
  */
-export interface Scored {
+export interface ScoredGateway {
   readonly node: string
   readonly score: readonly number[]
 }
@@ -53,7 +53,7 @@ const ENOUGH_REQUESTS = 1_000
  * Returns the number of gateways in each stage: `firstSize`, then a tenth of the fleet (2 to 100),
  * then all. A fleet of up to three gateways has no middle stage.
  */
-export function stagesFor(gateways: number, firstSize: number): number[] {
+export function stageSizes(gateways: number, firstSize: number): number[] {
   const tenth = Math.min(MIDDLE_STAGE_MAX, Math.max(2, Math.ceil(gateways / 10)))
   return [firstSize, ...(gateways > 3 && tenth > firstSize ? [tenth] : []), gateways]
 }
@@ -71,10 +71,10 @@ export function isLastStage({ stage, stages }: Pick<Rollout, 'stage' | 'stages'>
  * @param candidates the members, which are scored here
  * @param edges the edges, which have computed their own scores
  */
-export function ranked(
+export function rankGateways(
   candidates: readonly Candidate[],
   settings: StageSettings,
-  edges: readonly Scored[] = [],
+  edges: readonly ScoredGateway[] = [],
 ): string[] {
   // Edges round their scores, so the members' scores must be rounded too.
   const isCoarse = edges.length > 0
@@ -105,7 +105,9 @@ export function scoreOf(
     (seconds / measuredSeconds)
   const countNeedsAbove = (requests: number): number =>
     needs.filter(need => expectedOf(need) > requests).length
-  const expected = isCoarse ? 2 ** Math.round(Math.log2(expectedOf([ALL]))) : expectedOf([ALL])
+  const expected = isCoarse
+    ? 2 ** Math.round(Math.log2(expectedOf([ALL_TRAFFIC])))
+    : expectedOf([ALL_TRAFFIC])
   return [
     // The number of lists in `needs` with any traffic, and the number with enough for a verdict
     // (`REQUESTS_MIN`).

@@ -9,7 +9,7 @@ import { z } from 'zod'
 import { groupBy } from '../../lib/group-by.ts'
 import type { Json } from '../../lib/json-type.ts'
 import type { FleetTraffic } from '../traffic/feature.ts'
-import { COUNTED, type Finding } from './finding.ts'
+import { type Finding, STATUS_SIGNALS } from './finding.ts'
 
 /**
  * A gateway reports at most this many requests, and at most `PER_OUTCOME` for one site and outcome.
@@ -28,7 +28,7 @@ const KEPT_MAX = 5_000
  * Maps the classes of responses in features/traffic ("outcomes") to the classes that a rollout
  * compares ("signals").
  */
-const SIGNAL_OF = {
+const SIGNAL_BY_OUTCOME = {
   serverErrors: 'errors',
   refused: 'refusals',
   redirects: 'redirects',
@@ -45,7 +45,7 @@ export const seenStatuses = z
       // `name` is the request's host name.
       name: z.string().max(253),
       path: z.string().max(253),
-      signal: z.enum(COUNTED),
+      signal: z.enum(STATUS_SIGNALS),
       status: z.int(),
     }),
   )
@@ -60,17 +60,17 @@ export function ownStatuses(
 ): SeenStatus[] {
   const found: SeenStatus[] = []
   for (const site of sites) {
-    for (const outcome of Object.keys(SIGNAL_OF) as (keyof typeof SIGNAL_OF)[]) {
+    for (const outcome of Object.keys(SIGNAL_BY_OUTCOME) as (keyof typeof SIGNAL_BY_OUTCOME)[]) {
       const limit = Math.min(PER_OUTCOME, REPORTED_MAX - found.length)
       for (const { name, path, status } of traffic.latest(site, outcome, RECENT_MS, limit))
-        found.push({ site, name, path, signal: SIGNAL_OF[outcome], status })
+        found.push({ site, name, path, signal: SIGNAL_BY_OUTCOME[outcome], status })
     }
   }
   // A request with an overlong name or path would make the leader reject the whole report.
   return found.filter(request => seenStatuses.element.safeParse(request).success)
 }
 
-export class Statuses {
+export class StatusCollector {
   #seen: readonly SeenStatus[] = []
 
   add(seen: readonly SeenStatus[]): void {
@@ -78,7 +78,7 @@ export class Statuses {
   }
 
   /** Appends the most frequent status among the finding's requests to the finding's text. */
-  describe(finding: Finding): Finding {
+  appendStatus(finding: Finding): Finding {
     const { key, signal, text } = finding
     if (key === undefined) return finding
     const requests = this.#seen.filter(

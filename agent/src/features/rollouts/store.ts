@@ -52,13 +52,13 @@ export interface StoredRollout extends RolloutRecord {
 }
 
 /** This many rollouts are kept. Older ones are deleted once they have ended. */
-const KEPT = 10
+const ROLLOUTS_KEPT = 10
 
 const ROLLOUTS = new Records<RolloutRecord>('rollouts/each/')
 /**
  * The single record that says whether changes are staged by default, and how long a stage lasts.
  */
-export const DEFAULT = new Records<StagingDefault>('rollouts/default')
+export const STAGING_DEFAULT_RECORD = new Records<StagingDefault>('rollouts/default')
 
 /** Returns the rollouts, the newest first. */
 export async function readRollouts(node: RecordReader): Promise<StoredRollout[]> {
@@ -69,14 +69,16 @@ export async function readRollouts(node: RecordReader): Promise<StoredRollout[]>
 }
 
 export async function readDefault(node: RecordReader): Promise<StagingDefault> {
-  return (await DEFAULT.get(node))?.json() ?? { staged: false, seconds: STAGE_SECONDS }
+  return (
+    (await STAGING_DEFAULT_RECORD.get(node))?.json() ?? { staged: false, seconds: STAGE_SECONDS }
+  )
 }
 
 /**
  * Returns the operation that changes a record. The operation fails if the record has changed since
  * the caller read it.
  */
-export function update(
+export function updateOperation(
   { index, ...record }: StoredRollout,
   changed: Partial<RolloutRecord>,
 ): Operation {
@@ -90,7 +92,7 @@ type InitialFields = 'id' | 'state' | 'endedAt' | 'stage' | 'reason' | 'endedBy'
  * Returns the id of a new rollout, and the operations that store it and delete the oldest records.
  * @param earlier the stored rollouts, the newest first
  */
-export function creationOf(
+export function planCreation(
   earlier: readonly StoredRollout[],
   draft: Omit<RolloutRecord, InitialFields>,
 ): { readonly id: number; readonly operations: Operation[] } {
@@ -104,17 +106,20 @@ export function creationOf(
     endedBy: null,
   } as const
   const expired = earlier
-    .slice(KEPT - 1)
+    .slice(ROLLOUTS_KEPT - 1)
     .filter(rollout => !isUnderWay(rollout) && !rollout.unlogged)
-  const record = { ...draft, ...initial, withdrawals: withdrawalsOf(earlier), index: 0 }
+  const record = { ...draft, ...initial, withdrawals: withdrawalCount(earlier), index: 0 }
   return {
     id,
-    operations: [update(record, {}), ...expired.map(rollout => ROLLOUTS.delete(`${rollout.id}`))],
+    operations: [
+      updateOperation(record, {}),
+      ...expired.map(rollout => ROLLOUTS.delete(`${rollout.id}`)),
+    ],
   }
 }
 
 /** Returns how many rollouts the leader has ever withdrawn by itself. */
-export function withdrawalsOf(all: readonly RolloutRecord[]): number {
+export function withdrawalCount(all: readonly RolloutRecord[]): number {
   return Math.max(0, ...all.map(({ withdrawals }) => withdrawals))
 }
 

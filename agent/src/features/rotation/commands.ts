@@ -88,14 +88,14 @@ export function addRotateCommands(program: Command): void {
       'sudo raft-nginx rotate key-file account --preview',
     )
     .addHelpText('after', EPILOGUE)
-    .writes(begin)
+    .writes(startRotation)
   rotate
     .command('status')
     .description('what the last rotation has replaced, and what is left')
     .reads(async context => {
       const status = await requestStatus(context, GET_STATUS)
       printResult(context, status, statusLines(status).join('\n'))
-      checkComplete(status)
+      requireComplete(status)
     })
   rotate
     .command('revoke')
@@ -115,7 +115,7 @@ export function addRotateCommands(program: Command): void {
     .writes(cancel)
 }
 
-async function begin(context: Context, parts: Part[], options: Options): Promise<void> {
+async function startRotation(context: Context, parts: Part[], options: Options): Promise<void> {
   const { revoke = false, restart = false, confirm = [] } = options
   if (revoke && parts.length > 0 && !parts.includes('sites')) {
     throw new CommandError(EXIT.usage, '--revoke needs "sites" among the parts to rotate', null)
@@ -134,7 +134,7 @@ async function begin(context: Context, parts: Part[], options: Options): Promise
   const status = await requestStatus(context, { ...post, repeatable: true })
   // `isResumed` means that the request has joined a rotation that was already running.
   if (status.isResumed) context.stderr.write(`${resumedLine(status)}\n`)
-  return follow(context, status, options)
+  return watchRotation(context, status, options)
 }
 
 async function preview(context: Context, request: RotationRequest): Promise<void> {
@@ -154,7 +154,7 @@ async function preview(context: Context, request: RotationRequest): Promise<void
 async function revoke(context: Context, options: Options): Promise<void> {
   if (!context.preview) {
     const request = { method: 'POST', path: `${ROTATION_PATH}/revoke`, repeatable: true } as const
-    return follow(context, await requestStatus(context, request), options)
+    return watchRotation(context, await requestStatus(context, request), options)
   }
   const status = await requestStatus(context, GET_STATUS)
   const summary = [`would revoke ${countOf(status.revocable, 'replaced certificate')}`]
@@ -171,7 +171,7 @@ async function confirm(context: Context, kinds: Kind[]): Promise<void> {
     summary: context.preview ? [line] : [line, ...statusLines(status)],
     json: status,
   })
-  if (!context.preview) checkComplete(status)
+  if (!context.preview) requireComplete(status)
 }
 
 async function cancel(context: Context): Promise<void> {
@@ -186,7 +186,11 @@ async function cancel(context: Context): Promise<void> {
  * Polls until the rotation has ended, or has made no progress for `within` ms. Then prints the
  * result. Polling continues while the agents are unavailable.
  */
-async function follow(context: Context, first: RotationStatus, { within }: Options): Promise<void> {
+async function watchRotation(
+  context: Context,
+  first: RotationStatus,
+  { within }: Options,
+): Promise<void> {
   let status = first
   let progressAt = performance.now()
   let hasPrintedWait = false
@@ -215,7 +219,7 @@ async function follow(context: Context, first: RotationStatus, { within }: Optio
   }
 
   reportChange(context, { summary: statusLines(status), json: status })
-  checkComplete(status)
+  requireComplete(status)
 }
 
 async function requestStatus({ client }: Context, request: ClientRequest): Promise<RotationStatus> {
@@ -227,7 +231,7 @@ async function requestStatus({ client }: Context, request: ClientRequest): Promi
 }
 
 /** Sets the exit status: throws unless the rotation has ended and no secret is left. */
-function checkComplete({ state, left }: RotationStatus): void {
+function requireComplete({ state, left }: RotationStatus): void {
   const unsettled = (message: string) => new CommandError(EXIT.unsettled, message, null)
   if (state === 'running') {
     throw unsettled(

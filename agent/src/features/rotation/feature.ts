@@ -24,7 +24,7 @@ import { LedgerRefused } from '../../platform/ledger.ts'
 import { type Feature, untilStopping } from '../feature.ts'
 import type { Needs } from './left-overs.ts'
 import { PROBLEM_NAMES } from './problems.ts'
-import { OLD_MEMBER, Rotator } from './rotator.ts'
+import { MEMBER_TOO_OLD, Rotator } from './rotator.ts'
 
 const ON_LEADER = {
   ...FOR_ADMINS,
@@ -34,7 +34,7 @@ const ON_LEADER = {
   barrier: true,
   on: 'leader',
   // This is the response if the leader runs an older release, which lacks the route.
-  ifLeaderIsOlder: refuse(409, 'BAD_CHANGE', OLD_MEMBER),
+  ifLeaderIsOlder: refuse(409, 'BAD_CHANGE', MEMBER_TOO_OLD),
   reply: { description: 'The state of the last rotation.', schema: rotationStatus },
   responses: {
     409: { description: 'Refused; `detail` says why.' },
@@ -57,7 +57,9 @@ export const ROTATION: Feature<Rotator, Needs> = {
         if (preview === undefined) return rotator.status()
         const { data, error } = rotationRequest.safeParse(parsedOrNull(() => JSON.parse(preview)))
         // `true` asks for a preview, which stores nothing.
-        return data ? rotator.request(data, true) : refuse(400, 'BAD_QUERY', firstFault(error))
+        return data
+          ? rotator.startOrResume(data, true)
+          : refuse(400, 'BAD_QUERY', firstFault(error))
       },
     }),
     route(`POST ${ROTATION_PATH}`, {
@@ -65,7 +67,7 @@ export const ROTATION: Feature<Rotator, Needs> = {
       summary: 'Replace secrets, in the background. A running rotation continues.',
       body: { schema: rotationRequest, required: false },
       examples: [{ name: 'agents without a CA', body: { parts: ['ca'] }, status: 409 }],
-      handle: (rotator, { body }) => rotator.request(body),
+      handle: (rotator, { body }) => rotator.startOrResume(body),
     }),
     route(`DELETE ${ROTATION_PATH}`, {
       ...ON_LEADER,
@@ -99,7 +101,7 @@ export const ROTATION: Feature<Rotator, Needs> = {
       summary: "Do this member's part of the current rotation step. The leader calls this route.",
       reply: { description: 'The result of the step on this member.', schema: memberReport },
       examples: [{ name: 'no rotation is under way', status: 200 }],
-      handle: ({ member }) => member.report(),
+      handle: ({ member }) => member.doStepAndReport(),
     }),
   ],
   start(agent, needs) {

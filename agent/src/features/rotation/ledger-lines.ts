@@ -87,7 +87,7 @@ export function certificateEdits(
  * delete the join tokens, because those name the old CA. A removed voter stays on record only if it
  * may know the new CA's key.
  */
-export function closingEdits(lines: LedgerReader): LedgerEdit[] {
+export function finishCaChangeEdits(lines: LedgerReader): LedgerEdit[] {
   const keys = [...lines.list(NODES)].flatMap(([id, pem]) =>
     keyEdits(lines, asNodeId(id), [fingerprintOf(new X509Certificate(pem).publicKey)]),
   )

@@ -26,7 +26,7 @@ export interface Needs {
   readonly sites: SiteSecrets | null
 }
 
-const THEN_AGAIN = 'If a stolen host has it, do that first, and then rotate again'
+const ROTATE_AGAIN_ADVICE = 'If a stolen host has it, do that first, and then rotate again'
 
 /** Returns the parts (groups of secrets) that this cluster has and can replace. */
 export function possibleParts(config: Config, { sites }: Needs): Part[] {
@@ -37,20 +37,20 @@ export function possibleParts(config: Config, { sites }: Needs): Part[] {
  * Returns advice if the operator supplies the agents' credentials, so that the cluster cannot
  * replace them. Returns null if the cluster can replace them, or if the agents use no credentials.
  */
-export function foreignCredentials(config: Config): Item | null {
+export function operatorCredentialsAdvice(config: Config): Item | null {
   // `peers` says how agents authenticate each other. `nodeFilesOf` is null unless they use
   // certificates and `peer_tls.ca_key` is set.
   if (config.peers === null || nodeFilesOf(config) !== null) return null
   if (config.peers.kind === 'secret') {
-    const why = `stop all agents, and give each the same new peer_secret_file. ${THEN_AGAIN}`
+    const why = `stop all agents, and give each the same new peer_secret_file. ${ROTATE_AGAIN_ADVICE}`
     return { what: 'the shared secret', why }
   }
-  const why = `without peer_tls.ca_key you must replace them yourself: see "Replace secrets" in the manual. ${THEN_AGAIN}`
+  const why = `without peer_tls.ca_key you must replace them yourself: see "Replace secrets" in the manual. ${ROTATE_AGAIN_ADVICE}`
   return { what: "the CA and the nodes' keys", why }
 }
 
 /** Returns everything that this rotation leaves for the operator to replace. */
-export async function leftOvers(
+export async function secretsLeftToOperator(
   agent: Pick<Agent, 'config' | 'node'>,
   { tokens, sites }: Needs,
   rotation: Rotation,
@@ -73,8 +73,8 @@ export async function leftOvers(
   // Clients may still trust the former root, so the operator must give them the new one.
   const rootReplacedBy = isPastSites ? rotation.id : null
   const roots =
-    hasSites && !confirmed.includes('roots') ? await sites.formerRoot(rootReplacedBy) : []
-  const credentials = asked.includes('ca') ? foreignCredentials(agent.config) : null
+    hasSites && !confirmed.includes('roots') ? await sites.formerRootWarning(rootReplacedBy) : []
+  const credentials = asked.includes('ca') ? operatorCredentialsAdvice(agent.config) : null
 
   return [
     ...removed.map(id => ({
@@ -84,12 +84,12 @@ export async function leftOvers(
     ...(credentials === null ? [] : unconfirmed('credentials', [credentials])),
     // `unrenewedCertificates` lists the certificates that the cluster does not renew, so their keys
     // stay the same.
-    ...(hasSites ? unconfirmed('imports', await sites.unrenewed(isPastSites)) : []),
+    ...(hasSites ? unconfirmed('imports', await sites.unrenewedCertificates(isPastSites)) : []),
     ...roots.map(({ what, why }) => ({
       what,
       why: `${why}. Then: raft-nginx rotate confirm roots`,
     })),
-    ...(hasSites ? unconfirmed('files', await pushedKeys(agent, index)) : []),
+    ...(hasSites ? unconfirmed('files', await configSyncKeyFiles(agent, index)) : []),
     ...(asked.length === PARTS.length ? unconfirmed('tokens', adminTokens(tokens, index)) : []),
   ]
 }
@@ -108,7 +108,7 @@ function adminTokens(acl: Acl, index: number): Item[] {
 }
 
 /** Lists the files of config sync that hold a private key and are older than the rotation. */
-async function pushedKeys(
+async function configSyncKeyFiles(
   { config, node }: Pick<Agent, 'config' | 'node'>,
   index: number,
 ): Promise<Item[]> {

@@ -22,11 +22,11 @@ import {
   hasCaKey,
   type NodeFiles,
   prepareKey,
-  retireOthers,
-  switchTo,
-  trust,
+  retireOldCas,
+  switchToCertificate,
+  trustCa,
 } from './node-files.ts'
-import { isBefore, isRunning, partOf, positionOf, type Rotation, type Step } from './plan.ts'
+import { isBefore, isRunning, partOf, type Rotation, type Step, stepIdOf } from './plan.ts'
 
 const BARRIER_MS = 2_000
 /**
@@ -54,7 +54,7 @@ export function nodeFilesOf({ peers, caKey }: Config): NodeFiles | null {
   return peers?.kind === 'certificates' && caKey !== undefined ? { ...peers, caKey } : null
 }
 
-export class Member {
+export class RotationMember {
   readonly #agent: MemberAgent
   /** Handles the secrets of the sites' certificates. Null if the certificates feature is off. */
   readonly #sites: SiteSecrets | null
@@ -71,7 +71,7 @@ export class Member {
    * Does this member's part of the current step, unless that is already done, and returns a report.
    * The report's field `at` identifies the step.
    */
-  async report(): Promise<MemberReport> {
+  async doStepAndReport(): Promise<MemberReport> {
     const { node, ledger } = this.#agent
     // While an agent catches up, its ledger passes through the steps of earlier rotations. It must
     // not perform those steps, so it first waits until it is up to date.
@@ -83,14 +83,14 @@ export class Member {
         problem: messageOf(error),
         ...UNSURE,
       }))
-      return { at: positionOf(rotation), ...result }
+      return { at: stepIdOf(rotation), ...result }
     })
   }
 
   async #doStep(rotation: Rotation): Promise<Omit<MemberReport, 'at'>> {
     const { step, keyId } = rotation
     // `partOf` names the group of secrets that a step replaces.
-    if (partOf(step) === 'ca') return this.#replaceCa(step, positionOf(rotation))
+    if (partOf(step) === 'ca') return this.#replaceCa(step, stepIdOf(rotation))
     if (this.#sites === null) return DONE
     if (step === 'key-share' && keyId !== null) {
       const problem = await this.#sites.receiveKey(keyId)
@@ -120,9 +120,9 @@ export class Member {
     // Each step also repeats the earlier ones, which change nothing if they are done.
     const ca = newCaIn(ledger)
     const certificate = nextCertificateIn(ledger, config.nodeId)
-    await trust(files, ca)
-    if (isBefore('ca-trust', step)) await switchTo(files, certificate)
-    if (isBefore('ca-switch', step)) await retireOthers(files, ca)
+    await trustCa(files, ca)
+    if (isBefore('ca-trust', step)) await switchToCertificate(files, certificate)
+    if (isBefore('ca-switch', step)) await retireOldCas(files, ca)
 
     if (this.#reloadedFor !== position) peers.reloadCredentials()
     this.#reloadedFor = position

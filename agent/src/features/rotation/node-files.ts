@@ -32,13 +32,13 @@ export async function prepareKey(files: NodeFiles): Promise<{ certificate: strin
   await finishSwitch(files)
   const file = nextFile(files.key)
   if (!existsSync(file)) await replaceDurably(file, keyText(createKeyPair().privateKey))
-  const next = keyText(createPublicKey(textOf(file)))
-  return { certificate: String(certificateIn(files.cert)), next }
+  const next = keyText(createPublicKey(readText(file)))
+  return { certificate: String(readCertificate(files.cert)), next }
 }
 
 /** Adds the new CA to the trusted ones. */
-export async function trust(files: NodeFiles, ca: X509Certificate): Promise<void> {
-  const text = textOf(files.ca)
+export async function trustCa(files: NodeFiles, ca: X509Certificate): Promise<void> {
+  const text = readText(files.ca)
   if (!text.includes(String(ca))) await replaceDurably(files.ca, `${text.trimEnd()}\n${ca}`)
 }
 
@@ -46,7 +46,10 @@ export async function trust(files: NodeFiles, ca: X509Certificate): Promise<void
  * Switches to the new key and certificate. If the agent crashes after the key is renamed,
  * it takes the certificate from the next file when it starts again.
  */
-export async function switchTo(files: NodeFiles, certificate: X509Certificate): Promise<void> {
+export async function switchToCertificate(
+  files: NodeFiles,
+  certificate: X509Certificate,
+): Promise<void> {
   await finishSwitch(files)
   const next = nextFile(files.key)
   if (isKeyOf(certificate, files.key)) return rm(next, { force: true })
@@ -58,7 +61,7 @@ export async function switchTo(files: NodeFiles, certificate: X509Certificate): 
 
   // One file may hold both the certificate and the key.
   if (files.cert === files.key) {
-    await replaceDurably(files.cert, certificate + textOf(next))
+    await replaceDurably(files.cert, certificate + readText(next))
     return rm(next)
   }
 
@@ -71,12 +74,12 @@ export async function switchTo(files: NodeFiles, certificate: X509Certificate): 
  * Stops trusting the old CAs, and deletes the old CA key. Afterwards only the member that created
  * the new CA has a CA key. The other voters fetch the new key from that member.
  */
-export async function retireOthers(files: NodeFiles, ca: X509Certificate): Promise<void> {
+export async function retireOldCas(files: NodeFiles, ca: X509Certificate): Promise<void> {
   const next = nextFile(files.caKey)
   if (isKeyOf(ca, next)) await move(next, files.caKey)
   else await rm(next, { force: true })
   if (!isKeyOf(ca, files.caKey)) await rm(files.caKey, { force: true })
-  if (textOf(files.ca) !== String(ca)) await replaceDurably(files.ca, String(ca))
+  if (readText(files.ca) !== String(ca)) await replaceDurably(files.ca, String(ca))
 }
 
 export function hasCaKey({ caKey }: NodeFiles, ca: X509Certificate): boolean {
@@ -89,7 +92,8 @@ export function hasCaKey({ caKey }: NodeFiles, ca: X509Certificate): boolean {
  */
 async function finishSwitch({ cert, key }: NodeFiles): Promise<void> {
   const next = nextFile(cert)
-  if (cert !== key && existsSync(next) && isKeyOf(certificateIn(next), key)) await move(next, cert)
+  if (cert !== key && existsSync(next) && isKeyOf(readCertificate(next), key))
+    await move(next, cert)
 }
 
 async function move(from: string, to: string): Promise<void> {
@@ -102,14 +106,14 @@ async function move(from: string, to: string): Promise<void> {
  * @throws Error if the file exists and cannot be read
  */
 function isKeyOf(certificate: X509Certificate, file: string): boolean {
-  const text = existsSync(file) ? textOf(file) : ''
+  const text = existsSync(file) ? readText(file) : ''
   return parsedOrNull(() => certificate.checkPrivateKey(createPrivateKey(text))) === true
 }
 
-function certificateIn(file: string): X509Certificate {
-  return new X509Certificate(textOf(file))
+function readCertificate(file: string): X509Certificate {
+  return new X509Certificate(readText(file))
 }
 
-function textOf(file: string): string {
+function readText(file: string): string {
   return decodeAsciiText(readFileSync(file))
 }

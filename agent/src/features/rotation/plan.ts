@@ -101,7 +101,7 @@ export function isReplaced({ step }: Rotation, part: Part): boolean {
  * Tells whether the rotation is past its point of no return. It cannot be cancelled while members
  * trust two CAs or have lost the old CA's key.
  */
-export function isPastReturn(rotation: Rotation): boolean {
+export function isPastPointOfNoReturn(rotation: Rotation): boolean {
   const { step, wasPastReturn } = rotation
   return isRunning(rotation) && partOf(step) === 'ca' && (step !== 'ca-keys' || wasPastReturn)
 }
@@ -130,7 +130,7 @@ export function newRotation(
   start: RotationStart,
 ): Rotation {
   const { asked, parts, revoke } = scope
-  const wasPastReturn = previous !== null && isPastReturn(previous)
+  const wasPastReturn = previous !== null && isPastPointOfNoReturn(previous)
   const blank = { isCancelled: false, wasPastReturn, keyId: null, thumbprint: null, removed: [] }
   return {
     ...start,
@@ -204,12 +204,12 @@ export function adaptToMembers(rotation: Rotation, start: RotationStart): Rotati
  * Returns a text that identifies the current step of this rotation. A member's report has it in
  * `at`, so that the leader can recognize a report on an earlier step.
  */
-export function positionOf({ id, step, keyId }: Rotation): string {
+export function stepIdOf({ id, step, keyId }: Rotation): string {
   return `${id} ${step} ${keyId}`
 }
 
 /** A member's response. If it sent none, `report` is null and `failure` says why. */
-export type Response = { readonly id: string } & (
+export type MemberStepResponse = { readonly id: string } & (
   | { readonly report: MemberReport }
   | { readonly report: null; readonly failure: string }
 )
@@ -221,9 +221,9 @@ export type Response = { readonly id: string } & (
  */
 export function evaluateReports(
   rotation: Rotation,
-  responses: readonly Response[],
+  responses: readonly MemberStepResponse[],
 ): Item[] | 'lost' {
-  const position = positionOf(rotation)
+  const position = stepIdOf(rotation)
   // The steps from `ca-trust` to `key-share` depend on a new secret that the leader has created:
   // the CA's key, or the key file's. `hasSecret` says that a member holds it.
   const needsSecret = isBefore('ca-keys', rotation.step) && isBefore(rotation.step, 'key-switch')
@@ -239,7 +239,7 @@ export function evaluateReports(
   })
 }
 
-function problemOf(response: Response, position: string): string | null {
+function problemOf(response: MemberStepResponse, position: string): string | null {
   const { id, report } = response
   if (report !== null)
     return report.at === position ? report.problem : 'it is behind the other members'

@@ -22,12 +22,12 @@ interface SecretsState {
   readonly waiting: readonly Item[]
 }
 
-export function problemsIn(secrets: SecretsState): SecretsProblem[] {
+export function secretsProblems(secrets: SecretsState): SecretsProblem[] {
   const rotation = rotationIn(secrets.lines)
-  if (!isRunning(rotation)) return removedVoters(secrets)
+  if (!isRunning(rotation)) return removedVoterProblems(secrets)
 
   // A rotation that is replacing the CA already deals with the removed voters.
-  const others = partOf(rotation.step) === 'ca' ? [] : removedVoters(secrets)
+  const others = partOf(rotation.step) === 'ca' ? [] : removedVoterProblems(secrets)
   return [...others, runningRotationProblem(rotation, secrets.waiting)]
 }
 
@@ -35,7 +35,7 @@ export function problemsIn(secrets: SecretsState): SecretsProblem[] {
  * Reports removed voters that may still have the CA's key. A voter that has rejoined with its old
  * node key is the same host, and is not reported. That happens after the repair of a voter's log.
  */
-function removedVoters({ lines, members, authorities }: SecretsState): SecretsProblem[] {
+function removedVoterProblems({ lines, members, authorities }: SecretsState): SecretsProblem[] {
   // The role `edge` means a read replica, and `leaving` a voter that is being removed. `keys` are
   // the node keys that the voter had, and `everyKeyOf` returns those that the ledger has for it
   // now.

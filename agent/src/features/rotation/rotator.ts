@@ -50,21 +50,26 @@ import { LEDGER_CONFLICT, type LedgerEdit } from '../../raft/ledger.ts'
 import { readCertificates } from '../enrolment/feature.ts'
 import type { Agent } from '../feature.ts'
 import { rotationIn, stateEdits } from './ledger-lines.ts'
-import { foreignCredentials, leftOvers, type Needs, possibleParts } from './left-overs.ts'
-import { Member } from './member.ts'
 import {
-  isPastReturn,
+  type Needs,
+  operatorCredentialsAdvice,
+  possibleParts,
+  secretsLeftToOperator,
+} from './left-overs.ts'
+import { RotationMember } from './member.ts'
+import {
+  isPastPointOfNoReturn,
   isReplaced,
   isRunning,
-  positionOf,
-  type Response,
+  type MemberStepResponse,
   type Rotation,
   type RotationStart,
   rotationForRequest,
+  stepIdOf,
   withConfirmed,
   withRevocation,
 } from './plan.ts'
-import { problemsIn } from './problems.ts'
+import { secretsProblems } from './problems.ts'
 import { takeStep } from './steps.ts'
 
 const TICK_MS = 250
@@ -79,19 +84,19 @@ const PAUSE_MS_MAX = 5_000
  */
 const SETTLE_MS = 1_500
 /** The timeout for a member's report. */
-const MEMBER_MS = 8_000
+const MEMBER_TIMEOUT_MS = 8_000
 /** How long a request waits for a new cluster to reach the feature level that the ledger needs. */
-const LEVEL_MS = 3_000
+const FEATURE_LEVEL_WAIT_MS = 3_000
 
 /** The error message for a cluster in which a member is too old for rotations. */
-export const OLD_MEMBER = TOO_OLD_FOR.rotation
+export const MEMBER_TOO_OLD = TOO_OLD_FOR.rotation
 
 /**
  * Drives a rotation. Its methods for operators run on the leader, and throw `LedgerRefused` or
  * `WriteFailed`.
  */
 export class Rotator {
-  readonly member: Member
+  readonly member: RotationMember
   readonly #agent: Agent
   /**
    * The services of other features: `tokens`, and `sites` for the secrets of the sites'
@@ -105,7 +110,7 @@ export class Rotator {
   constructor(agent: Agent, needs: Needs) {
     this.#agent = agent
     this.#needs = needs
-    this.member = new Member(agent, needs.sites)
+    this.member = new RotationMember(agent, needs.sites)
   }
 
   /** @returns a function that stops the rotator */
@@ -140,16 +145,16 @@ export class Rotator {
         fingerprintOf(publicKey),
       )
     const waiting = this.#waitingIn(rotationIn(ledger))
-    return problemsIn({ lines: ledger, members, authorities, waiting })
+    return secretsProblems({ lines: ledger, members, authorities, waiting })
   }
 
   /** Begins a rotation, or goes on with the one under way. */
-  async request(request: RotationRequest, isPreview = false): Promise<RotationStatus> {
+  async startOrResume(request: RotationRequest, isPreview = false): Promise<RotationStatus> {
     const { config, ledger } = this.#agent
 
     // The ledger needs a feature level that a new cluster may not have reached yet.
     for (let waited = 0; !ledger.isAvailable; waited += TICK_MS) {
-      if (waited >= LEVEL_MS) throw new LedgerRefused(OLD_MEMBER)
+      if (waited >= FEATURE_LEVEL_WAIT_MS) throw new LedgerRefused(MEMBER_TOO_OLD)
       await sleep(TICK_MS)
     }
 
@@ -157,7 +162,7 @@ export class Rotator {
     const { parts = PARTS } = request
     if (!parts.some(part => possible.includes(part))) {
       // If the operator supplies the agents' credentials, the refusal says how to replace them.
-      const advice = parts.includes('ca') ? foreignCredentials(config) : null
+      const advice = parts.includes('ca') ? operatorCredentialsAdvice(config) : null
       const none = `this cluster has no secrets of these kinds: ${parts.join(', ')}`
       throw new LedgerRefused(advice ? `${advice.what}: ${advice.why}` : none)
     }
@@ -201,7 +206,7 @@ export class Rotator {
     const next = await this.#change(current => {
       if (!isRunning(current)) throw new LedgerRefused('no rotation is under way')
       // The point of no return is passed while the members are switching to the new CA.
-      if (!isPastReturn(current)) return { ...current, isCancelled: true }
+      if (!isPastPointOfNoReturn(current)) return { ...current, isCancelled: true }
       throw new LedgerRefused(
         'the members are switching to the new CA, so the rotation cannot be cancelled: see "raft-nginx rotate status"',
       )
@@ -241,7 +246,7 @@ export class Rotator {
     const rotation = rotationIn(this.#agent.ledger)
     const attempt = isRunning(rotation) ? this.#step(rotation) : this.#replaceSpent()
     const items = await attempt.catch(error => [{ what: 'the leader', why: messageOf(error) }])
-    this.#waiting = { at: rotation === null ? '' : positionOf(rotation), items }
+    this.#waiting = { at: rotation === null ? '' : stepIdOf(rotation), items }
     this.#pauseMs = items.length === 0 ? 0 : Math.min(2 * this.#pauseMs + TICK_MS, PAUSE_MS_MAX)
   }
 
@@ -279,25 +284,25 @@ export class Rotator {
    */
   async #replaceSpent(): Promise<Item[]> {
     const { sites } = this.#needs
-    if (this.#agent.ledger.isAvailable && (await sites?.areSpent())) {
+    if (this.#agent.ledger.isAvailable && (await sites?.areKeysSpent())) {
       const keepsKeyFile = this.#agent.ledger.get(SECURED) === null
-      await this.request({ parts: keepsKeyFile ? ['account'] : ['key-file', 'account'] })
+      await this.startOrResume({ parts: keepsKeyFile ? ['account'] : ['key-file', 'account'] })
       await sites?.clearSpent()
     }
     return []
   }
 
-  #askMembers(): Promise<Response[]> {
+  #askMembers(): Promise<MemberStepResponse[]> {
     const { node, peers } = this.#agent
     const { id: ownId, members } = node.status()
-    const question = { path: MEMBER_PATH, timeoutMs: MEMBER_MS, parse: memberReport.parse }
+    const question = { path: MEMBER_PATH, timeoutMs: MEMBER_TIMEOUT_MS, parse: memberReport.parse }
     const responses = members.map(member => {
       const { id } = member
       // `peers.send` uses the other agent's encrypted port. It is null if agents do not
       // authenticate each other.
       const pendingReport =
         id === ownId
-          ? this.member.report()
+          ? this.member.doStepAndReport()
           : askAgent(peers.send ?? sendToOperatorPort, member, question)
       return pendingReport.then(
         report => ({ id, report }),
@@ -309,7 +314,7 @@ export class Rotator {
 
   #waitingIn(rotation: Rotation | null): Item[] {
     const { at, items } = this.#waiting
-    return isRunning(rotation) && at === positionOf(rotation) ? [...items] : []
+    return isRunning(rotation) && at === stepIdOf(rotation) ? [...items] : []
   }
 
   #rotationStart(): RotationStart {
@@ -332,7 +337,7 @@ export class Rotator {
       members: [...rotation.members],
       waiting: this.#waitingIn(rotation),
       // `left` lists the secrets that only the operator can replace.
-      left: await leftOvers(this.#agent, this.#needs, rotation),
+      left: await secretsLeftToOperator(this.#agent, this.#needs, rotation),
       revocable: (await this.#needs.sites?.progress())?.revocable.length ?? 0,
     }
   }

@@ -16,16 +16,16 @@ import { isP256, keyText } from '../../os/key-pairs.ts'
 import { nextFile } from '../../peers/credentials.ts'
 import type { LedgerEdit } from '../../raft/ledger.ts'
 import type { SiteSecrets } from '../certificates/feature.ts'
-import { certify, newCa, subjectOf } from '../enrolment/feature.ts'
-import { certificateEdits, closingEdits } from './ledger-lines.ts'
+import { certifyNodeKey, newCa, nextCertificateSubject } from '../enrolment/feature.ts'
+import { certificateEdits, finishCaChangeEdits } from './ledger-lines.ts'
 import { type MemberAgent, nodeFilesOf } from './member.ts'
 import {
   adaptToMembers,
   atNextStep,
   evaluateReports,
+  type MemberStepResponse,
   newRotation,
   partOf,
-  type Response,
   type Rotation,
   type RotationStart,
 } from './plan.ts'
@@ -37,7 +37,7 @@ export interface LeaderAgent extends Pick<MemberAgent, 'config' | 'ledger' | 'no
   /** Returns the fields for a rotation that would begin now, including the current members. */
   rotationStart(): RotationStart
   /** Asks every member to do its part of the step, and collects their reports. */
-  askMembers(): Promise<Response[]>
+  askMembers(): Promise<MemberStepResponse[]>
   /**
    * Pauses briefly. During the pause, each host's relay process reads the changed credential files,
    * and the connections and requests that use the old secrets are replaced.
@@ -48,11 +48,11 @@ export interface LeaderAgent extends Pick<MemberAgent, 'config' | 'ledger' | 'no
 /**
  * What the step still waits for; or the rotation's next state, with further edits of the ledger.
  */
-export type Outcome =
+export type StepOutcome =
   | { readonly waiting: readonly Item[] }
   | { readonly next: Rotation; readonly edits?: readonly LedgerEdit[] }
 
-export async function takeStep(leader: LeaderAgent, rotation: Rotation): Promise<Outcome> {
+export async function takeStep(leader: LeaderAgent, rotation: Rotation): Promise<StepOutcome> {
   // If the members have changed, the rotation is updated first, or begins again.
   const changed = adaptToMembers(rotation, leader.rotationStart())
   if (changed !== null) return { next: changed }
@@ -65,12 +65,12 @@ export async function takeStep(leader: LeaderAgent, rotation: Rotation): Promise
     case 'key-share':
       return shareKey(leader, sites, rotation)
     case 'key-switch':
-      await sites.useKey(rotation.keyId ?? '')
+      await sites.reencryptWithKey(rotation.keyId ?? '')
       // `reencryptWithKey` encrypts the stored private keys with the new key. A request that began
       // earlier may still store one under the old key afterwards, so `reencryptWithKey` runs again
       // after a pause.
       await leader.settle()
-      await sites.useKey(rotation.keyId ?? '')
+      await sites.reencryptWithKey(rotation.keyId ?? '')
       break
     case 'account': {
       // The old account key's thumbprint is stored before the key is replaced. If a later leader
@@ -89,7 +89,7 @@ export async function takeStep(leader: LeaderAgent, rotation: Rotation): Promise
   return { next: atNextStep(rotation) }
 }
 
-async function replaceCa(leader: LeaderAgent, rotation: Rotation): Promise<Outcome> {
+async function replaceCa(leader: LeaderAgent, rotation: Rotation): Promise<StepOutcome> {
   const responses = await leader.askMembers()
   const waiting = evaluateReports(rotation, responses)
 
@@ -101,7 +101,7 @@ async function replaceCa(leader: LeaderAgent, rotation: Rotation): Promise<Outco
   if (rotation.step === 'ca-keys') return { next, edits: await createCa(leader, responses) }
   await leader.settle()
   // `finishCaChangeEdits` makes the members' old keys and all join tokens invalid.
-  return { next, edits: rotation.step === 'ca-share' ? closingEdits(leader.ledger) : [] }
+  return { next, edits: rotation.step === 'ca-share' ? finishCaChangeEdits(leader.ledger) : [] }
 }
 
 /**
@@ -110,7 +110,7 @@ async function replaceCa(leader: LeaderAgent, rotation: Rotation): Promise<Outco
  */
 async function createCa(
   leader: LeaderAgent,
-  responses: readonly Response[],
+  responses: readonly MemberStepResponse[],
 ): Promise<LedgerEdit[]> {
   const { config, node, ledger } = leader
   const files = nodeFilesOf(config)
@@ -123,8 +123,8 @@ async function createCa(
     const publicKey = keys && createPublicKey(keys.next)
     if (!publicKey || !isP256(publicKey)) throw new Error(`${member.id} has sent no new key`)
     const present = new X509Certificate(keys.certificate)
-    const subject = { ...subjectOf(config.clusterName, member, present), publicKey }
-    const next = new X509Certificate(await certify(ca, subject, Date.now()))
+    const subject = { ...nextCertificateSubject(config.clusterName, member, present), publicKey }
+    const next = new X509Certificate(await certifyNodeKey(ca, subject, Date.now()))
     return { id: member.id, present, next }
   })
   const members = await Promise.all(certified)
@@ -142,7 +142,7 @@ async function shareKey(
   leader: LeaderAgent,
   sites: SiteSecrets,
   rotation: Rotation,
-): Promise<Outcome> {
+): Promise<StepOutcome> {
   if (rotation.keyId !== null) {
     const waiting = evaluateReports(rotation, await leader.askMembers())
     if (waiting !== 'lost') return waiting.length > 0 ? { waiting } : { next: atNextStep(rotation) }
@@ -159,7 +159,7 @@ async function awaitIssued(
   leader: LeaderAgent,
   sites: SiteSecrets,
   rotation: Rotation,
-): Promise<Outcome> {
+): Promise<StepOutcome> {
   const { parts, revoke } = rotation
   const hasSites = parts.includes('sites')
   // The order matters: the list of replaced certificates is read first, and the members are asked

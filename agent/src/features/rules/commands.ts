@@ -23,11 +23,11 @@ import {
   withCommonOptions,
 } from '../../changes/cli/kind-commands.ts'
 import {
-  checkTyped,
+  checkRawFields,
   kindNamed,
   parseId,
   parseRule,
-  warningsOf,
+  ruleWarnings,
 } from '../../changes/plan/validation.ts'
 import type { Command } from '../../cli/command.ts'
 import { failure, usageError } from '../../cli/command-error.ts'
@@ -35,7 +35,7 @@ import { type Context, parseList, printResult } from '../../cli/context.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import { type RuleChange, ruleChange } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
-import { checkDump, checkStored } from './check/command.ts'
+import { checkNginxDump, checkStoredRules } from './check/command.ts'
 import { addAddressCommands } from './cli/address-commands.ts'
 import { addGroupCommands } from './cli/group-commands.ts'
 import { addPatternCommands } from './cli/pattern-commands.ts'
@@ -48,7 +48,11 @@ const FILE_HELP = 'JSON as "rules list --json" prints it; - is standard input'
  * The subcommands that switch rules: their names, their help text, and the fields that they merge
  * into the rule. Null removes a field, and `dryRun` is the field of a count-only rule.
  */
-const MODES: readonly (readonly [names: string[], description: string, fields: object])[] = [
+const SWITCH_COMMANDS: readonly (readonly [
+  names: string[],
+  description: string,
+  fields: object,
+])[] = [
   [['on'], 'activate rules again, after "off" or "count-only"', { off: null, dryRun: null }],
   [
     ['count-only', 'dry-run'],
@@ -80,9 +84,9 @@ function addFileCommands(parent: Command, kinds: Kinds): void {
     .option('--nginx-dump <file>', 'check only this output of "nginx -T"; - is standard input')
     .reads((context, file: string | undefined, { nginxDump }: { readonly nginxDump?: string }) => {
       if (nginxDump === undefined)
-        return file === undefined ? checkStored(context) : checkFile(context, kinds, file)
+        return file === undefined ? checkStoredRules(context) : checkFile(context, kinds, file)
       if (file !== undefined) throw usageError('give a file of rules or --nginx-dump, not both')
-      return checkDump(context, nginxDump)
+      return checkNginxDump(context, nginxDump)
     })
   check.examples(
     'raft-nginx rules check',
@@ -145,7 +149,7 @@ function addSingleRuleCommands(parent: Command, kinds: readonly string[]): void 
     .argument('<id>', ID)
     .reads(showRule)
 
-  for (const [names, description, fields] of MODES) {
+  for (const [names, description, fields] of SWITCH_COMMANDS) {
     subcommand(names, description, EXAMPLE)
       .argument('<id...>', ID)
       .writes(async (context, kind: string, ids: string[]) => {
@@ -211,7 +215,7 @@ async function checkFile(context: Context, kinds: Kinds, file: string): Promise<
   context.checks.ignoreCluster()
   const changes = await readRules(context, kinds, file)
   await context.checks.warnOrRefuse(
-    changes.flatMap(({ kind, id, rule }) => warningsOf(kindNamed(kinds, kind), id, rule)),
+    changes.flatMap(({ kind, id, rule }) => ruleWarnings(kindNamed(kinds, kind), id, rule)),
   )
   const total = changes.length
   printResult(context, { total }, `valid rules: ${total}`)
@@ -254,7 +258,7 @@ async function readRules(context: Context, kinds: Kinds, file: string): Promise<
         warnings.push(`entry ${index + 1}: the unknown field ${JSON.stringify(name)} is ignored`)
       const id = parseId(kind, data.id)
       // This checks the fields as the user wrote them, before `parseRule` normalizes them.
-      checkTyped(kind, id, data.rule)
+      checkRawFields(kind, id, data.rule)
       return { kind: kind.name, id, rule: data.rule && { ...parseRule(kind, id, data.rule) } }
     } catch (error) {
       faults.push(`entry ${index + 1}: ${messageOf(error)}`)

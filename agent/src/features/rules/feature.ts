@@ -126,7 +126,7 @@ function serveNginx(
   if (filler !== null) rules.inNginx = () => filler.status()
   rules.nginx = {
     isTrusted: () => freshness === 'current',
-    filled: async () => filler?.filled(),
+    filled: async () => filler?.waitUntilFilled(),
     inForce: () => markers.inForce,
     setWorkers: workers => markers.setWorkers(workers),
     countRequests: requests => markers.countRequests(requests),
@@ -152,7 +152,7 @@ function serveNginx(
     if (isDue && (await rules.current().catch(() => null)) !== null) {
       freshness = ready ? 'current' : 'stored'
       publishVersions()
-      filler?.trust(freshness)
+      filler?.setFreshness(freshness)
       fallbackAt = null
       if (ready) return
     }

@@ -169,12 +169,12 @@ export class RuleFiller {
   }
 
   /** Resolves when nginx has all rows so far, or when sending them has failed. */
-  filled(): Promise<unknown> {
+  waitUntilFilled(): Promise<unknown> {
     return this.#sender.fill()
   }
 
   /** Sets how current the rows are. Nothing is sent to nginx before the first call. */
-  trust(freshness: RowFreshness): void {
+  setFreshness(freshness: RowFreshness): void {
     this.#freshness = freshness
     void this.#sender.fill()
   }

@@ -21,7 +21,7 @@ import type { Agent } from '../feature.ts'
  * 1.2.0 stored `true` instead. A record gets a new log index only if its value changes, so the
  * value must differ after a restore from a backup.
  */
-const LABELLED = new Records<number | true>('labelled/')
+const LABELLED_NODES = new Records<number | true>('labelled/')
 const RETRY_MS = 100
 
 /** Retries until the labels are stored, and returns a function that stops the attempts. */
@@ -39,7 +39,7 @@ export function labelFirstNode({ config, node, clock }: Agent, book: RuleBook): 
     // Log entries before this index come from a restored backup. They are about an earlier node
     // that had the same name, and so do not count.
     const firstIndex = restoredIndex(node.status())
-    const labelled = await LABELLED.get(node, nodeId)
+    const labelled = await LABELLED_NODES.get(node, nodeId)
     if (labelled !== null && labelled.index >= firstIndex) return true
     // The record may be older than the restore. The work is done anyway if the node's labels, which
     // are a rule of the kind `gateway`, have been written since then.
@@ -48,7 +48,9 @@ export function labelFirstNode({ config, node, clock }: Agent, book: RuleBook): 
 
     if (role !== 'leader') return false
     // The labels and the record are stored in one write. `changed` means that it was committed.
-    const written = await writeLabels(book, nodeId, labels, [LABELLED.set(nodeId, firstIndex)])
+    const written = await writeLabels(book, nodeId, labels, [
+      LABELLED_NODES.set(nodeId, firstIndex),
+    ])
     return written.kind === 'changed'
   }
 

@@ -4,7 +4,7 @@
  * edges.
  */
 
-import type { HitsOf, RuleBook } from '../../changes/rule-book.ts'
+import type { HitCountLookup, RuleBook } from '../../changes/rule-book.ts'
 import { forwardToLeader } from '../../http/leader-forwarding.ts'
 import type { Request } from '../../http/route.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
@@ -16,7 +16,7 @@ import type { RuleList } from '../../model/rules/api-types.ts'
  * and takes the hits from the leader's response. If forwarding fails, an edge reports only its own
  * hits.
  */
-export async function hitsWithEdges(book: RuleBook, request: Request): Promise<HitsOf> {
+export async function hitsWithEdges(book: RuleBook, request: Request): Promise<HitCountLookup> {
   // `edge` is undefined on a member. On an edge, `edge.parent` is null while it has no parent.
   const { edge } = request.api.node.status()
   if (edge === undefined) {

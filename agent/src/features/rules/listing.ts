@@ -8,7 +8,7 @@ import { z } from 'zod'
 import type { StoredRule } from '../../changes/active/rule-set.ts'
 import type { RuleRights } from '../../changes/plan/rights.ts'
 import { kindNamed, parseId } from '../../changes/plan/validation.ts'
-import type { HitsOf, RuleBook } from '../../changes/rule-book.ts'
+import type { HitCountLookup, RuleBook } from '../../changes/rule-book.ts'
 import type { Work } from '../../lib/work.ts'
 import { type ListedRule, PAGE_RULES_MAX, type RuleList } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
@@ -30,7 +30,7 @@ export const ruleQuery = z.object({
 })
 type RuleQuery = z.output<typeof ruleQuery>
 
-type Stored = ReadonlyMap<string, StoredRule>
+type StoredRulesById = ReadonlyMap<string, StoredRule>
 
 /**
  * Lists the rules, sorted by kind and id.
@@ -42,7 +42,7 @@ export async function listRules(
   book: RuleBook,
   query: RuleQuery,
   reader: RuleRights | null,
-  hitsOf: HitsOf,
+  hitsOf: HitCountLookup,
 ): Promise<RuleList> {
   const current = await book.current()
   const askedKind = query.kind ? kindNamed(book.kinds, query.kind) : null
@@ -57,7 +57,7 @@ export async function listRules(
     const all = current.stored(kind)
     const stored = await finishInTurns(readableRules(kind, all, reader))
     counts[kind.name] = stored.size
-    if (!isAsked(kind, query)) continue
+    if (!isKindRequested(kind, query)) continue
 
     const found = await finishInTurns(matchingIds(kind, stored, { ...query, id }, stored === all))
     const count = found?.length ?? stored.size
@@ -85,7 +85,7 @@ export async function listRules(
   return { rules, total, counts, faults, nginx, room, silentMembers }
 }
 
-function isAsked({ name }: RuleKind, { kind, except }: RuleQuery): boolean {
+function isKindRequested({ name }: RuleKind, { kind, except }: RuleQuery): boolean {
   return (!kind || kind === name) && !except?.split(',').includes(name)
 }
 
@@ -99,7 +99,7 @@ const idsByOrder = new WeakMap<readonly string[], readonly string[]>()
 /** With `sort=order`, sorts redirects and headers in the order in which nginx tries them. */
 function inRequestedOrder(
   kind: RuleKind,
-  stored: Stored,
+  stored: StoredRulesById,
   byId: readonly string[],
   { sort }: RuleQuery,
 ): readonly string[] {
@@ -117,9 +117,9 @@ function inRequestedOrder(
 }
 
 function describeRules(
-  hitsOf: HitsOf,
+  hitsOf: HitCountLookup,
   kind: RuleKind,
-  stored: Stored,
+  stored: StoredRulesById,
   ids: readonly string[],
 ): ListedRule[] {
   return ids.flatMap(id => {
@@ -134,9 +134,13 @@ function describeRules(
 /**
  * Returns the rules that the reader may see. If the reader may see all, returns `stored` itself.
  */
-function* readableRules(kind: RuleKind, stored: Stored, reader: RuleRights | null): Work<Stored> {
+function* readableRules(
+  kind: RuleKind,
+  stored: StoredRulesById,
+  reader: RuleRights | null,
+): Work<StoredRulesById> {
   if (reader === null) return stored
-  const access = reader.readableOf(kind)
+  const access = reader.readAccess(kind)
   if (access === 'all') return stored
   const visible = new Map<string, StoredRule>()
   for (const [id, entry] of access === 'none' ? [] : stored) {
@@ -149,7 +153,7 @@ function* readableRules(kind: RuleKind, stored: Stored, reader: RuleRights | nul
 /** Returns the ids that match the query, or null if all rules of the kind match. */
 function* matchingIds(
   kind: RuleKind,
-  stored: Stored,
+  stored: StoredRulesById,
   query: RuleQuery,
   isAllReadable: boolean,
 ): Work<string[] | null> {

@@ -31,7 +31,13 @@ import {
   SOURCE,
   Tally,
 } from '../../model/rules/kind.ts'
-import { DOTLESS, type Pattern, parsePattern, queryKey, widened } from './pattern.ts'
+import {
+  DOTLESS_HOST,
+  idWithoutSchemeAndPort,
+  type Pattern,
+  parsePattern,
+  queryKey,
+} from './pattern.ts'
 
 /** The fields of redirects and headers. Among the rules that match, the lowest `order` wins. */
 export const ORDERED_FIELDS = {
@@ -64,11 +70,11 @@ export interface OrderedRule extends CommonFields {
  * applies to HTTP alone only if it has the field `httpOnly`.
  */
 function hasAmbiguousScheme({ scheme, host, port }: Pattern): boolean {
-  return scheme === 'http' && port === '' && DOTLESS.test(host)
+  return scheme === 'http' && port === '' && DOTLESS_HOST.test(host)
 }
 
 /** Returns the pattern of a stored rule, with an ambiguous `http://` resolved by `httpOnly`. */
-export function patternOf(id: string, { httpOnly }: OrderedRule): Pattern {
+export function storedRulePattern(id: string, { httpOnly }: OrderedRule): Pattern {
   const pattern = parsePattern(id)
   return hasAmbiguousScheme(pattern) && !httpOnly ? { ...pattern, scheme: '' } : pattern
 }
@@ -77,7 +83,9 @@ export function patternOf(id: string, { httpOnly }: OrderedRule): Pattern {
  * Returns a note for a rule's summary if its id says `http://` but the rule also applies to HTTPS.
  */
 export function schemeNote(rule: OrderedRule, id: string): string {
-  return id.startsWith('http://') && patternOf(id, rule).scheme === '' ? ', for HTTPS too' : ''
+  return id.startsWith('http://') && storedRulePattern(id, rule).scheme === ''
+    ? ', for HTTPS too'
+    : ''
 }
 
 /**
@@ -92,7 +100,8 @@ export function withOrder<Rule extends OrderedRule>(
   const pattern = parsePattern(id)
   // `stored` returns the stored rule with a given id. `serial` is a number that grows with each
   // change.
-  const widerOrder = pattern.scheme || pattern.port ? stored(widened(pattern))?.order : undefined
+  const widerOrder =
+    pattern.scheme || pattern.port ? stored(idWithoutSchemeAndPort(pattern))?.order : undefined
   const order = rule.order ?? old?.order ?? (widerOrder === undefined ? serial : widerOrder - 1)
   const isHttpOnly =
     hasAmbiguousScheme(pattern) && (httpOnly ?? (old === undefined || old.httpOnly))
@@ -104,7 +113,7 @@ export function withOrder<Rule extends OrderedRule>(
  * refuses such a rule until all nodes are upgraded.
  */
 export function newPatternParts(rule: OrderedRule, id: string): NewPart[] {
-  const { scheme, port } = patternOf(id, rule)
+  const { scheme, port } = storedRulePattern(id, rule)
   const parts = newExpressionParts(rule, id)
   if (scheme || port || id.startsWith('*'))
     parts.push({ since: '1.2', what: 'a pattern with a scheme or a port' })
@@ -118,7 +127,7 @@ export function newPatternParts(rule: OrderedRule, id: string): NewPart[] {
 export function expressionFault(pattern: Pattern, rule: OrderedRule): string | null {
   try {
     if (pattern.type === 'expression')
-      programOf(pattern.text, comparisonOf(pattern, rule).ignoreCase)
+      programOf(pattern.text, matchOptionsOf(pattern, rule).ignoreCase)
     return null
   } catch (error) {
     return messageOf(error)
@@ -132,7 +141,7 @@ export function expressionFault(pattern: Pattern, rule: OrderedRule): string | n
 function hasSlowExpression(rule: OrderedRule, id: string): boolean {
   const pattern = parsePattern(id)
   if (pattern.type !== 'expression') return false
-  return isSlow(programOf(pattern.text, comparisonOf(pattern, rule).ignoreCase))
+  return isSlow(programOf(pattern.text, matchOptionsOf(pattern, rule).ignoreCase))
 }
 
 /** Implements `RuleKind.warnings` for rules with a regular expression. */
@@ -161,7 +170,7 @@ export function newExpressionParts(rule: OrderedRule, id: string): NewPart[] {
 export function formerPatternId(id: string): string | null {
   const pattern = parsePattern(id)
   if (pattern.scheme === '' || pattern.host === '' || pattern.port !== '') return null
-  const former = widened(pattern).replace(/^\*:/, 'http:')
+  const former = idWithoutSchemeAndPort(pattern).replace(/^\*:/, 'http:')
   return former === id ? null : former
 }
 
@@ -169,7 +178,7 @@ export function formerPatternId(id: string): string | null {
  * Returns the text of an exact pattern, with its query normalized.
  * @param isLoose whether to ignore empty values and the order of the parameters, as purges do
  */
-export function exactKey(text: string, isLoose: boolean): string {
+export function withNormalizedQuery(text: string, isLoose: boolean): string {
   const start = text.indexOf('?') + 1
   return start === 0 ? text : text.slice(0, start) + queryKey(text.slice(start), isLoose)
 }
@@ -196,7 +205,7 @@ const INDEXED_START = /^(?:\/[^/]{0,100}(?=\/)){0,8}\/[^/]{0,100}/
 /**
  * Returns the start, in lower case, under which a prefix or regular expression is indexed.
  */
-export function startOf({ type, text }: Pattern): string {
+export function indexedStartOf({ type, text }: Pattern): string {
   return INDEXED_START.exec(type === 'prefix' ? text : literalStart(text))?.[0].toLowerCase() ?? '/'
 }
 
@@ -224,7 +233,7 @@ function flagsOf(pattern: Pattern, { ignoreCase, dryRun }: OrderedRule): number 
  * Tells how a request is compared with a pattern: whether case is ignored, whether the path stays
  * percent-encoded, and whether the query is included.
  */
-export function comparisonOf(
+export function matchOptionsOf(
   pattern: Pattern,
   rule: OrderedRule,
 ): { readonly ignoreCase: boolean; readonly isEncoded: boolean; readonly hasQuery: boolean } {
@@ -262,13 +271,13 @@ export class PatternCompiler<Rule extends OrderedRule> implements Compiler<Rule>
   }
 
   update(id: string, rule: Rule | null): void {
-    const pattern = patternOf(id, rule ?? {})
+    const pattern = storedRulePattern(id, rule ?? {})
     const { host, type, text } = pattern
     // The digits for rules with a host begin at position 3 of the head.
     const firstDigit = host === '' ? 0 : 3
 
     if (type === 'exact') {
-      const key = exactKey(text, this.#kind === 'purge')
+      const key = withNormalizedQuery(text, this.#kind === 'purge')
       const put = (path: string) =>
         this.#updateRow(`${this.#kind}=${host}${path.toLowerCase()}`, pattern, rule)
       // `added` is the change in the number of entries: 1, 0 or -1.
@@ -281,7 +290,7 @@ export class PatternCompiler<Rule extends OrderedRule> implements Compiler<Rule>
       return
     }
 
-    const start = startOf(pattern)
+    const start = indexedStartOf(pattern)
     const added = this.#updateRow(`${this.#kind}^${host}${start}`, pattern, rule)
     const directory = `${this.#kind}:${host}${start.slice(0, start.lastIndexOf('/') + 1)}`
     const lengths = this.#lengths.get(directory) ?? new Tally()
@@ -314,7 +323,7 @@ export class PatternCompiler<Rule extends OrderedRule> implements Compiler<Rule>
     const flags = flagsOf(pattern, rule)
     const entry = [rule.order ?? 0, id, offset, flags, this.#actionOf(rule)] as const
     // An entry may have one more element: the compiled regular expression, or the normalized query.
-    const key = type === 'exact' ? exactKey(text, this.#kind === 'purge') : text
+    const key = type === 'exact' ? withNormalizedQuery(text, this.#kind === 'purge') : text
     const detail = type === 'expression' ? programOf(text, (flags & FLAGS.ignoreCase) > 0) : key
     return JSON.stringify(
       (detail === text ? entry : [...entry, detail]) satisfies PatternEntry<unknown>,

@@ -7,13 +7,13 @@
  */
 import type { RuleScope } from '../../model/rules/kind.ts'
 import { hostOf, parsePattern } from './pattern.ts'
-import { startOf } from './pattern-compiler.ts'
+import { indexedStartOf } from './pattern-compiler.ts'
 
 /**
  * A rule belongs to the site of its pattern's host. Everybody may read a rule for all hosts
  * (`isShared`). `limits` is the explanation for a token that is refused.
  */
-export const SITE_OF_PATTERN: RuleScope<unknown> = {
+export const PATTERN_SITE_SCOPE: RuleScope<unknown> = {
   kind: 'site',
   names: id => [hostOf(id)].filter(Boolean),
   limits: 'with a "site:" scope, the pattern must have the host name of that site',
@@ -21,26 +21,26 @@ export const SITE_OF_PATTERN: RuleScope<unknown> = {
 }
 
 /** The requests that a rule may match: a host (empty for all), and an exact path or a prefix. */
-interface Reach {
+interface MatchRange {
   readonly host: string
   readonly path: string
   readonly isExact: boolean
 }
 
 /** Caches each rule's `MatchRange`, because a rule is compared with many others. */
-const reaches = new WeakMap<object, Reach>()
+const rangeByRule = new WeakMap<object, MatchRange>()
 
 type Entry = readonly [id: string, rule: object]
 
-function reachOf([id, rule]: Entry): Reach {
-  const cached = reaches.get(rule)
+function matchRangeOf([id, rule]: Entry): MatchRange {
+  const cached = rangeByRule.get(rule)
   if (cached) return cached
   const pattern = parsePattern(id)
   const isExact = pattern.type === 'exact'
   // For a prefix or a regular expression, `path` is the literal text with which all matches begin.
-  const path = isExact ? pattern.text.replace(/\?.*/, '').toLowerCase() : startOf(pattern)
+  const path = isExact ? pattern.text.replace(/\?.*/, '').toLowerCase() : indexedStartOf(pattern)
   const reach = { host: pattern.host, path, isExact }
-  reaches.set(rule, reach)
+  rangeByRule.set(rule, reach)
   return reach
 }
 
@@ -49,12 +49,12 @@ function reachOf([id, rule]: Entry): Reach {
  * that no request matches together.
  */
 export function mayOverlap(first: Entry, second: Entry): boolean {
-  const a = reachOf(first)
-  const b = reachOf(second)
+  const a = matchRangeOf(first)
+  const b = matchRangeOf(second)
   if (a.host !== b.host && a.host !== '' && b.host !== '') return false
-  return includes(a, b) || includes(b, a)
+  return rangeIncludes(a, b) || rangeIncludes(b, a)
 }
 
-function includes(wide: Reach, { path }: Reach): boolean {
+function rangeIncludes(wide: MatchRange, { path }: MatchRange): boolean {
   return wide.isExact ? path === wide.path : path.startsWith(wide.path)
 }

@@ -10,7 +10,7 @@ import { parsePattern } from './pattern.ts'
  * neither. Like every search, the test ignores case. Patterns that are regular expressions never
  * match, because the agent does not run them for a search.
  */
-export function coveringPatterns(text: string): ((id: string) => boolean) | null {
+export function patternTestForUrl(text: string): ((id: string) => boolean) | null {
   const sought = parsedOrNull(() => parsePattern(text))
   if (sought?.type !== 'exact') return null
   const url = sought.text.toLowerCase()

@@ -31,7 +31,7 @@ export interface Pattern {
 }
 
 /** The schema of a rule's id, which normalizes the pattern. */
-export const PATTERN = parsedBy(text => parsePattern(text).id).describe(
+export const PATTERN_ID_SCHEMA = parsedBy(text => parsePattern(text).id).describe(
   '[host]/path, [host]/prefix* or [host]~expression; the host may have a scheme and a port',
 )
 
@@ -53,7 +53,7 @@ const PARTS = /^(?:(https?|\*):\/\/)?([^/~?]*?)(?::(\d+))?([/~?].*)?$/is
  * Matches a host name without a dot, other than `localhost`. Such a name needs a scheme or a port,
  * because it could be a path that lacks its first slash, as in `blog/old`.
  */
-export const DOTLESS = /^(?!localhost$)[^.:]+$/
+export const DOTLESS_HOST = /^(?!localhost$)[^.:]+$/
 
 /**
  * Returns the host of a normalized id, like `parsePattern(id).host`. It skips all validation, so it
@@ -67,7 +67,7 @@ function parse(given: string): Pattern {
   const [, protocol, name = '', portDigits = '', path = ''] = PARTS.exec(given) ?? []
   const isUrl = protocol !== undefined
   const rest = isUrl && !/^[/~]/.test(path) ? `/${path}` : path
-  if (!/^[/~]/.test(rest) || (!isUrl && portDigits === '' && DOTLESS.test(name))) {
+  if (!/^[/~]/.test(rest) || (!isUrl && portDigits === '' && DOTLESS_HOST.test(name))) {
     throw new Error(
       'must begin with /, ~ or a full host name and a slash, as in /old, /docs/* or shop.example/old',
     )
@@ -93,7 +93,7 @@ function parse(given: string): Pattern {
 function originOf(scheme: string, host: string, port: string): string {
   const authority = port === '' ? host : `${host || '*'}:${port}`
   if (scheme !== '') return `${scheme}://${authority || '*'}`
-  return DOTLESS.test(authority) ? `*://${authority}` : authority
+  return DOTLESS_HOST.test(authority) ? `*://${authority}` : authority
 }
 
 /** Parses the part after the host. `ending` is that part as the normalized id spells it. */
@@ -114,14 +114,14 @@ function parseRest(rest: string): Pick<Pattern, 'type' | 'text'> & { ending: str
 }
 
 /** Returns the pattern without its scheme and host: `/docs/*`, `~*\.pdf$`. */
-export function endingOf({ type, text, ignoresCase }: Pattern): string {
+export function patternWithoutOrigin({ type, text, ignoresCase }: Pattern): string {
   if (type === 'expression') return (ignoresCase ? '~*' : '~') + text
   return type === 'prefix' ? `${text}*` : text
 }
 
 /** Returns the id of the same pattern for both schemes and all ports. */
-export function widened(pattern: Pattern): string {
-  return originOf('', pattern.host, '') + endingOf(pattern)
+export function idWithoutSchemeAndPort(pattern: Pattern): string {
+  return originOf('', pattern.host, '') + patternWithoutOrigin(pattern)
 }
 
 /** Percent-encodes the characters that a URL cannot have, and keeps its escapes. */

@@ -28,7 +28,7 @@ const IN_TARGETS = anyOf(
   /(?<=\/)\*+(?=$|[/?#])|\*$(?<!\?.{0,200})/,
 )
 /** Matches texts that are surely placeholders, since no URL is meant to contain them. */
-const CERTAIN = /[$%]\{[^{}\s]{0,100}\}|\$[a-z_]\w*|:splat\b|\\\d|\(\.[*+]\)/i
+const CERTAIN_PLACEHOLDER = /[$%]\{[^{}\s]{0,100}\}|\$[a-z_]\w*|:splat\b|\\\d|\(\.[*+]\)/i
 const IN_HEADERS = anyOf(...VARIABLES, /(?<=\/):[a-z_]\w*(?![\w:])/)
 /** Matches placeholders and pieces of regular expressions in a pattern that is a plain path. */
 const IN_PATHS = anyOf(
@@ -50,7 +50,7 @@ function targetMessage(found: string): string {
   return `${found} in the target is not replaced; use $1 to $9 for captures, or $0 for the path. ${escapeAdvice(found)}`
 }
 
-export function targetPlaceholder(target: string): string | null {
+export function targetPlaceholderMessage(target: string): string | null {
   const [found] = IN_TARGETS.exec(target) ?? []
   return found === undefined ? null : targetMessage(found)
 }
@@ -60,8 +60,8 @@ export function targetPlaceholder(target: string): string | null {
  * matches `CERTAIN_PLACEHOLDER`, or if the pattern has the same placeholder, as in `/blog/:slug` →
  * `/news/:slug`.
  */
-export function foreignCapture(target: string, pattern: string): string | null {
-  const [certain] = CERTAIN.exec(target) ?? []
+export function certainPlaceholderFault(target: string, pattern: string): string | null {
+  const [certain] = CERTAIN_PLACEHOLDER.exec(target) ?? []
   if (certain !== undefined) return targetMessage(certain)
   const [found] = IN_TARGETS.exec(target) ?? []
   if (found === undefined || /\$\d/.test(target)) return null
@@ -71,7 +71,9 @@ export function foreignCapture(target: string, pattern: string): string | null {
   return hasCounterpart ? targetMessage(found) : null
 }
 
-export function headerPlaceholder({ headers }: Readonly<Record<string, unknown>>): string | null {
+export function headerPlaceholderMessage({
+  headers,
+}: Readonly<Record<string, unknown>>): string | null {
   for (const [name, value] of Object.entries(headers ?? {})) {
     // Braces belong to the syntax of Link-Template (RFC 9652).
     const braces = /template/i.test(name) ? null : IN_BRACES.exec(String(value))
@@ -87,7 +89,7 @@ export function headerPlaceholder({ headers }: Readonly<Record<string, unknown>>
  * @param pattern the pattern as it was typed. The normalized form would not do, because it turns a
  * deliberate `%3A` into `:`
  */
-export function patternPlaceholder(pattern: string): string | null {
+export function patternPlaceholderMessage(pattern: string): string | null {
   if (/^(?:https?:\/\/)?[^/]*~/i.test(pattern)) return null
   const [found] = IN_PATHS.exec(pattern.split('?', 1)[0] ?? '') ?? []
   if (found === undefined) return null

@@ -14,7 +14,12 @@
 import { z } from 'zod'
 import { Forbidden, type RuleRights } from '../../changes/plan/rights.ts'
 import { BadRule, kindNamed } from '../../changes/plan/validation.ts'
-import { authorOf, checkedAuthorOf, failureOf, writeRules } from '../../changes/requests.ts'
+import {
+  authorOf,
+  authorWithChecks,
+  writeFailureResponse,
+  writeRules,
+} from '../../changes/requests.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { index, query, THROUGH_GATEWAY } from '../../http/operation.ts'
 import { checkPermission } from '../../http/permissions.ts'
@@ -233,7 +238,7 @@ async function getRules(book: RuleBook, request: Request): Promise<RuleList | Re
     const asksEdges = query.data.hits === 'all' && query.data.limit > 0
     const hitsOf = asksEdges ? await hitsWithEdges(book, request) : book.hitsOf
     const list = await listRules(book, query.data, readsAll ? null : rights, hitsOf)
-    return rights === null ? list : visibleTo(rights, book, list)
+    return rights === null ? list : markOwnAndMaskOthers(rights, book, list)
   } catch (error) {
     if (error instanceof Forbidden) return refuse(403, 'FORBIDDEN', error.message)
     if (error instanceof BadRule) return refuse(400, 'BAD_QUERY', error.message)
@@ -244,7 +249,7 @@ async function getRules(book: RuleBook, request: Request): Promise<RuleList | Re
 /**
  * Lists in `own` the rules that the caller may change, and hides the secrets in all other rules.
  */
-function visibleTo(rights: RuleRights, { kinds }: RuleBook, list: RuleList): RuleList {
+function markOwnAndMaskOthers(rights: RuleRights, { kinds }: RuleBook, list: RuleList): RuleList {
   const ownedIds: string[] = []
   const rules = list.rules.map(listed => {
     const kind = kindNamed(kinds, listed.kind)
@@ -265,8 +270,8 @@ async function importRules(
   // Imports in parts need the feature level of release 1.2. A new cluster reaches that level only
   // shortly after its start, so the first part waits a moment for it.
   if (body.part === 0) await hasLevelSoon(api.node, featureLevelOf('1.2'))
-  // `checkedAuthorOf` describes who makes the change, and which guards must check it.
-  const progress = await book.import(body, api.node, checkedAuthorOf(request, body.guards))
+  // `authorWithChecks` describes who makes the change, and which guards must check it.
+  const progress = await book.import(body, api.node, authorWithChecks(request, body.guards))
   switch (progress.kind) {
     case 'receiving':
     case 'storing':
@@ -279,6 +284,6 @@ async function importRules(
     case 'busy':
       return refuse(503, 'OVERLOADED', progress.why)
     default:
-      return failureOf(progress, api)
+      return writeFailureResponse(progress, api)
   }
 }

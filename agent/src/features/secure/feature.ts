@@ -36,7 +36,7 @@ export const SECURE = {
     field: 'openings',
     schema: ownOpenings.partial().describe('Empty if the request came through nginx.'),
     // Clients that come through nginx must not learn which permissions are open.
-    of: (openings, { incoming }) => (cameThroughGateway(incoming) ? {} : openings.own()),
+    of: (openings, { incoming }) => (cameThroughGateway(incoming) ? {} : openings.ownStatus()),
   },
   metrics(openings, into) {
     const open = openings.problems().map(({ name }) => name)

@@ -67,7 +67,7 @@ export class Openings {
     this.#options = options
     // This query fetches the `/status` of each other member. `own` gives the response of this node.
     this.#query = options.gather.topic({
-      own: () => ({ openings: this.own(), failure: null }),
+      own: () => ({ openings: this.ownStatus(), failure: null }),
       members: {
         request: () => ({ path: '/status', timeoutMs: STATUS_TIMEOUT_MS, parse: openingsInStatus }),
       },
@@ -89,7 +89,7 @@ export class Openings {
   }
 
   /** Returns this node's view, for `/status`. */
-  own(): OwnOpenings {
+  ownStatus(): OwnOpenings {
     const closed = OPENING_NAMES.filter(name => isClosed(this.#options.ledger, name))
     return { closed, problems: this.problems() }
   }
@@ -99,7 +99,7 @@ export class Openings {
    * @param token the caller's token. It is passed on to the other members if the agents have no
    * credentials of their own.
    */
-  async ofCluster(token: string | null): Promise<ClusterOpenings> {
+  async clusterStatus(token: string | null): Promise<ClusterOpenings> {
     const members = await this.#askMembers(token)
     const reported = members.flatMap(({ openings }) => openings?.problems ?? [])
     const openings = OPENING_NAMES.map(name => ({
@@ -113,7 +113,7 @@ export class Openings {
   }
 
   /** Returns why the ledger cannot be written now, or null if it can. */
-  async obstacle(token: string | null): Promise<string | null> {
+  async whyUnwritable(token: string | null): Promise<string | null> {
     return this.#options.ledger.isAvailable
       ? null
       : this.#obstacleAmong(await this.#askMembers(token))
@@ -124,7 +124,7 @@ export class Openings {
    * @returns the names of the permissions whose state has changed
    * @throws WriteFailed | LedgerRefused
    */
-  async set(names: readonly OpeningName[], closed: boolean): Promise<OpeningName[]> {
+  async setClosed(names: readonly OpeningName[], closed: boolean): Promise<OpeningName[]> {
     const { ledger } = this.#options
     await this.storeSetting()
     const changed = names.filter(name => isClosed(ledger, name) !== closed)

@@ -58,7 +58,7 @@ export const OPENING_ROUTES: readonly RouteOf<Openings>[] = [
       // the same caller would be refused.
       if (isLocal(incoming.socket) && !cameThroughGateway(incoming))
         await api.hostUsers.identify(incoming.socket)
-      const state = await openings.ofCluster(head.token)
+      const state = await openings.clusterStatus(head.token)
       return { ...state, obstacle: checkCaller(request)?.detail ?? state.obstacle }
     },
   }),
@@ -92,9 +92,9 @@ export const OPENING_ROUTES: readonly RouteOf<Openings>[] = [
       }
       // The obstacle is the reason why the ledger cannot be written yet. The token is needed to ask
       // the other members for their releases.
-      const obstacle = await openings.obstacle(head.token)
+      const obstacle = await openings.whyUnwritable(head.token)
       if (obstacle !== null) return refuse(409, 'BAD_CHANGE', obstacle)
-      return { changed: await openings.set(known, closed) }
+      return { changed: await openings.setClosed(known, closed) }
     },
   }),
 ]

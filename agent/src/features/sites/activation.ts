@@ -51,8 +51,8 @@ export async function awaitActivation(
   // has looked up the name and stored its addresses, so the first wait is for that lookup.
   // `waitFor` starts with the value `first`, and polls `read` for as long as `waitMs` allows.
   await waitFor({
-    first: awaitsLookup(sites, spec, probes),
-    read: async () => awaitsLookup(sites, spec, probes),
+    first: hasPendingDnsLookup(sites, spec, probes),
+    read: async () => hasPendingDnsLookup(sites, spec, probes),
     waitMs: isLookupPending => allowedWait(isLookupPending ? LOOKUP_MS : 0),
     pollMs: POLL_MS,
     startedAt,
@@ -66,14 +66,14 @@ export async function awaitActivation(
   const { timeoutMs } = policy
   const order = { index, timeoutMs, token, signal: AbortSignal.timeout(timeoutMs) }
   // Errors are ignored here, because the reports below show the outcome.
-  sites.orderReloads(first, order).catch(() => {})
+  sites.requestReloads(first, order).catch(() => {})
 
   // New surveys are taken until the change is active. A gateway has the change once it has applied
   // the log index `index`, and has reloaded for the log index `reloadIndex`.
   const progressIn = (survey: Survey) => {
     // The argument `true` leaves the site's secrets unmasked.
     const site = spec && sites.infoOf(name, { ...survey, probes }, true)
-    const reloadIndex = site ? sites.targetOf(name, survey.stored).reloadIndex : writeIndex
+    const reloadIndex = site ? sites.requiredIndexes(name, survey.stored).reloadIndex : writeIndex
     // Only the gateways in the group of the old or the new version (`versions`) must have the
     // change.
     const receipt = { site: name, index, reloadIndex, versions: [old, spec] }
@@ -110,7 +110,7 @@ function isPending({ state, certificate }: SiteInfo): boolean {
  * Returns true if a backend's host name has no stored address yet, but is expected to get one
  * because it has passed its probe. UDP backends may have no probe, so they are awaited without one.
  */
-function awaitsLookup(
+function hasPendingDnsLookup(
   { book }: Sites,
   spec: SiteSpec | null,
   probes: NonNullable<Survey['probes']>,

@@ -42,14 +42,14 @@ import { sizeFault } from '../../model/sites/size.ts'
 import { streamPortsOf, withStreamDefaults } from '../../model/sites/streams.ts'
 import { CANARY, type Pool, REGISTERED } from '../pools/feature.ts'
 import { SITE } from './kind.ts'
-import { poolFor, serverFieldsOf } from './own-pools.ts'
+import { buildOwnPool, poolToSpecFields } from './own-pools.ts'
 import { renderingFault } from './render/take-over.ts'
 
 /**
  * A function that returns the stored rules of one kind by id, including the rules that are switched
  * off. Each rule comes with the log index of its last write.
  */
-export type Stored = (
+export type StoredRulesByKind = (
   kind: string,
 ) => ReadonlyMap<string, { readonly rule: CommonFields; readonly index: number }>
 
@@ -86,22 +86,22 @@ const FIELD_NAMES = [
  */
 export function parseSpec(fields: unknown): SiteSpec {
   // A spec with too many values is refused before the schema reads it.
-  refuseSite(valueCountFault(fields))
+  throwIfSiteFault(valueCountFault(fields))
   const parsed = siteSpec.safeParse(fields, IN_PLAIN_WORDS)
   if (parsed.success) return parsed.data
-  throw new BadSite(parsed.error.issues.slice(0, ERRORS_MAX).map(errorOf))
+  throw new BadSite(parsed.error.issues.slice(0, ERRORS_MAX).map(issueToFieldError))
 }
 
 /**
  * Refuses the site with this error message. Does nothing if there is no message.
  * @throws BadSite
  */
-export function refuseSite(fault: string | null | undefined): void {
+export function throwIfSiteFault(fault: string | null | undefined): void {
   if (fault) throw new BadSite([{ field: '', message: fault }])
 }
 
 /** Converts a schema error. For an unknown field, `meantBy` suggests a similar known one. */
-function errorOf(issue: z.core.$ZodIssue): FieldError {
+function issueToFieldError(issue: z.core.$ZodIssue): FieldError {
   if (issue.code === 'unrecognized_keys') {
     const [name = ''] = issue.keys
     const meant = meantBy(
@@ -118,7 +118,7 @@ function errorOf(issue: z.core.$ZodIssue): FieldError {
  * Returns the stored rules as a `RuleView`, which leaves out their indexes.
  * @param withOff include the rules that are switched off
  */
-export function viewOf(stored: Stored, withOff = false): RuleView {
+export function toRuleView(stored: StoredRulesByKind, withOff = false): RuleView {
   const all = ({ name }: { readonly name: string }) => {
     const rules = [...stored(name)].map(([id, { rule }]) => [id, rule] as const)
     return new Map(rules.filter(([, rule]) => withOff || !rule.off))
@@ -126,11 +126,11 @@ export function viewOf(stored: Stored, withOff = false): RuleView {
   return { all } as RuleView
 }
 
-export function storedSite(name: string, stored: Stored): Site | undefined {
+export function storedSite(name: string, stored: StoredRulesByKind): Site | undefined {
   return stored('site').get(name)?.rule as Site | undefined
 }
 
-export function storedPool(name: string, stored: Stored): Pool | undefined {
+export function storedPool(name: string, stored: StoredRulesByKind): Pool | undefined {
   return stored('pool').get(name)?.rule as Pool | undefined
 }
 
@@ -138,7 +138,7 @@ export function storedPool(name: string, stored: Stored): Pool | undefined {
  * Returns the log index of the last change of the site or its own pools, or 0 if there is no such
  * site.
  */
-export function indexOf(name: string, stored: Stored): number {
+export function lastSiteChangeIndex(name: string, stored: StoredRulesByKind): number {
   const site = storedSite(name, stored)
   const pools = poolsOf(site ?? {}).filter(pool => storedPool(pool, stored)?.site === name)
   const indexes = pools.map(pool => stored('pool').get(pool)?.index ?? 0)
@@ -149,12 +149,12 @@ export function indexOf(name: string, stored: Stored): number {
  * Returns the spec of a stored site: each own pool is replaced by the list of its backends.
  * `planSite` turns that spec into the same rules again.
  */
-export function specOf(name: string, site: Site, stored: Stored): SiteSpec {
-  return specWith(name, site, pool => storedPool(pool, stored))
+export function storedSiteToSpec(name: string, site: Site, stored: StoredRulesByKind): SiteSpec {
+  return siteToSpec(name, site, pool => storedPool(pool, stored))
 }
 
 /** Like `storedSiteToSpec`, for pools that are not stored yet. */
-export function specWith(
+export function siteToSpec(
   name: string,
   site: Site,
   poolNamed: (name: string) => Pool | undefined,
@@ -166,7 +166,7 @@ export function specWith(
     return {
       ...location,
       pool: undefined,
-      ...serverFieldsOf(pool, location, streamPortsOf(site)[0]),
+      ...poolToSpecFields(pool, location, streamPortsOf(site)[0]),
     }
   }
   // A spec lacks these fields of the stored rule: the file that has written it (`applied`), the
@@ -186,17 +186,17 @@ export function specWith(
 export function planSite(
   name: string,
   spec: SiteSpec | null,
-  stored: Stored,
+  stored: StoredRulesByKind,
   keepsPools = false,
 ): SitePlan {
   const old = storedSite(name, stored)
   const pools = new Map<string, Pool>()
-  const site = spec && siteFor(name, spec, stored, pools)
+  const site = spec && buildSiteRule(name, spec, stored, pools)
 
   const used = poolsOf(site ?? {})
   const unusedPools = (keepsPools ? [] : poolsOf(old ?? {}))
     .filter(pool => !used.includes(pool) && storedPool(pool, stored)?.site === name)
-    .filter(pool => userOfPool(pool, name, viewOf(stored, true)) === null)
+    .filter(pool => reasonToKeepPool(pool, name, toRuleView(stored, true)) === null)
 
   const change = (kind: string, id: string, rule: CommonFields | null): RuleChange => ({
     kind,
@@ -221,7 +221,12 @@ export function planSite(
  * @param pools receives the site's own pools
  * @throws BadSite
  */
-function siteFor(name: string, spec: SiteSpec, stored: Stored, pools: Map<string, Pool>): Site {
+function buildSiteRule(
+  name: string,
+  spec: SiteSpec,
+  stored: StoredRulesByKind,
+  pools: Map<string, Pool>,
+): Site {
   checkSize(name, spec, stored)
   const errors: FieldError[] = []
   const oldLocations = locationsOf(storedSite(name, stored) ?? {}).map(([, location]) => location)
@@ -250,7 +255,7 @@ function siteFor(name: string, spec: SiteSpec, stored: Stored, pools: Map<string
     // `buildOwnPool` returns the pool and its `transport` (the protocol and TLS settings for
     // reaching the backends), or a list of errors. `stream` is the first port of a TCP or UDP site.
     const stream = streamPortsOf(spec)[0]
-    const result = poolFor(location, { site: name, old, oldTransport: before, stream })
+    const result = buildOwnPool(location, { site: name, old, oldTransport: before, stream })
     if (Array.isArray(result)) {
       errors.push(...result.map(error => ({ ...error, field: prefix + error.field })))
       return fields
@@ -269,7 +274,7 @@ function siteFor(name: string, spec: SiteSpec, stored: Stored, pools: Map<string
       }),
     ),
   )
-  refuseSite(renderingFault(name, site))
+  throwIfSiteFault(renderingFault(name, site))
   return site
 }
 
@@ -279,10 +284,10 @@ function siteFor(name: string, spec: SiteSpec, stored: Stored, pools: Map<string
  * allowed.
  * @throws BadSite
  */
-function checkSize(name: string, spec: SiteSpec, stored: Stored): void {
+function checkSize(name: string, spec: SiteSpec, stored: StoredRulesByKind): void {
   const fault = sizeFault(spec)
   const old = storedSite(name, stored)
-  if (fault !== null && (old === undefined || sizeFault(old) !== fault)) refuseSite(fault)
+  if (fault !== null && (old === undefined || sizeFault(old) !== fault)) throwIfSiteFault(fault)
 }
 
 /**
@@ -290,10 +295,10 @@ function checkSize(name: string, spec: SiteSpec, stored: Stored): void {
  * yields after each hash, and the agent can do other work in between.
  * @throws BadSite
  */
-export function* withHashes(
+export function* withHashedPasswords(
   name: string,
   spec: SiteSpec | null,
-  stored: Stored,
+  stored: StoredRulesByKind,
 ): Work<SiteSpec | null> {
   if (spec === null) return null
   checkSize(name, spec, stored)
@@ -352,7 +357,7 @@ function* hashedAccessOf(
  * Says what else needs a site's own pool, such as `the site x uses it`. Returns null if nothing
  * does, so that the pool can be removed.
  */
-export function userOfPool(pool: string, site: string, rules: RuleView): string | null {
+export function reasonToKeepPool(pool: string, site: string, rules: RuleView): string | null {
   for (const [id, rule] of rules.all(SITE)) {
     if (id !== site && poolsOf(rule).includes(pool)) return `the site ${id} uses it`
   }

@@ -17,14 +17,14 @@ import {
 } from '../../model/sites/api-types.ts'
 import { commandLine, settingLines } from '../../model/sites/command-words.ts'
 import { siteVerdict } from '../../model/sites/gateways.ts'
-import { partLines, siteTable } from './cli/report.ts'
+import { siteStatusLines, siteTable } from './cli/report.ts'
 import { parseName, readSite, writeSite } from './cli/requests.ts'
 import { addSetCommand } from './cli/set-command.ts'
 import { awaitGateways, awaitRemoval } from './cli/wait.ts'
 
 export { BadSite, planSite } from './changes.ts'
 export { offlineSiteGuard } from './checks/list.ts'
-export { partLines } from './cli/report.ts'
+export { siteStatusLines } from './cli/report.ts'
 export { awaitRemoval, awaitSites, requireActive } from './cli/wait.ts'
 
 export function addSiteCommands(program: Command): Command {
@@ -85,7 +85,7 @@ async function showSite(
   const lines = [
     `site ${name}: ${state}`,
     ...settingLines(spec).map(line => `  ${line}`),
-    ...partLines(site, { isBeforeProblems: true }),
+    ...siteStatusLines(site, { isBeforeProblems: true }),
     ...problems.map(problem => `problem: ${problem}`),
     ...(mayChange ? [`as a command: ${commandLine(name, spec)}`] : []),
   ]
@@ -161,4 +161,4 @@ function stateCommands({ pools }: SiteInfo): string[] {
   )
 }
 
-export { viewOf } from './changes.ts'
+export { toRuleView } from './changes.ts'

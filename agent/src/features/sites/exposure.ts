@@ -29,7 +29,7 @@ import type { Site } from '../../model/sites/site.ts'
 type ExposingOption = 'listing' | 'serveScripts' | 'followLinks' | 'hasDownloads'
 
 /** A set of files: all files below `path` that `matcher` selects. */
-interface Files {
+interface FileSet {
   /** A folder or a file on the gateway. */
   readonly path: string
   /** The suffixes or the pattern that select files in the folder. Empty selects all files. */
@@ -37,15 +37,15 @@ interface Files {
 }
 
 /** The files that one location exposes. */
-interface ExposedFiles extends Files {
+interface ExposedFiles extends FileSet {
   /** The files that stay hidden, because an entry of `paths` turns the option off for them. */
-  readonly except: readonly Files[]
+  readonly except: readonly FileSet[]
 }
 
 /**
  * Returns the folders and files that the option exposes in `site` but did not expose in `stored`.
  */
-export function newlyShown(option: ExposingOption, site: Site, stored: Site = {}): string[] {
+export function newlyExposedPaths(option: ExposingOption, site: Site, stored: Site = {}): string[] {
   const now = exposedBy(option, site)
   const before = now.length === 0 ? [] : exposedBy(option, stored)
   const added = now.filter(current => !before.some(old => wasExposed(old, current)))
@@ -71,8 +71,8 @@ function exposedBy(option: ExposingOption, site: Site): ExposedFiles[] {
       return hasMatcher(entry) && covers(entry, path) ? [{ ...entry, path }] : []
     })
     const exposed = {
-      ...filesOf(location, location),
-      except: exceptions.map(entry => filesOf(entry, location)),
+      ...fileSetOnDisk(location, location),
+      except: exceptions.map(entry => fileSetOnDisk(entry, location)),
     }
 
     // The option `fallback` names the file that is served in place of a missing one. If that file
@@ -96,7 +96,7 @@ function isTriedLater(entry: SitePath, location: ResolvedLocation, { paths = [] 
 }
 
 /** Returns the files on disk from which `location` serves the URLs that `entry` selects. */
-function filesOf(entry: Selector, location: ResolvedLocation): Files {
+function fileSetOnDisk(entry: Selector, location: ResolvedLocation): FileSet {
   // `fileBaseOf` is the prefix of the URL that is not part of the path on disk.
   const rest = barePath(entry).slice(fileBaseOf(location).length)
   return {
@@ -110,7 +110,7 @@ function filesOf(entry: Selector, location: ResolvedLocation): Files {
  * `old` contains the files of `current`, and the files that `old` kept hidden stay hidden.
  */
 function wasExposed(old: ExposedFiles, current: ExposedFiles): boolean {
-  const staysHidden = (hidden: Files): boolean => {
+  const staysHidden = (hidden: FileSet): boolean => {
     const enclosesCurrent = covers(hidden, current.path)
     if (!enclosesCurrent && !covers(current, hidden.path)) return true
     const overlap = enclosesCurrent ? { ...hidden, path: current.path } : hidden
@@ -119,6 +119,6 @@ function wasExposed(old: ExposedFiles, current: ExposedFiles): boolean {
   return contains(old, current) && old.except.every(staysHidden)
 }
 
-function contains(outer: Files, inner: Files): boolean {
+function contains(outer: FileSet, inner: FileSet): boolean {
   return (outer.matcher === '' || outer.matcher === inner.matcher) && covers(outer, inner.path)
 }

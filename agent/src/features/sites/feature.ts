@@ -16,16 +16,16 @@ import { BadSite } from './changes.ts'
 import { directoryGuard } from './checks/directories.ts'
 import { siteGuards } from './checks/list.ts'
 import { streamPortGuard } from './checks/stream-ports.ts'
-import { movedLocationGuard } from './guard.ts'
+import { poolSwitchGuard } from './guard.ts'
 import { SITE } from './kind.ts'
 import { READINESS_ROUTE } from './readiness.ts'
 import { SITE_ROUTES } from './routes.ts'
 import { Sites } from './sites.ts'
 
-export { planSite, specOf } from './changes.ts'
+export { planSite, storedSiteToSpec } from './changes.ts'
 export { poolsWithoutTls } from './checks/backend-trust.ts'
 export { offlineSiteGuard } from './checks/list.ts'
-export { asUrl } from './render/escapes.ts'
+export { escapeForUrl } from './render/escapes.ts'
 export { bodySizeOf } from './render/temporary-files.ts'
 export { SITE }
 
@@ -60,7 +60,7 @@ export const SITES: Feature<Sites, Needs> = {
     })
 
     rules.addGuards([
-      movedLocationGuard(prober),
+      poolSwitchGuard(prober),
       directoryGuard(pools.everyGateway),
       streamPortGuard(pools.everyGateway),
       ...siteGuards(sites),
@@ -89,7 +89,7 @@ export const SITES: Feature<Sites, Needs> = {
 }
 
 // The command `explain` uses these functions to predict what a site's configuration does.
-export { needsLength } from './render/buffering.ts'
+export { requiresContentLength } from './render/buffering.ts'
 export { needsLookup } from './render/file-lookup.ts'
 export { isOddSpelling } from './render/spellings.ts'
-export { needsFinalSlash, pageRequestOf } from './render/strip.ts'
+export { needsFinalSlash, slashRedirectRequestRegex } from './render/strip.ts'

@@ -4,8 +4,14 @@
  * writer.ts and checks/backend-health.ts use these probes.
  */
 import { OWN_SOCKETS } from '../../model/pools/details.ts'
-import { type Pool, type Prober, type ServerProbe, SiteRequests, upOf } from '../pools/feature.ts'
-import { type SitePlan, type Stored, storedPool, viewOf } from './changes.ts'
+import {
+  type Pool,
+  type Prober,
+  type ServerProbe,
+  SiteRequests,
+  upAddresses,
+} from '../pools/feature.ts'
+import { type SitePlan, type StoredRulesByKind, storedPool, toRuleView } from './changes.ts'
 
 /** A backend that drops packets must not delay the command for longer than this. */
 export const PROBE_MS_MAX = 1_500
@@ -40,10 +46,10 @@ function probe(
  * changes, and `stored` returns the present rules of a kind. Returns the results by pool. Never
  * rejects.
  */
-export function probeChanged(
+export function probeChangedPools(
   prober: Prober,
   { pools, changes }: SitePlan,
-  stored: Stored,
+  stored: StoredRulesByKind,
 ): Promise<Map<string, readonly ServerProbe[]>> {
   // A probe imitates the requests that sites send to the pool, and `SiteRequests` describes these
   // requests. It is built from the site as it will be after the change.
@@ -51,7 +57,7 @@ export function probeChanged(
     kind === 'site' && rule ? [[id, { rule, index: 0 }] as const] : [],
   )
   const requests = new SiteRequests(
-    viewOf(kind => (kind === 'site' ? new Map(sites) : stored(kind))),
+    toRuleView(kind => (kind === 'site' ? new Map(sites) : stored(kind))),
   )
   const results = [...pools].map(async ([name, after]) => {
     const change = { name, before: storedPool(name, stored), after }
@@ -80,11 +86,11 @@ export async function probeIfChanged(
   if (after.check === undefined && requests.isForUdp(name)) return []
 
   const checkInputs = (pool?: Pool): string =>
-    JSON.stringify([upOf(pool), pool?.check, pool?.group])
+    JSON.stringify([upAddresses(pool), pool?.check, pool?.group])
   if (checkInputs(before) === checkInputs(after)) return []
-  // `upOf` returns the backends that are not drained or disabled. `addedTo` returns the pool with a
+  // `upAddresses` returns the backends that are not drained or disabled. `poolWithSiteRequest` returns the pool with a
   // health check that imitates the sites' requests.
-  const results = await probe(prober, upOf(after), requests.addedTo(name, after))
+  const results = await probe(prober, upAddresses(after), requests.poolWithSiteRequest(name, after))
   // A unix socket is not probed. Its result is only the note `OWN_SOCKETS`, and is dropped.
   return results.filter(({ detail }) => detail !== OWN_SOCKETS)
 }

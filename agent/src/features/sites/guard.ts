@@ -9,11 +9,11 @@
  * says which findings of the guards refuse a write by `/v1/sites`.
  */
 import {
+  findingSubject,
   type Guard,
   type GuardContext,
   type Observation,
   type RuleDiff,
-  subjectOf,
 } from '../../changes/guards/guard.ts'
 import {
   DIRECTORY_LOST,
@@ -26,7 +26,13 @@ import { type GuardRequest, type Severities, severitiesOf } from '../../model/ru
 import { locationsOf, pathKey } from '../../model/sites/parts.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { TRAFFIC_AFFECTED, TRAFFIC_DROPPED } from '../../model/traffic/reasons.ts'
-import { failingBackends, POOL, type Prober, SiteRequests, upOf } from '../pools/feature.ts'
+import {
+  findFailingBackends,
+  POOL,
+  type Prober,
+  SiteRequests,
+  upAddresses,
+} from '../pools/feature.ts'
 import { EDGES_LOSE_CERTIFICATE, POOL_KEPT } from './checks/leftovers.ts'
 import { SITE } from './kind.ts'
 
@@ -63,16 +69,16 @@ export function siteGuardRequest(checksBackends: boolean, isTakenOver = false): 
 }
 
 /** A location of a site that changes from the pool `from` to the pool `to`. */
-interface Move {
+interface PoolSwitch {
   readonly site: string
   readonly path: string
   readonly from: string
   readonly to: string
 }
 
-export function movedLocationGuard(prober: Prober): Guard {
+export function poolSwitchGuard(prober: Prober): Guard {
   const observe = async (
-    move: Move,
+    move: PoolSwitch,
     context: GuardContext,
     requests: SiteRequests,
   ): Promise<Observation[]> => {
@@ -82,34 +88,37 @@ export function movedLocationGuard(prober: Prober): Guard {
     // Only a pool that belongs to this site is probed. The site's author does not control the
     // backends of a shared pool.
     if (before === undefined || after?.site !== site) return []
-    // `addedTo` returns the pool with a health check that imitates the sites' requests. `failing`
+    // `poolWithSiteRequest` returns the pool with a health check that imitates the sites' requests. `failing`
     // is null if the new backends respond, or if the old ones did not work either.
-    const failing = await failingBackends(prober, { before, after: requests.addedTo(to, after) })
+    const failing = await findFailingBackends(prober, {
+      before,
+      after: requests.poolWithSiteRequest(to, after),
+    })
     if (failing === null) return []
     return [
       {
         reason: SITE_BACKENDS_DOWN,
-        subjects: [subjectOf({ kind: SITE.name, id: site })],
+        subjects: [findingSubject({ kind: SITE.name, id: site })],
         message: `new backends of ${site}${path} do not answer: ${failing.list}`,
         // The user gets this text in place of `message` if the change is refused.
-        ifRefused: `${site}${path} keeps ${upOf(before).join(', ')}, because these backends do not answer: ${failing.list}`,
+        ifRefused: `${site}${path} keeps ${upAddresses(before).join(', ')}, because these backends do not answer: ${failing.list}`,
         override: '--force',
       },
     ]
   }
   return {
     reasons: { [SITE_BACKENDS_DOWN]: 'warn' },
-    concerns: change => movesOf(change).length > 0,
+    concerns: change => poolSwitchesIn(change).length > 0,
     async check(changes, context) {
       const requests = new SiteRequests(context.rules)
-      const moves = changes.flatMap(movesOf)
+      const moves = changes.flatMap(poolSwitchesIn)
       const found = await Promise.all(moves.map(move => observe(move, context, requests)))
       return found.flat()
     },
   }
 }
 
-function movesOf({ kind, id, before, after }: RuleDiff): Move[] {
+function poolSwitchesIn({ kind, id, before, after }: RuleDiff): PoolSwitch[] {
   if (kind !== SITE.name || before === null || before.off || after === null) return []
   const pools = new Map(locationsOf(before as Site).map(([, old]) => [pathKey(old), old.pool]))
   return locationsOf(after as Site).flatMap(([, location]) => {

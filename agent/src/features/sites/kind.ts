@@ -32,7 +32,7 @@ import {
 import { type Site, type SiteSpec, siteName, siteSchema } from '../../model/sites/site.ts'
 import { sizeFault } from '../../model/sites/size.ts'
 import { isStream, portText, streamPortsOf, withStreamDefaults } from '../../model/sites/streams.ts'
-import { needsOf, servicesOf } from './rights.ts'
+import { loginServiceAddresses, requiredSiteRights } from './rights.ts'
 import { renderedSizeFault } from './site-text.ts'
 
 /** The summary of a site names at most this many paths. */
@@ -60,14 +60,18 @@ export const SITE: RuleKind<Site> = {
   },
   summary(site) {
     if (isStream(site))
-      return `${streamPortsOf(site).map(portText).join(' and ')} ${targetOf(site)}`
+      return `${streamPortsOf(site).map(portText).join(' and ')} ${describeTarget(site)}`
     const { paths = [] } = site
     const pathTexts = paths.flatMap(path =>
-      targetOf(path) ? `${hasMatcher(path) ? pathKey(path) : path.path} ${targetOf(path)}` : [],
+      describeTarget(path)
+        ? `${hasMatcher(path) ? pathKey(path) : path.path} ${describeTarget(path)}`
+        : [],
     )
     const more =
       pathTexts.length > PATHS_SHOWN ? `${pathTexts.length - PATHS_SHOWN} more paths` : ''
-    return [targetOf(site), ...pathTexts.slice(0, PATHS_SHOWN), more].filter(Boolean).join(', ')
+    return [describeTarget(site), ...pathTexts.slice(0, PATHS_SHOWN), more]
+      .filter(Boolean)
+      .join(', ')
   },
   // Each of the next four functions returns why the leader refuses the site, or null.
   fault: (site, id) =>
@@ -89,9 +93,9 @@ export const SITE: RuleKind<Site> = {
   // A token with the scope `site:ID` may write the site. `needs` lists the further rights that the
   // site's options need.
   scope: { kind: 'site', names: id => [id] },
-  needs: needsOf,
+  needs: requiredSiteRights,
   // `servers` lists the login services to which the site sends visitors' requests.
-  servers: servicesOf,
+  servers: loginServiceAddresses,
   masked: maskSecrets,
   // The site's pools must exist as long as the site is served.
   requires: site => poolsOf(site).map(pool => ['pool', pool]),
@@ -111,7 +115,7 @@ export const SITE: RuleKind<Site> = {
 export function newPartsOf(site: SiteSpec): NewPart[] {
   const parts: NewPart[] = [{ since: '1.2', what: 'a site' }]
   for (const [, location] of locationsOf(site)) {
-    const routing = newRouting(site, location)
+    const routing = routingNeedingRelease13(site, location)
     if (routing !== null) parts.push({ since: '1.3', what: routing })
     for (const { path, option, value } of fieldsSetIn(location)) {
       parts.push({ since: option.since, what: `the setting ${path}` })
@@ -126,7 +130,7 @@ export function newPartsOf(site: SiteSpec): NewPart[] {
  * Some kinds of routing need release 1.3 although they use only older options. Returns a
  * description if the location has such routing, and null otherwise.
  */
-function newRouting(site: SiteSpec, location: SpecLocation): string | null {
+function routingNeedingRelease13(site: SiteSpec, location: SpecLocation): string | null {
   if (hasMatcher(location)) return 'a path by suffix or pattern'
   // A target says what serves the requests, such as a pool or a directory. `targetPathAround` finds
   // the nearest enclosing path that has one, such as `/api` for `/api/admin` without a target.
@@ -140,7 +144,14 @@ function newRouting(site: SiteSpec, location: SpecLocation): string | null {
 /**
  * Describes where a location sends its requests, such as `to pool web`. Empty if it has no target.
  */
-function targetOf({ pool, protocol, redirect, directory, respond, rewrite }: SiteLocation): string {
+function describeTarget({
+  pool,
+  protocol,
+  redirect,
+  directory,
+  respond,
+  rewrite,
+}: SiteLocation): string {
   if (protocol === 'fastcgi') return `PHP in ${directory} by pool ${pool}`
   if (pool !== undefined) return `${directory ? `from ${directory} or ` : ''}to pool ${pool}`
   if (respond !== undefined) return `responds with ${respond.status}`
@@ -170,7 +181,7 @@ function siteIdsByName(sites: ReadonlyMap<string, Site>): ReadonlyMap<string, re
  * Caches the sites that have `ports`, `catchAll`, `tcp` or `udp`. A site without these options can
  * conflict only with a catch-all site, so most sites are compared with this short list alone.
  */
-const withOwnListeners = new WeakMap<object, readonly (readonly [string, Site])[]>()
+const sitesWithListenersCache = new WeakMap<object, readonly (readonly [string, Site])[]>()
 
 /** Returns why the site's ports or its catch-all role conflict with another site, or null. */
 function conflictOfListeners(
@@ -179,8 +190,8 @@ function conflictOfListeners(
   sites: ReadonlyMap<string, Site>,
 ): string | null {
   const candidates =
-    withOwnListeners.get(sites) ?? [...sites].filter(([, other]) => hasOwnListeners(other))
-  withOwnListeners.set(sites, candidates)
+    sitesWithListenersCache.get(sites) ?? [...sites].filter(([, other]) => hasOwnListeners(other))
+  sitesWithListenersCache.set(sites, candidates)
   for (const other of site.catchAll ? sites : candidates) {
     const conflict = other[0] === id ? null : listenerConflict([id, site], other)
     if (conflict !== null) return conflict
@@ -193,7 +204,7 @@ function conflictOfListeners(
  * when the site needs a reload. The five destructured fields are left out of the hash, except for
  * `maintenance.page`, which does affect the block.
  */
-export function versionOf({
+export function serverBlockHash({
   limits,
   maintenance,
   reason,
@@ -210,7 +221,7 @@ export function versionOf({
  * off and on, and can still get maintenance mode and rate limits.
  */
 function hasSameServerBlock(site: Site, stored: Site | undefined): boolean {
-  const versionWhileOn = (version: Site): string => versionOf({ ...version, off: undefined })
+  const versionWhileOn = (version: Site): string => serverBlockHash({ ...version, off: undefined })
   return stored !== undefined && versionWhileOn(site) === versionWhileOn(stored)
 }
 
@@ -223,7 +234,7 @@ function hasSameServerBlock(site: Site, stored: Site | undefined): boolean {
 function versionCompiler(): Compiler<Site> {
   const changed = new Map<string, string | null>()
   return {
-    update: (id, site) => void changed.set(`site ${id}`, site && versionOf(site)),
+    update: (id, site) => void changed.set(`site ${id}`, site && serverBlockHash(site)),
     compile() {
       const rows = [...changed]
       changed.clear()

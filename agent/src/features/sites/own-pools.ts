@@ -18,7 +18,7 @@ type Check = NonNullable<Pool['check']>
 type Protocol = NonNullable<SpecLocation['protocol']>
 /** The protocol and the TLS settings with which a site reaches its backends. */
 type Transport = Pick<SpecLocation, 'protocol' | 'serverTls'>
-export type ServerFields = Pick<
+export type BackendSpecFields = Pick<
   SpecLocation,
   'to' | 'php' | 'backup' | 'check' | 'balance' | 'slowStart'
 >
@@ -36,9 +36,9 @@ const DEFAULT_PORTS: Partial<Record<Protocol, string>> = {
   fastcgi: ':9000',
 }
 /** Splits a backend into its optional scheme, its address and its optional weight, such as `*2`. */
-const URL_WORD = /^(?:(https?|grpcs?|fastcgi|uwsgi):\/\/)?(.*?)\/?(\*\d+)?$/is
+const BACKEND_SYNTAX = /^(?:(https?|grpcs?|fastcgi|uwsgi):\/\/)?(.*?)\/?(\*\d+)?$/is
 
-interface Context {
+interface OwnPoolContext {
   readonly site: string
   /**
    * The stored pool. The new pool keeps the states of its backends, such as `drain`, and the
@@ -59,9 +59,9 @@ interface Context {
  * If the backends have mistakes, it returns the errors, whose fields are relative to the location.
  * @param location a location with `to` or `php`
  */
-export function poolFor(
+export function buildOwnPool(
   location: SpecLocation,
-  context: Context,
+  context: OwnPoolContext,
 ): { readonly pool: Pool; readonly transport: Transport } | FieldError[] {
   const words = (['to', 'php', 'backup'] as const).flatMap(list =>
     (location[list] ?? []).map((word, index) => ({ word, field: `${list}.${index}`, list })),
@@ -70,7 +70,7 @@ export function poolFor(
   const errors: FieldError[] = []
   const servers: PoolServer[] = []
   for (const { word, field, list } of words) {
-    const server = readServer(word, protocol ?? 'http', servers, context.stream?.port)
+    const server = parseSpecBackend(word, protocol ?? 'http', servers, context.stream?.port)
     if (typeof server === 'string') errors.push({ field, message: server })
     else servers.push({ ...server, ...(list === 'backup' && { backup: true }) })
   }
@@ -79,7 +79,7 @@ export function poolFor(
   // The protocols `https` and `grpcs` use TLS. If all backends have the same host name, their
   // certificates are by default verified against that name.
   const name =
-    location.serverTls?.name ?? (protocol?.endsWith('s') ? commonName(servers) : undefined)
+    location.serverTls?.name ?? (protocol?.endsWith('s') ? sharedHostName(servers) : undefined)
   const serverTls = name === undefined ? location.serverTls : { name, ...location.serverTls }
   const transport = { protocol: protocol === 'http' ? undefined : protocol, serverTls }
 
@@ -91,7 +91,7 @@ export function poolFor(
       ...old,
       site,
       servers: servers.map(server => ({ ...server, state: states.get(server.address) ?? 'up' })),
-      check: checkFor(location.check, transport, context),
+      check: buildHealthCheck(location.check, transport, context),
       balance: location.balance === 'round-robin' ? undefined : location.balance,
       slowStartMs:
         location.slowStart === undefined ? undefined : millisecondsOf(location.slowStart),
@@ -114,11 +114,11 @@ export function poolFor(
  * Returns the fields of a spec, such as `to` and `check`, from which `buildOwnPool` builds this
  * pool.
  */
-export function serverFieldsOf(
+export function poolToSpecFields(
   pool: Pool,
   { protocol, serverTls }: Transport,
   stream?: StreamPort,
-): ServerFields & Transport {
+): BackendSpecFields & Transport {
   const wordsOf = (isBackup: boolean): string[] =>
     pool.servers
       .filter(({ backup = false }) => backup === isBackup)
@@ -127,13 +127,13 @@ export function serverFieldsOf(
 
   // A TLS name that `buildOwnPool` would derive anyway is left out.
   const { name, ...rest } = serverTls ?? {}
-  const isImplied = name !== undefined && name === commonName(pool.servers)
+  const isImplied = name !== undefined && name === sharedHostName(pool.servers)
   return {
     ...(protocol === 'fastcgi'
       ? { php: wordsOf(false), protocol: undefined }
       : { to: wordsOf(false) }),
     backup: backup.length > 0 ? backup : undefined,
-    check: checkWordOf(pool.check, stream),
+    check: healthCheckToSpec(pool.check, stream),
     balance: pool.balance,
     slowStart: pool.slowStartMs === undefined ? undefined : durationOf(pool.slowStartMs),
     ...(isImplied && { serverTls: Object.keys(rest).length > 0 ? rest : undefined }),
@@ -144,14 +144,14 @@ export function serverFieldsOf(
  * Parses a backend as people type it, including `http://10.0.0.8:3000/`, `localhost:3000`, `:3000`
  * and `3000`. A string result is an error message.
  */
-function readServer(
+function parseSpecBackend(
   word: string,
   protocol: Protocol,
   earlier: readonly PoolServer[],
   streamPort: number | undefined,
 ): PoolServer | string {
   const full = protocol === 'fastcgi' ? word.trim().replace(/^\//, 'unix:/') : word.trim()
-  const [, , given = '', weight = ''] = URL_WORD.exec(full) ?? []
+  const [, , given = '', weight = ''] = BACKEND_SYNTAX.exec(full) ?? []
   const shown = JSON.stringify(word)
   if ((schemeOf(word) ?? protocol) !== protocol)
     return `${shown} does not use ${protocol}, and all backends of one path need the same protocol`
@@ -171,7 +171,7 @@ function readServer(
 }
 
 /** Returns the host name that all backends share, or undefined if they share none. */
-function commonName(servers: readonly PoolServer[]): string | undefined {
+function sharedHostName(servers: readonly PoolServer[]): string | undefined {
   const names = new Set(servers.map(({ address }) => /^([a-z\d.-]+?)\.?:\d+$/.exec(address)?.[1]))
   const [name] = names
   return names.size === 1 && name !== undefined && isIP(name) === 0 ? name : undefined
@@ -185,7 +185,7 @@ function defaultCheckOf(stream: StreamPort | undefined): Pick<Check, 'path' | 'i
  * Returns the spec's `check` for a pool's check: false for none, undefined for the default, and
  * otherwise `tcp`, `udp` or an HTTP path.
  */
-function checkWordOf(check: Check | undefined, stream?: StreamPort): SpecLocation['check'] {
+function healthCheckToSpec(check: Check | undefined, stream?: StreamPort): SpecLocation['check'] {
   if (check === undefined) return false
   const { path, intervalMs } = defaultCheckOf(stream)
   const isDefault = check.path === path && check.intervalMs === intervalMs
@@ -196,13 +196,13 @@ function checkWordOf(check: Check | undefined, stream?: StreamPort): SpecLocatio
  * Builds the pool's health check from the spec's `check`. Settings of the stored check that a spec
  * cannot express, such as its interval, are kept.
  */
-function checkFor(
+function buildHealthCheck(
   word: SpecLocation['check'],
   transport: Transport,
-  context: Context,
+  context: OwnPoolContext,
 ): object | undefined {
   const { old, oldTransport, site, stream } = context
-  const oldWord = checkWordOf(old?.check, stream)
+  const oldWord = healthCheckToSpec(old?.check, stream)
   if (word === false) return undefined
   if (word === undefined) return oldWord === undefined ? old?.check : defaultCheckOf(stream)
 

@@ -33,7 +33,7 @@ const TEXT = { type: TEXT_TYPE, schema: z.string() } as const
 
 export interface ReadinessOptions {
   readonly book: Pick<RuleBook, 'current' | 'all' | 'groups'>
-  readonly gateways: Pick<Gateways, 'promptly' | 'ownHealth' | 'local'>
+  readonly gateways: Pick<Gateways, 'reportsWithShortWait' | 'ownHealth' | 'local'>
   readonly self: { readonly id: string; readonly isEdge: boolean }
 }
 
@@ -48,8 +48,8 @@ export class Readiness {
 
   constructor(options: ReadinessOptions) {
     this.#options = options
-    // `promptly` asks all gateways for their reports, without a token. `SharedResult` caches them.
-    this.#reports = new SharedResult(() => options.gateways.promptly(null))
+    // `reportsWithShortWait` asks all gateways for their reports, without a token. `SharedResult` caches them.
+    this.#reports = new SharedResult(() => options.gateways.reportsWithShortWait(null))
   }
 
   /**

@@ -18,7 +18,7 @@ import { locationsOf, poolsOf, type SiteLocation } from '../../model/sites/parts
 import { runsPhp, scriptsOf } from '../../model/sites/php.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { portText, streamPortsOf } from '../../model/sites/streams.ts'
-import { newlyShown } from './exposure.ts'
+import { newlyExposedPaths } from './exposure.ts'
 
 /**
  * These options limit a site's resources. Removing one needs an administrator, because the site
@@ -30,7 +30,7 @@ const RESOURCE_LIMITS = ['connectionShare', 'diskShare', 'cacheSize'] as const
  * Returns all rights that the site needs.
  * @param stored the version that `site` replaces
  */
-export function needsOf(site: Site, stored?: Site): Need[] {
+export function requiredSiteRights(site: Site, stored?: Site): Need[] {
   const { aliases = [] } = site
   const forAdmins = locationsOf(site)
     .flatMap(([, location]) => fieldsSetIn(location))
@@ -64,13 +64,15 @@ function indirectNeeds(site: Site, stored: Site | undefined): string[] {
   // A TCP or UDP site that leaves its group of gateways opens its ports on other gateways.
   const movedPorts = stored?.group && stored.group !== site.group ? streamPortsOf(site) : []
   return [
-    ...newlyShown('listing', site, stored).map(folder => `listing the folders of ${folder}`),
-    ...newlyShown('serveScripts', site, stored).map(path => `the source of the scripts in ${path}`),
-    ...newlyShown('followLinks', site, stored).map(path => `following all links in ${path}`),
+    ...newlyExposedPaths('listing', site, stored).map(folder => `listing the folders of ${folder}`),
+    ...newlyExposedPaths('serveScripts', site, stored).map(
+      path => `the source of the scripts in ${path}`,
+    ),
+    ...newlyExposedPaths('followLinks', site, stored).map(path => `following all links in ${path}`),
     // `hasDownloads` is true for a directory that serves programs as downloads. Only the
     // directories that the stored site already has are listed, because a new directory needs an
     // administrator anyway.
-    ...newlyShown('hasDownloads', site, stored)
+    ...newlyExposedPaths('hasDownloads', site, stored)
       .filter(path => directories.some(directory => `${path}/`.startsWith(directory)))
       .map(path => `serving the programs in ${path}`),
     ...removed.map(name => `removing ${name}`),
@@ -91,7 +93,7 @@ function scriptNeed(location: SiteLocation): string[] {
 }
 
 /** Returns `HOST:PORT` of each login service that the site asks (`access.service`). */
-export function servicesOf(site: Site): string[] {
+export function loginServiceAddresses(site: Site): string[] {
   return locationsOf(site).flatMap(([, { access }]) => {
     if (access?.service === undefined) return []
     const { hostname, port, protocol } = new URL(access.service.url)

@@ -42,7 +42,7 @@ import { forEachInTurns } from '../../os/turns.ts'
 import { BadSite, parseSpec, storedSite } from './changes.ts'
 import { SITE } from './kind.ts'
 import type { Sites } from './sites.ts'
-import { noSuchSite, ownerOf, writeSite } from './writer.ts'
+import { findSiteIdByName, noSuchSite, writeSite } from './writer.ts'
 
 /** If no leader responds within this time, a node reports the sites that it has. */
 const LEADER_WAIT_MS = 1_000
@@ -127,7 +127,7 @@ export const SITE_ROUTES: readonly RouteOf<Sites>[] = [
     handle: (sites: Sites, request) =>
       writeSite(sites, request, {
         ...request.body,
-        name: nameIn(request),
+        name: requireSiteName(request),
         spec: parseSpec(request.body.spec),
       }),
   }),
@@ -150,7 +150,7 @@ export const SITE_ROUTES: readonly RouteOf<Sites>[] = [
     ...SINGLE_SITE,
     permission: 'viewer',
     guard: (sites: Sites | null, request) =>
-      readsAll(request) ? null : checkScope(sites, request),
+      mayReadAllSites(request) ? null : checkScope(sites, request),
     parameters: [
       ...SINGLE_SITE.parameters,
       query('nginx', '1: also return the site as an nginx configuration.', z.literal('1')),
@@ -184,7 +184,7 @@ export const SITE_ROUTES: readonly RouteOf<Sites>[] = [
     },
     examples: [{ name: 'a site', target: EXAMPLE, body: { wait: false }, status: 200 }],
     handle: (sites: Sites, request) =>
-      writeSite(sites, request, { ...request.body, name: nameIn(request), spec: null }),
+      writeSite(sites, request, { ...request.body, name: requireSiteName(request), spec: null }),
   }),
 ]
 
@@ -196,14 +196,14 @@ function parsedName({ target }: SiteRequest): z.ZodSafeParseResult<string> {
 }
 
 /** @throws BadSite */
-function nameIn(request: SiteRequest): string {
+function requireSiteName(request: SiteRequest): string {
   const { data, error } = parsedName(request)
   if (data !== undefined) return data
   throw new BadSite([{ field: 'name', message: error?.issues[0]?.message ?? '' }])
 }
 
 /** Returns true if the caller may read all sites, and not only those in its token's scopes. */
-function readsAll({ caller, target }: SiteRequest): boolean {
+function mayReadAllSites({ caller, target }: SiteRequest): boolean {
   return checkPermission(caller, 'monitor', target.query) === null
 }
 
@@ -232,7 +232,7 @@ async function listSites(sites: Sites, request: Request): Promise<SiteList | Ref
   await api.node.readBarrier(LEADER_WAIT_MS)
   // A survey has the stored rules and the gateways' reports at one moment.
   const survey = await sites.survey(head.token)
-  const seesAll = readsAll(request)
+  const seesAll = mayReadAllSites(request)
   const found = [...survey.stored('site')]
     .filter(([name]) => seesAll || scopeRefusal(request, name) === null)
     .filter(([name, { rule }]) => search === '' || searchTextOf(name, rule).includes(search))
@@ -261,15 +261,15 @@ function searchTextOf(name: string, site: Site): string {
 }
 
 async function showSite(sites: Sites, request: Request): Promise<SiteInfo | Refusal> {
-  const requestedName = nameIn(request)
+  const requestedName = requireSiteName(request)
   await request.api.node.readBarrier(LEADER_WAIT_MS)
   // The requested name may be an alias. A site's id is its first name.
-  const name = ownerOf(requestedName, await sites.stored())
+  const name = findSiteIdByName(requestedName, await sites.stored())
   if (name === undefined) return noSuchSite(requestedName)
 
   // A caller who may read the site but not change it gets the site with its secrets masked.
   const refusal = scopeRefusal(request, name)
-  if (refusal !== null && !readsAll(request)) return refusal
+  if (refusal !== null && !mayReadAllSites(request)) return refusal
 
   const survey = await sites.survey(request.head.token)
   const site = storedSite(name, survey.stored)

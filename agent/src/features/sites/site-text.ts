@@ -12,7 +12,7 @@ import type { Site } from '../../model/sites/site.ts'
 import { isSmall, megabytes, sizeFault } from '../../model/sites/size.ts'
 import { isStream } from '../../model/sites/streams.ts'
 import { inJobThread } from '../../os/job-thread.ts'
-import { ANY_SETTINGS, takeOverText } from './render/take-over.ts'
+import { PLACEHOLDER_SETTINGS, takeOverText } from './render/take-over.ts'
 
 const TEXT_BYTES_MAX = 5_000_000
 const CHECKED_DIGESTS_MAX = 1_000
@@ -56,7 +56,7 @@ export async function renderedSizeFault(id: string, site: Site): Promise<string 
   const digest = hash('sha256', JSON.stringify([id, { ...site, applied: undefined }]))
   if (checkedDigests.has(digest)) return null
   try {
-    await siteTextAsync(id, site, ANY_SETTINGS)
+    await siteTextAsync(id, site, PLACEHOLDER_SETTINGS)
   } catch (error) {
     return messageOf(error)
   }

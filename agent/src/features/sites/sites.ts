@@ -38,27 +38,34 @@ import {
   type ServerProbe,
   serverStatuses,
 } from '../pools/feature.ts'
-import { BadSite, indexOf, type Stored, specOf, storedPool, storedSite } from './changes.ts'
-import { SITE, versionOf } from './kind.ts'
+import {
+  BadSite,
+  lastSiteChangeIndex,
+  type StoredRulesByKind,
+  storedPool,
+  storedSite,
+  storedSiteToSpec,
+} from './changes.ts'
+import { SITE, serverBlockHash } from './kind.ts'
 import { Readiness, type ReadinessOptions } from './readiness.ts'
 import { streamTakeOverText } from './render/streams/gateway-streams.ts'
 import { siteTextAsync } from './site-text.ts'
-import { stateOf, withSocketVerdicts } from './status.ts'
+import { poolsWithSocketHealth, summarizeSiteState } from './status.ts'
 
 /** The stored sites and the gateways' reports at one moment. */
 export interface Survey {
-  readonly stored: Stored
+  readonly stored: StoredRulesByKind
   readonly reports: Reports
   /** Fresh probe results by pool. They are used until the health checker has stored results. */
   readonly probes?: ReadonlyMap<string, readonly ServerProbe[]>
 }
 
 /** A request to one gateway to compile and reload. */
-type Order = Parameters<Gateways['compile']>[1]
+type ReloadRequest = Parameters<Gateways['compile']>[1]
 
 interface SitesOptions {
   readonly book: RuleBook
-  readonly gateways: Pick<Gateways, 'promptly' | 'compile' | 'ownHealth' | 'local'>
+  readonly gateways: Pick<Gateways, 'reportsWithShortWait' | 'compile' | 'ownHealth' | 'local'>
   readonly certificates: SiteCertificates
   readonly prober: Prober
   readonly settings: Config['sites']
@@ -94,14 +101,14 @@ export class Sites {
    * Returns the stored rules with every change that this node has applied. The returned maps are
    * not copies, so they show later changes too. As a side effect, this method updates `#reloads`.
    */
-  async stored(): Promise<Stored> {
+  async stored(): Promise<StoredRulesByKind> {
     const rules = await this.book.current()
     const sites = rules.stored(SITE)
     for (const name of this.#reloads.keys()) if (!sites.has(name)) this.#reloads.delete(name)
     for (const [name, { rule: site, index }] of sites) {
       const known = this.#reloads.get(name)
       if (known?.site === site) continue
-      const version = versionOf(site)
+      const version = serverBlockHash(site)
       this.#reloads.set(name, {
         site,
         version,
@@ -119,7 +126,7 @@ export class Sites {
    */
   async survey(token: string | null): Promise<Survey> {
     const [reports] = await Promise.all([
-      this.#gateways.promptly(token),
+      this.#gateways.reportsWithShortWait(token),
       this.certificates.refresh(),
     ])
     return { stored: await this.stored(), reports }
@@ -134,7 +141,7 @@ export class Sites {
    * A gateway is not asked if the operator has edited nginx's files (`hasEdit`), because the reload
    * would load an edit that may be unfinished.
    */
-  async orderReloads({ reports }: Survey, order: Order): Promise<void> {
+  async requestReloads({ reports }: Survey, order: ReloadRequest): Promise<void> {
     const needingReload = reports.gateways.filter(
       ({ rules }) =>
         rules?.hasMemory === false &&
@@ -150,13 +157,13 @@ export class Sites {
    * Returns the log indexes that a gateway needs in order to serve the stored site: it must have
    * applied `index`, and reloaded for `reloadIndex`.
    */
-  targetOf(name: string, stored: Stored): Target {
+  requiredIndexes(name: string, stored: StoredRulesByKind): Target {
     const { rule, index = 0 } = stored('site').get(name) ?? {}
     const known = this.#reloads.get(name)
     return {
       site: name,
       reloadIndex: known && known.site === rule ? known.index : index,
-      index: indexOf(name, stored),
+      index: lastSiteChangeIndex(name, stored),
     }
   }
 
@@ -168,7 +175,7 @@ export class Sites {
     const { stored, reports } = survey
     // `receipt` says what a gateway must have applied. Only the gateways in the group of the site's
     // version (`versions`) count.
-    const receipt = { ...this.targetOf(name, stored), versions: [site] }
+    const receipt = { ...this.requiredIndexes(name, stored), versions: [site] }
     const parts = {
       pools: poolsOf(site).map(pool => ({
         name: pool,
@@ -188,10 +195,18 @@ export class Sites {
 
     const names = namesOf(name, site)
     const summary = SITE.summary(site, name)
-    const state = stateOf(name, site, parts, survey)
+    const state = summarizeSiteState(name, site, parts, survey)
     // The health of backends on unix sockets is not stored, so it is taken from the reports.
-    const pools = withSocketVerdicts(name, parts, reports)
-    return { name, names, summary, index: indexOf(name, stored), ...state, ...parts, pools }
+    const pools = poolsWithSocketHealth(name, parts, reports)
+    return {
+      name,
+      names,
+      summary,
+      index: lastSiteChangeIndex(name, stored),
+      ...state,
+      ...parts,
+      pools,
+    }
   }
 
   /**
@@ -204,7 +219,7 @@ export class Sites {
     const shown = mayChange ? site : maskSecrets(site)
     return {
       ...this.statusOf(name, site, survey),
-      spec: specOf(name, shown, survey.stored),
+      spec: storedSiteToSpec(name, shown, survey.stored),
       mayChange,
     }
   }

@@ -21,16 +21,16 @@ import type { SiteFault } from '../../model/traffic/problems.ts'
 import type { Reports } from '../compiler/feature.ts'
 import { isLocal } from '../pools/feature.ts'
 
-export type Parts = Pick<SiteStatus, 'pools' | 'certificate' | 'gateways'>
-type PoolPart = Parts['pools'][number]
+export type StatusParts = Pick<SiteStatus, 'pools' | 'certificate' | 'gateways'>
+type PoolPart = StatusParts['pools'][number]
 type State = SiteStatus['state']
-type Finding = readonly [state: State, problem: string]
+type StateFinding = readonly [state: State, problem: string]
 
 const WORST_FIRST: readonly State[] = ['down', 'degraded', 'pending']
 /** A gateway that is behind for one of these reasons is expected to apply the change soon. */
 const UNDER_WAY: readonly Obstacle[] = ['pending', 'blocked']
 
-export function noGatewayText({ group }: Parts['gateways']): string {
+export function noGatewayText({ group }: StatusParts['gateways']): string {
   return group === undefined
     ? 'no member has an nginx'
     : `no gateway is in the group ${group}; see "raft-nginx group list"`
@@ -63,12 +63,12 @@ function countGateways(faults: readonly FaultReport[]): number {
  * all of them.
  * @param isExplained returns true for a fault that another finding already covers
  */
-export function visitorFindings(
+export function reportedFaultFindings(
   name: string,
   reports: Reports,
   serving: number,
   isExplained: (fault: FaultReport) => boolean = () => false,
-): Finding[] {
+): StateFinding[] {
   const faults = faultReportsOf(name, reports)
   const down = countGateways(faults.filter(({ isDown }) => isDown))
   const state = down > 0 && down >= serving ? 'down' : 'degraded'
@@ -106,7 +106,11 @@ function differsByGateway(
  * for a unix socket. So a socket counts as unhealthy if every gateway reports that its pool is
  * down.
  */
-export function withSocketVerdicts(name: string, parts: Parts, reports: Reports): Parts['pools'] {
+export function poolsWithSocketHealth(
+  name: string,
+  parts: StatusParts,
+  reports: Reports,
+): StatusParts['pools'] {
   const faults = faultReportsOf(name, reports).filter(({ backends }) => backends?.areAllDown)
   return parts.pools.map(pool => {
     const count = countGateways(faults.filter(({ backends }) => backends?.pool === pool.name))
@@ -120,10 +124,10 @@ export function withSocketVerdicts(name: string, parts: Parts, reports: Reports)
 }
 
 /** Returns the site's state, and a line for each of its problems. */
-export function stateOf(
+export function summarizeSiteState(
   name: string,
   site: Site,
-  parts: Parts,
+  parts: StatusParts,
   {
     reports,
     probes,
@@ -156,7 +160,7 @@ export function stateOf(
     ...gatewayFindings(parts.gateways),
     ...certificateFindings(parts),
     ...poolFindings(pools, parts.pools.length === 1),
-    ...visitorFindings(name, reports, serving, isExplained),
+    ...reportedFaultFindings(name, reports, serving, isExplained),
   ]
   const worst = WORST_FIRST.find(state => findings.some(([found]) => found === state))
   const isInMaintenance = site.maintenance?.on && siteVerdict(parts.gateways).result === 'active'
@@ -166,7 +170,7 @@ export function stateOf(
   }
 }
 
-function gatewayFindings(gateways: Parts['gateways']): Finding[] {
+function gatewayFindings(gateways: StatusParts['gateways']): StateFinding[] {
   // `failures` lists the gateways that are behind. The `obstacle` of each says why; `partial` means
   // that the gateway serves only a part of the site, or an earlier version.
   const { total, failures } = siteVerdict(gateways)
@@ -179,7 +183,7 @@ function gatewayFindings(gateways: Parts['gateways']): Finding[] {
   return causeLines(failures).map(line => [state, line])
 }
 
-function certificateFindings({ certificate }: Parts): Finding[] {
+function certificateFindings({ certificate }: StatusParts): StateFinding[] {
   if (!isCertificateProblem(certificate)) return []
   const { state, summary } = certificate
   const isUnderWay = state === 'waiting' || state === 'ordering'
@@ -199,8 +203,8 @@ function isDown({ servers }: Pick<PoolPart, 'servers'>): boolean {
  * Returns the findings about backends. A pool without a healthy backend makes the site `down` if
  * that pool serves `/` or is the only pool. Any other failing backend makes the site `degraded`.
  */
-function poolFindings(pools: Parts['pools'], isOnlyPool: boolean): Finding[] {
-  return pools.flatMap(({ name, paths, servers }): Finding[] => {
+function poolFindings(pools: StatusParts['pools'], isOnlyPool: boolean): StateFinding[] {
+  return pools.flatMap(({ name, paths, servers }): StateFinding[] => {
     const up = servers.filter(({ state }) => state === 'up')
     const dead = up.filter(({ healthy }) => healthy === false)
     const causes = dead.map(({ address, detail }) => `${address} (${detail})`).join(', ')

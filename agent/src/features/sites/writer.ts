@@ -6,12 +6,12 @@
  * A site's "spec" is its options as people write them. The "rule book" (`sites.book`) stores all
  * rules, and "guards" are the checks that it runs before a commit. The rule book's `preview` and
  * `write` return a `kind`: `changed` for success, `refused` for an invalid change, and `guarded` if
- * a guard has refused the change. `failureOf` turns any failure into an HTTP reply.
+ * a guard has refused the change. `writeFailureResponse` turns any failure into an HTTP reply.
  */
 
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import { authorOf, checkedAuthorOf, failureOf } from '../../changes/requests.ts'
-import type { RuleWrite } from '../../changes/rule-writer.ts'
+import { authorOf, authorWithChecks, writeFailureResponse } from '../../changes/requests.ts'
+import type { RuleWriteResult } from '../../changes/rule-writer.ts'
 import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import type { Request } from '../../http/route.ts'
 import { featureLevelOf, newestPart } from '../../lib/releases.ts'
@@ -28,16 +28,16 @@ import { catchUp } from '../../platform/records.ts'
 import { awaitActivation } from './activation.ts'
 import {
   BadSite,
-  indexOf,
+  lastSiteChangeIndex,
   planSite,
-  refuseSite,
   type SitePlan,
-  type Stored,
-  specOf,
+  type StoredRulesByKind,
   storedSite,
-  withHashes,
+  storedSiteToSpec,
+  throwIfSiteFault,
+  withHashedPasswords,
 } from './changes.ts'
-import { probeChanged } from './first-probes.ts'
+import { probeChangedPools } from './first-probes.ts'
 import { BACKEND_REASONS, siteGuardRequest } from './guard.ts'
 import { newPartsOf, SITE } from './kind.ts'
 import type { Sites } from './sites.ts'
@@ -65,7 +65,7 @@ export function noSuchSite(name: string): Refusal {
 }
 
 /** Returns the id of the site that has this name, perhaps as an alias. */
-export function ownerOf(name: string, stored: Stored): string | undefined {
+export function findSiteIdByName(name: string, stored: StoredRulesByKind): string | undefined {
   if (stored('site').has(name)) return name
   return [...stored('site')].find(([id]) => storedSite(id, stored)?.aliases?.includes(name))?.[0]
 }
@@ -90,16 +90,17 @@ export async function writeSite(
   // `nextTurn` lets the agent do other work between these steps.
   await nextTurn()
   // Hashing is slow, so `finishInTurns` lets the agent do other work between two passwords.
-  const spec = await finishInTurns(withHashes(name, write.spec, await sites.stored()))
+  const spec = await finishInTurns(withHashedPasswords(name, write.spec, await sites.stored()))
   await sites.certificates.refresh()
 
   // The change is planned against the stored site. `write.index` names the version that the client
   // has read, and the stored site must still be that version.
   const stored = await sites.stored()
   const old = storedSite(name, stored)
-  if (write.index !== undefined && write.index !== indexOf(name, stored)) return CHANGED_MEANWHILE
+  if (write.index !== undefined && write.index !== lastSiteChangeIndex(name, stored))
+    return CHANGED_MEANWHILE
   if (old === undefined && spec === null) return noSuchSite(name)
-  const before = old === undefined ? null : specOf(name, old, stored)
+  const before = old === undefined ? null : storedSiteToSpec(name, old, stored)
   // The plan lists the rules to write or remove. `write.keep` is `site remove --keep`, which keeps
   // the site's pools and certificate.
   const plan = planSite(name, spec, stored, write.keep)
@@ -108,13 +109,13 @@ export async function writeSite(
   // A first preview validates the rules. The backends are then probed while the guards run.
   const planned = await sites.book.preview(plan.changes, api.node, authorOf(request))
   if (planned.kind === 'refused') checkNamesAndPools(name, spec, stored)
-  if (planned.kind !== 'changed') return failureOf(planned, api)
-  const probes = probeChanged(sites.prober, plan, stored)
+  if (planned.kind !== 'changed') return writeFailureResponse(planned, api)
+  const probes = probeChangedPools(sites.prober, plan, stored)
   const findingsOrRefusal = await checkGuardsAndCertificate(sites, request, { write, plan, old })
   if (!Array.isArray(findingsOrRefusal)) return findingsOrRefusal
 
   const after = withPlan(stored, plan)
-  const newSpec = plan.site && specOf(name, plan.site, after)
+  const newSpec = plan.site && storedSiteToSpec(name, plan.site, after)
   const report = {
     name,
     result: resultOf(before, newSpec, planned.counts.written + planned.counts.removed),
@@ -133,7 +134,7 @@ export async function writeSite(
   // A change that is rolled out in stages (`rollout`) reaches the gateways later, so the response
   // does not wait for the gateways.
   const written = await sites.book.write(plan.changes, [], api.node, authorOf(request))
-  if (written.kind !== 'changed') return failureOf(written, api)
+  if (written.kind !== 'changed') return writeFailureResponse(written, api)
   const { rollout } = written.counts
   const status =
     rollout === undefined
@@ -153,7 +154,7 @@ async function checkRendering(
   old: Site | undefined,
 ): Promise<void> {
   await nextTurn()
-  if (site !== null) refuseSite(await SITE.slowSizeFault?.(site, name, old))
+  if (site !== null) throwIfSiteFault(await SITE.slowSizeFault?.(site, name, old))
 }
 
 /** Returns the feature level of the newest option that the spec uses. */
@@ -176,7 +177,7 @@ function resultOf(
  * too, but its error does not say which field of the spec is wrong.
  * @throws BadSite
  */
-function checkNamesAndPools(name: string, spec: SiteSpec | null, stored: Stored): void {
+function checkNamesAndPools(name: string, spec: SiteSpec | null, stored: StoredRulesByKind): void {
   if (spec === null || spec.off) return
   const others = [...stored('site').keys()].filter(
     id => id !== name && !storedSite(id, stored)?.off,
@@ -220,12 +221,14 @@ async function checkGuardsAndCertificate(
   const fault = site && certificates.fault(name, site, !rights.unrestricted)
   if (fault !== null) throw new BadSite([fault])
 
-  // The guards run only for an author from `checkedAuthorOf`. They require working backends, unless
+  // The guards run only for an author from `authorWithChecks`. They require working backends, unless
   // the request has `force` or the site was switched off.
-  const author = checkedAuthorOf(request, siteGuardRequest(!force && !old?.off, write.keep))
+  const author = authorWithChecks(request, siteGuardRequest(!force && !old?.off, write.keep))
   const guardResult = await book.preview(plan.changes, request.api.node, author)
   if (guardResult.kind !== 'changed')
-    return silentBackendsRefusal(guardResult) ?? failureOf(guardResult, request.api)
+    return (
+      unresponsiveBackendsRefusal(guardResult) ?? writeFailureResponse(guardResult, request.api)
+    )
 
   if (site === null && write.keep && !preview) await certificates.keep(name)
   // `binding` is the external account binding, which some ACME CAs demand.
@@ -238,7 +241,7 @@ async function checkGuardsAndCertificate(
  * Returns the refusal `SERVERS_SILENT` if a guard has refused the write because backends do not
  * respond, and null otherwise. That error code tells clients that they may wait and retry.
  */
-function silentBackendsRefusal(written: RuleWrite): Refusal | null {
+function unresponsiveBackendsRefusal(written: RuleWriteResult): Refusal | null {
   const findings = written.kind === 'guarded' ? written.findings : []
   const silent = findings.find(({ reason }) => BACKEND_REASONS.includes(reason))
   if (silent === undefined) return null
@@ -249,7 +252,7 @@ function silentBackendsRefusal(written: RuleWrite): Refusal | null {
 }
 
 /** Returns the rules as they will be after the plan. */
-function withPlan(stored: Stored, { changes }: SitePlan): Stored {
+function withPlan(stored: StoredRulesByKind, { changes }: SitePlan): StoredRulesByKind {
   const kinds = new Map(changes.map(({ kind }) => [kind, new Map(stored(kind))]))
   for (const { kind, id, rule, index = 0 } of changes) {
     if (rule === null) kinds.get(kind)?.delete(id)

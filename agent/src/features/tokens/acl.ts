@@ -29,8 +29,8 @@ import {
 import {
   ANONYMOUS,
   hashSecret,
-  type Rule,
-  Rules,
+  type PrefixRule,
+  PrefixRules,
   type StoredToken,
   storedSwitch,
   storedToken,
@@ -75,7 +75,7 @@ export interface Token extends StoredToken {
   readonly modifyIndex: number
 }
 
-type Rights = CallerRights & { readonly rules: Rules }
+type Rights = CallerRights & { readonly rules: PrefixRules }
 
 interface State {
   readonly enabled: boolean
@@ -86,13 +86,13 @@ interface State {
   readonly anonymous: Rights
 }
 
-const NO_RULES = new Rules([])
+const NO_RULES = new PrefixRules([])
 const NO_SCOPES = new Scopes([])
 /**
  * The rights of a request without a token while tokens are off. `unrestricted` overrides the empty
  * rules and scopes.
  */
-const EVERYTHING: Rights = {
+const UNRESTRICTED_RIGHTS: Rights = {
   role: 'admin',
   accessor: null,
   unrestricted: true,
@@ -140,7 +140,7 @@ export class Acl {
   }
 
   /** What requests without a token may do; each prefix occurs once. @throws like `enabled` */
-  get anonymousRules(): readonly Rule[] {
+  get anonymousRules(): readonly PrefixRule[] {
     return this.source.state().anonymous.rules.list
   }
 
@@ -160,7 +160,7 @@ export class Acl {
    */
   rightsOf(hash: string | null): Rights | 'unknown' | 'expired' {
     const { enabled, byHash, anonymous } = this.source.state()
-    if (hash === null) return enabled ? anonymous : EVERYTHING
+    if (hash === null) return enabled ? anonymous : UNRESTRICTED_RIGHTS
     const found = byHash.get(hash)
     if (found === undefined) return 'unknown'
     if (this.hasExpired(found)) return 'expired'
@@ -227,7 +227,7 @@ function stateOf(
   )
 
   const anonymous = tokens.find(({ accessor }) => accessor === ANONYMOUS)
-  const rules = new Rules(anonymous?.rules ?? [])
+  const rules = new PrefixRules(anonymous?.rules ?? [])
   return {
     enabled: switchRecord !== null && (switchRecord.checked(storedSwitch)?.enabled ?? true),
     bootstrapped: switchRecord !== null,
@@ -239,7 +239,14 @@ function stateOf(
 
 function rightsOfToken({ role, accessor, name, rules, allow = [] }: Token): Rights {
   const unrestricted = role === 'admin'
-  return { role, accessor, name, unrestricted, rules: new Rules(rules), scopes: new Scopes(allow) }
+  return {
+    role,
+    accessor,
+    name,
+    unrestricted,
+    rules: new PrefixRules(rules),
+    scopes: new Scopes(allow),
+  }
 }
 
 /**

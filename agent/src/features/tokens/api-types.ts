@@ -46,7 +46,7 @@ export const tokenSchema = z
   .meta({ id: 'Token' })
 
 /** The response that says whether tokens are on, and how many there are. */
-export const switched = z.strictObject({
+export const switchStatusSchema = z.strictObject({
   enabled: z.boolean().describe('Whether tokens are on.'),
   bootstrapped: z.boolean().describe('Whether the first token was ever created.'),
   tokens: z.int().min(0),
@@ -64,5 +64,5 @@ export type NewToken = z.infer<typeof newTokenBody>
 export type TokenChange = z.infer<typeof tokenChangeBody>
 export type TokenJson = Json<typeof tokenSchema>
 export type CreatedToken = Json<typeof createdToken>
-export type SwitchJson = Json<typeof switched>
+export type SwitchJson = Json<typeof switchStatusSchema>
 export type TokenList = Json<typeof tokenList>

@@ -59,7 +59,7 @@ function describeCaller(acl: Acl, request: Request): CallerJson | Refusal {
     // without a token.
     mayOperate: isOperator && !isRefused('replica-commands'),
     mayAddMembers: isOperator && role === 'admin' && !isRefused('replica-admin'),
-    reserved: reservedFor(acl, request),
+    reserved: deniedReservedPrefix(acl, request),
   }
 }
 
@@ -79,7 +79,7 @@ function needsTokenToForward({ node, ledger }: Request['api'], opening: OpeningN
  * Returns the prefix of the reserved keys, in which config sync stores nginx's files, if the caller
  * may not use those keys. Otherwise it returns null.
  */
-function reservedFor(acl: Acl, { api, incoming, head, target }: Request): string | null {
+function deniedReservedPrefix(acl: Acl, { api, incoming, head, target }: Request): string | null {
   const bytes = api.reservedPrefix
   if (bytes === null) return null
   // While tokens are off, the routes of keys ignore most tokens, but this route does not. So the

@@ -25,7 +25,7 @@ import {
   ttl as ttlSchema,
 } from './api-types.ts'
 import { parseScopes, scopesFault } from './scope-text.ts'
-import { ACCESS, ANONYMOUS, type Rule, tokenFields } from './token.ts'
+import { ACCESS, ANONYMOUS, type PrefixRule, tokenFields } from './token.ts'
 
 const ACL = '/v1/cluster/acl'
 const TOKENS = `${ACL}/tokens`
@@ -39,7 +39,7 @@ type Token = Omit<TokenJson, 'createIndex' | 'modifyIndex'> & Partial<Pick<Creat
 interface TokenOptions {
   readonly name?: string
   readonly role?: string
-  readonly rule?: readonly Rule[]
+  readonly rule?: readonly PrefixRule[]
   /** The scopes, or false for `--no-allow`. */
   readonly allow?: readonly string[] | false
   readonly ttl?: string
@@ -143,7 +143,7 @@ function addTokenOptions(command: Command, action: 'create' | 'update'): Command
 }
 
 /** Parses `PREFIX=ACCESS`. The prefix may be empty, and may contain equals signs. */
-function parseRule(text: string, earlier: readonly Rule[] = []): readonly Rule[] {
+function parseRule(text: string, earlier: readonly PrefixRule[] = []): readonly PrefixRule[] {
   const [, prefix, word] = /^(.*)=(\w+)$/s.exec(text) ?? []
   const access = ACCESS.find(known => known === word)
   if (prefix !== undefined && access !== undefined) return [...earlier, { prefix, access }]
@@ -389,6 +389,6 @@ function tokenText(token: Token): string {
   ])
 }
 
-function ruleText({ prefix, access }: Rule): string {
+function ruleText({ prefix, access }: PrefixRule): string {
   return `${prefix}=${access}`
 }

@@ -21,7 +21,7 @@ export const TOKENS = {
     if (machine.kind !== 'keys') return new Acl(NO_ACL)
     // The feed tells `Acl` when the stored tokens may have changed.
     const feed = machine.changes
-    const stateMachine = reportingDamage(machine.machine, node)
+    const stateMachine = createDirectReader(machine.machine, node)
     const directory = config.inMemory ? null : config.raftDir
     return new Acl(
       aclSource({ stateMachine, feed, wallMs: () => clock.wallMs(), directory }),
@@ -38,7 +38,10 @@ export const TOKENS = {
  * request would fail for ever. A failed query is therefore repeated through the node. The node then
  * stops, and is repaired at its next start.
  */
-function reportingDamage(machine: RecordReader, node: Pick<Agent['node'], 'query'>): RecordReader {
+function createDirectReader(
+  machine: RecordReader,
+  node: Pick<Agent['node'], 'query'>,
+): RecordReader {
   return {
     query(query) {
       try {

@@ -25,7 +25,7 @@ export interface Writer {
 /**
  * An operation on a stored token or the switch, and the description of its change for the history.
  */
-export interface Write {
+export interface RecordedWrite {
   readonly operation: Operation
   readonly object: ChangedObject
 }
@@ -37,7 +37,10 @@ type TokenWithoutSecret = Omit<StoredToken, 'version' | 'hash'>
  * history.
  * @returns false if the condition of an operation did not hold
  */
-export async function commitWrites({ node, origin }: Writer, ...writes: Write[]): Promise<boolean> {
+export async function commitWrites(
+  { node, origin }: Writer,
+  ...writes: RecordedWrite[]
+): Promise<boolean> {
   const operations = writes.map(({ operation }) => operation)
   const objects = writes
     .map(({ object }) => object)
@@ -48,20 +51,25 @@ export async function commitWrites({ node, origin }: Writer, ...writes: Write[])
 }
 
 /** Describes the change of a token for the history. Null means that the token does not exist. */
-export function tokenObject(
+export function tokenHistoryObject(
   id: string,
   before: TokenWithoutSecret | null,
   after: TokenWithoutSecret | null,
 ): ChangedObject {
-  return { kind: 'token', id, before: before && stateOf(before), after: after && stateOf(after) }
+  return {
+    kind: 'token',
+    id,
+    before: before && publicFactsOf(before),
+    after: after && publicFactsOf(after),
+  }
 }
 
 /** Describes for the history that tokens are switched on or off. */
-export function switchObject(before: boolean, after: boolean): ChangedObject {
+export function switchHistoryObject(before: boolean, after: boolean): ChangedObject {
   return { kind: 'acl', id: 'switch', before: { enabled: before }, after: { enabled: after } }
 }
 
-function stateOf({
+function publicFactsOf({
   name,
   role,
   rules,

@@ -16,7 +16,13 @@ import { parseDuration } from '../../lib/duration.ts'
 import { SCOPED_MARK } from '../../model/scopes.ts'
 import { type Acl, switchWrite, TOKENS, type Token } from './acl.ts'
 import type { CreatedToken, NewToken, SwitchJson, TokenChange, TokenJson } from './api-types.ts'
-import { commitWrites, switchObject, tokenObject, type Write, type Writer } from './recording.ts'
+import {
+  commitWrites,
+  type RecordedWrite,
+  switchHistoryObject,
+  tokenHistoryObject,
+  type Writer,
+} from './recording.ts'
 import { scopesFault } from './scope-text.ts'
 import {
   ANONYMOUS,
@@ -71,7 +77,7 @@ export async function setSwitch(
   if (enabled && permanentAdmins(acl).length === 0) return LAST_ADMIN
   await commitWrites(writer, {
     operation: switchWrite(enabled),
-    object: switchObject(!enabled, enabled),
+    object: switchHistoryObject(!enabled, enabled),
   })
   return switchStatus(acl)
 }
@@ -86,7 +92,7 @@ export async function createToken(
   const fault = scopesFault(fields)
   if (fault !== null) return refuse(400, 'BAD_BODY', fault)
   const created = generateToken(acl, { ...fields, expiresAt: expiryOf(acl, ttl) })
-  return (await store(writer, created.write)) ?? withSecret(acl, created)
+  return (await commitToken(writer, created.write)) ?? withSecret(acl, created)
 }
 
 export async function deleteToken(
@@ -95,7 +101,7 @@ export async function deleteToken(
   accessor: string,
 ): Promise<{ deleted: string } | Refusal> {
   if (isLastAdmin(acl, accessor)) return LAST_ADMIN
-  const object = tokenObject(accessor, findToken(acl, accessor), null)
+  const object = tokenHistoryObject(accessor, findToken(acl, accessor), null)
   await commitWrites(writer, { operation: TOKENS.delete(accessor), object })
   return { deleted: accessor }
 }
@@ -119,7 +125,7 @@ export async function bootstrap(
   // `ifIndex: 0` requires that the switch was never stored. So of two simultaneous requests, the
   // second one fails.
   const operation = switchWrite(true, isReset ? {} : { ifIndex: 0 })
-  const switchOn = { operation, object: switchObject(acl.enabled, true) }
+  const switchOn = { operation, object: switchHistoryObject(acl.enabled, true) }
   if (!(await commitWrites(writer, switchOn, created.write))) return BOOTSTRAPPED
 
   if (isReset) acl.finishReset()
@@ -153,7 +159,7 @@ export async function changeToken(
   const { hash, name, role, rules, allow } = fields
   const token = { hash, name, role, rules, allow, expiresAt }
   const write = tokenWrite(acl, { accessor, token, index: old?.modifyIndex ?? 0 })
-  return (await store(writer, write)) ?? tokenOf(acl, accessor)
+  return (await commitToken(writer, write)) ?? tokenJsonOrRefusal(acl, accessor)
 }
 
 /**
@@ -183,7 +189,7 @@ function givenFields({ name, role, rules, allow }: TokenChange): Partial<TokenFi
 }
 
 /** Commits the write of a token. Returns null on success. */
-async function store(writer: Writer, write: Write): Promise<Refusal | null> {
+async function commitToken(writer: Writer, write: RecordedWrite): Promise<Refusal | null> {
   if (write.operation.value.length > TOKEN_BYTES_MAX) return TOO_LARGE
   return (await commitWrites(writer, write)) ? null : CONFLICT
 }
@@ -192,7 +198,7 @@ export function switchStatus({ enabled, bootstrapped, tokens }: Acl): SwitchJson
   return { enabled, bootstrapped, tokens: tokens.length }
 }
 
-export function tokenOf(acl: Acl, accessor: string): TokenJson | Refusal {
+export function tokenJsonOrRefusal(acl: Acl, accessor: string): TokenJson | Refusal {
   const token = findToken(acl, accessor)
   return token === null ? NO_TOKEN : tokenJson(acl, token)
 }
@@ -249,7 +255,7 @@ function permanentAdmins({ tokens }: Acl): readonly Token[] {
 interface GeneratedToken {
   readonly accessor: string
   readonly secret: string
-  readonly write: Write
+  readonly write: RecordedWrite
 }
 
 /**
@@ -277,7 +283,7 @@ interface TokenWrite {
  * Returns the write that stores a token. The record of a token that expires gets a TTL: the token
  * is refused at once when it expires, and its record is deleted somewhat later.
  */
-function tokenWrite(acl: Acl, { accessor, token, index }: TokenWrite): Write {
+function tokenWrite(acl: Acl, { accessor, token, index }: TokenWrite): RecordedWrite {
   const { allow = [], ...fields } = token
   const { expiresAt } = fields
   // A token with scopes has version 2, so that a release which knows no scopes does not accept it.
@@ -285,5 +291,5 @@ function tokenWrite(acl: Acl, { accessor, token, index }: TokenWrite): Write {
     allow.length === 0 ? { version: 1, ...fields } : { version: 2, ...fields, allow }
   const ttlMs = expiresAt === null ? 0 : Math.max(1, Math.ceil(expiresAt - acl.nowMs))
   const operation = TOKENS.set(accessor, stored, { ifIndex: index, ttlMs })
-  return { operation, object: tokenObject(accessor, findToken(acl, accessor), token) }
+  return { operation, object: tokenHistoryObject(accessor, findToken(acl, accessor), token) }
 }

@@ -20,7 +20,7 @@ import {
   aclSwitchBody,
   createdToken,
   newTokenBody,
-  switched,
+  switchStatusSchema,
   tokenChangeBody,
   tokenList,
   tokenSchema,
@@ -34,7 +34,7 @@ import {
   setSwitch,
   switchStatus,
   tokenJson,
-  tokenOf,
+  tokenJsonOrRefusal,
 } from './requests.ts'
 import { parseScopes } from './scope-text.ts'
 import { SCOPES_LEVEL } from './token.ts'
@@ -91,7 +91,7 @@ const CONFLICT_RESPONSE = {
 const OLDER_MEMBERS = refuse(409, 'CONFLICT', TOO_OLD_FOR.scopes)
 
 /** Returns the body with its scopes normalized. */
-async function withScopes<Body extends { readonly allow?: string[] | undefined }>(
+async function bodyWithNormalizedScopes<Body extends { readonly allow?: string[] | undefined }>(
   { ruleKinds }: Acl,
   { api, body }: Request<Body>,
 ): Promise<Body | Refusal> {
@@ -111,7 +111,7 @@ export const TOKEN_ROUTES: readonly RouteOf<Acl>[] = [
     ...ADMIN,
     name: 'acl-switch',
     summary: 'Whether tokens are on.',
-    reply: { description: 'The state that this node has applied.', schema: switched },
+    reply: { description: 'The state that this node has applied.', schema: switchStatusSchema },
     responses: REFUSED,
     examples: [{ name: 'before the first token', status: 200 }],
     handle: switchStatus,
@@ -125,7 +125,10 @@ export const TOKEN_ROUTES: readonly RouteOf<Acl>[] = [
       schema: aclSwitchBody,
       expected: 'the body must be {"enabled": true} or {"enabled": false}',
     },
-    reply: { description: 'Every node switches when it applies this log entry.', schema: switched },
+    reply: {
+      description: 'Every node switches when it applies this log entry.',
+      schema: switchStatusSchema,
+    },
     responses: {
       409: CONFLICT_RESPONSE,
       ...REFUSED,
@@ -166,7 +169,7 @@ export const TOKEN_ROUTES: readonly RouteOf<Acl>[] = [
       { name: 'an unknown role', body: { role: 'king' }, status: 400 },
     ],
     async handle(acl, request) {
-      const body = await withScopes(acl, request)
+      const body = await bodyWithNormalizedScopes(acl, request)
       return isRefusal(body) ? body : createToken(acl, writerOf(request), body)
     },
   }),
@@ -212,7 +215,7 @@ export const TOKEN_ROUTES: readonly RouteOf<Acl>[] = [
     ],
     async handle(acl, request) {
       const accessor = accessorIn(request.target.path)
-      const body = await withScopes(acl, request)
+      const body = await bodyWithNormalizedScopes(acl, request)
       return isRefusal(body) ? body : changeToken(acl, writerOf(request), accessor, body)
     },
   }),
@@ -235,7 +238,7 @@ export const TOKEN_ROUTES: readonly RouteOf<Acl>[] = [
       },
       { name: 'an unknown token', target: `${TOKENS}/nobody`, status: 404 },
     ],
-    handle: (acl, { target }) => tokenOf(acl, accessorIn(target.path)),
+    handle: (acl, { target }) => tokenJsonOrRefusal(acl, accessorIn(target.path)),
   }),
   route('DELETE /v1/cluster/acl/tokens/{accessor}', {
     ...ADMIN,

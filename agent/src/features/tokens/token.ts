@@ -13,7 +13,7 @@ import { z } from 'zod'
 export const ACCESS = ['deny', 'read', 'write'] as const
 export type Access = (typeof ACCESS)[number]
 
-export interface Rule {
+export interface PrefixRule {
   /** The prefix of the keys, as UTF-8 text. The empty prefix matches all keys. */
   readonly prefix: string
   readonly access: Access
@@ -30,11 +30,11 @@ interface CompiledRule {
  *
  * Example: `app/=write app/secret/=deny` allows writing `app/a`, but not reading `app/secret/b` or `other`.
  */
-export class Rules {
+export class PrefixRules {
   /** The rules, longest prefix first. Each prefix occurs once. */
   readonly #rules: readonly CompiledRule[]
 
-  constructor(rules: readonly Rule[]) {
+  constructor(rules: readonly PrefixRule[]) {
     const byPrefix = new Map<string, Access>()
     for (const { prefix, access } of rules) {
       const other = byPrefix.get(prefix)
@@ -48,7 +48,7 @@ export class Rules {
   }
 
   /** The rules, longest prefix first. Each prefix occurs once. */
-  get list(): readonly Rule[] {
+  get list(): readonly PrefixRule[] {
     return this.#rules.map(({ prefix, access }) => ({ prefix: prefix.toString(), access }))
   }
 

@@ -28,7 +28,7 @@ const TRACEPARENT =
  * `$msec` and `$request_time`.
  */
 const GATEWAY_HEADER = /^([\w.-]{1,64}) (\d{10}\.\d{3}) (\d{1,5}\.\d{3})$/
-const HEADERS = /^(traceparent|x-raft-trace): (.*)$/gim
+const TRACING_HEADER_LINES = /^(traceparent|x-raft-trace): (.*)$/gim
 const WRITE_METHODS: ReadonlySet<string | undefined> = new Set(['POST', 'PUT', 'PATCH', 'DELETE'])
 /**
  * The number of recent disk writes that are remembered. An entry's disk write is looked up after
@@ -46,7 +46,7 @@ interface Request {
 }
 
 /** Identifies a span, so that it can be the parent of further spans. */
-interface Parent {
+interface SpanContext {
   readonly traceId: string
   readonly spanId: string
   /** The offset between the clocks: a monotonic time plus `offset` is the Unix time in ms. */
@@ -68,7 +68,7 @@ export class Tracer {
   /** The tracing headers that `readHead` has found for each request. */
   readonly #fastHeaders = new WeakMap<Request, Headers>()
   /** The handler's span of each request that is being traced. */
-  readonly #traced = new WeakMap<Request, Parent>()
+  readonly #traced = new WeakMap<Request, SpanContext>()
   readonly #diskWrites: DiskWrite[] = []
   /** The current second by the monotonic clock, and the number of traces requested in it. */
   #second = 0
@@ -102,7 +102,9 @@ export class Tracer {
   readHead(request: Request, head: Buffer): void {
     if (!WRITE_METHODS.has(request.method)) return
     const headers: Record<string, string> = {}
-    for (const [, given = '', value = ''] of head.toString('latin1').matchAll(HEADERS)) {
+    for (const [, given = '', value = ''] of head
+      .toString('latin1')
+      .matchAll(TRACING_HEADER_LINES)) {
       const name = given.toLowerCase()
       // A header that occurs twice is invalid, and becomes empty.
       headers[name] = name in headers ? '' : value
@@ -130,8 +132,8 @@ export class Tracer {
     const start = performance.now()
     const client = { traceId, spanId, offset: Date.now() - start }
     const [, node, sentAt, requestTime] = GATEWAY_HEADER.exec(String(gatewayHeader)) ?? []
-    const gateway = node === undefined ? client : childOf(client)
-    const handler = childOf(client)
+    const gateway = node === undefined ? client : newSpanInTrace(client)
+    const handler = newSpanInTrace(client)
     this.#traced.set(request, handler)
 
     const finish = ({ status }: { readonly status: number }) => {
@@ -174,8 +176,8 @@ export class Tracer {
     return this.#exporter.flush()
   }
 
-  async #emitCommit(parent: Parent, start: number, outcome: WriteOutcome): Promise<void> {
-    const commit = childOf(parent)
+  async #emitCommit(parent: SpanContext, start: number, outcome: WriteOutcome): Promise<void> {
+    const commit = newSpanInTrace(parent)
     const end = performance.now()
     const position = outcome.kind === 'applied' ? outcome.position : null
     const attributes = {
@@ -217,7 +219,7 @@ export class Tracer {
     return find()
   }
 
-  #emit(parent: Parent, span: Pick<Span, 'name' | 'start' | 'end'> & Partial<Span>): void {
+  #emit(parent: SpanContext, span: Pick<Span, 'name' | 'start' | 'end'> & Partial<Span>): void {
     this.#exporter.add({
       service: 'raft-nginx' as const,
       node: this.#node,
@@ -227,7 +229,7 @@ export class Tracer {
       ...span,
       traceId: parent.traceId,
       parentSpanId: parent.spanId,
-      spanId: span.spanId ?? childOf(parent).spanId,
+      spanId: span.spanId ?? newSpanInTrace(parent).spanId,
       start: span.start + parent.offset,
       end: span.end + parent.offset,
     })
@@ -245,6 +247,6 @@ export class Tracer {
   }
 }
 
-function childOf(parent: Parent): Parent {
+function newSpanInTrace(parent: SpanContext): SpanContext {
   return { ...parent, spanId: randomBytes(8).toString('hex') }
 }

@@ -139,7 +139,7 @@ export class ByPath {
   }
 }
 
-export function noOutcomes(): OutcomeCounts {
+export function emptyOutcomeCounts(): OutcomeCounts {
   return Object.fromEntries(['requests', ...OUTCOMES].map(name => [name, 0])) as OutcomeCounts
 }
 
@@ -169,7 +169,7 @@ function addRanking(texts: CountsByText, ranking: Ranking): number {
 
 function addOutcome(sums: Map<string, OutcomeCounts>, outcome: Outcome, texts: CountsByText): void {
   for (const [text, count] of texts) {
-    const sum = sums.get(text) ?? noOutcomes()
+    const sum = sums.get(text) ?? emptyOutcomeCounts()
     sums.set(text, sum)
     sum[outcome] += count
     sum.requests += count
@@ -190,7 +190,7 @@ function dropRarerHalf(texts: CountsByText): void {
   for (const [text] of ranked.slice(Math.ceil(ranked.length / 2))) texts.delete(text)
 }
 
-function textsOf(tiers: SiteTiers): CountsByText[] {
+function allCountMaps(tiers: SiteTiers): CountsByText[] {
   const all: CountsByText[] = []
   for (const steps of tiers) {
     for (const step of steps.values())
@@ -204,7 +204,7 @@ function textsOf(tiers: SiteTiers): CountsByText[] {
  * requests has no texts but still takes memory.
  */
 function sizeOf(tiers: SiteTiers): number {
-  return textsOf(tiers).reduce((sum, texts) => sum + Math.max(1, texts.size), 0)
+  return allCountMaps(tiers).reduce((sum, texts) => sum + Math.max(1, texts.size), 0)
 }
 
 /**
@@ -214,7 +214,7 @@ function sizeOf(tiers: SiteTiers): number {
 function shrink(tiers: SiteTiers, sizeMax: number): number {
   let size = sizeOf(tiers)
   while (size > sizeMax) {
-    const all = textsOf(tiers)
+    const all = allCountMaps(tiers)
     const longest = all.reduce((most, texts) => Math.max(most, texts.size), 0)
     if (longest > 4) all.filter(texts => 2 * texts.size > longest).forEach(dropRarerHalf)
     else tiers.forEach(dropOlderHalf)

@@ -52,7 +52,7 @@ export interface KnownSite {
  * `share` is its part of the pool's traffic. `healthy` is the result of its health check, and
  * `detail` explains that result.
  */
-export type KnownServer = Pick<
+export type KnownBackend = Pick<
   ServerStatus,
   'name' | 'address' | 'state' | 'backup' | 'share' | 'healthy' | 'detail'
 > & {
@@ -66,7 +66,7 @@ export type KnownServer = Pick<
 export interface KnownPool {
   /** Whether the pool is switched off or count-only. */
   readonly isOff: boolean
-  readonly servers: readonly KnownServer[]
+  readonly servers: readonly KnownBackend[]
   /** Whether the pool's health check requests a path, instead of only connecting. */
   readonly checksPath?: boolean
   /** The pool that gets a part of this pool's traffic, or null if there is none. */
@@ -100,14 +100,14 @@ export function passesPathCheck(pool: KnownPool | undefined): boolean {
   )
 }
 
-export const NO_CATALOG: Catalog = { sites: new Map(), pools: new Map() }
+export const EMPTY_CATALOG: Catalog = { sites: new Map(), pools: new Map() }
 
 /**
  * Returns a function that reads the catalog. That function never rejects: while the rules cannot be
  * read, it returns the last catalog.
  */
-export function catalogOf(book: RuleBook | null, isEdge = false): () => Promise<Catalog> {
-  let last = { cacheKey: '', catalog: NO_CATALOG }
+export function createCatalogReader(book: RuleBook | null, isEdge = false): () => Promise<Catalog> {
+  let last = { cacheKey: '', catalog: EMPTY_CATALOG }
   return async () => {
     const rules = await book?.current().catch(() => null)
     if (!book || !rules) return last.catalog

@@ -25,7 +25,7 @@ import {
   type TrafficDetail,
   type TrafficOverview,
 } from '../../model/traffic/api-types.ts'
-import { type Choice, type Layout, Screen, widthOf } from './cli/screen.ts'
+import { type Layout, Screen, type ScreenSelection, terminalWidth } from './cli/screen.ts'
 import { detailPage, overviewPage } from './cli/top-text.ts'
 import type { Subject } from './view.ts'
 
@@ -103,11 +103,15 @@ async function top(context: Context, site: string | undefined, options: TopOptio
   }
 }
 
-async function print(context: Context, choice: Choice, signal?: AbortSignal): Promise<void> {
+async function print(
+  context: Context,
+  choice: ScreenSelection,
+  signal?: AbortSignal,
+): Promise<void> {
   const { json, layout } = await fetchTraffic(context, choice, signal)
   // The layout returns the lines of the heading and of the tables, fitted to the width of the
   // terminal.
-  const { head, body } = layout(widthOf(context))
+  const { head, body } = layout(terminalWidth(context))
   const lines = context.json ? [JSON.stringify(json)] : [...head, ...body].map(({ text }) => text)
   context.stdout.write(lines.map(line => `${harmless(line)}\n`).join(''))
 }
@@ -117,7 +121,7 @@ async function print(context: Context, choice: Choice, signal?: AbortSignal): Pr
  */
 async function fetchTraffic(
   { client }: Context,
-  { by, subject, range }: Choice,
+  { by, subject, range }: ScreenSelection,
   signal?: AbortSignal,
 ): Promise<{ readonly json: object; readonly layout: Layout }> {
   const query = Object.entries({ ...(subject ?? { by }), range })

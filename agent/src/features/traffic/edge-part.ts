@@ -18,10 +18,10 @@ import { BREAKDOWNS, DIMENSIONS, RANGES } from '../../model/traffic/api-types.ts
 import { edgeProblems, edgeProblemsOf, mergeEdgeProblems } from '../../model/traffic/problems.ts'
 import type { MergedEdges } from '../../platform/gather/topic.ts'
 import { gatewayVerdict } from './health/gateway-health.ts'
-import { NoteSum } from './history/notes.ts'
-import { keyOf, OTHER, type Row } from './history/types.ts'
-import { gatewayRowOf, missingDataReason, type Part } from './part.ts'
-import { byRequests, RowSum } from './row-sum.ts'
+import { RankingsSum } from './history/notes.ts'
+import { OTHER, type Row, seriesKey } from './history/types.ts'
+import { type GatewayPart, gatewayRowOf, missingDataReason } from './part.ts'
+import { compareBusiestFirst, RowSum } from './row-sum.ts'
 import { addSums, type Sums } from './sums.ts'
 import type { Query } from './view.ts'
 
@@ -60,7 +60,10 @@ const row = z.object({
   errors: counts,
 })
 const ranking = z.array(z.tuple([text, count])).max(100)
-const trouble = z.object({ health: z.enum(['failing', 'degraded', 'unknown', 'off']), cause: text })
+const unhealthyVerdict = z.object({
+  health: z.enum(['failing', 'degraded', 'unknown', 'off']),
+  cause: text,
+})
 
 const edgePart = z.object({
   /** How many seconds back the counts reach, on the edge that has counted longest. */
@@ -72,7 +75,7 @@ const edgePart = z.object({
    * The rows of single edges: first the unhealthy edges, then the busiest ones. The row `(other)`
    * sums up all remaining edges.
    */
-  gateways: z.array(row.extend({ trouble: trouble.optional() })).max(EDGE_ROWS_MAX + 1),
+  gateways: z.array(row.extend({ trouble: unhealthyVerdict.optional() })).max(EDGE_ROWS_MAX + 1),
   /** One row for each group of gateways, in the form of a gateway's row. */
   groups: z.array(row).max(GROUPS_MAX + 1),
   /** The rules that refused the most requests, and the busiest paths and client addresses. */
@@ -125,7 +128,7 @@ export type TimedQuery = Query & { readonly now: number }
  * Tells `Gather` how to query the edges for their traffic, and how to merge the responses.
  * @param ownPart returns this edge's part, or null if the query is not about this edge
  */
-export function trafficOfEdges(
+export function edgeTrafficTopic(
   ownPart: (query: TimedQuery) => Promise<EdgePart | null>,
 ): MergedEdges<TimedQuery, EdgePart, EdgePart | null> {
   return {
@@ -181,7 +184,7 @@ function parseEdgePart(json: unknown, names: ReadonlySet<string>): EdgePart {
  * Converts the part of one edge into the form that its parent can merge.
  * @param groups the groups that the edge is in
  */
-export function edgePartOf(part: Part, groups: readonly string[], query: Query): EdgePart {
+export function toEdgePart(part: GatewayPart, groups: readonly string[], query: Query): EdgePart {
   const { node, age, curve, rows, notes } = part
   const gatewayRow = gatewayRowOf(part)
   const { health, cause } = gatewayVerdict(part)
@@ -215,7 +218,7 @@ function mergeEdgeParts(parts: readonly EdgePart[], { by }: Query): EdgePart | n
   const curve: Sums[] = []
   const rows = new RowSum()
   const groups = new RowSum()
-  const notes = new NoteSum()
+  const notes = new RankingsSum()
   for (const part of parts) {
     for (const [step, sums] of part.curve.entries()) curve[step] = addSums(curve[step] ?? [], sums)
     rows.addAll(part.rows)
@@ -236,7 +239,7 @@ function mergeEdgeParts(parts: readonly EdgePart[], { by }: Query): EdgePart | n
     failingServers: [
       ...new Map(
         failing.map(failure => [
-          keyOf({ of: 'server', name: failure.pool, server: failure.address }),
+          seriesKey({ of: 'server', name: failure.pool, server: failure.address }),
           failure,
         ]),
       ).values(),
@@ -259,7 +262,7 @@ function notableGateways(rows: readonly GatewayRow[]): GatewayRow[] {
     ['degraded', 'failing'].indexOf(trouble?.health ?? '')
   const named = rows
     .filter(({ name }) => name !== OTHER)
-    .sort((a, b) => badness(b) - badness(a) || byRequests(a, b))
+    .sort((a, b) => badness(b) - badness(a) || compareBusiestFirst(a, b))
   const rest = [...named.slice(EDGE_ROWS_MAX), ...rows.filter(({ name }) => name === OTHER)]
   const other = new RowSum().addAll(rest.map(row => ({ ...row, name: OTHER })))
   return [...named.slice(0, EDGE_ROWS_MAX), ...other.sorted()]

@@ -18,23 +18,23 @@ import { serving } from '../../model/traffic/problems.ts'
 import { type Agent, type Feature, untilStopping } from '../feature.ts'
 import type { LocalChecks } from '../pools/feature.ts'
 import { ByPath } from './by-path.ts'
-import { catalogOf } from './catalog.ts'
+import { createCatalogReader } from './catalog.ts'
 import { BusySites } from './collect/busy-sites.ts'
-import { FleetTraffic, isVisible } from './fleet-traffic.ts'
+import { FleetTraffic, isProblemVisible } from './fleet-traffic.ts'
 import { Monitor, type MonitorOptions } from './health/monitor.ts'
 import { NginxWatch } from './health/nginx-watch.ts'
 import { History } from './history/history.ts'
 import { Intake } from './intake.ts'
 import { registerHealth, registerTraffic } from './metrics.ts'
 import { gatewayFacts, type ProbedGateway } from './probes/gateway-facts.ts'
-import { OwnListeners } from './probes/own-listeners.ts'
+import { LocalNginxProber } from './probes/own-listeners.ts'
 import { SiteProbes } from './probes/site-probes.ts'
 import { RequestSample } from './request-sample.ts'
 import { ConnectChecks } from './requests/connect-checks.ts'
 import { RecentLines } from './requests/recent.ts'
 import { TRAFFIC_ROUTES } from './routes.ts'
 import { Totals } from './totals.ts'
-import { scopesOf, View } from './view.ts'
+import { CallerView, scopesOf } from './view.ts'
 
 export type { OutcomeCounts, SiteCounts } from './by-path.ts'
 export { BROKEN_OFF, requestPage } from './probes/page.ts'
@@ -66,7 +66,7 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
     const { config, gather, tree, clock, logger } = agent
     const gatewayUrl = config.nodes.find(({ id }) => id === config.nodeId)?.gateway ?? null
     // The catalog is a summary of the stored sites and pools.
-    const catalog = catalogOf(needs.rules, tree.isEdge)
+    const catalog = createCatalogReader(needs.rules, tree.isEdge)
     const historyFile = config.inMemory ? null : join(config.raftDir, 'traffic/history.sqlite')
 
     // `byPath` counts the requests of the last hour by host name and path. `connectChecks` makes
@@ -76,7 +76,7 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
       async address => (await needs.localChecks?.connect(address)) ?? { passed: true, detail: '' },
       clock,
     )
-    const monitor = monitorOf(agent, needs, {
+    const monitor = createMonitor(agent, needs, {
       gateway: gatewayUrl,
       catalog,
       byPath,
@@ -104,7 +104,7 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
     // The change may have fixed a problem, so the monitor evaluates the problems at once, and not
     // only at its next periodic run.
     const onRulesChanged = (kinds: ReadonlySet<string>): void => {
-      if (kinds.has('pool') && monitor.problems.length > 0) void monitor.judge()
+      if (kinds.has('pool') && monitor.problems.length > 0) void monitor.evaluate()
     }
     if (needs.rules) untilStopping(agent, needs.rules.onChange(onRulesChanged))
 
@@ -139,8 +139,8 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
       // pools that its token does not cover.
       if (isRefusal(rights) || (rights.accessor === null && cameThroughGateway(incoming)))
         return monitor.serving(() => false)
-      const view = new View(scopesOf(rights), monitor.catalog)
-      return monitor.serving(problem => isVisible(view, problem))
+      const view = new CallerView(scopesOf(rights), monitor.catalog)
+      return monitor.serving(problem => isProblemVisible(view, problem))
     },
   },
   metrics({ totals, monitor }, into) {
@@ -150,7 +150,7 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
 }
 
 /** Creates the probes that check whether this gateway's nginx accepts requests for each site. */
-function siteProbesOf(
+function createSiteProbes(
   { config, clock }: Pick<Agent, 'config' | 'clock'>,
   byPath: ByPath,
   { rules, gateway, certificates }: Needs,
@@ -164,11 +164,11 @@ function siteProbesOf(
     { byPath, clock },
     { ports: config.sites, hasCertificate },
   )
-  return new SiteProbes(new OwnListeners(facts))
+  return new SiteProbes(new LocalNginxProber(facts))
 }
 
 /** Creates the health monitor, and connects it to nginx, the compiler's report and the checks. */
-function monitorOf(
+function createMonitor(
   { config, node, tree, clock }: Agent,
   needs: Needs,
   {
@@ -192,14 +192,14 @@ function monitorOf(
     id: config.nodeId,
     isEdge: tree.isEdge,
     byPath,
-    siteProbes: siteProbesOf({ config, clock }, byPath, needs),
+    siteProbes: createSiteProbes({ config, clock }, byPath, needs),
     clock,
     catalog,
     rules: gatewayReport,
     // `status()` throws if the node has not started yet, and `parsedOrNull` turns that into null.
     isCurrent: () => parsedOrNull(() => node.status().ready) ?? false,
     usage: () => needs.gateway?.usage?.(),
-    checkNginx: () => nginx.look(),
+    checkNginx: () => nginx.checkState(),
     probe,
     localChecks: needs.localChecks ?? undefined,
   })

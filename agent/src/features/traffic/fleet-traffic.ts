@@ -36,22 +36,22 @@ import { type Query as AskGateways, byRole } from '../../platform/gather/topic.t
 import type { ByPath } from './by-path.ts'
 import { type Catalog, groupsOf, withCanaries } from './catalog.ts'
 import type { Outcome } from './collect/by-path-tally.ts'
-import { type EdgePart, edgePartOf, type TimedQuery, trafficOfEdges } from './edge-part.ts'
+import { type EdgePart, edgeTrafficTopic, type TimedQuery, toEdgePart } from './edge-part.ts'
 import type { Monitor } from './health/monitor.ts'
 import type { History } from './history/history.ts'
-import type { Reading } from './history/types.ts'
+import type { HistoryResult } from './history/types.ts'
 import type { Intake } from './intake.ts'
-import { PART_PATH, type Part, part } from './part.ts'
-import { parametersOf, silenceText } from './peers.ts'
-import { detailOf, type GatheredParts, overviewOf } from './replies.ts'
+import { type GatewayPart, gatewayPartSchema, PART_PATH } from './part.ts'
+import { silenceText, toQueryString } from './peers.ts'
+import { buildDetail, buildOverview, type GatheredParts } from './replies.ts'
 import type { RequestSample } from './request-sample.ts'
 import type { ConnectChecks } from './requests/connect-checks.ts'
 import { FleetRequests } from './requests/fleet-requests.ts'
 import { type ParsedLine, parseLine } from './requests/parse.ts'
 import type { RecentLines } from './requests/recent.ts'
 import type { Totals } from './totals.ts'
-import { mergeUsage, USAGE_SITES_MAX, type Usage, usageOf, usageTopic } from './usage.ts'
-import { type Query, type Subject, View } from './view.ts'
+import { buildOwnUsage, mergeUsage, USAGE_SITES_MAX, type Usage, usageTopic } from './usage.ts'
+import { CallerView, type Query, type Subject } from './view.ts'
 import { spanWindow, windowOf } from './window.ts'
 
 export interface TrafficOptions {
@@ -73,7 +73,7 @@ export interface TrafficOptions {
  * The counts of this gateway in one period of time. `rows` has the totals of each site and pool,
  * and `lostSeconds` the time during which requests may have gone uncounted.
  */
-interface SpanReading extends Pick<Reading, 'rows' | 'lostSeconds'> {
+interface SpanReading extends Pick<HistoryResult, 'rows' | 'lostSeconds'> {
   /** The period in Unix seconds, by this gateway's clock. */
   readonly span: readonly [from: number, end: number]
 }
@@ -93,7 +93,7 @@ const CACHE_MS: Readonly<Record<Range, number>> = {
 const CACHE_FACTOR = 4
 const CACHE_MS_MAX = 4_000
 /** The maximum number of distinct queries that are running or whose replies are cached. */
-export const QUESTIONS_MAX = 64
+export const TRAFFIC_QUERIES_MAX = 64
 /** How long a query waits for a member's part. */
 const PART_WAIT_MS = 4_000
 /**
@@ -116,7 +116,7 @@ export class FleetTraffic {
   readonly #options: TrafficOptions
   /** The replies that are being computed or are cached, by query string. */
   readonly #replies = new Map<string, Promise<string>>()
-  readonly #askForParts: AskGateways<TimedQuery, Part, EdgePart>
+  readonly #askForParts: AskGateways<TimedQuery, GatewayPart, EdgePart>
   readonly #askUsage: AskGateways<readonly string[], Usage>
 
   constructor(options: TrafficOptions) {
@@ -129,27 +129,27 @@ export class FleetTraffic {
     // `gather.topic` registers a kind of query, and returns the function that sends it to the
     // gateways.
     this.#askUsage = options.gather.topic(usageTopic(sites => this.ownUsage(sites)))
-    this.#askForParts = options.gather.topic<TimedQuery, Part, EdgePart>({
+    this.#askForParts = options.gather.topic<TimedQuery, GatewayPart, EdgePart>({
       // Only a member may ask the other gateways. An edge that asks gets only its own response.
       isForMembers: true,
       own: ({ now, ...query }) => this.ownPart(query, now),
       members: {
         request: ({ now, ...query }) => ({
-          path: `${PART_PATH}?${parametersOf(query)}&now=${now}`,
+          path: `${PART_PATH}?${toQueryString(query)}&now=${now}`,
           timeoutMs: 2 * PART_WAIT_MS,
-          parse: part.parse,
+          parse: gatewayPartSchema.parse,
           // A response is ignored if it comes from another node than the one that was asked.
           senderOf: ({ node }) => node,
         }),
         patience: { firstMs: PART_WAIT_MS, againMs: SLOW_MEMBER_WAIT_MS },
       },
-      edges: trafficOfEdges(query => this.#ownEdgePart(query)),
+      edges: edgeTrafficTopic(query => this.#ownEdgePart(query)),
     })
   }
 
   /** Returns what a token with these scopes may see. */
-  async viewOf(scopes: Query['scopes']): Promise<View> {
-    return new View(scopes, await this.#options.catalog())
+  async viewOf(scopes: Query['scopes']): Promise<CallerView> {
+    return new CallerView(scopes, await this.#options.catalog())
   }
 
   /**
@@ -170,14 +170,15 @@ export class FleetTraffic {
    * credentials of their own.
    */
   reply(query: Query, token: string | null): Promise<string> | null {
-    const key = parametersOf(query)
+    const key = toQueryString(query)
     const cached = this.#replies.get(key)
-    if (cached !== undefined || this.#replies.size >= QUESTIONS_MAX) return cached ?? null
+    if (cached !== undefined || this.#replies.size >= TRAFFIC_QUERIES_MAX) return cached ?? null
 
     const askedAt = performance.now()
     const reply = this.#gatherParts(query, token).then(async gathered => {
       // `finishInTurns` builds the reply in small pieces, so that the event loop is not blocked.
-      const work = query.by === undefined ? detailOf(gathered) : overviewOf(gathered, query.by)
+      const work =
+        query.by === undefined ? buildDetail(gathered) : buildOverview(gathered, query.by)
       return JSON.stringify(await finishInTurns<object>(work))
     })
 
@@ -196,7 +197,7 @@ export class FleetTraffic {
    * the same seconds.
    * @param askedAt Unix milliseconds, by the clock of the querying member
    */
-  async ownPart(query: Query, askedAt: number): Promise<Part> {
+  async ownPart(query: Query, askedAt: number): Promise<GatewayPart> {
     const { gather, clock, history, monitor, totals } = this.#options
     const now = Math.abs(clock.wallMs() - askedAt) < SKEW_MS_MIN ? askedAt : clock.wallMs()
     const view = await this.viewOf(query.scopes)
@@ -210,7 +211,7 @@ export class FleetTraffic {
       hasNginx: this.#hasNginx(),
       uncounted: this.#uncountedReason(),
       problems: monitor.problems.filter(
-        problem => isVisible(view, problem) && concernsQueriedSite(query, problem),
+        problem => isProblemVisible(view, problem) && concernsQueriedSite(query, problem),
       ),
       failingServers: monitor.failingServers().filter(({ pool }) => view.hasPool(pool)),
     }
@@ -295,7 +296,7 @@ export class FleetTraffic {
 
   async ownUsage(sites: readonly string[]): Promise<Usage> {
     await this.intake.catchUp()
-    return usageOf(this.#options, sites, Math.floor(this.#options.clock.wallMs() / 1000))
+    return buildOwnUsage(this.#options, sites, Math.floor(this.#options.clock.wallMs() / 1000))
   }
 
   /**
@@ -346,13 +347,13 @@ export class FleetTraffic {
     const { self: id } = this.#options.gather
     const catalog = await this.#options.catalog()
     if (!isGatewaySelected(query, id, catalog)) return null
-    return edgePartOf(await this.ownPart(query, now), groupsOf(catalog, id), query)
+    return toEdgePart(await this.ownPart(query, now), groupsOf(catalog, id), query)
   }
 }
 
 /** Whether the caller may see the site or pool that a problem is about. */
-export function isVisible(
-  view: View,
+export function isProblemVisible(
+  view: CallerView,
   { site, pool }: Pick<ServingProblem, 'site' | 'pool'>,
 ): boolean {
   return view.missingScopeFor({ site, pool }) === null

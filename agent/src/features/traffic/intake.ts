@@ -16,13 +16,13 @@ import type { Logger } from '../../lib/logger.ts'
 import type { Count } from '../../model/njs-types.ts'
 import type { Clock } from '../../os/clock.ts'
 import type { ByPath } from './by-path.ts'
-import { type Catalog, NO_CATALOG } from './catalog.ts'
+import { type Catalog, EMPTY_CATALOG } from './catalog.ts'
 import type { BusySites } from './collect/busy-sites.ts'
 import { Collector } from './collect/collector.ts'
 import type { Batch, Tally } from './collect/tally.ts'
 import type { Monitor } from './health/monitor.ts'
 import type { History } from './history/history.ts'
-import { type Entry, type NoteEntry, OTHER } from './history/types.ts'
+import { type Entry, OTHER, type RankingsEntry } from './history/types.ts'
 import type { RequestSample } from './request-sample.ts'
 import type { ConnectChecks } from './requests/connect-checks.ts'
 import type { RecentLines } from './requests/recent.ts'
@@ -120,7 +120,7 @@ export class Intake {
     if (tallies.length + gaps.length > 0) {
       const catalog = await this.#options.catalog()
       const entries = tallies.flatMap(tally => {
-        const tallyEntries = entriesOf(tally, catalog)
+        const tallyEntries = toHistoryEntries(tally, catalog)
         byPath.add(tally)
         this.#options.sample.add(tally)
         recent.add(tally, catalog)
@@ -132,7 +132,7 @@ export class Intake {
       })
       for (const { from, to } of gaps) totals.lostSeconds += Math.max(0, to - from + 1)
       this.#isDirty = true
-      await history.add({ entries, notes: tallies.flatMap(notesOf), gaps })
+      await history.add({ entries, notes: tallies.flatMap(toRankingsEntries), gaps })
     }
 
     this.#position = position
@@ -155,7 +155,7 @@ export class Intake {
  * Converts a tally into history entries: one for the gateway as a whole, and one for each site,
  * pool and backend.
  */
-export function entriesOf({ second: at, sites, pools }: Tally, catalog: Catalog): Entry[] {
+export function toHistoryEntries({ second: at, sites, pools }: Tally, catalog: Catalog): Entry[] {
   const siteEntries = Array.from(sites, ([name, { counts, refusals }]): Entry => {
     const refused = [...refusals.values()].reduce((sum, count) => sum + count, 0)
     return { of: 'site', name, server: '', at, sums: sumsOf(counts, refused) }
@@ -166,7 +166,7 @@ export function entriesOf({ second: at, sites, pools }: Tally, catalog: Catalog)
     // the request, as in `set $raft_pool $host`, and then visitors can invent any number of names.
     // So all unknown pools are counted under one name, `OTHER`. While the rules have not been read
     // yet (`EMPTY_CATALOG`), every name is accepted.
-    const name = catalog.pools.has(side) || catalog === NO_CATALOG ? side : OTHER
+    const name = catalog.pools.has(side) || catalog === EMPTY_CATALOG ? side : OTHER
     const attempts = Array.from(servers, ([server, serverCounts]): Entry => {
       return { of: 'server', name, server, at, sums: sumsOf(serverCounts) }
     })
@@ -179,7 +179,7 @@ export function entriesOf({ second: at, sites, pools }: Tally, catalog: Catalog)
 }
 
 /** Returns each site's refusals, busiest paths and busiest client addresses, for the history. */
-export function notesOf({ second: at, sites }: Tally): NoteEntry[] {
+export function toRankingsEntries({ second: at, sites }: Tally): RankingsEntry[] {
   return Array.from(sites, ([site, { refusals, paths, addresses }]) => {
     return { at, site, notes: { refusals: [...refusals], paths, addresses } }
   })

@@ -12,7 +12,7 @@ import { NGINX_STATES, type ServingAlert } from '../../model/traffic/problems.ts
 import type { Labels, Metrics, Sample } from '../../platform/metrics.ts'
 import { LATENCY_BOUNDS_MS } from './collect/latency.ts'
 import type { Monitor } from './health/monitor.ts'
-import { AT, countOf, STATUS_CLASSES } from './sums.ts'
+import { COUNTER_INDEX, countOf, STATUS_CLASSES } from './sums.ts'
 import { NAMES_MAX, type Total, type Totals } from './totals.ts'
 
 /**
@@ -40,7 +40,7 @@ export function registerTraffic(into: Metrics, totals: Totals): void {
   const counter = (
     dimension: 'site' | 'server',
     name: string,
-    count: keyof typeof AT,
+    count: keyof typeof COUNTER_INDEX,
     help: string,
   ) =>
     into.many(
@@ -95,7 +95,7 @@ function histogramSamples(total: Total): Sample[] {
   const samples: Sample[] = []
   let count = 0
   for (const [bucket, bound] of [...LATENCY_BOUNDS_MS, Number.POSITIVE_INFINITY].entries()) {
-    count += total.sums[AT.latency + bucket] ?? 0
+    count += total.sums[COUNTER_INDEX.latency + bucket] ?? 0
     if (BOUNDS_MS.includes(bound))
       samples.push([count, { ...labels, le: String(bound / 1000) }, '_bucket'])
   }

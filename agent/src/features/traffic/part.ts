@@ -24,7 +24,7 @@ const numbers = z
   .meta({ type: 'array', items: { type: 'number' } }) as z.ZodType<number[]>
 const ranking = z.array(z.tuple([z.string(), z.number()]))
 
-export const part = z.object({
+export const gatewayPartSchema = z.object({
   // These are the fields of `serving` in `/status`: the state of nginx, and the gateway's problems.
   ...serving.shape,
   node: z.string(),
@@ -53,13 +53,13 @@ export const part = z.object({
   notes: z.object({ refusals: ranking, paths: ranking, addresses: ranking }),
 })
 
-export type Part = Json<typeof part>
+export type GatewayPart = Json<typeof gatewayPartSchema>
 
 /**
  * Returns the row with the totals of the part's gateway. Returns null if the gateway cannot count
  * its requests and has no earlier counts. A row of zeros would wrongly say that it had no requests.
  */
-export function gatewayRowOf({ node, curve, uncounted, age }: Part): Row | null {
+export function gatewayRowOf({ node, curve, uncounted, age }: GatewayPart): Row | null {
   if (uncounted !== null && age === null) return null
   const requests = curve.map(sums => countOf(sums, 'requests'))
   const errors = curve.map(sums => countOf(sums, 'errors'))
@@ -67,7 +67,7 @@ export function gatewayRowOf({ node, curve, uncounted, age }: Part): Row | null 
 }
 
 /** Returns why some of the gateway's requests may be missing, or null if none are. */
-export function missingDataReason({ uncounted, lostSeconds }: Part): string | null {
+export function missingDataReason({ uncounted, lostSeconds }: GatewayPart): string | null {
   if (uncounted !== null) return `it counts no requests: ${uncounted}`
   return lostSeconds > 0 ? `${lostSeconds} s of its requests may be missing` : null
 }

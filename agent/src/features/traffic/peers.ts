@@ -9,7 +9,7 @@ import type { Silence } from '../../platform/gather/topic.ts'
  * Encodes a query as `range=1h&site=shop.example`. Undefined fields are left out. `scopes` lists
  * the sites and pools to which the caller's token is limited, or is null.
  */
-export function parametersOf({
+export function toQueryString({
   scopes,
   ...rest
 }: {

@@ -24,22 +24,22 @@ import type {
 } from '../../model/traffic/api-types.ts'
 import { type Catalog, groupsOf } from './catalog.ts'
 import type { Ranking } from './collect/tally.ts'
-import { type Edges, RowHealth } from './health/row-health.ts'
-import { NoteSum } from './history/notes.ts'
+import { type MergedEdgeReport, RowHealth } from './health/row-health.ts'
+import { RankingsSum } from './history/notes.ts'
 import type { Row, Selector, Series } from './history/types.ts'
-import { gatewayRowOf, missingDataReason, type Part } from './part.ts'
-import { byRequests, type ReadonlyRow, RowSum } from './row-sum.ts'
+import { type GatewayPart, gatewayRowOf, missingDataReason } from './part.ts'
+import { compareBusiestFirst, type ReadonlyRow, RowSum } from './row-sum.ts'
 import {
-  type AT,
   addSums,
+  type COUNTER_INDEX,
   countOf,
-  figuresOf,
   percentileOf,
   rateOf,
   type Sums,
+  toApiFigures,
   totalOf,
 } from './sums.ts'
-import { type Query, View } from './view.ts'
+import { CallerView, type Query } from './view.ts'
 import { countedSeconds, type Window, windowOf } from './window.ts'
 
 /** The responses of the gateways to one query. */
@@ -48,9 +48,9 @@ export interface GatheredParts {
   /** The time of the query, in Unix milliseconds. */
   readonly now: number
   readonly catalog: Catalog
-  readonly parts: readonly Part[]
+  readonly parts: readonly GatewayPart[]
   /** Null if no edge has responded. */
-  readonly edges: Edges | null
+  readonly edges: MergedEdgeReport | null
   /** The gateways that did not respond, each with the reason. */
   readonly silent: TrafficOverview['missing']
 }
@@ -59,7 +59,7 @@ export interface GatheredParts {
 const ROW_COST = 2
 
 /** Builds the overview, with one row for each site, pool, backend, gateway or group. */
-export function* overviewOf(gathered: GatheredParts, by: Breakdown): Work<TrafficOverview> {
+export function* buildOverview(gathered: GatheredParts, by: Breakdown): Work<TrafficOverview> {
   const sum = new FleetSum(gathered)
   const summed = by === 'gateway' || by === 'group' ? sum.gateways() : yield* sum.series()
   const rows: TrafficOverview['rows'][number][] = []
@@ -75,10 +75,10 @@ export function* overviewOf(gathered: GatheredParts, by: Breakdown): Work<Traffi
  * Builds the detail of the one site, pool, backend, gateway or group that the query names: its
  * curves, the related rows, and its rankings.
  */
-export function* detailOf(gathered: GatheredParts): Work<TrafficDetail> {
+export function* buildDetail(gathered: GatheredParts): Work<TrafficDetail> {
   const sum = new FleetSum(gathered)
   const steps = Array.from({ length: sum.window.steps }, (): Sums => [])
-  const notes = new NoteSum()
+  const notes = new RankingsSum()
   for (const part of sum.parts) {
     for (const [step, sums] of steps.entries()) addSums(sums, part.curve[step] ?? [])
     notes.add(part.notes)
@@ -91,7 +91,8 @@ export function* detailOf(gathered: GatheredParts): Work<TrafficDetail> {
     yield ROW_COST
   }
 
-  const rates = (name: keyof typeof AT) => sum.rates(steps.map(sums => countOf(sums, name)))
+  const rates = (name: keyof typeof COUNTER_INDEX) =>
+    sum.rates(steps.map(sums => countOf(sums, name)))
   const percentiles = (quantile: number) => steps.map(sums => percentileOf(quantile, sums))
   const { refusals, paths, addresses } = notes.top()
   return {
@@ -115,7 +116,7 @@ export function* detailOf(gathered: GatheredParts): Work<TrafficDetail> {
     servers: rows.server,
     gateways: rows.gateway,
     groups: sum.groups().map(row => sum.groupRowOf(row)),
-    canaries: canariesOf(rows.pool, gathered.catalog),
+    canaries: pairWithCanaries(rows.pool, gathered.catalog),
     refusals: refusals.map(([rule, requests]) => ({ rule: ruleName(rule), requests })),
     paths: rankingJson(paths),
     addresses: rankingJson(addresses),
@@ -132,7 +133,10 @@ function rankingJson(ranking: Ranking): TrafficDetail['paths'] {
 }
 
 /** Pairs each pool that has a canary, called the `stable` pool, with the row of its canary pool. */
-function canariesOf(pools: readonly TrafficRow[], catalog: Catalog): TrafficDetail['canaries'] {
+function pairWithCanaries(
+  pools: readonly TrafficRow[],
+  catalog: Catalog,
+): TrafficDetail['canaries'] {
   return pools.flatMap(stable => {
     const split = catalog.pools.get(stable.name)?.canary
     const canary = split && pools.find(({ name }) => name === split.to)
@@ -144,7 +148,7 @@ function canariesOf(pools: readonly TrafficRow[], catalog: Catalog): TrafficDeta
 class FleetSum {
   readonly window: Window
   /** The part of each member, and one part for all edges. */
-  readonly parts: readonly (Part | Edges)[]
+  readonly parts: readonly (GatewayPart | MergedEdgeReport)[]
   readonly #gathered: GatheredParts
   readonly #health: RowHealth
   /**
@@ -182,7 +186,7 @@ class FleetSum {
       range: query.range,
       from: this.window.from * 1000,
       stepMs: this.window.step * 1000,
-      total: figuresOf(total, this.#seconds),
+      total: toApiFigures(total, this.#seconds),
       missing: [...silent, ...lost],
     }
   }
@@ -198,7 +202,7 @@ class FleetSum {
 
   rowOf(row: ReadonlyRow): TrafficRow {
     const { of, name, server, sums } = row
-    const figures = figuresOf(sums, this.#seconds)
+    const figures = toApiFigures(sums, this.#seconds)
     return {
       ...(of === 'server' ? { name: server, pool: name } : { name }),
       ...this.#health.of(row, figures.requests > figures.errors),
@@ -207,7 +211,7 @@ class FleetSum {
   }
 
   groupRowOf({ name, sums }: ReadonlyRow): TrafficRow {
-    return { name, ...this.#health.ofGroup(name), ...figuresOf(sums, this.#seconds) }
+    return { name, ...this.#health.ofGroup(name), ...toApiFigures(sums, this.#seconds) }
   }
 
   /** Returns the summed rows of sites, pools and backends, the busiest first. */
@@ -216,8 +220,8 @@ class FleetSum {
     const rows = new RowSum()
     // Start with an empty row for each stored site, pool or backend that the query selects and the
     // caller may see.
-    for (const selector of new View(query.scopes, catalog).selectionOf(query).rows)
-      for (const series of storedSeries(selector, catalog)) rows.include(series)
+    for (const selector of new CallerView(query.scopes, catalog).selectionOf(query).rows)
+      for (const series of storedSeries(selector, catalog)) rows.ensureRow(series)
 
     for (const part of this.parts) {
       for (const row of part.rows) {
@@ -231,7 +235,7 @@ class FleetSum {
   gateways(): ReadonlyRow[] {
     const { parts, edges } = this.#gathered
     const members = parts.flatMap(part => gatewayRowOf(part) ?? [])
-    return [...members, ...(edges?.gateways ?? [])].sort(byRequests)
+    return [...members, ...(edges?.gateways ?? [])].sort(compareBusiestFirst)
   }
 
   /** Returns a row for each group. It has the form of a gateway's row, with the group's name. */
@@ -241,7 +245,7 @@ class FleetSum {
     const rows = new RowSum().addAll(edges?.groups ?? [])
     // Groups without requests get a row too, unless the query is about a single gateway.
     if (query.gateway === undefined)
-      for (const name of names) rows.include({ of: 'gateway', name, server: '' })
+      for (const name of names) rows.ensureRow({ of: 'gateway', name, server: '' })
     for (const row of parts.flatMap(part => gatewayRowOf(part) ?? []))
       rows.addAll(groupsOf(catalog, row.name).map(name => ({ ...row, name })))
     return rows.sorted().filter(({ name }) => names.includes(name))

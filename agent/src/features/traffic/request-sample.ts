@@ -11,7 +11,7 @@
 import { fairShare } from '../../lib/fair-share.ts'
 import { Prng } from '../../lib/prng.ts'
 import type { OutcomeTally } from './collect/by-path-tally.ts'
-import { SEPARATOR } from './collect/details.ts'
+import { DETAILS_SEPARATOR } from './collect/details.ts'
 import { TIME_CHARS } from './collect/lines.ts'
 import type { Tally } from './collect/tally.ts'
 import { parseLine } from './requests/parse.ts'
@@ -87,11 +87,11 @@ export class RequestSample {
   of(site: string, limit: number): SampledRequest[] {
     const all = [...(this.#sites.get(site)?.values() ?? [])]
     for (const stratum of all) expire(stratum, this.#oldest())
-    const strata = all.sort((a, b) => countOf(b) - countOf(a)).slice(0, limit)
+    const strata = all.sort((a, b) => requestsInStratum(b) - requestsInStratum(a)).slice(0, limit)
     return strata.flatMap(stratum => {
       const lines = stratum.lines.slice(0, Math.floor(limit / strata.length))
       return lines
-        .map(line => requestOf(line, countOf(stratum) / lines.length))
+        .map(line => requestOf(line, requestsInStratum(stratum) / lines.length))
         .filter(request => sampledRequest.safeParse(request).success)
     })
   }
@@ -108,7 +108,7 @@ export class RequestSample {
       const stratum = this.#stratumOf(site, line)
       stratum.counts.set(step, (stratum.counts.get(step) ?? 0) + weight)
       // This is reservoir sampling: every request of the hour has the same chance to be kept.
-      const slot = this.#random.between(0, countOf(stratum) / weight)
+      const slot = this.#random.between(0, requestsInStratum(stratum) / weight)
       if (stratum.lines.length < LINES_PER_STRATUM) stratum.lines.push(line)
       else if (slot < LINES_PER_STRATUM) stratum.lines[slot] = line
     }
@@ -119,7 +119,7 @@ export class RequestSample {
     this.#sites.set(site, strata)
     const isAvailable = (key: string, coarseness: number): boolean =>
       strata.has(key) || strata.size < FINE_STRATA + coarseness * COARSE_STRATA
-    const key = keysOf(line).find(isAvailable) ?? ''
+    const key = candidateStratumKeys(line).find(isAvailable) ?? ''
     const known = strata.get(key)
     if (known !== undefined) return known
     const stratum: Stratum = { counts: new Map(), lines: [] }
@@ -147,7 +147,9 @@ export class RequestSample {
     this.#strata = 0
     for (const { site, live } of sites) {
       const room = Math.min(share, (isFull ? 0.9 : 1) * STRATA_MAX - this.#strata)
-      const kept = live.sort(([, a], [, b]) => countOf(b) - countOf(a)).slice(0, room)
+      const kept = live
+        .sort(([, a], [, b]) => requestsInStratum(b) - requestsInStratum(a))
+        .slice(0, room)
       if (kept.length > 0) this.#sites.set(site, new Map(kept))
       this.#strata += kept.length
     }
@@ -162,9 +164,9 @@ export class RequestSample {
  * Returns the keys of the strata that a line may belong to, the finest first. Each path segment
  * with a digit becomes `*`. The fields of a line are listed in nginx/render/traffic.ts.
  */
-function keysOf(line: string): string[] {
+function candidateStratumKeys(line: string): string[] {
   const [timeAndPath = '', , , , , , details = ''] = line.split('\t', 7)
-  const nameAndMethod = details.slice(details.lastIndexOf(SEPARATOR) + 1)
+  const nameAndMethod = details.slice(details.lastIndexOf(DETAILS_SEPARATOR) + 1)
   const segments = timeAndPath.slice(TIME_CHARS).split('/')
   const shape = segments.map(segment => (/\d/.test(segment) ? '*' : segment))
   return [
@@ -174,7 +176,7 @@ function keysOf(line: string): string[] {
   ]
 }
 
-function countOf({ counts }: Stratum): number {
+function requestsInStratum({ counts }: Stratum): number {
   let sum = 0
   for (const count of counts.values()) sum += count
   return sum

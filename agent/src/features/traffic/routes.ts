@@ -44,10 +44,10 @@ import {
   requestsPart,
   siteRequests,
 } from '../../model/traffic/requests.ts'
-import { type FleetTraffic, QUESTIONS_MAX } from './fleet-traffic.ts'
-import { PART_PATH, part } from './part.ts'
-import { OWN_REQUESTS_PATH, REQUEST_QUESTIONS_MAX } from './requests/fleet-requests.ts'
-import { filters, type Question } from './requests/question.ts'
+import { type FleetTraffic, TRAFFIC_QUERIES_MAX } from './fleet-traffic.ts'
+import { gatewayPartSchema, PART_PATH } from './part.ts'
+import { OWN_REQUESTS_PATH, REQUEST_QUERIES_MAX } from './requests/fleet-requests.ts'
+import { filters, type RequestsQuery } from './requests/question.ts'
 import { USAGE_PATH, USAGE_SITES_MAX, usage, usageSites } from './usage.ts'
 import { type Query, type Subject, scopesOf } from './view.ts'
 
@@ -171,7 +171,7 @@ export const TRAFFIC_ROUTES: readonly RouteOf<FleetTraffic>[] = [
     ],
     reply: {
       description: 'Arrays of counters, in the order of features/traffic/sums.ts.',
-      schema: part,
+      schema: gatewayPartSchema,
     },
     responses: { ...BAD_QUERY, 409: { description: 'The traffic history cannot be read now.' } },
     examples: [{ name: 'the last hour', status: 200 }],
@@ -208,9 +208,7 @@ export const TRAFFIC_ROUTES: readonly RouteOf<FleetTraffic>[] = [
       const forwarded = await forwardFromEdge(request)
       if (forwarded !== null) return forwarded
       const found = await traffic.requests.reply(query, request.head.token)
-      return found === null
-        ? busy(REQUEST_QUESTIONS_MAX)
-        : jsonReply(JSON.stringify(found), request)
+      return found === null ? busy(REQUEST_QUERIES_MAX) : jsonReply(JSON.stringify(found), request)
     },
   }),
   route(`GET ${OWN_REQUESTS_PATH}`, {
@@ -262,7 +260,7 @@ async function parseRequestsQuery(
   traffic: FleetTraffic,
   { target, caller }: Request,
   schema: QuerySchema<z.output<typeof ownRequestsQuery>>,
-): Promise<Question | Refusal> {
+): Promise<RequestsQuery | Refusal> {
   const parsed = parseQuery(schema, target.query)
   if (!parsed.success) return refuse(400, 'BAD_QUERY', firstFault(parsed.error))
   const site = await traffic.requests.siteOf(parsed.data.site)
@@ -305,7 +303,7 @@ async function replyWithTraffic(
   const forwarded = await forwardFromEdge(request)
   if (forwarded !== null) return forwarded
   const text = await traffic.reply(query, request.head.token)
-  return text === null ? busy(QUESTIONS_MAX) : jsonReply(text, request)
+  return text === null ? busy(TRAFFIC_QUERIES_MAX) : jsonReply(text, request)
 }
 
 /**

@@ -6,7 +6,7 @@
  * A series' field `of`, its *dimension*, says what kind of thing it is. For a backend, `name` is
  * its pool and `server` its address.
  */
-import { keyOf, OTHER, type Row, type Series } from './history/types.ts'
+import { OTHER, type Row, type Series, seriesKey } from './history/types.ts'
 import { addSums, countOf } from './sums.ts'
 
 /** A row that is only read, such as one that a gateway has reported. */
@@ -17,15 +17,15 @@ export class RowSum {
   readonly #rows = new Map<string, Row>()
 
   /** Returns the row of a series, and creates it if necessary. */
-  include({ of, name, server }: Series): Row {
-    const key = keyOf({ of, name, server })
+  ensureRow({ of, name, server }: Series): Row {
+    const key = seriesKey({ of, name, server })
     const row = this.#rows.get(key) ?? { of, name, server, sums: [], requests: [], errors: [] }
     this.#rows.set(key, row)
     return row
   }
 
   add(added: ReadonlyRow): void {
-    const row = this.include(added)
+    const row = this.ensureRow(added)
     addSums(row.sums, added.sums)
     addSums(row.requests, added.requests)
     addSums(row.errors, added.errors)
@@ -38,7 +38,7 @@ export class RowSum {
 
   /** Returns the rows, the busiest first. */
   sorted(): Row[] {
-    return [...this.#rows.values()].sort(byRequests)
+    return [...this.#rows.values()].sort(compareBusiestFirst)
   }
 
   /**
@@ -58,7 +58,7 @@ export class RowSum {
 }
 
 /** Sorts the row with more requests first, and equally busy rows by name. */
-export function byRequests(a: ReadonlyRow, b: ReadonlyRow): number {
+export function compareBusiestFirst(a: ReadonlyRow, b: ReadonlyRow): number {
   const difference = countOf(b.sums, 'requests') - countOf(a.sums, 'requests')
-  return difference || (keyOf(a) < keyOf(b) ? -1 : 1)
+  return difference || (seriesKey(a) < seriesKey(b) ? -1 : 1)
 }

@@ -5,7 +5,7 @@
  * `sums[COUNTER_INDEX.errors]` is the number of errors.
  */
 import type { TrafficFigures } from '../../model/traffic/api-types.ts'
-import { bucketOf, latencyQuantile } from './collect/latency.ts'
+import { latencyBucketIndex, latencyQuantile } from './collect/latency.ts'
 import type { Counts } from './collect/tally.ts'
 
 /**
@@ -18,7 +18,7 @@ export type Sums = number[]
  * The position of each counter in `Sums`. Stored data and agents of other releases depend on these
  * positions.
  */
-export const AT = {
+export const COUNTER_INDEX = {
   requests: 0,
   '1xx': 1,
   '2xx': 2,
@@ -45,8 +45,8 @@ export function sumsOf(counts: Counts, refused = 0): Sums {
   return [requests, ...statuses, errors, refused, failed, bytesIn, bytesOut, latencyMs, ...latency]
 }
 
-export function countOf(sums: readonly number[], name: keyof typeof AT): number {
-  return sums[AT[name]] ?? 0
+export function countOf(sums: readonly number[], name: keyof typeof COUNTER_INDEX): number {
+  return sums[COUNTER_INDEX[name]] ?? 0
 }
 
 /** Adds `more` to `sums` in place, and returns `sums`. */
@@ -67,13 +67,15 @@ export function totalOf(all: Iterable<readonly number[]>): Sums {
  * requests.
  */
 export function percentileOf(quantile: number, sums: readonly number[]): number | null {
-  const ms = latencyQuantile(quantile, sums.slice(AT.latency))
+  const ms = latencyQuantile(quantile, sums.slice(COUNTER_INDEX.latency))
   return ms === null ? null : Math.round(ms * 10) / 10_000
 }
 
 /** Counts the requests that are known to have taken longer than `ms`. */
 export function slowerThan(ms: number, sums: readonly number[]): number {
-  return sums.slice(AT.latency + bucketOf(ms) + 1).reduce((sum, count) => sum + count, 0)
+  return sums
+    .slice(COUNTER_INDEX.latency + latencyBucketIndex(ms) + 1)
+    .reduce((sum, count) => sum + count, 0)
 }
 
 /** Returns the rate per second, with four significant digits. */
@@ -85,8 +87,8 @@ export function rateOf(count: number, seconds: number): number {
  * Converts sums into the figures of the API.
  * @param seconds the period in which the requests were counted
  */
-export function figuresOf(sums: readonly number[], seconds: number): TrafficFigures {
-  const count = (name: keyof typeof AT): number => countOf(sums, name)
+export function toApiFigures(sums: readonly number[], seconds: number): TrafficFigures {
+  const count = (name: keyof typeof COUNTER_INDEX): number => countOf(sums, name)
   return {
     requests: count('requests'),
     rate: rateOf(count('requests'), seconds),

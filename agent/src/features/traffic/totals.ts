@@ -7,7 +7,7 @@
  * counters, and a *refusal* is a request that a rule has turned away.
  */
 import type { Tally } from './collect/tally.ts'
-import { type Entry, keyOf, OTHER, type Series } from './history/types.ts'
+import { type Entry, OTHER, type Series, seriesKey } from './history/types.ts'
 import { addSums, type Sums } from './sums.ts'
 
 /**
@@ -50,7 +50,7 @@ export class Totals {
     for (const entry of entries) {
       // The entry for the whole gateway is only the sum of the sites, and is not exported.
       if (entry.of === 'gateway') continue
-      const total = totalFor(this[entry.of], entry)
+      const total = ensureTotal(this[entry.of], entry)
       addSums(total.sums, entry.sums)
       total.at = second
       if (entry.of === 'site') addRefusals(total.refusals, sites.get(entry.name)?.refusals ?? [])
@@ -70,11 +70,11 @@ export class Totals {
  * Returns the total of a site, pool or backend, and creates it if necessary. If the map is already
  * full, it returns the shared total `(other)` instead of creating one.
  */
-function totalFor(totals: Map<string, Total>, { of, name, server }: Series): Total {
-  const hasRoom = totals.size < NAMES_MAX || totals.has(keyOf({ of, name, server }))
+function ensureTotal(totals: Map<string, Total>, { of, name, server }: Series): Total {
+  const hasRoom = totals.size < NAMES_MAX || totals.has(seriesKey({ of, name, server }))
   const series = hasRoom ? { of, name, server } : { of, name: OTHER, server: server && OTHER }
-  const total = totals.get(keyOf(series)) ?? { ...series, sums: [], refusals: new Map(), at: 0 }
-  totals.set(keyOf(series), total)
+  const total = totals.get(seriesKey(series)) ?? { ...series, sums: [], refusals: new Map(), at: 0 }
+  totals.set(seriesKey(series), total)
   return total
 }
 

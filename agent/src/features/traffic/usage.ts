@@ -86,7 +86,7 @@ interface Sources {
  * Returns the usage of these sites on this gateway.
  * @param now Unix seconds
  */
-export function usageOf(
+export function buildOwnUsage(
   { byPath, sample, recent }: Sources,
   sites: readonly string[],
   now: number,
@@ -100,7 +100,7 @@ export function usageOf(
         .slice(0, TEXTS_MAX)
         .map(([text, requests]) => ({ text, requests }))
     const limit = Math.floor(SAMPLE_MAX.own / sites.length)
-    const latest = latestOf(recent, site, now).slice(0, Math.min(limit, LATEST.count))
+    const latest = latestSuccesses(recent, site, now).slice(0, Math.min(limit, LATEST.count))
     return { site, names: top(names), paths: top(paths), sample: sample.of(site, limit), latest }
   }
   return { sites: sites.map(usageOfSite) }
@@ -110,7 +110,7 @@ export function usageOf(
  * Returns a site's latest successful requests, the newest first. `ageMs` is the time from the
  * request to the end of the Unix second `now`.
  */
-function latestOf(recent: Sources['recent'], site: string, now: number): LatestRequest[] {
+function latestSuccesses(recent: Sources['recent'], site: string, now: number): LatestRequest[] {
   return recent
     .of(site, LATEST.ms)
     .filter(({ outcome }) => SUCCESSES.some(success => success === outcome))

@@ -37,7 +37,7 @@ export function scopesOf({ role, accessor, unrestricted, scopes }: Rights): Quer
 }
 
 /** The sites and pools that one caller may see. */
-export class View {
+export class CallerView {
   readonly #scopes: Scopes | null
   /** A summary of the stored sites and pools. */
   readonly #catalog: Catalog

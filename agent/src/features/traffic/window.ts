@@ -64,7 +64,7 @@ export function spanWindow(from: number, end: number, nowMs: number): Window {
 }
 
 /** Returns the index of the step that contains this second. */
-export function positionOf({ from, step, steps }: Window, second: number): number {
+export function stepIndexAt({ from, step, steps }: Window, second: number): number {
   return Math.min(steps - 1, Math.floor((second - from) / step))
 }
 

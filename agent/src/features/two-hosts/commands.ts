@@ -7,7 +7,7 @@ import type { Command } from '../../cli/command.ts'
 import { secondsOption } from '../../cli/context.ts'
 import { withPlaceOptions } from '../../host/commands.ts'
 import { DEFAULT_WAIT_MS } from '../../host/set-up.ts'
-import { parseAddress, reporting } from '../enrolment/commands.ts'
+import { parseAddress, withCommandErrors } from '../enrolment/commands.ts'
 import { rejoin } from './rejoin-command.ts'
 import { takeover } from './takeover-command.ts'
 
@@ -34,8 +34,8 @@ export function addTakeoverCommands(program: Command): void {
     )
     // The command always acts on this host, and never on a remote cluster.
     .onThisHost()
-    // `reporting` gives each error of the set-up its exit status.
-    .writes(reporting(rejoin))
+    // `withCommandErrors` gives each error of the set-up its exit status.
+    .writes(withCommandErrors(rejoin))
   // Add `--root` and `--nginx`, which say where this host's files are.
   withPlaceOptions(command).examples('sudo raft-nginx rejoin 10.0.0.1 --token rn2.AABr…')
 }

@@ -45,22 +45,22 @@ type UnsignedDeclaration = Omit<Declaration, 'key' | 'proof'>
  * Returns a digest that identifies a data directory. The directory's real id is its incarnation.
  * Only members may know that id, so public messages use this digest instead.
  */
-export function dataOf(incarnation: string): string {
+export function incarnationDigest(incarnation: string): string {
   return hash('sha256', `data ${incarnation}`, 'base64url').slice(0, 22)
 }
 
 /**
  * Returns the takeovers that the ledger has recorded, oldest first.
  */
-export function recordsIn(ledger: Lines): readonly TakeoverRecord[] {
+export function recordedTakeovers(ledger: Lines): readonly TakeoverRecord[] {
   return JSON.parse(ledger.get(RECORD_NAME) ?? '[]') as TakeoverRecord[]
 }
 
 /** Returns the ledger edit that appends a takeover, and keeps only the latest ones. */
-export function recordEdit(ledger: Lines, record: TakeoverRecord): LedgerEdit {
+export function appendTakeoverEdit(ledger: Lines, record: TakeoverRecord): LedgerEdit {
   return {
     name: RECORD_NAME,
-    value: JSON.stringify([...recordsIn(ledger), record].slice(-TAKEOVERS_MAX)),
+    value: JSON.stringify([...recordedTakeovers(ledger), record].slice(-TAKEOVERS_MAX)),
   }
 }
 
@@ -73,7 +73,7 @@ export function isAheadOf({ index, term }: Declaration, applied: Standing['appli
 }
 
 /** Signs the facts with this node's key. Without certificates, the key and the proof are empty. */
-export function declare(
+export function signDeclaration(
   { peers, clusterName, nodeId }: Config,
   facts: UnsignedDeclaration,
 ): Declaration {

@@ -25,12 +25,12 @@ import {
   takeoverRequest,
   takeoverStatus,
 } from './api-types.ts'
-import { dataOf, recordsIn } from './declarations.ts'
+import { incarnationDigest, recordedTakeovers } from './declarations.ts'
 import { TakeoverRefused } from './plan.ts'
-import { standingAsker } from './standing.ts'
+import { createStandingAsker } from './standing.ts'
 import { Survivor } from './survivor.ts'
 import { TakeoverDetector } from './takeover-detector.ts'
-import { GatewayMarks, HandBack } from './without-nginx.ts'
+import { LeadershipHandover, WithoutNginxRecorder } from './without-nginx.ts'
 
 export interface TwoHosts {
   /** Previews and performs a takeover by this node. */
@@ -120,14 +120,14 @@ export const TWO_HOSTS: Feature<TwoHosts> = {
     const { takeover, config, node, machine, identity, ledger, clock } = agent
     // An edge cannot take over, so the feature is off there.
     if (takeover === undefined) return null
-    const ask = standingAsker(config)
+    const ask = createStandingAsker(config)
     const detector = new TakeoverDetector({ agent, takeover, ask })
     await detector.start()
 
     // If this voter has no nginx, `recorder` notes that in the ledger, and `handover` passes the
     // leadership on to a gateway.
-    const recorder = new GatewayMarks(agent)
-    const handover = config.withoutNginx ? new HandBack(agent) : null
+    const recorder = new WithoutNginxRecorder(agent)
+    const handover = config.withoutNginx ? new LeadershipHandover(agent) : null
     const tick = (): void => {
       recorder.tick()
       void detector.tick()
@@ -143,10 +143,10 @@ export const TWO_HOSTS: Feature<TwoHosts> = {
         return {
           node: config.nodeId,
           // This digest identifies the node's data directory.
-          data: dataOf(identity.incarnation),
+          data: incarnationDigest(identity.incarnation),
           hasLeader: node.status().leader !== null,
           applied: { index, term },
-          takeovers: recordsIn(ledger).map(({ declaration }) => declaration),
+          takeovers: recordedTakeovers(ledger).map(({ declaration }) => declaration),
         }
       },
     }
@@ -161,7 +161,7 @@ export const TWO_HOSTS: Feature<TwoHosts> = {
   },
   readiness({ lookout: detector }) {
     // There is a problem if another voter's takeover has removed this node.
-    const problem = detector.supersession()
+    const problem = detector.ownRemovalProblem()
     return problem && { name: 'takeover', ready: false, detail: problem.risk }
   },
   metrics({ lookout: detector }, into) {

@@ -7,7 +7,7 @@ import type { Remains } from '../../node/takeover.ts'
 import { type Configuration, isVoter, type Member, voterSetsOf } from '../../raft/configuration.ts'
 import { LEDGER_LEVEL } from '../../raft/ledger.ts'
 import { asLogIndex, asTerm, type NodeId } from '../../raft/types.ts'
-import type { Answer } from './standing.ts'
+import type { StandingReply } from './standing.ts'
 
 /** A takeover was refused, and nothing was changed. The message is for the operator. */
 export class TakeoverRefused extends Error {
@@ -22,7 +22,7 @@ export interface TakeoverInput {
    * The reply of each other member. Its `standing` says whether the member has a leader, and which
    * log entry it has applied last. Members that did not respond are missing.
    */
-  readonly answers: ReadonlyMap<NodeId, Answer>
+  readonly answers: ReadonlyMap<NodeId, StandingReply>
   /** True if another voter has taken over before, and the operator has given `--force`. */
   readonly isForced: boolean
 }
@@ -39,7 +39,7 @@ export interface Removals {
 }
 
 /** Returns the other members, according to the newest configuration in the log. */
-export function othersIn({ configurations }: Remains, self: NodeId): Member[] {
+export function otherMembersInLog({ configurations }: Remains, self: NodeId): Member[] {
   return configurations.at(-1)?.members.filter(({ id }) => id !== self) ?? []
 }
 
@@ -59,7 +59,7 @@ export function planRemovals({
     throw new TakeoverRefused(`${self} is not a voter, so it cannot take over. Run this on a voter`)
   }
 
-  const others = othersIn(ownLog, self)
+  const others = otherMembersInLog(ownLog, self)
   const voters = others.filter(({ id }) => isVoter(newest, id))
   if (voters.length === 0) {
     throw new TakeoverRefused(

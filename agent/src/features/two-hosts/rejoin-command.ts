@@ -21,7 +21,7 @@ import type { HostPort } from '../../os/sockets.ts'
 import { fetchStatusAsNode } from '../cluster/commands.ts'
 import { addressText, reportNode, waitUntilVoter } from '../enrolment/commands.ts'
 import { isSetAside, planRejoin, setDataAside } from './rejoin-files.ts'
-import { standingAsker } from './standing.ts'
+import { createStandingAsker } from './standing.ts'
 
 interface Options extends SetUpOptions {
   readonly config?: string
@@ -34,7 +34,7 @@ export async function rejoin(context: Context, member: HostPort, options: Option
   const config = host === null ? requireConfig(options.config ?? '') : installedConfig(host)
   const memberAddress = addressText(member)
   const { nodeId: node, clusterName: cluster } = config
-  if (await isMemberWith(config, memberAddress)) {
+  if (await isReadyInSameCluster(config, memberAddress)) {
     return printOutcome(context, outcomeOf([], [`${node} is a member of that cluster already`]))
   }
 
@@ -90,7 +90,7 @@ function installedConfig(host: Host): Config {
  * Returns true if this node is ready, and already belongs to the same cluster as the member with
  * the address `via`.
  */
-async function isMemberWith(config: Config, via: string): Promise<boolean> {
+async function isReadyInSameCluster(config: Config, via: string): Promise<boolean> {
   const status = await fetchStatusAsNode(config)
   if (status?.members.some(({ id, address }) => id === config.nodeId && address === via)) {
     throw failure(`${via} is this node itself: name the host whose data you keep`)
@@ -104,7 +104,7 @@ async function requireAgentStopped(config: Config): Promise<void> {
     localAddress,
   )
   // Any response to the request for the node's state shows that its agent runs.
-  if ((await standingAsker(config)({ id: config.nodeId, address, raftBind })) !== null)
+  if ((await createStandingAsker(config)({ id: config.nodeId, address, raftBind })) !== null)
     throw failure(
       `this node's agent is still running at ${address}: stop it, and repeat this command`,
     )

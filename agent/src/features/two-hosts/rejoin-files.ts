@@ -24,9 +24,9 @@ import { askAgent } from '../../platform/gather/members.ts'
 import { unwrapKeyFile } from '../../platform/key-file.ts'
 import type { Identity } from '../../raft/types.ts'
 import { REJOIN_FILE } from '../../repair/repair-files.ts'
-import { apply, joinTokenOf, type Welcome } from '../enrolment/commands.ts'
+import { requireJoinToken, sendApplication, type Welcome } from '../enrolment/commands.ts'
 import { STANDING_PATH, standing } from './api-types.ts'
-import { dataOf } from './declarations.ts'
+import { incarnationDigest } from './declarations.ts'
 
 export interface RejoinPlan {
   /** The steps to run before the data is set aside. */
@@ -54,7 +54,7 @@ export function planRejoin(context: Context, config: Config, via: string): Promi
 
 /**
  * Plans a rejoin with a join token. The node creates a new key, and applies to `member` for a
- * certificate. The function `apply` sends that application; with `step: 'check'`, the cluster only
+ * certificate. The function `sendApplication` sends that application; with `step: 'check'`, the cluster only
  * tests it.
  */
 async function planWithToken(
@@ -62,7 +62,7 @@ async function planWithToken(
   config: Config,
   member: string,
 ): Promise<RejoinPlan> {
-  const contact = { member, token: joinTokenOf(context), timeoutMs: context.client.timeoutMs }
+  const contact = { member, token: requireJoinToken(context), timeoutMs: context.client.timeoutMs }
   const { publicKey, privateKey } = createKeyPair()
   const application = {
     names: [config.nodeId],
@@ -71,7 +71,7 @@ async function planWithToken(
     publicKey: keyText(publicKey),
   }
 
-  const { cluster } = await apply(contact, { ...application, step: 'check' })
+  const { cluster } = await sendApplication(contact, { ...application, step: 'check' })
   if (cluster !== config.clusterName) {
     throw failure(
       `${member} belongs to the cluster ${cluster}, but this node belongs to ${config.clusterName}`,
@@ -81,7 +81,7 @@ async function planWithToken(
   // The welcome is the cluster's response, with the node's certificate and the CAs.
   let welcome: Welcome | null = null
   const enrol = actStep(`join as ${config.nodeId}, with a certificate from ${member}`, async () => {
-    welcome = await apply(contact, { ...application, step: 'join' })
+    welcome = await sendApplication(contact, { ...application, step: 'join' })
   })
   const install = actStep('replace the key and the certificates of this node', () => {
     assert(welcome !== null, 'the node has joined')
@@ -104,11 +104,11 @@ async function planWithoutToken(config: Config, via: string): Promise<RejoinPlan
     throw failure(`${via} does not answer as an agent, so nothing was changed: ${messageOf(error)}`)
   })
 
-  const incarnation = incarnationIn(config)
+  const incarnation = readIncarnation(config)
   // Each takeover lists in `lost` the digests of the data directories that it removed.
   const isRemoved =
     incarnation === null ||
-    voterState.takeovers.some(({ lost }) => lost.includes(dataOf(incarnation)))
+    voterState.takeovers.some(({ lost }) => lost.includes(incarnationDigest(incarnation)))
   if (!voterState.hasLeader) throw failure(`${via} has no leader. Nothing was changed`)
   if (!isRemoved)
     throw failure(
@@ -128,7 +128,7 @@ function raftBindOf({ nodes, nodeId }: Config): string {
  * Returns the id of the node's data directory: null if there is no data, and '' if it is
  * unreadable.
  */
-function incarnationIn({ raftDir }: Config): string | null {
+function readIncarnation({ raftDir }: Config): string | null {
   const file = join(raftDir, 'identity.json')
   if (!existsSync(file)) return null
   const text = readFileSync(file, 'utf8')
@@ -137,7 +137,7 @@ function incarnationIn({ raftDir }: Config): string | null {
 
 /** Whether an earlier attempt has set the data aside, and no agent has started since. */
 export function isSetAside(config: Config): boolean {
-  return incarnationIn(config) === null && existsSync(join(config.raftDir, REJOIN_FILE))
+  return readIncarnation(config) === null && existsSync(join(config.raftDir, REJOIN_FILE))
 }
 
 /**
@@ -149,7 +149,7 @@ export async function setDataAside(config: Config, via: string): Promise<void> {
   const rejoin = {
     via: [via],
     voter: config.join?.voter ?? true,
-    former: incarnationIn(config) ?? '',
+    former: readIncarnation(config) ?? '',
     since: new Date().toISOString(),
   }
   await asOwnerOf(config.raftDir, () =>

@@ -13,7 +13,7 @@ import { STANDING_PATH, type Standing, standing } from './api-types.ts'
 
 const REQUEST = { path: STANDING_PATH, timeoutMs: 1_500, parse: standing.parse }
 
-export interface Answer {
+export interface StandingReply {
   /**
    * The standing, or null if the agent responds with an error, for example because it is too old.
    */
@@ -28,16 +28,16 @@ export interface Answer {
 /** Asks a host for its standing. The result is null if the host does not respond. */
 export type AskStanding = (
   host: Pick<Member, 'id' | 'address' | 'raftBind'>,
-) => Promise<Answer | null>
+) => Promise<StandingReply | null>
 
 /**
  * Returns a function that asks a host. The function opens its own connections, because the agent's
  * connections refuse the key of a removed host. It tries the encrypted Raft port first. Then it
  * tries plain HTTP, because after `rotate ca` the two hosts no longer trust the same CA.
  */
-export function standingAsker(config: Config): AskStanding {
+export function createStandingAsker(config: Config): AskStanding {
   return async ({ id, address, raftBind }) => {
-    const ask = (send: SendToAgent, isFromPeer: boolean): Promise<Answer | null> =>
+    const ask = (send: SendToAgent, isFromPeer: boolean): Promise<StandingReply | null> =>
       askAgent(send, { address, raftBind }, REQUEST).then(
         reply => (reply.node === id ? { standing: reply, isFromPeer } : null),
         ({ status }: MemberFailed) => (status === null ? null : { standing: null, isFromPeer }),

@@ -9,8 +9,13 @@ import type { Remains, Takeover } from '../../node/takeover.ts'
 import { NO_LINES } from '../../raft/ledger.ts'
 import type { Agent } from '../feature.ts'
 import type { TakeoverPlan } from './api-types.ts'
-import { dataOf, declare, recordEdit, recordsIn } from './declarations.ts'
-import { othersIn, planRemovals, type Removals, TakeoverRefused } from './plan.ts'
+import {
+  appendTakeoverEdit,
+  incarnationDigest,
+  recordedTakeovers,
+  signDeclaration,
+} from './declarations.ts'
+import { otherMembersInLog, planRemovals, type Removals, TakeoverRefused } from './plan.ts'
 import type { AskStanding } from './standing.ts'
 import type { TakeoverDetector } from './takeover-detector.ts'
 
@@ -60,27 +65,27 @@ export class Survivor {
     // incarnation is the id of its data directory.
     const { remains: logState, voters, dropped } = removals
     const removed = [...voters, ...dropped]
-    const declaration = declare(agent.config, {
+    const declaration = signDeclaration(agent.config, {
       by: plan.node,
       at: Math.round(agent.clock.wallMs()),
       index: logState.last.index,
       term: logState.last.term,
-      lost: removed.map(({ incarnation }) => dataOf(incarnation)),
+      lost: removed.map(({ incarnation }) => incarnationDigest(incarnation)),
     })
     const lost = voters.map(({ id, address, raftBind, incarnation }) => {
-      return { id, address, raftBind, data: dataOf(incarnation) }
+      return { id, address, raftBind, data: incarnationDigest(incarnation) }
     })
     const ledgerRecords = logState.configurations.at(-1)?.ledger ?? NO_LINES
     const { isComplete, supersededBy } = plan
     const outcome = { isComplete, supersededBy, dropped: plan.dropped }
 
     // After `--force`, this node is still fenced (kept out of Raft) by the other voter's takeover.
-    await detector.forget()
+    await detector.unfence()
     agent.logger.warn(plan, "this node takes over as the only voter, at an operator's command")
     takeover.begin(
       logState,
       removed.map(({ id }) => id),
-      [recordEdit(ledgerRecords, { declaration, voters: lost, outcome })],
+      [appendTakeoverEdit(ledgerRecords, { declaration, voters: lost, outcome })],
     )
 
     // Wait until the node is ready. If the ledger then lacks the declaration, another leader has
@@ -88,14 +93,15 @@ export class Survivor {
     for (const deadline = agent.clock.now() + READY_MS; agent.clock.now() < deadline; ) {
       await sleep(POLL_MS)
       if (!agent.node.status().ready) continue
-      if (recordsIn(agent.ledger).at(-1)?.declaration.index === declaration.index) return plan
+      if (recordedTakeovers(agent.ledger).at(-1)?.declaration.index === declaration.index)
+        return plan
       throw new TakeoverRefused('the cluster has found a leader meanwhile; nothing was changed')
     }
     return null
   }
 
   /** Checks that this node may take over, and decides which members it removes. */
-  async #plan(force: boolean): Promise<Planned> {
+  async #plan(force: boolean): Promise<PlannedTakeover> {
     const { agent, takeover, lookout: detector, ask } = this.#options
     const self = agent.config.nodeId
     if (await this.#hasTakenOver()) return { plan: this.#describeLast(), work: null }
@@ -103,15 +109,15 @@ export class Survivor {
     // Read what this node's log holds, and ask all other members. Their responses may show that
     // another voter has already taken over.
     const logState = await takeover.remains()
-    const pendingAnswers = othersIn(logState, self).map(async member => {
+    const pendingAnswers = otherMembersInLog(logState, self).map(async member => {
       const answer = await ask(member)
-      if (answer !== null) await detector.learn(answer)
+      if (answer !== null) await detector.fenceIfRemoved(answer)
       return answer === null ? [] : [[member.id, answer] as const]
     })
     const answers = new Map((await Promise.all(pendingAnswers)).flat())
 
     // `earlierTakeover` is null unless another voter's takeover has removed this node.
-    const earlierTakeover = detector.supersession()
+    const earlierTakeover = detector.ownRemovalProblem()
     if (earlierTakeover !== null && !force) {
       throw new TakeoverRefused(
         `${earlierTakeover.risk}. ${earlierTakeover.remedy}. If that cluster is lost too, add --force`,
@@ -141,7 +147,7 @@ export class Survivor {
     }
 
     const isAlone = members.every(member => (member.role === 'voter') === (member.id === id))
-    const isRepeated = isAlone && recordsIn(ledger).at(-1)?.declaration.by === id
+    const isRepeated = isAlone && recordedTakeovers(ledger).at(-1)?.declaration.by === id
     if (!isRepeated && node.status().leader === null) return false
 
     // A leader is known. A read barrier shows whether it still has a majority.
@@ -159,13 +165,13 @@ export class Survivor {
 
   /** Describes the last recorded takeover, for a repeated command. */
   #describeLast(): TakeoverPlan {
-    const last = recordsIn(this.#options.agent.ledger).at(-1)
+    const last = recordedTakeovers(this.#options.agent.ledger).at(-1)
     assert(last !== undefined, 'a takeover is recorded with its own entry')
     const voters = last.voters.map(({ id }) => id)
     return { ...this.#describe(null), ...last.outcome, voters, lastIndex: last.declaration.index }
   }
 
-  #describe(removals: Planned['work']): TakeoverPlan {
+  #describe(removals: PlannedTakeover['work']): TakeoverPlan {
     const { agent, lookout: detector } = this.#options
     const { id, address, lastIndex } = agent.node.status()
     const idsOf = (members: Removals['kept'] = []) => members.map(member => member.id)
@@ -187,7 +193,7 @@ export class Survivor {
   }
 }
 
-interface Planned {
+interface PlannedTakeover {
   readonly plan: TakeoverPlan
   /** The removals to make, or null if nothing is to be done. */
   readonly work: (Removals & { readonly remains: Remains }) | null

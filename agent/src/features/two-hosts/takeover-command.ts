@@ -35,7 +35,7 @@ export async function takeover(context: Context, options: Options): Promise<void
   let plan = await client.get<TakeoverPlan>(`${TAKEOVER_PATH}${force ? '?force' : ''}`)
   // `changed` is false if this node has already taken over.
   if (plan.changed && !context.preview) {
-    const preview = summaryOf({ preview: true }, plan).join('\n')
+    const preview = takeoverSummaryLines({ preview: true }, plan).join('\n')
     await askTerminal(context, `${preview}\nLet ${plan.node} take over?`, options)
     const request = jsonRequest('POST', TAKEOVER_PATH, { node: plan.node, force })
     const done = parseBody<TakeoverPlan>(await client.expect({ ...request, repeatable: true }))
@@ -43,14 +43,14 @@ export async function takeover(context: Context, options: Options): Promise<void
     // false`. In that case, report the plan that was fetched above.
     if (done.changed) plan = done
   }
-  reportChange(context, { summary: summaryOf(context, plan), json: plan })
+  reportChange(context, { summary: takeoverSummaryLines(context, plan), json: plan })
 }
 
 /**
  * Returns the lines that describe a takeover: who is removed, what may be lost, and what to do
  * next.
  */
-function summaryOf(context: Pick<Context, 'preview'>, plan: TakeoverPlan): string[] {
+function takeoverSummaryLines(context: Pick<Context, 'preview'>, plan: TakeoverPlan): string[] {
   // `voters` and `dropped` are the voters and the non-voting members that are removed, and `kept`
   // are the members that stay. `undecided` counts the writes that were not known to be committed.
   const { node, voters, dropped, kept, undecided } = plan
@@ -62,7 +62,7 @@ function summaryOf(context: Pick<Context, 'preview'>, plan: TakeoverPlan): strin
     plan.changed
       ? `${verb} ${lostVoters}, leaving ${node} as the only voter`
       : `unchanged: ${node} has taken over already, and is the only voter. That removed ${lostVoters}`,
-    lossOf(plan),
+    possibleLossText(plan),
     undecided > 0 &&
       `taking effect: ${countOf(undecided, 'write')} whose outcome was unknown to the client`,
     kept.length > 0 && `following ${node}: ${kept.join(', ')}`,
@@ -79,7 +79,13 @@ function summaryOf(context: Pick<Context, 'preview'>, plan: TakeoverPlan): strin
  * Says which writes may be lost. `supersededBy` names another voter that has taken over before, and
  * `isComplete` says that this node has every acknowledged write.
  */
-function lossOf({ node, voters, lastIndex, isComplete, supersededBy }: TakeoverPlan): string {
+function possibleLossText({
+  node,
+  voters,
+  lastIndex,
+  isComplete,
+  supersededBy,
+}: TakeoverPlan): string {
   if (supersededBy !== null) return `LOST: all that was written since ${supersededBy} took over`
   const lost = voters.join(', ')
   return isComplete

@@ -29,9 +29,15 @@ import { keysOf } from '../../peers/member-keys.ts'
 import { readJsonFile, removeIfPresent } from '../../repair/repair-files.ts'
 import type { Agent } from '../feature.ts'
 import { type Declaration, declaration, type TakeoverProblem } from './api-types.ts'
-import { dataOf, isAheadOf, isSignedBy, type LostVoter, recordsIn } from './declarations.ts'
-import type { Answer, AskStanding } from './standing.ts'
-import { returned, secondCluster, superseded } from './words.ts'
+import {
+  incarnationDigest,
+  isAheadOf,
+  isSignedBy,
+  type LostVoter,
+  recordedTakeovers,
+} from './declarations.ts'
+import type { AskStanding, StandingReply } from './standing.ts'
+import { returnedHostProblem, secondClusterProblem, supersededProblem } from './words.ts'
 
 /**
  * The file in the data directory in which a superseded node keeps the declaration that it has
@@ -85,12 +91,12 @@ export class TakeoverDetector {
   }
 
   problems(): TakeoverProblem[] {
-    const own = this.supersession()
+    const own = this.ownRemovalProblem()
     return own === null ? [...this.#returnedProblems] : [own]
   }
 
   /** Returns the problem to report if this node is superseded, and otherwise null. */
-  supersession(): TakeoverProblem | null {
+  ownRemovalProblem(): TakeoverProblem | null {
     if (this.#declaration === null) return null
     const { config, node, machine } = this.#options.agent
     const { by } = this.#declaration
@@ -99,7 +105,7 @@ export class TakeoverDetector {
     const survivor = { node: by, address, takesTokens: config.caKey !== undefined }
     // The node is ahead if it has applied log entries that the survivor lacks.
     const isAhead = isAheadOf(this.#declaration, machine.machine.applied())
-    return superseded(config.nodeId, this.#declaration, survivor, isAhead)
+    return supersededProblem(config.nodeId, this.#declaration, survivor, isAhead)
   }
 
   /** Asks the missing and removed voters when that is due. Call it regularly. It never rejects. */
@@ -113,7 +119,7 @@ export class TakeoverDetector {
     this.#askAt = Number.POSITIVE_INFINITY
     const fenceChecks = missing.map(async member => {
       const answer = await ask(member)
-      if (answer !== null) await this.learn(answer)
+      if (answer !== null) await this.fenceIfRemoved(answer)
     })
 
     const found = (await Promise.all(lost.map(voter => this.#problemAbout(voter)))).flat()
@@ -127,7 +133,7 @@ export class TakeoverDetector {
   }
 
   /** Fences this node if the response proves that a takeover has removed it. Never rejects. */
-  async learn(answer: Answer): Promise<void> {
+  async fenceIfRemoved(answer: StandingReply): Promise<void> {
     const accepted = answer.standing?.takeovers.find(candidate =>
       this.#supersedes(candidate, answer),
     )
@@ -143,7 +149,7 @@ export class TakeoverDetector {
   }
 
   /** Forgets that this node was superseded. Call it before the node takes over itself. */
-  async forget(): Promise<void> {
+  async unfence(): Promise<void> {
     if (this.#declaration === null) return
     if (this.#file !== null) {
       await removeIfPresent(systemDisk, this.#file)
@@ -156,7 +162,7 @@ export class TakeoverDetector {
   #fence(accepted: Declaration): void {
     this.#declaration = accepted
     this.#options.takeover.isFenced = true
-    const problem = this.supersession()
+    const problem = this.ownRemovalProblem()
     this.#options.agent.logger.error({}, `${problem?.risk}. ${problem?.remedy}`)
   }
 
@@ -164,15 +170,16 @@ export class TakeoverDetector {
    * Returns true if the declaration comes from one of this node's voters, and has removed this
    * node.
    */
-  #supersedes(candidate: Declaration, { standing, isFromPeer }: Answer): boolean {
+  #supersedes(candidate: Declaration, { standing, isFromPeer }: StandingReply): boolean {
     const { identity, node, ledger } = this.#options.agent
     const author = node.status().members.find(({ id }) => id === candidate.by)
     // The role `edge` means a read replica, which cannot take over.
     if (author === undefined || author.role === 'edge') return false
-    if (!candidate.lost.includes(dataOf(identity.incarnation))) return false
+    if (!candidate.lost.includes(incarnationDigest(identity.incarnation))) return false
     // If this node's own ledger has the takeover, an operator has added the node again with its old
     // data, and it has caught up.
-    if (recordsIn(ledger).some(({ declaration }) => declaration.at === candidate.at)) return false
+    if (recordedTakeovers(ledger).some(({ declaration }) => declaration.at === candidate.at))
+      return false
 
     // Without known keys there is no signature to check, so the declaration counts only if it comes
     // directly from its author, over the agents' own connection.
@@ -198,7 +205,7 @@ export class TakeoverDetector {
   /** Returns the removed voters that have not joined again. Only voters look for them. */
   #removedVoters(): RemovedVoter[] {
     const { node, ledger } = this.#options.agent
-    const lost = recordsIn(ledger).flatMap(({ voters, declaration }) =>
+    const lost = recordedTakeovers(ledger).flatMap(({ voters, declaration }) =>
       voters.map(voter => ({ ...voter, declaration })),
     )
     if (lost.length === 0) return lost
@@ -217,8 +224,8 @@ export class TakeoverDetector {
     const { id, address } = agent.node.status()
     const survivor = { node: id, address, takesTokens: agent.config.caKey !== undefined }
     const { standing } = answer
-    if (standing?.hasLeader) return [secondCluster(voter.id, survivor)]
+    if (standing?.hasLeader) return [secondClusterProblem(voter.id, survivor)]
     const isAhead = standing !== null && isAheadOf(voter.declaration, standing.applied)
-    return [returned(voter.id, survivor, isAhead)]
+    return [returnedHostProblem(voter.id, survivor, isAhead)]
   }
 }

@@ -20,7 +20,7 @@ import type { Agent } from '../feature.ts'
  * configuration, the member sends the leader a notice (a small message). The notice's second byte
  * is 1 if the member has no nginx.
  */
-export class GatewayMarks {
+export class WithoutNginxRecorder {
   readonly #agent: Agent
 
   constructor(agent: Agent) {
@@ -74,7 +74,7 @@ export class GatewayMarks {
  */
 const FIRST_WAIT_MS = 1_000
 const WAIT_MS_MAX = 300_000
-const CALM_MS = 120_000
+const BACKOFF_RESET_MS = 120_000
 /**
  * A gateway gets the leadership only if its agent has run this long, so that an agent that keeps
  * crashing does not become leader.
@@ -91,7 +91,7 @@ const gatewayStatus = z.object({
  * Hands the leadership to a gateway. A gateway is the better leader, because clients' writes arrive
  * there, and because its health checks see the backends as nginx does.
  */
-export class HandBack {
+export class LeadershipHandover {
   readonly #agent: Pick<Agent, 'node' | 'peers' | 'clock' | 'logger'>
   #waitMs = FIRST_WAIT_MS
   /** The time of the next transfer, or null while this node does not lead. */
@@ -132,7 +132,7 @@ export class HandBack {
   }
 
   #nextWait(): number {
-    const isBackoffOver = this.#agent.clock.now() - this.#transferredAt > CALM_MS
+    const isBackoffOver = this.#agent.clock.now() - this.#transferredAt > BACKOFF_RESET_MS
     this.#waitMs = isBackoffOver ? FIRST_WAIT_MS : Math.min(2 * this.#waitMs, WAIT_MS_MAX)
     return this.#waitMs
   }

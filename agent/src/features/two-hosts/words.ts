@@ -23,7 +23,7 @@ export function rejoinAdvice(host: string, { node, address, takesTokens }: Survi
  * Extends a problem with a warning about lost writes. It is for a removed host that has committed
  * log entries which the surviving cluster lacks.
  */
-function withLoss(
+function withLossWarning(
   problem: TakeoverProblem,
   host: string,
   { node }: SurvivingVoter,
@@ -40,7 +40,7 @@ function withLoss(
  * (`by`), and when (`at`).
  * @param isAhead whether the node has committed log entries that the survivor lacks
  */
-export function superseded(
+export function supersededProblem(
   self: string,
   { by, at }: Declaration,
   survivor: SurvivingVoter,
@@ -51,13 +51,13 @@ export function superseded(
     risk: `${by} took over at ${new Date(at).toISOString()} and removed ${self}, which serves old data and takes no writes`,
     remedy: `To join again, ${rejoinAdvice(self, survivor)}`,
   }
-  return isAhead ? withLoss(problem, self, survivor) : problem
+  return isAhead ? withLossWarning(problem, self, survivor) : problem
 }
 
 /**
  * Returns the problem that the survivor reports about a removed host that runs with its old data.
  */
-export function returned(
+export function returnedHostProblem(
   host: string,
   survivor: SurvivingVoter,
   isAhead: boolean,
@@ -67,13 +67,13 @@ export function returned(
     risk: `${host}, which a takeover removed, runs with its old data: its sites and rules get no changes`,
     remedy: `To let it join again, ${rejoinAdvice(host, survivor)}`,
   }
-  return isAhead ? withLoss(problem, host, survivor) : problem
+  return isAhead ? withLossWarning(problem, host, survivor) : problem
 }
 
 /**
  * Returns the problem that the survivor reports about a removed host that has a leader of its own.
  */
-export function secondCluster(host: string, survivor: SurvivingVoter): TakeoverProblem {
+export function secondClusterProblem(host: string, survivor: SurvivingVoter): TakeoverProblem {
   return {
     name: `second-cluster ${host}`,
     risk: `TWO CLUSTERS: ${host}, which a takeover removed, accepts writes as a separate cluster`,

@@ -9,12 +9,12 @@ import type { Clock } from '../../os/clock.ts'
 import type { JobLease } from '../../platform/cluster-job.ts'
 import type { FleetProblem } from '../fleet/feature.ts'
 import { newsMessage } from './message.ts'
-import type { Poster } from './poster.ts'
+import type { WebhookServices } from './poster.ts'
 import { POSTED, type Setting } from './stored.ts'
 import { Tracker } from './tracker.ts'
 
 /** The parts of the class `Webhook` that this job uses. */
-interface AnnouncingWebhook extends Poster {
+interface AnnouncingWebhook extends WebhookServices {
   readonly agent: { readonly clock: Clock }
   readonly setting: Setting | null
 }
@@ -54,7 +54,8 @@ export async function announce(
     // While the cluster had no leader, a voter may have posted the message "no leader". The tracker
     // adopts that outage, so that this leader posts the message that the outage has ended.
     const outages = voters.flatMap(({ value }) => value?.outage ?? [])
-    for (const outage of outages.filter(other => other.urlId === urlId)) tracker.adopt(outage, now)
+    for (const outage of outages.filter(other => other.urlId === urlId))
+      tracker.adoptLeaderlessPeriod(outage, now)
 
     // The sender pauses for a while after a failed attempt to post.
     const news = sender.isPaused ? null : tracker.news(now)

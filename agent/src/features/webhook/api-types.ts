@@ -84,7 +84,11 @@ export const testResults = z.object({ results: z.array(testResult) })
  * A voter's record that it has posted the message "no leader". The next leader collects this
  * record, and posts the message that the outage has ended.
  */
-export const outage = z.object({ id: z.string().max(64), since: z.number(), urlId: z.string() })
+export const leaderlessPeriodSchema = z.object({
+  id: z.string().max(64),
+  since: z.number(),
+  urlId: z.string(),
+})
 
 /** What a voter tells the other voters at `SELF_PATH`. */
 export const voterState = z.object({
@@ -93,7 +97,7 @@ export const voterState = z.object({
     .nullable()
     .describe('The id of the URL that this voter has decrypted, or null.'),
   isFailing: z.boolean().describe("Whether this voter's last attempt to post has failed."),
-  outage: outage
+  outage: leaderlessPeriodSchema
     .nullable()
     .describe('The outage that a voter has posted and no leader has collected yet, or null.'),
 })
@@ -104,5 +108,5 @@ export type WebhookStatus = Json<typeof webhookStatus>
 export type WebhookChanged = Json<typeof webhookChanged>
 export type TestResult = Json<typeof testResult>
 export type TestResults = Json<typeof testResults>
-export type Outage = Json<typeof outage>
+export type Outage = Json<typeof leaderlessPeriodSchema>
 export type VoterState = Json<typeof voterState>

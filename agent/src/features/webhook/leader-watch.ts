@@ -5,7 +5,7 @@
  * webhook, only the voter with the alphabetically first name reports it.
  */
 import { isReason } from '../../model/gateways/reasons.ts'
-import type { Poster } from './poster.ts'
+import type { WebhookServices } from './poster.ts'
 
 export interface Leadership {
   readonly self: string
@@ -24,11 +24,11 @@ export class LeaderWatch {
    * voter reports the problem.
    */
   olderLeader: string | null = null
-  readonly #webhook: Pick<Poster, 'askVoters'>
+  readonly #webhook: Pick<WebhookServices, 'askVoters'>
   /** The term in which the voters were last asked, and when to ask again. */
   #asked = { term: -1, againAt: 0 }
 
-  constructor(webhook: Pick<Poster, 'askVoters'>) {
+  constructor(webhook: Pick<WebhookServices, 'askVoters'>) {
     this.#webhook = webhook
   }
 

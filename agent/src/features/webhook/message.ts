@@ -10,7 +10,7 @@
 import { durationText } from '../../lib/duration.ts'
 import { namesText } from '../../model/gateways/progress-text.ts'
 import { affectedText, FURTHER } from '../../model/problems.ts'
-import { adviceFor, type FleetProblem, isUrgent, rankOf } from '../fleet/feature.ts'
+import { adviceFor, type FleetProblem, isUrgent, problemSortKey } from '../fleet/feature.ts'
 import type { EndedProblem, News } from './tracker.ts'
 
 export interface Message {
@@ -81,25 +81,25 @@ export function withoutMarkup(text: string): string {
 }
 
 export function newsMessage(cluster: string, news: News): Message {
-  // `rankOf` puts the worst problems first.
-  const begun = groupsOf([...news.begun].sort((a, b) => rankOf(a) - rankOf(b)))
-  const ended = groupsOf(news.ended)
+  // `problemSortKey` puts the worst problems first.
+  const begun = groupByAdvice([...news.begun].sort((a, b) => problemSortKey(a) - problemSortKey(b)))
+  const ended = groupByAdvice(news.ended)
 
   const candidates = DETAIL_COUNTS.map(detailsMax =>
     [...begun.flatMap(group => begunLines(group, detailsMax)), ...ended.map(endedLine)].map(
       withoutMarkup,
     ),
   )
-  const lines = candidates.find(fits) ?? shortened(candidates.at(-1) ?? [])
+  const lines = candidates.find(fits) ?? dropLinesToFit(candidates.at(-1) ?? [])
 
   // A problem that has ended counts as recovered, unless it was only a notice.
   const recovered = ended.filter(([first]) => !isNotice(first))
   if (begun.length + recovered.length === 0)
-    return messageOf({ cluster, headline: 'A notice has expired', lines, kind: 'neutral', news })
+    return buildMessage({ cluster, headline: 'A notice has expired', lines, kind: 'neutral', news })
 
   const mildKind = begun.length > 0 ? 'warning' : 'good'
   const kind = news.begun.some(isUrgent) ? 'urgent' : mildKind
-  return messageOf({ cluster, headline: headlineOf(begun, recovered), lines, kind, news })
+  return buildMessage({ cluster, headline: headlineOf(begun, recovered), lines, kind, news })
 }
 
 /**
@@ -115,10 +115,10 @@ export function testMessage(cluster: string, node: string): Message {
     withoutMarkup(`${node} has sent this test. Problems are posted here when they begin and end.`),
   ]
   const news = { begun: [], ended: [] }
-  return messageOf({ cluster, headline: 'Test', lines, kind: 'good', news })
+  return buildMessage({ cluster, headline: 'Test', lines, kind: 'good', news })
 }
 
-function messageOf({ cluster, headline, lines, kind, news }: Content): Message {
+function buildMessage({ cluster, headline, lines, kind, news }: Content): Message {
   const senderName = cluster === PRODUCT ? PRODUCT : `${PRODUCT} ${cluster}`
   const title = withoutMarkup(clipped(`${senderName}: ${headline}`, TITLE_CHARS_MAX))
   const message = lines.join('\n')
@@ -150,7 +150,9 @@ type ProblemIdentity = Pick<EndedProblem, 'alert' | 'node' | 'reason'>
 type Group<Problem> = readonly [Problem, ...Problem[]]
 
 /** Groups the problems that have the same advice, and so the same title. */
-function groupsOf<Problem extends ProblemIdentity>(problems: readonly Problem[]): Group<Problem>[] {
+function groupByAdvice<Problem extends ProblemIdentity>(
+  problems: readonly Problem[],
+): Group<Problem>[] {
   const groups = new Map<object, Group<Problem>>()
   for (const problem of problems) {
     const advice = adviceFor(problem)
@@ -228,7 +230,7 @@ function fits(lines: readonly string[]): boolean {
 }
 
 /** Drops lines from the end until the rest fits, together with a pointer to `raft-nginx status`. */
-function shortened(lines: readonly string[]): string[] {
+function dropLinesToFit(lines: readonly string[]): string[] {
   const kept = [...lines]
   while (!fits([...kept, CUT_NOTICE])) kept.pop()
   return [...kept, CUT_NOTICE]

@@ -13,9 +13,9 @@ import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import { namesText } from '../../model/gateways/progress-text.ts'
 import type { Fleet, FleetProblem } from '../fleet/feature.ts'
-import { type Outage, outage } from './api-types.ts'
+import { leaderlessPeriodSchema, type Outage } from './api-types.ts'
 import { newsMessage } from './message.ts'
-import type { Poster } from './poster.ts'
+import type { WebhookServices } from './poster.ts'
 import type { Setting } from './stored.ts'
 import { NO_LEADER_ID } from './tracker.ts'
 
@@ -28,19 +28,19 @@ export interface OutageFacts {
 }
 
 export class OutageWatch {
-  readonly #webhook: Poster
+  readonly #webhook: WebhookServices
   readonly #file: string | null
   #note: Outage | null
   #leaderlessSince: number | null = null
 
   /** @param file keeps the note across a restart; null for no file */
-  constructor(webhook: Poster, file: string | null) {
+  constructor(webhook: WebhookServices, file: string | null) {
     this.#webhook = webhook
     this.#file = file
     this.#note =
       file === null
         ? null
-        : parsedOrNull(() => outage.parse(JSON.parse(readFileSync(file, 'utf8'))))
+        : parsedOrNull(() => leaderlessPeriodSchema.parse(JSON.parse(readFileSync(file, 'utf8'))))
   }
 
   get note(): Outage | null {

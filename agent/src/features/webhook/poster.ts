@@ -6,16 +6,16 @@ import type { GatewayResponse } from '../../platform/gather/topic.ts'
 import type { Fleet } from '../fleet/feature.ts'
 import type { VoterState } from './api-types.ts'
 import type { Sender } from './sender.ts'
-import type { Posted } from './stored.ts'
+import type { PostingRecord } from './stored.ts'
 
-export interface Poster {
+export interface WebhookServices {
   /** Sends messages to the webhook's URL, and pauses after a failure. */
   readonly sender: Sender
   /**
    * Returns the stored record of what has been posted to a URL. The URL is secret, so a random id
    * stands for it.
    */
-  posted(urlId: string): Posted
+  posted(urlId: string): PostingRecord
   /**
    * Asks the members for their state and problems. The edges are asked at most once in `delayMs`.
    */

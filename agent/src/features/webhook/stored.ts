@@ -8,7 +8,7 @@ import { z } from 'zod'
 import { Records } from '../../platform/records.ts'
 import type { AlertName } from '../fleet/feature.ts'
 
-export const setting = z.object({
+export const settingSchema = z.object({
   /** A random id that changes with the URL. */
   urlId: z.string(),
   /**
@@ -39,7 +39,7 @@ const openProblem = z.object({
 })
 
 /** What has been posted to the URL with the id `urlId`. Times are Unix ms. */
-export const posted = z.object({
+export const postingRecordSchema = z.object({
   urlId: z.string(),
   open: z.array(openProblem),
   /**
@@ -56,13 +56,13 @@ export const posted = z.object({
   outages: z.array(z.string()),
 })
 
-export type Setting = z.infer<typeof setting>
+export type Setting = z.infer<typeof settingSchema>
 export type OpenProblem = z.infer<typeof openProblem>
-export type Posted = z.infer<typeof posted>
+export type PostingRecord = z.infer<typeof postingRecordSchema>
 
 export const SETTING = new Records<Setting>('webhook/setting')
-export const POSTED = new Records<Posted>('webhook/posted')
+export const POSTED = new Records<PostingRecord>('webhook/posted')
 
-export function nothingPosted(urlId: string): Posted {
+export function nothingPosted(urlId: string): PostingRecord {
   return { urlId, open: [], ended: [], times: [], outages: [] }
 }

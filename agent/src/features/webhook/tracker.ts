@@ -20,7 +20,7 @@
 import { FURTHER, problemId } from '../../model/problems.ts'
 import { type FleetProblem, isUrgent } from '../fleet/feature.ts'
 import type { Outage as LeaderlessPeriod } from './api-types.ts'
-import type { OpenProblem, Posted } from './stored.ts'
+import type { OpenProblem, PostingRecord } from './stored.ts'
 
 /** The waiting times, as multiples of the webhook's delay. */
 const WAITS = {
@@ -101,12 +101,12 @@ interface Entry {
 export class Tracker {
   readonly #delayMs: number
   readonly #entries = new Map<string, Entry>()
-  #posted: Posted
+  #posted: PostingRecord
   #observedAt = Number.NEGATIVE_INFINITY
   /** The ids of the problems that were caused by another problem in the last observation. */
   #consequences: ReadonlySet<string> = new Set()
 
-  constructor(posted: Posted, delayMs: number, now: number) {
+  constructor(posted: PostingRecord, delayMs: number, now: number) {
     this.#posted = posted
     this.#delayMs = delayMs
     // Some problems, such as failing backups, are known only to the leader, and a new leader needs
@@ -117,14 +117,14 @@ export class Tracker {
   }
 
   /** The state to store. It is the same object until something changes. */
-  get posted(): Posted {
+  get posted(): PostingRecord {
     return this.#posted
   }
 
   /** Updates the entries from the fleet's current list of problems. */
   observe(listed: readonly FleetProblem[], now: number): void {
     for (const problem of this.#withinLimit(listed)) this.#track(problem, now)
-    const mayStillExist = mayStillExistTest(listed)
+    const mayStillExist = createMayStillExistCheck(listed)
     for (const [id, entry] of this.#entries) {
       if (entry.state !== 'waiting' && mayStillExist(entry.open)) entry.quietFrom = now
       if (entry.state === 'waiting' && this.#hasEnded(entry, now)) this.#entries.delete(id)
@@ -138,7 +138,7 @@ export class Tracker {
    * that problem. The stored field `outages` has the ids of the periods without a leader that have
    * been adopted in this way.
    */
-  adopt({ id, since }: LeaderlessPeriod, now: number): void {
+  adoptLeaderlessPeriod({ id, since }: LeaderlessPeriod, now: number): void {
     if (this.#posted.outages.includes(id)) return
     const open: OpenProblem = {
       id: NO_LEADER_ID,
@@ -312,7 +312,7 @@ function isOutage(problem: Pick<FleetProblem, 'alert' | 'reason' | 'sites'>): bo
  * is possible if the problem's member does not respond, or if the list for the problem's alert is
  * truncated. A truncated list has an entry with the subject `FURTHER`.
  */
-function mayStillExistTest(listed: readonly FleetProblem[]): (open: OpenProblem) => boolean {
+function createMayStillExistCheck(listed: readonly FleetProblem[]): (open: OpenProblem) => boolean {
   const silentNodes = new Set(
     listed.flatMap(({ alert, node }) => (alert === 'RaftNginxAgentDown' && node) || []),
   )

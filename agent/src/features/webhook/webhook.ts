@@ -48,11 +48,11 @@ import { Sender } from './sender.ts'
 import {
   nothingPosted,
   POSTED,
-  type Posted,
-  posted,
+  type PostingRecord,
+  postingRecordSchema,
   SETTING,
   type Setting,
-  setting,
+  settingSchema,
 } from './stored.ts'
 
 export interface Needs {
@@ -89,7 +89,10 @@ export class Webhook {
   readonly #needs: Needs
   readonly #outageWatch: OutageWatch
   readonly #leaderWatch = new LeaderWatch(this)
-  readonly #stored: () => { readonly setting: Setting | null; readonly posted: Posted | null }
+  readonly #stored: () => {
+    readonly setting: Setting | null
+    readonly posted: PostingRecord | null
+  }
   readonly #askState: Query<null, VoterState, never>
   readonly #askTest: Query<null, TestResult, never>
   /**
@@ -107,8 +110,8 @@ export class Webhook {
     this.#outageWatch = new OutageWatch(this, fileBesideSocket(config, 'outage'))
     // `checked` parses a record with its schema, and gives null if the record does not fit.
     this.#stored = cachedUntilChange(feed, () => ({
-      setting: SETTING.getNow(reader)?.checked(setting) ?? null,
-      posted: POSTED.getNow(reader)?.checked(posted) ?? null,
+      setting: SETTING.getNow(reader)?.checked(settingSchema) ?? null,
+      posted: POSTED.getNow(reader)?.checked(postingRecordSchema) ?? null,
     }))
     // `gather.topic` defines a query to the members. `own` computes this member's response.
     this.#askState = gather.topic<null, VoterState, never>({
@@ -164,7 +167,7 @@ export class Webhook {
   }
 
   /** Returns the stored record of what has been posted to the URL with this id. */
-  posted(urlId: string): Posted {
+  posted(urlId: string): PostingRecord {
     const { posted } = this.#stored()
     return posted?.urlId === urlId ? posted : nothingPosted(urlId)
   }

@@ -5,7 +5,7 @@
 
 import { GATEWAY } from '../../changes/active/group-kinds.ts'
 import type { LocalPlan } from '../../changes/cli/local-plan.ts'
-import { type Outcome, sendChanges } from '../../changes/cli/send.ts'
+import { type SendResult, sendChanges } from '../../changes/cli/send.ts'
 import type { Guard } from '../../changes/guards/guard.ts'
 import { GuardRun } from '../../changes/guards/guard-run.ts'
 import { REACH_GUARDS } from '../../changes/guards/reach.ts'
@@ -44,7 +44,7 @@ export async function judgeAndSend(
   context: Context,
   changes: readonly RuleChange[],
   { request, guards, local }: Judgement,
-): Promise<Outcome> {
+): Promise<SendResult> {
   if (local === null) return sendChanges(context, changes)
   const { plan, counts } = local
   await context.checks.warnOrRefuse(plan.warnings)

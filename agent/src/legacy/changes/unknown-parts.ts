@@ -3,7 +3,7 @@
  * The agent that has forwarded the request, or else the command, replaces that refusal with the advice to finish the upgrade.
  */
 
-import { aboutRule } from '../../changes/plan/validation.ts'
+import { withRuleName } from '../../changes/plan/validation.ts'
 import { CommandError, EXIT } from '../../cli/command-error.ts'
 import type { Context } from '../../cli/context.ts'
 import { type Refusal, type Reply, refuse } from '../../http/reply.ts'
@@ -33,7 +33,7 @@ export function newPartsIn(kinds: readonly RuleKind[], changes: readonly RuleCha
     const { data: id } = kind.id.safeParse(givenId)
     if (data === undefined || id === undefined || kind.fault?.(data, id)) return []
     const part = newestPart(kind.newParts(data, id))
-    return part === undefined ? [] : { ...part, what: aboutRule(kind, id, part.what) }
+    return part === undefined ? [] : { ...part, what: withRuleName(kind, id, part.what) }
   })
 }
 

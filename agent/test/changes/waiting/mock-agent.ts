@@ -1,7 +1,7 @@
 /** An agent of release 1.2.0 that accepts every write, and reports its gateways as a `State` says. For sites it uses today's leader. */
 import { awaitActivation } from '../../../src/features/sites/activation.ts'
 import type { Sites, Survey } from '../../../src/features/sites/sites.ts'
-import { stateOf } from '../../../src/features/sites/status.ts'
+import { summarizeSiteState } from '../../../src/features/sites/status.ts'
 import type { SiteInfo } from '../../../src/model/sites/api-types.ts'
 import { siteGateways } from '../../../src/model/sites/gateways.ts'
 import type { Site, SiteSpec } from '../../../src/model/sites/site.ts'
@@ -158,7 +158,7 @@ export class MockAgent {
     const survey = { reports: { gateways: [], edges: [] } }
     return {
       ...site,
-      ...stateOf('shop.example', STORED_SITE as Site, parts, survey),
+      ...summarizeSiteState('shop.example', STORED_SITE as Site, parts, survey),
       spec: STORED_SITE,
     }
   }
@@ -167,9 +167,9 @@ export class MockAgent {
     const sites = {
       book: { index: INDEX },
       survey: async () => ({ reports: this.#survey() }),
-      orderReloads: async () => {},
+      requestReloads: async () => {},
       infoOf: () => this.#site(),
-      targetOf: () => TARGET,
+      requiredIndexes: () => TARGET,
     } as unknown as Sites
     const request = { api: { closing: { aborted: false } }, head: { token: null } } as never
     const written = { name: SITE, spec, old: STORED_SITE as Site }

@@ -3,13 +3,13 @@ import { readFileSync } from 'node:fs'
 import t from 'tap'
 import { readEntries } from '../../../src/features/apply/file/entries.ts'
 import { SCHEMA_FILE, schemaText } from '../../../src/features/apply/file/json-schema.ts'
-import { sectionsOf } from '../../../src/features/apply/file/sections.ts'
-import { ordersFor } from '../../../src/features/apply/order.ts'
+import { fileSections } from '../../../src/features/apply/file/sections.ts'
+import { assignOrders } from '../../../src/features/apply/order.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
 import { PACKAGE_ROOT } from '../../../src/os/package-files.ts'
 import { run } from '../../cli/harness.ts'
 
-const SECTIONS = sectionsOf(RULE_KINDS)
+const SECTIONS = fileSections(RULE_KINDS)
 
 const check = (stdin: string | Buffer) => run(['apply', '-', '--check'], { stdin })
 
@@ -149,7 +149,7 @@ t.test('rules keep their places as far as the order of the file allows', async t
       { id, rule: { order }, index: 1 },
     ]),
   )
-  const orders = (ids: string) => [...ordersFor([...ids], stored, 100).values()]
+  const orders = (ids: string) => [...assignOrders([...ids], stored, 100).values()]
   t.strictSame(orders('abc'), [10, 10, 30])
   t.strictSame(orders('xaybcz'), [9, 10, 11, 12, 30, 31])
   t.strictSame(orders('cab'), [10, 11, 30])

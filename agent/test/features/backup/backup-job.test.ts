@@ -4,11 +4,15 @@ import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import t, { type Test } from 'tap'
 import { createRecoveryKey } from '../../../src/features/backup/archive/archive.ts'
-import { listFullBackups, logChain } from '../../../src/features/backup/archive/names.ts'
+import { findLogChain, listFullBackups } from '../../../src/features/backup/archive/names.ts'
 import { BackupJob, type JobParts } from '../../../src/features/backup/schedule/backup-job.ts'
-import type { ShareCheck } from '../../../src/features/backup/schedule/own-disk.ts'
-import { problemsOf } from '../../../src/features/backup/schedule/problems.ts'
-import { problemOf, putVerified, TASKS } from '../../../src/features/backup/schedule/tasks.ts'
+import type { MountCheck } from '../../../src/features/backup/schedule/own-disk.ts'
+import { listBackupProblems } from '../../../src/features/backup/schedule/problems.ts'
+import {
+  messageWithAdvice,
+  putVerified,
+  TASKS,
+} from '../../../src/features/backup/schedule/tasks.ts'
 import { DirectoryStorage } from '../../../src/features/backup/storage/directory.ts'
 import type { LogState } from '../../../src/log/log-store.ts'
 import type { Applied } from '../../../src/machine/state-machine.ts'
@@ -28,7 +32,7 @@ function cluster(t: Test) {
   const storage = new DirectoryStorage(place.path)
   const clock = new ManualClock()
   const entries: Entry[] = []
-  const state = { compacted: 0, copies: 0, share: null as ShareCheck | null }
+  const state = { compacted: 0, copies: 0, share: null as MountCheck | null }
   const quiet = () => {}
   const parts: JobParts = {
     clock,
@@ -88,7 +92,7 @@ function cluster(t: Test) {
     /** Such as `full 1 | log 2-3`. */
     async files() {
       const full = await listFullBackups(storage, SERIES)
-      const { files } = await logChain(storage, SERIES, full[0]?.index ?? 0)
+      const { files } = await findLogChain(storage, SERIES, full[0]?.index ?? 0)
       const log = files.map(({ first, index }) => `${first}-${index}`)
       return `full ${full.map(({ index }) => index).join(' ')} | log ${log.join(' ')}`.trim()
     },
@@ -243,13 +247,13 @@ t.test('a backup is overdue after one and a half intervals', async t => {
   const schedule = { place, recipient, everyMs: 100, keepMs: 100, isLocal: false }
   const series = { folder: SERIES, beganMs: 0, last: { path: '', bytes: 1, index: 1, timeMs: 50 } }
   const at = (nowMs: number) =>
-    problemsOf({ schedule, series, failures: new Map(), node: 'n', nowMs })
+    listBackupProblems({ schedule, series, failures: new Map(), node: 'n', nowMs })
   t.same(at(200), [])
   t.match(at(201), [{ name: 'overdue' }])
 })
 
 t.test('a directory of another owner is told from one that the service may not write', async t => {
-  const failing = (code: string) => problemOf(Object.assign(new Error(code), { code }))
+  const failing = (code: string) => messageWithAdvice(Object.assign(new Error(code), { code }))
   t.match(failing('EACCES'), /chown raft-nginx/)
   t.match(failing('EROFS'), /ReadWritePaths/)
 })

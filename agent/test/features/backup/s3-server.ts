@@ -7,7 +7,7 @@ import { ROOTS } from '../../../../scripts/lib/matrix.ts'
 import { portTakenBy } from '../../../../scripts/lib/ports.ts'
 import { launch, type Started } from '../../../../scripts/lib/processes.ts'
 import { until } from '../../../../scripts/lib/until.ts'
-import { clientFor } from '../../../src/features/backup/storage/s3-client.ts'
+import { createS3Client } from '../../../src/features/backup/storage/s3-client.ts'
 import { type Owner, temporaryDirectory } from '../../cluster/harness.ts'
 
 const FOLDER = join(ROOTS, 'seaweedfs')
@@ -47,7 +47,7 @@ export async function startS3Server(owner: Owner): Promise<{ endpoint: string; s
   owner.teardown(() => server.end())
   const endpoint = `http://127.0.0.1:${port}`
   const route = { bucketUrl: `${endpoint}/${BUCKET}`, proxy: null }
-  const client = clientFor(route, 'us-east-1', CREDENTIALS)
+  const client = createS3Client(route, 'us-east-1', CREDENTIALS)
   const file = { Bucket: BUCKET, Key: 'ready' }
   const takesFiles = async () => {
     // An earlier attempt may have created it.

@@ -16,7 +16,7 @@ import { until } from '../../../../scripts/lib/until.ts'
 import { openSeries } from '../../../src/features/backup/archive/reader.ts'
 import type { BackupsStatus } from '../../../src/features/backup/schedule/api-types.ts'
 import { openStorage } from '../../../src/features/backup/storage/open.ts'
-import type { Access } from '../../../src/features/backup/storage/storage.ts'
+import type { StorageAccess } from '../../../src/features/backup/storage/storage.ts'
 import { decodeFastSet } from '../../../src/machine/kv/command.ts'
 import { decodeEnvelope } from '../../../src/node/envelope.ts'
 import { CALM, startCluster, temporaryDirectory } from '../../cluster/harness.ts'
@@ -50,7 +50,7 @@ async function statusAt(node: NodePlace): Promise<Partial<BackupsStatus>> {
 }
 
 /** The keys that a restore from the oldest full backup would have. */
-async function restorable(t: Test, access: Access, secret: string) {
+async function restorable(t: Test, access: StorageAccess, secret: string) {
   const series = await openSeries(access, [secret.trim()], null)
   const file = join(temporaryDirectory(t), 'data')
   const keys = new Set<string>()

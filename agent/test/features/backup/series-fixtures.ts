@@ -1,6 +1,6 @@
 /** Writes a series as the leader does. */
-import { pack } from '../../../src/features/backup/archive/archive.ts'
-import { fullPath, logPath } from '../../../src/features/backup/archive/names.ts'
+import { packAndEncrypt } from '../../../src/features/backup/archive/archive.ts'
+import { fullBackupPath, logFilePath } from '../../../src/features/backup/archive/names.ts'
 import type { Storage } from '../../../src/features/backup/storage/storage.ts'
 import { ByteWriter } from '../../../src/lib/bytes.ts'
 import { encodeEnvelope } from '../../../src/node/envelope.ts'
@@ -22,7 +22,7 @@ export class SeriesWriter {
 
   /** @returns its path */
   full(data: Uint8Array, at: { index: number; timeMs: number }): Promise<string> {
-    return this.#put(fullPath(this.#series, at), data, { kind: 'full', ...at })
+    return this.#put(fullBackupPath(this.#series, at), data, { kind: 'full', ...at })
   }
 
   log(entries: readonly Entry[], timeMs: number): Promise<string> {
@@ -30,7 +30,7 @@ export class SeriesWriter {
     for (const entry of entries) encodeEntry(writer, entry)
     const first = entries[0]?.index ?? 0
     const index = entries.at(-1)?.index ?? 0
-    const path = logPath(this.#series, { first, index, timeMs })
+    const path = logFilePath(this.#series, { first, index, timeMs })
     return this.#put(path, writer.view(), { kind: 'log', index, timeMs })
   }
 
@@ -41,7 +41,7 @@ export class SeriesWriter {
   ): Promise<string> {
     const manifest = { format: 1, cluster: 'prod', node: 'node0', version: '1.2.0', ...fields }
     const label = { manifest, keyFile: this.keyFile, agentJson: this.agentJson }
-    const content = pack(label, { bytes: data.length, content: [data] }, this.#recipient)
+    const content = packAndEncrypt(label, { bytes: data.length, content: [data] }, this.#recipient)
     await this.#storage.put(path, content)
     return path
   }

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import t from 'tap'
-import { Acme } from '../../../src/features/certificates/acme.ts'
+import { AcmeClient } from '../../../src/features/certificates/acme.ts'
 import { NETWORK_VARIABLES } from '../../../src/os/network-variables.ts'
 
 t.test('the proxy gets the decoded password, and needs no scheme', async t => {
@@ -25,7 +25,7 @@ t.test('the proxy gets the decoded password, and needs no scheme', async t => {
   for (const value of [`http://ann:p%40ss@${address}`, address]) {
     process.env.HTTPS_PROXY = value
     await t.rejects(
-      new Acme({ authority, key: '', signal: AbortSignal.timeout(20_000) }).directory(),
+      new AcmeClient({ authority, key: '', signal: AbortSignal.timeout(20_000) }).directory(),
       {
         message: `cannot reach https://ca.test/dir: the user or password in HTTPS_PROXY was refused (through the proxy ${address})`,
       },

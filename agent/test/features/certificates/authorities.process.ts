@@ -10,25 +10,25 @@ import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { until } from '../../../../scripts/lib/until.ts'
 import { openAccount } from '../../../src/features/certificates/accounts.ts'
-import { Acme } from '../../../src/features/certificates/acme.ts'
+import { AcmeClient } from '../../../src/features/certificates/acme.ts'
 import {
-  accountAt,
-  accountKeyChange,
+  accountForCa,
+  newAccountKeyWrites,
   type RevocationOptions,
-  revocationOf,
+  revocationWrites,
 } from '../../../src/features/certificates/replacing.ts'
 import {
-  dueNow,
   emptyCertificate,
   nextOrderAt,
-  withNewKey,
+  withOrderDueNow,
+  withOrderRestarted,
   withWanted,
 } from '../../../src/features/certificates/schedule.ts'
 import {
   type Certificate,
   put,
   secretsOf,
-  type Wanted,
+  type WantedCertificate,
 } from '../../../src/features/certificates/store.ts'
 import { temporaryDirectory } from '../../cluster/harness.ts'
 import { LockHolder } from './lock-holder.ts'
@@ -57,9 +57,9 @@ let pebble: Pebble
 const NEVER = new Promise<never>(() => {})
 const count = (path: string) => pebble.accepted.filter(each => each.path.startsWith(path)).length
 const stored = (name: string) => holder.state.certificates.get(name) ?? emptyCertificate(name)
-const account = () => accountAt(holder.state, pebble.directory)
+const account = () => accountForCa(holder.state, pebble.directory)
 
-function wanted(name: string, directory = pebble.directory): Wanted {
+function wanted(name: string, directory = pebble.directory): WantedCertificate {
   const settings = { directory, dns: false, keyType: 'ecdsa', profile: null } as const
   return { names: [name], settings, list: null }
 }
@@ -76,7 +76,7 @@ async function outcome(name: string): Promise<string | null> {
 }
 
 const order = (name: string) => add(name).then(() => outcome(name))
-const renew = (name: string) => edit(name, dueNow).then(() => outcome(name))
+const renew = (name: string) => edit(name, withOrderDueNow).then(() => outcome(name))
 
 function test(name: string, body: (t: Test) => Promise<void>): void {
   const options = { skip: !HAS_PEBBLE && 'pebble is not installed', timeout: 300_000 }
@@ -288,9 +288,9 @@ test('an account of 1.1.0 gets its URL; a CA that refuses look-ups issues', asyn
 /** @returns whether the CA still accepts the former key */
 async function changeAccountKey(): Promise<() => Promise<boolean>> {
   const key = holder.key.decrypt(secretsOf(holder.state)?.encryptedKey ?? '')
-  const old = new Acme({ authority: account(), key, signal: holder.orderer.signal })
+  const old = new AcmeClient({ authority: account(), key, signal: holder.orderer.signal })
   old.account = account().url
-  await holder.change(state => accountKeyChange(state, holder.key))
+  await holder.change(state => newAccountKeyWrites(state, holder.key))
   return () => old.post(old.account ?? '', null, false).then(Boolean, () => false)
 }
 
@@ -327,7 +327,7 @@ test('an order under way outlives a roll-over', async t => {
 
 async function revoke(name: string, options: RevocationOptions): Promise<string | undefined> {
   const { fingerprint = '' } = stored(name).issued ?? {}
-  await holder.change(state => revocationOf(state, stored(name), options))
+  await holder.change(state => revocationWrites(state, stored(name), options))
   const revocation = () => holder.state.revocations.get(fingerprint)
   const hasEnded = () => revocation()?.state !== 'waiting' || revocation()?.retry !== null
   await until('the revocation ends', hasEnded, WAIT_MS)
@@ -379,7 +379,7 @@ test('an imported certificate is revoked at once, or the operator hears why not'
 
 test('an order that is given up takes its private key with it', async t => {
   const restarts = {
-    'anew.test': () => edit('anew.test', withNewKey),
+    'anew.test': () => edit('anew.test', withOrderRestarted),
     'again.test': () =>
       edit('again.test', ({ name }) => withWanted(emptyCertificate(name), wanted(name))),
   }

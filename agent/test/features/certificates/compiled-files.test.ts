@@ -10,7 +10,7 @@ import type {
   StoredPair,
 } from '../../../src/features/certificates/compiled/messages.ts'
 import type { RunningGeneration } from '../../../src/features/certificates/compiled/source.ts'
-import { servedBy } from '../../../src/features/certificates/served.ts'
+import { servedCertificates } from '../../../src/features/certificates/served.ts'
 import { StoreKey } from '../../../src/platform/key-file.ts'
 
 const storeKey = new StoreKey()
@@ -110,7 +110,7 @@ t.test('a gateway serves what all its ways in use have', async t => {
     isFresh: true,
   }
   const ways = (changes: object, memory: string[] | null, companion: string[] | null = null) =>
-    servedBy({ memory, companion, generation: { ...generation, ...changes } })
+    servedCertificates({ memory, companion, generation: { ...generation, ...changes } })
   t.strictSame(ways({}, ['c']), { served: ['c'], problem: null })
   t.match(ways({ displaced: ['c'] }, ['c']), { served: { length: 0 }, reload: 'due' })
   t.match(ways({ displaced: ['c'], isFresh: false }, ['c']).problem, 'older certificate as a file')

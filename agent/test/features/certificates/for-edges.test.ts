@@ -10,14 +10,21 @@ import {
   edgesLosingCertificate,
   type Placement,
 } from '../../../src/features/certificates/edges/audiences.ts'
-import { grantedKeys, OpenedCertificates } from '../../../src/features/certificates/edges/opener.ts'
+import {
+  EdgeCertificateStore,
+  grantedKeys,
+} from '../../../src/features/certificates/edges/opener.ts'
 import { NOTHING_SHARED, readShared } from '../../../src/features/certificates/edges/records.ts'
-import { summaryOf } from '../../../src/features/certificates/edges/reports.ts'
+import { summarizeEdgeReports } from '../../../src/features/certificates/edges/reports.ts'
 import { seal, unseal } from '../../../src/features/certificates/edges/sealing.ts'
 import { KeySharer } from '../../../src/features/certificates/edges/sharer.ts'
 import { newSecrets } from '../../../src/features/certificates/replacing.ts'
 import { emptyCertificate } from '../../../src/features/certificates/schedule.ts'
-import { CertificateStore, issuedIn, put } from '../../../src/features/certificates/store.ts'
+import {
+  CertificateStore,
+  issuedCertificates,
+  put,
+} from '../../../src/features/certificates/store.ts'
 import { parsedOrNull } from '../../../src/lib/parsed-or-null.ts'
 import type { Operation } from '../../../src/machine/kv/transaction.ts'
 import type { Labels } from '../../../src/model/rules/groups.ts'
@@ -50,7 +57,7 @@ class Cluster {
     ]),
     labels: new Map(),
   }
-  readonly #edges = new Map<string, { key: KeyObject; view: OpenedCertificates; file: string }>()
+  readonly #edges = new Map<string, { key: KeyObject; view: EdgeCertificateStore; file: string }>()
   /** every key that an edge has ever had */
   readonly #loot = new Map<string, StoreKey[]>()
   readonly #directory: string
@@ -133,7 +140,7 @@ class Cluster {
       node,
       feed: node.machine.changes,
     }
-    this.#edges.set(name, { key, file, view: new OpenedCertificates(options) })
+    this.#edges.set(name, { key, file, view: new EdgeCertificateStore(options) })
     this.roster.set(name, { name, key: publicKeyText(key), address: null, token: '', joinedAt: 0 })
     await this.label(name, labels)
   }
@@ -172,7 +179,7 @@ class Cluster {
       const shared = await readShared(this.node, NOTHING_SHARED, name)
       const known = [...(this.#loot.get(name) ?? []), ...grantedKeys(shared, name, key).values()]
       this.#loot.set(name, [...new Map(known.map(each => [each.id, each])).values()])
-      const opened = issuedIn(await view.read())
+      const opened = issuedCertificates(await view.read())
       const now = opened.map(each => readKeyFile(file)[0]?.decrypt(each.encryptedKey)).join()
       const earlier = this.served.get(name) ?? []
       if (earlier.at(-1) !== now) this.served.set(name, [...earlier, now])
@@ -289,7 +296,7 @@ longTest(
   async t => {
     const { store, placement } = await withSites(t)
     const edge = { role: 'edge', silence: null } as const
-    const { serving } = summaryOf(store.state, placement, [
+    const { serving } = summarizeEdgeReports(store.state, placement, [
       { ...edge, nodes: ['eu1'], value: { lacking: [], problem: null } },
       { ...edge, nodes: ['eu2'], value: { lacking: ['eu.test'], problem: 'its\nzone is full' } },
       { role: 'edge', nodes: ['us1'], ...silent('edge-offline', '') },

@@ -1,10 +1,10 @@
 import { setImmediate as soon } from 'node:timers/promises'
 import t from 'tap'
-import { hookTurns } from '../../../src/features/certificates/hook-turns.ts'
+import { createHookQueue } from '../../../src/features/certificates/hook-turns.ts'
 
 t.test('24 hooks that hang delay the next by less than 3 s, and are then forgotten', async t => {
   const turns: number[] = []
-  const inTurn = hookTurns(ms => {
+  const inTurn = createHookQueue(ms => {
     turns.push(ms)
     return soon()
   })
@@ -16,7 +16,7 @@ t.test('24 hooks that hang delay the next by less than 3 s, and are then forgott
 })
 
 t.test('hooks that end within their turn never overlap, also after a failure', async t => {
-  const inTurn = hookTurns(() => new Promise(() => {}))
+  const inTurn = createHookQueue(() => new Promise(() => {}))
   const events: string[] = []
   const call = (name: string) =>
     inTurn(async () => {

@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import {
-  type ReadImport,
+  type ParsedImport,
   readImport,
   withStoredIntermediates,
 } from '../../../src/features/certificates/import/import.ts'
@@ -30,7 +30,7 @@ function make(name: string, issuer: string, extensions: readonly string[], more 
 }
 
 /** @param files names in the folder, or contents */
-function read(files: string | readonly Buffer[], passphrase?: string, days = 0): ReadImport {
+function read(files: string | readonly Buffer[], passphrase?: string, days = 0): ParsedImport {
   const given =
     typeof files === 'string'
       ? files.split(' ').map(name => ({ name, bytes: bytesOf(name) }))

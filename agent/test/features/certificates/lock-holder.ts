@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { httpChallenges } from '../../../src/features/certificates/filler.ts'
-import type { Orderer } from '../../../src/features/certificates/order-context.ts'
+import type { OrdererContext } from '../../../src/features/certificates/order-context.ts'
 import { newSecrets } from '../../../src/features/certificates/replacing.ts'
 import {
   CertificateStore,
@@ -41,7 +41,7 @@ export class LockHolder {
     return this.store.state
   }
 
-  get orderer(): Orderer {
+  get orderer(): OrdererContext {
     const { signal } = this.#lock
     const nothing = () => {}
     return {
@@ -98,7 +98,7 @@ export class LockHolder {
     return true
   }
 
-  async #work(orderer: Orderer): Promise<void> {
+  async #work(orderer: OrdererContext): Promise<void> {
     for (; !orderer.lockLost.aborted; await sleep(100)) {
       await runTasks(orderer, this.store.read, () => dueTasks(this.state, Date.now()))
     }

@@ -5,21 +5,27 @@ import type { AddressInfo } from 'node:net'
 import { connect, createServer } from 'node:tls'
 import t from 'tap'
 import { OrderFailed } from '../../../src/features/certificates/order-context.ts'
-import { emptyCertificate, withNewKey } from '../../../src/features/certificates/schedule.ts'
+import {
+  emptyCertificate,
+  withOrderRestarted,
+} from '../../../src/features/certificates/schedule.ts'
 import { namesToLeaveOut } from '../../../src/features/certificates/sites/fallback.ts'
 import { CertificateIndex } from '../../../src/features/certificates/sites/needs.ts'
 import {
-  issueDue,
+  ensureRoot,
+  issueDueCertificates,
   replaceRoot,
-  usableRoot,
 } from '../../../src/features/certificates/sites/own-ca.ts'
-import { planFor } from '../../../src/features/certificates/sites/plan.ts'
-import { faultOf, stateOf } from '../../../src/features/certificates/sites/state.ts'
+import { planSiteCertificates } from '../../../src/features/certificates/sites/plan.ts'
+import {
+  describeSiteCertificate,
+  siteTlsError,
+} from '../../../src/features/certificates/sites/state.ts'
 import { LETS_ENCRYPT } from '../../../src/features/certificates/staging.ts'
 import {
   CERTIFICATES_MAX,
   type Certificate,
-  type Issued,
+  type IssuedCertificate,
   put,
   rootOf,
 } from '../../../src/features/certificates/store.ts'
@@ -33,7 +39,10 @@ const ADMIN = { isLimited: false, hasDnsHook: false }
 
 type Sites = Record<string, SiteTls>
 
-function issuedFor(names: readonly string[], more: Partial<Issued> = {}): Issued {
+function issuedFor(
+  names: readonly string[],
+  more: Partial<IssuedCertificate> = {},
+): IssuedCertificate {
   const notBefore = Date.now() - DAY_MS
   const notAfter = Date.now() + 89 * DAY_MS
   const texts = { chain: '', encryptedKey: '', fingerprint: names.join(), issuer: 'CA', serial: '' }
@@ -45,13 +54,13 @@ class Leader extends LockHolder {
   async follow(sites: Sites, { now = Date.now(), isAnswered = true } = {}): Promise<void> {
     for (let round = 0; round < 5; round++) {
       const stock = new CertificateIndex(this.state, now)
-      const plan = planFor(stock, new Map(Object.entries(sites)), () => isAnswered)
+      const plan = planSiteCertificates(stock, new Map(Object.entries(sites)), () => isAnswered)
       if (plan.certificates.size === 0) return
       await this.change(() => [
         ...[...plan.authorities].map(([id, ca]) => put('authorities', id, ca)),
         ...[...plan.certificates].map(([name, record]) => put('certificates', name, record)),
       ])
-      await issueDue(this.orderer)
+      await issueDueCertificates(this.orderer)
     }
     throw new Error('the plans do not end')
   }
@@ -71,16 +80,16 @@ class Leader extends LockHolder {
     return this.set(name, { issued, orderAt: Date.now() + 59 * DAY_MS })
   }
 
-  import(names: string[], more: Partial<Issued> = {}): Promise<void> {
+  import(names: string[], more: Partial<IssuedCertificate> = {}): Promise<void> {
     return this.set(names[0] ?? '', { issued: issuedFor(names, { origin: 'imported', ...more }) })
   }
 
   stateOf(id: string, site: SiteTls) {
-    return stateOf(new CertificateIndex(this.state, Date.now()), id, site, null)
+    return describeSiteCertificate(new CertificateIndex(this.state, Date.now()), id, site, null)
   }
 
   fault(id: string, site: SiteTls, asker = ADMIN): string | null {
-    const fault = faultOf(new CertificateIndex(this.state, Date.now()), id, site, asker)
+    const fault = siteTlsError(new CertificateIndex(this.state, Date.now()), id, site, asker)
     return fault && `${fault.field}: ${fault.message}`
   }
 
@@ -116,18 +125,21 @@ t.test("internal names get the cluster's CA, which clients accept across its cha
   t.equal(new X509Certificate(leader.get('wiki.internal')?.issued?.chain ?? '').ca, false)
 
   const renew = async () => {
-    await leader.set('wiki.internal', withNewKey(leader.get('wiki.internal') as Certificate))
-    await issueDue(leader.orderer)
+    await leader.set(
+      'wiki.internal',
+      withOrderRestarted(leader.get('wiki.internal') as Certificate),
+    )
+    await issueDueCertificates(leader.orderer)
   }
   await leader.change(() => [put('roots', '', { ...first, notAfter: Date.now() + 99 * DAY_MS })])
   await renew()
-  const extended = await usableRoot(leader.orderer)
+  const extended = await ensureRoot(leader.orderer)
   t.not(extended.pem, first.pem, 'an old root is extended')
   t.equal(await leader.visit('wiki.internal', first.pem), null)
 
   for (const round of ['a', 'a', 'b']) await replaceRoot(leader.orderer, round)
   await renew()
-  const last = await usableRoot(leader.orderer)
+  const last = await ensureRoot(leader.orderer)
   t.equal(last.bridges.length, 2)
   t.equal(await leader.visit('wiki.internal', first.pem), null, 'by the former root')
   t.equal(await leader.visit('wiki.internal', last.pem), null, 'by the new root')

@@ -3,7 +3,7 @@ import t from 'tap'
 import { siteCertificate } from '../../../../scripts/lib/site-certificate.ts'
 import { AcmeProblem } from '../../../src/features/certificates/acme-problem.ts'
 import type { Certificates } from '../../../src/features/certificates/certificates.ts'
-import { orderAfter } from '../../../src/features/certificates/orderer.ts'
+import { orderToKeepAfterError } from '../../../src/features/certificates/orderer.ts'
 import { issue } from '../../../src/features/certificates/requests.ts'
 import { emptyCertificate } from '../../../src/features/certificates/schedule.ts'
 import {
@@ -12,16 +12,23 @@ import {
   stagingConflict,
   trialDirectory,
 } from '../../../src/features/certificates/staging.ts'
-import type { Issued, State, Wanted } from '../../../src/features/certificates/store.ts'
+import type {
+  IssuedCertificate,
+  State,
+  WantedCertificate,
+} from '../../../src/features/certificates/store.ts'
 
 const STAGING = 'https://acme-staging-v02.api.letsencrypt.org/directory'
 const PRIVATE = 'https://ca.staging.example/acme'
 
-function wanted(directory: string, ...names: string[]): Wanted {
+function wanted(directory: string, ...names: string[]): WantedCertificate {
   return { names, settings: { directory, dns: false, keyType: 'ecdsa', profile: null }, list: null }
 }
 
-function stateWith(given: Partial<Issued>, request: Wanted | null = null): State {
+function stateWith(
+  given: Partial<IssuedCertificate>,
+  request: WantedCertificate | null = null,
+): State {
   const names = ['shop.test', '*.shop.test']
   const issued = { names, issuer: 'CA', notAfter: 2 * Date.now(), origin: 'issued', ...given }
   const certificate = { ...emptyCertificate('shop.test'), issued, wanted: request }
@@ -82,9 +89,9 @@ t.test('an order is kept until it has been missing for long, or has expired', as
   const answer = (status: number) => new AcmeProblem({ status, headers: {}, data: {} })
   const order = { encryptedKey: '', url: 'https://ca.test/1', challenges: [], expires: 1e9 }
   const missing = { ...order, refusedSince: 0 }
-  t.strictSame(orderAfter(order, answer(404), 0), missing)
-  t.strictSame(orderAfter(missing, answer(404), 899_000), missing)
-  t.equal(orderAfter(missing, answer(404), 900_000), null)
-  t.strictSame(orderAfter(missing, answer(500), 900_000), order)
-  t.equal(orderAfter(order, new Error('still processing'), 2e9), null)
+  t.strictSame(orderToKeepAfterError(order, answer(404), 0), missing)
+  t.strictSame(orderToKeepAfterError(missing, answer(404), 899_000), missing)
+  t.equal(orderToKeepAfterError(missing, answer(404), 900_000), null)
+  t.strictSame(orderToKeepAfterError(missing, answer(500), 900_000), order)
+  t.equal(orderToKeepAfterError(order, new Error('still processing'), 2e9), null)
 })

@@ -5,7 +5,11 @@ import { problemLines, statusProblems } from '../../../src/features/cluster/cli/
 import { sitesLine } from '../../../src/features/cluster/cli/sites-line.ts'
 import { statusText } from '../../../src/features/cluster/cli/status-text.ts'
 import type { EdgeFleet } from '../../../src/features/fleet/commands.ts'
-import { conditionsOf, type Facts, HEALTH_ALERTS } from '../../../src/features/fleet/conditions.ts'
+import {
+  evaluateAlerts,
+  HEALTH_ALERTS,
+  type NodeAlertFacts,
+} from '../../../src/features/fleet/conditions.ts'
 import type { GatewayReport } from '../../../src/model/gateways/report.ts'
 import { toleranceOf } from '../../../src/model/tolerance.ts'
 import type { Serving, ServingProblem } from '../../../src/model/traffic/problems.ts'
@@ -131,9 +135,9 @@ t.test('a cause is shown once, with the sites that it affects', async t => {
 })
 
 t.test("the problems of a member's disk and data are shown, as on the page", async t => {
-  const health = (facts: Partial<Facts>) => {
+  const health = (facts: Partial<NodeAlertFacts>) => {
     const all = { notReady: '', quarantine: null, check: null, structure: null, ...facts }
-    return { problems: conditionsOf(all, [], 0).filter(({ alert }) => HEALTH_ALERTS.has(alert)) }
+    return { problems: evaluateAlerts(all, [], 0).filter(({ alert }) => HEALTH_ALERTS.has(alert)) }
   }
   const headlines = (nodes: readonly MemberStatus[]) =>
     linesOf(nodes).filter(line => /^(?:problem|warning|nothing)/.test(line))

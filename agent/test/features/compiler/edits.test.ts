@@ -10,7 +10,7 @@ import { differingFile, meaningOf, presumedLoaded } from '../../../src/compiler/
 import { NO_PART } from '../../../src/compiler/process/generations.ts'
 import type { MemberStatus, Status } from '../../../src/features/cluster/cli/member-statuses.ts'
 import { statusProblems } from '../../../src/features/cluster/cli/problems.ts'
-import { conditionsOf } from '../../../src/features/fleet/conditions.ts'
+import { evaluateAlerts } from '../../../src/features/fleet/conditions.ts'
 import { statusFields } from '../../../src/legacy/model/older-agents.ts'
 import { condition, type Reason } from '../../../src/model/gateways/reasons.ts'
 import { notesOf } from '../../../src/model/gateways/state.ts'
@@ -111,7 +111,7 @@ t.test('status shows it once, also in a cluster with certificates but no rules',
   ])
   const rules = { ...SETTLED, ...status, state: 'none' }
   const node = { notReady: '', quarantine: null, check: null, structure: null }
-  t.strictSame(conditionsOf({ ...node, rules }, [], 0), [
+  t.strictSame(evaluateAlerts({ ...node, rules }, [], 0), [
     { alert: 'RaftNginxRulesNotCompiled', since: 0, detail: 'held: edit' },
   ])
   t.strictSame(notesOf(rules), ['problem: held: edit'])

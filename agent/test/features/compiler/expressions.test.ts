@@ -3,7 +3,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { readEntries } from '../../../src/features/apply/file/entries.ts'
-import { sectionsOf } from '../../../src/features/apply/file/sections.ts'
+import { fileSections } from '../../../src/features/apply/file/sections.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
 import {
   type Directive,
@@ -84,7 +84,7 @@ function filesIn(folder: string, suffix: string): [name: string, text: string][]
 }
 
 async function renderedRecipe([name, text]: readonly [string, string]): Promise<[string, string]> {
-  const { entries } = await readEntries(text, sectionsOf(RULE_KINDS))
+  const { entries } = await readEntries(text, fileSections(RULE_KINDS))
   const sites = entries.filter(({ section }) => section.kind.name === 'site')
   const files = fixtureFiles({
     sites: Object.fromEntries(sites.map(({ id, fields }) => [id, fields])),

@@ -3,8 +3,8 @@
 import t, { type Test } from 'tap'
 import { BLOCKED_MS } from '../../../src/compiler/process/blocked.ts'
 import { Gateways } from '../../../src/features/compiler/gateways.ts'
-import { BEHIND_MS, type Facts, Reporter } from '../../../src/features/compiler/report.ts'
-import { conditionsOf } from '../../../src/features/fleet/conditions.ts'
+import { BEHIND_MS, Reporter, type ReportInputs } from '../../../src/features/compiler/report.ts'
+import { evaluateAlerts } from '../../../src/features/fleet/conditions.ts'
 import {
   conditionsOf as conditionsOfReport,
   statusFields,
@@ -29,24 +29,24 @@ const ABSENT = {
   isSettled: false,
 } as const
 
-function factsOf(rules: GatewayRules, rest: Partial<Facts> = {}): Facts {
+function factsOf(rules: GatewayRules, rest: Partial<ReportInputs> = {}): ReportInputs {
   const state = { ...rules, conditions: conditionsOfReport(rules) }
   const flags = { hasRules: true, hasSites: true, hasNginx: true, lacksCertificates: false }
   return { state, ...flags, memoryProblem: '', ...rest }
 }
 
 /** The state and the alerts after these facts have held for a while. */
-function verdictOn(facts: Facts, reporter = new Reporter()): string {
+function verdictOn(facts: ReportInputs, reporter = new Reporter()): string {
   reporter.report(facts, 0)
   const rules = reporter.report(facts, BEHIND_MS)
   const node = { notReady: '', quarantine: null, check: null, structure: null }
-  const alerts = conditionsOf({ ...node, rules }, [], 0)
+  const alerts = evaluateAlerts({ ...node, rules }, [], 0)
   return [rules.state, ...alerts.map(({ alert, detail }) => `${alert}: ${detail}`)].join(', ')
 }
 
 t.test('each situation has its word and its alert', async t => {
   const manual = { ...LATE, reload: 'manual', waiting: 'manual' } as const
-  const cases: readonly (readonly [Facts, string])[] = [
+  const cases: readonly (readonly [ReportInputs, string])[] = [
     [factsOf(SETTLED), 'compiled'],
     [factsOf({ ...manual, hasMemory: true, inForce: 7 }), 'live'],
     [factsOf({ ...SETTLED, ...ABSENT }), 'live, RaftNginxRulesNotCompiled: no compiler'],

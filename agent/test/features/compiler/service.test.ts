@@ -102,7 +102,7 @@ t.test('a request to compile ends with the report on it, or with its signal', as
 t.test('a compiler that hangs counts as absent', async t => {
   const clock = new ManualClock()
   const { service } = new FakeRules({ reload: 'auto', clock })
-  service.takeReport(REPORT)
+  service.recordReport(REPORT)
   t.match(service.state(), { compiler: 'running', compiled: 1 })
   const known = { waits: false, cursor: null, edition: null, partDigest: null, order: null }
   await service.poll(known, new AbortController().signal)
@@ -127,7 +127,7 @@ t.test('a compiler with many sites may be silent for longer', async t => {
   const rules = new FakeRules({ reload: 'auto', clock })
   const { service } = rules
   rules.siteCount = 5_000
-  service.takeReport(REPORT)
+  service.recordReport(REPORT)
   const known = { waits: false, cursor: null, edition: null, partDigest: null, order: null }
   await service.poll(known, new AbortController().signal)
   clock.advance(54_999)
@@ -163,6 +163,6 @@ t.test('the backends of sites are not active before a compiler has reported', as
   t.strictSame(indexesOf(start('manual', 1)), active, 'with the snippets')
   const rules = start('auto', 1)
   t.strictSame(indexesOf(rules), { inForce: 0, exceptBackends: 1 })
-  rules.service.takeReport({ ...REPORT, hasMemory: true })
+  rules.service.recordReport({ ...REPORT, hasMemory: true })
   t.strictSame(indexesOf(rules), active)
 })

@@ -3,7 +3,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import t, { type Test } from 'tap'
 import { fetchAnswer, parseEndpoint } from '../../../src/cli/endpoint.ts'
-import { agentConnections } from '../../../src/features/config-sync/companion/agent-connections.ts'
+import { createTrustedConnections } from '../../../src/features/config-sync/companion/agent-connections.ts'
 import type { Owner } from '../../../src/os/tcp-owner.ts'
 
 const AGENT = 70_001
@@ -15,7 +15,7 @@ async function companionOf(t: Test, agentUid: number | null, owners?: Owner[]) {
   server.on('connection', () => seen.connections++).listen(0, '127.0.0.1')
   await once(server, 'listening')
   const told = owners && { ofOtherEnd: async () => owners.shift() ?? null }
-  const connections = agentConnections(() => agentUid, told)
+  const connections = createTrustedConnections(() => agentUid, told)
   t.teardown(() => {
     connections.destroy()
     server.close()

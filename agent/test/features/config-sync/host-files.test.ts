@@ -14,7 +14,7 @@ import {
 import { dirname, join } from 'node:path'
 import t from 'tap'
 import { NGINX, temporaryFolder } from '../../../../njs/test/gateway/mock-cluster.ts'
-import { layoutOf } from '../../../src/features/config-sync/cli/directory.ts'
+import { requireValidLayout } from '../../../src/features/config-sync/cli/directory.ts'
 import { readNginxFolder } from '../../../src/features/config-sync/cli/nginx-folder.ts'
 import { ReleaseNginx } from '../../../src/features/config-sync/companion/release-nginx.ts'
 import { ReleaseStore } from '../../../src/features/config-sync/companion/release-store.ts'
@@ -63,7 +63,7 @@ store.open()
 
 /** @returns nginx's objection, or `installed` */
 async function arrive(files: Files): Promise<string> {
-  const layout = layoutOf(files, '')
+  const layout = requireValidLayout(files, '')
   const { directory } = store.write(layout.files, { index: 1, digest: layout.digest })
   const result = await nginx.check(directory)
   if (result.kind !== 'passed') return result.kind === 'refused' ? result.message : result.kind
@@ -147,7 +147,7 @@ t.test('no file gets more readers than it has', { skip: process.getuid?.() !== 0
   t.equal(await arrive(new Map()), 'installed')
   t.equal(modes(names.slice(2)), '600 root\n', "the host's own file comes back as it was")
   const twice = new Map(closed).set('etc/nginx/.htpasswd', Buffer.from('a'))
-  t.throws(() => layoutOf(twice, ''), { message: 'has the same path' })
+  t.throws(() => requireValidLayout(twice, ''), { message: 'has the same path' })
 })
 
 t.test('a pattern needs the files that it matches elsewhere', async t => {
@@ -183,5 +183,5 @@ t.test('a key cannot name any other file', async t => {
     'etc/nginx/conf.d/raft-nginx.conf',
     'etc/nginx/raft-compiled/sites.conf',
   ])
-    t.throws(() => layoutOf(new Map([[name, Buffer.from('a')]]), ''), { message: name })
+    t.throws(() => requireValidLayout(new Map([[name, Buffer.from('a')]]), ''), { message: name })
 })

@@ -9,7 +9,7 @@ import {
 } from 'node:fs'
 import { dirname, join } from 'node:path'
 import t, { type Test } from 'tap'
-import { takenNames } from '../../../src/features/config-sync/companion/taken-names.ts'
+import { findTakenNames } from '../../../src/features/config-sync/companion/taken-names.ts'
 import { conditionOf } from '../../../src/features/config-sync/revisions/trials.ts'
 import { run } from '../../cli/harness.ts'
 import { realAgent } from '../../http/real-agent.ts'
@@ -271,6 +271,6 @@ t.test("which servers take a name of the host's own site", async t => {
       '/n/tls.conf': 'listen 127.0.0.1:443 ssl;',
       '/r/a.conf': `server { ${pushed} }`,
     }).map(([path, text]) => `# configuration file ${path}:\n${text}\n`)
-    t.equal(takenNames(dump.join(''), '/r').length, count, `${own} ${pushed}`)
+    t.equal(findTakenNames(dump.join(''), '/r').length, count, `${own} ${pushed}`)
   }
 })

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { ConfigSyncTracker } from '../../../src/features/config-sync/status.ts'
-import type { Rule } from '../../../src/features/tokens/token.ts'
+import type { PrefixRule } from '../../../src/features/tokens/token.ts'
 import { serve, WAYS } from '../../http/harness.ts'
 import { parseMetrics } from '../../http/metrics-text.ts'
 import { request } from '../../http/raw-client.ts'
@@ -61,14 +61,14 @@ t.test('with tokens on, a report needs the right to read all configuration keys'
   const { tcp } = await serve(t, { configSync: new ConfigSyncTracker('nginx/') })
   const { secret: admin } = await bootstrap(tcp)
   const report = { line: 'PUT /v1/cluster/structure', body: JSON.stringify(REPORT) }
-  const status = async (...rules: Rule[]) => {
+  const status = async (...rules: PrefixRule[]) => {
     const { secret } = await create(tcp, admin, { rules })
     return (await send(tcp, secret, report)).status
   }
   t.equal((await send(tcp, null, report)).status, 401)
   t.equal(await status({ prefix: 'nginx/', access: 'read' }), 200)
   t.equal(await status({ prefix: 'nginx/http.d/', access: 'read' }), 403)
-  const allBut: Rule[] = [
+  const allBut: PrefixRule[] = [
     { prefix: '', access: 'write' },
     { prefix: 'nginx/certs/', access: 'deny' },
   ]

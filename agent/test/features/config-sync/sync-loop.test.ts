@@ -16,7 +16,7 @@ import {
   type SyncAgent,
 } from '../../../src/features/config-sync/companion/sync-loop.ts'
 import { UpstreamAddresses } from '../../../src/features/config-sync/companion/upstream-addresses.ts'
-import { WorkerBound } from '../../../src/features/config-sync/companion/worker-bound.ts'
+import { OldWorkerLimiter } from '../../../src/features/config-sync/companion/worker-bound.ts'
 
 /** An agent whose index the test changes. It reports a change at once. */
 class FakeAgent implements SyncAgent {
@@ -86,7 +86,7 @@ async function started(t: Test, draining = () => 0, blockedMs = DEFAULT_INTERVAL
     configSync,
     agent,
     intervals,
-    oldWorkers: new WorkerBound({
+    oldWorkers: new OldWorkerLimiter({
       nginx: { masterPid: () => 1, drainingWorkers: draining, workers: () => [] },
       settings: { oldWorkers: 'wait' },
       now: () => 0,

@@ -1,7 +1,7 @@
 /** Old workers with WebSockets hold no change of config sync back. */
 import t from 'tap'
 import { FINISH_MS, OldWorkers } from '../../../src/compiler/process/old-workers.ts'
-import { WorkerBound } from '../../../src/features/config-sync/companion/worker-bound.ts'
+import { OldWorkerLimiter } from '../../../src/features/config-sync/companion/worker-bound.ts'
 
 const WORKER_BYTES = 10 * 2 ** 20
 
@@ -25,7 +25,7 @@ function gatewayWith(oldWorkersMb: number) {
     workers: () => state.pids.map(pid => ({ pid, isDraining: pid !== state.pids.at(-1) })),
   }
   const settings = { oldWorkers: 'retire', oldWorkersMb } as const
-  const bound = new WorkerBound({ nginx, settings, now: () => state.now }, oldWorkers)
+  const bound = new OldWorkerLimiter({ nginx, settings, now: () => state.now }, oldWorkers)
   const reload = () => state.pids.push((state.pids.at(-1) ?? 0) + 1)
   return { state, bound, reload }
 }

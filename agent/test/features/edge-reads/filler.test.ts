@@ -9,9 +9,9 @@ import { CacheFiller } from '../../../src/features/edge-reads/filler.ts'
 import type { RowUpdate } from '../../../src/features/edge-reads/rows.ts'
 import {
   type CacheSource,
+  createCacheSource,
   type EntryChange,
   type NodeParts,
-  sourceOf,
 } from '../../../src/features/edge-reads/source.ts'
 import { NO_ACL } from '../../../src/features/tokens/acl.ts'
 import { ChangeFeed } from '../../../src/machine/kv/change-feed.ts'
@@ -367,7 +367,7 @@ t.test('a repaired node fills nginx only once it has its snapshot', async t => {
     return { kind: 'page', rows: [] }
   }
   const node = { status: () => status, query } as unknown as NodeParts['node']
-  const source = sourceOf({ feed: new ChangeFeed(), acl: NO_ACL, node })
+  const source = createCacheSource({ feed: new ChangeFeed(), acl: NO_ACL, node })
   const { filler, pauses } = fillerWith(nginxWith(new MapDict()), source)
   t.teardown(() => filler.stop())
   while (pauses.length < 8) await new Promise(setImmediate)

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { fullCopy } from '../../../src/features/edge-reads/batch.ts'
+import { fullCopyBatches } from '../../../src/features/edge-reads/batch.ts'
 import { Store } from './remembering-store.ts'
 
 t.test('a copy of some prefixes does not read the other keys', async t => {
@@ -8,7 +8,7 @@ t.test('a copy of some prefixes does not read the other keys', async t => {
   store.write([...others, 'm', 'm/', 'm/1', 'm/2', 'm0', 'x1', '\0token'], false)
   const pages = t.capture(store, 'rowsAfter', store.rowsAfter)
   const keys: string[] = []
-  for await (const { ops = [] } of fullCopy(store, ['x', 'm%2F', 'q', '%00'], {
+  for await (const { ops = [] } of fullCopyBatches(store, ['x', 'm%2F', 'q', '%00'], {
     id: 'c',
     knownAt: () => 0,
   }))

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { Overflow } from '../../../src/features/edge-reads/overflow.ts'
-import { ReadKeys } from '../../../src/features/edge-reads/read-keys.ts'
+import { PartialCopyKeys } from '../../../src/features/edge-reads/read-keys.ts'
 
 const THEN = { now: 0, deletions: 5, capacity: 100 }
 
@@ -15,7 +15,7 @@ t.test('all keys are tried again only if they may fit now', async t => {
 })
 
 t.test('a value that grows large leaves the copy', async t => {
-  const keys = new ReadKeys()
+  const keys = new PartialCopyKeys()
   const key = Buffer.from('a')
   const large = Buffer.alloc(16 * 1024 + 1)
   t.notOk(keys.want({ key, value: large }))
@@ -28,7 +28,7 @@ t.test('a value that grows large leaves the copy', async t => {
 })
 
 t.test('a key that keeps changing leaves the copy, once nginx has deleted its row', async t => {
-  const keys = new ReadKeys()
+  const keys = new PartialCopyKeys()
   const change = { key: Buffer.from('a'), value: Buffer.from('1'), row: null }
   const sent = (...indexes: number[]) =>
     keys

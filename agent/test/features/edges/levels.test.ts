@@ -65,21 +65,21 @@ class Fleet {
 t.test('old and unseen edges hold the level back until they are upgraded or removed', async t => {
   const fleet = new Fleet()
   const levels = fleet.newLeader()
-  t.equal(await levels.readable(), FEATURE_LEVEL, 'without edges')
+  t.equal(await levels.highestReadableLevel(), FEATURE_LEVEL, 'without edges')
   await fleet.set('a', 'new')
   await fleet.set('b', 'old')
   await fleet.set('c', 'off')
   await levels.survey()
-  t.equal(await levels.readable(), 4)
+  t.equal(await levels.highestReadableLevel(), 4)
   t.match(
     withOlderEdges('refused', fleet.roster.namesBelow(FEATURE_LEVEL)),
     /^refused\. .*older or unreachable: b, c\. Upgrade .* raft-nginx remove NAME$/,
   )
   await fleet.set('b', 'new')
   await levels.survey()
-  t.equal(await levels.readable(), 4)
+  t.equal(await levels.highestReadableLevel(), 4)
   await fleet.set('c', null)
-  t.equal(await levels.readable(), FEATURE_LEVEL)
+  t.equal(await levels.highestReadableLevel(), FEATURE_LEVEL)
 })
 
 for (const [state, level] of [
@@ -92,9 +92,9 @@ for (const [state, level] of [
     await fleet.set('a', 'new')
     await fleet.newLeader().survey()
     await fleet.set('a', state)
-    t.equal(await fleet.newLeader().readable(), level)
+    t.equal(await fleet.newLeader().highestReadableLevel(), level)
     await fleet.set('a', 'off')
-    t.equal(await fleet.newLeader().readable(), level, 'and stays so when it is off')
+    t.equal(await fleet.newLeader().highestReadableLevel(), level, 'and stays so when it is off')
   })
 }
 

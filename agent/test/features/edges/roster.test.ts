@@ -4,7 +4,7 @@ import t from 'tap'
 import { RosterDraft } from '../../../src/edges/roster/draft.ts'
 import { Roster } from '../../../src/edges/roster/roster.ts'
 import { voterFeedEdit, voterFeedsIn } from '../../../src/edges/roster/voter-feeds.ts'
-import { planEdges } from '../../../src/features/enrolment/edge-admission.ts'
+import { planEdgeAdmissions } from '../../../src/features/enrolment/edge-admission.ts'
 import type { Applicant } from '../../../src/features/enrolment/edge-messages.ts'
 import { assert } from '../../../src/lib/assert.ts'
 import { JOIN_TOKEN_PREFIX } from '../../../src/platform/join-records.ts'
@@ -55,7 +55,7 @@ class Cluster {
     const applicants = some.map(({ key = '', ...rest }) => {
       return { step: 'join' as const, names: [key], address: null, key, ...rest }
     })
-    const verdicts = planEdges(state, draft, { token: TOKEN, applicants })
+    const verdicts = planEdgeAdmissions(state, draft, { token: TOKEN, applicants })
     if (this.#keys === null) this.edit([...roster.editsFor(draft.edges), ...draft.edits])
     else await commit(this.node, [...roster.operationsFor(draft.edges), ...draft.operations])
     return verdicts.map(each => ('why' in each ? each.why : each.node))

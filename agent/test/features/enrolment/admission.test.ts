@@ -4,16 +4,16 @@ import {
   type ClusterState,
   listTokens,
   planAdmission,
-  planEntry,
-  planTidying,
-  WITHOUT_ROLE,
+  planTokenCleanup,
+  planTokenEntry,
+  ROLELESS_TOKENS_PERMISSION,
 } from '../../../src/features/enrolment/admission.ts'
 import { newCa } from '../../../src/features/enrolment/ca.ts'
 import {
   createJoinToken,
-  factsOf,
-  isTokenProof,
+  isValidTokenProof,
   parseJoinToken,
+  readTokenFacts,
   tokenProof,
 } from '../../../src/features/enrolment/join-token.ts'
 import type { AdmissionRequest, TokenEntry } from '../../../src/features/enrolment/messages.ts'
@@ -78,7 +78,7 @@ class Cluster {
   }
 
   enter(token: TokenEntry): void {
-    this.write(...planEntry(this.state, token, 'n1'))
+    this.write(...planTokenEntry(this.state, token, 'n1'))
   }
 
   plan(token: TokenEntry, name: string, more: Partial<AdmissionRequest> = {}) {
@@ -165,7 +165,7 @@ t.test('a token ends when it is revoked, expires, or its voter is removed', asyn
   t.throws(() => cluster.join(replica, 'a'), /was revoked/)
   cluster.change({ kind: 'remove', id: asNodeId('n1') })
   t.throws(() => cluster.join(voter, 'n1'), /was revoked/)
-  cluster.write(...planTidying(cluster.state))
+  cluster.write(...planTokenCleanup(cluster.state))
   cluster.join(any, 'n1', { voter: true })
   cluster.connect('n1')
   cluster.change({ kind: 'promote', id: asNodeId('n1') })
@@ -174,7 +174,7 @@ t.test('a token ends when it is revoked, expires, or its voter is removed', asyn
   t.notOk(hasTokenWithoutRole(cluster.state.ledger, HOUR_MS))
   cluster.nowMs = HOUR_MS
   t.throws(() => cluster.join(any, 'b'), /expired/)
-  cluster.write(...planTidying(cluster.state))
+  cluster.write(...planTokenCleanup(cluster.state))
   t.equal(cluster.state.ledger.list('join/').size, 0)
 })
 
@@ -198,10 +198,11 @@ t.test(
     t.strictSame(open.tokens, ['any null [a]'])
     exposed.write(revocationEdit(exposed.state.ledger, { keys: [], exposed: ['ca'] }))
     t.throws(() => exposed.join(old, 'a'), /does not have it/)
-    exposed.write(...planTidying(exposed.state))
+    exposed.write(...planTokenCleanup(exposed.state))
     t.notOk(hasTokenWithoutRole(exposed.state.ledger, 0))
     revoked.enter({ ...old, revoked: true })
-    for (const each of [open, closed]) each.write({ name: CLOSED_PREFIX + WITHOUT_ROLE, value: '' })
+    for (const each of [open, closed])
+      each.write({ name: CLOSED_PREFIX + ROLELESS_TOKENS_PERMISSION, value: '' })
     t.throws(() => closed.join(old, 'b'), /does not have it/)
     for (const each of [open, revoked]) t.throws(() => each.join(old, 'b'), /was revoked/)
     t.throws(() => closed.enter(old), /add --voter, --replica or --edge/)
@@ -229,16 +230,21 @@ t.test("the CA's key and a token's id do not give the proof of a token with a ro
   for (const role of ['voter', 'replica', 'any'] as const) {
     const token = make(role)
     const other = make(role)
-    t.match(factsOf(token), { role, expires: HOUR_MS })
-    t.not(factsOf(token).hash, factsOf(other).hash)
-    t.ok(isTokenProof(ca, token, 'text', tokenProof(token, 'text')))
+    t.match(readTokenFacts(token), { role, expires: HOUR_MS })
+    t.not(readTokenFacts(token).hash, readTokenFacts(other).hash)
+    t.ok(isValidTokenProof(ca, token, 'text', tokenProof(token, 'text')))
     for (const proof of ['', tokenProof(token, 'other'), tokenProof(other, 'text')]) {
-      t.notOk(isTokenProof(ca, token, 'text', proof))
+      t.notOk(isValidTokenProof(ca, token, 'text', proof))
     }
-    const needsCa = !isTokenProof(await newCa('prod'), token, 'text', tokenProof(token, 'text'))
+    const needsCa = !isValidTokenProof(
+      await newCa('prod'),
+      token,
+      'text',
+      tokenProof(token, 'text'),
+    )
     t.equal(needsCa, role === 'any')
     for (const id of [token.id.subarray(1), Buffer.concat([token.id, Buffer.of(0)])]) {
-      t.notOk(isTokenProof(ca, { id }, 'text', tokenProof(token, 'text')))
+      t.notOk(isValidTokenProof(ca, { id }, 'text', tokenProof(token, 'text')))
     }
   }
 })

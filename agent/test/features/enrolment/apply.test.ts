@@ -3,7 +3,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import t from 'tap'
 import { EXIT } from '../../../src/cli/command-error.ts'
-import { apply } from '../../../src/features/enrolment/commands.ts'
+import { sendApplication } from '../../../src/features/enrolment/commands.ts'
 
 t.test('join says what to do after a lost response', async t => {
   const server = createServer(request => request.socket.destroy()).listen(0, '127.0.0.1')
@@ -16,11 +16,11 @@ t.test('join says what to do after a lost response', async t => {
   }
   const application = { names: ['gw2'], raftBind: '127.0.0.2:8186', voter: true, publicKey: '' }
 
-  await t.rejects(apply(contact, { ...application, step: 'check' }), {
+  await t.rejects(sendApplication(contact, { ...application, step: 'check' }), {
     exitCode: EXIT.unsettled,
     message: /Nothing was changed\./,
   })
-  await t.rejects(apply(contact, { ...application, step: 'join' }), {
+  await t.rejects(sendApplication(contact, { ...application, step: 'join' }), {
     exitCode: EXIT.unsettled,
     message: /\nThe cluster may have added this host\. Run this command again/,
   })

@@ -6,13 +6,13 @@ import { join } from 'node:path'
 import t from 'tap'
 import { DEFAULT_SHAPE, placeOf } from '../../../../scripts/lib/layout.ts'
 import { sendAsNode } from '../../../src/cli/local-agent.ts'
-import { type Ca, certify, newCa, readCa } from '../../../src/features/enrolment/ca.ts'
+import { type Ca, certifyNodeKey, newCa, readCa } from '../../../src/features/enrolment/ca.ts'
 import { joiningAddress } from '../../../src/features/enrolment/cli/addresses.ts'
 import { createJoinToken, parseJoinToken } from '../../../src/features/enrolment/join-token.ts'
 import {
   CA_KEY_PATH,
   ENROLMENT_PATH,
-  signatureOf,
+  signStatement,
 } from '../../../src/features/enrolment/messages.ts'
 import { assert } from '../../../src/lib/assert.ts'
 import { type SendToAgent, sendToOperatorPort } from '../../../src/platform/agent-client.ts'
@@ -56,7 +56,7 @@ async function restartWith(daysLeft: number, ...hosts: readonly EnrolledHost[]):
     }
     writeFileSync(
       host.tls('node.pem'),
-      await certify(authority(), subject, Date.now() + (daysLeft - 365) * DAY_MS),
+      await certifyNodeKey(authority(), subject, Date.now() + (daysLeft - 365) * DAY_MS),
     )
     appendFileSync(host.tls('node.pem'), readFileSync(host.tls('node.key')))
     host.start()
@@ -238,7 +238,7 @@ t.test('the key of the CA goes to no read replica, and not over plain HTTP', asy
       readFileSync(join(host.places.data, 'identity.json'), 'utf8'),
     )
     const message = host.certificate.toString()
-    const proof = signatureOf(
+    const proof = signStatement(
       ['ca-key', message, incarnation],
       createPrivateKey(readFileSync(host.tls('node.key'))),
     )

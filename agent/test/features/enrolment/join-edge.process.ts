@@ -5,7 +5,7 @@ import t from 'tap'
 import { DEFAULT_SHAPE, placeOf } from '../../../../scripts/lib/layout.ts'
 import { createTreeKey } from '../../../src/edges/roster/keys.ts'
 import { parseAddress } from '../../../src/features/enrolment/cli/addresses.ts'
-import { apply } from '../../../src/features/enrolment/cli/apply.ts'
+import { sendApplication } from '../../../src/features/enrolment/cli/apply.ts'
 import {
   type ApplicationFields,
   EdgeContact,
@@ -68,7 +68,7 @@ async function applyAt(
   key = createTreeKey(),
 ) {
   const contact = await EdgeContact.open(parseAddress(at), tokenOf(text), { timeoutMs: 120_000 })
-  return contact.apply({ step: 'join', names: ['e'], address: null, ...wish }, key).then(
+  return contact.sendApplication({ step: 'join', names: ['e'], address: null, ...wish }, key).then(
     ({ node }) => node,
     (error: Error) => error.message,
   )
@@ -130,7 +130,13 @@ t.test('nobody takes the name of an edge, and its token makes no member', async 
   const contact = { member: gw1.address, token: tokenOf(shared.token), timeoutMs: 60_000 }
   const publicKey = keyText(createKeyPair().publicKey)
   await t.rejects(
-    apply(contact, { step: 'join', names: ['r'], raftBind: CLOSED, voter: false, publicKey }),
+    sendApplication(contact, {
+      step: 'join',
+      names: ['r'],
+      raftBind: CLOSED,
+      voter: false,
+      publicKey,
+    }),
     /is for an edge/,
   )
 })

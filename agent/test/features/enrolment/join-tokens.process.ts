@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import t from 'tap'
 import { DEFAULT_SHAPE, placeOf } from '../../../../scripts/lib/layout.ts'
 import { buildOfCommit, RELEASES } from '../../../../scripts/lib/other-builds.ts'
-import { apply } from '../../../src/features/enrolment/cli/apply.ts'
+import { sendApplication } from '../../../src/features/enrolment/cli/apply.ts'
 import { requireCa } from '../../../src/features/enrolment/cli/invitation.ts'
 import { createJoinToken, parseJoinToken } from '../../../src/features/enrolment/join-token.ts'
 import type { Application } from '../../../src/features/enrolment/messages.ts'
@@ -52,7 +52,7 @@ function applyAt(host: EnrolledHost, text: string, at: number, more: Partial<App
   const token = parseJoinToken(text)
   assert(token !== null, 'the token is whole')
   const { publicKey } = createKeyPair()
-  return apply(
+  return sendApplication(
     { member: host.address, token, timeoutMs: 60_000 },
     {
       step: 'join',

@@ -5,7 +5,7 @@ import t from 'tap'
 import { DEFAULT_SHAPE, placeOf } from '../../../../scripts/lib/layout.ts'
 import { sendAsNode } from '../../../src/cli/local-agent.ts'
 import type { Config } from '../../../src/config/config.ts'
-import { certify, readCa } from '../../../src/features/enrolment/ca.ts'
+import { certifyNodeKey, readCa } from '../../../src/features/enrolment/ca.ts'
 import { assert } from '../../../src/lib/assert.ts'
 import { createKeyPair, keyText } from '../../../src/os/key-pairs.ts'
 import { roleInCertificate } from '../../../src/peers/credentials.ts'
@@ -185,7 +185,7 @@ t.test('a removed voter stays out, whatever its ca.key signs', async t => {
   for (const node of [gw1, gw2, gw3].map(({ config }) => config.nodeId)) {
     const { publicKey, privateKey } = createKeyPair()
     const subject = { cluster: 'prod', node, role: 'voter', hosts: [], publicKey } as const
-    writeFileSync(cert, await certify(authority, subject, Date.now()))
+    writeFileSync(cert, await certifyNodeKey(authority, subject, Date.now()))
     writeFileSync(key, keyText(privateKey), { mode: 0o600 })
     const peers = { kind: 'certificates', ca: gw3.tls('ca.pem'), cert, key } as const
     const as = { ...gw3.config, nodeId: node, peers }

@@ -7,11 +7,11 @@ import type { GuardContext, RuleDiff } from '../../../src/changes/guards/guard.t
 import { kindNamed, parseRule, splitName } from '../../../src/changes/plan/validation.ts'
 import { Replay } from '../../../src/features/explain/replay.ts'
 import { replayGuard } from '../../../src/features/explain/replay-guard.ts'
-import { forecastOf, unexpectedRefusals } from '../../../src/features/rollouts/forecast.ts'
+import { forecastImpacts, unexpectedRefusals } from '../../../src/features/rollouts/forecast.ts'
 import { ByPath } from '../../../src/features/traffic/by-path.ts'
 import { RequestSample, STRATA_MAX } from '../../../src/features/traffic/request-sample.ts'
 import { RecentLines } from '../../../src/features/traffic/requests/recent.ts'
-import { mergeUsage, usage, usageOf } from '../../../src/features/traffic/usage.ts'
+import { buildOwnUsage, mergeUsage, usage } from '../../../src/features/traffic/usage.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
 import { hashPassword } from '../../../src/model/sites/passwords.ts'
 import { listen } from '../../../src/os/sockets.ts'
@@ -49,7 +49,9 @@ function gatewayUsage() {
     )
     for (const tally of talliesOf(lines)) for (const each of [byPath, sample]) each.add(tally)
   }
-  return usage.parse(usageOf({ byPath, sample, recent: { of: () => [] } }, [NAME], START + 60))
+  return usage.parse(
+    buildOwnUsage({ byPath, sample, recent: { of: () => [] } }, [NAME], START + 60),
+  )
 }
 
 const USAGE = gatewayUsage()
@@ -88,7 +90,7 @@ async function verdict(writes: Rules, expected: string[], usages = [USAGE, USAGE
     writes: new Map(changes.map(({ kind, id, after }) => [`${kind}/${id}`, after])),
     before: (name: string) => ({ ...site({}), ...stored })[name] ?? null,
   }
-  return unexpectedRefusals(await forecastOf(replay, write), expected as never, write)
+  return unexpectedRefusals(await forecastImpacts(replay, write), expected as never, write)
 }
 
 const site = (fields: object): Rules => ({ [`site/${NAME}`]: { ...SHOP, ...fields } })
@@ -204,7 +206,7 @@ function fleetUsages(addressOf = (turn: number) => `10.0.0.${100 + (turn % 20)}`
       for (const tally of talliesOf([line(fields, START + second)]))
         for (const each of Object.values(sources)) each.add(tally)
     }
-    return usage.parse(usageOf(sources, [NAME], START + 89))
+    return usage.parse(buildOwnUsage(sources, [NAME], START + 89))
   })
 }
 

@@ -1,11 +1,11 @@
 /** What operators see of 1,000 edges. */
 import t from 'tap'
-import { excusedSites } from '../../../src/features/apply/report.ts'
-import { detailLines, edgeLines } from '../../../src/features/fleet/cli/edges-text.ts'
+import { sitesOnOfflineEdges } from '../../../src/features/apply/report.ts'
+import { edgeDetailLines, edgeSummaryLines } from '../../../src/features/fleet/cli/edges-text.ts'
 import { Attendance } from '../../../src/features/rollouts/attendance.ts'
-import { ranked, stagesFor } from '../../../src/features/rollouts/stages.ts'
+import { rankGateways, stageSizes } from '../../../src/features/rollouts/stages.ts'
 import { requireActive } from '../../../src/features/sites/cli/wait.ts'
-import { stateOf } from '../../../src/features/sites/status.ts'
+import { summarizeSiteState } from '../../../src/features/sites/status.ts'
 import { POLICIES, type Policy } from '../../../src/model/gateways/policies.ts'
 import { activeLines } from '../../../src/model/gateways/progress-text.ts'
 import { EDGE_OFFLINE, NGINX_STOPPED } from '../../../src/model/gateways/reasons.ts'
@@ -38,7 +38,7 @@ states.set('e602', {
 })
 for (const name of NAMES.slice(900))
   states.set(name, problem('RaftNginxRulesNotCompiled', `cannot write ${name}`))
-const { edges } = await member.gateways.promptly(null)
+const { edges } = await member.gateways.reportsWithShortWait(null)
 
 t.test(
   'a command counts the gateways that its change concerns, and names those that lack it',
@@ -109,23 +109,27 @@ t.test('edges that are off count against a site only if no gateway serves it', a
     const gateways = siteGateways(SHOP, { gateways: [], edges: own })
     const parts = { pools: [], certificate: { state: 'off' }, gateways } as unknown as SiteStatus
     const survey = { reports: { gateways: [], edges: [] } }
-    return { ...parts, name: names.join(), ...stateOf('shop.example', {} as Site, parts, survey) }
+    return {
+      ...parts,
+      name: names.join(),
+      ...summarizeSiteState('shop.example', {} as Site, parts, survey),
+    }
   }
   const sites = [siteOn('e001', 'e017'), siteOn('e017'), siteOn('e001', 'e017', 'e600')]
   t.strictSame(
     sites.map(({ state }) => state),
     ['live', 'down', 'degraded'],
   )
-  t.strictSame(excusedSites(sites, new Set()), [sites[1]], 'apply has not changed it')
-  t.strictSame(excusedSites(sites, new Set(['e017'])), [])
-  t.strictSame(excusedSites(sites.slice(1, 2), new Set()), [], 'the file is active nowhere')
+  t.strictSame(sitesOnOfflineEdges(sites, new Set()), [sites[1]], 'apply has not changed it')
+  t.strictSame(sitesOnOfflineEdges(sites, new Set(['e017'])), [])
+  t.strictSame(sitesOnOfflineEdges(sites.slice(1, 2), new Set()), [], 'the file is active nowhere')
   t.doesNotThrow(() => requireActive(sites.slice(0, 1)))
   t.throws(() => requireActive(sites.slice(1, 2)), /active on 0 of 1/)
   t.throws(() => requireActive(sites.slice(2)), /active on 1 of 3/)
 })
 
 t.test('status shows groups and outliers', async t => {
-  const text = edgeLines(await member.view.fleet.get(0)).join('\n')
+  const text = edgeSummaryLines(await member.view.fleet.get(0)).join('\n')
   t.match(text, '1,000 edges: 895 well, 2 off, 103 in trouble; version 1.2.0 (997), 1.1.9 (1)')
   t.match(text, /^eu +0 +500 +2 +0\nus +0 +500 +0 +103$/m)
   for (const line of [
@@ -147,7 +151,7 @@ t.test('status shows groups and outliers', async t => {
 t.test('one edge, with its place in the tree', async t => {
   const textOf = async (name: string) => {
     const detail = await member.view.detail(name)
-    return detail && detailLines(detail).join('\n')
+    return detail && edgeDetailLines(detail).join('\n')
   }
   t.match(await textOf('e601'), /state +behind.*node0 > e600 > e601/s)
   t.match(await textOf('e017'), /state +off.*not in the tree/s)
@@ -156,28 +160,32 @@ t.test('one edge, with its place in the tree', async t => {
 
 t.test('a large stage is judged by a sample, and silent edges do not hold it back', async t => {
   const isEdge = (node: string) => node.startsWith('e')
-  t.strictSame([stagesFor(1_000, 1), stagesFor(10_000, 1)[1]], [[1, 100, 1_000], 100])
+  t.strictSame([stageSizes(1_000, 1), stageSizes(10_000, 1)[1]], [[1, 100, 1_000], 100])
   const scored = [
     [0, 0, 1, 0, 0],
     [1, 1, 1, 64, -64],
   ].map((score, at) => ({ node: `e${at}`, score }))
   const idle = { node: 'node1', reading: {}, seconds: 30, isUnfit: false }
-  t.strictSame(ranked([idle], { needs: [['site a']], seconds: 90 }, scored), ['e1', 'node1', 'e0'])
+  t.strictSame(rankGateways([idle], { needs: [['site a']], seconds: 90 }, scored), [
+    'e1',
+    'node1',
+    'e0',
+  ])
 
   const middle = new Attendance(
     { of: 'rules', stage: 2, gateways: [...NAMES.slice(0, 99), 'node1'] },
     isEdge,
   )
   t.strictSame(middle.watched, [...NAMES.slice(0, 16), 'node1'])
-  t.strictSame(middle.counted([...NAMES, 'node1']), ['node1'], 'a member always counts')
+  t.strictSame(middle.countedGateways([...NAMES, 'node1']), ['node1'], 'a member always counts')
   t.strictSame(
-    [0, 60_000].flatMap(now => middle.overdue(['e003'], now)),
+    [0, 60_000].flatMap(now => middle.trackOverdueEdges(['e003'], now)),
     [],
   )
 
   const first = new Attendance({ of: 'rules', stage: 1, gateways: ['e001', 'e501'] }, isEdge)
   const looks = [0, 6_000, 7_000, 12_000].map(now =>
-    first.overdue(now === 7_000 ? [] : ['e501'], now),
+    first.trackOverdueEdges(now === 7_000 ? [] : ['e501'], now),
   )
   t.strictSame(looks, [[], [], [], ['e501']], 'its absences add up')
   const chosen = new Attendance(
@@ -185,7 +193,7 @@ t.test('a large stage is judged by a sample, and silent edges do not hold it bac
     isEdge,
   )
   t.strictSame(
-    [0, 60_000].flatMap(now => chosen.overdue(['e001'], now)),
+    [0, 60_000].flatMap(now => chosen.trackOverdueEdges(['e001'], now)),
     [],
   )
 })

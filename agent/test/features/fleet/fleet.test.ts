@@ -7,7 +7,7 @@ import { connect } from '../../../src/client/client.ts'
 import { ClientRequests, HOSTS_MAX } from '../../../src/features/fleet/client-requests.ts'
 import type { FleetHistory } from '../../../src/features/fleet/fleet-types.ts'
 import { FleetView } from '../../../src/features/fleet/fleet-view.ts'
-import { OwnHour } from '../../../src/features/fleet/own-hour.ts'
+import { LastHourStore } from '../../../src/features/fleet/own-hour.ts'
 import { HOUR_MS, type Report, STEP_MS } from '../../../src/features/fleet/report.ts'
 import type { SendToAgent } from '../../../src/platform/agent-client.ts'
 import { temporaryDirectory } from '../../cluster/harness.ts'
@@ -129,13 +129,16 @@ t.test('the last hour outlives a restart, a damaged line and a missing folder', 
   const file = join(temporaryDirectory(t), 'hour')
   const stepAt = (ageMs: number) => ({ at: Date.now() - ageMs, gateways: [], hosts: [] })
   const steps = [2 * HOUR_MS, 60_000, 50_000].map(stepAt)
-  for (const hour of [new OwnHour(file), new OwnHour(join(`${file}-missing`, 'hour'))]) {
+  for (const hour of [
+    new LastHourStore(file),
+    new LastHourStore(join(`${file}-missing`, 'hour')),
+  ]) {
     for (const step of steps) hour.add({ steps: [step], marks: [] })
     await hour.close()
     t.strictSame(hour.recording.steps, steps.slice(1))
   }
   appendFileSync(file, '{"steps":[{"at')
-  const restarted = new OwnHour(file)
+  const restarted = new LastHourStore(file)
   await restarted.close()
   t.strictSame(restarted.recording.steps, steps.slice(1))
 })

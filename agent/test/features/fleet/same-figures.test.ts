@@ -2,7 +2,7 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { mock } from 'node:test'
 import t from 'tap'
-import { ALERT_LIMITS, conditionsOf } from '../../../src/features/fleet/conditions.ts'
+import { ALERT_LIMITS, evaluateAlerts } from '../../../src/features/fleet/conditions.ts'
 import type { CurveName, Fleet, FleetHistory } from '../../../src/features/fleet/fleet-types.ts'
 import { STEP_MS } from '../../../src/features/fleet/report.ts'
 import { FIGURES } from '../../../ui/fleet/figures.ts'
@@ -143,7 +143,7 @@ t.test('the problems of the fleet are the alerts, with their limits', async t =>
     [{ quarantine: 'differs' }, 'quarantined == 1'],
     [{ notReady: 'stopping' }, 'ready == 0'],
   ] as const) {
-    const alert = conditionsOf({ ...healthy, ...facts }, [], 0)
+    const alert = evaluateAlerts({ ...healthy, ...facts }, [], 0)
       .map(found => found.alert)
       .join()
     t.ok(

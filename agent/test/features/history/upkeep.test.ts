@@ -1,12 +1,12 @@
 /** The bounds of the history, its lines in the journal, and what counts as a program's routine. */
 import t from 'tap'
 import { prepareChange, recordChange } from '../../../src/changes/history/record.ts'
-import { RoutineJudge } from '../../../src/changes/history/routine.ts'
+import { AutomaticChangeDetector } from '../../../src/changes/history/routine.ts'
 import { joinSecrets, splitSecrets } from '../../../src/changes/history/secrets.ts'
-import { OPEN, PARTS } from '../../../src/changes/history/storage.ts'
+import { PARTS, UNCOMMITTED_PARTS } from '../../../src/changes/history/storage.ts'
 import { listChanges, listQuery } from '../../../src/features/history/listing.ts'
 import { History } from '../../../src/features/history/reader.ts'
-import { Journal, trim } from '../../../src/features/history/upkeep.ts'
+import { ChangeLogger, trimHistory } from '../../../src/features/history/upkeep.ts'
 import { BY_THE_CLUSTER } from '../../../src/model/history/api-types.ts'
 import { SimulatedNode } from '../../http/simulated-node.ts'
 
@@ -24,23 +24,23 @@ t.test('each lane keeps to its own bytes and days', async t => {
   const bounds = { people: { bytes: 1, days: 9 }, programs: { bytes: 2_000, days: 9 } }
   await recordChange(node, draft(DAY))
   await Promise.all(Array.from({ length: 10 }, () => recordChange(node, draft(2 * DAY, true))))
-  await trim(node, 3 * DAY, bounds)
+  await trimHistory(node, 3 * DAY, bounds)
   const history = await History.of(node)
   t.match(history.head, { last: 11, people: { first: 0 }, programs: { first: 6, next: 10 } })
   t.equal((await history.find(1)).change.summary, 'added deny 192.0.2.1')
   await t.rejects(history.find(2), /no longer has change 2/)
   const large = [ban('a', { reason: 'x'.repeat(300_000) }), ban('b')]
   await prepareChange(node, { ...draft(3 * DAY), objects: large })
-  await trim(node, 12 * DAY, bounds)
-  t.strictSame([await PARTS.ids(node), await OPEN.ids(node)], [[], []])
-  await t.rejects((await History.of(node)).numberAt(0), /reaches back only to change 1/)
+  await trimHistory(node, 12 * DAY, bounds)
+  t.strictSame([await PARTS.ids(node), await UNCOMMITTED_PARTS.ids(node)], [[], []])
+  await t.rejects((await History.of(node)).lastChangeNumberAt(0), /reaches back only to change 1/)
 })
 
 t.test('the journal gets one line for each change since the start', async t => {
   const node = new SimulatedNode()
   const lines: unknown[] = []
   const info = (_: object, line?: string) => void lines.push(line)
-  const journal = new Journal(node, { info, warn() {}, error() {} }, DAY)
+  const journal = new ChangeLogger(node, { info, warn() {}, error() {} }, DAY)
   for (const timeMs of [1, DAY, DAY]) {
     await recordChange(node, draft(timeMs, lines.length > 0))
     await journal.writeNew()
@@ -64,9 +64,9 @@ t.test('a change without objects is listed, but not to a token with scopes', asy
 })
 
 t.test('which bans are the routine of a program', async t => {
-  const judge = new RoutineJudge()
+  const judge = new AutomaticChangeDetector()
   const isRoutine = (object: ReturnType<typeof ban>, notes = {}, isScoped = false) =>
-    judge.isRoutine([object], { ...BY_THE_CLUSTER, ...notes }, isScoped, 0)
+    judge.countAndDetect([object], { ...BY_THE_CLUSTER, ...notes }, isScoped, 0)
   t.ok(isRoutine(ban('192.0.2.1')))
   t.ok(isRoutine(ban('2001:db8::/64', { expires: 'soon' }), { message: 'sshd' }))
   t.ok(isRoutine(ban('192.0.2.0/24'), {}, true))

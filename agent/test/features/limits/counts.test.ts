@@ -3,7 +3,7 @@
 import { pino } from 'pino'
 import t from 'tap'
 import { type Buckets, charge } from '../../../../njs/src/limits/bucket.ts'
-import { Counts } from '../../../src/features/limits/counts.ts'
+import { CountExchange } from '../../../src/features/limits/counts.ts'
 import { Crowding } from '../../../src/features/limits/crowding.ts'
 import { FleetBuckets, PREFIX_LENGTH } from '../../../src/features/limits/fleet-buckets.ts'
 import { HitCounts } from '../../../src/features/limits/hit-counts.ts'
@@ -148,7 +148,7 @@ t.test(
     ])
     const costs = [keyOf('api', 999), heavy, keyOf('api', 998), login].map((key): Count => [key, 1])
     t.strictSame(
-      buckets.fullest(costs, 2),
+      buckets.costsOfFullestBuckets(costs, 2),
       [
         [heavy, 1],
         [login, 1],
@@ -157,7 +157,7 @@ t.test(
     )
     const equal = [1, 2, 3].map((at): Count => [keyOf('new', at), 1])
     t.strictSame(
-      [2, 0, -1].map(count => buckets.fullest(equal, count).length),
+      [2, 0, -1].map(count => buckets.costsOfFullestBuckets(equal, count).length),
       [2, 0, 0],
     )
     buckets.sweep(70_000)
@@ -170,7 +170,7 @@ t.test('a limit without room is shown for a minute, and logged once', async t =>
   const lines: string[] = []
   const crowding = new Crowding({ clock, logger: pino({}, { write: line => lines.push(line) }) })
   for (const count of [2, 3])
-    crowding.note(
+    crowding.recordRefusals(
       [
         ['crowded api', count],
         ['limit login', 1],
@@ -203,11 +203,11 @@ t.test('an agent that starts gets the debts of the others', async t => {
     clock,
     logger: pino({ level: 'silent' }),
   }
-  const old: Counts = new Counts({
+  const old: CountExchange = new CountExchange({
     ...shared,
     notify: (_, notice) => started.onNotice(PEER, notice),
   })
-  const started: Counts = new Counts({
+  const started: CountExchange = new CountExchange({
     ...shared,
     notify: (_, notice) => old.onNotice(PEER, notice),
   })
@@ -239,11 +239,11 @@ t.test('hits have a bounded number of series, and end with their rule', async t 
   const ids = new Set(Array.from({ length: 500 }, (_, at) => `/a b/${at}`))
   const hits = new HitCounts((_, id) => (ids.has(id) ? {} : undefined))
   hits.addOwn([...ids].map(id => [`redirect ${id}`, 2]))
-  hits.setPeer(PEER, [['redirect /a b/499', 3]])
-  t.equal(hits.ofFleet('redirect', '/a b/499'), 5)
+  hits.setPeerTotals(PEER, [['redirect /a b/499', 3]])
+  t.equal(hits.totalOnMembers('redirect', '/a b/499'), 5)
   t.equal(hits.series().length, 201)
   ids.clear()
   hits.forgetRemovedRules()
-  t.equal(hits.ofFleet('redirect', '/a b/499'), 0)
+  t.equal(hits.totalOnMembers('redirect', '/a b/499'), 0)
   t.strictSame(hits.series(), [{ kind: 'redirect', id: '', dryRun: false, hits: 600 }])
 })

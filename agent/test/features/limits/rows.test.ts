@@ -1,13 +1,13 @@
 /** The rows for the scripts of 1.1.0. njs/test/limits/search.test.ts has the others. */
 import t from 'tap'
-import { rowsOf } from '../../../src/features/limits/rows.ts'
+import { buildLimitRows } from '../../../src/features/limits/rows.ts'
 import type { CompiledLimit, LimitCondition } from '../../../src/model/njs-types.ts'
 
 function limit(id: string, ...conditions: LimitCondition[]): CompiledLimit {
   return [1, 1, id, 'ip', conditions.length === 0 ? 0 : conditions, false, false, id, 1, 1]
 }
 
-const ROWS = rowsOf([
+const ROWS = buildLimitRows([
   limit('all'),
   limit('both', ['/', '/login'], ['host', 'a.example', 'b.example']),
   limit('header', ['http_x_plan', 'free']),
@@ -33,5 +33,5 @@ t.test('the scripts of 1.1.0 find every limit, once', async t => {
     'limit b.example': 'both',
     'limit /api': 'paths',
   })
-  t.match(rowsOf([limit('all')]).get('limit'), /^--,/)
+  t.match(buildLimitRows([limit('all')]).get('limit'), /^--,/)
 })

@@ -5,8 +5,8 @@
 import { setImmediate as settle } from 'node:timers/promises'
 import { pino } from 'pino'
 import { type Buckets, charge } from '../../../../njs/src/limits/bucket.ts'
-import { type Counters, Counts } from '../../../src/features/limits/counts.ts'
-import { bucketsOf } from '../../../src/features/limits/limit.ts'
+import { CountExchange, type Counters } from '../../../src/features/limits/counts.ts'
+import { bucketParametersOf } from '../../../src/features/limits/limit.ts'
 import { Prng } from '../../../src/lib/prng.ts'
 import type { Collected, Count } from '../../../src/model/njs-types.ts'
 import type { Cancel, Clock } from '../../../src/os/clock.ts'
@@ -124,7 +124,7 @@ class SimulatedNginx implements Counters {
 }
 
 interface Host {
-  readonly counts: Counts
+  readonly counts: CountExchange
   readonly nginx: SimulatedNginx
   readonly listener: NoticeListener
 }
@@ -139,7 +139,7 @@ export class SimulatedFleet {
   readonly bytes = new Map<string, number>()
   /** By host: notices from and to it arrive no earlier than this time. */
   readonly stalledUntil = new Map<string, number>()
-  readonly limit: ReturnType<typeof bucketsOf>
+  readonly limit: ReturnType<typeof bucketParametersOf>
   readonly #hosts = new Map<string, Host>()
   readonly #feeders: ReadonlySet<string>
   readonly #oneWayMs: number
@@ -147,7 +147,7 @@ export class SimulatedFleet {
   readonly #prng = new Prng(1)
 
   constructor({ edges, rate, burst, roundTripMs = 100 }: FleetShape) {
-    this.limit = bucketsOf('bench', { rate, burst, by: 'ip', match: [] })
+    this.limit = bucketParametersOf('bench', { rate, burst, by: 'ip', match: [] })
     this.#oneWayMs = roundTripMs / 2
     this.edges = Array.from({ length: edges }, (_, at) => `edge${at}`)
     const feeders = edges > 32 ? Math.ceil(edges / 32) : 0
@@ -159,7 +159,7 @@ export class SimulatedFleet {
     for (const name of [...VOTERS, ...this.edges]) this.restart(name)
   }
 
-  countsOf(name: string): Counts {
+  countsOf(name: string): CountExchange {
     return this.#host(name).counts
   }
 
@@ -200,7 +200,7 @@ export class SimulatedFleet {
     const nginx = new SimulatedNginx(clock)
     const listener = {}
     const others = VOTERS.filter(id => id !== name)
-    const counts = new Counts({
+    const counts = new CountExchange({
       nginx,
       clock,
       logger: LOGGER,

@@ -2,7 +2,7 @@
 
 import t from 'tap'
 import { ChildCaps } from '../../../src/features/limits/child-caps.ts'
-import { edgeHitsOf } from '../../../src/features/limits/edge-hits.ts'
+import { registerEdgeHitsQuery } from '../../../src/features/limits/edge-hits.ts'
 import type { Count } from '../../../src/model/njs-types.ts'
 import { MemoryTree } from '../../edges/memory-tree.ts'
 import { gatherOf } from '../../platform/gather-fixture.ts'
@@ -86,11 +86,11 @@ t.test('an edge is believed no more than its nginx can have counted', async t =>
     isHere: true,
     isFor: (name: string) => name === 'a',
   }
-  const claims = [0, 0, 300].map(now => caps.admitsCost(edge, ['key', 1e12], limit, now))
+  const claims = [0, 0, 300].map(now => caps.acceptCostMs(edge, ['key', 1e12], limit, now))
   t.strictSame(claims, [6_000, 0, 300], 'one burst, then the rate')
-  t.equal(caps.admitsCost({ ...edge, name: 'b' }, ['key', 1], limit, 0), 0, 'of another group')
+  t.equal(caps.acceptCostMs({ ...edge, name: 'b' }, ['key', 1], limit, 0), 0, 'of another group')
   t.strictSame(
-    [0, 0, 1_000].map(now => caps.admitsCounts(edge, 1e6, now)),
+    [0, 0, 1_000].map(now => caps.takeCostAllowance(edge, 1e6, now)),
     [8_000, 0, 4_000],
   )
 })
@@ -98,7 +98,7 @@ t.test('an edge is believed no more than its nginx can have counted', async t =>
 t.test('the hits of edges are summed', async t => {
   const tree = new MemoryTree()
   const join = (self: string, parent: string | null, ...counts: Count[]) =>
-    edgeHitsOf(gatherOf({ self, tree: tree.add(self, parent) }), () => counts)
+    registerEdgeHitsQuery(gatherOf({ self, tree: tree.add(self, parent) }), () => counts)
   const hits = join('node0', null, ['deny a', 100])
   join('a', 'node0', ['deny a', 1])
   join('b', 'a', ['deny a', 2], ['limit b', 4])

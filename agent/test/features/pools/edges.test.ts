@@ -6,10 +6,13 @@ import {
   EdgeCheckers,
   type EdgeCheckersOptions,
 } from '../../../src/features/pools/edge-checkers.ts'
-import { requestsOfEdges } from '../../../src/features/pools/edge-requests.ts'
-import { OwnChecks, type OwnChecksOptions } from '../../../src/features/pools/own-checks.ts'
+import { openRequestsEdgeQuery } from '../../../src/features/pools/edge-requests.ts'
+import {
+  CutOffEdgeChecks,
+  type CutOffEdgeChecksOptions,
+} from '../../../src/features/pools/own-checks.ts'
 import { poolSchema } from '../../../src/features/pools/schema.ts'
-import { agreedSighting, type Sighting } from '../../../src/features/pools/sighting.ts'
+import { majoritySighting, type Sighting } from '../../../src/features/pools/sighting.ts'
 import { MemoryTree } from '../../edges/memory-tree.ts'
 import { gatherOf } from '../../platform/gather-fixture.ts'
 
@@ -30,17 +33,17 @@ t.test('one edge of three changes nothing', async t => {
   })
   const honest = seeing({ [A]: UP, [B]: DOWN })
   const liar = seeing({ [A]: DOWN, [B]: UP, [EVIL]: UP })
-  t.strictSame(agreedSighting(pool, [liar, honest, honest], undefined), honest)
-  t.strictSame(agreedSighting(pool, [liar, seeing({}), seeing({})], undefined), seeing({}))
+  t.strictSame(majoritySighting(pool, [liar, honest, honest], undefined), honest)
+  t.strictSame(majoritySighting(pool, [liar, seeing({}), seeing({})], undefined), seeing({}))
   const first = seeing({ [A]: UP })
   const second = seeing({ [B]: UP })
-  t.strictSame(agreedSighting(pool, [first, second], second), second, 'name servers that differ')
+  t.strictSame(majoritySighting(pool, [first, second], second), second, 'name servers that differ')
   const beyond = {
     names: { 'app.test:80': ['127.0.0.1:22'], other: [EVIL] },
     results: { [EVIL]: UP },
   }
   t.strictSame(
-    agreedSighting(pool, [beyond], undefined),
+    majoritySighting(pool, [beyond], undefined),
     seeing({}),
     'what the pool does not ask for',
   )
@@ -92,9 +95,9 @@ t.test('without the core, an edge checks a pool whose requests fail', async t =>
     failingPools: () => state.failing,
     overrule: (_: unknown, __: string, health: object | null) =>
       made.push(`${state.now / 1000}${health ? '' : ' ends'}`),
-  } as unknown as OwnChecksOptions['book']
+  } as unknown as CutOffEdgeChecksOptions['book']
   const clock = { now: () => state.now, every: () => () => {} }
-  const checks = new OwnChecks({
+  const checks = new CutOffEdgeChecks({
     id: 'a',
     book,
     stalenessMs: () => state.stalenessMs,
@@ -116,7 +119,7 @@ t.test('a drain names a few busy edges, and counts the others', async t => {
   const tree = new MemoryTree()
   const join = (self: string, parent: string | null, isBusy: boolean) => {
     const own = isBusy ? { node: self, open: { [A]: 1 }, obstacle: '' } : null
-    const edges = requestsOfEdges(1_000, async () => own)
+    const edges = openRequestsEdgeQuery(1_000, async () => own)
     return gatherOf({ self, tree: tree.add(self, parent) }).topic({ own: () => [], edges })
   }
   const query = join('node0', null, false)

@@ -2,10 +2,10 @@
 import t from 'tap'
 import serverOnRing from '../../../../njs/src/pools/handlers/pool-ring.ts'
 import { POOL } from '../../../src/features/pools/kinds.ts'
-import { ringOf } from '../../../src/features/pools/ring.ts'
+import { encodeRing } from '../../../src/features/pools/ring.ts'
 import { poolRows } from '../../../src/features/pools/rows.ts'
 import { type Pool, poolSchema } from '../../../src/features/pools/schema.ts'
-import { numbersBelow } from '../../../src/features/sites/render/canary.ts'
+import { numbersBelowRegex } from '../../../src/features/sites/render/canary.ts'
 
 const SERVERS = ['10.0.0.8:80', '10.0.0.9:80', '10.0.0.10:80']
 
@@ -57,10 +57,10 @@ t.test('pools that nginx cannot hash', async t => {
 
 t.test('the ring without a server, and during its slow start', async t => {
   const pool = { servers: SERVERS, weights: [1, 2, 3] }
-  const ring = ringOf(pool)
+  const ring = encodeRing(pool)
   const keys = Array.from({ length: 2_000 }, (_, key) => Buffer.from(`${key}`))
   const smaller = { servers: SERVERS.slice(0, 2), weights: [1, 2] }
-  const smallerRing = ringOf(smaller)
+  const smallerRing = encodeRing(smaller)
   t.strictSame(
     keys.map(key => serverOnRing(key, ring, pool, smaller)),
     keys.map(key => serverOnRing(key, smallerRing, smaller, smaller)),
@@ -79,7 +79,7 @@ t.test('the ring without a server, and during its slow start', async t => {
 t.test("the expression for a canary's numbers", async t => {
   const numbers = Array.from({ length: 10_001 }, (_, number) => number)
   for (const limit of [1, 9, 10, 11, 100, 250, 1_000, 1_234, 9_090, 9_999, 10_000]) {
-    const expression = new RegExp(numbersBelow(limit))
+    const expression = new RegExp(numbersBelowRegex(limit))
     const texts = numbers.flatMap(number => [`${number}`, `${number}`.padStart(4, '0')])
     t.equal(texts.filter(text => expression.test(text) !== Number(text) < limit).length, 0)
   }

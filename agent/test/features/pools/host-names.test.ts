@@ -1,6 +1,6 @@
 /** Name servers that answer with a part of the records. */
 import t, { type Test } from 'tap'
-import { HostNames } from '../../../src/features/pools/host-names.ts'
+import { HostNameCache } from '../../../src/features/pools/host-names.ts'
 import { DnsRecords } from '../../../src/os/dns-records.ts'
 import { NameServer, type Srv } from './name-server.ts'
 
@@ -22,7 +22,11 @@ function stoppedClock(t: Test): { now: number } {
 }
 
 /** One round of a pool's checker. The further, unknown name makes it await all lookups. */
-function roundsOf(t: Test, names: HostNames, name: string): () => Promise<string[] | undefined> {
+function roundsOf(
+  t: Test,
+  names: HostNameCache,
+  name: string,
+): () => Promise<string[] | undefined> {
   const clock = stoppedClock(t)
   return async () => {
     clock.now += ROUND_MS
@@ -34,7 +38,7 @@ t.test('3 of 8 addresses in each answer give a steady pool of 8', async t => {
   const server = await NameServer.start(t)
   server.recordsPerAnswer = 3
   server.records.set(HOST, addresses(8))
-  const round = roundsOf(t, new HostNames({ names: {} }, server.dns), `${HOST}:80`)
+  const round = roundsOf(t, new HostNameCache({ names: {} }, server.dns), `${HOST}:80`)
   const results = new Set<string>()
   for (let count = 0; count < 24; count++) results.add(`${await round()}`)
   t.strictSame([...results], [`${backends(8)}`], 'from the first lookup on, for two minutes')
@@ -52,7 +56,7 @@ t.test('the next checker goes on from the stored addresses', async t => {
   server.recordsPerAnswer = 3
   server.records.set(HOST, addresses(8))
   const name = `${HOST}:80`
-  const names = new HostNames({ names: { [name]: backends(9) } }, server.dns)
+  const names = new HostNameCache({ names: { [name]: backends(9) } }, server.dns)
   t.strictSame(await roundsOf(t, names, name)(), backends(8))
 })
 
@@ -64,7 +68,7 @@ t.test('the same for SRV records', async t => {
     return [1, 1, 80, `node${at}.consul`]
   })
   server.records.set(HOST, records)
-  const round = roundsOf(t, new HostNames({ names: {} }, server.dns), `srv:${HOST}`)
+  const round = roundsOf(t, new HostNameCache({ names: {} }, server.dns), `srv:${HOST}`)
   for (let count = 0; count < 5; count++) t.strictSame(await round(), backends(8))
   server.records.set(HOST, records.slice(0, 7))
   t.strictSame(await round(), backends(7))

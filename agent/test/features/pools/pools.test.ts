@@ -4,7 +4,7 @@ import t from 'tap'
 import type { GuardContext } from '../../../src/changes/guards/guard.ts'
 import { nameGuard } from '../../../src/features/pools/guards.ts'
 import { PoolMonitor } from '../../../src/features/pools/pool-monitor.ts'
-import { hostOf } from '../../../src/features/pools/probe.ts'
+import { hostHeaderFor } from '../../../src/features/pools/probe.ts'
 import {
   checkSchema,
   type Health,
@@ -32,9 +32,8 @@ t.test('checks', async t => {
   t.teardown(() => void server.close())
   const address = `127.0.0.1:${(server.address() as AddressInfo).port}`
   const check = async (settings: object, monitor = new PoolMonitor(undefined)) =>
-    (await monitor.round(poolOf([address], { path: '/', timeoutMs: 20_000, ...settings }))).servers[
-      address
-    ]
+    (await monitor.runRound(poolOf([address], { path: '/', timeoutMs: 20_000, ...settings })))
+      .servers[address]
   const monitor = new PoolMonitor(undefined)
   let verdicts = ''
   for (const result of '+--+---+-++') {
@@ -56,7 +55,7 @@ t.test('pools that are due together share a check of a connection', async t => {
   const address = `127.0.0.1:${(server.address() as AddressInfo).port}`
   const isHealthy = async (path: string): Promise<boolean | undefined> => {
     const pool = poolOf([address], { path, timeoutMs: 20_000 })
-    return (await new PoolMonitor(undefined).round(pool)).servers[address]?.healthy
+    return (await new PoolMonitor(undefined).runRound(pool)).servers[address]?.healthy
   }
   const verdicts = await Promise.all(Array.from({ length: 50 }, () => isHealthy('tcp')))
   t.same(new Set(verdicts), new Set([true]))
@@ -80,12 +79,12 @@ t.test('a check has the name of its server, as Host and for TLS', async t => {
   t.teardown(() => void server.close())
   const name = `localhost:${(server.address() as AddressInfo).port}`
   for (const check of [{}, { host: 'shop.example' }, { tls: true }])
-    await new PoolMonitor(undefined).round(
+    await new PoolMonitor(undefined).runRound(
       poolOf([name], { path: '/', timeoutMs: 20_000, ...check }),
     )
   t.same(hosts, [name, 'shop.example'])
   t.match(hello, 'localhost')
-  t.equal(hostOf('app.internal.:80', checkSchema.parse({ path: '/' })), 'app.internal')
+  t.equal(hostHeaderFor('app.internal.:80', checkSchema.parse({ path: '/' })), 'app.internal')
 })
 
 t.test('healthy servers serve, else unchecked ones, else all', async t => {

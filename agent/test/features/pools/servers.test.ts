@@ -7,7 +7,7 @@ import { POOL, REGISTERED } from '../../../src/features/pools/kinds.ts'
 import { Registry, type RegistryOptions } from '../../../src/features/pools/registry.ts'
 import { poolSchema } from '../../../src/features/pools/schema.ts'
 import { serverGroups } from '../../../src/features/pools/servers.ts'
-import { serviceRecords } from '../../../src/features/pools/srv.ts'
+import { resolveSrvTargets } from '../../../src/features/pools/srv.ts'
 import { run } from '../../cli/harness.ts'
 import { realAgent } from '../../http/real-agent.ts'
 import { NameServer, type Srv } from './name-server.ts'
@@ -38,7 +38,7 @@ t.test('SRV records give port, weight and priority', async t => {
   const server = await NameServer.start(t)
   const resolve = async (...records: Srv[]) => {
     server.records.set('_http._tcp.shop.test', records)
-    return serviceRecords(await server.dns.services('_http._tcp.shop.test'), addressesOf)
+    return resolveSrvTargets(await server.dns.services('_http._tcp.shop.test'), addressesOf)
   }
   const records = await resolve(
     [20, 0, 82, 'h3.test'],

@@ -125,7 +125,7 @@ t.test('what has passed in release 1.2.0 still does, unless visitors get 5xx', a
   t.equal(await resultOf(forcingHttps(500), check), 'fails: status 500')
   application = forcingHttps(200)
   const pool = { ...poolSchema.parse({ servers: [{ address }] }), check }
-  const { servers } = await new PoolMonitor(findings).round(pool)
+  const { servers } = await new PoolMonitor(findings).runRound(pool)
   t.strictSame(servers[address], { ...verdict, detail: 'status 200' }, 'the leniency ends')
 })
 

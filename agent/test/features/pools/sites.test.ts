@@ -5,7 +5,7 @@ import t from 'tap'
 import { surroundingsOf } from '../../../src/compiler/operator/surroundings.ts'
 import { RuleFiles } from '../../../src/compiler/rules/rule-files.ts'
 import { poolFindings } from '../../../src/features/pools/findings.ts'
-import { isUniform, serverBlocks } from '../../../src/features/pools/native-servers.ts'
+import { canShareConnections, serverBlocks } from '../../../src/features/pools/native-servers.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
 import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
 
@@ -121,7 +121,7 @@ t.test('which locations share connections', async t => {
     [`server_name *.example; ${location('a', 'proxy_ssl_name $host;')}`, false],
     [location('a', '', 'proxy_pass $scheme'), false],
   ] as const) {
-    t.equal(isUniform('a', usesOf(lines)), shares, lines)
+    t.equal(canShareConnections('a', usesOf(lines)), shares, lines)
   }
   const row = { servers: ['10.0.0.1:443'], weights: [1], total: 1, stride: 1 }
   const blocksOf = (lines: string): number =>

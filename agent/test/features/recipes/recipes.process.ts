@@ -6,8 +6,8 @@ import t, { type Test } from 'tap'
 import { ensureGixy, gixyFindings } from '../../../../scripts/lib/gixy.ts'
 import { ROOT } from '../../../../scripts/lib/layout.ts'
 import { readEntries } from '../../../src/features/apply/file/entries.ts'
-import { sectionsOf } from '../../../src/features/apply/file/sections.ts'
-import { ownerOf } from '../../../src/features/apply/owner.ts'
+import { fileSections } from '../../../src/features/apply/file/sections.ts'
+import { identifyOwner } from '../../../src/features/apply/owner.ts'
 import { type Plan, planFile } from '../../../src/features/apply/plan.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
 import { NGINX } from '../../nginx-program.ts'
@@ -20,13 +20,13 @@ t.setTimeout(300_000)
 
 /** As for a cluster that has nothing yet. */
 async function planOf(name: string, text: string): Promise<Plan> {
-  const sections = sectionsOf(RULE_KINDS)
+  const sections = fileSections(RULE_KINDS)
   const { entries, mistakes } = await readEntries(text, sections)
   const plan = planFile({
     kinds: RULE_KINDS,
     sections,
     entries,
-    owner: ownerOf('-', name),
+    owner: identifyOwner('-', name),
     stored: () => new Map(),
     takesOver: false,
     hasMistakes: mistakes.length > 0,

@@ -1,6 +1,6 @@
 /** What a staged change plainly asks for. Version 1.2 has let these changes pass. */
 import t from 'tap'
-import { ALL } from '../../../src/features/rollouts/comparison.ts'
+import { ALL_TRAFFIC } from '../../../src/features/rollouts/comparison.ts'
 import { type Intent, intentOf } from '../../../src/features/rollouts/intent.ts'
 import { replacesNames } from '../../../src/model/sites/path-changes.ts'
 import type { Site } from '../../../src/model/sites/site.ts'
@@ -43,7 +43,7 @@ t.test('what it ends', async t => {
   t.strictSame(await endings({ 'site/shop': null, 'pool/shop': null }), {
     'site shop': 'removed',
     'pool shop': 'removed',
-    [ALL]: 'removed',
+    [ALL_TRAFFIC]: 'removed',
   })
   t.strictSame(await endings({ 'site/shop': { ...SHOP, tls: 'off' }, 'site/blog': SHOP }), {
     'site shop': 'https',

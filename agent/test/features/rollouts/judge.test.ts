@@ -1,18 +1,18 @@
 /** The leader's verdicts on simulated traffic. */
 import t from 'tap'
 import { Noise, type Visit } from '../../../../scripts/rollouts/noise.ts'
-import { audiencesOf, firstStage } from '../../../src/features/rollouts/audiences.ts'
+import { audiencesOf, chooseFirstStageGateways } from '../../../src/features/rollouts/audiences.ts'
 import {
-  ALL,
-  Comparison,
+  ALL_TRAFFIC,
   type Expectations,
-  type Reading,
+  TrafficComparison,
+  type TrafficReading,
 } from '../../../src/features/rollouts/comparison.ts'
 import { PathComparison } from '../../../src/features/rollouts/path-comparison.ts'
-import { StageWatch } from '../../../src/features/rollouts/stage-watch.ts'
-import { ranked, stagesFor } from '../../../src/features/rollouts/stages.ts'
-import { bucketOf } from '../../../src/features/traffic/collect/latency.ts'
-import { AT, totalOf } from '../../../src/features/traffic/sums.ts'
+import { StageJudge } from '../../../src/features/rollouts/stage-watch.ts'
+import { rankGateways, stageSizes } from '../../../src/features/rollouts/stages.ts'
+import { latencyBucketIndex } from '../../../src/features/traffic/collect/latency.ts'
+import { COUNTER_INDEX, totalOf } from '../../../src/features/traffic/sums.ts'
 import { type Signal, STAGE_SECONDS } from '../../../src/model/rollouts/api-types.ts'
 import type { Condition } from '../../../src/model/rollouts/trials.ts'
 import { finishInTurns } from '../../../src/os/turns.ts'
@@ -33,24 +33,29 @@ const RUNNING = { kind: 'running', ageMs: 0 } as const
 const TERMS = {
   seconds: STAGE_SECONDS,
   hasProbes: false,
-  needs: [[ALL]],
+  needs: [[ALL_TRAFFIC]],
   passesWithoutTraffic: false,
 }
 
 const noPaths = () => new PathComparison({ changed: [], unchanged: [] }, () => [])
 
-function readingOf(visits: readonly Visit[]): Reading {
+function readingOf(visits: readonly Visit[]): TrafficReading {
   const sums: number[] = []
   const count = (at: number): void => {
     while (sums.length <= at) sums.push(0)
     sums[at] = (sums[at] ?? 0) + 1
   }
   for (const { status, ms } of visits) {
-    for (const at of [AT.requests, Math.floor(status / 100), AT.latency + bucketOf(ms)]) count(at)
-    if (status >= 500) count(AT.errors)
-    if (status === 403) count(AT.refused)
+    for (const at of [
+      COUNTER_INDEX.requests,
+      Math.floor(status / 100),
+      COUNTER_INDEX.latency + latencyBucketIndex(ms),
+    ])
+      count(at)
+    if (status >= 500) count(COUNTER_INDEX.errors)
+    if (status === 403) count(COUNTER_INDEX.refused)
   }
-  return { [ALL]: sums }
+  return { [ALL_TRAFFIC]: sums }
 }
 
 /** One stage, after two minutes without the change. */
@@ -65,13 +70,15 @@ async function stage({
   const nodes = Array.from({ length: gateways }, (_, at) => `${at}`)
   const first = `${seed % gateways}`
   const before = Array.from({ length: 120 }, () => noise.next().map(readingOf))
-  const stepsOf = (node: string): Reading[] =>
+  const stepsOf = (node: string): TrafficReading[] =>
     Array.from({ length: 12 }, (_, step) => {
       const seconds = before.slice(110 - 10 * step, 120 - 10 * step)
-      return { [ALL]: totalOf(seconds.map(all => all[Number(node)]?.[ALL] ?? [])) }
+      return { [ALL_TRAFFIC]: totalOf(seconds.map(all => all[Number(node)]?.[ALL_TRAFFIC] ?? [])) }
     })
-  const comparison = new Comparison(new Map(nodes.map(node => [node, stepsOf(node)])), { expect })
-  const watch = new StageWatch(TERMS, comparison, noPaths(), 0)
+  const comparison = new TrafficComparison(new Map(nodes.map(node => [node, stepsOf(node)])), {
+    expect,
+  })
+  const watch = new StageJudge(TERMS, comparison, noPaths(), 0)
   const look = { conditions: new Map([[first, RUNNING]]), probe: async () => null }
   for (let second = 0, turn = 0; ; second++) {
     const visits = noise.next()
@@ -149,20 +156,23 @@ t.test('steady traffic that stops is noticed in seconds, and fitful traffic may 
   ): string | undefined => {
     const served = (count: number) => readingOf(Array(count).fill({ status: 200, ms: 5 }))
     const baseline = new Map(['a', 'b'].map(node => [node, steps.map(served)]))
-    const comparison = new Comparison(baseline, { expect: [], ...more })
+    const comparison = new TrafficComparison(baseline, { expect: [], ...more })
     const slice = { changed: new Map([['a', served(0)]]), unchanged: new Map([['b', served(10)]]) }
     for (let second = 0; second < 6; second++) comparison.add({ ...slice, seconds: 1 })
     return comparison.regression()?.text
   }
   t.equal(
     harmAfter([100, 110, 95, 100, 105, 100]),
-    `${ALL}: 0 requests in 6 s, where 60 were expected`,
+    `${ALL_TRAFFIC}: 0 requests in 6 s, where 60 were expected`,
   )
   t.match(harmAfter([100, 110, 95, 20, 0, 0]), '0 requests in 6 s', 'it has begun lately')
   const fitful = [100, 160, 40, 100, 170, 100]
   t.equal(harmAfter(fitful), undefined)
-  const endings = new Map([[ALL, 'removed' as const]])
-  t.equal(harmAfter(fitful, { endings }), `${ALL}: 0 requests in 3 s, where 30 were expected`)
+  const endings = new Map([[ALL_TRAFFIC, 'removed' as const]])
+  t.equal(
+    harmAfter(fitful, { endings }),
+    `${ALL_TRAFFIC}: 0 requests in 3 s, where 30 were expected`,
+  )
   t.match(harmAfter([], { endings }), '0 requests in 3 s', 'without a past')
   const steady = Array(6).fill(100)
   t.equal(harmAfter(steady, { endings, hasProbes: true }), undefined, 'as in version 1.2')
@@ -174,7 +184,7 @@ t.test('without a control group, no count of requests is taken for a loss', asyn
   const found: string[] = []
   for (let count = 1; count <= 200; count++) {
     const baseline = new Map([['a', Array(6).fill(served(2 * count))]])
-    const comparison = new Comparison(baseline, { expect: [] })
+    const comparison = new TrafficComparison(baseline, { expect: [] })
     const interval = { seconds: 5, changed: new Map([['a', served(count)]]), unchanged: new Map() }
     for (let third = 0; third < 3; third++) comparison.add(interval)
     found.push(comparison.regression()?.text ?? '')
@@ -183,8 +193,8 @@ t.test('without a control group, no count of requests is taken for a loss', asyn
 })
 
 t.test('the progress names a suspicion, and why the stage has restarted', async t => {
-  const comparison = new Comparison(new Map(), { expect: [] })
-  const watch = new StageWatch({ ...TERMS, isTakenOver: true }, comparison, noPaths(), 0)
+  const comparison = new TrafficComparison(new Map(), { expect: [] })
+  const watch = new StageJudge({ ...TERMS, isTakenOver: true }, comparison, noPaths(), 0)
   const noteAfter = async (condition: Condition) => {
     await watch.judge({ conditions: new Map([['a', condition]]), probe: async () => null }, 0)
     return watch.progress.note
@@ -201,7 +211,7 @@ t.test('the progress names a suspicion, and why the stage has restarted', async 
 })
 
 t.test('a change that opens a site brings back its usual redirects, which is no harm', async t => {
-  const comparison = new Comparison(new Map(), { expect: [] })
+  const comparison = new TrafficComparison(new Map(), { expect: [] })
   const giving = (...statuses: number[]) => readingOf(statuses.map(status => ({ status, ms: 5 })))
   const changed = new Map([['a', giving(...Array(15).fill(200), ...Array(5).fill(302))]])
   const unchanged = new Map([['b', giving(...Array(20).fill(403))]])
@@ -220,7 +230,12 @@ t.test('what is intended passes, and silence does not', async t => {
 t.test('a stage needs an unbroken period in which its gateways run the change', async t => {
   const judgeOf = () => {
     const terms = { ...TERMS, seconds: 1, hasProbes: true }
-    const watch = new StageWatch(terms, new Comparison(new Map(), { expect: [] }), noPaths(), 0)
+    const watch = new StageJudge(
+      terms,
+      new TrafficComparison(new Map(), { expect: [] }),
+      noPaths(),
+      0,
+    )
     return async (now: number, condition: Condition = RUNNING, failure: string | null = null) => {
       const look = { conditions: new Map([['a', condition]]), probe: async () => failure }
       return (await watch.judge(look, now)).kind
@@ -255,7 +270,7 @@ t.test('a stage needs an unbroken period in which its gateways run the change', 
 
 t.test('the stages, and their gateways', async t => {
   t.strictSame(
-    [1, 3, 5, 95].map(gateways => stagesFor(gateways, 1)),
+    [1, 3, 5, 95].map(gateways => stageSizes(gateways, 1)),
     [
       [1, 1],
       [1, 3],
@@ -270,10 +285,10 @@ t.test('the stages, and their gateways', async t => {
     fit: 2_000,
     thin: 40,
   }).map(([node, requests]) => {
-    const reading = { 'site a': [requests], [ALL]: [requests] }
+    const reading = { 'site a': [requests], [ALL_TRAFFIC]: [requests] }
     return { node, reading, seconds: 90, isUnfit: node === 'leader' }
   })
-  const order = ranked(candidates, { needs: [['site a']], seconds: 90 })
+  const order = rankGateways(candidates, { needs: [['site a']], seconds: 90 })
   t.strictSame(order, ['fit', 'huge', 'thin', 'leader', 'silent'])
 })
 
@@ -290,7 +305,11 @@ t.test('the first stage has a gateway of each group that the change touches', as
     const members = ['eu1', 'other', 'eu2', 'us1']
     const before = (name: string) => stored[name] ?? null
     const write = { writes: new Map(Object.entries(changes)), before }
-    return firstStage(members, await finishInTurns(audiencesOf(write, members)), chosen).sort()
+    return chooseFirstStageGateways(
+      members,
+      await finishInTurns(audiencesOf(write, members)),
+      chosen,
+    ).sort()
   }
   const us = { group: 'us' }
   t.strictSame(await first({ 'limit/a': {} }), ['eu1'])
@@ -300,5 +319,5 @@ t.test('the first stage has a gateway of each group that the change touches', as
   t.strictSame(await first({ 'group/us': { select: { region: 'eu' } } }), ['eu1', 'us1'])
   t.strictSame(await first({ 'limit/a': {}, 'limit/b': us }, 'eu2'), ['eu2', 'us1'])
   t.strictSame(await first({ 'limit/a': {} }, 'down'), [])
-  t.strictSame(stagesFor(5, 2), [2, 5])
+  t.strictSame(stageSizes(5, 2), [2, 5])
 })

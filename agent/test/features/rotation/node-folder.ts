@@ -1,6 +1,6 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { type Ca, certify } from '../../../src/features/enrolment/ca.ts'
+import { type Ca, certifyNodeKey } from '../../../src/features/enrolment/ca.ts'
 import type { NodeFiles } from '../../../src/features/rotation/node-files.ts'
 import { createKeyPair, keyText } from '../../../src/os/key-pairs.ts'
 import { asNodeId } from '../../../src/raft/types.ts'
@@ -22,7 +22,7 @@ export async function writeNodeFolder(folder: string, ca: Ca, id: string): Promi
     [files.ca, String(ca.certificate)],
     [files.caKey, keyText(ca.key)],
     [files.key, keyText(privateKey)],
-    [files.cert, await certify(ca, { ...subject, hosts: ['127.0.0.1'] }, Date.now())],
+    [files.cert, await certifyNodeKey(ca, { ...subject, hosts: ['127.0.0.1'] }, Date.now())],
   ] as const) {
     writeFileSync(file, text, { mode: 0o600 })
   }

@@ -3,24 +3,24 @@ import { createPublicKey, X509Certificate } from 'node:crypto'
 import { readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import t from 'tap'
-import { certify, newCa } from '../../../src/features/enrolment/ca.ts'
+import { certifyNodeKey, newCa } from '../../../src/features/enrolment/ca.ts'
 import {
   hasCaKey,
   type NodeFiles,
   prepareKey,
-  retireOthers,
-  switchTo,
-  trust,
+  retireOldCas,
+  switchToCertificate,
+  trustCa,
 } from '../../../src/features/rotation/node-files.ts'
 import {
   adaptToMembers,
   atNextStep,
   evaluateReports,
-  isPastReturn,
-  positionOf,
+  isPastPointOfNoReturn,
   type Rotation,
   rotationForRequest,
   type Step,
+  stepIdOf,
   withRevocation,
 } from '../../../src/features/rotation/plan.ts'
 import { PARTS, type RotationRequest } from '../../../src/model/rotation/api-types.ts'
@@ -48,12 +48,10 @@ t.test('no secret is made while an old one would reveal it', async t => {
     'key-share key-switch sites issue ended',
   )
   t.equal(stepsOf(rotationForRequest(null, {}, { ...now('sql'), possible: ['ca'] })), `${ca} ended`)
-  t.strictSame([at('ca-keys'), at('ca-trust'), at('ca-share'), at('key-share')].map(isPastReturn), [
-    false,
-    true,
-    true,
-    false,
-  ])
+  t.strictSame(
+    [at('ca-keys'), at('ca-trust'), at('ca-share'), at('key-share')].map(isPastPointOfNoReturn),
+    [false, true, true, false],
+  )
 })
 
 t.test('a request goes on with a rotation only if that covers it', async t => {
@@ -85,8 +83,8 @@ t.test('what an operator has confirmed holds for one rotation', async t => {
 
 t.test('beginning again opens no way back from between two CAs', async t => {
   const again = ask(at('ca-retire'), { restart: true })
-  t.strictSame([again.step, isPastReturn(again)], ['ca-keys', true])
-  t.notOk(isPastReturn(ask(at('key-share'), { restart: true })))
+  t.strictSame([again.step, isPastPointOfNoReturn(again)], ['ca-keys', true])
+  t.notOk(isPastPointOfNoReturn(ask(at('key-share'), { restart: true })))
 })
 
 t.test('a later revocation claims nothing that a cancelled rotation has not done', async t => {
@@ -99,7 +97,7 @@ t.test('a step waits for every member, and a secret is lost only if all lack it'
   const rotation = at('ca-trust')
   const says = (id: string, more = {}) => ({
     id,
-    report: { at: positionOf(rotation), problem: null, hasSecret: false, ...more },
+    report: { at: stepIdOf(rotation), problem: null, hasSecret: false, ...more },
   })
   const off = { id: 'b', report: null, failure: 'connection refused' }
   t.strictSame(evaluateReports(rotation, [says('a'), says('b', { hasSecret: true })]), [])
@@ -127,7 +125,7 @@ function started(files: NodeFiles): { serial: string; authorities: number } {
 async function nextCertificate(files: NodeFiles): Promise<X509Certificate> {
   const { next } = await prepareKey(files)
   const subject = { cluster: CLUSTER, node, hosts: [], publicKey: createPublicKey(next) }
-  return new X509Certificate(await certify(ca, subject, Date.now()))
+  return new X509Certificate(await certifyNodeKey(ca, subject, Date.now()))
 }
 
 for (const crash of ['none', 'before the renames', 'between the renames', 'one file'] as const) {
@@ -138,15 +136,15 @@ for (const crash of ['none', 'before the renames', 'between the renames', 'one f
     const before = started(files).serial
     const next = await nextCertificate(files)
     t.equal((await prepareKey(files)).next, keyText(next.publicKey), 'a repetition keeps the key')
-    for (const _ of [1, 2]) await trust(files, ca.certificate)
+    for (const _ of [1, 2]) await trustCa(files, ca.certificate)
     if (crash.endsWith('renames')) writeFileSync(`${files.cert}.next`, String(next))
     if (crash === 'between the renames') renameSync(`${files.key}.next`, files.key)
     const serial = crash === 'between the renames' ? next.serialNumber : before
     t.strictSame(started(files), { serial, authorities: 2 })
-    for (const _ of [1, 2]) await switchTo(files, next)
+    for (const _ of [1, 2]) await switchToCertificate(files, next)
     const isHolder = crash === 'none'
     writeFileSync(`${files.caKey}.next`, keyText((isHolder ? ca : oldCa).key))
-    for (const _ of [1, 2]) await retireOthers(files, ca.certificate)
+    for (const _ of [1, 2]) await retireOldCas(files, ca.certificate)
     t.strictSame(started(files), { serial: next.serialNumber, authorities: 1 })
     t.equal(hasCaKey(files, ca.certificate), isHolder)
     const names = [...(isHolder ? ['ca.key'] : []), 'ca.pem', 'node.key', 'node.pem']
@@ -159,7 +157,7 @@ t.test('a certificate for another key replaces nothing', async t => {
   const before = started(files)
   await prepareKey(files)
   await t.rejects(
-    switchTo(files, ca.certificate),
+    switchToCertificate(files, ca.certificate),
     /is not the private key of this node's new certificate/,
   )
   t.strictSame(started(files), before)

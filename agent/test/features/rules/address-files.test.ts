@@ -1,8 +1,8 @@
 /** Each publisher's format, with addresses for documentation. */
 import t from 'tap'
-import type { List } from '../../../src/changes/cli/address-files/meaning.ts'
+import type { TargetList } from '../../../src/changes/cli/address-files/meaning.ts'
 import { type ListOptions, readAddresses } from '../../../src/changes/cli/address-files/read.ts'
-import { networksOf } from '../../../src/changes/cli/address-files/spellings.ts'
+import { parseAddressNotation } from '../../../src/changes/cli/address-files/spellings.ts'
 import { contains, parseNetwork } from '../../../src/model/network.ts'
 import { run } from '../../cli/harness.ts'
 
@@ -12,7 +12,11 @@ const SIX = '2001:db8::/32'
 const json = JSON.stringify
 
 /** The ids, and `!` with the message for each refusal. */
-async function read(text: string, options?: ListOptions, list: List = 'deny'): Promise<string> {
+async function read(
+  text: string,
+  options?: ListOptions,
+  list: TargetList = 'deny',
+): Promise<string> {
   const file = await readAddresses(text, list, options).catch((error: Error) => error)
   if (file instanceof Error) return `! ${file.message}`
   return file.entries.map(({ id, fault, place }) => (fault ? `! ${place}: ${fault}` : id)).join(' ')
@@ -388,7 +392,7 @@ t.test('a range becomes exactly its addresses', async t => {
   const wrong: string[] = []
   for (let first = 240; first < 272; first++) {
     for (let last = first; last < 272; last++) {
-      const networks = networksOf(`${address(first)}-${address(last)}`, false)
+      const networks = parseAddressNotation(`${address(first)}-${address(last)}`, false)
       for (let at = 236; at < 276; at++) {
         const count = networks.filter(one => contains(one, parseNetwork(address(at)))).length
         if (count !== Number(at >= first && at <= last)) wrong.push(`${first}-${last}: ${at}`)

@@ -3,7 +3,7 @@
 import t from 'tap'
 import { until } from '../../../../scripts/lib/until.ts'
 import { RuleBook } from '../../../src/changes/rule-book.ts'
-import { type Author, THE_CLUSTER } from '../../../src/changes/rule-writer.ts'
+import { type Author, CLUSTER_AUTHOR } from '../../../src/changes/rule-writer.ts'
 import { STAGED_PARTS } from '../../../src/changes/staging/stored-stage.ts'
 import { HEALTH, POOL } from '../../../src/features/pools/kinds.ts'
 import { labelFirstNode } from '../../../src/features/rules/first-labels.ts'
@@ -17,9 +17,9 @@ import { SimulatedNode } from '../../http/simulated-node.ts'
 
 type Rules = Readonly<Record<string, RuleChange['rule']>>
 
-const NOW: Author = { ...THE_CLUSTER }
-const STAGES: Author = { ...THE_CLUSTER }
-const UNDO: Author = { ...THE_CLUSTER, reverts: { marks: {}, objects: [], operations: [] } }
+const NOW: Author = { ...CLUSTER_AUTHOR }
+const STAGES: Author = { ...CLUSTER_AUTHOR }
+const UNDO: Author = { ...CLUSTER_AUTHOR, reverts: { marks: {}, objects: [], operations: [] } }
 const SHOWN = ['site', 'pool', 'limit', 'deny', 'redirect']
 const pool = (port: number) => ({ servers: [{ address: `192.0.2.1:${port}` }] })
 
@@ -201,7 +201,7 @@ t.test('the verdicts on a staged pool hold only where it is applied', async t =>
   await write({ 'pool/p': { ...pool(80), check: { path: '/typo' } } }, STAGES)
   const verdict = { healthy: false, since: '2026-01-01T00:00:00Z', detail: 'status 404' }
   const staged = { servers: { '192.0.2.1:80': verdict }, names: {} }
-  await write({ 'health/p': { checker: 'a', servers: {}, names: {}, staged } }, THE_CLUSTER)
+  await write({ 'health/p': { checker: 'a', servers: {}, names: {}, staged } }, CLUSTER_AUTHOR)
   const verdicts = async () => {
     await applied()
     return [a, b].map(book => Object.keys(book.here.all(HEALTH).get('p')?.servers ?? {}).length)

@@ -2,7 +2,7 @@
 import { existsSync, mkdirSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
-import { markerDirectory, markersOf } from '../../../src/changes/active/versions.ts'
+import { markerDirectory, markerRootDirectory } from '../../../src/changes/active/versions.ts'
 import { WorkerMarkers } from '../../../src/features/rules/compiled/worker-markers.ts'
 import type { Logger } from '../../../src/lib/logger.ts'
 
@@ -105,7 +105,7 @@ t.test('the markers of an earlier agent are removed', async t => {
   mkdirSync(markerDirectory(agentSocket, 'a=1'), { recursive: true })
   writeFileSync(join(markerDirectory(agentSocket, 'a=1'), '11'), '')
   ways.setVersions('a=2', false)
-  t.notOk(existsSync(markersOf(agentSocket)))
+  t.notOk(existsSync(markerRootDirectory(agentSocket)))
 })
 
 t.test('a gateway with hits to count has markers only while it is busy', async t => {
@@ -176,7 +176,10 @@ t.test('markers that are lost, or could not be written, come back without a chan
   t.equal(seen.warnings, 1, 'one warning for a lasting failure')
   mkdirSync(join(agentSocket, '..'))
   ways.repairMarkers()
-  for (const lost of [join(markerDirectory(agentSocket, 'a=1'), '12'), markersOf(agentSocket)]) {
+  for (const lost of [
+    join(markerDirectory(agentSocket, 'a=1'), '12'),
+    markerRootDirectory(agentSocket),
+  ]) {
     rmSync(lost, { recursive: true })
     ways.repairMarkers()
     t.strictSame([forSites('a=1'), marked('a=1')], ['11,12', '11.0,12.0'])

@@ -3,7 +3,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import t, { type Test } from 'tap'
 import { ZoneSizes } from '../../../src/changes/plan/zone-sizes.ts'
 import { RuleBook } from '../../../src/changes/rule-book.ts'
-import { SlowLane } from '../../../src/changes/store/slow-lane.ts'
+import { BackgroundWriteQueue } from '../../../src/changes/store/slow-lane.ts'
 import { PARTS } from '../../../src/changes/store/stored-import.ts'
 import { DENY } from '../../../src/features/rules/kinds/address-lists.ts'
 import { operation } from '../../../src/machine/kv/transaction.ts'
@@ -212,7 +212,7 @@ t.test('a long queue of health verdicts goes in larger batches, unless they are 
   const guard = operation('check-not-exists', Buffer.from('nothing'))
   const batchSizesOf = async (count: number, checker: string): Promise<number[]> => {
     const sizes: number[] = []
-    const lane = new SlowLane(
+    const lane = new BackgroundWriteQueue(
       async changes => {
         sizes.push(changes.length)
         return { kind: 'conflict' }

@@ -2,7 +2,7 @@
 import { Command } from '../../../src/cli/command.ts'
 import { parseSpec } from '../../../src/features/sites/changes.ts'
 import { editSpec } from '../../../src/features/sites/cli/edit.ts'
-import { withSiteOptions } from '../../../src/features/sites/cli/options.ts'
+import { addSiteFlags } from '../../../src/features/sites/cli/options.ts'
 import { commandWords } from '../../../src/model/sites/command-words.ts'
 import type { SiteSpec } from '../../../src/model/sites/site.ts'
 
@@ -11,7 +11,7 @@ export function afterFlags(before: SiteSpec, words: readonly string[]): SiteSpec
   const command = new Command('set', () => {
     throw new Error('the command is only parsed')
   })
-  const takeSteps = withSiteOptions(command)
+  const takeSteps = addSiteFlags(command)
   const { operands, unknown } = command.exitOverride().parseOptions([...words])
   if (unknown.length > 0) throw new Error(`unknown options: ${unknown.join(' ')}`)
   return parseSpec(editSpec(before, operands, takeSteps()))

@@ -7,7 +7,7 @@ import type { Site } from '../../../src/model/sites/site.ts'
 export function needsAdmin(before: Site, after: Site): boolean {
   const rights = new RuleRights(new Scopes(['site:*', 'pool:*']), [])
   try {
-    rights.requireNeeds(SITE, [after, before], () => true)
+    rights.requireFieldScopes(SITE, [after, before], () => true)
     return false
   } catch (error) {
     if (String(error).includes('the role admin')) return true

@@ -5,11 +5,11 @@ import t from 'tap'
 import { stringify } from 'yaml'
 import { z } from 'zod'
 import { readEntries } from '../../../src/features/apply/file/entries.ts'
-import { sectionsOf } from '../../../src/features/apply/file/sections.ts'
+import { fileSections } from '../../../src/features/apply/file/sections.ts'
 import { listedOptions } from '../../../src/features/explain/site-steps.ts'
 import { BadSite, parseSpec, planSite } from '../../../src/features/sites/changes.ts'
-import { newPartsOf, versionOf } from '../../../src/features/sites/kind.ts'
-import { needsOf } from '../../../src/features/sites/rights.ts'
+import { newPartsOf, serverBlockHash } from '../../../src/features/sites/kind.ts'
+import { requiredSiteRights } from '../../../src/features/sites/rights.ts'
 import { featureLevelOf, newestPart } from '../../../src/lib/releases.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
 import { changeLines } from '../../../src/model/sites/command-words.ts'
@@ -33,7 +33,7 @@ import { examplesOf } from './option-examples.ts'
 t.setTimeout(180_000)
 
 const NAME = 'shop.example'
-const SECTIONS = sectionsOf(RULE_KINDS)
+const SECTIONS = fileSections(RULE_KINDS)
 
 /** The options that act elsewhere than in the generated configuration. */
 const NOT_RENDERED: Readonly<Record<string, string>> = {
@@ -77,7 +77,7 @@ function rendered(spec: SiteSpec): string {
   const rules = { 'pool/web': { servers: [{ address: '10.0.2.8:80' }] } }
   const text = renderFixture(JSON.stringify({ sites: { [NAME]: spec }, rules }))
   // A site's version changes with any stored field, also with one that no renderer reads.
-  return text.replaceAll(versionOf(stored(spec)), '')
+  return text.replaceAll(serverBlockHash(stored(spec)), '')
 }
 
 for (const field of VALUE_FIELDS) {
@@ -97,7 +97,7 @@ for (const field of VALUE_FIELDS) {
       t.equal(isRendered, !(path in NOT_RENDERED), 'a file in features/sites/render reads it')
       const level = featureLevelOf(newestPart(newPartsOf(spec))?.since ?? '1.0')
       t.ok(level >= featureLevelOf(option.since), 'it waits for its feature level')
-      const needs = needsOf(stored(spec)).map(({ what }) => what)
+      const needs = requiredSiteRights(stored(spec)).map(({ what }) => what)
       for (const what of [option.admin?.(option.example, digest) || []].flat())
         t.ok(needs.includes(what), `${what} needs an administrator`)
       if (level === 'site' && top.scope !== 'site' && top.isStored) {

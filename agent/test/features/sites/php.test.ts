@@ -4,11 +4,11 @@ import { type AddressInfo, createServer } from 'node:net'
 import t from 'tap'
 import { splitSecrets } from '../../../src/changes/history/secrets.ts'
 import { phpRouteOf } from '../../../src/features/explain/php-steps.ts'
-import { checkParams } from '../../../src/features/pools/cgi-check.ts'
+import { buildCgiParams } from '../../../src/features/pools/cgi-check.ts'
 import { probe } from '../../../src/features/pools/probe.ts'
 import { checkSchema, type SiteCheck } from '../../../src/features/pools/schema.ts'
 import { SiteRequests } from '../../../src/features/pools/site-requests.ts'
-import { parseSpec, planSite, specOf } from '../../../src/features/sites/changes.ts'
+import { parseSpec, planSite, storedSiteToSpec } from '../../../src/features/sites/changes.ts'
 import { editSpec } from '../../../src/features/sites/cli/edit.ts'
 import type { RuleView } from '../../../src/model/rules/kind.ts'
 import { locationFor, resolveLocations } from '../../../src/model/sites/locations.ts'
@@ -35,7 +35,7 @@ t.test('the backends become a pool, and come back as they are read', async t => 
   t.strictSame(site, { pool: NAME, protocol: 'fastcgi', directory: '/srv/blog' })
   const pools = new Map([[NAME, { rule: changes[0]?.rule ?? {}, index: 1 }]])
   t.strictSame(
-    specOf(NAME, site ?? {}, () => pools),
+    storedSiteToSpec(NAME, site ?? {}, () => pools),
     { ...SPEC, php: ['unix:/run/php.sock', 'fpm:9000*2', '127.0.0.1:9001'] },
   )
 })
@@ -125,7 +125,7 @@ t.test('explain names what nginx tries', async t => {
 t.test('a check has the parameters of a request', async t => {
   const paramsOf = (site: Site, path: string) => {
     const { cgi, headers = {} } = checkOf({ [NAME]: site }, path).request ?? {}
-    return cgi && checkParams(cgi, headers, path)
+    return cgi && buildCgiParams(cgi, headers, path)
   }
   const below = { paths: [{ ...SITE, path: '/wiki', phpRoot: '/app/', params: { A: 'b' } }] }
   const params = paramsOf(below, '/up.php/a%20b?c') ?? {}

@@ -6,8 +6,8 @@ import { type StreamChances, streamChancesOf } from '../../../src/compiler/opera
 import { parseSpec, planSite } from '../../../src/features/sites/changes.ts'
 import { streamPortGuard } from '../../../src/features/sites/checks/stream-ports.ts'
 import { STREAM_SWITCH_CHECK } from '../../../src/features/sites/checks/stream-switch.ts'
-import { ANY_SETTINGS } from '../../../src/features/sites/render/take-over.ts'
-import { needsOf } from '../../../src/features/sites/rights.ts'
+import { PLACEHOLDER_SETTINGS } from '../../../src/features/sites/render/take-over.ts'
+import { requiredSiteRights } from '../../../src/features/sites/rights.ts'
 import { withoutStreamLine, withStreamLine } from '../../../src/host/stream-line.ts'
 import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
 import { findStreamModule, type StreamModule } from '../../../src/nginx/nginx-binary.ts'
@@ -28,7 +28,7 @@ function chancesOf(main: string, streamModule: StreamModule = {}): StreamChances
     new HostNginx(`# configuration file /etc/nginx/nginx.conf:\n${main}`),
   )
   const host = { listeners: [], agentPorts: [], streamModule }
-  return streamChancesOf({ settings: ANY_SETTINGS, neighbours, host }, 'one host')
+  return streamChancesOf({ settings: PLACEHOLDER_SETTINGS, neighbours, host }, 'one host')
 }
 
 async function refusalsOf(answers: Record<string, StreamChances>): Promise<string[]> {
@@ -96,7 +96,9 @@ t.test('a site that is its own backend is left out', async t => {
 
 t.test('only an administrator moves a port to other gateways', async t => {
   const movesOf = (before: object, after: object) =>
-    needsOf(after, before).filter(({ what, scope }) => !scope && what.includes('other gateways'))
+    requiredSiteRights(after, before).filter(
+      ({ what, scope }) => !scope && what.includes('other gateways'),
+    )
   const inner = { tcp: 5432, group: 'inner' }
   t.equal(movesOf(inner, { tcp: 5432 }).length, 1)
   t.equal(movesOf(inner, { ...inner, group: 'public' }).length, 1)

@@ -1,5 +1,5 @@
 import type { NetConnectOpts } from 'node:net'
-import type { Role, Rule } from '../../../src/features/tokens/token.ts'
+import type { PrefixRule, Role } from '../../../src/features/tokens/token.ts'
 import { type Answer, request as ask } from '../../http/raw-client.ts'
 
 export interface CreatedToken {
@@ -16,7 +16,7 @@ export async function bootstrap(tcp: NetConnectOpts): Promise<CreatedToken> {
 
 interface TokenOptions {
   readonly role?: Role
-  readonly rules?: readonly Rule[]
+  readonly rules?: readonly PrefixRule[]
   readonly allow?: readonly string[]
   readonly ttl?: string
 }

@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import t from 'tap'
-import { type Access, Rules } from '../../../src/features/tokens/token.ts'
+import { type Access, PrefixRules } from '../../../src/features/tokens/token.ts'
 
 /** Few different characters, so that many prefixes match. */
 const text = fc.string({ unit: fc.constantFrom('a', 'b', '/', 'ü'), maxLength: 4 })
@@ -29,7 +29,7 @@ function below(list: RuleList, prefix: string): string[] {
 t.test('rules agree with a literal implementation, for keys and for whole prefixes', async t => {
   fc.assert(
     fc.property(rules, text, (list, key) => {
-      const compiled = new Rules(list)
+      const compiled = new PrefixRules(list)
       const bytes = Buffer.from(key)
       const access = reference(list, key)
       const all = below(list, key).map(one => reference(list, one))
@@ -52,13 +52,13 @@ t.test('if a prefix has two rules, deny wins whatever their order', async t => {
     ['deny', 'write'],
     ['write', 'deny'],
   ] as const) {
-    const compiled = new Rules(order.map(access => ({ prefix: 'a', access })))
+    const compiled = new PrefixRules(order.map(access => ({ prefix: 'a', access })))
     t.notOk(compiled.mayRead(Buffer.from('a')))
   }
 })
 
 t.test('prefixes are compared as bytes: half of a UTF-8 character does not match', async t => {
-  const compiled = new Rules([{ prefix: 'ü', access: 'read' }])
+  const compiled = new PrefixRules([{ prefix: 'ü', access: 'read' }])
   t.ok(compiled.mayRead(Buffer.from('üb')))
   t.notOk(compiled.mayRead(Buffer.from('ü').subarray(0, 1)))
 })

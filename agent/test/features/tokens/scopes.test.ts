@@ -5,9 +5,9 @@ import t, { type Test } from 'tap'
 import { siteCertificate } from '../../../../scripts/lib/site-certificate.ts'
 import { RuleSet } from '../../../src/changes/active/rule-set.ts'
 import { ChangePlan } from '../../../src/changes/plan/change-plan.ts'
-import { whyGuarded } from '../../../src/changes/plan/guarded-servers.ts'
+import { whyAdminOnly } from '../../../src/changes/plan/guarded-servers.ts'
 import { RuleRights } from '../../../src/changes/plan/rights.ts'
-import { checkedWrite, checkOrder } from '../../../src/features/certificates/rights.ts'
+import { checkOrder, withScopeCheck } from '../../../src/features/certificates/rights.ts'
 import { emptyCertificate } from '../../../src/features/certificates/schedule.ts'
 import { CertificateStore, put } from '../../../src/features/certificates/store.ts'
 import { TOKENS } from '../../../src/features/tokens/acl.ts'
@@ -161,7 +161,7 @@ t.test('the servers that only an admin may name', async t => {
     '': '10.0.0.1:80 10.0.0.8:443 [fd00::8]:3000 localhost.example:80',
   }
   for (const [why, list] of Object.entries(servers))
-    for (const server of list.split(' ')) t.equal(whyGuarded(server, members) ?? '', why, server)
+    for (const server of list.split(' ')) t.equal(whyAdminOnly(server, members) ?? '', why, server)
 })
 
 t.test('bans of one source', async t => {
@@ -322,9 +322,9 @@ t.test('an import is checked again when it is committed', async t => {
   const rights = new RuleRights(SHOP, [])
   const plan = new ChangePlan(rules, 0, 0, rights)
   plan.add({ kind: 'deny', id: '192.0.2.1', rule: { source: 'own' } })
-  finish(plan.confirm(rights))
+  finish(plan.recheckRights(rights))
   rules.put('deny/192.0.2.1', { index: 1, json: () => ({}) })
-  t.throws(() => finish(plan.confirm(rights)), /lacks deny:192.0.2.1/)
+  t.throws(() => finish(plan.recheckRights(rights)), /lacks deny:192.0.2.1/)
 })
 
 t.test('an order goes to the CA of the admins, and leaves their account as it is', async t => {
@@ -347,6 +347,6 @@ t.test('an order goes to the CA of the admins, and leaves their account as it is
   t.throws(order({ ca: 'roots' }), /--directory-ca/)
   t.throws(order({ binding: { kid: 'a', hmacKey: 'b' } }), /--eab-kid/)
   const own = put('certificates', 'shop.example', emptyCertificate('shop.example'))
-  const write = checkedWrite(caller, store, async written => t.strictSame(written, [own]))
+  const write = withScopeCheck(caller, store, async written => t.strictSame(written, [own]))
   await write([put('authorities', directory, authority), own])
 })

@@ -4,8 +4,11 @@ import { appendFileSync, mkdtempSync, rmSync, statSync, utimesSync, writeFileSyn
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
-import { Busiest } from '../../../src/features/traffic/collect/busiest.ts'
-import { bucketOf, latencyQuantile } from '../../../src/features/traffic/collect/latency.ts'
+import { TopKCounter } from '../../../src/features/traffic/collect/busiest.ts'
+import {
+  latencyBucketIndex,
+  latencyQuantile,
+} from '../../../src/features/traffic/collect/latency.ts'
 import { mendTrafficFiles } from '../../../src/nginx/traffic-logs.ts'
 import { Counted } from './counted.ts'
 import { line, START } from './lines.ts'
@@ -142,7 +145,7 @@ t.test('lost lines become gaps', async t => {
 })
 
 t.test('a frequent text is found among any number of others', async t => {
-  const busiest = new Busiest(10)
+  const busiest = new TopKCounter(10)
   for (let at = 0; at < 50_000; at++) {
     busiest.add(`/${at}`)
     if (at % 4 === 0) busiest.add('/always')
@@ -156,7 +159,7 @@ t.test('a quantile is off by less than a sixth', async t => {
   const errors = Array.from({ length: 2_000 }, (_, at) => {
     const ms = at < 200 ? at : 50 * at
     const buckets = Array<number>(92).fill(0)
-    buckets[bucketOf(ms)] = 100
+    buckets[latencyBucketIndex(ms)] = 100
     return Math.abs((latencyQuantile(0.99, buckets) ?? Number.NaN) - ms) / Math.max(1, ms)
   })
   t.ok(Math.max(...errors) < 1 / 6)

@@ -7,8 +7,8 @@ import {
   addCounts,
   type Batch,
   type Counts,
+  emptyCounts,
   type Gap,
-  noCounts,
 } from '../../../src/features/traffic/collect/tally.ts'
 
 const QUIET = { info() {}, warn() {}, error() {} }
@@ -64,7 +64,7 @@ export class Counted {
   }
 
   #add(key: string, counts: Counts): void {
-    const sum = this.counts.get(key) ?? noCounts()
+    const sum = this.counts.get(key) ?? emptyCounts()
     addCounts(sum, counts)
     this.counts.set(key, sum)
   }

@@ -1,7 +1,7 @@
 /** The traffic of edges, over a tree in memory. */
 
 import t from 'tap'
-import { trafficOfEdges } from '../../../src/features/traffic/edge-part.ts'
+import { edgeTrafficTopic } from '../../../src/features/traffic/edge-part.ts'
 import type { FleetTraffic } from '../../../src/features/traffic/fleet-traffic.ts'
 import type { Query } from '../../../src/features/traffic/view.ts'
 import { trafficDetail, trafficOverview } from '../../../src/model/traffic/api-types.ts'
@@ -74,7 +74,7 @@ t.test('edges count in every figure, with a bounded number of rows', async t => 
   t.notMatch(JSON.stringify(await ask({ scopes: ['site:shop.example'] })), 'blog')
   t.match(await ask({}, 'edge33'), { total: { requests: 33 }, missing: [{ node: 'all other' }] })
 
-  const edges = trafficOfEdges(async () => null)
+  const edges = edgeTrafficTopic(async () => null)
   const sound = await tree.add('node1').topic({ ...edges, own: () => null })(
     { range: '1m', scopes: null, gateway: 'edge10', now: 0 },
     1,

@@ -2,17 +2,21 @@
 import { ByPath } from '../../../src/features/traffic/by-path.ts'
 import type {
   Catalog,
+  KnownBackend,
   KnownPool,
-  KnownServer,
   KnownSite,
 } from '../../../src/features/traffic/catalog.ts'
-import { bucketOf } from '../../../src/features/traffic/collect/latency.ts'
-import { type Counts, noCounts, type Tally } from '../../../src/features/traffic/collect/tally.ts'
+import { latencyBucketIndex } from '../../../src/features/traffic/collect/latency.ts'
+import {
+  type Counts,
+  emptyCounts,
+  type Tally,
+} from '../../../src/features/traffic/collect/tally.ts'
 import { FleetTraffic } from '../../../src/features/traffic/fleet-traffic.ts'
 import { Monitor } from '../../../src/features/traffic/health/monitor.ts'
 import type { NginxVerdict } from '../../../src/features/traffic/health/nginx-watch.ts'
 import { Store } from '../../../src/features/traffic/history/store.ts'
-import { entriesOf, notesOf } from '../../../src/features/traffic/intake.ts'
+import { toHistoryEntries, toRankingsEntries } from '../../../src/features/traffic/intake.ts'
 import { RequestSample } from '../../../src/features/traffic/request-sample.ts'
 import { ConnectChecks } from '../../../src/features/traffic/requests/connect-checks.ts'
 import { RecentLines } from '../../../src/features/traffic/requests/recent.ts'
@@ -28,9 +32,9 @@ export const B = '127.0.0.1:82'
 export const START = 1_800_001_835
 
 export function countsOf(requests: number, status = 200, ms = 5): Counts {
-  const counts = noCounts()
+  const counts = emptyCounts()
   counts.statuses[Math.floor(status / 100) - 1] = requests
-  counts.latency.push(...new Array(bucketOf(ms)).fill(0), requests)
+  counts.latency.push(...new Array(latencyBucketIndex(ms)).fill(0), requests)
   const errors = status >= 500 ? requests : 0
   const failed = status === 502 ? requests : 0
   return {
@@ -65,7 +69,7 @@ export function tallyOf(second: number, counts: Counts, visit: Visit = {}): Tall
   return { second, sites: new Map([[site, own]]), pools }
 }
 
-export function serverOf(address: string, more: Partial<KnownServer> = {}): KnownServer {
+export function serverOf(address: string, more: Partial<KnownBackend> = {}): KnownBackend {
   const plain = { state: 'up', backup: false, share: 0.5, healthy: null } as const
   return { name: address, address, ...plain, detail: 'not checked', ...more }
 }
@@ -148,10 +152,10 @@ export class FakeGateway {
 
   count(counts: Counts, visit: Visit = {}, second = this.second): void {
     const tally = tallyOf(second, counts, visit)
-    const entries = entriesOf(tally, this.catalog)
+    const entries = toHistoryEntries(tally, this.catalog)
     this.monitor.add(tally, this.catalog)
     this.totals.add(tally, entries)
-    this.store.add({ entries, notes: notesOf(tally), gaps: [] })
+    this.store.add({ entries, notes: toRankingsEntries(tally), gaps: [] })
   }
 
   /** Requests for shop.example, unless they name another site. */
@@ -179,9 +183,9 @@ export class FakeGateway {
     for (const step of [0, seconds]) {
       this.second += step
       await this.monitor.checkNginx()
-      await this.monitor.probeServers()
+      await this.monitor.probeBackends()
       await this.monitor.askStartPages()
-      await this.monitor.judge()
+      await this.monitor.evaluate()
     }
     return this.monitor.serving().problems.map(({ alert, detail }) => `${alert}: ${detail}`)
   }

@@ -1,7 +1,7 @@
 /** `/v1/traffic` and `top` over three members, of which one is the real HTTP server. */
 import t, { type Test } from 'tap'
 import { overviewPage } from '../../../src/features/traffic/cli/top-text.ts'
-import { entriesOf } from '../../../src/features/traffic/intake.ts'
+import { toHistoryEntries } from '../../../src/features/traffic/intake.ts'
 import { Totals } from '../../../src/features/traffic/totals.ts'
 import { trafficDetail, trafficOverview } from '../../../src/model/traffic/api-types.ts'
 import type { SendToAgent } from '../../../src/platform/agent-client.ts'
@@ -118,7 +118,7 @@ t.test('names that are invented, or too many, share one series', async t => {
   const catalog = catalogWith([])
   for (let at = 0; at < 1_100; at++) {
     const tally = tallyOf(1, countsOf(1), { site: `${at}.example` })
-    totals.add(tally, entriesOf(tally, catalog))
+    totals.add(tally, toHistoryEntries(tally, catalog))
   }
   t.strictSame([totals.site.size, totals.pool.size, totals.server.size], [1_001, 1, 1])
 })

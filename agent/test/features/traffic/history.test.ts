@@ -2,13 +2,13 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { NO_CATALOG } from '../../../src/features/traffic/catalog.ts'
-import { Keeper } from '../../../src/features/traffic/history/keeper.ts'
+import { EMPTY_CATALOG } from '../../../src/features/traffic/catalog.ts'
+import { RecoveringStore } from '../../../src/features/traffic/history/keeper.ts'
 import { Store } from '../../../src/features/traffic/history/store.ts'
-import type { Additions, Reading } from '../../../src/features/traffic/history/types.ts'
-import { entriesOf, notesOf } from '../../../src/features/traffic/intake.ts'
+import type { Additions, HistoryResult } from '../../../src/features/traffic/history/types.ts'
+import { toHistoryEntries, toRankingsEntries } from '../../../src/features/traffic/intake.ts'
 import { addPacked, countOf, pack, totalOf } from '../../../src/features/traffic/sums.ts'
-import { View } from '../../../src/features/traffic/view.ts'
+import { CallerView } from '../../../src/features/traffic/view.ts'
 import { windowOf } from '../../../src/features/traffic/window.ts'
 import { RANGES, type Range } from '../../../src/model/traffic/api-types.ts'
 import { temporaryDirectory } from '../../cluster/harness.ts'
@@ -16,15 +16,19 @@ import { countsOf, START, tallyOf, type Visit } from './fixtures.ts'
 
 function additionsOf(second: number, requests: number, visit: Visit = {}): Additions {
   const tally = tallyOf(second, countsOf(requests), visit)
-  return { entries: entriesOf(tally, NO_CATALOG), notes: notesOf(tally), gaps: [] }
+  return {
+    entries: toHistoryEntries(tally, EMPTY_CATALOG),
+    notes: toRankingsEntries(tally),
+    gaps: [],
+  }
 }
 
-function read(store: Pick<Store, 'read'>, range: Range, now: number): Reading {
-  const selection = new View(null, NO_CATALOG).selectionOf({ range, scopes: null })
+function read(store: Pick<Store, 'read'>, range: Range, now: number): HistoryResult {
+  const selection = new CallerView(null, EMPTY_CATALOG).selectionOf({ range, scopes: null })
   return store.read({ ...selection, window: windowOf(range, now * 1000, true) })
 }
 
-const requestsOf = ({ curve }: Reading): number => countOf(totalOf(curve), 'requests')
+const requestsOf = ({ curve }: HistoryResult): number => countOf(totalOf(curve), 'requests')
 
 t.test('sums are stored without loss', async t => {
   const sums = [1, 0, 127, 128, 2 ** 32 + 1, Number.MAX_SAFE_INTEGER]
@@ -81,7 +85,7 @@ t.test('a full history drops its oldest steps, and says since when it counts', a
 t.test('a crash keeps the sums and the position of the same commit', async t => {
   const file = join(temporaryDirectory(t), 'traffic/history.sqlite')
   const warnings: string[] = []
-  const open = () => new Keeper(file, warning => warnings.push(warning))
+  const open = () => new RecoveringStore(file, warning => warnings.push(warning))
   const first = open()
   first.add({ ...additionsOf(START, 3), gaps: [{ from: START - 9, to: START - 5 }] })
   first.commit({ position: 'three', now: START })

@@ -5,7 +5,7 @@ import t from 'tap'
 import { agentUrl } from '../../../../scripts/lib/layout.ts'
 import { siteCertificate } from '../../../../scripts/lib/site-certificate.ts'
 import { until } from '../../../../scripts/lib/until.ts'
-import { frontPageFailure, sendProbe } from '../../../src/features/traffic/probes/send.ts'
+import { probeFrontPage, sendProbe } from '../../../src/features/traffic/probes/send.ts'
 import type { SiteStatus } from '../../../src/model/sites/api-types.ts'
 import type { Site } from '../../../src/model/sites/site.ts'
 import { listen } from '../../../src/os/sockets.ts'
@@ -60,7 +60,7 @@ t.test('probes', { timeout: TIMEOUT_MS }, async t => {
     t.strictSame(received, [])
     for (const scheme of ['http', 'https'] as const)
       t.equal(
-        await frontPageFailure(socketOf(scheme), 'cut.example'),
+        await probeFrontPage(socketOf(scheme), 'cut.example'),
         'the response breaks off for /',
       )
     t.equal(await served.status('http://limit.example/'), 200, 'the limit is not used up')

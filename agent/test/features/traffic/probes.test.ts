@@ -4,13 +4,13 @@ import type { AddressInfo } from 'node:net'
 import { createServer } from 'node:tls'
 import t, { type Test } from 'tap'
 import { siteCertificate } from '../../../../scripts/lib/site-certificate.ts'
-import { visitorFindings } from '../../../src/features/sites/status.ts'
+import { reportedFaultFindings } from '../../../src/features/sites/status.ts'
 import { ByPath } from '../../../src/features/traffic/by-path.ts'
 import { PathFailures } from '../../../src/features/traffic/health/path-failures.ts'
-import { OwnListeners } from '../../../src/features/traffic/probes/own-listeners.ts'
+import { LocalNginxProber } from '../../../src/features/traffic/probes/own-listeners.ts'
 import {
-  frontPageFailure,
   isOnThisHost,
+  probeFrontPage,
   sendProbe,
 } from '../../../src/features/traffic/probes/send.ts'
 import { HEALTH_BUDGET, SiteProbes } from '../../../src/features/traffic/probes/site-probes.ts'
@@ -22,7 +22,7 @@ import { type Fields, line, START, talliesOf } from './lines.ts'
 
 t.setTimeout(120_000)
 
-class RecordingListeners extends OwnListeners {
+class RecordingListeners extends LocalNginxProber {
   readonly failing = new Set<string>()
   sent: string[] = []
 
@@ -133,7 +133,7 @@ t.test('a front page fails only if it breaks off in a way that the log does not 
   const socket = { address: '127.0.0.1', port, isTls: false, hasProxyProtocol: false }
   for (const host of Object.keys(pages)) {
     const expected = host === 'broken' ? 'the response breaks off for /' : null
-    t.equal(await frontPageFailure(socket, host), expected, host)
+    t.equal(await probeFrontPage(socket, host), expected, host)
   }
   t.strictSame([...sources], [PROBE_ADDRESS])
 })
@@ -150,8 +150,8 @@ t.test('a path that has worked and now fails is found, and one that never has is
     ]
     for (const end = second + seconds; second < end; second++) {
       for (const tally of talliesOf(requests.map(each => line(each, second)))) byPath.add(tally)
-      failures.suspect('shop', second)
-      failures.judge(second)
+      failures.enqueue('shop', second)
+      failures.examineDueSites(second)
     }
     return failures.failing.get('shop')
   }
@@ -168,7 +168,11 @@ t.test('a site is down if it is down on all gateways that serve it, edges too', 
   const silent = { rules: null, failure: '' }
   const findings = (member: SiteHealth, edge: SiteHealth) => {
     const gateways = [{ node: 'a', ...silent, ...member }]
-    return visitorFindings('shop', { gateways, edges: [{ nodes: ['e'], ...silent, ...edge }] }, 2)
+    return reportedFaultFindings(
+      'shop',
+      { gateways, edges: [{ nodes: ['e'], ...silent, ...edge }] },
+      2,
+    )
   }
   const down = { siteFaults: [{ site: 'shop', problem: 'it fails', isDown: true }] }
   t.strictSame(findings({}, {}), [])

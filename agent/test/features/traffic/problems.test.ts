@@ -234,7 +234,7 @@ t.test('the signs of nginx', async t => {
   const socket = join(temporaryDirectory(t), 's')
   const stateOf = async (signs: Partial<NginxWatchOptions>) => {
     const none = { socket: null, gateway: null, edgeState: () => null, hasMaster: () => null }
-    return (await new NginxWatch({ ...none, ...signs }).look()).state
+    return (await new NginxWatch({ ...none, ...signs }).checkState()).state
   }
   t.equal(await stateOf({}), 'unknown', 'a host that is meant to have none')
   t.equal(await stateOf({ socket }), 'down')

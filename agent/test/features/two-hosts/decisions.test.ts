@@ -2,13 +2,13 @@
 import { createPublicKey, sign } from 'node:crypto'
 import t from 'tap'
 import type { Declaration, Standing } from '../../../src/features/two-hosts/api-types.ts'
-import { dataOf, isAheadOf } from '../../../src/features/two-hosts/declarations.ts'
+import { incarnationDigest, isAheadOf } from '../../../src/features/two-hosts/declarations.ts'
 import { planRemovals } from '../../../src/features/two-hosts/plan.ts'
 import {
   TakeoverDetector,
   type TakeoverDetectorOptions,
 } from '../../../src/features/two-hosts/takeover-detector.ts'
-import { HandBack } from '../../../src/features/two-hosts/without-nginx.ts'
+import { LeadershipHandover } from '../../../src/features/two-hosts/without-nginx.ts'
 import { toleranceOf } from '../../../src/model/tolerance.ts'
 import { createKeyPair, keyText } from '../../../src/os/key-pairs.ts'
 import { fingerprintOf } from '../../../src/peers/member-keys.ts'
@@ -80,7 +80,7 @@ t.test('only a declaration of its own voter about its own data fences a node', a
   const other = createKeyPair().privateKey
   const line = JSON.stringify({ keys: [fingerprintOf(createPublicKey(own))], former: [] })
   const isFencedBy = async (by: string, incarnation: string, key = own) => {
-    const facts = { by, at: 1, index: 2, term: 1, lost: [dataOf(incarnation)] }
+    const facts = { by, at: 1, index: 2, term: 1, lost: [incarnationDigest(incarnation)] }
     const signed = Buffer.from(JSON.stringify(['takeover', ...Object.values(facts)]))
     const proof = sign('sha256', signed, key).toString('base64url')
     const claim: Declaration = { ...facts, key: keyText(createPublicKey(key)), proof }
@@ -94,7 +94,7 @@ t.test('only a declaration of its own voter about its own data fences a node', a
     } as unknown as TakeoverDetectorOptions['agent']
     const takeover = { isFenced: false }
     const lookout = new TakeoverDetector({ agent, takeover, ask: async () => null })
-    await lookout.learn(answerOf({ node: by, takeovers: [claim] }))
+    await lookout.fenceIfRemoved(answerOf({ node: by, takeovers: [claim] }))
     return takeover.isFenced
   }
   t.ok(await isFencedBy('b', 'a'))
@@ -118,7 +118,7 @@ t.test('a leadership that keeps coming back is handed over ever more rarely', as
   const links = ['a', 'b'].map(peer => ({ peer, connected: true }))
   const { members } = configurationOf({ a: 'voter', b: 'voter', small: 'voter' })
   const body = () => JSON.stringify({ ready: isReady, uptimeMs: 9_000, links })
-  const handBack = new HandBack({
+  const handBack = new LeadershipHandover({
     logger,
     clock: { now: () => now },
     peers: { send: async () => ({ status: 200, body: body() }) },
@@ -126,7 +126,7 @@ t.test('a leadership that keeps coming back is handed over ever more rarely', as
       status: () => ({ role: 'leader', members, links }),
       transferLeadership: async (to: string) => transfers.push(to),
     },
-  } as unknown as ConstructorParameters<typeof HandBack>[0])
+  } as unknown as ConstructorParameters<typeof LeadershipHandover>[0])
   const pass = async (seconds: number) => {
     for (const end = now + 1000 * seconds; now < end; now += 1000) await handBack.tick()
     return transfers.splice(0)

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { LeaderWatch } from '../../../src/features/webhook/leader-watch.ts'
-import type { Poster } from '../../../src/features/webhook/poster.ts'
+import type { WebhookServices } from '../../../src/features/webhook/poster.ts'
 
 t.test('one voter reports a leader that cannot post, while it leads', async t => {
   const silences = new Map([['a', 'agent-too-old']])
@@ -15,7 +15,7 @@ t.test('one voter reports a leader that cannot post, while it leads', async t =>
   }
   const watches = ['b', 'c'].map(self => ({
     self,
-    watch: new LeaderWatch({ askVoters } as unknown as Poster),
+    watch: new LeaderWatch({ askVoters } as unknown as WebhookServices),
   }))
   let now = 0
   const reportsUnder = async (leader: string | null, term: number) => {

@@ -3,7 +3,7 @@ import { pino } from 'pino'
 import t from 'tap'
 import type { Fleet } from '../../../src/features/fleet/fleet-types.ts'
 import { OutageWatch } from '../../../src/features/webhook/outage-watch.ts'
-import type { Poster } from '../../../src/features/webhook/poster.ts'
+import type { WebhookServices } from '../../../src/features/webhook/poster.ts'
 import { Sender } from '../../../src/features/webhook/sender.ts'
 import { nothingPosted } from '../../../src/features/webhook/stored.ts'
 
@@ -53,7 +53,7 @@ class Voters {
     return this.posts
   }
 
-  #hostOf(node: string, sender: Sender): Poster {
+  #hostOf(node: string, sender: Sender): WebhookServices {
     const members = NAMES.map(id => ({ id, membership: 'voter', status: null }))
     return {
       sender,

@@ -172,8 +172,8 @@ t.test('a receiver that comes back learns what it has missed, in one message', a
 t.test('the leader posts the end of an outage once, however many voters tell of it', async t => {
   const leader = new Leader()
   const outage = { id: 'a', since: 0, urlId: 'u' }
-  leader.tracker.adopt(outage, 0)
-  leader.tracker.adopt({ ...outage, id: 'b' }, 0)
-  leader.pass(100).change().tracker.adopt(outage, 100_000)
+  leader.tracker.adoptLeaderlessPeriod(outage, 0)
+  leader.tracker.adoptLeaderlessPeriod({ ...outage, id: 'b' }, 0)
+  leader.pass(100).change().tracker.adoptLeaderlessPeriod(outage, 100_000)
   t.strictSame(leader.pass(100).messages, ['30 -RaftNginxNoLeader'])
 })

@@ -7,8 +7,8 @@ import { until } from '../../../../scripts/lib/until.ts'
 import type { SystemdHost } from '../../../../scripts/net/systemd-host.ts'
 import { requireConfig, sendAsNode } from '../../../src/cli/local-agent.ts'
 import type { Config } from '../../../src/config/config.ts'
-import { certify, readCa, readCertificates } from '../../../src/features/enrolment/ca.ts'
-import { CA_KEY_PATH, signatureOf } from '../../../src/features/enrolment/messages.ts'
+import { certifyNodeKey, readCa, readCertificates } from '../../../src/features/enrolment/ca.ts'
+import { CA_KEY_PATH, signStatement } from '../../../src/features/enrolment/messages.ts'
 import { assert } from '../../../src/lib/assert.ts'
 import { createKeyPair, keyText } from '../../../src/os/key-pairs.ts'
 import { asNodeId } from '../../../src/raft/types.ts'
@@ -150,7 +150,7 @@ export async function certifiedAs(
     publicKey,
   } as const
   const file = join(directory, `${name}.pem`)
-  const pem = await certify(authority, subject, Date.now())
+  const pem = await certifyNodeKey(authority, subject, Date.now())
   writeFileSync(file, pem + keyText(privateKey), { mode: 0o600 })
   return { ...config, nodeId: node, peers: { ...config.peers, cert: file, key: file } }
 }
@@ -159,6 +159,6 @@ export async function certifiedAs(
 export function caKeyRequest(identity: NodeFiles): Request {
   const { cert, key } = readCertificates(identity.config)
   const message = new X509Certificate(cert).toString()
-  const proof = signatureOf(['ca-key', message, identity.incarnation], createPrivateKey(key))
+  const proof = signStatement(['ca-key', message, identity.incarnation], createPrivateKey(key))
   return { method: 'POST', path: CA_KEY_PATH, body: { message, proof } }
 }

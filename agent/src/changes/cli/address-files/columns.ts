@@ -81,7 +81,7 @@ const ROLES = {
 export type ColumnRole = keyof typeof ROLES
 
 /** Normalizes a title, so that `First Seen`, `first_seen` and `firstSeen` are equal. */
-export function wordOf(title: string): string {
+export function normalizeTitle(title: string): string {
   return title.toLowerCase().replace(/[^\p{L}\p{N}]/gu, '')
 }
 
@@ -89,10 +89,10 @@ const roleCache = new Map<string, ColumnRole | null>()
 const ROLE_CACHE_MAX = 1000
 
 /** Returns the role of a column, or null if its title is unknown. */
-export function roleOf(title: string): ColumnRole | null {
+export function columnRole(title: string): ColumnRole | null {
   const found = roleCache.get(title)
   if (found !== undefined) return found
-  const word = wordOf(title)
+  const word = normalizeTitle(title)
   const role = (Object.keys(ROLES) as ColumnRole[]).find(name => ROLES[name].test(word)) ?? null
   if (roleCache.size < ROLE_CACHE_MAX) roleCache.set(title, role)
   return role
@@ -103,7 +103,7 @@ export function roleOf(title: string): ColumnRole | null {
  * when. Both the title and the value must suggest that, as in `ttl: 3600`.
  */
 export function mayAffectMeaning([title, value]: Cell, { cells }: Item): boolean {
-  const word = wordOf(title)
+  const word = normalizeTitle(title)
   // If the item already names a network, a `bits` or `size` column only repeats that network's
   // size.
   if (/^(?:bits|size)$/.test(word)) return mayBeLength(value) && !cells.some(isNetwork)
@@ -115,13 +115,13 @@ export function mayAffectMeaning([title, value]: Cell, { cells }: Item): boolean
 
 /** Returns true if the cell makes its item a network or a range rather than a single address. */
 function isNetwork([title, value]: Cell): boolean {
-  const role = roleOf(title)
+  const role = columnRole(title)
   if (role === 'last' || role === 'length') return true
   return role === 'address' && (startsWithAddress(value) ? /[/-]/.test(value) : mayBeLength(value))
 }
 
 /** The patterns for the known values of cells. They match text in lower case. */
-export const WORDS = {
+export const CELL_WORDS = {
   deny: anyOf(
     'ban(?:ned)? den(?:y|ied) block(?:ed)? drop reject (?:black|block|deny)_?list(?:ed)?',
   ),

@@ -6,17 +6,17 @@ import { failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { faultLines } from '../import.ts'
 import { readInput } from '../input.ts'
-import type { List } from './meaning.ts'
+import type { TargetList } from './meaning.ts'
 import { type AddressFile, type ListOptions, readAddresses } from './read.ts'
 
 /**
  * Reads the file's entries, and prints the notes and warnings about the file as a whole.
  * @param list the list that the addresses are meant for; entries for the other list are skipped
  */
-export async function readList(
+export async function readAddressFile(
   context: Context,
   file: string,
-  list: List,
+  list: TargetList,
   options: ListOptions,
 ): Promise<AddressFile> {
   const addressFile = await readInput(context, file, text => readAddresses(text, list, options))
@@ -37,7 +37,7 @@ export async function readNetworks(
 ): Promise<string[]> {
   // The networks are read as a list of allowed addresses, so entries that the file bans are left
   // out or refused.
-  const { entries } = await readList(context, file, 'allow', options)
+  const { entries } = await readAddressFile(context, file, 'allow', options)
   const faults = entries.flatMap(({ place, fault, warning }) => {
     const mistake = fault ?? warning
     return mistake ? `${place}: ${mistake}` : []

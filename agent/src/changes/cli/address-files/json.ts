@@ -10,7 +10,7 @@
  * attackers, and calls its bans decisions.
  */
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
-import { type Cell, type Item, roleOf, WORDS, wordOf } from './columns.ts'
+import { CELL_WORDS, type Cell, columnRole, type Item, normalizeTitle } from './columns.ts'
 import { startsWithAddress } from './spellings.ts'
 
 /** Keys whose values only contain further entries. ThreatFox uses numeric keys in this way. */
@@ -71,14 +71,16 @@ export function readJson(text: string): JsonList {
     const cells = [...ownCells, ...outerCells]
 
     // An address under an unknown key makes an item too, so that read.ts can report that key.
-    const hasAddress = ownCells.some(([key]) => ['address', 'first'].includes(roleOf(key) ?? ''))
+    const hasAddress = ownCells.some(([key]) =>
+      ['address', 'first'].includes(columnRole(key) ?? ''),
+    )
     const hasUnknownAddressKey = ownCells.some(
-      ([key, value]) => roleOf(key) === null && hasAnyAddress(value),
+      ([key, value]) => columnRole(key) === null && hasAnyAddress(value),
     )
     if (hasAddress || (containers.length === 0 && hasUnknownAddressKey)) add(cells)
 
     // A key such as `deny` or `allow` gives the action of the entries below it.
-    const inherited = cells.filter(([key]) => roleOf(key) !== 'address')
+    const inherited = cells.filter(([key]) => columnRole(key) !== 'address')
     for (const [key, value] of containers)
       walk(value, isAction(key) ? [['action', key], ...inherited] : inherited, depth)
   }
@@ -131,17 +133,17 @@ function isGitHub(object: JsonObject): boolean {
 }
 
 function isIgnored(key: string, value: unknown): boolean {
-  return value === null || (typeof value === 'object' && ENVELOPE.test(wordOf(key)))
+  return value === null || (typeof value === 'object' && ENVELOPE.test(normalizeTitle(key)))
 }
 
 function isAction(key: string): boolean {
-  return WORDS.deny.test(key.toLowerCase()) || WORDS.allow.test(key.toLowerCase())
+  return CELL_WORDS.deny.test(key.toLowerCase()) || CELL_WORDS.allow.test(key.toLowerCase())
 }
 
 /** Returns true if a key holds further entries rather than a cell of its own object. */
 function hasEntries([key, value]: [string, unknown]): boolean {
   if (typeof value !== 'object') return false
-  return roleOf(key) === 'address' || WRAPPERS.test(wordOf(key)) || isAction(key)
+  return columnRole(key) === 'address' || WRAPPERS.test(normalizeTitle(key)) || isAction(key)
 }
 
 function hasAnyAddress(text: string): boolean {

@@ -9,14 +9,14 @@
  * `dropsHostBits` comes from a program that reads `192.0.2.7/24` as `192.0.2.0/24`. An item with a
  * `fault` is a line that is refused.
  */
-import { type Cell, type Item, WORDS } from './columns.ts'
-import { type List, quoted } from './meaning.ts'
-import { mayBeLength, readPlain } from './plain-line.ts'
+import { CELL_WORDS, type Cell, type Item } from './columns.ts'
+import { quoted, type TargetList } from './meaning.ts'
+import { fitsAsPrefixLength, readPlainLine } from './plain-line.ts'
 import { ADDRESS, DASH } from './spellings.ts'
 
 type LineItem = Omit<Item, 'place'>
 /** A pattern for a line, and the function that turns its match into items. */
-type Format = readonly [RegExp, (match: readonly string[], list: List) => LineItem[]]
+type Format = readonly [RegExp, (match: readonly string[], list: TargetList) => LineItem[]]
 
 const LINE_CHARS_MAX = 65_536
 const RANGE = `${ADDRESS}${DASH}${ADDRESS}`
@@ -59,7 +59,7 @@ const FORMATS: readonly Format[] = [
   // This is an Emerging Threats rule for Suricata or Snort.
   [/^(?:alert|drop) \w+ \[([^\]]*)\] any -> (?:.*?msg: ?"([^"]*)")?/, suricataRule],
   // This is a line of eMule's ipfilter.dat.
-  [new RegExp(String.raw`^(${RANGE}) ?, ?(\d{1,3}) ?,(.*)$`, 'i'), filterLine],
+  [new RegExp(String.raw`^(${RANGE}) ?, ?(\d{1,3}) ?,(.*)$`, 'i'), ipfilterLine],
   // This is PeerGuardian's P2P format.
   [
     /^(.*):([\d.]{7,15} ?- ?[\d.]{7,15})$/,
@@ -72,7 +72,7 @@ const FORMATS: readonly Format[] = [
   ],
 ]
 
-export function readLines(text: string, list: List): Item[] {
+export function readLines(text: string, list: TargetList): Item[] {
   const lines = text.split('\n')
   const hasCounts = hasCountColumn(lines)
   return lines.flatMap((content, lineIndex) => {
@@ -83,7 +83,7 @@ export function readLines(text: string, list: List): Item[] {
   })
 }
 
-function readLine(content: string, list: List, hasCounts: boolean): LineItem[] {
+function readLine(content: string, list: TargetList, hasCounts: boolean): LineItem[] {
   if (/^\d[\d./]*$/.test(content)) return [{ cells: [['address', content]] }]
   const line = content.replace(/\s+/g, ' ')
   if (SKIPPED_LINES.some(pattern => pattern.test(line))) return []
@@ -91,7 +91,7 @@ function readLine(content: string, list: List, hasCounts: boolean): LineItem[] {
     const match = pattern.exec(line)
     if (match !== null) return read(match, list)
   }
-  return readPlain(content, hasCounts)
+  return readPlainLine(content, hasCounts)
 }
 
 /**
@@ -104,7 +104,7 @@ function hasCountColumn(lines: readonly string[]): boolean {
     return address && number ? { address, number } : []
   })
   const networks = rows.filter(
-    ({ address, number }) => mayBeLength(address, number) || number === '32',
+    ({ address, number }) => fitsAsPrefixLength(address, number) || number === '32',
   )
   return 2 * networks.length < rows.length
 }
@@ -160,7 +160,10 @@ function ipsetEntry([, set = '', entry = '', options = '']: readonly string[]): 
 }
 
 /** Reads one or more nginx directives on a line, such as `deny 192.0.2.1; deny 192.0.2.2;`. */
-function nginxLines([, directives = '', note = '']: readonly string[], list: List): LineItem[] {
+function nginxLines(
+  [, directives = '', note = '']: readonly string[],
+  list: TargetList,
+): LineItem[] {
   const parts = directives.replace(/["']/g, '').split(';')
   return parts.flatMap(part => {
     const [name = '', ...addresses] = part.trim().split(' ')
@@ -178,7 +181,7 @@ function nginxLines([, directives = '', note = '']: readonly string[], list: Lis
 
 function apacheLine(
   [, name = '', words = '', note = '']: readonly string[],
-  list: List,
+  list: TargetList,
 ): LineItem[] {
   const addresses = words.trim().split(' ').map(expandPartialAddress)
   return accessRule(/deny|not/i.test(name) ? 'deny' : 'allow', addresses, note, list)
@@ -191,7 +194,7 @@ function expandPartialAddress(word: string): string {
   return `${[...bytes, 0, 0, 0].slice(0, 4).join('.')}/${8 * bytes.length}`
 }
 
-function iptablesRule([, options = '']: readonly string[], list: List): LineItem[] {
+function iptablesRule([, options = '']: readonly string[], list: TargetList): LineItem[] {
   const [, addresses, target] =
     /^(?:-s|--source) (\S+) -j (DROP|ACCEPT|REJECT)(?: --reject-with \S+)?$/.exec(options) ?? []
   if (addresses !== undefined)
@@ -205,10 +208,10 @@ function iptablesRule([, options = '']: readonly string[], list: List): LineItem
  * opposite of the imported `list` is a mistake, since it may be an exception to other lines.
  */
 function accessRule(
-  action: List,
+  action: TargetList,
   addresses: readonly string[],
   note: string,
-  list: List,
+  list: TargetList,
 ): LineItem[] {
   if (action === list)
     return itemsWithNote(addresses, note).map(item => ({ ...item, dropsHostBits: true }))
@@ -224,7 +227,7 @@ function suricataRule([, addresses = '', message = '']: readonly string[]): Line
 }
 
 /** Reads a line of ipfilter.dat, in which a level of 128 or more allows the range. */
-function filterLine([, range = '', level, name = '']: readonly string[]): LineItem[] {
+function ipfilterLine([, range = '', level, name = '']: readonly string[]): LineItem[] {
   return itemsWithNote([range], name, [['action', Number(level) < 128 ? 'deny' : 'allow']])
 }
 
@@ -232,8 +235,8 @@ function filterLine([, range = '', level, name = '']: readonly string[]): LineIt
 function geofeed(match: readonly string[]): LineItem[] {
   const [line = '', address = '', country = '', region = '', city = ''] = match
   // `CELL_WORDS.unlisted` matches words such as `disabled` and `expired`.
-  const hasStatusWord = [region, city].some(cell => WORDS.unlisted.test(cell.toLowerCase()))
-  if (hasStatusWord || !/^(?:[A-Z]{2}-\w{1,3})?$/i.test(region)) return readPlain(line, false)
+  const hasStatusWord = [region, city].some(cell => CELL_WORDS.unlisted.test(cell.toLowerCase()))
+  if (hasStatusWord || !/^(?:[A-Z]{2}-\w{1,3})?$/i.test(region)) return readPlainLine(line, false)
   return itemsWithNote([address], `${country} ${city}`, [
     ['country', country],
     ['region', region],

@@ -13,14 +13,14 @@ import { contains, type Network } from '../../../model/network.ts'
 import type { RuleFields } from '../../../model/rules/api-types.ts'
 import { mayBeLength, mayBeTime } from '../cell-values.ts'
 import { reasonField } from '../input.ts'
-import { type Cell, type ColumnRole, type Item, roleOf, WORDS } from './columns.ts'
-import { isNetmask, networksOf, startsWithAddress } from './spellings.ts'
+import { CELL_WORDS, type Cell, type ColumnRole, columnRole, type Item } from './columns.ts'
+import { isNetmask, parseAddressNotation, startsWithAddress } from './spellings.ts'
 
 /** The list into which the addresses are imported. */
-export type List = 'deny' | 'allow'
+export type TargetList = 'deny' | 'allow'
 
 export interface ReadOptions {
-  readonly list: List
+  readonly list: TargetList
   /**
    * Whether the file comes from CrowdSec, a program that detects attackers. It calls a ban a
    * decision, and the type of the banned thing its scope.
@@ -48,7 +48,7 @@ const DATE = /^\d{4}-\d\d-\d\d(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?) ?(Z|UTC|[+-
  * disabled, is not about an address, or belongs to another list.
  * @throws Error if a cell is not understood
  */
-export function meaningOf(
+export function interpretItem(
   item: Item,
   options: ReadOptions,
 ): { networks: Network[]; rule: RuleFields; warning: string | undefined } | null {
@@ -56,14 +56,14 @@ export function meaningOf(
   let warning: string | undefined
   for (const cell of item.cells) {
     // The role `describes` is for columns that do not affect the rule.
-    const role = roleOf(cell[0]) ?? 'describes'
+    const role = columnRole(cell[0]) ?? 'describes'
     if (isOnlyNote(role, cell, item))
       warning ??= `${quoted(cell[1])} in the column ${quoted(cell[0])} is not understood and was ignored`
     else if (role !== 'describes') cellsByRole[role] = [...(cellsByRole[role] ?? []), cell]
   }
 
   if (!belongsOnList(cellsByRole, options)) return null
-  const endMs = cellsByRole.end?.[0] && expiryOf(cellsByRole.end[0], options.nowMs)
+  const endMs = cellsByRole.end?.[0] && parseExpiryMs(cellsByRole.end[0], options.nowMs)
   if (endMs !== undefined && endMs <= options.nowMs) return null
   // A decision that CrowdSec only simulates becomes a count-only rule (`dryRun`).
   const rule = {
@@ -77,7 +77,7 @@ export function meaningOf(
       const bare = options.isCrowdSec
         ? text.replace(SCOPED, '$2')
         : text.replace(/^(?:ip|range):/i, '')
-      return networksOf(bare, options.isCrowdSec || item.dropsHostBits === true)
+      return parseAddressNotation(bare, options.isCrowdSec || item.dropsHostBits === true)
     } catch (error) {
       throw new Error(`${quoted(text)}: ${(error as Error).message}`)
     }
@@ -97,11 +97,11 @@ function isOnlyNote(role: ColumnRole, [title, value]: Cell, item: Item): boolean
   if (value.startsWith('#') && role !== 'status') return false
   if (role === 'length') return !/\d/.test(value)
   if (role === 'end')
-    return !EXPIRY_TITLE.test(title) && !mayBeTime(value) && !WORDS.never.test(word)
+    return !EXPIRY_TITLE.test(title) && !mayBeTime(value) && !CELL_WORDS.never.test(word)
   if (role === 'address') return onlyDescribesAddress([title, value], item)
   if (role !== 'status' && !/^(?:mode|policy)$/i.test(title)) return false
   // A status or mode is a note unless it is one of the words that columns.ts knows.
-  const { listed, unlisted, deny, allow, otherAction, family, no } = WORDS
+  const { listed, unlisted, deny, allow, otherAction, family, no } = CELL_WORDS
   const known = [listed, unlisted, deny, allow, otherAction, family, no]
   return !known.some(words => words.test(word))
 }
@@ -111,7 +111,7 @@ function isOnlyNote(role: ColumnRole, [title, value]: Cell, item: Item): boolean
  * a name, or the wider network that contains the address.
  */
 function onlyDescribesAddress([title, value]: Cell, { cells }: Item): boolean {
-  const addresses = cells.filter(([other]) => roleOf(other) === 'address')
+  const addresses = cells.filter(([other]) => columnRole(other) === 'address')
   const [[firstTitle, first] = [title, value]] = addresses
   if (!startsWithAddress(value)) {
     const isName = /\p{L}/u.test(value) && !value.includes(':') && !mayBeLength(value)
@@ -122,10 +122,10 @@ function onlyDescribesAddress([title, value]: Cell, { cells }: Item): boolean {
   // So the second cell is no mere description.
   if (title === firstTitle || !value.includes('/') || value.startsWith(`${first}/`)) return false
   try {
-    const [outer] = networksOf(value, true)
+    const [outer] = parseAddressNotation(value, true)
     const isInside = (network: Network) =>
       outer && network.bits > outer.bits && contains(outer, network)
-    return networksOf(first, false).every(isInside)
+    return parseAddressNotation(first, false).every(isInside)
   } catch {
     return false
   }
@@ -141,7 +141,7 @@ function unknownValue([title, value]: Cell, expected: string): Error {
 
 function isYes(cell: Cell): boolean {
   const word = cell[1].toLowerCase()
-  if (WORDS.yes.test(word) || WORDS.no.test(word)) return WORDS.yes.test(word)
+  if (CELL_WORDS.yes.test(word) || CELL_WORDS.no.test(word)) return CELL_WORDS.yes.test(word)
   throw unknownValue(cell, 'true or false')
 }
 
@@ -157,11 +157,13 @@ function belongsOnList(cellsByRole: CellsByRole, { list, isCrowdSec }: ReadOptio
   const isForList = (cell: Cell): boolean => {
     const word = cell[1].toLowerCase()
     // `CELL_WORDS.family` matches types such as `ipv4`, which name no action.
-    if (WORDS[list].test(word) || WORDS.family.test(word)) return true
+    if (CELL_WORDS[list].test(word) || CELL_WORDS.family.test(word)) return true
     // CrowdSec's users can define their own types of decision, so an unknown type is no mistake.
     if (
       isCrowdSec ||
-      [WORDS.deny, WORDS.allow, WORDS.otherAction].some(pattern => pattern.test(word))
+      [CELL_WORDS.deny, CELL_WORDS.allow, CELL_WORDS.otherAction].some(pattern =>
+        pattern.test(word),
+      )
     )
       return false
     throw unknownValue(cell, 'an action such as deny or allow')
@@ -169,8 +171,9 @@ function belongsOnList(cellsByRole: CellsByRole, { list, isCrowdSec }: ReadOptio
 
   const isListed = (cell: Cell): boolean => {
     const word = cell[1].toLowerCase()
-    if (WORDS.listed.test(word) || WORDS.unlisted.test(word)) return WORDS.listed.test(word)
-    if (WORDS.deny.test(word) || WORDS.allow.test(word)) return isForList(cell)
+    if (CELL_WORDS.listed.test(word) || CELL_WORDS.unlisted.test(word))
+      return CELL_WORDS.listed.test(word)
+    if (CELL_WORDS.deny.test(word) || CELL_WORDS.allow.test(word)) return isForList(cell)
     throw unknownValue(cell, 'a status such as enabled or disabled')
   }
 
@@ -184,9 +187,9 @@ function belongsOnList(cellsByRole: CellsByRole, { list, isCrowdSec }: ReadOptio
 }
 
 /** Returns the expiry time in Unix ms, or undefined for "never". A time without a zone is UTC. */
-function expiryOf(cell: Cell, nowMs: number): number | undefined {
+function parseExpiryMs(cell: Cell, nowMs: number): number | undefined {
   const [, text] = cell
-  if (WORDS.never.test(text.toLowerCase())) return undefined
+  if (CELL_WORDS.never.test(text.toLowerCase())) return undefined
   if (/^\d{10}$/.test(text)) return 1000 * Number(text)
   // 0 is ambiguous: it means "never expires" in some tools, and "has expired" in others.
   if (text === '0') throw unknownValue(cell, 'clear; write "never" or "0s"')

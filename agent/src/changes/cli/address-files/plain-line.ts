@@ -12,7 +12,7 @@
  */
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import { isOneAddress, parseNetwork } from '../../../model/network.ts'
-import { type Cell, type Item, WORDS } from './columns.ts'
+import { CELL_WORDS, type Cell, type Item } from './columns.ts'
 import { quoted } from './meaning.ts'
 import { ADDRESS, DASH, startsWithAddress } from './spellings.ts'
 
@@ -39,7 +39,7 @@ const ADDRESS_NOTATIONS: readonly (readonly [RegExp, string])[] = [
  * @param hasCounts whether a number after an address is a count in this file, rather than a prefix
  * length
  */
-export function readPlain(line: string, hasCounts: boolean): LineItem[] {
+export function readPlainLine(line: string, hasCounts: boolean): LineItem[] {
   const [, data = '', comment = ''] = /^(.*?)(?:(?:#|\s\/\/)(.*))?$/s.exec(line) ?? []
   const bare = data
     .replaceAll('"', '')
@@ -81,10 +81,13 @@ export function readPlain(line: string, hasCounts: boolean): LineItem[] {
     ]
 
   // The remaining columns are an action, a status or a note, unless one of them is ambiguous.
-  const fault = faultOf(address, otherColumns)
+  const fault = ambiguityError(address, otherColumns)
   if (fault !== null) return [{ cells: [], fault }]
-  const actionCells = otherColumns.flatMap(actionOrStatusOf)
-  const note = [...otherColumns.filter(cell => actionOrStatusOf(cell).length === 0), comment.trim()]
+  const actionCells = otherColumns.flatMap(actionOrStatusCells)
+  const note = [
+    ...otherColumns.filter(cell => actionOrStatusCells(cell).length === 0),
+    comment.trim(),
+  ]
   const reason = note.filter(Boolean).join(', ')
   const warning = lengthWarning(address, otherColumns[0] ?? '')
   return [{ cells: [['address', address], ...actionCells, ['reason', reason]], warning }]
@@ -94,7 +97,7 @@ export function readPlain(line: string, hasCounts: boolean): LineItem[] {
  * Whether the number could be the address's prefix length. For `192.0.2.2`, 17 could not: host bits
  * would be set.
  */
-export function mayBeLength(address: string, number: string): boolean {
+export function fitsAsPrefixLength(address: string, number: string): boolean {
   const network = parsedOrNull(() => parseNetwork(`${address}/${number}`))
   return network !== null && number !== '0' && !isOneAddress(network)
 }
@@ -102,16 +105,16 @@ export function mayBeLength(address: string, number: string): boolean {
 /** Warns about a note that starts with a possible prefix length, such as `24 failed logins`. */
 function lengthWarning(address: string, note: string): string | undefined {
   const [, number] = /^(\d+) /.exec(note) ?? []
-  if (number === undefined || !mayBeLength(address, number)) return undefined
+  if (number === undefined || !fitsAsPrefixLength(address, number)) return undefined
   return `${quoted(note)} after ${address} is read as a comment; for a network write ${address}/${number}, for a comment put # before it`
 }
 
 /**
  * Returns an `action` or `status` cell for a word such as `allow` or `expired`, and otherwise none.
  */
-function actionOrStatusOf(cell: string): Cell[] {
+function actionOrStatusCells(cell: string): Cell[] {
   const word = cell.toLowerCase()
-  if (WORDS.allow.test(word) || /^(?:deny|block|ban|captcha|challenge)$/.test(word))
+  if (CELL_WORDS.allow.test(word) || /^(?:deny|block|ban|captcha|challenge)$/.test(word))
     return [['action', word]]
   return /^(?:disabled|inactive|deactivated|expired|deleted|removed)$/.test(word)
     ? [['status', word]]
@@ -122,7 +125,7 @@ function actionOrStatusOf(cell: string): Cell[] {
  * Returns an error message if the columns after an address may be more than a note, and otherwise
  * null.
  */
-function faultOf(address: string, otherColumns: readonly string[]): string | null {
+function ambiguityError(address: string, otherColumns: readonly string[]): string | null {
   const [next = ''] = otherColumns
   const titlesHint = (titles: string) => `or begin the file with titles such as "${titles}"`
 
@@ -134,12 +137,12 @@ function faultOf(address: string, otherColumns: readonly string[]): string | nul
   // A number followed by words is usually a count, as in "192.0.2.2 17 failed logins". But if the
   // address ends in ".0" or "::", that number may also be a prefix length.
   const [, number] = (/(?:\.0|::)$/.test(address) ? /^(\d+)(?: |$)/ : /^(\d+)$/).exec(next) ?? []
-  if (/^\/ ?\d/.test(next) || (number !== undefined && mayBeLength(address, number)))
+  if (/^\/ ?\d/.test(next) || (number !== undefined && fitsAsPrefixLength(address, number)))
     return `${quoted(next)} after ${address} could be a prefix length or a count; write ${address}/LENGTH, ${titlesHint('ip,prefix" or "ip,score')}`
 
   // In capitals, `NO` and `N` are not read as "disabled": `NO` is also Norway's country code.
   const flag = otherColumns.find(
-    cell => WORDS.no.test(cell.toLowerCase()) && !/^(?:NO|N)$/.test(cell),
+    cell => CELL_WORDS.no.test(cell.toLowerCase()) && !/^(?:NO|N)$/.test(cell),
   )
   if (flag !== undefined && (flag !== '0' || otherColumns.length === 1))
     return `${quoted(flag)} after ${address} could mean that the entry is disabled; remove the line, ${titlesHint('ip,enabled')}`

@@ -16,11 +16,11 @@ import { parseList } from '../../../cli/context.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { formatNetwork } from '../../../model/network.ts'
 import type { Entry } from '../input.ts'
-import { type Item, mayAffectMeaning, roleOf, wordOf } from './columns.ts'
+import { columnRole, type Item, mayAffectMeaning, normalizeTitle } from './columns.ts'
 import { type JsonList, looksLikeJson, readJson } from './json.ts'
 import { readLines } from './lines.ts'
-import { type List, meaningOf, quoted, type ReadOptions } from './meaning.ts'
-import { readTitled } from './table.ts'
+import { interpretItem, quoted, type ReadOptions, type TargetList } from './meaning.ts'
+import { readTableWithHeader } from './table.ts'
 
 /** The maximum number of networks in a file. One IPv6 range can expand to 254 networks. */
 const NETWORKS_MAX = 2_000_000
@@ -81,21 +81,23 @@ function parseCondition(text: string, earlier: readonly string[] = []): readonly
  */
 export async function readAddresses(
   text: string,
-  list: List,
+  list: TargetList,
   { where = [], ignoreColumn = [] }: ListOptions = {},
 ): Promise<AddressFile> {
-  const { items: allItems, isCrowdSec, isPartial } = await itemsOf(text, list)
+  const { items: allItems, isCrowdSec, isPartial } = await parseItems(text, list)
   const titles = titlesOf(allItems)
-  const conditions = where.map(condition => conditionOf(condition, titles))
-  const ignored = new Set(titles.filter(title => ignoreColumn.map(wordOf).includes(wordOf(title))))
+  const conditions = where.map(condition => compileCondition(condition, titles))
+  const ignored = new Set(
+    titles.filter(title => ignoreColumn.map(normalizeTitle).includes(normalizeTitle(title))),
+  )
 
   // An unknown column usually gets only a warning. The file is refused if that column may change
   // which addresses are meant, or if no known column holds addresses.
   const filteredTitles = conditions.flatMap(({ columns }) => columns)
   const unknown = titles.filter(
-    title => !roleOf(title) && !ignored.has(title) && !filteredTitles.includes(title),
+    title => !columnRole(title) && !ignored.has(title) && !filteredTitles.includes(title),
   )
-  const hasAddresses = titles.some(title => ['address', 'first'].includes(roleOf(title) ?? ''))
+  const hasAddresses = titles.some(title => ['address', 'first'].includes(columnRole(title) ?? ''))
   refuseUnknown(hasAddresses ? significantColumns(allItems, unknown) : unknown)
   const warnings = unknown.length > 0 ? [`unknown columns were ignored: ${namesText(unknown)}`] : []
 
@@ -105,7 +107,7 @@ export async function readAddresses(
     cells: item.cells.filter(([title]) => !ignored.has(title)),
   })
   const options = { list, isCrowdSec, nowMs: Date.now() }
-  const { entries, skipped } = entriesOf(
+  const { entries, skipped } = itemsToEntries(
     ignored.size === 0 ? items : items.map(withoutIgnored),
     options,
   )
@@ -123,14 +125,18 @@ export async function readAddresses(
 }
 
 /** Returns one entry for each network and each unreadable item, and counts the skipped items. */
-function entriesOf(items: readonly Item[], options: ReadOptions) {
+function itemsToEntries(items: readonly Item[], options: ReadOptions) {
   const entries: Entry[] = []
   let skipped = 0
   for (const item of items) {
     const { place, fault } = item
     try {
       if (fault !== undefined) throw new Error(fault)
-      const { networks = [], rule = {}, warning = item.warning } = meaningOf(item, options) ?? {}
+      const {
+        networks = [],
+        rule = {},
+        warning = item.warning,
+      } = interpretItem(item, options) ?? {}
       if (networks.length === 0) skipped++
       for (const network of networks)
         entries.push({ place, id: formatNetwork(network), rule, warning })
@@ -143,11 +149,11 @@ function entriesOf(items: readonly Item[], options: ReadOptions) {
   return { entries, skipped }
 }
 
-async function itemsOf(text: string, list: List): Promise<JsonList> {
+async function parseItems(text: string, list: TargetList): Promise<JsonList> {
   if (/^\s*<(?!RequireA(?:ll|ny)>)/i.test(text))
     throw new Error('the file is HTML or XML; has the download failed?')
   if (looksLikeJson(text)) return readJson(text)
-  const items = (await readTitled(text)) ?? readLines(text, list)
+  const items = (await readTableWithHeader(text)) ?? readLines(text, list)
   const titles = text.split('\n', 1).join().split(',')
   const isCrowdSec = CROWDSEC_TITLES.some(expected =>
     expected.every(title => titles.includes(title)),
@@ -183,9 +189,9 @@ function refuseUnknown(titles: readonly string[]): void {
 }
 
 /** Parses a `--where` condition. Returns the columns that it names, and a test for an item. */
-function conditionOf(text: string, titles: readonly string[]) {
+function compileCondition(text: string, titles: readonly string[]) {
   const [, name = '', operator, operand = ''] = CONDITION.exec(text) ?? []
-  const columns = titles.filter(title => wordOf(title) === wordOf(name))
+  const columns = titles.filter(title => normalizeTitle(title) === normalizeTitle(name))
   if (columns.length === 0 && titles.length > 0)
     throw new Error(
       `--where names ${quoted(name)}, but the file's columns are ${namesText(titles)}`,

@@ -37,7 +37,7 @@ export function isNetmask(text: string): boolean {
  * @param dropsHostBits whether `192.0.2.7/24` means `192.0.2.0/24` rather than being a mistake
  * @throws Error if the text is in none of these notations
  */
-export function networksOf(text: string, dropsHostBits: boolean): Network[] {
+export function parseAddressNotation(text: string, dropsHostBits: boolean): Network[] {
   const plain = withoutPadding(text)
   const [, first, last = ''] = RANGE.exec(plain) ?? []
   if (first !== undefined) {
@@ -65,12 +65,12 @@ function withoutPadding(text: string): string {
 }
 
 function lengthOfMask(mask: string): string {
-  const digits = numberOf(parseNetwork(mask)).toString(2).padStart(32, '0')
+  const digits = addressAsBigInt(parseNetwork(mask)).toString(2).padStart(32, '0')
   if (!/^1+0*$/.test(digits)) throw new Error(`${mask} is not a netmask such as 255.255.255.0`)
   return String(digits.lastIndexOf('1') + 1)
 }
 
-function numberOf({ bytes }: Network): bigint {
+function addressAsBigInt({ bytes }: Network): bigint {
   return BigInt(`0x${Buffer.from(bytes).toString('hex')}`)
 }
 
@@ -78,8 +78,8 @@ function numberOf({ bytes }: Network): bigint {
 function networksBetween(first: Network, last: Network): Network[] {
   const { bits: width } = first
   if (last.bits !== width) throw new Error('the ends of a range must both be IPv4, or both IPv6')
-  const end = numberOf(last) + 1n
-  let start = numberOf(first)
+  const end = addressAsBigInt(last) + 1n
+  let start = addressAsBigInt(first)
   if (start >= end) throw new Error('the range ends before it begins')
 
   const networks: Network[] = []

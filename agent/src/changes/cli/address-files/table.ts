@@ -3,8 +3,8 @@
  * file, for read.ts. Each row becomes an item whose cells are pairs of title and value. The header
  * may be a comment, as in the files of abuse.ch and IPsum.
  */
-import { readRecords } from '../input.ts'
-import { type Cell, type Item, roleOf } from './columns.ts'
+import { readCsvRecords } from '../input.ts'
+import { type Cell, columnRole, type Item } from './columns.ts'
 import { startsWithAddress } from './spellings.ts'
 
 const DELIMITERS = ['\t', ',', ';', '|', ' ']
@@ -19,7 +19,7 @@ interface Header {
 }
 
 /** Returns the rows as items, or null if the text has no titles above its first address. */
-export async function readTitled(text: string): Promise<Item[] | null> {
+export async function readTableWithHeader(text: string): Promise<Item[] | null> {
   const header = findHeader(text.split('\n', TOP_LINES))
   if (header === null) return null
   const { line, delimiter, titles } = header
@@ -27,7 +27,7 @@ export async function readTitled(text: string): Promise<Item[] | null> {
   // csv-parse's own option for a start line would lose the first row if the line above it is a
   // comment.
   const rows = text.replace(new RegExp(`^(?:[^\\n]*(?:\\n|$)){${line + 1}}`), '\n'.repeat(line + 1))
-  const { records } = await readRecords(rows, { line: 0, delimiter })
+  const { records } = await readCsvRecords(rows, { line: 0, delimiter })
 
   const headerText = titles.join()
   const tooManyColumns = `more than ${titles.length} columns; put values with "${delimiter}" in double quotes`
@@ -37,7 +37,7 @@ export async function readTitled(text: string): Promise<Item[] | null> {
       place: `line ${line}`,
       cells: titles.flatMap((title, column): Cell[] => {
         // An empty cell in the column `enabled` means "no".
-        const cell = cells[column] || (roleOf(title) === 'enabled' ? 'no' : '')
+        const cell = cells[column] || (columnRole(title) === 'enabled' ? 'no' : '')
         return cell === '' ? [] : [[title || String(column + 1), cell]]
       }),
       fault: cells.slice(titles.length).join('') === '' ? undefined : tooManyColumns,
@@ -74,7 +74,7 @@ function findHeader(lines: readonly string[]): Header | null {
 
       // A title's role is the meaning of its column, or null if the title is unknown. `first` is
       // the start of an address range.
-      const roles = titles.map(roleOf)
+      const roles = titles.map(columnRole)
       if (!roles.includes('address') && !roles.includes('first')) return []
       // The summary line of an address registry contains `ipv4`, but is no header.
       if (titles.includes('*')) return []

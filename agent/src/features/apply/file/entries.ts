@@ -63,7 +63,7 @@ export async function readEntries(text: string, sections: readonly Section[]): P
  * Limits an entry to the group of `--group`, unless the entry names a group itself. Labels and
  * groups (the membership kinds) cannot be limited.
  */
-export function limitedTo(group: string | undefined, entry: Entry): Entry {
+export function withDefaultGroup(group: string | undefined, entry: Entry): Entry {
   const { fields, section } = entry
   if (!fields || !group || group === ALL_GATEWAYS || isMembershipKind(section.kind.name))
     return entry

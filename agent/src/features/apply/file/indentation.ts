@@ -16,7 +16,7 @@ import type { RuleFields } from '../../../model/rules/api-types.ts'
 import { locationsOf } from '../../../model/sites/parts.ts'
 import type { Section } from './sections.ts'
 import type { Field, Tree } from './tree.ts'
-import { shapeOf, TypedReader } from './typed.ts'
+import { asShape, TypedReader } from './typed.ts'
 
 /** An entry that seems to be a field of the entry above it. */
 export interface MisplacedField {
@@ -113,7 +113,7 @@ function areValidFields(section: Section, fields: readonly Field[]): boolean {
 function isValidField({ shape, schema }: Section, { key, line, value }: Field): boolean {
   // The reader converts the text to the field's type. Its messages are not needed here.
   const reader = new TypedReader('', line, [])
-  const given = reader.read(value, shapeOf(shape.properties?.[key]) ?? {}, key)
+  const given = reader.read(value, asShape(shape.properties?.[key]) ?? {}, key)
   if (!reader.isValid || !(schema instanceof z.ZodObject)) return false
   return schema.shape[key].safeParse(given).success
 }

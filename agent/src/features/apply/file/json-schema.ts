@@ -8,8 +8,8 @@
  * JSON Schema whose extra keyword `short` names the field that a bare value stands for.
  */
 import type { RuleKind } from '../../../model/rules/kind.ts'
-import { type Section, sectionsOf } from './sections.ts'
-import { type Shape, shapeOf } from './typed.ts'
+import { fileSections, type Section } from './sections.ts'
+import { asShape, type Shape } from './typed.ts'
 
 /** The schema's path from the root of the package. `npm run reference` writes the file. */
 export const SCHEMA_FILE = 'agent/docs/apply.schema.json'
@@ -19,7 +19,7 @@ const NAME_DESCRIPTION =
 
 /** Returns the schema in draft 7, which all editors support. */
 export function fileSchema(kinds: readonly RuleKind[]): Record<string, unknown> {
-  const sections = sectionsOf(kinds)
+  const sections = fileSections(kinds)
   const sectionSchemas = (isTop: boolean) =>
     Object.fromEntries(
       sections
@@ -89,9 +89,9 @@ function sectionSchema({ kind: { name }, idField, shape }: Section): object {
  * `short` field in place of an object. The keywords `id` and `format` are dropped.
  */
 function widened({ short, id: _, format: __, pattern, ...rest }: Shape): object {
-  const widenInner = (schema: unknown): object => widened(shapeOf(schema) ?? {})
+  const widenInner = (schema: unknown): object => widened(asShape(schema) ?? {})
   const { properties, additionalProperties, propertyNames, items, anyOf, description } = rest
-  const values = shapeOf(additionalProperties)
+  const values = asShape(additionalProperties)
 
   const fullForm = {
     ...rest,

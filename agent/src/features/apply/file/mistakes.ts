@@ -21,7 +21,7 @@ export function quoted(value: unknown): string {
  * Sorts the mistakes by line and removes duplicates, which arise when a YAML anchor with a mistake
  * is used several times.
  */
-export function inOrder(mistakes: readonly Mistake[]): Mistake[] {
+export function sortedUniqueMistakes(mistakes: readonly Mistake[]): Mistake[] {
   const unique = new Map(mistakes.map(mistake => [`${mistake.line} ${mistake.text}`, mistake]))
   return [...unique.values()].sort((a, b) => a.line - b.line)
 }

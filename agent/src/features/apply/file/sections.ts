@@ -7,7 +7,7 @@ import { z } from 'zod'
 import type { RuleKind } from '../../../model/rules/kind.ts'
 import { LEADERS_FIELDS, LEADERS_KINDS } from '../../../model/rules/leaders-fields.ts'
 import { siteSpec } from '../../../model/sites/site.ts'
-import { type Shape, shapeOf } from './typed.ts'
+import { asShape, type Shape } from './typed.ts'
 
 export interface Section {
   readonly kind: RuleKind
@@ -65,7 +65,7 @@ const OVERRIDES_BY_KIND: Readonly<Record<string, SectionOverrides>> = {
 /**
  * Returns the sections of a file. Those with a top-level key, such as sites and pools, come first.
  */
-export function sectionsOf(kinds: readonly RuleKind[]): Section[] {
+export function fileSections(kinds: readonly RuleKind[]): Section[] {
   // Kinds that only the leader writes, such as health results, have no section.
   const all = kinds.filter(({ name }) => !LEADERS_KINDS.includes(name)).map(sectionOf)
   return [...all.filter(({ topKey }) => topKey), ...all.filter(({ topKey }) => !topKey)]
@@ -80,7 +80,7 @@ function sectionOf(kind: RuleKind): Section {
   } = OVERRIDES_BY_KIND[kind.name] ?? {}
 
   const { $schema: _, $defs = {}, ...root } = z.toJSONSchema(schema, { io: 'input' })
-  const shape = inlined(root, $defs)
+  const shape = resolveRefs(root, $defs)
   const { properties = {} } = shape
   const isOrdered = 'order' in properties
 
@@ -89,20 +89,20 @@ function sectionOf(kind: RuleKind): Section {
 
   // Mark each object, or each item of a list, that has a short form.
   for (const [name, field] of Object.entries(short)) {
-    const outer = name === '' ? shape : shapeOf(properties[name])
-    Object.assign(shapeOf(outer?.items) ?? outer ?? {}, { short: field })
+    const outer = name === '' ? shape : asShape(properties[name])
+    Object.assign(asShape(outer?.items) ?? outer ?? {}, { short: field })
   }
   // In a file, `maintenance.on` is optional. If it is missing, `apply` keeps the state that
   // operators have set with a command.
   const { maintenance } = properties
-  delete shapeOf(maintenance)?.required
+  delete asShape(maintenance)?.required
   return { kind, topKey, idField, schema, shape, isOrdered }
 }
 
 /** Returns a copy of the schema with its `$ref`s resolved. */
-function inlined(shape: Shape, definitions: Readonly<Record<string, Shape>>): Shape {
+function resolveRefs(shape: Shape, definitions: Readonly<Record<string, Shape>>): Shape {
   return JSON.parse(JSON.stringify(shape), (_key, value: Shape | null) => {
     const target = value?.$ref && definitions[value.$ref.replace('#/$defs/', '')]
-    return target ? { ...inlined(target, definitions), ...value, $ref: undefined } : value
+    return target ? { ...resolveRefs(target, definitions), ...value, $ref: undefined } : value
   }) as Shape
 }

@@ -65,7 +65,7 @@ export async function readTrees(text: string, mistakes: Mistake[]): Promise<Tree
   const { default: yaml } = await import('yaml')
   const lineCounter = new yaml.LineCounter()
   const options = { schema: 'failsafe', uniqueKeys: false, prettyErrors: false } as const
-  const documents = yaml.parseAllDocuments(forParser(text), { ...options, lineCounter })
+  const documents = yaml.parseAllDocuments(prepareForParser(text), { ...options, lineCounter })
   const lineAt = (offset: number): number => lineCounter.linePos(offset).line
 
   const errors = new Map<number, Yaml.YAMLError>()
@@ -92,7 +92,7 @@ export async function readTrees(text: string, mistakes: Mistake[]): Promise<Tree
 }
 
 /** Cleans up the text for the parser, without changing line numbers. */
-function forParser(text: string): string {
+function prepareForParser(text: string): string {
   const isJson = /^\s*(?:\/\/.*\s*)*\{/.test(text.slice(0, 10_000).replace(/^```\w*$/m, ''))
   // Text that was copied from a web page may have no-break spaces and Markdown code fences.
   const spaced = text

@@ -38,7 +38,7 @@ const SYNONYMS: readonly (readonly [RegExp, readonly string[]])[] = [
 ]
 
 /** Returns the known name that the user has probably meant by `word`, or null. */
-function meantFor(word: string, known: readonly string[]): string | null {
+function suggestName(word: string, known: readonly string[]): string | null {
   const bare = word.toLowerCase().replace(/[-_ ]/g, '')
   const synonyms = SYNONYMS.flatMap(([pattern, meant]) => (pattern.test(bare) ? meant : []))
   return synonyms.find(name => known.includes(name)) ?? meantBy(bare.slice(0, 40), known)
@@ -53,7 +53,7 @@ export function didYouMean(
   known: readonly string[],
   otherwise = `there are ${known.join(', ')}`,
 ): string {
-  const meant = meantFor(word, known)
+  const meant = suggestName(word, known)
   return meant === null ? `; ${otherwise}` : `, did you mean ${meant}?`
 }
 
@@ -63,7 +63,7 @@ function adviceFor(field: string, known: readonly string[]): string {
 }
 
 /** Returns a nested schema as a `Shape`, or undefined if it is missing or a boolean. */
-export function shapeOf(shape: unknown): Shape | undefined {
+export function asShape(shape: unknown): Shape | undefined {
   return typeof shape === 'object' && shape !== null ? (shape as Shape) : undefined
 }
 
@@ -109,7 +109,7 @@ export class TypedReader {
   read(tree: Tree, shape: Shape, path = ''): unknown {
     if (!this.#lines.has(path)) this.#lines.set(path, tree.line)
     const choices = shape.anyOf ?? shape.oneOf
-    if (choices) return this.read(tree, choiceFor(tree, choices), path)
+    if (choices) return this.read(tree, pickMatchingSchema(tree, choices), path)
     // An empty value is refused. For example, a user may comment out all addresses below `allow:`,
     // and that must not silently lift the restriction.
     if (tree.is === 'empty' && path !== '')
@@ -119,10 +119,10 @@ export class TypedReader {
     if (shape.type === 'array') {
       const items = tree.is === 'list' ? tree.items : [tree]
       return items.map((item, position) =>
-        this.read(item, shapeOf(shape.items) ?? {}, `${path}.${position}`),
+        this.read(item, asShape(shape.items) ?? {}, `${path}.${position}`),
       )
     }
-    if (tree.is === 'text') return this.#readScalar(textFor(tree, shape), shape, path)
+    if (tree.is === 'text') return this.#readScalar(joinWrappedLines(tree, shape), shape, path)
     const advice = tree.is === 'map' ? 'fields; if it contains ": ", put it in quotes' : 'a list'
     return this.refuse(path, `${path} must be one value, but has ${advice}`)
   }
@@ -145,7 +145,7 @@ export class TypedReader {
     for (const { key, line, value } of fields) {
       const path = parentPath === '' ? key : `${parentPath}.${key}`
       const isKnown = Object.hasOwn(properties, key)
-      const fieldShape = shapeOf(isKnown ? properties[key] : shape.additionalProperties)
+      const fieldShape = asShape(isKnown ? properties[key] : shape.additionalProperties)
       if (values.has(key)) {
         this.refuse(path, `${path} is given twice, also in line ${this.lineOf(path)}`, line)
       } else if (fieldShape === undefined || key === '__proto__') {
@@ -163,7 +163,7 @@ export class TypedReader {
   #reportUnknown(key: string, line: number, parentPath: string, known: readonly string[]): void {
     const isPath = key.startsWith('/') && known.includes('path')
     const advice = isPath ? `; paths are a list: write "- path: ${key}"` : adviceFor(key, known)
-    const meant = isPath ? 'path' : (meantFor(key, known) ?? key)
+    const meant = isPath ? 'path' : (suggestName(key, known) ?? key)
     // Mark the field that was meant as refused, so that it is not also reported as missing.
     const path = parentPath === '' ? meant : `${parentPath}.${meant}`
     this.refuse(
@@ -196,7 +196,10 @@ export class TypedReader {
  * Joins the lines of a block scalar if the field takes one line, so that a long value such as a
  * header's can be wrapped.
  */
-function textFor({ text, isBlock }: Extract<Tree, { is: 'text' }>, { pattern }: Shape): string {
+function joinWrappedLines(
+  { text, isBlock }: Extract<Tree, { is: 'text' }>,
+  { pattern }: Shape,
+): string {
   if (!isBlock || pattern !== ONE_LINE || !text.includes('\n')) return text
   const lines = text.split('\n').map(line => line.trim())
   return lines.filter(Boolean).join(' ')
@@ -207,7 +210,7 @@ function isNumber(text: string): boolean {
 }
 
 /** Picks the schema that fits the value. Any scalar is a valid string, so strings come last. */
-function choiceFor(tree: Tree, choices: readonly Shape[]): Shape {
+function pickMatchingSchema(tree: Tree, choices: readonly Shape[]): Shape {
   const fitting = choices.filter(choice => fits(tree, choice))
   return fitting.find(({ type }) => type !== 'string') ?? fitting[0] ?? choices[0] ?? {}
 }

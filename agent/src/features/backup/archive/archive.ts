@@ -14,7 +14,7 @@ import { Decrypter, Encrypter, generateX25519Identity, identityToRecipient } fro
 import { z } from 'zod'
 import { messageOf } from '../../../lib/error-message.ts'
 import { hideWarning } from '../../../os/warnings.ts'
-import { FORMAT } from './names.ts'
+import { ARCHIVE_FORMAT } from './names.ts'
 import { readTar, type TarFile, writeTar } from './tar.ts'
 
 // age uses X25519, which the Node 20.19.2 of Debian 13 still calls experimental.
@@ -65,7 +65,7 @@ export async function isRecoveryKey(secret: string): Promise<boolean> {
 }
 
 /** Yields the bytes of an encrypted file. */
-export async function* pack(
+export async function* packAndEncrypt(
   label: Label,
   data: Omit<TarFile, 'name'>,
   recipient: string,
@@ -96,7 +96,7 @@ export async function* pack(
  * @param secrets recovery keys, of which one must decrypt the file
  * @throws WrongKey | Error
  */
-export async function unpack(
+export async function decryptAndUnpack(
   file: AsyncIterable<Uint8Array>,
   secrets: readonly string[],
   onData: (piece: Buffer) => unknown,
@@ -117,7 +117,7 @@ export async function unpack(
 
   const text = (name: string) => Buffer.concat(pieces.get(name) ?? []).toString()
   const json = JSON.parse(text('manifest.json') || '{}')
-  if (json.format > FORMAT)
+  if (json.format > ARCHIVE_FORMAT)
     throw new Error(
       `this backup has a newer format: install release ${json.version} or later to read it`,
     )

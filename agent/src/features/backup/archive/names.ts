@@ -29,10 +29,10 @@ export interface LogFile extends FullBackup {
 }
 
 /** The format version of the files that this release writes. */
-export const FORMAT = 1
-export const EXTENSION = '.tar.gz.age'
+export const ARCHIVE_FORMAT = 1
+export const ARCHIVE_EXTENSION = '.tar.gz.age'
 /** Matches the folder name of a series. */
-export const SERIES = /^[\w.-]+-[0-9a-f]{8}\/$/
+export const SERIES_FOLDER_PATTERN = /^[\w.-]+-[0-9a-f]{8}\/$/
 const TIME = String.raw`(?<time>\d{4}-\d\d-\d\dT\d{6}\.\d{3}Z)`
 const NAMES = {
   full: new RegExp(String.raw`^${TIME}-(?<index>\d+)\.tar\.gz\.age$`),
@@ -47,15 +47,15 @@ export function seriesName(cluster: string, id: string): string {
   return `${cluster.replace(/^\.|[^\w.-]/g, '_')}-${id}/`
 }
 
-export function fullPath(
+export function fullBackupPath(
   series: string,
   { timeMs, index }: Omit<FullBackup, keyof PathAndSize>,
 ): string {
-  return `${series}full/${timeText(timeMs)}-${index}${EXTENSION}`
+  return `${series}full/${timeText(timeMs)}-${index}${ARCHIVE_EXTENSION}`
 }
 
-export function logPath(series: string, file: Omit<LogFile, keyof PathAndSize>): string {
-  return `${series}log/${padded(file.index)}-from-${file.first}-${timeText(file.timeMs)}${EXTENSION}`
+export function logFilePath(series: string, file: Omit<LogFile, keyof PathAndSize>): string {
+  return `${series}log/${padded(file.index)}-from-${file.first}-${timeText(file.timeMs)}${ARCHIVE_EXTENSION}`
 }
 
 type PathAndSize = Pick<FullBackup, 'path' | 'bytes'>
@@ -64,7 +64,7 @@ type PathAndSize = Pick<FullBackup, 'path' | 'bytes'>
 export async function listFullBackups(storage: Storage, series: string): Promise<FullBackup[]> {
   const found: FullBackup[] = []
   for await (const listed of storage.list(`${series}full/`)) {
-    const file = parse(series, 'full', listed)
+    const file = parseListedFile(series, 'full', listed)
     if (file !== null) found.push(file)
   }
   return found.sort((a, b) => a.index - b.index || a.timeMs - b.timeMs)
@@ -77,7 +77,7 @@ export async function* listLogFiles(
   after: number,
 ): AsyncGenerator<LogFile> {
   for await (const listed of storage.list(`${series}log/`, padded(after + 1))) {
-    const file = parse(series, 'log', listed)
+    const file = parseListedFile(series, 'log', listed)
     if (file !== null) yield file
   }
 }
@@ -86,7 +86,7 @@ export async function* listLogFiles(
  * Finds the log files that continue the log without a gap after the entry `after`. If the log has a
  * gap after these files, `behindGap` is the first file after that gap.
  */
-export async function logChain(
+export async function findLogChain(
   storage: Storage,
   series: string,
   after: number,
@@ -105,7 +105,7 @@ export async function logChain(
 }
 
 /** Parses a listed file's name. Returns null if it is not the name of a backup file. */
-function parse(
+function parseListedFile(
   series: string,
   kind: keyof typeof NAMES,
   { name, bytes }: ListedFile,

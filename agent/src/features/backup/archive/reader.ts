@@ -21,21 +21,21 @@ import { decodeEntry } from '../../../raft/codec.ts'
 import type { Entry } from '../../../raft/types.ts'
 import { openStorage } from '../storage/open.ts'
 import {
-  type Access,
-  placeText,
   type Storage,
+  type StorageAccess,
   StorageError,
   type StorageLocation,
   type StorageOptions,
+  storageLocationText,
 } from '../storage/storage.ts'
-import { type Label, unpack, WrongKey } from './archive.ts'
+import { decryptAndUnpack, type Label, WrongKey } from './archive.ts'
 import {
-  EXTENSION,
+  ARCHIVE_EXTENSION,
   type FullBackup,
+  findLogChain,
   type LogFile,
   listFullBackups,
-  logChain,
-  SERIES,
+  SERIES_FOLDER_PATTERN,
 } from './names.ts'
 
 /** The maximum number and total size of the log files that are fetched at the same time. */
@@ -70,7 +70,7 @@ export class Series {
     this.#source = source
     this.#folder = folder
     this.backups = backups
-    this.text = placeText(source.place, folder ?? backups[0]?.path)
+    this.text = storageLocationText(source.place, folder ?? backups[0]?.path)
   }
 
   /**
@@ -101,7 +101,11 @@ export class Series {
   async *logAfter(backup: FullBackup, atMs: number | null): AsyncGenerator<LogPart> {
     if (this.#folder === null) return
     // `files` continue the log without a gap. `behindGap` is the first file after a gap, if any.
-    const { files, behindGap } = await logChain(this.#source.storage, this.#folder, backup.index)
+    const { files, behindGap } = await findLogChain(
+      this.#source.storage,
+      this.#folder,
+      backup.index,
+    )
     let end = backup.index
     for await (const { entries: fileEntries, label } of this.#fetchAll(files)) {
       const newEntries = fileEntries.filter(({ index }) => index > end)
@@ -162,7 +166,7 @@ export class Series {
     onData: (piece: Buffer) => unknown,
   ): Promise<Label> {
     const { storage, secrets } = this.#source
-    const label = await unpack(storage.get(file.path, file.bytes), secrets, onData)
+    const label = await decryptAndUnpack(storage.get(file.path, file.bytes), secrets, onData)
     if (label.manifest.kind !== kind) throw new Error(`it is not a ${kind} backup`)
     if (this.#folder === null || label.manifest.index === file.index) return label
     throw new Error('its last log entry does not match its file name')
@@ -174,7 +178,7 @@ export class Series {
       try {
         return await read()
       } catch (error) {
-        const message = `cannot read ${placeText(this.#source.place, file.path)}: ${messageOf(error)}`
+        const message = `cannot read ${storageLocationText(this.#source.place, file.path)}: ${messageOf(error)}`
         if (error instanceof WrongKey) throw new WrongKey(message)
         // The storage has already retried its requests.
         if (error instanceof StorageError)
@@ -194,20 +198,20 @@ export class Series {
  * @throws Error with a message for the operator
  */
 export async function openSeries(
-  access: Access,
+  access: StorageAccess,
   secrets: readonly string[],
   atMs: number | null,
   options?: StorageOptions,
 ): Promise<Series> {
-  const text = placeText(access.place)
-  if (text.endsWith(EXTENSION)) {
+  const text = storageLocationText(access.place)
+  if (text.endsWith(ARCHIVE_EXTENSION)) {
     const place = parentOf(access.place)
     const source = { storage: await openStorage({ ...access, place }, options), place, secrets }
     return new Series(source, null, [{ path: basename(text), bytes: 0, timeMs: 0, index: 0 }])
   }
 
   const source = { storage: await openStorage(access, options), place: access.place, secrets }
-  const allSeries = await seriesIn(source)
+  const allSeries = await listSeries(source)
   const [found, ...others] = allSeries.filter(series => series.backupsUntil(atMs).length > 0)
   if (found !== undefined && others.length === 0) return found
 
@@ -221,10 +225,10 @@ export async function openSeries(
 }
 
 /** Lists the series in a location. A location that contains `full/` is itself a series. */
-async function seriesIn(source: Source): Promise<Series[]> {
+async function listSeries(source: Source): Promise<Series[]> {
   const found: Series[] = []
   for await (const { name } of source.storage.list('')) {
-    if (name !== 'full/' && !SERIES.test(name)) continue
+    if (name !== 'full/' && !SERIES_FOLDER_PATTERN.test(name)) continue
     const folder = name === 'full/' ? '' : name
     const backups = await listFullBackups(source.storage, folder)
     if (backups.length > 0) found.push(new Series(source, folder, backups))

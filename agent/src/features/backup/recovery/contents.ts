@@ -31,14 +31,14 @@ export interface Contents {
   readonly notes: readonly string[]
 }
 
-export async function contentsOf(machine: RecordReader): Promise<Contents> {
-  const sites = await rulesOf<Site>(machine, 'site')
-  const pools = await rulesOf<{ servers: { address: string }[] }>(machine, 'pool')
+export async function inspectContents(machine: RecordReader): Promise<Contents> {
+  const sites = await readRulesOfKind<Site>(machine, 'site')
+  const pools = await readRulesOfKind<{ servers: { address: string }[] }>(machine, 'pool')
   const certificates = await storedCertificates(machine)
   const directories = sites.flatMap(([name, site]) => servedDirectories(name, site))
   const backends = pools.flatMap(([, pool]) => pool.servers.map(({ address }) => address))
   // A gateway's labels are stored as a rule too, with the node's name as its id.
-  const gateways = await rulesOf<{ labels: Labels }>(machine, GATEWAY_KIND)
+  const gateways = await readRulesOfKind<{ labels: Labels }>(machine, GATEWAY_KIND)
   // A session is a client's lease for locking keys. `id: null` selects all sessions.
   const { sessions } = await query(machine, { kind: 'sessions', id: null })
 
@@ -96,7 +96,10 @@ export function listLine(title: string, items: readonly string[]): string[] {
 }
 
 /** Reads all stored rules of one kind, as pairs of id and rule. */
-async function rulesOf<Rule>(machine: RecordReader, kind: string): Promise<[string, Rule][]> {
+async function readRulesOfKind<Rule>(
+  machine: RecordReader,
+  kind: string,
+): Promise<[string, Rule][]> {
   const rules: [string, Rule][] = []
   for await (const page of recordsOfKind<Rule>(kind).pages(machine))
     for (const record of page) rules.push([record.id, record.json()])

@@ -8,10 +8,10 @@ import { did } from '../../../cli/changes.ts'
 import type { Context } from '../../../cli/context.ts'
 import type { Config } from '../../../config/config.ts'
 import { addToKeyFile, parseKeyFile } from '../../../platform/key-file.ts'
-import { type RestoreResult, rehearseRestore, restore } from '../restore.ts'
+import { previewRestore, type RestoreResult, restore } from '../restore.ts'
 import { SCHEDULE_LINE } from '../schedule/stored.ts'
 import type { RecoveryOptions } from './options.ts'
-import { type RecoveryReport, reportLines, withRecovered } from './recovery.ts'
+import { type RecoveryReport, reportLines, withReplayedBackup } from './recovery.ts'
 
 interface Request extends RecoveryOptions {
   readonly from: string
@@ -38,9 +38,9 @@ export function recoverIntoDataDirectory(
   // The backup is replayed in a temporary directory below `scratch`, and the callback gets the
   // result as `file`. `say` discards the progress messages.
   const replay = { ...request, machine: config.machine, scratch: tmpdir(), say: () => {} }
-  return withRecovered(context, replay, async ({ file, keyFile, report, text }) => {
+  return withReplayedBackup(context, replay, async ({ file, keyFile, report, text }) => {
     // A preview makes the same checks, but writes only to a temporary directory.
-    const operation = context.preview ? rehearseRestore : restore
+    const operation = context.preview ? previewRestore : restore
     const { skipIndexes } = request
     // The new cluster keeps one record of the old ledger: the schedule of backups.
     const restored = await operation({ file, config, skipIndexes, keptLines: [SCHEDULE_LINE] })

@@ -14,7 +14,7 @@ const REPLACED =
 /** Matches the settings that name addresses and files of the old host. */
 const HOST_SPECIFIC = /^(?:\w+\.address|log\.log_dir|certificates\.dns_hook|traffic\.directory)$/
 
-export interface SortedSettings {
+export interface SplitSettings {
   readonly kept: RawSettings
   /** The settings that were not taken over, such as `sites.address = "192.0.2.1"`. */
   readonly left: readonly string[]
@@ -24,7 +24,7 @@ export interface SortedSettings {
  * Splits the old settings into those to keep and those to report. Replaced settings are in neither.
  * @param group the path of the enclosing object of settings in a recursive call, such as `sites.`
  */
-export function sortSettings(old: RawSettings, group = ''): SortedSettings {
+export function splitOldSettings(old: RawSettings, group = ''): SplitSettings {
   const kept: Record<string, unknown> = {}
   const left: string[] = []
   for (const [name, value] of Object.entries(old)) {
@@ -33,7 +33,7 @@ export function sortSettings(old: RawSettings, group = ''): SortedSettings {
     if (HOST_SPECIFIC.test(path)) left.push(`${path} = ${JSON.stringify(value)}`)
     else if (!isObject(value)) kept[name] = value
     else {
-      const inner = sortSettings(value, `${path}.`)
+      const inner = splitOldSettings(value, `${path}.`)
       left.push(...inner.left)
       if (Object.keys(inner.kept).length > 0) kept[name] = inner.kept
     }

@@ -3,9 +3,9 @@
  * time to restore, the keys, and the access to S3.
  */
 import type { Command } from '../../../cli/command.ts'
-import { addPlaceOptions, type PlaceOptions } from '../storage/place-options.ts'
+import { addS3Options, type S3Options } from '../storage/place-options.ts'
 
-export interface RecoveryOptions extends PlaceOptions {
+export interface RecoveryOptions extends S3Options {
   readonly at?: string
   readonly recoveryKey?: string
   /**
@@ -31,5 +31,5 @@ export function addRecoveryOptions(command: Command): Command {
       'your copy of certificates.key, for a file of "raft-nginx backup FILE"',
     )
     .option('--no-certificates-key', 'go on without that key; no stored certificate is served')
-  return addPlaceOptions(command)
+  return addS3Options(command)
 }

@@ -29,16 +29,16 @@ import { parseMoment } from '../../../model/moment.ts'
 import { adoptNetworkVariables } from '../../../os/network-variables.ts'
 import { parseKeyFile } from '../../../platform/key-file.ts'
 import { isClosed, OPENING_NAMES } from '../../../platform/openings.ts'
-import { EXTENSION } from '../archive/names.ts'
+import { ARCHIVE_EXTENSION } from '../archive/names.ts'
 import { openSeries } from '../archive/reader.ts'
 import { restore } from '../restore.ts'
 import { SKIP_INDEXES } from '../restore-target.ts'
-import { SCHEDULE_LINE, scheduleIn } from '../schedule/stored.ts'
-import { accessOf } from '../storage/place-options.ts'
-import { placeText, StorageError, type StorageLocation } from '../storage/storage.ts'
-import { type Contents, contentsOf, countsText, listLine } from './contents.ts'
+import { readSchedule, SCHEDULE_LINE } from '../schedule/stored.ts'
+import { parseStorageAccess } from '../storage/place-options.ts'
+import { StorageError, type StorageLocation, storageLocationText } from '../storage/storage.ts'
+import { type Contents, countsText, inspectContents, listLine } from './contents.ts'
 import { readCertificatesKey, readRecoveryKeys } from './key-input.ts'
-import { sortSettings } from './old-settings.ts'
+import { splitOldSettings } from './old-settings.ts'
 import type { RecoveryOptions } from './options.ts'
 import {
   type ReplayOptions,
@@ -110,7 +110,7 @@ export interface RecoveryRequest extends RecoveryOptions {
  * @param use may call `restoreInto` until it resolves; then the directory is deleted
  * @throws CommandError | Error with a message for the operator
  */
-export function withRecovered<Result>(
+export function withReplayedBackup<Result>(
   context: Context,
   request: RecoveryRequest,
   use: (recovered: Recovered) => Promise<Result> | Result,
@@ -185,16 +185,18 @@ async function replayBackup(
   replayOptions: ReplayOptions,
 ): Promise<ReplayResult> {
   // `access.place` is the backup's location: a path on this host (`directory`), or an S3 bucket.
-  const access = accessOf(request.from, request, context.env)
+  const access = parseStorageAccess(request.from, request, context.env)
   const path = access.place.kind === 'directory' ? resolve(request.from) : null
   const stats = path === null ? null : statSync(path, { throwIfNoEntry: false })
   if (stats === undefined) throw failure(`${path}: there is no such file or directory`)
 
   // A file without the extension of scheduled backups must be a plain one of `backup FILE`.
-  if (path !== null && stats?.isFile() && !path.endsWith(EXTENSION)) {
+  if (path !== null && stats?.isFile() && !path.endsWith(ARCHIVE_EXTENSION)) {
     const head = await buffer(createReadStream(path, { end: AGE_HEADER.length - 1 }))
     if (head.toString() !== AGE_HEADER) return await replayFile(path, replayOptions)
-    throw failure(`${path} is encrypted: rename the file so that its name ends in ${EXTENSION}`)
+    throw failure(
+      `${path} is encrypted: rename the file so that its name ends in ${ARCHIVE_EXTENSION}`,
+    )
   }
 
   const secrets = await readRecoveryKeys(context, request.recoveryKey)
@@ -225,15 +227,15 @@ async function describeRecovery(
   const { replay, machine, momentMs, settings } = replayed
   const { cluster, index, configured, configuration } = replay
   // Only the key-value state machine (`keys`) has sites and certificates to count.
-  const contents = configured.kind === 'keys' ? await contentsOf(configured.machine) : null
-  const keyFile = await keyFileOf(context, request, replayed, contents?.keyId ?? null)
+  const contents = configured.kind === 'keys' ? await inspectContents(configured.machine) : null
+  const keyFile = await mergeKeyFiles(context, request, replayed, contents?.keyId ?? null)
 
   const { secure, structure } = settings ?? {}
 
   // `structure` is the released name of the settings of config sync.
   const { enabled } = isObject(structure) ? structure : { enabled: false }
   // `left` lists the settings that are dropped because they name the old host's addresses or files.
-  const { kept, left } = sortSettings(settings ?? {})
+  const { kept, left } = splitOldSettings(settings ?? {})
   // This is the old cluster's ledger. `startsSecure` is the setting `secure`, which closes the
   // legacy permissions unless the ledger says otherwise.
   const ledger = {
@@ -258,7 +260,7 @@ async function describeRecovery(
       'the operators of each host, the options of init and join, and /etc/default/raft-nginx',
       'the traffic history and the cache of sites',
     ],
-    notes: [...(contents?.notes ?? []), ...scheduleNotes(scheduleIn(ledger)?.place)],
+    notes: [...(contents?.notes ?? []), ...scheduleNotes(readSchedule(ledger)?.place)],
   }
 
   const time = moment === null ? '' : `${moment}, `
@@ -280,7 +282,7 @@ function scheduleNotes(place: StorageLocation | undefined): string[] {
       ? ', where the user raft-nginx of each voter must be able to write'
       : ''
   return [
-    `the restored cluster makes its backups in a new folder of ${placeText(place)}${access}. See "raft-nginx backups status"; if this is only a test restore, run "raft-nginx backups off"`,
+    `the restored cluster makes its backups in a new folder of ${storageLocationText(place)}${access}. See "raft-nginx backups status"; if this is only a test restore, run "raft-nginx backups off"`,
   ]
 }
 
@@ -292,7 +294,7 @@ const MISSING_KEY_WARNING =
  * Returns null if the certificates' key is missing and the operator gave `--no-certificates-key`.
  * @param keyId the id of the key that the certificates need
  */
-async function keyFileOf(
+async function mergeKeyFiles(
   context: Context,
   { certificatesKey: file }: RecoveryRequest,
   { keyFiles }: ReplayResult,

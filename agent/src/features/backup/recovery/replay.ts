@@ -11,7 +11,7 @@ import { committed } from '../../../node/applier.ts'
 import { decodeConfiguration } from '../../../raft/codec.ts'
 import type { Configuration } from '../../../raft/configuration.ts'
 import { asNodeId, type Entry } from '../../../raft/types.ts'
-import { adopt, type BackupCopy } from '../restore.ts'
+import { adoptBackup, type CopyToAdopt } from '../restore.ts'
 
 /** A state machine must be opened for some cluster and node. These names are placeholders. */
 const IDENTITY = { clusterId: 'replay', nodeId: asNodeId('replay'), incarnation: 'replay' }
@@ -34,7 +34,7 @@ export class Replay {
    * @param directory the working directory, which is emptied first
    * @throws RestoreError if the backup is damaged
    */
-  static async open(name: string, directory: string, backup: BackupCopy): Promise<Replay> {
+  static async open(name: string, directory: string, backup: CopyToAdopt): Promise<Replay> {
     await rm(directory, { recursive: true, force: true })
     await mkdir(directory)
     const configured = await createStateMachine(name, { directory })
@@ -44,7 +44,7 @@ export class Replay {
       // `adoptBackup` rewrites the copy of the backup so that it belongs to this state machine. The
       // copy keeps its log position and members, so that the old log can be applied to it.
       let cluster: string | undefined
-      await adopt(machine, backup, ({ clusterId, applied, configuration }: BackupInfo) => {
+      await adoptBackup(machine, backup, ({ clusterId, applied, configuration }: BackupInfo) => {
         cluster = clusterId
         const position = { index: applied.index, term: applied.term }
         return { position, configuration: configuration ?? new Uint8Array(0) }

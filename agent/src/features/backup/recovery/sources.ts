@@ -77,7 +77,7 @@ export async function replayFile(file: string, options: ReplayOptions): Promise<
 /** Loads the newest readable full backup before `atMs`, and applies the log up to that time. */
 export async function replaySeries(series: Series, options: ReplayOptions): Promise<ReplayResult> {
   const { atMs } = options
-  const { backup, label, ...loaded } = await newestIntact(series, options)
+  const { backup, label, ...loaded } = await loadNewestIntactBackup(series, options)
   const { replay, damaged } = loaded
   const keyFiles = new Set([label.keyFile])
   /** `endMs` is the time up to which the replayed data is complete. */
@@ -91,7 +91,7 @@ export async function replaySeries(series: Series, options: ReplayOptions): Prom
 
   try {
     for await (const part of series.logAfter(backup, atMs)) {
-      if (part.kind === 'gap') throw missingEntries(series, part.afterIndex, part.next)
+      if (part.kind === 'gap') throw logGapError(series, part.afterIndex, part.next)
       await replay.apply(part.entries)
       keyFiles.add(part.label.keyFile)
       // `committed` decodes an entry, which reveals its time. The times of entries may go
@@ -126,7 +126,7 @@ export async function replaySeries(series: Series, options: ReplayOptions): Prom
  * Loads the newest full backup that can be read. An older backup serves as well, because the log
  * after it leads to the same data.
  */
-async function newestIntact(series: Series, options: ReplayOptions) {
+async function loadNewestIntactBackup(series: Series, options: ReplayOptions) {
   const { atMs, directory, say } = options
   const damaged: string[] = []
   for (const backup of series.backupsUntil(atMs)) {
@@ -169,7 +169,7 @@ function machineOf({ machine = DEFAULT_MACHINE }: RawSettings, options: ReplayOp
   )
 }
 
-function missingEntries(series: Series, afterIndex: number, next: FullBackup): Error {
+function logGapError(series: Series, afterIndex: number, next: FullBackup): Error {
   return new Error(
     `${series.text} has a gap: the log after entry ${afterIndex} is missing; the next file is ${next.path}`,
   )

@@ -27,11 +27,11 @@ export function addVerifyCommand(group: Command): void {
 }
 
 async function verify(context: Context, from: string, options: RecoveryOptions): Promise<void> {
-  const { withRecovered, reportLines } = await import('./recovery.ts')
+  const { withReplayedBackup, reportLines } = await import('./recovery.ts')
   // The backup is replayed in a temporary directory below `scratch`. `say` discards the progress
   // messages.
   const request = { ...options, from, scratch: tmpdir(), say: () => {} }
-  const { report, text } = await withRecovered(context, request, recovered => recovered).catch(
+  const { report, text } = await withReplayedBackup(context, request, recovered => recovered).catch(
     error => {
       throw error instanceof CommandError ? error : failure(messageOf(error))
     },

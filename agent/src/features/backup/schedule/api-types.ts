@@ -8,7 +8,7 @@
  * each host's `certificates.key`, whose keys encrypt the secrets that the cluster stores.
  */
 import { z } from 'zod'
-import { S3_NAMES } from '../storage/storage.ts'
+import { S3_PATTERNS } from '../storage/storage.ts'
 
 export const BACKUPS_PATH = '/v1/backups'
 export const SCHEDULE_PATH = `${BACKUPS_PATH}/schedule`
@@ -33,10 +33,10 @@ const place = z
     }),
     z.strictObject({
       kind: z.literal('s3'),
-      endpoint: z.string().regex(S3_NAMES.endpoint).describe('A URL without a path.'),
-      region: z.string().regex(S3_NAMES.region),
-      bucket: z.string().regex(S3_NAMES.bucket),
-      prefix: z.string().regex(S3_NAMES.prefix),
+      endpoint: z.string().regex(S3_PATTERNS.endpoint).describe('A URL without a path.'),
+      region: z.string().regex(S3_PATTERNS.region),
+      bucket: z.string().regex(S3_PATTERNS.bucket),
+      prefix: z.string().regex(S3_PATTERNS.prefix),
     }),
   ])
   .meta({ id: 'BackupPlace' })
@@ -51,7 +51,7 @@ const everyMs = z
   .max(EVERY_MS.max)
   .describe('The time between two full backups.')
 const keepMs = z.int().min(KEEP_MS.min).max(KEEP_MS.max).describe('How far back a restore can go.')
-const s3Key = z.string().regex(S3_NAMES.key)
+const s3Key = z.string().regex(S3_PATTERNS.key)
 
 export const scheduleRequest = z
   .strictObject({
@@ -91,13 +91,13 @@ export const fullBackup = z
 export const PROBLEM_NAMES = ['overdue', 'full', 'log', 'retention'] as const
 const problem = z.object({ name: z.enum(PROBLEM_NAMES), risk: z.string(), remedy: z.string() })
 /** The field `backups` of a node's `/status`. */
-export const ownBackups = z.object({
+export const nodeBackupProblems = z.object({
   problems: z
     .array(problem)
     .describe('A follower reports only `overdue`; the leader reports all problems.'),
 })
 
-export const backupsStatus = ownBackups
+export const backupsStatus = nodeBackupProblems
   .extend({
     schedule: schedule.nullable().describe('Null if no backups are scheduled.'),
     series: z.string().nullable().describe("This cluster's folder at the destination."),

@@ -17,8 +17,8 @@ import type { Label } from '../archive/archive.ts'
 import type { FullBackup } from '../archive/names.ts'
 import type { BackupWriter } from '../backup-writer.ts'
 import type { BackupProblem, Schedule } from './api-types.ts'
-import { type LogBatch, LogShipper, type ShippedLog } from './log-shipper.ts'
-import type { Target } from './tasks.ts'
+import { type LogBatch, LogShipper, type LogShipperSource } from './log-shipper.ts'
+import type { BackupTarget } from './tasks.ts'
 import type { Uploader } from './uploader.ts'
 
 /** A change that waits longer than this for its upload is reported as a problem. */
@@ -50,13 +50,13 @@ const GAP =
   'the log was compacted before it was shipped, and the next full backup is not stored yet'
 
 /** What the job needs from the agent. `LogShipperSource` adds the Raft log and the clock. */
-export interface JobParts extends ShippedLog {
+export interface JobParts extends LogShipperSource {
   readonly schedule: Pick<Schedule, 'everyMs' | 'keepMs'>
   /**
    * Returns the storage's location, and the public key that encrypts the files.
    * @throws Error for the operator
    */
-  readonly target: () => Target
+  readonly target: () => BackupTarget
   /**
    * Returns what a backup file holds besides its data: a manifest with these fields, and the
    * leader's `certificates.key` and `agent.json`.
@@ -148,7 +148,7 @@ export class BackupJob {
   }
 
   /** Asks for a full backup at the next tick. */
-  request(): void {
+  requestFullBackup(): void {
     this.#requestedAtMs = this.#parts.clock.wallMs()
     this.#failures.delete('full')
     this.#tasks.full.notBefore = Number.NEGATIVE_INFINITY

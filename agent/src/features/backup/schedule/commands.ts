@@ -19,8 +19,8 @@ import { type Context, formatTable, printResult } from '../../../cli/context.ts'
 import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
 import { durationText, parseDays } from '../../../lib/duration.ts'
 import type { FullBackup } from '../archive/names.ts'
-import { accessOf, addPlaceOptions, type PlaceOptions } from '../storage/place-options.ts'
-import { placeText } from '../storage/storage.ts'
+import { addS3Options, parseStorageAccess, type S3Options } from '../storage/place-options.ts'
+import { storageLocationText } from '../storage/storage.ts'
 import {
   BACKUPS_PATH,
   type BackupsStatus,
@@ -33,7 +33,7 @@ import {
   type ScheduleRequest,
 } from './api-types.ts'
 import { timeText } from './problems.ts'
-import { NO_SCHEDULE, scheduleText, statusText, storedText } from './words.ts'
+import { backupStoredText, NO_SCHEDULE, scheduleText, statusText } from './words.ts'
 
 const POLL_MS = 250
 /** This timeout is long, because the members test the storage before they respond. */
@@ -58,16 +58,16 @@ export function addScheduleCommands(program: Command): Command {
     .option(
       '--every <duration>',
       'time between two full backups (at first: 6h)',
-      durationIn(EVERY_MS),
+      durationParser(EVERY_MS),
     )
     .option(
       '--keep <duration>',
       'how far back a restore can go (at first: 7d)',
-      durationIn(KEEP_MS),
+      durationParser(KEEP_MS),
     )
     .option('--new-key', 'replace the recovery key; the backups so far still need the old one')
     .option('--recipient <age1…>', 'encrypt for your own key of "age-keygen"', parseRecipient)
-  addPlaceOptions(set)
+  addS3Options(set)
     .examples(
       '(umask 077; raft-nginx backups set /var/backups/raft-nginx/nas >> recovery.key)',
       'raft-nginx backups set s3://backups/edge --s3-endpoint https://s3.example.com --s3-credentials s3.env',
@@ -84,17 +84,17 @@ export function addScheduleCommands(program: Command): Command {
   group
     .command('now')
     .description('make a full backup now, and wait until it is verified')
-    .writes(now)
+    .writes(backUpNow)
   group
     .command('off')
     .description('stop making backups; their files stay')
     .option(...YES_OPTION)
-    .writes(off)
+    .writes(turnBackupsOff)
   return group
 }
 
 /** Returns a parser for an option whose value is a duration within these limits. */
-function durationIn({ min, max }: { readonly min: number; readonly max: number }) {
+function durationParser({ min, max }: { readonly min: number; readonly max: number }) {
   return (text: string): number => {
     const ms = parseDays(text)
     if (ms !== null && ms >= min && ms <= max) return Math.round(ms)
@@ -135,14 +135,14 @@ async function list(context: Context): Promise<void> {
   const value = await withLongTimeout(context).get<{ backups: FullBackup[] }>(FULL_PATH)
   const rows = value.backups.map(({ timeMs, index, bytes, path }) => [
     ...[timeText(timeMs), String(index), String(bytes)],
-    placeText(schedule.place, path),
+    storageLocationText(schedule.place, path),
   ])
-  const none = `there is no full backup in ${placeText(schedule.place, series ?? '')}`
+  const none = `there is no full backup in ${storageLocationText(schedule.place, series ?? '')}`
   const table = formatTable([['time', 'log entry', 'bytes', 'file'], ...rows])
   printResult(context, value, rows.length === 0 ? none : table)
 }
 
-interface SetOptions extends PlaceOptions {
+interface SetOptions extends S3Options {
   readonly every?: number
   readonly keep?: number
   readonly newKey?: boolean
@@ -150,7 +150,7 @@ interface SetOptions extends PlaceOptions {
 }
 
 /** Builds the request of `backups set` from its destination argument and its options. */
-function requestOf(
+function buildScheduleRequest(
   context: Context,
   destination: string | undefined,
   options: SetOptions,
@@ -160,7 +160,8 @@ function requestOf(
     throw usageError('with the options --s3-…, also give the destination: s3://BUCKET/PREFIX')
   }
   // `access` is the destination, with the credentials if it is a bucket.
-  const access = destination === undefined ? null : accessOf(destination, options, context.env)
+  const access =
+    destination === undefined ? null : parseStorageAccess(destination, options, context.env)
   if (access?.place.kind === 'directory' && !destination?.startsWith('/')) {
     throw usageError(
       `the destination ${destination} must be an absolute path, because each agent writes to it on its own host`,
@@ -182,7 +183,7 @@ async function setSchedule(
   destination: string | undefined,
   options: SetOptions,
 ): Promise<void> {
-  const request = requestOf(context, destination, options)
+  const request = buildScheduleRequest(context, destination, options)
   const before = await fetchStatus(context)
   const place = request.place ?? before.schedule?.place
   if (place === undefined)
@@ -194,7 +195,7 @@ async function setSchedule(
     const { everyMs = current.everyMs, keepMs = current.keepMs } = request
     // `did` conjugates a verb: "created", or in a preview "would create".
     const summary = [
-      `${did(context, 'set')} backups to ${placeText(place)}: ${scheduleText({ everyMs, keepMs })}`,
+      `${did(context, 'set')} backups to ${storageLocationText(place)}: ${scheduleText({ everyMs, keepMs })}`,
       ...(needsKey ? [`${did(context, 'create')} a recovery key`] : []),
       'a preview does not test the destination',
     ]
@@ -204,7 +205,7 @@ async function setSchedule(
   // The key is made here, so that no member ever has it.
   const key = needsKey ? await (await import('../archive/archive.ts')).createRecoveryKey() : null
   const body = { ...request, ...(key && { recipient: key.recipient }) }
-  const after = await store(context, body, key !== null)
+  const after = await storeSchedule(context, body, key !== null)
   // The key is printed before the command waits for the first backup, because the operator may
   // interrupt that wait.
   reportChange(context, {
@@ -218,7 +219,7 @@ async function setSchedule(
     'waiting for the first full backup; it continues if you interrupt this command\n',
   )
   const verified = await awaitBackup(context, ({ last }) => last !== null)
-  context.stderr.write(`${storedText(verified)}\n`)
+  context.stderr.write(`${backupStoredText(verified)}\n`)
 }
 
 /**
@@ -226,7 +227,7 @@ async function setSchedule(
  * stored nevertheless. The caller must then still print the new recovery key, because backups are
  * already encrypted for it.
  */
-async function store(
+async function storeSchedule(
   context: Context,
   body: ScheduleRequest,
   hasNewKey: boolean,
@@ -256,9 +257,9 @@ function changeLines(before: BackupsStatus, after: ScheduleChanged, hasKey: bool
   const formerFolder =
     before.series !== series &&
     before.schedule &&
-    placeText(before.schedule.place, before.series ?? '')
+    storageLocationText(before.schedule.place, before.series ?? '')
   return [
-    `set backups to ${placeText(schedule.place, series ?? '')}: ${scheduleText(schedule)}`,
+    `set backups to ${storageLocationText(schedule.place, series ?? '')}: ${scheduleText(schedule)}`,
     ...(formerFolder ? [`the earlier backups stay in ${formerFolder} until you delete them`] : []),
     ...warnings.map(warning => `WARNING: ${warning}`),
     hasKey
@@ -267,11 +268,11 @@ function changeLines(before: BackupsStatus, after: ScheduleChanged, hasKey: bool
   ]
 }
 
-async function now(context: Context): Promise<void> {
+async function backUpNow(context: Context): Promise<void> {
   const { schedule, series, nowMs, last: before } = await fetchStatus(context)
   if (schedule === null) throw failure(NO_SCHEDULE)
   if (context.preview) {
-    const line = `${did(context, 'create')} a full backup in ${placeText(schedule.place, series ?? '')}`
+    const line = `${did(context, 'create')} a full backup in ${storageLocationText(schedule.place, series ?? '')}`
     return reportChange(context, { summary: [line] })
   }
 
@@ -280,7 +281,7 @@ async function now(context: Context): Promise<void> {
     context,
     ({ last }) => last !== null && last.path !== before?.path && last.timeMs >= nowMs,
   )
-  reportChange(context, { summary: [storedText(after)], json: { backup: after.last } })
+  reportChange(context, { summary: [backupStoredText(after)], json: { backup: after.last } })
 }
 
 async function requestBackup({ client }: Context): Promise<void> {
@@ -307,11 +308,11 @@ async function awaitBackup(
   }
 }
 
-async function off(context: Context, options: YesOption): Promise<void> {
+async function turnBackupsOff(context: Context, options: YesOption): Promise<void> {
   const { schedule, series } = await fetchStatus(context)
   if (schedule === null)
     return reportChange(context, { summary: ['unchanged: no backups are scheduled'] })
-  const folder = placeText(schedule.place, series ?? '')
+  const folder = storageLocationText(schedule.place, series ?? '')
   await askTerminal(context, `Stop making backups to ${folder}?`, options)
   if (!context.preview)
     await context.client.expect({ method: 'DELETE', path: SCHEDULE_PATH, repeatable: true })

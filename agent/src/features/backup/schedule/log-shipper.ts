@@ -25,7 +25,7 @@ const READ_BYTES = 128 * 1024
 const IDLE_ENTRIES_MAX = 5_000
 
 /** What the shipper needs from the node. */
-export interface ShippedLog {
+export interface LogShipperSource {
   readonly log: Pick<LogStore, 'read' | 'state'>
   readonly appliedIndex: () => number
   readonly clock: Pick<Clock, 'now' | 'wallMs'>
@@ -45,7 +45,7 @@ export interface LogBatch {
 }
 
 export class LogShipper {
-  readonly #source: ShippedLog
+  readonly #source: LogShipperSource
   readonly #put: (batch: LogBatch) => Promise<void>
   #shipped: number
   /** The entries up to this index were searched for a change that needs shipping. */
@@ -54,7 +54,7 @@ export class LogShipper {
   #lastShippedAt = Number.NEGATIVE_INFINITY
 
   /** @param shipped the last entry that the storage has */
-  constructor(source: ShippedLog, shipped: number, put: (batch: LogBatch) => Promise<void>) {
+  constructor(source: LogShipperSource, shipped: number, put: (batch: LogBatch) => Promise<void>) {
     this.#source = source
     this.#put = put
     this.#shipped = shipped

@@ -8,13 +8,13 @@
  */
 import { readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { SERIES } from '../archive/names.ts'
+import { SERIES_FOLDER_PATTERN } from '../archive/names.ts'
 
 /**
  * The input of the mount check. The check runs only for a directory that was a network share when
  * the schedule was set.
  */
-export interface ShareCheck {
+export interface MountCheck {
   /** This node's data directory, or null if it keeps its data in memory. */
   readonly dataDirectory: string | null
   /** The newest full backup of the series, relative to the backup directory. */
@@ -47,13 +47,13 @@ export async function ownDiskOf(
 export async function requireMounted(
   directory: string,
   series: string,
-  { dataDirectory, lastBackup }: ShareCheck,
+  { dataDirectory, lastBackup }: MountCheck,
 ): Promise<void> {
   const disk = await ownDiskOf(directory, dataDirectory)
   if (disk === null) return
   if (lastBackup === null) {
     // A new series has no backup yet, so the folder of any series counts.
-    if ((await readdir(directory)).some(name => SERIES.test(`${name}/`))) return
+    if ((await readdir(directory)).some(name => SERIES_FOLDER_PATTERN.test(`${name}/`))) return
   } else {
     // On the data disk, the series' folder proves nothing, because release 1.2.0 may have created
     // that folder below an empty mount point. So the last backup itself must exist. On the system's

@@ -6,7 +6,7 @@
  * folder there: when it was begun, and its `last` full backup.
  */
 
-import { placeText } from '../storage/storage.ts'
+import { storageLocationText } from '../storage/storage.ts'
 import type { BackupProblem, Schedule } from './api-types.ts'
 import type { StoredSeries } from './stored.ts'
 
@@ -26,14 +26,14 @@ interface BackupState {
 }
 
 /** Returns one problem for each failing task, and one more if the last full backup is overdue. */
-export function problemsOf({
+export function listBackupProblems({
   schedule,
   series,
   failures,
   node,
   nowMs,
 }: BackupState): BackupProblem[] {
-  const place = placeText(schedule.place)
+  const place = storageLocationText(schedule.place)
   const risks = {
     full: `${node} cannot make or find full backups in ${place}`,
     log: `the latest changes are not backed up to ${place}, and would be lost if all hosts failed`,

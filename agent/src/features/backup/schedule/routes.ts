@@ -15,7 +15,7 @@ import {
   backupsStatus,
   FULL_PATH,
   fullBackups,
-  ownBackups,
+  nodeBackupProblems,
   PROBE_PATH,
   PROBLEM_NAMES,
   probeReply,
@@ -24,8 +24,8 @@ import {
   scheduleChanged,
   scheduleRequest,
 } from './api-types.ts'
-import { type Needs, Scheduler } from './scheduler.ts'
-import { OLD_MEMBER, probe, removeSchedule, setSchedule } from './setup.ts'
+import { Scheduler, type SchedulerDependencies } from './scheduler.ts'
+import { MEMBER_TOO_OLD_MESSAGE, probe, removeSchedule, setSchedule } from './setup.ts'
 
 const ON_LEADER = {
   ...FOR_ADMINS,
@@ -35,7 +35,7 @@ const ON_LEADER = {
   barrier: true,
   on: 'leader',
   // This is the response if the leader runs an older release, which lacks the route.
-  ifLeaderIsOlder: refuse(409, 'BAD_CHANGE', OLD_MEMBER),
+  ifLeaderIsOlder: refuse(409, 'BAD_CHANGE', MEMBER_TOO_OLD_MESSAGE),
   reply: { description: 'The schedule, and the state of the backups.', schema: backupsStatus },
   responses: {
     409: { description: 'Refused; `detail` says why.' },
@@ -48,7 +48,7 @@ const NO_SCHEDULE = refuse(
   'BAD_CHANGE',
   'this cluster has no scheduled backups: run "raft-nginx backups set"',
 )
-const NOT_BEGUN = refuse(
+const JOB_NOT_STARTED = refuse(
   503,
   'NOT_SERVING',
   'the leader has not taken over the scheduled backups yet. Try again',
@@ -60,10 +60,10 @@ const NOT_BEGUN = refuse(
  */
 function jobOrRefusal(scheduler: Scheduler) {
   scheduler.refresh()
-  return scheduler.job ?? (scheduler.status().schedule === null ? NO_SCHEDULE : NOT_BEGUN)
+  return scheduler.job ?? (scheduler.status().schedule === null ? NO_SCHEDULE : JOB_NOT_STARTED)
 }
 
-export const BACKUP_SCHEDULE: Feature<Scheduler, Needs> = {
+export const BACKUP_SCHEDULE: Feature<Scheduler, SchedulerDependencies> = {
   routes: [
     route(`GET ${BACKUPS_PATH}`, {
       ...ON_LEADER,
@@ -119,7 +119,7 @@ export const BACKUP_SCHEDULE: Feature<Scheduler, Needs> = {
       handle(scheduler) {
         const job = jobOrRefusal(scheduler)
         if ('status' in job) return job
-        job.request()
+        job.requestFullBackup()
         return scheduler.status()
       },
     }),
@@ -148,7 +148,7 @@ export const BACKUP_SCHEDULE: Feature<Scheduler, Needs> = {
     error instanceof LedgerRefused ? refuse(409, 'BAD_CHANGE', error.message) : null,
   status: {
     field: 'backups',
-    schema: ownBackups,
+    schema: nodeBackupProblems,
     // Problems name the destination, so `/status` shows them only on the agent's own port.
     of: (scheduler, { incoming }) => ({
       problems: cameThroughGateway(incoming) ? [] : scheduler.problems(),

@@ -34,20 +34,20 @@ import { readKeyFile } from '../../../platform/key-file.ts'
 import { asLogIndex, type NodeId } from '../../../raft/types.ts'
 import type { Agent } from '../../feature.ts'
 import type { Label } from '../archive/archive.ts'
-import { FORMAT, type FullBackup } from '../archive/names.ts'
+import { ARCHIVE_FORMAT, type FullBackup } from '../archive/names.ts'
 import type { BackupWriter } from '../backup-writer.ts'
 import type { BackupProblem, BackupsStatus, StoredSchedule } from './api-types.ts'
 import { BackupJob } from './backup-job.ts'
-import type { ShareCheck } from './own-disk.ts'
-import { problemsOf } from './problems.ts'
+import type { MountCheck } from './own-disk.ts'
+import { listBackupProblems } from './problems.ts'
 import {
+  decryptStorageAccess,
   newSeries,
+  readSchedule,
+  readSeries,
   SCHEDULE_LINE,
   SERIES_LINE,
   type StoredSeries,
-  scheduleIn,
-  seriesIn,
-  unseal,
 } from './stored.ts'
 import { UploaderProcess } from './uploader.ts'
 
@@ -59,7 +59,7 @@ const TICK_MS = 250
 const ANNOUNCE_MS = 2_000
 
 /** What the scheduler needs from other features. */
-export interface Needs {
+export interface SchedulerDependencies {
   /** Copies this node's data for a full backup. */
   readonly writer: BackupWriter | null
   /** Fetches a key of the key file from another member, unless this node has it. */
@@ -68,7 +68,7 @@ export interface Needs {
 
 export class Scheduler {
   readonly agent: Agent
-  readonly obtainKey: Needs['obtainKey']
+  readonly obtainKey: SchedulerDependencies['obtainKey']
   readonly #writer: BackupWriter
   #schedule: StoredSchedule | null = null
   #series: StoredSeries | null = null
@@ -81,7 +81,7 @@ export class Scheduler {
   #heldKeyId: string | null = null
   #stopTicking: Cancel | null = null
 
-  constructor(agent: Agent, writer: BackupWriter, obtainKey: Needs['obtainKey']) {
+  constructor(agent: Agent, writer: BackupWriter, obtainKey: SchedulerDependencies['obtainKey']) {
     this.agent = agent
     this.#writer = writer
     this.obtainKey = obtainKey
@@ -104,10 +104,10 @@ export class Scheduler {
   refresh(): void {
     const { ledger, clock, stopping } = this.agent
     if (stopping.aborted) return
-    const series = seriesIn(ledger)
+    const series = readSeries(ledger)
     if (series?.folder !== this.#series?.folder) this.#shipped = null
     this.#series = series
-    this.#schedule = scheduleIn(ledger)
+    this.#schedule = readSchedule(ledger)
     if (this.#schedule !== null) this.#stopTicking ??= clock.every(TICK_MS, () => this.#tick())
     else {
       this.#stopTicking?.()
@@ -147,7 +147,13 @@ export class Scheduler {
     // A member that is still catching up reports nothing, because its ledger is outdated.
     if (schedule === null || series === null || !node.status().ready) return []
     const failures = this.job?.failures() ?? new Map()
-    return problemsOf({ schedule, series, failures, node: identity.nodeId, nowMs: clock.wallMs() })
+    return listBackupProblems({
+      schedule,
+      series,
+      failures,
+      node: identity.nodeId,
+      nowMs: clock.wallMs(),
+    })
   }
 
   /** Starts, drives or ends the job, and keeps unshipped log entries from being compacted. */
@@ -236,7 +242,7 @@ export class Scheduler {
       target: () => ({
         // `access` is the destination with its decrypted credentials. `recipient` is the public key
         // for which the backups are encrypted.
-        access: unseal(schedule, keyFile),
+        access: decryptStorageAccess(schedule, keyFile),
         series: folder,
         recipient: schedule.recipient,
         share: this.#mountCheckOf(schedule),
@@ -252,7 +258,7 @@ export class Scheduler {
    * Returns the input for the check that the destination's network file system is mounted. Returns
    * null for a bucket, and for a directory on the hosts' own disks (`isLocal`).
    */
-  #mountCheckOf({ place, isLocal }: StoredSchedule): ShareCheck | null {
+  #mountCheckOf({ place, isLocal }: StoredSchedule): MountCheck | null {
     const { inMemory, raftDir } = this.agent.config
     if (place.kind !== 'directory' || isLocal) return null
     return {
@@ -272,7 +278,7 @@ export class Scheduler {
     const agentJson =
       fields.kind === 'full' && parsedOrNull(() => readFileSync(config.file, 'utf8'))
     return {
-      manifest: { format: FORMAT, cluster, node, version, ...fields },
+      manifest: { format: ARCHIVE_FORMAT, cluster, node, version, ...fields },
       keyFile: keys.map(key => key.line()).join(''),
       agentJson: agentJson || '',
     }
@@ -284,7 +290,7 @@ export class Scheduler {
    */
   async #record(folder: string, last: FullBackup): Promise<void> {
     const { ledger } = this.agent
-    const series = seriesIn(ledger)
+    const series = readSeries(ledger)
     // The ledger refuses the edit below if the record no longer has this value.
     const ifValue = ledger.get(SERIES_LINE)
     if (series?.folder !== folder || (series.last?.index ?? -1) > last.index) return

@@ -19,7 +19,7 @@ import { hasLevelSoon } from '../../../platform/feature-level.ts'
 import { askAgent } from '../../../platform/gather/members.ts'
 import { readKeyFile } from '../../../platform/key-file.ts'
 import { LEDGER_CONFLICT, LEDGER_LEVEL, type LedgerEdit } from '../../../raft/ledger.ts'
-import { placeText } from '../storage/storage.ts'
+import { storageLocationText } from '../storage/storage.ts'
 import {
   EVERY_MS,
   KEEP_MS,
@@ -32,7 +32,14 @@ import {
   type StoredSchedule,
 } from './api-types.ts'
 import type { Scheduler } from './scheduler.ts'
-import { newSeries, SCHEDULE_LINE, SERIES_LINE, scheduleIn, seal, unseal } from './stored.ts'
+import {
+  decryptStorageAccess,
+  encryptCredentials,
+  newSeries,
+  readSchedule,
+  SCHEDULE_LINE,
+  SERIES_LINE,
+} from './stored.ts'
 import { type Uploader, UploaderProcess } from './uploader.ts'
 
 /**
@@ -46,7 +53,7 @@ const PROBE_MS = 6_000
  */
 const LOAD_MS = 60_000
 /** The error message for a cluster in which a member is too old for scheduled backups. */
-export const OLD_MEMBER = TOO_OLD_FOR.scheduledBackups
+export const MEMBER_TOO_OLD_MESSAGE = TOO_OLD_FOR.scheduledBackups
 
 /**
  * Sets the schedule. Runs on the leader.
@@ -58,9 +65,10 @@ export async function setSchedule(
   token: string | null,
 ): Promise<ScheduleChanged | Refusal> {
   const { node, ledger, identity, clock, config, logger } = scheduler.agent
-  if (!(await hasLevelSoon(node, LEDGER_LEVEL))) return refuse(409, 'BAD_CHANGE', OLD_MEMBER)
+  if (!(await hasLevelSoon(node, LEDGER_LEVEL)))
+    return refuse(409, 'BAD_CHANGE', MEMBER_TOO_OLD_MESSAGE)
 
-  const before = scheduleIn(ledger)
+  const before = readSchedule(ledger)
   // The ledger refuses the edit below if the record no longer has this value.
   const ifValue = ledger.get(SCHEDULE_LINE)
   const schedule = await mergeSchedule(before, request, config.certificates.keyFile)
@@ -91,13 +99,13 @@ export async function setSchedule(
   if (!(await ledger.change(edits))) return refuse(409, 'BAD_CHANGE', LEDGER_CONFLICT)
 
   logger.info(
-    { place: placeText(schedule.place), recipient: schedule.recipient },
+    { place: storageLocationText(schedule.place), recipient: schedule.recipient },
     'backups scheduled',
   )
   scheduler.refresh()
   // If the first full backup has failed under the old settings, the job is pausing before a retry.
   // Asking for a full backup ends that pause.
-  if (scheduler.status().last === null) scheduler.job?.request()
+  if (scheduler.status().last === null) scheduler.job?.requestFullBackup()
   return { ...scheduler.status(), warnings }
 }
 
@@ -137,7 +145,7 @@ async function mergeSchedule(
   if (place.kind === 'directory') return { ...schedule, credentials: null }
   try {
     if (request.credentials)
-      return { ...schedule, credentials: await seal(request.credentials, keyFile) }
+      return { ...schedule, credentials: await encryptCredentials(request.credentials, keyFile) }
   } catch (error) {
     return refuse(409, 'BAD_CHANGE', `cannot encrypt the credentials: ${messageOf(error)}`)
   }
@@ -160,7 +168,7 @@ async function probeOnVoters(
 ): Promise<{ readonly isLocal: boolean; readonly warnings: string[] } | Refusal> {
   const { node, peers, config } = scheduler.agent
   const { id: leader, members } = node.status()
-  const place = placeText(schedule.place)
+  const place = storageLocationText(schedule.place)
   const unusable = (id: string, problem: string) =>
     refuse(409, 'BAD_CHANGE', `nothing was changed, since ${id} cannot use ${place}: ${problem}`)
   const body = { schedule, marker: `probe-${randomBytes(8).toString('hex')}` }
@@ -189,7 +197,7 @@ async function probeOnVoters(
       ),
   )
 
-  const access = unseal(schedule, config.certificates.keyFile)
+  const access = decryptStorageAccess(schedule, config.certificates.keyFile)
   await uploader.run('remove', PROBE_MS, access, body.marker).catch(() => null)
 
   const others = replies.flat()
@@ -237,7 +245,7 @@ async function probeWith(
       )
     }
 
-    const access = unseal(schedule, keyFile)
+    const access = decryptStorageAccess(schedule, keyFile)
     // On a busy host the S3 client takes seconds to load. It is loaded first, so that this time
     // does not count towards the probe's timeout.
     await uploader.run('load', LOAD_MS, access)

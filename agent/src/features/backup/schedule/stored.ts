@@ -9,7 +9,7 @@ import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import { keyFromFile, ownKey } from '../../../platform/key-file.ts'
 import type { Ledger } from '../../../platform/ledger.ts'
 import { seriesName } from '../archive/names.ts'
-import type { Access, Credentials } from '../storage/storage.ts'
+import type { Credentials, StorageAccess } from '../storage/storage.ts'
 import { fullBackup, type StoredSchedule, storedSchedule } from './api-types.ts'
 
 export const SCHEDULE_LINE = 'backup/settings'
@@ -23,11 +23,11 @@ const storedSeries = z.object({
 })
 export type StoredSeries = z.infer<typeof storedSeries>
 
-export function scheduleIn(ledger: Pick<Ledger, 'get'>): StoredSchedule | null {
+export function readSchedule(ledger: Pick<Ledger, 'get'>): StoredSchedule | null {
   return parsedOrNull(() => storedSchedule.parse(JSON.parse(ledger.get(SCHEDULE_LINE) ?? '')))
 }
 
-export function seriesIn(ledger: Pick<Ledger, 'get'>): StoredSeries | null {
+export function readSeries(ledger: Pick<Ledger, 'get'>): StoredSeries | null {
   return parsedOrNull(() => storedSeries.parse(JSON.parse(ledger.get(SERIES_LINE) ?? '')))
 }
 
@@ -41,7 +41,7 @@ export function newSeries(cluster: string, beganMs: number): string {
  * Encrypts S3 credentials with the newest key of this node's key file (`certificates.key`).
  * `ownKey` creates that file if it is missing. The ledger must not hold secrets in plain text.
  */
-export async function seal(
+export async function encryptCredentials(
   credentials: Credentials,
   keyFile: string,
 ): Promise<StoredSchedule['credentials']> {
@@ -53,7 +53,10 @@ export async function seal(
  * Returns a schedule's destination (`place`) with its decrypted credentials.
  * @throws Error for the operator if the key file lacks the key
  */
-export function unseal({ place, credentials }: StoredSchedule, keyFile: string): Access {
+export function decryptStorageAccess(
+  { place, credentials }: StoredSchedule,
+  keyFile: string,
+): StorageAccess {
   if (credentials === null) return { place, credentials }
   const text = keyFromFile(keyFile, credentials.keyId).decrypt(credentials.encrypted)
   return { place, credentials: JSON.parse(text) as Credentials }

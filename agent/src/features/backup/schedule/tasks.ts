@@ -14,23 +14,34 @@ import { mkdir, readFile, realpath, stat } from 'node:fs/promises'
 import { Readable } from 'node:stream'
 import { messageOf } from '../../../lib/error-message.ts'
 import { codeOf } from '../../../os/files.ts'
-import { type Label, pack } from '../archive/archive.ts'
-import { type FullBackup, fullPath, listFullBackups, logChain, logPath } from '../archive/names.ts'
+import { type Label, packAndEncrypt } from '../archive/archive.ts'
+import {
+  type FullBackup,
+  findLogChain,
+  fullBackupPath,
+  listFullBackups,
+  logFilePath,
+} from '../archive/names.ts'
 import { openStorage } from '../storage/open.ts'
 import { RETRY_FOR_MS } from '../storage/retries.ts'
-import { type Access, placeText, type Storage, StorageError } from '../storage/storage.ts'
-import { ownDiskOf, requireMounted, type ShareCheck } from './own-disk.ts'
+import {
+  type Storage,
+  type StorageAccess,
+  StorageError,
+  storageLocationText,
+} from '../storage/storage.ts'
+import { type MountCheck, ownDiskOf, requireMounted } from './own-disk.ts'
 
 /** Where a series is written, and for which public key it is encrypted. */
-export interface Target {
-  readonly access: Access
+export interface BackupTarget {
+  readonly access: StorageAccess
   readonly series: string
   readonly recipient: string
   /**
    * The input for the check that a share is mounted. It is null for a bucket, and for a directory
    * that is known to be on the hosts' own disks.
    */
-  readonly share: ShareCheck | null
+  readonly share: MountCheck | null
 }
 
 /**
@@ -53,45 +64,54 @@ const storages = new Map<string, Storage>()
 
 export const TASKS = {
   /** Loads the code for a storage, without a request. */
-  async load(access: Access): Promise<void> {
+  async load(access: StorageAccess): Promise<void> {
     await openStorage(access)
   },
 
-  list: async (target: Target): Promise<FullBackup[]> =>
-    listFullBackups(await storageOf(target), target.series),
+  list: async (target: BackupTarget): Promise<FullBackup[]> =>
+    listFullBackups(await openTargetStorage(target), target.series),
 
   /** Whether a directory that should be a share is on this host's own disk. */
-  async isOnOwnDisk({ access: { place }, share }: Target): Promise<boolean> {
+  async isOnOwnDisk({ access: { place }, share }: BackupTarget): Promise<boolean> {
     if (place.kind !== 'directory' || share === null) return false
     return (await ownDiskOf(place.path, share.dataDirectory)) !== null
   },
 
   /** Returns the last index and the total size of the log files that follow the entry `after`. */
-  async logEnd(target: Target, after: number) {
+  async logEnd(target: BackupTarget, after: number) {
     // The chain consists of the log files that continue the log without a gap.
-    const { files } = await logChain(await storageOf(target), target.series, after)
+    const { files } = await findLogChain(await openTargetStorage(target), target.series, after)
     const bytes = files.reduce((sum, file) => sum + file.bytes, 0)
     return { index: files.at(-1)?.index ?? after, bytes }
   },
 
   /** Encrypts and uploads log entries that begin at the index `first`. Returns the file's size. */
-  async putLog(target: Target, label: Label, first: number, entries: Uint8Array): Promise<number> {
-    const path = logPath(target.series, { ...label.manifest, first })
-    const content = pack(label, { bytes: entries.length, content: [entries] }, target.recipient)
-    return putVerified(await storageOf(target), path, content)
+  async putLog(
+    target: BackupTarget,
+    label: Label,
+    first: number,
+    entries: Uint8Array,
+  ): Promise<number> {
+    const path = logFilePath(target.series, { ...label.manifest, first })
+    const content = packAndEncrypt(
+      label,
+      { bytes: entries.length, content: [entries] },
+      target.recipient,
+    )
+    return putVerified(await openTargetStorage(target), path, content)
   },
 
   /** Checks, encrypts and uploads a full backup. @param copy the path of the copied data */
-  async putFull(target: Target, label: Label, copy: string): Promise<FullBackup> {
+  async putFull(target: BackupTarget, label: Label, copy: string): Promise<FullBackup> {
     const { verifyBackup } = await import('../verify.ts')
     await verifyBackup(copy).catch(error => {
       throw new Error(`the copy of this node's data is damaged: ${messageOf(error)}`)
     })
     const { timeMs, index } = label.manifest
-    const path = fullPath(target.series, label.manifest)
-    const storage = await storageOf(target, RETRY_FOR_MS.long)
+    const path = fullBackupPath(target.series, label.manifest)
+    const storage = await openTargetStorage(target, RETRY_FOR_MS.long)
     const data = { bytes: (await stat(copy)).size, content: createReadStream(copy) }
-    const bytes = await putVerified(storage, path, pack(label, data, target.recipient))
+    const bytes = await putVerified(storage, path, packAndEncrypt(label, data, target.recipient))
     return { path, bytes, timeMs, index }
   },
 
@@ -99,9 +119,9 @@ export const TASKS = {
    * Deletes the files that are not needed to restore the time `sinceMs` or a later time. The last
    * full backup before `sinceMs` is needed, and stays.
    */
-  async prune(target: Target, sinceMs: number): Promise<void> {
+  async prune(target: BackupTarget, sinceMs: number): Promise<void> {
     const { series } = target
-    const storage = await storageOf(target)
+    const storage = await openTargetStorage(target)
     const backups = await listFullBackups(storage, series)
     const firstRecent = backups.findIndex(({ timeMs }) => timeMs > sinceMs)
     const oldestKept = backups.at(firstRecent < 0 ? -1 : Math.max(0, firstRecent - 1))
@@ -131,7 +151,7 @@ export const TASKS = {
    * @param dataDirectory this node's data directory
    */
   async probe(
-    access: Access,
+    access: StorageAccess,
     { marker, leaves, recipient }: { marker: string; leaves: boolean; recipient: string },
     dataDirectory: string | null,
   ) {
@@ -149,7 +169,7 @@ export const TASKS = {
     const manifest = { format: 0, kind: 'log', cluster: '', node: '', version: '' } as const
     const label = { manifest: { ...manifest, timeMs: 0, index: 0 }, keyFile: '', agentJson: '' }
     const names: string[] = []
-    await putVerified(storage, path, pack(label, { bytes: 0, content: [] }, recipient))
+    await putVerified(storage, path, packAndEncrypt(label, { bytes: 0, content: [] }, recipient))
     try {
       // The listing starts just before the marker's name, and ends with the test file.
       for await (const { name } of storage.list('', marker.slice(0, -1))) {
@@ -162,19 +182,19 @@ export const TASKS = {
 
     if (!names.includes(path))
       throw new Error(
-        `${placeText(place)} accepted a test file, but does not list it. Backups need a storage that lists new files at once`,
+        `${storageLocationText(place)} accepted a test file, but does not list it. Backups need a storage that lists new files at once`,
       )
     if (leaves) await storage.put(marker, Readable.from([Buffer.from(marker)]))
     return { isOnDataDisk, seesMarker: leaves || names.includes(marker), warnings }
   },
 
-  remove: async (access: Access, path: string): Promise<void> =>
+  remove: async (access: StorageAccess, path: string): Promise<void> =>
     (await openStorage(access, PROBE_OPTIONS)).remove(path),
 }
 
 /** Opens the target's storage, or reuses it. @throws Error if it is a share that is not mounted */
-async function storageOf(
-  { access, series, share }: Target,
+async function openTargetStorage(
+  { access, series, share }: BackupTarget,
   retryForMs: number = RETRY_FOR_MS.short,
 ): Promise<Storage> {
   const { place } = access
@@ -199,7 +219,7 @@ export async function removeAll(storage: Storage, paths: readonly string[]): Pro
       removed++
       transientInARow = 0
     } catch (error) {
-      firstProblem ??= `${path}: ${problemOf(error)}`
+      firstProblem ??= `${path}: ${messageWithAdvice(error)}`
       if (error instanceof StorageError && error.isTransient) transientInARow++
     }
   }
@@ -277,7 +297,7 @@ const SERVICE_HINT =
   'An installed agent can write only below /var/backups/raft-nginx. For another directory, on each voter create it for the user raft-nginx, add "[Service]" and "ReadWritePaths=DIRECTORY" with "sudo systemctl edit raft-nginx", and restart the service'
 
 /** Returns an error's message with advice for the operator. */
-export function problemOf(error: unknown): string {
+export function messageWithAdvice(error: unknown): string {
   const message = messageOf(error)
   const code = codeOf(error instanceof StorageError ? error.cause : error)
   if (code === 'EACCES' || code === 'EPERM') return `${message}. ${OWNER_HINT}`

@@ -2,14 +2,14 @@
  * The entry point of the child process that does the storage work of scheduled backups. It runs the
  * task that each message from `uploader.ts` names, and replies with the result or the error.
  */
-import { problemOf, TASKS } from './tasks.ts'
-import type { Answer, Call } from './uploader.ts'
+import { messageWithAdvice, TASKS } from './tasks.ts'
+import type { TaskCall, TaskReply } from './uploader.ts'
 
-process.on('message', async ({ id, name, args }: Call) => {
+process.on('message', async ({ id, name, args }: TaskCall) => {
   const task = TASKS[name] as (...args: readonly unknown[]) => Promise<unknown>
-  const answer: Answer = await task(...args).then(
+  const answer: TaskReply = await task(...args).then(
     result => ({ id, result }),
-    error => ({ id, problem: problemOf(error) }),
+    error => ({ id, problem: messageWithAdvice(error) }),
   )
   process.send?.(answer)
 })
@@ -18,4 +18,4 @@ process.on('message', async ({ id, name, args }: Call) => {
 process.on('disconnect', () => process.kill(process.pid, 'SIGKILL'))
 
 // The reply with the id 0 tells the agent that this process is ready.
-process.send?.({ id: 0 } satisfies Answer)
+process.send?.({ id: 0 } satisfies TaskReply)

@@ -13,14 +13,14 @@ import type { TASKS } from './tasks.ts'
 type Tasks = typeof TASKS
 
 /** The message that asks the child process to run a task. */
-export interface Call {
+export interface TaskCall {
   readonly id: number
   readonly name: keyof Tasks
   readonly args: readonly unknown[]
 }
 
 /** The child's reply to the call with the same id. `problem` is the message of its error. */
-export interface Answer {
+export interface TaskReply {
   readonly id: number
   readonly result?: unknown
   readonly problem?: string
@@ -43,7 +43,7 @@ export interface Uploader {
 /** The nice value of a child process whose work is not urgent. */
 const NICE = 10
 /** The id of the message that the child process sends when it is ready. */
-const STARTED = 0
+const READY_MESSAGE_ID = 0
 const START_MS = 120_000
 const CLOSED = 'this node no longer makes the backups'
 /**
@@ -55,10 +55,10 @@ let lingering = 0
 
 export class UploaderProcess implements Uploader {
   readonly #isUrgent: boolean
-  readonly #waiting = new Map<number, (answer: Answer) => void>()
+  readonly #waiting = new Map<number, (answer: TaskReply) => void>()
   #child: ChildProcess | null = null
   #started: Promise<unknown> | null = null
-  #lastId = STARTED
+  #lastId = READY_MESSAGE_ID
   #isClosed = false
 
   /** @param isUrgent if false, the process runs at a lower priority than nginx and the agent */
@@ -70,14 +70,18 @@ export class UploaderProcess implements Uploader {
     if (this.#isClosed) throw new Error(CLOSED)
     if (this.#child === null) {
       this.#child = this.#start()
-      this.#started = this.#awaitAnswer(STARTED, START_MS, 'the upload process does not start')
+      this.#started = this.#awaitAnswer(
+        READY_MESSAGE_ID,
+        START_MS,
+        'the upload process does not start',
+      )
     }
     // On a busy host the child process takes seconds to start. The task's timeout begins only
     // afterwards, so that a slow start is not reported as a slow storage.
     await this.#started
 
     const id = ++this.#lastId
-    this.#child?.send({ id, name, args } satisfies Call)
+    this.#child?.send({ id, name, args } satisfies TaskCall)
     const timeoutMessage = `the storage has not responded in ${Math.round(timeoutMs / 1000)} s`
     return (await this.#awaitAnswer(id, timeoutMs, timeoutMessage)) as never
   }
@@ -119,7 +123,7 @@ export class UploaderProcess implements Uploader {
     const onEnd = (why: unknown) => {
       if (child === this.#child) this.#kill(`the upload process has ended (${why})`)
     }
-    child.on('message', (answer: Answer) => this.#waiting.get(answer.id)?.(answer))
+    child.on('message', (answer: TaskReply) => this.#waiting.get(answer.id)?.(answer))
     child.on('exit', (status, signal) => onEnd(signal ?? `exit status ${status}`))
     child.on('error', error => onEnd(error.message))
     return child

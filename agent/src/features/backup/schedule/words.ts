@@ -7,7 +7,7 @@
  */
 import { formatTable } from '../../../cli/context.ts'
 import { durationText } from '../../../lib/duration.ts'
-import { placeText } from '../storage/storage.ts'
+import { storageLocationText } from '../storage/storage.ts'
 import type { BackupsStatus, Schedule } from './api-types.ts'
 import { timeText } from './problems.ts'
 
@@ -18,9 +18,9 @@ export function scheduleText({ everyMs, keepMs }: Pick<Schedule, 'everyMs' | 'ke
 }
 
 /** Returns the line that confirms the newest full backup. */
-export function storedText({ schedule, last }: BackupsStatus): string {
+export function backupStoredText({ schedule, last }: BackupsStatus): string {
   if (schedule === null || last === null) return NO_SCHEDULE
-  return `stored and verified ${placeText(schedule.place, last.path)} (${last.bytes} bytes)`
+  return `stored and verified ${storageLocationText(schedule.place, last.path)} (${last.bytes} bytes)`
 }
 
 export function statusText(status: BackupsStatus): string {
@@ -31,7 +31,8 @@ export function statusText(status: BackupsStatus): string {
   const table = formatTable([
     [
       'destination',
-      placeText(place, series ?? '') + (place.kind === 's3' ? ` at ${place.endpoint}` : ''),
+      storageLocationText(place, series ?? '') +
+        (place.kind === 's3' ? ` at ${place.endpoint}` : ''),
     ],
     ['schedule', scheduleText(schedule)],
     ['public key', recipient],

@@ -13,9 +13,14 @@ import { failure, usageError } from '../../../cli/command-error.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import { decodeText } from '../../../os/files.ts'
-import { type Access, type Credentials, S3_NAMES, type StorageLocation } from './storage.ts'
+import {
+  type Credentials,
+  S3_PATTERNS,
+  type StorageAccess,
+  type StorageLocation,
+} from './storage.ts'
 
-export interface PlaceOptions {
+export interface S3Options {
   readonly s3Endpoint?: string
   readonly s3Region?: string
   readonly s3Credentials?: string
@@ -31,7 +36,7 @@ type Variable =
   | 'AWS_ENDPOINT_URL_S3'
 type Environment = Readonly<Partial<Record<Variable, string | undefined>>>
 
-export function addPlaceOptions(command: Command): Command {
+export function addS3Options(command: Command): Command {
   return command
     .option('--s3-endpoint <url>', "URL of the storage (default: AWS_ENDPOINT_URL, or Amazon's)")
     .option('--s3-region <region>', 'region of the bucket (default: AWS_REGION, or us-east-1)')
@@ -46,9 +51,16 @@ export function addPlaceOptions(command: Command): Command {
  * @param text a path, or `s3://BUCKET/PREFIX`
  * @throws CommandError
  */
-export function accessOf(text: string, options: PlaceOptions, env: Environment): Access {
+export function parseStorageAccess(
+  text: string,
+  options: S3Options,
+  env: Environment,
+): StorageAccess {
   if (text.startsWith('s3://')) {
-    return { place: bucketOf(text, options, env), credentials: credentialsOf(options, env) }
+    return {
+      place: parseBucketLocation(text, options, env),
+      credentials: readS3Credentials(options, env),
+    }
   }
   if (/^\w+:/.test(text)) {
     throw usageError(
@@ -61,24 +73,24 @@ export function accessOf(text: string, options: PlaceOptions, env: Environment):
   return { place: { kind: 'directory', path: resolve(text) }, credentials: null }
 }
 
-function bucketOf(text: string, options: PlaceOptions, env: Environment): StorageLocation {
+function parseBucketLocation(text: string, options: S3Options, env: Environment): StorageLocation {
   const [bucket = '', ...folders] = text.slice('s3://'.length).split('/')
   const prefix = folders.filter(folder => folder !== '').join('/')
-  if (!S3_NAMES.bucket.test(bucket)) {
+  if (!S3_PATTERNS.bucket.test(bucket)) {
     throw usageError('the name of a bucket must have 3 to 63 letters, digits, dots and hyphens')
   }
-  if (!S3_NAMES.prefix.test(prefix)) {
+  if (!S3_PATTERNS.prefix.test(prefix)) {
     throw usageError(
       `the prefix "${prefix}" is not valid: use at most 512 letters, digits, dots, underscores, hyphens and slashes. No folder name may begin with a dot`,
     )
   }
 
   const region = options.s3Region || env.AWS_REGION || env.AWS_DEFAULT_REGION || 'us-east-1'
-  if (!S3_NAMES.region.test(region)) throw usageError(`"${region}" is not the name of a region`)
+  if (!S3_PATTERNS.region.test(region)) throw usageError(`"${region}" is not the name of a region`)
 
   const endpoint = options.s3Endpoint || env.AWS_ENDPOINT_URL_S3 || env.AWS_ENDPOINT_URL
   const url = parsedOrNull(() => new URL(endpoint || `https://s3.${region}.amazonaws.com`))
-  if (url === null || !S3_NAMES.endpoint.test(url.origin) || url.href !== `${url.origin}/`) {
+  if (url === null || !S3_PATTERNS.endpoint.test(url.origin) || url.href !== `${url.origin}/`) {
     throw usageError(
       'the endpoint of the storage must be a URL without a path or user name, such as https://s3.example.com',
     )
@@ -86,8 +98,8 @@ function bucketOf(text: string, options: PlaceOptions, env: Environment): Storag
   return { kind: 's3', endpoint: url.origin, region, bucket, prefix }
 }
 
-function credentialsOf({ s3Credentials: file }: PlaceOptions, env: Environment): Credentials {
-  const values = file === undefined ? env : variablesIn(file)
+function readS3Credentials({ s3Credentials: file }: S3Options, env: Environment): Credentials {
+  const values = file === undefined ? env : readAwsVariables(file)
   const { AWS_ACCESS_KEY_ID: accessKeyId, AWS_SECRET_ACCESS_KEY: secretAccessKey } = values
   if (!accessKeyId || !secretAccessKey) {
     throw usageError(
@@ -99,7 +111,7 @@ function credentialsOf({ s3Credentials: file }: PlaceOptions, env: Environment):
   if (values.AWS_SESSION_TOKEN) {
     throw usageError('temporary credentials (AWS_SESSION_TOKEN) do not work: use an access key')
   }
-  if (![accessKeyId, secretAccessKey].every(key => S3_NAMES.key.test(key))) {
+  if (![accessKeyId, secretAccessKey].every(key => S3_PATTERNS.key.test(key))) {
     throw usageError(
       'AWS_ACCESS_KEY_ID or AWS_SECRET_ACCESS_KEY is not valid: each must be at most 256 ASCII characters, without spaces',
     )
@@ -108,7 +120,7 @@ function credentialsOf({ s3Credentials: file }: PlaceOptions, env: Environment):
 }
 
 /** Reads a file of shell variables, or one like ~/.aws/credentials with a single profile. */
-function variablesIn(file: string): Environment {
+function readAwsVariables(file: string): Environment {
   let text: string
   try {
     text = decodeText(readFileSync(file))

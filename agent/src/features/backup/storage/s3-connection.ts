@@ -14,8 +14,8 @@ import {
 } from '@aws-sdk/client-s3'
 import { proxyFor } from '../../../os/proxy.ts'
 import { isUnknownCa } from '../../../os/trusted-roots.ts'
-import { clientFor, type Route } from './s3-client.ts'
-import { explain, ForeignResponse, needsVirtualHost, responseOf } from './s3-errors.ts'
+import { createS3Client, type Route } from './s3-client.ts'
+import { errorResponseOf, NonS3Response, needsVirtualHost, storageErrorFor } from './s3-errors.ts'
 import type { Bucket, Credentials, StorageError } from './storage.ts'
 
 export type S3Request<Result> = (
@@ -67,13 +67,13 @@ export class S3Connection {
       if (this.#mayBeBucketHost) await this.#tryBucketHost(timeoutMs)
       return await this.#sendAdapting(request, timeoutMs)
     } catch (error) {
-      throw this.explain(error)
+      throw this.toStorageError(error)
     }
   }
 
   /** Turns an error of the client into a `StorageError` with advice for the operator. */
-  explain(error: unknown): StorageError {
-    return explain(error, {
+  toStorageError(error: unknown): StorageError {
+    return storageErrorFor(error, {
       endpoint: this.#place.endpoint,
       bucket: this.#place.bucket,
       accessKeyId: this.#credentials.accessKeyId,
@@ -102,7 +102,7 @@ export class S3Connection {
     timeoutMs: number,
   ): Promise<Result> {
     const client =
-      this.#clients.get(route) ?? clientFor(route, this.#place.region, this.#credentials)
+      this.#clients.get(route) ?? createS3Client(route, this.#place.region, this.#credentials)
     this.#clients.set(route, client)
     const timeout = new AbortController()
     const timer = setTimeout(() => timeout.abort(), timeoutMs)
@@ -138,7 +138,7 @@ export class S3Connection {
     const direct = { ...route, proxy: null }
     if (!(await this.#respondsDirectly(direct))) return null
     this.#warn(
-      `connecting without the proxy, because it has failed: ${this.explain(error).message}. Repair the proxy, or add ${new URL(endpoint).hostname} to NO_PROXY`,
+      `connecting without the proxy, because it has failed: ${this.toStorageError(error).message}. Repair the proxy, or add ${new URL(endpoint).hostname} to NO_PROXY`,
     )
     return direct
   }
@@ -162,10 +162,10 @@ export class S3Connection {
     try {
       await this.#sendAdapting(this.#listOne, timeoutMs)
     } catch (error) {
-      if (!isFromService(error) || this.explain(error).isTransient) throw error
+      if (!isFromService(error) || this.toStorageError(error).isTransient) throw error
       const route = { ...this.#route, bucketUrl: this.#place.endpoint }
       await this.#sendOn(route, this.#listOne, timeoutMs).catch(secondError => {
-        throw this.explain(secondError).isTransient ? secondError : error
+        throw this.toStorageError(secondError).isTransient ? secondError : error
       })
       this.#route = route
     }
@@ -190,7 +190,7 @@ export function listRequest(input: ListObjectsV2CommandInput): S3Request<ListObj
     const page = await client.send(new ListObjectsV2Command(input), options)
     const { IsTruncated, Name, KeyCount, Contents, CommonPrefixes } = page
     const fields = [IsTruncated, Name, KeyCount, Contents, CommonPrefixes]
-    if (fields.every(field => field === undefined)) throw new ForeignResponse()
+    if (fields.every(field => field === undefined)) throw new NonS3Response()
     return page
   }
 }
@@ -201,5 +201,5 @@ export function stallError(timeoutMs: number): Error {
 
 /** Whether an error comes from the S3 service. A proxy's own error page has no S3 error code. */
 function isFromService(error: unknown): boolean {
-  return Boolean(responseOf(error)?.code)
+  return Boolean(errorResponseOf(error)?.code)
 }

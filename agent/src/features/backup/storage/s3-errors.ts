@@ -69,15 +69,15 @@ const HINTS: Readonly<Record<string, string>> = {
 const CA_HINT =
   'For a private CA, add it to the CAs of the system, or set NODE_EXTRA_CA_CERTS in /etc/default/raft-nginx'
 
-const FOREIGN_RESPONSE = 'the response is not valid S3, or is incomplete'
+const NON_S3_RESPONSE = 'the response is not valid S3, or is incomplete'
 
 /**
  * The error for a response with status 200 that does not come from the storage, such as the
  * maintenance page of a load balancer.
  */
-export class ForeignResponse extends Error {
+export class NonS3Response extends Error {
   constructor() {
-    super(FOREIGN_RESPONSE)
+    super(NON_S3_RESPONSE)
   }
 }
 
@@ -85,7 +85,7 @@ export class ForeignResponse extends Error {
  * Extracts the HTTP error response from an error of the SDK. Returns null if no response arrived,
  * or if the request failed while the body of a successful response was read.
  */
-export function responseOf(error: unknown): ErrorResponse | null {
+export function errorResponseOf(error: unknown): ErrorResponse | null {
   const { $metadata, $response, Code, Region } = Object(error)
   const status: number = $metadata?.httpStatusCode ?? $response?.statusCode ?? 0
   if (status < 300) return null
@@ -102,19 +102,19 @@ export function responseOf(error: unknown): ErrorResponse | null {
 }
 
 export function needsVirtualHost(error: unknown): boolean {
-  const response = responseOf(error)
+  const response = errorResponseOf(error)
   return response !== null && VIRTUAL_HOST_ONLY.test(`${response.code} ${response.message}`)
 }
 
 /**
  * Returns the `StorageError` for a failed request: an error response, or a network or TLS error.
  */
-export function explain(error: unknown, request: FailedRequest): StorageError {
+export function storageErrorFor(error: unknown, request: FailedRequest): StorageError {
   if (error instanceof StorageError) return error
   const { endpoint, proxy } = request
   // `origin` leaves out the proxy's password.
   const server = proxy === null ? endpoint : `${endpoint} (through the proxy ${proxy.origin})`
-  const response = responseOf(error)
+  const response = errorResponseOf(error)
   if (response !== null) {
     const message = `${server} ${responseText(response, request)}`
     return new StorageError(message, { isTransient: isTransient(response), cause: error })
@@ -125,7 +125,7 @@ export function explain(error: unknown, request: FailedRequest): StorageError {
   const message = `${server}: ${text}`
   if (isUnknownCa(error)) return new StorageError(`${message}. ${caHint()}`, { cause: error })
   const isUnreached =
-    !request.wasReached && (UNREACHED_CODES.test(code) || text === FOREIGN_RESPONSE)
+    !request.wasReached && (UNREACHED_CODES.test(code) || text === NON_S3_RESPONSE)
   return new StorageError(message, {
     isTransient: !TLS_CODES.test(code),
     retryForMs: isUnreached ? UNREACHED_RETRY_MS : Number.POSITIVE_INFINITY,
@@ -163,7 +163,7 @@ function responseText(response: ErrorResponse, request: FailedRequest): string {
 function networkText(error: unknown): string {
   const [firstLine = ''] = messageOf(error).split('\n')
   if (firstLine === 'aborted') return 'the connection was closed in the middle of a response'
-  if (firstLine.includes('XML parse error')) return FOREIGN_RESPONSE
+  if (firstLine.includes('XML parse error')) return NON_S3_RESPONSE
   if (firstLine.includes('wrong version number')) {
     return 'the server does not use TLS on this port; check "https://" and the port'
   }

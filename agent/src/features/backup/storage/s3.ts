@@ -25,7 +25,7 @@ import {
 } from '@aws-sdk/client-s3'
 import { withResumption, withRetries } from './retries.ts'
 import { listRequest, S3Connection, type S3Request, stallError } from './s3-connection.ts'
-import { ForeignResponse, responseOf } from './s3-errors.ts'
+import { errorResponseOf, NonS3Response } from './s3-errors.ts'
 import {
   type Bucket,
   type Credentials,
@@ -217,7 +217,7 @@ export class S3Storage implements Storage {
       // backup is damaged.
       if (hasOtherSize || ContentType?.startsWith('text/html')) {
         body.destroy()
-        throw new ForeignResponse()
+        throw new NonS3Response()
       }
       for await (const chunk of chunksOf(body, this.#stallMs)) {
         const unread = chunk.subarray(Math.max(0, offset - position))
@@ -229,7 +229,7 @@ export class S3Storage implements Storage {
       // Status 416 means that `offset` is at the end of the file. The previous attempt has then
       // delivered all bytes before it failed, so the download is complete.
       if (offset > 0 && offset >= bytes && statusOf(error) === 416) return
-      throw this.#connection.explain(error)
+      throw this.#connection.toStorageError(error)
     }
   }
 }
@@ -239,7 +239,7 @@ function warnOnStderr(warning: string): void {
 }
 
 function statusOf(error: unknown): number | undefined {
-  return error instanceof StorageError ? responseOf(error.cause)?.status : undefined
+  return error instanceof StorageError ? errorResponseOf(error.cause)?.status : undefined
 }
 
 /** Adds the MD5 digest, without which a bucket with Object Lock refuses an upload. */

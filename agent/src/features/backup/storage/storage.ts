@@ -25,7 +25,7 @@ export interface Credentials {
 }
 
 /** A backup location with its credentials. */
-export interface Access {
+export interface StorageAccess {
   readonly place: StorageLocation
   /** The credentials, or null for a directory. */
   readonly credentials: Credentials | null
@@ -99,13 +99,13 @@ export interface Storage {
  * Formats a backup location as an operator types it.
  * @param path a file or folder in that location
  */
-export function placeText(place: StorageLocation, path = ''): string {
+export function storageLocationText(place: StorageLocation, path = ''): string {
   const parts = place.kind === 's3' ? [`s3://${place.bucket}`, place.prefix] : [place.path]
   return [...parts, path.replace(/\/$/, '')].filter(part => part !== '').join('/')
 }
 
 /** The valid forms of a bucket's fields and credentials. */
-export const S3_NAMES = {
+export const S3_PATTERNS = {
   endpoint: /^https?:\/\/[\w.:[\]-]{1,255}$/,
   region: /^[\w-]{1,64}$/,
   bucket: /^\w[\w.-]{2,62}$/,

@@ -11,7 +11,7 @@ import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import type { CertificateList, ImportedName } from '../api-types.ts'
 import { CERTIFICATES_PATH } from '../messages.ts'
-import { awaitReloads, checkReloaded } from './reloads.ts'
+import { awaitLateGateways, requireActiveOnGateways } from './reloads.ts'
 
 export const POLL_MS = 300
 /**
@@ -37,7 +37,7 @@ export async function awaitServed(
   options: WaitOptions,
 ): Promise<CertificateList> {
   const list = await awaitOrder(context, name, options)
-  return options.wait ? awaitReloads(list, () => fetchOne(context, name)) : list
+  return options.wait ? awaitLateGateways(list, () => fetchListForName(context, name)) : list
 }
 
 /**
@@ -47,7 +47,7 @@ export async function awaitServed(
 export async function awaitAllServed(context: Context): Promise<void> {
   const fetch = () => fetchList(context, '?consistent').catch(() => null)
   const list = await fetch()
-  if (list !== null) checkReloaded(await awaitReloads(list, fetch))
+  if (list !== null) requireActiveOnGateways(await awaitLateGateways(list, fetch))
 }
 
 /**
@@ -61,7 +61,7 @@ async function awaitOrder(
 ): Promise<CertificateList> {
   const deadline = performance.now() + options.within
   for (; performance.now() < deadline; await sleep(POLL_MS)) {
-    const list = await fetchOne(context, name)
+    const list = await fetchListForName(context, name)
     if (list === null && options.wait) continue
     if (list === null) throw notVisibleYetError(name)
 
@@ -78,7 +78,7 @@ async function awaitOrder(
 }
 
 /** Posts a change to `/v1/certificates/ACTION`. The reply has the certificate's normalized name. */
-export async function change<Reply = ImportedName>(
+export async function postChange<Reply = ImportedName>(
   { client, checks }: Context,
   action: string,
   body: object,
@@ -105,7 +105,10 @@ export function fetchList({ client }: Context, query = ''): Promise<CertificateL
  * Fetches one certificate with a consistent read, so that a lagging follower cannot show the state
  * before a change. Returns null if no node can respond now.
  */
-export async function fetchOne(context: Context, name: string): Promise<CertificateList | null> {
+export async function fetchListForName(
+  context: Context,
+  name: string,
+): Promise<CertificateList | null> {
   const all = await fetchList(context, '?consistent').catch(nullIfUnavailable)
   if (all === null) return null
 

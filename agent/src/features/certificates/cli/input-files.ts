@@ -7,7 +7,7 @@ import { closeSync, openSync, readSync } from 'node:fs'
 import { failure } from '../../../cli/command-error.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { codeOf, decodeAsciiText } from '../../../os/files.ts'
-import type { ReadImport } from '../import/import.ts'
+import type { ParsedImport } from '../import/import.ts'
 
 const FILE_BYTES_MAX = 1024 * 1024
 
@@ -31,7 +31,7 @@ export async function readCertificates(name: string): Promise<string> {
 export async function readImportFiles(
   names: readonly string[],
   passphraseFile?: string,
-): Promise<ReadImport & { readonly missingIssuer: string | null }> {
+): Promise<ParsedImport & { readonly missingIssuer: string | null }> {
   const { missingIssuerOf, readImport } = await import('../import/import.ts')
   const files = names.map(name => ({ name, bytes: readBytes(name) }))
   const passphrase = passphraseFile && readText(passphraseFile).split(/\r?\n/)[0]

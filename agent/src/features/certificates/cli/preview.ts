@@ -20,7 +20,10 @@ import { isStaging } from '../staging.ts'
 import { importText, orderText } from './list-text.ts'
 
 /** @throws CommandError if there is no such certificate */
-export function certificateNamed({ certificates }: CertificateList, name: string): CertificateInfo {
+export function requireCertificate(
+  { certificates }: CertificateList,
+  name: string,
+): CertificateInfo {
   const found = certificates.find(certificate => certificate.name === normalName(name))
   if (found === undefined)
     throw failure(`there is no certificate ${name}: see "raft-nginx cert list"`)
@@ -55,7 +58,7 @@ export async function previewIssue(
   { certificates }: CertificateList,
   request: object,
 ): Promise<void> {
-  const { names = [], list: listKey, directory } = parse(issueRequest, request)
+  const { names = [], list: listKey, directory } = parseOrFail(issueRequest, request)
   await checkScopes(context, certificates, names)
 
   // `listKey` is the argument of `--from-key`: a key of the store whose value lists host names.
@@ -112,7 +115,7 @@ export function previewImport(
 
 /** Refuses to renew a certificate that the cluster does not order from a CA. */
 export function checkRenewal(list: CertificateList, name: string): void {
-  if (certificateNamed(list, name).directory !== null) return
+  if (requireCertificate(list, name).directory !== null) return
   throw failure(
     `${name} cannot be renewed, because the cluster does not order it from a CA: import a newer certificate, or use "cert add"`,
   )
@@ -124,7 +127,7 @@ export function previewRemoval(
   { name = '', list: listKey }: RemoveRequest,
 ): RemovedName {
   if (listKey === undefined) {
-    const removed = certificateNamed(stored, name)
+    const removed = requireCertificate(stored, name)
     // Removing the last issued certificate makes the cluster replace its ACME account key, and
     // usually the key that encrypts private keys.
     const issued = stored.certificates.filter(({ serial }) => serial !== null)
@@ -138,7 +141,7 @@ export function previewRemoval(
 }
 
 /** Checks a request against its schema, and turns each violation into a line of the error. */
-export function parse<Value>(schema: z.ZodType<Value>, value: unknown): Value {
+export function parseOrFail<Value>(schema: z.ZodType<Value>, value: unknown): Value {
   const result = schema.safeParse(value)
   if (result.success) return result.data
   throw failure(

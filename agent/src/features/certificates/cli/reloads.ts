@@ -3,7 +3,7 @@
  * that get it late. The command fails if a gateway stays behind. A gateway that reads certificates
  * from files needs a reload of nginx, and edges get a certificate a moment after the members do.
  */
-import { gatewayLines, unsettled } from '../../../changes/cli/verdict-text.ts'
+import { behindGatewayLines, notActiveError } from '../../../changes/cli/verdict-text.ts'
 import { POLICIES } from '../../../model/gateways/policies.ts'
 import { countNodes, reasonLines } from '../../../model/gateways/progress-text.ts'
 import { type Behind, type Verdict, verdictOn } from '../../../model/gateways/verdict.ts'
@@ -17,7 +17,7 @@ const POLL_MS = 300
  * to get a certificate. Returns the last list.
  * @param fetchAgain returns null if no node can respond now
  */
-export function awaitReloads(
+export function awaitLateGateways(
   firstList: CertificateList,
   fetchAgain: () => Promise<CertificateList | null>,
 ): Promise<CertificateList> {
@@ -34,14 +34,14 @@ export function awaitReloads(
  * @throws CommandError that names the gateways which still need a reload, or else the edges that
  * are behind
  */
-export function checkReloaded(list: CertificateList): void {
+export function requireActiveOnGateways(list: CertificateList): void {
   const { result, failures } = certificateVerdict(list)
   if (result === 'active') return
   // `failures` are the gateways that are behind. Only edges have the reason `change-pending`.
   const reloads = failures.filter(({ reason }) => reason !== 'change-pending')
-  const lines = reloads.length > 0 ? gatewayLines(reloads) : reasonLines(failures)
-  // `unsettled` builds the error with exit status 3.
-  throw unsettled('the change is stored, but not active on every gateway', ...lines)
+  const lines = reloads.length > 0 ? behindGatewayLines(reloads) : reasonLines(failures)
+  // `notActiveError` builds the error with exit status 3.
+  throw notActiveError('the change is stored, but not active on every gateway', ...lines)
 }
 
 /**

@@ -13,10 +13,17 @@ import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import type { CertificateList, RevokedName } from '../api-types.ts'
 import { type RevokeRequest, revokeRequest } from '../messages.ts'
-import { awaitServed, change, fetchList, fetchOne, POLL_MS, type WaitOptions } from './cluster.ts'
+import {
+  awaitServed,
+  fetchList,
+  fetchListForName,
+  POLL_MS,
+  postChange,
+  type WaitOptions,
+} from './cluster.ts'
 import { readCertificates } from './input-files.ts'
-import { certificateNamed, parse } from './preview.ts'
-import { checkReloaded } from './reloads.ts'
+import { parseOrFail, requireCertificate } from './preview.ts'
+import { requireActiveOnGateways } from './reloads.ts'
 
 /** The command's options. `directoryCa` is a file with the root certificate of a private CA. */
 interface RevokeOptions extends WaitOptions, Pick<RevokeRequest, 'reason' | 'now' | 'directory'> {
@@ -30,11 +37,11 @@ export async function revoke(
 ): Promise<void> {
   const { wait, within, directoryCa, ...rest } = options
   const ca = directoryCa && (await readCertificates(directoryCa))
-  const request = parse(revokeRequest, { name, ...rest, ca })
+  const request = parseOrFail(revokeRequest, { name, ...rest, ca })
   if (context.preview) return preview(context, request)
 
   // The reply has the name and the serial number of the certificate to revoke.
-  const toRevoke = await change<RevokedName>(context, 'revoke', request)
+  const toRevoke = await postChange<RevokedName>(context, 'revoke', request)
   if (!wait) {
     const line = `the revocation of ${titleOf(toRevoke)} has begun: see "raft-nginx cert list"`
     return reportChange(context, { summary: [line], json: toRevoke })
@@ -58,11 +65,11 @@ export async function revoke(
   const replacement = list.certificates[0]?.serial
   const replaced = `${did(context, 'order')} a new certificate and private key for ${toRevoke.name} (serial ${replacement})`
   reportChange(context, { summary: [replaced, revoked], json: { ...toRevoke, replacement } })
-  checkReloaded(list)
+  requireActiveOnGateways(list)
 }
 
 async function preview(context: Context, { name, now: isImmediate }: RevokeRequest): Promise<void> {
-  const { serial, state, directory } = certificateNamed(await fetchList(context), name)
+  const { serial, state, directory } = requireCertificate(await fetchList(context), name)
   if (serial === null || state === 'expired') {
     throw failure(`${name} has no valid certificate: there is nothing to revoke`)
   }
@@ -82,7 +89,7 @@ async function awaitRevoked(
     performance.now() < deadline;
     await sleep(POLL_MS)
   ) {
-    const list = await fetchOne(context, toRevoke.name)
+    const list = await fetchListForName(context, toRevoke.name)
     if (list !== null && isRevoked(list, toRevoke, now)) return list
   }
   const message = `${titleOf(toRevoke)} is not revoked yet: see "raft-nginx cert list"`

@@ -9,24 +9,24 @@ import { CommandError, EXIT, failure, usageError } from '../../../cli/command-er
 import type { Context } from '../../../cli/context.ts'
 import type { TrialInfo } from '../api-types.ts'
 import { issueRequest, TRIAL_PATH } from '../messages.ts'
-import { change, nullIfUnavailable, POLL_MS, type WaitOptions } from './cluster.ts'
-import { parse } from './preview.ts'
+import { nullIfUnavailable, POLL_MS, postChange, type WaitOptions } from './cluster.ts'
+import { parseOrFail } from './preview.ts'
 
 const UNCHANGED = 'No certificate was stored or replaced'
 
-export async function trial(
+export async function runTrialCommand(
   context: Context,
   request: object,
   options: WaitOptions,
 ): Promise<void> {
-  const names = parse(issueRequest, request).names?.join(' ')
+  const names = parseOrFail(issueRequest, request).names?.join(' ')
   if (names === undefined) throw usageError('--trial takes names, not --from-key')
   if (!options.wait) throw usageError('--trial waits for its result: leave out --no-wait')
   if (context.preview) {
     return reportChange(context, { summary: [`would try an order for ${names}`] })
   }
 
-  let progress = await change<TrialInfo>(context, 'trial', request)
+  let progress = await postChange<TrialInfo>(context, 'trial', request)
   const path = `${TRIAL_PATH}?name=${encodeURIComponent(progress.name)}`
   const deadline = performance.now() + options.within
   while (progress.state === 'ordering' && performance.now() < deadline) {

@@ -14,7 +14,7 @@
  */
 import { isIP } from 'node:net'
 import {
-  certificateFolderOf,
+  siteFileName,
   type PartContext,
   type PartRenderer,
   streamFolderOf,
@@ -29,9 +29,9 @@ import { print } from '../../../compiler/output/print.ts'
 import { rowTable } from '../../../compiler/output/tables.ts'
 import { verbatim } from '../../../compiler/output/values.ts'
 import { normalName } from '../../../model/host-names.ts'
-import { choiceFor, chooseByHost } from '../choice.ts'
-import { content, type GenerationReport, siteDigest } from './messages.ts'
-import { checkedPairs, type Pair } from './pairs.ts'
+import { bestCertificateByHost, certificateForHost } from '../choice.ts'
+import { certificateContent, type GenerationReport, siteDigest } from './messages.ts'
+import { decryptAndCheckPairs, type Pair } from './pairs.ts'
 
 const TABLE = 'certificate-store/table.conf'
 const KEYS = 'certificate-store/keys.js'
@@ -42,9 +42,9 @@ const FAULTS_SHOWN = 3
 
 export const renderCertificateFiles: PartRenderer = (json, context) => {
   // The agent's message has the certificates, with encrypted private keys.
-  const message = content.parse(json)
-  const { pairs, faults } = checkedPairs(message, previousPairs(context), context.agentUid)
-  const pairsByHost = chooseByHost(pairs, Date.now())
+  const message = certificateContent.parse(json)
+  const { pairs, faults } = decryptAndCheckPairs(message, previousPairs(context), context.agentUid)
+  const pairsByHost = bestCertificateByHost(pairs, Date.now())
 
   // From these rows njs chooses a pair by SNI. The row `account` has the thumbprint of the ACME
   // account key, from which njs can compute the response to a challenge.
@@ -74,7 +74,7 @@ export const renderCertificateFiles: PartRenderer = (json, context) => {
     ...foldersIn(context.dump).map(
       ([folder, host]) => [folder, [host] as readonly string[]] as const,
     ),
-    ...sites.map(names => [certificateFolderOf(names[0] ?? ''), names] as const),
+    ...sites.map(names => [siteFileName(names[0] ?? ''), names] as const),
   ])
 
   // A fixed certificate is renewed only by a reload. If the compiler does not reload nginx
@@ -83,9 +83,9 @@ export const renderCertificateFiles: PartRenderer = (json, context) => {
   const mayFix = context.reload === 'auto' || !context.dump.includes('zone=raft_certificates:')
   const fixed: GenerationReport['fixed'] = []
   for (const [folder, hosts] of folders) {
-    const pair = mayFix ? onlyPair(pairsByHost, hosts) : undefined
+    const pair = mayFix ? pairSharedByAll(pairsByHost, hosts) : undefined
     for (const [name, text] of filesOfFolder(`certificates/${folder}`, pair)) files.set(name, text)
-    const host = hosts.find(name => choiceFor(pairsByHost, name) !== undefined)
+    const host = hosts.find(name => certificateForHost(pairsByHost, name) !== undefined)
     if (pair && host) fixed.push([host, pair.fingerprint])
   }
   addStreamFolders(context, pairsByHost, { files, fixed })
@@ -96,7 +96,7 @@ export const renderCertificateFiles: PartRenderer = (json, context) => {
     // A `server` block uses the stored certificates if it includes a host's folder or the snippet.
     isUsed: folders.size > 0 || context.dump.includes(`/${SNIPPET}:\n`),
     reload: context.reload,
-    problem: problemOf(faults),
+    problem: summarizeFaults(faults),
     ...(sites.length > 0 && { sites: [...new Set(sites.flatMap(siteDigestsOf))] }),
   }
   return { files, http: print(httpDirectives), report }
@@ -112,7 +112,7 @@ function addStreamFolders(
   { files, fixed }: { files: Map<string, string>; fixed: GenerationReport['fixed'] },
 ): void {
   for (const id of secureStreams) {
-    const pair = choiceFor(pairsByHost, id)
+    const pair = certificateForHost(pairsByHost, id)
     if (pair) files.set(`certificates/${streamFolderOf(id)}/tls.pem`, pair.chain + pair.key)
     // A site without a certificate is listed as fixed too, because its first certificate will need
     // a reload.
@@ -124,13 +124,13 @@ function addStreamFolders(
  * Returns the one certificate that all names of a site share. Returns undefined if the names have
  * different certificates, or if a name has no certificate yet: nginx then chooses by SNI.
  */
-function onlyPair(
+function pairSharedByAll(
   pairsByHost: ReadonlyMap<string, Pair>,
   hosts: readonly string[],
 ): Pair | undefined {
   // Clients send no SNI for an IP address, so addresses count only if the site has no host name.
   const relevantHosts = hosts.filter(host => !isIP(host) || hosts.every(isIP))
-  const choices = new Set(relevantHosts.map(host => choiceFor(pairsByHost, host)))
+  const choices = new Set(relevantHosts.map(host => certificateForHost(pairsByHost, host)))
   return choices.size === 1 ? [...choices][0] : undefined
 }
 
@@ -192,7 +192,7 @@ function filesOfFolder(folder: string, pair: Pair | undefined): [name: string, t
 }
 
 /** Summarizes `faults`, which maps each error message to the certificates that have this error. */
-function problemOf(faults: ReadonlyMap<string, readonly string[]>): string | null {
+function summarizeFaults(faults: ReadonlyMap<string, readonly string[]>): string | null {
   const lines = [...faults].slice(0, FAULTS_SHOWN).map(([cause, [first = '', ...others]]) => {
     const more = others.length > 0 ? ` and ${others.length} more` : ''
     return `the compiler cannot write ${first.slice(0, 253)}${more}: ${cause}`

@@ -20,7 +20,7 @@ export type StoredPair = z.infer<typeof storedPair>
  * The agent's message to the compiler. The private keys stay encrypted: the compiler itself reads
  * the "key file", the local file with the keys that decrypt them.
  */
-export const content = z.object({
+export const certificateContent = z.object({
   /** The path of the key file, whose key with the id `keyId` decrypts the private keys. */
   keyFile: z.string(),
   keyId: z.string(),
@@ -31,7 +31,7 @@ export const content = z.object({
     .nullable(),
   certificates: z.array(storedPair).max(CERTIFICATES_MAX),
 })
-export type Content = z.infer<typeof content>
+export type CertificateContent = z.infer<typeof certificateContent>
 
 /** The compiler's report on the generation that nginx runs. */
 export const generationReport = z.object({

@@ -13,7 +13,7 @@ import { normalName } from '../../../model/host-names.ts'
 import { keyFromAgentsFile } from '../../../platform/agent-user.ts'
 import type { StoreKey } from '../../../platform/key-file.ts'
 import { keyPemForNginx, readKeyPair } from '../pem.ts'
-import type { Content, StoredPair } from './messages.ts'
+import type { CertificateContent, StoredPair } from './messages.ts'
 
 export interface Pair {
   readonly name: string
@@ -39,8 +39,8 @@ export interface Pair {
  * @returns the pairs, and a map from each error message to the names of the certificates with that
  * error
  */
-export function checkedPairs(
-  { certificates, keyFile, keyId }: Content,
+export function decryptAndCheckPairs(
+  { certificates, keyFile, keyId }: CertificateContent,
   previous: readonly Pair[],
   agentUid: number | null,
 ): { readonly pairs: Pair[]; readonly faults: Map<string, string[]> } {
@@ -53,7 +53,7 @@ export function checkedPairs(
     if (old?.source === digestOf(stored)) return old
     try {
       decryptionKey ??= keyFromAgentsFile(keyFile, keyId, agentUid)
-      return checkedPair(stored, decryptionKey)
+      return decryptAndCheckPair(stored, decryptionKey)
     } catch (error) {
       const cause = messageOf(error)
       faults.set(cause, [...(faults.get(cause) ?? []), stored.name])
@@ -67,7 +67,7 @@ function digestOf({ chain, encryptedKey, storedAt }: StoredPair): string {
   return createHash('sha256').update(`${storedAt} ${encryptedKey} ${chain}`).digest('hex')
 }
 
-function checkedPair(stored: StoredPair, decryptionKey: StoreKey): Pair {
+function decryptAndCheckPair(stored: StoredPair, decryptionKey: StoreKey): Pair {
   const { name, storedAt } = stored
   if (normalName(name) !== name && !isIPv4(name)) throw new Error('its name is not a host name')
 

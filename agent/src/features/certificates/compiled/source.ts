@@ -10,9 +10,9 @@
 import { createHash } from 'node:crypto'
 import type { PartContent, PartSource } from '../../../compiler/generation-part.ts'
 import type { Cancel } from '../../../os/clock.ts'
-import { choiceFor, chooseByHost } from '../choice.ts'
-import { accountThumbprintOf, issuedIn, type State, secretsOf } from '../store.ts'
-import { type Content, type GenerationReport, generationReport } from './messages.ts'
+import { bestCertificateByHost, certificateForHost } from '../choice.ts'
+import { accountThumbprintOf, issuedCertificates, type State, secretsOf } from '../store.ts'
+import { type CertificateContent, type GenerationReport, generationReport } from './messages.ts'
 
 export interface RunningGeneration extends GenerationReport {
   /** Whether the generation was made from other certificates than the store has now. */
@@ -59,8 +59,8 @@ export class CertificateSource implements PartSource {
    * of the digest, so that the compiler tries again when the key file arrives
    */
   offer(state: State, hasKeyFile: boolean, now: number): void {
-    const all = issuedIn(state)
-    const json: Content = {
+    const all = issuedCertificates(state)
+    const json: CertificateContent = {
       keyFile: this.#keyFile,
       // `keyId` says which key of the key file has encrypted the private keys.
       keyId: secretsOf(state)?.keyId ?? '',
@@ -83,7 +83,7 @@ export class CertificateSource implements PartSource {
     // same, because nginx's files do not change. The content must still be replaced.
     this.#offer = { digest, json }
     if (isSame) return
-    this.#certificatesByHost = chooseByHost(all, now)
+    this.#certificatesByHost = bestCertificateByHost(all, now)
     this.#displaced = null
     for (const listener of this.#listeners) listener()
   }
@@ -132,7 +132,7 @@ export class CertificateSource implements PartSource {
     // certificate from a file.
     this.#displaced ??= (this.#offer === null ? [] : report.fixed).flatMap(
       ([host, fingerprint]) => {
-        const stored = choiceFor(this.#certificatesByHost, host)?.fingerprint ?? ''
+        const stored = certificateForHost(this.#certificatesByHost, host)?.fingerprint ?? ''
         return stored === fingerprint ? [] : stored
       },
     )

@@ -12,7 +12,7 @@
  * which the agent stores and logs.
  */
 import { messageOf } from '../../../lib/error-message.ts'
-import { DNS_NAME, findRecord, serversWith, waitForValue } from './name-servers.ts'
+import { askNameServers, DNS_NAME, findRecord, waitForValue } from './name-servers.ts'
 import { readSettings } from './settings.ts'
 import { runTool } from './tools.ts'
 
@@ -34,7 +34,7 @@ async function main([action, given = '', value = '', ...more]: readonly string[]
   if (problem !== null) {
     // Some providers refuse to add a value twice, or to delete it twice. So a failure is ignored if
     // the name servers already show the wanted result.
-    const { having, lacking } = await serversWith(record, value)
+    const { having, lacking } = await askNameServers(record, value)
     const isDone =
       action === 'present' ? having.length > 0 : having.length === 0 && lacking.length > 0
     if (!isDone) throw new Error(problem)

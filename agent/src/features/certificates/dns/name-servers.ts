@@ -101,7 +101,7 @@ async function addressesOf(lookup: Lookup, host: string): Promise<DnsRecord['ser
 }
 
 /** The host names of the name servers, by whether they serve the value. */
-interface Answers {
+interface ServersByResult {
   readonly having: readonly string[]
   readonly lacking: readonly string[]
   /** The name servers that respond at none of their addresses. */
@@ -109,7 +109,10 @@ interface Answers {
 }
 
 /** Asks every name server whether the TXT record has this value. */
-export async function serversWith({ name, servers }: DnsRecord, value: string): Promise<Answers> {
+export async function askNameServers(
+  { name, servers }: DnsRecord,
+  value: string,
+): Promise<ServersByResult> {
   const answers = await Promise.all(
     servers.map(({ address }) =>
       resolverAt(address)
@@ -143,7 +146,7 @@ export async function waitForValue(
 ): Promise<void> {
   const deadline = performance.now() + waitMs
   for (let silentRounds = 0; ; await sleep(POLL_MS)) {
-    const answers = await serversWith(record, value)
+    const answers = await askNameServers(record, value)
     const isPublished = answers.having.length > 0 && answers.lacking.length === 0
     const isLate = performance.now() >= deadline
     silentRounds = isPublished ? silentRounds + 1 : 0
@@ -154,7 +157,7 @@ export async function waitForValue(
   }
 }
 
-function timeoutText({ zone }: DnsRecord, { having, lacking, silent }: Answers): string {
+function timeoutText({ zone }: DnsRecord, { having, lacking, silent }: ServersByResult): string {
   if (lacking.length === 0) {
     return `no name server of ${zone} answers on port 53 (${silent[0]}): check the firewall of this host`
   }

@@ -9,9 +9,9 @@
  */
 import { ALL_GATEWAYS, type Labels, selects } from '../../../model/rules/groups.ts'
 import type { Site } from '../../../model/sites/site.ts'
-import { choiceFor, chooseByHost } from '../choice.ts'
-import { namesOf } from '../sites/needs.ts'
-import { issuedIn, type State } from '../store.ts'
+import { bestCertificateByHost, certificateForHost } from '../choice.ts'
+import { allSiteNames } from '../sites/needs.ts'
+import { issuedCertificates, type State } from '../store.ts'
 
 /**
  * The audience for certificates that no site uses. No gateway group can have this name. The name is
@@ -50,14 +50,16 @@ export function audiencesOfCertificates(
   state: State,
   now: number,
 ): Map<string, string[]> {
-  const issued = issuedIn(state)
+  const issued = issuedCertificates(state)
   // `certificateForHost(chosen, host)` returns the certificate that visitors of that host name get.
-  const chosen = chooseByHost(issued, now)
+  const chosen = bestCertificateByHost(issued, now)
 
   const groupsByCertificate = new Map(issued.map(({ name }) => [name, new Set<string>()]))
   for (const [id, site] of sites) {
-    for (const host of site.tls === 'off' ? [] : namesOf(id, site))
-      groupsByCertificate.get(choiceFor(chosen, host)?.name ?? '')?.add(site.group ?? ALL_GATEWAYS)
+    for (const host of site.tls === 'off' ? [] : allSiteNames(id, site))
+      groupsByCertificate
+        .get(certificateForHost(chosen, host)?.name ?? '')
+        ?.add(site.group ?? ALL_GATEWAYS)
   }
 
   const audiencesOf = (siteGroups: ReadonlySet<string>): string[] => {

@@ -17,9 +17,9 @@ import { publicKeyText } from '../../../edges/roster/keys.ts'
 import { oneAtATime } from '../../../os/one-at-a-time.ts'
 import { ownKey, parseKeyFile, type StoreKey } from '../../../platform/key-file.ts'
 import { cachedUntilChange, type RecordFeed, type RecordReader } from '../../../platform/records.ts'
-import { type CertificateStore, type Issued, type State, secretsOf } from '../store.ts'
-import { withFormerKeys } from './plan.ts'
-import { type Copy, NOTHING_SHARED, readShared, type Shared } from './records.ts'
+import { type CertificateStore, type IssuedCertificate, type State, secretsOf } from '../store.ts'
+import { keyAndFormerKeys } from './plan.ts'
+import { type Copy, NOTHING_SHARED, readShared, type SharedRecords } from './records.ts'
 import { unseal } from './sealing.ts'
 
 export interface OpenerOptions {
@@ -32,7 +32,7 @@ export interface OpenerOptions {
   readonly feed: RecordFeed
 }
 
-export class OpenedCertificates {
+export class EdgeCertificateStore {
   /**
    * Returns the state like `CertificateStore.read`. Its `version` is not a log index here, but a
    * counter that grows with each change.
@@ -101,8 +101,11 @@ export class OpenedCertificates {
   }
 
   /** Returns the certificates that the granted keys decrypt, re-encrypted with `localKey`. */
-  #decryptCopies(granted: ReadonlyMap<string, StoreKey>, localKey: StoreKey): Map<string, Issued> {
-    const opened = new Map<string, Issued>()
+  #decryptCopies(
+    granted: ReadonlyMap<string, StoreKey>,
+    localKey: StoreKey,
+  ): Map<string, IssuedCertificate> {
+    const opened = new Map<string, IssuedCertificate>()
     const encrypted = new Map<string, string>()
     for (const [name, copy] of this.#shared.copies) {
       const found = decryptableKeyOf(copy, granted)
@@ -120,7 +123,7 @@ export class OpenedCertificates {
 
 /** Returns the audience keys that were granted to this edge, by key id. */
 export function grantedKeys(
-  { grants, audiences }: Shared,
+  { grants, audiences }: SharedRecords,
   edge: string,
   privateKey: KeyObject,
 ): Map<string, StoreKey> {
@@ -133,7 +136,7 @@ export function grantedKeys(
     const [name = ''] = grant.keyIds.find(([, id]) => id === key.id) ?? []
     const audience = audiences.get(name)
     // The result includes the audience's earlier keys, which older copies may still use.
-    return audience ? withFormerKeys(audience, key) : []
+    return audience ? keyAndFormerKeys(audience, key) : []
   })
   return new Map(keys.map(key => [key.id, key]))
 }

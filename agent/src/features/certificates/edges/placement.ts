@@ -15,7 +15,7 @@ const SITE_KIND = 'site'
  * Returns a function that reads the placement, including everything that this node has applied. It
  * returns the same object until one of these rules changes.
  */
-export function placementIn(rules: RuleBook): () => Promise<Placement> {
+export function createPlacementReader(rules: RuleBook): () => Promise<Placement> {
   const rulesOfKind = <Rule>(name: string): [string, Rule][] => {
     const kind = rules.kinds.find(candidate => candidate.name === name)
     return kind ? ([...rules.all(kind)] as [string, Rule][]) : []

@@ -16,7 +16,7 @@
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import type { Operation } from '../../../machine/kv/transaction.ts'
 import { parseKeyFile, StoreKey } from '../../../platform/key-file.ts'
-import type { Issued } from '../store.ts'
+import type { IssuedCertificate } from '../store.ts'
 import {
   AUDIENCES,
   type Audience,
@@ -24,7 +24,7 @@ import {
   type Copy,
   GRANTS,
   type Grant,
-  type Shared,
+  type SharedRecords,
   unchangedGuard,
 } from './records.ts'
 import { seal } from './sealing.ts'
@@ -37,7 +37,7 @@ const BATCH = 50
 
 export interface SharingState {
   /** The records as they are stored now. */
-  readonly shared: Shared
+  readonly shared: SharedRecords
   /** The members' key, which decrypts the certificates' private keys and the audiences' keys. */
   readonly storeKey: StoreKey
   /** The edges by name, each with its public key and audiences. */
@@ -47,7 +47,7 @@ export interface SharingState {
   >
   readonly certificates: ReadonlyMap<
     string,
-    { readonly issued: Issued; readonly audiences: readonly string[] }
+    { readonly issued: IssuedCertificate; readonly audiences: readonly string[] }
   >
 }
 
@@ -80,7 +80,7 @@ function rekeyAfterRotation(sharing: SharingState): Operation[] {
   return [...sharing.shared.audiences]
     .filter(([, { keyFileId }]) => keyFileId !== sharing.storeKey.id)
     .slice(0, BATCH)
-    .map(([name]) => withNewKey(sharing, name))
+    .map(([name]) => newAudienceKeyWrite(sharing, name))
 }
 
 /**
@@ -162,7 +162,7 @@ function audienceChanges(sharing: SharingState): Operation[] {
   const empty = [...shared.audiences.keys()].filter(name => !audiencesWithEdges.has(name))
   return [
     ...empty.slice(0, BATCH).map(name => AUDIENCES.delete(name)),
-    ...needingKey.slice(0, BATCH).map(name => withNewKey(sharing, name)),
+    ...needingKey.slice(0, BATCH).map(name => newAudienceKeyWrite(sharing, name)),
   ]
 }
 
@@ -170,7 +170,10 @@ function audienceChanges(sharing: SharingState): Operation[] {
  * Gives an audience a new key. Existing copies stay encrypted with the old keys. Encrypting them
  * again would protect nothing, because the edge that has left could already decrypt them.
  */
-function withNewKey({ shared, storeKey: membersKey }: SharingState, name: string): Operation {
+function newAudienceKeyWrite(
+  { shared, storeKey: membersKey }: SharingState,
+  name: string,
+): Operation {
   const old = shared.audiences.get(name)
   const key = new StoreKey()
   const inCopies = new Set(
@@ -183,7 +186,8 @@ function withNewKey({ shared, storeKey: membersKey }: SharingState, name: string
   // Existing copies still need earlier keys of the audience, so those keys are stored too,
   // encrypted with the new key. If the leader can no longer decrypt the earlier keys, they are
   // dropped, and `copyChanges` later writes those copies again.
-  const known = (old && parsedOrNull(() => withFormerKeys(old, keyOf(old, membersKey)))) ?? []
+  const known =
+    (old && parsedOrNull(() => keyAndFormerKeys(old, decryptAudienceKey(old, membersKey)))) ?? []
   const former = known.filter(({ id }) => inCopies.has(id))
   const stillGranted = Object.entries(old?.formerKeys ?? {}).filter(([id]) => inGrants.has(id))
   const keyLines = former.map(formerKey => formerKey.line()).join('')
@@ -225,7 +229,11 @@ function copyChange(sharing: SharingState, name: string): Operation | null {
     // shared.
     const text = parsedOrNull(() => membersKey.decrypt(encryptedKey))
     if (text === null) return []
-    return { audience, keyId: record.keyId, encrypted: keyOf(record, membersKey).encrypt(text) }
+    return {
+      audience,
+      keyId: record.keyId,
+      encrypted: decryptAudienceKey(record, membersKey).encrypt(text),
+    }
   })
 
   if (added.length === 0 && validEntries.length === (old?.keys.length ?? 0)) return null
@@ -251,12 +259,12 @@ function stillValidKeys({ shared, certificates }: SharingState, name: string): C
   })
 }
 
-function keyOf({ encryptedKey }: Audience, membersKey: StoreKey): StoreKey {
+function decryptAudienceKey({ encryptedKey }: Audience, membersKey: StoreKey): StoreKey {
   return new StoreKey(membersKey.decrypt(encryptedKey))
 }
 
 /** Returns a key of an audience, and the earlier keys that it decrypts. */
-export function withFormerKeys({ formerKeys }: Audience, key: StoreKey): StoreKey[] {
+export function keyAndFormerKeys({ formerKeys }: Audience, key: StoreKey): StoreKey[] {
   const encrypted = formerKeys[key.id]
   return [key, ...(encrypted ? parseKeyFile(key.decrypt(encrypted), 'the keys of a group') : [])]
 }

@@ -9,7 +9,7 @@
  */
 import type { Operation } from '../../../machine/kv/transaction.ts'
 import { type RecordReader, Records } from '../../../platform/records.ts'
-import type { Issued } from '../store.ts'
+import type { IssuedCertificate } from '../store.ts'
 import type { Sealed } from './sealing.ts'
 
 /**
@@ -51,7 +51,7 @@ export interface Grant extends Sealed {
  */
 export interface Copy {
   /** The certificate's chain and public facts, such as its names and its expiry. */
-  readonly issued: Omit<Issued, 'encryptedKey'>
+  readonly issued: Omit<IssuedCertificate, 'encryptedKey'>
   /** The certificate's private key, encrypted once for each audience. */
   readonly keys: readonly {
     readonly audience: string
@@ -74,7 +74,7 @@ const LAST_CHANGE = new Records<{ readonly version: number; readonly after: numb
 )
 
 /** A snapshot of all audiences, copies and grants: everything that the leader shares with edges. */
-export interface Shared {
+export interface SharedRecords {
   /** The log index of the last change, or 0 if there was none. */
   readonly index: number
   readonly version: number
@@ -83,7 +83,7 @@ export interface Shared {
   readonly grants: ReadonlyMap<string, Grant>
 }
 
-export const NOTHING_SHARED: Shared = {
+export const NOTHING_SHARED: SharedRecords = {
   index: 0,
   version: 0,
   audiences: new Map(),
@@ -97,9 +97,9 @@ export const NOTHING_SHARED: Shared = {
  */
 export async function readShared(
   node: RecordReader,
-  known: Shared,
+  known: SharedRecords,
   edge?: string,
-): Promise<Shared> {
+): Promise<SharedRecords> {
   for (;;) {
     const lastChange = await LAST_CHANGE.get(node)
     if (lastChange === null || lastChange.index === known.index)
@@ -109,8 +109,12 @@ export async function readShared(
     const { audiences, copies } =
       version === known.version
         ? known
-        : { audiences: await allOf(AUDIENCES, node), copies: await allOf(COPIES, node) }
-    const grants = edge === undefined ? await allOf(GRANTS, node) : await grantOf(edge, node)
+        : {
+            audiences: await readAllRecords(AUDIENCES, node),
+            copies: await readAllRecords(COPIES, node),
+          }
+    const grants =
+      edge === undefined ? await readAllRecords(GRANTS, node) : await readGrant(edge, node)
 
     // If a write has come between the reads, everything is read again.
     if ((await LAST_CHANGE.get(node))?.index === lastChange.index)
@@ -122,7 +126,10 @@ export async function readShared(
  * Returns an operation that fails a transaction if the records have changed since they were read.
  * @param affectsAllEdges whether the transaction changes audiences or copies
  */
-export function unchangedGuard({ index, version }: Shared, affectsAllEdges: boolean): Operation {
+export function unchangedGuard(
+  { index, version }: SharedRecords,
+  affectsAllEdges: boolean,
+): Operation {
   return LAST_CHANGE.set(
     '',
     { version: version + Number(affectsAllEdges), after: index },
@@ -130,14 +137,14 @@ export function unchangedGuard({ index, version }: Shared, affectsAllEdges: bool
   )
 }
 
-async function allOf<Value>(records: Records<Value>, node: RecordReader) {
+async function readAllRecords<Value>(records: Records<Value>, node: RecordReader) {
   const all = new Map<string, Value>()
   for await (const page of records.pages(node))
     for (const record of page) all.set(record.id, record.json())
   return all
 }
 
-async function grantOf(edge: string, node: RecordReader): Promise<Map<string, Grant>> {
+async function readGrant(edge: string, node: RecordReader): Promise<Map<string, Grant>> {
   const stored = await GRANTS.get(node, edge)
   return new Map(stored ? [[edge, stored.json()]] : [])
 }

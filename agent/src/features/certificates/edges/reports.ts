@@ -77,7 +77,7 @@ export interface EdgesSummary {
  * and `own` builds this edge's report. "Folded" means that equal reports are merged into one, which
  * lists the names of its edges.
  */
-export function reportsOfEdges(
+export function edgeReportsQuery(
   options: EdgeReportsOptions,
 ): FoldedEdges<ReportQuestion, EdgeReport> {
   return {
@@ -123,7 +123,7 @@ async function ownReport(
 }
 
 /** Counts, for each certificate, the edges that should serve it, and how many of them lack it. */
-export function summaryOf(
+export function summarizeEdgeReports(
   state: State,
   placement: Placement,
   responses: readonly EdgeResponse<EdgeReport>[],
@@ -172,7 +172,7 @@ export function summaryOf(
  * Whether an edge that lacks a certificate will get it soon, without any action by an operator. A
  * reload is `due` if the compiler will do it by itself.
  */
-export function isComing({ problem, reload }: EdgeReport): boolean {
+export function willCatchUp({ problem, reload }: EdgeReport): boolean {
   return problem === null || reload === 'due'
 }
 
@@ -188,7 +188,7 @@ function missingOnEdges(
   ])
   return {
     lacking: byReason.reduce((sum, { nodes }) => sum + nodes.length, 0),
-    isComing: concerned.some(({ value }) => isComing(value)),
+    isComing: concerned.some(({ value }) => willCatchUp(value)),
     // `lacks` has one entry for each reason. It names a few edges, and counts the others.
     lacks: byReason.slice(0, REASONS_SHOWN).map(({ nodes, why }) => ({
       nodes: nodes.slice(0, NAMES_SHOWN),

@@ -29,9 +29,11 @@ export interface Sealed {
  */
 export function seal(text: string, edgeKey: string): Sealed {
   const privateKey = createX25519Key()
-  const encrypted = agreedKey(privateKey, x25519PublicKey(montgomeryOf(edgeKey)), PURPOSE).encrypt(
-    text,
-  )
+  const encrypted = agreedKey(
+    privateKey,
+    x25519PublicKey(ed25519ToX25519(edgeKey)),
+    PURPOSE,
+  ).encrypt(text)
   return { sender: privateKey.export({ format: 'jwk' }).x ?? '', encrypted }
 }
 
@@ -56,7 +58,7 @@ function x25519PublicKey(x: string): KeyObject {
  * Converts an Ed25519 public key to X25519: u = (1 + y) / (1 - y). The arithmetic need not run in
  * constant time, because both keys are public.
  */
-function montgomeryOf(edgeKey: string): string {
+function ed25519ToX25519(edgeKey: string): string {
   // Keys are little-endian. The highest bit is the sign of x, and the other 255 bits are y.
   const point = BigInt(`0x${Buffer.from(edgeKey, 'base64url').reverse().toString('hex')}`)
   const y = BigInt.asUintN(255, point) % PRIME

@@ -35,7 +35,7 @@ export function isAnchored(certificate: X509Certificate): boolean {
  * Returns the leaf, then its issuers in order. An issuer occurs twice if two roots have
  * cross-signed it.
  */
-export function chainFrom(
+export function buildChain(
   leaf: X509Certificate,
   all: readonly X509Certificate[],
 ): X509Certificate[] {
@@ -51,12 +51,12 @@ export function chainFrom(
 }
 
 /** Returns the certificate's quoted name, for messages. */
-export function titleOf({ subject }: X509Certificate): string {
+export function quotedSubjectName({ subject }: X509Certificate): string {
   return quotedName(subject)
 }
 
 /** Returns the quoted name of the certificate's issuer, for messages. */
-export function issuerOf({ issuer }: X509Certificate): string {
+export function quotedIssuerName({ issuer }: X509Certificate): string {
   return quotedName(issuer)
 }
 

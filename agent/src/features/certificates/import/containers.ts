@@ -67,7 +67,7 @@ function pemBlocksOf(pfx: Asn1, passphrase: string): string[] {
     .flatMap(({ safeBags }) => safeBags)
     .flatMap(({ type, key, cert, asn1 }) => {
       // The library parses only RSA certificates and keys. It leaves other types as `asn1`.
-      if (cert) return pemOf('CERTIFICATE', originalOf(cert))
+      if (cert) return pemOf('CERTIFICATE', rebuildOriginalDer(cert))
       if (key) return forge.pki.privateKeyToPem(key)
       return asn1
         ? pemOf(type === CERTIFICATE_BAG ? 'CERTIFICATE' : 'PRIVATE KEY', derOf(asn1))
@@ -79,7 +79,7 @@ function pemBlocksOf(pfx: Asn1, passphrase: string): string[] {
  * Rebuilds a certificate from its original parts. The library would re-encode the parameters of
  * RSA-PSS, and so break the signature.
  */
-function originalOf({ tbsCertificate, signature }: ParsedCertificate): Buffer {
+function rebuildOriginalDer({ tbsCertificate, signature }: ParsedCertificate): Buffer {
   const algorithm = childrenOf(tbsCertificate)
     .filter(({ type }) => type === SEQUENCE)
     .slice(0, 1)

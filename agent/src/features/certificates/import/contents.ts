@@ -24,7 +24,7 @@ export interface Contents {
 }
 
 /** The maximum number of certificates in an import. A system's bundle of roots has about 150. */
-export const GIVEN_MAX = 500
+export const IMPORT_CERTIFICATES_MAX = 500
 
 const BLOCK = /-----BEGIN ([A-Z0-9 #]{1,40})-----((?:[^-]|-(?!-))*)-----END \1-----/g
 const BASE64 = /^[A-Za-z0-9+/=\s]+$/
@@ -97,8 +97,8 @@ function addDer(contents: Contents, der: Buffer, passphrase: string | undefined)
     // More data may follow the certificate: Java's tools append the rest of the chain, and OpenSSL
     // may append trust settings.
     const rest = der.subarray(certificate.raw.length)
-    if (contents.certificates.length > GIVEN_MAX)
-      throw new Error(`has more than ${GIVEN_MAX} certificates`)
+    if (contents.certificates.length > IMPORT_CERTIFICATES_MAX)
+      throw new Error(`has more than ${IMPORT_CERTIFICATES_MAX} certificates`)
     if (rest.length > 0 && !addDer(contents, rest, passphrase))
       contents.others.push('TRAILING DATA')
     return true
@@ -110,12 +110,12 @@ function addDer(contents: Contents, der: Buffer, passphrase: string | undefined)
     return true
   }
 
-  const key = keyOf(der, passphrase)
+  const key = parseDerKey(der, passphrase)
   if (key !== null) contents.keys.push(key)
   return key !== null
 }
 
-function keyOf(key: Buffer, passphrase: string | undefined): KeyObject | null {
+function parseDerKey(key: Buffer, passphrase: string | undefined): KeyObject | null {
   for (const type of KEY_TYPES) {
     try {
       return createPrivateKey({ key, format: 'der', type })

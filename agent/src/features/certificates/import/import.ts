@@ -14,8 +14,15 @@
 import type { KeyObject, X509Certificate } from 'node:crypto'
 import { keyText } from '../../../os/key-pairs.ts'
 import { certificatesIn, type KeyPair, readKeyPair } from '../pem.ts'
-import { chainFrom, isAnchored, isIssuedBy, isRoot, issuerOf, titleOf } from './chain.ts'
-import { type Contents, contentsOf, GIVEN_MAX, type InputFile } from './contents.ts'
+import {
+  buildChain,
+  isAnchored,
+  isIssuedBy,
+  isRoot,
+  quotedIssuerName,
+  quotedSubjectName,
+} from './chain.ts'
+import { type Contents, contentsOf, IMPORT_CERTIFICATES_MAX, type InputFile } from './contents.ts'
 import { isValidAt, strictWarningsOf, whyNotValidAt, whyUnfit } from './purpose.ts'
 
 /** The result of an import. `pair` is the certificate chain with its private key. */
@@ -24,7 +31,7 @@ export interface Import {
   readonly warnings: readonly string[]
 }
 
-export interface ReadImport extends Import {
+export interface ParsedImport extends Import {
   /** The warnings that become errors in strict mode (see platform/strict.ts). */
   readonly strictWarnings: readonly string[]
 }
@@ -43,17 +50,18 @@ export function readImport(
   files: readonly InputFile[],
   now: number,
   passphrase?: string,
-): ReadImport {
+): ParsedImport {
   const contents = files.map(file => contentsOf(file, passphrase))
   const all = contents.flatMap(({ certificates }) => certificates)
-  if (all.length > GIVEN_MAX) throw new Error(`there are more than ${GIVEN_MAX} certificates`)
+  if (all.length > IMPORT_CERTIFICATES_MAX)
+    throw new Error(`there are more than ${IMPORT_CERTIFICATES_MAX} certificates`)
   if (all.length === 0)
     throw new Error(`there is no certificate (BEGIN CERTIFICATE)${otherBlockHint(contents)}`)
 
   const key = onlyKey(contents)
   const leaf = leafFor(key, all, now)
   const valid = all.filter(certificate => isValidAt(certificate, now))
-  const chain = chainFrom(leaf, valid)
+  const chain = buildChain(leaf, valid)
   // The chain was built only from valid certificates. If it has no intermediate although the files
   // contain the leaf's issuer, that issuer has expired or is not valid yet.
   const invalidIssuer = all.find(
@@ -61,7 +69,7 @@ export function readImport(
   )
   if (chain.length === 1 && invalidIssuer !== undefined) {
     throw new Error(
-      `the intermediate certificate ${titleOf(invalidIssuer)} ${whyNotValidAt(invalidIssuer, now)}: get the current one from the CA`,
+      `the intermediate certificate ${quotedSubjectName(invalidIssuer)} ${whyNotValidAt(invalidIssuer, now)}: get the current one from the CA`,
     )
   }
 
@@ -77,7 +85,7 @@ export function readImport(
  * Reads the PEM of an API request. The agent calls this function in a worker thread, because some
  * input takes very long to parse, such as PKCS #12 with a high iteration count.
  */
-export function readPem(pem: string, now: number): ReadImport {
+export function readPem(pem: string, now: number): ParsedImport {
   return readImport([{ name: 'pem', bytes: Buffer.from(pem) }], now)
 }
 
@@ -98,11 +106,11 @@ export function withStoredIntermediates(
   if (leaf === undefined || given.some(isAnchored)) return { pair, warnings }
 
   const known = intermediatesIn(stored).filter(certificate => isValidAt(certificate, now))
-  const chain = chainFrom(leaf, [
+  const chain = buildChain(leaf, [
     ...given,
     ...known.filter(certificate => given.every(present => present.subject !== certificate.subject)),
   ])
-  const added = chain.filter(certificate => !given.includes(certificate)).map(titleOf)
+  const added = chain.filter(certificate => !given.includes(certificate)).map(quotedSubjectName)
   if (added.length > 0) {
     const text = `the intermediate certificate ${added.join(', ')} was missing, and is taken from a stored chain`
     return { pair: readKeyPair(chain.join('') + keyText(pair.key)), warnings: [...warnings, text] }
@@ -131,7 +139,7 @@ export function missingIssuerOf({ chain }: KeyPair): string | null {
   if (leaf === undefined || issuer !== undefined || isAnchored(leaf)) return null
   const url = /^CA Issuers - URI:(https?:\/\/[!-~]{1,200})$/m.exec(leaf.infoAccess ?? '')?.[1]
   const source = url ?? 'chain.pem, fullchain.pem or the CA bundle'
-  return `the issuer ${issuerOf(leaf)} is missing: unless it is a root, clients refuse the certificate without that intermediate. Give the issuer's certificate too (${source})`
+  return `the issuer ${quotedIssuerName(leaf)} is missing: unless it is a root, clients refuse the certificate without that intermediate. Give the issuer's certificate too (${source})`
 }
 
 function intermediatesIn(chains: readonly string[]): X509Certificate[] {
@@ -188,7 +196,7 @@ function unusedPartWarnings(
   return [
     ...unused
       .slice(0, NAMED_MAX)
-      .map(certificate => `${titleOf(certificate)}, which ${reason(certificate)}`),
+      .map(certificate => `${quotedSubjectName(certificate)}, which ${reason(certificate)}`),
     ...(unused.length > NAMED_MAX ? [`${unused.length - NAMED_MAX} further certificates`] : []),
     ...[...new Set(otherLabels)].slice(0, NAMED_MAX).map(label => `the ${label.toLowerCase()}`),
     ...(isEmpty ? ['all, since it has no certificate or key'] : []),

@@ -6,7 +6,7 @@
 import type { X509Certificate } from 'node:crypto'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import { KeyUsageFlags, KeyUsagesExtension, X509Certificate as Parsed } from '../../../os/x509.ts'
-import { isRoot, titleOf } from './chain.ts'
+import { isRoot, quotedSubjectName } from './chain.ts'
 
 /** The object identifier of the extended key usage `serverAuth`. */
 const SERVER_AUTH = '1.3.6.1.5.5.7.3.1'
@@ -46,7 +46,7 @@ export function whyUnfit(leaf: X509Certificate, now: number): string | null {
   const hasHost =
     /(^|, )DNS:/.test(leaf.subjectAltName ?? '') || /^CN=(\S+\.\S+|localhost)$/m.test(leaf.subject)
   if (leaf.ca && !(hasHost && allowsHandshakes)) {
-    return `the private key belongs to ${titleOf(leaf)}, which is the certificate of a CA, not of a server`
+    return `the private key belongs to ${quotedSubjectName(leaf)}, which is the certificate of a CA, not of a server`
   }
 
   // Despite its name, Node's `keyUsage` lists the extended key usages.
@@ -71,6 +71,6 @@ export function whyUnfit(leaf: X509Certificate, now: number): string | null {
 export function strictWarningsOf(leaf: X509Certificate): string[] {
   if (!leaf.ca || isRoot(leaf)) return []
   return [
-    `${titleOf(leaf)} is marked as the certificate of a CA (CA:TRUE), which some clients refuse from a server`,
+    `${quotedSubjectName(leaf)} is marked as the certificate of a CA (CA:TRUE), which some clients refuse from a server`,
   ]
 }

@@ -45,7 +45,7 @@ export class OrderGate {
   }
 
   /** Whether a certificate for a site with these names may be ordered now. */
-  isOpen(names: readonly string[]): boolean {
+  mayOrder(names: readonly string[]): boolean {
     return (
       this.#clock.now() - this.#ready.at < REPORT_MAX_AGE_MS &&
       this.#ready.sites.has(siteDigest(names))
@@ -57,7 +57,7 @@ export class OrderGate {
    * certificates of the internal CA, which a slow gateway must not delay.
    * @param waiting the host names of each site whose order waits; the first name is the site's id
    */
-  ask(waiting: readonly (readonly string[])[]): void {
+  askInBackground(waiting: readonly (readonly string[])[]): void {
     if (this.#isAsking) return
     this.#isAsking = true
     void this.#askGateways(waiting)

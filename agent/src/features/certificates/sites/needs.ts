@@ -11,9 +11,15 @@
  */
 import { isIP } from 'node:net'
 import type { SiteTls } from '../../../model/sites/certificate.ts'
-import { choiceFor, chooseByHost } from '../choice.ts'
+import { bestCertificateByHost, certificateForHost } from '../choice.ts'
 import { defaultDirectory, isPublicCa, isStaging } from '../staging.ts'
-import { type Certificate, type Issued, OWN_CA, type State, type Wanted } from '../store.ts'
+import {
+  type Certificate,
+  INTERNAL_CA,
+  type IssuedCertificate,
+  type State,
+  type WantedCertificate,
+} from '../store.ts'
 
 /**
  * Matches the host names that no public CA certifies: names without a dot, the reserved domains of
@@ -22,7 +28,7 @@ import { type Certificate, type Issued, OWN_CA, type State, type Wanted } from '
 const INTERNAL =
   /^[^.]+$|\.(example|test|localhost|invalid|internal|local|home\.arpa|lan|home|corp)$/
 
-export function isInternal(name: string): boolean {
+export function isInternalName(name: string): boolean {
   return isIP(name) !== 0 || INTERNAL.test(name)
 }
 
@@ -38,7 +44,7 @@ export interface CertificateNeed {
    * What to order: the names that no operator's certificate covers, and the settings. It is null if
    * all names are covered, or if `directory` is null.
    */
-  readonly wanted: Wanted | null
+  readonly wanted: WantedCertificate | null
   /**
    * The name under which the certificate is stored, which is one of the site's names. It is null if
    * nothing is to be ordered, or if operators' certificates are stored under all those names.
@@ -46,7 +52,7 @@ export interface CertificateNeed {
   readonly key: string | null
 }
 
-type ValidCertificate = Issued & { readonly record: Certificate }
+type ValidCertificate = IssuedCertificate & { readonly record: Certificate }
 
 /**
  * Whether an operator has imported or ordered the certificate. Sites use such a certificate, but
@@ -83,7 +89,7 @@ export class CertificateIndex {
     }
 
     const chooseAmong = (isIn: (record: Certificate) => boolean) =>
-      chooseByHost(
+      bestCertificateByHost(
         valid.filter(({ record }) => isIn(record)),
         now,
       )
@@ -94,7 +100,7 @@ export class CertificateIndex {
 
   /** Returns the valid certificate that visitors get for a name. */
   served(name: string): ValidCertificate | undefined {
-    return choiceFor(this.#served, name)
+    return certificateForHost(this.#served, name)
   }
 
   /**
@@ -102,12 +108,12 @@ export class CertificateIndex {
    * site that no longer requests it.
    */
   isCovered(name: string): boolean {
-    return choiceFor(this.#withoutLeftOvers, name) !== undefined
+    return certificateForHost(this.#withoutLeftOvers, name) !== undefined
   }
 
   /** Returns an operator's valid certificate for a name. */
   operatorCertificate(name: string): Certificate | undefined {
-    return choiceFor(this.#operatorCertificates, name)?.record
+    return certificateForHost(this.#operatorCertificates, name)?.record
   }
 
   /** Returns an operator's order for exactly this name, whether or not it has succeeded. */
@@ -117,13 +123,17 @@ export class CertificateIndex {
 }
 
 /** Returns all names of a site. Its id is its first name. */
-export function namesOf(id: string, { aliases = [] }: SiteTls): string[] {
+export function allSiteNames(id: string, { aliases = [] }: SiteTls): string[] {
   return [...new Set([id, ...aliases])]
 }
 
 /** Returns the certificate that the site with this id needs. */
-export function needOf(index: CertificateIndex, id: string, site: SiteTls): CertificateNeed {
-  const allNames = namesOf(id, site)
+export function certificateNeedOf(
+  index: CertificateIndex,
+  id: string,
+  site: SiteTls,
+): CertificateNeed {
+  const allNames = allSiteNames(id, site)
   const hosts = allNames.filter(name => isIP(name) === 0)
   // With `--tls imported`, the site uses only the operator's certificates, and orders nothing.
   if (site.tls === 'off' || site.tls === 'imported')
@@ -143,11 +153,11 @@ export function needOf(index: CertificateIndex, id: string, site: SiteTls): Cert
     uncoveredHosts.length > 0 ? uncoveredHosts : namesToCertify,
   )
   const earlier = index.state.certificates.get(recordName ?? '')
-  const directory = directoryOf(index.state, site, namesToCertify, earlier)
+  const directory = chooseDirectory(index.state, site, namesToCertify, earlier)
 
   // Only the internal CA certifies IP addresses.
-  const wantedNames = directory === OWN_CA ? namesToCertify : uncoveredHosts
-  const dns = directory !== OWN_CA && (site.acme?.dns ?? false)
+  const wantedNames = directory === INTERNAL_CA ? namesToCertify : uncoveredHosts
+  const dns = directory !== INTERNAL_CA && (site.acme?.dns ?? false)
   const settings = { directory, dns, keyType: 'ecdsa', profile: null } as const
   return {
     names: [...new Set([...hosts, ...wantedNames])],
@@ -183,20 +193,20 @@ function recordNameFor(
  * site's clients may trust only the earlier CA. A staging CA (a test CA) is not kept. With
  * `--tls auto`, internal names go to the internal CA, unless the site's CA is a private ACME CA.
  */
-function directoryOf(
+function chooseDirectory(
   state: State,
   { tls = 'auto', acme }: SiteTls,
   names: readonly string[],
   earlier: Certificate | undefined,
 ): string {
-  if (tls === 'internal') return OWN_CA
-  const mayUseOwnCa = tls === 'auto' && names.every(isInternal)
+  if (tls === 'internal') return INTERNAL_CA
+  const mayUseOwnCa = tls === 'auto' && names.every(isInternalName)
   const hasOnlyAddresses = names.length > 0 && names.every(name => isIP(name) !== 0)
 
   const earlierCa = earlier?.wanted?.settings.directory ?? earlier?.issued?.directory
   const keepsEarlierCa =
-    earlierCa === OWN_CA ? mayUseOwnCa : earlierCa !== undefined && !isStaging(earlierCa)
+    earlierCa === INTERNAL_CA ? mayUseOwnCa : earlierCa !== undefined && !isStaging(earlierCa)
   const directory =
     acme?.directory ?? (keepsEarlierCa ? earlierCa : undefined) ?? defaultDirectory(state)
-  return mayUseOwnCa && (isPublicCa(directory) || hasOnlyAddresses) ? OWN_CA : directory
+  return mayUseOwnCa && (isPublicCa(directory) || hasOnlyAddresses) ? INTERNAL_CA : directory
 }

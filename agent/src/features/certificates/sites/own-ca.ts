@@ -15,15 +15,15 @@ import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import type { Operation } from '../../../machine/kv/transaction.ts'
 import { createKeyPair, keyText } from '../../../os/key-pairs.ts'
 import type { StoreKey } from '../../../platform/key-file.ts'
-import { encryptKeyPair, type KeyPair, ownPair } from '../pem.ts'
+import { encryptKeyPair, type KeyPair, uncheckedPair } from '../pem.ts'
 import { isSameAttempt, renewalTime } from '../schedule.ts'
 import {
   type Certificate,
   type CertificateStore,
-  issuedIn,
-  OWN_CA,
+  INTERNAL_CA,
+  type InternalCaRoot,
+  issuedCertificates,
   put,
-  type Root,
   rootOf,
   type State,
 } from '../store.ts'
@@ -52,25 +52,25 @@ export interface CaContext {
 }
 
 /** Returns the certificates that the internal CA should have issued or renewed by now. */
-export function dueAtOwnCa({ certificates }: State, now: number): Certificate[] {
+export function dueAtInternalCa({ certificates }: State, now: number): Certificate[] {
   return [...certificates.values()].filter(
-    ({ wanted, orderAt }) => wanted?.settings.directory === OWN_CA && orderAt <= now,
+    ({ wanted, orderAt }) => wanted?.settings.directory === INTERNAL_CA && orderAt <= now,
   )
 }
 
 /** Signs and stores up to `BATCH` of the due certificates. */
-export async function issueDue(context: CaContext): Promise<void> {
-  const due = dueAtOwnCa(await context.store.read(), Date.now()).slice(0, BATCH)
+export async function issueDueCertificates(context: CaContext): Promise<void> {
+  const due = dueAtInternalCa(await context.store.read(), Date.now()).slice(0, BATCH)
   if (due.length === 0) return
 
-  const root = await usableRoot(context)
+  const root = await ensureRoot(context)
   const issuer = nameAndKeyOf(root.name, context.storeKey().decrypt(root.encryptedKey))
   const signed: (readonly [Certificate, KeyPair])[] = []
   for (const certificate of due) {
     const names = certificate.wanted?.names ?? []
     const { privateKey } = createKeyPair()
     const leaf = signServer(issuer, { names, key: privateKey }, Date.now() + SERVER_LIFETIME_MS)
-    signed.push([certificate, ownPair(leaf + root.bridges.join(''), privateKey, names)])
+    signed.push([certificate, uncheckedPair(leaf + root.bridges.join(''), privateKey, names)])
     if (signed.length % PER_TURN === 0) await nextTurn()
   }
 
@@ -80,8 +80,8 @@ export async function issueDue(context: CaContext): Promise<void> {
       const current = state.certificates.get(atStart.name)
       if (!current || !isSameAttempt(current, atStart) || rootOf(state)?.name !== root.name)
         return []
-      const origin = atStart.issued?.directory === OWN_CA ? 'renewed' : 'issued'
-      const issued = { ...encryptKeyPair(pair, context.storeKey(), origin), directory: OWN_CA }
+      const origin = atStart.issued?.directory === INTERNAL_CA ? 'renewed' : 'issued'
+      const issued = { ...encryptKeyPair(pair, context.storeKey(), origin), directory: INTERNAL_CA }
       return put('certificates', atStart.name, { ...current, issued, orderAt: renewalTime(issued) })
     }),
   )
@@ -91,7 +91,7 @@ export async function issueDue(context: CaContext): Promise<void> {
  * Returns the root. It creates one if there is none, and extends it after half of its lifetime.
  * @throws Error for the operator
  */
-export async function usableRoot(context: CaContext): Promise<Root> {
+export async function ensureRoot(context: CaContext): Promise<InternalCaRoot> {
   const state = await context.store.read()
   const root = rootOf(state)
   const storeKey = context.storeKey()
@@ -104,7 +104,7 @@ export async function usableRoot(context: CaContext): Promise<Root> {
     return storeRoot(context, root, { ...root, ...selfSigned(root.name, key) }, key)
   }
 
-  if (root && issuedIn(state).some(({ directory }) => directory === OWN_CA))
+  if (root && issuedCertificates(state).some(({ directory }) => directory === INTERNAL_CA))
     throw new Error(
       'cannot decrypt the private key of the internal CA: restore the key file (certificates.key) with which it was encrypted',
     )
@@ -145,7 +145,7 @@ function nameAndKeyOf(name: string, pem: string): NameAndKey {
   return { name, key: createPrivateKey(pem) }
 }
 
-function selfSigned(name: string, key: string): Pick<Root, 'pem' | 'notAfter'> {
+function selfSigned(name: string, key: string): Pick<InternalCaRoot, 'pem' | 'notAfter'> {
   const notAfter = Math.floor((Date.now() + ROOT_LIFETIME_MS) / 1000) * 1000
   const root = nameAndKeyOf(name, key)
   return { pem: signCa(root, root, notAfter), notAfter }
@@ -157,10 +157,10 @@ function selfSigned(name: string, key: string): Pick<Root, 'pem' | 'notAfter'> {
  */
 async function storeRoot(
   context: CaContext,
-  old: Root | null,
-  root: Omit<Root, 'encryptedKey'>,
+  old: InternalCaRoot | null,
+  root: Omit<InternalCaRoot, 'encryptedKey'>,
   key: string,
-): Promise<Root> {
+): Promise<InternalCaRoot> {
   await context.change(state =>
     rootOf(state)?.name === old?.name
       ? [put('roots', '', { ...root, encryptedKey: context.storeKey().encrypt(key) })]

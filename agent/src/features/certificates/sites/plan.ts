@@ -13,8 +13,14 @@ import { isDeepStrictEqual } from 'node:util'
 import { isWildcard } from '../../../model/host-names.ts'
 import type { SiteTls } from '../../../model/sites/certificate.ts'
 import { emptyCertificate, isSameRequest, renewalTime } from '../schedule.ts'
-import { type AcmeCa, CERTIFICATES_MAX, type Certificate, OWN_CA, type Wanted } from '../store.ts'
-import { type CertificateIndex, namesOf, needOf } from './needs.ts'
+import {
+  type AcmeCa,
+  CERTIFICATES_MAX,
+  type Certificate,
+  INTERNAL_CA,
+  type WantedCertificate,
+} from '../store.ts'
+import { allSiteNames, type CertificateIndex, certificateNeedOf } from './needs.ts'
 
 export interface Plan {
   /** The records to write, by name. Null deletes a record. */
@@ -30,7 +36,7 @@ export interface Plan {
  * @param sites the sites that are switched on, by id
  * @param areChallengesServed whether the gateways answer the challenges for the names of this site
  */
-export function planFor(
+export function planSiteCertificates(
   index: CertificateIndex,
   sites: ReadonlyMap<string, SiteTls>,
   areChallengesServed: (id: string) => boolean,
@@ -43,11 +49,11 @@ export function planFor(
 
   // Delete the useless leftovers, and release the records that their sites no longer request.
   // `index.owned` has the records that sites have requested so far.
-  const { obsolete, spare } = leftOvers(index, sites, requests)
+  const { obsolete, spare } = unusedLeftOvers(index, sites, requests)
   for (const name of obsolete) certificates.set(name, null)
   for (const record of index.owned.values()) {
     if (requests.get(record.name)?.site !== record.wanted?.site)
-      certificates.set(record.name, released(record))
+      certificates.set(record.name, asLeftOver(record))
   }
 
   // `takeRoom` reserves the place for one more record. At the limit it evicts a spare leftover, and
@@ -72,7 +78,7 @@ export function planFor(
     if (needsGateways(after, index.now) && !areChallengesServed(site)) waiting.push(site)
     else if (before !== undefined || takeRoom()) {
       certificates.set(recordName, after)
-      const added = authorityFor(index, settings.directory, sites.get(site))
+      const added = newAuthorityRecord(index, settings.directory, sites.get(site))
       if (added !== null) authorities.set(added.directory, added)
     }
   }
@@ -84,10 +90,10 @@ export function planFor(
 function requestsOf(
   index: CertificateIndex,
   sites: ReadonlyMap<string, SiteTls>,
-): Map<string, Wanted> {
-  const requests = new Map<string, Wanted>()
+): Map<string, WantedCertificate> {
+  const requests = new Map<string, WantedCertificate>()
   for (const [id, site] of sites) {
-    const { key: recordName, wanted } = needOf(index, id, site)
+    const { key: recordName, wanted } = certificateNeedOf(index, id, site)
     if (recordName !== null && wanted !== null && !requests.has(recordName))
       requests.set(recordName, wanted)
   }
@@ -98,7 +104,7 @@ function requestsOf(
  * Turns a site's certificate into a leftover. The leftover is served until it expires, so that no
  * new order is needed if the site is added again.
  */
-function released(record: Certificate): Certificate | null {
+function asLeftOver(record: Certificate): Certificate | null {
   const { name, issued, advice } = record
   return issued && { ...emptyCertificate(name), issued, advice, isLeftOver: true }
 }
@@ -107,14 +113,14 @@ function released(record: Certificate): Certificate | null {
  * Returns the leftovers that no site uses, in two lists. The `obsolete` ones are deleted now. The
  * `spare` ones may be evicted to make room for a new certificate, and are sorted by expiry.
  */
-function leftOvers(
+function unusedLeftOvers(
   index: CertificateIndex,
   sites: ReadonlyMap<string, SiteTls>,
-  requests: ReadonlyMap<string, Wanted>,
+  requests: ReadonlyMap<string, WantedCertificate>,
 ): { readonly obsolete: string[]; readonly spare: string[] } {
   // A leftover is in use if visitors get it for a name of a site that has no other certificate.
   const uncovered = [...sites]
-    .flatMap(([id, site]) => (site.tls === 'off' ? [] : namesOf(id, site)))
+    .flatMap(([id, site]) => (site.tls === 'off' ? [] : allSiteNames(id, site)))
     .filter(name => !index.isCovered(name))
   const inUse = new Set(uncovered.map(name => index.served(name)?.record.name))
 
@@ -128,7 +134,7 @@ function leftOvers(
   // nginx would prefer its exact names to an operator's wildcard.
   const isObsolete = ({ notAfter, directory, names }: (typeof unused)[number]) =>
     notAfter <= index.now ||
-    directory === OWN_CA ||
+    directory === INTERNAL_CA ||
     names.every(name => index.operatorCertificate(name))
   return {
     obsolete: unused.filter(isObsolete).map(({ name }) => name),
@@ -144,7 +150,7 @@ function leftOvers(
 function withSiteRequest(
   { state, now }: CertificateIndex,
   before: Certificate,
-  wanted: Wanted,
+  wanted: WantedCertificate,
 ): Certificate {
   if (isSameRequest(before.wanted, wanted)) return { ...before, wanted }
   const { name, issued, advice } = before
@@ -156,7 +162,7 @@ function withSiteRequest(
   const mustBeReplaced = [state.replaced, state.revocations].some(records =>
     records.has(issued.fingerprint),
   )
-  const hasExtraNames = directory === OWN_CA && issued.names.length > wanted.names.length
+  const hasExtraNames = directory === INTERNAL_CA && issued.names.length > wanted.names.length
   if (mustBeReplaced || hasExtraNames || !wanted.names.every(host => issued.names.includes(host)))
     return due
   // `advice` is the CA's suggestion of when to renew. With `askAt: 0` it is fetched again at once.
@@ -168,19 +174,19 @@ function withSiteRequest(
 function needsGateways({ wanted, orderAt }: Certificate, now: number): boolean {
   if (wanted === null || orderAt > now) return false
   const { directory, dns } = wanted.settings
-  return directory !== OWN_CA && !dns && !wanted.names.some(isWildcard)
+  return directory !== INTERNAL_CA && !dns && !wanted.names.some(isWildcard)
 }
 
 /**
  * Returns the record for a CA that a site is the first to use, or null if the store already has a
  * record for that CA. An existing record is not changed here, because other certificates share it.
  */
-function authorityFor(
+function newAuthorityRecord(
   { state }: CertificateIndex,
   directory: string,
   site?: SiteTls,
 ): AcmeCa | null {
-  if (directory === OWN_CA || state.authorities.has(directory)) return null
+  if (directory === INTERNAL_CA || state.authorities.has(directory)) return null
   const known = state.accounts.get(directory)
   const { email = known?.email ?? null, ca = known?.ca ?? null } = site?.acme ?? {}
   // `isOfSites` says that only sites have chosen this CA, so it never becomes the default CA.

@@ -32,15 +32,15 @@ import type {
 import type { Cancel } from '../../../os/clock.ts'
 import { WriteFailed } from '../../../platform/records.ts'
 import type { Certificates } from '../certificates.ts'
-import { OWN_WORK, recordingWrite } from '../recording.ts'
-import { ensureStoreKey, register } from '../requests.ts'
-import { dueNow } from '../schedule.ts'
-import { OWN_CA, put, type State, type Wanted, type Write } from '../store.ts'
+import { CLUSTER_AS_AUTHOR, createWriteWithHistory } from '../recording.ts'
+import { ensureStoreKey, registerAccount } from '../requests.ts'
+import { withOrderDueNow } from '../schedule.ts'
+import { INTERNAL_CA, put, type State, type WantedCertificate, type Write } from '../store.ts'
 import { OrderGate, type ServedSites } from './gate.ts'
-import { CertificateIndex, namesOf, needOf } from './needs.ts'
-import { type CaContext, dueAtOwnCa, issueDue, usableRoot } from './own-ca.ts'
-import { type Plan, planFor } from './plan.ts'
-import { faultOf, hasWantedCertificate, stateOf } from './state.ts'
+import { allSiteNames, CertificateIndex, certificateNeedOf } from './needs.ts'
+import { type CaContext, dueAtInternalCa, ensureRoot, issueDueCertificates } from './own-ca.ts'
+import { type Plan, planSiteCertificates } from './plan.ts'
+import { describeSiteCertificate, hasWantedCertificate, siteTlsError } from './state.ts'
 import { UnservedSites } from './unserved.ts'
 
 const TICK_MS = 250
@@ -83,7 +83,7 @@ export interface StoredSites {
   isFor?(node: string, site: string): boolean
 }
 
-export class SiteFollower implements SiteCertificates {
+export class SiteCertificateReconciler implements SiteCertificates {
   readonly #certificates: Certificates
   readonly #sites: StoredSites
   readonly #write: Write
@@ -110,7 +110,7 @@ export class SiteFollower implements SiteCertificates {
     const { store, gateway, options } = certificates
     this.#certificates = certificates
     this.#sites = sites
-    this.#write = recordingWrite(options.node, store, OWN_WORK)
+    this.#write = createWriteWithHistory(options.node, store, CLUSTER_AS_AUTHOR)
     this.#orderGate = new OrderGate(
       digests => this.#gatewayReports(digests),
       options.clock,
@@ -148,8 +148,8 @@ export class SiteFollower implements SiteCertificates {
     const edgeName = options.edgeKey && options.node.status().id
     return [...this.#sites.now()].some(([id, site]) => {
       if (edgeName && !this.#sites.isFor?.(edgeName, id)) return false
-      const { wanted, key: recordName } = needOf(index, id, site)
-      if (wanted?.settings.directory !== OWN_CA || recordName === null) return false
+      const { wanted, key: recordName } = certificateNeedOf(index, id, site)
+      if (wanted?.settings.directory !== INTERNAL_CA || recordName === null) return false
       return !hasWantedCertificate(index.state.certificates.get(recordName), wanted, index.now)
     })
   }
@@ -184,7 +184,7 @@ export class SiteFollower implements SiteCertificates {
   }
 
   stateOf(id: string, site: SiteTls): SiteCertificate {
-    return stateOf(this.#indexOf(), id, site, this.#problem)
+    return describeSiteCertificate(this.#indexOf(), id, site, this.#problem)
   }
 
   /** Returns the valid certificate that visitors get for a name, whoever has stored it. */
@@ -199,7 +199,7 @@ export class SiteFollower implements SiteCertificates {
    */
   fault(id: string, site: SiteTls, isLimited: boolean): FieldError | null {
     const hasDnsHook = this.#certificates.options.settings.dnsHook !== null
-    return faultOf(this.#indexOf(), id, site, { isLimited, hasDnsHook })
+    return siteTlsError(this.#indexOf(), id, site, { isLimited, hasDnsHook })
   }
 
   /**
@@ -208,7 +208,7 @@ export class SiteFollower implements SiteCertificates {
    */
   async prepare(id: string, site: SiteTls, binding?: AccountBinding): Promise<FieldError | null> {
     const state = await this.#certificates.store.read()
-    const { wanted, key: recordName } = needOf(this.#indexOf(state), id, site)
+    const { wanted, key: recordName } = certificateNeedOf(this.#indexOf(state), id, site)
     if (wanted === null || site.off) return null
 
     try {
@@ -216,7 +216,7 @@ export class SiteFollower implements SiteCertificates {
       // already.
       const hasKey = state.roots.size > 0 && this.#certificates.gateway.report().hasKey
       if (!hasKey) await ensureStoreKey(this.#certificates, this.#write)
-      if (wanted.settings.directory === OWN_CA) await usableRoot(this.#caContext)
+      if (wanted.settings.directory === INTERNAL_CA) await ensureRoot(this.#caContext)
       else await this.#openAccount(wanted, site, binding)
 
       // A user who sets a site again after a failed order has probably fixed the cause. So the
@@ -224,7 +224,7 @@ export class SiteFollower implements SiteCertificates {
       await this.#caContext.change(({ certificates }) => {
         const record = certificates.get(recordName ?? '')
         const isWaiting = record?.failure && record.orderAt > Date.now()
-        return isWaiting ? [put('certificates', record.name, dueNow(record))] : []
+        return isWaiting ? [put('certificates', record.name, withOrderDueNow(record))] : []
       })
       return null
     } catch (error) {
@@ -269,7 +269,7 @@ export class SiteFollower implements SiteCertificates {
    * CA is down.
    */
   async #openAccount(
-    { settings }: Wanted,
+    { settings }: WantedCertificate,
     { acme = {} }: SiteTls,
     binding: AccountBinding | undefined,
   ): Promise<void> {
@@ -278,7 +278,7 @@ export class SiteFollower implements SiteCertificates {
     if (!(directory || ca || binding || (email && known))) return
 
     const request = { ...settings, ca, email, binding, agreeToTerms: true }
-    const authority = await register(this.#certificates, this.#write, request)
+    const authority = await registerAccount(this.#certificates, this.#write, request)
     await this.#caContext.change(({ authorities }) => {
       const old = authorities.get(settings.directory)
       if (old?.email === authority.email && old.ca === authority.ca) return []
@@ -337,21 +337,21 @@ export class SiteFollower implements SiteCertificates {
     const index = this.#indexOf(await this.#certificates.store.read())
     if (this.#upToDateInputs?.[0] === index && this.#upToDateInputs[1] === sites) return false
 
-    const namesOfSite = (id: string) => namesOf(id, sites.get(id) ?? {})
+    const namesOfSite = (id: string) => allSiteNames(id, sites.get(id) ?? {})
     const plan = (current: CertificateIndex) =>
-      planFor(current, sites, id => this.#orderGate.isOpen(namesOfSite(id)))
+      planSiteCertificates(current, sites, id => this.#orderGate.mayOrder(namesOfSite(id)))
     const firstPlan = plan(index)
-    const hasDue = dueAtOwnCa(index.state, Date.now()).length > 0
+    const hasDue = dueAtInternalCa(index.state, Date.now()).length > 0
     if (firstPlan.certificates.size === 0 && !hasDue) {
       if (firstPlan.waiting.length === 0) this.#upToDateInputs = [index, sites]
-      else this.#orderGate.ask(firstPlan.waiting.map(namesOfSite))
+      else this.#orderGate.askInBackground(firstPlan.waiting.map(namesOfSite))
       return false
     }
 
     const isAdding = [...firstPlan.certificates.values()].some(record => record?.wanted)
     if (isAdding) await ensureStoreKey(this.#certificates, this.#write)
     await this.#caContext.change(state => operationsOf(plan(this.#indexOf(state))))
-    await issueDue(this.#caContext)
+    await issueDueCertificates(this.#caContext)
     return true
   }
 }

@@ -16,10 +16,20 @@ import { isWildcard } from '../../../model/host-names.ts'
 import type { SiteCertificate, SiteTls } from '../../../model/sites/certificate.ts'
 import { NO_DNS_HOOK } from '../dns-hook.ts'
 import { certificatesIn } from '../pem.ts'
-import { errorOf, isSameRequest, nextOrderAt } from '../schedule.ts'
+import { certificateErrorText, isSameRequest, nextOrderAt } from '../schedule.ts'
 import { isPublicCa, stagingConflict, termsOf } from '../staging.ts'
-import { CERTIFICATES_MAX, type Certificate, OWN_CA, type Wanted } from '../store.ts'
-import { type CertificateIndex, type CertificateNeed, isInternal, needOf } from './needs.ts'
+import {
+  CERTIFICATES_MAX,
+  type Certificate,
+  INTERNAL_CA,
+  type WantedCertificate,
+} from '../store.ts'
+import {
+  type CertificateIndex,
+  type CertificateNeed,
+  certificateNeedOf,
+  isInternalName,
+} from './needs.ts'
 
 const DAY_MS = 86_400_000
 const STORE_FULL = `a cluster has at most ${CERTIFICATES_MAX} certificates: remove some, or import a wildcard certificate for many sites`
@@ -47,7 +57,7 @@ type Progress = Pick<SiteCertificate, 'state' | 'error' | 'nextAttempt'>
  * certificate that expires first is described.
  * @param problem the last error that this node had when it stored certificates for sites, or null
  */
-export function stateOf(
+export function describeSiteCertificate(
   index: CertificateIndex,
   id: string,
   site: SiteTls,
@@ -55,7 +65,7 @@ export function stateOf(
 ): SiteCertificate {
   if (site.tls === 'off') return NO_TLS
 
-  const need = needOf(index, id, site)
+  const need = certificateNeedOf(index, id, site)
   const uncovered = need.names.filter(name => index.served(name) === undefined)
   const certificates = need.names.flatMap(name => index.served(name) ?? [])
   const [served] = certificates.sort((a, b) => a.notAfter - b.notAfter)
@@ -66,9 +76,9 @@ export function stateOf(
   const existing = served?.record ?? index.operatorOrder(id)
   const directory =
     need.wanted?.settings.directory ?? existing?.wanted?.settings.directory ?? served?.directory
-  const acmeDirectory = directory === undefined || directory === OWN_CA ? null : directory
+  const acmeDirectory = directory === undefined || directory === INTERNAL_CA ? null : directory
 
-  const otherSource = directory === OWN_CA ? 'internal' : 'imported'
+  const otherSource = directory === INTERNAL_CA ? 'internal' : 'imported'
   const facts: Omit<SiteCertificate, 'summary'> = {
     ...progress,
     ...(isPartial && { state: 'partial' }),
@@ -107,7 +117,7 @@ function progressOf(
   // operator's order for that name. Otherwise it comes from the certificate of the first name.
   const [missing] = uncovered
   const record = missing ? index.operatorOrder(missing) : index.served(names[0] ?? '')?.record
-  if (record === undefined) return failed(notImported(uncovered))
+  if (record === undefined) return failed(notCoveredMessage(uncovered))
   return progressOfRecord(index, record, missing === undefined)
 }
 
@@ -117,19 +127,19 @@ function failed(error: string): Progress {
 
 function progressOfOrder(
   index: CertificateIndex,
-  wanted: Wanted,
+  wanted: WantedCertificate,
   record: Certificate | undefined,
 ): Progress {
   if (record && isSameRequest(record.wanted, wanted)) return progressOfRecord(index, record, false)
   // The request is not stored yet. An ACME order first waits until the gateways serve the site.
-  const state = wanted.settings.directory === OWN_CA ? 'ordering' : 'waiting'
+  const state = wanted.settings.directory === INTERNAL_CA ? 'ordering' : 'waiting'
   return { state, error: null, nextAttempt: null }
 }
 
 /** Whether the record has a valid certificate from the wanted CA that covers all wanted names. */
 export function hasWantedCertificate(
   record: Certificate | undefined,
-  { names, settings }: Wanted,
+  { names, settings }: WantedCertificate,
   now: number,
 ): boolean {
   const { issued } = record ?? {}
@@ -143,14 +153,14 @@ function progressOfRecord(
   isValid: boolean,
 ): Progress {
   const orderAt = nextOrderAt(record, state)
-  const error = errorOf(record, state, now)
+  const error = certificateErrorText(record, state, now)
   const nextAttempt =
     error !== null && orderAt > now && record.wanted ? new Date(orderAt).toISOString() : null
   if (isValid) return { state: 'valid', error, nextAttempt }
   return { state: orderAt <= now ? 'ordering' : 'failed', error, nextAttempt }
 }
 
-function notImported(names: readonly string[]): string {
+function notCoveredMessage(names: readonly string[]): string {
   const which = names.length > 0 ? names.slice(0, 4).join(', ') : 'an address'
   return `no valid certificate in the store covers ${which}: store one with "raft-nginx cert import"`
 }
@@ -205,14 +215,14 @@ export interface OrderPermissions {
 }
 
 /** Returns why the site cannot have the TLS that it asks for, or null if it can. */
-export function faultOf(
+export function siteTlsError(
   index: CertificateIndex,
   id: string,
   site: SiteTls,
   permissions: OrderPermissions,
 ): FieldError | null {
   if (site.tls === 'off' || site.off) return null
-  const need = needOf(index, id, site)
+  const need = certificateNeedOf(index, id, site)
   const { names, wanted } = need
   // Nothing can be ordered for this site, so the operator's certificates must cover all its names.
   if (need.directory === null || names.length === 0) {
@@ -220,7 +230,7 @@ export function faultOf(
       name => !index.operatorCertificate(name) && !index.operatorOrder(name),
     )
     return missing.length > 0 || names.length === 0
-      ? { field: 'tls', message: notImported(missing) }
+      ? { field: 'tls', message: notCoveredMessage(missing) }
       : null
   }
 
@@ -231,7 +241,7 @@ export function faultOf(
   }
 
   if (wanted === null) return null
-  const isAcme = wanted.settings.directory !== OWN_CA
+  const isAcme = wanted.settings.directory !== INTERNAL_CA
   const fault =
     whyNotStorable(index, need) ?? (isAcme ? acmeFault(index, wanted, site, permissions) : null)
   return fault === null ? null : { field: 'tls', message: fault }
@@ -240,12 +250,12 @@ export function faultOf(
 /** Returns why the certificate cannot be ordered from its ACME CA, or null if it can. */
 function acmeFault(
   { state }: CertificateIndex,
-  wanted: Wanted,
+  wanted: WantedCertificate,
   site: SiteTls,
   permissions: OrderPermissions,
 ): string | null {
   const { directory, dns } = wanted.settings
-  const internal = wanted.names.find(isInternal)
+  const internal = wanted.names.find(isInternalName)
   if (internal !== undefined && isPublicCa(directory))
     return `no public CA issues a certificate for ${internal}. Make it a site of its own, or choose the internal CA (--tls internal) or a private ACME directory`
 

@@ -10,7 +10,7 @@ import type { SiteTls } from '../../../model/sites/certificate.ts'
 import { siteDigest } from '../compiled/messages.ts'
 import type { RunningGeneration } from '../compiled/source.ts'
 import type { GatewayReport } from '../messages.ts'
-import { type CertificateIndex, namesOf } from './needs.ts'
+import { allSiteNames, type CertificateIndex } from './needs.ts'
 
 /** A new certificate may take this long to reach nginx before that is a problem. */
 export const GRACE_MS = 5_000
@@ -101,7 +101,7 @@ function missingIn(facts: GatewayFacts): SitesWithoutCertificate {
   const withFile = new Set(generation?.fixed.map(([host]) => host))
 
   for (const [id, site] of sites) {
-    const names = namesOf(id, site)
+    const names = allSiteNames(id, site)
     // If nginx reads a site's certificate from a file, handshakes do not fail: until the next
     // reload, nginx serves the earlier certificate.
     if (names.some(name => withFile.has(name))) continue

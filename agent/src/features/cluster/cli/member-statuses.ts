@@ -151,7 +151,7 @@ export async function fetchStatusAsNode(
   local: Config,
   raftBind = localAddress(local.transport.listen),
 ): Promise<Status | null> {
-  return parsed(await askAsNode(local, raftBind))
+  return parseBodyIfOk(await askAsNode(local, raftBind))
 }
 
 /** Like `fetchStatusAsNode`, for any path of the agent on this host. */
@@ -160,10 +160,12 @@ export async function fetchAsNode<Reply>(
   path: string,
   timeoutMs: number,
 ): Promise<Reply | null> {
-  return parsed(await askAsNode(local, localAddress(local.transport.listen), path, timeoutMs))
+  return parseBodyIfOk(
+    await askAsNode(local, localAddress(local.transport.listen), path, timeoutMs),
+  )
 }
 
-function parsed<Reply>(answer: AgentResponse | undefined): Reply | null {
+function parseBodyIfOk<Reply>(answer: AgentResponse | undefined): Reply | null {
   return answer?.status === 200 ? JSON.parse(answer.body) : null
 }
 
@@ -171,7 +173,7 @@ function parsed<Reply>(answer: AgentResponse | undefined): Reply | null {
  * Returns true if the member at this Raft port says that the local node is no longer a member: it
  * refuses the node's key, or it is up to date and does not list the node.
  */
-export async function isRemovedAt(local: Config, raftBind: string): Promise<boolean> {
+export async function memberReportsRemoval(local: Config, raftBind: string): Promise<boolean> {
   const answer = await askAsNode(local, raftBind)
   if (answer?.status !== 200) return answer?.status === 403
   const { ready, members } = JSON.parse(answer.body) as Status

@@ -19,7 +19,12 @@ import {
   type ReportedProblem,
   rootCauses,
 } from '../../../model/problems.ts'
-import { adviceFor, type Condition, type EdgeFleet, edgeProblemsIn } from '../../fleet/commands.ts'
+import {
+  adviceFor,
+  type Condition,
+  type EdgeFleet,
+  problemsByTrouble,
+} from '../../fleet/commands.ts'
 import { problemsText } from '../../secure/commands.ts'
 import {
   isCutOffEdge,
@@ -28,12 +33,14 @@ import {
   type Status,
 } from './member-statuses.ts'
 
-type Reported = ReportedProblem & Pick<FeatureProblem, 'name' | 'remedy'>
+type ProblemWithRemedy = ReportedProblem & Pick<FeatureProblem, 'name' | 'remedy'>
 
 type MemberProblem = ReportedProblem & Pick<Condition, 'alert' | 'remedy'>
 
 /** An element of `problems` of `status --json`. */
-export type StatusProblem = Omit<Reported, 'detail'> & Listing & Pick<FeatureProblem, 'risk'>
+export type StatusProblem = Omit<ProblemWithRemedy, 'detail'> &
+  Listing &
+  Pick<FeatureProblem, 'risk'>
 
 /**
  * The alerts that the list of problems leaves out, because other parts of the output show them: the
@@ -67,7 +74,7 @@ export function statusProblems(
   const featureProblems = PROBLEM_SOURCES.flatMap(source =>
     nodes.flatMap(({ id, status }) =>
       (status?.[source]?.problems ?? []).map(
-        ({ risk, ...problem }: FeatureProblem): Reported => ({
+        ({ risk, ...problem }: FeatureProblem): ProblemWithRemedy => ({
           ...problem,
           alert: featureAlert(source, problem.name),
           node: id,
@@ -78,7 +85,7 @@ export function statusProblems(
     ),
   )
 
-  const isTakeover = ({ alert }: Reported): boolean => alert === 'RaftNginxTakeover'
+  const isTakeover = ({ alert }: ProblemWithRemedy): boolean => alert === 'RaftNginxTakeover'
   const reported = [
     // In a takeover, one voter removes the others and continues alone. The problems after it come
     // first, because they may mean that two clusters accept writes.
@@ -130,7 +137,7 @@ function ruleLines(problem: StatusProblem, all: readonly StatusProblem[]): strin
 }
 
 /** Returns the problems of members that are down or not ready, and of a missing leader. */
-function memberProblems(first: Status, nodes: readonly MemberStatus[]): Reported[] {
+function memberProblems(first: Status, nodes: readonly MemberStatus[]): ProblemWithRemedy[] {
   // An edge that reaches no member cannot tell whether the members are down.
   if (isCutOffEdge(first, nodes)) return []
   const problems = nodes.flatMap(({ id, status }): MemberProblem[] => {
@@ -150,12 +157,12 @@ function memberProblems(first: Status, nodes: readonly MemberStatus[]): Reported
 }
 
 /** Adds the standard remedy for the alert, unless the problem has its own. */
-function withAdvice(problem: MemberProblem): Reported {
+function withAdvice(problem: MemberProblem): ProblemWithRemedy {
   const remedy = problem.remedy ?? adviceFor(problem).remedy.replaceAll('`', '"')
   return { ...problem, name: problem.alert, remedy }
 }
 
-function healthProblems({ id, status }: MemberStatus): Reported[] {
+function healthProblems({ id, status }: MemberStatus): ProblemWithRemedy[] {
   return (status?.health?.problems ?? []).map(problem => {
     // If the alert's standard title has the placeholder `…`, the alert is about a single node. The
     // node's name is then put before the detail.
@@ -166,7 +173,10 @@ function healthProblems({ id, status }: MemberStatus): Reported[] {
 }
 
 /** Returns the problems that visitors notice, as members and edges report them. */
-function servingProblems(nodes: readonly MemberStatus[], edges: EdgeFleet | null): Reported[] {
+function servingProblems(
+  nodes: readonly MemberStatus[],
+  edges: EdgeFleet | null,
+): ProblemWithRemedy[] {
   const reported = [
     ...nodes.flatMap(({ id, status }) =>
       (status?.serving?.problems ?? []).map(problem => ({ ...problem, node: id })),
@@ -180,7 +190,7 @@ function servingProblems(nodes: readonly MemberStatus[], edges: EdgeFleet | null
   }))
 }
 
-function ruleProblems({ id, status }: MemberStatus): Reported[] {
+function ruleProblems({ id, status }: MemberStatus): ProblemWithRemedy[] {
   const rules = status?.rules
   const alert = rules?.hasNginx && hasProblem(rules) ? alertOf(rules) : null
   if (!rules || alert === null) return []
@@ -198,8 +208,8 @@ function ruleProblems({ id, status }: MemberStatus): Reported[] {
  * Returns the problems of the edges. If the agent that was asked is itself an edge, its own problem
  * comes first.
  */
-function edgeProblems({ me, tree }: Status, edges: EdgeFleet | null): Reported[] {
-  const all = (edges ? edgeProblemsIn(edges) : []).map(({ alert, trouble, detail }) => ({
+function edgeProblems({ me, tree }: Status, edges: EdgeFleet | null): ProblemWithRemedy[] {
+  const all = (edges ? problemsByTrouble(edges) : []).map(({ alert, trouble, detail }) => ({
     name: alert,
     alert,
     node: null,

@@ -10,7 +10,7 @@ import type { EdgeFleet } from '../../fleet/commands.ts'
 import type { MemberStatus } from './member-statuses.ts'
 
 /** A problem that visitors notice. `alert` is its type, and `node` the gateway that reports it. */
-type Reported = Pick<ServingProblem, 'site' | 'pool'> & {
+type ReportedServingProblem = Pick<ServingProblem, 'site' | 'pool'> & {
   readonly alert: string
   readonly node: string
 }
@@ -21,7 +21,7 @@ type Reported = Pick<ServingProblem, 'site' | 'pool'> & {
  * @param members the members that are gateways
  */
 export function sitesLine(members: readonly MemberStatus[], edges: EdgeFleet | null): string {
-  const reported: Reported[] = [
+  const reported: ReportedServingProblem[] = [
     ...members.flatMap(({ id, status }) =>
       (status?.serving?.problems ?? []).map(problem => ({ ...problem, node: id })),
     ),
@@ -43,7 +43,7 @@ export function sitesLine(members: readonly MemberStatus[], edges: EdgeFleet | n
   const unknownEdges = edges?.failure ? edges.total : (edges?.off ?? 0)
   const known = total - unknown.length - unknownEdges
 
-  const failures = failuresOf(reported)
+  const failures = failurePhrases(reported)
   const served = failures.length === 0 && known > 0 ? [servedText(known, total)] : []
   const unreported = [
     ...(unknown.length > 0 ? [namesText(unknown.map(({ id }) => id))] : []),
@@ -61,7 +61,7 @@ function servedText(serving: number, total: number): string {
 }
 
 /** Returns one phrase for each type of failure, with the affected sites, pools or gateways. */
-function failuresOf(reported: readonly Reported[]): string[] {
+function failurePhrases(reported: readonly ReportedServingProblem[]): string[] {
   const phrase = (
     alert: string,
     field: 'site' | 'pool' | 'node',

@@ -14,7 +14,7 @@
  */
 import { formatTable } from '../../../cli/context.ts'
 import type { Tolerance } from '../../../model/tolerance.ts'
-import { type EdgeFleet, edgeLines } from '../../fleet/commands.ts'
+import { type EdgeFleet, edgeSummaryLines } from '../../fleet/commands.ts'
 import { ownEdgeLines } from './edge-status.ts'
 import {
   type ConfigSyncState,
@@ -47,7 +47,7 @@ export function statusText(view: ClusterView): string {
   )
   const sections = [
     summaryLines(view, gateways),
-    edges ? edgeLines(edges) : [],
+    edges ? edgeSummaryLines(edges) : [],
     [membersTable(nodes)],
     rulesText(gateways),
   ]

@@ -8,7 +8,7 @@ import { parseEndpoint } from '../../../cli/endpoint.ts'
 import { localAddress, requireConfig } from '../../../cli/local-agent.ts'
 import { isEdge } from '../../../config/tree.ts'
 import { type Tolerance, toleranceOf } from '../../../model/tolerance.ts'
-import { detailLines, type EdgeFleet } from '../../fleet/commands.ts'
+import { type EdgeFleet, edgeDetailLines } from '../../fleet/commands.ts'
 import { fetchEdge, fetchEdges, readinessIfRefused } from './edge-status.ts'
 import { fetchMemberStatuses, type MemberStatus, type Status } from './member-statuses.ts'
 import { problemLines, statusProblems } from './problems.ts'
@@ -30,7 +30,7 @@ export async function status(
 
   if (edge !== undefined) {
     const detail = await fetchEdge(client, local, edge)
-    return printResult(context, detail, detailLines(detail).join('\n'))
+    return printResult(context, detail, edgeDetailLines(detail).join('\n'))
   }
 
   // Start fetching the edges as soon as the first status has arrived, in parallel with the other

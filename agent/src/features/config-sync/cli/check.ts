@@ -13,7 +13,7 @@ import { withStoredCertificates } from '../companion/certificate-files.ts'
 import type { ReleaseLayout } from '../companion/release-files.ts'
 import { ReleaseNginx } from '../companion/release-nginx.ts'
 import { ReleaseStore } from '../companion/release-store.ts'
-import { layoutOf, readFiles } from './directory.ts'
+import { readFiles, requireValidLayout } from './directory.ts'
 
 interface CheckOptions {
   readonly main?: string
@@ -28,7 +28,7 @@ export async function check(
   { main, nginx, link }: CheckOptions,
 ): Promise<void> {
   // The layout has the files under the paths that they would have in a release.
-  const layout = layoutOf(readFiles(directory), '')
+  const layout = requireValidLayout(readFiles(directory), '')
   const files = [...layout.files.keys()]
   if (main !== undefined) await testWithNginx(layout, { main: resolve(main), nginx, link })
   const tested = main === undefined ? '' : ', and nginx accepts them'

@@ -33,7 +33,7 @@ export interface MemberStatus {
  * The configuration keys at one log index, both as the store returns them (`rows`) and as files by
  * name.
  */
-export interface Stored {
+export interface StoredFiles {
   readonly prefix: string
   readonly index: number
   readonly rows: readonly KvRow[]
@@ -65,7 +65,10 @@ export function requirePrefix(members: readonly MemberStatus[]): string {
  * /etc/nginx, and files from a push of any other directory. The result's `files` has only one kind.
  * @param ofNginxFolder true selects the files from /etc/nginx
  */
-export async function fetchStored(context: Context, ofNginxFolder = false): Promise<Stored> {
+export async function fetchStoredFiles(
+  context: Context,
+  ofNginxFolder = false,
+): Promise<StoredFiles> {
   const prefix = requirePrefix(await fetchMembers(context))
   const { index, rows } = await readPrefix(context.client, prefix)
   const allFiles = rows.map(({ key, value }) => [key.slice(prefix.length), value] as const)
@@ -78,7 +81,7 @@ export async function fetchStored(context: Context, ofNginxFolder = false): Prom
  * Calls `/v1/structure/<path>`, with POST if there is a body. Returns null if the endpoint keeps no
  * revisions, as in a cluster that is being upgraded.
  */
-export async function askRevisions<T>(
+export async function tryRevisionRoute<T>(
   { client }: Context,
   path: string,
   body?: object,
@@ -92,7 +95,7 @@ export async function askRevisions<T>(
   if (answer.status === 200) return parseBody<T>(answer)
 
   const error = answerError(answer)
-  if (error.code === 'BODY_TOO_LARGE') throw tooLarge()
+  if (error.code === 'BODY_TOO_LARGE') throw filesTooLargeError()
 
   // These responses mean that the route is not available: nginx has refused the path itself, config
   // sync is off, or the agent is too old.
@@ -103,12 +106,12 @@ export async function askRevisions<T>(
 }
 
 /** Like `tryRevisionRoute`, but fails if the endpoint keeps no revisions. */
-export async function requireRevisions<T>(
+export async function callRevisionRoute<T>(
   context: Context,
   path: string,
   body?: object,
 ): Promise<T> {
-  const answer = await askRevisions<T>(context, path, body)
+  const answer = await tryRevisionRoute<T>(context, path, body)
   if (answer === null) throw failure(NO_REVISIONS)
   return answer
 }
@@ -122,15 +125,15 @@ export async function fetchFleetStatus(
   context: Context,
   asksEdges = false,
 ): Promise<FleetStatus | null> {
-  const status = await askRevisions<FleetStatus>(context, asksEdges ? 'status?edges' : 'status')
+  const status = await tryRevisionRoute<FleetStatus>(context, asksEdges ? 'status?edges' : 'status')
   return status?.gateways === undefined ? null : status
 }
 
 export function sendRollback(context: Context, request: RollbackRequest): Promise<ChangeResult> {
-  return requireRevisions(context, 'rollback', request)
+  return callRevisionRoute(context, 'rollback', request)
 }
 
-export function tooLarge(): Error {
+export function filesTooLargeError(): Error {
   return failure(
     'the files are too large for one transaction (limits.body_bytes_max); push them in several parts',
   )

@@ -59,7 +59,10 @@ export function readFiles(directory: string): Files {
  * for nginx. `prefix` turns a file's name into its key in the store.
  * @throws CommandError that lists all invalid files
  */
-export function layoutOf(files: Files, prefix: string): Extract<ReleaseLayout, { kind: 'files' }> {
+export function requireValidLayout(
+  files: Files,
+  prefix: string,
+): Extract<ReleaseLayout, { kind: 'files' }> {
   const rows = [...files].map(([name, value]) => ({ key: prefix + name, value }))
   const layout = layOutRelease(rows, prefix)
   if (layout.kind === 'faults') throw failure(layout.faults.join('\n'))

@@ -10,14 +10,14 @@ import { namesText } from '../../../model/gateways/progress-text.ts'
 import type { FileCheckReply, FileQuestion } from '../api-types.ts'
 import { hostPathOf } from '../companion/release-files.ts'
 import { type Edits, type Files, hashOf, printable } from '../revisions/files.ts'
-import { askRevisions, type Stored } from './cluster.ts'
+import { type StoredFiles, tryRevisionRoute } from './cluster.ts'
 import type { NginxFolder } from './nginx-folder.ts'
 
 interface Push {
   /** The pushed /etc/nginx. It is null for a push of any other directory, which needs no check. */
   readonly source: NginxFolder | null
   /** The files that the cluster has now. */
-  readonly stored: Stored
+  readonly stored: StoredFiles
   /** The new content of each changed file, by name. Null deletes the file. */
   readonly edits: Edits
 }
@@ -33,7 +33,7 @@ export async function checkGatewayFiles(
   isForced: boolean,
 ): Promise<void> {
   if (source === null) return
-  const question = questionOf(source, stored.files, edits)
+  const question = buildFileQuestion(source, stored.files, edits)
   if (question.needed.length + question.added.length === 0) return
 
   const warn = (line: string) => context.stderr.write(printable(`warning: ${line}\n`))
@@ -43,11 +43,13 @@ export async function checkGatewayFiles(
     client: context.client.with({ mayWrite: true, timeoutMs: 20_000 }),
   }
   // This calls `/v1/structure/check`. The result is null if the agent lacks that route.
-  const reply = await askRevisions<FileCheckReply>(checkContext, 'check', question).catch(error => {
-    if (!(error instanceof CommandError) || error.status !== 403) throw error
-    warn("the files of the other gateways were not checked: that needs an administrator's token")
-    return { gateways: [] }
-  })
+  const reply = await tryRevisionRoute<FileCheckReply>(checkContext, 'check', question).catch(
+    error => {
+      if (!(error instanceof CommandError) || error.status !== 403) throw error
+      warn("the files of the other gateways were not checked: that needs an administrator's token")
+      return { gateways: [] }
+    },
+  )
   if (reply === null)
     throw failure(
       `to push ${source.folder}, run "sudo raft-nginx host refresh --config-sync" on every host, with version 1.4 or later`,
@@ -72,7 +74,11 @@ export async function checkGatewayFiles(
 }
 
 /** Lists the paths that the changed files need, and the files that are new to the cluster. */
-function questionOf({ needs, folder }: NginxFolder, stored: Files, edits: Edits): FileQuestion {
+function buildFileQuestion(
+  { needs, folder }: NginxFolder,
+  stored: Files,
+  edits: Edits,
+): FileQuestion {
   const needed = new Set([...edits.keys()].flatMap(name => needs.get(name) ?? []))
   const added = [...edits].flatMap(([name, content]) =>
     content === null || stored.has(name)

@@ -25,7 +25,7 @@ import {
 import { refusalOf, testInPlace } from '../../../nginx/mirrored-test.ts'
 import { COMPANION_DEFAULTS } from '../companion/command.ts'
 import { isInCertbotFolder } from '../companion/host-files.ts'
-import { FOLDER_FOR, readersOfFile } from '../companion/readers.ts'
+import { FOLDER_BY_READERS, readersOfFile } from '../companion/readers.ts'
 import { hostPathOf, isGenerated } from '../companion/release-files.ts'
 import type { Files } from '../revisions/files.ts'
 
@@ -168,7 +168,7 @@ class FileCollector {
    * `etc-root`, according to who may read the file.
    */
   #setFile(name: string, path: string): string {
-    const top = FOLDER_FOR[readersOfFile(path, this.#folder)]
+    const top = FOLDER_BY_READERS[readersOfFile(path, this.#folder)]
     return this.#set(`${top}/${name}`, readFileSync(path))
   }
 

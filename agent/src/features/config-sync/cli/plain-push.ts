@@ -7,7 +7,7 @@ import { randomUUID } from 'node:crypto'
 import { answerError, type Client, jsonRequest } from '../../../cli/client.ts'
 import { failure } from '../../../cli/command-error.ts'
 import type { Edits } from '../revisions/files.ts'
-import { type Stored, tooLarge } from './cluster.ts'
+import { filesTooLargeError, type StoredFiles } from './cluster.ts'
 
 /** Maximum number of operations in a transaction. */
 const OPERATIONS_MAX = 128
@@ -19,7 +19,7 @@ const OPERATIONS_MAX = 128
  */
 export async function writeKeys(
   client: Client,
-  { prefix, rows }: Stored,
+  { prefix, rows }: StoredFiles,
   edits: Edits,
 ): Promise<void> {
   if (edits.size === 0) return
@@ -44,6 +44,6 @@ export async function writeKeys(
       'another client has changed some of these keys at the same time; nothing was written, push again',
     )
   }
-  if (answer.status === 413) throw tooLarge()
+  if (answer.status === 413) throw filesTooLargeError()
   if (answer.status !== 200) throw answerError(answer)
 }

@@ -20,7 +20,7 @@ import { configSyncText } from '../../cluster/commands.ts'
 import type { EdgesState, FleetStatus, TrialPush } from '../api-types.ts'
 import { printable } from '../revisions/files.ts'
 import type { MemberStatus } from './cluster.ts'
-import { fetchFleetStatus, fetchMembers, requirePrefix, requireRevisions } from './cluster.ts'
+import { callRevisionRoute, fetchFleetStatus, fetchMembers, requirePrefix } from './cluster.ts'
 
 const POLL_MS = 200
 const EDGE_POLL_MS = 500
@@ -39,7 +39,7 @@ const OFFLINE = finding('offline', EDGE_OFFLINE)
 /** After one gateway has rejected a change, the others get this long to report their own result. */
 const AFTER_REJECTION_MS = 3_000
 
-interface Results {
+interface GatewayStatuses {
   readonly members: readonly MemberStatus[]
   readonly edges: readonly EdgesState[]
 }
@@ -67,7 +67,7 @@ export async function status(context: Context): Promise<void> {
 
 function printStatus(
   context: Context,
-  { members, edges }: Results,
+  { members, edges }: GatewayStatuses,
   {
     canary,
     lines = [],
@@ -115,7 +115,7 @@ export function trialText({ node, state, author, reason, healthyForMs }: TrialPu
  */
 export async function followTrial(context: Context, started: TrialPush): Promise<FleetStatus> {
   context.stderr.write(`${trialText(started)}. It continues even if this command ends\n`)
-  const read = () => requireRevisions<FleetStatus>(context, 'status')
+  const read = () => callRevisionRoute<FleetStatus>(context, 'status')
   const last = await waitFor({
     first: await read(),
     read,
@@ -133,7 +133,7 @@ export async function followTrial(context: Context, started: TrialPush): Promise
   return last
 }
 
-interface Wait {
+interface ConfigWait {
   /** The log index of the configuration that the gateways must run. */
   readonly index: number
   readonly timeoutMs: number
@@ -149,7 +149,10 @@ interface Wait {
 }
 
 /** Polls the members until each has a result for the index, or until the timeout. */
-export async function awaitResults(context: Context, wait: Wait): Promise<readonly MemberStatus[]> {
+export async function awaitResults(
+  context: Context,
+  wait: ConfigWait,
+): Promise<readonly MemberStatus[]> {
   const startedAt = performance.now()
   const read = () => fetchMembers(context)
   const limitAfterRejection = rejectionLimiter()
@@ -173,7 +176,7 @@ export async function awaitResults(context: Context, wait: Wait): Promise<readon
 }
 
 /** Like `awaitResults`, for the edges that respond. */
-async function awaitEdges(context: Context, wait: Wait): Promise<readonly EdgesState[]> {
+async function awaitEdges(context: Context, wait: ConfigWait): Promise<readonly EdgesState[]> {
   const read = async () => (await fetchFleetStatus(context, true))?.edges ?? []
   const limitAfterRejection = rejectionLimiter()
   return waitFor({
@@ -205,7 +208,7 @@ function rejectionLimiter(): (verdict: Verdict, waitedMs: number) => number {
 export async function reportResults(
   context: Context,
   members: readonly MemberStatus[],
-  wait: Wait & { readonly begunAt: number },
+  wait: ConfigWait & { readonly begunAt: number },
 ): Promise<void> {
   const { index, timeoutMs, begunAt } = wait
   const leftMs = isRejected(configVerdict({ members, edges: [] }, wait))
@@ -256,7 +259,7 @@ function isRejected({ failures }: Verdict): boolean {
 }
 
 /** Decides whether the configuration is active. Members without config sync do not count. */
-function configVerdict({ members, edges }: Results, wait: Wait): Verdict {
+function configVerdict({ members, edges }: GatewayStatuses, wait: ConfigWait): Verdict {
   const groups = [
     ...members.flatMap(({ id, status }) => {
       if (status !== null && !status.structure) return []
@@ -283,7 +286,7 @@ function configVerdict({ members, edges }: Results, wait: Wait): Verdict {
 function findingFor(
   nodes: readonly string[],
   { state, tried }: Pick<EdgesState, 'state' | 'tried'>,
-  { index, canary }: Wait,
+  { index, canary }: ConfigWait,
 ): Finding | null {
   const trialIndex = canary && nodes.includes(canary.node) ? canary.index : 0
   if ((tried ?? -1) < Math.max(index, trialIndex)) return NOT_TRIED

@@ -21,7 +21,7 @@ import {
   manifestOf,
   printable,
 } from '../revisions/files.ts'
-import { fetchFleetStatus, fetchStored } from './cluster.ts'
+import { fetchFleetStatus, fetchStoredFiles } from './cluster.ts'
 import { isHidden, readBase, readFiles, writeBase } from './directory.ts'
 
 interface PullOptions {
@@ -34,7 +34,7 @@ export async function pull(
   directory: string,
   { force, keep }: PullOptions,
 ): Promise<void> {
-  const { index, files: storedFiles } = await fetchStored(context)
+  const { index, files: storedFiles } = await fetchStoredFiles(context)
   // `history` is a random id of this cluster's revisions. A directory keeps one base for each such
   // id.
   const history = (await fetchFleetStatus(context))?.history ?? null

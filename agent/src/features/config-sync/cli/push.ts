@@ -20,7 +20,7 @@ import { type Context, printResult } from '../../../cli/context.ts'
 import { claimedAuthor } from '../../../cli/notes.ts'
 import type { FileDiff, FleetStatus, PushResult, Revision } from '../api-types.ts'
 import { readPrefix } from '../companion/agent.ts'
-import { TAKEN_NAME } from '../companion/taken-names.ts'
+import { TAKEN_NAME_MESSAGE } from '../companion/taken-names.ts'
 import {
   diffFiles,
   type Edits,
@@ -35,14 +35,14 @@ import {
 import type { PushRequest } from '../revisions/requests.ts'
 import type { MemberStatus } from './cluster.ts'
 import {
-  askRevisions,
   fetchFleetStatus,
-  fetchStored,
+  fetchStoredFiles,
   NO_REVISIONS,
-  type Stored,
+  type StoredFiles,
   sendRollback,
+  tryRevisionRoute,
 } from './cluster.ts'
-import { type Base, layoutOf, readBase, readFiles, writeBase } from './directory.ts'
+import { type Base, readBase, readFiles, requireValidLayout, writeBase } from './directory.ts'
 import { checkGatewayFiles } from './gateway-files.ts'
 import { isNginxFolder, type NginxFolder, readNginxFolder } from './nginx-folder.ts'
 import { writeKeys } from './plain-push.ts'
@@ -68,7 +68,7 @@ interface Plan {
   readonly directory: string
   readonly options: PushOptions
   /** The files in the cluster. */
-  readonly stored: Stored
+  readonly stored: StoredFiles
   /** The files in the directory. */
   readonly local: Files
   readonly edits: Edits
@@ -173,11 +173,11 @@ async function makePlan(context: Context, directory: string, options: PushOption
   }
 
   const isFolder = isNginxFolder(directory)
-  const stored = await fetchStored(context, isFolder)
+  const stored = await fetchStoredFiles(context, isFolder)
   const source = isFolder ? await readNginxFolder(directory, stored.files.keys()) : null
   const local = source?.files ?? readFiles(directory)
   // This call throws if a file is invalid, so the push is refused before anything is written.
-  layoutOf(local, stored.prefix)
+  requireValidLayout(local, stored.prefix)
 
   // A push of /etc/nginx always deletes the stored files that the folder lacks. Otherwise a
   // `server` block that the operator has disabled here would stay enabled on the other hosts.
@@ -192,7 +192,7 @@ async function makePlan(context: Context, directory: string, options: PushOption
     edits: editsBetween(stored.files, desired),
     diff: await diffFiles(stored.files, desired),
     base: isFolder
-      ? await runningBase(context, stored, options)
+      ? await fetchRunningBase(context, stored, options)
       : readBase(directory, status?.history ?? null),
     status,
   }
@@ -202,9 +202,9 @@ async function makePlan(context: Context, directory: string, options: PushOption
  * Returns the base for a push of /etc/nginx. The companion keeps that folder up to date, so its
  * base is the configuration that this host's nginx runs.
  */
-async function runningBase(
+async function fetchRunningBase(
   { client }: Context,
-  stored: Stored,
+  stored: StoredFiles,
   { canary }: PushOptions,
 ): Promise<Base> {
   const { me, structure } = await client.get<MemberStatus['status'] & { me: { id: string } }>(
@@ -238,7 +238,7 @@ async function sendPush(context: Context, plan: Plan): Promise<PushResult> {
     const writeContext = { ...context, client: context.client.with({ mayWrite: true }) }
     const result =
       plan.status &&
-      (await askRevisions<PushResult>(writeContext, 'push', requestOf(context, plan)))
+      (await tryRevisionRoute<PushResult>(writeContext, 'push', buildPushRequest(context, plan)))
     if (result) return result
   } catch (error) {
     // A preview or an empty push must work with a read-only token. It then skips the conflict
@@ -258,7 +258,10 @@ function isDenied(error: unknown): boolean {
   return error instanceof CommandError && (error.status === 401 || error.status === 403)
 }
 
-function requestOf(context: Context, { directory, options, edits, base }: Plan): PushRequest {
+function buildPushRequest(
+  context: Context,
+  { directory, options, edits, base }: Plan,
+): PushRequest {
   const { author, message = '', force = false } = options
   const { canary, healthyFor: healthyForMs = HEALTHY_FOR_MS, probe: probes = [] } = options
   const known = [...(base?.files ?? [])]
@@ -350,7 +353,9 @@ async function undoIfNameIsTaken(
     const lines = (tried ?? -1) >= index ? (error ?? '').split('\n') : []
     return lines
       .filter(
-        line => line.includes(TAKEN_NAME) && changes.some(({ name }) => line.includes(`${name}: `)),
+        line =>
+          line.includes(TAKEN_NAME_MESSAGE) &&
+          changes.some(({ name }) => line.includes(`${name}: `)),
       )
       .map(line => `${id}: ${line}\n`)
   })

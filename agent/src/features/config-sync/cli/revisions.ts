@@ -21,7 +21,7 @@ import type {
   RevisionList,
 } from '../api-types.ts'
 import { diffFiles, formatDiff, printable } from '../revisions/files.ts'
-import { fetchStored, requireRevisions, sendRollback } from './cluster.ts'
+import { callRevisionRoute, fetchStoredFiles, sendRollback } from './cluster.ts'
 import { readFiles } from './directory.ts'
 import { isNginxFolder, readNginxFolder } from './nginx-folder.ts'
 import { awaitResults, reportResults, trialText } from './progress.ts'
@@ -38,8 +38,11 @@ const FILES_SHOWN = 10
 
 export async function log(context: Context, { limit }: { readonly limit?: number }): Promise<void> {
   // `callRevisionRoute` calls `/v1/structure/<path>`, and fails if the agent keeps no revisions.
-  const { gateways, canary } = await requireRevisions<FleetStatus>(context, 'status')
-  const revisions = (await requireRevisions<RevisionList>(context, 'log')).revisions.slice(0, limit)
+  const { gateways, canary } = await callRevisionRoute<FleetStatus>(context, 'status')
+  const revisions = (await callRevisionRoute<RevisionList>(context, 'log')).revisions.slice(
+    0,
+    limit,
+  )
   const entries = revisions.map(revision => revisionText(revision, gateways))
   if (canary !== null && canary.state !== 'promoted') entries.unshift(trialText(canary))
   printResult(context, { revisions }, entries.join('\n\n') || 'no revisions')
@@ -106,13 +109,13 @@ async function fetchDiff(
       throw usageError(
         'give a directory, or one or two revisions, but not a directory and a revision together',
       )
-    const { files } = await fetchStored(context, isNginxFolder(first))
+    const { files } = await fetchStoredFiles(context, isNginxFolder(first))
     if (!isNginxFolder(first)) return diffFiles(files, readFiles(first))
     return diffFiles(files, (await readNginxFolder(first, files.keys())).files)
   }
 
   const query = second === undefined ? `?to=${first}` : `?from=${first}&to=${second}`
-  return (await requireRevisions<RevisionDiff>(context, `diff${first === undefined ? '' : query}`))
+  return (await callRevisionRoute<RevisionDiff>(context, `diff${first === undefined ? '' : query}`))
     .files
 }
 
@@ -132,7 +135,7 @@ export async function rollback(
   if (!options.wait) return reportChange(context, { summary: [text], json: result })
 
   if (!context.json) context.stderr.write(`${text}\n`)
-  const { index } = revision ?? (await fetchStored(context))
+  const { index } = revision ?? (await fetchStoredFiles(context))
   const wait = {
     index,
     timeoutMs: options.within,
@@ -145,7 +148,7 @@ export async function rollback(
 }
 
 async function previewRollback(context: Context, requested: number | undefined): Promise<void> {
-  const { newest, canary } = await requireRevisions<FleetStatus>(context, 'status')
+  const { newest, canary } = await callRevisionRoute<FleetStatus>(context, 'status')
   const from = newest?.number ?? 0
   const trial = canary?.state === 'running' ? canary : null
   if (requested === undefined && trial === null && from < 2)
@@ -154,7 +157,7 @@ async function previewRollback(context: Context, requested: number | undefined):
 
   // Without a number, a rollback withdraws the running trial push, or else goes back one revision.
   const to = requested ?? (trial ? from : from - 1)
-  const { files } = await requireRevisions<RevisionDiff>(context, `diff?from=${from}&to=${to}`)
+  const { files } = await callRevisionRoute<RevisionDiff>(context, `diff?from=${from}&to=${to}`)
   const summary = [
     ...(trial ? [printable(`${did(context, 'withdraw')} the trial push on ${trial.node}`)] : []),
     files.length === 0

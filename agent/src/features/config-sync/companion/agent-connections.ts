@@ -27,7 +27,7 @@ const ACCEPT_PAUSES_MS = [20, 100, 500, 2_000]
  * @param agentUid returns the agent's user id, or null if it is unknown. With null, every listener
  * is trusted.
  */
-export function agentConnections(
+export function createTrustedConnections(
   agentUid: () => number | null,
   owners: Pick<TcpOwners, 'ofOtherEnd'> = new TcpOwners(),
 ): Agent {

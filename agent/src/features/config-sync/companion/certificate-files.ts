@@ -20,7 +20,7 @@ import type { SyncAgent } from './sync-loop.ts'
 
 const POLL_MS = 2_000
 /** This first line distinguishes the store's certificates from pushed files. */
-const MARK = '# From the certificate store of raft-nginx\n'
+const STORED_CERTIFICATE_MARK = '# From the certificate store of raft-nginx\n'
 
 interface CertificatePair {
   /** Path without the extension `.pem` or `.key`. */
@@ -41,7 +41,7 @@ export interface CertificateFilesOptions {
   readonly signal: AbortSignal
 }
 
-export class WithCertificateFiles implements SyncAgent {
+export class AgentWithCertificateFiles implements SyncAgent {
   readonly #options: CertificateFilesOptions
   /** Digest of the certificates that the agent has sent last. */
   #digest = ''
@@ -112,7 +112,7 @@ export class WithCertificateFiles implements SyncAgent {
       .map(({ name, fingerprint, chain, encryptedKey }) => ({
         path: `certs/${name.replace('*', '_')}`,
         fingerprint,
-        chain: MARK + chain,
+        chain: STORED_CERTIFICATE_MARK + chain,
         key: keyFromAgentsFile(keyFile, keyId, this.#options.agentUid()).decrypt(encryptedKey),
       }))
     this.#digest = digest
@@ -143,7 +143,7 @@ export function withStoredCertificates(files: ReleaseFiles, directory: string): 
   const folder = join(directory, 'certs')
   const stored = (existsSync(folder) ? readdirSync(folder) : [])
     .map(name => `certs/${name}`)
-    .filter(path => path.endsWith('.pem') && read(path).includes(MARK))
+    .filter(path => path.endsWith('.pem') && read(path).includes(STORED_CERTIFICATE_MARK))
     .flatMap(path => [path, path.replace(/pem$/, 'key')])
     .map(path => [path, { bytes: read(path), mode: 0o600, hasPlaceholders: false }] as const)
   return new Map([...stored, ...files])

@@ -26,14 +26,14 @@ import { plannedCrash } from '../../../os/planned-crash.ts'
 import { parseHostPort } from '../../../os/sockets.ts'
 import { agentUidOf } from '../../../platform/agent-user.ts'
 import { LocalAgent } from './agent.ts'
-import { agentConnections } from './agent-connections.ts'
-import { WithCertificateFiles } from './certificate-files.ts'
+import { createTrustedConnections } from './agent-connections.ts'
+import { AgentWithCertificateFiles } from './certificate-files.ts'
 import { ConfigSync, CRASH_POINTS } from './config-sync.ts'
 import { ReleaseNginx } from './release-nginx.ts'
 import { ReleaseStore } from './release-store.ts'
 import { DEFAULT_INTERVALS, runReportLoop, runSyncLoop, type SyncLoopOptions } from './sync-loop.ts'
 import { UpstreamAddresses } from './upstream-addresses.ts'
-import { WorkerBound } from './worker-bound.ts'
+import { OldWorkerLimiter } from './worker-bound.ts'
 
 interface CompanionOptions {
   readonly config?: string
@@ -113,13 +113,16 @@ async function companion(context: Context, options: CompanionOptions): Promise<v
   if (typeof onCrashPoint === 'string') throw usageError(onCrashPoint)
 
   const signal = context.interrupt()
-  const { store, nginx } = openNginx(options)
+  const { store, nginx } = createStoreAndNginx(options)
   const log = (line: string) => context.stderr.write(`companion: ${line}\n`)
   const config = agentConfig(context, options)
   // The owner of the data directory is the agent's user. The connections refuse a listener that
   // belongs to an untrusted user.
   const agentUid = () => config && agentUidOf(config.raftDir)
-  const endpoint = { ...localEndpoint(context, config), connections: agentConnections(agentUid) }
+  const endpoint = {
+    ...localEndpoint(context, config),
+    connections: createTrustedConnections(agentUid),
+  }
   const agent = new LocalAgent({ endpoint, signal })
 
   const changes = changeNotifier()
@@ -164,11 +167,11 @@ async function companion(context: Context, options: CompanionOptions): Promise<v
       log,
       signal,
       // This wrapper adds the cluster's stored certificates to the files.
-      agent: new WithCertificateFiles({ agent, client, agentUid, running, signal }),
+      agent: new AgentWithCertificateFiles({ agent, client, agentUid, running, signal }),
       intervals: { ...DEFAULT_INTERVALS, reloadGapMs, retryMs },
       // Reloads leave old workers behind. The default setting, `retire`, ends those that exceed the
       // limits.
-      oldWorkers: new WorkerBound({
+      oldWorkers: new OldWorkerLimiter({
         nginx,
         settings: config?.rules ?? { oldWorkers: 'retire' },
         now: () => performance.now(),
@@ -193,7 +196,7 @@ async function syncWhenAccepted(loop: SyncLoopOptions, agent: LocalAgent): Promi
 }
 
 /** Checks the path options, and returns the store of releases and the control of nginx. */
-function openNginx({ dir, main, link, nginx, prefix, pid }: CompanionOptions) {
+function createStoreAndNginx({ dir, main, link, nginx, prefix, pid }: CompanionOptions) {
   const directory = resolve(dir)
   if (!PLAIN_PATH.test(directory)) {
     throw usageError(

@@ -34,26 +34,26 @@ import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import { writeDurable } from '../../../nginx/linked-directories.ts'
 import type { FileAnswer, FileQuestion } from '../api-types.ts'
 import { hashOf, hasPrivateKey } from '../revisions/files.ts'
-import { MODE_FOR, type Readers, readersOfFile, readersOfKey } from './readers.ts'
+import { MODE_BY_READERS, type ReaderClass, readersOfFile, readersOfKey } from './readers.ts'
 import { HOST_FOLDERS, hostPathOf } from './release-files.ts'
 
 /**
  * What is at a path: a file, a symbolic link, or nothing (null). `readers` says who may read the
  * file: root, nginx's workers too, or everybody.
  */
-type Entry =
-  { readonly base64: string; readonly readers: Readers } | { readonly link: string } | null
+type PathEntry =
+  { readonly base64: string; readonly readers: ReaderClass } | { readonly link: string } | null
 
 interface PathRecord {
   /** What the host had at the path before config sync. */
-  readonly original: Entry
+  readonly original: PathEntry
   /** What config sync has put there last. */
-  readonly installed: Entry
+  readonly installed: PathEntry
 }
 
 export interface HostPlan {
   /** The new entry for each path that has to change. */
-  readonly edits: ReadonlyMap<string, Entry>
+  readonly edits: ReadonlyMap<string, PathEntry>
   /** A message for each file that was changed both on this host and in the cluster. */
   readonly conflicts: readonly string[]
   /** The content of `host-files.json` after the edits. */
@@ -166,7 +166,7 @@ export class HostFiles {
    * files whose content must differ in the mirror, by relative name. Absolute paths inside the
    * files are made relative, so that they point into the mirror. A deleted file becomes empty.
    */
-  mirrored({ edits }: HostPlan): Map<string, Buffer> {
+  contentsForMirror({ edits }: HostPlan): Map<string, Buffer> {
     const texts = new Map<string, Buffer>()
     if (edits.size === 0) return texts
     const nameOf = (path: string): string => {
@@ -190,7 +190,7 @@ export class HostFiles {
    * files that include them, and deletions come last. So nginx finds all included files even if a
    * crash interrupts the installation.
    */
-  #installOrder(path: string, entry: Entry): number {
+  #installOrder(path: string, entry: PathEntry): number {
     if (entry === null) return 3
     if (dirname(path) === this.#folder && path.endsWith('/nginx.conf')) return 2
     return ENABLING_FOLDERS.test(path) ? 1 : 0
@@ -200,7 +200,7 @@ export class HostFiles {
    * Reads the release's host files, by their path on this host. A link with an empty target means
    * that the path must not exist.
    */
-  #entriesOf(release: string): Map<string, Entry> {
+  #entriesOf(release: string): Map<string, PathEntry> {
     // `HOST_FOLDERS` are the release's folders for files from /etc/nginx: `etc`, `links` and so on.
     const files = HOST_FOLDERS.flatMap(folder => filesBelow(join(release, folder)))
     return new Map(
@@ -245,7 +245,7 @@ export function answerFileQuestion({ needed, added }: FileQuestion): FileAnswer 
  * Whether an entry is a link of this host's own certbot. Such a link is never replaced, because
  * certbot stops renewing a certificate if its link in `live` becomes a file.
  */
-function isCertbotLink(path: string, entry: Entry): boolean {
+function isCertbotLink(path: string, entry: PathEntry): boolean {
   return entry !== null && 'link' in entry && isInCertbotFolder(path)
 }
 
@@ -256,7 +256,7 @@ export function isInCertbotFolder(path: string): boolean {
 }
 
 /** Reads what is at a path now. @param folder the folder of nginx's main file */
-function entryAt(path: string, folder = dirname(path)): Entry {
+function entryAt(path: string, folder = dirname(path)): PathEntry {
   const stats = lstatSync(path, { throwIfNoEntry: false })
   if (stats?.isSymbolicLink()) return { link: readlinkSync(path) }
   if (!stats?.isFile()) return null
@@ -264,7 +264,7 @@ function entryAt(path: string, folder = dirname(path)): Entry {
 }
 
 /** Returns what is compared to detect an edit. The mode is left out: changing it is no edit. */
-function contentOf(entry: Entry): string | null {
+function contentOf(entry: PathEntry): string | null {
   return entry && ('link' in entry ? `link ${entry.link}` : entry.base64)
 }
 
@@ -272,12 +272,12 @@ function contentOf(entry: Entry): string | null {
  * Returns the steps that put an entry at a path. `takeFileStep` removes what is there.
  * @param group the group of nginx's workers
  */
-function stepsFor(path: string, entry: Entry, folder: string, group: string): Step[] {
+function stepsFor(path: string, entry: PathEntry, folder: string, group: string): Step[] {
   if (entry === null) return [takeFileStep(path)]
   if ('link' in entry) return [takeFileStep(path), linkStep(path, entry.link)]
   const bytes = Buffer.from(entry.base64, 'base64')
   const readers = hasPrivateKey(path, bytes) ? 'root' : entry.readers
-  const write = fileStep(path, bytes, MODE_FOR[readers])
+  const write = fileStep(path, bytes, MODE_BY_READERS[readers])
   const local = entryAt(path, folder)
   // An existing regular file with the right readers is overwritten, and keeps its owner and mode.
   // Anything else at the path is removed first, so nothing is written through a link.

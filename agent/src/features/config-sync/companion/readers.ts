@@ -12,18 +12,18 @@ import { isWithin } from '../../../config/installation-paths.ts'
 
 /** The classes, from the fewest readers to the most. `workers` is the group of nginx's workers. */
 const READERS = ['root', 'workers', 'all'] as const
-export type Readers = (typeof READERS)[number]
+export type ReaderClass = (typeof READERS)[number]
 
 /** The key of a file begins with one of these folders. */
-export const FOLDER_FOR = { root: 'etc-root', workers: 'etc-workers', all: 'etc' } as const
-export const MODE_FOR = { root: 0o600, workers: 0o640, all: 0o644 } as const
+export const FOLDER_BY_READERS = { root: 'etc-root', workers: 'etc-workers', all: 'etc' } as const
+export const MODE_BY_READERS = { root: 0o600, workers: 0o640, all: 0o644 } as const
 
 /** The permission bits of other users: to read a file, and to enter a directory. */
 const READ = 0o4
 const ENTER = 0o1
 
-export function readersOfKey(name: string): Readers {
-  return READERS.find(readers => name.startsWith(`${FOLDER_FOR[readers]}/`)) ?? 'root'
+export function readersOfKey(name: string): ReaderClass {
+  return READERS.find(readers => name.startsWith(`${FOLDER_BY_READERS[readers]}/`)) ?? 'root'
 }
 
 /**
@@ -31,7 +31,7 @@ export function readersOfKey(name: string): Readers {
  * readers further.
  * @param folder the folder of nginx's main file
  */
-export function readersOfFile(path: string, folder: string): Readers {
+export function readersOfFile(path: string, folder: string): ReaderClass {
   const etc = realpathSync(dirname(folder))
   const file = realpathSync(path)
   const classes = [whoMay(READ, file)]
@@ -45,7 +45,7 @@ export function readersOfFile(path: string, folder: string): Readers {
 }
 
 /** Returns who has a right to a path. An owner or group other than root counts as the workers. */
-function whoMay(right: number, path: string): Readers {
+function whoMay(right: number, path: string): ReaderClass {
   const { mode, uid, gid } = statSync(path)
   if (mode & right) return 'all'
   const groupRight = right << 3

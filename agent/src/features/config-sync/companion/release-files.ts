@@ -13,7 +13,7 @@ import { createHash } from 'node:crypto'
 import { join } from 'node:path'
 import { messageOf } from '../../../lib/error-message.ts'
 import { decodeText } from '../../../os/files.ts'
-import { FOLDER_FOR } from './readers.ts'
+import { FOLDER_BY_READERS } from './readers.ts'
 import { upstreamBlock } from './upstream.ts'
 
 export interface ConfigKey {
@@ -46,7 +46,7 @@ const NAME = /^[A-Za-z0-9_][A-Za-z0-9._-]*$/
  * original paths. `etc`, `etc-workers` and `etc-root` say who may read a file, and `links` holds
  * symbolic links.
  */
-export const HOST_FOLDERS = [...Object.values(FOLDER_FOR), 'links'] as const
+export const HOST_FOLDERS = [...Object.values(FOLDER_BY_READERS), 'links'] as const
 /** Matches a host file's name: a valid top folder, then 1 to 8 parts other than `.` and `..`. */
 const HOST_FILE_NAME =
   /^(?:etc(?:-root|-workers)?\/(?:nginx|letsencrypt)|links\/nginx)(?:\/(?!\.\.?(?:\/|$))[^/\p{Cc}]{1,200}){1,8}$/u

@@ -13,7 +13,7 @@ import {
 } from '../../../nginx/mirrored-test.ts'
 import { NginxControl } from '../../../nginx/nginx-control.ts'
 import { HostFiles } from './host-files.ts'
-import { takenNames } from './taken-names.ts'
+import { findTakenNames } from './taken-names.ts'
 
 export type CheckResult =
   | {
@@ -55,11 +55,11 @@ export class ReleaseNginx extends NginxControl {
     if (plan.conflicts.length > 0) return { kind: 'refused', message: plan.conflicts.join('\n') }
     // nginx tests a mirror: a temporary copy of its folder, in which the link leads to this release
     // and the files in `replaced` have their new content.
-    const replaced = this.#hostFiles.mirrored(plan)
+    const replaced = this.#hostFiles.contentsForMirror(plan)
     const output = await testMirrored(this.#paths, { directory, flag: '-T', replaced })
     if (!output.ok) return { kind: 'refused', message: refusalOf(output) }
     if (!output.isIncluded) return { kind: 'unincluded' }
-    const taken = takenNames(output.stdout, directory)
+    const taken = findTakenNames(output.stdout, directory)
     const warning = linesMatching(output.stderr, /\[warn\]/)
     return { kind: 'passed', warning, ...(taken.length > 0 && { takenNames: taken }) }
   }

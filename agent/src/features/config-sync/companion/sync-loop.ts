@@ -12,7 +12,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '../../../lib/error-message.ts'
 import type { ConfigSyncReport } from '../status.ts'
 import type { ConfigKeys, ConfigSync } from './config-sync.ts'
-import type { WorkerBound } from './worker-bound.ts'
+import type { OldWorkerLimiter } from './worker-bound.ts'
 
 /** The agent on this host. */
 export interface SyncAgent {
@@ -64,7 +64,7 @@ export interface SyncLoopOptions {
    * Limits the old workers that reloads leave behind. `obstacle` says why a reload must wait for
    * them, and `retire` ends those that exceed the limit.
    */
-  readonly oldWorkers: Pick<WorkerBound, 'obstacle' | 'retire'>
+  readonly oldWorkers: Pick<OldWorkerLimiter, 'obstacle' | 'retire'>
   /** Writes one line to the log. */
   readonly log: (line: string) => void
   readonly signal: AbortSignal

@@ -14,7 +14,7 @@ import { expandName, isRegexName, matchesHost } from '../../../nginx/config/serv
  * Every message of `findTakenNames` contains this text. `config-sync push` searches the gateways'
  * errors for it.
  */
-export const TAKEN_NAME = "is a name of this host's own site"
+export const TAKEN_NAME_MESSAGE = "is a name of this host's own site"
 const TAKES_COMMENT = /#[ \t]*raft-nginx:[ \t]*takes[ \t]+(.+)/g
 
 /**
@@ -22,7 +22,7 @@ const TAKES_COMMENT = /#[ \t]*raft-nginx:[ \t]*takes[ \t]+(.+)/g
  * @param output the output of `nginx -T`
  * @param directory the directory that holds the pushed files
  */
-export function takenNames(output: string, directory: string): string[] {
+export function findTakenNames(output: string, directory: string): string[] {
   const { servers, files } = new HostNginx(output)
   const isPushed = ({ file }: Server) => file.startsWith(`${directory}/`)
   const ownServers = servers.filter(server => !isPushed(server))
@@ -38,10 +38,10 @@ export function takenNames(output: string, directory: string): string[] {
 
     return hostNames(server).flatMap(name => {
       const ownServer = onSameSocket.find(candidate =>
-        hostNames(candidate).some(ownName => takes(name, ownName)),
+        hostNames(candidate).some(ownName => takesRequestsFrom(name, ownName)),
       )
       if (ownServer === undefined || allowed.includes(name.toLowerCase())) return []
-      return `${file}: ${name} ${TAKEN_NAME} in ${ownServer.file}. If that is intended, add the line "# raft-nginx: takes ${name}" to the pushed file`
+      return `${file}: ${name} ${TAKEN_NAME_MESSAGE} in ${ownServer.file}. If that is intended, add the line "# raft-nginx: takes ${name}" to the pushed file`
     })
   })
   return [...new Set(messages)]
@@ -71,7 +71,7 @@ function overlap(one: Listen, other: Listen): boolean {
  * nginx prefers the more specific name. A pushed regular expression conflicts only with an equal
  * one.
  */
-function takes(pushed: string, own: string): boolean {
+function takesRequestsFrom(pushed: string, own: string): boolean {
   if (isRegexName(pushed)) return pushed === own
   return expandName(pushed).some(name => matchesHost(own, name))
 }

@@ -28,7 +28,7 @@ export interface ResolvedFiles {
  */
 const SERVER = /^ {4}server ([^\s;:[\]]+)(:[0-9]+)?([^;]*);$/gm
 /** A placeholder address, because nginx refuses an upstream without a server. */
-const NOWHERE = '127.0.0.1:9'
+const PLACEHOLDER_ADDRESS = '127.0.0.1:9'
 
 export class UpstreamAddresses {
   readonly #file: string
@@ -106,7 +106,8 @@ function withAddresses(
   return text.replace(SERVER, (line, name: string, port = '', options = '') => {
     if (isIP(name) !== 0 || name === 'unix') return line
     const addresses = Object.hasOwn(addressesByName, name) ? (addressesByName[name] ?? []) : []
-    if (addresses.length === 0) return `    server ${NOWHERE} down; # ${name} has no address`
+    if (addresses.length === 0)
+      return `    server ${PLACEHOLDER_ADDRESS} down; # ${name} has no address`
     return addresses
       .map(address => `    server ${bracketed(address)}${port}${options}; # ${name}`)
       .join('\n')

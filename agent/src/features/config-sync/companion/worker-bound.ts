@@ -11,15 +11,15 @@ import { LINGERING_MAX, type NginxControl } from '../../../nginx/nginx-control.t
 /** With `wait`, nginx is not reloaded while this many old workers still have clients. */
 const DRAINING_MAX = 16
 
-export interface WorkerBoundOptions {
+export interface OldWorkerLimiterOptions {
   readonly nginx: Pick<NginxControl, 'masterPid' | 'drainingWorkers' | 'workers'>
   readonly settings: Pick<Config['rules'], 'oldWorkers' | 'oldWorkersMb'>
   /** Returns the monotonic time in ms. */
   readonly now: () => number
 }
 
-export class WorkerBound {
-  readonly #options: WorkerBoundOptions
+export class OldWorkerLimiter {
+  readonly #options: OldWorkerLimiterOptions
   readonly #oldWorkers: OldWorkers
   /**
    * The surplus that the last `obstacle` call found, and the workers that accepted new connections
@@ -28,7 +28,7 @@ export class WorkerBound {
   #pendingRetirement: { readonly surplus: Surplus; readonly serving: readonly number[] } | null =
     null
 
-  constructor(options: WorkerBoundOptions, oldWorkers = new OldWorkers()) {
+  constructor(options: OldWorkerLimiterOptions, oldWorkers = new OldWorkers()) {
     this.#options = options
     this.#oldWorkers = oldWorkers
   }

@@ -11,13 +11,13 @@
 import type { Revision } from '../api-types.ts'
 import { diffFiles, type Edits, formatDiff, type Manifest, manifestOf, printable } from './files.ts'
 import { ConfigSyncRefusal, type PushRequest } from './requests.ts'
-import type { Draft, LastChange, RevisionStore, State } from './store.ts'
+import type { LastChange, RevisionDraft, RevisionStore, RevisionStoreState } from './store.ts'
 
 export interface Push {
   /** The stored files, and who has changed each of them last. */
-  readonly state: State
+  readonly state: RevisionStoreState
   /** The revision that the push would become, with its author. */
-  readonly draft: Draft
+  readonly draft: RevisionDraft
   /** The new content of each changed file, by name. Null deletes the file. */
   readonly edits: Edits
   readonly base: PushRequest['base']
@@ -73,7 +73,7 @@ async function findUnseen(store: RevisionStore, push: Push): Promise<string[]> {
   })
 }
 
-function hasSameAuthor(last: LastChange, { author, token }: Draft): boolean {
+function hasSameAuthor(last: LastChange, { author, token }: RevisionDraft): boolean {
   return (author !== '' || token !== null) && last.author === author && last.token === token
 }
 

@@ -29,7 +29,7 @@ const NOTED_WRITES_MAX = 256
  * If plain writes cause more than `revisions` revisions within `withinMs`, the writer is assumed to
  * be a program and not a person.
  */
-const ROUTINE = { revisions: 10, withinMs: 600_000 }
+const AUTOMATED_WRITES = { revisions: 10, withinMs: 600_000 }
 
 /** Returns a history object for each changed file, with its hash before and after. */
 export function fileObjects(before: Manifest, after: Manifest): ChangedObject[] {
@@ -91,12 +91,12 @@ export class PlainWriters {
  * change as automatic.
  * @param revisions newest first, including the new revision
  */
-export function isRoutine(revisions: readonly Pick<Revision, 'kind' | 'time'>[]): boolean {
+export function looksAutomated(revisions: readonly Pick<Revision, 'kind' | 'time'>[]): boolean {
   const [newest] = revisions
-  const earlier = revisions.filter(({ kind }) => kind === 'keys')[ROUTINE.revisions]
+  const earlier = revisions.filter(({ kind }) => kind === 'keys')[AUTOMATED_WRITES.revisions]
   return (
     newest?.kind === 'keys' &&
     earlier !== undefined &&
-    newest.time - earlier.time < ROUTINE.withinMs
+    newest.time - earlier.time < AUTOMATED_WRITES.withinMs
   )
 }

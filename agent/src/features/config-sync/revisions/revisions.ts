@@ -57,10 +57,10 @@ import {
 } from './requests.ts'
 import {
   DRAFT_DEFAULTS,
-  type Draft,
+  type RevisionDraft,
   type RevisionNode,
   RevisionStore,
-  type State,
+  type RevisionStoreState,
   type StoredRevision,
   type StoredTrial,
 } from './store.ts'
@@ -161,7 +161,7 @@ export class Revisions {
   }
 
   /** Makes a revision of keys that were written without a push. */
-  record(): Promise<void> {
+  recordPlainWrites(): Promise<void> {
     return this.#change(async () => {})
   }
 
@@ -185,7 +185,7 @@ export class Revisions {
       refuseDuringTrial(state)
       const edits = editsBetween(state.files, withEdits(state.files, requestedEdits))
       const token = requester.tokenName
-      const uncheckedDraft: Draft = {
+      const uncheckedDraft: RevisionDraft = {
         ...DRAFT_DEFAULTS,
         kind: 'push',
         id,
@@ -247,7 +247,7 @@ export class Revisions {
       const restored = request.to ?? (withdrawn ? newest : previousOf(newest))
       const edits = await this.#editsTo(restored, state)
       this.#requireRights(edits, requester)
-      const draft: Draft = {
+      const draft: RevisionDraft = {
         ...DRAFT_DEFAULTS,
         kind: 'rollback',
         id,
@@ -308,7 +308,7 @@ export class Revisions {
   }
 
   /** Returns the edits that turn the current files into those of a revision. */
-  async #editsTo(number: number, state: State): Promise<Edits> {
+  async #editsTo(number: number, state: RevisionStoreState): Promise<Edits> {
     if (number === 0 && state.head.newest > 1) {
       throw new ConfigSyncRefusal('NO_REVISION', 'there is no revision 0; revisions count from 1')
     }
@@ -326,7 +326,10 @@ export class Revisions {
   }
 
   /** Runs a change at most once: a repeated request gets the result of the first. */
-  #changeOnce(id: string, change: (state: State) => Promise<void>): Promise<ChangeResult> {
+  #changeOnce(
+    id: string,
+    change: (state: RevisionStoreState) => Promise<void>,
+  ): Promise<ChangeResult> {
     return this.#change(async state => {
       const earlier = await this.#resultOf(id)
       if (earlier.revision !== null || earlier.canary !== null) return earlier
@@ -350,7 +353,7 @@ export class Revisions {
    * Runs `change` after all earlier changes. Plain writes are recorded first, so the keys that
    * `change` sees equal the newest revision.
    */
-  #change<T>(change: (state: State) => Promise<T>): Promise<T> {
+  #change<T>(change: (state: RevisionStoreState) => Promise<T>): Promise<T> {
     return this.#oneAtATime(async () => change(await this.#recordedState()))
   }
 
@@ -358,7 +361,7 @@ export class Revisions {
    * Reads the current state. If plain writes have changed the keys, it first makes a revision of
    * them.
    */
-  async #recordedState(): Promise<State> {
+  async #recordedState(): Promise<RevisionStoreState> {
     await catchUp(this.#node)
     const state = await this.store.state()
     const { newest, canary } = state.head
@@ -385,7 +388,7 @@ function previousOf(newest: number): number {
   throw new ConfigSyncRefusal('NO_REVISION', `there is no earlier revision${hint}`)
 }
 
-function refuseDuringTrial({ head: { canary } }: State): void {
+function refuseDuringTrial({ head: { canary } }: RevisionStoreState): void {
   if (canary?.state !== 'running') return
   throw new ConfigSyncRefusal(
     'CONFLICT',

@@ -30,7 +30,7 @@ import {
   manifestOf,
   withEdits,
 } from './files.ts'
-import { fileObjects, isRoutine } from './recording.ts'
+import { fileObjects, looksAutomated } from './recording.ts'
 import { ConfigSyncRefusal } from './requests.ts'
 
 export type RevisionNode = NodeApi<KvQuery, KvAnswer>
@@ -39,12 +39,12 @@ export type RevisionNode = NodeApi<KvQuery, KvAnswer>
  * The number of newest revisions that are kept. The same number of newest pushes and rollbacks is
  * kept even if they are older, so that frequent writes through `/v1/kv` cannot displace them.
  */
-const KEPT = 51
+const REVISIONS_KEPT = 51
 /** Contents are written in log entries of about this size. */
 const BATCH_BYTES = 512 * 1024
 
 /** A revision before it is stored. */
-export interface Draft extends Omit<Revision, 'number' | 'index' | 'time' | 'changes'> {
+export interface RevisionDraft extends Omit<Revision, 'number' | 'index' | 'time' | 'changes'> {
   /** Id of the request. */
   readonly id: string
   /** The directory from which the author has pushed. */
@@ -69,10 +69,10 @@ export const DRAFT_DEFAULTS = {
   canary: null,
 } as const
 
-export type StoredRevision = Revision & Omit<Draft, 'origin'>
+export type StoredRevision = Revision & Omit<RevisionDraft, 'origin'>
 
 /** The transaction of a new revision, and its entry in the cluster's history. */
-interface Planned {
+interface PreparedCommit {
   readonly operations: readonly Operation[]
   /** The changed files, as the cluster's history lists them. */
   readonly objects: readonly ChangedObject[]
@@ -87,14 +87,14 @@ export type LastChange = Pick<StoredRevision, 'number' | 'kind' | 'author' | 'to
 export interface StoredTrial extends Omit<TrialPush, 'index'> {
   /** The URLs that the gateway must answer successfully during the trial. */
   readonly probes: readonly string[]
-  readonly draft: Draft
+  readonly draft: RevisionDraft
   /** Number of the revision on top of which the trial push runs. */
   readonly base: number
   /** Id of the request that withdrew the trial push. */
   readonly withdrawnBy?: string
 }
 
-export interface Head {
+export interface HeadRecord {
   /** A random id that tells the revisions of different clusters apart. */
   readonly history: string | null
   /** Number of the newest revision, or 0 if there is none yet. */
@@ -104,21 +104,21 @@ export interface Head {
 }
 
 /** The configuration keys as of one log index. */
-export interface Keys {
+export interface ConfigKeysSnapshot {
   readonly index: number
   readonly files: Files
   readonly modifyIndexes: ReadonlyMap<string, number>
 }
 
 /** The keys and the head record. `headIndex` is that record's index, for compare-and-set. */
-export interface State extends Keys {
-  readonly head: Head
+export interface RevisionStoreState extends ConfigKeysSnapshot {
+  readonly head: HeadRecord
   readonly headIndex: number
 }
 
-const NO_HEAD: Head = { history: null, newest: 0, lastChanges: [], canary: null }
+const NO_HEAD: HeadRecord = { history: null, newest: 0, lastChanges: [], canary: null }
 
-const HEAD = new Records<Head>('structure/head')
+const HEAD = new Records<HeadRecord>('structure/head')
 /** Revisions are stored without their index, which is unknown until the push is applied. */
 const REVISIONS = new Records<Omit<StoredRevision, 'index'>>('structure/revisions/')
 const MANIFESTS = new Records<[name: string, hash: string][]>('structure/manifests/')
@@ -134,7 +134,7 @@ export class RevisionStore {
     this.#prefix = prefix
   }
 
-  async keys(): Promise<Keys> {
+  async keys(): Promise<ConfigKeysSnapshot> {
     const scope = { kind: 'prefix', bytes: Buffer.from(this.#prefix) } as const
     // `rows` are the keys with their values, or null if they are too large for one result.
     const { index, rows } = await query(this.#node, { kind: 'rows', scope })
@@ -150,12 +150,12 @@ export class RevisionStore {
     }
   }
 
-  async head(): Promise<Pick<State, 'head' | 'headIndex'>> {
+  async head(): Promise<Pick<RevisionStoreState, 'head' | 'headIndex'>> {
     const record = await HEAD.get(this.#node)
     return { head: record?.json() ?? NO_HEAD, headIndex: record?.index ?? 0 }
   }
 
-  async state(): Promise<State> {
+  async state(): Promise<RevisionStoreState> {
     return { ...(await this.head()), ...(await this.keys()) }
   }
 
@@ -207,7 +207,7 @@ export class RevisionStore {
    * Returns the files that this node's nginx must run. The index also rises when a trial push
    * begins or ends.
    */
-  async release(node: string): Promise<Pick<Keys, 'index' | 'files'>> {
+  async readRelease(node: string): Promise<Pick<ConfigKeysSnapshot, 'index' | 'files'>> {
     for (;;) {
       const trialIndex = await this.trialIndex(node)
       const edits = await this.trialEdits(node)
@@ -222,7 +222,11 @@ export class RevisionStore {
   /**
    * Starts a trial push, or ends it if there are no edits. The configuration keys stay as they are.
    */
-  async setTrial(state: State, canary: StoredTrial, edits: Edits = new Map()): Promise<void> {
+  async setTrial(
+    state: RevisionStoreState,
+    canary: StoredTrial,
+    edits: Edits = new Map(),
+  ): Promise<void> {
     await this.#write([headWrite(state, { canary }), trialWrite(canary.node, edits)])
   }
 
@@ -232,12 +236,12 @@ export class RevisionStore {
    * @param canary replaces the stored trial push
    */
   async commit(
-    state: State,
-    draft: Draft,
+    state: RevisionStoreState,
+    draft: RevisionDraft,
     edits: Edits,
     canary: StoredTrial | null,
   ): Promise<void> {
-    const { operations, objects, isRoutine } = await this.plan(state, draft, edits, canary)
+    const { operations, objects, isRoutine } = await this.prepareCommit(state, draft, edits, canary)
     // The initial revision holds the keys that existed before the first push. It gets no entry in
     // the cluster's history, because undoing that entry would delete those files.
     if (draft.kind === 'initial' || objects.length === 0) return this.#write(operations)
@@ -252,12 +256,12 @@ export class RevisionStore {
    * Builds the transaction for `commit`, without running it. New file contents are written at once,
    * ahead of the transaction.
    */
-  async plan(
-    state: State,
-    { origin: _origin, ...draft }: Draft,
+  async prepareCommit(
+    state: RevisionStoreState,
+    { origin: _origin, ...draft }: RevisionDraft,
     edits: Edits,
     canary: StoredTrial | null,
-  ): Promise<Planned> {
+  ): Promise<PreparedCommit> {
     const { head } = state
     const number = head.newest + 1
     const files = withEdits(state.files, edits)
@@ -277,8 +281,10 @@ export class RevisionStore {
 
     // Drop the revisions beyond `REVISIONS_KEPT`.
     const all = [revision, ...(await this.revisions())]
-    const pushes = all.filter(({ kind }) => kind !== 'keys').slice(0, KEPT)
-    const kept = all.filter((entry, position) => position < KEPT || pushes.includes(entry))
+    const pushes = all.filter(({ kind }) => kind !== 'keys').slice(0, REVISIONS_KEPT)
+    const kept = all.filter(
+      (entry, position) => position < REVISIONS_KEPT || pushes.includes(entry),
+    )
     const dropped = all.filter(entry => !kept.includes(entry))
 
     // Remember the last change of a deleted file only while a kept revision mentions it.
@@ -315,7 +321,7 @@ export class RevisionStore {
           : operation('cas', key, { index, value })
       }),
     ]
-    return { operations, objects: fileObjects(before, manifest), isRoutine: isRoutine(all) }
+    return { operations, objects: fileObjects(before, manifest), isRoutine: looksAutomated(all) }
   }
 
   /** Returns the stored content hashes that none of the kept revisions uses. */
@@ -359,7 +365,10 @@ function concurrentChange(): ConfigSyncRefusal {
   )
 }
 
-function headWrite({ head, headIndex: ifIndex }: State, changed: Partial<Head>): Operation {
+function headWrite(
+  { head, headIndex: ifIndex }: RevisionStoreState,
+  changed: Partial<HeadRecord>,
+): Operation {
   return HEAD.set('', { ...head, history: head.history ?? randomUUID(), ...changed }, { ifIndex })
 }
 

@@ -7,7 +7,7 @@ import type { Condition, Trials } from '../../../model/rollouts/trials.ts'
 import type { GatewayReport } from './gateway-report.ts'
 import type { Revisions } from './revisions.ts'
 
-export function trialsOf(revisions: Revisions): Trials {
+export function createTrialControl(revisions: Revisions): Trials {
   const { store, gateways } = revisions
   return {
     // The store's `head` record calls the trial push `canary`.

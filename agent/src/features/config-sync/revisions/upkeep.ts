@@ -77,7 +77,7 @@ export class RevisionUpkeep {
     if (ready) await this.#readTrialIfChanged()
     if (role !== 'leader' || !ready) return
     const writes = this.#writes
-    if (writes !== this.#recordedWrites) await revisions.record()
+    if (writes !== this.#recordedWrites) await revisions.recordPlainWrites()
     this.#recordedWrites = writes
   }
 

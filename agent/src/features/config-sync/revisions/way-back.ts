@@ -5,11 +5,11 @@
  *
  * A revision is a numbered state of all files. In the history, a changed file is an object whose
  * `id` is the file's name, and whose `before` and `after` hold its hashes. The file's key in the
- * store is the prefix plus that name. `OtherKind` is the interface through which the history undoes
+ * store is the prefix plus that name. `UndoHandler` is the interface through which the history undoes
  * objects that are not rules.
  */
 import { randomUUID } from 'node:crypto'
-import type { HistoryClient, OtherKind, UndoPlan } from '../../../changes/history/other-kinds.ts'
+import type { HistoryClient, UndoHandler, UndoPlan } from '../../../changes/history/other-kinds.ts'
 import type { ChangedObject } from '../../../model/history/api-types.ts'
 import { authorText } from '../../../model/history/words.ts'
 import {
@@ -21,7 +21,12 @@ import {
   withEdits,
 } from './files.ts'
 import { manifestAt, NGINX_FILE } from './recording.ts'
-import { DRAFT_DEFAULTS, type Draft, type RevisionStore, type StoredTrial } from './store.ts'
+import {
+  DRAFT_DEFAULTS,
+  type RevisionDraft,
+  type RevisionStore,
+  type StoredTrial,
+} from './store.ts'
 
 const NOT_KEPT = 'config sync no longer keeps that content'
 /**
@@ -30,7 +35,7 @@ const NOT_KEPT = 'config sync no longer keeps that content'
  */
 const DEFAULT_MESSAGE = 'an undo or rollback; see "raft-nginx log nginx-file"'
 
-export class FilesInHistory implements OtherKind {
+export class FilesInHistory implements UndoHandler {
   readonly kind: string = NGINX_FILE
   readonly #store: RevisionStore
   readonly #prefix: string
@@ -76,7 +81,7 @@ export class FilesInHistory implements OtherKind {
     // A token's `accessor` is its public id.
     const { author, claimed = authorText(author), message = DEFAULT_MESSAGE } = client.origin
     const token = author.kind === 'token' ? author.name || (author.accessor ?? null) : null
-    const draft: Draft = {
+    const draft: RevisionDraft = {
       ...DRAFT_DEFAULTS,
       kind: 'push',
       id: randomUUID(),
@@ -89,7 +94,12 @@ export class FilesInHistory implements OtherKind {
       canary?.state === 'running'
         ? { ...canary, state: 'withdrawn', reason: `rollback by ${claimed}` }
         : null
-    const { operations, objects: changed } = await store.plan(state, draft, edits, withdrawn)
+    const { operations, objects: changed } = await store.prepareCommit(
+      state,
+      draft,
+      edits,
+      withdrawn,
+    )
     return { operations, objects: changed, left: [] }
   }
 

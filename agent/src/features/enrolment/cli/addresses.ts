@@ -48,7 +48,7 @@ export function raftAddress({ host, port }: HostPort): HostPort {
  * @param host empty for all addresses
  * @param option the option that the error tells the operator to change
  */
-export async function checkPortOfHost({ host, port }: HostPort, option: string): Promise<void> {
+export async function checkCanListen({ host, port }: HostPort, option: string): Promise<void> {
   const server = createServer(socket => socket.destroy())
   await listen(server, { port, ...(host && { host }) }).catch(error => {
     const problem = `cannot listen on ${addressText({ host, port })}: ${describeError(error)}`
@@ -72,7 +72,7 @@ export async function checkOwnAddress(own: HostPort, ports: readonly number[]): 
   if (isLoopback(host) && !isLoopback(own.host)) {
     throw refusal(`${own.host} resolves to ${host} on this host, which other hosts cannot reach`)
   }
-  for (const port of ports) await checkPortOfHost({ host, port }, '--address')
+  for (const port of ports) await checkCanListen({ host, port }, '--address')
   return { host, port: own.port }
 }
 
@@ -100,7 +100,7 @@ class Unreachable extends CommandError {
 }
 
 /** Returns the message of an error from `connectAndGetLocalIp`, without its advice. */
-export function reasonOf(error: unknown): string {
+export function unreachableReason(error: unknown): string {
   return error instanceof Unreachable ? error.reason : messageOf(error)
 }
 
@@ -108,7 +108,7 @@ export function reasonOf(error: unknown): string {
  * Connects to another host, and returns the local IP address of that connection.
  * @throws CommandError if the host cannot be reached
  */
-export async function addressTowards(to: HostPort): Promise<string> {
+export async function connectAndGetLocalIp(to: HostPort): Promise<string> {
   const socket = connect({ ...to, timeout: CONNECT_MS })
   socket.on('timeout', () => socket.destroy(new Error(`no response in ${CONNECT_MS / 1000} s`)))
   try {
@@ -126,7 +126,7 @@ export async function addressTowards(to: HostPort): Promise<string> {
  * `debian-10-0-0-2`. The second name is needed if several hosts were cloned from one image, and so
  * have the same host name.
  */
-export function defaultNames({ host, port }: HostPort): readonly [string, string] {
+export function defaultNodeNames({ host, port }: HostPort): readonly [string, string] {
   const asName = (text: string) => text.replaceAll(/\W+/g, '-').replaceAll(/^-|-$/g, '')
   const name = asName(hostname().split('.')[0] ?? '') || 'node'
   const suffix = asName(port === DEFAULT_PORT ? host : `${host}:${port}`).slice(-45)

@@ -11,11 +11,11 @@ import { answerError, Client, jsonRequest, parseBody } from '../../../cli/client
 import { CommandError, failure } from '../../../cli/command-error.ts'
 import { parseEndpoint } from '../../../cli/endpoint.ts'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
-import { type JoinToken, namesCa, tokenProof } from '../join-token.ts'
+import { isTokenForCa, type JoinToken, tokenProof } from '../join-token.ts'
 import {
   type Application,
   ENROLMENT_PATH,
-  isSignature,
+  isValidSignature,
   provenMessage,
   type Welcome,
   welcome,
@@ -31,7 +31,7 @@ const JOIN_AGAIN_ADVICE =
  */
 const WRONG_SERVER_CODES = ['', 'NOT_FOUND', 'FORBIDDEN', 'PROVE_PEER', 'OPERATORS_ONLY']
 
-export interface Contact {
+export interface VoterContact {
   /** The `host:port` of a voter. */
   readonly member: string
   readonly token: JoinToken
@@ -44,8 +44,8 @@ export interface Contact {
  * @throws CommandError if the cluster refuses, or if the response is not from the cluster that made
  * the token
  */
-export async function apply(
-  { member, token, timeoutMs }: Contact,
+export async function sendApplication(
+  { member, token, timeoutMs }: VoterContact,
   application: Omit<Application, 'token'>,
 ): Promise<Welcome> {
   const message = JSON.stringify({ ...application, token: token.id.toString('base64url') })
@@ -87,7 +87,7 @@ export async function apply(
 export function verifiedWelcome<Parsed extends Pick<Welcome, 'authorities'>>(
   schema: z.ZodType<Parsed>,
   exchange: { readonly reply: unknown; readonly message: string },
-  { member, token }: Pick<Contact, 'member' | 'token'>,
+  { member, token }: Pick<VoterContact, 'member' | 'token'>,
 ): Parsed {
   const verified = parsedOrNull(() => {
     const { message, proof } = provenMessage.parse(exchange.reply)
@@ -96,9 +96,9 @@ export function verifiedWelcome<Parsed extends Pick<Welcome, 'authorities'>>(
     // hash is in the token.
     const authority = parsed.authorities
       .map(pem => new X509Certificate(pem))
-      .find(ca => namesCa(token, ca))
+      .find(ca => isTokenForCa(token, ca))
     const statement = ['welcome', exchange.message, message] as const
-    const isSigned = authority && isSignature(statement, authority.publicKey, proof)
+    const isSigned = authority && isValidSignature(statement, authority.publicKey, proof)
     return isSigned ? { parsed, authority } : null
   })
 

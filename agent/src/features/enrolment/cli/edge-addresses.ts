@@ -17,10 +17,10 @@ import { type HostPort, listen, parseHostPort } from '../../../os/sockets.ts'
 import type { EdgeApplication, EdgeWelcome } from '../edge-messages.ts'
 import {
   addressText,
-  addressTowards,
-  checkPortOfHost,
+  checkCanListen,
+  connectAndGetLocalIp,
   parseAddress,
-  reasonOf,
+  unreachableReason,
 } from './addresses.ts'
 import { type EdgeContact, FEED_PORT_ADVICE } from './edge-contact.ts'
 
@@ -60,7 +60,7 @@ export async function checkAndProbe(
   check: (probe?: EdgeApplication['probe']) => Promise<EdgeWelcome>,
 ): Promise<{ readonly offer: EdgeWelcome; readonly feed: FeedSettings | null }> {
   if (typeof choice === 'object') {
-    await checkPortOfHost({ host: '', port: choice.port }, '--feed')
+    await checkCanListen({ host: '', port: choice.port }, '--feed')
     const feed = { address: addressText(choice), listen: `:${choice.port}` }
     return { offer: await check(), feed }
   }
@@ -116,7 +116,7 @@ export async function reachVoters(
     const recorded = parseHostPort(address) ?? { host: '', port: FEED_PORT }
     const alternatives = id === via ? [{ ...recorded, host: joinPort.to.host }] : []
     // `connectAndGetLocalIp` opens a test connection, and rejects if that fails.
-    const reach = (to: HostPort) => addressTowards(to).then(() => addressText(to))
+    const reach = (to: HostPort) => connectAndGetLocalIp(to).then(() => addressText(to))
     return Promise.any([recorded, ...alternatives].map(reach)).catch(({ errors }: AggregateError) =>
       Promise.reject(errors.at(-1)),
     )
@@ -126,7 +126,9 @@ export async function reachVoters(
   let results = await findAll()
   const problemsOf = () =>
     results.flatMap((result, index) =>
-      result.status === 'rejected' ? `${voters[index]?.id}: ${reasonOf(result.reason)}` : [],
+      result.status === 'rejected'
+        ? `${voters[index]?.id}: ${unreachableReason(result.reason)}`
+        : [],
     )
   if (problemsOf().some(problem => /refused/i.test(problem)))
     results = await sleep(PORT_OPENING_MS).then(findAll)

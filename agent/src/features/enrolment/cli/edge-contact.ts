@@ -23,12 +23,12 @@ import { type ApplicantReply, applicantReply, readLine } from '../applicant-port
 import {
   type EdgeApplication,
   type EdgeWelcome,
-  edgeSignature,
   edgeWelcome,
+  signEdgeApplication,
 } from '../edge-messages.ts'
-import { factsOf, type JoinToken, tokenProof } from '../join-token.ts'
+import { type JoinToken, readTokenFacts, tokenProof } from '../join-token.ts'
 import { ENROLMENT_PATH, type ProvenMessage, provenMessage } from '../messages.ts'
-import { addressText, addressTowards, DEFAULT_PORT, reasonOf } from './addresses.ts'
+import { addressText, connectAndGetLocalIp, DEFAULT_PORT, unreachableReason } from './addresses.ts'
 import { verifiedWelcome } from './apply.ts'
 import { timeText } from './invitation.ts'
 
@@ -104,17 +104,21 @@ export class EdgeContact {
     const http = { to: voterAddress, isFeedPort: false }
     // `connectAndGetLocalIp` opens a test connection, and returns its local address.
     const contactAt = async (ports: VoterPort[], to: HostPort) =>
-      new EdgeContact(ports, await addressTowards(to), token, retryLimits)
+      new EdgeContact(ports, await connectAndGetLocalIp(to), token, retryLimits)
 
     return contactAt(isDefault ? [feed] : [feed, http], feed.to).catch(error => {
       // The token may have expired: a voter of a cluster without edges closes its feed port when
       // the last token for edges expires.
-      const { expires } = factsOf(token)
+      const { expires } = readTokenFacts(token)
       const advice =
         expires > Date.now()
           ? FEED_PORT_ADVICE
           : `The join token expired at ${timeText(expires)}. To get a new token, run on a voter: sudo raft-nginx join-token --edge`
-      const closedError = new CommandError(EXIT.unsettled, `${reasonOf(error)}. ${advice}`, null)
+      const closedError = new CommandError(
+        EXIT.unsettled,
+        `${unreachableReason(error)}. ${advice}`,
+        null,
+      )
       if (!isDefault) throw closedError
       return contactAt([http], voterAddress).catch(() => Promise.reject(closedError))
     })
@@ -129,11 +133,11 @@ export class EdgeContact {
    * The request is signed twice: with the edge's private key (`key`), and with the join token.
    * @throws CommandError, with exit status 3 if it is unknown whether the cluster has acted
    */
-  async apply(fields: ApplicationFields, key: KeyObject): Promise<EdgeWelcome> {
+  async sendApplication(fields: ApplicationFields, key: KeyObject): Promise<EdgeWelcome> {
     const token = this.#token.id.toString('base64url')
     // `level` is the highest feature level that this release can read.
     const application = { ...fields, key: publicKeyText(key), level: FEATURE_LEVEL }
-    const signature = edgeSignature(token, application, key)
+    const signature = signEdgeApplication(token, application, key)
     const message = JSON.stringify({ ...application, token, signature })
     const reply = await this.#askWithRetries({ message, proof: tokenProof(this.#token, message) })
     const member = addressText(this.port.to)

@@ -21,23 +21,23 @@ import { createKeyPair } from '../../../os/key-pairs.ts'
 import { StoreKey } from '../../../platform/key-file.ts'
 import { asNodeId } from '../../../raft/types.ts'
 import { loadRecovery, type Recovered, type RecoveryOptions } from '../../backup/commands.ts'
-import { certify, newCa } from '../ca.ts'
-import { defaultNames } from './addresses.ts'
+import { certifyNodeKey, newCa } from '../ca.ts'
+import { defaultNodeNames } from './addresses.ts'
 import {
-  ANY_HOSTS,
+  createInvitation,
   type Invitation,
   invitationText,
-  invite,
+  ROLELESS_TOKEN_OPTIONS,
   requireCa,
   TOKEN_TTL_MS,
 } from './invitation.ts'
 import {
-  alreadyANode,
+  alreadyANodeError,
   checkNewHost,
-  installedNode,
   type NewNode,
   type NodeOptions,
   type NodeOutcome,
+  readInstalledNodeConfig,
   reportNode,
   setUpAgain,
   setUpNewNode,
@@ -48,7 +48,7 @@ import {
   onlyPrivateAddress,
   originFile,
   requireSameOrigin,
-  scratchOf,
+  scratchDirectoryOf,
 } from './restored-node.ts'
 
 interface InitOptions extends NodeOptions, RecoveryOptions {
@@ -94,7 +94,7 @@ export async function init(context: Context, options: InitOptions): Promise<void
       : restoredClusterSetUp(context, options.from, options)
   const host = hostOf(context, options)
   // `installed` is the configuration of this host if it is a node already, and otherwise null.
-  const installed = installedNode(host, options)
+  const installed = readInstalledNodeConfig(host, options)
   const outcome: InitOutcome = await (installed
     ? repeatInit(host, installed, options)
     : setUp(host))
@@ -123,9 +123,11 @@ function inviteOthers(
 ): Promise<Invitation> {
   const uses = Math.max(2, (restored?.voters ?? 0) - 1)
   const hosts =
-    config.secure === true || from !== undefined ? ({ role: 'voter', uses } as const) : ANY_HOSTS
+    config.secure === true || from !== undefined
+      ? ({ role: 'voter', uses } as const)
+      : ROLELESS_TOKEN_OPTIONS
   // With `retryForMs: null`, the token is saved in a file if no leader can record it yet.
-  return invite(config, { ...hosts, ttlMs: TOKEN_TTL_MS, retryForMs: null })
+  return createInvitation(config, { ...hosts, ttlMs: TOKEN_TTL_MS, retryForMs: null })
 }
 
 type SetUp = (host: Host) => Promise<InitOutcome>
@@ -160,10 +162,10 @@ function restoredClusterSetUp(context: Context, from: string, options: InitOptio
   return async host => {
     const address = options.address ?? onlyPrivateAddress()
     const gateway = await checkNewHost(host, address, options)
-    const { withRecovered, reportLines } = await loadRecovery()
-    // `withRecovered` unpacks the backup into the temporary directory `scratch`, for the callback.
-    const request = { ...options, from, scratch: scratchOf(host), say: host.say }
-    return await withRecovered(context, request, async recovered => {
+    const { withReplayedBackup, reportLines } = await loadRecovery()
+    // `withReplayedBackup` unpacks the backup into the temporary directory `scratch`, for the callback.
+    const request = { ...options, from, scratch: scratchDirectoryOf(host), say: host.say }
+    return await withReplayedBackup(context, request, async recovered => {
       const { report, text, restoreInto } = recovered
       const firstNode = {
         cluster: options.name ?? report.cluster,
@@ -207,13 +209,13 @@ async function createFirstNode(
   options: InitOptions,
 ): Promise<NodeOutcome> {
   const { cluster, address } = firstNode
-  const node = asNodeId(options.node ?? defaultNames(address)[0])
+  const node = asNodeId(options.node ?? defaultNodeNames(address)[0])
   const step = `create the CA of the cluster ${cluster}, and a certificate for ${node}`
   host.say(host.dryRun ? `would ${step}` : step)
 
   const authority = await newCa(cluster)
   const { publicKey, privateKey: key } = createKeyPair()
-  const certificate = await certify(
+  const certificate = await certifyNodeKey(
     authority,
     { cluster, node, role: 'voter', hosts: [address.host], publicKey },
     Date.now(),
@@ -225,7 +227,7 @@ async function createFirstNode(
     caKey: authority.key,
   }
 
-  const settings = withOptions(firstNode.settings, options)
+  const settings = settingsWithOptions(firstNode.settings, options)
   const outcome = await setUpNewNode(
     host,
     { ...firstNode, node, settings, ...credentials },
@@ -242,7 +244,7 @@ async function createFirstNode(
 }
 
 /** Adds the settings that follow from the command's options. */
-function withOptions(
+function settingsWithOptions(
   settings: RawSettings,
   { label, structure, configSync }: InitOptions,
 ): RawSettings {
@@ -261,9 +263,9 @@ function withOptions(
 function repeatInit(host: Host, config: Config, options: InitOptions): Promise<NodeOutcome> {
   const { from, at, name = config.clusterName } = options
   if (from !== undefined) requireSameOrigin(config, { from, at })
-  if (config.clusterName !== name) throw alreadyANode(config, 'cannot be renamed')
+  if (config.clusterName !== name) throw alreadyANodeError(config, 'cannot be renamed')
   if (options.machine !== undefined && options.machine !== config.machine) {
-    throw alreadyANode(config, `runs the state machine ${config.machine}`)
+    throw alreadyANodeError(config, `runs the state machine ${config.machine}`)
   }
   if (options.secure && config.secure !== true) {
     throw failure(

@@ -11,11 +11,11 @@ import { assert } from '../../../lib/assert.ts'
 import { type Labels, labelText } from '../../../model/rules/groups.ts'
 import type { JoinRole } from '../../../platform/join-records.ts'
 import { type Ca, readCa } from '../ca.ts'
-import { createJoinToken, factsOf, parseJoinToken } from '../join-token.ts'
-import { ID_CHARS } from '../messages.ts'
+import { createJoinToken, parseJoinToken, readTokenFacts } from '../join-token.ts'
+import { TOKEN_ID_CHARS } from '../messages.ts'
 import { addWaitingToken } from '../waiting-tokens.ts'
 import { DEFAULT_PORT } from './addresses.ts'
-import { LeaderLink, type Notes } from './leader-link.ts'
+import { type HistoryHeaders, LeaderLink } from './leader-link.ts'
 import { ownAddress } from './new-node.ts'
 
 export const TOKEN_TTL_MS = 3_600_000
@@ -23,11 +23,11 @@ export const TOKEN_TTL_MS = 3_600_000
  * The options of a token without a role, which admits any number of voters and replicas. Such a
  * token has the role `any`.
  */
-export const ANY_HOSTS = { role: 'any', uses: null } as const
+export const ROLELESS_TOKEN_OPTIONS = { role: 'any', uses: null } as const
 
 export interface InvitationOptions {
   /** The request headers that describe this change for the history. */
-  readonly notes?: Notes
+  readonly notes?: HistoryHeaders
   readonly ttlMs: number
   readonly role: JoinRole
   /** The number of hosts that may join, or null for any number. */
@@ -75,14 +75,17 @@ export function requireCa(config: Config): Ca & { readonly file: string } {
  * Makes a join token, and has the cluster record it.
  * @throws CommandError
  */
-export async function invite(config: Config, requested: InvitationOptions): Promise<Invitation> {
+export async function createInvitation(
+  config: Config,
+  requested: InvitationOptions,
+): Promise<Invitation> {
   const { ttlMs, role, uses, labels, retryForMs } = requested
   const authority = requireCa(config)
   const token = createJoinToken(authority, new Date(Date.now() + ttlMs), role)
   const parsed = parseJoinToken(token)
   assert(parsed !== null, 'a new token is whole')
   // `readTokenFacts` returns the token's hash, role and expiry. The entry does not hold the secret.
-  const entry = { ...factsOf(parsed), uses, revoked: false, labels }
+  const entry = { ...readTokenFacts(parsed), uses, revoked: false, labels }
 
   let isRecorded = true
   try {
@@ -91,18 +94,18 @@ export async function invite(config: Config, requested: InvitationOptions): Prom
     if (!(error instanceof CommandError)) throw error
     // A cluster that accepts no tokens without a role gets a token for one voter instead.
     const needsRole = error.code === 'ROLE_REQUIRED' || (role === 'any' && config.secure === true)
-    if (needsRole) return invite(config, { ...requested, role: 'voter', uses: 1 })
+    if (needsRole) return createInvitation(config, { ...requested, role: 'voter', uses: 1 })
 
     // If no leader has answered, or the cluster has no ledger yet, the token can be saved in a
     // file. The agent sends it to the leader later.
     const mayWait = retryForMs === null && (error.status === null || error.code === 'NO_LEDGER')
-    if (!mayWait) throw refusalOf(requested, error)
+    if (!mayWait) throw tokenCreationError(requested, error)
     addWaitingToken(authority.file, entry)
     isRecorded = false
   }
 
   const join = `sudo raft-nginx join ${joinAddressOf(config, role)} --token ${token}`
-  const id = idOf(entry)
+  const id = shortTokenId(entry)
   return {
     token,
     expires: timeText(entry.expires),
@@ -133,13 +136,13 @@ function joinAddressOf(config: Config, role: JoinRole): string {
  * older release has no ledger, and its error advises using a token without a role. Such a token
  * admits no edge, so the error for an edge token advises an upgrade instead.
  */
-export function refusalOf({ role }: InvitationOptions, error: unknown): unknown {
+export function tokenCreationError({ role }: InvitationOptions, error: unknown): unknown {
   const isOld = error instanceof CommandError && error.code === 'NO_LEDGER'
   return isOld && role === 'edge' ? failure(NEEDS_UPGRADE) : error
 }
 
-export function idOf({ hash }: { readonly hash: string }): string {
-  return hash.slice(0, ID_CHARS)
+export function shortTokenId({ hash }: { readonly hash: string }): string {
+  return hash.slice(0, TOKEN_ID_CHARS)
 }
 
 export function timeText(unixMs: number): string {
@@ -147,7 +150,7 @@ export function timeText(unixMs: number): string {
 }
 
 /** Returns a text such as `2 voters`. */
-export function hostsText({
+export function admittedHostsText({
   role,
   uses,
   labels,
@@ -163,5 +166,5 @@ export function invitationText(invitation: Invitation): string {
       ? `\nEdges connect to the voters' feed port, ${FEED_PORT} by default: open it to them.`
       : ''
   return `Run this on each host that is to join. Keep the token secret; it expires at ${expires}.
-It admits ${hostsText(invitation)}. To withdraw it: sudo raft-nginx join-token revoke ${id}${port}\n\n  ${join}`
+It admits ${admittedHostsText(invitation)}. To withdraw it: sudo raft-nginx join-token revoke ${id}${port}\n\n  ${join}`
 }

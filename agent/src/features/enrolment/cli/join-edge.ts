@@ -32,15 +32,15 @@ import { keyText } from '../../../os/key-pairs.ts'
 import type { HostPort } from '../../../os/sockets.ts'
 import type { EdgeWelcome } from '../edge-messages.ts'
 import type { JoinToken } from '../join-token.ts'
-import { addressText, DEFAULT_PORT, defaultNames } from './addresses.ts'
+import { addressText, DEFAULT_PORT, defaultNodeNames } from './addresses.ts'
 import { checkAndProbe, type FeedChoice, type FeedSettings, reachVoters } from './edge-addresses.ts'
 import { EdgeContact } from './edge-contact.ts'
 import {
-  alreadyANode,
+  alreadyANodeError,
   checkNewHost,
-  installedNode,
   type NodeOptions,
   type NodeOutcome,
+  readInstalledNodeConfig,
   setUpAgain,
 } from './new-node.ts'
 
@@ -71,7 +71,7 @@ export async function joinAsEdge(
 
   const host = hostOf(context, options)
   // `installed` is the configuration of this host if it is a node already, and otherwise null.
-  const installed = installedNode(host, options)
+  const installed = readInstalledNodeConfig(host, options)
   const { timeoutMs } = context.client
   // `busyMs` is how long the requests are repeated while the voter is overloaded.
   const open = (busyMs = 0) => EdgeContact.open(member, token, { timeoutMs, busyMs })
@@ -102,14 +102,15 @@ async function enrol(host: Host, contact: EdgeContact, options: EdgeOptions): Pr
   const { offer, feed } = await checkAndProbe(
     options.feed ?? 'auto',
     options.address?.host ?? contact.ownHost,
-    probe => contact.apply({ step: 'check', names, address: null, probe }, key),
+    probe => contact.sendApplication({ step: 'check', names, address: null, probe }, key),
   )
   // `--config-sync` is refused unless the cluster already uses config sync.
   checkIsInUse(options, offer.hasCompanion)
   const { reached: voterAddresses, notes } = await reachVoters(offer, contact)
 
   const fields = { names, address: feed?.address ?? null }
-  const apply = (step: 'check' | 'join' | 'withdraw') => contact.apply({ ...fields, step }, key)
+  const apply = (step: 'check' | 'join' | 'withdraw') =>
+    contact.sendApplication({ ...fields, step }, key)
   const welcome = host.dryRun ? await apply('check') : await joinWithKey(keyFile, key, apply)
   const { cluster, node, labels } = welcome
 
@@ -142,7 +143,7 @@ async function enrol(host: Host, contact: EdgeContact, options: EdgeOptions): Pr
       const advice = `${node} is still listed as an edge. Run this command again, or on a voter: raft-nginx remove ${node}`
       throw new CommandError(EXIT.unsettled, `${messageOf(error)}\n${advice}`, null)
     })
-    forgetKey(keyFile)
+    deleteKeyFile(keyFile)
     throw error
   })
 
@@ -171,12 +172,12 @@ async function joinWithKey(
         'The cluster may have added this edge. Run this command again; that does not use the token up further'
       throw new CommandError(EXIT.unsettled, `${error.message}\n${advice}`, null)
     }
-    if (isNew) forgetKey(file)
+    if (isNew) deleteKeyFile(file)
     throw error
   })
 }
 
-function forgetKey(file: string): void {
+function deleteKeyFile(file: string): void {
   rmSync(file, { force: true })
   if (existsSync(dirname(file)) && readdirSync(dirname(file)).length === 0) rmdirSync(dirname(file))
 }
@@ -187,7 +188,7 @@ function forgetKey(file: string): void {
  * key tells them apart.
  */
 function candidateNames(key: KeyObject): string[] {
-  const [name] = defaultNames(OWN_ADDRESS)
+  const [name] = defaultNodeNames(OWN_ADDRESS)
   const suffix = Buffer.from(publicKeyText(key), 'base64url').toString('hex', 0, 4)
   return [name, `${name.slice(0, 55)}-${suffix}`]
 }
@@ -218,7 +219,7 @@ async function repeatJoin(
   options: EdgeOptions,
 ): Promise<NodeOutcome> {
   if (!isEdge(config))
-    throw alreadyANode(config, 'lists this host as a member, but this token is for edges')
+    throw alreadyANodeError(config, 'lists this host as a member, but this token is for edges')
 
   const { feed = 'auto' } = options
   const wanted = typeof feed === 'object' ? addressText(feed) : undefined
@@ -230,16 +231,16 @@ async function repeatJoin(
   const key = readTreeKey(config.tree.keyFile)
   const fields = { step: 'check' as const, names: [config.nodeId], address: null }
   const offer = await open()
-    .then(contact => contact.apply(fields, key))
+    .then(contact => contact.sendApplication(fields, key))
     .catch(error => {
       if (!(error instanceof CommandError)) throw error
       // `BAD_CHANGE` means that another host has taken this edge's name.
       return error.code === 'BAD_CHANGE' ? { cluster: config.clusterName, wasEdge: false } : null
     })
   if (offer && offer.cluster !== config.clusterName)
-    throw alreadyANode(config, 'did not make this token')
+    throw alreadyANodeError(config, 'did not make this token')
   // `wasEdge` says whether the roster has an edge with this key.
-  if (offer?.wasEdge === false) throw alreadyANode(config, 'has removed this host')
+  if (offer?.wasEdge === false) throw alreadyANodeError(config, 'has removed this host')
   return setUpAgain(host, config, options)
 }
 

@@ -23,24 +23,24 @@ import { messageOf } from '../../../lib/error-message.ts'
 import { createKeyPair, keyText } from '../../../os/key-pairs.ts'
 import { type HostPort, parseHostPort } from '../../../os/sockets.ts'
 import { unwrapKeyFile } from '../../../platform/key-file.ts'
-import { isRemovedAt } from '../../cluster/commands.ts'
+import { memberReportsRemoval } from '../../cluster/commands.ts'
 import { readCertificates } from '../ca.ts'
-import { factsOf, type JoinToken, namesCa, parseJoinToken } from '../join-token.ts'
+import { isTokenForCa, type JoinToken, parseJoinToken, readTokenFacts } from '../join-token.ts'
 import type { Welcome } from '../messages.ts'
 import {
   addressText,
-  addressTowards,
-  defaultNames,
+  connectAndGetLocalIp,
+  defaultNodeNames,
   joiningAddress,
   raftAddress,
 } from './addresses.ts'
-import { apply, type Contact } from './apply.ts'
+import { sendApplication, type VoterContact } from './apply.ts'
 import { type EdgeOptions, joinAsEdge } from './join-edge.ts'
 import {
-  alreadyANode,
+  alreadyANodeError,
   checkNewHost,
-  installedNode,
   type NodeOutcome,
+  readInstalledNodeConfig,
   reportNode,
   setUpAgain,
   setUpNewNode,
@@ -63,10 +63,10 @@ export async function join(
   member: HostPort,
   givenOptions: JoinOptions,
 ): Promise<void> {
-  const token = joinTokenOf(context)
+  const token = requireJoinToken(context)
   if (givenOptions.withoutNginx) checkWithoutNginx(token, givenOptions)
 
-  if (factsOf(token).role === 'edge') {
+  if (readTokenFacts(token).role === 'edge') {
     if (givenOptions.replica && !givenOptions.edge)
       throw usageError(
         'this token is for edges: leave out --replica, or use a token from "join-token --replica"',
@@ -79,16 +79,16 @@ export async function join(
   if (givenOptions.edge) context.stderr.write(`note: ${EDGE_MEANS_REPLICA}\n`)
   const options = {
     ...givenOptions,
-    replica: givenOptions.replica === true || factsOf(token).role === 'replica',
+    replica: givenOptions.replica === true || readTokenFacts(token).role === 'replica',
   }
 
   const host = hostOf(context, options)
   // `installed` is the configuration of this host if it is a node already, and otherwise null.
-  const installed = installedNode(host, options)
+  const installed = readInstalledNodeConfig(host, options)
   let outcome: NodeOutcome
   if (installed === null) {
     // Without `--address`, the node uses the local address of its connection to the voter.
-    const address = joiningAddress(options.address, await addressTowards(member))
+    const address = joiningAddress(options.address, await connectAndGetLocalIp(member))
     const contact = { member: addressText(member), token, timeoutMs: context.client.timeoutMs }
     outcome = await enrol(host, contact, address, options)
   } else {
@@ -101,7 +101,7 @@ export async function join(
   reportNode(context, host, await waitForLabels(host, outcome, options))
 }
 
-export function joinTokenOf({ joinToken, client }: Context): JoinToken {
+export function requireJoinToken({ joinToken, client }: Context): JoinToken {
   const token = parseJoinToken(joinToken ?? '')
   if (token !== null) return token
   const problem =
@@ -115,7 +115,7 @@ export function joinTokenOf({ joinToken, client }: Context): JoinToken {
 
 /** Refuses a token or options that contradict `--without-nginx`. */
 function checkWithoutNginx(token: JoinToken, options: JoinOptions): void {
-  if (options.replica || ['replica', 'edge'].includes(factsOf(token).role))
+  if (options.replica || ['replica', 'edge'].includes(readTokenFacts(token).role))
     throw usageError("--without-nginx is for a voter, and needs a voter's token")
   const gatewayOption = (['gateway', 'label'] as const).find(name => options[name] !== undefined)
   const option = gatewayOptionIn(options) ?? (gatewayOption && `--${gatewayOption}`)
@@ -133,15 +133,15 @@ function checkSameCluster(
   { replica = false }: JoinOptions,
 ): void {
   if (isEdge(config))
-    throw alreadyANode(config, 'lists this host as an edge, but this token is for members')
+    throw alreadyANodeError(config, 'lists this host as an edge, but this token is for members')
   const authorities =
     config.peers?.kind === 'certificates' ? readCertificates(config).authorities : []
   // A token contains a hash of its cluster's CA.
-  if (!authorities.some(ca => namesCa(token, ca)))
-    throw alreadyANode(config, 'did not make this token')
+  if (!authorities.some(ca => isTokenForCa(token, ca)))
+    throw alreadyANodeError(config, 'did not make this token')
   const isVoter = config.join?.voter ?? true
   if (isVoter === replica)
-    throw alreadyANode(config, `this host joined as a ${isVoter ? 'voter' : 'replica'}`)
+    throw alreadyANodeError(config, `this host joined as a ${isVoter ? 'voter' : 'replica'}`)
 }
 
 /**
@@ -149,23 +149,23 @@ function checkSameCluster(
  * because repeating the command must work while that member is down.
  */
 async function checkStillMember(config: Config, member: HostPort): Promise<void> {
-  if (await isRemovedAt(config, addressText(raftAddress(member)))) {
+  if (await memberReportsRemoval(config, addressText(raftAddress(member)))) {
     const again = 'To let it join again, run this command with "rejoin" in place of "join"'
-    throw alreadyANode(config, `has removed this host. ${again}`)
+    throw alreadyANodeError(config, `has removed this host. ${again}`)
   }
 }
 
 /** Joins as a new member, and sets the host up. */
 async function enrol(
   host: Host,
-  contact: Contact,
+  contact: VoterContact,
   address: HostPort,
   options: JoinOptions,
 ): Promise<NodeOutcome> {
   const gateway = await checkNewHost(host, address, options)
   const { publicKey, privateKey: key } = createKeyPair()
   const voter = options.replica !== true
-  const names = options.node === undefined ? [...defaultNames(address)] : [options.node]
+  const names = options.node === undefined ? [...defaultNodeNames(address)] : [options.node]
   const application = {
     names,
     raftBind: addressText(raftAddress(address)),
@@ -174,14 +174,16 @@ async function enrol(
     publicKey: keyText(publicKey),
   }
 
-  const offer = await apply(contact, { ...application, step: 'check' })
+  const offer = await sendApplication(contact, { ...application, step: 'check' })
   // `takesLabels` is missing if a member runs a release without labels.
   if (options.label && !offer.takesLabels) throw failure(TOO_OLD_FOR.labels)
   // `--config-sync` is refused unless the cluster already uses config sync.
   checkIsInUse(options, offer.hasCompanion)
   await checkRaftPort(offer)
 
-  const welcome = host.dryRun ? offer : await apply(contact, { ...application, step: 'join' })
+  const welcome = host.dryRun
+    ? offer
+    : await sendApplication(contact, { ...application, step: 'join' })
   const { cluster, node, members } = welcome
   const step = `join the cluster ${cluster} as ${node} (${addressText(address)}), and get a certificate from ${contact.member}`
   host.say(host.dryRun ? `would ${step}` : step)
@@ -205,7 +207,7 @@ async function enrol(
   } catch (error) {
     // A member whose agent has started is not withdrawn, because it may be needed for a majority.
     if (host.dryRun || error instanceof FailedAfterStart) throw error
-    await apply(contact, { ...application, step: 'withdraw' }).catch(() => {
+    await sendApplication(contact, { ...application, step: 'withdraw' }).catch(() => {
       const advice = `${node} is still listed as a member. Run on another member: raft-nginx members remove ${node}`
       throw new CommandError(EXIT.unsettled, `${messageOf(error)}\n${advice}`, null)
     })
@@ -219,7 +221,7 @@ async function enrol(
  */
 async function checkRaftPort({ members }: Welcome): Promise<void> {
   const ports = members.flatMap(({ raftBind }) => parseHostPort(raftBind) ?? [])
-  await Promise.any(ports.map(addressTowards)).catch(({ errors }: AggregateError) => {
+  await Promise.any(ports.map(connectAndGetLocalIp)).catch(({ errors }: AggregateError) => {
     throw errors[0]
   })
 }

@@ -12,13 +12,13 @@ import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import { type AgentResponse, problemDetail } from '../../../platform/agent-client.ts'
 import { knownAddresses } from '../known-members.ts'
 import { JOIN_TOKENS_PATH, type TokenEntry, type TokenList, tokenList } from '../messages.ts'
-import { NO_LEDGER } from '../token-keeper.ts'
+import { NO_LEDGER_MESSAGE } from '../token-keeper.ts'
 
 const ATTEMPT_MS = 5_000
 const RETRY_MS = 200
 
 /** Request headers that describe a change for the history. */
-export type Notes = Readonly<Record<string, string>>
+export type HistoryHeaders = Readonly<Record<string, string>>
 
 export class LeaderLink {
   readonly #config: Config
@@ -35,7 +35,7 @@ export class LeaderLink {
   }
 
   /** Records a new token, or revokes one. */
-  async record(entry: TokenEntry, notes: Notes = {}): Promise<void> {
+  async record(entry: TokenEntry, notes: HistoryHeaders = {}): Promise<void> {
     await this.#ask('POST', JSON.stringify(entry), notes)
   }
 
@@ -43,7 +43,7 @@ export class LeaderLink {
    * Sends a request to the leader. Every request can be repeated.
    * @throws CommandError, with exit status 3 if no leader has decided in time
    */
-  async #ask(method: string, body: string, headers: Notes = {}): Promise<string> {
+  async #ask(method: string, body: string, headers: HistoryHeaders = {}): Promise<string> {
     const config = this.#config
     const send = sendAsNode(config)
     if (send === null)
@@ -59,7 +59,7 @@ export class LeaderLink {
         const request = { method, path: JOIN_TOKENS_PATH, headers, signal }
         // The result is a response, or the message of a connection error.
         const response = await send({ address }, request, body).catch(messageOf)
-        if (typeof response !== 'string' && isFinal(response)) return bodyOf(response)
+        if (typeof response !== 'string' && isFinal(response)) return bodyOrThrow(response)
         problem = typeof response === 'string' ? response : problemDetail(response.body)
       }
 
@@ -75,10 +75,11 @@ function isFinal({ status }: AgentResponse): boolean {
   return status !== 421 && status < 500
 }
 
-function bodyOf({ status, body }: AgentResponse): string {
+function bodyOrThrow({ status, body }: AgentResponse): string {
   if (status === 200) return body
   // A leader of an older release has no ledger for the tokens, and does not have this route.
-  if (status === 404) throw new CommandError(EXIT.failed, NO_LEDGER, { status, code: 'NO_LEDGER' })
+  if (status === 404)
+    throw new CommandError(EXIT.failed, NO_LEDGER_MESSAGE, { status, code: 'NO_LEDGER' })
   const code = String(parsedOrNull(() => JSON.parse(body).code) ?? '')
   throw new CommandError(EXIT.failed, problemDetail(body), { status, code })
 }

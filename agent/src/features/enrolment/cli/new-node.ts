@@ -86,7 +86,7 @@ export interface NodeOutcome extends Outcome {
  * Returns this host's configuration, or null if the host is not a node yet.
  * @throws CommandError if it is another node than the options describe
  */
-export function installedNode(
+export function readInstalledNodeConfig(
   { places }: Host,
   { address, node, gateway, withoutNginx }: NodeOptions,
 ): Config | null {
@@ -97,9 +97,12 @@ export function installedNode(
     throw failure(
       `this host is already the node ${config.nodeId}, at ${ownAddress(config)}. To move it, change its addresses in ${config.file} and run: sudo raft-nginx host refresh --listen 8100`,
     )
-  if (node && node !== config.nodeId) throw alreadyANode(config, 'cannot be renamed')
+  if (node && node !== config.nodeId) throw alreadyANodeError(config, 'cannot be renamed')
   if (withoutNginx && !config.withoutNginx)
-    throw alreadyANode(config, 'lists this host as a gateway, so --without-nginx does not apply')
+    throw alreadyANodeError(
+      config,
+      'lists this host as a gateway, so --without-nginx does not apply',
+    )
   if (gateway && config.nodes.every(entry => entry.gateway !== gateway.replace(/\/+$/, ''))) {
     throw failure(`to change "gateway", edit ${config.file} and run: sudo raft-nginx host refresh`)
   }
@@ -110,7 +113,7 @@ export function installedNode(
  * Returns the error for a command that contradicts the node which this host already is.
  * @param difference ends the sentence "this host is already the node …, which"
  */
-export function alreadyANode(config: Config, difference: string): CommandError {
+export function alreadyANodeError(config: Config, difference: string): CommandError {
   const node = `${config.nodeId} (${ownAddress(config)}) of the cluster ${config.clusterName}`
   return failure(
     `this host is already the ${isEdge(config) ? 'edge' : 'node'} ${node}, which ${difference}. ${START_ANEW_ADVICE}`,

@@ -13,7 +13,7 @@ import { codeOf } from '../../../os/files.ts'
  * the agent was started gets exit status 3, because the node may still become ready. Any other
  * error gets exit status 1.
  */
-export function reporting<Args extends unknown[]>(
+export function withCommandErrors<Args extends unknown[]>(
   action: (context: Context, ...args: Args) => Promise<void> | void,
 ): (context: Context, ...args: Args) => Promise<void> {
   return async (context, ...args) => {

@@ -12,7 +12,7 @@ import type { Host } from '../../../host/host.ts'
 import { isPrivate } from '../../../host/own-server.ts'
 import type { HostPort } from '../../../os/sockets.ts'
 import { DEFAULT_PORT } from './addresses.ts'
-import { alreadyANode } from './new-node.ts'
+import { alreadyANodeError } from './new-node.ts'
 
 /**
  * This file beside `agent.json` records the backup that the node was restored from. With it, `init`
@@ -40,14 +40,14 @@ export function originFile({ from, at }: Origin): HostFile {
 export function requireSameOrigin(config: Config, origin: Origin): void {
   const file = join(dirname(config.file), ORIGIN_FILE)
   if (existsSync(file) && readFileSync(file, 'utf8') === originFile(origin).content) return
-  throw alreadyANode(config, 'has its own data; a restore needs an empty host')
+  throw alreadyANodeError(config, 'has its own data; a restore needs an empty host')
 }
 
 /**
  * Returns the directory for temporary files. It is beside the data directory, since /tmp is often
  * small and in memory.
  */
-export function scratchOf({ dryRun, places }: Host): string {
+export function scratchDirectoryOf({ dryRun, places }: Host): string {
   const parent = dirname(places.data)
   return dryRun || !existsSync(parent) ? tmpdir() : parent
 }

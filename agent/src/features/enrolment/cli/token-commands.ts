@@ -20,23 +20,23 @@ import { parseDuration } from '../../../lib/duration.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { namesText } from '../../../model/gateways/progress-text.ts'
 import { type Labels, labelText } from '../../../model/rules/groups.ts'
-import { factsOf, namesCa, parseJoinToken, TOKEN_TTL_MS_MAX } from '../join-token.ts'
-import { EDGE_USES_MAX, type TokenFacts, type TokenList, USES_MAX } from '../messages.ts'
+import { isTokenForCa, parseJoinToken, readTokenFacts, TOKEN_TTL_MS_MAX } from '../join-token.ts'
+import { EDGE_USES_MAX, MEMBER_USES_MAX, type TokenFacts, type TokenList } from '../messages.ts'
 import { recordWaitingTokens } from '../waiting-tokens.ts'
 import {
-  ANY_HOSTS,
-  hostsText,
+  admittedHostsText,
+  createInvitation,
   type InvitationOptions,
-  idOf,
   invitationText,
-  invite,
-  refusalOf,
+  ROLELESS_TOKEN_OPTIONS,
   requireCa,
+  shortTokenId,
   TOKEN_TTL_MS,
   timeText,
+  tokenCreationError,
 } from './invitation.ts'
 import { LeaderLink } from './leader-link.ts'
-import { reporting } from './reporting.ts'
+import { withCommandErrors } from './reporting.ts'
 
 interface TokenOptions {
   readonly config: string
@@ -72,7 +72,7 @@ export function addTokenCommands(program: Command): void {
     )
     .addOption(ttl.argParser(parseTtl).default(TOKEN_TTL_MS, '1h'))
     .option('--config <file>', 'configuration of the agent', installationPaths('').config)
-    .writes(reporting(create))
+    .writes(withCommandErrors(create))
     .examples(
       'sudo raft-nginx join-token --voter',
       'sudo raft-nginx join-token --replica --uses 5 --ttl 10m',
@@ -86,26 +86,26 @@ export function addTokenCommands(program: Command): void {
     )
     if (misplaced !== undefined)
       throw usageError(`--${misplaced} applies only when a token is created`)
-    return configOf(tokenCommand.opts<TokenOptions>())
+    return readAgentConfig(tokenCommand.opts<TokenOptions>())
   }
 
   tokenCommand
     .command('list')
     .description('list the join tokens that have not expired, and who has joined with them')
-    .reads(reporting(context => list(context, subcommandConfig())))
+    .reads(withCommandErrors(context => list(context, subcommandConfig())))
   tokenCommand
     .command('revoke')
     .description('end a join token at once, at every voter; hosts that have joined stay')
     .argument('<id-or-token>', 'the id in "join-token list", or the token itself')
     .writes(
-      reporting((context, idOrToken: string) =>
+      withCommandErrors((context, idOrToken: string) =>
         revoke(context, subcommandConfig(), idOrToken.trim()),
       ),
     )
     .examples('sudo raft-nginx join-token revoke 3f9a01c47b2e')
 }
 
-function configOf({ config }: TokenOptions): Config {
+function readAgentConfig({ config }: TokenOptions): Config {
   if (existsSync(config)) return requireConfig(config)
   throw failure(`there is no ${config}: run this on a voter of the cluster`)
 }
@@ -118,19 +118,21 @@ function invitationOptionsOf(options: TokenOptions, retryForMs: number): Invitat
     throw usageError('--label needs --edge. Members get their labels from "join --label"')
   if (uses !== undefined && role === undefined)
     throw usageError('--uses needs --voter, --replica or --edge')
-  if ((uses ?? 1) > USES_MAX && role !== 'edge')
-    throw usageError(`--uses must be a whole number from 1 to ${USES_MAX}, except with --edge`)
+  if ((uses ?? 1) > MEMBER_USES_MAX && role !== 'edge')
+    throw usageError(
+      `--uses must be a whole number from 1 to ${MEMBER_USES_MAX}, except with --edge`,
+    )
 
   // With `retryForMs: null`, the command does not wait for a leader. If there is none, the token is
   // saved in a file, and the agent records it later.
-  if (role === undefined) return { ttlMs, ...ANY_HOSTS, retryForMs: null }
+  if (role === undefined) return { ttlMs, ...ROLELESS_TOKEN_OPTIONS, retryForMs: null }
   return { ttlMs, role, uses: uses ?? 1, labels, retryForMs }
 }
 
 async function create(context: Context, options: TokenOptions): Promise<void> {
   const retryForMs = context.client.timeoutMs
   const invitationOptions = invitationOptionsOf(options, retryForMs)
-  const config = configOf(options)
+  const config = readAgentConfig(options)
   if (context.preview) {
     requireCa(config)
     // A preview records nothing. It lists the tokens instead, because that fails in the same way if
@@ -138,14 +140,16 @@ async function create(context: Context, options: TokenOptions): Promise<void> {
     if (invitationOptions.role !== 'any')
       await new LeaderLink(config, retryForMs)
         .list()
-        .catch(error => Promise.reject(refusalOf(invitationOptions, error)))
+        .catch(error => Promise.reject(tokenCreationError(invitationOptions, error)))
     const admits =
-      invitationOptions.role === 'any' ? 'without a role' : `for ${hostsText(invitationOptions)}`
+      invitationOptions.role === 'any'
+        ? 'without a role'
+        : `for ${admittedHostsText(invitationOptions)}`
     reportChange(context, { summary: [`would create a join token ${admits}`] })
     return
   }
 
-  const invitation = await invite(config, {
+  const invitation = await createInvitation(config, {
     ...invitationOptions,
     // These request headers describe the change for the history.
     notes: context.client.writeHeaders,
@@ -159,7 +163,7 @@ async function list(context: Context, config: Config): Promise<void> {
   // valid, or null if they are no longer accepted.
   const { tokens, unlistedUntil } = await fetchTokens(context, config)
   const shown = tokens.map(({ hash, expires, ...rest }) => ({
-    id: idOf({ hash }),
+    id: shortTokenId({ hash }),
     ...rest,
     expires: timeText(expires),
   }))
@@ -183,7 +187,7 @@ async function list(context: Context, config: Config): Promise<void> {
 async function revoke(context: Context, config: Config, idOrToken: string): Promise<void> {
   // If the argument is the token itself and not an id, the token need not be in the list. Tokens of
   // release 1.1.0 are not listed until they are used.
-  const given = TOKEN_ID.test(idOrToken) ? null : factsOfToken(config, idOrToken)
+  const given = TOKEN_ID.test(idOrToken) ? null : parseOwnClusterToken(config, idOrToken)
   const { tokens } = await fetchTokens(context, config)
   const known = tokens.find(({ hash }) => hash.startsWith(given?.hash ?? idOrToken))
   const found = known ?? given
@@ -194,7 +198,7 @@ async function revoke(context: Context, config: Config, idOrToken: string): Prom
   }
 
   const { hash, role, expires } = found
-  const id = idOf(found)
+  const id = shortTokenId(found)
   if (!context.preview) {
     const entry = { hash, role, expires, uses: null, revoked: true }
     await new LeaderLink(config, context.client.timeoutMs).record(
@@ -220,13 +224,13 @@ function joinedText(role: string, joined: readonly string[]): string {
  * Parses a whole join token. The errors do not quote the text, because even a mistyped token
  * reveals most of its secret.
  */
-function factsOfToken(config: Config, text: string): TokenFacts {
+function parseOwnClusterToken(config: Config, text: string): TokenFacts {
   const token = parseJoinToken(text)
   if (token === null) {
     throw usageError('this is neither an id from "join-token list" nor a complete join token')
   }
   // A token contains a hash of its cluster's CA.
-  if (namesCa(token, requireCa(config).certificate)) return factsOf(token)
+  if (isTokenForCa(token, requireCa(config).certificate)) return readTokenFacts(token)
   throw failure('this join token is for another cluster, or for a CA that was replaced')
 }
 
@@ -248,7 +252,7 @@ async function fetchTokens(context: Context, config: Config): Promise<TokenList>
 function parseUses(text: string): number {
   if (/^[1-9][0-9]*$/.test(text) && Number(text) <= EDGE_USES_MAX) return Number(text)
   throw new InvalidArgumentError(
-    `It must be a whole number from 1 to ${USES_MAX}, or to ${EDGE_USES_MAX} with --edge.`,
+    `It must be a whole number from 1 to ${MEMBER_USES_MAX}, or to ${EDGE_USES_MAX} with --edge.`,
   )
 }
 

@@ -16,7 +16,7 @@ const GROUPS_MAX = 30
 const CHILDREN_MAX = 40
 
 /** Returns a summary, a table of the groups, and the "outliers": the edges that have a problem. */
-export function edgeLines(fleet: EdgeFleet): string[] {
+export function edgeSummaryLines(fleet: EdgeFleet): string[] {
   const { groups, outliers } = fleet
 
   // The table shows at most `GROUPS_MAX` groups. If there are more, the groups with the most edges
@@ -44,7 +44,7 @@ export function edgeLines(fleet: EdgeFleet): string[] {
   ]
 }
 
-export function detailLines(edge: EdgeDetail): string[] {
+export function edgeDetailLines(edge: EdgeDetail): string[] {
   // `path` has the nodes from a voter down to the edge's parent. `findings` are the edge's
   // troubles.
   const { name, labels, groups, address, path, roundTripMs, children, status, findings } = edge

@@ -9,7 +9,7 @@ import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 
 const LOOPBACK = /^(?:127\.|::1$|localhost$)/
 
-export class Agents {
+export class FailoverClient {
   readonly #client: Client
   #endpoints: readonly Endpoint[]
   /** The position of the current agent in `#endpoints`, modulo their number. */

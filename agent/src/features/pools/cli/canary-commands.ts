@@ -6,11 +6,11 @@
  */
 
 import { InvalidArgumentError } from 'commander'
-import type { Wording } from '../../../changes/cli/change-text.ts'
+import type { ChangeFormatter } from '../../../changes/cli/change-text.ts'
 import { existingRule, readRule, updateRules } from '../../../changes/cli/changes.ts'
 import {
-  addList,
-  addShow,
+  addListCommand,
+  addShowCommand,
   type CommonOptions,
   commonFields,
   withCommonOptions,
@@ -19,9 +19,9 @@ import type { Command } from '../../../cli/command.ts'
 import { failure, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import type { Canary, Health, Pool } from '../schema.ts'
-import { type GuardOptions, whenReplacing, withGuardOptions } from './guards.ts'
+import { type GuardOptions, guardSettingsForReplace, withGuardOptions } from './guards.ts'
 import { readRegistered } from './stored-pool.ts'
-import { withUndo } from './undo.ts'
+import { wordingWithUndo } from './undo.ts'
 
 type SetOptions = CommonOptions & Partial<Pick<Canary, (typeof FIELDS)[number]>>
 
@@ -64,8 +64,8 @@ export function addCanaryCommands(program: Command): void {
     'raft-nginx canary remove shop --promote',
   )
 
-  addList(canary, 'canary')
-  addShow(canary, 'canary', 'shop')
+  addListCommand(canary, 'canary')
+  addShowCommand(canary, 'canary', 'shop')
 }
 
 function parsePercent(text: string): number {
@@ -102,7 +102,8 @@ function endCanary(
   // `wording` returns the output for each changed rule, and `wordingWithUndo` adds the commands
   // that restore the pool. A promotion also copies the rule `health`, which has the results of the
   // health checks, but prints no line about that copy.
-  const wording: Wording = change => (change.kind === 'health' ? '' : withUndo(context)(change))
+  const wording: ChangeFormatter = change =>
+    change.kind === 'health' ? '' : wordingWithUndo(context)(change)
   return updateRules(
     context,
     async () => {
@@ -137,6 +138,6 @@ function endCanary(
     },
     wording,
     // These guard settings let the leader refuse a promotion whose backends do not respond.
-    whenReplacing(context, options),
+    guardSettingsForReplace(context, options),
   )
 }

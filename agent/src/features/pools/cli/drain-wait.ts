@@ -36,7 +36,7 @@ const SILENT_EDGES_MS = 10_000
 const SILENT_EDGES_WARNING =
   'off, or cut off from the core; an edge that is cut off still sends requests'
 
-interface Remaining {
+interface RemainingRequests {
   /** One line for each gateway that still has open requests, or whose requests are unknown. */
   readonly left: string[]
   /** The names of the edges that have not responded, as text. */
@@ -82,7 +82,7 @@ export function withWaitOption(command: Command): Command {
  * @param backends the name of a pool, and the addresses (`servers`) whose requests must end
  * @throws CommandError if requests are still open after the timeout
  */
-export async function confirmEnded(
+export async function waitForDrainIfAsked(
   context: Context,
   backends: RequestsQuestion,
   { wait }: WaitOption,
@@ -94,7 +94,11 @@ export async function confirmEnded(
     return parseBody(await context.client.expect(request))
   }
   const startedAt = performance.now()
-  const left = await awaitEnd(context, fetchOpenRequests, AbortSignal.timeout(Math.ceil(wait)))
+  const left = await pollUntilDrained(
+    context,
+    fetchOpenRequests,
+    AbortSignal.timeout(Math.ceil(wait)),
+  )
   const addresses = backends.servers.join(', ')
   if (left.length > 0) {
     const title = `${addresses} gets no new requests of the pool ${backends.pool}, but after ${wait / 1000} s these are still open:`
@@ -113,7 +117,7 @@ export async function confirmEnded(
  * Polls until all requests have ended, and then returns an empty list. If `deadline` aborts first,
  * returns a line for each gateway that still has open requests.
  */
-export async function awaitEnd(
+export async function pollUntilDrained(
   context: Context,
   fetchOpenRequests: () => Promise<OpenRequests>,
   deadline: AbortSignal,
@@ -146,7 +150,7 @@ export async function awaitEnd(
   }
 }
 
-function remainingIn({ gateways, silentEdges }: OpenRequests): Remaining {
+function remainingIn({ gateways, silentEdges }: OpenRequests): RemainingRequests {
   const lines = gateways.flatMap(({ node, open, obstacle }) => {
     // `open` has the gateway's connections by address. `obstacle` says why the gateway cannot
     // confirm yet that its requests have ended.
@@ -164,7 +168,7 @@ function remainingIn({ gateways, silentEdges }: OpenRequests): Remaining {
  * An agent that cannot be reached may only be restarting. So that error (`EXIT.unsettled`) is
  * reported as "the open requests are unknown", and the polling goes on. Other errors are thrown.
  */
-function remainingAfterError(error: unknown): Remaining {
+function remainingAfterError(error: unknown): RemainingRequests {
   if (!(error instanceof CommandError) || error.exitCode !== EXIT.unsettled) throw error
   return { left: [`all gateways: their requests are unknown (${error.message.split('\n')[0]})`] }
 }

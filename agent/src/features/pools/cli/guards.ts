@@ -5,10 +5,10 @@
  * `refuse`. The options `--force` and `--yes` override a refusal or a request for confirmation, and
  * `--wait` sets how long a command retries.
  *
- * The "guard settings" (`GuardChoice`) are the severities and the retry time that a command uses
+ * The "guard settings" (`GuardSettings`) are the severities and the retry time that a command uses
  * for its change. Their field `ask` holds the option `--yes`.
  */
-import type { GuardChoice } from '../../../changes/cli/submit.ts'
+import type { GuardSettings } from '../../../changes/cli/submit.ts'
 import { YES_OPTION, type YesOption } from '../../../cli/ask.ts'
 import type { Command } from '../../../cli/command.ts'
 import { type Context, secondsOption } from '../../../cli/context.ts'
@@ -26,7 +26,10 @@ import { probe } from './probe.ts'
 /** The default of `--wait`. */
 const WAIT_MS = 10_000
 /** With `--force`, all guards about backends that do not respond are off. */
-const FORCED = severitiesOf([...NEW_BACKENDS_DOWN, REMAINING_BACKENDS_DOWN, NO_BACKEND_UP], 'off')
+const FORCE_SEVERITIES = severitiesOf(
+  [...NEW_BACKENDS_DOWN, REMAINING_BACKENDS_DOWN, NO_BACKEND_UP],
+  'off',
+)
 
 export interface GuardOptions extends YesOption {
   readonly force?: boolean
@@ -43,7 +46,7 @@ export function withGuardOptions(command: Command): Command {
 }
 
 /** Returns the guard settings for a command that adds, removes or drains backends. */
-export function whenEditing(context: Context, ask: YesOption): GuardChoice {
+export function guardSettingsForEdit(context: Context, ask: YesOption): GuardSettings {
   // The leader of an older release has no guards, so the command then runs them itself.
   const forOlderLeader = poolGuards({
     probe: (servers, check, group) => probe(context, servers, { check, group }),
@@ -57,13 +60,13 @@ export function whenEditing(context: Context, ask: YesOption): GuardChoice {
  * refused.
  * @param extraSeverities additional severities for this command
  */
-export function whenReplacing(
+export function guardSettingsForReplace(
   context: Context,
   options: GuardOptions,
   extraSeverities: Severities = {},
-): GuardChoice {
-  const common = whenEditing(context, options)
-  if (options.force) return { ...common, severities: { ...extraSeverities, ...FORCED } }
+): GuardSettings {
+  const common = guardSettingsForEdit(context, options)
+  if (options.force) return { ...common, severities: { ...extraSeverities, ...FORCE_SEVERITIES } }
   return {
     ...common,
     // Both codes mean that new backends do not respond. With `BACKENDS_DOWN`, the pool would have

@@ -20,8 +20,8 @@ import {
 } from '../../../model/pools/api-types.ts'
 import { type HostPort, parseHostPort } from '../../../os/sockets.ts'
 import { socketPathOf } from '../addresses.ts'
-import { Agents } from './agents.ts'
-import { awaitEnd } from './drain-wait.ts'
+import { FailoverClient } from './agents.ts'
+import { pollUntilDrained } from './drain-wait.ts'
 
 const RETRY_MS = 250
 const ATTEMPT_MS_MAX = 3_000
@@ -36,12 +36,12 @@ const AGENTS_REFRESH_MS = 300_000
 /** The body of the request that registers the backend. */
 export type RegistrationBody = Registration & { readonly ttlMs: number }
 
-export class Membership {
+export class PoolMembership {
   readonly #context: Context
   readonly #registration: RegistrationBody
   /** If true, the registration is renewed only while the backend accepts connections. */
   readonly #checksListening: boolean
-  readonly #agents: Agents
+  readonly #agents: FailoverClient
   /**
    * The timeout of one request to an agent. Several attempts must fit into the registration's
    * lifetime.
@@ -58,7 +58,7 @@ export class Membership {
     this.#context = context
     this.#registration = registration
     this.#checksListening = checksListening
-    this.#agents = new Agents(context.client)
+    this.#agents = new FailoverClient(context.client)
     this.#attemptMs = Math.min(registration.ttlMs / 4, ATTEMPT_MS_MAX)
   }
 
@@ -66,7 +66,7 @@ export class Membership {
    * Keeps the backend registered until `stop` aborts.
    * @throws CommandError if the first registration is refused
    */
-  async keep(stop: AbortSignal): Promise<void> {
+  async keepRegistered(stop: AbortSignal): Promise<void> {
     while (!stop.aborted) {
       const startedAt = performance.now()
       const isRenewed = (await this.#isListening()) && !stop.aborted && (await this.#renew())
@@ -99,7 +99,7 @@ export class Membership {
     // returns a line for each gateway that still has open requests.
     const stillOpen = deadline.signal.aborted
       ? []
-      : await awaitEnd(this.#context, fetchOpenRequests, deadline.signal).catch(error => [
+      : await pollUntilDrained(this.#context, fetchOpenRequests, deadline.signal).catch(error => [
           messageOf(error),
         ])
     clearTimeout(timer)

@@ -8,14 +8,14 @@
  * themselves, and `health` has the results of health checks and DNS lookups.
  */
 
-import { modeOf } from '../../../changes/cli/change-text.ts'
+import { ruleMode } from '../../../changes/cli/change-text.ts'
 import { listRules } from '../../../changes/cli/list-rules.ts'
 import { failure } from '../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
 import { isRefusalDetail } from '../../../legacy/model/check-details.ts'
 import type { ServerStatus } from '../../../model/pools/api-types.ts'
 import { socketPathOf } from '../addresses.ts'
-import { hostOf } from '../probe.ts'
+import { hostHeaderFor } from '../probe.ts'
 import type { Health, Pool } from '../schema.ts'
 import { resolvedServers, withRegistered } from '../servers.ts'
 import { type PoolRules, serverStatuses } from '../status.ts'
@@ -61,7 +61,7 @@ function describePool(summary: PoolSummary): string {
   const { name, pool, health, hits } = summary
   const notes = [
     `${hits} hits`,
-    modeOf(pool) !== 'on' && modeOf(pool),
+    ruleMode(pool) !== 'on' && ruleMode(pool),
     pool.balance && `balance ${pool.balance}`,
     pool.slowStartMs && `slow start ${pool.slowStartMs / 1000}s`,
     pool.check && `${pool.check.path} is checked by ${health?.checker ?? 'no member yet'}`,
@@ -88,7 +88,7 @@ function hintsOf({ pool, health, registered }: PoolSummary): string[] {
   // A backend often refuses a check because it does not serve the name in the `Host` header.
   // `isRefusalDetail` recognizes a 4xx status or a failed TLS handshake in a result's text.
   const isRefused = results.some(({ detail }) => isRefusalDetail(detail))
-  const host = hostOf(servers[0]?.address ?? '', check)
+  const host = hostHeaderFor(servers[0]?.address ?? '', check)
   return [
     'all backends fail their checks, so requests go to every backend that is not drained or down',
     ...(isRefused ? [`the check has a Host header like ${host}; --check-host sets another`] : []),

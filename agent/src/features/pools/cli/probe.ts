@@ -6,7 +6,7 @@
 import { answerError, jsonRequest, parseBody } from '../../../cli/client.ts'
 import type { Context } from '../../../cli/context.ts'
 import { probeServers, type ServerProbe } from '../probe.ts'
-import { PROBE_PATH, type SiteCheck, withoutRequest } from '../schema.ts'
+import { PROBE_PATH, type SiteCheck, withoutSiteRequest } from '../schema.ts'
 
 /**
  * Asks the agent to check the backends. In three cases, the command checks the backends from its
@@ -33,7 +33,7 @@ export async function probe(
   // `check.request` has the headers with which a site sends requests to the backends. An older
   // agent refuses that field, so the check is repeated without it.
   if (response.status === 400 && check?.request)
-    return probe(context, servers, { check: withoutRequest(check), group })
+    return probe(context, servers, { check: withoutSiteRequest(check), group })
   if (response.status !== 200) throw answerError(response)
   return parseBody<{ servers: ServerProbe[] }>(response).servers
 }

@@ -10,9 +10,13 @@
 import { spawn } from 'node:child_process'
 import { InvalidArgumentError, Option } from 'commander'
 import { readRule } from '../../../changes/cli/changes.ts'
-import { confirmWithEdges, requireMembers } from '../../../changes/cli/confirm.ts'
+import { confirmWithEdges, requireActiveOnMembers } from '../../../changes/cli/confirm.ts'
 import { reportAndConfirm } from '../../../changes/cli/verdict-text.ts'
-import { awaitVerdict, memberReports, QUICK_MS } from '../../../changes/cli/wait.ts'
+import {
+  awaitVerdict,
+  FIRST_REPORT_TIMEOUT_MS,
+  readMemberReports,
+} from '../../../changes/cli/wait.ts'
 import { did, reportChange } from '../../../cli/changes.ts'
 import { jsonRequest, parseBody } from '../../../cli/client.ts'
 import type { Command } from '../../../cli/command.ts'
@@ -31,7 +35,7 @@ import type { RuleVersion } from '../../../model/rules/groups.ts'
 import { codeOf } from '../../../os/files.ts'
 import { REGISTERED_ADDRESS } from '../addresses.ts'
 import { parseWait } from './drain-wait.ts'
-import { Membership, type RegistrationBody } from './membership.ts'
+import { PoolMembership, type RegistrationBody } from './membership.ts'
 import { parseServer } from './stored-pool.ts'
 
 /** The default of `--wait`. */
@@ -109,9 +113,9 @@ async function register(
   // `stop` aborts at the first SIGTERM or Ctrl-C.
   const stop = context.interrupt()
   const child = command.length > 0 ? startBackend(context, command) : null
-  const membership = new Membership(context, body, options.probe)
+  const membership = new PoolMembership(context, body, options.probe)
   try {
-    await membership.keep(child ? AbortSignal.any([stop, child.ended]) : stop)
+    await membership.keepRegistered(child ? AbortSignal.any([stop, child.ended]) : stop)
 
     // A child that has exited has no requests to wait for. Each call of `context.interrupt()` waits
     // for one more signal: the second signal ends the wait, and a further one kills the child.
@@ -137,13 +141,13 @@ async function registerOnce(context: Context, body: RegistrationBody): Promise<v
 /** Waits until the gateways have applied the registration, and fails if they do not. */
 async function confirmPool(context: Context, pool: string): Promise<void> {
   // Each member reports which changes its gateway has applied. `reports.first` is the first round
-  // of these reports, which has the short timeout `QUICK_MS`. An older agent has no reports.
-  const reports = await memberReports(context, QUICK_MS)
+  // of these reports, which has the short timeout `FIRST_REPORT_TIMEOUT_MS`. An older agent has no reports.
+  const reports = await readMemberReports(context, FIRST_REPORT_TIMEOUT_MS)
   if (reports === null) return
   // `awaitVerdict` polls the reports, with the timeouts for rules (`POLICIES.rules`).
-  // `requireMembers` throws unless the change is then active on the members.
+  // `requireActiveOnMembers` throws unless the change is then active on the members.
   if (!reports.first.hasEdges)
-    return requireMembers(await awaitVerdict(context, {}, POLICIES.rules, reports))
+    return requireActiveOnMembers(await awaitVerdict(context, {}, POLICIES.rules, reports))
   // The pool's rule tells which group of gateways must have the change.
   const { rule } = await readRule<RuleVersion>(context, 'pool', pool)
   await confirmWithEdges(context, { versions: [rule] }, POLICIES.rules)

@@ -9,20 +9,20 @@
  * returns "added", or "would add" in a preview.
  */
 
-import type { Wording } from '../../../changes/cli/change-text.ts'
+import type { ChangeFormatter } from '../../../changes/cli/change-text.ts'
 import { changeRules, noSuchRule, readRule, updateRules } from '../../../changes/cli/changes.ts'
 import { askIfStrict, type YesOption } from '../../../cli/ask.ts'
 import { countOf, did } from '../../../cli/changes.ts'
 import { failure, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import type { RuleChange } from '../../../model/rules/api-types.ts'
-import { SERVER_WORDS } from '../addresses.ts'
-import { changesFor, isRegistered } from '../edits.ts'
+import { BACKEND_SYNTAX } from '../addresses.ts'
+import { isRegistered, ruleChangesForServers } from '../edits.ts'
 import type { Health, Pool, PoolServer } from '../schema.ts'
 import { resolvedServers, servingServers, withRegistered } from '../servers.ts'
-import { whenEditing } from './guards.ts'
+import { guardSettingsForEdit } from './guards.ts'
 import { existingPool, parseServer, parseServers, readRegistered } from './stored-pool.ts'
-import { undoLines, withUndo } from './undo.ts'
+import { undoLines, wordingWithUndo } from './undo.ts'
 
 type Servers = readonly PoolServer[]
 
@@ -35,7 +35,7 @@ export function addServers(
   words: string[],
   { backup }: { readonly backup?: string[] },
 ): Promise<void> {
-  if (words.length === 0 && !backup) throw usageError(`name the backends: ${SERVER_WORDS}`)
+  if (words.length === 0 && !backup) throw usageError(`name the backends: ${BACKEND_SYNTAX}`)
   return editServers(context, name, {
     edit(servers) {
       // A backup stays a backup, even if it is given without `--backup`.
@@ -72,7 +72,7 @@ export function addServers(
 }
 
 /** Runs `pool remove`, which removes the given backends, or the whole pool if none is given. */
-export async function remove(
+export async function removeServersOrPool(
   context: Context,
   name: string,
   words: string[],
@@ -96,7 +96,7 @@ export async function remove(
 
   await changeRules(context, [{ kind: 'pool', id: name, rule: null }], {
     // The output ends with the commands that restore the pool.
-    wording: withUndo(context),
+    wording: wordingWithUndo(context),
     // This error is thrown if there was no pool to remove.
     unlessRemoved: noSuchRule('pool', [name]),
   })
@@ -180,13 +180,13 @@ async function editServers(
     after = pool.servers
     serving = servingCount(pool, health ?? undefined)
     // The listed backends go into the rule `pool`, and the others into the rule `registered`.
-    return changesFor(stored, pool.servers)
+    return ruleChangesForServers(stored, pool.servers)
   }
 
   // `wording` is called for each rule of the edit, and returns its output, or null for the default
   // line. An edit can change both `pool` and `registered`, but its summary is printed only once.
   let hasPrintedSummary = false
-  const wording: Wording = change => {
+  const wording: ChangeFormatter = change => {
     if (change.action === 'none') return null
     const presentVerb = serving === 1 ? 'takes' : 'take'
     const verb = context.preview ? 'would take' : presentVerb
@@ -203,7 +203,7 @@ async function editServers(
     return lines.join('\n')
   }
   // The guards are the checks that the leader runs before it commits the change.
-  await updateRules(context, planChanges, wording, whenEditing(context, { yes }))
+  await updateRules(context, planChanges, wording, guardSettingsForEdit(context, { yes }))
 }
 
 /**

@@ -17,11 +17,11 @@ import { parseDuration } from '../../../lib/duration.ts'
 import { BALANCE, SLOW_START_MS } from '../../../model/pools/api-types.ts'
 import { BALANCE_WORDS } from '../../../model/pools/balance.ts'
 import { BACKENDS_UNRESOLVED, POOL_EXPIRES } from '../../../model/pools/reasons.ts'
-import { SERVER_WORDS } from '../addresses.ts'
+import { BACKEND_SYNTAX } from '../addresses.ts'
 import type { Pool, PoolServer } from '../schema.ts'
-import { type GuardOptions, whenReplacing } from './guards.ts'
+import { type GuardOptions, guardSettingsForReplace } from './guards.ts'
 import { BACKUP_OPTION, parseServers } from './stored-pool.ts'
-import { withUndo } from './undo.ts'
+import { wordingWithUndo } from './undo.ts'
 
 interface SetOptions extends CommonOptions, GuardOptions {
   /** The path of the health check, or false for `--no-check`. */
@@ -105,10 +105,10 @@ export function setPool(
         )
       }
 
-      const servers = serversOf(id, words, options, old)
+      const servers = serversFromArguments(id, words, options, old)
       const balance = options.balance ?? old?.balance
       const settings = {
-        check: checkOf(options, old),
+        check: healthCheckFromOptions(options, old),
         balance: balance === 'round-robin' ? undefined : balance,
         slowStartMs: (options.slowStart ?? old?.slowStartMs) || undefined,
         relay: options.relay ?? old?.relay,
@@ -120,10 +120,10 @@ export function setPool(
       return [{ kind: 'pool', id, index, rule }]
     },
     // If the pool loses backends, the output ends with the commands that restore it.
-    withUndo(context),
+    wordingWithUndo(context),
     // The leader's guards check that the new backends respond. This command also asks before it
     // gives a permanent pool an expiry time, and refuses host names that have no address.
-    whenReplacing(context, options, {
+    guardSettingsForReplace(context, options, {
       [POOL_EXPIRES]: 'confirm',
       [BACKENDS_UNRESOLVED]: options.force ? 'off' : 'refuse',
     }),
@@ -134,7 +134,7 @@ export function setPool(
  * Returns the pool's new backends. If none are given, the pool keeps its backends. If only backups
  * are given, they replace the old backups, and the other backends stay.
  */
-function serversOf(
+function serversFromArguments(
   id: string,
   words: readonly string[],
   { backup, empty }: SetOptions,
@@ -150,7 +150,7 @@ function serversOf(
   }
   if (old !== null) return oldServers
   throw usageError(
-    `the new pool ${id} needs backends: ${SERVER_WORDS}. If all its backends register themselves, add --empty`,
+    `the new pool ${id} needs backends: ${BACKEND_SYNTAX}. If all its backends register themselves, add --empty`,
   )
 }
 
@@ -158,7 +158,7 @@ function serversOf(
  * Returns the pool's new health check, or undefined for none. With `--check`, the health check
  * starts from the defaults. Without `--check`, options such as `--fall` modify the stored check.
  */
-function checkOf(options: SetOptions, old: Pool | null): object | undefined {
+function healthCheckFromOptions(options: SetOptions, old: Pool | null): object | undefined {
   const given = Object.entries({
     host: options.checkHost,
     status: options.checkStatus,

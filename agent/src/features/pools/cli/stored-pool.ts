@@ -9,7 +9,7 @@ import { existingRule } from '../../../changes/cli/changes.ts'
 import { listRules } from '../../../changes/cli/list-rules.ts'
 import { CommandError, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
-import { parseServerWord, SERVER_WORDS } from '../addresses.ts'
+import { BACKEND_SYNTAX, parseServerWord } from '../addresses.ts'
 import type { StoredPool } from '../edits.ts'
 import type { Pool, PoolServer, RegisteredServers } from '../schema.ts'
 
@@ -24,7 +24,7 @@ export const BACKUP_OPTION = [
  */
 export function parseServer(word: string, known: readonly PoolServer[] = []): PoolServer {
   const parsed = parseServerWord(word)
-  if (parsed === null) throw usageError(`${JSON.stringify(word)} is not ${SERVER_WORDS}`)
+  if (parsed === null) throw usageError(`${JSON.stringify(word)} is not ${BACKEND_SYNTAX}`)
   return {
     ...parsed,
     state: known.find(({ address }) => address === parsed.address)?.state ?? 'up',

@@ -5,20 +5,20 @@
  *     to undo this: raft-nginx pool set shop 10.0.0.8:80 && raft-nginx pool drain shop 10.0.0.8:80
  */
 
-import { usualLine, type Wording } from '../../../changes/cli/change-text.ts'
+import { type ChangeFormatter, defaultChangeLine } from '../../../changes/cli/change-text.ts'
 import type { Context } from '../../../cli/context.ts'
 import { ALL_GATEWAYS } from '../../../model/rules/groups.ts'
 import { type Check, checkSchema, type Pool, type PoolServer } from '../schema.ts'
 
 /** One changed rule: its `kind` and `id`, and its fields `before` and `after` the change. */
-type Change = Parameters<Wording>[0]
+type Change = Parameters<ChangeFormatter>[0]
 
 /**
  * Returns a function that describes a change: first with the line that every command prints for a
- * changed rule (`usualLine`), and then with the undo line.
+ * changed rule (`defaultChangeLine`), and then with the undo line.
  */
-export function withUndo(context: Context): Wording {
-  return change => [usualLine(context, change), ...undoLines(context, change)].join('\n')
+export function wordingWithUndo(context: Context): ChangeFormatter {
+  return change => [defaultChangeLine(context, change), ...undoLines(context, change)].join('\n')
 }
 
 /** Returns the undo line, or no line if the pool has lost no backend. */
@@ -30,14 +30,14 @@ export function undoLines({ preview }: Context, change: Change): string[] {
   const kept = new Set(after?.servers.map(({ address }) => address))
   if (before.servers.every(({ address }) => kept.has(address))) return []
 
-  const lines = commandsFor(change.id, before, after).map(words =>
+  const lines = undoCommands(change.id, before, after).map(words =>
     ['raft-nginx', ...words].map(shellQuoted).join(' '),
   )
   return [`to undo this: ${lines.join(' && ')}`]
 }
 
 /** Returns the arguments of each command that turns `after` back into `before`. */
-function commandsFor(id: string, before: Pool, after: Pool | null): string[][] {
+function undoCommands(id: string, before: Pool, after: Pool | null): string[][] {
   const { servers, check, reason, expires, off, dryRun } = before
   const secondsLeft = expires && Math.max(1, Math.ceil((Date.parse(expires) - Date.now()) / 1000))
   const backups = servers.filter(({ backup }) => backup)

@@ -17,7 +17,7 @@ import type { Gather } from '../../../platform/gather/gather.ts'
 import type { Query } from '../../../platform/gather/topic.ts'
 import { isLocal, SERVER_ADDRESS } from '../addresses.ts'
 import { Pacer } from '../pacer.ts'
-import { type ServerProbe, SINGLE_MS_MAX } from '../probe.ts'
+import { ONE_OFF_CHECK_MS_MAX, type ServerProbe } from '../probe.ts'
 import { checkSchema, type SiteCheck, siteCheckSchema } from '../schema.ts'
 import { probeResult } from '../sighting.ts'
 import { type DirectoryState, directoryState, type ThisHost } from './this-host.ts'
@@ -162,7 +162,7 @@ export class EveryGateway {
     group?: string,
   ): Promise<ServerProbe[]> {
     if (servers.length === 0) return []
-    const check = { ...givenCheck, timeoutMs: Math.min(givenCheck.timeoutMs, SINGLE_MS_MAX) }
+    const check = { ...givenCheck, timeoutMs: Math.min(givenCheck.timeoutMs, ONE_OFF_CHECK_MS_MAX) }
     const replies = await this.#ask({ servers: [...servers], check, directories: [] }, group)
 
     return servers.flatMap((address, index) => {

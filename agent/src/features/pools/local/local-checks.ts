@@ -10,16 +10,16 @@ import { isDeepStrictEqual } from 'node:util'
 import type { RuleBook } from '../../../changes/rule-book.ts'
 import type { Cancel, Clock } from '../../../os/clock.ts'
 import { hasHostName, isLocal } from '../addresses.ts'
-import { isServing, upOf } from '../backend-guard.ts'
+import { isPoolServing, upAddresses } from '../backend-guard.ts'
 import { POOL, REGISTERED } from '../kinds.ts'
 import { PoolMonitor } from '../pool-monitor.ts'
-import { type ProbeResult, SINGLE_MS_MAX } from '../probe.ts'
+import { ONE_OFF_CHECK_MS_MAX, type ProbeResult } from '../probe.ts'
 import {
   checkSchema,
   type Findings,
   type Pool,
-  requestsPath,
   type SiteCheck,
+  sendsRequest,
   type Verdict,
 } from '../schema.ts'
 import { withRegistered } from '../servers.ts'
@@ -37,7 +37,7 @@ const CHECKS_MAX = 50
 /** A check with the path `tcp` only opens a connection. */
 const CONNECT_CHECK = checkSchema.parse({ path: 'tcp' })
 /** A request for `/`, with the longest timeout that a one-off check may have. */
-const START_PAGE_CHECK = checkSchema.parse({ path: '/', timeoutMs: SINGLE_MS_MAX })
+const START_PAGE_CHECK = checkSchema.parse({ path: '/', timeoutMs: ONE_OFF_CHECK_MS_MAX })
 
 export interface LocalChecksOptions {
   /** `book.here` has the rules that apply on this gateway. */
@@ -152,7 +152,7 @@ export class LocalChecks {
     // `names` is for resolved host names, and stays empty because these backends have none.
     poolChecks.verdicts = monitor.judge(pool, { results, names: {} }).servers
 
-    const onlyConnects = !requestsPath(check)
+    const onlyConnects = !sendsRequest(check)
     poolChecks.dueAt =
       startedAt +
       (onlyConnects ? Math.min(CONNECT_INTERVAL_MS_MAX, check.intervalMs) : check.intervalMs)
@@ -175,8 +175,8 @@ export class LocalChecks {
       // A pool also has the backends that have registered themselves. Backends that an operator has
       // drained or taken down are not checked.
       const pool = withRegistered(listed, here.all(REGISTERED).get(name))
-      const servers = upOf(pool).filter(address => isLocal(address) && !hasHostName(address))
-      const isChecked = servers.length > 0 && isServing(pool) && requests.hasSite(name)
+      const servers = upAddresses(pool).filter(address => isLocal(address) && !hasHostName(address))
+      const isChecked = servers.length > 0 && isPoolServing(pool) && requests.hasSite(name)
       const check = isChecked && requests.checkOf(name, pool)
       if (!check) continue
 

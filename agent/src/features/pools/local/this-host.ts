@@ -67,7 +67,8 @@ export class ThisHost {
     // The agent may not open the socket. nginx could try it, but would have to send the backend a
     // request. So the kernel's list of listening sockets is searched first, and nginx is asked only
     // if the socket is not in that list.
-    const listens = (await isListed(path)) || (await this.#connectByNginx(path).catch(() => null))
+    const listens =
+      (await isListedAsListening(path)) || (await this.#connectByNginx(path).catch(() => null))
     if (listens === false) return { passed: false, detail: 'connection refused' }
 
     // A listening socket passes a TCP check. The result of an HTTP check stays unknown.
@@ -173,7 +174,7 @@ async function mayConnect(address: string): Promise<boolean> {
  * passed to bind(2), which may be relative or go through a symbolic link. The sockets of containers
  * are not listed at all. So false does not prove that nothing listens.
  */
-async function isListed(path: string): Promise<boolean> {
+async function isListedAsListening(path: string): Promise<boolean> {
   const list = await readFile('/proc/net/unix', 'utf8').catch(() => '')
   return [...list.matchAll(LISTENING)].some(([, name = '']) =>
     name.startsWith('/') ? name === path : path.endsWith(join('/', name)),

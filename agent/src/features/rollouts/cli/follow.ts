@@ -1,17 +1,17 @@
 /**
  * Lets a command wait for a rollout, print its progress, and fail with the right exit status.
  * `--staged` (staging.ts) and `raft-nginx rollout` use this file. The exit status is 1 if the
- * change was withdrawn. The exit status is 3 (`unsettled`) if the rollout is still under way, or if
+ * change was withdrawn. The exit status is 3 if the rollout is still under way, or if
  * a gateway may still apply the withdrawn change.
  */
 
 import {
-  gatewayLines,
+  behindGatewayLines,
+  notActiveError,
   printWarnings,
   unreachableWarnings,
-  unsettled,
 } from '../../../changes/cli/verdict-text.ts'
-import { awaitVerdict, type Outcome } from '../../../changes/cli/wait.ts'
+import { awaitVerdict, type VerdictWithFleet } from '../../../changes/cli/wait.ts'
 import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
@@ -25,19 +25,19 @@ import {
   type RolloutList,
 } from '../../../model/rollouts/api-types.ts'
 import { waitFor } from '../../../platform/wait.ts'
-import { type Listed, stageText, stateText } from './text.ts'
+import { type ListedRollout, stageText, stateText } from './text.ts'
 
 /** The parts of a command's context that are needed to follow the progress of a rollout. */
-export type Follower = Pick<Context, 'client' | 'stderr' | 'json'>
+export type FollowContext = Pick<Context, 'client' | 'stderr' | 'json'>
 
 const POLL_MS = 400
 /** A command stops waiting if no agent responds for this long. The rollout itself continues. */
 const SILENCE_MS = 30_000
 /** The progress line is printed again after this time, even if the stage is the same. */
 const REPEAT_MS = 15_000
-export const NO_AGENT = 'no agent answers'
+export const NO_AGENT_TEXT = 'no agent answers'
 
-export async function readRollouts({ client }: Follower): Promise<RolloutList> {
+export async function readRollouts({ client }: FollowContext): Promise<RolloutList> {
   return client.get<RolloutList>(ROLLOUTS_PATH).catch((error: unknown) => {
     if (!(error instanceof CommandError) || error.status !== 404) throw error
     // An agent that lacks the route is too old for staged changes.
@@ -50,9 +50,9 @@ export async function readRollouts({ client }: Follower): Promise<RolloutList> {
  * decision.
  * @throws CommandError
  */
-export async function followRollout(context: Follower, id: number): Promise<Listed> {
+export async function followRollout(context: FollowContext, id: number): Promise<ListedRollout> {
   let lastPrinted = { stage: '', at: 0 }
-  const read = async (): Promise<Listed> => {
+  const read = async (): Promise<ListedRollout> => {
     const rollout = await readWithRetries(context, id)
     const current = { stage: stageText(rollout), at: performance.now() }
     const shouldPrint =
@@ -81,10 +81,10 @@ export async function followRollout(context: Follower, id: number): Promise<List
  * Reads a rollout, and retries for a while because the leader may be changing.
  * @throws CommandError
  */
-async function readWithRetries(context: Follower, id: number): Promise<Listed> {
+async function readWithRetries(context: FollowContext, id: number): Promise<ListedRollout> {
   const startedAt = performance.now()
   // A string result is the error message of a failed attempt.
-  const read = (): Promise<Listed | string> =>
+  const read = (): Promise<ListedRollout | string> =>
     readRollouts(context).then(
       ({ rollouts }) =>
         rollouts.find(rollout => rollout.id === id) ?? 'the agent does not know this rollout',
@@ -99,7 +99,9 @@ async function readWithRetries(context: Follower, id: number): Promise<Listed> {
     startedAt,
   })
   if (typeof found !== 'string') return found
-  throw unsettled(`cannot follow rollout ${id}: ${found}\nSee "raft-nginx rollout status ${id}"`)
+  throw notActiveError(
+    `cannot follow rollout ${id}: ${found}\nSee "raft-nginx rollout status ${id}"`,
+  )
 }
 
 /**
@@ -107,12 +109,15 @@ async function readWithRetries(context: Follower, id: number): Promise<Listed> {
  * @throws CommandError with the exit status 1 if the change is withdrawn from all gateways, and
  * otherwise 3
  */
-export async function requireCompleted(context: Follower, rollout: Listed): Promise<void> {
+export async function requireCompleted(
+  context: FollowContext,
+  rollout: ListedRollout,
+): Promise<void> {
   const { id, state } = rollout
   const text = `rollout ${id} is ${stateText(rollout)}`
   if (isUnderWay(rollout)) {
     const choice = `"raft-nginx rollout promote ${id}" continues it, "raft-nginx rollout abort ${id}" withdraws it`
-    throw unsettled(
+    throw notActiveError(
       `${text}\nIt continues by itself once there is enough traffic to judge it. ${choice}`,
     )
   }
@@ -128,7 +133,7 @@ export async function requireCompleted(context: Follower, rollout: Listed): Prom
  * @throws CommandError if a gateway may still apply the change
  */
 export async function requireWithdrawn(
-  context: Follower,
+  context: FollowContext,
   rollout: Rollout,
   text: string,
 ): Promise<void> {
@@ -139,18 +144,19 @@ export async function requireWithdrawn(
   // `awaitVerdict` waits for the gateways, and the policy says which obstacles it tolerates. The
   // resulting lines name the gateways that have not confirmed the withdrawal.
   const lines = await awaitVerdict(context, change, POLICIES.withdrawal).then(
-    ({ fleet, failures }) => (fleet.hasEdges ? reasonLines(failures) : gatewayLines(failures)),
-    () => [NO_AGENT],
+    ({ fleet, failures }) =>
+      fleet.hasEdges ? reasonLines(failures) : behindGatewayLines(failures),
+    () => [NO_AGENT_TEXT],
   )
-  if (lines.length > 0) throw unsettled(text, 'These gateways may still apply it:', ...lines)
+  if (lines.length > 0) throw notActiveError(text, 'These gateways may still apply it:', ...lines)
 }
 
 /** Waits until the gateways run a completed rollout. Returns null if no agent responds. */
 export async function awaitCompleted(
-  context: Follower,
+  context: FollowContext,
   rollout: Rollout,
   policy: Policy,
-): Promise<Outcome | null> {
+): Promise<VerdictWithFleet | null> {
   // `awaitVerdict` waits for the gateways of the rollout's group, which it reads from `versions`.
   const change = { versions: [rollout], needsReload: rollout.needsReload }
   const outcome = await awaitVerdict(context, change, policy).catch(() => null)

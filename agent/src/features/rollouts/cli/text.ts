@@ -7,10 +7,10 @@ import type { Figures, RolloutList } from '../../../model/rollouts/api-types.ts'
 import { gatewaysText } from '../../../model/rollouts/words.ts'
 
 /** A rollout as `GET /v1/rollouts` lists it, with the progress of its current stage. */
-export type Listed = RolloutList['rollouts'][number]
+export type ListedRollout = RolloutList['rollouts'][number]
 
 /** Returns a text such as `stage 1 of 3 on gw2`. */
-export function stageText(rollout: Omit<Listed, 'progress'>): string {
+export function stageText(rollout: Omit<ListedRollout, 'progress'>): string {
   const { stage, stages, gateways } = rollout
   if (gateways.length === 0) return 'no gateway has it yet'
   return `stage ${stage} of ${stages.length} on ${gatewaysText(rollout)}`
@@ -20,7 +20,7 @@ export function stageText(rollout: Omit<Listed, 'progress'>): string {
  * Describes the state in one line, without the rollout's number. `progress.changed` has the traffic
  * of the gateways with the change.
  */
-export function stateText(rollout: Listed): string {
+export function stateText(rollout: ListedRollout): string {
   const { state, reason, seconds, progress, gateways } = rollout
   if (state === 'completed') return `completed, on all gateways${reason && ` (${reason})`}`
   if (state === 'withdrawn') {
@@ -38,7 +38,7 @@ export function stateText(rollout: Listed): string {
  * Returns the output of `rollout show`. During a stage, a table compares the traffic of the
  * gateways with and without the change.
  */
-export function detailText(rollout: Listed): string {
+export function detailText(rollout: ListedRollout): string {
   const { id, summary, author, startedAt, stages, progress } = rollout
   const lines = [
     `rollout ${id}: ${summary}, by ${author}, ${new Date(startedAt).toISOString()}`,

@@ -5,13 +5,17 @@
  * finding is a line of the operator's configuration that keeps rules from working.
  */
 
-import { settledFindings } from '../../../changes/cli/findings.ts'
+import { awaitFindingsAfterReload } from '../../../changes/cli/findings.ts'
 import { faultLines } from '../../../changes/cli/import.ts'
 import { readInput } from '../../../changes/cli/input.ts'
-import { rulePage } from '../../../changes/cli/list-rules.ts'
-import { ownProblem, ownReport } from '../../../changes/cli/own-gateway.ts'
-import { gatewayLines } from '../../../changes/cli/verdict-text.ts'
-import { awaitVerdict, type Outcome, readWithoutMemory } from '../../../changes/cli/wait.ts'
+import { fetchRulePage } from '../../../changes/cli/list-rules.ts'
+import { ownGatewayProblem, ownGatewayReport } from '../../../changes/cli/own-gateway.ts'
+import { behindGatewayLines } from '../../../changes/cli/verdict-text.ts'
+import {
+  awaitVerdict,
+  readMembersWithoutMemory,
+  type VerdictWithFleet,
+} from '../../../changes/cli/wait.ts'
 import { CommandError, failure } from '../../../cli/command-error.ts'
 import { type Context, printResult } from '../../../cli/context.ts'
 import { findingsOf } from '../../../compiler/audit/findings.ts'
@@ -22,22 +26,22 @@ import { filesOfDump } from '../../../nginx/config/dump.ts'
 const MANUAL_CHECK_HINT = 'check it with "nginx -T | raft-nginx rules check --nginx-dump -"'
 const INTENDED_HINT = 'If a line is intended, end it with the comment "# raft-nginx: intended".'
 
-export async function checkStored(context: Context): Promise<void> {
+export async function checkStoredRules(context: Context): Promise<void> {
   // `audit` is the compiler's review of the operator's configuration, once no reload is pending.
   // `audit.findings` is null if the compiler could not read that configuration.
-  const audit = await settledFindings(context).catch((error: unknown) => {
+  const audit = await awaitFindingsAfterReload(context).catch((error: unknown) => {
     // The agent is too old for this route.
     if (error instanceof CommandError && error.status === 404) return null
     throw error
   })
   // The "own" gateway is that of the agent to which this command talks.
   const outcome = await awaitOwnGateway(context)
-  const gatewayReport = ownReport(outcome?.fleet)
+  const gatewayReport = ownGatewayReport(outcome?.fleet)
 
   // First come the problems: invalid stored rules (`faults`), and rules that this gateway lacks.
   // With a limit of 0, the listing has no rules, but still has the number of rules of each kind
   // (`counts`) and the state of nginx's shared memory (`nginx`).
-  const { total, counts, faults, nginx } = await rulePage(context, { limit: '0' })
+  const { total, counts, faults, nginx } = await fetchRulePage(context, { limit: '0' })
   const problems = faults.map(({ kind, id, fault }) => `left out: ${kind} ${id} (${fault})`)
 
   // Some changes become active only by a reload, and `audit.lack` says why that reload has not
@@ -46,10 +50,10 @@ export async function checkStored(context: Context): Promise<void> {
   const needsReload =
     Array.isArray(audit?.findings) ||
     context.ruleKinds.some(kind => kind.needsReload && counts[kind.name])
-  // `behind` says why the gateway has not applied the rules in time. `ownProblem` says why its
+  // `behind` says why the gateway has not applied the rules in time. `ownGatewayProblem` says why its
   // nginx applies no rules at all, and is empty if it does.
-  const [behind] = gatewayLines(outcome?.failures ?? [])
-  const cause = (behind ?? ownProblem(gatewayReport, nginx)) || (needsReload && audit?.lack)
+  const [behind] = behindGatewayLines(outcome?.failures ?? [])
+  const cause = (behind ?? ownGatewayProblem(gatewayReport, nginx)) || (needsReload && audit?.lack)
   if (cause) problems.unshift(`this agent's nginx does not have all rules: ${cause}`)
 
   // Two types of finding always fail the check: one of our snippets in the wrong place
@@ -83,9 +87,9 @@ export async function checkStored(context: Context): Promise<void> {
  * Waits until the gateway of the agent that this command talks to has applied the rules. Returns
  * null if the agent is too old to report that.
  */
-async function awaitOwnGateway(context: Context): Promise<Outcome | null> {
-  // `readWithoutMemory` reads the agent's own report, and those of members without shared memory.
-  const read = () => readWithoutMemory(context)
+async function awaitOwnGateway(context: Context): Promise<VerdictWithFleet | null> {
+  // `readMembersWithoutMemory` reads the agent's own report, and those of members without shared memory.
+  const read = () => readMembersWithoutMemory(context)
   const first = await read()
   if (first === null) return null
   // `awaitVerdict` polls the reports until the rules are active there, or a timeout has passed.
@@ -95,7 +99,7 @@ async function awaitOwnGateway(context: Context): Promise<Outcome | null> {
   })
 }
 
-export async function checkDump(context: Context, file: string): Promise<void> {
+export async function checkNginxDump(context: Context, file: string): Promise<void> {
   const findings = await readInput(context, file, dump => {
     if (filesOfDump(dump).size === 0) throw new Error('it is not the output of "nginx -T"')
     return findingsOf(dump, context.ruleKinds, null)

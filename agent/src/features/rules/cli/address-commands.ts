@@ -4,13 +4,17 @@
  * called a ban. An entry may have a `source`, the name of the program or list that added it, such
  * as fail2ban. address-import.ts implements `import`.
  */
-import type { List } from '../../../changes/cli/address-files/meaning.ts'
+import type { TargetList } from '../../../changes/cli/address-files/meaning.ts'
 import { withListOptions } from '../../../changes/cli/address-files/read.ts'
 import { changeRules, removeRules, setRules } from '../../../changes/cli/changes.ts'
-import { addImportCommand, type ImportOptions, outlastsNote } from '../../../changes/cli/import.ts'
 import {
-  addList,
-  addShow,
+  addImportCommand,
+  type ImportOptions,
+  storedLastsLongerNote,
+} from '../../../changes/cli/import.ts'
+import {
+  addListCommand,
+  addShowCommand,
   commonFields,
   withCommonOptions,
 } from '../../../changes/cli/kind-commands.ts'
@@ -25,14 +29,19 @@ import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import { contains, formatNetwork, parseNetwork } from '../../../model/network.ts'
 import type { ListedRule, RuleChange, RuleFields } from '../../../model/rules/api-types.ts'
 import { DENY } from '../kinds/address-lists.ts'
-import { type AddressImportOptions, foreignNote, importList, mayReplace } from './address-import.ts'
+import {
+  type AddressImportOptions,
+  foreignBanNote,
+  importList,
+  mayReplace,
+} from './address-import.ts'
 import { warnOfInternal } from './internal-networks.ts'
 
 const LISTS = {
   deny: 'refuse addresses with 403',
   allow: 'exempt addresses from the deny list, limits and maintenance',
 }
-const ADDRESSES = 'IPv4 or IPv6, alone or as a network in CIDR notation'
+const ADDRESSES_HELP = 'IPv4 or IPv6, alone or as a network in CIDR notation'
 /**
  * A command prints notes about covering networks for only this many addresses, because each address
  * needs a search of the whole list.
@@ -41,11 +50,11 @@ const EXPLAINED_MAX = 5
 
 /** Adds `deny` and `allow`, each with `add`, `import`, `remove`, `list` and `show`. */
 export function addAddressCommands(program: Command): void {
-  for (const [kind, description] of Object.entries(LISTS) as [List, string][]) {
+  for (const [kind, description] of Object.entries(LISTS) as [TargetList, string][]) {
     const parent = program.command(kind).description(description)
     const add = withCommonOptions(parent.command('add').alias('set'))
       .description('add addresses to the list')
-      .argument('<address...>', `${ADDRESSES}; - reads a list from standard input`)
+      .argument('<address...>', `${ADDRESSES_HELP}; - reads a list from standard input`)
       .option(
         '--source <name>',
         'name of the program or list that adds them; longer-lasting entries of other sources are kept',
@@ -77,16 +86,16 @@ export function addAddressCommands(program: Command): void {
       .writes((context, ids: string[], { source }: ImportOptions) =>
         source === undefined
           ? removeAddresses(context, kind, ids)
-          : removeOfSource(context, kind, ids, source),
+          : removeAddressesOfSource(context, kind, ids, source),
       )
     remove.examples(`raft-nginx ${kind} remove 203.0.113.0/24`)
 
-    addList(
+    addListCommand(
       parent,
       kind,
       'only rules that cover this address, overlap this network, or contain this text',
     )
-    addShow(parent, kind, '203.0.113.0/24')
+    addShowCommand(parent, kind, '203.0.113.0/24')
   }
 }
 
@@ -100,7 +109,7 @@ function withInternalOptions(command: Command): void {
 
 async function addAddresses(
   context: Context,
-  kind: List,
+  kind: TargetList,
   ids: string[],
   options: AddressImportOptions,
 ): Promise<void> {
@@ -116,9 +125,9 @@ async function addAddresses(
   // stored entry, the command fails at the end (`blockedByOthers`).
   for (const id of ids) {
     const [old] = options.source === undefined ? [] : await listRules(context, { kind, id })
-    if (!mayReplace(rule, old?.rule)) notes.push(outlastsNote(kind, id))
+    if (!mayReplace(rule, old?.rule)) notes.push(storedLastsLongerNote(kind, id))
     else if (old && (await isForeignBan(context, old, rule)))
-      blockedByOthers.push(foreignNote(id, old.rule))
+      blockedByOthers.push(foreignBanNote(id, old.rule))
     else changes.push({ kind, id, rule })
   }
 
@@ -160,7 +169,7 @@ async function isForeignBan(
  * prints a note. The note is also printed if the removal fails because the address has no entry of
  * its own.
  */
-async function removeAddresses(context: Context, kind: List, ids: string[]): Promise<void> {
+async function removeAddresses(context: Context, kind: TargetList, ids: string[]): Promise<void> {
   const removed = ids.flatMap(id => parsedOrNull(() => formatNetwork(parseNetwork(id))) ?? [])
   const explain = (): Promise<void> =>
     printCoveringRules(context, kind, ids, (address, id) =>
@@ -182,7 +191,7 @@ async function removeAddresses(context: Context, kind: List, ids: string[]): Pro
  */
 async function printCoveringRules(
   context: Context,
-  kind: List,
+  kind: TargetList,
   ids: readonly string[],
   linesOf: (address: string, id: string) => string[],
 ): Promise<void> {
@@ -199,7 +208,7 @@ async function printCoveringRules(
 }
 
 /** Removes each of the given addresses only if the source `owner` has added it. */
-async function removeOfSource(
+async function removeAddressesOfSource(
   context: Context,
   kind: string,
   ids: string[],

@@ -9,8 +9,8 @@
  * fail2ban. The bans of other sources are "foreign" to it. `dryRun` marks a count-only rule.
  */
 
-import { readList } from '../../../changes/cli/address-files/input.ts'
-import type { List } from '../../../changes/cli/address-files/meaning.ts'
+import { readAddressFile } from '../../../changes/cli/address-files/input.ts'
+import type { TargetList } from '../../../changes/cli/address-files/meaning.ts'
 import type { ListOptions } from '../../../changes/cli/address-files/read.ts'
 import {
   type Importer,
@@ -25,7 +25,7 @@ import { ownScopes } from '../../../cli/own-scopes.ts'
 import { isHuge, parseNetwork, shareOf } from '../../../model/network.ts'
 import type { ListedRule, RuleFields } from '../../../model/rules/api-types.ts'
 import { DENY } from '../kinds/address-lists.ts'
-import { type InternalOptions, withoutInternal } from './internal-networks.ts'
+import { checkInternalNetworks, type InternalOptions } from './internal-networks.ts'
 
 export type AddressImportOptions = ImportOptions &
   ListOptions &
@@ -38,16 +38,16 @@ const INTERNET = { IPv4: '0.0.0.0/0', IPv6: '2000::/3' }
  * The tolerance for a ban's expiry time: 5 % of the remaining time, within these limits. Two
  * imports of the same ban compute slightly different times.
  */
-const DRIFT_MS = { min: 2_000, max: 300_000, ofRemaining: 0.05 }
+const EXPIRY_TOLERANCE = { min: 2_000, max: 300_000, ofRemaining: 0.05 }
 
 export async function importList(
   context: Context,
-  kind: List,
+  kind: TargetList,
   file: string,
   givenOptions: AddressImportOptions,
 ): Promise<void> {
   // `isAllDecisions` is true if the file is a complete list of CrowdSec's bans ("decisions").
-  const { entries, isAllDecisions } = await readList(context, file, kind, givenOptions)
+  const { entries, isAllDecisions } = await readAddressFile(context, file, kind, givenOptions)
 
   // Such a list is called a feed here, because it is imported again and again. An invalid entry
   // (`fault`) of a feed is skipped, because otherwise every import would fail and no new ban would
@@ -60,7 +60,7 @@ export async function importList(
     // The bans of a feed are short-lived, so the file may be empty or drop many of them.
     isTransient: isFeed,
     // If the file has an address twice, the stronger entry is used.
-    combine: (first, second) => (outlasts(second, first) ? second : first),
+    combine: (first, second) => (isStrongerThan(second, first) ? second : first),
     // `admit` returns the entries that may be imported. `existing` is the stored list, or null if
     // the command only checks the file.
     async admit(rules, existing) {
@@ -68,8 +68,8 @@ export async function importList(
         await context.checks.warnOrRefuse(tooWideWarnings(rules, options), '--everyone')
         return rules
       }
-      const admitted = await withoutInternal(context, rules, existing, options)
-      return existing === null ? admitted : withoutForeign(context, admitted, existing, isFeed)
+      const admitted = await checkInternalNetworks(context, rules, existing, options)
+      return existing === null ? admitted : withoutForeignBans(context, admitted, existing, isFeed)
     },
     // `arrange` returns the rules to write. A rule that it leaves out is reported as unchanged.
     arrange: (rules, existing) => withoutWeaker(rules, existing, options.for === undefined),
@@ -82,7 +82,7 @@ export async function importList(
  * another source. A later import adds such an address once that ban has ended.
  * @param skipsHugeNetworks whether to also skip networks that are too large for the token to ban
  */
-async function withoutForeign(
+async function withoutForeignBans(
   context: Context,
   rules: Rules,
   existing: readonly ListedRule[],
@@ -101,13 +101,13 @@ async function withoutForeign(
     const isTooLarge = skipsHugeNetworks && isHuge(id) && !rights.owns(DENY, id, rule)
     if (!isForeign && !isTooLarge) continue
     kept.delete(id)
-    lines.push(`skipped: ${isForeign ? foreignNote(id, old) : `this token lacks deny:${id}`}`)
+    lines.push(`skipped: ${isForeign ? foreignBanNote(id, old) : `this token lacks deny:${id}`}`)
   }
   for (const line of firstLines(lines)) context.stderr.write(`${line}\n`)
   return kept
 }
 
-export function foreignNote(id: string, { source, expires }: RuleFields): string {
+export function foreignBanNote(id: string, { source, expires }: RuleFields): string {
   const owner = source === undefined ? 'an admin' : `the source ${source}`
   return `${id} has a ban of ${owner}${expires ? ` until ${expires}` : ''}, which this token may not replace`
 }
@@ -131,7 +131,7 @@ function tooWideWarnings(rules: Rules, { everyone, countOnly }: AddressImportOpt
  * Whether `rule` is stronger than `other`. A rule that acts is stronger than a count-only rule.
  * Otherwise the one that expires later is stronger.
  */
-function outlasts(rule: RuleFields, other: RuleFields): boolean {
+function isStrongerThan(rule: RuleFields, other: RuleFields): boolean {
   const expiryMs = ({ expires }: RuleFields) =>
     expires ? Date.parse(expires) : Number.POSITIVE_INFINITY
   return !rule.dryRun === !other.dryRun ? expiryMs(rule) > expiryMs(other) : !rule.dryRun
@@ -151,7 +151,7 @@ export function mayReplace(rule: RuleFields, old: RuleFields | undefined): boole
   const { source } = rule
   const { source: owner } = old
   if (source !== undefined && source === owner) return true
-  if (rule.group === old.group) return outlasts(rule, old)
+  if (rule.group === old.group) return isStrongerThan(rule, old)
   return old.group !== undefined && (!rule.dryRun || old.dryRun === true)
 }
 
@@ -167,7 +167,7 @@ function withoutWeaker(
   const old = new Map(existing.map(({ id, rule }) => [id, rule]))
   const kept = new Map<string, RuleFields>()
   for (const [id, imported] of rules) {
-    const rule = hasTimesFromFile ? withStoredEnd(imported, old.get(id)) : imported
+    const rule = hasTimesFromFile ? withStoredExpiry(imported, old.get(id)) : imported
     if (mayReplace(rule, old.get(id))) kept.set(id, rule)
   }
   return kept
@@ -178,10 +178,10 @@ function withoutWeaker(
  * time of each ban, so each import computes a slightly different expiry time. Without this
  * function, each import would rewrite every rule.
  */
-function withStoredEnd(rule: RuleFields, old: RuleFields | undefined): RuleFields {
+function withStoredExpiry(rule: RuleFields, old: RuleFields | undefined): RuleFields {
   if (rule.expires === undefined || old?.expires === undefined) return rule
   const endMs = Date.parse(old.expires)
-  const { min, max, ofRemaining } = DRIFT_MS
+  const { min, max, ofRemaining } = EXPIRY_TOLERANCE
   const driftMs = Math.min(max, Math.max(min, ofRemaining * (endMs - Date.now())))
   const isSame = Math.abs(Date.parse(rule.expires) - endMs) <= driftMs
   return isSame ? { ...rule, expires: old.expires } : rule

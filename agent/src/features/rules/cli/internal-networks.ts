@@ -64,7 +64,8 @@ const PRIVATE_RANGES: readonly InternalNetwork[] = Object.entries({
   'fe80::/10': 'link-local',
 }).map(([id, name]) => ({ network: parseNetwork(id), name: `${name} addresses` }))
 
-const OVERRIDES = '--skip-internal to leave these entries out, or --allow-internal to deny them too'
+const OVERRIDE_OPTIONS_HINT =
+  '--skip-internal to leave these entries out, or --allow-internal to deny them too'
 const LOOKUP_MS = 2_000
 /** How many parent processes are searched for `SSH_CONNECTION`. */
 const ANCESTORS_MAX = 8
@@ -77,7 +78,7 @@ const ANCESTORS_MAX = 8
  * @param existing the stored deny list. It is null with `--check`, which contacts no agent, so the
  * gateways' addresses are unknown
  */
-export async function withoutInternal(
+export async function checkInternalNetworks(
   context: Context,
   rules: Rules,
   existing: readonly ListedRule[] | null,
@@ -104,21 +105,21 @@ export async function withoutInternal(
     // In strict mode, which turns warnings into errors, every serious entry is left out too.
     const skipsAll = skipInternal || (serious.length > 0 && (await context.checks.isStrict()))
     const skipped = skipsAll ? serious : lockouts
-    for (const line of linesOf(skipped)) context.stderr.write(`skipped: ${line}\n`)
+    for (const line of messageLinesOf(skipped)) context.stderr.write(`skipped: ${line}\n`)
     const skippedIds = new Set(skipped.map(({ id }) => id))
-    context.checks.warn(linesOf(matches.filter(({ id }) => !skippedIds.has(id))))
+    context.checks.warn(messageLinesOf(matches.filter(({ id }) => !skippedIds.has(id))))
     return new Map([...rules].filter(([id]) => !skippedIds.has(id)))
   }
 
   const denied = new Set(existing?.filter(isInEffect).map(({ id }) => id))
   const isNew = ({ id }: InternalMatch): boolean => !denied.has(id) && !rules.get(id)?.dryRun
   if (lockouts.some(isNew)) {
-    const hint = `nothing was imported: the list would lock out a gateway. Add ${OVERRIDES}`
-    throw failure([hint, ...linesOf(lockouts.filter(isNew))].join('\n'))
+    const hint = `nothing was imported: the list would lock out a gateway. Add ${OVERRIDE_OPTIONS_HINT}`
+    throw failure([hint, ...messageLinesOf(lockouts.filter(isNew))].join('\n'))
   }
   // This warns, or fails in strict mode.
-  await context.checks.warnOrRefuse(linesOf(serious.filter(isNew)), OVERRIDES)
-  context.checks.warn(linesOf(matches))
+  await context.checks.warnOrRefuse(messageLinesOf(serious.filter(isNew)), OVERRIDE_OPTIONS_HINT)
+  context.checks.warn(messageLinesOf(matches))
   return rules
 }
 
@@ -129,10 +130,10 @@ export async function withoutInternal(
 export function warnOfInternal(context: Context, ids: readonly string[]): void {
   const valid = ids.filter(id => parsedOrNull(() => parseNetwork(id)))
   const matches = internalMatches(valid, ownAddresses(context), [])
-  context.checks.warn(linesOf(matches.filter(({ isSerious }) => isSerious)))
+  context.checks.warn(messageLinesOf(matches.filter(({ isSerious }) => isSerious)))
 }
 
-function linesOf(matches: readonly InternalMatch[]): string[] {
+function messageLinesOf(matches: readonly InternalMatch[]): string[] {
   return firstLines(matches.map(({ line }) => line))
 }
 

@@ -20,8 +20,8 @@ import {
 } from '../../../changes/cli/import.ts'
 import { type Entry, readInput } from '../../../changes/cli/input.ts'
 import {
-  addList,
-  addRemove,
+  addListCommand,
+  addRemoveCommand,
   addRemoveListShow,
   commonFields,
   withCommonOptions,
@@ -32,12 +32,12 @@ import type { Command } from '../../../cli/command.ts'
 import { usageError } from '../../../cli/command-error.ts'
 import { type Context, parseCount, parseList } from '../../../cli/context.ts'
 import type { ListedRule, RuleFields } from '../../../model/rules/api-types.ts'
-import { escapeUrl, parsePattern, widened } from '../pattern.ts'
+import { escapeUrl, idWithoutSchemeAndPort, parsePattern } from '../pattern.ts'
 import { FORMAT_NAMES, type FormatName } from '../pattern-formats/format-names.ts'
-import { patternPlaceholder } from '../placeholders.ts'
+import { patternPlaceholderMessage } from '../placeholders.ts'
 import type { PatternFile } from './pattern-files.ts'
 
-const PATTERN =
+const PATTERN_HELP =
   "/path, '/prefix*' or '~regex'; a host name, or scheme://host:port, may precede each"
 
 interface Options extends ImportOptions {
@@ -66,16 +66,16 @@ export function addPatternCommands(program: Command): void {
 function addPurgeCommands(parent: Command): void {
   withCommonOptions(parent)
     .description("make every gateway's cache fetch pages again")
-    .argument('[pattern...]', `a host name, or ${PATTERN}`)
+    .argument('[pattern...]', `a host name, or ${PATTERN_HELP}`)
     .option('--tag <tags>', 'pages with one of these tags in Cache-Tag or Surrogate-Key', parseList)
     // An empty value is normally an error. For this option it only gives a warning.
     .whenEmpty('warn', '--tag')
     .examples("raft-nginx purge 'shop.example/img/*'", 'raft-nginx purge --tag product-7')
     .writes(purge)
-  addRemove(parent, 'purge', 'tag:product-7').description(
+  addRemoveCommand(parent, 'purge', 'tag:product-7').description(
     'forget purges; a cache may then serve the purged pages again',
   )
-  addList(parent, 'purge')
+  addListCommand(parent, 'purge')
 
   // commander also accepts the options of `purge` itself after a subcommand, but the subcommand
   // ignores them. Without this check, `purge remove /a --dry-run` would really remove the purge.
@@ -106,7 +106,7 @@ function withIgnoreColumn(command: Command): Command {
 function addRedirectCommands(parent: Command): void {
   const set = withCommonOptions(parent.command('set').alias('add'))
     .description('add or replace a redirect')
-    .argument('<pattern>', PATTERN)
+    .argument('<pattern>', PATTERN_HELP)
     .argument('<target>', 'a path or URL; $1 to $9 are captures')
     .writes((context, id: string, to: string, options: Options) =>
       setRule(context, 'redirect', { id, rule: { to } }, options),
@@ -148,7 +148,7 @@ function addRedirectCommands(parent: Command): void {
 function addHeaderCommands(parent: Command): void {
   const set = withPatternOptions(withCommonOptions(parent.command('set').alias('add')))
     .description('add or replace the headers of a pattern')
-    .argument('<pattern>', PATTERN)
+    .argument('<pattern>', PATTERN_HELP)
     .argument('<header...>', "'Name: value'; $1 to $9 are captures")
     .writes((context, id: string, lines: string[], options: Options) => {
       const rule = lines.map(parseHeader).reduce(mergeHeaders)
@@ -232,7 +232,7 @@ function withHost(pattern: string, host: string): string {
  * strict mode, the command fails instead.
  */
 function warnOfPlaceholders({ checks }: Context, patterns: readonly string[]): Promise<void> {
-  return checks.warnOrRefuse(patterns.flatMap(pattern => patternPlaceholder(pattern) ?? []))
+  return checks.warnOrRefuse(patterns.flatMap(pattern => patternPlaceholderMessage(pattern) ?? []))
 }
 
 async function setRule(
@@ -269,14 +269,14 @@ async function importPatterns(
         .map(({ id, rule: { order } }) => [id, Number(order)]),
     )
     const highestOrder = (id: string) =>
-      (otherOrders.get(widened(parsePattern(id))) ?? Number.POSITIVE_INFINITY) - 1
+      (otherOrders.get(idWithoutSchemeAndPort(parsePattern(id))) ?? Number.POSITIVE_INFINITY) - 1
 
     const ordered = [...rules].map(
       ([id, rule], index) =>
         [id, { ...rule, order: Math.min(first + index, highestOrder(id)) }] as const,
     )
     const others = existing.filter(({ id }) => !rules.has(id))
-    return new Map([...ordered, ...switchedOff(disabled, others, options)])
+    return new Map([...ordered, ...storedRulesToSwitchOff(disabled, others, options)])
   }
 
   const completed = entries.map(entry => ({ ...entry, ...withOptions(entry, options) }))
@@ -287,7 +287,7 @@ async function importPatterns(
  * Finds the stored redirects that the file lists as disabled, and returns them with `off: true`.
  * Rules with the import's own `--source` are not returned, because the import removes those rules.
  */
-function switchedOff(
+function storedRulesToSwitchOff(
   disabled: readonly Entry[],
   stored: readonly ListedRule[],
   options: Options,

@@ -15,15 +15,19 @@ import { parsePattern } from '../pattern.ts'
 import { type FileOptions, readAnyFormat } from '../pattern-formats/formats.ts'
 import { isMap, readMapValues } from '../pattern-formats/nginx-map.ts'
 import {
-  FROM,
+  COMMON_COLUMN_TESTS,
+  COMMON_COLUMNS,
   isSwitchedOff,
-  SCOPE_COLUMNS,
-  SCOPE_VALUES,
-  scopeOf,
+  readCommonColumns,
+  SOURCE_COLUMN_TITLE,
 } from '../pattern-formats/plain.ts'
 import { isUrl, type Line, type ParsedFile, type Redirect } from '../pattern-formats/redirect.ts'
-import { bind, readCsv } from '../pattern-formats/sheet.ts'
-import { headerPlaceholder, patternPlaceholder, targetPlaceholder } from '../placeholders.ts'
+import { bindColumns, readCsv } from '../pattern-formats/sheet.ts'
+import {
+  headerPlaceholderMessage,
+  patternPlaceholderMessage,
+  targetPlaceholderMessage,
+} from '../placeholders.ts'
 
 export interface PatternFile {
   /** The entries in the order in which they are tried. */
@@ -41,7 +45,7 @@ const SCHEME_NOTE = 'a source with http:// or https:// applies to that scheme al
 /**
  * Returns a note such as `left out, as disabled: line 3; line 8`, or none if there are no places.
  */
-function placesNote(what: string, places: readonly string[]): string[] {
+function leftOutNote(what: string, places: readonly string[]): string[] {
   const all = [...new Set(places)]
   const more = all.length > PLACES_SHOWN ? ` and ${all.length - PLACES_SHOWN} more` : ''
   return all.length === 0
@@ -110,8 +114,8 @@ function inMatchingOrder(lines: readonly Line[], { tool, firstWins }: ParsedFile
  * because it may be meant as text.
  */
 function placeholderIn({ from, to }: Redirect, tool: string | undefined): Partial<Entry> {
-  if (tool === undefined) return { warning: patternPlaceholder(from) ?? undefined }
-  return { fault: patternPlaceholder(from) ?? targetPlaceholder(to) ?? undefined }
+  if (tool === undefined) return { warning: patternPlaceholderMessage(from) ?? undefined }
+  return { fault: patternPlaceholderMessage(from) ?? targetPlaceholderMessage(to) ?? undefined }
 }
 
 /**
@@ -149,11 +153,11 @@ function toPatternFile(
     ...(tool ? [`read as a file of ${tool}`] : []),
     ...parsed.notes,
     ...(!tool && entries.some(({ id }) => isUrl(id)) ? [SCHEME_NOTE] : []),
-    ...placesNote(
+    ...leftOutNote(
       'as disabled or ended',
       disabledLines.map(({ place }) => place),
     ),
-    ...placesNote('as an earlier row has the same source', hidden),
+    ...leftOutNote('as an earlier row has the same source', hidden),
   ]
 
   const disabled = disabledLines.flatMap(({ place, redirects }) =>
@@ -180,7 +184,7 @@ export async function readRedirects(text: string, options: FileOptions = {}): Pr
 }
 
 const HEADER_COLUMNS = {
-  from: FROM,
+  from: SOURCE_COLUMN_TITLE,
   name: /^(?:header|name|headername)$/,
   value: /^(?:header)?value$/,
 }
@@ -198,14 +202,18 @@ export async function readHeaders(
   if (isMap(text)) return readHeaderMap(text, name)
   // A file with titles may also have the `COMMON_COLUMNS`, such as `host` and `enabled`, which
   // `readCommonColumns` and `isSwitchedOff` read.
-  const sheet = await readCsv(text, FROM)
+  const sheet = await readCsv(text, SOURCE_COLUMN_TITLE)
   const columns = {
     ...HEADER_COLUMNS,
-    ...(sheet.titles && SCOPE_COLUMNS),
-  } as typeof HEADER_COLUMNS & typeof SCOPE_COLUMNS
+    ...(sheet.titles && COMMON_COLUMNS),
+  } as typeof HEADER_COLUMNS & typeof COMMON_COLUMNS
   // `rowOf` reads a row's cells by the keys of `columns`. `holds` has tests of a column's values,
   // for ambiguous titles such as `published`.
-  const { rowOf, notes, warnings } = bind(sheet, { columns, holds: SCOPE_VALUES }, ignoreColumn)
+  const { rowOf, notes, warnings } = bindColumns(
+    sheet,
+    { columns, holds: COMMON_COLUMN_TESTS },
+    ignoreColumn,
+  )
 
   const disabledPlaces: string[] = []
   const entries = sheet.rows.flatMap((sheetRow): Entry[] => {
@@ -216,10 +224,12 @@ export async function readHeaders(
         disabledPlaces.push(place)
         return []
       }
-      const { from, ignoreCase, reason } = scopeOf(row)
+      const { from, ignoreCase, reason } = readCommonColumns(row)
       const headers = { [row.text('name') || (name ?? '')]: row.text('value') }
       const rule = { headers, ...(ignoreCase && { ignoreCase }), ...reasonField(reason) }
-      return [{ place, id: from, rule, fault, warning: patternPlaceholder(from) ?? undefined }]
+      return [
+        { place, id: from, rule, fault, warning: patternPlaceholderMessage(from) ?? undefined },
+      ]
     } catch (error) {
       return [{ place, id: '', rule: {}, fault: messageOf(error) }]
     }
@@ -228,7 +238,7 @@ export async function readHeaders(
     entries,
     disabled: [],
     warnings,
-    notes: [...notes, ...placesNote('as disabled', disabledPlaces)],
+    notes: [...notes, ...leftOutNote('as disabled', disabledPlaces)],
   }
 }
 
@@ -241,7 +251,7 @@ function readHeaderMap(text: string, name: string | undefined): PatternFile {
     // nginx would have replaced a variable in the value, but our rules would send it as text.
     const hasVariable = /\$[a-z_{]/i.test(JSON.stringify(entry.rule))
     const placeholder =
-      entry.fault === undefined && hasVariable ? headerPlaceholder(entry.rule) : null
+      entry.fault === undefined && hasVariable ? headerPlaceholderMessage(entry.rule) : null
     return placeholder === null ? entry : { ...entry, fault: placeholder }
   })
   return { ...file, entries }

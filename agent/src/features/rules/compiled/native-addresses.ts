@@ -33,7 +33,7 @@ export function nativeAddresses(
   const lengths = hasCountOnly ? prefixLengthsOf(rules) : []
   const geoValueOf = (id: string): string => {
     if (!rules.get(id)?.dryRun) return `${label}! ${id}`
-    const hits = hitsIn(parseNetwork(id), rules, lengths)
+    const hits = rulesHitByNetwork(parseNetwork(id), rules, lengths)
     const isOnlyCounted = rules.get(hits.at(-1) ?? '')?.dryRun
     return `${label}${isOnlyCounted ? '' : '!'} ${hits.join(' ')}`
   }
@@ -79,7 +79,7 @@ function prefixLengthsOf(rules: ReadonlyMap<string, CommonFields>): number[] {
  * in the same byte of the address, only one of these rules is listed. The dynamic rules have that
  * limit, and both must count the same hits.
  */
-function hitsIn(
+function rulesHitByNetwork(
   { bytes, bits }: Network,
   rules: ReadonlyMap<string, CommonFields>,
   lengths: readonly number[],

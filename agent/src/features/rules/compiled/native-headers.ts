@@ -114,7 +114,7 @@ export function nativeHeaders({ rules, surroundings }: NativeInput<Rule>): Nativ
       entriesByCell(headersByCell.map(([, ...ids]) => ids.join(' '))),
     ),
     ...addHeaderLines,
-    ...serversWithOwnHeaders(surroundings.serversWithHeaders),
+    ...ownHeadersVariable(surroundings.serversWithHeaders),
     // These two maps tell whether njs must run: `HEADER` to set the headers of the cell, `header`
     // to search all rules. `$raft_weight` is 0 for a request whose hits are not counted.
     map('$raft_weight', 'rn_cv', [VOLATILE, entry('0', '$rn_co'), entry('default', 'HEADER')]),
@@ -166,7 +166,7 @@ function simpleRules(
     .sort((a, b) => breadthOf(b) - breadthOf(a) || (a.id < b.id ? -1 : 1))
   const simple: SimpleRule[] = []
   for (const candidate of candidates.slice(0, CANDIDATES_MAX)) {
-    if (fits([...simple, candidate])) simple.push(candidate)
+    if (staysWithinLimits([...simple, candidate])) simple.push(candidate)
   }
   return simple
 }
@@ -182,7 +182,7 @@ function breadthOf({ type, text, host }: Pattern): number {
 }
 
 /** Whether these rules together stay within all limits. */
-function fits(simple: readonly SimpleRule[]): boolean {
+function staysWithinLimits(simple: readonly SimpleRule[]): boolean {
   const cells = cellsOf(simple)
   // A cell's JSON must fit into one argument of an nginx directive.
   const isShort = (cell: Cell): boolean =>
@@ -251,7 +251,7 @@ function cellMap(cells: readonly Cell[]): Directive {
 }
 
 /** Defines `$rn_co`, which is `HEADER` in a server that may have `add_header` lines of its own. */
-function serversWithOwnHeaders(names: readonly string[]): Statements {
+function ownHeadersVariable(names: readonly string[]): Statements {
   if (names.length === 0 || names.includes('*')) {
     return [jsVar('rn_co', names.length === 0 ? '' : 'HEADER')]
   }

@@ -35,7 +35,7 @@ import {
   WORD_BYTES_MAX,
 } from '../../../model/rules/compiled.ts'
 import { SiteReach } from '../../../model/rules/site-reach.ts'
-import { patternOf } from '../pattern-compiler.ts'
+import { storedRulePattern } from '../pattern-compiler.ts'
 import { patternTrigger } from './pattern-triggers.ts'
 
 interface Rule extends CommonFields {
@@ -141,7 +141,7 @@ function byPrecedence({ rule: a, id }: Purge, { rule: b, id: other }: Purge): nu
  */
 function mapLineOf(purge: Purge): Directive {
   const { id, rule, host } = purge
-  const { type, text: path } = patternOf(id, rule)
+  const { type, text: path } = storedRulePattern(id, rule)
   const hostPattern = host === undefined ? ANY_HOST : literal(host)
   const start = Buffer.from(pathPrefixOf(purge))
   if (type === 'expression' || rule.dryRun || NEEDS_SCRIPT.test(path) || id.length > ID_BYTES_MAX)

@@ -8,10 +8,10 @@
 import { literalPart, literalStart } from '../../../model/expressions/expression.ts'
 import type { PathTrigger, Trigger } from '../../../model/rules/compiled.ts'
 import type { Pattern } from '../pattern.ts'
-import { comparisonOf, type OrderedRule, patternOf } from '../pattern-compiler.ts'
+import { matchOptionsOf, type OrderedRule, storedRulePattern } from '../pattern-compiler.ts'
 
 export function patternTrigger(id: string, rule: OrderedRule): Trigger {
-  const pattern = patternOf(id, rule)
+  const pattern = storedRulePattern(id, rule)
   const fields = pattern.scheme === '' ? undefined : ([['raft_scheme', pattern.scheme]] as const)
   return { host: pattern.host || undefined, fields, path: pathOf(pattern, rule) }
 }
@@ -19,7 +19,7 @@ export function patternTrigger(id: string, rule: OrderedRule): Trigger {
 /** Returns the condition on the decoded path, or undefined if every path may match. */
 function pathOf(pattern: Pattern, rule: OrderedRule): PathTrigger | undefined {
   const { type, text } = pattern
-  const { ignoreCase, isEncoded } = comparisonOf(pattern, rule)
+  const { ignoreCase, isEncoded } = matchOptionsOf(pattern, rule)
   if (type !== 'expression') {
     return { type, text: decodeURIComponent(text.split('?', 1)[0] ?? ''), ignoreCase }
   }

@@ -32,7 +32,7 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { join } from 'node:path'
-import { markerDirectory, markersOf } from '../../../changes/active/versions.ts'
+import { markerDirectory, markerRootDirectory } from '../../../changes/active/versions.ts'
 import type { Logger } from '../../../lib/logger.ts'
 import type { Workers } from '../../../model/rules/compiled.ts'
 import type { Clock } from '../../../os/clock.ts'
@@ -146,8 +146,8 @@ export class WorkerMarkers {
   #mayBeCached(versions: string | null): boolean {
     const { agentSocket } = this.#options
     if (agentSocket === null) return false
-    // `markersOf` returns the parent of all marker directories.
-    if (versions === null) return existsSync(markersOf(agentSocket))
+    // `markerRootDirectory` returns the parent of all marker directories.
+    if (versions === null) return existsSync(markerRootDirectory(agentSocket))
     return this.#workers.cachedMarkers?.includes(markerDirectory(agentSocket, versions)) === true
   }
 
@@ -243,10 +243,10 @@ export class WorkerMarkers {
     if (agentSocket === null) return
     const directory = markerDirectory(agentSocket, versions)
     if (names.length === 0 || this.#directory === null || !tryRename(this.#directory, directory)) {
-      rmSync(markersOf(agentSocket), { recursive: true, force: true })
+      rmSync(markerRootDirectory(agentSocket), { recursive: true, force: true })
       this.#directory = null
       if (names.length === 0) return
-      for (const folder of [markersOf(agentSocket), directory]) {
+      for (const folder of [markerRootDirectory(agentSocket), directory]) {
         mkdirSync(folder)
         // nginx's workers run as another user. The agent's umask would keep them out of the folder.
         chmodSync(folder, 0o711)

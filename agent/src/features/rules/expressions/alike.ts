@@ -11,18 +11,18 @@
 import type { Work } from '../../../lib/work.ts'
 import type { Reviewer, RuleRefusal } from '../../../model/rules/kind.ts'
 import { parsePattern } from '../pattern.ts'
-import { startOf } from '../pattern-compiler.ts'
+import { indexedStartOf } from '../pattern-compiler.ts'
 
-const ALIKE_EXPRESSIONS_MAX = 500
+const EXPRESSIONS_PER_START_MAX = 500
 
 /** Returns the host and literal start of a rule's regular expression, or null if it has none. */
 function startOfExpression(id: string): string | null {
   // A `~` introduces a regular expression. The id of a purge may be a tag instead of a pattern.
   const pattern = id.includes('~') && !id.startsWith('tag:') ? parsePattern(id) : null
-  return pattern?.type === 'expression' ? pattern.host + startOf(pattern) : null
+  return pattern?.type === 'expression' ? pattern.host + indexedStartOf(pattern) : null
 }
 
-export class AlikeExpressions<Rule> implements Reviewer<Rule> {
+export class ExpressionStartReviewer<Rule> implements Reviewer<Rule> {
   /** The ids of the stored rules, by the literal start of their regular expressions. */
   readonly #byStart = new Map<string, Set<string>>()
   readonly #next: Reviewer<Rule> | undefined
@@ -66,11 +66,11 @@ export class AlikeExpressions<Rule> implements Reviewer<Rule> {
     }
 
     for (const [start, { count, added }] of growth) {
-      if (count <= 0 || (this.#byStart.get(start)?.size ?? 0) + count <= ALIKE_EXPRESSIONS_MAX)
+      if (count <= 0 || (this.#byStart.get(start)?.size ?? 0) + count <= EXPRESSIONS_PER_START_MAX)
         continue
       return [
         added,
-        `each request for ${start}… would try over ${ALIKE_EXPRESSIONS_MAX} regular expressions. Begin them with ^ and more plain text`,
+        `each request for ${start}… would try over ${EXPRESSIONS_PER_START_MAX} regular expressions. Begin them with ^ and more plain text`,
       ]
     }
     return null

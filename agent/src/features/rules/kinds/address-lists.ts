@@ -41,7 +41,7 @@ import {
 import { nativeAddresses, streamAddresses } from '../compiled/native-addresses.ts'
 
 /** One network in a row. */
-interface Entry {
+interface RowNetwork {
   /** The lowest value that the network has in the last byte of its prefix. */
   readonly first: number
   /** How many bits of that byte belong to the prefix. */
@@ -51,7 +51,7 @@ interface Entry {
 
 class AddressCompiler implements Compiler<CommonFields> {
   readonly #kind: string
-  readonly #rows = new Map<string, readonly Entry[]>()
+  readonly #rows = new Map<string, readonly RowNetwork[]>()
   readonly #changed = new Set<string>()
   /** The number of networks at each depth, by the depth's letter. */
   readonly #depths = new Tally<string>()
@@ -81,7 +81,7 @@ class AddressCompiler implements Compiler<CommonFields> {
   }
 
   *compile(): RowChanges {
-    for (const name of this.#changed) yield [name, rowOf(this.#rows.get(name) ?? []) || null]
+    for (const name of this.#changed) yield [name, buildRowText(this.#rows.get(name) ?? []) || null]
     this.#changed.clear()
     yield [this.#kind, this.#depths.values().sort().reverse().join('') || null]
   }
@@ -94,7 +94,7 @@ const LETTERS = 'ABCDEFGHIJKLMNOP'
  * Builds the text of a row. If networks overlap, the row names the smallest one, which then gets
  * the hit. But a rule that acts always takes precedence over a count-only rule.
  */
-function rowOf(entries: readonly Entry[]): string {
+function buildRowText(entries: readonly RowNetwork[]): string {
   const textByByte = new Map<number, string>()
   const weakestFirst = [...entries].sort(
     (a, b) => Number(b.isCountOnly) - Number(a.isCountOnly) || a.bits - b.bits,

@@ -10,8 +10,8 @@ import { z } from 'zod'
 import type { FixedHeaders, HeaderAction } from '../../../model/njs-types.ts'
 import type { Compiler, RowChanges, RuleKind } from '../../../model/rules/kind.ts'
 import { nativeHeaders } from '../compiled/native-headers.ts'
-import { AlikeExpressions } from '../expressions/alike.ts'
-import { captureFault, PATTERN, parsePattern } from '../pattern.ts'
+import { ExpressionStartReviewer } from '../expressions/alike.ts'
+import { captureFault, PATTERN_ID_SCHEMA, parsePattern } from '../pattern.ts'
 import {
   expressionFault,
   expressionWarnings,
@@ -22,9 +22,9 @@ import {
   schemeNote,
   withOrder,
 } from '../pattern-compiler.ts'
-import { mayOverlap, SITE_OF_PATTERN } from '../pattern-rights.ts'
-import { coveringPatterns } from '../pattern-search.ts'
-import { headerPlaceholder } from '../placeholders.ts'
+import { mayOverlap, PATTERN_SITE_SCOPE } from '../pattern-rights.ts'
+import { patternTestForUrl } from '../pattern-search.ts'
+import { headerPlaceholderMessage } from '../placeholders.ts'
 
 /** A rule may not set these headers, because a duplicate would corrupt the response. */
 const RESERVED_HEADERS =
@@ -49,7 +49,7 @@ const schema = z.strictObject({
 type HeaderRule = z.output<typeof schema>
 
 /** Returns the rule's headers as a flat list: name, value, name, value. */
-const pairsOf = ({ headers }: HeaderRule): HeaderAction => Object.entries(headers).flat()
+const flatHeaderList = ({ headers }: HeaderRule): HeaderAction => Object.entries(headers).flat()
 
 /** The head row stays short, because every request with dynamic rules reads it. */
 const HEAD_BYTES_MAX = 2000
@@ -60,7 +60,7 @@ const HEAD_BYTES_MAX = 2000
  * matching rules.
  */
 class HeaderCompiler implements Compiler<HeaderRule> {
-  readonly #patterns = new PatternCompiler('header', pairsOf)
+  readonly #patterns = new PatternCompiler('header', flatHeaderList)
   readonly #rules = new Map<string, HeaderRule>()
 
   update(id: string, rule: HeaderRule | null): void {
@@ -73,7 +73,9 @@ class HeaderCompiler implements Compiler<HeaderRule> {
     // A count-only rule (`dryRun`) sets no headers, and so gets no shortcut.
     const only = this.#rules.size === 1 ? this.#rules.get('/*') : undefined
     const fixed =
-      only && !only.dryRun ? JSON.stringify([pairsOf(only), '/*'] satisfies FixedHeaders) : ''
+      only && !only.dryRun
+        ? JSON.stringify([flatHeaderList(only), '/*'] satisfies FixedHeaders)
+        : ''
     const suffix = fixed.includes('$') || fixed.length > HEAD_BYTES_MAX ? '' : fixed
     for (const [name, text] of this.#patterns.compile()) {
       yield [name, name === 'header' && text !== null ? text + suffix : text]
@@ -89,7 +91,7 @@ function haveCommonHeader(a: HeaderRule, b: HeaderRule): boolean {
 
 export const HEADER: RuleKind<HeaderRule> = {
   name: 'header',
-  id: PATTERN,
+  id: PATTERN_ID_SCHEMA,
   schema: schema.meta({
     id: 'HeaderRule',
     description: 'Adds headers to the responses to matching requests.',
@@ -100,7 +102,7 @@ export const HEADER: RuleKind<HeaderRule> = {
   leavesFree: 0.1,
   // A token with the scope `site:NAME` may manage the rules for that host. A token with a `header:`
   // scope may read all header rules.
-  scope: SITE_OF_PATTERN,
+  scope: PATTERN_SITE_SCOPE,
   readers: ['header'],
   // The order of two rules matters only if they can set the same header on the same response.
   rivals: (a, b) => mayOverlap(a, b) && haveCommonHeader(a[1], b[1]),
@@ -120,17 +122,17 @@ export const HEADER: RuleKind<HeaderRule> = {
   },
   warnings: (rule, id) => [
     ...expressionWarnings(rule, id),
-    ...[headerPlaceholder(rule) ?? []].flat(),
+    ...[headerPlaceholderMessage(rule) ?? []].flat(),
   ],
   // Release 1.1.0 stored some patterns under another id.
   formerId: formerPatternId,
   // The reviewer warns if too many regular expressions begin with the same text.
-  reviewer: () => new AlikeExpressions(),
+  reviewer: () => new ExpressionStartReviewer(),
   // `newParts` lists what older releases cannot read. The leader refuses such a rule until all
   // nodes are upgraded.
   newParts: newPatternParts,
   // A search for a URL finds the rules that match it.
-  covering: coveringPatterns,
+  covering: patternTestForUrl,
   // `native` renders the static configuration. `isSampled` makes a busy gateway count the hits of
   // these rules from a sample of the requests.
   native: nativeHeaders,

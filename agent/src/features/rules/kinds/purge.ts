@@ -19,15 +19,15 @@ import {
   type RuleKind,
 } from '../../../model/rules/kind.ts'
 import { nativePurges } from '../compiled/native-purges.ts'
-import { AlikeExpressions } from '../expressions/alike.ts'
-import { decodePath, parsePattern, widened } from '../pattern.ts'
+import { ExpressionStartReviewer } from '../expressions/alike.ts'
+import { decodePath, idWithoutSchemeAndPort, parsePattern } from '../pattern.ts'
 import {
   expressionFault,
   expressionWarnings,
   newExpressionParts,
   PatternCompiler,
 } from '../pattern-compiler.ts'
-import { SITE_OF_PATTERN } from '../pattern-rights.ts'
+import { PATTERN_SITE_SCOPE } from '../pattern-rights.ts'
 
 const TAG = 'tag:'
 
@@ -57,10 +57,9 @@ function parseUrl(text: string): string {
 
   // `idWithoutSchemeAndPort` writes a host without a dot as `*://intranet`. Release 1.1.0 stored
   // such a host as `http://intranet`, and purges keep that id.
-  return widened(parsePattern(bareHost === undefined ? url : `http://${bareHost}/*`)).replace(
-    /^\*:/,
-    'http:',
-  )
+  return idWithoutSchemeAndPort(
+    parsePattern(bareHost === undefined ? url : `http://${bareHost}/*`),
+  ).replace(/^\*:/, 'http:')
 }
 
 function parsePurgeId(text: string): string {
@@ -104,7 +103,7 @@ export const PURGE: RuleKind<Purge> = {
   // all sites share them.
   scope: {
     kind: 'site',
-    names: (id, rule) => (id.startsWith(TAG) ? [] : SITE_OF_PATTERN.names(id, rule)),
+    names: (id, rule) => (id.startsWith(TAG) ? [] : PATTERN_SITE_SCOPE.names(id, rule)),
   },
   summary: ({ generation }) => (generation === 0 ? 'not purged' : `generation ${generation}`),
   // `fault` returns why a rule is invalid, or null. The `{}` here and below stands for the options
@@ -118,7 +117,7 @@ export const PURGE: RuleKind<Purge> = {
   // nodes are upgraded.
   newParts: (_, id) => (id.startsWith(TAG) ? [] : newExpressionParts({}, id)),
   // The reviewer warns if too many regular expressions begin with the same text.
-  reviewer: () => new AlikeExpressions(),
+  reviewer: () => new ExpressionStartReviewer(),
   // The leader chooses the new cache generation here: `serial`, a number that grows with each
   // change. A new purge replaces the stored purge with the same id, and must never bring purged
   // pages back. So there are two special cases. If the two purges are for different groups of

@@ -11,8 +11,14 @@ import { z } from 'zod'
 import type { RedirectAction } from '../../../model/njs-types.ts'
 import { parsedBy, type RuleKind } from '../../../model/rules/kind.ts'
 import { patternTrigger } from '../compiled/pattern-triggers.ts'
-import { AlikeExpressions } from '../expressions/alike.ts'
-import { captureFault, escapeUrl, PATTERN, type Pattern, parsePattern } from '../pattern.ts'
+import { ExpressionStartReviewer } from '../expressions/alike.ts'
+import {
+  captureFault,
+  escapeUrl,
+  PATTERN_ID_SCHEMA,
+  type Pattern,
+  parsePattern,
+} from '../pattern.ts'
 import {
   expressionFault,
   expressionWarnings,
@@ -23,9 +29,9 @@ import {
   schemeNote,
   withOrder,
 } from '../pattern-compiler.ts'
-import { mayOverlap, SITE_OF_PATTERN } from '../pattern-rights.ts'
-import { coveringPatterns } from '../pattern-search.ts'
-import { foreignCapture, targetPlaceholder } from '../placeholders.ts'
+import { mayOverlap, PATTERN_SITE_SCOPE } from '../pattern-rights.ts'
+import { patternTestForUrl } from '../pattern-search.ts'
+import { certainPlaceholderFault, targetPlaceholderMessage } from '../placeholders.ts'
 import { splitTarget } from '../redirect-loops/browser.ts'
 import { LoopReviewer } from '../redirect-loops/loops.ts'
 
@@ -72,7 +78,7 @@ function loopFault({ type, text }: Pattern, { to, dropQuery }: Redirect): string
 
 export const REDIRECT: RuleKind<Redirect> = {
   name: 'redirect',
-  id: PATTERN,
+  id: PATTERN_ID_SCHEMA,
   schema: schema.meta({ id: 'RedirectRule', description: 'Redirects matching requests.' }),
   // njs applies redirects after headers, bans and maintenance, which have a lower `order` here.
   // `variable` names the nginx variable that runs this kind's handler alone.
@@ -81,7 +87,7 @@ export const REDIRECT: RuleKind<Redirect> = {
   leavesFree: 0.1,
   // A token with the scope `site:NAME` may manage the rules for that host. A token with a
   // `redirect:` scope may read all redirects.
-  scope: SITE_OF_PATTERN,
+  scope: PATTERN_SITE_SCOPE,
   readers: ['redirect'],
   // The order of two redirects matters only if one request can match both.
   rivals: mayOverlap,
@@ -90,10 +96,10 @@ export const REDIRECT: RuleKind<Redirect> = {
   complete: withOrder,
   // `typedFault` checks only what a user has typed, and no stored rules. It refuses a target with
   // another tool's placeholder, such as `:splat`.
-  typedFault: ({ to }, id) => foreignCapture(String(to), id),
+  typedFault: ({ to }, id) => certainPlaceholderFault(String(to), id),
   warnings: (rule, id) => [
     ...expressionWarnings(rule, id),
-    ...[targetPlaceholder(rule.to) ?? []].flat(),
+    ...[targetPlaceholderMessage(rule.to) ?? []].flat(),
   ],
   // Release 1.1.0 stored some patterns under another id.
   formerId: formerPatternId,
@@ -106,12 +112,12 @@ export const REDIRECT: RuleKind<Redirect> = {
   },
   // The reviewers see all redirects together. They warn if too many regular expressions begin with
   // the same text, and refuse loops.
-  reviewer: () => new AlikeExpressions<Redirect>(new LoopReviewer()),
+  reviewer: () => new ExpressionStartReviewer<Redirect>(new LoopReviewer()),
   // `newParts` lists what older releases cannot read. The leader refuses such a rule until all
   // nodes are upgraded.
   newParts: newPatternParts,
   // A search for a URL finds the rules that match it.
-  covering: coveringPatterns,
+  covering: patternTestForUrl,
   // In the static configuration, each rule has a trigger: a cheap condition on host and path. njs
   // runs only for requests that meet a trigger.
   native: ({ rules }) => ({ triggers: [...rules].map(([id, rule]) => patternTrigger(id, rule)) }),

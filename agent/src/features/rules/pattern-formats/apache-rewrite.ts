@@ -13,8 +13,13 @@
  */
 
 import { fromPcre } from '../../../lib/pcre.ts'
-import { byExpression, capture, withOurCaptures, withRoot } from './expressions.ts'
-import { isUrl, quoted, type Redirect, statusOf } from './redirect.ts'
+import {
+  captureReference,
+  redirectsForRegex,
+  regexWithLeadingSlash,
+  withDollarCaptures,
+} from './expressions.ts'
+import { isUrl, parseRedirectStatus, quoted, type Redirect } from './redirect.ts'
 
 export interface Directive {
   readonly line: number
@@ -28,7 +33,7 @@ export interface Directive {
  * compares the decoded path.
  * @param query matches the start of a query in this source's syntax
  */
-export function checkDecoded(source: string, query: RegExp): void {
+export function refuseEscapesAndQuery(source: string, query: RegExp): void {
   const [found] = /%[\da-f]{2}/i.exec(source) ?? query.exec(source) ?? []
   if (found !== undefined)
     throw new Error(
@@ -144,7 +149,7 @@ function statusIn(flags: ReadonlyMap<string, string>, isLast: boolean): number |
   else if (flags.has('f')) code = '403'
   if (code === undefined)
     throw new Error('a RewriteRule without the flag R is not a redirect; to make it one, add R=301')
-  const status = statusOf(code, 302)
+  const status = parseRedirectStatus(code, 302)
 
   const unknown = [...flags.keys()].find(flag => !/^(?:r|l|nc|ne|qsa|qsd)$/.test(flag))
   if (unknown !== undefined) throw new Error(`the flag ${unknown.toUpperCase()} is not supported`)
@@ -160,7 +165,7 @@ function wholePath(source: string, base: string | null): string {
   // A pattern with a leading slash comes from a server's own configuration, and needs no change.
   if (/^\^\\?\/(?![?*])/.test(source)) return source
   // For example, `^old$` becomes `^/old$`.
-  const rooted = withRoot(source)
+  const rooted = regexWithLeadingSlash(source)
   if (base === null || base === '/') return rooted
   if (rooted.startsWith('^/')) return `^${base.replaceAll('.', '\\.')}${rooted.slice(2)}`
   throw new Error(`below RewriteBase ${base}, the pattern must begin with ^`)
@@ -180,12 +185,12 @@ function targetOf(
 ): string {
   const hasQueryCaptures = conditions.at(-1)?.args[0] === '%{QUERY_STRING}'
   // `withDollarCaptures` rewrites other spellings of captures, such as `${1}`, as `$1`.
-  const to = withOurCaptures(target.replace(/\\(?=\d)/g, ''))
+  const to = withDollarCaptures(target.replace(/\\(?=\d)/g, ''))
     .replaceAll('%{REQUEST_URI}', () => '$0')
     .replace(/\\(.)|%(\d)|#/g, (whole, plain: string = whole, digit?: string) => {
       const isEscaped = plain === '$' || (escapesTarget && /[%#]/.test(plain))
       if (digit === undefined) return isEscaped ? encodeURIComponent(plain) : plain
-      if (hasQueryCaptures && digit !== '0') return capture(groups + Number(digit))
+      if (hasQueryCaptures && digit !== '0') return captureReference(groups + Number(digit))
       throw new Error(
         `the target uses ${whole}, a capture of a RewriteCond, which is not supported here; write this rule in nginx's configuration`,
       )
@@ -218,7 +223,7 @@ export function rewriteRedirects(
   const status = statusIn(flags, context.isLast)
   if (pattern.startsWith('!'))
     throw new Error("a negated pattern is not supported; write this rule in nginx's configuration")
-  checkDecoded(pattern, /\\\?/)
+  refuseEscapesAndQuery(pattern, /\\\?/)
 
   const { hosts, scheme, query } = restrictionsOf(context.conditions)
   // `fromPcre` translates the pattern for JavaScript. `names` has one entry for the whole match,
@@ -237,8 +242,8 @@ export function rewriteRedirects(
   })
   // `redirectsForRegex` turns a simple regular expression into an exact or prefix pattern.
   if (hosts.length === 0)
-    return byExpression(scheme && `${scheme}*`, source, redirectFor(context.host))
-  return hosts.flatMap(host => byExpression(scheme + host, source, redirectFor(host)))
+    return redirectsForRegex(scheme && `${scheme}*`, source, redirectFor(context.host))
+  return hosts.flatMap(host => redirectsForRegex(scheme + host, source, redirectFor(host)))
 }
 
 /**

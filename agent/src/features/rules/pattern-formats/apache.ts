@@ -7,18 +7,18 @@
  */
 
 import { fromPcre } from '../../../lib/pcre.ts'
-import { checkDecoded, type Directive, rewriteRedirects } from './apache-rewrite.ts'
-import { byExpression, withOurCaptures } from './expressions.ts'
+import { type Directive, refuseEscapesAndQuery, rewriteRedirects } from './apache-rewrite.ts'
+import { redirectsForRegex, withDollarCaptures } from './expressions.ts'
 import {
-  codeIn,
+  dropQueryIfTargetHasOne,
   type Line,
-  lineAt,
-  literal,
-  ownQueryWins,
   type ParsedFile,
+  parseRedirectStatus,
+  parseStatusCode,
   quoted,
   type Redirect,
-  statusOf,
+  toExactPattern,
+  tryConvertLine,
   withSubpaths,
 } from './redirect.ts'
 
@@ -50,28 +50,31 @@ function directivesOf(text: string): Directive[] {
 function aliasRedirects({ name, args }: Directive): Redirect[] {
   if (!/^redirect(?:match|permanent|temp)?$/.test(name))
     throw new Error(`${quoted(name)} is not understood`)
-  const hasCode = /^redirect(?:match)?$/.test(name) && codeIn(args[0] ?? '') !== undefined
-  const status = statusOf(hasCode ? args[0] : '', name === 'redirectpermanent' ? 301 : 302)
+  const hasCode = /^redirect(?:match)?$/.test(name) && parseStatusCode(args[0] ?? '') !== undefined
+  const status = parseRedirectStatus(
+    hasCode ? args[0] : '',
+    name === 'redirectpermanent' ? 301 : 302,
+  )
   const [from, to, extra] = args.slice(Number(hasCode))
   if (from === undefined || to === undefined || extra !== undefined)
     throw new Error('the directive must have a source and a target, and nothing after them')
 
   // Apache passes the request's query on only if the target has no query.
-  const base = { to, status, ...ownQueryWins(to), rank: [1] }
+  const base = { to, status, ...dropQueryIfTargetHasOne(to), rank: [1] }
 
   if (name === 'redirectmatch') {
-    checkDecoded(from, /\\\?/)
+    refuseEscapesAndQuery(from, /\\\?/)
     // `fromPcre` translates the regular expression for JavaScript. `redirectsForRegex` turns a
     // simple one into an exact or prefix pattern, and its `''` stands for every host.
     const { source, ignoreCase } = fromPcre(from)
-    return byExpression('', source, { ...base, to: withOurCaptures(to), ignoreCase })
+    return redirectsForRegex('', source, { ...base, to: withDollarCaptures(to), ignoreCase })
   }
 
-  checkDecoded(from, /\?/)
+  refuseEscapesAndQuery(from, /\?/)
   if (!from.startsWith('/')) throw new Error(`the source ${quoted(from)} must begin with /`)
   // `withSubpaths` adds a redirect for the paths below `from`, and `true` appends the rest of the
   // path to the target.
-  return withSubpaths({ ...base, from: literal(from) }, true)
+  return withSubpaths({ ...base, from: toExactPattern(from) }, true)
 }
 
 /**
@@ -95,7 +98,7 @@ function withSections(all: readonly Directive[]): [Directive, section: string | 
  * Matches the names that must be converted or refused, and never ignored: directives that redirect,
  * `Include`, which may load further redirects, and words that cannot be a directive's name.
  */
-const REDIRECTING = /^(?:rewriterule$|redirect|include)|^[^a-z]|\W/
+const NEVER_IGNORED_NAME = /^(?:rewriterule$|redirect|include)|^[^a-z]|\W/
 
 /**
  * Reads an Apache file. mod_rewrite takes precedence over mod_alias, wherever their lines stand.
@@ -114,11 +117,11 @@ export function readApache(text: string, host?: string): ParsedFile {
   for (const [directive, section] of withSections(directives)) {
     const { line, name, args } = directive
     if (name === 'rewritecond') pendingConditions.push(directive)
-    else if (!REDIRECTING.test(name)) ignoredNames.add(name)
+    else if (!NEVER_IGNORED_NAME.test(name)) ignoredNames.add(name)
     else {
       const conditions = name === 'rewriterule' ? pendingConditions.splice(0) : null
       // `tryConvertLine` catches an error, and keeps it as the error of this line alone.
-      const parsed = lineAt(`line ${line}`, args, () => {
+      const parsed = tryConvertLine(`line ${line}`, args, () => {
         if (section !== undefined)
           throw new Error(
             `this redirect is inside ${section}, and sections cannot be imported; move the redirect out of the section, or write it in nginx's configuration`,

@@ -9,19 +9,19 @@
  */
 
 import {
-  escaped,
-  escapedPath,
+  escapeForRegex,
   isUrl,
-  literal,
-  partsOf,
-  queryWith,
+  parseRedirectStatus,
   type Redirect,
-  statusOf,
+  regexForPath,
+  regexForQuery,
+  splitUrl,
+  toExactPattern,
   withSubpaths,
   withWholeQuery,
 } from './redirect.ts'
 import type { Row, SheetRow } from './sheet.ts'
-import { endOf, hasEnded, tableFormat } from './table-format.ts'
+import { hasEnded, readExpiryTime, tableFormat } from './table-format.ts'
 
 /**
  * Recognizes a Cloudflare file that has no header row. Each row of such a file has a source with a
@@ -57,9 +57,9 @@ export const CLOUDFLARE = tableFormat({
         'subdomains',
         'turns on include_subdomains, which is not supported: add a row for each subdomain',
       )
-    const from = literal(row.text('from'))
+    const from = toExactPattern(row.text('from'))
     const to = row.text('to')
-    const [origin, path] = partsOf(from)
+    const [origin, path] = splitUrl(from)
 
     if (/[?#]/.test(to) && row.flag('subpaths') && row.flag('keepsRest'))
       throw row.refusal('keepsRest', 'is not supported for a target with a query or a fragment')
@@ -68,7 +68,7 @@ export const CLOUDFLARE = tableFormat({
     const redirect = {
       from,
       to,
-      status: statusOf(row.text('status'), 301),
+      status: parseRedirectStatus(row.text('status'), 301),
       dropQuery: !row.flag('keepsQuery'),
       // Cloudflare prefers longer paths, then exact matches, then sources with a scheme. Ranks are
       // compared element by element, and the lowest is tried first.
@@ -144,9 +144,9 @@ export const AKAMAI = tableFormat({
       }) || row.flag('keepsSite')
     const base = {
       to: isRelative ? row.text('to').replace(/^https?:\/\/[^/?#]*\/?/i, '/') : row.text('to'),
-      status: statusOf(row.text('status')),
+      status: parseRedirectStatus(row.text('status')),
       dropQuery: !row.flag('keepsQuery'),
-      expires: endOf(row, 'start', 'end'),
+      expires: readExpiryTime(row, 'start', 'end'),
       reason: row.text('reason'),
       ignoreCase: !row.text('path').startsWith(':'),
     }
@@ -170,7 +170,7 @@ export const AKAMAI = tableFormat({
         if (query === '') return { ...base, from: scheme + host + (path || '/*') }
         // A row with a query needs a regular expression, because the request may have further
         // parameters (`'allowed'`). `withWholeQuery` passes all of them on to the target.
-        const expression = `^${path === '' ? '/[^?]*' : escapedPath(literal(path))}${queryWith([escaped(query)], 'allowed')}`
+        const expression = `^${path === '' ? '/[^?]*' : regexForPath(toExactPattern(path))}${regexForQuery([escapeForRegex(query)], 'allowed')}`
         const redirect = { ...base, from: `${scheme}${host}~${expression}` }
         return base.dropQuery ? redirect : withWholeQuery(redirect)
       }),

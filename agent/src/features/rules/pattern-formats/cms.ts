@@ -12,20 +12,25 @@
  */
 
 import { fromPcre } from '../../../lib/pcre.ts'
-import { byExpression, isOpenEnded, replacing, withOurCaptures } from './expressions.ts'
 import {
-  applicationPath,
+  captureUnmatchedText,
+  isOpenEnded,
+  redirectsForRegex,
+  withDollarCaptures,
+} from './expressions.ts'
+import {
   isUrl,
-  literal,
-  partsOf,
+  parseRedirectStatus,
   quoted,
   type Redirect,
-  rooted,
-  statusOf,
+  splitUrl,
+  toExactPattern,
+  toExactPatternWithoutScheme,
   withEitherSlash,
+  withLeadingSlash,
 } from './redirect.ts'
 import type { Row } from './sheet.ts'
-import { endOf, hasEnded, ONLY_MISSING_PAGES, tableFormat } from './table-format.ts'
+import { hasEnded, ONLY_MISSING_PAGES_NOTE, readExpiryTime, tableFormat } from './table-format.ts'
 
 /** Returns a rank that puts a source with a query before the same source without one. */
 function queryFirst(from: string): number {
@@ -48,14 +53,14 @@ export const DRUPAL = tableFormat({
         'language',
         'limits the redirect to one language, but the file does not say which paths belong to that language',
       )
-    const from = applicationPath(row.text('from'))
-    const to = rooted(
+    const from = toExactPatternWithoutScheme(row.text('from'))
+    const to = withLeadingSlash(
       row
         .text('to')
         .replace(/^(?:internal|base|entity):/, '')
         .replace(/^(?:route:)?<front>/, '/'),
     )
-    const status = statusOf(row.text('status'))
+    const status = parseRedirectStatus(row.text('status'))
     return withEitherSlash({ from, to, status, ignoreCase: true, rank: [queryFirst(from)] })
   },
 })
@@ -63,7 +68,7 @@ export const DRUPAL = tableFormat({
 export const WAGTAIL = tableFormat({
   tool: 'Wagtail',
   // The note tells the operator that Wagtail redirects only paths that have no page.
-  note: ONLY_MISSING_PAGES,
+  note: ONLY_MISSING_PAGES_NOTE,
   fits: has => has('from', 'to', 'type', 'site'),
   columns: { from: /^from$/, to: /^to$/, status: /^type$/, site: /^site$/ },
   read(row) {
@@ -71,9 +76,9 @@ export const WAGTAIL = tableFormat({
     const site = row.text('site').replace(/^None$|(?::\d+)?(?: \[default\])?$/, '')
     if (!/^$|^[\w-]+(?:\.[\w-]+)+$/.test(site))
       throw row.refusal('site', 'is not a host name: give the host with --host')
-    const from = site + applicationPath(row.text('from'))
+    const from = site + toExactPatternWithoutScheme(row.text('from'))
     const rank = [queryFirst(from), Number(site === '')]
-    const status = statusOf(row.text('status'))
+    const status = parseRedirectStatus(row.text('status'))
     return withEitherSlash({ from, to: row.text('to'), status, dropQuery: true, rank })
   },
 })
@@ -86,7 +91,7 @@ function typo3Target(row: Row<'to' | 'https'>, host: string): string {
   if (!row.flag('https')) return to
   if (isUrl(to)) return to.replace(/^http:/, 'https:')
   if (host === '') throw row.refusal('https', 'needs a host')
-  return `https://${host}${rooted(to)}`
+  return `https://${host}${withLeadingSlash(to)}`
 }
 
 /** An export of TYPO3's table sys_redirect. */
@@ -116,9 +121,9 @@ export const TYPO3 = tableFormat({
     const to = typo3Target(row, host)
     const base = {
       to,
-      status: statusOf(row.text('status'), 307),
+      status: parseRedirectStatus(row.text('status'), 307),
       dropQuery: !row.flag('keepsQuery'),
-      expires: endOf(row, 'start', 'end'),
+      expires: readExpiryTime(row, 'start', 'end'),
       rank: [Number(host === ''), Number(row.flag('regex')), queryFirst(from)],
     }
     if (row.flag('regex')) {
@@ -127,10 +132,10 @@ export const TYPO3 = tableFormat({
       if (body === undefined)
         throw row.refusal('regex', 'needs a source such as #^/old#, or #^/old#i')
       const { source, ignoreCase } = fromPcre(body)
-      return byExpression(host, source, {
+      return redirectsForRegex(host, source, {
         ...base,
         // `withDollarCaptures` rewrites PHP's `\1` and `${1}` as `$1`.
-        to: withOurCaptures(to),
+        to: withDollarCaptures(to),
         ignoreCase: ignoreCase || flags.includes('i'),
       })
     }
@@ -144,14 +149,14 @@ export const TYPO3 = tableFormat({
     // TYPO3 passes the query on. Our rules do not pass it on if their pattern has a query, so the
     // query is appended to the target here.
     if (query !== '' && !base.dropQuery) base.to += query.replace('?', to.includes('?') ? '&' : '?')
-    return withEitherSlash({ ...base, from: host + applicationPath(from) })
+    return withEitherSlash({ ...base, from: host + toExactPatternWithoutScheme(from) })
   },
 })
 
 /** The export of the plugin Retour for Craft CMS. */
 export const RETOUR = tableFormat({
   tool: 'Retour for Craft CMS',
-  note: ONLY_MISSING_PAGES,
+  note: ONLY_MISSING_PAGES_NOTE,
   fits: has => has('legacyurlpattern', 'redirectto'),
   firstWins: true,
   // `site` names the column that tells the product's sites apart. A file may have only one site.
@@ -176,17 +181,31 @@ export const RETOUR = tableFormat({
       isRegex ? 0 : queryFirst(row.text('from')),
       row.number('priority'),
     ]
-    const base = { status: statusOf(row.text('status')), ignoreCase: true, dropQuery: true, rank }
+    const base = {
+      status: parseRedirectStatus(row.text('status')),
+      ignoreCase: true,
+      dropQuery: true,
+      rank,
+    }
     if (!isRegex)
-      return [{ ...base, from: literal(rooted(row.text('from'))), to: rooted(row.text('to')) }]
+      return [
+        {
+          ...base,
+          from: toExactPattern(withLeadingSlash(row.text('from'))),
+          to: withLeadingSlash(row.text('to')),
+        },
+      ]
     if (isFullUrl)
       throw new Error('a regular expression for the full URL is not supported; match the path')
     // Retour replaces only the matched text. `captureUnmatchedText` adds captures that keep the
     // rest of the path.
-    const { source, to } = replacing(fromPcre(row.text('from')), withOurCaptures(row.text('to')))
+    const { source, to } = captureUnmatchedText(
+      fromPcre(row.text('from')),
+      withDollarCaptures(row.text('to')),
+    )
     // Retour matches a regular expression against the path with its query. If the expression ends
     // in `(.*)` and the target ends in a capture, Retour's target therefore includes the query.
-    return byExpression('', source, {
+    return redirectsForRegex('', source, {
       ...base,
       to,
       dropQuery: !(isOpenEnded(source) && /\$\d$/.test(to)),
@@ -205,9 +224,9 @@ export function ghostRedirects(from: string, target: string, status: number): Re
   const expression = fromPcre(bare.endsWith('$') ? bare : `${bare}/?$`)
 
   const [origin = ''] = /^https?:\/\/[^/?#]*/i.exec(target) ?? []
-  const { source, to } = replacing(expression, target.slice(origin.length) || '/')
+  const { source, to } = captureUnmatchedText(expression, target.slice(origin.length) || '/')
   const path = origin !== '' && to.startsWith('$') ? `/${to}` : to
-  return byExpression('', source, {
+  return redirectsForRegex('', source, {
     to: origin + path,
     status,
     ignoreCase: caseInsensitiveSource !== undefined,
@@ -240,9 +259,14 @@ export const MAGENTO = tableFormat({
       throw new Error(
         `redirect_type ${row.text('status')} is a rewrite within Magento, not a redirect; remove this row`,
       )
-    const from = applicationPath(row.text('from'))
-    const to = rooted(row.text('to'))
-    return withEitherSlash({ from, to, status: statusOf(row.text('status')), ignoreCase: true })
+    const from = toExactPatternWithoutScheme(row.text('from'))
+    const to = withLeadingSlash(row.text('to'))
+    return withEitherSlash({
+      from,
+      to,
+      status: parseRedirectStatus(row.text('status')),
+      ignoreCase: true,
+    })
   },
 })
 
@@ -263,7 +287,7 @@ export const BIGCOMMERCE = tableFormat({
       throw new Error(
         `only BigCommerce knows the URL of this ${row.text('type')}; export again with the URLs of dynamic targets`,
       )
-    const host = partsOf(row.text('host'))[0].replace(/^https?:\/\//i, '')
-    return [{ from: host + applicationPath(row.text('from')), to }]
+    const host = splitUrl(row.text('host'))[0].replace(/^https?:\/\//i, '')
+    return [{ from: host + toExactPatternWithoutScheme(row.text('from')), to }]
   },
 })

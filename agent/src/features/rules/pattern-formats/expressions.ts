@@ -9,10 +9,10 @@
 
 import type { TranslatedRegex } from '../../../lib/pcre.ts'
 import { tokensOf } from '../../../model/expressions/expression.ts'
-import { isUrl, type Redirect, rooted, withEitherSlash } from './redirect.ts'
+import { isUrl, type Redirect, withEitherSlash, withLeadingSlash } from './redirect.ts'
 
 /** Returns the reference to a capture, such as `$3`. Our targets have only `$1` to `$9`. */
-export function capture(number: number): string {
+export function captureReference(number: number): string {
   if (number > 9) throw new Error('the target needs more than 9 captures')
   return `$${number}`
 }
@@ -21,14 +21,14 @@ export function capture(number: number): string {
  * Rewrites PHP's captures `\1` and `${1}` as `$1`. Throws for `$0`, which means the matched text in
  * PHP, but the whole path in our targets.
  */
-export function withOurCaptures(to: string): string {
+export function withDollarCaptures(to: string): string {
   const ours = to.replace(/\\(\d)|\$\{(\d)\}/g, (_, plain, braced) => `$${plain ?? braced}`)
   if (ours.includes('$0')) throw new Error('$0 is not supported here; capture the text in a group')
   return ours
 }
 
 /** Whether the regular expression has a `|` outside all groups. */
-function hasBranches(source: string): boolean {
+function hasTopLevelAlternation(source: string): boolean {
   let depth = 0
   return tokensOf(source).some(token => {
     depth += Number(token === '(') - Number(token === ')')
@@ -37,8 +37,8 @@ function hasBranches(source: string): boolean {
 }
 
 /** Wraps a regular expression in a group if needed, so that text can be put before and after it. */
-export function grouped(source: string): string {
-  return hasBranches(source) ? `(?:${source})` : source
+export function groupIfAlternation(source: string): string {
+  return hasTopLevelAlternation(source) ? `(?:${source})` : source
 }
 
 /** Whether the regular expression ends by matching the rest of the URL, including any query. */
@@ -57,12 +57,12 @@ const OPEN_START = /^\(?\.[*+]/
  * Adapts a regular expression that was written for the path without its first slash: `^old$`
  * becomes `^/old$`.
  */
-export function withRoot(source: string): string {
+export function regexWithLeadingSlash(source: string): string {
   const tokens = tokensOf(source.replace(/^\^\\?\/[?*]/, '^'))
   if (tokens.includes('^')) return tokens.map(token => (token === '^' ? '^/' : token)).join('')
-  if (!hasBranches(source) && OPEN_START.test(source)) return `^/${source}`
-  const beginsWithText = !hasBranches(source) && /^(?:\w|\\\.)(?![?*{])/.test(source)
-  return beginsWithText ? source : `^/.*?${grouped(source)}`
+  if (!hasTopLevelAlternation(source) && OPEN_START.test(source)) return `^/${source}`
+  const beginsWithText = !hasTopLevelAlternation(source) && /^(?:\w|\\\.)(?![?*{])/.test(source)
+  return beginsWithText ? source : `^/.*?${groupIfAlternation(source)}`
 }
 
 /**
@@ -71,35 +71,35 @@ export function withRoot(source: string): string {
  * `^(.*?)old(.*)` → `$1new$2`.
  * @param root the start of the path that the tool strips before matching
  */
-export function replacing(
+export function captureUnmatchedText(
   { source, names }: Pick<TranslatedRegex, 'source' | 'names'>,
   target: string,
   root: '' | '/' = '',
 ): { source: string; to: string } {
-  let body = grouped(source)
+  let body = groupIfAlternation(source)
   let to = target
   // `names` has one entry for the whole match, and one for each capture.
   let groups = names.length - 1
 
   if (body.startsWith('^')) {
     body = `^${root}${body.slice(1)}`
-    to = rooted(to)
+    to = withLeadingSlash(to)
   } else if (OPEN_START.test(body) || isUrl(to)) {
     // Nothing before the match is kept. Either the match begins at the start of the path, or the
     // target is a whole URL.
     body = `^${root}${body}`
-    to = rooted(to)
+    to = withLeadingSlash(to)
   } else {
     // The text before the match becomes `$1`, so the other captures move up by one.
     body = `^${root}(.*?)${body}`
-    to = `${root}$1${to.replace(/\$(\d)/g, (_, digit: string) => capture(Number(digit) + 1))}`
+    to = `${root}$1${to.replace(/\$(\d)/g, (_, digit: string) => captureReference(Number(digit) + 1))}`
     groups += 1
   }
 
   // The text after the match becomes the last capture, unless the match reaches the end anyway.
   if (endsWithAnchor(body) || isOpenEnded(body)) return { source: body, to }
   const slash = /^https?:\/\/[^/?#]*$/i.test(to) ? '/' : ''
-  return { source: `${body}${slash && '/?'}(.*)`, to: to + slash + capture(groups + 1) }
+  return { source: `${body}${slash && '/?'}(.*)`, to: to + slash + captureReference(groups + 1) }
 }
 
 /**
@@ -107,7 +107,7 @@ export function replacing(
  * becomes `/old`, `^/old/?$` becomes `/old` and `/old/`, and `^/old/(.*)` becomes `/old/*`.
  * @param origin the scheme and host of the pattern, or empty for all hosts
  */
-export function byExpression(
+export function redirectsForRegex(
   origin: string,
   source: string,
   redirect: Omit<Redirect, 'from'>,

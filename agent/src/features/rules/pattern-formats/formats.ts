@@ -14,9 +14,9 @@ import { FIREBASE, HUBSPOT, VERCEL, VERCEL_BULK, WEBFLOW } from './hosts.ts'
 import { hasNetlifySyntax, readCloudflarePages, readNetlify, readSquarespace } from './lines.ts'
 import { isMap, readRedirectMap } from './nginx-map.ts'
 import { hasRewrites, readRewrites } from './nginx-rewrites.ts'
-import { PLAIN, PLAIN_WITHOUT_TITLES, withTitlesChecked } from './plain.ts'
+import { OWN_CSV, OWN_CSV_WITHOUT_TITLES, withTitlesChecked } from './plain.ts'
 import type { ParsedFile } from './redirect.ts'
-import { isObject, parseJson, readCsv, sheetOf } from './sheet.ts'
+import { isObject, jsonToSheet, parseJson, readCsv } from './sheet.ts'
 import type { TableFormat } from './table-format.ts'
 import {
   RANK_MATH,
@@ -57,9 +57,9 @@ const CSV_FORMATS = [
 ]
 const JSON_FORMATS = [...CSV_OR_JSON, REDIRECTION_JSON, GHOST, FIREBASE, VERCEL, WEBFLOW]
 /** Our own CSV format, `from,to,status`, with and without a header row. */
-const OWN_FORMATS = [PLAIN, PLAIN_WITHOUT_TITLES]
+const OWN_FORMATS = [OWN_CSV, OWN_CSV_WITHOUT_TITLES]
 /** Matches the title of the source column in any CSV format, and so finds the header row. */
-const SOURCE_TITLE = new RegExp([...CSV_FORMATS, PLAIN].map(({ from }) => from.source).join('|'))
+const SOURCE_TITLE = new RegExp([...CSV_FORMATS, OWN_CSV].map(({ from }) => from.source).join('|'))
 
 /** The table formats that `--format` can select. */
 const FORMATS_BY_NAME: Partial<Record<FormatName, TableFormat>> = {
@@ -98,7 +98,9 @@ export async function readAnyFormat(text: string, options: FileOptions): Promise
   const sheet = await readCsv(text, SOURCE_TITLE)
   const formats = format === 'csv' ? OWN_FORMATS : [...CSV_FORMATS, ...OWN_FORMATS]
   const tableFormat =
-    (format && FORMATS_BY_NAME[format]) ?? formats.find(candidate => candidate.fits(sheet)) ?? PLAIN
+    (format && FORMATS_BY_NAME[format]) ??
+    formats.find(candidate => candidate.fits(sheet)) ??
+    OWN_CSV
   // `withTitlesChecked` reports a header row whose titles no format knows.
   return tableFormat.read(withTitlesChecked(sheet), ignoreColumn)
 }
@@ -158,11 +160,11 @@ function readJson(text: string, { format, ignoreColumn = [] }: FileOptions): Par
     )
   disableGroups(entries, groups)
 
-  const sheet = sheetOf(entries, lines)
+  const sheet = jsonToSheet(entries, lines)
   const detect = (): TableFormat | undefined =>
     sites.length > 0 ? FIREBASE : JSON_FORMATS.find(candidate => candidate.fits(sheet))
   const detected = format === 'csv' ? undefined : detect()
-  const tableFormat = (format && FORMATS_BY_NAME[format]) ?? detected ?? PLAIN
+  const tableFormat = (format && FORMATS_BY_NAME[format]) ?? detected ?? OWN_CSV
   const parsed = tableFormat.read(sheet, ignoreColumn)
 
   const names = Object.keys(others).filter(name => !/^(?:\$schema|plugin)$/.test(name))

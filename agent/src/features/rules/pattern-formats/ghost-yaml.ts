@@ -10,7 +10,7 @@
 
 import { isMap, isScalar, LineCounter, parseDocument } from 'yaml'
 import { ghostRedirects } from './cms.ts'
-import { lineAt, type ParsedFile } from './redirect.ts'
+import { type ParsedFile, tryConvertLine } from './redirect.ts'
 
 /** @throws Error if the file is not valid YAML, or has other sections */
 export function readGhostYaml(text: string): ParsedFile {
@@ -44,7 +44,7 @@ export function readGhostYaml(text: string): ParsedFile {
       const read = () =>
         ghostRedirects(from, to, status).map(redirect => ({ ...redirect, rank: [-status] }))
       // `tryConvertLine` catches an error of `read`, and keeps it as the error of this line alone.
-      return lineAt(placeAt(isScalar(key) ? key.range?.[0] : 0), [from, to], read)
+      return tryConvertLine(placeAt(isScalar(key) ? key.range?.[0] : 0), [from, to], read)
     })
   })
   // `firstWins` says that Ghost uses the first of two redirects with the same source.

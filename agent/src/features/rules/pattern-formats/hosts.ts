@@ -14,24 +14,24 @@
  */
 
 import { fromPcre } from '../../../lib/pcre.ts'
-import { byExpression, grouped } from './expressions.ts'
+import { groupIfAlternation, redirectsForRegex } from './expressions.ts'
 import {
-  escaped,
-  literal,
-  partsOf,
+  escapeForRegex,
+  parseRedirectStatus,
   quoted,
   type Redirect,
-  statusOf,
+  splitUrl,
+  toExactPattern,
   withEitherSlash,
 } from './redirect.ts'
 import { isObject } from './sheet.ts'
 import { tableFormat } from './table-format.ts'
 import {
-  filled,
   firebaseTemplate,
+  placeholdersToCaptures,
+  splitAtOptionalParameter,
   templateOf,
   vercelTemplate,
-  withOptionalEnd,
 } from './templates.ts'
 
 /** Matches a placeholder in a target, such as `:slug` or `:path*`. */
@@ -72,13 +72,17 @@ export const VERCEL = tableFormat({
       throw row.refusal('missing', 'is a condition, which is not supported')
 
     const statusByFlag = row.flag('permanent', true) ? 308 : 307
-    const status = row.text('permanent') === '' ? statusOf(row.text('status'), 308) : statusByFlag
+    const status =
+      row.text('permanent') === '' ? parseRedirectStatus(row.text('status'), 308) : statusByFlag
     // A source that ends in an optional parameter becomes two redirects: without and with it.
-    return withOptionalEnd(row.text('from'), row.text('to')).flatMap(([from, to]) => {
+    return splitAtOptionalParameter(row.text('from'), row.text('to')).flatMap(([from, to]) => {
       if (!from.startsWith('/')) throw new Error(`the source ${quoted(from)} must begin with /`)
       const { source, names } = vercelTemplate(from)
-      if (!/[:(\\{]/.test(from)) return [{ from: host + literal(from), to, status }]
-      return byExpression(host, `^${source}$`, { to: filled(to, PARAMETER, names), status })
+      if (!/[:(\\{]/.test(from)) return [{ from: host + toExactPattern(from), to, status }]
+      return redirectsForRegex(host, `^${source}$`, {
+        to: placeholdersToCaptures(to, PARAMETER, names),
+        status,
+      })
     })
   },
 })
@@ -98,9 +102,9 @@ export const VERCEL_BULK = tableFormat({
   },
   read: row => [
     {
-      from: literal(row.text('from')),
+      from: toExactPattern(row.text('from')),
       to: row.text('to'),
-      status: statusOf(row.text('status'), row.flag('permanent') ? 308 : 307),
+      status: parseRedirectStatus(row.text('status'), row.flag('permanent') ? 308 : 307),
       ignoreCase: !row.flag('caseSensitive'),
       dropQuery: !row.flag('keepsQuery'),
     },
@@ -121,12 +125,12 @@ export const FIREBASE = tableFormat({
     status: /^type$/,
   },
   read(row) {
-    const status = statusOf(row.text('status'), 301)
+    const status = parseRedirectStatus(row.text('status'), 301)
     if (row.text('regex') !== '') {
       const { source, names, ignoreCase } = fromPcre(row.text('regex'))
-      const whole = `^${grouped(source).replace(/^\^|(?<!\\)\$$/g, '')}$`
-      return byExpression('', whole, {
-        to: filled(row.text('to'), PARAMETER, names),
+      const whole = `^${groupIfAlternation(source).replace(/^\^|(?<!\\)\$$/g, '')}$`
+      return redirectsForRegex('', whole, {
+        to: placeholdersToCaptures(row.text('to'), PARAMETER, names),
         status,
         ignoreCase,
       })
@@ -135,12 +139,15 @@ export const FIREBASE = tableFormat({
     const given = row.text('glob') || row.text('from')
     if (given === '') throw new Error('the source is missing')
     const path = /^[/*!]/.test(given) ? given : `/${given}`
-    return withOptionalEnd(path, row.text('to')).flatMap(([from, to]) => {
+    return splitAtOptionalParameter(path, row.text('to')).flatMap(([from, to]) => {
       // A source without placeholders and globs is a plain path.
       if (!/[:*?!([{]/.test(from)) return withEitherSlash({ from, to, status })
       const { source, names } = firebaseTemplate(from.replace(/(?<=.)\/$/, ''))
       const end = source.endsWith('.*') ? '' : '/?$'
-      return byExpression('', `^${source}${end}`, { to: filled(to, PARAMETER, names), status })
+      return redirectsForRegex('', `^${source}${end}`, {
+        to: placeholdersToCaptures(to, PARAMETER, names),
+        status,
+      })
     })
   },
 })
@@ -170,8 +177,8 @@ export const WEBFLOW = tableFormat({
     const from = row.text('from')
     const target = row.text('to')
     if (!from.includes('(.*)'))
-      return [{ from: literal(withoutEscapes(from)), to: target, status: 301 }]
-    const [, path, query] = partsOf(withoutEscapes(from))
+      return [{ from: toExactPattern(withoutEscapes(from)), to: target, status: 301 }]
+    const [, path, query] = splitUrl(withoutEscapes(from))
     const { source, names } = templateOf(path, /\(\.\*\)/g, () => ['(.*)', ''])
     const queryParts = query.split('(.*)')
     const captureCount = names.length + queryParts.length - 2
@@ -180,7 +187,7 @@ export const WEBFLOW = tableFormat({
     const to = target.replace(/%([1-9])/g, (whole, digit: string) =>
       Number(digit) > captureCount ? whole : `$${digit}`,
     )
-    return byExpression('', `^${source}${queryParts.map(escaped).join('(.*)')}$`, {
+    return redirectsForRegex('', `^${source}${queryParts.map(escapeForRegex).join('(.*)')}$`, {
       to,
       status: 301,
     })
@@ -224,11 +231,11 @@ export const HUBSPOT = tableFormat({
       flexiblepattern: true,
     })
 
-    const [given, path, query] = partsOf(row.text('from'))
+    const [given, path, query] = splitUrl(row.text('from'))
     const host = row.flag('eitherScheme', true) ? given.replace(/^https?:\/\//i, '') : given
     const origin = row.flag('seesHost', true) ? host : ''
     const base = {
-      status: statusOf(row.text('status')),
+      status: parseRedirectStatus(row.text('status')),
       reason: row.text('reason'),
       // The import tries lower ranks first.
       rank: [row.number('priority')],
@@ -236,7 +243,7 @@ export const HUBSPOT = tableFormat({
 
     const isSlashOptional = row.flag('eitherSlash', true)
     if (!isPattern) {
-      const from = literal(origin + path + (row.flag('seesQuery') ? query : ''))
+      const from = toExactPattern(origin + path + (row.flag('seesQuery') ? query : ''))
       const redirect = { ...base, from, to: row.text('to') }
       return isSlashOptional ? withEitherSlash(redirect) : [redirect]
     }
@@ -248,8 +255,8 @@ export const HUBSPOT = tableFormat({
       /[:*][\w-]+/g,
       found => [found.startsWith(':') ? '([^/]+)' : '(.*)', found.slice(1)],
     )
-    const to = filled(row.text('to'), /\{([\w-]+)\}/g, names)
-    return byExpression(
+    const to = placeholdersToCaptures(row.text('to'), /\{([\w-]+)\}/g, names)
+    return redirectsForRegex(
       origin,
       `^${source}${isSlashOptional && !source.endsWith('*)') ? '/?' : ''}$`,
       {

@@ -12,32 +12,34 @@
  * first of two lines with the same source.
  */
 
-import { byExpression } from './expressions.ts'
+import { redirectsForRegex } from './expressions.ts'
 import {
-  escaped,
+  dropQueryIfTargetHasOne,
+  escapeForRegex,
   type Line,
-  lineAt,
-  literal,
-  ownQueryWins,
   type ParsedFile,
-  partsOf,
-  queryWith,
+  parseRedirectStatus,
   quoted,
   type Redirect,
-  statusOf,
+  regexForQuery,
+  splitUrl,
+  toExactPattern,
+  tryConvertLine,
   withEitherSlash,
 } from './redirect.ts'
-import { filled, templateOf } from './templates.ts'
+import { placeholdersToCaptures, templateOf } from './templates.ts'
 
 /**
  * Calls `read` with the words of each line. Comments and empty lines are skipped. If `read` throws,
  * `tryConvertLine` records the error for that line, and the other lines are still read.
  */
-function eachLine(text: string, read: (words: string[]) => Redirect[]): Line[] {
+function convertEachLine(text: string, read: (words: string[]) => Redirect[]): Line[] {
   return text.split('\n').flatMap((line, index) => {
     const [content = ''] = line.split(/(?:^|\s)#/, 1)
     const bare = content.trim()
-    return bare === '' ? [] : lineAt(`line ${index + 1}`, [bare], () => read(bare.split(/\s+/)))
+    return bare === ''
+      ? []
+      : tryConvertLine(`line ${index + 1}`, [bare], () => read(bare.split(/\s+/)))
   })
 }
 
@@ -73,11 +75,11 @@ export function netlifyRedirects(line: readonly string[]): Redirect[] {
   const [to, ...options] = targetIndex < 0 ? [] : words.slice(targetIndex)
   if (to === undefined) throw new Error('the redirect needs a source and a target')
   const code = /^\d/.test(options[0] ?? '') ? options.shift() : undefined
-  const status = statusOf(code?.replace(/!$/, ''))
+  const status = parseRedirectStatus(code?.replace(/!$/, ''))
   if (options[0] !== undefined)
     throw new Error(`the condition ${quoted(options.join(' '))} is not supported; remove it`)
 
-  const [, path, query] = partsOf(from)
+  const [, path, query] = splitUrl(from)
   if (query !== '')
     throw new Error(
       'in this format, the source cannot have a ?; write the query after a space, as in /path name=value',
@@ -90,19 +92,19 @@ export function netlifyRedirects(line: readonly string[]): Redirect[] {
     )
 
   // Netlify passes the request's query on only if the target has no query.
-  const redirect = { from, to, status, ...ownQueryWins(to) }
+  const redirect = { from, to, status, ...dropQueryIfTargetHasOne(to) }
   if (targetIndex > 0 || /\/:[a-z_]/i.test(path))
     return withPlaceholders(redirect, words.slice(0, targetIndex))
   // `withEitherSlash` makes a redirect match both `/a` and `/a/`.
   return path.endsWith('*')
     ? withSplat(redirect)
-    : withEitherSlash({ ...redirect, from: literal(from) })
+    : withEitherSlash({ ...redirect, from: toExactPattern(from) })
 }
 
 /** Converts a source that ends in `*`. In Netlify, `/news/*` also matches `/news`. */
 function withSplat(redirect: Redirect): Redirect[] {
   const { from, to } = redirect
-  const below = { ...redirect, to: filled(to, PLACEHOLDER, ['', 'splat']) }
+  const below = { ...redirect, to: placeholdersToCaptures(to, PLACEHOLDER, ['', 'splat']) }
   const directory = {
     ...redirect,
     from: from.slice(0, -2),
@@ -110,7 +112,7 @@ function withSplat(redirect: Redirect): Redirect[] {
     // If another line has exactly this source, that line takes precedence.
     isImplied: true,
   }
-  return /.\/\*$/.test(partsOf(from)[1]) && directory.to !== directory.from
+  return /.\/\*$/.test(splitUrl(from)[1]) && directory.to !== directory.from
     ? [directory, below]
     : [below]
 }
@@ -120,14 +122,14 @@ function withSplat(redirect: Redirect): Redirect[] {
  * @param query the query conditions, such as `id=:id`
  */
 function withPlaceholders({ from, to, ...base }: Redirect, query: readonly string[]): Redirect[] {
-  const [origin, path] = partsOf(from)
+  const [origin, path] = splitUrl(from)
   const template = pathTemplate(path.replace(/(?<=.)\/$/, ''))
   const names = [...template.names]
   const parameters = query.map(word => {
     const [, key = '', name] = /^(.*?=):(\w+)$/.exec(word) ?? []
-    if (name === undefined) return escaped(word)
+    if (name === undefined) return escapeForRegex(word)
     names.push(name)
-    return `${escaped(key)}([^&]*)`
+    return `${escapeForRegex(key)}([^&]*)`
   })
 
   const start = /^\/$|\*$/.test(path) ? template.source : `${template.source}/?`
@@ -135,15 +137,18 @@ function withPlaceholders({ from, to, ...base }: Redirect, query: readonly strin
   const source =
     parameters.length === 0
       ? `${start}$`
-      : start.replaceAll('[^/]', '[^/?]') + queryWith(parameters, 'refused')
-  return byExpression(origin, `^${source}`, { ...base, to: filled(to, PLACEHOLDER, names) })
+      : start.replaceAll('[^/]', '[^/?]') + regexForQuery(parameters, 'refused')
+  return redirectsForRegex(origin, `^${source}`, {
+    ...base,
+    to: placeholdersToCaptures(to, PLACEHOLDER, names),
+  })
 }
 
 export function readNetlify(text: string): ParsedFile {
   return {
     tool: 'Netlify',
     firstWins: true,
-    lines: eachLine(text, netlifyRedirects),
+    lines: convertEachLine(text, netlifyRedirects),
     notes: [
       'without !, Netlify redirects only paths that have no file; the imported rules redirect even if the file exists',
       'if the file is for Cloudflare Pages, add --format cloudflare-pages: there the default status is 302, and /a differs from /a/',
@@ -152,28 +157,34 @@ export function readNetlify(text: string): ParsedFile {
 }
 
 export function readCloudflarePages(text: string): ParsedFile {
-  const lines = eachLine(text, ([from = '', to, code, extra]) => {
+  const lines = convertEachLine(text, ([from = '', to, code, extra]) => {
     if (to === undefined || extra !== undefined || !/^\/[^?]*$/.test(from))
       throw new Error('expected a path, a target and an optional status, as in /old /new 301')
-    const base = { status: statusOf(code, 302), ...ownQueryWins(to) }
-    if (!/\/:[a-z_]|\*/i.test(from)) return [{ ...base, from: literal(from), to }]
+    const base = { status: parseRedirectStatus(code, 302), ...dropQueryIfTargetHasOne(to) }
+    if (!/\/:[a-z_]|\*/i.test(from)) return [{ ...base, from: toExactPattern(from), to }]
     const { source, names } = pathTemplate(from)
-    return byExpression('', `^${source}$`, { ...base, to: filled(to, PLACEHOLDER, names) })
+    return redirectsForRegex('', `^${source}$`, {
+      ...base,
+      to: placeholdersToCaptures(to, PLACEHOLDER, names),
+    })
   })
   return { tool: 'Cloudflare Pages', firstWins: true, lines, notes: [] }
 }
 
 export function readSquarespace(text: string): ParsedFile {
-  const lines = eachLine(text, words => {
+  const lines = convertEachLine(text, words => {
     const [, from, to = '', code] = /^(\S+?) ?-> ?(\S+) (\d+)$/.exec(words.join(' ')) ?? []
     if (from === undefined) throw new Error('must look like /old -> /new 301')
-    const status = statusOf(code)
-    if (!from.includes('[')) return [{ from: literal(from), to, status }]
+    const status = parseRedirectStatus(code)
+    if (!from.includes('[')) return [{ from: toExactPattern(from), to, status }]
     const { source, names } = templateOf(from, /\[\w+\]/g, found => [
       from.endsWith(found) ? '(.+)' : '([^/]+)',
       found.slice(1, -1),
     ])
-    return byExpression('', `^${source}$`, { to: filled(to, /\[(\w+)\]/g, names), status })
+    return redirectsForRegex('', `^${source}$`, {
+      to: placeholdersToCaptures(to, /\[(\w+)\]/g, names),
+      status,
+    })
   })
   return { tool: 'Squarespace', firstWins: true, lines, notes: [] }
 }

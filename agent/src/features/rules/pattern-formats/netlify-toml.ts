@@ -6,7 +6,7 @@
 
 import { parse } from 'smol-toml'
 import { netlifyRedirects } from './lines.ts'
-import { lineAt, type ParsedFile, quoted, type Redirect } from './redirect.ts'
+import { type ParsedFile, quoted, type Redirect, tryConvertLine } from './redirect.ts'
 import { isObject } from './sheet.ts'
 
 /** Converts one table, and throws if it has a field that our rules cannot express. */
@@ -45,7 +45,7 @@ export function readNetlifyToml(text: string): ParsedFile {
     const place =
       startLines.length === tables.length ? `line ${startLines[index]}` : `entry ${index + 1}`
     // `tryConvertLine` catches an error, and keeps it as the error of this table alone.
-    return lineAt(place, [JSON.stringify(table)], () => redirectsOf(table))
+    return tryConvertLine(place, [JSON.stringify(table)], () => redirectsOf(table))
   })
 
   const names = Object.keys(otherSettings).slice(0, 20)

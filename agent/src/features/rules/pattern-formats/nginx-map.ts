@@ -13,7 +13,14 @@
 
 import { fromPcre } from '../../../lib/pcre.ts'
 import { type Directive, flatten, named, parseDirectives } from '../../../nginx/config/syntax.ts'
-import { lineAt, literal, type ParsedFile, quoted, type Redirect, statusOf } from './redirect.ts'
+import {
+  type ParsedFile,
+  parseRedirectStatus,
+  quoted,
+  type Redirect,
+  toExactPattern,
+  tryConvertLine,
+} from './redirect.ts'
 
 const PATH_VARIABLE = /^(\$(?:http_)?host)?\$(?:request_|document_)?uri$/
 /**
@@ -93,8 +100,8 @@ function convertEntry({ name, args }: Directive, hasHost: boolean): Redirect[] {
   if (!key.startsWith('~')) {
     if (key.includes('*'))
       throw new Error('a * is not a wildcard in a map; write a regular expression such as ~^/docs/')
-    const from = key.includes('/') ? literal(key) : key
-    return [{ from, to: numbered(value, []), ignoreCase: true, rank: [0] }]
+    const from = key.includes('/') ? toExactPattern(key) : key
+    return [{ from, to: variablesToCaptures(value, []), ignoreCase: true, rank: [0] }]
   }
 
   if (hasHost)
@@ -104,14 +111,14 @@ function convertEntry({ name, args }: Directive, hasHost: boolean): Redirect[] {
   // `fromPcre` translates the regular expression for JavaScript, and lists its captures' `names`.
   const { source, names, ignoreCase } = fromPcre(key.replace(/^~\*?/, ''))
   const operator = ignoreCase || key.startsWith('~*') ? '~*' : '~'
-  return [{ from: operator + source, to: numbered(value, names), rank: [1] }]
+  return [{ from: operator + source, to: variablesToCaptures(value, names), rank: [1] }]
 }
 
 /**
  * Replaces nginx's variables in a target: a named capture becomes `$1` to `$9`, and `$uri` or
  * `$request_uri` becomes `$0`. Other variables stay as they are.
  */
-export function numbered(value: string, names: readonly string[]): string {
+export function variablesToCaptures(value: string, names: readonly string[]): string {
   return value.replace(/\$\{(\w+)\}|\$([a-z_]\w*)/gi, (whole, braced?: string, bare?: string) => {
     const name = braced ?? bare ?? ''
     if (/^[1-9]$/.test(name)) return `$${name}`
@@ -124,7 +131,7 @@ export function numbered(value: string, names: readonly string[]): string {
 export function readMapValues(text: string): ParsedFile {
   const { entries, places, hasHost } = parseMap(text)
   const lines = entries.map(entry =>
-    lineAt(places.get(entry) ?? '', [entry.name, ...entry.args], () =>
+    tryConvertLine(places.get(entry) ?? '', [entry.name, ...entry.args], () =>
       convertEntry(entry, hasHost),
     ),
   )
@@ -132,7 +139,7 @@ export function readMapValues(text: string): ParsedFile {
 }
 
 /** Matches an ending such as `$is_args$args`, by which a target passes the query on. */
-export const QUERY = /(?:\$is_args|\?)\$(?:args|query_string)$/
+export const QUERY_SUFFIX = /(?:\$is_args|\?)\$(?:args|query_string)$/
 
 /**
  * Reads the `return` or `rewrite` directive that uses the map's variable. Returns the directive's
@@ -140,7 +147,7 @@ export const QUERY = /(?:\$is_args|\?)\$(?:args|query_string)$/
  * @throws Error if several such directives differ, or if the directive adds anything else to the
  * map's value
  */
-function redirectUsing(
+function parseMapUse(
   uses: readonly Directive[],
   variable: string,
   places: ReadonlyMap<Directive, string>,
@@ -155,7 +162,7 @@ function redirectUsing(
     /^(?:|https?:\/\/[^/$]+|(?:\$scheme|https):\/\/\$(?:host|http_host|server_name))$/.test(
       before,
     ) &&
-    /^\??$/.test(after.replace(QUERY, ''))
+    /^\??$/.test(after.replace(QUERY_SUFFIX, ''))
   if (other !== undefined || !isPlain) {
     const { name, args } = other ?? use
     throw new Error(
@@ -165,9 +172,9 @@ function redirectUsing(
 
   const isReturn = use.name === 'return'
   return {
-    status: statusOf(isReturn ? first : flag?.replace('redirect', '302')),
+    status: parseRedirectStatus(isReturn ? first : flag?.replace('redirect', '302')),
     origin: before.includes('$') ? '' : before,
-    keepsQuery: QUERY.test(after) || (!isReturn && after === ''),
+    keepsQuery: QUERY_SUFFIX.test(after) || (!isReturn && after === ''),
   }
 }
 
@@ -184,17 +191,17 @@ export function readRedirectMap(text: string): ParsedFile {
   const others = redirecting
     .filter(directive => !isUse(directive))
     .map(directive => places.get(directive))
-  const { status, origin, keepsQuery } = redirectUsing(uses, variable, places)
+  const { status, origin, keepsQuery } = parseMapUse(uses, variable, places)
   const lines = entries.map(entry =>
-    lineAt(places.get(entry) ?? '', [entry.name, ...entry.args], () =>
+    tryConvertLine(places.get(entry) ?? '', [entry.name, ...entry.args], () =>
       convertEntry(entry, hasHost).map(({ to, ...rest }) => {
         // A map of `$request_uri` sees the query. A string key then matches only the exact URL, so
         // there is no other query to drop. A target that ends in a capture includes the query. In
         // both cases nginx dropped no query, so the imported rule must not drop one either.
         const keyHandlesQuery = seesQuery && (!rest.from.startsWith('~') || /\$\d$/.test(to))
-        const hasQuery = QUERY.test(to) || /\$\{?request_uri/.test(entry.args.join())
+        const hasQuery = QUERY_SUFFIX.test(to) || /\$\{?request_uri/.test(entry.args.join())
         const dropQuery = !keepsQuery && !hasQuery && !keyHandlesQuery
-        return { ...rest, to: origin + to.replace(QUERY, ''), status, dropQuery }
+        return { ...rest, to: origin + to.replace(QUERY_SUFFIX, ''), status, dropQuery }
       }),
     ),
   )

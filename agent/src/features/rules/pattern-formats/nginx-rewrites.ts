@@ -9,9 +9,16 @@
 import { fromPcre } from '../../../lib/pcre.ts'
 import { parseLocationMatch } from '../../../nginx/config/location.ts'
 import type { Directive } from '../../../nginx/config/syntax.ts'
-import { byExpression } from './expressions.ts'
-import { numbered, parseWithPlaces, QUERY } from './nginx-map.ts'
-import { lineAt, literal, type ParsedFile, quoted, type Redirect, statusOf } from './redirect.ts'
+import { redirectsForRegex } from './expressions.ts'
+import { parseWithPlaces, QUERY_SUFFIX, variablesToCaptures } from './nginx-map.ts'
+import {
+  type ParsedFile,
+  parseRedirectStatus,
+  quoted,
+  type Redirect,
+  toExactPattern,
+  tryConvertLine,
+} from './redirect.ts'
 
 /**
  * Whether a file has this format.
@@ -33,8 +40,11 @@ export function hasRewrites(lines: readonly string[]): boolean {
 function targetOf(url: string, names: readonly string[], keepsQuery: boolean) {
   // `QUERY_SUFFIX` matches an ending such as `$is_args$args`. `variablesToCaptures` turns named
   // captures into `$1` to `$9`, and `$uri` into `$0`.
-  const hasQuery = QUERY.test(url) || /\$\{?request_uri/.test(url)
-  return { to: numbered(url.replace(QUERY, ''), names), dropQuery: !keepsQuery && !hasQuery }
+  const hasQuery = QUERY_SUFFIX.test(url) || /\$\{?request_uri/.test(url)
+  return {
+    to: variablesToCaptures(url.replace(QUERY_SUFFIX, ''), names),
+    dropQuery: !keepsQuery && !hasQuery,
+  }
 }
 
 /**
@@ -59,7 +69,7 @@ function rewriteRedirects([pattern = '', url = '', flag, extra]: readonly string
   const status = flag === 'permanent' ? 301 : 302
   // `redirectsForRegex` turns a simple regular expression into an exact or prefix pattern, and `''`
   // stands for every host. The import tries lower ranks first: rewrites have 0, and locations 1.
-  return byExpression('', source, { ...target, status, ignoreCase, rank: [0] })
+  return redirectsForRegex('', source, { ...target, status, ignoreCase, rank: [0] })
 }
 
 /**
@@ -78,8 +88,8 @@ function locationRedirects({ args, block }: Directive): Redirect[] {
   const [code = '', url = ''] = /^\d/.test(only.args[0] ?? '') ? only.args : ['302', ...only.args]
 
   // A location's path is decoded text, so characters with a meaning in our patterns are escaped.
-  const from = literal(path.replace(/[%?#]/g, encodeURIComponent))
-  return [{ from, ...targetOf(url, [], false), status: statusOf(code), rank: [1] }]
+  const from = toExactPattern(path.replace(/[%?#]/g, encodeURIComponent))
+  return [{ from, ...targetOf(url, [], false), status: parseRedirectStatus(code), rank: [1] }]
 }
 
 /**
@@ -91,7 +101,7 @@ export function readRewrites(text: string): ParsedFile {
     .filter(({ name }) => name !== '')
     .map(directive =>
       // `tryConvertLine` catches an error, and keeps it as the error of this line alone.
-      lineAt(places.get(directive) ?? '', directive.args, () => {
+      tryConvertLine(places.get(directive) ?? '', directive.args, () => {
         if (directive.name === 'rewrite') return rewriteRedirects(directive.args)
         if (directive.name === 'location') return locationRedirects(directive)
         throw new Error(

@@ -13,19 +13,19 @@
  * or false, and `row.refusal` builds the error for a cell.
  */
 
-import { titleWord } from '../../../changes/cli/input.ts'
-import { codeIn, partsOf, quoted, statusOf } from './redirect.ts'
+import { normalizeCsvTitle } from '../../../changes/cli/input.ts'
+import { parseRedirectStatus, parseStatusCode, quoted, splitUrl } from './redirect.ts'
 import type { Row, Sheet } from './sheet.ts'
 import { tableFormat } from './table-format.ts'
 
 const URL_WORD = '(?:page)?(?:url|path|uri|link|address)?'
 /** Matches the titles of the source column, such as `from`, `Old URL` or `Redirect from`. */
-export const FROM = new RegExp(
+export const SOURCE_COLUMN_TITLE = new RegExp(
   `^(?:(?:redirect)?from|source|src|old|origin(?:al)?|legacy|pattern|path|url)${URL_WORD}$|^request(?:ed)?(?:url|uri)?$`,
 )
 
 /** The optional columns that files of redirects and files of headers have in common. */
-export const SCOPE_COLUMNS = {
+export const COMMON_COLUMNS = {
   reason: /^(?:reason|comments?|notes?)$/,
   host: /^(?:host(?:name)?|domain)$/,
   regex: /^(?:is)?regexp?$/,
@@ -38,13 +38,13 @@ export const SCOPE_COLUMNS = {
  * A column titled `published` may hold true or false, or the date on which a page was published. So
  * the column gets the role `enabled` only if at least one of its values is not a date.
  */
-export const SCOPE_VALUES = {
+export const COMMON_COLUMN_TESTS = {
   enabled: (value: string): boolean => !/\d[-./]\d+[-./]\d/.test(value),
 }
-type ScopeRow = Row<keyof typeof SCOPE_COLUMNS | 'from'>
+type CommonRow = Row<keyof typeof COMMON_COLUMNS | 'from'>
 
 /** Words that say whether a row is enabled. */
-const STATES = new Map([
+const IS_ENABLED_BY_WORD = new Map([
   ...['active', 'enabled', 'publish', 'published', 'live', 'on'].map(word => [word, true] as const),
   ...[
     'inactive',
@@ -63,11 +63,12 @@ const STATES = new Map([
   ].map(word => [word, false] as const),
 ])
 
-export function isSwitchedOff(row: ScopeRow): boolean {
+export function isSwitchedOff(row: CommonRow): boolean {
   if (!row.has('enabled')) return row.flag('disabled')
   if (row.text('enabled') === '') throw row.refusal('enabled', 'is neither true nor false')
   return (
-    !(STATES.get(row.text('enabled').toLowerCase()) ?? row.flag('enabled')) || row.flag('disabled')
+    !(IS_ENABLED_BY_WORD.get(row.text('enabled').toLowerCase()) ?? row.flag('enabled')) ||
+    row.flag('disabled')
   )
 }
 
@@ -75,7 +76,7 @@ export function isSwitchedOff(row: ScopeRow): boolean {
  * Returns a row's pattern (`from`, with its host), whether it ignores case, and its note.
  * @throws Error if the columns contradict each other
  */
-export function scopeOf(row: ScopeRow, isRegex = row.flag('regex')) {
+export function readCommonColumns(row: CommonRow, isRegex = row.flag('regex')) {
   const from = row.text('from')
   const host = row.text('host').replace(/^\*$|\/$/, '')
   if (!/^$|\.|^\[|^localhost$|^https?:/i.test(host)) throw row.refusal('host', 'is not a host name')
@@ -85,7 +86,7 @@ export function scopeOf(row: ScopeRow, isRegex = row.flag('regex')) {
     )
 
   const pattern = isRegex && !from.startsWith('~') ? `~${from}` : from
-  const [origin] = /^[/~]/.test(pattern) ? [''] : partsOf(pattern)
+  const [origin] = /^[/~]/.test(pattern) ? [''] : splitUrl(pattern)
   if (host !== '' && origin !== '' && origin.replace(/^https?:\/\//i, '') !== host)
     throw row.refusal('host', `differs from the host in the source ${quoted(from)}`)
   const ignoreCase = row.flag('ignoreCase') || !row.flag('caseSensitive', true)
@@ -118,18 +119,24 @@ function statusIn(row: Row<(typeof MIXED_ROLES)[number] | 'permanent'>): number 
   let status: number | undefined
   for (const role of MIXED_ROLES) {
     const text = row.text(role)
-    // `titleWord` puts a text into lower case, and drops spaces, `_` and `-`.
-    const word = titleWord(row.text(role))
-    if (/^(?:|url|redirect|exact|plain|regexp?)$/.test(word) || STATES.has(word)) continue
+    // `normalizeCsvTitle` puts a text into lower case, and drops spaces, `_` and `-`.
+    const word = normalizeCsvTitle(row.text(role))
+    if (/^(?:|url|redirect|exact|plain|regexp?)$/.test(word) || IS_ENABLED_BY_WORD.has(word))
+      continue
 
     // A column `type` or `state` may also hold a label without any effect, such as `campaign`.
-    if (/^(?:type|state)$/.test(row.titleOf(role)) && !codeIn(text) && !MATCH_TYPE.test(word)) {
+    if (
+      /^(?:type|state)$/.test(row.titleOf(role)) &&
+      !parseStatusCode(text) &&
+      !MATCH_TYPE.test(word)
+    ) {
       row.ignore(role)
       continue
     }
-    if (codeIn(text) === undefined) throw row.refusal(role, 'is not a status such as 301')
-    status ??= statusOf(text)
-    if (status !== codeIn(text)) throw row.refusal(role, `contradicts the status ${status}`)
+    if (parseStatusCode(text) === undefined) throw row.refusal(role, 'is not a status such as 301')
+    status ??= parseRedirectStatus(text)
+    if (status !== parseStatusCode(text))
+      throw row.refusal(role, `contradicts the status ${status}`)
   }
 
   if (row.text('permanent') === '') return status
@@ -138,16 +145,16 @@ function statusIn(row: Row<(typeof MIXED_ROLES)[number] | 'permanent'>): number 
   throw row.refusal('permanent', `contradicts the status ${status}`)
 }
 
-function plainFormat(hasTitles: boolean) {
+function ownCsvFormat(hasTitles: boolean) {
   return tableFormat({
     fits: (_, { titles }) => (titles !== null) === hasTitles,
     columns: {
-      from: FROM,
+      from: SOURCE_COLUMN_TITLE,
       to: new RegExp(
         `^(?:(?:redirects?)?to|target|dest(?:ination)?|dst|new|final|redirect(?:ion)?(?:target)?)${URL_WORD}$`,
       ),
       status: STATUS_TITLE,
-      ...SCOPE_COLUMNS,
+      ...COMMON_COLUMNS,
       code: STATUS_TITLE,
       type: STATUS_TITLE,
       permanent: /^(?:is)?permanent$/,
@@ -156,15 +163,17 @@ function plainFormat(hasTitles: boolean) {
       order: /^(?:order|position)$/,
     },
     // A column gets one of these roles only if one of its values passes the role's test.
-    holds: { ...SCOPE_VALUES, order: value => Number.isInteger(Number(value)) },
+    holds: { ...COMMON_COLUMN_TESTS, order: value => Number.isInteger(Number(value)) },
     isOff: row =>
       isSwitchedOff(row) ||
-      MIXED_ROLES.some(role => STATES.get(row.text(role).toLowerCase()) === false),
+      MIXED_ROLES.some(role => IS_ENABLED_BY_WORD.get(row.text(role).toLowerCase()) === false),
     read(row) {
       const note = row.text('reason')
       if (
         !hasTitles &&
-        (LOOKS_LIKE_FLAG.test(note) || STATES.has(note.toLowerCase()) || codeIn(note))
+        (LOOKS_LIKE_FLAG.test(note) ||
+          IS_ENABLED_BY_WORD.has(note.toLowerCase()) ||
+          parseStatusCode(note))
       )
         throw row.refusal('reason', 'is not understood without a header row')
       if (!hasTitles && /^[\d\s.:/T+-]+Z?$/.test(note))
@@ -176,7 +185,7 @@ function plainFormat(hasTitles: boolean) {
       const dropQuery = row.flag('dropQuery') || !row.flag('keepQuery', true)
       // The import tries lower ranks first.
       const rank = [row.number('order')]
-      return [{ ...scopeOf(row, isRegex), to: row.text('to'), status, dropQuery, rank }]
+      return [{ ...readCommonColumns(row, isRegex), to: row.text('to'), status, dropQuery, rank }]
     },
   })
 }
@@ -196,5 +205,5 @@ export function withTitlesChecked(sheet: Sheet): Sheet {
   return { ...sheet, rows: [{ ...first, fault }, ...rows] }
 }
 
-export const PLAIN = plainFormat(true)
-export const PLAIN_WITHOUT_TITLES = plainFormat(false)
+export const OWN_CSV = ownCsvFormat(true)
+export const OWN_CSV_WITHOUT_TITLES = ownCsvFormat(false)

@@ -68,7 +68,11 @@ const CHARS_MAX = 8192
  * @param texts all values of the row
  * @param read converts the row, or throws to refuse it
  */
-export function lineAt(place: string, texts: readonly string[], read: () => Redirect[]): Line {
+export function tryConvertLine(
+  place: string,
+  texts: readonly string[],
+  read: () => Redirect[],
+): Line {
   try {
     if (texts.some(text => text.length > CHARS_MAX))
       throw new Error(`the entry has a value of more than ${CHARS_MAX} characters`)
@@ -94,7 +98,7 @@ const STATUS_WORDS = new Map([
 ])
 
 /** Reads `301`, `301.0`, `permanent`, `301 Moved Permanently` and `Permanent (301)`. */
-export function codeIn(text: string): number | undefined {
+export function parseStatusCode(text: string): number | undefined {
   const code = /^(\d{3})(?:[.,]0+|[ (-]+[a-z][a-z ]*\)?)?$|^[a-z ]+\((\d{3})\)$/i.exec(text)
   if (code !== null) return Number(code[1] ?? code[2])
   return STATUS_WORDS.get(text.toLowerCase().replace(/ |redirect$/g, ''))
@@ -104,9 +108,12 @@ export function codeIn(text: string): number | undefined {
  * Parses the status of a redirect. Returns `otherwise` for an empty text.
  * @throws Error if the text is not a status, or not the status of a redirect
  */
-export function statusOf(text: string | undefined, otherwise?: number): number | undefined {
+export function parseRedirectStatus(
+  text: string | undefined,
+  otherwise?: number,
+): number | undefined {
   if (!text) return otherwise
-  const code = codeIn(text)
+  const code = parseStatusCode(text)
   if (code === undefined) throw new Error(`${quoted(text)} is not a status such as 301 or 302`)
   if ([301, 302, 303, 307, 308].includes(code)) return code
   const remedy = code < 400 ? 'rewrite or proxy_pass' : `return ${code}`
@@ -118,14 +125,14 @@ export function isUrl(text: string): boolean {
 }
 
 /** Adds a missing first slash to a path, for tools that store `old` for `/old`. */
-export function rooted(text: string): string {
+export function withLeadingSlash(text: string): string {
   return text === '' || /^(?:[a-z][\w+-]*:|\/|\$\d)/i.test(text) ? text : `/${text}`
 }
 
 /**
  * Splits a URL into its scheme and host (as far as given), its path, and its query with the `?`.
  */
-export function partsOf(url: string): [origin: string, path: string, query: string] {
+export function splitUrl(url: string): [origin: string, path: string, query: string] {
   const [, origin = '', path = '', query = ''] =
     /^((?:https?:\/\/)?[^/?]*)([^?]*)(.*)$/is.exec(url) ?? []
   return [origin, path || '/', query]
@@ -135,7 +142,7 @@ export function partsOf(url: string): [origin: string, path: string, query: stri
  * Converts a source of a tool that has no wildcards into our pattern for exactly that URL.
  * @throws Error if the source is empty or has a `*`
  */
-export function literal(from: string): string {
+export function toExactPattern(from: string): string {
   if (from === '') throw new Error('the source is missing')
   if (from.includes('*'))
     throw new Error(
@@ -144,7 +151,7 @@ export function literal(from: string): string {
 
   // The import warns about text that looks like a placeholder, such as `/:id`. Here such text is
   // literal, so its first character is percent-encoded.
-  const [origin, path, query] = partsOf(from)
+  const [origin, path, query] = splitUrl(from)
   return origin + path.replace(/(?<=\/)[:<]|[$[{(]/g, percentEncoded) + query
 }
 
@@ -152,8 +159,8 @@ export function literal(from: string): string {
  * Returns our pattern for a source that a web application has stored. It drops the scheme, because
  * applications treat HTTP and HTTPS alike, and adds a missing first slash.
  */
-export function applicationPath(from: string): string {
-  return literal(rooted(from)).replace(/^https?:\/\//i, '')
+export function toExactPatternWithoutScheme(from: string): string {
+  return toExactPattern(withLeadingSlash(from)).replace(/^https?:\/\//i, '')
 }
 
 function percentEncoded(character: string): string {
@@ -161,13 +168,13 @@ function percentEncoded(character: string): string {
 }
 
 /** Returns a regular expression that matches exactly this text. */
-export function escaped(text: string): string {
+export function escapeForRegex(text: string): string {
   return text.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&')
 }
 
 /** Returns a regular expression that matches exactly this path, however it is encoded. */
-export function escapedPath(path: string): string {
-  return escaped(parsePattern(path).text)
+export function regexForPath(path: string): string {
+  return escapeForRegex(parsePattern(path).text)
 }
 
 /**
@@ -175,12 +182,12 @@ export function escapedPath(path: string): string {
  * spelling of its path.
  */
 export function withEitherSlash(redirect: Redirect): Redirect[] {
-  const [origin, path, query] = partsOf(redirect.from)
+  const [origin, path, query] = splitUrl(redirect.from)
   if (path === '/') return [redirect]
   const other = (path.endsWith('/') ? path.slice(0, -1) : `${path}/`) + query
 
   // If the other spelling is the redirect's own target, a second redirect would create a loop.
-  const isTarget = (isUrl(redirect.to) ? partsOf(redirect.to).slice(1).join('') : '') === other
+  const isTarget = (isUrl(redirect.to) ? splitUrl(redirect.to).slice(1).join('') : '') === other
   const loops = redirect.to === other || (isTarget && origin !== '' && redirect.to.includes(origin))
   return loops ? [redirect] : [redirect, { ...redirect, from: origin + other, isImplied: true }]
 }
@@ -194,7 +201,7 @@ export function withSubpaths(redirect: Redirect, keepsRest: boolean): Redirect[]
   const [capture] = /\$\d/.exec(to) ?? []
   if (capture)
     throw new Error(`${capture} is not a capture in this format; write %24 for a dollar sign`)
-  const [origin, path] = partsOf(from)
+  const [origin, path] = splitUrl(from)
   const isDirectory = path.endsWith('/')
   const slash = !isDirectory || /^https?:\/\/[^/?#]*$/i.test(to) ? '/' : ''
   const below = {
@@ -209,7 +216,7 @@ export function withSubpaths(redirect: Redirect, keepsRest: boolean): Redirect[]
  * Returns the field `dropQuery` for a tool that passes the request's query on only if the target
  * has no query of its own.
  */
-export function ownQueryWins(to: string): { dropQuery: boolean } {
+export function dropQueryIfTargetHasOne(to: string): { dropQuery: boolean } {
   return { dropQuery: /^[^#]*\?/.test(to) }
 }
 
@@ -218,7 +225,10 @@ export function ownQueryWins(to: string): { dropQuery: boolean } {
  * is itself a regular expression.
  * @param others whether the query may have further parameters
  */
-export function queryWith(parameters: readonly string[], others: 'allowed' | 'refused'): string {
+export function regexForQuery(
+  parameters: readonly string[],
+  others: 'allowed' | 'refused',
+): string {
   if (parameters.length === 1 && others === 'refused') return `\\?${parameters[0]}$`
   const lookaheads = parameters.map(parameter => `(?=(?:.*&)?${parameter}(?:&|$))`).join('')
   return `\\?${lookaheads}${others === 'allowed' ? '' : `${parameters.map(() => '[^&]*').join('&')}$`}`

@@ -9,9 +9,9 @@
  */
 
 import { mayBeHost, mayBeSwitch, mayBeTime } from '../../../changes/cli/cell-values.ts'
-import { findTitles, readRecords, titleWord } from '../../../changes/cli/input.ts'
+import { findTitles, normalizeCsvTitle, readCsvRecords } from '../../../changes/cli/input.ts'
 import { messageOf } from '../../../lib/error-message.ts'
-import { codeIn, quoted } from './redirect.ts'
+import { parseStatusCode, quoted } from './redirect.ts'
 
 export interface SheetRow {
   /** The row's position for messages, such as `line 7`. */
@@ -48,7 +48,7 @@ const COLUMNS_MAX = 200
  */
 export async function readCsv(text: string, sourceTitle: RegExp): Promise<Sheet> {
   const found = findTitles(text, sourceTitle)
-  const { records, delimiter } = await readRecords(text, found)
+  const { records, delimiter } = await readCsvRecords(text, found)
   const titles = (found && records.shift()?.cells) ?? null
   const width = titles?.length ?? COLUMNS_MAX
   if (width > COLUMNS_MAX) throw new Error(`the file has more than ${COLUMNS_MAX} columns`)
@@ -117,7 +117,7 @@ function* fieldsOf(value: unknown, title: string): Generator<[title: string, cel
 }
 
 /** Converts JSON objects to rows. Nested fields get titles such as `action_data.url`. */
-export function sheetOf(entries: readonly unknown[], lines: WeakMap<object, number>): Sheet {
+export function jsonToSheet(entries: readonly unknown[], lines: WeakMap<object, number>): Sheet {
   const columns = new Map<string, number>()
   const rows = entries.map((entry, index): SheetRow => {
     if (!isObject(entry))
@@ -138,7 +138,7 @@ export function sheetOf(entries: readonly unknown[], lines: WeakMap<object, numb
 /**
  * Matches the titles of columns that only describe a row, and that affect no request in any tool.
  */
-const BOOKKEEPING =
+const BOOKKEEPING_TITLES =
   /^(?:[ur]?id|no\.?|hits?|hitcount|count|clicks|last(?:hit|access|accessed|used)(?:on|at)?|(?:date)?(?:created|updated|modified)(?:at|on|by)?|author|owner|ticket|title|description|notes?|comments?|remarks?|category|group)$/
 
 /**
@@ -157,23 +157,24 @@ const SIGNIFICANT_COLUMNS: readonly (readonly [
   [/condition|cookie|query|param/, value => /^\S+=/.test(value)],
   [/^(?:scheme|protocol)$/, value => /^https?$/i.test(value)],
   [/method/, value => /^(?:GET|HEAD|POST|PUT|PATCH|DELETE)\b/.test(value)],
-  [/match|wildcard|regex|^case$/, value => WAY_OF_MATCHING.test(value)],
+  [/match|wildcard|regex|^case$/, value => MATCH_TYPE_VALUE.test(value)],
 ]
 /** Matches a value that says how a URL is compared, such as `prefix`. */
-const WAY_OF_MATCHING = /prefix|wildcard|glob|regex|^(?:start|begin|end)s|^contain|insensitive/i
+const MATCH_TYPE_VALUE = /prefix|wildcard|glob|regex|^(?:start|begin|end)s|^contain|insensitive/i
 
 /**
  * Whether ignoring an unknown column could activate a disabled row, or change its status or scope.
  */
 function mayAffectRedirects(title: string, values: readonly string[]): boolean {
-  // `titleWord` puts a title into lower case, and drops spaces, `_` and `-`.
-  const word = titleWord(title)
+  // `normalizeCsvTitle` puts a title into lower case, and drops spaces, `_` and `-`.
+  const word = normalizeCsvTitle(title)
   const isStatus = (value: string): boolean =>
-    [302, 303, 307, 308, 410].includes(codeIn(value) ?? 0)
+    [302, 303, 307, 308, 410].includes(parseStatusCode(value) ?? 0)
   return (
     SIGNIFICANT_COLUMNS.some(([titles, decides]) => titles.test(word) && values.some(decides)) ||
     values.some(value => /^(?:disabled|inactive|deactivated|off)$/i.test(value)) ||
-    (values.some(isStatus) && values.every(value => isStatus(value) || codeIn(value) === 301))
+    (values.some(isStatus) &&
+      values.every(value => isStatus(value) || parseStatusCode(value) === 301))
   )
 }
 
@@ -225,7 +226,7 @@ export class Row<Role extends string> {
    * @param choices the result for each value. The keys are in lower case and have no spaces
    */
   choice<Value>(role: Role, choices: Readonly<Record<string, Value>>): Value {
-    const word = titleWord(this.text(role))
+    const word = normalizeCsvTitle(this.text(role))
     if (Object.hasOwn(choices, word)) return choices[word] as Value
     throw this.refusal(role)
   }
@@ -237,7 +238,7 @@ export class Row<Role extends string> {
   }
 
   titleOf(role: Role): string {
-    return titleWord(this.#columns.get(role)?.[1] ?? '')
+    return normalizeCsvTitle(this.#columns.get(role)?.[1] ?? '')
   }
 
   /**
@@ -276,13 +277,13 @@ export interface Layout<Role extends string> {
  * effect, and `warnings` those that are not understood
  * @throws Error if a column that is not understood may affect the redirects
  */
-export function bind<Role extends string>(
+export function bindColumns<Role extends string>(
   { titles, rows, isCsv }: Sheet,
   { columns, bookkeeping, holds = {} }: Layout<Role>,
   ignored: readonly string[],
 ): { rowOf(row: SheetRow): Row<Role>; notes: string[]; warnings: string[] } {
   const roles = Object.keys(columns) as Role[]
-  const ignoredWords = new Set(ignored.map(titleWord))
+  const ignoredWords = new Set(ignored.map(normalizeCsvTitle))
   const columnByRole = new Map<Role, readonly [number, string]>()
   const withoutRole: { title: string; example: string; isNote: boolean }[] = []
 
@@ -292,7 +293,7 @@ export function bind<Role extends string>(
   )
   for (let column = 0; column < width; column++) {
     const title = titles?.[column] || String(column + 1)
-    const word = titleWord(title)
+    const word = normalizeCsvTitle(title)
     if (ignoredWords.has(word) || ignoredWords.has(String(column + 1))) continue
     const values = rows.flatMap(({ cells }) => cells[column] || [])
     const fits = (role: Role): boolean =>
@@ -316,7 +317,8 @@ export function bind<Role extends string>(
 
   // An unknown column is tolerated only if it looks like notes, and `from` and `to` were found.
   const unknown = withoutRole.filter(
-    ({ title }) => ![BOOKKEEPING, bookkeeping].some(known => known?.test(titleWord(title))),
+    ({ title }) =>
+      ![BOOKKEEPING_TITLES, bookkeeping].some(known => known?.test(normalizeCsvTitle(title))),
   )
   const missingRoles = roles.filter(role => /^(?:from|to)$/.test(role) && !columnByRole.has(role))
   if (unknown.some(({ isNote }) => !isNote || missingRoles.length > 0)) {

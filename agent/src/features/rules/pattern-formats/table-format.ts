@@ -8,9 +8,9 @@
  * matches, in the column `from`.
  */
 
-import { titleWord } from '../../../changes/cli/input.ts'
-import { lineAt, type ParsedFile, quoted, type Redirect } from './redirect.ts'
-import { bind, type Layout, type Row, type Sheet } from './sheet.ts'
+import { normalizeCsvTitle } from '../../../changes/cli/input.ts'
+import { type ParsedFile, quoted, type Redirect, tryConvertLine } from './redirect.ts'
+import { bindColumns, type Layout, type Row, type Sheet } from './sheet.ts'
 
 interface Definition<Role extends string> extends Layout<Role | 'from'> {
   /** The name of the tool that exports this format. It is undefined for our own format. */
@@ -51,26 +51,26 @@ export interface TableFormat {
 }
 
 /** The note for tools that redirect only where they would respond with 404. */
-export const ONLY_MISSING_PAGES =
+export const ONLY_MISSING_PAGES_NOTE =
   'that tool redirects only paths that have no page; the imported rules redirect even if the page exists'
 
 export function tableFormat<Role extends string>(format: Definition<Role>): TableFormat {
   return {
     from: format.columns.from,
     fits(sheet) {
-      const words = new Set(sheet.titles?.map(titleWord))
+      const words = new Set(sheet.titles?.map(normalizeCsvTitle))
       return format.fits((...required) => required.every(word => words.has(word)), sheet)
     },
     read(sheet, ignored) {
       // `rowOf` reads a row's cells by role.
-      const { rowOf, notes, warnings } = bind(sheet, format, ignored)
+      const { rowOf, notes, warnings } = bindColumns(sheet, format, ignored)
       const { tool, firstWins, note, site } = format
       let onlySite = ''
       const lines = sheet.rows.map(sheetRow => {
         const row = rowOf(sheetRow)
         let isOff = false
         // `tryConvertLine` catches an error, and keeps it as the error of this row alone.
-        const line = lineAt(
+        const line = tryConvertLine(
           sheetRow.place,
           sheetRow.cells.filter(cell => cell !== undefined),
           () => {
@@ -102,7 +102,7 @@ export function tableFormat<Role extends string>(format: Definition<Role>): Tabl
  * seconds, where 0 means that no time is set.
  * @throws Error if the start is in the future, or if the end is too large to be in seconds
  */
-export function endOf<Role extends string>(
+export function readExpiryTime<Role extends string>(
   row: Row<Role>,
   start: Role,
   end: Role,

@@ -8,8 +8,8 @@
  */
 
 import { fromPcre } from '../../../lib/pcre.ts'
-import { capture } from './expressions.ts'
-import { escaped, escapedPath, quoted } from './redirect.ts'
+import { captureReference } from './expressions.ts'
+import { escapeForRegex, quoted, regexForPath } from './redirect.ts'
 
 export interface Template {
   /** The regular expression, without anchors. */
@@ -43,7 +43,7 @@ export function templateOf(
   // the ends of a piece. So each piece is wrapped in `/x…x`, and the wrapping is cut off
   // afterwards.
   const parts = texts.map(
-    (text, index) => escapedPath(`/x${text}x`).slice(2, -1) + (sources[index] ?? ''),
+    (text, index) => regexForPath(`/x${text}x`).slice(2, -1) + (sources[index] ?? ''),
   )
   return { source: parts.join(''), names }
 }
@@ -52,11 +52,15 @@ export function templateOf(
  * Replaces the placeholders in the target `to` with `$1` to `$9`. A placeholder that the source
  * does not have stays in the target, and the rule's validation reports it later.
  */
-export function filled(to: string, syntax: RegExp, names: readonly string[]): string {
+export function placeholdersToCaptures(
+  to: string,
+  syntax: RegExp,
+  names: readonly string[],
+): string {
   const [, origin = '', rest = ''] = /^(https?:\/\/[^/?#]*)?(.*)$/is.exec(to) ?? []
   const numbered = rest.replace(syntax, (whole, name: string) => {
     const number = /^[1-9]$/.test(name) ? Number(name) : names.indexOf(name)
-    return number > 0 ? capture(number) : whole
+    return number > 0 ? captureReference(number) : whole
   })
   return origin + numbered
 }
@@ -69,7 +73,7 @@ const PARAMETER = String.raw`[/.]?(?::\w+(?:${GROUP})?|${GROUP})[?*+]?`
  * Converts `:name`, `:name*`, `:name(\d+)` and `(.*)` of the library path-to-regexp, which Vercel
  * and Firebase use.
  */
-function parameter(found: string): Placeholder {
+function convertParameter(found: string): Placeholder {
   const [, separator = '', name = '', customPattern, modifier = ''] =
     /^([/.]?)(?::(\w+))?(?:\((.*)\))?([?*+]?)$/s.exec(found) ?? []
   if (customPattern !== undefined && fromPcre(customPattern).names.length > 1)
@@ -77,7 +81,7 @@ function parameter(found: string): Placeholder {
       `${quoted(found)} has a capture within a capture, which is not supported; write the inner group as (?:…)`,
     )
 
-  const escapedSeparator = escaped(separator)
+  const escapedSeparator = escapeForRegex(separator)
   const single = customPattern ?? (separator === '.' ? '[^/.]+' : '[^/]+')
   const isSegments = customPattern === undefined && separator === '/'
   const repeated = isSegments ? '.*[^/]' : `(?:${single})(?:${escapedSeparator}(?:${single}))*`
@@ -91,10 +95,10 @@ export function vercelTemplate(path: string): Template {
     path,
     new RegExp(String.raw`\\.|\{/\}\?|${PARAMETER}|[{}?*+()]`, 'g'),
     found => {
-      if (found.startsWith('\\')) return [escaped(found.slice(1))]
+      if (found.startsWith('\\')) return [escapeForRegex(found.slice(1))]
       if (found === '{/}?') return ['/?']
       if (found.length === 1) throw new Error(`the ${found} in ${quoted(path)} is not supported`)
-      return parameter(found)
+      return convertParameter(found)
     },
   )
 }
@@ -112,7 +116,7 @@ const GLOBS = new Map([
 export function firebaseTemplate(path: string): Template {
   const syntax = /\/:\w+[?*+]?|@\([^()]*\)|\{[^{}]*\}|\/?\*\*\/?|[*?!()[\]{}]/g
   return templateOf(path, syntax, found => {
-    if (found.startsWith('/:')) return parameter(found)
+    if (found.startsWith('/:')) return convertParameter(found)
     const glob = GLOBS.get(found)
     if (glob !== undefined) return [glob]
     if (found.length === 1 || /:|\.\./.test(found))
@@ -132,7 +136,7 @@ export function firebaseTemplate(path: string): Template {
  *
  * If the parameter is empty, a single rule would redirect to `/b/` and not to `/b`.
  */
-export function withOptionalEnd(from: string, to: string): [from: string, to: string][] {
+export function splitAtOptionalParameter(from: string, to: string): [from: string, to: string][] {
   const [, start = '', name, modifier] = /^(.*)\/:(\w+)([*?])$/s.exec(from) ?? []
   if (name === undefined) return [[from, to]]
   const bare = to.replace(new RegExp(`/?:${name}(?!\\w)(?:\\*|\\?$)?`, 'g'), '')

@@ -12,26 +12,26 @@
 
 import { fromPcre } from '../../../lib/pcre.ts'
 import {
-  byExpression,
+  captureUnmatchedText,
   endsWithAnchor,
-  grouped,
+  groupIfAlternation,
   isOpenEnded,
-  replacing,
-  withOurCaptures,
+  redirectsForRegex,
+  withDollarCaptures,
 } from './expressions.ts'
 import {
-  applicationPath,
-  escaped,
-  escapedPath,
+  dropQueryIfTargetHasOne,
+  escapeForRegex,
   isUrl,
-  literal,
-  ownQueryWins,
-  partsOf,
-  queryWith,
+  parseRedirectStatus,
   type Redirect,
-  rooted,
-  statusOf,
+  regexForPath,
+  regexForQuery,
+  splitUrl,
+  toExactPattern,
+  toExactPatternWithoutScheme,
   withEitherSlash,
+  withLeadingSlash,
   withWholeQuery,
 } from './redirect.ts'
 import { tableFormat } from './table-format.ts'
@@ -46,7 +46,7 @@ function redirectionExpression(from: string, target: string) {
   // The plugin replaces only the matched text, so `captureUnmatchedText` adds captures that keep
   // the rest of the URL. `withDollarCaptures` rewrites PHP's `\1` as `$1`. `source` is the regular
   // expression's text.
-  const { source, to } = replacing(expression, withOurCaptures(target))
+  const { source, to } = captureUnmatchedText(expression, withDollarCaptures(target))
   return { source, to, ignoreCase: expression.ignoreCase }
 }
 
@@ -83,12 +83,12 @@ export const REDIRECTION_CSV = tableFormat({
     row.choice('match', { '': true, url: true })
     const from = row.text('from')
     const target = row.text('to')
-    const status = statusOf(row.text('status'))
+    const status = parseRedirectStatus(row.text('status'))
     if (target === '/unknown')
       throw new Error(
         'the target /unknown stands for a condition, such as a cookie, which is not supported',
       )
-    if (!row.flag('regex')) return [{ from: applicationPath(from), to: target, status }]
+    if (!row.flag('regex')) return [{ from: toExactPatternWithoutScheme(from), to: target, status }]
     const { source, ...rest } = redirectionExpression(from, target)
     return [{ from: `~${source}`, ...rest, status }]
   },
@@ -104,7 +104,7 @@ export const REDIRECTION_CSV = tableFormat({
 type QueryMode = 'only' | 'ordered' | 'drop' | 'pass'
 
 /** Converts a row of Redirection's JSON whose source is a regular expression. */
-function byRegex(given: Redirect, mode: QueryMode): Redirect[] {
+function convertRegexRow(given: Redirect, mode: QueryMode): Redirect[] {
   const { source, to, ignoreCase } = redirectionExpression(given.from, given.to)
 
   // The plugin matches the path together with its query, so a final `$` also means "no query". Our
@@ -118,9 +118,9 @@ function byRegex(given: Redirect, mode: QueryMode): Redirect[] {
 }
 
 /** Converts a row of Redirection's JSON whose source is a path, perhaps with a query. */
-function byPath(given: Redirect, mode: QueryMode, eitherSlash: boolean): Redirect[] {
-  const from = applicationPath(given.from)
-  const [origin, path, query] = partsOf(from)
+function convertPathRow(given: Redirect, mode: QueryMode, eitherSlash: boolean): Redirect[] {
+  const from = toExactPatternWithoutScheme(given.from)
+  const [origin, path, query] = splitUrl(from)
   const allowsOthers = mode === 'drop' || mode === 'pass'
   const hasOneOrder = mode === 'ordered' || (mode === 'only' && !query.includes('&'))
 
@@ -133,13 +133,13 @@ function byPath(given: Redirect, mode: QueryMode, eitherSlash: boolean): Redirec
 
   const bare = path.replace(/(?<=.)\/$/, '')
   const isSlashOptional = eitherSlash && path !== '/' && ![bare, `${bare}/`].includes(given.to)
-  const start = `${origin}~^${isSlashOptional ? `${escapedPath(bare)}/?` : escapedPath(path)}`
+  const start = `${origin}~^${isSlashOptional ? `${regexForPath(bare)}/?` : regexForPath(path)}`
   if (query === '') return [{ ...given, from: `${start}\\??$` }]
-  const parameters = query.slice(1).split('&').map(escaped)
+  const parameters = query.slice(1).split('&').map(escapeForRegex)
   // `regexForQuery` matches these parameters in any order, with further ones allowed or refused.
   const withParameters = {
     ...given,
-    from: start + queryWith(parameters, allowsOthers ? 'allowed' : 'refused'),
+    from: start + regexForQuery(parameters, allowsOthers ? 'allowed' : 'refused'),
   }
   return [mode === 'pass' ? withWholeQuery(withParameters) : withParameters]
 }
@@ -176,7 +176,7 @@ export const REDIRECTION_JSON = tableFormat({
     row.choice('action', ACTIONS)
     const base = {
       to: row.text('to') || row.text('otherTo'),
-      status: statusOf(row.text('status')),
+      status: parseRedirectStatus(row.text('status')),
       ignoreCase: row.flag('ignoreCase'),
       reason: row.text('title'),
       rank: [row.number('position')],
@@ -189,7 +189,7 @@ export const REDIRECTION_JSON = tableFormat({
       ignore: 'drop',
       pass: 'pass',
     })
-    const read = row.flag('isRegex', row.flag('regex')) ? byRegex : byPath
+    const read = row.flag('isRegex', row.flag('regex')) ? convertRegexRow : convertPathRow
     return read({ ...base, from: row.text('from') }, mode, row.flag('eitherSlash'))
   },
 })
@@ -201,13 +201,20 @@ export const YOAST = tableFormat({
   firstWins: true,
   columns: { from: /^origin$/, to: /^target$/, status: /^type$/, format: /^format$/ },
   read(row) {
-    const base = { status: statusOf(row.text('status')), to: rooted(row.text('to')) }
+    const base = {
+      status: parseRedirectStatus(row.text('status')),
+      to: withLeadingSlash(row.text('to')),
+    }
     if (!row.choice('format', { '': false, plain: false, regex: true }))
-      return withEitherSlash({ ...base, from: applicationPath(row.text('from')), rank: [0] })
+      return withEitherSlash({
+        ...base,
+        from: toExactPatternWithoutScheme(row.text('from')),
+        rank: [0],
+      })
     const { source, ignoreCase } = fromPcre(row.text('from'))
     // In Yoast, a regular expression may be written with or without the path's first slash.
     const from = `~${source.replace(/^\^(?=\w)/, '^/')}`
-    return [{ ...base, from, to: withOurCaptures(base.to), ignoreCase, rank: [1] }]
+    return [{ ...base, from, to: withDollarCaptures(base.to), ignoreCase, rank: [1] }]
   },
 })
 
@@ -215,7 +222,7 @@ export const YOAST = tableFormat({
  * Adapts a regular expression of a tool that strips the final slash from the path before matching.
  * The result also matches a path with that slash.
  */
-function beforeLastSlash(source: string): string {
+function withOptionalFinalSlash(source: string): string {
   if (isOpenEnded(source)) return source.replace(/(\)?)\$?$/, (_, end: string) => `?${end}/?$`)
   return endsWithAnchor(source) ? `${source.slice(0, -1).replace(/\/\?$/, '')}/?$` : source
 }
@@ -233,24 +240,32 @@ export const RANK_MATH = tableFormat({
   },
   isOff: row => row.choice('state', { '': false, active: false, inactive: true, trashed: true }),
   read(row) {
-    const base = { status: statusOf(row.text('status')), to: rooted(row.text('to')) }
+    const base = {
+      status: parseRedirectStatus(row.text('status')),
+      to: withLeadingSlash(row.text('to')),
+    }
     const ignoreCase = row.choice('ignore', { '': false, case: true })
     const given = row.text('from')
-    const text = (isUrl(given) ? partsOf(given).slice(1).join('') : given).replace(/^\/|\/$/g, '')
-    const escapedText = () => escapedPath(literal(`/${text}`)).slice(1)
-    const exact = () => withEitherSlash({ ...base, from: literal(given && `/${text}`), ignoreCase })
+    const text = (isUrl(given) ? splitUrl(given).slice(1).join('') : given).replace(/^\/|\/$/g, '')
+    const escapedText = () => regexForPath(toExactPattern(`/${text}`)).slice(1)
+    const exact = () =>
+      withEitherSlash({ ...base, from: toExactPattern(given && `/${text}`), ignoreCase })
     return row.choice<() => Redirect[]>('matching', {
       '': exact,
       exact,
-      start: () => [{ ...base, from: `${literal(`/${text}`)}*` }],
+      start: () => [{ ...base, from: `${toExactPattern(`/${text}`)}*` }],
       contains: () => [{ ...base, from: `~${escapedText()}` }],
       end: () => [{ ...base, from: `~${escapedText()}/?$` }],
       regex() {
         const expression = fromPcre(text.replace(/^\^\/\??/, '^'))
-        const { source, to } = replacing(expression, withOurCaptures(row.text('to')), '/')
+        const { source, to } = captureUnmatchedText(
+          expression,
+          withDollarCaptures(row.text('to')),
+          '/',
+        )
         // `redirectsForRegex` turns a simple regular expression into an exact or prefix pattern,
         // and `''` stands for every host.
-        return byExpression('', beforeLastSlash(source), {
+        return redirectsForRegex('', withOptionalFinalSlash(source), {
           ...base,
           to,
           ignoreCase: expression.ignoreCase,
@@ -283,26 +298,34 @@ export const SAFE_REDIRECT_MANAGER = tableFormat({
       trash: true,
     }),
   read(row) {
-    const status = statusOf(row.text('status'), 302)
+    const status = parseRedirectStatus(row.text('status'), 302)
     const from = row.text('from')
-    const given = rooted(row.text('to'))
+    const given = withLeadingSlash(row.text('to'))
     if (row.flag('https') && !isUrl(given)) throw row.refusal('https', 'needs a target with a host')
     const target = row.flag('https') ? given.replace(/^http:/, 'https:') : given
     // The plugin passes the request's query on only if the target has no query.
-    const base = { status, ignoreCase: true, reason: row.text('reason'), ...ownQueryWins(target) }
+    const base = {
+      status,
+      ignoreCase: true,
+      reason: row.text('reason'),
+      ...dropQueryIfTargetHasOne(target),
+    }
 
     if (row.flag('regex')) {
       const expression = fromPcre(from.replace(/(?<=.)\/$/, ''))
-      const whole = { source: grouped(expression.source), to: withOurCaptures(target) }
-      const { source, to } = isUrl(target) ? whole : replacing(expression, whole.to)
-      return byExpression('', beforeLastSlash(source), { ...base, to })
+      const whole = {
+        source: groupIfAlternation(expression.source),
+        to: withDollarCaptures(target),
+      }
+      const { source, to } = isUrl(target) ? whole : captureUnmatchedText(expression, whole.to)
+      return redirectsForRegex('', withOptionalFinalSlash(source), { ...base, to })
     }
 
     if (!from.endsWith('*'))
-      return withEitherSlash({ ...base, from: applicationPath(from), to: target })
+      return withEitherSlash({ ...base, from: toExactPatternWithoutScheme(from), to: target })
 
     // A source such as `/a/*` matches the paths below `/a/`, and `/a` itself.
-    const start = applicationPath(from.slice(0, -1) || '/')
+    const start = toExactPatternWithoutScheme(from.slice(0, -1) || '/')
     const below = { ...base, from: `${start}*`, to: target.replace(/\*$/, () => '$1') }
     const directory = {
       ...base,

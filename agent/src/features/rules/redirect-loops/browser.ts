@@ -13,8 +13,8 @@ import { BOUNDED_STEPS_MAX, programOf, STEPS_MAX } from '../../../model/expressi
 import type { ExpressionProgram } from '../../../model/njs-types.ts'
 import boundedMatch from '../../../model/rules/bounded-match.inner.ts'
 import { decodePath, encodePath, queryKey } from '../pattern.ts'
-import { comparisonOf, exactKey } from '../pattern-compiler.ts'
-import type { Entry, RedirectIndex } from './redirect-index.ts'
+import { matchOptionsOf, withNormalizedQuery } from '../pattern-compiler.ts'
+import type { RedirectEntry, RedirectIndex } from './redirect-index.ts'
 
 export interface Url {
   readonly scheme: string
@@ -29,7 +29,7 @@ export interface Url {
 /** A request, and the rule that redirects it. */
 export interface Hop {
   readonly url: Url
-  readonly entry: Entry
+  readonly entry: RedirectEntry
 }
 
 export interface RedirectChain {
@@ -62,7 +62,7 @@ export function splitTarget(target: string): [origin: string, rest: string] {
 }
 
 /** Returns the URL to which a target leads from `url`, before the request's query is added. */
-export function resolve(url: Url, target: string, captures: readonly string[]): Url {
+export function resolveTarget(url: Url, target: string, captures: readonly string[]): Url {
   const [origin, rest] = splitTarget(target)
   const filled = rest
     .replace(/#.*/, '')
@@ -74,7 +74,7 @@ export function resolve(url: Url, target: string, captures: readonly string[]): 
 }
 
 /** A URL, together with the normalized forms that rules are matched against. */
-interface Request extends Url {
+interface NormalizedRequest extends Url {
   /** The normalized path without percent escapes. */
   readonly decoded: string
   /** The normalized path, percent-encoded again. */
@@ -83,7 +83,7 @@ interface Request extends Url {
   readonly key: string
 }
 
-export function requestOf(url: Url): Request {
+export function toNormalizedRequest(url: Url): NormalizedRequest {
   const isPlain = !/[^\w/.-]|\/[/.]/.test(url.path)
   const decoded = isPlain ? url.path : posix.normalize(decodePath(url.path))
   const { scheme, host, port, path, query } = url
@@ -92,7 +92,7 @@ export function requestOf(url: Url): Request {
 }
 
 /** Whether nginx tries rule `a` before rule `b`. */
-function isBefore(a: Entry, b: Entry): boolean {
+function isBefore(a: RedirectEntry, b: RedirectEntry): boolean {
   return ((a.rule.order ?? 0) - (b.rule.order ?? 0) || (a.pattern.id < b.pattern.id ? -1 : 1)) < 0
 }
 
@@ -101,16 +101,16 @@ function isBefore(a: Entry, b: Entry): boolean {
  * flags, and data about its cost. `matchOptionsOf` tells whether the expression ignores case, sees
  * the percent-encoded path (`isEncoded`), and sees the query (`hasQuery`).
  */
-type CompiledExpression = ReturnType<typeof comparisonOf> & {
+type CompiledExpression = ReturnType<typeof matchOptionsOf> & {
   readonly expression: RegExp
   readonly program: ExpressionProgram
 }
-const compiledByEntry = new WeakMap<Entry, CompiledExpression>()
+const compiledByEntry = new WeakMap<RedirectEntry, CompiledExpression>()
 
-function compiledOf(entry: Entry): CompiledExpression {
+function compiledExpressionOf(entry: RedirectEntry): CompiledExpression {
   let compiled = compiledByEntry.get(entry)
   if (compiled === undefined) {
-    const comparison = comparisonOf(entry.pattern, entry.rule)
+    const comparison = matchOptionsOf(entry.pattern, entry.rule)
     const program = programOf(entry.pattern.text, comparison.ignoreCase)
     compiled = { ...comparison, program, expression: new RegExp(program[0], `${program[1]}u`) }
     compiledByEntry.set(entry, compiled)
@@ -118,7 +118,7 @@ function compiledOf(entry: Entry): CompiledExpression {
   return compiled
 }
 
-export class Browser {
+export class SimulatedBrowser {
   /**
    * The remaining allowance of work, counted in simulated requests. Running a regular expression
    * costs extra, depending on its number of steps.
@@ -140,7 +140,7 @@ export class Browser {
   *follow(start: Url): Work<RedirectChain> {
     const hops: Hop[] = []
     const positions = new Map<string, number>()
-    const usesByRule = new Map<Entry, number>()
+    const usesByRule = new Map<RedirectEntry, number>()
     for (let url = start; ; ) {
       const text = urlText(url)
       const earlier = positions.get(text)
@@ -166,10 +166,10 @@ export class Browser {
   }
 
   /** Returns the rule that redirects this URL and the next URL, or null if there is no redirect. */
-  #redirectFor(url: Url): readonly [Entry, Url] | null {
+  #redirectFor(url: Url): readonly [RedirectEntry, Url] | null {
     if (url.path.length + url.query.length > 2 * URL_BYTES_MAX) return null
-    const request = requestOf(url)
-    let best: readonly [Entry, string[]] | null = null
+    const request = toNormalizedRequest(url)
+    let best: readonly [RedirectEntry, string[]] | null = null
     for (const entry of this.#index.candidates(url.host, request.encoded, request.key)) {
       const captures: string[] | null =
         best === null || isBefore(entry, best[0]) ? this.#capturesOf(entry, request) : null
@@ -179,8 +179,9 @@ export class Browser {
 
     const [entry, captures] = best
     const { pattern, rule } = entry
-    const target = resolve(url, rule.to, [request.encoded, ...captures])
-    const passesQuery = url.query !== '' && !rule.dropQuery && !comparisonOf(pattern, rule).hasQuery
+    const target = resolveTarget(url, rule.to, [request.encoded, ...captures])
+    const passesQuery =
+      url.query !== '' && !rule.dropQuery && !matchOptionsOf(pattern, rule).hasQuery
     const next = passesQuery
       ? { ...target, query: [target.query, url.query].filter(Boolean).join('&') }
       : target
@@ -195,7 +196,7 @@ export class Browser {
   /**
    * Returns the captures `$1`, `$2` and so on if the rule matches the request, and otherwise null.
    */
-  #capturesOf(entry: Entry, request: Request): string[] | null {
+  #capturesOf(entry: RedirectEntry, request: NormalizedRequest): string[] | null {
     const { pattern, rule } = entry
     const { type, text, scheme, port } = pattern
     if (scheme !== '' && scheme !== request.scheme) return null
@@ -207,7 +208,10 @@ export class Browser {
       a === b || (rule.ignoreCase && a.toLowerCase() === b.toLowerCase())
     if (type === 'prefix')
       return equals(encoded.slice(0, text.length), text) ? [encoded.slice(text.length)] : null
-    return equals(text.includes('?') ? `${encoded}?${key}` : encoded, exactKey(text, false))
+    return equals(
+      text.includes('?') ? `${encoded}?${key}` : encoded,
+      withNormalizedQuery(text, false),
+    )
       ? []
       : null
   }
@@ -216,8 +220,11 @@ export class Browser {
    * Like `#capturesOf`, for a regular expression. As in njs, JavaScript's own engine runs only if
    * its worst case is cheap for this URL. Otherwise a matcher with a limit on its steps runs.
    */
-  #matchExpression(entry: Entry, { decoded, encoded, query }: Request): string[] | null {
-    const { isEncoded, hasQuery, expression, program } = compiledOf(entry)
+  #matchExpression(
+    entry: RedirectEntry,
+    { decoded, encoded, query }: NormalizedRequest,
+  ): string[] | null {
+    const { isEncoded, hasQuery, expression, program } = compiledExpressionOf(entry)
     // Every match contains `requiredText`. `capturePlaces` says which group fills `$1`, `$2` and so
     // on.
     const { 2: cost, 3: requiredText, 4: capturePlaces } = program

@@ -19,18 +19,18 @@ import type { Work } from '../../../lib/work.ts'
 import { examplesOf } from '../../../model/expressions/expression.ts'
 import type { Reviewer, RuleRefusal } from '../../../model/rules/kind.ts'
 import { encodePath } from '../pattern.ts'
-import { comparisonOf, exactKey } from '../pattern-compiler.ts'
+import { matchOptionsOf, withNormalizedQuery } from '../pattern-compiler.ts'
 import {
-  Browser,
   type Hop,
   type RedirectChain,
-  requestOf,
-  resolve,
+  resolveTarget,
+  SimulatedBrowser,
   splitTarget,
+  toNormalizedRequest,
   type Url,
   urlText,
 } from './browser.ts'
-import { type Entry, RedirectIndex, type RedirectRule } from './redirect-index.ts'
+import { type RedirectEntry, RedirectIndex, type RedirectRule } from './redirect-index.ts'
 
 /** One write may simulate this many requests, plus `REQUESTS_PER_CHANGE` for each changed rule. */
 const REQUESTS_MAX = 250_000
@@ -56,7 +56,7 @@ export class LoopReviewer implements Reviewer<RedirectRule> {
 
   *refusal(changes: Changes): Work<RuleRefusal | null> {
     const index = this.#index
-    const before = new Map<string, Entry | undefined>()
+    const before = new Map<string, RedirectEntry | undefined>()
     const search = new LoopSearch(index, REQUESTS_MAX + REQUESTS_PER_CHANGE * changes.size)
     let duplicate: RuleRefusal | null = null
 
@@ -89,7 +89,7 @@ export class LoopReviewer implements Reviewer<RedirectRule> {
     for (const { id, loop } of search.loops) {
       // The index has the stored rules again. If they have the same loop, the change did not cause
       // the loop, and is not refused.
-      const withoutChange = yield* new Browser(index, Number.MAX_SAFE_INTEGER).follow(
+      const withoutChange = yield* new SimulatedBrowser(index, Number.MAX_SAFE_INTEGER).follow(
         (loop[0] as Hop).url,
       )
       if (withoutChange.loop.length === 0) return refusalOf(id, loop, changes)
@@ -104,11 +104,11 @@ export class LoopReviewer implements Reviewer<RedirectRule> {
   #duplicateQueryRefusal(id: string): RuleRefusal | null {
     const entry = this.#index.get(id)
     if (entry?.pattern.type !== 'exact' || !id.includes('?')) return null
-    const matchKey = ({ pattern: { scheme, port, text } }: Entry) =>
-      `${scheme} ${port} ${exactKey(text, false)}`
+    const matchKey = ({ pattern: { scheme, port, text } }: RedirectEntry) =>
+      `${scheme} ${port} ${withNormalizedQuery(text, false)}`
     // Entries with the same key have the same host, path and normalized query.
     const duplicate = this.#index
-      .beside(entry)
+      .entriesWithSameKey(entry)
       .find(other => other.rule.to !== entry.rule.to && matchKey(other) === matchKey(entry))
     if (duplicate === undefined) return null
     return [
@@ -123,7 +123,7 @@ class LoopSearch {
   /** The loops found, each with the changed rule from which the search started. */
   readonly loops: { readonly id: string; readonly loop: readonly Hop[] }[] = []
   readonly #index: RedirectIndex
-  readonly #browser: Browser
+  readonly #browser: SimulatedBrowser
   /**
    * Further URLs to try while the allowance lasts, each with the changed rule that has led to them.
    */
@@ -133,18 +133,18 @@ class LoopSearch {
 
   constructor(index: RedirectIndex, allowance: number) {
     this.#index = index
-    this.#browser = new Browser(index, allowance)
+    this.#browser = new SimulatedBrowser(index, allowance)
   }
 
   /** Follows the example URLs of a changed rule, and notes further URLs for `tryPending`. */
-  *tryRule(id: string, entry: Entry): Work<void> {
+  *tryRule(id: string, entry: RedirectEntry): Work<void> {
     for (const url of this.#examplesOf(entry, '')) {
       const { hops } = yield* this.#follow(id, url)
       if (entry.pattern.type === 'exact') continue
 
       // The example URL may have matched an earlier rule, and so never have reached this rule. So
       // the search also starts from this rule's target.
-      if (!hasCaptures(entry)) yield* this.#follow(id, resolve(url, entry.rule.to, []))
+      if (!hasCaptures(entry)) yield* this.#follow(id, resolveTarget(url, entry.rule.to, []))
       else for (const hop of [{ url, entry }, ...hops]) this.#searchBelow(id, hop)
     }
   }
@@ -179,7 +179,8 @@ class LoopSearch {
     )
     if (origins.length === 0 || (origins.length === 1 && /:\d+$/.test(origins[0] ?? '')))
       return false
-    if (loop.every(({ url }) => url.host === '' || this.#index.isNamed(url.host))) return true
+    if (loop.every(({ url }) => url.host === '' || this.#index.hasRulesForHost(url.host)))
+      return true
     return origins.length > 1 && origins.every(origin => origin !== '' && origin === origins[0])
   }
 
@@ -197,8 +198,8 @@ class LoopSearch {
         return
       }
       // `encoded` is the normalized path, and `key` the normalized query.
-      const { encoded, key } = requestOf(url)
-      for (const host of this.#index.hostsAt(encoded, key)) yield { ...start, host }
+      const { encoded, key } = toNormalizedRequest(url)
+      for (const host of this.#index.hostsWithRulesFor(encoded, key)) yield { ...start, host }
     }
   }
 
@@ -208,7 +209,9 @@ class LoopSearch {
    */
   #searchBelow(id: string, { url, entry }: Hop): void {
     if (!hasCaptures(entry)) return
-    const targetPrefix = requestOf(resolve(url, entry.rule.to.replace(/\$\d.*/, ''), []))
+    const targetPrefix = toNormalizedRequest(
+      resolveTarget(url, entry.rule.to.replace(/\$\d.*/, ''), []),
+    )
     const name = `${targetPrefix.host} ${targetPrefix.encoded}`
     if (this.#searchedBelow.has(name)) return
     this.#searchedBelow.add(name)
@@ -220,7 +223,7 @@ class LoopSearch {
     const expressions = this.#index
       .candidates(host, path, '')
       .filter(({ pattern }) => pattern.type === 'expression')
-    for (const entries of [expressions, this.#index.below(path)]) {
+    for (const entries of [expressions, this.#index.entriesStartingWith(path)]) {
       for (const entry of entries) {
         if (this.#browser.allowance <= 0) return
         this.#browser.allowance -= 0.05
@@ -234,10 +237,10 @@ class LoopSearch {
    * Returns URLs that the rule matches.
    * @param anyHost the host to use if the pattern has none
    */
-  #examplesOf({ pattern, rule }: Entry, anyHost: string): Url[] {
+  #examplesOf({ pattern, rule }: RedirectEntry, anyHost: string): Url[] {
     const { type, text } = pattern
     const asPath = (example: string): string =>
-      `/${comparisonOf(pattern, rule).isEncoded ? example : encodePath(example)}`
+      `/${matchOptionsOf(pattern, rule).isEncoded ? example : encodePath(example)}`
     const plainExample = type === 'exact' ? text : text + ANY_TEXT
     const targets = type === 'expression' ? examplesOf(text).map(asPath) : [plainExample]
     const schemes = pattern.scheme === '' ? this.#index.schemes : [pattern.scheme]
@@ -251,7 +254,7 @@ class LoopSearch {
   }
 }
 
-function hasCaptures({ rule }: Entry): boolean {
+function hasCaptures({ rule }: RedirectEntry): boolean {
   return /\$\d/.test(rule.to)
 }
 

@@ -7,14 +7,19 @@
  */
 import { Tally } from '../../../model/rules/kind.ts'
 import type { Pattern } from '../pattern.ts'
-import { exactKey, type OrderedRule, patternOf, startOf } from '../pattern-compiler.ts'
+import {
+  indexedStartOf,
+  type OrderedRule,
+  storedRulePattern,
+  withNormalizedQuery,
+} from '../pattern-compiler.ts'
 
 export interface RedirectRule extends OrderedRule {
   readonly to: string
   readonly dropQuery?: boolean | undefined
 }
 
-export interface Entry {
+export interface RedirectEntry {
   readonly pattern: Pattern
   readonly rule: RedirectRule
 }
@@ -24,13 +29,14 @@ export interface Entry {
  * character of a path. So in a sorted list, the keys with the same start are neighbors.
  */
 function keyOf(pattern: Pattern): string {
-  const path = pattern.type === 'exact' ? exactKey(pattern.text, false) : startOf(pattern)
+  const path =
+    pattern.type === 'exact' ? withNormalizedQuery(pattern.text, false) : indexedStartOf(pattern)
   return `${path.toLowerCase()} ${pattern.host}`
 }
 
 export class RedirectIndex {
-  readonly #byId = new Map<string, Entry>()
-  readonly #byKey = new Map<string, Entry[]>()
+  readonly #byId = new Map<string, RedirectEntry>()
+  readonly #byKey = new Map<string, RedirectEntry[]>()
   /** The lengths of the indexed starts of prefixes and regular expressions. */
   readonly #lengths = new Tally<number>()
   /** The number of rules that name each host. */
@@ -51,7 +57,7 @@ export class RedirectIndex {
     return this.#rulesWithScheme > 0 ? ['https', 'http'] : ['https']
   }
 
-  get(id: string): Entry | undefined {
+  get(id: string): RedirectEntry | undefined {
     return this.#byId.get(id)
   }
 
@@ -60,7 +66,7 @@ export class RedirectIndex {
   }
 
   /** Whether the pattern of some rule names this host. */
-  isNamed(host: string): boolean {
+  hasRulesForHost(host: string): boolean {
     return this.#hosts.has(host)
   }
 
@@ -69,13 +75,13 @@ export class RedirectIndex {
     this.#byId.delete(id)
     if (old !== undefined) this.#addOrRemove(old, -1)
     if (rule === null || rule.dryRun) return
-    const entry = { pattern: patternOf(id, rule), rule }
+    const entry = { pattern: storedRulePattern(id, rule), rule }
     this.#byId.set(id, entry)
     this.#addOrRemove(entry, 1)
   }
 
   /** Returns the entries that have the same host and start as the given entry. */
-  beside({ pattern }: Entry): readonly Entry[] {
+  entriesWithSameKey({ pattern }: RedirectEntry): readonly RedirectEntry[] {
     return this.#byKey.get(keyOf(pattern)) ?? []
   }
 
@@ -84,9 +90,9 @@ export class RedirectIndex {
    * @param path the encoded path
    * @param query the query, as `queryKey` normalizes it
    */
-  candidates(host: string, path: string, query: string): Entry[] {
-    const hosts = this.isNamed(host) ? ['', host] : ['']
-    let found: Entry[] = []
+  candidates(host: string, path: string, query: string): RedirectEntry[] {
+    const hosts = this.hasRulesForHost(host) ? ['', host] : ['']
+    let found: RedirectEntry[] = []
     for (const start of this.#startsMatching(path, query)) {
       for (const ruleHost of hosts) {
         const entries = this.#byKey.get(`${start} ${ruleHost}`)
@@ -97,14 +103,15 @@ export class RedirectIndex {
   }
 
   /** Yields the hosts whose own rules may match this path, beginning with the narrowest rules. */
-  *hostsAt(path: string, query: string): Generator<string> {
+  *hostsWithRulesFor(path: string, query: string): Generator<string> {
     for (const start of this.#startsMatching(path, query)) {
-      for (const { pattern } of this.below(`${start} `)) if (pattern.host !== '') yield pattern.host
+      for (const { pattern } of this.entriesStartingWith(`${start} `))
+        if (pattern.host !== '') yield pattern.host
     }
   }
 
   /** Yields the entries of all hosts whose starts begin with this text. */
-  *below(text: string): Generator<Entry> {
+  *entriesStartingWith(text: string): Generator<RedirectEntry> {
     const start = text.toLowerCase()
     this.#sort()
     for (const keys of [this.#newerKeys, this.#olderKeys]) {
@@ -122,7 +129,7 @@ export class RedirectIndex {
     return query === '' ? [lower, ...starts] : [`${lower}?${query.toLowerCase()}`, lower, ...starts]
   }
 
-  #addOrRemove(entry: Entry, change: 1 | -1): void {
+  #addOrRemove(entry: RedirectEntry, change: 1 | -1): void {
     const { scheme, host, type } = entry.pattern
     if (scheme !== '') this.#rulesWithScheme += change
     const key = keyOf(entry.pattern)

@@ -10,7 +10,13 @@
 import { meantBy } from '../../../lib/nearest.ts'
 import { contains, parseNetwork } from '../../../model/network.ts'
 import { pathKey, pathsAround, type SpecLocation } from '../../../model/sites/parts.ts'
-import { inEachLocation, locationAt, ownPathOf, type Remark, type SiteCheck } from './site-check.ts'
+import {
+  inEachLocation,
+  locationAt,
+  pathIfSameSite,
+  type Remark,
+  type SiteCheck,
+} from './site-check.ts'
 
 const METHODS = ['GET', 'HEAD', 'POST', 'PUT', 'PATCH', 'DELETE', 'OPTIONS']
 /** Real methods that look like a misspelling of a common one. */
@@ -170,7 +176,7 @@ const SIGN_IN: SiteCheck = {
         remedy: 'begin it with https:// or /',
       }
     for (const [field, target] of Object.entries({ url, signIn })) {
-      const path = target?.includes('/') ? ownPathOf(site, target) : null
+      const path = target?.includes('/') ? pathIfSameSite(site, target) : null
       if (path === null || locationAt(site, path)?.access?.service === undefined) continue
       yield {
         field: `access.service.${field}`,

@@ -18,7 +18,7 @@ import type { Site } from '../../../model/sites/site.ts'
 import { codeOf } from '../../../os/files.ts'
 import { parseHostPort } from '../../../os/sockets.ts'
 import { ROOT_FILES } from '../../../os/trusted-roots.ts'
-import { POOL, type Pool, upOf } from '../../pools/feature.ts'
+import { POOL, type Pool, upAddresses } from '../../pools/feature.ts'
 import { PROBE_MS_MAX } from '../first-probes.ts'
 import type { Remark, SlowSiteCheck } from './site-check.ts'
 
@@ -46,7 +46,7 @@ export const TRUST_CHECK: SlowSiteCheck = {
       if (!location.protocol?.endsWith('s') || !verify || isWildcard(name) || isIP(name)) return []
       if (pool?.site !== site) return []
       return backendsToProbe(pool).map(async (server): Promise<Remark[]> => {
-        const fault = await faultOf(server, name, rootsOf(location, context))
+        const fault = await probeTlsFault(server, name, loadTrustedRoots(location, context))
         if (fault === null) return []
         const message = `visitors of ${site}${location.path ?? ''} would get a 502, because ${server} ${fault.message}`
         return [{ ...fault, field: `${prefix}to`, message }]
@@ -78,7 +78,7 @@ export async function poolsWithoutTls(
     const pool = poolOf(id)
     if (old.includes(id) || pool?.site !== name || (pool.group ?? after.group)) return []
     const handshakeFault = (server: string) =>
-      faultOf(server, name, createSecureContext({ ca: [] }))
+      probeTlsFault(server, name, createSecureContext({ ca: [] }))
     const faults = await Promise.all(
       backendsToProbe(pool).map(server => handshakeFault(server).catch(() => null)),
     )
@@ -89,7 +89,7 @@ export async function poolsWithoutTls(
 
 /** Returns the first few backends that are up, without unix sockets and SRV names. */
 function backendsToProbe(pool: Pool): string[] {
-  return upOf(pool)
+  return upAddresses(pool)
     .filter(address => !/^(?:unix|srv):\D/.test(address))
     .slice(0, PROBED_BACKENDS_MAX)
 }
@@ -98,7 +98,7 @@ function backendsToProbe(pool: Pool): string[] {
  * Returns the roots that verify a location's backends: the option `serverTls.ca`, or else the
  * host's roots. `write` is an object that identifies the write, and is only the key for the cache.
  */
-function rootsOf({ serverTls }: SpecLocation, write: object): SecureContext {
+function loadTrustedRoots({ serverTls }: SpecLocation, write: object): SecureContext {
   if (serverTls?.ca) return createSecureContext({ ca: serverTls.ca })
   const file = ROOT_FILES.find(existsSync)
   const roots =
@@ -112,7 +112,11 @@ function rootsOf({ serverTls }: SpecLocation, write: object): SecureContext {
  * trusted. Also returns null if the backend does not respond, because the health check reports
  * that.
  */
-async function faultOf(server: string, name: string, roots: SecureContext): Promise<Remark | null> {
+async function probeTlsFault(
+  server: string,
+  name: string,
+  roots: SecureContext,
+): Promise<Remark | null> {
   const trust = { servername: name, secureContext: roots, rejectUnauthorized: false }
   const socket = connect({ ...parseHostPort(server), ...trust }).on('error', () => {})
   try {

@@ -20,14 +20,20 @@ import {
   type DirectoryStates,
   type EveryGateway,
 } from '../../pools/feature.ts'
-import { fieldIn, observationOf, type SiteChange, siteChangesOf, siteNameOf } from './site-check.ts'
+import {
+  affectedSiteName,
+  fullFieldName,
+  remarkToObservation,
+  type SiteChange,
+  siteChangesOf,
+} from './site-check.ts'
 
 const DIRECTORY_UNUSABLE = 'DIRECTORY_UNUSABLE'
 /**
  * The maximum number of new directories that are checked in one request. It is half of the
  * gateways' limit, because each new directory is checked together with the directory it replaces.
  */
-const NEW_MAX = DIRECTORIES_MAX / 2
+const NEW_DIRECTORIES_MAX = DIRECTORIES_MAX / 2
 
 /** Any state of a directory in which it cannot serve files. */
 type Fault = Exclude<DirectoryState, 'filled'>
@@ -57,20 +63,20 @@ export function directoryGuard(gateways: Pick<EveryGateway, 'directories'>): Gua
     const inGroup = all.filter(directory => directory.group === group)
     const paths = inGroup.flatMap(({ path, replaced }) => [path, replaced?.directory ?? path])
     const states = await gateways.directories([...new Set(paths)], group)
-    return inGroup.flatMap(directory => observe(directory, states))
+    return inGroup.flatMap(directory => directoryObservations(directory, states))
   }
   return {
     // These are the default severities. The route for `site set` makes `DIRECTORY_LOST` a refusal.
     reasons: { [DIRECTORY_UNUSABLE]: 'inform', [DIRECTORY_LOST]: 'warn' },
-    concerns: change => siteNameOf(change) !== undefined,
+    concerns: change => affectedSiteName(change) !== undefined,
     check(changes, context) {
-      const all = [...siteChangesOf(changes, context, NEW_MAX)].flatMap(newDirectories)
+      const all = [...siteChangesOf(changes, context, NEW_DIRECTORIES_MAX)].flatMap(newDirectories)
       if (all.length === 0) return []
 
       // A site for a group needs its directories only on the gateways of that group. The findings
       // of an undo (`isRestoring`) are marked as accepted, so that an undo is never refused.
       const groups = new Set(all.map(({ group }) => group))
-      const found = [...groups].map(group => observeGroup(all.slice(0, NEW_MAX), group))
+      const found = [...groups].map(group => observeGroup(all.slice(0, NEW_DIRECTORIES_MAX), group))
       return Promise.all(found).then(lists =>
         lists.flat().map(observation => ({ ...observation, isAccepted: context.isRestoring })),
       )
@@ -92,7 +98,7 @@ function newDirectories({ name, before, after }: SiteChange): NewDirectory[] {
     const replaced = old.find(oldLocation => pathKey(oldLocation) === pathKey(location))
     const isUnchanged = replaced?.directory === path && before?.stored.group === group
     if (path === undefined) continue
-    const field = fieldIn(after, owner, 'directory')
+    const field = fullFieldName(after, owner, 'directory')
     // `owner` is the entry of `paths` that sets the directory, or undefined if the site itself sets
     // it. The first location is the site itself.
     const isInherited =
@@ -103,7 +109,7 @@ function newDirectories({ name, before, after }: SiteChange): NewDirectory[] {
 }
 
 /** Returns one finding for each kind of fault that some gateways report for the directory. */
-function observe(directory: NewDirectory, states: DirectoryStates): Observation[] {
+function directoryObservations(directory: NewDirectory, states: DirectoryStates): Observation[] {
   const { site, field, path, replaced } = directory
   const stateOn = (node: string, directoryPath = path) => states.get(node)?.get(directoryPath)
   const nodes = [...states.keys()]
@@ -126,9 +132,12 @@ function observe(directory: NewDirectory, states: DirectoryStates): Observation[
 
     const [what, remedy] = FAULTS[fault]
     const remark = { field, message: `${path} ${what} on ${namesText(failing)}`, remedy }
-    if (!losesFiles || isEmptyEverywhere) return [observationOf(DIRECTORY_UNUSABLE, site, remark)]
+    if (!losesFiles || isEmptyEverywhere)
+      return [remarkToObservation(DIRECTORY_UNUSABLE, site, remark)]
     // The user gets this text in place of the remark's message if the change is refused.
     const ifRefused = `${site} keeps what it serves now, because ${remark.message}`
-    return [{ ...observationOf(DIRECTORY_LOST, site, remark), ifRefused, override: '--force' }]
+    return [
+      { ...remarkToObservation(DIRECTORY_LOST, site, remark), ifRefused, override: '--force' },
+    ]
   })
 }

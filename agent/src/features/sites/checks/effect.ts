@@ -14,14 +14,14 @@ import type { SiteSpec } from '../../../model/sites/site.ts'
 import { inEachLocation, type Remark, type SiteCheck } from './site-check.ts'
 
 /** Something that the options in `fields` need in order to have an effect. */
-interface Need {
+interface Prerequisite {
   readonly fields: readonly string[]
   /** Completes "has no effect without …". */
   readonly what: string
   isMet(location: ResolvedLocation): boolean
 }
 
-const NEEDS: readonly Need[] = [
+const PREREQUISITES: readonly Prerequisite[] = [
   {
     fields: [
       ...['cache', 'requestHeaders', 'requestHeadersFrom', 'forwardedFor', 'interceptErrors'],
@@ -84,7 +84,7 @@ export const EFFECT_CHECK: SiteCheck = {
     const inheritors = locations.filter(location => mayInherit(location, entry))
     // A rewritten request continues in another location, where the option may have an effect.
     if (inheritors.some(({ rewrite }) => rewrite !== undefined)) return
-    for (const { fields, what, isMet } of NEEDS) {
+    for (const { fields, what, isMet } of PREREQUISITES) {
       // `valueAt` reads a field whose name may have dots, such as `serverTls.ca`.
       const given = fields.filter(field => isOn(valueAt(entry, field)))
       if (given.length === 0 || inheritors.some(isMet)) continue

@@ -15,13 +15,13 @@ import { covers, pathKey, type SpecLocation } from '../../../model/sites/parts.t
 import { fallbackOf, isHiddenName, isHiddenScript } from '../../../model/sites/scripts.ts'
 import {
   type CheckedSite,
-  fieldIn,
+  fullFieldName,
   inEachLocation,
   locationAt,
   type Remark,
+  resultOrTimeout,
   type SiteCheck,
   type SlowSiteCheck,
-  within,
 } from './site-check.ts'
 
 const SCRIPT_REMEDY =
@@ -43,13 +43,13 @@ const HIDDEN_FILE: SiteCheck = {
   *check(site) {
     for (const location of staticDirectoriesOf(site)) {
       const { fallback, exact, path, owner } = location
-      const field = fieldIn(site, owner, 'fallback')
+      const field = fullFieldName(site, owner, 'fallback')
       // `isHiddenScript` is true for a script whose source the location does not serve, and
       // `isHiddenName` for a dotfile. `fallbackOf` returns undefined if the fallback is such a
       // script.
       if (exact && isHiddenScript(path, location))
         yield {
-          field: fieldIn(site, location, 'path'),
+          field: fullFieldName(site, location, 'path'),
           message: `${pathKey(location)} is a script`,
           remedy: SCRIPT_REMEDY,
         }
@@ -174,7 +174,8 @@ export const INDEX_CHECK: SlowSiteCheck = {
     if (after === null) return []
     const fields = new Map<string, string>()
     for (const { directory = '', serveScripts, fallback, owner } of staticDirectoriesOf(after))
-      if (!serveScripts && !fallback) fields.set(directory, fieldIn(after, owner, 'directory'))
+      if (!serveScripts && !fallback)
+        fields.set(directory, fullFieldName(after, owner, 'directory'))
     if (fields.size === 0) return []
     const remarks = [...fields].map(([directory, field]) => checkIndex(directory, field))
     return Promise.all(remarks).then(all => all.flat())
@@ -198,5 +199,5 @@ async function exists(file: string): Promise<boolean> {
     () => true,
     () => false,
   )
-  return (await within(FILE_TIMEOUT_MS, isAccessible)) ?? false
+  return (await resultOrTimeout(FILE_TIMEOUT_MS, isAccessible)) ?? false
 }

@@ -8,9 +8,9 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import { locationsOf } from '../../../model/sites/parts.ts'
 import { parseHostPort } from '../../../os/sockets.ts'
-import { POOL, upOf } from '../../pools/feature.ts'
+import { POOL, upAddresses } from '../../pools/feature.ts'
 import { PROBE_MS_MAX } from '../first-probes.ts'
-import { type Remark, type SlowSiteCheck, within } from './site-check.ts'
+import { type Remark, resultOrTimeout, type SlowSiteCheck } from './site-check.ts'
 
 /** Time to wait for the greeting. An HTTP/1 backend stays silent. */
 const GREETING_MS = 200
@@ -31,10 +31,10 @@ export const GRPC_CHECK: SlowSiteCheck = {
       const pool = context.after(POOL, location.pool ?? '')
       if (pool?.site !== name || (location.protocol ?? 'http') !== 'http') continue
 
-      // The first new backend is probed, except for unix sockets and SRV names. `upOf` returns the
+      // The first new backend is probed, except for unix sockets and SRV names. `upAddresses` returns the
       // addresses of the backends that are not drained or disabled.
-      const oldBackends = upOf(context.before(POOL, location.pool ?? ''))
-      const backend = upOf(pool).find(
+      const oldBackends = upAddresses(context.before(POOL, location.pool ?? ''))
+      const backend = upAddresses(pool).find(
         address => !oldBackends.includes(address) && !/^(?:unix|srv):\D/.test(address),
       )
       if (backend === undefined) continue
@@ -62,7 +62,7 @@ async function greetsWithHttp2(backend: string): Promise<boolean> {
   try {
     await once(socket, 'connect', { signal: AbortSignal.timeout(PROBE_MS_MAX) })
     const greeting = once(socket, 'data').then(([bytes]) => bytes as Buffer)
-    const bytes = await within(GREETING_MS, greeting)
+    const bytes = await resultOrTimeout(GREETING_MS, greeting)
     return bytes?.toString('hex', 3, 9) === SETTINGS_HEAD
   } finally {
     socket.destroy()

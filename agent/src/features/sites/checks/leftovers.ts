@@ -9,7 +9,7 @@ import { namesText } from '../../../model/gateways/progress-text.ts'
 import type { SiteCertificates } from '../../../model/sites/certificate.ts'
 import { poolsOf } from '../../../model/sites/parts.ts'
 import { POOL } from '../../pools/feature.ts'
-import { userOfPool } from '../changes.ts'
+import { reasonToKeepPool } from '../changes.ts'
 import type { SlowSiteCheck } from './site-check.ts'
 
 export const POOL_KEPT = 'POOL_KEPT'
@@ -24,7 +24,7 @@ export const KEPT_POOL_CHECK: SlowSiteCheck = {
     // `keptBecause` is a text such as `the site x uses it`, or null if nothing needs the pool.
     return poolsOf(before?.stored ?? {})
       .filter(pool => !used.includes(pool) && context.after(POOL, pool)?.site === name)
-      .map(pool => ({ pool, keptBecause: userOfPool(pool, name, context.rules) }))
+      .map(pool => ({ pool, keptBecause: reasonToKeepPool(pool, name, context.rules) }))
       .filter(({ keptBecause }) => keptBecause !== null)
       .map(({ pool, keptBecause }) => ({ message: `the pool ${pool} stays: ${keptBecause}` }))
   },

@@ -5,7 +5,7 @@
  */
 import { lstat, opendir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { fieldIn, type Remark, type SlowSiteCheck, within } from './site-check.ts'
+import { fullFieldName, type Remark, resultOrTimeout, type SlowSiteCheck } from './site-check.ts'
 
 /** Timeout for file access, because the directory may be on a network share that hangs. */
 const FILE_TIMEOUT_MS = 3_000
@@ -24,7 +24,7 @@ export const LINK_CHECK: SlowSiteCheck = {
     // `after` is the changed site. `fields` maps each directory to the field that sets it, such as
     // `paths.0.directory`. `owner` is the entry of `paths` with that field, and not a file's owner.
     for (const { directory, followLinks, owner } of after.locations)
-      if (directory && !followLinks) fields.set(directory, fieldIn(after, owner, 'directory'))
+      if (directory && !followLinks) fields.set(directory, fullFieldName(after, owner, 'directory'))
     if (fields.size === 0) return []
     const remarks = [...fields].map(([directory, field]) => checkLinks(directory, field))
     return Promise.all(remarks).then(all => all.flat())
@@ -33,7 +33,7 @@ export const LINK_CHECK: SlowSiteCheck = {
 
 async function checkLinks(directory: string, field: string): Promise<Remark[]> {
   const search = foreignLinkIn(directory).catch(() => null)
-  const link = await within(FILE_TIMEOUT_MS, search)
+  const link = await resultOrTimeout(FILE_TIMEOUT_MS, search)
   if (!link) return []
   const message = `the link ${link} and its target have different owners, so nothing behind it is served`
   return [{ field, message, remedy: 'give both one owner, or add --follow-links' }]

@@ -25,13 +25,13 @@ const INI_SETTING =
 const REQUIRED_PARAMS = ['SCRIPT_FILENAME', 'REQUEST_METHOD']
 
 /** One site's use of a php-fpm address, with the parameters that it sends there. */
-interface Use {
+interface FpmUse {
   readonly site: string
   readonly group: string | undefined
   readonly params: SiteLocation['params']
 }
 
-type UsesByAddress = ReadonlyMap<string, readonly Use[]>
+type UsesByAddress = ReadonlyMap<string, readonly FpmUse[]>
 
 /** Caches the result of `fpmUsesByAddress`, which every changed site of one request needs. */
 const usesByContext = new WeakMap<GuardContext, UsesByAddress>()
@@ -49,7 +49,7 @@ const SHARED_SETTINGS: SiteCheck = {
       const addresses =
         php?.map(word => word.replace(/\*\d+$/, '')) ?? addressesOf(location, context)
       const use = { site: name, group: stored.group, params: location.params }
-      const remark = addresses.map(address => leakAt(address, use, context)).find(Boolean)
+      const remark = addresses.map(address => findSettingLeak(address, use, context)).find(Boolean)
       if (remark) yield { ...remark, field: prefix + (remark.field ?? (php ? 'php' : 'pool')) }
     }
   },
@@ -59,10 +59,10 @@ const SHARED_SETTINGS: SiteCheck = {
  * Returns a remark about the first setting that leaks between this site and another site through
  * the php-fpm at `address`.
  */
-function leakAt(address: string, use: Use, context: GuardContext): Remark | undefined {
+function findSettingLeak(address: string, use: FpmUse, context: GuardContext): Remark | undefined {
   const remedy =
     'give each site a php-fpm pool with its own address, or put the settings into a .user.ini file'
-  for (const other of usesOf(context).get(address) ?? []) {
+  for (const other of fpmUsesByAddress(context).get(address) ?? []) {
     const areOnOtherGateways = use.group && other.group && use.group !== other.group
     const param = INI_PARAMS.find(
       name => (use.params?.[name] ?? '') !== (other.params?.[name] ?? ''),
@@ -80,10 +80,10 @@ function leakAt(address: string, use: Use, context: GuardContext): Remark | unde
  * them are listed, to keep the lists short. Two are needed, because one may be the site that is
  * being checked.
  */
-function usesOf(context: GuardContext): UsesByAddress {
+function fpmUsesByAddress(context: GuardContext): UsesByAddress {
   const known = usesByContext.get(context)
   if (known) return known
-  const uses = new Map<string, Use[]>()
+  const uses = new Map<string, FpmUse[]>()
   const listed = new Map<string, Set<string>>()
   for (const [site, rule] of context.rules.all(SITE)) {
     const { group } = rule

@@ -13,7 +13,7 @@ import { barePath, covers, pathKey, type SpecLocation } from '../../../model/sit
 import { prefixTestOf } from '../../../model/sites/patterns.ts'
 import { rewritesTo } from '../../../model/sites/rewritten-limits.ts'
 import { SITE } from '../kind.ts'
-import { fieldIn, inEachLocation, type SiteCheck } from './site-check.ts'
+import { fullFieldName, inEachLocation, type SiteCheck } from './site-check.ts'
 
 /** Browsers give up after about this many redirects. */
 const REDIRECTS_MAX = 20
@@ -39,7 +39,7 @@ const BYPASSED_LIMIT: SiteCheck = {
       for (const entry of rewritesTo(path, paths).uncounted) {
         if (limited.some(other => covers({ path: other }, barePath(entry)))) continue
         yield {
-          field: fieldIn(site, entry, 'rewrite'),
+          field: fullFieldName(site, entry, 'rewrite'),
           message: `${pathKey(entry)} can be rewritten to ${path}, whose limit does not count such requests`,
           remedy: 'also limit the path that visitors send, or use a redirect',
         }

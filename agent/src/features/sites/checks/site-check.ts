@@ -16,12 +16,12 @@
  */
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises'
 import {
+  findingSubject,
   type Guard,
   type GuardContext,
   type GuardResult,
   type Observation,
   type RuleDiff,
-  subjectOf,
 } from '../../../changes/guards/guard.ts'
 import type { Work } from '../../../lib/work.ts'
 import {
@@ -38,7 +38,7 @@ import {
 } from '../../../model/sites/parts.ts'
 import type { Site, SiteSpec } from '../../../model/sites/site.ts'
 import { POOL, type Pool } from '../../pools/feature.ts'
-import { specWith } from '../changes.ts'
+import { siteToSpec } from '../changes.ts'
 import { SITE } from '../kind.ts'
 
 /** Maximum number of sites that the slow checks examine in one request. */
@@ -113,7 +113,7 @@ export function inEachLocation(
  * Returns a field's full name, such as `paths.0.directory`. `entry` selects one of the site's
  * paths. Without it, the field belongs to the site itself.
  */
-export function fieldIn(
+export function fullFieldName(
   { stored }: CheckedSite,
   entry: Selector | undefined,
   field: string,
@@ -132,7 +132,7 @@ export function locationAt({ locations }: CheckedSite, path: string): ResolvedLo
 }
 
 /** Returns the path of a URL that leads to this site, or null if it leads elsewhere. */
-export function ownPathOf({ name, spec }: CheckedSite, url: string): string | null {
+export function pathIfSameSite({ name, spec }: CheckedSite, url: string): string | null {
   const parsed = URL.parse(url, 'https://own.invalid')
   const isOwn =
     parsed?.port === '' && ['own.invalid', ...namesOf(name, spec)].includes(parsed.hostname)
@@ -143,7 +143,10 @@ export function ownPathOf({ name, spec }: CheckedSite, url: string): string | nu
  * Resolves to the result, or to undefined after `ms`. If the agent was busy, both the timer and the
  * result may be due. The timeout waits one more turn of the event loop, so that the result wins.
  */
-export function within<Result>(ms: number, result: Promise<Result>): Promise<Result | undefined> {
+export function resultOrTimeout<Result>(
+  ms: number,
+  result: Promise<Result>,
+): Promise<Result | undefined> {
   const late = pause(ms, undefined, { ref: false }).then(() => nextTurn(undefined))
   return Promise.race([result, late])
 }
@@ -155,12 +158,12 @@ export function within<Result>(ms: number, result: Promise<Result>): Promise<Res
 export function siteGuard(checks: readonly SiteCheck[]): Guard {
   return {
     reasons: Object.fromEntries(checks.map(({ reason, severity }) => [reason, severity])),
-    concerns: change => siteNameOf(change) !== undefined,
+    concerns: change => affectedSiteName(change) !== undefined,
     *check(changes, context): Work<Observation[]> {
       const found: Observation[] = []
       for (const change of siteChangesOf(changes, context)) {
         for (const check of checks) {
-          found.push(...observe(check, change, context))
+          found.push(...runSiteCheck(check, change, context))
           // The yielded number tells the caller how much work was done, so that it can decide to
           // pause.
           yield change.after?.locations.length ?? 1
@@ -178,12 +181,12 @@ export function siteGuard(checks: readonly SiteCheck[]): Guard {
 export function slowSiteGuard({ reason, severity, check }: SlowSiteCheck): Guard {
   return {
     reasons: { [reason]: severity },
-    concerns: change => siteNameOf(change) !== undefined,
+    concerns: change => affectedSiteName(change) !== undefined,
     *check(changes, context): Work<GuardResult> {
       const results: GuardResult[] = []
       for (const change of siteChangesOf(changes, context, SLOW_SITES_MAX)) {
         const observationsOf = (remarks: Remark[]): Observation[] =>
-          remarks.map(remark => observationOf(reason, change.name, remark))
+          remarks.map(remark => remarkToObservation(reason, change.name, remark))
         const remarks = check(change, context)
         const result = Array.isArray(remarks)
           ? observationsOf(remarks)
@@ -204,7 +207,7 @@ export function slowSiteGuard({ reason, severity, check }: SlowSiteCheck): Guard
  * Runs one check on a changed site. A remark is marked as accepted if the stored version gets it
  * too, or if the change is an undo. An accepted remark never refuses the change.
  */
-function observe(
+function runSiteCheck(
   { reason, check, isReportedOnce }: SiteCheck,
   { name, before, after }: SiteChange,
   context: GuardContext,
@@ -220,17 +223,17 @@ function observe(
   return remarks
     .filter(({ message }) => !(isReportedOnce && known.has(message)))
     .map(remark => ({
-      ...observationOf(reason, name, remark),
+      ...remarkToObservation(reason, name, remark),
       isAccepted: context.isRestoring || known.has(remark.message),
     }))
 }
 
-export function observationOf(reason: string, name: string, remark: Remark): Observation {
-  return { reason, subjects: [subjectOf({ kind: SITE.name, id: name })], ...remark }
+export function remarkToObservation(reason: string, name: string, remark: Remark): Observation {
+  return { reason, subjects: [findingSubject({ kind: SITE.name, id: name })], ...remark }
 }
 
 /** Returns the site that a changed rule belongs to: the site itself, or the owner of a pool. */
-export function siteNameOf({ kind, id, after }: RuleDiff): string | undefined {
+export function affectedSiteName({ kind, id, after }: RuleDiff): string | undefined {
   if (kind === SITE.name) return id
   return kind === POOL.name ? (after as Pool | null)?.site : undefined
 }
@@ -244,7 +247,7 @@ export function* siteChangesOf(
   context: GuardContext,
   countMax = Infinity,
 ): Generator<SiteChange> {
-  const names = new Set(changes.map(siteNameOf).filter(name => name !== undefined))
+  const names = new Set(changes.map(affectedSiteName).filter(name => name !== undefined))
   const written = new Set(changes.filter(({ kind }) => kind === SITE.name).map(({ id }) => id))
   for (const name of [...names].slice(0, countMax)) {
     const before = checkedSite(name, context.before)
@@ -258,6 +261,6 @@ export function* siteChangesOf(
 function checkedSite(name: string, ruleOf: GuardContext['after']): CheckedSite | null {
   const stored = ruleOf(SITE, name)
   if (stored === undefined) return null
-  const spec = specWith(name, stored, pool => ruleOf(POOL, pool))
+  const spec = siteToSpec(name, stored, pool => ruleOf(POOL, pool))
   return { name, spec, stored, locations: resolveLocations(stored) }
 }

@@ -16,12 +16,12 @@ import {
 } from '../../../model/sites/streams.ts'
 import type { EveryGateway } from '../../pools/feature.ts'
 import { SITE } from '../kind.ts'
-import { observationOf } from './site-check.ts'
+import { remarkToObservation } from './site-check.ts'
 
 const PORT_UNAVAILABLE = 'PORT_UNAVAILABLE'
 
 /** The responses of the gateways, by node name. */
-type ChancesByNode = ReadonlyMap<string, StreamChances>
+type StreamSupportByNode = ReadonlyMap<string, StreamChances>
 
 export function streamPortGuard(gateways: Pick<EveryGateway, 'streamChances'>): Guard {
   return {
@@ -37,7 +37,7 @@ export function streamPortGuard(gateways: Pick<EveryGateway, 'streamChances'>): 
         return changes
           .filter(({ after }) => after?.group === group)
           .flatMap(({ id, before, after }) =>
-            newPorts(before, after).flatMap(port => observe(id, port, chancesByNode)),
+            newPorts(before, after).flatMap(port => portObservations(id, port, chancesByNode)),
           )
       })
       return Promise.all(found).then(lists => lists.flat())
@@ -60,7 +60,11 @@ function newPorts(before: Site | null, after: Site | null): StreamPort[] {
  * Returns one finding for each reason why the port cannot be opened. Each finding names the
  * affected gateways.
  */
-function observe(id: string, port: StreamPort, chancesByNode: ChancesByNode): Observation[] {
+function portObservations(
+  id: string,
+  port: StreamPort,
+  chancesByNode: StreamSupportByNode,
+): Observation[] {
   const nodesByFault = new Map<string, string[]>()
 
   // Gateways with the same `network` run on one host, and compete for its ports.
@@ -81,7 +85,7 @@ function observe(id: string, port: StreamPort, chancesByNode: ChancesByNode): Ob
   }
 
   return Array.from(nodesByFault, ([fault, nodes]) =>
-    observationOf(PORT_UNAVAILABLE, id, {
+    remarkToObservation(PORT_UNAVAILABLE, id, {
       field: port.transport,
       message: `on ${namesText(nodes)}: ${fault}`,
     }),

@@ -7,16 +7,16 @@ import type { SpecLocation } from '../../../model/sites/parts.ts'
 import { inEachLocation, type SiteCheck } from './site-check.ts'
 
 /** The prefixes of nginx's variables, such as `http` in `$http_host`. */
-const FAMILIES =
+const VARIABLE_PREFIXES =
   'http|upstream|ssl|arg|cookie|remote|request|server|proxy|fastcgi|document|realpath|content|time|sent_http|geoip2?'
 /** The variables of nginx that have no such prefix. */
 const NAMES = 'host|hostname|https|scheme|uri|args|is_args|query_string|connection_upgrade|msec'
-const VARIABLE = new RegExp(String.raw`\$\{?((?:${FAMILIES})_\w+|${NAMES})\b`)
+const VARIABLE = new RegExp(String.raw`\$\{?((?:${VARIABLE_PREFIXES})_\w+|${NAMES})\b`)
 
 /** One text of a location: its field, its name in the message, its value, and the advice. */
 type Text = readonly [field: string, subject: string, text: string | undefined, remedy: string]
 
-const LITERAL = 'write the value itself'
+const USE_LITERAL_REMEDY = 'write the value itself'
 
 export const VARIABLE_CHECK: SiteCheck = {
   reason: 'NGINX_VARIABLE',
@@ -50,10 +50,10 @@ function textsOf(location: SpecLocation): Text[] {
   const { service } = location.access ?? {}
   return [
     ['redirect', 'the redirect', location.redirect, 'keepPath (--keep-path) appends the path'],
-    ['directory', 'the directory', location.directory, LITERAL],
-    ['phpRoot', 'the directory for php-fpm', location.phpRoot, LITERAL],
-    ['fallback', 'the fallback', location.fallback, LITERAL],
-    ['respond.body', 'the body', location.respond?.body, LITERAL],
+    ['directory', 'the directory', location.directory, USE_LITERAL_REMEDY],
+    ['phpRoot', 'the directory for php-fpm', location.phpRoot, USE_LITERAL_REMEDY],
+    ['fallback', 'the fallback', location.fallback, USE_LITERAL_REMEDY],
+    ['respond.body', 'the body', location.respond?.body, USE_LITERAL_REMEDY],
     ['access.service.url', 'the URL', service?.url, 'the service gets the URL in X-Original-URL'],
     ['access.service.signIn', 'the URL', service?.signIn, 'the URL of the request is appended'],
     ...entries('headers', 'the header', 'headersFrom (--header-from) offers values of the request'),
@@ -67,7 +67,7 @@ function textsOf(location: SpecLocation): Text[] {
       'the parameter',
       'remove it: the standard parameters, such as SCRIPT_FILENAME, are set automatically',
     ),
-    ...entries('errorPages', 'the error page for', LITERAL),
+    ...entries('errorPages', 'the error page for', USE_LITERAL_REMEDY),
     ...entries(
       'rewriteLocation',
       'the replacement of',

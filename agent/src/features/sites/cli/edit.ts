@@ -35,7 +35,7 @@ import {
 import { hasMatcher, pathKey, schemeOf } from '../../../model/sites/parts.ts'
 import { PATH, type SiteSpec } from '../../../model/sites/site.ts'
 import { isStream } from '../../../model/sites/streams.ts'
-import type { Step } from './options.ts'
+import type { FlagStep } from './options.ts'
 
 type Fields = Record<string, unknown>
 type Path = Fields & { path: string; exact?: boolean; suffixes?: string[]; pattern?: string }
@@ -79,9 +79,9 @@ const TARGET_FIELDS: readonly (readonly [field: string, targets: readonly string
 export function editSpec(
   before: SiteSpec,
   aliases: readonly string[],
-  steps: readonly Step[],
+  steps: readonly FlagStep[],
 ): object {
-  const edit = new Edit(structuredClone(before) as Draft)
+  const edit = new SpecEditor(structuredClone(before) as Draft)
   for (const [name, value] of withJoinedSuffixes(steps)) edit.apply(name, value)
   return { ...edit.finish(), ...(aliases.length > 0 && { aliases }) }
 }
@@ -89,8 +89,8 @@ export function editSpec(
 /**
  * Joins consecutive values of `--suffix` into one step, because they select one entry of `paths`.
  */
-function withJoinedSuffixes(steps: readonly Step[]): Step[] {
-  const joined: Step[] = []
+function withJoinedSuffixes(steps: readonly FlagStep[]): FlagStep[] {
+  const joined: FlagStep[] = []
   for (const [name, value] of steps) {
     const earlier = name === 'suffix' && joined.at(-1)?.[0] === name ? joined.pop() : undefined
     joined.push([name, earlier ? `${earlier[1]},${value}` : value])
@@ -98,7 +98,7 @@ function withJoinedSuffixes(steps: readonly Step[]): Step[] {
   return joined
 }
 
-class Edit {
+class SpecEditor {
   readonly #site: Draft
   /** The path to which the options currently apply, or null for the whole site. */
   #selectedPath: Path | null = null
@@ -124,11 +124,12 @@ class Edit {
       pattern: () => this.#enterMatcher({ pattern: value }),
       'remove-path': () => this.#removePath(value),
       unset: () => this.#unset(value),
-      public: () => put(this.#location(), 'access', this.#selectedPath ? {} : undefined),
-      on: () => put(this.#site, 'off', undefined),
+      public: () =>
+        setOrRemoveField(this.#location(), 'access', this.#selectedPath ? {} : undefined),
+      on: () => setOrRemoveField(this.#site, 'off', undefined),
       limit: () => this.#setLimit(value),
-      burst: () => put(this.#lastLimit(name), name, numberOf(value)),
-      by: () => put(this.#lastLimit(name), name, value),
+      burst: () => setOrRemoveField(this.#lastLimit(name), name, toNumberIfDigits(value)),
+      by: () => setOrRemoveField(this.#lastLimit(name), name, value),
       user: () => this.#setUser('users', value),
       password: () => this.#setUser('passwords', value),
     }
@@ -146,7 +147,8 @@ class Edit {
     for (const location of this.#withoutTarget) {
       const isOrphan = ([, targets]: (typeof TARGET_FIELDS)[number]): boolean =>
         targets.every(target => location[target] === undefined)
-      for (const [field] of TARGET_FIELDS.filter(isOrphan)) put(location, field, undefined)
+      for (const [field] of TARGET_FIELDS.filter(isOrphan))
+        setOrRemoveField(location, field, undefined)
     }
 
     // An entry of `paths` without any option is dropped. `--path /login --limit 5/m` leaves such an
@@ -154,13 +156,17 @@ class Edit {
     const paths = site.paths?.filter(path =>
       Object.keys(path).some(key => !SELECTORS.includes(key)),
     )
-    put(site, 'paths', paths?.length ? paths : undefined)
-    put(site, 'limits', site.limits?.length ? site.limits : undefined)
+    setOrRemoveField(site, 'paths', paths?.length ? paths : undefined)
+    setOrRemoveField(site, 'limits', site.limits?.length ? site.limits : undefined)
 
     const { on = false, ...rest } = (valueAt(site, 'maintenance') ?? {}) as Fields & {
       on?: boolean
     }
-    put(site, 'maintenance', on || Object.keys(rest).length > 0 ? { on, ...rest } : undefined)
+    setOrRemoveField(
+      site,
+      'maintenance',
+      on || Object.keys(rest).length > 0 ? { on, ...rest } : undefined,
+    )
 
     // `--tls auto` removes the field `tls`, because `auto` is the default for HTTP sites. The
     // default for a TCP site is no TLS, so there `auto` must be stored.
@@ -200,7 +206,7 @@ class Edit {
 
   /** Applies `--path` or `--exact-path`. */
   #enterPath(text: string, exact: boolean): void {
-    const path = { path: pathOf(text), ...(exact && { exact }) }
+    const path = { path: parsePathArgument(text), ...(exact && { exact }) }
     if (!exact) path.path = pathKey(path)
     this.#select(path)
   }
@@ -245,8 +251,8 @@ class Edit {
     const value = valueAfter(name, field, text, { earlier: valueAt(holder, path), isFirst })
     // `clears` names the other fields that this value makes useless.
     const cleared = value === undefined ? [] : (option.clears?.(value) ?? [])
-    for (const other of cleared) put(holder, other, undefined)
-    put(holder, path, value)
+    for (const other of cleared) setOrRemoveField(holder, other, undefined)
+    setOrRemoveField(holder, path, value)
     if (name === 'tls') this.#wantsAutoTls = value === undefined
   }
 
@@ -275,10 +281,11 @@ class Edit {
       const stays = [...withOwnFields(target, location), ...partners].some(keptTarget =>
         targets.includes(keptTarget),
       )
-      if (!stays) put(location, field, undefined)
+      if (!stays) setOrRemoveField(location, field, undefined)
       // An earlier flag of this command may have removed a field that a partner needs. The field is
       // then restored.
-      else if (partners.length > 0) put(location, field, location[field] ?? former[field])
+      else if (partners.length > 0)
+        setOrRemoveField(location, field, location[field] ?? former[field])
     }
   }
 
@@ -289,9 +296,9 @@ class Edit {
   #followScheme(server: string): void {
     const scheme = schemeOf(server)
     if (scheme === undefined || this.#timesOf('protocol') > 0) return
-    put(this.#location(), 'protocol', undefined)
+    setOrRemoveField(this.#location(), 'protocol', undefined)
     // The schemes with TLS end in `s`. Any other scheme makes the backends' TLS settings useless.
-    if (!scheme.endsWith('s')) put(this.#location(), 'serverTls', undefined)
+    if (!scheme.endsWith('s')) setOrRemoveField(this.#location(), 'serverTls', undefined)
   }
 
   /** Applies `--unset NAME`, or `--unset NAME:KEY` for one entry of a map such as `header`. */
@@ -299,7 +306,8 @@ class Edit {
     const [, given = '', key] = /^(?:--)?([^:]*)(?::(.*))?$/s.exec(text) ?? []
     const name = SYNONYMS.get(given) ?? given
     if (name === 'limit') this.#setLimit('off')
-    else if (name === 'burst' || name === 'by') put(this.#lastLimit(name), name, undefined)
+    else if (name === 'burst' || name === 'by')
+      setOrRemoveField(this.#lastLimit(name), name, undefined)
     else this.#unsetField(name, key)
   }
 
@@ -315,7 +323,7 @@ class Edit {
     const holder = this.#objectFor((field?.top ?? OPTIONS.get(path))?.scope)
     if (key !== undefined) {
       if (field?.option.type.kind !== 'map') throw keyNotAllowedError(name, key)
-      put(holder, field.path, entriesWithout(valueAt(holder, field.path), field, key))
+      setOrRemoveField(holder, field.path, entriesWithout(valueAt(holder, field.path), field, key))
       return
     }
 
@@ -325,18 +333,18 @@ class Edit {
       const exclusiveFields = TARGET_FIELDS.filter(([, targets]) =>
         targets.every(target => target === path),
       )
-      for (const [exclusive] of exclusiveFields) put(holder, exclusive, undefined)
+      for (const [exclusive] of exclusiveFields) setOrRemoveField(holder, exclusive, undefined)
       this.#withoutTarget.add(holder)
     }
-    put(holder, path, undefined)
-    put(this.#former.get(holder) ?? {}, path, undefined)
+    setOrRemoveField(holder, path, undefined)
+    setOrRemoveField(this.#former.get(holder) ?? {}, path, undefined)
   }
 
   /** Adds a user from the text `NAME:SECRET`. `users` holds hashes, and `passwords` clear text. */
   #setUser(list: 'users' | 'passwords', line: string): void {
     const [user = '', ...secret] = line.split(':')
     const known = valueAt(this.#location(), `access.${list}`) as object | undefined
-    put(this.#location(), `access.${list}`, { ...known, [user]: secret.join(':') })
+    setOrRemoveField(this.#location(), `access.${list}`, { ...known, [user]: secret.join(':') })
   }
 
   /** Returns the rate limits of the current location. */
@@ -364,7 +372,7 @@ class Edit {
     }
     const rate = readRate(text)
     const known = locationLimits[this.#countUse('limit')]
-    if (known) put(known, 'rate', rate)
+    if (known) setOrRemoveField(known, 'rate', rate)
     else
       this.#site.limits = [
         ...all,
@@ -389,17 +397,17 @@ class Edit {
  */
 function keysNamedBy(text: string): string[] {
   if (/^[*~]/.test(text)) return [text]
-  const path = pathOf(text.replace(/^=/, ''))
+  const path = parsePathArgument(text.replace(/^=/, ''))
   return [...(text.startsWith('=') ? [] : [pathKey({ path })]), `=${path}`]
 }
 
-function pathOf(text: string): string {
+function parsePathArgument(text: string): string {
   const { data, error } = PATH.safeParse(text)
   if (data === undefined) throw usageError(`the path ${text} ${error?.issues[0]?.message}`)
   return data
 }
 
-function numberOf(text: string): number | string {
+function toNumberIfDigits(text: string): number | string {
   return /^\d{1,15}$/.test(text) ? Number(text) : text
 }
 
@@ -477,7 +485,7 @@ function fieldToUnset({ path, option }: ValueField): string {
  * Sets a field. Undefined removes the field, and each enclosing object that becomes empty.
  * @param field a path with dots
  */
-function put(object: Fields, field: string, value: unknown): void {
+function setOrRemoveField(object: Fields, field: string, value: unknown): void {
   const [name = '', ...rest] = field.split('.')
   if (rest.length === 0) {
     if (value === undefined) delete object[name]
@@ -486,6 +494,6 @@ function put(object: Fields, field: string, value: unknown): void {
   }
   if (value === undefined && valueAt(object, field) === undefined) return
   const inner = { ...(object[name] as Fields | undefined) }
-  put(inner, rest.join('.'), value)
-  put(object, name, Object.keys(inner).length > 0 ? inner : undefined)
+  setOrRemoveField(inner, rest.join('.'), value)
+  setOrRemoveField(object, name, Object.keys(inner).length > 0 ? inner : undefined)
 }

@@ -36,9 +36,10 @@ const QUOTED = /^(?:to|php|backup)\b/
  * Returns the flags for a field, or an empty string if the field has none.
  * @param withValue also show the field's value, if it is short
  */
-export function flagsOf(fullField: string, spec: object, withValue: boolean): string {
+export function flagTextForField(fullField: string, spec: object, withValue: boolean): string {
   // `paths.0.to.1` is split into the `listEntry` `paths.0` and the `field` `to.1`.
-  const [, listEntry = '', field = ''] = /^(?:((?:paths|limits)\.\d+)\.)?(.*)$/s.exec(fullField) ?? []
+  const [, listEntry = '', field = ''] =
+    /^(?:((?:paths|limits)\.\d+)\.)?(.*)$/s.exec(fullField) ?? []
   const words = listEntry === '' ? [] : selectorWords(valueAt(spec, listEntry) ?? {}, field)
 
   // First looks for the flag of the field itself, or of an option that contains the field. An

@@ -10,35 +10,38 @@ import { parseLifetime } from '../../../changes/cli/kind-commands.ts'
 import { failure, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { FLAGS } from '../../../model/sites/options/table.ts'
-import type { Step } from './options.ts'
+import type { FlagStep } from './options.ts'
 
 /**
  * Returns the steps with all files and passwords read. `--user NAME` becomes the step `password`
  * with the value `NAME:PASSWORD`.
  */
-export async function readInputs(context: Context, steps: readonly Step[]): Promise<Step[]> {
+export async function readInputs(
+  context: Context,
+  steps: readonly FlagStep[],
+): Promise<FlagStep[]> {
   const usersWithoutHash = steps.flatMap(([name, user]) =>
     name === 'user' && !user.includes(':') ? user : [],
   )
   const passwords = await readPasswords(context, [...new Set(usersWithoutHash)])
-  const read: Step[] = []
-  for (const step of steps) read.push(...(await stepsOf(context, step, passwords)))
+  const read: FlagStep[] = []
+  for (const step of steps) read.push(...(await resolveStepInput(context, step, passwords)))
   return read
 }
 
-async function stepsOf(
+async function resolveStepInput(
   context: Context,
-  step: Step,
+  step: FlagStep,
   passwords: ReadonlyMap<string, string>,
-): Promise<Step[]> {
+): Promise<FlagStep[]> {
   const [name, value] = step
   if (FLAGS.get(name)?.option.type.namesFile?.(value))
-    return readInput(context, value, (text): Step[] => [[name, text]])
+    return readInput(context, value, (text): FlagStep[] => [[name, text]])
   switch (name) {
     case 'for':
       return [['until', new Date(Date.now() + lifetimeOf(value)).toISOString()]]
     case 'htpasswd':
-      return readInput(context, value, usersIn)
+      return readInput(context, value, htpasswdToSteps)
     case 'user':
       if (passwords.has(value)) return [['password', `${value}:${passwords.get(value)}`]]
       // `NAME:HASH` is allowed on the command line, but `NAME:PASSWORD` is not.
@@ -60,8 +63,8 @@ function lifetimeOf(text: string): number {
 }
 
 /** Converts an htpasswd file into steps that replace all users. */
-function usersIn(text: string): Step[] {
-  const users = text.split('\n').flatMap((line, index): Step[] => {
+function htpasswdToSteps(text: string): FlagStep[] {
+  const users = text.split('\n').flatMap((line, index): FlagStep[] => {
     if (/^\s*(?:#|$)/.test(line)) return []
     // A third field is a comment.
     const [user, hash] = line.trim().split(':')

@@ -14,7 +14,7 @@ import type { Flag } from '../../../model/sites/options/option.ts'
 import { FIELDS, type Field } from '../../../model/sites/options/table.ts'
 
 /** One flag with one of its values. The value of a switch is `on` or `off`. */
-export type Step = readonly [name: string, value: string]
+export type FlagStep = readonly [name: string, value: string]
 
 const SWITCH = '[on|off]'
 
@@ -82,8 +82,8 @@ function flagsOf({ option }: Field): Flag[] {
  * @returns a function that returns the flags that the user has typed, in their order. Each call
  * empties that list.
  */
-export function withSiteOptions(command: Command): () => Step[] {
-  const steps: Step[] = []
+export function addSiteFlags(command: Command): () => FlagStep[] {
+  const steps: FlagStep[] = []
   const add = (option: Option): void => {
     const name = option.name().replace(/^no-/, '')
     command.addOption(option).on(`option:${option.name()}`, (value?: string | null) => {

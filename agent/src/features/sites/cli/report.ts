@@ -30,7 +30,7 @@ interface PartOptions {
  *     backends     2 of 2 healthy (pool shop.example)
  *     gateways     2 of 3 serve it; not node3
  */
-export function partLines(site: SiteStatus, options: PartOptions = {}): string[] {
+export function siteStatusLines(site: SiteStatus, options: PartOptions = {}): string[] {
   const { pools, certificate, gateways } = site
   const { isPreview = false, isBeforeProblems = false } = options
   const withCauses = !isBeforeProblems || site.problems.length === 0

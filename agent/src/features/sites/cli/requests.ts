@@ -17,16 +17,16 @@ import { adviceOf, type Finding, GUARD_REFUSED } from '../../../model/rules/guar
 import { SITES_PATH, type SiteChanged, type SiteInfo } from '../../../model/sites/api-types.ts'
 import { siteName } from '../../../model/sites/site.ts'
 import { strictRefusal } from '../../../platform/strict.ts'
-import { flagsOf } from './flag-names.ts'
+import { flagTextForField } from './flag-names.ts'
 
 /**
  * A write gets this much extra timeout, because the leader probes backends and waits for the
  * gateways before it responds.
  */
-const WRITE_MS = 10_000
+const WRITE_EXTRA_TIMEOUT_MS = 10_000
 
 /** The leader has refused a change because its new backends do not respond. */
-export class SilentBackends extends CommandError {
+export class UnresponsiveBackendsError extends CommandError {
   /** Which backends do not respond, and why. */
   readonly finding: string
 
@@ -45,7 +45,7 @@ export function parseName(text: string): string {
   return data
 }
 
-function pathOf(name: string): string {
+function siteApiPath(name: string): string {
   return `${SITES_PATH}/${encodeURIComponent(name)}`
 }
 
@@ -58,7 +58,7 @@ export async function readSite(
   name: string,
   query = '',
 ): Promise<SiteInfo | null> {
-  return client.get<SiteInfo>(pathOf(name) + query).catch((error: unknown) => {
+  return client.get<SiteInfo>(siteApiPath(name) + query).catch((error: unknown) => {
     if (!(error instanceof CommandError) || error.status !== 404) throw error
     if (error.code === 'NO_SITE') return null
     throw failure(TOO_OLD_FOR.gatewayCommand)
@@ -77,15 +77,22 @@ export async function writeSite(
 ): Promise<SiteChanged> {
   const { client, preview } = context
   // `context.checks.pathOf` adds the user's choice of strict mode to the URL.
-  const request = jsonRequest(body.spec ? 'PUT' : 'DELETE', context.checks.pathOf(pathOf(name)), {
-    ...body,
-    preview,
-  })
+  const request = jsonRequest(
+    body.spec ? 'PUT' : 'DELETE',
+    context.checks.pathOf(siteApiPath(name)),
+    {
+      ...body,
+      preview,
+    },
+  )
 
   // A preview is a PUT or DELETE too, because the leader runs the same checks as for a write.
   // `mayWrite` lets the client send such a request during a preview. `repeatable` lets it send the
   // request again if the response is lost.
-  const slowClient = client.with({ mayWrite: true, timeoutMs: client.timeoutMs + WRITE_MS })
+  const slowClient = client.with({
+    mayWrite: true,
+    timeoutMs: client.timeoutMs + WRITE_EXTRA_TIMEOUT_MS,
+  })
   const answer = await slowClient.send({ ...request, repeatable: true })
   if (answer.status === 200) {
     const changed = parseBody<SiteChanged>(answer)
@@ -100,7 +107,7 @@ export async function writeSite(
   const error = await explainedError(context, answerError(answer), () =>
     newPartsOfSpec(context.ruleKinds, body.spec),
   )
-  if (error.code === 'SERVERS_SILENT') throw new SilentBackends(error, answer)
+  if (error.code === 'SERVERS_SILENT') throw new UnresponsiveBackendsError(error, answer)
   const lines = refusalLines(error.code, answer, body.spec ?? {})
   if (lines === null) throw error
   throw new CommandError(EXIT.failed, lines.join('\n'), { status: answer.status, code: error.code })
@@ -114,7 +121,7 @@ function refusalLines(code: string | null, answer: Answer, spec: object): string
   if (code === 'BAD_SITE') {
     const { errors } = parseBody<{ errors: FieldError[] }>(answer)
     return errors.map(({ field, message }) =>
-      [flagsOf(field, spec, true), message].filter(Boolean).join(': '),
+      [flagTextForField(field, spec, true), message].filter(Boolean).join(': '),
     )
   }
   if (code !== GUARD_REFUSED) return null
@@ -138,6 +145,6 @@ export function warningLines({ findings, warnings, site }: SiteChanged): readonl
 
 function findingLine(finding: Finding, spec: object): string {
   const { field } = finding
-  const flags = field === undefined ? '' : flagsOf(field, spec, false)
+  const flags = field === undefined ? '' : flagTextForField(field, spec, false)
   return flags === '' ? adviceOf(finding) : `${adviceOf(finding)} [${flags}]`
 }

@@ -19,9 +19,15 @@ import { locationsOf } from '../../../model/sites/parts.ts'
 import type { SiteSpec } from '../../../model/sites/site.ts'
 import { editSpec } from './edit.ts'
 import { readInputs } from './inputs.ts'
-import { type Step, withSiteOptions } from './options.ts'
-import { partLines } from './report.ts'
-import { parseName, readSite, SilentBackends, warningLines, writeSite } from './requests.ts'
+import { addSiteFlags, type FlagStep } from './options.ts'
+import { siteStatusLines } from './report.ts'
+import {
+  parseName,
+  readSite,
+  UnresponsiveBackendsError,
+  warningLines,
+  writeSite,
+} from './requests.ts'
 import { awaitGateways, awaitSites, requireActive } from './wait.ts'
 
 interface Options extends YesOption {
@@ -37,9 +43,9 @@ interface SiteEdit {
   readonly name: string
   readonly aliases: readonly string[]
   /** The flags with their values, in the order of the command line. */
-  readonly steps: readonly Step[]
+  readonly steps: readonly FlagStep[]
   /** Steps that are applied first if the site is new. */
-  readonly defaults: readonly Step[]
+  readonly defaults: readonly FlagStep[]
   /** The external account binding for an ACME CA, from `--eab-kid` and `--eab-key-file`. */
   readonly binding: AccountBinding | undefined
 }
@@ -67,7 +73,7 @@ export function addSetCommand(parent: Command): void {
     .option(...YES_OPTION)
     .option('--eab-kid <id>', 'external account binding, if the CA demands one')
     .option('--eab-key-file <file>', 'its key')
-  const takeSteps = withSiteOptions(command)
+  const takeSteps = addSiteFlags(command)
   command
     .addHelpText(
       'after',
@@ -85,8 +91,8 @@ export function addSetCommand(parent: Command): void {
       const name = parseName(first)
       const aliases = [...new Set(others.map(parseAlias))].filter(alias => alias !== name)
       // A new site whose name is typed as `http://…` gets no TLS.
-      const defaults: Step[] = /^http:\/\//i.test(first) ? [['tls', 'off']] : []
-      const binding = await bindingOf(context, options)
+      const defaults: FlagStep[] = /^http:\/\//i.test(first) ? [['tls', 'off']] : []
+      const binding = await readAccountBinding(context, options)
       const steps = await readInputs(context, given)
       const changed = await writeWithRetries(
         context,
@@ -105,7 +111,7 @@ function parseAlias(text: string): string {
   return parseName(text)
 }
 
-async function bindingOf(
+async function readAccountBinding(
   context: Context,
   { eabKid, eabKeyFile }: Options,
 ): Promise<AccountBinding | undefined> {
@@ -127,7 +133,7 @@ async function writeWithRetries(
   const end = performance.now() + waitMs
   for (let conflicts = 0, waits = 0; ; ) {
     // Only the first attempt may ask the user for a confirmation.
-    const result = await attempt(context, edit, {
+    const result = await editAndWriteOnce(context, edit, {
       ...options,
       yes: options.yes || conflicts + waits > 0,
     }).catch((error: unknown) => {
@@ -142,7 +148,7 @@ async function writeWithRetries(
       continue
     }
 
-    if (!(result instanceof SilentBackends)) throw result
+    if (!(result instanceof UnresponsiveBackendsError)) throw result
     await pauseForBackends(context, result, {
       isOver: performance.now() >= end,
       isFirst: waits++ === 0,
@@ -154,7 +160,7 @@ async function writeWithRetries(
 /** Pauses before the next attempt, or throws if the time to wait for the backends is over. */
 async function pauseForBackends(
   context: Context,
-  { message, code, finding }: SilentBackends,
+  { message, code, finding }: UnresponsiveBackendsError,
   {
     isOver,
     isFirst,
@@ -172,7 +178,11 @@ async function pauseForBackends(
  * Reads, edits and writes the site once. The write fails with a conflict if somebody else has
  * changed the site since the read.
  */
-async function attempt(context: Context, edit: SiteEdit, options: Options): Promise<SiteChanged> {
+async function editAndWriteOnce(
+  context: Context,
+  edit: SiteEdit,
+  options: Options,
+): Promise<SiteChanged> {
   const { name, aliases, steps, defaults, binding } = edit
   const old = await readSite(context, name)
   if (old !== null && old.name !== name)
@@ -211,7 +221,7 @@ async function awaitAndReport(
       : []
   const summary = [
     ...headlineOf(context, changed),
-    ...partLines(site, { isPreview: preview }),
+    ...siteStatusLines(site, { isPreview: preview }),
     ...undo,
   ]
   if (!context.json)

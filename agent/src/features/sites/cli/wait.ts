@@ -10,7 +10,7 @@
  * and polls `read` for as long as `waitMs` allows.
  */
 
-import { unsettled } from '../../../changes/cli/verdict-text.ts'
+import { notActiveError } from '../../../changes/cli/verdict-text.ts'
 import { firstLines } from '../../../cli/changes.ts'
 import type { CommandError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
@@ -203,6 +203,6 @@ function failureLines(gateways: SiteGateways): string[] {
 
 function notActive(lines: readonly string[]): CommandError {
   const title = 'stored, but not active everywhere; the cluster keeps trying:'
-  // `unsettled` makes an error with the exit status 3. `firstLines` shortens a long list.
-  return unsettled(title, ...firstLines(lines))
+  // `notActiveError` makes an error with the exit status 3. `firstLines` shortens a long list.
+  return notActiveError(title, ...firstLines(lines))
 }

@@ -23,17 +23,17 @@ import {
 } from '../../../compiler/output/directives.ts'
 import { template, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
-import { type SiteScope, snippet } from './context.ts'
+import { includeSnippet, type SiteScope } from './context.ts'
 import { COMBINED, jsonFormat, type Lookup } from './log-formats.ts'
-import { mapped, settable } from './variables.ts'
+import { digestNamedMap, settableVariable } from './variables.ts'
 
 /**
  * Each location that handles the request appends one digit to this variable: 1 if the location
  * allows logging the query, and 0 if not.
  */
-const QUERY_FLAGS = settable('rn_log_query')
+const QUERY_FLAGS = settableVariable('rn_log_query')
 /** This variable is always empty, so a block `if ($rn_never)` never runs. */
-const NEVER = settable('rn_never')
+const NEVER = settableVariable('rn_never')
 /** Matches a variable in a log format, with or without braces. */
 const VARIABLE = /\$(?:\{(\w+)\}|(\w+))/g
 /** Matches the names of nginx's variables that hold a URL, which may end in a query. */
@@ -57,7 +57,7 @@ function ownLog(scope: SiteScope): Statements {
   const isHiding = hidesQueries(scope)
   const name = `${cacheZone}_${site.accessLog}${isHiding ? '_without_query' : ''}`
   const lookup: Lookup = variableName =>
-    (isHiding && replacementOf(variableName, '')) || variable(variableName)
+    (isHiding && queryHidingMap(variableName, '')) || variable(variableName)
   const combined = isHiding ? withoutQuery(COMBINED) : verbatim(COMBINED)
   return [accessLog(logFormat(name, site.accessLog === 'json' ? jsonFormat(lookup) : [combined]))]
 }
@@ -71,7 +71,7 @@ function ownLog(scope: SiteScope): Statements {
 function inheritedLogs(scope: SiteScope, hasOwnLog: boolean): Statements {
   const { hasTraffic, cacheZone, operatorLogs } = scope
   const isHiding = hidesQueries(scope)
-  if (!isHiding && (hasTraffic || !hasOwnLog)) return when(hasTraffic, snippet('traffic'))
+  if (!isHiding && (hasTraffic || !hasOwnLog)) return when(hasTraffic, includeSnippet('traffic'))
 
   const lines = operatorLogs.logs.map(({ target, format, condition }, index) =>
     directive(
@@ -93,7 +93,7 @@ function inheritedLogs(scope: SiteScope, hasOwnLog: boolean): Statements {
     ...lines,
     ...when(declarations.length > 0, ifBlock([NEVER], declarations)),
     // Unlike traffic.conf, this snippet has only the traffic logs, and not the operator's.
-    ...when(hasTraffic, snippet('traffic-only')),
+    ...when(hasTraffic, includeSnippet('traffic-only')),
     ...when(!hasTraffic && !hasOwnLog && lines.length === 0, directive('access_log', 'off')),
   ]
 }
@@ -120,7 +120,7 @@ function logFormat(name: string, words: readonly Value[]): Value {
 function withoutQuery(word: string): Value {
   const used: Value[] = []
   const source = word.replace(VARIABLE, (original, braced?: string, bare?: string) => {
-    const replacement = replacementOf((braced ?? bare ?? '').toLowerCase(), '-')
+    const replacement = queryHidingMap((braced ?? bare ?? '').toLowerCase(), '-')
     if (replacement === null) return original
     used.push(replacement)
     return `\${${replacement.source.slice(1)}}`
@@ -133,12 +133,12 @@ function withoutQuery(word: string): Value {
  * never contains a query.
  * @param missing the text that the format logs for a missing value
  */
-function replacementOf(name: string, missing: '-' | ''): Value | null {
+function queryHidingMap(name: string, missing: '-' | ''): Value | null {
   const isUrl = URL_VARIABLE.test(name)
   if (!isUrl && !QUERY_VARIABLE.test(name)) return null
   const original = variable(name)
   const mayBeMissing = /(?:^|_)(?:http|arg)_/.test(name)
-  return mapped('logged', template`${QUERY_FLAGS}:${original}`, [
+  return digestNamedMap('logged', template`${QUERY_FLAGS}:${original}`, [
     // The map's subject is `FLAGS:VALUE`. A header or argument that is absent is logged as
     // `missing`.
     ...when(mayBeMissing, entry(String.raw`~^\d*:\z`, missing)),

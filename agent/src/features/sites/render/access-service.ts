@@ -23,7 +23,7 @@ import { tlsDirectives } from './backend-tls.ts'
 import { responseBuffers } from './buffers.ts'
 import { certificateHeaders } from './client-certificates.ts'
 import type { SiteScope } from './context.ts'
-import { asUrl } from './escapes.ts'
+import { escapeForUrl } from './escapes.ts'
 import { visitedHost } from './http3.ts'
 import { type Header, identityVariable, REMOVED, setHeaders } from './request-headers.ts'
 
@@ -73,14 +73,14 @@ function serviceHeaders(scope: SiteScope): Header[] {
  * Returns the lines that make a location ask the login service. They also save headers of the
  * service's response in variables.
  */
-export function askService(service: Service, scope: SiteScope): Statements {
+export function authRequestDirectives(service: Service, scope: SiteScope): Statements {
   const { headers = [], signIn } = service
   const responseHeader = (name: string) =>
     variable(`upstream_http_${name.toLowerCase().replaceAll('-', '_')}`)
   // The leading `+` tells the njs script in `@sign-in` to append the URL that the visitor wanted.
-  const target = signIn ? template`+${asUrl(signIn)}` : responseHeader('Location')
+  const target = signIn ? template`+${escapeForUrl(signIn)}` : responseHeader('Location')
   return [
-    directive('auth_request', verbatim(pathOf(service, servicesOf(scope)))),
+    directive('auth_request', verbatim(serviceLocationName(service, servicesOf(scope)))),
     directive('auth_request_set', '$rn_al', target),
     directive('auth_request_set', '$rn_auth_cookie', responseHeader('Set-Cookie')),
     // `headers` names the service's response headers that identify the visitor. Each is saved in a
@@ -100,7 +100,9 @@ export function signInErrorPage({ access }: SiteLocation): Statements {
 export function serviceLocations(scope: SiteScope): Statements {
   const services = servicesOf(scope)
   if (services.length === 0) return []
-  const urls = new Map(services.map(service => [pathOf(service, services), service.url]))
+  const urls = new Map(
+    services.map(service => [serviceLocationName(service, services), service.url]),
+  )
   const blocks = [...urls].map(([exact, url]) =>
     location({ exact }, subrequest(new URL(url), scope)),
   )
@@ -114,7 +116,7 @@ function servicesOf({ locations }: SiteScope): Service[] {
 }
 
 /** Returns the name of the service's internal location, such as `raft-access-1`. */
-function pathOf(service: Service, services: readonly Service[]): string {
+function serviceLocationName(service: Service, services: readonly Service[]): string {
   return `raft-access-${services.findIndex(({ url }) => url === service.url) + 1}`
 }
 

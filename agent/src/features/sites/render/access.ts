@@ -8,13 +8,13 @@
 import { directive, type Statements, when } from '../../../compiler/output/directives.ts'
 import { verbatim } from '../../../compiler/output/values.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
-import { askService } from './access-service.ts'
+import { authRequestDirectives } from './access-service.ts'
 import type { SiteScope } from './context.ts'
 
 type Access = NonNullable<SiteLocation['access']>
 
 /** Returns true if these settings restrict the access in any way. */
-export function isGuarded({ allow, deny = [], users, service }: Access = {}): boolean {
+export function restrictsAccess({ allow, deny = [], users, service }: Access = {}): boolean {
   return deny.length > 0 || (allow ?? users ?? service) !== undefined
 }
 
@@ -34,9 +34,11 @@ export function accessDirectives(
     ...satisfy(access, outer, scope),
     ...addresses,
     ...when(addresses.length === 0 && addressList(outer).length > 0, directive('allow', 'all')),
-    ...(users ? passwords(users, scope) : when(outer?.users, directive('auth_basic', 'off'))),
+    ...(users
+      ? basicAuthDirectives(users, scope)
+      : when(outer?.users, directive('auth_basic', 'off'))),
     ...(service
-      ? askService(service, scope)
+      ? authRequestDirectives(service, scope)
       : when(outer?.service, directive('auth_request', 'off'))),
   ]
 }
@@ -57,7 +59,7 @@ function satisfy(
     return [directive('satisfy', 'any'), ...(outer?.service ? [] : noAuthRequest)]
   }
   const mayInheritAny = inherited.has('satisfy') || outer?.satisfy === 'any'
-  return when(mayInheritAny && isGuarded(access), directive('satisfy', 'all'))
+  return when(mayInheritAny && restrictsAccess(access), directive('satisfy', 'all'))
 }
 
 function addressList({ allow, deny = [] }: Access = {}): Statements {
@@ -68,7 +70,7 @@ function addressList({ allow, deny = [] }: Access = {}): Statements {
   ]
 }
 
-function passwords(users: NonNullable<Access['users']>, scope: SiteScope): Statements {
+function basicAuthDirectives(users: NonNullable<Access['users']>, scope: SiteScope): Statements {
   const entries = Object.entries(users).map(([user, hash]) => `${user}:${hash}\n`)
   return [
     directive('auth_basic', 'Restricted'),

@@ -49,12 +49,15 @@ export function requestBuffering(location: SiteLocation, { locations }: SiteScop
  * length before the body, and nginx learns the length only by buffering the body. Without
  * buffering, PHP would treat such a body as empty, and store an empty file.
  */
-export function needsLength(location: SiteLocation): boolean {
+export function requiresContentLength(location: SiteLocation): boolean {
   return location.bufferRequests === false && moduleOf(location) === 'fastcgi'
 }
 
 export function lengthGuard(location: SiteLocation): Statements {
-  return when(needsLength(location), ifBlock([HAS_UNKNOWN_LENGTH], [directive('return', 411)]))
+  return when(
+    requiresContentLength(location),
+    ifBlock([HAS_UNKNOWN_LENGTH], [directive('return', 411)]),
+  )
 }
 
 /**

@@ -5,7 +5,7 @@
  * the cache.
  */
 import { hash } from 'node:crypto'
-import { certificateFolderOf } from '../../../compiler/generation-part.ts'
+import { siteFileName } from '../../../compiler/generation-part.ts'
 import { type Directive, directive } from '../../../compiler/output/directives.ts'
 import { verbatim } from '../../../compiler/output/values.ts'
 import type { Site } from '../../../model/sites/site.ts'
@@ -35,7 +35,7 @@ const NAME_CHARS_MAX = 200
 const KEYS_ZONE = { partOfSize: 1 / 100, kbMin: 128, kbMax: 256 * 1_024 } as const
 
 export function zoneNameOf(id: string, module: Module): string {
-  return `raft-${nameOf(id, module)}`
+  return `raft-${cacheBaseName(id, module)}`
 }
 
 /**
@@ -55,7 +55,7 @@ export function cacheZonesOf(
     modules.map(module => ({
       module,
       name: zoneNameOf(id, module),
-      directory: `${pathPrefix}-${nameOf(id, module)}`,
+      directory: `${pathPrefix}-${cacheBaseName(id, module)}`,
       bytes: cacheBytesOf(site, sharedMb / sharing.length) / modules.length,
     })),
   )
@@ -66,7 +66,7 @@ export function cacheBytesOf({ cacheSize }: Site, defaultMb: number): number {
 }
 
 /** Returns the cache's directive for the http level. */
-export function cachePath({ module, name, directory, bytes }: CacheZone): Directive {
+export function cachePathDirective({ module, name, directory, bytes }: CacheZone): Directive {
   const kilobytes = Math.ceil(bytes / 1_024)
 
   // The size of the keys zone is rounded up to a power of two, so that it seldom changes. Whenever
@@ -84,10 +84,7 @@ export function cachePath({ module, name, directory, bytes }: CacheZone): Direct
   )
 }
 
-/**
- * Returns a name such as `proxy-shop.example`. Despite its name, `certificateFolderOf` only makes a
- * site's id safe for a file name: it replaces `*` by `_`.
- */
-function nameOf(id: string, module: Module): string {
-  return `${module}-${id.length > NAME_CHARS_MAX ? hash('sha256', id) : certificateFolderOf(id)}`
+/** Returns a name such as `proxy-shop.example`. */
+function cacheBaseName(id: string, module: Module): string {
+  return `${module}-${id.length > NAME_CHARS_MAX ? hash('sha256', id) : siteFileName(id)}`
 }

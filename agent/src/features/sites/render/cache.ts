@@ -43,16 +43,16 @@ import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
 import { usesCgi } from '../../../model/sites/php.ts'
 import { cacheBytesOf } from './cache-zones.ts'
-import { errorPageFlags } from './changed-path.ts'
+import { errorPageVariables } from './changed-path.ts'
 import { certificateCredentials } from './client-certificates.ts'
 import type { SiteContext, SiteScope } from './context.ts'
 import { PROXY_HOST } from './host-header.ts'
 import { type Module, moduleOf } from './protocols.ts'
-import { hindersStreams } from './proxy.ts'
+import { breaksStreaming } from './proxy.ts'
 import { rangeDirectives } from './ranges.ts'
 import { identityVariable } from './request-headers.ts'
-import { shareBytesOf } from './temporary-files.ts'
-import { namedMap, settable } from './variables.ts'
+import { diskShareBytes } from './temporary-files.ts'
+import { namedMap, settableVariable } from './variables.ts'
 
 /** The largest cacheable response is the site's share of the disk divided by this number. */
 const RESPONSES_PER_DISK_SHARE = 8
@@ -67,7 +67,7 @@ const HAS_CREDENTIALS = variable('rn_has_creds')
  * appends that header to the variable. The header cannot be read directly, because it is gone once
  * nginx retries the request.
  */
-const ACCEL_REDIRECTED = settable('rn_redirected')
+const ACCEL_REDIRECTED = settableVariable('rn_redirected')
 
 const RESPONSE_HEADERS = template`$upstream_http_cache_control|$upstream_http_expires|$upstream_http_content_type`
 /**
@@ -115,7 +115,7 @@ const STATUS = namedMap('rn_cache_state', verbatim(variablesOf(UNCACHED_HEADERS)
 /** Returns true if the location has the option `cache`, and has backends that are not gRPC. */
 export function usesCache(location: SiteLocation): boolean {
   // For a location with `cache`, `breaksStreaming` only tests that it has backends other than gRPC.
-  return hindersStreams(location) && Boolean(location.cache)
+  return breaksStreaming(location) && Boolean(location.cache)
 }
 
 /** Returns the nginx modules whose cache these locations use. */
@@ -157,7 +157,7 @@ export function cacheDirectives(location: SiteLocation, scope: SiteScope): State
   // These variables are set after an internal redirect: to an error page, or by X-Accel-Redirect.
   // The response is then not the usual one for the URL. So it is not stored, and it gets another
   // key, so that the URL's stored response is not served in its place.
-  const internalRedirects = [...errorPageFlags(scope), ACCEL_REDIRECTED]
+  const internalRedirects = [...errorPageVariables(scope), ACCEL_REDIRECTED]
 
   // Only proxy_pass turns HEAD into GET. The other modules would store the empty body of a HEAD
   // response for both methods.
@@ -165,7 +165,12 @@ export function cacheDirectives(location: SiteLocation, scope: SiteScope): State
   const key = template`${concat(internalRedirects)}${credentialsHash}:${HAS_CREDENTIALS}:$raft_cache_generation:$raft_pool_name:${url}${identity}${method}`
 
   const authorization = when(!cacheShared, variable('http_authorization'))
-  const reasonsNotToStore = [...authorization, ...internalRedirects, NOT_STORED, tooLarge(scope)]
+  const reasonsNotToStore = [
+    ...authorization,
+    ...internalRedirects,
+    NOT_STORED,
+    tooLargeVariable(scope),
+  ]
   return [
     comment('Requests with credentials have entries of their own, and only for public responses.'),
     set(CREDENTIALS, verbatim(credentials)),
@@ -180,7 +185,7 @@ export function cacheDirectives(location: SiteLocation, scope: SiteScope): State
     comment('A purge changes $raft_cache_generation.'),
     directive(`${module}_cache_key`, key),
     ...(time === null ? [] : [directive(`${module}_cache_valid`, verbatim(time))]),
-    ...overrides(module, inherited, time !== null),
+    ...inheritedCacheOverrides(module, inherited, time !== null),
     ...ageDirectives(module, inherited),
     ...rangeDirectives(location),
     // `$raft_cache_tags` is read here only so that its njs script runs, and records the response's
@@ -194,10 +199,10 @@ export function cacheDirectives(location: SiteLocation, scope: SiteScope): State
  * would write a cacheable response of any size to disk. The size limit is rounded up to one
  * significant digit.
  */
-function tooLarge(scope: SiteScope): Value {
+function tooLargeVariable(scope: SiteScope): Value {
   const bytes = Math.min(
     cacheBytesOf(scope.site, scope.cacheMb),
-    shareBytesOf(scope) / RESPONSES_PER_DISK_SHARE,
+    diskShareBytes(scope) / RESPONSES_PER_DISK_SHARE,
   )
   const [first, ...zeros] = String(Math.ceil(bytes))
 
@@ -222,7 +227,7 @@ export function cacheStatus({ cacheShared }: SiteLocation): Value {
  * Such a request goes to a location without a cache, because a location with a cache changes
  * requests: nginx turns HEAD into GET there, and removes conditional headers.
  */
-export function skipsCache({ cacheShared }: SiteLocation, scope: SiteScope): Value {
+export function cacheBypassVariable({ cacheShared }: SiteLocation, scope: SiteScope): Value {
   const name = cacheShared ? 'rn_is_write' : 'rn_skip_cache'
   const headers = verbatim(cacheShared ? '' : variablesOf(UNCACHED_HEADERS))
   const bypass = namedMap(name, template`$request_method:${headers}`, [
@@ -232,7 +237,7 @@ export function skipsCache({ cacheShared }: SiteLocation, scope: SiteScope): Val
     entry('default', 1),
   ])
 
-  const [isErrorPage] = errorPageFlags(scope)
+  const [isErrorPage] = errorPageVariables(scope)
   if (isErrorPage === undefined) return bypass
   return namedMap(`${name}_e`, isErrorPage, [
     comment('An error page cannot be handed to another location. It is never stored.'),
@@ -271,7 +276,7 @@ function ageDirectives(module: Module, inherited: SiteContext['inherited']): Sta
  * personal response, or store a response under the wrong key.
  * @param hasTime true if the location has a `*_cache_valid` line of its own
  */
-function overrides(
+function inheritedCacheOverrides(
   module: Module,
   inherited: SiteContext['inherited'],
   hasTime: boolean,

@@ -15,7 +15,7 @@ import { hashKey } from '../../../compiler/output/upstreams.ts'
 import { template, text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
 import type { CanaryRow } from '../../../model/njs-types.ts'
 import { escapeRegex } from './escapes.ts'
-import { mapped, namedMap } from './variables.ts'
+import { digestNamedMap, namedMap } from './variables.ts'
 
 const FULL_SHARE = 10_000
 const REQUEST_ID = variable('request_id')
@@ -23,7 +23,7 @@ const REQUEST_ID = variable('request_id')
  * A random number from 0 to 9999 for a new visitor: the first four decimal digits in `$request_id`.
  * Visitors whose number is below `share` go to the canary.
  */
-const NEW_NUMBER = namedMap('rn_new_number', REQUEST_ID, [
+const NEW_VISITOR_NUMBER = namedMap('rn_new_number', REQUEST_ID, [
   comment('A random number below 10000, for a new visitor of a canary.'),
   entry(String.raw`~^\D*(\d)\D*(\d)\D*(\d)\D*(\d)`, '$1$2$3$4'),
   entry('default', 9999),
@@ -37,11 +37,11 @@ const NEW_NUMBER = namedMap('rn_new_number', REQUEST_ID, [
 export function chosenPool(stable: string, canary: CanaryRow): Value {
   return canary.matches.reduce(
     (otherwise, [name, value]) =>
-      mapped('canary', variable(name), [
+      digestNamedMap('canary', variable(name), [
         entry(value === '' ? '~.' : String.raw`~^${escapeRegex(value)}\z`, text(canary.to)),
         entry('default', otherwise),
       ]),
-    byShare(stable, canary),
+    poolChosenByShare(stable, canary),
   )
 }
 
@@ -51,12 +51,12 @@ export function chosenPool(stable: string, canary: CanaryRow): Value {
  */
 export function canaryCookie({ cookie, share }: CanaryRow): readonly Value[] {
   if (cookie === undefined || share === 0) return []
-  const line = template`${cookie}=${NEW_NUMBER}; Path=/; Max-Age=2592000; HttpOnly; SameSite=Lax`
+  const line = template`${cookie}=${NEW_VISITOR_NUMBER}; Path=/; Max-Age=2592000; HttpOnly; SameSite=Lax`
   const subject = template`$raft_pool_name;$http_cookie`
   return [
-    mapped('cookie', subject, [
+    digestNamedMap('cookie', subject, [
       entry('~^;', ''),
-      entry(storedNumber(cookie), ''),
+      entry(cookieNumberRegex(cookie), ''),
       entry('default', line),
     ]),
   ]
@@ -67,23 +67,23 @@ export function canaryCookie({ cookie, share }: CanaryRow): readonly Value[] {
  * visitor's number in that cookie decides. If the rule has `by`, a hash of that part of the request
  * decides. Otherwise each request is assigned at random.
  */
-function byShare(stable: string, { to, share, cookie, by }: CanaryRow): Value {
+function poolChosenByShare(stable: string, { to, share, cookie, by }: CanaryRow): Value {
   if (share === 0 || share === FULL_SHARE) return text(share === 0 ? stable : to)
 
   if (cookie !== undefined) {
-    const number = mapped('number', variable('http_cookie'), [
-      entry(storedNumber(cookie), '$1'),
-      entry('default', NEW_NUMBER),
+    const number = digestNamedMap('number', variable('http_cookie'), [
+      entry(cookieNumberRegex(cookie), '$1'),
+      entry('default', NEW_VISITOR_NUMBER),
     ])
-    return mapped('canary', number, [
+    return digestNamedMap('canary', number, [
       comment(`The canary gets the visitors with a number below ${share}.`),
-      entry(`~${numbersBelow(share)}`, text(to)),
+      entry(`~${numbersBelowRegex(share)}`, text(to)),
       entry('default', text(stable)),
     ])
   }
 
   // `hashKey` returns the nginx variable for the part of the request that `by` names.
-  const visitor = by === undefined ? REQUEST_ID : visitorBy(hashKey(by), to)
+  const visitor = by === undefined ? REQUEST_ID : splitClientsKey(hashKey(by), to)
 
   // `share` counts out of 10,000, and `split_clients` takes a percentage.
   const shares = [directive(`${share / 100}%`, verbatim(to)), directive('*', verbatim(stable))]
@@ -95,8 +95,8 @@ function byShare(stable: string, { to, share, cookie, by }: CanaryRow): Value {
  * Returns the text that `split_clients` hashes: the value of `by` followed by the canary's name. If
  * the request has no such value, the text is random.
  */
-function visitorBy(key: Value, canary: string): Value {
-  return mapped('visitor', key, [
+function splitClientsKey(key: Value, canary: string): Value {
+  return digestNamedMap('visitor', key, [
     entry('', REQUEST_ID),
     entry('default', template`${key}${canary}`),
   ])
@@ -106,7 +106,7 @@ function visitorBy(key: Value, canary: string): Value {
  * Returns a regular expression that captures the visitor's number from the `Cookie` header. nginx's
  * `$cookie_NAME` is of no use, because it cannot refer to a cookie with a dot in its name.
  */
-function storedNumber(cookie: string): string {
+function cookieNumberRegex(cookie: string): string {
   return String.raw`~(?:^|; *)${escapeRegex(cookie)}=(\d{1,4})(?:;|$)`
 }
 
@@ -115,7 +115,7 @@ function storedNumber(cookie: string): string {
  * compare numbers. Leading zeros are allowed. For 250, the result is
  * `^0*(?:\d{1,2}|1\d\d|2[0-4]\d)$`.
  */
-export function numbersBelow(limit: number): string {
+export function numbersBelowRegex(limit: number): string {
   const digits = String(limit)
   const anyDigits = (count: number): string => String.raw`\d`.repeat(count)
   const shorter = when(digits.length > 1, String.raw`\d{1,${digits.length - 1}}`)

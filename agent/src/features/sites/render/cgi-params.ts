@@ -30,9 +30,9 @@ type Param = readonly [name: string, value: Value]
  * The names of the nginx variables in which php.ts stores the script to run, the path after the
  * script's name, and the document root with its links resolved.
  */
-export const SCRIPT = 'rn_script'
-export const PATH_INFO = 'rn_path_info'
-export const REAL_ROOT = 'rn_real_root'
+export const SCRIPT_VARIABLE = 'rn_script'
+export const PATH_INFO_VARIABLE = 'rn_path_info'
+export const REAL_ROOT_VARIABLE = 'rn_real_root'
 
 const NONE = text('')
 /** These parameters are omitted when empty, because applications treat an empty one as set. */
@@ -133,15 +133,16 @@ function scriptParams(location: ResolvedLocation, scope: SiteScope): Param[] {
   // variable.
   if (!scope.mayServe(directory)) return []
   // The option `phpRoot` is the directory's path as php-fpm sees it, for example in a container.
-  const root = phpRoot === undefined ? variable(REAL_ROOT) : text(phpRoot.replace(/\/+$/, ''))
+  const root =
+    phpRoot === undefined ? variable(REAL_ROOT_VARIABLE) : text(phpRoot.replace(/\/+$/, ''))
   // `fileBaseOf` is the prefix of the URL that is not part of the path on disk.
-  const name = template`${fileBaseOf(location)}${variable(SCRIPT)}`
+  const name = template`${fileBaseOf(location)}${variable(SCRIPT_VARIABLE)}`
   return [
     ['DOCUMENT_ROOT', root],
-    ['DOCUMENT_URI', template`${name}${variable(PATH_INFO)}`],
-    ['SCRIPT_FILENAME', template`${root}${variable(SCRIPT)}`],
+    ['DOCUMENT_URI', template`${name}${variable(PATH_INFO_VARIABLE)}`],
+    ['SCRIPT_FILENAME', template`${root}${variable(SCRIPT_VARIABLE)}`],
     ['SCRIPT_NAME', name],
-    ['PATH_INFO', variable(PATH_INFO)],
+    ['PATH_INFO', variable(PATH_INFO_VARIABLE)],
   ]
 }
 

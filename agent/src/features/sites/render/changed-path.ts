@@ -41,14 +41,14 @@ const REQUEST_URI_OR_PAGE = variable('rn_request_uri', [
  * application would serve the URI that nginx has just refused.
  */
 export function requestTarget(scope: SiteScope): Value {
-  return errorPageFlags(scope).length > 0 ? REQUEST_URI_OR_PAGE : variable('request_uri')
+  return errorPageVariables(scope).length > 0 ? REQUEST_URI_OR_PAGE : variable('request_uri')
 }
 
 /**
  * Returns a list with one variable, which is 1 while nginx fetches an error page. The list is empty
  * if the site has no error pages.
  */
-export function errorPageFlags({ locations }: SiteScope): readonly Value[] {
+export function errorPageVariables({ locations }: SiteScope): readonly Value[] {
   const hasPages = locations.some(({ errorPages = {} }) => Object.keys(errorPages).length > 0)
   return when(hasPages, IS_ERROR_PAGE)
 }
@@ -57,13 +57,13 @@ export function errorPageFlags({ locations }: SiteScope): readonly Value[] {
  * Returns a variable that is `rewrite` or `error` once the request's path has changed, and empty
  * before. For a site that never changes a path, it returns an empty text.
  */
-export function rewriteCause(scope: SiteScope): Value {
+export function pathChangeVariable(scope: SiteScope): Value {
   const hasRewrites = scope.locations.some(({ rewrite }) => rewrite !== undefined)
-  const mayChange = hasRewrites || errorPageFlags(scope).length > 0
+  const mayChange = hasRewrites || errorPageVariables(scope).length > 0
   return mayChange ? CAUSE : text('')
 }
 
 /** Returns the line that records the cause, or none if the site never changes a path. */
-export function markRewritten(cause: 'rewrite' | 'error', scope: SiteScope): Statements {
-  return when(rewriteCause(scope) === CAUSE, directive('set', CAUSE, cause))
+export function recordPathChange(cause: 'rewrite' | 'error', scope: SiteScope): Statements {
+  return when(pathChangeVariable(scope) === CAUSE, directive('set', CAUSE, cause))
 }

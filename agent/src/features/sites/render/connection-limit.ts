@@ -36,15 +36,15 @@ import {
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import type { SiteScope } from './context.ts'
 import { uploadLimits } from './temporary-files.ts'
-import { limitZone, namedMap, settable } from './variables.ts'
+import { limitZone, namedMap, settableVariable } from './variables.ts'
 
 /**
  * This variable is part of the key of the limits by address. It keeps the counters of different
  * sites, and of different limits, apart.
  */
-const COUNTER_ID = settable('rn_client_key')
+const COUNTER_ID = settableVariable('rn_client_key')
 /** This variable is always empty, so a block `if ($rn_never)` never runs. */
-const NEVER = settable('rn_never')
+const NEVER = settableVariable('rn_never')
 /** A zone of this size holds about 60,000 keys. Only its used pages take memory. */
 const ZONE_SIZE = '8m'
 
@@ -127,7 +127,7 @@ export function connectionLimits(location: ResolvedLocation, scope: SiteScope): 
  * zones, so nginx would not start if the operator deleted such a variable. The declarations are in
  * a block that never runs.
  */
-export function limitVariables({ operatorLimits: { variables } }: SiteScope): Statements {
+export function declareLimitVariables({ operatorLimits: { variables } }: SiteScope): Statements {
   const declarations = variables.map(name => set(name, ''))
   return when(declarations.length > 0, ifBlock([NEVER], declarations))
 }

@@ -14,7 +14,7 @@ import type { SiteBudget } from '../../../model/gateways/capacity.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import type { Ports } from '../../../model/sites/ports.ts'
 import type { Site } from '../../../model/sites/site.ts'
-import type { Defaults } from './defaults.ts'
+import type { SharedDefaults } from './defaults.ts'
 import type { SiteForm } from './form.ts'
 import type { Module } from './protocols.ts'
 
@@ -31,7 +31,7 @@ export interface SiteContext {
    * The shared files with the directives that most sites have in common, such as those for gzip.
    * Null if the site must have all its directives in its own block.
    */
-  readonly defaults: Defaults | null
+  readonly defaults: SharedDefaults | null
   /**
    * The port in the redirect from HTTP to HTTPS, such as `:8443`, or an empty text for port 443.
    * Null if the site does not redirect.
@@ -114,6 +114,6 @@ export interface SiteScope extends SiteContext {
 }
 
 /** Returns an `include` for one of the snippets that raft-nginx installs on each host. */
-export function snippet(name: string): Directive {
+export function includeSnippet(name: string): Directive {
   return include(`snippets/raft-nginx/${name}.conf`)
 }

@@ -29,17 +29,17 @@ import {
 import type { InheritedSettings } from '../../../model/sites/locations.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
 import type { SiteScope } from './context.ts'
-import { mapped, namedMap, settable } from './variables.ts'
+import { digestNamedMap, namedMap, settableVariable } from './variables.ts'
 
-const ORIGIN = settable('rn_cors_origin')
-const CREDENTIALS = settable('rn_cors_creds')
-const EXPOSED = settable('rn_cors_expose')
-const METHODS = settable('rn_cors_method')
-const HEADERS = settable('rn_cors_header')
-const MAX_AGE = settable('rn_cors_age')
-const VARY = settable('rn_cors_vary')
+const ORIGIN = settableVariable('rn_cors_origin')
+const CREDENTIALS = settableVariable('rn_cors_creds')
+const EXPOSED = settableVariable('rn_cors_expose')
+const METHODS = settableVariable('rn_cors_method')
+const HEADERS = settableVariable('rn_cors_header')
+const MAX_AGE = settableVariable('rn_cors_age')
+const VARY = settableVariable('rn_cors_vary')
 /** This variable is 1 once the variables above have been set for the request. */
-const IS_SET = settable('rn_cors_is_set')
+const IS_SET = settableVariable('rn_cors_is_set')
 
 const CORS_HEADERS: ReadonlyMap<string, Value> = new Map([
   ['Access-Control-Allow-Origin', ORIGIN],
@@ -116,7 +116,7 @@ function assignments(cors: Cors | undefined): Statements {
 function allowedOrigin(cors: Cors): Value {
   if (allowsAnyOrigin(cors)) return text('*')
   const origin = variable('http_origin')
-  return mapped(
+  return digestNamedMap(
     'origin',
     origin,
     cors.origins.map(allowed => entry(String.raw`~${originExpression(allowed)}\z`, origin)),

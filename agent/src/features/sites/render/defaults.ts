@@ -26,7 +26,7 @@ export interface Section {
   readonly statements: Statements
 }
 
-export class Defaults {
+export class SharedDefaults {
   /** For each section: the keys of its lines (`keyOf`), and the `include` of its file. */
   readonly #sections: readonly { readonly keys: readonly string[]; readonly file: Statement }[]
   /** The `include` of the file that has all sections. */
@@ -54,7 +54,7 @@ export class Defaults {
    * @param statements the lines of a block. The includes come first in the result, so the order of
    * these lines must not matter.
    */
-  share(statements: Statements): Statements {
+  replaceWithIncludes(statements: Statements): Statements {
     const ownKeys = statements.map(keyOf)
     const present = new Set(ownKeys)
     const shared = this.#sections.filter(({ keys }) => keys.every(key => present.has(key)))

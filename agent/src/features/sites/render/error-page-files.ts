@@ -21,13 +21,13 @@ import {
 import { text } from '../../../compiler/output/values.ts'
 import { fileBaseOf, locationFor, type ResolvedLocation } from '../../../model/sites/locations.ts'
 import { isHiddenName, isHiddenScript } from '../../../model/sites/scripts.ts'
-import { isGuarded } from './access.ts'
-import { rewriteCause } from './changed-path.ts'
+import { restrictsAccess } from './access.ts'
+import { pathChangeVariable } from './changed-path.ts'
 import type { SiteScope } from './context.ts'
 import { rootDirectives } from './files.ts'
 
 /** The part of the class `BlockSettings` (settings.ts) that error pages need. */
-export interface SettingsOf {
+export interface LocationSettingsSource {
   /**
    * Returns the settings of a location block.
    * @param skipsAccess true to leave out the access checks
@@ -40,12 +40,12 @@ const LOCATIONS_MAX = 32
 const ACCESS_DENIED = ['401', '403']
 
 /** Collects the internal locations for one site's error pages. */
-export class PageFiles {
+export class ErrorPageFiles {
   readonly #scope: SiteScope
-  readonly #settings: SettingsOf
+  readonly #settings: LocationSettingsSource
   readonly #byPath = new Map<string, Directive>()
 
-  constructor(scope: SiteScope, settings: SettingsOf) {
+  constructor(scope: SiteScope, settings: LocationSettingsSource) {
     this.#scope = scope
     this.#settings = settings
   }
@@ -59,7 +59,7 @@ export class PageFiles {
    * Returns the path for the directive `error_page`. If the page needs an internal location, this
    * method adds the location and returns its path. Otherwise it returns the page's own path.
    */
-  pathOf(page: string, status: string): string {
+  registerPage(page: string, status: string): string {
     const location = locationFor(this.#scope.locations, Buffer.from(page))
     const skipsAccess = this.#skipsAccessChecks(location, status)
     const path = `/.error-page${skipsAccess ? '-open' : ''}${page}`
@@ -83,7 +83,12 @@ export class PageFiles {
    */
   #skipsAccessChecks({ internal, access }: ResolvedLocation, status: string): boolean {
     const hasSiteAccess = access === this.#scope.locations[0].access
-    return ACCESS_DENIED.includes(status) && internal === true && hasSiteAccess && isGuarded(access)
+    return (
+      ACCESS_DENIED.includes(status) &&
+      internal === true &&
+      hasSiteAccess &&
+      restrictsAccess(access)
+    )
   }
 
   /**
@@ -118,7 +123,7 @@ export class PageFiles {
       comment('The error page, without the checks that may have refused the request.'),
       directive('internal'),
       // `pathChangeVariable` returns a variable that is `error` while nginx fetches an error page.
-      ifBlock([rewriteCause(this.#scope), '!=', 'error'], [directive('return', 404)]),
+      ifBlock([pathChangeVariable(this.#scope), '!=', 'error'], [directive('return', 404)]),
       ...this.#settings.of(fileSettings, skipsAccess),
       ...rootDirectives(location),
       directive('try_files', text(page.slice(fileBaseOf(location).length)), text(page)),

@@ -23,9 +23,9 @@ import {
 } from '../../../compiler/output/directives.ts'
 import { text, variable, verbatim } from '../../../compiler/output/values.ts'
 import { locationFor, type ResolvedLocation } from '../../../model/sites/locations.ts'
-import { markRewritten } from './changed-path.ts'
+import { recordPathChange } from './changed-path.ts'
 import type { SiteScope } from './context.ts'
-import { PageFiles, type SettingsOf } from './error-page-files.ts'
+import { ErrorPageFiles, type LocationSettingsSource } from './error-page-files.ts'
 import { maintenanceErrorPage } from './maintenance.ts'
 import { moduleOf } from './protocols.ts'
 
@@ -76,7 +76,7 @@ export function locationErrorPages(location: ResolvedLocation, scope: SiteScope)
  * Returns the `error_page` lines for 502 and 504, for the location that makes the last attempt to
  * reach a backend.
  */
-export function failurePages(scope: SiteScope): Statements {
+export function backendFailurePages(scope: SiteScope): Statements {
   const withoutPage = failuresWithoutPage(scope)
   const statuses = [...statusesOf(scope), ...withoutPage]
   return [
@@ -107,9 +107,9 @@ function failuresWithoutPage(scope: SiteScope): string[] {
 /**
  * Returns the named location of each status, and the internal locations of pages that are files.
  */
-export function errorLocations(scope: SiteScope, settings: SettingsOf): Statements {
+export function errorLocations(scope: SiteScope, settings: LocationSettingsSource): Statements {
   const [sitePages = {}, ...pathPageSets] = pageSetsOf(scope)
-  const files = new PageFiles(scope, settings)
+  const files = new ErrorPageFiles(scope, settings)
   const statusLocations = statusesOf(scope).map(status => {
     const fail = directive('return', Number(status))
     const maintenance = status === '503' ? maintenanceErrorPage(scope) : []
@@ -119,15 +119,15 @@ export function errorLocations(scope: SiteScope, settings: SettingsOf): Statemen
       directive(
         'error_page',
         Number(status),
-        page ? text(files.pathOf(page, status)) : verbatim(nameOf(status)),
+        page ? text(files.registerPage(page, status)) : verbatim(errorLocationName(status)),
       ),
       fail,
     ]
 
-    return locationBlock({ named: nameOf(status) }, [
+    return locationBlock({ named: errorLocationName(status) }, [
       comment('If the page fails too, nginx sends its own.'),
       directive('recursive_error_pages', 'off'),
-      ...markRewritten('error', scope),
+      ...recordPathChange('error', scope),
       ...when(
         maintenance.length > 0,
         // `$raft_rule` names the kind of rule that has refused the request.
@@ -148,7 +148,7 @@ export function errorLocations(scope: SiteScope, settings: SettingsOf): Statemen
   })
 
   const withoutPage = failuresWithoutPage(scope).map(status =>
-    locationBlock({ named: nameOf(status) }, [
+    locationBlock({ named: errorLocationName(status) }, [
       comment("nginx's own page, with the site's headers and not those of a path."),
       directive('return', Number(status)),
     ]),
@@ -187,9 +187,9 @@ function statusesOf(scope: SiteScope): string[] {
 }
 
 function errorPage(status: string): Statements[number] {
-  return directive('error_page', Number(status), verbatim(nameOf(status)))
+  return directive('error_page', Number(status), verbatim(errorLocationName(status)))
 }
 
-function nameOf(status: string): string {
+function errorLocationName(status: string): string {
   return `@error-${status}`
 }

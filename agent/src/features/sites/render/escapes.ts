@@ -9,6 +9,6 @@ export function escapeRegex(text: string): string {
 }
 
 /** Escapes the characters that a URL cannot contain. */
-export function asUrl(text: string): string {
+export function escapeForUrl(text: string): string {
   return text.replace(/[^!-~]+|["<>\\]/gu, encodeURIComponent)
 }

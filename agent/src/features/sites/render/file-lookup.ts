@@ -39,10 +39,10 @@ import {
 } from '../../../model/sites/scripts.ts'
 import { escapeRegex } from './escapes.ts'
 import { rootDirectives } from './files.ts'
-import { mapped, namedMap, settable } from './variables.ts'
+import { digestNamedMap, namedMap, settableVariable } from './variables.ts'
 
 /** This variable holds the request's path relative to the directory, with a leading slash. */
-export const PATH = settable('rn_path')
+export const RELATIVE_PATH = settableVariable('rn_path')
 /** A path that matches no file, because of its final slash. */
 const NO_FILE = '/.no-file/'
 
@@ -59,7 +59,7 @@ const BARE_PATH = namedMap('rn_bare_path', variable('request_uri'), [
  * Returns a variable with the file's path in the directory. The value is `NO_FILE` if the request
  * must not get a file.
  */
-function fileOf(location: ResolvedLocation): Value {
+function servableFileVariable(location: ResolvedLocation): Value {
   const { pool, serveScripts, hasDownloads } = location
   if (!runsPhp(location) && isHiddenName(`${fileBaseOf(location)}/`)) return text(NO_FILE)
 
@@ -69,10 +69,10 @@ function fileOf(location: ResolvedLocation): Value {
   // name.
   const kind = hasDownloads ? 'rn_download' : 'rn_static'
   const name = serveScripts ? 'rn_file' : kind
-  const file = namedMap(name, PATH, [
+  const file = namedMap(name, RELATIVE_PATH, [
     comment(`The file to serve. Dotfiles${serveScripts ? '' : ' and scripts'} count as missing.`),
     VOLATILE,
-    entry('default', PATH),
+    entry('default', RELATIVE_PATH),
     entry('', NO_FILE),
     entry(`~${HIDDEN_NAME}`, NO_FILE),
     ...hiddenScriptsOf(location).map(regex => entry(`~*(?s)${regex}`, NO_FILE)),
@@ -98,7 +98,7 @@ function pathBelow(base: string): Value {
   const entries = [VOLATILE, entry(`~(?s)^${escapeRegex(base)}(/.*)`, '$1')]
   return /^\/[a-z\d]{1,16}$/.test(base)
     ? namedMap(`rn_in_${base.slice(1)}`, variable('uri'), entries)
-    : mapped('path', variable('uri'), entries)
+    : digestNamedMap('path', variable('uri'), entries)
 }
 
 /**
@@ -121,8 +121,8 @@ export function needsLookup(location: ResolvedLocation): boolean {
 export function tryFile(location: ResolvedLocation, next: Value): Statements {
   return [
     ...rootDirectives(location),
-    directive('set', PATH, pathBelow(fileBaseOf(location))),
-    directive('try_files', fileOf(location), next),
+    directive('set', RELATIVE_PATH, pathBelow(fileBaseOf(location))),
+    directive('try_files', servableFileVariable(location), next),
   ]
 }
 
@@ -131,9 +131,9 @@ export function tryFile(location: ResolvedLocation, next: Value): Statements {
  * each of `extensions`, and then a folder's index.html. If nothing exists, nginx goes on to the
  * next lines of that location.
  */
-export function otherFiles(location: ResolvedLocation): Statements {
+export function tryExtensionsAndIndex(location: ResolvedLocation): Statements {
   const { extensions = [] } = location
-  const file = onDisk(location, fileOf(location))
+  const file = onDisk(location, servableFileVariable(location))
   return [
     ...rootDirectives(location),
     ...extensions.map(extension =>
@@ -151,8 +151,8 @@ export function indexPage(location: ResolvedLocation): Statements {
   return [
     comment('A folder gets its index.html, or first its final slash.'),
     ifBlock(
-      ['-f', template`${onDisk(location, fileOf(location))}/index.html`],
-      [directive('rewrite', '/\\z', template`$uri${'index.html'}`, 'last'), redirectTo('/')],
+      ['-f', template`${onDisk(location, servableFileVariable(location))}/index.html`],
+      [directive('rewrite', '/\\z', template`$uri${'index.html'}`, 'last'), redirectToSelf('/')],
     ),
   ]
 }
@@ -162,14 +162,14 @@ export function indexPage(location: ResolvedLocation): Statements {
  * this order, they redirect `/about/` to `/about` if `about.html` exists, list a folder, and serve
  * a 404 or the fallback, the file that the site sends in place of a missing one.
  */
-export function withoutFile(location: ResolvedLocation): Statements {
+export function missingFileDirectives(location: ResolvedLocation): Statements {
   const { extensions = [], listing } = location
-  const file = fileOf(location)
+  const file = servableFileVariable(location)
   const page = onDisk(location, withoutSlash(file))
   const fallback = fallbackOf(location)
   return [
     ...extensions.map(extension =>
-      ifBlock(['-f', template`${page}.${extension}`], [redirectTo('')]),
+      ifBlock(['-f', template`${page}.${extension}`], [redirectToSelf('')]),
     ),
     ...when(
       listing,
@@ -177,7 +177,7 @@ export function withoutFile(location: ResolvedLocation): Statements {
       directive('autoindex', 'on'),
       ifBlock(
         ['-d', onDisk(location, file)],
-        [directive('rewrite', '/\\z', file, 'break'), redirectTo('/')],
+        [directive('rewrite', '/\\z', file, 'break'), redirectToSelf('/')],
       ),
     ),
     ...(fallback === undefined
@@ -206,6 +206,6 @@ function onDisk({ directory = '' }: ResolvedLocation, file: Value): Value {
 }
 
 /** Redirects to the request's own URL, with or without a final slash. */
-export function redirectTo(end: '/' | ''): Directive {
+export function redirectToSelf(end: '/' | ''): Directive {
   return directive('return', 301, template`${BARE_PATH}${end}$is_args$args`)
 }

@@ -23,7 +23,7 @@ import {
   isHiddenName,
   isHiddenScript,
 } from '../../../model/sites/scripts.ts'
-import { asUrl } from './escapes.ts'
+import { escapeForUrl } from './escapes.ts'
 
 const NOT_FOUND = directive('return', 404)
 
@@ -35,7 +35,7 @@ export function directoryDirectives(location: ResolvedLocation, isFolder: boolea
   const { base, path, exact } = location
   if (exact) return oneFile(location)
   if (isFolder || base === '') return wholeFolder(location)
-  return [directive('return', 301, template`${asUrl(path)}/$is_args$args`)]
+  return [directive('return', 301, template`${escapeForUrl(path)}/$is_args$args`)]
 }
 
 /**

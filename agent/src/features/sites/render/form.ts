@@ -17,7 +17,7 @@ export type SiteForm =
   | { readonly isPlain: true; readonly routes: readonly Route[] }
   | { readonly isPlain: false; readonly reason: string }
 
-interface Facts {
+interface FormInputs {
   /** False if the host still has the snippets of 1.2.0 or earlier. */
   readonly hasSiteSnippets: boolean
   /** The arguments of the directives in the operator's `http {}`, by directive name. */
@@ -30,7 +30,11 @@ interface Facts {
 /**
  * Returns the plain form with the routes of the site's pools, or the snippet form with its reason.
  */
-export function formOf(id: string, locations: readonly ResolvedLocation[], facts: Facts): SiteForm {
+export function chooseSiteForm(
+  id: string,
+  locations: readonly ResolvedLocation[],
+  facts: FormInputs,
+): SiteForm {
   if (!facts.hasSiteSnippets)
     return { isPlain: false, reason: 'the snippets on this host are of an older version' }
 
@@ -39,7 +43,7 @@ export function formOf(id: string, locations: readonly ResolvedLocation[], facts
     if (location.pool === undefined) continue
     const route = facts.routes(location.pool)
     if (typeof route === 'string') return { isPlain: false, reason: route }
-    const reason = obstacleOf(id, location, route, facts)
+    const reason = plainFormObstacle(id, location, route, facts)
     if (reason !== null) return { isPlain: false, reason }
     routes.set(route.pool, route)
   }
@@ -68,16 +72,16 @@ export function needsRetryLocation(route: Route, location: ResolvedLocation, sit
 }
 
 /** Whether a failed request has another backend to go to. */
-export function hasAlternative({ servers, backups, canary }: Route): boolean {
+export function hasAlternativeBackend({ servers, backups, canary }: Route): boolean {
   return servers.length > 1 || backups !== undefined || canary !== undefined
 }
 
 /** Returns why the plain form cannot serve this location, or null if it can. */
-function obstacleOf(
+function plainFormObstacle(
   id: string,
   location: ResolvedLocation,
   route: Route,
-  { inherited, site }: Facts,
+  { inherited, site }: FormInputs,
 ): string | null {
   const { protocol, serverTls, bufferRequests } = location
   const module = moduleOf(location)
@@ -94,7 +98,7 @@ function obstacleOf(
     bufferRequests ?? !inherited.get(`${module}_request_buffering`)?.includes('off')
   // Without buffering, a retry works only if no part of the body was sent yet. A named location
   // cannot test that, but the njs script can.
-  return !isBuffered && hasAlternative(route)
+  return !isBuffered && hasAlternativeBackend(route)
     ? 'it passes unbuffered request bodies to several backends'
     : null
 }

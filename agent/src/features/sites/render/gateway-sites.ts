@@ -15,7 +15,7 @@
  */
 import { hash } from 'node:crypto'
 import { join } from 'node:path'
-import { certificateFolderOf } from '../../../compiler/generation-part.ts'
+import { siteFileName } from '../../../compiler/generation-part.ts'
 import { operatorLimits } from '../../../compiler/operator/connection-limits.ts'
 import type { Neighbours } from '../../../compiler/operator/neighbours.ts'
 import { definitionsOf, include, when } from '../../../compiler/output/directives.ts'
@@ -36,14 +36,14 @@ import { SITES_LINE } from '../../../nginx/sites-line.ts'
 import { cachingModules } from './cache.ts'
 import { zoneNameOf } from './cache-zones.ts'
 import type { SiteContext } from './context.ts'
-import type { Defaults } from './defaults.ts'
-import { formOf, type SiteForm } from './form.ts'
+import type { SharedDefaults } from './defaults.ts'
+import { chooseSiteForm, type SiteForm } from './form.ts'
 import { lengthFault } from './hash-sizes.ts'
 import { type Endpoint, Listeners } from './listeners.ts'
 import { type Module, moduleOf } from './protocols.ts'
 import { poolUseOf } from './proxy.ts'
-import { defaultsOf, serverDirectives } from './server.ts'
-import { type Rivals, type SiteListeners, siteListeners } from './site-listeners.ts'
+import { buildSharedDefaults, serverDirectives } from './server.ts'
+import { type SiteListeners, siteListeners, type TakenResources } from './site-listeners.ts'
 import { certificateDirective, httpsPortOf } from './tls.ts'
 
 /** A rendered site: its server block, and the files, logs and definitions that the block needs. */
@@ -69,17 +69,17 @@ export interface ServedSite {
 }
 
 /** The inputs that depend on the gateway's certificates and on its other sites. */
-interface Placement {
+interface SiteRenderInputs {
   /**
    * The name of the folder with the site's certificate among the compiled files, if there is one.
    */
   readonly certificates: string | undefined
   /** The ports, the catch-all role and the logs that this site wants, but other sites have. */
-  readonly rivals: Rivals
+  readonly rivals: TakenResources
 }
 
 /** A cached result of `renderSite`. */
-interface Rendered {
+interface CachedRendering {
   /**
    * The other inputs of `renderSite` as JSON. The cached result is valid while they stay the same.
    */
@@ -139,8 +139,8 @@ export class GatewaySites {
   /**
    * The shared default lines: `earlier` for sites from before 1.4.0, and `current` for the rest.
    */
-  readonly #defaults: { readonly current: Defaults; readonly earlier: Defaults }
-  readonly #rendered = new WeakMap<Site, Rendered>()
+  readonly #defaults: { readonly current: SharedDefaults; readonly earlier: SharedDefaults }
+  readonly #rendered = new WeakMap<Site, CachedRendering>()
 
   constructor(gateway: Gateway, budget: SiteBudget) {
     const { neighbours, host } = gateway
@@ -175,8 +175,8 @@ export class GatewaySites {
     }
     const context = { ...this.shared, ...NO_SITE }
     this.#defaults = {
-      current: defaultsOf(context, '1.4'),
-      earlier: defaultsOf(context, undefined),
+      current: buildSharedDefaults(context, '1.4'),
+      earlier: buildSharedDefaults(context, undefined),
     }
   }
 
@@ -184,10 +184,10 @@ export class GatewaySites {
    * Renders a site, or returns the cached result if nothing has changed.
    * @throws Error if the site cannot be served
    */
-  serve(id: string, site: Site, placement: Placement, routes: Routes): ServedSite {
+  renderSite(id: string, site: Site, placement: SiteRenderInputs, routes: Routes): ServedSite {
     const cached = this.#rendered.get(site)
     const locations = cached?.locations ?? resolveLocations(site)
-    const form = formOf(id, locations, { ...this.shared, site, routes })
+    const form = chooseSiteForm(id, locations, { ...this.shared, site, routes })
     const inputs = JSON.stringify([id, placement, form])
     if (cached?.inputs === inputs) return cached.served
     const served = this.#render(id, site, placement, form)
@@ -219,7 +219,12 @@ export class GatewaySites {
     )
   }
 
-  #render(id: string, site: Site, { certificates, rivals }: Placement, form: SiteForm): ServedSite {
+  #render(
+    id: string,
+    site: Site,
+    { certificates, rivals }: SiteRenderInputs,
+    form: SiteForm,
+  ): ServedSite {
     const { settings, paths, neighbours } = this.gateway
     const hasTls = site.tls !== 'off'
     const redirects = hasTls && !site.keepHttp
@@ -235,9 +240,8 @@ export class GatewaySites {
     const files = new Map<string, string>()
     const logs: SiteLog[] = []
     const accessLog = ({ source: format, definitions }: Value) => {
-      // Despite its name, `certificateFolderOf` only makes a site's id safe for a file name. The
-      // `access_log` line itself is in a file of its own (`lineFileOf`), which the site includes.
-      const log = { folder: certificateFolderOf(id), format }
+      // The `access_log` line itself is in a file of its own (`lineFileOf`), which the site includes.
+      const log = { folder: siteFileName(id), format }
       logs.push(log)
       return { ...include(`${lineFileOf(paths.logs, log)}*`), definitions }
     }
@@ -284,7 +288,7 @@ export class GatewaySites {
       listeners,
       server: {
         ...printServer(statements, certificates),
-        file: fileOf(id),
+        file: siteConfigFileName(id),
         // For a site in the plain form, the compiler needs these facts to add the fleet's rules.
         site: context.form.isPlain ? compiled : undefined,
       },
@@ -344,8 +348,8 @@ export class GatewaySites {
  * Returns the name of the site's file. A long id is shortened, because a file name may have at most
  * 255 bytes.
  */
-function fileOf(id: string): string {
-  const name = certificateFolderOf(id)
+function siteConfigFileName(id: string): string {
+  const name = siteFileName(id)
   return `sites/${name.length > 250 ? name.slice(0, 180) + hash('sha256', id) : name}.conf`
 }
 

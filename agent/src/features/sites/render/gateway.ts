@@ -26,7 +26,7 @@
 
 import { basename } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import { certificateFolderOf } from '../../../compiler/generation-part.ts'
+import { siteFileName } from '../../../compiler/generation-part.ts'
 import { comment, statementsOf, when } from '../../../compiler/output/directives.ts'
 import type { GatewayConfig } from '../../../compiler/output/gateway-config.ts'
 import { digestOfRoute } from '../../../compiler/plain-pools.ts'
@@ -46,13 +46,13 @@ import { usesAcme } from '../../../model/sites/options/tls.ts'
 import { namesOf } from '../../../model/sites/parts.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import { isStream, streamPortsOf } from '../../../model/sites/streams.ts'
-import { versionOf } from '../kind.ts'
+import { serverBlockHash } from '../kind.ts'
 import { HTTP_ZONE, zoneResizer } from './backend-zone.ts'
-import { type CacheZone, cachePath, cacheZonesOf } from './cache-zones.ts'
+import { type CacheZone, cachePathDirective, cacheZonesOf } from './cache-zones.ts'
 import { GatewaySites, type ServedSite } from './gateway-sites.ts'
 import { nameSizes, variableSizes } from './hash-sizes.ts'
 import { probeSocketsOf } from './probe.ts'
-import { Claims } from './site-listeners.ts'
+import { ResourceClaims } from './site-listeners.ts'
 import { GatewayStreams } from './streams/gateway-streams.ts'
 import { defaultServer, endpointsOf, reserveNames } from './unknown-names.ts'
 
@@ -111,7 +111,7 @@ class Rendering {
   readonly #problems = new Map<string, SiteProblem & { sites: string[] }>()
   readonly #served = new Map<string, ServedSite>()
   /** The ports, the catch-all role and the logs that the sites added so far have taken. */
-  readonly #claims = new Claims()
+  readonly #claims = new ResourceClaims()
   /** The TCP and UDP sites, which nginx serves in its `stream` block. */
   readonly #streams: GatewayStreams
 
@@ -209,7 +209,7 @@ class Rendering {
         ...withZoneSize(defined),
         // The caches come last for speed. For each `limit_conn` line, nginx searches the list of
         // all zones from its start.
-        ...caches.map(cachePath),
+        ...caches.map(cachePathDirective),
       ],
       shared: new Map([
         ...definitions
@@ -250,16 +250,16 @@ class Rendering {
   }
 
   #tryToAddServer(id: string, site: Site): string | null {
-    const folder = certificateFolderOf(id)
+    const folder = siteFileName(id)
     const hasFolder = site.tls !== 'off' && this.#selection.certificates?.has(folder) !== false
     try {
       // `rivals` lists the ports and other resources that this site wants, but other sites have
       // taken. `routes` returns a pool's backends for an `upstream` block, or the reason why the
       // site must use the snippets.
-      const rivals = this.#claims.rivalsOf(site)
+      const rivals = this.#claims.takenResourcesFor(site)
       const { routes = () => 'its pools are unknown' } = this.#selection
       const certificates = hasFolder ? folder : undefined
-      const served = this.#sites.serve(id, site, { certificates, rivals }, routes)
+      const served = this.#sites.renderSite(id, site, { certificates, rivals }, routes)
       this.#served.set(id, served)
       this.#claims.add(id, served.listeners, served.logs.length)
       for (const port of site.ports ?? []) this.#streams.reserve(id, port)
@@ -278,7 +278,8 @@ class Rendering {
     const { sites, earlier } = this.#selection
     const site = earlier?.get(id)
     const stored = sites.get(id)
-    const isOtherVersion = site && (stored === undefined || versionOf(site) !== versionOf(stored))
+    const isOtherVersion =
+      site && (stored === undefined || serverBlockHash(site) !== serverBlockHash(stored))
     const isKept = isOtherVersion && this.#tryToAdd(id, this.#withFreeNames(id, site)) === null
     this.#addProblem(
       id,

@@ -29,7 +29,7 @@ const HEADER_LINE_MAX = '32k'
  * Returns the server block's lines that allow underscores and long headers. The operator's own
  * settings are kept.
  */
-export function acceptedHeaders(
+export function headerParsingDirectives(
   { inherited, sharesTlsWithProxy }: Pick<SiteContext, 'inherited' | 'sharesTlsWithProxy'>,
   hasTls: boolean,
 ): Statements {

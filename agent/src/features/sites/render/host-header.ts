@@ -10,7 +10,7 @@ import { type Value, variable } from '../../../compiler/output/values.ts'
  * empty), the backend gets that port. With a cache, the backend gets the port only if nginx has
  * received the request on it. A false port could otherwise end up in the links of a cached page.
  */
-const WITH_PORT = variable('rn_host_with_port', [
+const HOST_WITH_PORT = variable('rn_host_with_port', [
   comment(
     "A cached response is for all visitors, so its request may name no port but this server's.",
   ),
@@ -25,7 +25,7 @@ const WITH_PORT = variable('rn_host_with_port', [
 /** The value of `Host`: `$host`, with the port if the visitor has named one. */
 export const HOST: Value = variable('rn_host', [
   comment('$host, with the port that the visitor has named.'),
-  map('$http_host', 'rn_host', [VOLATILE, entry('~:', WITH_PORT), entry('default', '$host')]),
+  map('$http_host', 'rn_host', [VOLATILE, entry('~:', HOST_WITH_PORT), entry('default', '$host')]),
 ])
 
 /**

@@ -26,11 +26,11 @@ import { normalAddress } from '../../../nginx/config/listen.ts'
 import type { SiteContext } from './context.ts'
 import {
   listenText,
+  maySetSocketOptions,
   type PortPlan,
   planPort,
   planQuic,
   type Socket,
-  takesOptions,
 } from './sockets.ts'
 import { tlsVersions } from './tls.ts'
 
@@ -51,7 +51,7 @@ export interface Endpoint extends PortPlan {
 }
 
 /** The advice in error messages about a port from a site's option `ports`. */
-export const OTHER_PORT = 'give the site another port'
+export const OTHER_PORT_REMEDY = 'give the site another port'
 
 /** The endpoints of one gateway: HTTP, HTTPS, HTTP/3 and the additional ports of sites. */
 export class Listeners {
@@ -120,7 +120,7 @@ export class Listeners {
     // Without `reuseport`, the packets of one connection go to different workers.
     if (isUdp)
       return sockets.map(socket =>
-        setsSocketOptions && takesOptions(socket, endpoint)
+        setsSocketOptions && maySetSocketOptions(socket, endpoint)
           ? listen(socket, 'quic', 'reuseport')
           : listen(socket, 'quic'),
       )
@@ -165,8 +165,13 @@ export class Listeners {
 
   #planAdditional(port: number, isTls: boolean): Endpoint {
     const user = this.#userOf(port)
-    if (user === null) return this.#plan(port, isTls, OTHER_PORT)
-    return { port, isTls, sockets: [], problem: `port ${port} is used by ${user}: ${OTHER_PORT}` }
+    if (user === null) return this.#plan(port, isTls, OTHER_PORT_REMEDY)
+    return {
+      port,
+      isTls,
+      sockets: [],
+      problem: `port ${port} is used by ${user}: ${OTHER_PORT_REMEDY}`,
+    }
   }
 
   /** Returns which part of raft-nginx uses this port, or null. */

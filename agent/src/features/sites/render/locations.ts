@@ -27,37 +27,42 @@ import { locationFor, type ResolvedLocation } from '../../../model/sites/locatio
 import { hasMatcher, methodsOf } from '../../../model/sites/parts.ts'
 import { runsPhp } from '../../../model/sites/php.ts'
 import { accelRedirectGuard, emptyServerRoot } from './accel-redirect.ts'
-import { isGuarded } from './access.ts'
+import { restrictsAccess } from './access.ts'
 import { lengthGuard, responseBuffering } from './buffering.ts'
-import { cacheDirectives, skipsCache, usesCache, withoutCache } from './cache.ts'
+import { cacheBypassVariable, cacheDirectives, usesCache, withoutCache } from './cache.ts'
 import type { SiteScope } from './context.ts'
 import { locationCors } from './cors.ts'
-import { needsLookup, otherFiles, tryFile, withoutFile } from './file-lookup.ts'
+import {
+  missingFileDirectives,
+  needsLookup,
+  tryExtensionsAndIndex,
+  tryFile,
+} from './file-lookup.ts'
 import { directoryDirectives } from './files.ts'
 import { fixedResponse } from './fixed-response.ts'
 import { needsRetryLocation, routeFor } from './form.ts'
 import { handOverStreams, handOverUncached } from './handover.ts'
-import { regexOf } from './matchers.ts'
+import { locationRegex } from './matchers.ts'
 import { phpDirectives, scriptGuard } from './php.ts'
-import { hindersStreams, passAgain, passToPool } from './proxy.ts'
+import { breaksStreaming, passToPool, retryPassDirectives } from './proxy.ts'
 import { redirectDirectives } from './redirect.ts'
 import { ALLOWED_METHODS } from './response-headers.ts'
 import { rewriteDirectives } from './rewrites.ts'
-import type { Settings } from './settings.ts'
+import type { BlockSettings } from './settings.ts'
 import { finalSlashRedirect } from './strip.ts'
-import { responseFileSize } from './temporary-files.ts'
+import { tempFileSizeDirectives } from './temporary-files.ts'
 
-export function locationBlocks(scope: SiteScope, settings: Settings): Statements {
+export function locationBlocks(scope: SiteScope, settings: BlockSettings): Statements {
   return new Locations(scope, settings).all()
 }
 
 class Locations {
   readonly #scope: SiteScope
-  readonly #settings: Settings
+  readonly #settings: BlockSettings
   /** The named locations that the targets have added, by name. */
   readonly #named = new Map<string, Directive>()
 
-  constructor(scope: SiteScope, settings: Settings) {
+  constructor(scope: SiteScope, settings: BlockSettings) {
     this.#scope = scope
     this.#settings = settings
   }
@@ -75,7 +80,7 @@ class Locations {
    */
   #matchesOf(location: ResolvedLocation): LocationMatch[] {
     const { path, exact } = location
-    if (hasMatcher(location)) return [{ regex: regexOf(location) }]
+    if (hasMatcher(location)) return [{ regex: locationRegex(location) }]
     if (exact) return [{ exact: path }]
     const isShadowed = this.#scope.locations.some(other => other.exact && other.path === path)
     return [
@@ -90,7 +95,9 @@ class Locations {
     // site's patterns may match `/api` too, and should win. The exact block then gets the content
     // of that pattern's location.
     const location =
-      'exact' in match ? locationFor(this.#scope.locations, Buffer.from(match.exact)) : declaredLocation
+      'exact' in match
+        ? locationFor(this.#scope.locations, Buffer.from(match.exact))
+        : declaredLocation
     return [
       ...when(location.internal, directive('internal')),
       ...this.#settings.of(location),
@@ -132,8 +139,8 @@ class Locations {
     const missingFileLocation = this.#addNamed(location, isPhp ? 'php' : 'missing', [
       // `true` skips the access checks, which the first location has already made.
       ...this.#settings.of(location, true),
-      ...(isPhp ? phpDirectives(location, this.#scope) : otherFiles(location)),
-      ...(pool === undefined ? withoutFile(location) : this.#poolLines(location)),
+      ...(isPhp ? phpDirectives(location, this.#scope) : tryExtensionsAndIndex(location)),
+      ...(pool === undefined ? missingFileDirectives(location) : this.#poolLines(location)),
     ])
     return tryFile(location, missingFileLocation)
   }
@@ -144,12 +151,12 @@ class Locations {
    * location without it. Requests that bypass the cache get a named location too.
    */
   #poolLines(location: ResolvedLocation): Statements {
-    if (!hindersStreams(location)) return this.#passLines(location, 'retry')
+    if (!breaksStreaming(location)) return this.#passLines(location, 'retry')
 
     const uncachedLocation = withoutCache(location)
     const buffering = [
       ...responseBuffering(uncachedLocation, this.#scope),
-      ...responseFileSize(uncachedLocation, this.#scope),
+      ...tempFileSizeDirectives(uncachedLocation, this.#scope),
     ]
     const settings = this.#settings.of(location)
     const addVariant = (purpose: string, lines: Statements): Value =>
@@ -168,14 +175,17 @@ class Locations {
     // timeout. A site from before 1.4.0 (without the field `site.defaults`) keeps two locations,
     // because its streams must lack the header X-Cache, as they always did.
     const streamsShareUncached =
-      !hindersStreams(uncachedLocation) && this.#scope.site.defaults !== undefined
+      !breaksStreaming(uncachedLocation) && this.#scope.site.defaults !== undefined
     const streamName =
       uncachedName && streamsShareUncached
         ? uncachedName
         : addVariant('stream', this.#settings.of({ ...uncachedLocation, timeout: undefined }))
 
     const lines = uncachedName
-      ? [...cacheDirectives(location, this.#scope), ...responseFileSize(location, this.#scope)]
+      ? [
+          ...cacheDirectives(location, this.#scope),
+          ...tempFileSizeDirectives(location, this.#scope),
+        ]
       : buffering
     const pass = this.#passLines(location, 'retry', [...settings, ...lines])
 
@@ -185,7 +195,9 @@ class Locations {
     const needsRecursion = this.#scope.form.isPlain && !contains(pass, 'recursive_error_pages')
     return [
       ...handOverStreams(location, streamName),
-      ...(uncachedName ? handOverUncached(skipsCache(location, this.#scope), uncachedName) : []),
+      ...(uncachedName
+        ? handOverUncached(cacheBypassVariable(location, this.#scope), uncachedName)
+        : []),
       ...when(needsRecursion, directive('recursive_error_pages', 'on')),
       ...lines,
       ...pass,
@@ -208,7 +220,7 @@ class Locations {
     const retry = this.#addNamed(location, purpose, [
       ...settings,
       ...when(runsPhp(location), scriptGuard()),
-      ...passAgain(route, location, this.#scope),
+      ...retryPassDirectives(route, location, this.#scope),
     ])
     return passToPool(location, this.#scope, retry)
   }
@@ -219,7 +231,7 @@ class Locations {
    * file, and that leads to a named location with the response.
    */
   #afterAccess(location: ResolvedLocation, response: Statements): Statements {
-    if (!isGuarded(location.access)) return response
+    if (!restrictsAccess(location.access)) return response
     const name = this.#addNamed(location, 'answer', [...this.#settings.of(location), ...response])
     return [directive('root', '/dev/null'), directive('try_files', '/none', name)]
   }

@@ -4,7 +4,7 @@
  */
 import { entry } from '../../../compiler/output/directives.ts'
 import { concat, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
-import { mapped, namedMap } from './variables.ts'
+import { digestNamedMap, namedMap } from './variables.ts'
 
 /** Returns the value to log in place of one of nginx's variables. */
 export type Lookup = (name: string) => Value
@@ -72,5 +72,5 @@ export function jsonFormat(lookup: Lookup): Value[] {
  * make a strict JSON parser fail.
  */
 function asUtf8(value: Value): Value {
-  return mapped('utf8', value, [entry(INVALID_PART, '$1\uFFFD$2'), entry('default', value)])
+  return digestNamedMap('utf8', value, [entry(INVALID_PART, '$1\uFFFD$2'), entry('default', value)])
 }

@@ -22,7 +22,7 @@ import { escapeRegex } from './escapes.ts'
  * capture groups are the pattern's groups. If it has neither suffixes nor a pattern, `$1` is the
  * part of the request's path after the entry's path.
  */
-export function regexOf(entry: SiteLocation): string {
+export function locationRegex(entry: SiteLocation): string {
   const prefix = escapeRegex((entry.path ?? '').replace(/\/$/, ''))
   // `hasMatcher` is true for an entry with suffixes or a pattern.
   if (!hasMatcher(entry)) return `(?s)^${prefix}/?(.*)`

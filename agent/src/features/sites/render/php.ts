@@ -43,11 +43,11 @@ import {
   rivalsOf,
   SCRIPT_AND_PATH_INFO,
 } from '../../../model/sites/php.ts'
-import { PATH_INFO, REAL_ROOT, SCRIPT } from './cgi-params.ts'
+import { PATH_INFO_VARIABLE, REAL_ROOT_VARIABLE, SCRIPT_VARIABLE } from './cgi-params.ts'
 import type { SiteScope } from './context.ts'
-import { indexPage, PATH, redirectTo } from './file-lookup.ts'
+import { indexPage, RELATIVE_PATH, redirectToSelf } from './file-lookup.ts'
 import { rootDirectives } from './files.ts'
-import { regexOf } from './matchers.ts'
+import { locationRegex } from './matchers.ts'
 import { namedMap } from './variables.ts'
 
 /**
@@ -57,8 +57,8 @@ import { namedMap } from './variables.ts'
 const SCRIPT_URL = 'rn_script_url'
 /** Splits a path into the script (`$1`) and its PATH_INFO (`$2`). */
 const SPLIT = String.raw`~(?s)^${SCRIPT_AND_PATH_INFO}\z`
-const FOLDER_INDEX = template`${PATH}${INDEX_SCRIPT}`
-const NO_SCRIPT = [set(SCRIPT, '')]
+const FOLDER_INDEX = template`${RELATIVE_PATH}${INDEX_SCRIPT}`
+const NO_SCRIPT = [set(SCRIPT_VARIABLE, '')]
 const NOT_ALLOWED = [directive('return', 405)]
 const NOT_FOUND = [directive('return', 404)]
 
@@ -66,14 +66,14 @@ const NOT_FOUND = [directive('return', 404)]
  * The script that the request's path names. Other features predict this value with `namedScript` in
  * model/sites/php.ts, so the two must agree.
  */
-const NAMED_SCRIPT = namedMap('rn_path_script', PATH, [
+const NAMED_SCRIPT = namedMap('rn_path_script', RELATIVE_PATH, [
   comment("The script that a path names, or else a folder's index.php."),
   VOLATILE,
   entry(SPLIT, '$1'),
-  entry(String.raw`~/\z`, template`${PATH}index.php`),
+  entry(String.raw`~/\z`, template`${RELATIVE_PATH}index.php`),
   entry('default', FOLDER_INDEX),
 ])
-const NAMED_PATH_INFO = namedMap('rn_path_rest', PATH, [
+const NAMED_PATH_INFO = namedMap('rn_path_rest', RELATIVE_PATH, [
   comment("What follows the script's name."),
   VOLATILE,
   entry(SPLIT, '$2'),
@@ -85,10 +85,10 @@ const NAMED_PATH_INFO = namedMap('rn_path_rest', PATH, [
  * behaviour: a method such as PUT gets 405 unless a script handles the request. A redirect in place
  * of the 405 could make the PUT look successful.
  */
-const OTHER_METHOD_PATH = namedMap('rn_put_path', template`$request_method ${PATH}`, [
+const OTHER_METHOD_PATH = namedMap('rn_put_path', template`$request_method ${RELATIVE_PATH}`, [
   comment('The path, if the method is one that nginx does not allow for files.'),
   VOLATILE,
-  entry('~^(?!(?:GET|HEAD|POST) )[^ ]+ /', PATH),
+  entry('~^(?!(?:GET|HEAD|POST) )[^ ]+ /', RELATIVE_PATH),
   entry('default', '.no-file'),
 ])
 
@@ -98,7 +98,7 @@ const OTHER_METHOD_PATH = namedMap('rn_put_path', template`$request_method ${PAT
  * request to php-fpm.
  */
 export function phpDirectives(location: ResolvedLocation, scope: SiteScope): Statements {
-  const script = variable(SCRIPT)
+  const script = variable(SCRIPT_VARIABLE)
   // Sites from before 1.4.0 lack the field `defaults`. They respond with 405 to methods such as
   // PUT: see `OTHER_METHOD_PATH`.
   const isBefore14 = scope.site.defaults === undefined
@@ -113,7 +113,7 @@ export function phpDirectives(location: ResolvedLocation, scope: SiteScope): Sta
     ...rootDirectives(location),
     ifBlock(['!-d', '$document_root'], NOT_FOUND),
     comment('A script runs only if it is listed and exists.'),
-    set(SCRIPT, NAMED_SCRIPT),
+    set(SCRIPT_VARIABLE, NAMED_SCRIPT),
     ifBlock([script, '!~', verbatim(`(?s)${listedScripts(location)}`)], NO_SCRIPT),
     ...protectOtherLocations(location, scope.locations),
     ifBlock(['!-f', template`$document_root${script}`], NO_SCRIPT),
@@ -122,23 +122,26 @@ export function phpDirectives(location: ResolvedLocation, scope: SiteScope): Sta
       ifBlock([script, '=', template`${OTHER_METHOD_PATH}${INDEX_SCRIPT}`], NOT_ALLOWED),
     ),
     comment('A folder with index.php needs its final slash.'),
-    ifBlock([script, '=', FOLDER_INDEX], [redirectTo('/')]),
-    set(PATH_INFO, NAMED_PATH_INFO),
+    ifBlock([script, '=', FOLDER_INDEX], [redirectToSelf('/')]),
+    set(PATH_INFO_VARIABLE, NAMED_PATH_INFO),
     comment('If a script was found, the next tests do not apply.'),
-    ifBlock([script], [directive('set', PATH, '')]),
+    ifBlock([script], [directive('set', RELATIVE_PATH, '')]),
     ...when(
       refusesFolders,
       ifBlock(['-f', template`$document_root${OTHER_METHOD_PATH}/index.html`], NOT_ALLOWED),
     ),
     ...indexPage(location),
-    ...when(isBefore14, ifBlock([OTHER_METHOD_PATH, '~*', verbatim(refusedPathRegex)], NOT_ALLOWED)),
+    ...when(
+      isBefore14,
+      ifBlock([OTHER_METHOD_PATH, '~*', verbatim(refusedPathRegex)], NOT_ALLOWED),
+    ),
     comment('Dotfiles and other scripts do not reach the front controller.'),
-    ifBlock([PATH, '~*', verbatim(REFUSED_PATH)], NOT_FOUND),
+    ifBlock([RELATIVE_PATH, '~*', verbatim(REFUSED_PATH)], NOT_FOUND),
     ifBlock([script, '=', ''], frontController(location)),
     // php-fpm gets the document root with its symbolic links resolved. A deployment may switch a
     // link such as `current` to a new release. With the unresolved path, PHP's caches would keep
     // running the old release.
-    ...when(location.phpRoot === undefined, set(REAL_ROOT, '$realpath_root')),
+    ...when(location.phpRoot === undefined, set(REAL_ROOT_VARIABLE, '$realpath_root')),
   ]
 }
 
@@ -150,12 +153,15 @@ export function phpDirectives(location: ResolvedLocation, scope: SiteScope): Sta
 export function frontControllerQuery(location: ResolvedLocation): Statements {
   const query = frontControllerOf(location)?.query
   if (!query) return []
-  const regex = location.pattern === undefined ? '^' : regexOf(location)
+  const regex = location.pattern === undefined ? '^' : locationRegex(location)
 
   // The schema allows `$` only before the digit of a capture. nginx escapes the captures, and
   // appends the visitor's query.
   const addQuery = directive('rewrite', verbatim(regex), verbatim(`$uri?${query}`), 'break')
-  return [comment('Only the front controller gets this query.'), ifBlock([PATH], [addQuery])]
+  return [
+    comment('Only the front controller gets this query.'),
+    ifBlock([RELATIVE_PATH], [addQuery]),
+  ]
 }
 
 /**
@@ -164,7 +170,7 @@ export function frontControllerQuery(location: ResolvedLocation): Statements {
  * that choose the script.
  */
 export function scriptGuard(): Statements[number] {
-  return ifBlock([variable(SCRIPT), '=', ''], NOT_FOUND)
+  return ifBlock([variable(SCRIPT_VARIABLE), '=', ''], NOT_FOUND)
 }
 
 /**
@@ -179,13 +185,13 @@ function protectOtherLocations(
   const scriptUrl = variable(SCRIPT_URL)
   const dropScriptFor = (rival: ResolvedLocation) =>
     hasMatcher(rival)
-      ? ifBlock([scriptUrl, '~', verbatim(regexOf(rival))], NO_SCRIPT)
+      ? ifBlock([scriptUrl, '~', verbatim(locationRegex(rival))], NO_SCRIPT)
       : ifBlock([scriptUrl, '=', text(rival.path)], NO_SCRIPT)
   const rivals = rivalsOf(location, all)
   if (rivals.length === 0) return []
   return [
     comment("/a.php/x and /a/ must not get around the location of the script's own URL."),
-    set(SCRIPT_URL, template`${fileBaseOf(location)}${variable(SCRIPT)}`),
+    set(SCRIPT_URL, template`${fileBaseOf(location)}${variable(SCRIPT_VARIABLE)}`),
     // If the request is for the script's own URL, nginx has already chosen the right location. The
     // variable then gets a text without a slash, which matches no rival.
     ifBlock([scriptUrl, '=', '$uri'], [set(SCRIPT_URL, 'checked')]),
@@ -195,5 +201,5 @@ function protectOtherLocations(
 
 function frontController(location: ResolvedLocation): Statements {
   const script = frontControllerOf(location)?.script
-  return script === undefined ? NOT_FOUND : [set(SCRIPT, text(script))]
+  return script === undefined ? NOT_FOUND : [set(SCRIPT_VARIABLE, text(script))]
 }

@@ -37,13 +37,13 @@ import { backendTls } from './backend-tls.ts'
 import { grpcBuffer, responseBuffers } from './buffers.ts'
 import { canaryCookie, chosenPool } from './canary.ts'
 import { cgiDefaults } from './cgi.ts'
-import { type SiteContext, type SiteScope, snippet } from './context.ts'
-import { failurePages } from './error-pages.ts'
+import { includeSnippet, type SiteContext, type SiteScope } from './context.ts'
+import { backendFailurePages } from './error-pages.ts'
 import { routeFor } from './form.ts'
 import { frontControllerQuery } from './php.ts'
 import { moduleOf } from './protocols.ts'
 import { responseRewriting } from './response-rewriting.ts'
-import { attemptLimits, CONNECT_TIMEOUT, onFailure, retryDirectives } from './retry.ts'
+import { attemptLimits, CONNECT_TIMEOUT, firstAttemptDirectives, retryDirectives } from './retry.ts'
 import { stripDirectives, strippedTarget } from './strip.ts'
 import { stickyCookie, transportOf, upstreamOf } from './upstreams.ts'
 
@@ -101,12 +101,15 @@ export function passToPool(
   // In the snippet form, the njs script puts its choice into `$raft_pool_pass`.
   const upstream = route ? firstUpstream(route, location, scope) : variable('raft_pool_pass')
   // A 502 or 504 leads to the location for retries, or else to the site's error pages.
-  const failureHandling = (): Statements => (retry ? onFailure(module, retry) : failurePages(scope))
+  const failureHandling = (): Statements =>
+    retry ? firstAttemptDirectives(module, retry) : backendFailurePages(scope)
 
   // With a `route`, these lines name the pool and handle failures. Without one, the snippet
   // pool-choice.conf does both.
   return [
-    ...(route ? poolName(route) : [set('raft_pool', verbatim(pool)), snippet('pool-choice')]),
+    ...(route
+      ? poolNameDirectives(route)
+      : [set('raft_pool', verbatim(pool)), includeSnippet('pool-choice')]),
     ...(route ? failureHandling() : []),
     ...responseRewriting(location),
     // PHP may get an extra query for its front controller, the script that gets all URLs without a
@@ -122,10 +125,14 @@ export function passToPool(
  * Returns the directives for the named location that retries a request. The first attempt has
  * already rewritten the path. A request that has failed on a canary is retried on the stable pool.
  */
-export function passAgain(route: Route, location: ResolvedLocation, scope: SiteScope): Statements {
+export function retryPassDirectives(
+  route: Route,
+  location: ResolvedLocation,
+  scope: SiteScope,
+): Statements {
   const stripLines = runsPhp(location) ? [] : stripDirectives(location, scope)
   return [
-    ...failurePages(scope),
+    ...backendFailurePages(scope),
     ...retryDirectives(route, moduleOf(location)),
     ...when(route.canary, set(POOL_NAME, text(route.pool))),
     ...responseRewriting(location),
@@ -152,7 +159,7 @@ export function poolCookies(location: SiteLocation, scope: SiteScope): Statement
  * Returns the lines that store the pool's name in a variable. If the pool has a canary, these lines
  * also choose between the stable pool and the canary.
  */
-function poolName({ pool, canary }: Route): Statements {
+function poolNameDirectives({ pool, canary }: Route): Statements {
   if (canary === undefined) return [set(POOL_NAME, text(pool))]
   return [
     set(POOL_NAME, chosenPool(pool, canary.rule)),
@@ -187,7 +194,7 @@ function passTo(upstream: Value, location: ResolvedLocation): Directive {
  * Returns true if the location has a cache, buffering or a timeout, which would stall or end a
  * stream. WebSockets and event streams then need a location of their own.
  */
-export function hindersStreams(location: SiteLocation): boolean {
+export function breaksStreaming(location: SiteLocation): boolean {
   const isPassed = location.pool !== undefined && moduleOf(location) !== 'grpc'
   return (
     isPassed &&

@@ -31,7 +31,7 @@ const FILLS_CACHE = namedMap(
     entry(String.raw`~^\w+:(?:\w+:|GET:bytes=0-)$`, 1),
   ],
 )
-const PASSED_RANGE = unlessFilling('rn_range', 'http_range')
+const PASSED_RANGE = headerUnlessFillingCache('rn_range', 'http_range')
 
 /**
  * The range and conditional headers for the backend. Each is empty if the request fills the cache,
@@ -40,13 +40,13 @@ const PASSED_RANGE = unlessFilling('rn_range', 'http_range')
  */
 export const RANGE_HEADERS: readonly (readonly [name: string, value: Value])[] = [
   ['Range', PASSED_RANGE],
-  ['If-Range', unlessFilling('rn_if_range', 'http_if_range')],
-  ['If-None-Match', unlessFilling('rn_if_etag', 'http_if_none_match')],
-  ['If-Modified-Since', unlessFilling('rn_if_since', 'http_if_modified_since')],
+  ['If-Range', headerUnlessFillingCache('rn_if_range', 'http_if_range')],
+  ['If-None-Match', headerUnlessFillingCache('rn_if_etag', 'http_if_none_match')],
+  ['If-Modified-Since', headerUnlessFillingCache('rn_if_since', 'http_if_modified_since')],
 ]
 
 /** Returns a variable with the header's value, which is empty while the request fills the cache. */
-function unlessFilling(name: string, header: string): Value {
+function headerUnlessFillingCache(name: string, header: string): Value {
   return namedMap(name, FILLS_CACHE, [VOLATILE, entry('', variable(header))])
 }
 

@@ -58,13 +58,13 @@ const SPELLINGS_NOTE = comment(
  * with `_` in place of `-` are removed, so that a visitor cannot forge a header (header-names.ts).
  */
 export function setHeaders(module: Module, headers: readonly Header[]): Statements {
-  const own = byName(headers)
+  const own = lastHeaderByName(headers)
   const spellings = [...own].flatMap(([name, header]) =>
     // The range headers identify nobody, so their other spellings need not be removed.
     RANGE_HEADERS.includes(header) ? [] : otherSpellings(name),
   )
   const removed = spellings.filter(name => !own.has(name)).map((name): Header => [name, REMOVED])
-  const removedSpellings = [...byName(removed).values()]
+  const removedSpellings = [...lastHeaderByName(removed).values()]
 
   const lineOf = ([name, value]: Header) => directive(`${module}_set_header`, verbatim(name), value)
   return [
@@ -80,7 +80,7 @@ export function setHeaders(module: Module, headers: readonly Header[]): Statemen
 }
 
 /** Returns the last header of each name, by its name in lower case. */
-export function byName(headers: readonly Header[]): Map<string, Header> {
+export function lastHeaderByName(headers: readonly Header[]): Map<string, Header> {
   return new Map(headers.map(header => [header[0].toLowerCase(), header]))
 }
 

@@ -15,15 +15,15 @@ import { sourcedHeaders } from './header-sources.ts'
 import { http3Offer } from './http3.ts'
 import { moduleOf } from './protocols.ts'
 import { poolCookies } from './proxy.ts'
-import { byName, type Header } from './request-headers.ts'
-import { mapped, settable } from './variables.ts'
+import { type Header, lastHeaderByName } from './request-headers.ts'
+import { digestNamedMap, settableVariable } from './variables.ts'
 
 /**
  * The variable for the header `Allow`. A location sets it in the `if` block that responds with 405.
  * That block cannot have its own `add_header`: the line would hide the site's other headers, and
  * would not apply to an error page.
  */
-export const ALLOWED_METHODS = settable('rn_allow')
+export const ALLOWED_METHODS = settableVariable('rn_allow')
 
 /** Returns the `*_hide_header` lines for the backend's headers that the site replaces. */
 export function hiddenResponseHeaders(location: InheritedSettings, scope: SiteScope): Statements {
@@ -85,7 +85,7 @@ function corsNames(location: InheritedSettings): readonly string[] {
 function ownHeaders(location: InheritedSettings, { site }: SiteScope): Header[] {
   const { headers = {}, headersFrom, cacheControl } = location
   const texts = Object.entries(headers).map(([name, value]): Header => [name, text(value)])
-  const all = byName([...sourcedHeaders(site, headersFrom), ...texts])
+  const all = lastHeaderByName([...sourcedHeaders(site, headersFrom), ...texts])
   for (const name of corsNames(location)) all.delete(name.toLowerCase())
 
   // `cacheControl` does not apply to error responses. An error gets the Cache-Control from the
@@ -99,7 +99,7 @@ function ownHeaders(location: InheritedSettings, { site }: SiteScope): Header[] 
 
 /** Returns a variable that is `errorValue` for a status of 4xx or 5xx, and `value` otherwise. */
 function unlessError(value: Value, errorValue: Value): Value {
-  return mapped('control', variable('status'), [
+  return digestNamedMap('control', variable('status'), [
     entry('~^[45]', errorValue),
     entry('default', value),
   ])

@@ -25,36 +25,40 @@ import { template, type Value, verbatim } from '../../../compiler/output/values.
 import { parseDays } from '../../../lib/duration.ts'
 import type { Route } from '../../../model/pools/route.ts'
 import type { SiteScope } from './context.ts'
-import { hasAlternative } from './form.ts'
+import { hasAlternativeBackend } from './form.ts'
 import type { Module } from './protocols.ts'
 import { namedMap } from './variables.ts'
 
 export const CONNECT_TIMEOUT = '2s'
 const ATTEMPTS = 3
 /** Matches a text that begins with a method that only reads. */
-const READS = '^(?:GET|HEAD|OPTIONS) '
+const READ_METHOD_REGEX = '^(?:GET|HEAD|OPTIONS) '
 /**
  * This variable is empty if the request may be sent again: its method only reads, or no byte was
  * sent. Otherwise the variable is `$upstream_status`, whose last status goes to the visitor.
  */
-const FAILURE = namedMap('rn_failure', template`$request_method $upstream_bytes_sent`, [
-  comment('A request may go to another backend if it only reads, or if nothing was sent.'),
-  VOLATILE,
-  entry(`~${READS}| 0$`, ''),
-  entry('default', '$upstream_status'),
-])
+const FINAL_FAILURE_STATUS = namedMap(
+  'rn_failure',
+  template`$request_method $upstream_bytes_sent`,
+  [
+    comment('A request may go to another backend if it only reads, or if nothing was sent.'),
+    VOLATILE,
+    entry(`~${READ_METHOD_REGEX}| 0$`, ''),
+    entry('default', '$upstream_status'),
+  ],
+)
 /**
  * Like `FINAL_FAILURE_STATUS`, but for a pool with one backend. There, a retry helps only if the
  * backend has just closed a keepalive connection. So a request is repeated only if its method only
  * reads, it has no body, and it got a 502 after it was sent.
  */
-const SINGLE_BACKEND_FAILURE = namedMap(
+const SINGLE_BACKEND_FINAL_STATUS = namedMap(
   'rn_sole_fails',
   template`$request_method $upstream_status/$upstream_bytes_sent/$content_length$http_transfer_encoding`,
   [
     comment('A sole backend that has closed the connection gets a reading request again.'),
     VOLATILE,
-    entry(`~${READS}.*502/(?:[^/]* )?[1-9][0-9]*/0?$`, ''),
+    entry(`~${READ_METHOD_REGEX}.*502/(?:[^/]* )?[1-9][0-9]*/0?$`, ''),
     entry('default', '$upstream_status'),
   ],
 )
@@ -84,7 +88,7 @@ export function attemptLimits(module: Module, { locations, inherited }: SiteScop
  * Returns the directives for the location of the first attempt.
  * @param retry the name of the location for retries
  */
-export function onFailure(module: Module, retry: Value): Statements {
+export function firstAttemptDirectives(module: Module, retry: Value): Statements {
   return [
     directive(`${module}_next_upstream`, 'off'),
     directive('recursive_error_pages', 'on'),
@@ -95,7 +99,7 @@ export function onFailure(module: Module, retry: Value): Statements {
 /** Returns the directives for the retry location. */
 export function retryDirectives(route: Route, module: Module): Statements {
   // `hasAlternativeBackend` is true if the pool has a second backend, a backup or a canary.
-  const failure = hasAlternative(route) ? FAILURE : SINGLE_BACKEND_FAILURE
+  const failure = hasAlternativeBackend(route) ? FINAL_FAILURE_STATUS : SINGLE_BACKEND_FINAL_STATUS
   return [
     comment(`${module}_next_upstream alone would send a PUT or DELETE twice.`),
     ifBlock([failure, '~', '504$'], [directive('return', 504)]),

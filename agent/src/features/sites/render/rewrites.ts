@@ -15,10 +15,10 @@ import { verbatim } from '../../../compiler/output/values.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import { hasMatcher } from '../../../model/sites/parts.ts'
 import { closedPaths, highestCapture, UNSAFE_PATH } from '../../../model/sites/rewrites.ts'
-import { markRewritten, rewriteCause } from './changed-path.ts'
-import { type SiteScope, snippet } from './context.ts'
-import { pathLengthGuard, regexOf } from './matchers.ts'
-import { pathSpellingGuards, strictOf } from './spellings.ts'
+import { pathChangeVariable, recordPathChange } from './changed-path.ts'
+import { includeSnippet, type SiteScope } from './context.ts'
+import { locationRegex, pathLengthGuard } from './matchers.ts'
+import { pathSpellingGuards, strictPathRegex } from './spellings.ts'
 
 /**
  * Returns the `rewrite` line and the checks of the new path. The captures come from `owner`, the
@@ -30,15 +30,15 @@ export function rewriteDirectives(location: ResolvedLocation, scope: SiteScope):
   // `closedPaths` returns the paths with the option `internal` that a visitor could choose through
   // a capture.
   const internalPaths = closedPaths(rewrite, scope.locations).map(path =>
-    hasMatcher(path) ? regexOf(path) : `^${strictOf(path)}`,
+    hasMatcher(path) ? locationRegex(path) : `^${strictPathRegex(path)}`,
   )
   return [
     comment('A request is rewritten only once.'),
     // `pathChangeVariable` returns a variable that `recordPathChange` sets to `rewrite`.
-    ifBlock([rewriteCause(scope), '=', 'rewrite'], notFound),
-    ...markRewritten('rewrite', scope),
+    ifBlock([pathChangeVariable(scope), '=', 'rewrite'], notFound),
+    ...recordPathChange('rewrite', scope),
     // The schema allows `$` only before the digit of a capture.
-    directive('rewrite', verbatim(regexOf(owner)), verbatim(rewrite)),
+    directive('rewrite', verbatim(locationRegex(owner)), verbatim(rewrite)),
     comment('nginx does not normalise a rewritten path.'),
     ifBlock(['$uri', '~', verbatim(UNSAFE_PATH)], [directive('return', 400)]),
     // These are the server block's checks. They refuse a very long path, and other spellings of a
@@ -49,6 +49,6 @@ export function rewriteDirectives(location: ResolvedLocation, scope: SiteScope):
     ...internalPaths.map(regex => ifBlock(['$uri', '~', verbatim(regex)], notFound)),
     // Some paths may stay open during maintenance. With a capture, such a path could be rewritten
     // to any closed path, so maintenance is checked again.
-    ...when(highestCapture(rewrite) > 0, snippet('rules-maintenance')),
+    ...when(highestCapture(rewrite) > 0, includeSnippet('rules-maintenance')),
   ]
 }

@@ -36,20 +36,20 @@ import {
   verifyClients,
 } from './client-certificates.ts'
 import { compression, noTransform } from './compression.ts'
-import { limitVariables } from './connection-limit.ts'
-import { type SiteContext, type SiteScope, snippet } from './context.ts'
+import { declareLimitVariables } from './connection-limit.ts'
+import { includeSnippet, type SiteContext, type SiteScope } from './context.ts'
 import { siteCors } from './cors.ts'
-import { Defaults } from './defaults.ts'
+import { SharedDefaults } from './defaults.ts'
 import { errorLocations, serverErrorPages } from './error-pages.ts'
 import { fileTypes } from './file-types.ts'
-import { acceptedHeaders, longNameGuards } from './header-names.ts'
+import { headerParsingDirectives, longNameGuards } from './header-names.ts'
 import { locationBlocks } from './locations.ts'
 import { maintenanceLocation } from './maintenance.ts'
 import { pathLengthGuard } from './matchers.ts'
 import { probeLocation, probeRewrite } from './probe.ts'
 import { proxyDefaults, timeouts } from './proxy.ts'
 import { requestHeaders } from './request-headers.ts'
-import { Settings } from './settings.ts'
+import { BlockSettings } from './settings.ts'
 import { spellingGuards } from './spellings.ts'
 import { httpsRedirect, tlsCiphers } from './tls.ts'
 
@@ -59,7 +59,7 @@ import { httpsRedirect, tlsCiphers } from './tls.ts'
  */
 export function serverDirectives(site: Site, context: SiteContext): Statements {
   const scope = scopeOf(site, context)
-  const settings = new Settings(scope)
+  const settings = new BlockSettings(scope)
   const serverSettings = [
     ...basics(scope),
     ...serverErrorPages(scope),
@@ -74,7 +74,7 @@ export function serverDirectives(site: Site, context: SiteContext): Statements {
     directive('server_name', ...scope.names.map(verbatim)),
     BLANK_LINE,
     // The directives that most sites have come from shared files: see defaults.ts.
-    ...(scope.defaults?.share(serverSettings) ?? serverSettings),
+    ...(scope.defaults?.replaceWithIncludes(serverSettings) ?? serverSettings),
     BLANK_LINE,
     ...beforeLocations(scope),
     ...locationBlocks(scope, settings),
@@ -91,10 +91,13 @@ export function serverDirectives(site: Site, context: SiteContext): Statements {
  * and no other option.
  * @param defaults the sites' field `defaults`: `1.4`, or undefined for sites from before 1.4.0
  */
-export function defaultsOf(context: SiteContext, defaults: Site['defaults']): Defaults {
+export function buildSharedDefaults(
+  context: SiteContext,
+  defaults: Site['defaults'],
+): SharedDefaults {
   const scope = scopeOf({ pool: 'any', ...(defaults && { defaults }) }, context)
   const [location] = scope.locations
-  return new Defaults(defaults ? '' : '-1.3', [
+  return new SharedDefaults(defaults ? '' : '-1.3', [
     {
       name: 'basics',
       title:
@@ -145,7 +148,7 @@ function basics(scope: SiteScope): Statements {
     // Resets `add_header_inherit` if the operator has set it. With the value `merge`, a path could
     // not replace a header of its site. With `off`, a path would lose the site's headers.
     ...when(scope.inherited.has('add_header_inherit'), directive('add_header_inherit', 'on')),
-    ...acceptedHeaders(scope, scope.site.tls !== 'off'),
+    ...headerParsingDirectives(scope, scope.site.tls !== 'off'),
     ...accessLogs(scope),
   ]
 }
@@ -160,7 +163,7 @@ function beforeLocations(scope: SiteScope): Statements {
   return [
     ...probeRewrite(scope),
     ...siteCors(scope),
-    ...limitVariables(scope),
+    ...declareLimitVariables(scope),
     ...longNameGuards(scope),
     ...pathLengthGuard(scope),
     ...foreignCertificateGuard(scope),
@@ -186,7 +189,7 @@ function plainRules(id: string, { inherited }: SiteScope): Statements {
     ...when<Statement>(
       !zones.some(zone => zone.startsWith('zone=raft_certificates:')),
       comment('This nginx has no shared memory, so it asks the agent about ACME challenges.'),
-      snippet('acme-site'),
+      includeSnippet('acme-site'),
     ),
   ]
 }
@@ -198,9 +201,9 @@ function plainRules(id: string, { inherited }: SiteScope): Statements {
 function snippetRules(id: string, { hasSiteSnippets }: SiteScope): Statements {
   return [
     set(SITE_VARIABLE, verbatim(id)),
-    snippet('rules'),
+    includeSnippet('rules'),
     // The snippets of 1.2.0 lack acme-site.conf. With the `*`, nginx ignores a missing file, so it
     // still accepts this server block if the host is downgraded to 1.2.0.
-    snippet(hasSiteSnippets ? 'acme-site*' : 'acme-challenge'),
+    includeSnippet(hasSiteSnippets ? 'acme-site*' : 'acme-challenge'),
   ]
 }

@@ -24,13 +24,13 @@ import { locationErrorPages } from './error-pages.ts'
 import { timeouts } from './proxy.ts'
 import { requestHeaders } from './request-headers.ts'
 import { hiddenResponseHeaders, responseHeaders } from './response-headers.ts'
-import { bodySize } from './temporary-files.ts'
+import { bodySizeDirectives } from './temporary-files.ts'
 
 /**
  * A group of directives. If `render` returns nothing for a location, that location inherits the
  * server block's lines. So `render` must also write out a default value that should override them.
  */
-interface Group {
+interface SettingsGroup {
   readonly render: (location: ResolvedLocation, scope: SiteScope) => Statements
   /** Whether only locations with a pool get this group. */
   readonly needsPool?: true
@@ -42,8 +42,8 @@ interface Group {
   readonly mayComeFromPath?: true
 }
 
-const GROUPS: readonly Group[] = [
-  { render: bodySize },
+const GROUPS: readonly SettingsGroup[] = [
+  { render: bodySizeDirectives },
   { render: compression },
   { render: noTransform },
   { render: timeouts, needsPool: true, mayComeFromPath: true },
@@ -55,7 +55,7 @@ const GROUPS: readonly Group[] = [
 ]
 
 /** Computes the settings of one site's server block, and of each of its location blocks. */
-export class Settings {
+export class BlockSettings {
   readonly #scope: SiteScope
   /** The server block's directives, in the order of `GROUPS`. */
   readonly #serverGroups: readonly Statements[]
@@ -87,7 +87,7 @@ export class Settings {
       ...(skipsAccess ? [] : signInErrorPage(location)),
       ...locationErrorPages(location, this.#scope),
       // The directives that most sites have come from shared files: see defaults.ts.
-      ...(this.#scope.defaults?.share(differing) ?? differing),
+      ...(this.#scope.defaults?.replaceWithIncludes(differing) ?? differing),
       ...when(
         opensFiles(location) && this.#scope.form.isPlain,
         directive('open_file_cache', 'off'),
@@ -97,7 +97,7 @@ export class Settings {
     ]
   }
 
-  #forServer(group: Group): Statements {
+  #forServer(group: SettingsGroup): Statements {
     const { locations } = this.#scope
     for (const location of group.mayComeFromPath ? locations : [locations[0]]) {
       const statements = this.#render(group, location)
@@ -106,7 +106,7 @@ export class Settings {
     return []
   }
 
-  #render({ render, needsPool }: Group, location: ResolvedLocation): Statements {
+  #render({ render, needsPool }: SettingsGroup, location: ResolvedLocation): Statements {
     return needsPool && location.pool === undefined ? [] : render(location, this.#scope)
   }
 }

@@ -12,14 +12,14 @@ import { when } from '../../../compiler/output/directives.ts'
 import { type Condition, condition } from '../../../model/gateways/reasons.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import { SITE_LOGS_MAX } from '../../../nginx/site-logs.ts'
-import { type Endpoint, type Listeners, OTHER_PORT } from './listeners.ts'
+import { type Endpoint, type Listeners, OTHER_PORT_REMEDY } from './listeners.ts'
 
 /**
  * The resources that this site wants but other sites of the gateway already have. The leader
  * refuses most such conflicts. They can still arise if two groups of gateways overlap, during a
  * rollout, or if a gateway keeps an earlier version of a site.
  */
-export interface Rivals {
+export interface TakenResources {
   /**
    * The site's additional ports that another site uses, with that site's id. Only conflicts are
    * listed: one site has TLS on the port, and the other does not.
@@ -45,13 +45,13 @@ export interface SiteListeners {
  * Tracks the ports, the catch-all role and the access logs that sites have claimed. If two sites
  * want the same resource, the site that was added first gets it.
  */
-export class Claims {
+export class ResourceClaims {
   readonly #ports = new Map<number, { readonly id: string; readonly isTls: boolean }>()
   #catchAll: string | null = null
   #logs = 0
 
   /** Returns the resources that this site wants, but that the sites added so far have taken. */
-  rivalsOf({ ports = [], catchAll, tls, accessLog }: Site): Rivals {
+  takenResourcesFor({ ports = [], catchAll, tls, accessLog }: Site): TakenResources {
     return {
       ports: ports.flatMap(port => {
         const user = this.#ports.get(port)
@@ -71,10 +71,10 @@ export class Claims {
   }
 }
 
-interface Surroundings {
+interface ListenerContext {
   readonly listeners: Listeners
   readonly neighbours: Neighbours
-  readonly rivals: Rivals
+  readonly rivals: TakenResources
 }
 
 /**
@@ -84,7 +84,7 @@ interface Surroundings {
 export function siteListeners(
   site: Site,
   names: readonly string[],
-  surroundings: Surroundings,
+  surroundings: ListenerContext,
 ): SiteListeners {
   const { listeners, rivals } = surroundings
   const hasTls = site.tls !== 'off'
@@ -92,7 +92,7 @@ export function siteListeners(
   const additional = (site.ports ?? [])
     .map(port => listeners.additional(port, hasTls))
     .filter(endpoint => !usual.includes(endpoint))
-    .map(endpoint => ({ endpoint, fault: faultOf(endpoint, names, surroundings) }))
+    .map(endpoint => ({ endpoint, fault: additionalPortFault(endpoint, names, surroundings) }))
   const endpoints = [
     ...usual,
     ...additional.flatMap(({ endpoint, fault }) => (fault ? [] : endpoint)),
@@ -117,16 +117,16 @@ export function siteListeners(
 }
 
 /** Returns why the site cannot use this additional port at all, or null if it can. */
-function faultOf(
+function additionalPortFault(
   { port, isTls, sockets, problem }: Endpoint,
   names: readonly string[],
-  { neighbours, rivals }: Surroundings,
+  { neighbours, rivals }: ListenerContext,
 ): string | null {
   if (sockets.length === 0) return problem
 
   const [, rival] = rivals.ports.find(([rivalPort]) => rivalPort === port) ?? []
   if (rival !== undefined)
-    return `the site ${rival} uses port ${port} ${isTls ? 'without' : 'with'} TLS: ${OTHER_PORT}`
+    return `the site ${rival} uses port ${port} ${isTls ? 'without' : 'with'} TLS: ${OTHER_PORT_REMEDY}`
 
   // `claimOn` returns an error message if one of the operator's server blocks has the name.
   const claim = names.map(name => neighbours.claimOn(name, [port])).find(Boolean)
@@ -137,7 +137,10 @@ function faultOf(
  * Returns the problems of a site with `catchAll`: another site, or one of the operator's server
  * blocks, already gets the unknown host names.
  */
-function catchAllProblems(endpoints: readonly Endpoint[], { catchAll }: Rivals): Condition[] {
+function catchAllProblems(
+  endpoints: readonly Endpoint[],
+  { catchAll }: TakenResources,
+): Condition[] {
   if (catchAll !== null) {
     const message = `the site ${catchAll} is the catch-all site here: set --no-catch-all on one of the two sites`
     return [condition('catch-all-unavailable', message)]

@@ -136,7 +136,7 @@ export function planQuic(request: PortRequest, udp: OperatorSockets, https: Port
   if (udp.listens.some(({ port }) => port === request.port)) return planPort(request, quic)
   const addresses = https.sockets.flatMap(socket => {
     if (socket.shared.some(isDualStack)) return [ANY_IPV4, ANY_IPV6]
-    return isCovered(socket, https) ? [] : socket.address
+    return isCoveredByWildcard(socket, https) ? [] : socket.address
   })
   return planPort(request, quic, addresses)
 }
@@ -145,10 +145,10 @@ export function planQuic(request: PortRequest, udp: OperatorSockets, https: Port
  * Whether our `listen` line may set a socket option such as `reuseport`. It may if no wildcard
  * socket covers this address, and none of the operator's lines for the socket has an option.
  */
-export function takesOptions(socket: Socket, plan: PortPlan): boolean {
+export function maySetSocketOptions(socket: Socket, plan: PortPlan): boolean {
   const given = socket.shared.flatMap(({ parameters }) => parameters)
   return (
-    !isCovered(socket, plan) &&
+    !isCoveredByWildcard(socket, plan) &&
     !given.some(parameter => BINDING_OPTIONS.test(parameter) || OTHER_OPTIONS.test(parameter))
   )
 }
@@ -157,7 +157,7 @@ export function takesOptions(socket: Socket, plan: PortPlan): boolean {
  * Returns true if the socket is for a single address, and the plan also has the wildcard socket.
  * nginx then binds only the wildcard socket.
  */
-function isCovered({ address }: Socket, { sockets }: PortPlan): boolean {
+function isCoveredByWildcard({ address }: Socket, { sockets }: PortPlan): boolean {
   return (
     address !== wildcardOf(address) && sockets.some(other => other.address === wildcardOf(address))
   )

@@ -29,7 +29,7 @@ import {
 } from '../../../model/sites/locations.ts'
 import { hasMatcher, pathsAround, type SitePath } from '../../../model/sites/parts.ts'
 import type { Site } from '../../../model/sites/site.ts'
-import { isGuarded } from './access.ts'
+import { restrictsAccess } from './access.ts'
 import type { SiteScope } from './context.ts'
 import { escapeRegex } from './escapes.ts'
 
@@ -60,7 +60,7 @@ export function spellingGuards({ site, keepsSlashes }: SiteScope): Statements {
   const hasOwnAccess = site.paths?.some(hasOwnProtection)
   // With `merge_slashes off`, nginx does not read //admin as /admin, but a backend may.
   const slashes = when(keepsSlashes && hasOwnAccess, ifBlock(['$uri', '~', '//'], refuse))
-  if (!isAtRisk(site)) return [...slashes, ...pathSpellingGuards(site)]
+  if (!hasProtectedPathAndBackends(site)) return [...slashes, ...pathSpellingGuards(site)]
   return [
     ...slashes,
     comment('Backends may read ".." and ";" otherwise than nginx, and so reach a protected path.'),
@@ -74,10 +74,12 @@ export function pathSpellingGuards(site: Site): Statements {
   const refuse = [directive('return', 400)]
   const copies = protectedCopies(site)
   return [
-    ...(isAtRisk(site) ? spellingsOf(site) : []).flatMap(({ path, loose, strict }) => [
-      comment(`Refuses other spellings of ${path}, such as with capitals or a semicolon.`),
-      ifBlock(['$uri', '~', verbatim(`^(?!${strict})(?i)${loose}`)], refuse),
-    ]),
+    ...(hasProtectedPathAndBackends(site) ? spellingsOf(site) : []).flatMap(
+      ({ path, loose, strict }) => [
+        comment(`Refuses other spellings of ${path}, such as with capitals or a semicolon.`),
+        ifBlock(['$uri', '~', verbatim(`^(?!${strict})(?i)${loose}`)], refuse),
+      ],
+    ),
     ...when(copies.length > 0, comment('Refuses the compressed copies of protected files.')),
     ...copies.map(copy => ifBlock(['$uri', '=', text(copy)], refuse)),
   ]
@@ -88,9 +90,13 @@ export function pathSpellingGuards(site: Site): Statements {
  * @param path the path as nginx has normalised it
  */
 export function isOddSpelling(site: Site, target: string, path: string): boolean {
-  const isOdd = ({ loose, strict }: Spelling) => begins(path, loose, 'i') && !begins(path, strict)
+  const isOdd = ({ loose, strict }: Spelling) =>
+    matchesAtStart(path, loose, 'i') && !matchesAtStart(path, strict)
   if (protectedCopies(site).includes(path)) return true
-  return isAtRisk(site) && (begins(target, ODD_TARGET, 'i') || spellingsOf(site).some(isOdd))
+  return (
+    hasProtectedPathAndBackends(site) &&
+    (matchesAtStart(target, ODD_TARGET, 'i') || spellingsOf(site).some(isOdd))
+  )
 }
 
 /**
@@ -109,7 +115,7 @@ function protectedCopies(site: Site): string[] {
       const copy = locationFor(locations, Buffer.from(path))
       const isCopy =
         copy.directory && copy.path !== path && (file.precompressed || copy.precompressed)
-      const lacksAccess = isGuarded(file.access) && file.access !== copy.access
+      const lacksAccess = restrictsAccess(file.access) && file.access !== copy.access
       return isCopy && !isClosed(copy) && (isClosed(file) || lacksAccess)
     }),
   )
@@ -118,7 +124,7 @@ function protectedCopies(site: Site): string[] {
 /**
  * Returns true if the site has both a protected path and backends, which could misread a spelling.
  */
-function isAtRisk(site: Site): boolean {
+function hasProtectedPathAndBackends(site: Site): boolean {
   const { paths = [] } = site
   return paths.some(hasOwnProtection) && resolveLocations(site).some(({ pool }) => pool)
 }
@@ -143,7 +149,9 @@ function spellingsOf(site: Site): Spelling[] {
     pool !== undefined || all.some(other => other.pool && hasMatcher(other) && other.path === path)
   const restricted = locations.filter(
     location =>
-      mayProxy(location) && location.access !== siteLocation.access && isGuarded(location.access),
+      mayProxy(location) &&
+      location.access !== siteLocation.access &&
+      restrictsAccess(location.access),
   )
   const closed = locations.filter(isClosed)
 
@@ -153,26 +161,26 @@ function spellingsOf(site: Site): Spelling[] {
     pathsAround(restricted, location).at(-1)?.access === location.access
   return [...new Set([...restricted.filter(location => !isCovered(location)), ...closed])].map(
     location => {
-      const loose = looseOf(location)
-      const own = strictOf(location)
+      const loose = loosePathRegex(location)
+      const own = strictPathRegex(location)
       const isLoose = new RegExp(`^(?:${loose})`, 'i')
       const isOwn = new RegExp(`^(?:${own})`)
 
       // The site may have another path that looks like an odd spelling of this path, such as
       // `/Admin` beside `/admin`. Requests for that other path stay allowed.
       const twins = locations.filter(({ path }) => isLoose.test(path) && !isOwn.test(path))
-      return { path: location.path, loose, strict: [own, ...twins.map(strictOf)].join('|') }
+      return { path: location.path, loose, strict: [own, ...twins.map(strictPathRegex)].join('|') }
     },
   )
 }
 
 /** Returns a regular expression for the paths that nginx gives to this location. */
-export function strictOf({ path, exact }: ResolvedLocation): string {
+export function strictPathRegex({ path, exact }: ResolvedLocation): string {
   return `${escapeRegex(path)}${exact ? '$' : '(?:/|$)'}`
 }
 
 /** Returns a regular expression for the paths that a backend may read as this location. */
-function looseOf({ path, exact }: ResolvedLocation): string {
+function loosePathRegex({ path, exact }: ResolvedLocation): string {
   const segments = path.split('/').filter(Boolean)
   const start = segments.map(
     segment => String.raw`${SLASHES}[/\\]${escapeRegex(segment)}${PARAMETERS}`,
@@ -181,6 +189,6 @@ function looseOf({ path, exact }: ResolvedLocation): string {
 }
 
 /** Whether the regular expression `source` matches at the start of `input`. */
-function begins(input: string, source: string, flags = ''): boolean {
+function matchesAtStart(input: string, source: string, flags = ''): boolean {
   return new RegExp(`^(?:${source})`, flags).test(input)
 }

@@ -18,14 +18,14 @@ import { template, text, type Value, variable, verbatim } from '../../../compile
 import { isWildcard } from '../../../model/host-names.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import { targetsOf } from '../../../model/sites/options/table.ts'
-import { rewriteCause } from './changed-path.ts'
+import { pathChangeVariable } from './changed-path.ts'
 import type { SiteScope } from './context.ts'
-import { asUrl, escapeRegex } from './escapes.ts'
+import { escapeForUrl, escapeRegex } from './escapes.ts'
 import { moduleOf } from './protocols.ts'
 import { namedMap } from './variables.ts'
 
 /** The name of the variable with the prefix to strip, escaped as in a URL. */
-const BASE = 'rn_strip_base'
+const PREFIX_VARIABLE = 'rn_strip_base'
 /** A lookahead that fails if the path has a segment `.` or `..`, escaped or not. */
 const NO_DOT_SEGMENT = String.raw`(?![^?]*(?:/|%2f)(?:\.|%2e){1,2}(?:[/?]|%2f|$))`
 
@@ -35,10 +35,10 @@ const NO_DOT_SEGMENT = String.raw`(?![^?]*(?:/|%2f)(?:\.|%2e){1,2}(?:[/?]|%2f|$)
  * a `.` or `..` segment; the rest begins with `//`, which URL parsers read as a host. If the
  * variable is empty, `proxy_pass` sends the normalised path without the prefix.
  */
-const REST = variable('rn_stripped', [
+const STRIPPED_URI = variable('rn_stripped', [
   // This empty map declares the variable, because `nginx -t` may run without the sites that set it.
-  map('', BASE, []),
-  map(template`${variable(BASE)} $request_uri`, 'rn_stripped', [
+  map('', PREFIX_VARIABLE, []),
+  map(template`${variable(PREFIX_VARIABLE)} $request_uri`, 'rn_stripped', [
     comment('The URL without that prefix, as it was sent. Empty: nginx sends the normalised path.'),
     VOLATILE,
     entry(String.raw`~*^(\S+) ${NO_DOT_SEGMENT}\1(/(?!/).*)`, '$2'),
@@ -60,7 +60,7 @@ const REQUEST = template`$request_method$http_upgrade $http_accept`
  * paths of a site lead to several targets, such as two pools, only browsers are redirected. A site
  * with a single target is treated as one web application, so clients like curl are redirected too.
  */
-export function pageRequestOf(locations: readonly ResolvedLocation[]): string {
+export function slashRedirectRequestRegex(locations: readonly ResolvedLocation[]): string {
   // `owner` is the entry of `paths` that sets a location's target, or undefined if the site does.
   const targets = locations
     .filter(location => targetsOf({ ...location }).length > 0)
@@ -83,10 +83,10 @@ export function needsFinalSlash(location: ResolvedLocation): boolean {
 /** Returns the redirect from `/app` to `/app/`, for the block `location = /app`. */
 export function finalSlashRedirect(location: ResolvedLocation, scope: SiteScope): Statements {
   if (!needsFinalSlash(location)) return []
-  const regex = pageRequestOf(scope.locations)
+  const regex = slashRedirectRequestRegex(scope.locations)
   const name = regex === PAGE_REQUEST ? 'rn_wants_html' : 'rn_is_page'
   const isPage = namedMap(name, REQUEST, [entry(`~${regex}`, 1)])
-  const target = template`${asUrl(location.base)}/$is_args$args`
+  const target = template`${escapeForUrl(location.base)}/$is_args$args`
   return [ifBlock([isPage], [directive('return', 301, target)])]
 }
 
@@ -102,17 +102,17 @@ export function stripDirectives(location: ResolvedLocation, scope: SiteScope): S
   // so `STRIPPED_URI` must be empty. The prefix is therefore placed between two variables, one of
   // which is not empty in these cases. The map for `STRIPPED_URI` then does not match.
   // `pathChangeVariable` returns the variable that a rewrite sets.
-  const prefixToMatch = template`${rewriteCause(scope)}${asUrl(base)}$upstream_http_x_accel_redirect`
+  const prefixToMatch = template`${pathChangeVariable(scope)}${escapeForUrl(base)}$upstream_http_x_accel_redirect`
   return [
-    ...when(keepsSpelling(location), set(BASE, prefixToMatch)),
+    ...when(keepsSpelling(location), set(PREFIX_VARIABLE, prefixToMatch)),
     directive('rewrite', verbatim(`(?s)^${escapeRegex(base)}/?(.*)`), '/$1', 'break'),
-    ...(isHttp(location) && !keepRedirects ? prefixResponses(asUrl(base), scope.names) : []),
+    ...(isHttp(location) && !keepRedirects ? prefixResponses(escapeForUrl(base), scope.names) : []),
   ]
 }
 
 /** Returns what follows the upstream in `proxy_pass`. */
 export function strippedTarget(location: ResolvedLocation): Value {
-  return isStripped(location) && keepsSpelling(location) ? REST : text('')
+  return isStripped(location) && keepsSpelling(location) ? STRIPPED_URI : text('')
 }
 
 /**

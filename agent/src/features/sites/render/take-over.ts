@@ -7,7 +7,7 @@
  * before it stores the site (`renderingFault` here, and site-text.ts). This file does no I/O.
  */
 
-import { certificateFolderOf } from '../../../compiler/generation-part.ts'
+import { siteFileName } from '../../../compiler/generation-part.ts'
 import { NO_OPERATOR_LIMITS } from '../../../compiler/operator/connection-limits.ts'
 import {
   BLANK_LINE,
@@ -32,7 +32,7 @@ import { isSmall } from '../../../model/sites/size.ts'
 import { isStream } from '../../../model/sites/streams.ts'
 import { ROOT_FILES } from '../../../os/trusted-roots.ts'
 import { cachingModules } from './cache.ts'
-import { cacheBytesOf, cachePath } from './cache-zones.ts'
+import { cacheBytesOf, cachePathDirective } from './cache-zones.ts'
 import type { SiteContext } from './context.ts'
 import { NAME_CHARS_USUAL } from './hash-sizes.ts'
 import { listen } from './listeners.ts'
@@ -53,7 +53,7 @@ const USUAL_LOG = `${LOG_FOLDER}/access.log`
  */
 const SAFE_CHARS_MAX = 400
 /** Stand-in settings for checks whose result does not depend on a gateway's ports. */
-export const ANY_SETTINGS: Config['sites'] = {
+export const PLACEHOLDER_SETTINGS: Config['sites'] = {
   http: 80,
   https: 443,
   address: null,
@@ -71,7 +71,7 @@ export function renderingFault(id: string, site: Site): string | null {
   if (isStream(site)) return null
   if (JSON.stringify(site).length < SAFE_CHARS_MAX || !isSmall(site)) return null
   try {
-    takeOverText(id, site, ANY_SETTINGS)
+    takeOverText(id, site, PLACEHOLDER_SETTINGS)
     return null
   } catch (error) {
     // Any other error does not refuse the site. The gateways report it when they render the site.
@@ -84,8 +84,7 @@ export function renderingFault(id: string, site: Site): string | null {
  * @throws Error if the site cannot be expressed in nginx's configuration
  */
 export function takeOverText(id: string, site: Site, settings: Config['sites']): string {
-  // Despite its name, `certificateFolderOf` only makes a site's id safe for a file name.
-  const name = certificateFolderOf(id)
+  const name = siteFileName(id)
   const hasTls = site.tls !== 'off'
 
   // This map collects the files that the site needs, such as passwords. It maps each file's content
@@ -143,12 +142,12 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
     ...caching.map(module => {
       const zone = context.cacheZoneOf(module)
       const bytes = cacheBytesOf(site, settings.cacheMb) / caching.length
-      return cachePath({ module, name: zone, directory: `cache-${zone}`, bytes })
+      return cachePathDirective({ module, name: zone, directory: `cache-${zone}`, bytes })
     }),
   ]
 
   // The opening comment lists what the operator must do or adapt.
-  const notes = [...steps(id, site), ...[...files].flatMap(fileNote)]
+  const notes = [...takeOverInstructions(id, site), ...[...files].flatMap(fileNote)]
   if (contains(server, 'resolver')) notes.push('', 'Give the line "resolver" your name server.')
   if (contains(server, 'access_log')) notes.push('', 'Give the line "access_log" your log file.')
   if (caching.length > 0)
@@ -183,7 +182,7 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
   )
 }
 
-function steps(id: string, site: Site): readonly string[] {
+function takeOverInstructions(id: string, site: Site): readonly string[] {
   const pools = poolsOf(site)
   return [
     `The site ${id} as your own configuration. Save it where your servers are, and give it to all gateways`,
@@ -218,6 +217,6 @@ function listenDirectives(id: string, site: Site, settings: Config['sites']): St
   const quic = when(site.http3, ...socketsOn(settings.https)).map(socket => listen(socket, 'quic'))
   return [
     ...withoutTls,
-    ...when(hasTls, ...withTls, ...quic, certificateDirective(certificateFolderOf(id))),
+    ...when(hasTls, ...withTls, ...quic, certificateDirective(siteFileName(id))),
   ]
 }

@@ -102,7 +102,7 @@ export function bodySizeOf(location: ResolvedLocation): string {
  * Returns the line `client_max_body_size`. The size is lowered if a body of the configured size
  * would not fit on the disk.
  */
-export function bodySize(location: ResolvedLocation, scope: SiteScope): Statements {
+export function bodySizeDirectives(location: ResolvedLocation, scope: SiteScope): Statements {
   const room = roomForBodyOf(scope)
   const isTooLarge = buffersBodies(location, scope) && bodyBytesOf(location) > room
   const size = isTooLarge ? `${Math.ceil(room / MIB)}m` : bodySizeOf(location)
@@ -130,7 +130,7 @@ export function uploadLimits(location: ResolvedLocation, scope: SiteScope): Stat
  * Returns the line that limits the temporary file of each buffered response. Once that file is
  * full, nginx reads from the backend only as fast as the visitor downloads.
  */
-export function responseFileSize(location: ResolvedLocation, scope: SiteScope): Statements {
+export function tempFileSizeDirectives(location: ResolvedLocation, scope: SiteScope): Statements {
   const { site, budget, inherited } = scope
   if (budget === null || site.diskShare === false || !buffersResponses(location)) return []
   const module = moduleOf(location)
@@ -156,7 +156,7 @@ export function responseFileSize(location: ResolvedLocation, scope: SiteScope): 
 }
 
 /** Returns the site's share of the disk in bytes, or infinity if the site has no limit. */
-export function shareBytesOf({ site, budget }: SiteScope): number {
+export function diskShareBytes({ site, budget }: SiteScope): number {
   const { diskShare = DEFAULT_SHARES.disk } = site
   if (budget === null || diskShare === false) return Infinity
   return (budget.temporaryMb * MIB * diskShare) / 100
@@ -165,7 +165,7 @@ export function shareBytesOf({ site, budget }: SiteScope): number {
 /** Returns the bytes that one body may take: the site's `diskShare`, or else all the free space. */
 function roomForBodyOf(scope: SiteScope): number {
   const { site, budget } = scope
-  return budget && site.diskShare === undefined ? budget.temporaryMb * MIB : shareBytesOf(scope)
+  return budget && site.diskShare === undefined ? budget.temporaryMb * MIB : diskShareBytes(scope)
 }
 
 /**
@@ -174,7 +174,7 @@ function roomForBodyOf(scope: SiteScope): number {
  */
 function bytesPerClassOf(scope: SiteScope): number {
   const hasResponses = scope.site.diskShare !== undefined && scope.locations.some(buffersResponses)
-  return shareBytesOf(scope) / (classesOf(scope).length + Number(hasResponses))
+  return diskShareBytes(scope) / (classesOf(scope).length + Number(hasResponses))
 }
 
 /** Returns the size classes that the site's body sizes allow. */

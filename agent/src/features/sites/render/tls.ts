@@ -16,7 +16,7 @@ import {
 import { template, text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
 import { COMPILED_LINK } from '../../../model/rules/compiled.ts'
 import { isForwarded, type Ports } from '../../../model/sites/ports.ts'
-import { type SiteContext, type SiteScope, snippet } from './context.ts'
+import { includeSnippet, type SiteContext, type SiteScope } from './context.ts'
 
 /** The ciphers for TLS 1.2. TLS 1.0 and 1.1 cannot use any of these ciphers. */
 export const CIPHERS = ['AES128-GCM-SHA256', 'AES256-GCM-SHA384', 'CHACHA20-POLY1305'].flatMap(
@@ -31,7 +31,7 @@ export const REJECT_HANDSHAKE = directive('ssl_reject_handshake', 'on')
  * a snippet chooses the certificate by the name that the client sends (SNI).
  */
 export function certificateDirective(folder: string | undefined): Directive {
-  if (folder === undefined) return snippet('certificates')
+  if (folder === undefined) return includeSnippet('certificates')
   return include(`${COMPILED_LINK}/certificates/${folder}/*.conf`)
 }
 

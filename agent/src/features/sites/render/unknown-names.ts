@@ -20,9 +20,9 @@ import {
 import { type PrintedServer, printServer } from '../../../compiler/output/gateway-config.ts'
 import { verbatim } from '../../../compiler/output/values.ts'
 import { isWildcard, normalName } from '../../../model/host-names.ts'
-import { snippet } from './context.ts'
+import { includeSnippet } from './context.ts'
 import type { GatewaySites, ServedSite } from './gateway-sites.ts'
-import { acceptedHeaders } from './header-names.ts'
+import { headerParsingDirectives } from './header-names.ts'
 import type { Endpoint } from './listeners.ts'
 import { certificateDirective, REJECT_HANDSHAKE } from './tls.ts'
 
@@ -64,10 +64,10 @@ export function defaultServer(sites: GatewaySites, served: readonly ServedSite[]
     directive('server_name', 'no-site.invalid'),
     // nginx applies the default server's header settings until it has read `Host`. So the default
     // server must accept the same headers as the sites.
-    ...acceptedHeaders({ ...sites.shared, sharesTlsWithProxy }, tlsSites.length > 0),
+    ...headerParsingDirectives({ ...sites.shared, sharesTlsWithProxy }, tlsSites.length > 0),
     siteNamedByIp ? certificateDirective(certificates) : REJECT_HANDSHAKE,
     ...when(endpoints.includes(sites.listeners.quic), ifBlock(['$http3'], [MISDIRECTED])),
-    snippet('acme-challenge'),
+    includeSnippet('acme-challenge'),
     location({ prefix: '/' }, [directive('return', 404)]),
   ]
   return printServer(statements, certificates)

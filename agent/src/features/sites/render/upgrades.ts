@@ -8,7 +8,7 @@ import { entry } from '../../../compiler/output/directives.ts'
 import { type Value, variable } from '../../../compiler/output/values.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
 import { escapeRegex } from './escapes.ts'
-import { mapped } from './variables.ts'
+import { digestNamedMap } from './variables.ts'
 
 /**
  * Returns a variable that has the request's `Upgrade` header if that protocol is allowed, and is
@@ -18,7 +18,7 @@ export function allowedUpgrade({ upgrades = [] }: SiteLocation): Value | null {
   if (upgrades.length === 0) return null
   const names = ['websocket', ...upgrades].map(escapeRegex).join('|')
   const requested = variable('http_upgrade')
-  return mapped('upgrade', requested, [entry(String.raw`~*^(?:${names})\z`, requested)])
+  return digestNamedMap('upgrade', requested, [entry(String.raw`~*^(?:${names})\z`, requested)])
 }
 
 /**
@@ -28,7 +28,7 @@ export function allowedUpgrade({ upgrades = [] }: SiteLocation): Value | null {
 export function upgradeHeaders(location: SiteLocation): [name: string, value: Value][] {
   const upgrade = allowedUpgrade(location)
   const connection =
-    upgrade && mapped('conn', upgrade, [entry('', ''), entry('default', 'upgrade')])
+    upgrade && digestNamedMap('conn', upgrade, [entry('', ''), entry('default', 'upgrade')])
   return [
     ['Connection', connection ?? variable('raft_pool_conn')],
     ['Upgrade', upgrade ?? variable('raft_upgrade')],

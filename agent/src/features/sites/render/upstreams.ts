@@ -35,7 +35,7 @@ import { HTTP_ZONE } from './backend-zone.ts'
 import type { SiteContext } from './context.ts'
 import { escapeRegex } from './escapes.ts'
 import { moduleOf } from './protocols.ts'
-import { mapped, namedMap } from './variables.ts'
+import { digestNamedMap, namedMap } from './variables.ts'
 
 /** How a location connects to its backends. */
 export interface Transport {
@@ -81,7 +81,7 @@ export function transportOf(location: SiteLocation, context: SiteContext): Trans
  * variable.
  */
 export function upstreamOf(backends: Backends, transport: Transport): Value {
-  const wholePool = upstream(backends.pool, transport, linesOf(backends))
+  const wholePool = defineUpstream(backends.pool, transport, upstreamBlockLines(backends))
   const cookie = backends.balance?.cookie
   if (cookie === undefined) return wholePool
 
@@ -91,13 +91,13 @@ export function upstreamOf(backends: Backends, transport: Transport): Value {
   const { pool, servers, ids = [] } = backends
   const byCookie = servers.map((server, index) => {
     const others = [...servers.slice(index + 1), ...servers.slice(0, index)].slice(0, 2)
-    const backendUpstream = upstream(`${pool}.${ids[index]}`, transport, [
+    const backendUpstream = defineUpstream(`${pool}.${ids[index]}`, transport, [
       serverLine(server, NEVER_AVOID),
       ...others.map(other => serverLine(other, 'backup', NEVER_AVOID)),
     ])
     return entry(`~(?:^|; *)${escapeRegex(cookie)}=${ids[index]}(?:;|$)`, backendUpstream)
   })
-  return mapped('sticky', variable('http_cookie'), [
+  return digestNamedMap('sticky', variable('http_cookie'), [
     comment('The cookie names the backend of a visitor. New visitors take turns.'),
     ...byCookie,
     entry('default', wholePool),
@@ -121,21 +121,25 @@ export function stickyCookie(backends: Backends, transport: Transport): Value {
       template`${text(`${balance?.cookie}=${ids[index]}`)}; Path=/; HttpOnly${SAME_SITE}`,
     ),
   )
-  return mapped('cookie', subject, [
+  return digestNamedMap('cookie', subject, [
     comment('A visitor gets a new cookie if its cookie does not name the backend that responded.'),
     VOLATILE,
     ...cookies,
   ])
 }
 
-function upstream(namePrefix: string, { suffix, keepalive }: Transport, lines: Statements): Value {
+function defineUpstream(
+  namePrefix: string,
+  { suffix, keepalive }: Transport,
+  lines: Statements,
+): Value {
   const name = namePrefix + suffix
   const statements = [block('upstream', [verbatim(name)], [...lines, ...keepalive])]
   return { source: name, definitions: [{ name: `upstream ${name}`, statements }] }
 }
 
 /** Returns the balancing method and the `server` lines of a pool's block. */
-function linesOf(backends: Backends): Statements {
+function upstreamBlockLines(backends: Backends): Statements {
   const { servers, backups, balance } = backends
   if (servers.length === 1 && backups === undefined) return serverLines(backends)
 

@@ -26,7 +26,7 @@ export function namedMap(name: string, subject: Value, entries: Statements): Val
  * so sites with equal options share one map.
  * @param purpose a word of at most 7 characters for the variable's name
  */
-export function mapped(purpose: string, subject: Value, entries: Statements): Value {
+export function digestNamedMap(purpose: string, subject: Value, entries: Statements): Value {
   const digest = hash('sha256', JSON.stringify([subject.source, entries])).slice(0, DIGEST_DIGITS)
   return namedMap(`rn_${purpose}_${BigInt(`0x${digest}`).toString(36)}`, subject, entries)
 }
@@ -35,7 +35,7 @@ export function mapped(purpose: string, subject: Value, entries: Statements): Va
  * Returns a variable that the directive `set` may change. An empty `map` declares the variable. So
  * it is empty until it is set, and keeps its value in internal redirects and subrequests.
  */
-export function settable(name: string): Value {
+export function settableVariable(name: string): Value {
   return variable(name, [map('', name, [])])
 }
 

@@ -11,11 +11,11 @@ import { messageOf } from '../../../lib/error-message.ts'
 import { harmless } from '../../../lib/harmless.ts'
 import { type Breakdown, RANGES, type Range } from '../../../model/traffic/api-types.ts'
 import type { Subject } from '../view.ts'
-import { cut, type Line } from './table.ts'
+import { type Line, truncateToWidth } from './table.ts'
 import type { Page } from './top-text.ts'
 
 /** What the user has chosen to see. */
-export interface Choice {
+export interface ScreenSelection {
   /** What the rows of the overview stand for, such as `site` or `pool`. */
   readonly by: Breakdown
   /** The subject of the detail, or null for the overview. */
@@ -29,7 +29,7 @@ export interface Choice {
  * resize.
  */
 export type Layout = (width: number) => Page
-export type Load = (choice: Choice, signal: AbortSignal) => Promise<Layout>
+export type LoadLayout = (choice: ScreenSelection, signal: AbortSignal) => Promise<Layout>
 
 /** The properties that stdin and stdout have only if they are a terminal. */
 interface Terminal {
@@ -57,7 +57,7 @@ const STYLES = { head: '1', chosen: '7', bad: '31', warn: '33' } as const
  * The keys that select an overview: `s` shows a row for each site, and so on. `server` means a
  * backend.
  */
-const BY_KEY: Readonly<Record<string, Breakdown>> = {
+const BREAKDOWN_BY_KEY: Readonly<Record<string, Breakdown>> = {
   s: 'site',
   p: 'pool',
   v: 'server',
@@ -82,14 +82,14 @@ const MOVES: Readonly<Record<string, number>> = {
 const HELP = 'q quit  s sites  p pools  v backends  g gateways  o groups  r range'
 
 /** Returns the terminal's width. Without a terminal it is infinite, so that nothing is cut. */
-export function widthOf({ stdout }: Context): number {
+export function terminalWidth({ stdout }: Context): number {
   return stdout.isTTY ? (stdout as Terminal).columns || 80 : Number.POSITIVE_INFINITY
 }
 
 export class Screen {
   readonly #context: Context
-  readonly #load: Load
-  #choice: Choice
+  readonly #load: LoadLayout
+  #choice: ScreenSelection
   #layout: Layout | null = null
   /** The error message of the last refresh, or empty if that refresh succeeded. */
   #failure = ''
@@ -103,7 +103,7 @@ export class Screen {
   #currentRefresh = new AbortController()
   readonly #quit = new AbortController()
 
-  constructor(context: Context, choice: Choice, load: Load) {
+  constructor(context: Context, choice: ScreenSelection, load: LoadLayout) {
     this.#context = context
     this.#choice = choice
     this.#load = load
@@ -168,7 +168,7 @@ export class Screen {
   }
 
   #onKey(key: string): void {
-    const by = BY_KEY[key]
+    const by = BREAKDOWN_BY_KEY[key]
     const subject = this.#subjects[this.#line]
     const nextRange = RANGES[RANGES.indexOf(this.#choice.range) + 1] ?? RANGES[0]
     if (key === 'q' || key === CTRL_C) this.#end()
@@ -179,7 +179,7 @@ export class Screen {
     else this.#line += MOVES[key] ?? 0
   }
 
-  #choose(change: Partial<Choice>): void {
+  #choose(change: Partial<ScreenSelection>): void {
     this.#choice = { ...this.#choice, ...change }
     this.#layout = null
     this.#line = 0
@@ -188,7 +188,7 @@ export class Screen {
 
   #draw(): void {
     const { stdout } = this.#context
-    const width = widthOf(this.#context)
+    const width = terminalWidth(this.#context)
     const height = (stdout as Terminal).rows || 24
     const page = this.#layout?.(width) ?? { head: [], body: [], subjects: [] }
     const failure: Line[] = this.#failure === '' ? [] : [{ text: this.#failure, tone: 'bad' }]
@@ -217,7 +217,7 @@ export class Screen {
   #paint({ text, tone }: Line, width: number): string {
     const { NO_COLOR } = this.#context.env
     const isPlain = !tone || (NO_COLOR && (tone === 'bad' || tone === 'warn'))
-    const shown = cut(harmless(text), width)
+    const shown = truncateToWidth(harmless(text), width)
     return `\x1b[2K${isPlain ? shown : `\x1b[${STYLES[tone]}m${shown}\x1b[0m`}`
   }
 }

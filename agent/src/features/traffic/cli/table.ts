@@ -33,7 +33,7 @@ const NAME_CHARS_MIN = 8
 const BARS = '▁▂▃▄▅▆▇█'
 
 /** Shortens a text to `width` characters, with `…` at its end. */
-export function cut(text: string, width: number): string {
+export function truncateToWidth(text: string, width: number): string {
   const characters = text.length <= width ? [] : [...text]
   return characters.length <= width
     ? text
@@ -41,7 +41,7 @@ export function cut(text: string, width: number): string {
 }
 
 /** Returns the line of titles, and a line for each row. The first column is the row's name. */
-export function tableOf<Row>(
+export function tableLines<Row>(
   columns: readonly Column<Row>[],
   rows: readonly Row[],
   width: number,
@@ -65,7 +65,7 @@ export function tableOf<Row>(
   return name.cells.map((_, line) =>
     shown
       .map(({ cells, width, isText }) =>
-        cut(cells[line] ?? '', width)[isText ? 'padEnd' : 'padStart'](width),
+        truncateToWidth(cells[line] ?? '', width)[isText ? 'padEnd' : 'padStart'](width),
       )
       .join(GAP)
       .trimEnd(),
@@ -76,7 +76,7 @@ export function tableOf<Row>(
  * Draws a series of values over time as at most `width` bars, such as `▁▂▇▃`. If there are more
  * values than bars, a bar shows the maximum of several values. A bar for 0 is blank.
  */
-export function barsOf(curve: readonly (number | null)[], width: number): string {
+export function sparkline(curve: readonly (number | null)[], width: number): string {
   const stepsPerBar = Math.ceil(curve.length / Math.max(1, width))
   const most = Math.max(0, ...curve.map(value => value ?? 0))
   return Array.from({ length: Math.ceil(curve.length / stepsPerBar) }, (_, bar) => {

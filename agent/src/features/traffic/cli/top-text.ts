@@ -19,13 +19,13 @@ import {
 import { OTHER } from '../history/types.ts'
 import type { Subject } from '../view.ts'
 import {
-  barsOf,
   bytesText,
   type Column,
   countText,
   type Line,
   rateText,
-  tableOf,
+  sparkline,
+  tableLines,
   timeText,
 } from './table.ts'
 
@@ -61,7 +61,7 @@ const CURVE_WIDTH = 15
  * The columns that all tables share. In a narrow terminal, the columns with the highest `rank` are
  * dropped first. A column of rank 0 always stays. A column with `isText` is aligned to the left.
  */
-const FIGURES: readonly Column<TrafficRow>[] = [
+const SHARED_COLUMNS: readonly Column<TrafficRow>[] = [
   { title: 'health', rank: 0, isText: true, cell: row => row.health },
   { title: 'req/s', rank: 0, cell: row => rateText(row.rate) },
   { title: 'requests', rank: 3, cell: row => countText(row.requests) },
@@ -93,7 +93,7 @@ function columnsOf(breakdown: Breakdown): Column<TrafficRow>[] {
     breakdown !== 'pool' && breakdown !== 'server'
       ? { title: 'refused', rank: 7, cell: row => countText(row.refused) }
       : { title: 'no-response', rank: 7, cell: row => countText(row.failedAttempts) }
-  const figures = FIGURES.filter(
+  const figures = SHARED_COLUMNS.filter(
     ({ title }) => breakdown !== 'server' || !['in', 'out'].includes(title),
   )
   return [name, ...(breakdown === 'server' ? [pool] : []), ...figures, lastColumn]
@@ -106,7 +106,7 @@ export function overviewPage(overview: TrafficOverview, width: number): Page {
     title: 'curve',
     rank: 6,
     isText: true,
-    cell: row => barsOf(row.curve.requests, CURVE_WIDTH),
+    cell: row => sparkline(row.curve.requests, CURVE_WIDTH),
   }
   const [title, ...lines] = rowLines([...columnsOf(by), curve], rows, width)
   const head = [
@@ -139,7 +139,7 @@ export function detailPage(detail: TrafficDetail, subject: Subject, width: numbe
     subject[breakdown] === undefined ? [] : `${breakdown} ${subject[breakdown]}`,
   )
   const bars = (title: string, curve: readonly (number | null)[]) =>
-    `${title.padEnd(9)}${barsOf(curve, Math.min(60, width - 9))}`.trimEnd()
+    `${title.padEnd(9)}${sparkline(curve, Math.min(60, width - 9))}`.trimEnd()
   const summary = [
     Object.entries(statuses)
       .map(([name, count]) => `${name} ${countText(count)}`)
@@ -203,7 +203,7 @@ function rowLines<Row extends TrafficRow>(
   width: number,
 ): Line[] {
   if (rows.length === 0) return []
-  return tableOf(columns, rows, width).map((text, index) => {
+  return tableLines(columns, rows, width).map((text, index) => {
     return { text, tone: index === 0 ? 'head' : TONES[rows[index - 1]?.health ?? ''] }
   })
 }

@@ -11,7 +11,7 @@ export type Ranking = readonly (readonly [text: string, count: number])[]
  * A text that makes up more than `1 / size` of the stream is always kept. Its count is exact, or
  * too low if the text was evicted earlier.
  */
-export class Busiest {
+export class TopKCounter {
   readonly #size: number
   /** `missed` is an upper bound on how often the text occurred before this entry was created. */
   readonly #entries = new Map<string, { count: number; readonly missed: number }>()

@@ -6,8 +6,8 @@
  * A *ranking* lists the most frequent texts with their counts. A *tally* is the finished result of
  * a counter.
  */
-import { Busiest, type Ranking } from './busiest.ts'
-import { copyOf, plain, withoutParameters } from './plain.ts'
+import { type Ranking, TopKCounter } from './busiest.ts'
+import { copyLogText, decodeLogField, withoutParameters } from './plain.ts'
 
 /** Each request has exactly one of these outcomes. */
 export const OUTCOMES = [
@@ -58,8 +58,8 @@ const LINES_MAX = 100
  * 404s of a scanner cannot push other paths out of the rankings.
  */
 export class OutcomeCounter {
-  readonly names = new Busiest(RANKING_LENGTH)
-  readonly paths = new Busiest(RANKING_LENGTH)
+  readonly names = new TopKCounter(RANKING_LENGTH)
+  readonly paths = new TopKCounter(RANKING_LENGTH)
   /** A ring buffer of the latest lines. */
   readonly #lines: string[] = []
   #count = 0
@@ -71,12 +71,13 @@ export class OutcomeCounter {
 
   tally(): OutcomeTally {
     const oldest = this.#count % LINES_MAX
-    const lines = [...this.#lines.slice(oldest), ...this.#lines.slice(0, oldest)].map(copyOf)
+    const lines = [...this.#lines.slice(oldest), ...this.#lines.slice(0, oldest)].map(copyLogText)
 
     // Paths that differ only in parameters such as `;jsessionid=…` are merged.
-    const paths = new Busiest(RANKING_LENGTH)
-    for (const [path, count] of rankingOf(this.paths)) paths.add(withoutParameters(path), count)
-    return { names: rankingOf(this.names), paths: paths.top(), lines }
+    const paths = new TopKCounter(RANKING_LENGTH)
+    for (const [path, count] of decodedRanking(this.paths))
+      paths.add(withoutParameters(path), count)
+    return { names: decodedRanking(this.names), paths: paths.top(), lines }
   }
 }
 
@@ -98,6 +99,6 @@ export function outcomeOf(status: number, isGet: boolean): Outcome {
 }
 
 /** Returns the most frequent texts, with nginx's log escapes decoded. */
-export function rankingOf(busiest: Busiest): Ranking {
-  return busiest.top().map(([text, count]) => [plain(text), count])
+export function decodedRanking(busiest: TopKCounter): Ranking {
+  return busiest.top().map(([text, count]) => [decodeLogField(text), count])
 }

@@ -88,7 +88,7 @@ export class Collector {
   #endsAt = Number.POSITIVE_INFINITY
 
   constructor(options: CollectorOptions) {
-    const { created, cursors } = positionOf(options.from)
+    const { created, cursors } = parsePosition(options.from)
     const start = { head: '', offset: 0, second: Math.floor(options.clock.wallMs() / 1000) }
     this.#options = options
     this.#created = created
@@ -108,13 +108,13 @@ export class Collector {
       ({ cursor }, logIndex) =>
         this.#isIdle(logIndex, 0) &&
         cursor.offset >= LARGE_LOG_BYTES &&
-        !isSame(cursor, this.#stored[logIndex]),
+        !isSameCursor(cursor, this.#stored[logIndex]),
     )
   }
 
   /** Notes that the batches up to this position are stored, so their lines may be deleted. */
   release(position: string): void {
-    this.#stored = positionOf(position).cursors
+    this.#stored = parsePosition(position).cursors
   }
 
   /** Reads all that nginx has written. Never rejects. */
@@ -213,7 +213,8 @@ export class Collector {
     for (const [logIndex, log] of this.#logs.entries()) {
       const stored = this.#stored[logIndex]
       const isIdle = (): boolean => this.#isIdle(logIndex, MARGIN_MS)
-      if (stored?.offset && isSame(log.cursor, stored) && isIdle()) await log.empty(stored, isIdle)
+      if (stored?.offset && isSameCursor(log.cursor, stored) && isIdle())
+        await log.empty(stored, isIdle)
     }
   }
 
@@ -229,10 +230,10 @@ export class Collector {
   }
 }
 
-function isSame(cursor: Cursor, other: Cursor | undefined): boolean {
+function isSameCursor(cursor: Cursor, other: Cursor | undefined): boolean {
   return cursor.head === other?.head && cursor.offset === other.offset
 }
 
-function positionOf(text: string | null): Position {
+function parsePosition(text: string | null): Position {
   return text === null ? { created: 0, cursors: [] } : JSON.parse(text)
 }

@@ -19,12 +19,12 @@
 /**
  * The separator between the values. It cannot occur inside a value, because nginx escapes it there.
  */
-export const SEPARATOR = '"'
+export const DETAILS_SEPARATOR = '"'
 /**
  * An attempt is one try of a request on a backend. This matches the separator between attempts in
  * `$upstream_addr` and similar variables.
  */
-export const ATTEMPTS = /, | : /
+export const ATTEMPT_SEPARATOR = /, | : /
 /** The index of `$request_completion` among the values. The earlier values describe the body. */
 const COMPLETION_INDEX = 8
 const LAST_CHUNK = '0\r\n\r\n'
@@ -59,8 +59,8 @@ const NO_DETAILS: Details = {
  * Parses all details.
  * @param field the field of the log line that begins with `$upstream_response_time`
  */
-export function detailsOf(field: string): Details {
-  const values = field.split(SEPARATOR)
+export function parseDetails(field: string): Details {
+  const values = field.split(DETAILS_SEPARATOR)
   const [completion, connectTimes = '', limitConnStatus, limitReqStatus, , , nameAndMethod] =
     values.slice(COMPLETION_INDEX)
   if (nameAndMethod === undefined) return NO_DETAILS
@@ -91,7 +91,7 @@ function connectionLimitOf(status: string): Details['limitedBy'] {
  * The end of the details field: the rule hits, the host name and the method. Consecutive requests
  * mostly have the same ending, so second.ts reuses the parsed result.
  */
-export interface Ending {
+export interface DetailsEnding {
   /** The raw text, with its leading separator. It is empty in the format of release 1.2. */
   readonly text: string
   readonly name: string
@@ -101,10 +101,13 @@ export interface Ending {
 }
 
 /** Extracts the last three values of the details field, without splitting all of it. */
-export function endingOf(field: string): Ending {
-  const nameStart = field.lastIndexOf(SEPARATOR) + 1
+export function parseDetailsEnding(field: string): DetailsEnding {
+  const nameStart = field.lastIndexOf(DETAILS_SEPARATOR) + 1
   if (nameStart === 0) return { text: '', name: '', isGet: false, hits: '' }
-  const start = field.lastIndexOf(SEPARATOR, field.lastIndexOf(SEPARATOR, nameStart - 2) - 1)
+  const start = field.lastIndexOf(
+    DETAILS_SEPARATOR,
+    field.lastIndexOf(DETAILS_SEPARATOR, nameStart - 2) - 1,
+  )
   return {
     text: field.slice(start),
     name: field.slice(nameStart, Math.max(nameStart, field.indexOf(' ', nameStart))),
@@ -118,10 +121,10 @@ export function endingOf(field: string): Ending {
  * Content-Length. That case is recognized without parsing the whole field.
  */
 export function isBrokenOff(field: string): boolean {
-  const sentStart = field.indexOf(SEPARATOR) + 1
-  const lengthStart = field.indexOf(SEPARATOR, sentStart) + 1
+  const sentStart = field.indexOf(DETAILS_SEPARATOR) + 1
+  const lengthStart = field.indexOf(DETAILS_SEPARATOR, sentStart) + 1
   const isWhole = field.startsWith(field.slice(sentStart, lengthStart), lengthStart)
-  return !isWhole && detailsOf(field).isBrokenOff
+  return !isWhole && parseDetails(field).isBrokenOff
 }
 
 /**
@@ -148,6 +151,6 @@ function isBodyTruncated(values: readonly string[]): boolean {
   if (encoding === 'gzip' && backendEncoding === '-') return gzipRatio === '-'
   return (
     transferEncoding === 'chunked' &&
-    Number(receivedBytes.split(ATTEMPTS).at(-1)) < LAST_CHUNK.length
+    Number(receivedBytes.split(ATTEMPT_SEPARATOR).at(-1)) < LAST_CHUNK.length
   )
 }

@@ -5,8 +5,8 @@
  * (compiler/rules/site-gate.ts).
  */
 import type { Count } from '../../../model/njs-types.ts'
-import { SEPARATOR } from './details.ts'
-import { plain } from './plain.ts'
+import { DETAILS_SEPARATOR } from './details.ts'
+import { decodeLogField } from './plain.ts'
 
 /** The fields of a log line that name the request's pools. */
 export interface PoolFields {
@@ -26,12 +26,12 @@ export interface PoolFields {
  * @param fields the logged values of two variables. `$raft_hits` is the word `pool`, followed by
  * the ids of the header rules that have acted. `$raft_purged` is the id of a purge rule.
  */
-export function hitsOf(
+export function parseRuleHits(
   fields: string,
   { pool, requestedAndChosen }: PoolFields,
   requests: number,
 ): Count[] {
-  const [logged = '', purge = ''] = fields.split(SEPARATOR).map(plain)
+  const [logged = '', purge = ''] = fields.split(DETAILS_SEPARATOR).map(decodeLogField)
   if (logged === '') return []
   const [requested = '', chosen = pool] = requestedAndChosen.split(' ')
   const headers = logged.split(' ').slice(1)

@@ -21,7 +21,7 @@ export const LATENCY_BOUNDS_MS: readonly number[] = [
 ]
 
 /** Returns the index of the bucket for a latency. */
-export function bucketOf(ms: number): number {
+export function latencyBucketIndex(ms: number): number {
   if (ms <= 10) return ms
   let bucket = 11
   while (ms > (LATENCY_BOUNDS_MS[bucket] ?? ms)) bucket++

@@ -18,7 +18,7 @@
 import { PROBE_ADDRESS } from '../probes/targets.ts'
 import type { OutcomeCounter } from './by-path-tally.ts'
 import { isBrokenOff } from './details.ts'
-import { type Cell, Second } from './second.ts'
+import { type Cell, SecondCounter } from './second.ts'
 import type { Gap, Tally } from './tally.ts'
 
 const TAB = 9
@@ -36,7 +36,7 @@ export const TIME_CHARS = 14
  */
 const SMALL_RESPONSE_BYTES = 2 ** 16
 /** The result of parsing a number or a time that is malformed. */
-const NONE = -1
+const MALFORMED = -1
 
 export class LineCounter {
   /**
@@ -46,13 +46,13 @@ export class LineCounter {
   readonly gaps: Gap[] = []
   /** The number of cells, over all seconds. */
   cells = 0
-  readonly #seconds = new Map<number, Second>()
+  readonly #seconds = new Map<number, SecondCounter>()
   /** The lines that are being counted, as bytes and as text with the same offsets. */
   #bytes: Buffer = Buffer.alloc(0)
   #text = ''
   /** The offset of the next field. */
   #offset = 0
-  #current = new Second(0)
+  #current = new SecondCounter(0)
 
   /**
    * Counts the lines. Each run of malformed lines becomes one gap.
@@ -71,10 +71,10 @@ export class LineCounter {
       const end = this.#text.indexOf('\n', start) >>> 0
       const second = this.#countLine(start, end)
       start = end + 1
-      if (second === NONE && gap === null) {
+      if (second === MALFORMED && gap === null) {
         gap = { from: lastGoodSecond, to: lastGoodSecond + 1 }
         this.gaps.push(gap)
-      } else if (second !== NONE) {
+      } else if (second !== MALFORMED) {
         if (gap !== null) gap.to = Math.max(gap.to, second)
         gap = null
         lastGoodSecond = second - 1
@@ -96,7 +96,7 @@ export class LineCounter {
     const pathEnd = text.indexOf('\t', start + TIME_CHARS)
     const addressEnd = text.indexOf('\t', pathEnd + 1)
     const time = this.#secondAt(start)
-    if (time === NONE || pathEnd < 0 || addressEnd < 0 || addressEnd > end) return NONE
+    if (time === MALFORMED || pathEnd < 0 || addressEnd < 0 || addressEnd > end) return MALFORMED
 
     this.#offset = addressEnd + 1
     const bytesIn = this.#readNumber()
@@ -106,7 +106,7 @@ export class LineCounter {
     const headerMs = this.#readNumber()
     const detailsStart = this.#offset
     this.#offset = (text.indexOf('\t', detailsStart) >>> 0) + 1
-    if (this.#offset > end || !(bytesIn >= 0 && bytesOut >= 0 && requestMs >= 0)) return NONE
+    if (this.#offset > end || !(bytesIn >= 0 && bytesOut >= 0 && requestMs >= 0)) return MALFORMED
 
     // Skip subrequests, which nginx logs with `log_subrequest on`, and the agent's own probes.
     if (bytesIn === 0 && pathEnd > start + TIME_CHARS) return time
@@ -114,12 +114,13 @@ export class LineCounter {
     if (address === PROBE_ADDRESS) return time
 
     const cell = this.#cellOf(time, text.slice(this.#offset, end))
-    if (cell === null) return NONE
+    if (cell === null) return MALFORMED
     // Count the bytes and the latency. If no backend was tried, the request's duration is used as
     // its latency. That duration says nothing for a malformed request (status 400 or 408), so 0 is
     // used.
-    if (cell.attempts > 1) cell.addRetried(bytesIn, bytesOut, text.slice(timesStart, this.#offset))
-    else if (cell.attempts === 1) cell.addAttempted(bytesIn, bytesOut, headerMs, requestMs)
+    if (cell.attempts > 1)
+      cell.addWithRetries(bytesIn, bytesOut, text.slice(timesStart, this.#offset))
+    else if (cell.attempts === 1) cell.addWithOneAttempt(bytesIn, bytesOut, headerMs, requestMs)
     else
       cell.add(
         bytesIn,
@@ -140,10 +141,10 @@ export class LineCounter {
     let second = 0
     for (let offset = start; offset < start + 10; offset++) {
       const digit = (bytes[offset] as number) - ZERO
-      if (!(digit >= 0 && digit <= 9)) return NONE
+      if (!(digit >= 0 && digit <= 9)) return MALFORMED
       second = 10 * second + digit
     }
-    return bytes[start + 10] === DOT ? second : NONE
+    return bytes[start + 10] === DOT ? second : MALFORMED
   }
 
   /**
@@ -159,12 +160,12 @@ export class LineCounter {
       else if (byte !== DOT) value = Number.NaN
     }
     this.#offset = offset
-    return value >= 0 ? value : NONE
+    return value >= 0 ? value : MALFORMED
   }
 
   #cellOf(time: number, cellKey: string): Cell | null {
     if (this.#current.second !== time) {
-      this.#current = this.#seconds.get(time) ?? new Second(time)
+      this.#current = this.#seconds.get(time) ?? new SecondCounter(time)
       this.#seconds.set(time, this.#current)
     }
     const known = this.#current.cells.get(cellKey)

@@ -57,7 +57,7 @@ export class LogFile {
       const { bytesRead } = await file.read(buffer, 0, buffer.length, this.cursor.offset)
       // The head is read after the bytes, so an unchanged head proves that the file was not emptied
       // in between.
-      return { bytes: buffer.subarray(0, bytesRead), head: await headOf(file) }
+      return { bytes: buffer.subarray(0, bytesRead), head: await readFileHead(file) }
     })
     if (head !== this.cursor.head) return { lines: noLines, ...this.#restart(head), hasMore: true }
     if (size < this.cursor.offset) {
@@ -85,7 +85,7 @@ export class LogFile {
    */
   async empty(stored: Cursor, isStillIdle: () => boolean): Promise<void> {
     await this.#withFile('r+', async file => {
-      if ((await headOf(file)) !== stored.head) return
+      if ((await readFileHead(file)) !== stored.head) return
       // Nothing may be awaited between this check and the truncation.
       if (!isStillIdle() || fstatSync(file.fd).size !== stored.offset) return
       await file.truncate()
@@ -119,7 +119,7 @@ export class LogFile {
   }
 }
 
-async function headOf(file: FileHandle): Promise<string> {
+async function readFileHead(file: FileHandle): Promise<string> {
   const { buffer, bytesRead } = await file.read(Buffer.alloc(HEAD_BYTES), 0, HEAD_BYTES, 0)
   return buffer.toString('latin1', 0, bytesRead)
 }

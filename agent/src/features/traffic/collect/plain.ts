@@ -5,7 +5,7 @@
  * copy. The field itself is a substring of a large piece of the log, and V8 keeps that whole piece
  * in memory for as long as a substring is in use.
  */
-export function plain(field: string): string {
+export function decodeLogField(field: string): string {
   const bytes = field.includes('\\')
     ? field.replace(/\\x(\w\w)/g, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)))
     : field
@@ -16,7 +16,7 @@ export function plain(field: string): string {
  * Returns a copy of a text from the log, for the same reason as `decodeLogField`, but leaves its
  * escapes as they are.
  */
-export function copyOf(text: string): string {
+export function copyLogText(text: string): string {
   return Buffer.from(text, 'latin1').toString('latin1')
 }
 

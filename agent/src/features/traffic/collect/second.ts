@@ -11,22 +11,27 @@
  * backend.
  */
 import type { Count } from '../../../model/njs-types.ts'
-import { Busiest } from './busiest.ts'
+import { TopKCounter } from './busiest.ts'
 import {
+  decodedRanking,
   type Outcome,
   OutcomeCounter,
   outcomeOf,
   RANKING_LENGTH,
-  rankingOf,
 } from './by-path-tally.ts'
-import { ATTEMPTS, type Ending, endingOf, hasBackendBody } from './details.ts'
-import { hitsOf } from './hits.ts'
-import { bucketOf } from './latency.ts'
-import { plain } from './plain.ts'
+import {
+  ATTEMPT_SEPARATOR,
+  type DetailsEnding,
+  hasBackendBody,
+  parseDetailsEnding,
+} from './details.ts'
+import { parseRuleHits } from './hits.ts'
+import { latencyBucketIndex } from './latency.ts'
+import { decodeLogField } from './plain.ts'
 import {
   addCounts,
   type Counts,
-  noCounts,
+  emptyCounts,
   type PoolTally,
   type SiteTally,
   type Tally,
@@ -53,7 +58,7 @@ interface SiteCounters {
   readonly counts: Counts
   readonly refusals: Map<string, number>
   readonly outcomes: Map<Outcome, OutcomeCounter>
-  readonly addresses: Busiest
+  readonly addresses: TopKCounter
 }
 
 interface Attempt {
@@ -67,7 +72,7 @@ interface Attempt {
   readonly counts: Counts
 }
 
-export class Second {
+export class SecondCounter {
   readonly second: number
   /** The cells, keyed by the end of the line from `$server_name` on. */
   readonly cells = new Map<string, Cell>()
@@ -79,14 +84,14 @@ export class Second {
 
   /** Creates the cell for `key`. Returns null if that is not a valid end of a log line. */
   addCell(key: string): Cell | null {
-    const fields = FIELDS.exec(key)?.slice(1).map(plain)
+    const fields = FIELDS.exec(key)?.slice(1).map(decodeLogField)
     if (fields === undefined) return null
     const name = fields[0] || '_'
     const site = this.#sites.get(name) ?? {
-      counts: noCounts(),
+      counts: emptyCounts(),
       refusals: new Map(),
       outcomes: new Map(),
-      addresses: new Busiest(RANKING_LENGTH),
+      addresses: new TopKCounter(RANKING_LENGTH),
     }
     const cell = new Cell(site, fields)
     this.#sites.set(name, site)
@@ -103,7 +108,7 @@ export class Second {
     for (const cell of this.cells.values()) {
       cell.addTo((pool, side) => {
         const key = `${pool} ${side}`
-        const found = pools.get(key) ?? { pool, side, counts: noCounts(), servers: new Map() }
+        const found = pools.get(key) ?? { pool, side, counts: emptyCounts(), servers: new Map() }
         pools.set(key, found)
         return found
       })
@@ -116,14 +121,14 @@ export class Second {
 
 function tallyOf({ counts, refusals, addresses, outcomes: counters }: SiteCounters): SiteTally {
   const outcomes = new Map(Array.from(counters, ([outcome, counter]) => [outcome, counter.tally()]))
-  const paths = new Busiest(RANKING_LENGTH * outcomes.size)
+  const paths = new TopKCounter(RANKING_LENGTH * outcomes.size)
   for (const tally of outcomes.values())
     for (const [path, count] of tally.paths) paths.add(path, count)
   return {
     counts,
     refusals,
     paths: paths.top(RANKING_LENGTH),
-    addresses: rankingOf(addresses),
+    addresses: decodedRanking(addresses),
     outcomes,
   }
 }
@@ -132,7 +137,7 @@ function tallyOf({ counts, refusals, addresses, outcomes: counters }: SiteCounte
  * Returns the counters of a pair of pools. `pool` is the pool that the site names. `side` is the
  * pool that got the requests: either `pool` itself or its canary.
  */
-type PoolCountersOf = (
+type GetPoolCounters = (
   pool: string,
   side: string,
 ) => { counts: Counts; servers: Map<string, Counts> }
@@ -153,7 +158,7 @@ export class Cell {
    */
   readonly isMalformed: boolean
   readonly hasBackendBody: boolean
-  readonly #counts = noCounts()
+  readonly #counts = emptyCounts()
   readonly #status: number
   /** The kind of the rule that responded, or empty if none did. */
   readonly #ruleKind: string
@@ -170,7 +175,7 @@ export class Cell {
    * (hits.ts).
    */
   readonly #hits = new Map<string, number>()
-  #ending: Ending | null = null
+  #ending: DetailsEnding | null = null
   /** The number of responses that the backend broke off. */
   #brokenOff = 0
 
@@ -186,7 +191,7 @@ export class Cell {
       statuses = '',
     ]: readonly string[],
   ) {
-    const attemptStatuses = statuses.split(ATTEMPTS)
+    const attemptStatuses = statuses.split(ATTEMPT_SEPARATOR)
     this.site = site
     const [status, weight = 1] = weightedStatus.split('x')
     this.#status = Number(status)
@@ -194,11 +199,11 @@ export class Cell {
     this.#ruleKind = rule
     this.#ruleIdOrPools = id
     this.#pool = pool
-    this.#attempts = (addresses === '' ? [] : addresses.split(ATTEMPTS)).map(
+    this.#attempts = (addresses === '' ? [] : addresses.split(ATTEMPT_SEPARATOR)).map(
       (address, attempt) => ({
         address,
         status: Number(attemptStatuses[attempt]),
-        counts: noCounts(),
+        counts: emptyCounts(),
       }),
     )
     this.attempts = this.#attempts.length
@@ -227,9 +232,9 @@ export class Cell {
    * Usually the previous request had the same ending, and its parsed result is reused. Call this
    * once for each request.
    */
-  addEnding(details: string): Ending {
+  addEnding(details: string): DetailsEnding {
     if (!this.#ending?.text || !details.endsWith(this.#ending.text))
-      this.#ending = endingOf(details)
+      this.#ending = parseDetailsEnding(details)
     const { hits } = this.#ending
     this.#hits.set(hits, (this.#hits.get(hits) ?? 0) + this.weight)
     return this.#ending
@@ -240,7 +245,7 @@ export class Cell {
       pool: this.#pool,
       requestedAndChosen: this.#ruleKind === '' ? this.#ruleIdOrPools : '',
     }
-    return [...this.#hits].flatMap(([fields, requests]) => hitsOf(fields, pools, requests))
+    return [...this.#hits].flatMap(([fields, requests]) => parseRuleHits(fields, pools, requests))
   }
 
   /** Counts a request with a latency of `ms`. */
@@ -254,7 +259,7 @@ export class Cell {
    * Counts a request with one attempt.
    * @param headerMs negative if the backend sent no response
    */
-  addAttempted(bytesIn: number, bytesOut: number, headerMs: number, requestMs: number): void {
+  addWithOneAttempt(bytesIn: number, bytesOut: number, headerMs: number, requestMs: number): void {
     if (headerMs < 0) this.#counts.failed++
     this.add(bytesIn, bytesOut, headerMs < 0 ? requestMs : headerMs)
   }
@@ -265,10 +270,10 @@ export class Cell {
    * @param times the lists `$upstream_header_time` and `$upstream_response_time`, with a tab after
    * each
    */
-  addRetried(bytesIn: number, bytesOut: number, times: string): void {
+  addWithRetries(bytesIn: number, bytesOut: number, times: string): void {
     const [headerTimes, responseTimes] = times
       .split('\t')
-      .map(list => list.split(ATTEMPTS).map(Number))
+      .map(list => list.split(ATTEMPT_SEPARATOR).map(Number))
     let sum = 0
     for (const [attempt, { counts }] of this.#attempts.entries()) {
       // An attempt without a header has the time `-`, which becomes NaN.
@@ -284,7 +289,7 @@ export class Cell {
   }
 
   /** Adds this cell to the counts of its site, its pool and its backends. */
-  addTo(poolOf: PoolCountersOf): void {
+  addTo(poolOf: GetPoolCounters): void {
     // `failed` counts the attempts without a response. It is added up only by backend, below.
     const counts = { ...withStatus(this.#counts, this.#status), failed: 0 }
 
@@ -320,7 +325,7 @@ export class Cell {
    * that fails on a canary on the regular pool. Such a request counts for the regular pool, but its
    * failed attempts count for the canary's backends.
    */
-  #addToPool(counts: Counts, poolOf: PoolCountersOf): void {
+  #addToPool(counts: Counts, poolOf: GetPoolCounters): void {
     const [pool = '', chosen = pool] = (this.#ruleIdOrPools || this.#pool).split(' ')
     // A response from the cache has not reached the pool.
     if (pool === '' || this.attempts === 0) return
@@ -330,7 +335,7 @@ export class Cell {
       // An address without a colon is the name of an upstream block that had no backend left.
       if (!address.includes(':')) continue
       const { servers } = attempt === this.attempts - 1 ? finalPool : poolOf(pool, chosen)
-      const sum = servers.get(address) ?? noCounts()
+      const sum = servers.get(address) ?? emptyCounts()
       servers.set(address, sum)
       const attempts = withStatus(this.attempts > 1 ? attemptCounts : this.#counts, status)
       addCounts(sum, {
@@ -346,7 +351,7 @@ export class Cell {
 
 function addRequest(counts: Counts, ms: number, weight = 1): void {
   const { latency } = counts
-  const bucket = bucketOf(ms)
+  const bucket = latencyBucketIndex(ms)
   while (latency.length <= bucket) latency.push(0)
   latency[bucket] = (latency[bucket] as number) + weight
   counts.latencyMs += weight * ms

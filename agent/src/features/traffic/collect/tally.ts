@@ -102,7 +102,7 @@ export interface Batch {
   readonly position: string
 }
 
-export function noCounts(): Counts {
+export function emptyCounts(): Counts {
   return {
     requests: 0,
     statuses: [0, 0, 0, 0, 0],

@@ -10,8 +10,8 @@
  */
 import type { SiteFault } from '../../../model/traffic/problems.ts'
 import { isLocal, type LocalChecks } from '../../pools/feature.ts'
-import type { Catalog, KnownPool, KnownServer } from '../catalog.ts'
-import type { ServerFailures } from './server-failures.ts'
+import type { Catalog, KnownBackend, KnownPool } from '../catalog.ts'
+import type { BackendFailures } from './server-failures.ts'
 
 const SERVERS_NAMED_MAX = 3
 
@@ -42,13 +42,13 @@ export function withLocalHealthChecks(
 export function backendFaults(
   node: string,
   catalog: Catalog,
-  failures: Pick<ServerFailures, 'of'>,
+  failures: Pick<BackendFailures, 'of'>,
 ): SiteFault[] {
   return [...catalog.pools].flatMap(([pool, { isOff, servers, sites }]) => {
     const up = isOff ? [] : servers.filter(({ state }) => state === 'up')
 
     // Returns why this gateway itself considers the backend failing, or '' if it does not.
-    const localCause = ({ address, healthy, detail, isCheckedHere }: KnownServer): string => {
+    const localCause = ({ address, healthy, detail, isCheckedHere }: KnownBackend): string => {
       if (healthy === false) return isCheckedHere ? detail : ''
       const failure = failures.of(pool, address)
       // Failed requests of visitors count only if the agent's own test of the backend has failed
@@ -63,7 +63,7 @@ export function backendFaults(
     const named = isDown ? failing : failing.filter(({ address }) => isLocal(address ?? ''))
     if (named.length === 0) return []
 
-    const causes = listOf(named, localCause)
+    const causes = backendCausesText(named, localCause)
     const problem = `pool ${pool}${isDown ? ' has no healthy backend' : ''}: ${causes}`
     return sites.flatMap(site => {
       const known = catalog.sites.get(site)
@@ -78,9 +78,9 @@ export function backendFaults(
 }
 
 /** Formats the first few backends as `ADDRESS (CAUSE), ADDRESS (CAUSE) and 2 more`. */
-export function listOf(
-  servers: readonly KnownServer[],
-  causeOf: (server: KnownServer) => string,
+export function backendCausesText(
+  servers: readonly KnownBackend[],
+  causeOf: (server: KnownBackend) => string,
 ): string {
   const named = servers.slice(0, SERVERS_NAMED_MAX)
   const more = servers.length > named.length ? ` and ${servers.length - named.length} more` : ''

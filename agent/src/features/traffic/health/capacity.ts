@@ -20,7 +20,7 @@ import { namesText } from '../../../model/gateways/progress-text.ts'
 import { type Catalog, type KnownSite, passesPathCheck } from '../catalog.ts'
 import type { Backend, StartPages } from './start-pages.ts'
 import type { Suspicion } from './suspicion.ts'
-import type { Unanswered } from './unanswered.ts'
+import type { SiteSilences } from './unanswered.ts'
 
 export interface CapacityFacts {
   readonly node: string
@@ -32,7 +32,7 @@ export interface CapacityFacts {
   /** The connections and files that nginx's workers have open. */
   readonly usage: WorkerUsage | undefined
   /** When each site last responded, and how many visitors have given up on it since. */
-  readonly unanswered: Pick<Unanswered, 'of'>
+  readonly unanswered: Pick<SiteSilences, 'of'>
   /** The results of the agent's own requests for `/`, the start page, to suspected backends. */
   readonly startPages: Pick<StartPages, 'responds'>
 }
@@ -150,7 +150,7 @@ function hungSite(
   if (poolsNotKnownToWork(facts, site).every(backends => backends.some(responds))) return null
 
   const refusing =
-    open.maxPerWorker >= limitOf(facts, site)
+    open.maxPerWorker >= siteRequestLimit(facts, site)
       ? '. It has used up its share of the connections, so further requests get 503'
       : ''
   const problem = `its backends do not respond${refusing}`
@@ -176,7 +176,7 @@ function siteShortOfConnections(
   open: OpenConnections,
 ): Suspicion | null {
   const { budget, node } = facts
-  const limit = limitOf(facts, site)
+  const limit = siteRequestLimit(facts, site)
   if (budget === undefined || open.sites.length > 1 || open.maxPerWorker < NEARLY_FULL * limit)
     return null
 
@@ -218,7 +218,7 @@ function workerShortOfResources(
 }
 
 /** Returns the site's share as a limit: how many requests it may have open in one worker. */
-function limitOf({ budget }: CapacityFacts, { connectionShare }: KnownSite): number {
+function siteRequestLimit({ budget }: CapacityFacts, { connectionShare }: KnownSite): number {
   return (budget && requestLimitOf(connectionShare, budget)) ?? Number.POSITIVE_INFINITY
 }
 

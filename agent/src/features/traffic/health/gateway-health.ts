@@ -4,7 +4,7 @@
  * site.
  */
 import type { Health } from '../../../model/traffic/api-types.ts'
-import type { Part } from '../part.ts'
+import type { GatewayPart } from '../part.ts'
 
 /** The value of the column `health`, with its cause. The cause is empty if the health is `ok`. */
 export interface Verdict {
@@ -17,17 +17,22 @@ export interface Verdict {
  * (`GatewayPart`). `hasNginx` says whether the host is meant to have an nginx, and `nginx` is that
  * nginx's current state. `failingServers` lists failing backends.
  */
-export type Findings = Pick<Part, 'node' | 'nginx' | 'hasNginx' | 'problems' | 'failingServers'>
+export type GatewayHealthReport = Pick<
+  GatewayPart,
+  'node' | 'nginx' | 'hasNginx' | 'problems' | 'failingServers'
+>
 
 export const OK: Verdict = { health: 'ok', cause: '' }
-export const verdictOf = (health: Health, cause: string): Verdict => ({ health, cause })
+export const healthVerdict = (health: Health, cause: string): Verdict => ({ health, cause })
 
-export function gatewayVerdict(gateway: Findings): Verdict {
-  if (!gateway.hasNginx) return verdictOf('off', 'it has no nginx')
+export function gatewayVerdict(gateway: GatewayHealthReport): Verdict {
+  if (!gateway.hasNginx) return healthVerdict('off', 'it has no nginx')
   const find = (alert: string) => gateway.problems.find(problem => problem.alert === alert)
   const down = find('RaftNginxNginxDown')
   const notServed = find('RaftNginxSiteNotServed')
-  if (down !== undefined) return verdictOf('failing', down.detail)
-  if (notServed !== undefined) return verdictOf('degraded', notServed.detail)
-  return gateway.nginx === 'up' ? OK : verdictOf('unknown', 'its agent does not reach its nginx')
+  if (down !== undefined) return healthVerdict('failing', down.detail)
+  if (notServed !== undefined) return healthVerdict('degraded', notServed.detail)
+  return gateway.nginx === 'up'
+    ? OK
+    : healthVerdict('unknown', 'its agent does not reach its nginx')
 }

@@ -56,7 +56,7 @@ const FAILURE_OUTCOMES: readonly Outcome[] = ['notFound', 'clientErrors', 'refus
 const ASSET = /\.(?!html?$|php$)\w+$/
 
 /** The state of a site with lost pages. */
-export interface Loss {
+export interface LostPagesState {
   /** The statuses that the pages get: 403, 404 or both. */
   readonly statuses: readonly number[]
   /** Whether the last failure is recent enough for the site to count as down. */
@@ -146,8 +146,8 @@ export class LostPages {
    * Returns the failing sites, and forgets all that is known about a site whose settings have
    * changed.
    */
-  failing(now: number, { sites }: Catalog): Map<string, Loss> {
-    const failing = new Map<string, Loss>()
+  failing(now: number, { sites }: Catalog): Map<string, LostPagesState> {
+    const failing = new Map<string, LostPagesState>()
     for (const [name, { index, paths, streak }] of this.#bySite) {
       if (sites.get(name)?.index !== index) this.#bySite.delete(name)
       else if (streak !== null) {

@@ -27,20 +27,20 @@ import {
 import type { Cancel, Clock } from '../../../os/clock.ts'
 import type { LocalChecks } from '../../pools/feature.ts'
 import type { ByPath } from '../by-path.ts'
-import { type Catalog, type KnownServer, NO_CATALOG, passesPathCheck } from '../catalog.ts'
+import { type Catalog, EMPTY_CATALOG, type KnownBackend, passesPathCheck } from '../catalog.ts'
 import type { Tally } from '../collect/tally.ts'
 import type { SiteProbes } from '../probes/site-probes.ts'
 import { backendFaults, withLocalHealthChecks } from './backend-faults.ts'
 import { type CapacityFacts, silentBackends } from './capacity.ts'
 import { LostPages } from './lost-pages.ts'
-import { type NginxVerdict, UNKNOWN } from './nginx-watch.ts'
+import { type NginxVerdict, UNKNOWN_NGINX_STATE } from './nginx-watch.ts'
 import { PathFailures } from './path-failures.ts'
-import { type Facts, suspicionsOf } from './problems.ts'
-import { type Probe, ServerFailures } from './server-failures.ts'
+import { findSuspicions, type HealthFacts } from './problems.ts'
+import { BackendFailures, type Probe } from './server-failures.ts'
 import { ERROR_LIMITS, SiteErrors } from './site-errors.ts'
 import { type Backend, StartPages } from './start-pages.ts'
 import type { Suspicion } from './suspicion.ts'
-import { Unanswered, versionOf } from './unanswered.ts'
+import { SiteSilences, siteFingerprint } from './unanswered.ts'
 
 export interface MonitorOptions {
   readonly id: string
@@ -74,7 +74,7 @@ export interface MonitorOptions {
   readonly siteProbes?: SiteProbes | undefined
 }
 
-export interface FailingServer {
+export interface FailingBackend {
   readonly pool: string
   readonly address: string
   readonly cause: string
@@ -97,7 +97,7 @@ const STALE_RULES_GRACE_MS = 10_000
 
 export class Monitor {
   /** The catalog that the last evaluation used. */
-  catalog: Catalog = NO_CATALOG
+  catalog: Catalog = EMPTY_CATALOG
   problems: readonly ServingProblem[] = []
   readonly #options: MonitorOptions
   /**
@@ -107,8 +107,8 @@ export class Monitor {
    */
   readonly #siteErrors = new SiteErrors()
   readonly #pathFailures: PathFailures
-  readonly #unanswered = new Unanswered()
-  readonly #backendFailures = new ServerFailures()
+  readonly #unanswered = new SiteSilences()
+  readonly #backendFailures = new BackendFailures()
   readonly #startPages: StartPages
   readonly #lostPages = new LostPages()
   /**
@@ -118,7 +118,7 @@ export class Monitor {
   readonly #lostStartPages: StartPages
   /** The last second with a request, by pool. */
   readonly #lastRequestAt = new Map<string, number>()
-  #nginx = UNKNOWN
+  #nginx = UNKNOWN_NGINX_STATE
   /** The effect of each current problem on the state of its site. */
   #faults = new Map<ServingProblem, SiteFault>()
   #backendFaults: readonly SiteFault[] = []
@@ -166,10 +166,10 @@ export class Monitor {
       return clock.every(ms, run)
     }
     const stops = [
-      repeat(JUDGE_MS, () => this.judge()),
+      repeat(JUDGE_MS, () => this.evaluate()),
       repeat(PROBE_MS, () => this.checkNginx()),
       repeat(PROBE_MS, () => this.probeSites()),
-      repeat(isEdge ? EDGE_PROBE_MS : PROBE_MS, () => this.probeServers()),
+      repeat(isEdge ? EDGE_PROBE_MS : PROBE_MS, () => this.probeBackends()),
       repeat(isEdge ? EDGE_PROBE_MS : START_PAGE_MS, () => this.askStartPages()),
     ]
     return () => {
@@ -188,7 +188,7 @@ export class Monitor {
       // `statuses` has the counts of the classes 1xx to 5xx, so the index 3 is 4xx.
       const clientErrors = counts.statuses[3]
       const hasFailures = counts.errors + clientErrors > 0
-      if (hasFailures && catalog.sites.has(site)) this.#pathFailures.suspect(site, this.#second())
+      if (hasFailures && catalog.sites.has(site)) this.#pathFailures.enqueue(site, this.#second())
       this.siteProbes?.noteVisit(site, this.#options.clock.now())
     }
     for (const [site, tally] of sites) {
@@ -208,7 +208,7 @@ export class Monitor {
     this.#nginx = await this.#options.checkNginx()
   }
 
-  probeServers(): Promise<void> {
+  probeBackends(): Promise<void> {
     return this.#backendFailures.probe(this.#options.probe, this.#second())
   }
 
@@ -257,7 +257,7 @@ export class Monitor {
   }
 
   /** Evaluates all findings, and updates `problems`. */
-  async judge(): Promise<void> {
+  async evaluate(): Promise<void> {
     const { id, clock, localChecks } = this.#options
     const stored = await this.#options.catalog()
     const catalog = localChecks ? withLocalHealthChecks(stored, localChecks) : stored
@@ -267,7 +267,7 @@ export class Monitor {
     // If a failing site or its backends have changed, the change may be a fix. So the site's
     // earlier errors are allowed to expire.
     for (const { site = '' } of this.problems) {
-      if (versionOf(site, catalog) === versionOf(site, this.catalog)) continue
+      if (siteFingerprint(site, catalog) === siteFingerprint(site, this.catalog)) continue
       this.#siteErrors.noteChange(site, second)
       this.#letErrorsExpire(site)
     }
@@ -283,13 +283,13 @@ export class Monitor {
     for (const [pool, last] of this.#lastRequestAt)
       if (last < second - ERROR_LIMITS.secondsMax) this.#lastRequestAt.delete(pool)
 
-    this.#pathFailures.judge(second)
+    this.#pathFailures.examineDueSites(second)
     const siteErrors = this.#siteErrors.failing(second)
     for (const site of [...siteErrors.keys(), ...this.#pathFailures.failing.keys()])
       if (!this.#needsVisitorToRecover(site)) this.#letErrorsExpire(site)
     this.#unanswered.forget(second, catalog)
 
-    const facts: Facts = {
+    const facts: HealthFacts = {
       ...this.#capacityFacts(),
       hasNewestRules: now - this.#hadNewestRulesAt < STALE_RULES_GRACE_MS,
       nginx: this.#nginx,
@@ -301,7 +301,7 @@ export class Monitor {
       failures: this.#backendFailures,
       hasRecentRequests: pool => this.#lastRequestAt.has(pool),
     }
-    this.#updateProblems(suspicionsOf(facts), now)
+    this.#updateProblems(findSuspicions(facts), now)
     this.#backendFaults = backendFaults(id, catalog, this.#backendFailures)
   }
 
@@ -320,7 +320,7 @@ export class Monitor {
   #needsVisitorToRecover(name: string): boolean {
     const site = this.catalog.sites.get(name)
     if (site === undefined || site.isOff || site.isClosed) return false
-    const showsRecoveryByCheck = (pool: string, { address, healthy }: KnownServer): boolean => {
+    const showsRecoveryByCheck = (pool: string, { address, healthy }: KnownBackend): boolean => {
       // A failure `isConfirmed` if the agent's own test has failed too, and `isUnanswered` if some
       // requests got no response.
       const failure = this.#backendFailures.of(pool, address)
@@ -346,7 +346,7 @@ export class Monitor {
   }
 
   /** Returns the backends that fail this gateway's own health check, or its visitors' requests. */
-  failingServers(): FailingServer[] {
+  failingServers(): FailingBackend[] {
     return [...this.catalog.pools].flatMap(([pool, { servers }]) =>
       servers.flatMap(({ address, healthy, detail, isCheckedHere }) => {
         const cause =
@@ -412,7 +412,7 @@ export class Monitor {
    * also stops tracking a backend once it fails its health check and its `share` of the pool's
    * traffic is 0.
    */
-  #isWatched({ state, healthy, share }: KnownServer): boolean {
+  #isWatched({ state, healthy, share }: KnownBackend): boolean {
     return state === 'up' && !(this.#options.isEdge && healthy === false && share === 0)
   }
 

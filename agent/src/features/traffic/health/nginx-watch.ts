@@ -38,7 +38,7 @@ type ConnectResult = 'answered' | 'refused' | 'ignored' | 'unreachable'
 
 const CONNECT_MS = 2_000
 const UP: NginxVerdict = { state: 'up', cause: '' }
-export const UNKNOWN: NginxVerdict = { state: 'unknown', cause: '' }
+export const UNKNOWN_NGINX_STATE: NginxVerdict = { state: 'unknown', cause: '' }
 
 export class NginxWatch {
   readonly #options: NginxWatchOptions
@@ -54,7 +54,7 @@ export class NginxWatch {
   }
 
   /** Returns the state of nginx. Never rejects. */
-  async look(): Promise<NginxVerdict> {
+  async checkState(): Promise<NginxVerdict> {
     const result = await this.#reachWorker()
     const hasMaster = this.#options.hasMaster()
     if (result === 'ignored') return { state: 'stuck', cause: 'it runs, but accepts no requests' }
@@ -64,7 +64,9 @@ export class NginxWatch {
       return { state: 'down', cause: cause || 'it is not running' }
     }
     if (result === 'answered' || hasMaster) return UP
-    return result === 'refused' ? { state: 'down', cause: 'it refuses connections' } : UNKNOWN
+    return result === 'refused'
+      ? { state: 'down', cause: 'it refuses connections' }
+      : UNKNOWN_NGINX_STATE
   }
 
   /** Tries the state of memory reads first, then the fill socket, and then nginx's own URL. */

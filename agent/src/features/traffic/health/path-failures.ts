@@ -53,7 +53,7 @@ export class PathFailures {
   }
 
   /** Queues a site that has had an error or a 4xx status. */
-  suspect(site: string, now: number): void {
+  enqueue(site: string, now: number): void {
     if (!this.#queue.has(site)) this.#queue.set(site, now)
   }
 
@@ -66,7 +66,7 @@ export class PathFailures {
   }
 
   /** Examines the sites that are due, and updates `failing`. A failing site is queued again. */
-  judge(now: number): void {
+  examineDueSites(now: number): void {
     let examined = 0
     for (const [site, since] of this.#queue) {
       if (Math.abs(now - since) < WAIT_SECONDS || examined++ >= SITES_MAX) break
@@ -77,7 +77,7 @@ export class PathFailures {
         this.#expiringSites.delete(site)
       } else {
         this.failing.set(site, found)
-        this.suspect(site, now)
+        this.enqueue(site, now)
       }
     }
   }
@@ -105,7 +105,7 @@ export class PathFailures {
   #findFailure(site: string, now: number): PathFailure | undefined {
     const { seconds, beforeSeconds } = PATH_LIMITS
     const failing = seconds.flatMap(length =>
-      failingIn(this.#byPath.counts(site, now - length, now + 1)),
+      alwaysFailingNamesAndPaths(this.#byPath.counts(site, now - length, now + 1)),
     )
     if (failing.length === 0) return undefined
     // Errors are reported for as long as they last. The report of a 404 expires, because the page
@@ -122,7 +122,7 @@ function successesOf({ succeededGet, succeededOther }: OutcomeCounts): number {
 }
 
 /** Returns the names and paths that have enough failures, and neither a success nor a redirect. */
-function failingIn({ names, paths }: SiteCounts): PathFailure[] {
+function alwaysFailingNamesAndPaths({ names, paths }: SiteCounts): PathFailure[] {
   return [...names, ...paths].flatMap(([text, counts]) => {
     // `incomplete` counts the responses that broke off.
     const errors = counts.serverErrors + counts.incomplete

@@ -23,18 +23,18 @@ import type { GatewayReport } from '../../../model/gateways/report.ts'
 import { alertOf, obstacleOf } from '../../../model/gateways/state.ts'
 import { problemId } from '../../../model/problems.ts'
 import { SITE_ERRORS } from '../../../model/sites/problems.ts'
-import { type KnownPool, type KnownServer, type KnownSite, passesPathCheck } from '../catalog.ts'
-import type { Unreachable } from '../probes/site-probes.ts'
-import { listOf } from './backend-faults.ts'
+import { type KnownBackend, type KnownPool, type KnownSite, passesPathCheck } from '../catalog.ts'
+import type { SiteProbeFailures } from '../probes/site-probes.ts'
+import { backendCausesText } from './backend-faults.ts'
 import { type CapacityFacts, capacitySuspicions } from './capacity.ts'
-import type { Loss } from './lost-pages.ts'
+import type { LostPagesState } from './lost-pages.ts'
 import type { NginxVerdict } from './nginx-watch.ts'
 import type { PathFailure } from './path-failures.ts'
-import type { ServerFailures } from './server-failures.ts'
+import type { BackendFailures } from './server-failures.ts'
 import type { ErrorRate } from './site-errors.ts'
 import type { Suspicion } from './suspicion.ts'
 
-export interface Facts extends Omit<CapacityFacts, 'budget'> {
+export interface HealthFacts extends Omit<CapacityFacts, 'budget'> {
   /**
    * Whether this node has the cluster's newest rules. If not, its stored results of health checks
    * may be outdated.
@@ -47,11 +47,11 @@ export interface Facts extends Omit<CapacityFacts, 'budget'> {
   /** For each affected site, a host name or path that used to work and now always fails. */
   readonly failingPaths: ReadonlyMap<string, PathFailure>
   /** The sites whose pages get 403 or 404. */
-  readonly lostPages: ReadonlyMap<string, Loss>
+  readonly lostPages: ReadonlyMap<string, LostPagesState>
   /** For each affected site, the failures of the agent's test connections to its own nginx. */
-  readonly unreachable: ReadonlyMap<string, Unreachable>
+  readonly unreachable: ReadonlyMap<string, SiteProbeFailures>
   /** The backends on which this gateway's latest requests have failed. */
-  readonly failures: Pick<ServerFailures, 'of'>
+  readonly failures: Pick<BackendFailures, 'of'>
   /** Whether visitors have recently sent requests to this pool. */
   hasRecentRequests(pool: string): boolean
 }
@@ -75,7 +75,7 @@ const ATTEMPTS_MIN = 3
 const REFUSED = 'connection refused'
 const OUTDATED_TEXT = 'does not serve the last change of'
 
-export function suspicionsOf(facts: Facts): Suspicion[] {
+export function findSuspicions(facts: HealthFacts): Suspicion[] {
   const pools = [...facts.catalog.pools].flatMap(
     ([name, pool]) => poolDown(facts, name, pool) ?? [],
   )
@@ -102,7 +102,7 @@ export function suspicionsOf(facts: Facts): Suspicion[] {
   ]
 }
 
-function nginxDown({ node, nginx: { state, cause } }: Facts): Suspicion[] {
+function nginxDown({ node, nginx: { state, cause } }: HealthFacts): Suspicion[] {
   if (state !== 'down' && state !== 'stuck') return []
   const remedy =
     state === 'down'
@@ -117,7 +117,7 @@ function nginxDown({ node, nginx: { state, cause } }: Facts): Suspicion[] {
  * or this gateway's failed requests. A pool is skipped if it is off, or if all its sites are off or
  * in maintenance and it gets no requests.
  */
-function poolDown(facts: Facts, name: string, pool: KnownPool): Suspicion | null {
+function poolDown(facts: HealthFacts, name: string, pool: KnownPool): Suspicion | null {
   const isOpen = (site: string): boolean => {
     const known = facts.catalog.sites.get(site)
     return known?.isOff === false && !known.isClosed
@@ -159,26 +159,30 @@ function noBackendIsUp(name: string, { servers }: KnownPool): Cause {
 }
 
 /** Returns a cause if every backend that is up fails its health check or has no address. */
-function failedChecks({ node }: Facts, up: readonly KnownServer[]): Cause | null {
+function failedChecks({ node }: HealthFacts, up: readonly KnownBackend[]): Cause | null {
   if (up.some(({ address, healthy }) => address !== null && healthy !== false)) return null
   const waitMs = up.some(({ address }) => address === null) ? EMPTY_POOL_WAIT_MS : 0
   const where = up.some(({ isCheckedHere }) => isCheckedHere) ? ` on ${node}` : ''
-  return { cause: listOf(up, ({ detail }) => detail) + where, waitMs }
+  return { cause: backendCausesText(up, ({ detail }) => detail) + where, waitMs }
 }
 
 /**
  * Returns a cause if this gateway's requests fail on every backend to which nginx sends requests.
  */
-function failedRequests(facts: Facts, pool: string, up: readonly KnownServer[]): Cause | null {
+function failedRequests(
+  facts: HealthFacts,
+  pool: string,
+  up: readonly KnownBackend[],
+): Cause | null {
   // `share` is a backend's part of the pool's traffic. A backup has the share 0, but nginx still
   // tries it when the other backends fail.
   const tried = up.filter(
     ({ share, backup, healthy }) => share > 0 || (backup && healthy !== false),
   )
-  const failureOf = ({ address }: KnownServer) => facts.failures.of(pool, address)
+  const failureOf = ({ address }: KnownBackend) => facts.failures.of(pool, address)
   const attempts = tried.reduce((sum, server) => sum + (failureOf(server)?.attempts ?? 0), 0)
   if (attempts < ATTEMPTS_MIN || !tried.every(failureOf)) return null
-  const causes = listOf(tried, server => failureOf(server)?.cause ?? '')
+  const causes = backendCausesText(tried, server => failureOf(server)?.cause ?? '')
   const cause = `requests fail on ${facts.node}: ${causes}`
 
   // If the backends pass the health checks of another host, but this gateway cannot connect to
@@ -201,7 +205,7 @@ function failedRequests(facts: Facts, pool: string, up: readonly KnownServer[]):
  * Returns a suspicion for each site with a high error rate. If one of the site's pools is down,
  * that pool is named as the cause.
  */
-function siteErrors(facts: Facts, poolsDown: readonly Suspicion[]): Suspicion[] {
+function siteErrors(facts: HealthFacts, poolsDown: readonly Suspicion[]): Suspicion[] {
   const down = new Map(poolsDown.map(({ pool, remedy }) => [pool, remedy]))
   return [...facts.siteErrors].flatMap(([site, { requests, errors, isTotal }]): Suspicion[] => {
     const known = facts.catalog.sites.get(site)
@@ -226,7 +230,12 @@ function siteErrors(facts: Facts, poolsDown: readonly Suspicion[]): Suspicion[] 
 }
 
 /** Returns a suspicion for each site whose pages used to work, and now get 403 or 404. */
-function lostPages({ node, catalog, lostPages: found, siteErrors: errors }: Facts): Suspicion[] {
+function lostPages({
+  node,
+  catalog,
+  lostPages: found,
+  siteErrors: errors,
+}: HealthFacts): Suspicion[] {
   return [...found].flatMap(([site, { statuses, isDown }]): Suspicion[] => {
     const known = catalog.sites.get(site)
     if (known === undefined || known.isOff || known.isClosed || errors.has(site)) return []
@@ -253,7 +262,7 @@ function failingPaths({
   failingPaths: found,
   lostPages: lost,
   siteErrors: errors,
-}: Facts): Suspicion[] {
+}: HealthFacts): Suspicion[] {
   return [...found].flatMap(([site, { text, hasErrors }]): Suspicion[] => {
     const known = catalog.sites.get(site)
     if (known === undefined || known.isOff || known.isClosed || errors.has(site)) return []
@@ -273,7 +282,7 @@ function failingPaths({
  * gets the first cause that applies: a problem that the compiler reports, a pending reload, or
  * failed probes.
  */
-function notServed({ node, nginx, rules, catalog, unreachable }: Facts): Suspicion[] {
+function notServed({ node, nginx, rules, catalog, unreachable }: HealthFacts): Suspicion[] {
   if (!rules?.hasNginx || nginx.state !== 'up') return []
   const found = new Map<string, Suspicion>()
   const add = (site: string, what: Omit<Suspicion, 'alert'>): void => {
@@ -286,7 +295,7 @@ function notServed({ node, nginx, rules, catalog, unreachable }: Facts): Suspici
   // `siteConditionOf` converts a problem that a compiler of any release has reported into the
   // current form.
   for (const problem of (rules.siteProblems ?? []).map(siteConditionOf)) {
-    const how = howItServes(problem)
+    const how = servingVerbPhrase(problem)
     for (const site of problem.sites)
       add(site, {
         detail: `${node} ${how} site ${site}: ${problem.message}`,
@@ -319,7 +328,7 @@ function notServed({ node, nginx, rules, catalog, unreachable }: Facts): Suspici
 function failedProbes(
   node: string,
   site: string,
-  { first, failing, targets }: Unreachable,
+  { first, failing, targets }: SiteProbeFailures,
 ): Omit<Suspicion, 'alert'> {
   const isDown = failing >= targets
   const more = failing > 1 ? ` (and ${failing - 1} more)` : ''
@@ -341,7 +350,7 @@ function siteRemedy(problem: SiteCondition, node: string, site: string): string 
   return `Fix this on ${node}, or change the site with "raft-nginx site set ${site}"; ${node} then tries again by itself`
 }
 
-function howItServes(problem: SiteCondition): string {
+function servingVerbPhrase(problem: SiteCondition): string {
   if (!problem.isServed) return 'does not serve'
   return isReason(problem, 'site-outdated') ? OUTDATED_TEXT : 'serves only a part of'
 }

@@ -17,22 +17,28 @@ import {
   reportOfEdges,
   type ServingProblem,
 } from '../../../model/traffic/problems.ts'
-import { type Catalog, groupsOf, type KnownServer } from '../catalog.ts'
+import { type Catalog, groupsOf, type KnownBackend } from '../catalog.ts'
 import type { EdgePart } from '../edge-part.ts'
 import { OTHER, type Series } from '../history/types.ts'
-import { type Findings, gatewayVerdict, OK, type Verdict, verdictOf } from './gateway-health.ts'
+import {
+  type GatewayHealthReport,
+  gatewayVerdict,
+  healthVerdict,
+  OK,
+  type Verdict,
+} from './gateway-health.ts'
 
 /**
  * The merged report of all edges that responded, with their names. `down` lists the edges whose
  * nginx is down, and `degraded` those that fail to serve some site. `gateways` has rows for only a
  * few edges, and an unhealthy edge has its verdict in `trouble` there.
  */
-export type Edges = EdgePart & { readonly names: readonly string[] }
+export type MergedEdgeReport = EdgePart & { readonly names: readonly string[] }
 
 export class RowHealth {
   readonly #catalog: Catalog
-  readonly #members: readonly Findings[]
-  readonly #edges: Edges | null
+  readonly #members: readonly GatewayHealthReport[]
+  readonly #edges: MergedEdgeReport | null
   readonly #queriedSite: string | undefined
   /** The edges' `RaftNginxSiteNotServed` problem for each site. */
   readonly #notServed = new Map<string | undefined, EdgeProblem>()
@@ -52,8 +58,8 @@ export class RowHealth {
    */
   constructor(
     catalog: Catalog,
-    members: readonly Findings[],
-    edges: Edges | null = null,
+    members: readonly GatewayHealthReport[],
+    edges: MergedEdgeReport | null = null,
     site?: string,
   ) {
     this.#queriedSite = site
@@ -98,7 +104,7 @@ export class RowHealth {
     this.#gatewaysByGroup ??= this.#groupGateways()
     const names = this.#gatewaysByGroup.get(group) ?? []
     return names.length === 0
-      ? verdictOf('unknown', 'none of its gateways answers')
+      ? healthVerdict('unknown', 'none of its gateways answers')
       : this.#gatewaySetHealth(names)
   }
 
@@ -130,49 +136,49 @@ export class RowHealth {
     const countText = (affected: readonly string[]) =>
       `${thousands(affected.length)} of ${thousands(names.length)} gateways: ${namesText(affected)}`
     if (down.length > 0)
-      return verdictOf(
+      return healthVerdict(
         down.length === names.length ? 'failing' : 'degraded',
         `nginx is down on ${countText(down)}`,
       )
     return degraded.length > 0
-      ? verdictOf('degraded', `a site is not served on ${countText(degraded)}`)
+      ? healthVerdict('degraded', `a site is not served on ${countText(degraded)}`)
       : OK
   }
 
-  #backendHealth(pool: string, server: KnownServer | undefined): Verdict {
-    if (server === undefined) return verdictOf('off', 'not in the pool')
+  #backendHealth(pool: string, server: KnownBackend | undefined): Verdict {
+    if (server === undefined) return healthVerdict('off', 'not in the pool')
     const { state, address, healthy, detail } = server
-    if (state !== 'up') return verdictOf('off', state === 'drain' ? 'drained' : 'set down')
-    if (address === null) return verdictOf('failing', detail)
-    if (healthy === false) return verdictOf('failing', `its check fails: ${detail}`)
+    if (state !== 'up') return healthVerdict('off', state === 'drain' ? 'drained' : 'set down')
+    if (address === null) return healthVerdict('failing', detail)
+    if (healthy === false) return healthVerdict('failing', `its check fails: ${detail}`)
     const failure = this.#failures.get(`${pool} ${address}`)
-    if (failure !== undefined) return verdictOf('failing', failure)
-    return healthy ? OK : verdictOf('unknown', detail)
+    if (failure !== undefined) return healthVerdict('failing', failure)
+    return healthy ? OK : healthVerdict('unknown', detail)
   }
 
   #poolHealth(name: string): Verdict {
     const pool = this.#catalog.pools.get(name)
-    if (pool === undefined) return verdictOf('off', 'no such pool')
-    if (pool.isOff) return verdictOf('off', 'switched off')
+    if (pool === undefined) return healthVerdict('off', 'no such pool')
+    if (pool.isOff) return healthVerdict('off', 'switched off')
     const problem = this.#problems.get(`RaftNginxPoolDown ${name}`)
-    if (problem !== undefined) return verdictOf('failing', problem.detail)
+    if (problem !== undefined) return healthVerdict('failing', problem.detail)
 
     const verdicts = pool.servers.map(server => this.#backendHealth(name, server).health)
     const count = (health: Health): number => verdicts.filter(verdict => verdict === health).length
     const failing = count('failing')
     const up = verdicts.length - count('off')
-    if (up === 0) return verdictOf('off', 'no backend is up')
+    if (up === 0) return healthVerdict('off', 'no backend is up')
     const cause = `${failing} of ${up} backends of pool ${name} ${failing === 1 ? 'fails' : 'fail'}`
-    if (failing > 0) return verdictOf(failing === up ? 'failing' : 'degraded', cause)
-    return count('ok') > 0 ? OK : verdictOf('unknown', 'not checked')
+    if (failing > 0) return healthVerdict(failing === up ? 'failing' : 'degraded', cause)
+    return count('ok') > 0 ? OK : healthVerdict('unknown', 'not checked')
   }
 
   #siteHealth(name: string): Verdict {
     const site = this.#catalog.sites.get(name)
-    if (site?.isOff) return verdictOf('off', 'switched off')
-    if (site?.isClosed) return verdictOf('off', 'in maintenance')
+    if (site?.isOff) return healthVerdict('off', 'switched off')
+    if (site?.isClosed) return healthVerdict('off', 'in maintenance')
     const errors = this.#problems.get(`RaftNginxSiteErrors ${name}`)
-    if (errors !== undefined) return verdictOf('failing', errors.detail)
+    if (errors !== undefined) return healthVerdict('failing', errors.detail)
     const pools = (site?.pools ?? []).map(pool => this.#poolHealth(pool))
     const failing = pools.find(({ health }) => health === 'failing')
     return (
@@ -213,14 +219,14 @@ export class RowHealth {
     const notServingCount =
       memberProblems.length + down.length + (notServed ? edgesOf(notServed) : 0)
     const gatewayCount = gateways.length + (this.#edges?.names.filter(isFor).length ?? 0)
-    return verdictOf(notServingCount >= gatewayCount ? 'failing' : 'degraded', cause)
+    return healthVerdict(notServingCount >= gatewayCount ? 'failing' : 'degraded', cause)
   }
 
   /**
    * Returns a member's health. If the query is about one site, the member is also `failing` if that
    * site has errors there, or if one of the site's pools is down there.
    */
-  #memberHealth(member: Findings): Verdict {
+  #memberHealth(member: GatewayHealthReport): Verdict {
     const verdict = gatewayVerdict(member)
     if (verdict.health !== 'ok' || this.#queriedSite === undefined) return verdict
     const { pools = [] } = this.#catalog.sites.get(this.#queriedSite) ?? {}
@@ -229,7 +235,7 @@ export class RowHealth {
         ? pools.includes(pool)
         : alert === 'RaftNginxSiteErrors' && site === this.#queriedSite,
     )
-    return problem === undefined ? verdict : verdictOf('failing', problem.detail)
+    return problem === undefined ? verdict : healthVerdict('failing', problem.detail)
   }
 
   #gatewayHealth(id: string): Verdict {

@@ -19,7 +19,7 @@ const ERRORS_MIN = 5
 const UNANSWERED_MIN = 3
 /** A failure is forgotten after this time, unless there is new evidence. */
 const KEPT_SECONDS = 60
-const SERVERS_MAX = 10_000
+const BACKENDS_MAX = 10_000
 /** The maximum number of probes in one round. */
 const PROBES_MAX = 50
 
@@ -52,7 +52,7 @@ export interface Failure {
   readonly isUnreachable: boolean
 }
 
-export class ServerFailures {
+export class BackendFailures {
   /** The streaks by `POOL ADDRESS`, with the most recently probed last. */
   readonly #streaks = new Map<string, Streak>()
 
@@ -78,7 +78,7 @@ export class ServerFailures {
       probeFailure: '',
       hasFailedPage: false,
     }
-    if (this.#streaks.size < SERVERS_MAX) this.#streaks.set(key, streak)
+    if (this.#streaks.size < BACKENDS_MAX) this.#streaks.set(key, streak)
     streak.attempts += requests
     streak.unanswered += failed
     streak.at = Math.max(streak.at, at)
@@ -106,7 +106,7 @@ export class ServerFailures {
    */
   addFailedPage(backend: Backend, at: number): void {
     const key = `${backend.pool} ${backend.address}`
-    if (this.#streaks.get(key)?.hasFailedPage || this.#streaks.size >= SERVERS_MAX) return
+    if (this.#streaks.get(key)?.hasFailedPage || this.#streaks.size >= BACKENDS_MAX) return
     // No attempt was made, but the streak starts with a few, so that the pool can be reported as
     // down.
     const counts = { attempts: UNANSWERED_MIN, unanswered: 0 }

@@ -34,29 +34,29 @@ const SITES_MAX = 10_000
  */
 const FIX_SECONDS = 5
 
-interface Second {
+interface SecondCounts {
   readonly at: number
   requests: number
   errors: number
 }
 
-export interface Errors {
+export interface ErrorCounts {
   readonly requests: number
   readonly errors: number
 }
 
-export interface ErrorRate extends Errors {
+export interface ErrorRate extends ErrorCounts {
   /** Whether nearly all of the latest requests have failed. */
   readonly isTotal: boolean
 }
 
 export class SiteErrors {
   /** The counts of each site by second, the newest first. */
-  readonly #bySite = new Map<string, Second[]>()
+  readonly #bySite = new Map<string, SecondCounts[]>()
   /** When each site's settings or backends last changed. */
   readonly #changedAt = new Map<string, number>()
   /** The failing sites whose latest second has only errors. They stay failing without visitors. */
-  readonly #unresolved = new Map<string, Errors>()
+  readonly #unresolved = new Map<string, ErrorCounts>()
   /** When `allowExpiry` was last called for each site. */
   readonly #expiryAllowedAt = new Map<string, number>()
 
@@ -77,7 +77,7 @@ export class SiteErrors {
     if (this.#bySite.has(site)) this.#changedAt.set(site, now)
   }
 
-  add(site: string, at: number, { requests, errors }: Errors): void {
+  add(site: string, at: number, { requests, errors }: ErrorCounts): void {
     if (errors < requests) this.#unresolved.delete(site)
     const seconds = this.#bySite.get(site) ?? []
     if (this.#bySite.size < SITES_MAX) this.#bySite.set(site, seconds)
@@ -107,7 +107,7 @@ export class SiteErrors {
     return failing
   }
 
-  #prune(site: string, seconds: Second[], now: number): void {
+  #prune(site: string, seconds: SecondCounts[], now: number): void {
     // Drops seconds that lie in the future because the clock was set back.
     while ((seconds[0]?.at ?? now) > now + ERROR_LIMITS.seconds) seconds.shift()
     while ((seconds.at(-1)?.at ?? now) < now - ERROR_LIMITS.secondsMax) seconds.pop()
@@ -118,11 +118,11 @@ export class SiteErrors {
 
 /** Returns the site's error rate if it exceeds `ERROR_LIMITS`, else null. */
 function errorRateIfFailing(
-  seconds: readonly Second[],
+  seconds: readonly SecondCounts[],
   now: number,
   changedAt: number,
 ): ErrorRate | null {
-  const isOld = ({ at }: Second): boolean => at < now - ERROR_LIMITS.seconds
+  const isOld = ({ at }: SecondCounts): boolean => at < now - ERROR_LIMITS.seconds
   const lastError = seconds.find(({ errors }) => errors > 0)
   if (lastError === undefined) return null
   // A site has recovered if its latest second with requests had a success.
@@ -143,7 +143,7 @@ function errorRateIfFailing(
   return { requests, errors, isTotal: isTotal(recentSinceChange) }
 }
 
-function isTotal(seconds: readonly Second[]): boolean {
+function isTotal(seconds: readonly SecondCounts[]): boolean {
   const requests = seconds.reduce((sum, second) => sum + second.requests, 0)
   const errors = seconds.reduce((sum, second) => sum + second.errors, 0)
   const [latest] = seconds

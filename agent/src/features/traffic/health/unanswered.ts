@@ -10,7 +10,7 @@
 
 import type { Catalog } from '../catalog.ts'
 import type { Outcome } from '../collect/by-path-tally.ts'
-import { bucketOf } from '../collect/latency.ts'
+import { latencyBucketIndex } from '../collect/latency.ts'
 import type { SiteTally } from '../collect/tally.ts'
 
 /**
@@ -33,7 +33,7 @@ export interface Silence {
   readonly gaveUp: number
 }
 
-export class Unanswered {
+export class SiteSilences {
   /**
    * Each site's silence. `at` is the time of its last update, and `version` identifies the site's
    * settings and backends at that time.
@@ -43,7 +43,7 @@ export class Unanswered {
   /** Adds a site's requests of the second `at`. */
   add(site: string, at: number, { outcomes, counts }: SiteTally, catalog: Catalog): void {
     if (!catalog.sites.has(site)) return
-    const version = versionOf(site, catalog)
+    const version = siteFingerprint(site, catalog)
     const known = this.of(site)
     if (at < known.answeredAt) return
 
@@ -51,7 +51,10 @@ export class Unanswered {
     // number is estimated as the smaller of two counts: the requests with the status 499
     // (`abandoned`), and the requests above that time in the latency histogram.
     const abandoned = sumOf(outcomes.get('abandoned')?.names.map(([, count]) => count) ?? [])
-    const waited = Math.min(abandoned, sumOf(counts.latency.slice(bucketOf(GAVE_UP_AFTER_MS) + 1)))
+    const waited = Math.min(
+      abandoned,
+      sumOf(counts.latency.slice(latencyBucketIndex(GAVE_UP_AFTER_MS) + 1)),
+    )
     if (RESPONSE_OUTCOMES.some(outcome => outcomes.has(outcome)))
       this.#bySite.set(site, { at, version, answeredAt: at, gaveUp: 0 })
     else if (waited > 0)
@@ -77,14 +80,14 @@ export class Unanswered {
    */
   forget(now: number, catalog: Catalog): void {
     for (const [site, { at, version, gaveUp }] of this.#bySite) {
-      const isChanged = gaveUp > 0 && version !== versionOf(site, catalog)
+      const isChanged = gaveUp > 0 && version !== siteFingerprint(site, catalog)
       if (isChanged || Math.abs(now - at) > KEPT_SECONDS) this.#bySite.delete(site)
     }
   }
 }
 
 /** Returns a text that changes whenever the site or the backends of its pools change. */
-export function versionOf(name: string, { sites, pools }: Catalog): string {
+export function siteFingerprint(name: string, { sites, pools }: Catalog): string {
   const site = sites.get(name)
   const servers = site?.pools.flatMap(pool => pools.get(pool)?.servers ?? []) ?? []
   return `${site?.index} ${servers.map(({ address, state }) => `${address} ${state}`)}`

@@ -5,7 +5,7 @@
  */
 import { parentPort, workerData } from 'node:worker_threads'
 import { messageOf } from '../../../lib/error-message.ts'
-import { Keeper } from './keeper.ts'
+import { RecoveringStore } from './keeper.ts'
 
 export type Method = 'position' | 'add' | 'commit' | 'read' | 'close'
 export type Call = readonly [method: Method, argument: unknown]
@@ -17,7 +17,7 @@ export type Message =
   { readonly result: unknown } | { readonly error: string } | { readonly warning: string }
 
 const send = (message: Message): void => parentPort?.postMessage(message)
-const keeper = new Keeper(workerData as string | null, warning => send({ warning }))
+const keeper = new RecoveringStore(workerData as string | null, warning => send({ warning }))
 
 parentPort?.on('message', ([method, argument]: Call) => {
   try {

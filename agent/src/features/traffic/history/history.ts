@@ -13,8 +13,8 @@ import type { Logger } from '../../../lib/logger.ts'
 import { isSavingMemory } from '../../../os/heap-growth.ts'
 import { startWorkerThread } from '../../../os/worker-files.ts'
 import type { Call, Message, Method } from './history-worker.ts'
-import { Keeper } from './keeper.ts'
-import { type Additions, NOTHING, type Question, type Reading } from './types.ts'
+import { RecoveringStore } from './keeper.ts'
+import { type Additions, EMPTY_RESULT, type HistoryQuery, type HistoryResult } from './types.ts'
 
 /**
  * If this many calls are waiting for the worker, further reads are refused, so that reads cannot
@@ -34,7 +34,7 @@ export class History {
   readonly #file: string | null
   readonly #logger: Logger
   /** The store in the main thread, if this agent saves memory. */
-  #keeper: Keeper | null = null
+  #keeper: RecoveringStore | null = null
   /** Whether the file exists or counts were added. Until then, no call opens the database. */
   #isUsed: boolean
   #isClosed = false
@@ -73,10 +73,10 @@ export class History {
   }
 
   /** Returns the traffic counts that the query selects. */
-  async read(query: Question): Promise<Reading> {
+  async read(query: HistoryQuery): Promise<HistoryResult> {
     if (this.#waiters.length >= CALLS_MAX)
       throw new Error('too many queries are waiting for the traffic history; try again')
-    return this.#isUsed ? this.#call('read', query) : NOTHING
+    return this.#isUsed ? this.#call('read', query) : EMPTY_RESULT
   }
 
   async close(): Promise<void> {
@@ -95,13 +95,13 @@ export class History {
 
   #call<Name extends Method>(
     method: Name,
-    argument: Parameters<Keeper[Name]>[0],
-  ): Promise<ReturnType<Keeper[Name]>> {
+    argument: Parameters<RecoveringStore[Name]>[0],
+  ): Promise<ReturnType<RecoveringStore[Name]>> {
     return new Promise((resolve, reject) => {
       if (this.#isClosed) throw new Error('its agent is stopping')
       if (isSavingMemory()) {
-        this.#keeper ??= new Keeper(this.#file, warning => this.warn(warning))
-        resolve(this.#keeper[method](argument as never) as ReturnType<Keeper[Name]>)
+        this.#keeper ??= new RecoveringStore(this.#file, warning => this.warn(warning))
+        resolve(this.#keeper[method](argument as never) as ReturnType<RecoveringStore[Name]>)
         return
       }
       this.#worker ??= this.#start()

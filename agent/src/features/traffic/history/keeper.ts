@@ -8,13 +8,13 @@ import { dirname } from 'node:path'
 import { messageOf } from '../../../lib/error-message.ts'
 import type { Gap } from '../collect/tally.ts'
 import { Store } from './store.ts'
-import type { Additions, Question, Reading } from './types.ts'
+import type { Additions, HistoryQuery, HistoryResult } from './types.ts'
 
 export const FILE_BYTES_MAX = 256 * 1024 * 1024
 /** The size limit of a history that is kept in memory. */
 export const MEMORY_BYTES_MAX = 32 * 1024 * 1024
 
-export class Keeper {
+export class RecoveringStore {
   readonly #file: string | null
   readonly #warn: (message: string) => void
   #store: Store
@@ -57,7 +57,7 @@ export class Keeper {
    * Reads the counts that a query selects. If that fails because the file is damaged, the file is
    * replaced by an empty one. The error is thrown in any case.
    */
-  read(query: Question): Reading {
+  read(query: HistoryQuery): HistoryResult {
     try {
       return this.#store.read(query)
     } catch (error) {

@@ -4,10 +4,10 @@
  * Fields and tables that hold these rankings are named `notes`. `RankingsSum` adds up the rankings
  * of several seconds or gateways in bounded memory.
  */
-import { Busiest } from '../collect/busiest.ts'
+import { TopKCounter } from '../collect/busiest.ts'
 import type { Ranking } from '../collect/tally.ts'
 
-export type Notes = Readonly<Record<'refusals' | 'paths' | 'addresses', Ranking>>
+export type SiteRankings = Readonly<Record<'refusals' | 'paths' | 'addresses', Ranking>>
 
 /** The default length of the rankings of paths and of addresses. */
 export const RANKED_MAX = 20
@@ -24,12 +24,12 @@ const TEXT_CHARS_MAX = 200
  */
 const CANDIDATES = 200
 
-export class NoteSum {
-  readonly #refusals = new Busiest(CANDIDATES)
-  readonly #paths = new Busiest(CANDIDATES)
-  readonly #addresses = new Busiest(CANDIDATES)
+export class RankingsSum {
+  readonly #refusals = new TopKCounter(CANDIDATES)
+  readonly #paths = new TopKCounter(CANDIDATES)
+  readonly #addresses = new TopKCounter(CANDIDATES)
 
-  add({ refusals, paths, addresses }: Notes): this {
+  add({ refusals, paths, addresses }: SiteRankings): this {
     addRanking(this.#refusals, refusals)
     addRanking(this.#paths, paths)
     addRanking(this.#addresses, addresses)
@@ -40,7 +40,7 @@ export class NoteSum {
    * Returns the summed rankings.
    * @param rankingLength the maximum number of paths, and of addresses
    */
-  top(rankingLength = RANKED_MAX): Notes {
+  top(rankingLength = RANKED_MAX): SiteRankings {
     return {
       refusals: this.#refusals.top(REFUSALS_MAX),
       paths: this.#paths.top(rankingLength),
@@ -49,6 +49,6 @@ export class NoteSum {
   }
 }
 
-function addRanking(sum: Busiest, ranking: Ranking): void {
+function addRanking(sum: TopKCounter, ranking: Ranking): void {
   for (const [text, count] of ranking) sum.add(text.slice(0, TEXT_CHARS_MAX), count)
 }

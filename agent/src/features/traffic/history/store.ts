@@ -19,20 +19,20 @@
  */
 import { DIMENSIONS } from '../../../model/traffic/api-types.ts'
 import type { Gap } from '../collect/tally.ts'
-import { AT, addPacked, addSums, countOf, type Sums } from '../sums.ts'
-import { positionOf, type Window } from '../window.ts'
-import { NoteSum, RANKED_MAX } from './notes.ts'
+import { addPacked, addSums, COUNTER_INDEX, countOf, type Sums } from '../sums.ts'
+import { stepIndexAt, type Window } from '../window.ts'
+import { RANKED_MAX, RankingsSum } from './notes.ts'
 import { type StepList, Tables } from './tables.ts'
 import {
   type Additions,
   type Entry,
-  keyOf,
-  type NoteEntry,
+  type HistoryQuery,
+  type HistoryResult,
   OTHER,
-  type Question,
-  type Reading,
+  type RankingsEntry,
   type Row,
   type Selector,
+  seriesKey,
 } from './types.ts'
 
 /**
@@ -145,11 +145,11 @@ export class Store {
    * Answers a query. `curve`, `rows` and `notes` each select series. `window.sumTier` is the tier
    * from which totals are read. With `isOverview`, each row also gets a small curve of its own.
    */
-  read({ window, curve, rows, isOverview, notes }: Question): Reading {
+  read({ window, curve, rows, isOverview, notes }: HistoryQuery): HistoryResult {
     const { since, droppedUntil, gaps } = this.#state
     const { from, end, sumTier } = window
     const stepLists = this.#stepsCovering(sumTier, window)
-    const noteSum = new NoteSum()
+    const noteSum = new RankingsSum()
     if (notes !== null) {
       for (const stepList of stepLists)
         for (const entry of this.#tables.notes(stepList, notes.names)) noteSum.add(entry.notes)
@@ -193,7 +193,7 @@ export class Store {
     const curve = Array.from({ length: window.steps }, (): Sums => [])
     for (const stepList of this.#stepsCovering(window.curveTier, window)) {
       for (const [at, , , packed] of this.#tables.sums(stepList, selector))
-        addPacked(curve[positionOf(window, at)] as Sums, packed)
+        addPacked(curve[stepIndexAt(window, at)] as Sums, packed)
     }
     return curve
   }
@@ -214,24 +214,24 @@ export class Store {
         const key = `${name}\n${server}`
         const row = rows.get(key) ?? newRow(name, server)
         rows.set(key, row)
-        addToRow(row, packed, window && positionOf(window, at))
+        addToRow(row, packed, window && stepIndexAt(window, at))
       }
     }
     return busiestRows([...rows.values()], newRow(OTHER, selector.of === 'server' ? OTHER : ''))
   }
 
   /** Groups the entries and notes into steps of `step` seconds, and adds them to that tier. */
-  #write(step: number, entries: Iterable<Entry>, notes: Iterable<NoteEntry>): void {
+  #write(step: number, entries: Iterable<Entry>, notes: Iterable<RankingsEntry>): void {
     const sums = new Map<string, Entry>()
     for (const entry of entries) {
       const at = roundDown(entry.at, step)
-      const key = `${at} ${keyOf(entry)}`
+      const key = `${at} ${seriesKey(entry)}`
       const sum = sums.get(key) ?? { ...entry, at, sums: [] }
       sums.set(key, sum)
       addSums(sum.sums, entry.sums)
     }
 
-    const byStep = notesByStep(notes, step)
+    const byStep = rankingsByStep(notes, step)
     for (const entry of sums.values()) this.#tables.addSums(step, entry)
     for (const [at, sites] of byStep) {
       const share = Math.floor(RANKED_IN_STEP / sites.size)
@@ -298,12 +298,12 @@ export class Store {
  * @param point the index in the row's curves, or null if it has no curves
  */
 function addToRow({ sums, requests, errors }: Row, packed: Buffer, point: number | null): void {
-  const hadRequests = sums[AT.requests] ?? 0
-  const hadErrors = sums[AT.errors] ?? 0
+  const hadRequests = sums[COUNTER_INDEX.requests] ?? 0
+  const hadErrors = sums[COUNTER_INDEX.errors] ?? 0
   addPacked(sums, packed)
   if (point === null) return
-  requests[point] = (requests[point] ?? 0) + (sums[AT.requests] ?? 0) - hadRequests
-  errors[point] = (errors[point] ?? 0) + (sums[AT.errors] ?? 0) - hadErrors
+  requests[point] = (requests[point] ?? 0) + (sums[COUNTER_INDEX.requests] ?? 0) - hadRequests
+  errors[point] = (errors[point] ?? 0) + (sums[COUNTER_INDEX.errors] ?? 0) - hadErrors
 }
 
 /** Keeps the `ROWS_MAX` busiest rows, and adds the rest to the row `other`. */
@@ -318,15 +318,15 @@ function busiestRows(rows: Row[], other: Row): Row[] {
   return [...rows, other]
 }
 
-function notesByStep(
-  entries: Iterable<NoteEntry>,
+function rankingsByStep(
+  entries: Iterable<RankingsEntry>,
   step: number,
-): Map<number, Map<string, NoteSum>> {
-  const byStep = new Map<number, Map<string, NoteSum>>()
+): Map<number, Map<string, RankingsSum>> {
+  const byStep = new Map<number, Map<string, RankingsSum>>()
   for (const { at, site, notes } of entries) {
-    const sites = byStep.get(roundDown(at, step)) ?? new Map<string, NoteSum>()
+    const sites = byStep.get(roundDown(at, step)) ?? new Map<string, RankingsSum>()
     byStep.set(roundDown(at, step), sites)
-    sites.set(site, (sites.get(site) ?? new NoteSum()).add(notes))
+    sites.set(site, (sites.get(site) ?? new RankingsSum()).add(notes))
   }
   return byStep
 }

@@ -16,8 +16,8 @@ import { DIMENSIONS, type Dimension } from '../../../model/traffic/api-types.ts'
 import { isSavingMemory } from '../../../os/heap-growth.ts'
 import { isSmallHost } from '../../../os/host-memory.ts'
 import { addPacked, pack } from '../sums.ts'
-import { NoteSum, type Notes } from './notes.ts'
-import type { Entry, NoteEntry, Selector } from './types.ts'
+import { RankingsSum, type SiteRankings } from './notes.ts'
+import type { Entry, RankingsEntry, Selector } from './types.ts'
 
 /**
  * The primary keys sort the rows of a tier by time. New rows are added at one end and old rows are
@@ -69,7 +69,7 @@ export class Tables {
       pack(addPacked(addPacked([], stored as Buffer), added as Buffer)),
     )
     db.function('add_notes', (stored, added, rankingLength) => {
-      const sum = new NoteSum().add(JSON.parse(String(stored))).add(JSON.parse(String(added)))
+      const sum = new RankingsSum().add(JSON.parse(String(stored))).add(JSON.parse(String(added)))
       return JSON.stringify(sum.top(Number(rankingLength)))
     })
   }
@@ -108,7 +108,7 @@ export class Tables {
    * Merges a site's notes into a step.
    * @param rankingLength how many paths and addresses the step keeps
    */
-  addNotes(tier: number, { at, site, notes }: NoteEntry, rankingLength: number): void {
+  addNotes(tier: number, { at, site, notes }: RankingsEntry, rankingLength: number): void {
     this.#prepared(`INSERT INTO notes VALUES (?, ?, ?, ?)
       ON CONFLICT DO UPDATE SET notes = add_notes(notes, excluded.notes, ?)`) //
       .run(tier, at, site, JSON.stringify(notes), rankingLength)
@@ -129,11 +129,11 @@ export class Tables {
       }) as Iterable<PackedRow>
   }
 
-  *notes({ tier, steps }: StepList, names: Selector['names']): Iterable<NoteEntry> {
+  *notes({ tier, steps }: StepList, names: Selector['names']): Iterable<RankingsEntry> {
     const sql = `SELECT at, name, notes FROM notes WHERE ${IN_STEPS} ${names === null ? '' : IN_NAMES}`
     const parameters = { tier, steps: JSON.stringify(steps), names: JSON.stringify(names) }
     const rows = this.#prepared(sql).raw().iterate(parameters) as Iterable<[number, string, string]>
-    for (const [at, site, json] of rows) yield { at, site, notes: JSON.parse(json) as Notes }
+    for (const [at, site, json] of rows) yield { at, site, notes: JSON.parse(json) as SiteRankings }
   }
 
   /**

@@ -9,7 +9,7 @@ import type { Dimension } from '../../../model/traffic/api-types.ts'
 import type { Gap } from '../collect/tally.ts'
 import type { Sums } from '../sums.ts'
 import type { Window } from '../window.ts'
-import type { Notes } from './notes.ts'
+import type { SiteRankings } from './notes.ts'
 
 /**
  * The name of the row that sums up all names beyond a limit. No site, pool or backend can have this
@@ -30,7 +30,7 @@ export interface Series {
   readonly server: string
 }
 
-export function keyOf({ of, name, server }: Series): string {
+export function seriesKey({ of, name, server }: Series): string {
   return `${of}\n${name}\n${server}`
 }
 
@@ -41,16 +41,16 @@ export interface Entry extends Series {
 }
 
 /** A site's busiest paths, client addresses and refusing rules in the second `at`. */
-export interface NoteEntry {
+export interface RankingsEntry {
   readonly at: number
   readonly site: string
-  readonly notes: Notes
+  readonly notes: SiteRankings
 }
 
 /** New counts for the history. */
 export interface Additions {
   readonly entries: readonly Entry[]
-  readonly notes: readonly NoteEntry[]
+  readonly notes: readonly RankingsEntry[]
   /** The periods in which requests may have gone uncounted. */
   readonly gaps: readonly Gap[]
 }
@@ -83,7 +83,7 @@ export interface Selection {
 }
 
 /** A selection, and the time range that it applies to. */
-export interface Question extends Selection {
+export interface HistoryQuery extends Selection {
   readonly window: Window
 }
 
@@ -98,7 +98,7 @@ export interface Row extends Series {
   readonly errors: number[]
 }
 
-export interface Reading {
+export interface HistoryResult {
   /**
    * How many seconds back the history reaches, counted from the end of the window. Null if nothing
    * was ever counted.
@@ -109,11 +109,11 @@ export interface Reading {
   /** The sums of the series that `Selection.curve` selects, for each step of the window. */
   readonly curve: readonly Sums[]
   readonly rows: readonly Row[]
-  readonly notes: Notes
+  readonly notes: SiteRankings
 }
 
 /** The result of any query on a history without counts. */
-export const NOTHING: Reading = {
+export const EMPTY_RESULT: HistoryResult = {
   age: null,
   lostSeconds: 0,
   curve: [],

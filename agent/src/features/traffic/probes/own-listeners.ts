@@ -9,10 +9,10 @@ import { SiteNames } from '../../../model/sites/names.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import type { GatewayFacts } from './gateway-facts.ts'
 import type { ProbeResult } from './schedule.ts'
-import { frontPageFailure, isOnThisHost, sendProbe } from './send.ts'
-import { hostOf, type Target, targetsOf } from './targets.ts'
+import { isOnThisHost, probeFrontPage, sendProbe } from './send.ts'
+import { probeHostName, type Target, targetsOf } from './targets.ts'
 
-export class OwnListeners {
+export class LocalNginxProber {
   readonly facts: GatewayFacts
   /**
    * A cached index from host names to sites. It was built from `sites`, and is rebuilt when the
@@ -36,7 +36,7 @@ export class OwnListeners {
     const sites = this.facts.sites()
     if (this.#names?.sites !== sites) this.#names = { sites, names: new SiteNames(sites) }
     const catchAllSite = sites.get(target.site)?.catchAll ? target.site : undefined
-    return this.#names.names.siteOf(hostOf(target)) ?? catchAllSite
+    return this.#names.names.siteOf(probeHostName(target)) ?? catchAllSite
   }
 
   /** Whether no site has the target's host name any more. */
@@ -68,10 +68,10 @@ export class OwnListeners {
     const socket = sockets.find(candidate => candidate.port === port && candidate.isTls === isTls)
     if (socket === undefined || !isOnThisHost(socket)) return undefined
 
-    const failure = await sendProbe(socket, hostOf(target), this.siteOf(target) ?? '')
+    const failure = await sendProbe(socket, probeHostName(target), this.siteOf(target) ?? '')
     // If the probe has passed, the front page `/` may be requested too, to see whether its response
     // breaks off.
-    return failure ?? (this.#hasBusyFrontPage(target) ? frontPageFailure(socket, name) : null)
+    return failure ?? (this.#hasBusyFrontPage(target) ? probeFrontPage(socket, name) : null)
   }
 
   /** Whether visitors request `/` of this target so often that the probe may request it too. */

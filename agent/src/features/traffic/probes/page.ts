@@ -7,7 +7,7 @@ import { finished } from 'node:stream/promises'
 import { type HttpRequest, openRequest, RequestFailed, targetOf } from '../../../os/http-request.ts'
 
 /** The timeout of a probe. */
-export const PROBE_MS = 3_000
+export const PROBE_TIMEOUT_MS = 3_000
 /** The probe stops reading a stream or a download after this time or this many bytes. */
 const BODY_MS = 500
 const BODY_BYTES_MAX = 2 ** 20
@@ -16,7 +16,7 @@ const BODY_BYTES_MAX = 2 ** 20
 export const BROKEN_OFF = 'the response breaks off'
 
 /** Where to connect, regardless of the host that the URL names, and which User-Agent to send. */
-export interface Route
+export interface ConnectionOptions
   extends Pick<HttpRequest, 'host' | 'port' | 'rejectUnauthorized' | 'connect'> {
   readonly userAgent: string
 }
@@ -35,7 +35,10 @@ export interface Page {
 }
 
 /** @throws RequestFailed if no response header arrives */
-export async function requestPage(url: URL, { userAgent, ...route }: Route): Promise<Page> {
+export async function requestPage(
+  url: URL,
+  { userAgent, ...route }: ConnectionOptions,
+): Promise<Page> {
   // `targetOf` converts the URL into the options of a request, such as host, port and path.
   const target = targetOf(url)
   const incoming = await openRequest({
@@ -43,7 +46,7 @@ export async function requestPage(url: URL, { userAgent, ...route }: Route): Pro
     ...(isIP(target.host ?? '') === 0 && { servername: url.hostname }),
     ...route,
     headers: { Host: url.host, 'User-Agent': userAgent },
-    timeoutMs: PROBE_MS,
+    timeoutMs: PROBE_TIMEOUT_MS,
   })
 
   let bytes = 0

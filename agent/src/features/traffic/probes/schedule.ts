@@ -78,7 +78,7 @@ export class ProbeSchedule {
   }
 
   /** Moves these targets to the front of the urgent queue, so that they are probed next. */
-  hurry(targets: readonly Target[]): void {
+  prioritize(targets: readonly Target[]): void {
     const urls = targets.map(({ url }) => url).filter(url => this.#entries.has(url))
     const waiting = urls.length === 0 ? [] : [...this.#urgent]
     for (const url of waiting) this.#urgent.delete(url)
@@ -89,12 +89,12 @@ export class ProbeSchedule {
   async round(now: number): Promise<void> {
     if (this.#isRunning) return
     const { urgent, failing, routine, restMs } = this.#budget
-    const due = firstOf(this.#entries.values(), routine).filter(
+    const due = takeFirst(this.#entries.values(), routine).filter(
       ({ probedAt }) => now - probedAt >= restMs,
     )
     const urls = new Set([
-      ...firstOf(this.#urgent, urgent),
-      ...firstOf(this.#failures.keys(), failing),
+      ...takeFirst(this.#urgent, urgent),
+      ...takeFirst(this.#failures.keys(), failing),
       ...due.map(({ target }) => target.url),
     ])
 
@@ -125,7 +125,7 @@ export class ProbeSchedule {
   }
 }
 
-function firstOf<Item>(items: Iterable<Item>, count: number): Item[] {
+function takeFirst<Item>(items: Iterable<Item>, count: number): Item[] {
   const first: Item[] = []
   for (const item of items) if (first.push(item) >= count) break
   return first

@@ -14,7 +14,7 @@ import { messageOf } from '../../../lib/error-message.ts'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import { codeOf } from '../../../os/files.ts'
 import { type HttpRequest, openRequest, readResponse } from '../../../os/http-request.ts'
-import { BROKEN_OFF, PROBE_MS, requestPage } from './page.ts'
+import { BROKEN_OFF, PROBE_TIMEOUT_MS, requestPage } from './page.ts'
 import { PROBE_ADDRESS } from './targets.ts'
 
 const USER_AGENT = 'raft-nginx probe'
@@ -50,10 +50,10 @@ export function isOnThisHost({ address }: ProbeSocket): boolean {
  * @param site the site that is expected to respond. It is checked only over plain HTTP.
  */
 export function sendProbe(socket: ProbeSocket, host: string, site: string): Promise<string | null> {
-  return overConnection(socket, {}, (connection, signal) =>
+  return checkOverNewConnection(socket, {}, (connection, signal) =>
     socket.isTls
-      ? handshakeFailure(connection, host, signal)
-      : requestFailure(connection, host, site, signal),
+      ? checkHandshake(connection, host, signal)
+      : checkProbeResponse(connection, host, site, signal),
   )
 }
 
@@ -63,31 +63,35 @@ export function sendProbe(socket: ProbeSocket, host: string, site: string): Prom
  * otherwise null. All other results are ignored, since a site may well refuse requests from this
  * host.
  */
-export async function frontPageFailure(socket: ProbeSocket, host: string): Promise<string | null> {
+export async function probeFrontPage(socket: ProbeSocket, host: string): Promise<string | null> {
   if (!isIPv4(socket.address) || isIPv6(host)) return null
   const failure = `${BROKEN_OFF} for /`
   // The request comes from `PROBE_ADDRESS`, a loopback address whose requests are not counted as
   // traffic.
-  const found = await overConnection(socket, { localAddress: PROBE_ADDRESS }, async connection => {
-    const url = new URL(`${socket.isTls ? 'https' : 'http'}://${host}/`)
-    const open = socket.isTls ? startTls(connection, host) : connection
-    const page = await requestPage(url, { userAgent: USER_AGENT, connect: connectVia(open) })
-    const isMissedByLog = page.status < 300 && !page.hasLength && page.bytes > 0
-    return page.isBrokenOff && isMissedByLog ? failure : null
-  })
+  const found = await checkOverNewConnection(
+    socket,
+    { localAddress: PROBE_ADDRESS },
+    async connection => {
+      const url = new URL(`${socket.isTls ? 'https' : 'http'}://${host}/`)
+      const open = socket.isTls ? startTls(connection, host) : connection
+      const page = await requestPage(url, { userAgent: USER_AGENT, connect: connectVia(open) })
+      const isMissedByLog = page.status < 300 && !page.hasLength && page.bytes > 0
+      return page.isBrokenOff && isMissedByLog ? failure : null
+    },
+  )
   return found === failure ? failure : null
 }
 
 /**
  * Connects to nginx, runs the check `findFailure` on the connection, and turns errors into a cause.
  */
-async function overConnection(
+async function checkOverNewConnection(
   socket: ProbeSocket,
   source: { readonly localAddress?: string },
   findFailure: (connection: Socket, signal: AbortSignal) => Promise<string | null>,
 ): Promise<string | null> {
   const connection = connect({ host: socket.address, port: socket.port, ...source }).unref()
-  const signal = AbortSignal.timeout(PROBE_MS)
+  const signal = AbortSignal.timeout(PROBE_TIMEOUT_MS)
   connection.on('error', () => {})
   try {
     await once(connection, 'connect', { signal })
@@ -95,7 +99,7 @@ async function overConnection(
       await new Promise(written => connection.write('PROXY UNKNOWN\r\n', written))
     return await findFailure(connection, signal)
   } catch (error) {
-    if (signal.aborted) return `nginx does not respond in ${PROBE_MS / 1000} s`
+    if (signal.aborted) return `nginx does not respond in ${PROBE_TIMEOUT_MS / 1000} s`
     return CAUSES[codeOf(error) ?? ''] ?? messageOf(error).trim().slice(0, CAUSE_CHARS_MAX)
   } finally {
     connection.destroy()
@@ -120,7 +124,7 @@ function connectVia(socket: Socket): NonNullable<HttpRequest['connect']> {
  * Checks the TLS handshake. This works even for a site that requires client certificates: nginx
  * completes the handshake without one, and refuses only the HTTP request.
  */
-async function handshakeFailure(
+async function checkHandshake(
   socket: Socket,
   servername: string,
   signal: AbortSignal,
@@ -142,7 +146,7 @@ function certificateFailure(certificate: tls.PeerCertificate, host: string): str
 }
 
 /** Requests the probe path, and checks that the response names the expected site. */
-async function requestFailure(
+async function checkProbeResponse(
   socket: Socket,
   host: string,
   site: string,

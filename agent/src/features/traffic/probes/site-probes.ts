@@ -15,7 +15,7 @@
  * the number of probes grows with the number of sites.
  */
 import type { Site } from '../../../model/sites/site.ts'
-import type { OwnListeners } from './own-listeners.ts'
+import type { LocalNginxProber } from './own-listeners.ts'
 import { type ProbeFailure, ProbeSchedule } from './schedule.ts'
 import type { Target } from './targets.ts'
 
@@ -37,7 +37,7 @@ const LASTING = { count: 3, ms: 10_000 }
 const SILENCE_MS = 10_000
 
 /** The lasting probe failures of one site. */
-export interface Unreachable {
+export interface SiteProbeFailures {
   /** The failure whose URL comes first alphabetically. */
   readonly first: ProbeFailure
   /** The number of failing targets. `targets` is the number of all the site's targets. */
@@ -47,7 +47,7 @@ export interface Unreachable {
 
 export class SiteProbes {
   /** Sends the probes to this gateway's nginx. Its `facts` describe the gateway's sites. */
-  readonly listeners: OwnListeners
+  readonly listeners: LocalNginxProber
   readonly #schedule: ProbeSchedule
   #sites: ReadonlyMap<string, Site> = new Map()
   #targets = new Map<string, readonly Target[]>()
@@ -56,7 +56,7 @@ export class SiteProbes {
   /** The time of each site's last visit, the oldest first. */
   readonly #visitedAt = new Map<string, number>()
 
-  constructor(listeners: OwnListeners) {
+  constructor(listeners: LocalNginxProber) {
     this.listeners = listeners
     this.#schedule = new ProbeSchedule(HEALTH_BUDGET, async target =>
       this.#compilerProblems.has(target.site) ? undefined : listeners.probe(target),
@@ -81,13 +81,13 @@ export class SiteProbes {
     const { facts } = this.listeners
     if (facts.sites().size + this.#sites.size === 0 || !facts.hasLoadedSites()) return
     this.#compilerProblems = facts.siteProblems()
-    this.#schedule.hurry([...this.#updateTargets(), ...this.#targetsOfSilentSites(now)])
+    this.#schedule.prioritize([...this.#updateTargets(), ...this.#targetsOfSilentSites(now)])
     await this.#schedule.round(now)
   }
 
   /** Returns the lasting probe failures of each site. */
-  unreachable(now: number): Map<string, Unreachable> {
-    const found = new Map<string, Unreachable>()
+  unreachable(now: number): Map<string, SiteProbeFailures> {
+    const found = new Map<string, SiteProbeFailures>()
     const lasting = this.failures
       .filter(({ count, since }) => count >= LASTING.count && now - since >= LASTING.ms)
       .sort((a, b) => a.target.url.localeCompare(b.target.url))

@@ -56,6 +56,6 @@ export function targetsOf(id: string, site: Site, { http, https }: Ports): Targe
  * Returns the host name that a probe sends. For `*.example.com` it is
  * `raft-nginx-probe.example.com`.
  */
-export function hostOf({ name }: Pick<Target, 'name'>): string {
+export function probeHostName({ name }: Pick<Target, 'name'>): string {
   return isWildcard(name) ? `raft-nginx-probe${name.slice(1)}` : name
 }

@@ -29,17 +29,21 @@ import type { Query as AskGateways, Silence } from '../../../platform/gather/top
 import { type ByPath, rankedBy } from '../by-path.ts'
 import type { Catalog, KnownSite } from '../catalog.ts'
 import { isError } from '../collect/by-path-tally.ts'
-import { parametersOf, silenceText } from '../peers.ts'
-import { View } from '../view.ts'
+import { silenceText, toQueryString } from '../peers.ts'
+import { CallerView } from '../view.ts'
 import { causeOf } from './cause.ts'
 import type { ConnectChecks } from './connect-checks.ts'
 import { parseLine } from './parse.ts'
-import { matches, type Question, question as questionSchema } from './question.ts'
+import {
+  matchesFilters,
+  requestsQuerySchema as questionSchema,
+  type RequestsQuery,
+} from './question.ts'
 import type { KeptLine, RecentLines } from './recent.ts'
 
 export const OWN_REQUESTS_PATH = `${REQUESTS_PATH}/self`
 /** The maximum number of queries that run at the same time. */
-export const REQUEST_QUESTIONS_MAX = 32
+export const REQUEST_QUERIES_MAX = 32
 
 export interface FleetRequestsOptions {
   readonly clock: { wallMs(): number }
@@ -67,20 +71,20 @@ const MISSING_MAX = 10
 
 export class FleetRequests {
   readonly #options: FleetRequestsOptions
-  readonly #ask: AskGateways<Question, RequestsPart>
+  readonly #ask: AskGateways<RequestsQuery, RequestsPart>
   #running = 0
 
   constructor(options: FleetRequestsOptions) {
     this.#options = options
     // `gather.topic` registers a kind of query, and returns the function that sends it to the
     // gateways.
-    this.#ask = options.gather.topic<Question, RequestsPart>({
+    this.#ask = options.gather.topic<RequestsQuery, RequestsPart>({
       // Only a member may ask the other gateways. An edge that asks gets only its own response.
       isForMembers: true,
       own: query => this.ownPart(query),
       members: {
         request: query => ({
-          path: `${OWN_REQUESTS_PATH}?${parametersOf(query)}`,
+          path: `${OWN_REQUESTS_PATH}?${toQueryString(query)}`,
           timeoutMs: 2 * TIMEOUT_MS,
           parse: requestsPart.parse,
         }),
@@ -94,7 +98,7 @@ export class FleetRequests {
         // `question` validates a query that has arrived, and `parse` the response of a child.
         question: json => questionSchema.parse(json),
         parse: parseEdgePart,
-        merge(parts: readonly RequestsPart[], { limit }: Question): RequestsPart {
+        merge(parts: readonly RequestsPart[], { limit }: RequestsQuery): RequestsPart {
           const merged = mergeParts(parts, limit)
           return { ...merged, missing: merged.missing.slice(0, MISSING_MAX) }
         },
@@ -116,8 +120,8 @@ export class FleetRequests {
    * @param token the caller's token. It is passed on to the other members if the agents have no
    * credentials of their own.
    */
-  async reply(query: Question, token: string | null): Promise<SiteRequests | null> {
-    if (this.#running >= REQUEST_QUESTIONS_MAX) return null
+  async reply(query: RequestsQuery, token: string | null): Promise<SiteRequests | null> {
+    if (this.#running >= REQUEST_QUERIES_MAX) return null
     this.#running++
     const among = (name: string): boolean => name === (query.gateway ?? name)
     const gathered = await this.#ask(query, { token, among }).finally(() => this.#running--)
@@ -136,14 +140,14 @@ export class FleetRequests {
   }
 
   /** Returns this gateway's requests that match the query, and the site's failing paths. */
-  async ownPart(query: Question): Promise<RequestsPart> {
+  async ownPart(query: RequestsQuery): Promise<RequestsPart> {
     const { gather, recent, byPath, clock, uncounted } = this.#options
     const { site, seconds = Number.POSITIVE_INFINITY, gateway = gather.self } = query
     if (gateway !== gather.self) return mergeParts([], 0)
 
     const catalog = await this.#options.catalog()
     // The view says which pools the caller's token may see.
-    const view = new View(query.scopes, catalog)
+    const view = new CallerView(query.scopes, catalog)
     const now = Math.floor(clock.wallMs() / 1000)
     const { paths } = byPath.counts(site, now - FAILING_SECONDS, now + 1)
     // An error is a 5xx status, or a response that broke off (`incomplete`).
@@ -155,7 +159,7 @@ export class FleetRequests {
       requests: recent
         .of(site, 1000 * seconds)
         .map(kept => this.#requestOf(kept, view, catalog.sites.get(site)))
-        .filter(request => matches(query, request)),
+        .filter(request => matchesFilters(query, request)),
       hasMore: false,
       failingPaths: failing.map(([path, errors]) => ({ path, errors })),
       missing:
@@ -172,7 +176,7 @@ export class FleetRequests {
    */
   #requestOf(
     { line: text, outcome, number, siteIndex }: KeptLine,
-    view: View,
+    view: CallerView,
     site: KnownSite | undefined,
   ): LoggedRequest {
     const { gather, recent, connectChecks } = this.#options

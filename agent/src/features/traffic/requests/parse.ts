@@ -4,9 +4,9 @@
  * second, faster parser, which reads only the fields needed for counting. Pass only lines that the
  * faster parser has accepted, because `parseLine` validates nothing.
  */
-import { ATTEMPTS, type Details, detailsOf } from '../collect/details.ts'
+import { ATTEMPT_SEPARATOR, type Details, parseDetails } from '../collect/details.ts'
 import { TIME_CHARS } from '../collect/lines.ts'
-import { plain, withoutParameters } from '../collect/plain.ts'
+import { decodeLogField, withoutParameters } from '../collect/plain.ts'
 
 /** One try of a request on a backend. */
 export interface Attempt {
@@ -51,14 +51,15 @@ export function parseLine(line: string): ParsedLine {
     detailsField = '',
     ...rest
   ] = line.split('\t')
-  const [, status, kind = '', id = '', pool = '', addresses = '', statuses = ''] = rest.map(plain)
+  const [, status, kind = '', id = '', pool = '', addresses = '', statuses = ''] =
+    rest.map(decodeLogField)
   // The details field has further values, such as the host name, the method and the connect times.
-  const details = detailsOf(detailsField)
+  const details = parseDetails(detailsField)
 
-  const tried = (addresses === '' ? [] : addresses.split(ATTEMPTS)).map(
+  const tried = (addresses === '' ? [] : addresses.split(ATTEMPT_SEPARATOR)).map(
     (backend, attempt): Attempt => ({
       backend,
-      status: Number(statuses.split(ATTEMPTS)[attempt]),
+      status: Number(statuses.split(ATTEMPT_SEPARATOR)[attempt]),
       wasConnected: details.connectTimes === null ? null : hasTime(details.connectTimes, attempt),
       hasHeader: hasTime(headerTimes, attempt),
     }),
@@ -69,10 +70,10 @@ export function parseLine(line: string): ParsedLine {
   const attempts = tried.filter(({ backend }) => backend.includes(':'))
   return {
     ...details,
-    name: plain(details.name),
+    name: decodeLogField(details.name),
     // The first field is the time, followed by the path without a separator.
     time: Math.round(1000 * Number(timeAndPath.slice(0, TIME_CHARS))) || 0,
-    path: withoutParameters(plain(timeAndPath.slice(TIME_CHARS))),
+    path: withoutParameters(decodeLogField(timeAndPath.slice(TIME_CHARS))),
     client,
     status: Number.parseInt(status ?? '', 10),
     duration: Number(duration) || 0,
@@ -88,5 +89,5 @@ export function parseLine(line: string): ParsedLine {
 
 /** Whether a list such as `0.004, -` has a time for this attempt. */
 function hasTime(times: string, attempt: number): boolean {
-  return Number(times.split(ATTEMPTS)[attempt]) >= 0
+  return Number(times.split(ATTEMPT_SEPARATOR)[attempt]) >= 0
 }

@@ -30,13 +30,15 @@ export const filters = z.object({
  * `scopes` lists the sites and pools to which the caller's token is limited, such as
  * `site:shop.example`. It is null if the caller may see everything.
  */
-export const question = filters.extend({ scopes: z.array(z.string()).readonly().nullable() })
+export const requestsQuerySchema = filters.extend({
+  scopes: z.array(z.string()).readonly().nullable(),
+})
 
-export type Question = Readonly<z.output<typeof question>>
+export type RequestsQuery = Readonly<z.output<typeof requestsQuerySchema>>
 
 /** Whether a request passes the filters for status, path, client and backend. */
-export function matches(
-  { status, path, client, backend }: Question,
+export function matchesFilters(
+  { status, path, client, backend }: RequestsQuery,
   request: LoggedRequest,
 ): boolean {
   return (

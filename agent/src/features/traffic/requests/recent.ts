@@ -5,7 +5,7 @@
  */
 import { randomBytes } from 'node:crypto'
 import { fairShare } from '../../../lib/fair-share.ts'
-import { type Catalog, NO_CATALOG } from '../catalog.ts'
+import { type Catalog, EMPTY_CATALOG } from '../catalog.ts'
 import { isError, type Outcome } from '../collect/by-path-tally.ts'
 import type { Tally } from '../collect/tally.ts'
 
@@ -34,7 +34,7 @@ export interface KeptLine {
   readonly siteIndex: number | undefined
 }
 
-interface Site {
+interface SiteLines {
   /** The lines of each outcome, the oldest first. */
   readonly queues: Map<Outcome, KeptLine[]>
   bytes: number
@@ -47,7 +47,7 @@ export class RecentLines {
    */
   readonly runId = randomBytes(4).toString('hex')
   readonly #clock: { now(): number }
-  readonly #sites = new Map<string, Site>()
+  readonly #sites = new Map<string, SiteLines>()
   #bytes = 0
   #count = 0
 
@@ -67,7 +67,7 @@ export class RecentLines {
    * Adds the log lines of one second, which the tally has for each site and outcome. The catalog
    * has the stored sites.
    */
-  add({ sites }: Tally, catalog: Catalog = NO_CATALOG): void {
+  add({ sites }: Tally, catalog: Catalog = EMPTY_CATALOG): void {
     const readAt = this.#clock.now()
     for (const [name, { outcomes }] of sites) {
       const site = this.#sites.get(name) ?? { queues: new Map<Outcome, KeptLine[]>(), bytes: 0 }
@@ -118,11 +118,11 @@ export class RecentLines {
     }
   }
 
-  #dropOldest(site: Site, queue: KeptLine[], count: number): void {
+  #dropOldest(site: SiteLines, queue: KeptLine[], count: number): void {
     if (count > 0) this.#addBytes(site, -bytesOf(queue.splice(0, count)))
   }
 
-  #addBytes(site: Site, bytes: number): void {
+  #addBytes(site: SiteLines, bytes: number): void {
     site.bytes += bytes
     this.#bytes += bytes
   }

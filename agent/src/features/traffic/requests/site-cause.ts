@@ -52,8 +52,8 @@ const CAUSES: Readonly<Record<number, (refusal: Refusal) => Candidate[]>> = {
     access?.users && 'the password is missing or wrong (--user)',
     access?.service && 'not signed in at the access service (--auth-url)',
   ],
-  403: forbidden,
-  404: notFound,
+  403: causesOf403,
+  404: causesOf404,
   405({ method, location }) {
     const methods = methodsOf(location)
     if (methods && !methods.includes(method)) return [`${method} is not among the --methods`]
@@ -120,7 +120,7 @@ function mayBeProtected({
  * Returns the possible causes of a 403. If an address list refuses the client, that cause is
  * certain, and no others are listed.
  */
-function forbidden({ site, location, client, path }: Refusal): Candidate[] {
+function causesOf403({ site, location, client, path }: Refusal): Candidate[] {
   const { access = {}, denyUserAgents = [], directory, pool, listing, followLinks } = location
   const address = parsedOrNull(() => parseNetwork(client))
   const covers = (network: string): boolean =>
@@ -147,7 +147,7 @@ function forbidden({ site, location, client, path }: Refusal): Candidate[] {
 }
 
 /** Returns the possible causes of a 404 that no backend sent. */
-function notFound({ site, location, path, attempts }: Refusal): Candidate[] {
+function causesOf404({ site, location, path, attempts }: Refusal): Candidate[] {
   const { directory, pool, cache, rewrite, redirect, respond, errorPages = {} } = location
   if (rewrite !== undefined)
     return [`nothing is served at the rewritten path (--rewrite ${rewrite})`]

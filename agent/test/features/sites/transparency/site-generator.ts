@@ -4,8 +4,8 @@
  */
 import fc from 'fast-check'
 import { z } from 'zod'
-import { sectionsOf } from '../../../../src/features/apply/file/sections.ts'
-import { type Shape, shapeOf } from '../../../../src/features/apply/file/typed.ts'
+import { fileSections } from '../../../../src/features/apply/file/sections.ts'
+import { asShape, type Shape } from '../../../../src/features/apply/file/typed.ts'
 import { BadSite, parseSpec, planSite } from '../../../../src/features/sites/changes.ts'
 import { SITE } from '../../../../src/features/sites/kind.ts'
 import { Prng } from '../../../../src/lib/prng.ts'
@@ -57,7 +57,7 @@ function textsIn(value: unknown): string[] {
 }
 
 function valuesOf(shape: Shape, texts: readonly string[]): fc.Arbitrary<unknown> {
-  const inner = (each: unknown) => valuesOf(shapeOf(each) ?? {}, texts)
+  const inner = (each: unknown) => valuesOf(asShape(each) ?? {}, texts)
   const choices = shape.anyOf ?? shape.oneOf
   if (choices) return fc.oneof(...choices.map(inner))
   if (shape.enum) return fc.constantFrom(...shape.enum)
@@ -99,7 +99,7 @@ function textsFor({ pattern, maxLength = Infinity }: Shape, texts: readonly stri
 function samplesOf(shape: Shape, schema: z.ZodObject, texts: readonly string[], seed: number) {
   const fields = Object.entries(shape.properties ?? {}).filter(([name]) => name !== 'paths')
   const samples = fields.map(([name, each]): [string, unknown[]] => {
-    const all = fc.sample(valuesOf(shapeOf(each) ?? {}, texts), { seed, numRuns: 200 })
+    const all = fc.sample(valuesOf(asShape(each) ?? {}, texts), { seed, numRuns: 200 })
     const option = OPTIONS.get(name)
     const example =
       option && 'example' in option && !isPlaceholder(option.example) ? [option.example] : []
@@ -121,11 +121,11 @@ export class SiteGenerator {
   /** @param certificate as PEM */
   constructor(seed: number, certificate: string) {
     const texts = [...TEXTS, ...EXAMPLES, certificate]
-    const { shape = {} } = sectionsOf([SITE])[0] ?? {}
+    const { shape = {} } = fileSections([SITE])[0] ?? {}
     const { paths } = shape.properties ?? {}
     const pathSchema = siteSpec.shape.paths.unwrap().element
     this.#ofSite = samplesOf(shape, siteSpec, texts, seed)
-    this.#ofPath = samplesOf(shapeOf(shapeOf(paths)?.items) ?? {}, pathSchema, texts, seed)
+    this.#ofPath = samplesOf(asShape(asShape(paths)?.items) ?? {}, pathSchema, texts, seed)
     this.#random = new Prng(seed)
     const ofPaths = [...this.#ofPath.keys()].map(name => `paths.${name}`)
     this.unused = new Set([...this.#ofSite.keys(), ...ofPaths])

@@ -8,7 +8,7 @@
  *
  * Unlike HTTP sites, stream sites never use njs, so their backends always change by a reload.
  */
-import { certificateFolderOf, streamFolderOf } from '../../../../compiler/generation-part.ts'
+import { siteFileName, streamFolderOf } from '../../../../compiler/generation-part.ts'
 import { lineFault, moduleFault, portFault } from '../../../../compiler/operator/stream-ports.ts'
 import { comment, type Statements, when } from '../../../../compiler/output/directives.ts'
 import { print } from '../../../../compiler/output/print.ts'
@@ -76,7 +76,7 @@ export class GatewayStreams {
     const sockets = socketsOf(open, settings.address, host.hasIpv6)
 
     const backends = this.#backendsOf(site.pool ?? '')
-    const loop = loopOf(backends, sockets)
+    const loop = findLoopingBackend(backends, sockets)
     if (loop !== undefined)
       throw new Error(
         `the backend ${loop} is this site's own port, so nginx would connect to itself: name the application's port`,
@@ -132,9 +132,8 @@ export class GatewayStreams {
     const open = [...this.served].filter(([, { sockets }]) => sockets.length > 0)
     const all = open.flatMap(([, { statements }]) => statements)
     const withZoneSize = zoneResizer(STREAM_ZONE, all)
-    // Despite its name, `certificateFolderOf` only makes a site's id safe for a file name.
     const own = open.map(([id, { statements }]): [string, Statements] => [
-      `streams/${certificateFolderOf(id)}.conf`,
+      `streams/${siteFileName(id)}.conf`,
       withZoneSize(statements),
     ])
     const names = own.map(([name]) => name)
@@ -169,7 +168,7 @@ export function streamTakeOverText(
     ...when(
       hasTls,
       '',
-      `Save a certificate and its key as ${certificateFolderOf(id)}.pem beside nginx.conf.`,
+      `Save a certificate and its key as ${siteFileName(id)}.pem beside nginx.conf.`,
     ),
   )
   const blocks = streamSite({
@@ -177,7 +176,7 @@ export function streamTakeOverText(
     site,
     backends,
     sockets: socketsOf(streamPortsOf(site), address, true),
-    pem: `${certificateFolderOf(id)}.pem`,
+    pem: `${siteFileName(id)}.pem`,
     inherited: new Set(),
     fleet: null,
   })
@@ -189,7 +188,7 @@ export function streamTakeOverText(
  * would pass its health checks. But for a single client, nginx would connect to itself again and
  * again, until the site has no connections left.
  */
-function loopOf(
+function findLoopingBackend(
   { servers, backups }: Backends,
   sockets: readonly BoundAddress[],
 ): string | undefined {

@@ -19,7 +19,7 @@ import type { Backends } from '../../../../model/pools/route.ts'
 import type { Site } from '../../../../model/sites/site.ts'
 import { streamPortsOf, type Transport } from '../../../../model/sites/streams.ts'
 import { STREAM_ZONE } from '../backend-zone.ts'
-import { snippet } from '../context.ts'
+import { includeSnippet } from '../context.ts'
 import { listenText } from '../sockets.ts'
 import { CIPHERS } from '../tls.ts'
 import { serverLines } from '../upstreams.ts'
@@ -158,7 +158,11 @@ function passLines({ id, backends, fleet }: StreamContext): Statements {
     directive('proxy_pass', '$raft_upstream'),
     // The snippet has the `access_log` lines of the traffic log, from which the agent counts
     // sessions.
-    ...when(hasTraffic, set('raft_pool_name', verbatim(backends.pool)), snippet('traffic-only')),
+    ...when(
+      hasTraffic,
+      set('raft_pool_name', verbatim(backends.pool)),
+      includeSnippet('traffic-only'),
+    ),
   ]
 }
 
