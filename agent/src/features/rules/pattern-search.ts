@@ -3,7 +3,7 @@
  * example, `GET /v1/rules?search=/docs/a` finds the rule `/docs/*`.
  */
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
-import { parsePattern } from './pattern.ts'
+import { isExpressionId, parsePattern } from './pattern.ts'
 
 /**
  * Returns a test of whether a rule's pattern matches the URL or path `text`, or null if `text` is
@@ -17,7 +17,7 @@ export function patternTestForUrl(text: string): ((id: string) => boolean) | nul
   const [path = ''] = url.split('?')
 
   return id => {
-    if (id.includes('~')) return false
+    if (isExpressionId(id)) return false
     const { host, type, text: written } = parsePattern(id)
     if (host !== '' && sought.host !== '' && host !== sought.host) return false
     const rulePath = written.toLowerCase()

@@ -63,6 +63,11 @@ export function hostOf(id: string): string {
   return PARTS.exec(id)?.[2]?.replace('*', '') ?? ''
 }
 
+/** Whether a normalized id is a regular expression. Like `hostOf`, it skips all validation. */
+export function isExpressionId(id: string): boolean {
+  return PARTS.exec(id)?.[4]?.startsWith('~') ?? false
+}
+
 function parse(given: string): Pattern {
   const [, protocol, name = '', portDigits = '', path = ''] = PARTS.exec(given) ?? []
   const isUrl = protocol !== undefined

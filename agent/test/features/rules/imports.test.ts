@@ -145,6 +145,8 @@ longTest('a search finds the rules that cover an address', async t => {
   })
   await cli('redirect import -', '/docs/*,/new\nother.example/docs/a,/new\n/doc,/new')
   t.strictSame(await ids('redirect list https://shop.example/docs/a?b=1'), ['/docs/*'])
+  await cli('redirect import -', '/~ann/*,/new\n~^/~ann/,/new')
+  t.strictSame(await ids('redirect list /~ann/a'), ['/~ann/*'], 'a tilde in a path is text')
   await cli('maintenance on *')
   t.strictSame(await ids('maintenance list shop.example'), ['*'])
 })
