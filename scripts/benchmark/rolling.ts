@@ -44,7 +44,7 @@ usage: scripts/bench rolling [options]
   --rate N              reads and writes per second, a quarter of them writes (default 200)
   --keys N              size of the large database whose start is timed (default 1000000)
   --no-etcd             measure only raft-nginx
-  --etcd PROGRAM        default: etcd 3.5 from Debian, unpacked below /var/tmp
+  --etcd PROGRAM        etcd to use (default: the latest release, built with Go; without Go, Debian's)
   --write-docs          write the tables into scripts/benchmark/reports.md
   --base-port N         first of 300 loopback ports (default 19700)
 ${COMMON_HELP}
