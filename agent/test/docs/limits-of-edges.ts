@@ -44,7 +44,7 @@ export const EDGES = {
     constantIn('features/limits', 'FEEDER_COSTS_PER_SECOND'),
   ),
   'visitors a second that all children of one host report': count(
-    constantIn('features/limits', 'TIER_COSTS_PER_SECOND'),
+    constantIn('features/limits', 'ALL_CHILDREN_COSTS_PER_SECOND'),
   ),
   'visitors near a limit who are announced to all edges each second': count(
     constantIn('features/limits', 'DEBTS_PER_SECOND'),

@@ -83,7 +83,7 @@ const STORE: Readonly<Record<string, string>> = {
   '[join tokens](../topics/security.md#join-tokens) that have not expired': count(
     constantIn('features/enrolment', 'TOKENS_MAX'),
   ),
-  'uses of a join token': count(constantIn('features/enrolment', 'USES_MAX')),
+  'uses of a join token': count(constantIn('features/enrolment', 'MEMBER_USES_MAX')),
   'lifetime of a join token': time(constantIn('features/enrolment', 'TOKEN_TTL_MS_MAX')),
   'hosts that `join-token list` names for one token': count(
     constantIn('features/enrolment', 'JOINED_MAX'),
@@ -190,7 +190,7 @@ const RULES: Readonly<Record<string, string>> = {
     constantIn('model/rules', 'ROW_BYTES_MAX') * constantIn('model/rules', 'WORD_BYTES_MAX'),
   ),
   "combinations of one limit's `--match` values that are indexed": count(
-    constantIn('features/limits', 'PLACES_MAX'),
+    constantIn('features/limits', 'COPIES_PER_LIMIT_MAX'),
   ),
   'visitors who are counted [without shared memory](../topics/rules.md#how-exact-it-is)': count(
     constantIn('../../njs/src/limits', 'SETS') * constantIn('../../njs/src/limits', 'SLOTS'),
@@ -247,7 +247,9 @@ const CERTIFICATES_AND_FILES: Readonly<Record<string, string>> = {
   'size of all certificates': bytes(constantIn('features/certificates', 'BYTES_MAX')),
   'size of one chain': bytes(constantIn('features/certificates', 'CHAIN_BYTES_MAX')),
   'certificates in one chain': count(constantIn('features/certificates', 'CHAIN_MAX')),
-  'certificates given to one import': count(constantIn('features/certificates', 'GIVEN_MAX')),
+  'certificates given to one import': count(
+    constantIn('features/certificates', 'IMPORT_CERTIFICATES_MAX'),
+  ),
   'size of one file of `cert import`': bytes(
     constantIn('features/certificates/cli', 'FILE_BYTES_MAX'),
   ),
@@ -413,13 +415,13 @@ const HISTORY: Readonly<Record<string, string>> = {
     constantIn(TRAFFIC_CODE, 'RECENT_BYTES_MAX'),
   ),
   'requests in one response of `site logs`': count(constantIn('model/traffic', 'REQUESTS_MAX')),
-  'concurrent queries for recent requests': count(
-    constantIn(TRAFFIC_CODE, 'REQUEST_QUESTIONS_MAX'),
-  ),
+  'concurrent queries for recent requests': count(constantIn(TRAFFIC_CODE, 'REQUEST_QUERIES_MAX')),
   'counters for host names and paths that one gateway keeps for the last hour': count(
     constantIn(`${TRAFFIC_CODE}/by-path.ts`, 'ENTRIES_MAX'),
   ),
-  'different concurrent queries for traffic': count(constantIn(TRAFFIC_CODE, 'QUESTIONS_MAX')),
+  'different concurrent queries for traffic': count(
+    constantIn(TRAFFIC_CODE, 'TRAFFIC_QUERIES_MAX'),
+  ),
   'sites, pools or backends in `/metrics`, each': count(
     constantIn(`${TRAFFIC_CODE}/totals.ts`, 'NAMES_MAX'),
   ),
@@ -442,7 +444,7 @@ const STAGES: Readonly<Record<string, string>> = {
   'sites of one change that are checked against recent requests': count(
     constantIn('features/explain/replay.ts', 'SITES_MAX'),
   ),
-  'rollouts that are kept': count(constantIn('features/rollouts', 'KEPT')),
+  'rollouts that are kept': count(constantIn('features/rollouts', 'ROLLOUTS_KEPT')),
 }
 
 const WEBHOOK: Readonly<Record<string, string>> = {

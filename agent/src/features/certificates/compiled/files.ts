@@ -14,9 +14,9 @@
  */
 import { isIP } from 'node:net'
 import {
-  siteFileName,
   type PartContext,
   type PartRenderer,
+  siteFileName,
   streamFolderOf,
 } from '../../../compiler/generation-part.ts'
 import {
