@@ -4,8 +4,10 @@
  * The host sends two requests:
  *
  *     check   The leader picks a free name (edge-admission.ts). The voter connects back to the
- *             host, to see whether it can feed other edges, and sends name, voters and settings.
- *     join    The same, with the host's feed address. The leader adds the host to the roster.
+ *             host, to see whether other edges could fetch changes from it (its "feed"), and sends
+ *             name, voters and settings.
+ *     join    Repeats the check with the address of the host's feed. The leader adds the host to
+ *             the roster, the list of all edges.
  *
  * An edge gets no certificate and no secret. The cluster's CA only signs the response, so that the
  * edge can trust the voters' public keys in it.

@@ -19,8 +19,8 @@ import type { Acl } from './acl.ts'
 
 export const CALLER_ROUTE: RouteOf<Acl> = route(`GET ${CALLER_PATH}`, {
   name: 'caller',
-  // The route demands no role. `operatorsOnly` refuses requests through a gateway, and `forPage`
-  // makes an exception for the web page.
+  // Any role may call this route, but only directly at an agent (`operatorsOnly`) or from the web
+  // page (`forPage`).
   permission: 'keys',
   operatorsOnly: true,
   forPage: true,

@@ -9,7 +9,7 @@
  * `/docs/…` and cell 2 for everything else. The generated variables are:
  *
  *     $rn_c, $raft_cell    the number of the request's cell
- *     $raft_headers        the same, set once nginx is to add the headers by itself
+ *     $raft_headers        the cell's number too, but set only if nginx adds the headers, not njs
  *     $rn_v0, $rn_v1, …    the value of each header in that cell
  *     $raft_cell_ids       the ids of the cell's rules, for counting hits
  *     $raft_fixed          the cell's headers and rules as JSON, for njs

@@ -96,7 +96,8 @@ export const HEADER: RuleKind<HeaderRule> = {
     id: 'HeaderRule',
     description: 'Adds headers to the responses to matching requests.',
   }),
-  // njs applies headers before all other kinds, which have a higher `order`.
+  // njs runs the kinds of rules in steps, and this step comes first. It never responds itself, so
+  // it has no statuses.
   step: { order: 10, statuses: [] },
   // These rules must leave 10 % of nginx's memory to more urgent rules.
   leavesFree: 0.1,
