@@ -1,11 +1,13 @@
 /** How long changes of rules take until all three gateways apply them. */
 
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { NodePlace } from '../../lib/layout.ts'
 import { figure, median, table, thousands } from '../figures.ts'
 import { type Session, startCluster } from '../session.ts'
-import { pagePort } from '../sites/fleet.ts'
-import { lists, paths } from '../sites/rule-sets.ts'
+import { command, pagePort } from '../sites/fleet.ts'
+import { networks, paths, TARGET } from '../sites/rule-sets.ts'
 import { type RulesOptions, writeRules } from './fleet.ts'
 
 const PURGES = 100
@@ -27,26 +29,36 @@ async function nextAnswer(node: NodePlace, path: string, old: string): Promise<s
 
 export async function measureChanges(session: Session, { entries }: RulesOptions): Promise<string> {
   const { nodes } = await startCluster(session, { site })
-  const timeMs = async (
-    node: NodePlace,
-    path: string,
-    changes: Parameters<typeof writeRules>[1],
-  ) => {
+  const timeMs = async (node: NodePlace, path: string, change: () => Promise<void>) => {
     const old = await nextAnswer(node, path, '')
     const begin = performance.now()
-    await writeRules(node, changes)
+    await change()
     await Promise.all(nodes.map(each => nextAnswer(each, path, old)))
     return performance.now() - begin
   }
-  const nodeAt = (turn: number) => nodes[turn % nodes.length] as NodePlace
-  const importMs = await timeMs(nodeAt(0), paths(entries).at(-1) ?? '', lists(entries))
+
+  const addressFile = join(session.directory, 'addresses.txt')
+  const redirectFile = join(session.directory, 'redirects.csv')
+  const redirects = paths(entries).map(path => `${path},${TARGET}`)
+  writeFileSync(addressFile, networks(entries).join('\n'))
+  writeFileSync(redirectFile, redirects.join('\n'))
+  const importMs = await timeMs(nodes[0], paths(entries).at(-1) ?? '', async () => {
+    await command(nodes[0], ['deny', 'import', addressFile])
+    await command(nodes[0], ['redirect', 'import', redirectFile])
+  })
+
   const purgesMs: number[] = []
   for (let turn = 0; turn < PURGES; turn++) {
-    purgesMs.push(await timeMs(nodeAt(turn), '/img/a', [{ kind: 'purge', id: '/img/*', rule: {} }]))
+    const node = nodes[turn % nodes.length] as NodePlace
+    const purge = () => writeRules(node, [{ kind: 'purge', id: '/img/*', rule: {} }])
+    purgesMs.push(await timeMs(node, '/img/a', purge))
   }
   return table([
     ['from the request to an agent until three gateways apply it', ''],
-    [`${thousands(entries)} addresses and as many redirects`, `${figure(importMs / 1000)} s`],
+    [
+      `importing ${thousands(entries)} addresses and as many redirects`,
+      `${figure(importMs / 1000)} s`,
+    ],
     [`then a purge, median of ${PURGES}`, `${figure(median(purgesMs))} ms`],
     ['the slowest purge', `${figure(Math.max(...purgesMs))} ms`],
   ])

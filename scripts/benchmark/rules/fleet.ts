@@ -9,7 +9,7 @@ export interface RulesOptions {
   readonly gateways: readonly number[]
 }
 
-/** As the command line sends them. */
+/** The most changes that the command line sends in one request. */
 const CHANGES_MAX = 250
 
 export async function writeRules(node: NodePlace, all: readonly RuleChange[]): Promise<void> {
