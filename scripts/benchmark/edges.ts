@@ -199,6 +199,11 @@ function sizesPart(columns: readonly Sized[]): Part {
     ['on all edges, p50, ms', ({ fast }) => fast?.p50Ms ?? Number.NaN, thousands],
     ['p99, ms', ({ fast }) => fast?.p99Ms ?? Number.NaN, thousands],
     ['CPU of a light edge, ms/s', ({ fast }) => fast?.lightCpuMs ?? Number.NaN, figure],
+    [
+      'loads during which a leader changed',
+      ({ slow, fast }) => [slow, fast].filter(each => each?.hasNewLeader).length,
+      String,
+    ],
   ]
   const meets = ([, of, , most]: Row, sized: Sized): boolean =>
     most === undefined || of(sized) <= most

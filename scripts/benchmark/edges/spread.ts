@@ -18,6 +18,10 @@ const VALUE = MARK.padEnd(100, 'v')
 const KEYS = 1_000
 /** A write that some edge lacks this long after the last one counts as never applied. */
 const LATE_MS = 60_000
+const WRITE_MS = 30_000
+const RETRY_MS = 250
+/** Not the leader, no leader, and outcome unknown. */
+const ELECTION_STATUSES = [421, 503, 504]
 
 /** The timeout is below the agent's keepalive timeout of 75 s. A write on a connection that the agent is closing would fail. */
 const agent = new Agent({ keepAlive: true, timeout: 70_000 })
@@ -34,6 +38,8 @@ export interface Spread {
   readonly p99Ms: number
   /** of all cores of this host, 0 to 1 */
   readonly busyShare: number
+  /** Whether the fleet or its twin has another leader afterwards. The costs then mix both roles. */
+  readonly hasNewLeader: boolean
   readonly leader: Cost
   readonly twinLeader: Cost
   /** the average of the two */
@@ -49,19 +55,31 @@ interface Write {
   readonly sentAt: number
 }
 
-async function write({ httpPort: port }: NodePlace, turn: number): Promise<Write> {
+/**
+ * Writes one key. A saturated host can cause an election. The write is then repeated at the new
+ * leader, and its time still counts from the first attempt.
+ */
+async function write({ httpPort }: NodePlace, turn: number): Promise<Write> {
   const sentAt = hostTime()
   const request = { method: 'POST', path: '/key', body: `{"spread/${turn % KEYS}":"${VALUE}"}` }
-  const { status, headers, body } = await sendRequest({
-    ...request,
-    host: '127.0.0.1',
-    port,
-    agent,
-    timeoutMs: 30_000,
-    bytesMax: 65_536,
-  })
-  if (status !== 200) throw new Error(`a write has failed: ${body}`)
-  return { index: Number(headers['x-raft-index']), sentAt }
+  let port = httpPort
+  for (;;) {
+    const { status, headers, body } = await sendRequest({
+      ...request,
+      host: '127.0.0.1',
+      port,
+      agent,
+      timeoutMs: WRITE_MS,
+      bytesMax: 65_536,
+    })
+    if (status === 200) return { index: Number(headers['x-raft-index']), sentAt }
+    if (!ELECTION_STATUSES.includes(status) || hostTime() - sentAt > WRITE_MS)
+      throw new Error(`a write has failed: ${body}`)
+
+    const address: string | undefined = JSON.parse(`${body}`).leader?.address
+    if (address === undefined) await pause(RETRY_MS)
+    else port = Number(address.split(':').at(-1))
+  }
 }
 
 /** Writes the same to each leader, on a fixed schedule. @returns the writes of the first */
@@ -175,6 +193,7 @@ export async function measureSpread(fleet: Fleet, load: Load): Promise<Spread> {
       p50Ms: quantile(delays, 0.5),
       p99Ms: quantile(delays, 0.99),
       busyShare,
+      hasNewLeader: (await leaderOf(place)) !== leader || (await leaderOf(twin)) !== twinLeader,
       leader: costOf(pidsOf([leader])),
       twinLeader: costOf(pidsOf([twinLeader])),
       follower: costOf(pidsOf(place.nodes.filter(({ id }) => id !== leader.id))),
