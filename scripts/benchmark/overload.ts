@@ -11,6 +11,7 @@ import { describeSetup, setupText } from './host.ts'
 import { parseAnswer } from './load/http-loop.ts'
 import { COMMON_HELP, commonOptions, oneOf, option, positive, readOptions } from './options.ts'
 import { inSession, requireNginx, startCluster } from './session.ts'
+import { compile } from './sites/fleet.ts'
 
 export const USAGE = `Measures what happens when clients send more writes than the cluster can handle. First, 256 clients that wait for each
 response show the capacity. Then writes are sent at fixed rates: half of the capacity, a multiple of it, and half
@@ -63,7 +64,7 @@ class Clients {
   #samples: Sample[] = []
   #sent = 0
   #isClosed = false
-  /** called after each answer */
+  /** Called after each response, and when a connection is lost with a request. */
   onAnswer: () => void = () => undefined
 
   constructor(port: number) {
@@ -145,10 +146,12 @@ class Clients {
     })
     socket.on('error', () => undefined)
     socket.on('close', () => {
+      const wasBusy = dueMs !== null
       answered(0)
       this.#sockets.delete(socket)
       const at = this.#idle.indexOf(socket)
       if (at !== -1) this.#idle.splice(at, 1)
+      if (wasBusy) this.onAnswer()
       setTimeout(() => this.#open(), 20)
     })
   }
@@ -230,6 +233,8 @@ export function main(args: readonly string[]): Promise<number> {
     console.log(setupText(describeSetup(session, nginx)))
     const { nodes } = await startCluster(session, { nginx: nginx !== null })
     const leader = await until('an agent leads', () => newestLeader(nodes))
+    // A reload during the load would close its connections.
+    if (nginx !== null) await compile({ nodes, node: leader }, [])
     const clients = new Clients(nginx === null ? leader.httpPort : leader.gatewayPort)
     session.teardown(async () => clients.close())
     await measure(nodes, clients, {
