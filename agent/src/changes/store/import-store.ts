@@ -7,6 +7,7 @@
  *
  * The caller lets only one write of rules run at a time, except for `writeParts`.
  */
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import { featureLevelOf } from '../../lib/releases.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
 import type { NodeStatus } from '../../node/node-api.ts'
@@ -105,6 +106,9 @@ export class ImportStore {
     for (let number = 0; number < count; number++) {
       const part = await readPart(this.#node, id, number)
       for (const [name] of part?.rules ?? []) parts.set(name, number)
+      // A read resolves within the same turn. Reading hundreds of parts in one turn would hold up
+      // the leader's heartbeats, and cause an election.
+      await nextTurn()
     }
     return parts
   }
