@@ -6,7 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { NodePlace } from '../../lib/layout.ts'
 import { figure, median, table, thousands } from '../figures.ts'
 import { type Session, startCluster } from '../session.ts'
-import { command, pagePort } from '../sites/fleet.ts'
+import { command, compile, pagePort } from '../sites/fleet.ts'
 import { networks, paths, TARGET } from '../sites/rule-sets.ts'
 import { type RulesOptions, writeRules } from './fleet.ts'
 
@@ -36,6 +36,18 @@ export async function measureChanges(session: Session, { entries }: RulesOptions
     await Promise.all(nodes.map(each => nextAnswer(each, path, old)))
     return performance.now() - begin
   }
+  const timePurges = async (): Promise<number[]> => {
+    const times: number[] = []
+    for (let turn = 0; turn < PURGES; turn++) {
+      const node = nodes[turn % nodes.length] as NodePlace
+      const purge = () => writeRules(node, [{ kind: 'purge', id: '/img/*', rule: {} }])
+      times.push(await timeMs(node, '/img/a', purge))
+    }
+    return times
+  }
+
+  await compile({ nodes, node: nodes[0] }, [])
+  const idlePurgesMs = await timePurges()
 
   const addressFile = join(session.directory, 'addresses.txt')
   const redirectFile = join(session.directory, 'redirects.csv')
@@ -47,19 +59,17 @@ export async function measureChanges(session: Session, { entries }: RulesOptions
     await command(nodes[0], ['redirect', 'import', redirectFile])
   })
 
-  const purgesMs: number[] = []
-  for (let turn = 0; turn < PURGES; turn++) {
-    const node = nodes[turn % nodes.length] as NodePlace
-    const purge = () => writeRules(node, [{ kind: 'purge', id: '/img/*', rule: {} }])
-    purgesMs.push(await timeMs(node, '/img/a', purge))
-  }
+  // The leader still unpacks the import, and the gateways compile it.
+  const busyPurgesMs = await timePurges()
   return table([
     ['from the request to an agent until three gateways apply it', ''],
+    [`a purge, median of ${PURGES}`, `${figure(median(idlePurgesMs))} ms`],
+    ['the slowest of them', `${figure(Math.max(...idlePurgesMs))} ms`],
     [
       `importing ${thousands(entries)} addresses and as many redirects`,
       `${figure(importMs / 1000)} s`,
     ],
-    [`then a purge, median of ${PURGES}`, `${figure(median(purgesMs))} ms`],
-    ['the slowest purge', `${figure(Math.max(...purgesMs))} ms`],
+    [`a purge right after the import, median of ${PURGES}`, `${figure(median(busyPurgesMs))} ms`],
+    ['the slowest of them', `${figure(Math.max(...busyPurgesMs))} ms`],
   ])
 }
