@@ -35,7 +35,7 @@ const USAGE = `Runs the tests: types, style and import rules; unit tests; and te
 
 usage: test [FEATURE... | --changed] [--long] [--only PATTERN] [--matrix] [--list] [--record]
 
-Without arguments it runs the default tier: about half an hour on two cores.
+Without arguments it runs the default tier: about 40 minutes on two cores.
 
   FEATURE          run all tests of a feature, such as certificates, or of another folder of tests, such as raft
   --changed        run the tests nearest to the files that are not committed or not pushed, else to the last commit.
