@@ -214,7 +214,7 @@ export class CompilerService {
   /**
    * Returns the problems and notices of the compiler's report. If the compiler hangs,
    * `COMPILER_UNRESPONSIVE` replaces the reported problems. If the agent has not caught up with its
-   * cluster, `AGENT_BEHIND` replaces the reasons why a reload waits.
+   * cluster, `AGENT_BEHIND` is returned instead of the conditions that explain a delayed reload.
    */
   #conditions(report: Report | null): readonly Condition[] {
     if (report === null)

@@ -1,6 +1,6 @@
 /**
  * Drives `raft-nginx rotate`, which replaces the secrets that a stolen host could know. The state
- * is in the ledger, a small table in Raft's configuration. Whichever member leads takes the next
+ * is in the ledger, a small table in Raft's configuration. The current leader starts the next
  * step (`steps.ts`). A step ends when every member has done its share (`member.ts`), so members are
  * never two steps apart.
  *

@@ -80,7 +80,7 @@ export class RedirectIndex {
     this.#addOrRemove(entry, 1)
   }
 
-  /** Returns the entries that have the same host and start as the given entry. */
+  /** Returns the redirects whose patterns have the same host and literal prefix as this one. */
   entriesWithSameKey({ pattern }: RedirectEntry): readonly RedirectEntry[] {
     return this.#byKey.get(keyOf(pattern)) ?? []
   }

@@ -7,7 +7,7 @@
  * Otherwise the rule's `share` decides: of 10,000 visitors, that many go to the canary.
  *
  * The rule's `to` is the canary's name. `digestNamedMap` and `namedMap` define an nginx `map`, and
- * return its variable. `$raft_pool_name` is the pool that has got the request.
+ * return its variable. `$raft_pool_name` names the pool that handles the request.
  */
 import { hash } from 'node:crypto'
 import { block, comment, directive, entry, when } from '../../../compiler/output/directives.ts'

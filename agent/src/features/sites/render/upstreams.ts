@@ -110,7 +110,7 @@ export function upstreamOf(backends: Backends, transport: Transport): Value {
  */
 export function stickyCookie(backends: Backends, transport: Transport): Value {
   const { pool, servers, ids = [], balance } = backends
-  // `$raft_pool_name` is the pool that has got the request.
+  // `$raft_pool_name` names the pool that handles the request.
   const subject = template`$raft_pool_name ${upstreamOf(backends, transport)} $upstream_addr`
 
   // Each entry is for one backend. It matches if that backend has responded, but the request did
