@@ -99,7 +99,8 @@ export function writeFailureResponse(
     case 'forbidden':
       return refuse(403, 'FORBIDDEN', written.why)
     case 'refused': {
-      // If the feature level is too low, the message also names the edges that keep it down.
+      // If the feature level is too low, the message also names the edges whose release is too old
+      // for the required level.
       const edges = written.needsLevel === undefined ? [] : api.edgesBelow(written.needsLevel)
       return {
         ...refuse(400, 'BAD_RULE', withOlderEdges(written.why, edges)),

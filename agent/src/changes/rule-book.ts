@@ -23,7 +23,7 @@
  *
  * What must never happen:
  * - A request that came through a gateway's nginx changes a rule.
- * - One rule that cannot be read stops the others.
+ * - A rule that cannot be parsed keeps other rules from being applied.
  * - A gateway that has not received the rules yet acts as if there were none, and lets everyone
  *   into a restricted site.
  * - A request reaches its backend although a rule has answered it, for example with 403.
@@ -221,7 +221,9 @@ export class RuleBook implements RuleView {
     return this.#rules.rowsOfKind(name)
   }
 
-  /** Takes the compiler's report on nginx's worker processes. */
+  /**
+   * Receives the compiler's report on nginx's worker processes, and passes it on to `this.nginx`.
+   */
   setWorkers(workers: Workers): void {
     // `verified` lists process ids of workers that the compiler has checked.
     if (workers.verified.length > 0) this.workers = workers.verified
@@ -278,7 +280,7 @@ export class RuleBook implements RuleView {
   }
 
   /**
-   * Makes this gateway alone apply `rule` in place of the stored one, until its agent stops. A null
+   * Overrides the stored rule with `rule`, on this gateway only, until its agent stops. A null
    * `rule` ends the override.
    */
   overrule<Rule extends CommonFields>(kind: RuleKind<Rule>, id: string, rule: Rule | null): void {
@@ -288,7 +290,7 @@ export class RuleBook implements RuleView {
     }).catch(() => {})
   }
 
-  /** The stored rules of all groups. */
+  /** Returns the rules of a kind by id, for all groups, except those that are switched off. */
   all<Rule extends CommonFields>(kind: RuleKind<Rule>): ReadonlyMap<string, Rule> {
     return this.#rules.all(kind)
   }

@@ -1,11 +1,13 @@
 /**
- * Writes rules on the leader, for `RuleBook`. A write is planned (plan/), checked by the guards
- * (guards/), and then either staged for a rollout (staging/) or committed together with its history
- * entry. A preview takes the same steps and stores nothing.
+ * Writes rules on the leader, for `RuleBook`. A write is first planned (plan/) and then passes the
+ * safety checks, called guards (guards/). Then it is either committed together with its history
+ * entry, or staged (staging/), which means that a rollout gives it to a few gateways at a time. A
+ * preview takes the same steps and stores nothing.
  *
- * Writes run one at a time, but slow work must not delay a ban. So slow guards and most of an
- * import run outside that queue. A large import is stored packed, in a few large parts, and is
- * later unpacked into one record per rule (store/import-store.ts).
+ * Writes wait in a queue and run one at a time. Slow work must not delay an urgent write, such as a
+ * ban, so guards that do I/O and most steps of an import run outside that queue. A large import is
+ * stored packed, in a few large parts, and is later unpacked into one record per rule
+ * (store/import-store.ts).
  *
  * The head is the record whose version rises with each write (store/storage.ts). Each changed rule
  * gets a serial, a number that only ever rises. A function that returns `Work` is a long
@@ -90,7 +92,8 @@ export interface StagingHooks {
     lastStep: RunInWriteQueue | null,
   ): Promise<RuleWriteResult | null>
   /**
-   * Returns the operations that an unstaged write must apply to the staged change.
+   * Handles an ordinary write that touches the same rules as the staged change. Returns the
+   * operations that take those rules out of the staged change, or that drop it.
    * @throws RolloutRunning
    */
   resolveOverlap(write: CheckedWrite): Promise<readonly Operation[]>
@@ -125,7 +128,7 @@ export interface Author extends HistoryMetadata {
   readonly staging?: string | undefined
   /**
    * Set only for the write that ends a rollout by storing its staged rules, unchanged, for all
-   * gateways. It holds further operations for the same transaction.
+   * gateways. The field holds further operations for that write's transaction.
    */
   readonly commits?: readonly Operation[]
   /** The guards to run. If this field is missing, no guard runs. */
@@ -160,7 +163,7 @@ const GUARDS_RUNNING = { kind: 'guards-running' } as const
 
 type AttemptResult = RuleWriteResult | typeof GUARDS_RUNNING
 
-/** One request, through all its attempts. */
+/** The data of one request, which all its attempts share. */
 interface Submission {
   readonly changes: readonly RuleChange[]
   readonly node: RecordNode
@@ -322,8 +325,8 @@ export class RuleWriter {
   }
 
   /**
-   * Runs the attempts of a write. It waits for slow guards between attempts, so that they hold up
-   * no other write.
+   * Runs the attempts of a write. If an attempt has started slow guards, this method waits for them
+   * outside the queue, where they delay no other write, and then makes the next attempt.
    */
   async #submit(
     changes: readonly RuleChange[],
@@ -433,9 +436,9 @@ export class RuleWriter {
 
   /**
    * Returns the kinds whose writes must wait for this import, because the import has been checked
-   * against their stored rules. A kind has such checks if it has one of the hooks `complete`,
-   * `reviewer` and `conflict`. If a change expects or merges into a stored rule, all imported kinds
-   * wait. Bans usually need not wait.
+   * against their stored rules. That applies to a kind with one of the hooks `complete`, `reviewer`
+   * and `conflict`. It applies to all imported kinds if a change depends on a stored rule, through
+   * `index` or `merge`. Bans usually need not wait.
    */
   #kindsThatMustWait(changes: readonly RuleChange[]): Set<string> {
     const { kinds } = this.#options.rules

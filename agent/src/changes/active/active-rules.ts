@@ -99,7 +99,7 @@ export class CompiledRules {
       // depend on (`uses`).
       if (![kind.name, ...(kind.uses ?? [])].some(name => kinds.has(name))) continue
 
-      // The key `kind/`, with an empty id, holds a fault of the kind as a whole.
+      // `faults` is keyed by `kind/id`. An error that concerns the whole kind has an empty id.
       faults.delete(`${kind.name}/`)
       try {
         for (const [name, text] of this.#stateOfKind(kind).compiler.compile(this.active)) {

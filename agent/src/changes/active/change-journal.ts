@@ -9,8 +9,9 @@
 import { randomUUID } from 'node:crypto'
 
 /**
- * The journal also remembers removed rules. Once they outnumber the existing rules by more than
- * this, the journal forgets them and starts a new epoch. The compiler then reads all rules again.
+ * The journal also remembers removed rules. Once there are this many more removed rules than
+ * existing ones, the next removal makes the journal forget them and start a new epoch. The compiler
+ * then reads all rules again.
  */
 const EXTRA_REMOVED_MAX = 10_000
 

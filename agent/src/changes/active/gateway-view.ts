@@ -1,8 +1,9 @@
 /**
- * Decides which rules one gateway applies. It starts from the stored rules, lays the staged change
- * of a rollout over them if the rollout has reached this gateway, and leaves out the rules that are
- * limited to a group that the gateway is not in. nginx's memory, the compiler, limits and `explain`
- * all get the result through `RuleSet`.
+ * Decides which rules one gateway applies. It starts from the stored rules. A rollout gives a
+ * change (the staged change) to a few gateways at a time; if it has reached this gateway, the
+ * staged rules replace the stored ones. Rules that are limited to a group of other gateways are
+ * left out. nginx's memory, the compiler, limits and `explain` all get the result through
+ * `RuleSet`.
  *
  * A function that returns `Work` is a long computation that can pause at each `yield`. The yielded
  * number estimates the cost of the last step.
@@ -19,8 +20,8 @@ import { GATEWAY, GROUP } from './group-kinds.ts'
 export interface GatewayViewOptions {
   readonly kinds: readonly RuleKind[]
   /**
-   * The gateway's name. Null selects every rule: the compiler gets rules that its agent has already
-   * selected.
+   * The gateway's name. With null, the rules of all groups apply. The compiler process passes null,
+   * because its agent sends it only the rules for this gateway.
    */
   readonly node: string | null
   /** Returns the stored rules of a kind, by id. */
@@ -86,8 +87,8 @@ export class GatewayView {
    * change of a stored rule.
    */
   classifyRule(kind: RuleKind, id: string): void {
-    // A rule that holds labels or defines a group is not applied, but may change this gateway's
-    // groups.
+    // nginx does not need a rule that holds labels or defines a group. But such a rule may change
+    // which groups this gateway is in.
     if (isMembershipKind(kind.name)) {
       this.#areGroupsOutdated = true
       return
@@ -104,8 +105,9 @@ export class GatewayView {
   }
 
   /**
-   * Returns the changed rows of this gateway, and the changed kinds of all groups. A kind that
-   * fails to compile gets an entry in `faults`.
+   * Compiles the changed rules into rows, which are the entries of nginx's shared memory. Returns
+   * this gateway's changed rows, and the kinds in which a rule of any group has changed. A kind
+   * that fails to compile gets an entry in `faults`.
    */
   *compile(faults: Map<string, RuleFault>): Work<RowsChanged> {
     yield* this.#placePending()

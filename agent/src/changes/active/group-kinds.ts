@@ -1,7 +1,8 @@
 /**
  * Defines two kinds of rule. A `gateway` rule holds the labels of one gateway, such as `region=eu`.
  * A `group` rule selects the gateways that have certain labels, so that other rules can be limited
- * to them (see model/rules/groups.ts). nginx needs neither kind, so both compile to no rows.
+ * to them (see model/rules/groups.ts). nginx needs neither kind, so neither puts anything into
+ * nginx's shared memory.
  */
 
 import { z } from 'zod'

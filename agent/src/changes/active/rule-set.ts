@@ -86,7 +86,10 @@ export class RuleSet implements RuleView {
     return this.#staged
   }
 
-  /** Sets the staged change, which takes effect with the next `compile`. */
+  /**
+   * Sets the staged change, which is the change that a running rollout gives to a few gateways at a
+   * time. It takes effect with the next `compile`.
+   */
   setStaged(staged: LoadedStagedChange | null): void {
     if (staged === this.#staged) return
 
@@ -98,8 +101,8 @@ export class RuleSet implements RuleView {
   }
 
   /**
-   * Makes this gateway alone apply `rule` in place of the stored rule `kind/id`, from the next
-   * `compile` on.
+   * Overrides the stored rule `name` with `rule`, on this gateway only. The override takes effect
+   * with the next `compile`, and a null `rule` removes it.
    */
   overrule(name: string, rule: CommonFields | null): void {
     this.#view.overrule(name, rule)

@@ -112,7 +112,7 @@ interface WaitOptions {
 
 /**
  * Prints warnings about the gateways. In a cluster without edges it also waits for the members, and
- * fails if one stays behind.
+ * fails if one of them does not apply the change in time.
  */
 async function confirmOnMembers(
   context: Context,
@@ -204,7 +204,10 @@ function rolloutWarnings(fleet: FleetRules | undefined): string[] {
   return [`rollout ${fleet.rollout} is still running; "raft-nginx rollout abort" ends it`]
 }
 
-/** Fails unless the members have reloaded for the sites that they have gained or lost. */
+/**
+ * After a change of labels or groups, a member may serve other sites than before. This function
+ * waits until the affected members have reloaded nginx, and fails if they do not.
+ */
 async function confirmRegrouped(context: Context, changes: readonly RuleChange[]): Promise<void> {
   const labelled = changes.flatMap(({ kind, id }) => (kind === GATEWAY_KIND ? id : []))
   const nodes = changes.some(({ kind }) => kind === GROUP_KIND) ? undefined : new Set(labelled)
@@ -215,8 +218,8 @@ async function confirmRegrouped(context: Context, changes: readonly RuleChange[]
 }
 
 /**
- * Returns the gateways that a change of labels or groups affects. Returns undefined, which stands
- * for all gateways, if the change includes rules of other kinds.
+ * Returns the gateways that a change of labels or groups affects. If the change includes rules of
+ * other kinds, it returns undefined, which stands for all gateways.
  */
 async function regroupedGateways(
   context: Context,

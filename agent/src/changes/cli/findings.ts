@@ -1,8 +1,9 @@
 /**
- * Confirms a change that needs a reload of nginx, for confirm.ts. It asks each member's compiler
- * whether nginx has loaded the change, and for its findings. Here, a finding is not the result of a
- * guard, but a line of the operator's own nginx configuration that keeps a rule from working. The
- * finding's `topic` is the kind of that rule.
+ * Confirms a change that needs a reload of nginx, for confirm.ts. Each member has a compiler, the
+ * process that writes nginx's files and reloads nginx. This file asks each compiler whether nginx
+ * has loaded the change, and whether there are findings. Here, a finding is a line of the
+ * operator's own nginx configuration that keeps a rule from working. The finding's `topic` is the
+ * kind of that rule.
  */
 
 import type { Context } from '../../cli/context.ts'

@@ -29,8 +29,8 @@ export interface LocalPlan {
 }
 
 /**
- * Returns the plan, or null if the changes look invalid. After null, the caller sends the changes
- * anyway, because the leader may run another version that accepts them.
+ * Returns the plan, or null if the changes look invalid. The caller then sends the changes anyway,
+ * because the leader may run another version that accepts them.
  * @param existing all rules that the changes touch, if the caller has read them
  * @throws CommandError for invalid changes in a preview, and for changes that do not fit into
  * nginx's memory
@@ -81,7 +81,8 @@ async function buildLocalPlan(
   // A reviewer checks a change against all rules of its kind, for example for redirect loops. Only
   // a preview needs that here, because the leader runs the reviewers for a write.
   const stored: StoredRules = preview ? snapshot : { ...snapshot, reviewerOf: noReviewer }
-  // 0 is the lowest serial number for the changed rules, which matters only on the leader.
+  // The second argument is the lowest serial number to give to changed rules. Serial numbers matter
+  // only on the leader, so 0 will do here.
   const plan = new ChangePlan(stored, 0, Date.now(), rights)
   for (const change of changes) plan.add(change)
   // `plan.finish()` is a generator that may pause. The function `finish` runs it without pauses.

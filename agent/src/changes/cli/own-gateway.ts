@@ -40,7 +40,7 @@ export function ownGatewayProblem(report: GatewayReport | null, memory: RuleList
   if (report.isExpected) return report.state === 'behind' ? obstacleOf(report) : ''
   // `withoutNginx` marks a voter that is meant to have no nginx.
   if (report.withoutNginx) return 'this node only votes; run the command on a gateway'
-  // Any other agent lacks an nginx only because its configuration names none.
+  // This agent is meant to be a gateway, but its configuration names no nginx.
   if (!report.hasNginx) return NO_NGINX
   // The state `stored` means that this nginx applies none of the stored rules, and `none` that
   // there are no rules.

@@ -26,8 +26,8 @@ import { type Finding, GUARD_REFUSED, type GuardRequest } from '../../model/rule
  */
 export const SINGLE_REQUEST_CHANGES_MAX = 250
 /**
- * A request takes no further changes once it has this size, which is half of the largest body that
- * an agent accepts.
+ * No further changes are added to a request once it has reached this size, which is half of the
+ * largest body that an agent accepts.
  */
 const BATCH_BYTES_MAX = 512 * 1024
 /**

@@ -157,8 +157,8 @@ function createSender(
     } catch (error) {
       // Go on only if the leader has neither checked nor changed anything.
       if (!isUnjudged(context, error)) throw error
-      // A preview has met a running rollout. That is only a warning, because the rollout may end
-      // before the user makes the change.
+      // The leader has refused a preview because a rollout is running. Treat that as a warning,
+      // because the rollout may end before the user makes the change.
       if (error.code === 'ROLLOUT_RUNNING') await context.checks.warnOrRefuse([error.message])
       asksLeader = false
     }

@@ -96,7 +96,8 @@ export async function reportActiveCount(
   const lacking = groupByReason(sorted).map(({ nodes, why }) => ({ nodes, why }))
   context.onCount?.({ count: total - countNodes(behind), of: total, lacking })
 
-  // These lines give the count, and then the gateways that are behind.
+  // `activeLines` returns a line with the count, followed by lines about the gateways that are
+  // behind.
   const text = activeLines(total, sorted).join('\n')
   if (result !== 'active') throw notActiveError(`stored, but only ${text}`)
   await check?.()

@@ -17,8 +17,9 @@ type ClientContext = Pick<Context, 'client'>
 
 /**
  * The change to wait for. `versions` (the rules before and after) and `nodes` say which gateways it
- * concerns. The change has no log index: the index is taken from the first report after the write,
- * so that the command does not wait for later writes of other clients.
+ * concerns. The caller gives no log index. `awaitVerdict` waits for the index in the first report
+ * after the write, and keeps that target, so that later writes of other clients do not prolong the
+ * wait.
  */
 export interface AwaitedChange
   extends Pick<Receipt, 'versions' | 'nodes' | 'isLastWriteOnly' | 'ignoresBackends'> {
@@ -50,7 +51,8 @@ const SLOW_REPORT_MS = 1_000
 export const FIRST_REPORT_TIMEOUT_MS = 400
 
 /**
- * Polls for at most the policy's timeout or the client's, whichever is longer.
+ * Polls the gateways' reports, and returns the final verdict on the change. It waits for at most
+ * the policy's timeout or the client's, whichever is longer.
  * @param reports by default, the reports of all members and edges
  * @throws CommandError if the gateways cannot be asked at all
  */

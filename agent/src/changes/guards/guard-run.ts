@@ -4,9 +4,9 @@
  * finding is an observation together with that severity. This file decides which findings refuse
  * the write.
  *
- * A slow guard does I/O, such as connecting to a backend. rule-writer.ts lets other writes pass
- * meanwhile, and then plans this write again. A `GuardRun` keeps the results of slow guards from
- * one such attempt to the next.
+ * A slow guard does I/O, such as connecting to a backend. While it runs, rule-writer.ts processes
+ * other writes, and afterwards plans this write again. A `GuardRun` keeps the results of slow
+ * guards from one such attempt to the next.
  *
  * The severity `refuse` always refuses the write, and `inform` never does. `warn` refuses it in
  * strict mode, and `confirm` if the client wants to ask its user first. `off` skips the check.

@@ -28,8 +28,8 @@ const COUNT_ONLY_GUARD: Guard = {
 
 /**
  * Reports a group's rule that is extended to all gateways. The guard is off by default. A command
- * switches it on if the user has left out `--group`, which the leader cannot know. Bans are exempt,
- * since a ban must never be refused for this.
+ * switches it on if the user has left out `--group`, which the leader cannot know. The guard skips
+ * bans, because a missing `--group` must never keep an address from being banned.
  */
 const WIDENING_GUARD: Guard = {
   reasons: { GROUP_WIDENED: 'off' },

@@ -24,7 +24,10 @@ export const KNOWN_MEMBERS = new Records<KnownMembers>('history-members')
 /** The origins of proposed membership changes, by `VERB/ID`, such as `removed/gw2`. */
 export const MEMBER_ORIGINS = new Records<Origin>('history-member-origins/')
 
-/** Origins expire, so that a refused change leaves nothing behind. */
+/**
+ * A stored origin expires after this time, so that it does not stay in the store if the membership
+ * change is refused.
+ */
 const ORIGIN_TTL_MS = 60_000
 
 /**

@@ -159,16 +159,16 @@ export async function commitChange(
     })
     // The outcome `rows` means that the transaction has succeeded.
     if (outcome.kind === 'rows') return changeNumber
-    // If no operation of the caller failed, another change has taken the number, and the loop tries
-    // again.
+    // The transaction has failed. If one of the caller's conditions is the cause, give up.
+    // Otherwise another change has taken this change number, so try again with the next one.
     if (outcome.failures.some(({ operationIndex }) => operationIndex < operations.length))
       return null
   }
 }
 
 /**
- * Splits the objects into parts, and compresses each part as a JSON array. At each `yield`, which
- * reports the cost of the last step, `finishInTurns` may let other requests pass.
+ * Splits the objects into parts, and compresses each part as a JSON array. Each `yield` reports the
+ * cost of the last step, and lets `finishInTurns` pause so that the agent can serve other requests.
  */
 function* compressParts(objects: readonly RecordedObject[]): Work<Buffer[]> {
   const parts: Buffer[] = []

@@ -4,8 +4,8 @@
  * restoring.ts does the reverse, for `undo`.
  *
  * A function that returns `Work` is a long computation that can pause at each `yield`. The yielded
- * number estimates the cost of the last step. `finishInTurns` runs it, and lets other requests pass
- * in between.
+ * number estimates the cost of the last step. `finishInTurns` runs it, and lets the agent serve
+ * other requests during the pauses.
  */
 import type { Work } from '../../lib/work.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
@@ -30,12 +30,14 @@ export interface HistoryMetadata {
   /** The author of the change, and the author's notes. */
   readonly origin: Origin
   /**
-   * The objects to record in place of the changed rules, such as an edge in place of its labels.
+   * If given, the history lists these objects instead of the changed rules. For example, it can
+   * list an edge instead of the rule that holds the edge's labels.
    */
   readonly recordedAs?: readonly RecordedObject[]
   /**
-   * `reverts` is set for an undo or rollback. Such a write is never staged, and it drops a staged
-   * change that conflicts with it.
+   * `reverts` is set for an undo or rollback. Such a write goes to all gateways at once, never
+   * through a rollout. If it conflicts with the change of a running rollout, that change is
+   * dropped.
    */
   readonly reverts?: {
     /** The number of the change that is undone, or to which the rules are rolled back. */

@@ -7,8 +7,8 @@
  * holds the state of one self-registered backend, and its id is `POOL ADDRESS`.
  *
  * A function that returns `Work` is a long computation that can pause at each `yield`. The yielded
- * number estimates the cost of the last step. `finishInTurns` runs it, and lets other requests pass
- * in between.
+ * number estimates the cost of the last step. `finishInTurns` runs it, and lets the agent serve
+ * other requests during the pauses.
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { Work } from '../../lib/work.ts'

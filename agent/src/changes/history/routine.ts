@@ -1,9 +1,9 @@
 /**
  * Guesses whether a ban or purge is automatic, that is, made by a program such as fail2ban. The
  * history keeps automatic changes in a separate list, so that they do not push out the changes of
- * people. A program may run as the same user as an operator, so the author is not enough. The guess
- * also depends on what is written, and how often. A wrong guess loses nothing: `undo` can take a
- * change back from either list.
+ * people. A program may run as the same user as an operator, so the author alone does not tell them
+ * apart. The guess also depends on what is written, and how often. A wrong guess loses nothing:
+ * `undo` can take a change back from either list.
  */
 import type { ChangedObject, Origin } from '../../model/history/api-types.ts'
 
@@ -28,8 +28,8 @@ export class AutomaticChangeDetector {
 
   /**
    * Counts the change, and returns whether it seems to be automatic.
-   * @param isScoped whether the author is a token that is limited to certain rules, as those of
-   * programs typically are
+   * @param isScoped whether the author is a token that is limited to certain rules, which is
+   * typical of a program's token
    */
   countAndDetect(
     objects: readonly ChangedObject[],

@@ -161,7 +161,8 @@ export class ChangePlan implements RuleView {
   }
 
   /**
-   * Adds the rule `kind/id` without checks, because an earlier plan has completed and allowed it.
+   * Adds the rule `kind/id` without checks. It is meant for a rule that an earlier plan has already
+   * validated, authorized and filled in.
    */
   addAsIs(name: string, rule: CommonFields | null): void {
     if (rule === null && this.#rules.faults.has(name)) {
@@ -288,7 +289,8 @@ export class ChangePlan implements RuleView {
     const rule = this.writes.get(`${kind.name}/${id}`)
     if (!rule || this.featureLevel >= featureLevelOf(THIS_RELEASE)) return
 
-    // A new part is something in the rule that only releases from `since` on can read.
+    // Collect the features of the rule that older releases cannot read. `since` is the first
+    // release that can.
     const parts: NewPart[] = []
     if (rule.applied) parts.push({ since: '1.2', what: 'a rule that a file owns' })
     if (rule.group !== undefined) parts.push({ since: '1.2', what: 'a rule for one group' })
@@ -367,7 +369,8 @@ export class ChangePlan implements RuleView {
    */
   *#checkRightsToOrder(rights: RuleRights | null): Work<void> {
     if (rights === null) return
-    // Only the kinds whose rules have an order have `rivals`.
+    // `rivals` tells whether the order of two rules can matter. A kind defines this function only
+    // if its rules are ordered.
     for (const kind of this.#rules.kinds.filter(({ rivals }) => rivals)) {
       const changes = this.#planned.flatMap(({ kind: other, id }) => {
         const rule = other === kind && this.writes.get(`${kind.name}/${id}`)

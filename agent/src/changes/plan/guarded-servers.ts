@@ -52,8 +52,8 @@ export function whyAdminOnly(backend: string, members: readonly MemberAddresses[
 }
 
 /**
- * Returns the port of a member's store URL, or null if it has none. Ports 80 and 443 also give
- * null: most backends listen on them, so they cannot be reserved for admins.
+ * Returns the port of a member's store URL, or null if it has none. It also returns null for ports
+ * 80 and 443: most backends listen on them, so they cannot be reserved for admins.
  */
 function storePortOf(gateway: string | null): number | null {
   const port = Number(parsedOrNull(() => new URL(gateway ?? '').port))

@@ -1,8 +1,9 @@
 /**
  * Decides what a token with scopes may do with rules. A scope, such as `pool:api`, names the rules
  * to which a token is limited. The plan of a write (change-plan.ts) and the routes that list rules
- * call this. A token owns a rule if it has the scope `KIND:ID`, or all the scopes that
- * `RuleKind.scope` names: a redirect of shop.example belongs to `site:shop.example`.
+ * call this. A token owns a rule if it has the scope `KIND:ID`. A kind can name other scopes that
+ * also give ownership (`RuleKind.scope`). For example, a token with `site:shop.example` owns the
+ * redirects of shop.example.
  *
  * A token may write a rule only if it owns both the stored and the new version. For kinds whose
  * first matching rule wins, a token must never order its rule before the rule of another owner,
@@ -76,7 +77,8 @@ export class RuleRights {
   mayRead(kind: RuleKind, id: string, rule: CommonFields): boolean {
     const readable = this.readAccess(kind)
     if (readable !== 'some') return readable === 'all'
-    // A shared rule acts on everybody's requests, so everybody may read it.
+    // A shared rule, such as a redirect without a host, applies to all sites. So the token may read
+    // it without owning it.
     return this.owns(kind, id, rule) || kind.scope?.isShared?.(id) === true
   }
 
@@ -115,8 +117,8 @@ export class RuleRights {
   requireMayWrite(kind: RuleKind, id: string, rule: CommonFields, stored: StoredRulesOfKind): void {
     if (!this.owns(kind, id, rule)) {
       const missingScope = this.#missingScope(kind, id, rule)
-      // Some rules reach beyond any scope. The message then adds `limits`, a text that says which
-      // rules a scope can cover.
+      // For some rules, `kind.scope` names no scope that would give ownership. The error message
+      // then adds `limits`, a text that says which rules such a scope can cover.
       const scopeHint = kind.scope?.limits
       const isBeyondScopes = kind.scope?.names(id, rule).length === 0 && scopeHint !== undefined
       throw this.#forbidden(
@@ -149,8 +151,8 @@ export class RuleRights {
   ): void {
     const granted = new Set(old && kind.needs?.(old, old).map(({ what }) => what))
     for (const { what, scope, ifStored } of kind.needs?.(rule, old) ?? []) {
-      // A need without a scope requires the role admin. With `ifStored`, the scope is needed only
-      // if the rule that it names already exists.
+      // If `scope` is missing, the field requires the role admin. With `ifStored`, the scope is
+      // required only if the rule that the scope names already exists.
       const isMet = scope && (this.#scopes.covers(...scope) || (ifStored && !isStored(...scope)))
       if (isMet || granted.has(what)) continue
       throw this.#forbidden(`${scope?.join(':') ?? 'the role admin'} for ${what}`)

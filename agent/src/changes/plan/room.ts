@@ -19,8 +19,8 @@ import { rowBytes, slabBytes } from '../active/versions.ts'
 import { BadRule } from './validation.ts'
 
 /**
- * The capacity that is assumed if no gateway has shared memory. It is the capacity that nginx has
- * with the option `--edge-reads 64m`.
+ * The zone size in bytes that is assumed if no gateway has shared memory. nginx's zone has this
+ * size if its configuration was rendered with the option `--edge-reads 64m`.
  */
 export const DEFAULT_CAPACITY = 128 * 1024 * 1024
 const RULES_MAX = 1_000_000
@@ -28,8 +28,9 @@ const RULES_MAX = 1_000_000
 export const URGENT_CHANGES_MAX = 50
 
 /**
- * The share of the zone that all rules together may take after a change. An `urgent` change is
- * defined by `isUrgent`. A `bulk` change has rules of a kind that is imported in large numbers.
+ * The share of the zone that all rules together may take after a change. An `urgent` change is a
+ * small one, such as a ban (see `isUrgent`). A `bulk` change has rules of a kind that is imported
+ * in large numbers, such as redirects.
  */
 const SHARES = { bulk: 0.7, other: 0.8, urgent: 0.95 } as const
 /** The share that the old and the new rows may take together during a change. */

@@ -27,7 +27,7 @@ export async function refuseLargeRules(
     const storedOf = (id: string) => rules.stored(kind).get(id)?.rule
 
     // Collect the new version of each rule of this kind that is valid and that the author may
-    // write. `forEachInTurns` lets other requests pass in between.
+    // write. `forEachInTurns` pauses now and then, so that the agent can serve other requests.
     await forEachInTurns(changes, change => {
       const id = change.kind === kind.name && kind.id.safeParse(change.id).data
       const rule = id && ruleAfter(kind, change, written.get(id) ?? storedOf(id))

@@ -12,9 +12,9 @@
  *   accepted in that case, and drops the staged change.
  * - All remaining writes are stored as usual.
  *
- * An `author` with `reverts` is an undo or rollback. One with `commits` is the write that ends a
- * rollout. A function that returns `Work` is a long computation that can pause at each `yield`. The
- * yielded number estimates the cost of the last step.
+ * `author.reverts` is set if the write is an undo or rollback, and `author.commits` is set if it is
+ * the write that ends a rollout. A function that returns `Work` is a long computation that can
+ * pause at each `yield`. The yielded number estimates the cost of the last step.
  */
 
 import { createHash, randomUUID } from 'node:crypto'
@@ -55,9 +55,9 @@ import type { RolloutStart, RuleWriteMap, Stager } from './staged.ts'
 import { type LoadedStagedChange, STAGED, STAGED_PARTS, type StagedRecord } from './stored-stage.ts'
 
 /**
- * A write of only these kinds is never staged: the results of health checks, the backends that have
- * registered themselves, purges, and labels. Purges are among them, because aborting the rollout of
- * a purge would bring the purged pages back.
+ * A write is never staged if all its rules are of these kinds: the results of health checks, the
+ * backends that have registered themselves, purges, and labels. Purges are among them, because
+ * aborting the rollout of a purge would bring the purged pages back.
  */
 const NEVER_STAGED: readonly string[] = ['health', 'registered', 'purge', GATEWAY_KIND]
 /**
@@ -366,9 +366,9 @@ function normalizedRuleName({ kinds }: RuleSet, { kind, id }: RuleChange): strin
 }
 
 /**
- * Returns the staged rules that the changes also name. This includes a change that equals the
- * stored rule. Its author would believe that this version is active everywhere, while some gateways
- * apply the staged version.
+ * Returns the staged rules that the changes also name. A change counts even if it equals the stored
+ * rule, and so would write nothing. Otherwise its author would believe that the stored version is
+ * active everywhere, while some gateways apply the staged version.
  */
 function* overlappingRuleNames(
   rules: RuleSet,

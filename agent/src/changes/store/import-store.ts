@@ -106,8 +106,8 @@ export class ImportStore {
     for (let number = 0; number < count; number++) {
       const part = await readPart(this.#node, id, number)
       for (const [name] of part?.rules ?? []) parts.set(name, number)
-      // A read resolves within the same turn. Reading hundreds of parts in one turn would hold up
-      // the leader's heartbeats, and cause an election.
+      // `readPart` resolves without yielding to the event loop, so yield here. Reading hundreds of
+      // parts in one go would delay the leader's heartbeats, and cause an election.
       await nextTurn()
     }
     return parts

@@ -24,8 +24,9 @@ type Write = (
 /**
  * The limits for the number of changes in a batch. `usual` is small, because an operator's write
  * may have to wait for one batch. But each batch makes every agent process all pools, so a long
- * queue is written in larger batches: `partOfQueue` of its length, up to `URGENT_CHANGES_MAX`. A
- * larger batch is used only if its JSON has at most `charsMax` characters.
+ * queue is written in fewer, larger batches. Each of those takes the fraction `partOfQueue` of the
+ * waiting changes, but at most `URGENT_CHANGES_MAX`. A larger batch is used only if its JSON has at
+ * most `charsMax` characters.
  */
 const BATCH = { usual: 10, partOfQueue: 1 / 10, charsMax: 256 * 1024 } as const
 const PAUSE_MS = 25

@@ -8,8 +8,9 @@
  *
  * An agent is notified that hidden keys have changed, but not which ones. So each write raises the
  * version in the head record, and lists its rules in the journal, which keeps the last 64 versions.
- * An agent that has version 6 then reads one rule, not all 100,000. stored-import.ts defines the
- * records of writes that are too large for one log entry.
+ * In the example above, an agent that has read version 6 then only needs to read one rule, however
+ * many are stored. stored-import.ts defines the records of writes that are too large for one log
+ * entry.
  */
 import type { Operation } from '../../machine/kv/transaction.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'

@@ -65,7 +65,8 @@ export async function applyFile(
   const { label, entries } = parsedFile
 
   // Handle the cases in which nothing is written: `--check`, a file with mistakes, and an empty
-  // file. Only an empty file with `--allow-removal` gets past this block.
+  // file. The exception is an empty file with `--allow-removal`, which goes on to remove all
+  // entries that it owns.
   if (options.check || parsedFile.hasMistakes || entries.length === 0) {
     // The file's mistakes are reported even if no agent responds.
     const asksCluster = !options.check && entries.length > 0

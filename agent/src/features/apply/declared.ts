@@ -1,9 +1,9 @@
 /**
  * Converts a stored rule to its declared form: the rule as a user would write it in a file for
  * `raft-nginx apply`. That form has no defaults, and no state that the cluster and its operators
- * keep changing, such as which backend is drained. `export` prints this form, and `apply` compares
- * it and makes a rule's digest from it. This file also defines `RulesByKind`, the view of the rules
- * that planning reads.
+ * keep changing, such as which backend is drained. `export` prints this form. `apply` uses it to
+ * compare a stored rule with the file, and to compute a rule's digest. This file also defines
+ * `RulesByKind`, the view of the rules that planning reads.
  */
 import { hash } from 'node:crypto'
 import type { ListedRule, RuleChange, RuleFields } from '../../model/rules/api-types.ts'

@@ -108,7 +108,8 @@ function fieldTextsOf({ section, id }: Step, stored: RulesByKind): FieldTexts {
   // `declaredForm` returns the rule as a file would write it, without defaults.
   const { paths = [], ...fields } = declaredForm(section, entry, stored) as SiteSpec
 
-  // Each path of a site is named by what it matches, so that a new path does not shift the others.
+  // Name each of a site's `paths` by what it matches, not by its position in the list. Otherwise
+  // inserting one path would make all later paths look changed.
   const byPath = paths.map(({ path, exact, suffixes, pattern, ...rest }) => [
     pathKey({ path, exact, suffixes, pattern }),
     rest,

@@ -1,6 +1,7 @@
 /**
  * Implements `raft-nginx export` and `GET /v1/export`. It turns the stored sites, pools and rules
- * into a file for `raft-nginx apply`, in its shortest form. Applying that file changes nothing.
+ * into a file for `raft-nginx apply`. The file omits defaults, and uses short notations where it
+ * can. Applying that file changes nothing.
  *
  * The file has one section for each kind of rule, and an entry is one rule in it. A file owns the
  * rules that it has applied, and their field `applied.file` names that file.

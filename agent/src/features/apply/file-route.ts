@@ -93,8 +93,9 @@ export const FILE_ROUTE: RouteOf<Service> = route('POST /v1/apply', {
 
 /**
  * Runs on a follower that passes on the leader's reply. During an upgrade, an older leader reports
- * a new field as unknown, so this function adds advice to such mistakes. The advice says "if",
- * because the follower does not parse the file and cannot tell a new field from a typing error.
+ * a new field as unknown, so this function adds advice to such mistakes. The advice is worded as a
+ * condition ("If it is new in version …"), because the follower does not parse the file and cannot
+ * tell a new field from a typing error.
  */
 function withUpgradeAdvice(_: Service, { api }: Request<ApplyRequest>, reply: Reply): Reply {
   const isUpgraded = api.node.status().featureLevel >= featureLevelOf(THIS_RELEASE)

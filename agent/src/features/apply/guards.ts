@@ -84,8 +84,8 @@ export async function confirmRemovals(
 export async function previewOnLeader(context: Context, plan: Plan): Promise<void> {
   const { client, checks, ruleKinds } = context
 
-  // The plan has an empty merge for each unchanged rule, which only detects concurrent edits. A
-  // preview does not need those.
+  // For each unchanged rule, the plan has a change that sets no field and only detects concurrent
+  // edits. A preview does not need those changes, so leave them out.
   const changes = plan.changes.filter(
     ({ merge, rule }) => !merge || Object.keys(rule ?? {}).length > 0,
   )

@@ -55,8 +55,9 @@ export function findOwnedRules(
 }
 
 /**
- * Returns the marks that change, by `kind/id`. If another file owns an entry, its mark stays. Such
- * an entry is reported as a mistake if the plan would change it, and otherwise in a note.
+ * Returns the new mark of each entry whose mark must change, by `kind/id`. An entry that another
+ * file owns keeps its mark, unless `--take-over` is given. Such an entry is reported as a mistake
+ * if the plan would change it, and otherwise in a note.
  */
 export function changedOwnerMarks(
   entries: readonly Entry[],

@@ -18,9 +18,9 @@ export function byOrder(a: StoredEntry, b: StoredEntry): number {
 }
 
 /**
- * Returns the `order` for each rule of the file. The stored orders of the rules that already exist
- * (the slots) are reused, and assigned to these rules in the order of the file. A new rule comes
- * right after its predecessor in the file.
+ * Returns the `order` for each rule of the file. The `order` numbers of those rules that are
+ * already stored, called slots here, are reused: the first such rule in the file gets the lowest
+ * slot, and so on. A new rule comes right after its predecessor in the file.
  * @param ids the ids in the order of the file
  * @param defaultOrder the order that a rule gets if it is added now
  */

@@ -84,8 +84,9 @@ export function planFile(input: PlanInput): Plan {
   const ownedRules = new Map(
     findOwnedRules(sections, owner, before).map(rule => [entryKey(rule), rule]),
   )
-  // A pool that was deleted from `pools:` may live on as a site's own pool. Such a pool is "freed":
-  // it loses its owner, and belongs to the site.
+  // A user may delete a pool from `pools:` and list its backends in a site instead. If the pool
+  // that the site then needs has the same name, the stored pool is reused. `freed` lists such
+  // pools: the file no longer owns them, and they belong to their site.
   const freed = poolHandoversToSites(entries, ownedRules, before)
   const wanted = buildWantedRules(entries, withChangesApplied(before, freed), nowMs, messages)
 

@@ -113,8 +113,8 @@ export async function reportApplyResult(
 /**
  * Returns the unchanged sites that are served only by edges that are offline. Such a site is not
  * active, but gets only a warning. A file may have one site for each edge, and in a large fleet
- * some edge is always offline. If all sites of the file are such sites, however, the list is empty
- * and the command fails.
+ * some edge is always offline. But if this applies to every site of the file, the function returns
+ * an empty list, so that the command fails.
  */
 export function sitesOnOfflineEdges(
   sites: readonly SiteStatus[],
@@ -168,8 +168,8 @@ async function siteStatuses(
     .sort()
     .slice(0, LINES_MAX)
   const pools = new Set(shown.flatMap(name => poolsOf(after('site').get(name)?.rule ?? {})))
-  // A backend should be tested with requests like those that its site sends. So `requests.poolWithSiteRequest`
-  // adds the site's settings to the health check of its pool.
+  // A backend should be tested with requests like those that nginx sends to it for this site. So
+  // `requests.poolWithSiteRequest` adds the site's settings to the health check of its pool.
   const requests = new SiteRequests(toRuleView(after))
   const probing = [...pools].map(async name => {
     const pool = (after('pool').get(name)?.rule ?? { servers: [] }) as Pool

@@ -1,7 +1,7 @@
 /**
  * Manages the pools that belong to sites, for `raft-nginx apply` (plan.ts). A site that lists its
  * backends itself (`to: 10.0.0.1:80`) gets pools of its own, whose field `site` names it. No file
- * owns such a pool: it comes and goes with its site.
+ * owns such a pool: it is created and removed together with its site.
  *
  * An entry is one site, pool or rule of the file. A file owns the rules that it has written, and
  * their field `applied` names that file. `RulesByKind` is a function that returns the rules of a

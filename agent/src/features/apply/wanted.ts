@@ -193,8 +193,8 @@ function impliedTls(
 }
 
 /**
- * Returns the site's fields, with the stored maintenance kept where the file does not set `on`. A
- * deployment must not open a site that an operator has put into maintenance.
+ * Returns the site's fields. If the file does not set `maintenance.on`, the site keeps its stored
+ * maintenance state, because a deployment must not end a maintenance that an operator has started.
  */
 function withMaintenance(entry: Entry, stored: RulesByKind, { notes }: PlanMessages): SiteSpec {
   const spec = entry.fields as SiteSpec
@@ -203,13 +203,15 @@ function withMaintenance(entry: Entry, stored: RulesByKind, { notes }: PlanMessa
   const { maintenance } = (old ?? {}) as SiteSpec
   if (maintenance === undefined || given.maintenance?.on !== undefined) return spec
 
-  // A stored `{ on: false }` is kept, so that it does not count as a difference.
+  // Keep a stored `{ on: false }`. Dropping it would show up as a change of the site, although it
+  // has no effect.
   if (!maintenance.on) {
     const isBare = Object.keys(maintenance).length === 1
     return isBare ? { maintenance, ...spec } : spec
   }
 
-  // If this file had turned maintenance on, deleting that line ends it.
+  // An earlier version of this file has turned maintenance on. The user has since deleted that
+  // line, so maintenance ends.
   if (old?.applied?.digest.endsWith(MAINTENANCE_BY_FILE_SUFFIX)) return spec
   notes.push(`${entryTitle(entry)} stays in maintenance, which an operator has turned on`)
   return { ...spec, maintenance: { ...maintenance, ...spec.maintenance, on: true } }

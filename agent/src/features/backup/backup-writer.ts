@@ -32,7 +32,10 @@ export interface BackupSource {
   readonly reserveBytes?: number
 }
 
-/** A complete copy. The file is already deleted, so the disk space is free again when it is closed or the agent ends. */
+/**
+ * A complete copy, as an open file. The file is already unlinked, so its disk space is freed as
+ * soon as the handle is closed or the agent exits.
+ */
 export interface BackupCopy {
   /** The position of the last log entry that the copy contains. */
   readonly applied: Applied
@@ -67,7 +70,10 @@ export class BackupWriter {
     this.#source = source
   }
 
-  /** Reserves the writer. Returns the function that releases it, which may be called repeatedly; null if it is busy. */
+  /**
+   * Reserves the writer, and returns a function that releases it. That function may be called more
+   * than once. Returns null if the writer is already reserved.
+   */
   tryAcquire(): (() => void) | null {
     if (this.#busy) return null
     this.#busy = true
@@ -163,7 +169,10 @@ async function digest(
   return { bytes, sha256: hash.digest(), isSqlite }
 }
 
-/** Reads a file from its start. Each chunk has its own buffer, so it may still be in use when the next one is read. */
+/**
+ * Reads a file from its start. Each chunk has its own buffer, so the caller may keep using a chunk
+ * while the next one is read.
+ */
 export async function* readChunks(file: FileHandle): AsyncGenerator<Buffer> {
   for (let offset = 0; ; ) {
     const chunk = Buffer.allocUnsafe(CHUNK_BYTES)

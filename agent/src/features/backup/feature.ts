@@ -157,7 +157,10 @@ async function serveBackup(
   }
 }
 
-/** Refuses if this node lacks data of the cluster: the file would look like a backup, but miss keys. */
+/**
+ * Returns a refusal if this node does not have all of the cluster's data. Its backup would look
+ * valid, but keys would be missing from it.
+ */
 function checkDataComplete(status: NodeStatus): Refusal | null {
   const { quarantine, snapshots, appliedIndex, firstIndex, members } = status
   const refuseBackup = (detail: string) => refuse(503, 'NOT_SERVING', detail)
@@ -178,7 +181,7 @@ function parseConsistency({
 }: Exchange): ReadConsistency | Refusal {
   const maxStaleMs = maxStaleOf(query)
 
-  // An object is the refusal of an invalid duration.
+  // If `max_stale` is not a valid duration, `maxStaleOf` returns a refusal object.
   if (maxStaleMs !== null && typeof maxStaleMs === 'object') return maxStaleMs
   return { consistent: query.has('consistent'), minIndex, maxStaleMs }
 }

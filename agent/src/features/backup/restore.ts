@@ -91,7 +91,8 @@ export async function restore(options: RestoreOptions): Promise<RestoreResult> {
   const identity: Identity = {
     clusterId: config.clusterName,
     nodeId: config.nodeId,
-    // The incarnation tells this data directory from earlier ones of a node with the same name.
+    // The incarnation is a random id that distinguishes this data directory from any earlier one
+    // that a node with the same name has had.
     incarnation: randomUUID(),
   }
 

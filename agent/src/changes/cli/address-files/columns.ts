@@ -104,8 +104,8 @@ export function columnRole(title: string): ColumnRole | null {
  */
 export function mayAffectMeaning([title, value]: Cell, { cells }: Item): boolean {
   const word = normalizeTitle(title)
-  // If the item already names a network, a `bits` or `size` column only repeats that network's
-  // size.
+  // A `bits` or `size` column may hold the prefix length. It is harmless if the item is already
+  // written as a network, such as `192.0.2.0/24`.
   if (/^(?:bits|size)$/.test(word)) return mayBeLength(value) && !cells.some(isNetwork)
   if (/mask|prefix|cidr|^upto$/.test(word)) return mayBeLength(value) || startsWithAddress(value)
   if (/expir|until|ttl$/.test(word)) return mayBeTime(value) || mayBeSwitch(value)

@@ -35,8 +35,8 @@ export async function readNetworks(
   file: string,
   options: ListOptions = {},
 ): Promise<string[]> {
-  // The networks are read as a list of allowed addresses, so entries that the file bans are left
-  // out or refused.
+  // The file is read as an allow list. So an entry that the file marks as banned is skipped, or is
+  // reported as a mistake.
   const { entries } = await readAddressFile(context, file, 'allow', options)
   const faults = entries.flatMap(({ place, fault, warning }) => {
     const mistake = fault ?? warning

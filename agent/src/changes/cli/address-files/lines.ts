@@ -204,8 +204,9 @@ function iptablesRule([, options = '']: readonly string[], list: TargetList): Li
 }
 
 /**
- * Returns the items for a directive that allows or denies addresses. A directive that is the
- * opposite of the imported `list` is a mistake, since it may be an exception to other lines.
+ * Returns the items for a directive that allows or denies addresses. An `allow` directive in a file
+ * for the deny list is refused, and so is the reverse: the directive may make an exception to other
+ * lines, which the import would lose.
  */
 function accessRule(
   action: TargetList,

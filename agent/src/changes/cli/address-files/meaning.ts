@@ -86,8 +86,9 @@ export function interpretItem(
 }
 
 /**
- * Whether a cell is only a note despite its title, such as the status "confirmed", or the person
- * whom a report is "from".
+ * Whether a cell is only a note, although its column title has a role. For example, a `status`
+ * column may say "confirmed", and a `from` column may name a person instead of the start of a
+ * range.
  */
 function isOnlyNote(role: ColumnRole, [title, value]: Cell, item: Item): boolean {
   const word = value.toLowerCase()
@@ -118,8 +119,8 @@ function onlyDescribesAddress([title, value]: Cell, { cells }: Item): boolean {
     const isSecondaryColumn = title !== firstTitle || /^network$/i.test(title)
     return isName && isSecondaryColumn && addresses.some(([, other]) => startsWithAddress(other))
   }
-  // With `192.0.2.0` in one column and `192.0.2.0/24` in another, the whole network may be meant.
-  // So the second cell is no mere description.
+  // If one column has `192.0.2.0` and another has `192.0.2.0/24`, the row may mean the whole
+  // network, so the second cell must not be ignored.
   if (title === firstTitle || !value.includes('/') || value.startsWith(`${first}/`)) return false
   try {
     const [outer] = parseAddressNotation(value, true)

@@ -51,8 +51,8 @@ export async function readTableWithHeader(text: string): Promise<Item[] | null> 
  */
 function findHeader(lines: readonly string[]): Header | null {
   const isComment = (line: string) => /^\s*(?:[#;]|\/\/)/.test(line)
-  // An address may have a prefix, as in CrowdSec's `Ip:192.0.2.1`. The letter from g to z tells
-  // such a prefix from the start of an IPv6 address.
+  // An address may have a prefix, as in CrowdSec's `Ip:192.0.2.1`. The prefix must contain a letter
+  // from g to z, so that the first group of an IPv6 address is not mistaken for one.
   const hasAddress = (line: string) =>
     line
       .split(/[\s",;|]+/)

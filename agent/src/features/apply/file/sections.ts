@@ -38,7 +38,8 @@ interface SectionOverrides {
   readonly schema?: z.ZodType
   /**
    * The short forms. `{ limits: 'rate' }` means that a bare value in `limits` stands for `{ rate:
-   * value }`. The empty key is the entry itself.
+   * value }`. The key `''` gives the short form of the entry as a whole: with `{ '': 'to' }`,
+   * `shop.example: 10.0.0.1:80` sets the field `to`.
    */
   readonly short?: Readonly<Record<string, string>>
 }

@@ -6,7 +6,8 @@
  *     manifest.json      the kind of file (full backup or log), its cluster, time and index
  *     certificates.key   the key file, which decrypts the stored private keys; may be empty
  *     agent.json         the leader's configuration; empty in a log file
- *     data               what `raft-nginx backup FILE` writes; or entries from `encodeEntry`
+ *     data               in a full backup, the snapshot that `raft-nginx backup FILE` writes;
+ *                        in a log file, Raft log entries encoded with `encodeEntry`
  */
 import { pipeline, Readable } from 'node:stream'
 import { createGunzip, createGzip } from 'node:zlib'

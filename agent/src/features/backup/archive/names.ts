@@ -7,9 +7,9 @@
  *       full/2026-03-01T060000.120Z-4711.tar.gz.age             all data up to log entry 4711
  *       log/0000000000004720-from-4712-2026-03-01T060004.250Z.tar.gz.age   entries 4712 to 4720
  *
- * Log files sort by their last entry, so a listing can begin at any entry. They may overlap,
- * because two leaders can have uploaded the same committed entries. Nothing in a file is later than
- * the time in its name.
+ * The name of a log file begins with the index of its last entry, so a listing of the folder can
+ * start at any index. Log files may overlap, because two leaders can have uploaded the same
+ * committed entries. A file contains no write that was made after the time in its name.
  */
 import type { ListedFile, Storage } from '../storage/storage.ts'
 

@@ -190,10 +190,11 @@ export class Series {
 }
 
 /**
- * Opens the series that has a full backup from before `atMs`. If several have one, the operator
- * must name the series, because the newest may come from a test restore.
- * @param access a backup location, one series in it, or the file of one full backup. A single file
- * gets the time 0 and the index 0.
+ * Opens the series that has a full backup from before `atMs`. If several series qualify, the
+ * operator must name one. Picking the newest would be unsafe, because it may belong to a cluster
+ * that was restored only as a test.
+ * @param access a backup location, one series in it, or the file of one full backup. For a single
+ * file, the result has one backup, whose `timeMs` and `index` are 0.
  * @param secrets recovery keys, of which one must decrypt the files
  * @throws Error with a message for the operator
  */

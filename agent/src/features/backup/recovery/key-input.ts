@@ -15,7 +15,8 @@ import { isRecoveryKey } from '../archive/archive.ts'
 
 const KEY_FILE_BYTES_MAX = 64 * 1024
 /**
- * Matches a recovery key, also one that was typed in groups or quoted in a mail over several lines.
+ * Matches a recovery key, even if it has spaces between its characters, or is wrapped over several
+ * lines that begin with `>`, as in a quoted email.
  */
 const SPACED_KEY = /AGE\W*SECRET\W*KEY\W*1((?:[\s>]*[0-9A-Z]){58})/gi
 

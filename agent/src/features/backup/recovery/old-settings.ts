@@ -6,8 +6,8 @@
 import { isObject, type RawSettings } from '../../../config/overrides.ts'
 
 /**
- * Matches the settings that `init` and the service's unit set anew, or that have no meaning in a
- * new cluster.
+ * Matches the settings for which `init` or the systemd unit supplies new values, or that have no
+ * meaning in a new cluster.
  */
 const REPLACED =
   /^(?:cluster_name|node_id|nodes|join|voter|machine|raft_dir|in_memory|skip_entries|bootstrap_expect|single_node|secure|peer_\w+|server\.socket(?:_mode)?|edge\.socket|rules\.first_labels|certificates\.key_file)$/
@@ -21,7 +21,8 @@ export interface SplitSettings {
 }
 
 /**
- * Splits the old settings into those to keep and those to report. Replaced settings are in neither.
+ * Splits the old settings into those to keep and those to report. Settings that match `REPLACED`
+ * are dropped without a report.
  * @param group the path of the enclosing object of settings in a recursive call, such as `sites.`
  */
 export function splitOldSettings(old: RawSettings, group = ''): SplitSettings {

@@ -7,8 +7,8 @@
  *     2. contents.ts inspects the result for the report. `backups verify` ends here.
  *     3. restore.ts turns the result into the data directory of the first node.
  *
- * So every fault of a backup is found before the host is changed. A restore must never stop short
- * of the requested time without saying so.
+ * So every fault of a backup is found before the host is changed. If the restored data ends before
+ * the requested time, the operator must always be told.
  *
  * The key file is a host's `certificates.key`; its keys decrypt the private keys of the stored
  * certificates. The recovery key is another secret: the operator keeps it, and it decrypts
@@ -232,7 +232,7 @@ async function describeRecovery(
 
   const { secure, structure } = settings ?? {}
 
-  // `structure` is the released name of the settings of config sync.
+  // In `agent.json`, the settings of config sync are under the key `structure`.
   const { enabled } = isObject(structure) ? structure : { enabled: false }
   // `left` lists the settings that are dropped because they name the old host's addresses or files.
   const { kept, left } = splitOldSettings(settings ?? {})

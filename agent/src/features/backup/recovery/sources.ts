@@ -106,8 +106,9 @@ export async function replaySeries(series: Series, options: ReplayOptions): Prom
     // An error is ignored if the data is already complete up to the requested time.
     if (atMs === null || atMs > endMs) {
       await replay.close()
-      // After a storage error, the rest of the log may be intact. So the message must not advise
-      // `--at`, which would make the operator give up those entries.
+      // After a storage error, the rest of the log may be intact. So the message must not suggest
+      // an earlier `--at`: an operator who followed that advice would lose the later entries
+      // needlessly.
       if (error instanceof StorageError) throw error
       const advice = `The backup is complete up to ${timeText(endMs)}. To restore only that much, add: --at ${timeText(endMs)}`
       throw failure([...damaged, messageOf(error), advice].join('\n'))

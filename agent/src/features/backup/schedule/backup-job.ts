@@ -21,7 +21,7 @@ import { type LogBatch, LogShipper, type LogShipperSource } from './log-shipper.
 import type { BackupTarget } from './tasks.ts'
 import type { Uploader } from './uploader.ts'
 
-/** A change that waits longer than this for its upload is reported as a problem. */
+/** A problem is reported if a write has waited longer than this for its upload. */
 const UNSHIPPED_MS_MAX = 10_000
 /**
  * The interval between two listings of the full backups. A listing reveals that a backup was
@@ -37,8 +37,8 @@ const FULL_RETRY_MS_MAX = 300_000
  */
 const PRUNE_RETRY_MS = 60_000
 /**
- * A long log makes a restore slow. So the next full backup is made early once the shipped log is larger than this, and twice
- * as large as the last full backup.
+ * A long log makes a restore slow. So the next full backup is made early once the log shipped since
+ * the last one exceeds both this size and twice the size of that backup.
  */
 const LOG_BYTES_MAX = 256 * 2 ** 20
 const TIMEOUT_MS = { request: 20_000, listing: 120_000, full: 300_000, prune: 1_800_000 }
@@ -244,7 +244,8 @@ export class BackupJob {
     const target = this.#parts.target()
     this.#isOnOwnDisk = await this.#uploader.run('isOnOwnDisk', TIMEOUT_MS.request, target)
 
-    // The first listing tells where to resume. Later ones notice if the base backup has vanished.
+    // After the first listing, log shipping resumes from the newest full backup. Later listings
+    // check that the base backup still exists.
     if (this.#listedAt === null) await this.#resume(backups.at(-1))
     else if (backups.every(({ path }) => path !== this.#baseBackup?.path)) this.#baseBackup = null
     this.#listedAt = this.#parts.clock.now()

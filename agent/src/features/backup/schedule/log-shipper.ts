@@ -31,7 +31,10 @@ export interface LogShipperSource {
   readonly clock: Pick<Clock, 'now' | 'wallMs'>
   /** The indexes of the commands that the operator has told the nodes to skip (`skip_entries`). */
   readonly skippedEntries: readonly number[]
-  /** Whether a command is idle: a restore does not need it, unless other commands follow it. */
+  /**
+   * Whether a command is idle, such as a session's renewal. An idle command causes no upload by
+   * itself, and is shipped with the next change.
+   */
   readonly isIdle: (command: Uint8Array) => boolean
 }
 

@@ -1,7 +1,8 @@
 /**
- * Notices that the share, the network file system that holds the scheduled backups, is not mounted.
- * Its mount point is then an ordinary directory of this host, where backups would succeed and be
- * lost with the host. `tasks.ts` runs the check before it uses a directory.
+ * Checks that the network file system (the share) that holds the scheduled backups is mounted. If
+ * it is not, its mount point is an ordinary directory of this host. Backups to that directory would
+ * seem to succeed, but would be lost together with the host. `tasks.ts` runs the check before it
+ * uses a directory.
  *
  * A series is the folder that holds one cluster's backups. An "own disk" is the file system of this
  * node's data, or that of its operating system.
@@ -52,7 +53,8 @@ export async function requireMounted(
   const disk = await ownDiskOf(directory, dataDirectory)
   if (disk === null) return
   if (lastBackup === null) {
-    // A new series has no backup yet, so the folder of any series counts.
+    // A new series has no backup yet. The folder of any series, even an older one, is then accepted
+    // as proof that this is the right directory.
     if ((await readdir(directory)).some(name => SERIES_FOLDER_PATTERN.test(`${name}/`))) return
   } else {
     // On the data disk, the series' folder proves nothing, because release 1.2.0 may have created

@@ -11,10 +11,11 @@
  *     log-shipper.ts         ships the entries since then, every few seconds
  *     uploader.ts, tasks.ts  encrypt, upload and read back, in child processes
  *
- * The progress of shipping is not written to the log, or an idle cluster would ship its own
- * bookkeeping for ever. A new leader lists the destination instead, and continues where the files
- * end. So that any voter can continue, the leader announces the last shipped index, and every voter
- * keeps the entries after that index. If the entries are gone nevertheless, the leader makes a full
+ * The progress of shipping is not written to the Raft log. Each such entry would have to be shipped
+ * in turn, so even an idle cluster would never stop uploading. A new leader lists the destination
+ * instead, and continues where the files end. For that, the new leader must still have the entries
+ * that are not shipped yet. So the leader announces the last shipped index, and no voter compacts
+ * the entries after that index. If the entries are gone nevertheless, the leader makes a full
  * backup at once.
  *
  * A deposed leader may go on shipping for a moment. That is safe, because it ships only committed
