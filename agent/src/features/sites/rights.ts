@@ -81,9 +81,10 @@ function indirectNeeds(site: Site, stored: Site | undefined): string[] {
 }
 
 /**
- * Describes the need of a location that runs PHP. A token may keep a need whose text the stored
- * site already has. So the text includes a digest of all options that decide which code runs: any
- * change of these options changes the text, and needs an administrator.
+ * Describes the right that a location needs in order to run PHP. A write needs no administrator for a right that the
+ * stored site already needed, and rights are compared by their descriptions. So the description includes a digest of
+ * all options that decide which code runs: any change of these options changes the description, and needs an
+ * administrator.
  */
 function scriptNeed(location: SiteLocation): string[] {
   const { directory, phpRoot, params } = location

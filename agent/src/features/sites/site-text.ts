@@ -52,7 +52,8 @@ export async function renderedSizeFault(id: string, site: Site): Promise<string 
   // TCP and UDP sites need no such check.
   if (isStream(site)) return null
   if (isSmall(site) || sizeFault(site) !== null || patternFaults(site).length > 0) return null
-  // The field `applied` names the file that has written the site, and does not affect the text.
+  // The field `applied` records which file of `raft-nginx apply` the site came from. It is left out of the digest,
+  // because it does not affect the rendered text.
   const digest = hash('sha256', JSON.stringify([id, { ...site, applied: undefined }]))
   if (checkedDigests.has(digest)) return null
   try {

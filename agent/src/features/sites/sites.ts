@@ -1,7 +1,7 @@
 /**
- * The overview of the sites feature, and the class `Sites`, which computes the status of sites for
- * the routes. A site is a set of host names that all gateways serve. It is stored as a rule
- * (kind.ts), and its backends as ordinary pools.
+ * This file has the overview of the sites feature, and the class `Sites`, which computes the status of sites for the
+ * routes. A site is a set of host names that all gateways serve. It is stored as a rule (kind.ts), and its backends as
+ * ordinary pools. A rule is a record of gateway configuration that Raft replicates.
  *
  *     write    writer.ts, on the leader: changes.ts makes the rules, guard.ts and checks/
  *              judge them, and they are committed as one log entry
@@ -173,8 +173,8 @@ export class Sites {
    */
   statusOf(name: string, site: Site, survey: Survey): SiteStatus {
     const { stored, reports } = survey
-    // `receipt` says what a gateway must have applied. Only the gateways in the group of the site's
-    // version (`versions`) count.
+    // `receipt` says what a gateway must have applied. It includes the site itself (`versions`), because a site may be
+    // limited to a group of gateways, and then only the gateways of that group are counted.
     const receipt = { ...this.requiredIndexes(name, stored), versions: [site] }
     const parts = {
       pools: poolsOf(site).map(pool => ({

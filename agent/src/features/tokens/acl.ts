@@ -44,8 +44,8 @@ const SWITCH = new Records<StoredSwitch>('acl/switch')
 export const TOKENS = new Records<StoredToken>('acl/token/')
 
 /**
- * This host's clock ends a token only once the clock is this far past the token's expiry time. The
- * margin keeps a clock that runs ahead from ending tokens early.
+ * By this host's clock, a token counts as expired only this long after its expiry time. The margin keeps a clock that
+ * runs ahead from expiring tokens early.
  */
 const CLOCK_SKEW_MS = 30_000
 

@@ -55,8 +55,8 @@ function describeCaller(acl: Acl, request: Request): CallerJson | Refusal {
     rules: keyRules.map(rule =>
       isReadOnly && rule.access === 'write' ? { ...rule, access: 'read' } : rule,
     ),
-    // While open, these two legacy permissions let a read replica change rules and add members
-    // without a token.
+    // Until they are closed, these two legacy permissions let a request without a token change rules and add members
+    // through a read replica.
     mayOperate: isOperator && !isRefused('replica-commands'),
     mayAddMembers: isOperator && role === 'admin' && !isRefused('replica-admin'),
     reserved: deniedReservedPrefix(acl, request),
@@ -82,8 +82,8 @@ function needsTokenToForward({ node, ledger }: Request['api'], opening: OpeningN
 function deniedReservedPrefix(acl: Acl, { api, incoming, head, target }: Request): string | null {
   const bytes = api.reservedPrefix
   if (bytes === null) return null
-  // While tokens are off, the routes of keys ignore most tokens, but this route does not. So the
-  // caller is identified again here, the way a route of keys would do it.
+  // While tokens are off, the key-value routes ignore most tokens, but `/v1/caller` does not. So the caller is
+  // identified again here, the way a key-value route would do it.
   const caller = callerOf(acl, head, { ...target, route: { operatorsOnly: false } })
   const refusal = checkReservedKeys(api, { incoming, caller, head }, [{ kind: 'prefix', bytes }])
   return refusal && Buffer.from(bytes).toString()

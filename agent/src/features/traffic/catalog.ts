@@ -64,7 +64,7 @@ export type KnownBackend = Pick<
 }
 
 export interface KnownPool {
-  /** Whether the pool is switched off or count-only. */
+  /** Whether the pool serves no requests, because it is switched off or is count-only (`dryRun`). */
   readonly isOff: boolean
   readonly servers: readonly KnownBackend[]
   /** Whether the pool's health check requests a path, instead of only connecting. */
@@ -162,8 +162,8 @@ function buildCatalog(
   const maintenanceRules = stored('maintenance')
   const hasMaintenanceRule = (host: string): boolean => isEnforced(maintenanceRules.get(host)?.rule)
 
-  // An edge that is cut off from the core checks its backends and resolves their names itself.
-  // These results are in `book.here`, so an edge reads its pools from there.
+  // An edge (a gateway that is not a Raft member) checks its backends and resolves their names itself while it cannot
+  // reach the members. These results are in `book.here`, so an edge reads its pools from there.
   const rulesForPool = (pool: string) =>
     isEdge && book.here.all(POOL).has(pool) ? book.here : book
   const pools = new Map<string, KnownPool & { readonly sites: string[] }>()
@@ -212,7 +212,7 @@ function buildCatalog(
   return { sites, pools, groups }
 }
 
-/** Whether the rule exists, and is neither switched off nor count-only. */
+/** Whether the rule exists and acts on requests: it is neither switched off nor count-only (`dryRun`). */
 function isEnforced(rule: CommonFields | undefined): boolean {
   return rule !== undefined && !rule.off && !rule.dryRun
 }

@@ -27,7 +27,10 @@ import type { Query } from './view.ts'
 
 /** The maximum number of edges that get a row of their own. */
 const EDGE_ROWS_MAX = 50
-/** The row limits apply separately to sites, pools and backends. A detail has rows of all three. */
+/**
+ * The maximum numbers of rows in an overview and in a detail. Each limit applies separately to sites, pools and
+ * backends. A detail has rows of all three.
+ */
 const OVERVIEW_ROWS_MAX = 1_000
 const DETAIL_ROWS_MAX = 500
 /** The maximum number of gateway groups that get a row of their own. */
@@ -43,7 +46,10 @@ const TEXT_MAX = 2_000
 
 const text = z.string().max(TEXT_MAX)
 const count = z.number().min(0).max(Number.MAX_SAFE_INTEGER)
-/** A part has up to a million numbers, so validating each with its own schema would be too slow. */
+/**
+ * The schema of an array of counters. It checks the array in one loop, because a part has up to a million numbers, and
+ * a zod schema for each number would be too slow.
+ */
 const counts = z.custom<number[]>(
   value =>
     Array.isArray(value) &&
@@ -125,7 +131,8 @@ const timedQuery = z.object({
 export type TimedQuery = Query & { readonly now: number }
 
 /**
- * Tells `Gather` how to query the edges for their traffic, and how to merge the responses.
+ * Returns the *topic* for traffic: an object that tells platform/gather how to query the edges, and how to merge their
+ * responses.
  * @param ownPart returns this edge's part, or null if the query is not about this edge
  */
 export function edgeTrafficTopic(

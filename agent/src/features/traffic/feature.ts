@@ -4,9 +4,9 @@
  * `/status`, and the traffic metrics. This file connects the parts; `fleet-traffic.ts` explains how
  * they work together.
  *
- * Some imported names use older words: `server` means a backend, and `edgeReads`, `edgeState` and
- * `config.edge` are about memory reads, not about edges. `parsedOrNull(f)` returns null if `f`
- * throws.
+ * In imported names, `server` means a backend. `edgeReads`, `edgeState` and `config.edge` are not about edges (gateways
+ * that are not Raft members). They belong to *memory reads*, the feature with which nginx serves reads of the key-value
+ * store from its own shared memory. `parsedOrNull(f)` returns null if `f` throws.
  */
 import { join } from 'node:path'
 import type { RuleBook } from '../../changes/rule-book.ts'
@@ -96,7 +96,8 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
       clock,
     }
 
-    // The rule book reports the pools in which a backend fails the requests of this gateway.
+    // The rule book, which stores the sites and pools, gets a function that lists the pools in which a backend fails
+    // the requests of this gateway.
     if (needs.rules)
       needs.rules.failingPools = () => monitor.failingServers().map(({ pool }) => pool)
 
@@ -113,7 +114,8 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
     return new FleetTraffic({
       ...shared,
       gather,
-      // This host has an nginx if its settings name a URL, a fill socket or a log directory for it.
+      // This host has an nginx if its settings name nginx's URL, the socket through which the agent fills nginx's
+      // shared memory, or the directory of the traffic logs.
       hasNginx: (gatewayUrl ?? config.edge.socket ?? directory) !== null,
       intake: new Intake({
         ...shared,

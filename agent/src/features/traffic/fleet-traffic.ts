@@ -1,7 +1,6 @@
 /**
- * The service of the traffic feature. It answers queries about the traffic of visitors on the whole
- * fleet, for `top`, the web page and rollouts. (The requests of the store's clients are counted
- * elsewhere, in features/fleet.)
+ * Defines `FleetTraffic`, which answers queries about the traffic of visitors on all gateways (the fleet), for `top`,
+ * the web page and rollouts. Requests to the key-value store are counted elsewhere, in features/fleet.
  *
  * Each agent reads the traffic log of its own nginx (collect/), and intake.ts passes the counts on:
  *
@@ -12,10 +11,10 @@
  *     requests/           the latest requests, for `site logs`
  *     health/             problems for /status and /v1/fleet
  *
- * The member that gets a query asks each gateway for its *part*: its own counts and problems.
- * Members respond at `GET /v1/traffic/self`, and the parts of edges are merged on their way up the
- * tree (edge-part.ts). replies.ts adds the parts up. Nothing goes through the Raft log, so this
- * works without a leader.
+ * The member that gets a query asks each gateway for its *part*: that gateway's counts and problems. Members respond at
+ * `GET /v1/traffic/self`. Edges, which are gateways outside the Raft cluster, are connected to the members in a tree,
+ * and their parts are merged on the way up (edge-part.ts). replies.ts adds the parts up. Nothing goes through the Raft
+ * log, so queries work without a leader.
  *
  * A query asks for an *overview*, such as a table of all sites, or for the *detail* of one site,
  * pool, backend, gateway or group. A token's *scopes*, such as `site:shop.example`, limit what its

@@ -162,10 +162,10 @@ export function toHistoryEntries({ second: at, sites, pools }: Tally, catalog: C
   })
 
   const poolEntries = pools.flatMap(({ side, counts, servers }): Entry[] => {
-    // `side` is the name of the pool that got the requests. An operator may derive that name from
-    // the request, as in `set $raft_pool $host`, and then visitors can invent any number of names.
-    // So all unknown pools are counted under one name, `OTHER`. While the rules have not been read
-    // yet (`EMPTY_CATALOG`), every name is accepted.
+    // `side` is the name of the pool to which nginx sent the requests. An operator may derive that name from the
+    // request, as in `set $raft_pool $host`, and then visitors can invent any number of names. So all unknown pools are
+    // counted under one name, `OTHER`. While the rules have not been read yet (`EMPTY_CATALOG`), every name is
+    // accepted.
     const name = catalog.pools.has(side) || catalog === EMPTY_CATALOG ? side : OTHER
     const attempts = Array.from(servers, ([server, serverCounts]): Entry => {
       return { of: 'server', name, server, at, sums: sumsOf(serverCounts) }

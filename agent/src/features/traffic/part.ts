@@ -17,7 +17,10 @@ import { countOf, totalOf } from './sums.ts'
 
 export const PART_PATH = '/v1/traffic/self'
 
-/** A part has up to a million numbers, so validating each with its own schema would be too slow. */
+/**
+ * The schema of an array of counters. It checks the array in one loop, because a part has up to a million numbers, and
+ * a zod schema for each number would be too slow.
+ */
 const numbers = z
   .unknown()
   .refine(value => Array.isArray(value) && value.length <= 400 && value.every(Number.isFinite))

@@ -55,7 +55,7 @@ export interface GatheredParts {
   readonly silent: TrafficOverview['missing']
 }
 
-/** The amount of work that is yielded for building one row of a response. */
+/** The cost of building one row of a response. The generators yield it, so that the caller knows when to pause. */
 const ROW_COST = 2
 
 /** Builds the overview, with one row for each site, pool, backend, gateway or group. */

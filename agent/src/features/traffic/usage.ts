@@ -170,8 +170,8 @@ function mergeRankings(entries: Ranking): Ranking {
 }
 
 /**
- * Tells `Gather` how to query members and edges for their usage. The timeouts are short, because
- * the change of the site waits for the responses.
+ * Returns the *topic* for usage: an object that tells platform/gather how to query the members and the edges (gateways
+ * that are not Raft members). The timeouts are short, because the change of the site waits for the responses.
  */
 export function usageTopic(
   ownUsage: (sites: readonly string[]) => Promise<Usage>,

@@ -86,8 +86,8 @@ export class CallerView {
       return { curve, rows: [], isOverview: true, notes: null }
     if (query.by) return { curve: null, rows: [selectors[query.by]], isOverview: true, notes: null }
 
-    // The query has no `by`, so it asks for details. `notes` selects the sites whose busiest paths,
-    // client addresses and refusing rules are listed. Pools and backends have no such lists.
+    // The query has no `by`, so it asks for details. `notes` selects the sites whose rankings are listed: the busiest
+    // paths and client addresses, and the rules that refused the most requests. Pools and backends have no rankings.
     const notes = curve.of === 'site' || curve.of === 'gateway' ? selectors.site : null
     return { curve, rows: Object.values(selectors), isOverview: false, notes }
   }

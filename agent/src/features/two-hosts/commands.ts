@@ -34,7 +34,7 @@ export function addTakeoverCommands(program: Command): void {
     )
     // The command always acts on this host, and never on a remote cluster.
     .onThisHost()
-    // `withCommandErrors` gives each error of the set-up its exit status.
+    // `withCommandErrors` converts any error that `rejoin` throws into a `CommandError` with an exit status.
     .writes(withCommandErrors(rejoin))
   // Add `--root` and `--nginx`, which say where this host's files are.
   withPlaceOptions(command).examples('sudo raft-nginx rejoin 10.0.0.1 --token rn2.AABr…')

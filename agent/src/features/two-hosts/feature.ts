@@ -5,9 +5,10 @@
  * - A third voter that has no nginx: see without-nginx.ts.
  * - A takeover: after `raft-nginx takeover`, the surviving voter continues alone (survivor.ts).
  *   plan.ts checks that no other voter responds, and decides which members may stay. One log entry
- *   then removes the others, and puts a signed declaration of the takeover into the ledger. When a
- *   removed host starts again, takeover-detector.ts notices it, both on that host and on the
- *   survivor, and `status` advises `raft-nginx rejoin`.
+ *   then removes the others, and puts a signed declaration of the takeover into the ledger, the
+ *   cluster's replicated records about hosts. When a removed host starts again,
+ *   takeover-detector.ts notices it, both on that host and on the survivor, and `status` advises
+ *   `raft-nginx rejoin`.
  *
  * What must never happen: two clusters accept writes without a warning to the operator, or one
  * member applies log entries of both clusters.
@@ -94,10 +95,10 @@ const ROUTES: readonly RouteOf<TwoHosts>[] = [
       )
     },
   }),
-  // A removed host and the survivor no longer accept each other as members, so this route needs no
-  // permission. The declarations in its response can be trusted because they are signed.
-  // `operatorsOnly` only refuses requests that came through a gateway, and `provenByBody` lets any
-  // host call the route.
+  // A removed host and the survivor no longer accept each other as members, so this route must work without any
+  // permission. The declarations in its response can be trusted because they are signed. `operatorsOnly` only refuses
+  // requests that came through nginx. `provenByBody` skips the check of the calling agent's membership, so that any
+  // host may call the route.
   route(`GET ${STANDING_PATH}`, {
     name: 'standing',
     permission: 'open',
@@ -118,14 +119,14 @@ export const TWO_HOSTS: Feature<TwoHosts> = {
   routes: ROUTES,
   async start(agent) {
     const { takeover, config, node, machine, identity, ledger, clock } = agent
-    // An edge cannot take over, so the feature is off there.
+    // An edge, which is a gateway outside the Raft cluster, cannot take over. So the feature is off there.
     if (takeover === undefined) return null
     const ask = createStandingAsker(config)
     const detector = new TakeoverDetector({ agent, takeover, ask })
     await detector.start()
 
-    // If this voter has no nginx, `recorder` notes that in the ledger, and `handover` passes the
-    // leadership on to a gateway.
+    // If this voter has no nginx, `recorder` notes that fact in the ledger. If such a voter is elected leader,
+    // `handover` transfers the leadership to a gateway.
     const recorder = new WithoutNginxRecorder(agent)
     const handover = config.withoutNginx ? new LeadershipHandover(agent) : null
     const tick = (): void => {

@@ -96,10 +96,10 @@ export function planRemovals({
     !others.some(isAhead) &&
     configurations.every(configuration => isInEveryQuorum(configuration, self))
 
-  // A member that is ahead must be removed, because it has applied entries that the new cluster
-  // will never have. If a member has not reported its position, it may stay only if it is a read
-  // replica (role `edge`) and this node's log is complete. The cluster must also have at least the
-  // feature level of release 1.2 (`LEDGER_LEVEL`).
+  // A member that is ahead must be removed, because it has applied entries that the new cluster will never have. A
+  // member that has not reported its last applied entry may stay only if three conditions hold: it is a read replica
+  // (role `edge`), this node's log is complete, and the cluster has at least the feature level of release 1.2
+  // (`LEDGER_LEVEL`).
   const mayStay = (member: Member): boolean =>
     answers.get(member.id)?.standing
       ? !isAhead(member)

@@ -78,7 +78,7 @@ async function planWithToken(
     )
   }
 
-  // The welcome is the cluster's response, with the node's certificate and the CAs.
+  // `welcome` is the cluster's response to the application. It has the node's certificate and the CAs' certificates.
   let welcome: Welcome | null = null
   const enrol = actStep(`join as ${config.nodeId}, with a certificate from ${member}`, async () => {
     welcome = await sendApplication(contact, { ...application, step: 'join' })
@@ -94,9 +94,9 @@ async function planWithToken(
 }
 
 /**
- * Plans a rejoin in a cluster without join tokens. No token then confirms that the operator means
- * this cluster. To prevent a mistake, the data is set aside only if the voter at `via` confirms
- * that a takeover has removed this node.
+ * Plans a rejoin in a cluster without join tokens. Without a token, nothing shows that the operator has named the right
+ * cluster. To prevent a mistake, the data is set aside only if the voter at `via` confirms that a takeover has removed
+ * this node.
  */
 async function planWithoutToken(config: Config, via: string): Promise<RejoinPlan> {
   const request = { path: STANDING_PATH, timeoutMs: 5_000, parse: standing.parse }

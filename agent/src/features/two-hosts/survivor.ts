@@ -60,8 +60,8 @@ export class Survivor {
     const { plan, work: removals } = await this.#plan(force)
     if (removals === null) return plan
 
-    // Build the declaration, a signed statement of the takeover, and the record that the ledger
-    // keeps of it. `dropped` are the non-voting members that are removed too. A member's
+    // Build the declaration, a signed statement of the takeover. Also build the takeover's record for the ledger, the
+    // cluster's replicated records about hosts. `dropped` are the non-voting members that are removed too. A member's
     // incarnation is the id of its data directory.
     const { remains: logState, voters, dropped } = removals
     const removed = [...voters, ...dropped]
@@ -79,7 +79,8 @@ export class Survivor {
     const { isComplete, supersededBy } = plan
     const outcome = { isComplete, supersededBy, dropped: plan.dropped }
 
-    // After `--force`, this node is still fenced (kept out of Raft) by the other voter's takeover.
+    // With `--force`, another voter has taken over before, and this node has therefore stopped taking part in Raft (it
+    // is "fenced"). The node must take part again in order to become the leader.
     await detector.unfence()
     agent.logger.warn(plan, "this node takes over as the only voter, at an operator's command")
     takeover.begin(
@@ -88,8 +89,8 @@ export class Survivor {
       [appendTakeoverEdit(ledgerRecords, { declaration, voters: lost, outcome })],
     )
 
-    // Wait until the node is ready. If the ledger then lacks the declaration, another leader has
-    // won.
+    // Wait until the node is ready. If the ledger then lacks the declaration, the takeover has not been committed,
+    // because the cluster has elected another leader in the meantime.
     for (const deadline = agent.clock.now() + READY_MS; agent.clock.now() < deadline; ) {
       await sleep(POLL_MS)
       if (!agent.node.status().ready) continue

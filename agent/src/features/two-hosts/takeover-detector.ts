@@ -44,7 +44,7 @@ import { returnedHostProblem, secondClusterProblem, supersededProblem } from './
  * accepted.
  */
 const SUPERSEDED_FILE = 'superseded.json'
-/** The pause between two rounds of questions. */
+/** The pause between two rounds of requests to the unreachable and the removed voters. */
 const ASK_MS = 3_000
 
 export interface TakeoverDetectorOptions {
@@ -176,8 +176,8 @@ export class TakeoverDetector {
     // The role `edge` means a read replica, which cannot take over.
     if (author === undefined || author.role === 'edge') return false
     if (!candidate.lost.includes(incarnationDigest(identity.incarnation))) return false
-    // If this node's own ledger has the takeover, an operator has added the node again with its old
-    // data, and it has caught up.
+    // Ignore a takeover that this node's own ledger (the cluster's replicated records about hosts) already has. In that
+    // case an operator has added the node again with its old data, and the node has caught up with the survivor.
     if (recordedTakeovers(ledger).some(({ declaration }) => declaration.at === candidate.at))
       return false
 
@@ -190,9 +190,9 @@ export class TakeoverDetector {
   }
 
   /**
-   * Returns the members to ask. These are the voters whose connection fails, and the other members
-   * that refuse this node's connection. A read replica may refuse the connection because the
-   * replica follows a survivor that this node cannot reach.
+   * Returns the members that may know of a takeover: the voters to which this node cannot connect, and the non-voting
+   * members that refuse its connection. A read replica may refuse the connection because the replica follows a survivor
+   * that this node cannot reach.
    */
   #missingMembers(): MemberStatus[] {
     const { members, links } = this.#options.agent.node.status()

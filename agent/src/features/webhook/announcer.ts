@@ -1,8 +1,7 @@
 /**
- * The leader's job for the webhook. Every few seconds it reads the fleet's problems, lets
- * tracker.ts decide which have begun or ended (the "news"), and posts the news. The job stores
- * which problems it has posted, so that the next leader does not post them again. webhook.ts starts
- * the job.
+ * Runs on the leader, and posts the fleet's problems to the webhook. Every few seconds this job reads the current
+ * problems, lets tracker.ts decide which have begun or ended (the "news"), and posts the news. The job stores which
+ * problems it has posted, so that the next leader does not post them again. webhook.ts starts the job.
  */
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Clock } from '../../os/clock.ts'
@@ -51,8 +50,9 @@ export async function announce(
     const now = agent.clock.wallMs()
     tracker.observe(fleet.problems.filter(isPostable), now)
 
-    // While the cluster had no leader, a voter may have posted the message "no leader". The tracker
-    // adopts that outage, so that this leader posts the message that the outage has ended.
+    // While the cluster had no leader, a voter may have posted the message "no leader". The voter reports that period
+    // as an `outage`. The tracker records it as a posted problem, so that this leader posts a message that the problem
+    // has ended.
     const outages = voters.flatMap(({ value }) => value?.outage ?? [])
     for (const outage of outages.filter(other => other.urlId === urlId))
       tracker.adoptLeaderlessPeriod(outage, now)

@@ -1,9 +1,8 @@
 /**
- * Carries out `raft-nginx webhook set` and `webhook remove` on the leader, for routes.ts. The
- * stored setting has the encrypted URL, and the delay: the time that an urgent problem must last
- * before it is posted. The key that encrypts the URL is in the node's key file, a local file from
- * which other voters fetch the key. Each change gets an entry in the history, which shows only the
- * URL's random id.
+ * Carries out `raft-nginx webhook set` and `webhook remove` on the leader, for routes.ts. The stored setting has the
+ * encrypted URL, and the delay: the time that an urgent problem must last before it is posted. The key that encrypts
+ * the URL is not in the replicated store, but in the leader's local key file. The other voters fetch the key from a
+ * member that has it. Each change gets an entry in the cluster's history, which shows a random id in place of the URL.
  */
 import { randomBytes } from 'node:crypto'
 import { setTimeout as pause } from 'node:timers/promises'
@@ -97,8 +96,8 @@ async function voterWarnings(webhook: Webhook, urlId: string): Promise<string[]>
   for (;;) {
     // Each voter responds with the id of the URL that it has decrypted.
     const unable = (await webhook.askVoters()).filter(({ value }) => value?.urlId !== urlId)
-    // A voter that responds may still be fetching the key, so it is asked again. A voter that does
-    // not respond has a `silence`, which says why, and is not waited for.
+    // A voter that responds without the new id may still be fetching the key, so it is asked again. The loop does not
+    // wait for a voter that does not respond at all. For such a voter, `silence` has the reason.
     const isFinal = unable.every(({ silence }) => silence !== null)
     if (isFinal || performance.now() >= deadline) return unable.map(warningOf)
     await pause(POLL_MS)

@@ -34,7 +34,8 @@ const WAITS = {
    */
   formerConsequence: 5,
   /**
-   * The quiet time before an end is posted, indexed by how often the problem has ended recently.
+   * The quiet time: how long a problem must be absent before its end is posted. The index is the number of times that
+   * the problem has recently ended and come back.
    */
   quiet: [2, 20, 120],
   /** The minimum interval between two messages. */
@@ -83,7 +84,10 @@ export interface News {
 interface Entry {
   /** The fields that are stored once the problem is posted. */
   open: OpenProblem
-  /** The last report of the problem. Null if only an earlier leader has seen it. */
+  /**
+   * The last report of the problem. Null if this leader has not seen the problem itself, but only knows that it was
+   * posted.
+   */
   problem: FleetProblem | null
   /**
    * A `waiting` problem has not lasted long enough yet. A `due` problem goes into the next message.
@@ -109,9 +113,9 @@ export class Tracker {
   constructor(posted: PostingRecord, delayMs: number, now: number) {
     this.#posted = posted
     this.#delayMs = delayMs
-    // Some problems, such as failing backups, are known only to the leader, and a new leader needs
-    // a moment to detect them. Their quiet time starts later, so that they do not seem to have
-    // ended.
+    // Some problems, such as failing backups, are known only to the leader, and a new leader needs a moment to detect
+    // them. So the quiet time of the problems that an earlier leader has posted starts a little later. Otherwise they
+    // would seem to have ended.
     const quietFrom = now + WAITS.quiet[0] * delayMs
     for (const open of posted.open) this.#addPosted(open, now, quietFrom)
   }
@@ -227,9 +231,9 @@ export class Tracker {
     const { gateways = [], site } = problem
     const added = gateways.filter(gateway => !entry.gateways.has(gateway))
     if (entry.gateways.size === 0 || added.length === 0) return false
-    // A site's errors may have a different cause on each gateway, so they are posted again for any
-    // new gateway. A dead pool is noticed by one gateway after another, so it is posted again only
-    // if none of the gateways that report it now has reported it before.
+    // A site's errors may have a different cause on each gateway, so they are posted again whenever another gateway
+    // reports them. A dead pool, however, is the same failure on all gateways, which merely notice it at different
+    // times. So a problem without a site is posted again only if all the gateways that report it now are new.
     return site !== undefined || added.length === gateways.length
   }
 
@@ -244,7 +248,10 @@ export class Tracker {
     return waitMs - Math.max(0, now - problem.since)
   }
 
-  /** Replaces the new problems beyond `TRACKED_MAX` of each alert by one summary. */
+  /**
+   * Limits each alert (kind of problem) to `TRACKED_MAX` tracked problems. New problems beyond that limit are replaced
+   * by one summary entry.
+   */
   #withinLimit(listed: readonly FleetProblem[]): FleetProblem[] {
     const counts = new Map<string, number>()
     for (const { open } of this.#entries.values())

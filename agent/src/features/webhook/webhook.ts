@@ -1,7 +1,7 @@
 /**
- * Posts the fleet's problems to one URL, of a chat or of ntfy, when they begin and when they end.
- * The class `Webhook` runs on every member, starts the jobs below, and serves the routes of
- * routes.ts.
+ * Posts a message to a webhook when a problem begins in the fleet, and when the problem ends. The webhook is one URL,
+ * of a chat such as Slack or of the push service ntfy. The class `Webhook` runs on every member, starts the jobs below,
+ * and serves the routes of routes.ts.
  *
  *     announcer.ts      on the leader: posts the problems that tracker.ts finds due
  *     outage-watch.ts   on each voter: lets one of them post that there is no leader
@@ -17,8 +17,8 @@
  * recorded. If the leader fails between these steps, the next leader repeats the message, and
  * nothing is lost.
  *
- * What must never happen: the URL, or a part of it, in a reply, the log or the history; a message
- * from each member; a queue that grows; users' text that notifies people or becomes a link.
+ * What must never happen: any part of the URL appears in a reply, the log or the history; every member posts the same
+ * message; unsent messages pile up in a queue; text that users have written becomes a mention or a link in the chat.
  */
 import { messageOf } from '../../lib/error-message.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'

@@ -1,6 +1,7 @@
 /**
- * Renders the `upstream` blocks for sites in the plain form (form.ts), and the cookie of sticky
- * sessions. Sites that use a pool in the same way share a block, such as `upstream web.pool`.
+ * Renders the `upstream` blocks for sites, and the cookie of sticky sessions. They are used by sites in the "plain"
+ * form (form.ts), whose backends are written into nginx's configuration. Sites that use a pool in the same way share a
+ * block, such as `upstream web.pool`.
  *
  * A block is returned as a `Value`: its name, with the block attached as a definition. The compiler
  * writes each definition that some site uses once, at http level.

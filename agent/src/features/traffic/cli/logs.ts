@@ -105,10 +105,9 @@ async function logs(context: Context, name: string, options: LogsOptions): Promi
 
   const printer = new Printer(context)
   printer.missing(first.missing)
-  // `isKnown` says whether some gateway knows the site, and `missing` lists the gateways whose
-  // requests are missing. Every gateway knows all sites, so one response is enough to tell that a
-  // site does not exist. But if the gateway named by --gateway has not responded, there is no
-  // response to go by.
+  // `isKnown` says whether some gateway knows the site, and `missing` lists the gateways whose requests are missing.
+  // Every gateway knows all sites, so one response is enough to tell that a site does not exist. The exception is
+  // --gateway: if that one gateway has not responded, the site may well exist.
   if (!first.isKnown && (gateway === undefined || first.missing.length === 0))
     throw failure(`there is no site ${name}, and no requests for it; see "raft-nginx site list"`)
 

@@ -100,8 +100,8 @@ export class Collector {
   }
 
   /**
-   * Whether a large log could be emptied now, if the last batch were stored. intake.ts checks this
-   * after each batch, and if so stores the counts at once.
+   * Whether a large log could be emptied now, if the last batch were stored. intake.ts reads this value after each
+   * batch, and stores the counts at once if it is true.
    */
   get wantsRelease(): boolean {
     return this.#logs.some(

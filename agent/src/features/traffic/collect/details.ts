@@ -79,9 +79,9 @@ export function parseDetails(field: string): Details {
 }
 
 /**
- * Says which of two limits has refused a request. The limit on connections and the limit on upload
- * space both use `limit_conn`. Only for the latter does the log append a date to `REJECTED`, so a
- * digit identifies it.
+ * Says whether the limit on connections or the limit on upload space has refused a request. Both use `limit_conn`, so
+ * both log `REJECTED`. Only the limit on upload space has a date appended to that word, so a status with a digit means
+ * upload space.
  */
 function connectionLimitOf(status: string): Details['limitedBy'] {
   return /\d/.test(status) ? 'upload space' : 'limit_conn'

@@ -13,9 +13,9 @@ export interface PoolFields {
   /** The value of `$raft_pool_name`. */
   readonly pool: string
   /**
-   * The value of `$rn_id`: two pool names with a space between them. The first is the pool that the
-   * site names. The second is the pool that got the request: either the same pool or its canary.
-   * The value is empty if a rule has responded in place of a pool.
+   * The value of `$rn_id`: two pool names with a space between them, such as `shop shop-next`. The first is the pool in
+   * the site's settings. The second is the pool to which nginx sent the request: either the same pool or its canary.
+   * The value is empty if a rule, such as a redirect, has responded to the request instead of a backend.
    */
   readonly requestedAndChosen: string
 }
@@ -37,8 +37,8 @@ export function parseRuleHits(
   const headers = logged.split(' ').slice(1)
   const rules = [
     ['pool', chosen],
-    // A canary rule has the name of the pool whose traffic it splits. It has acted if another pool
-    // got the request.
+    // A canary rule's id is the name of the pool whose traffic it splits. The rule has acted if nginx sent the request
+    // to another pool.
     ['canary', requested === chosen ? '' : requested],
     ['purge', purge],
     ...headers.map(id => ['header', id]),

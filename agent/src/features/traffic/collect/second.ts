@@ -134,8 +134,8 @@ function tallyOf({ counts, refusals, addresses, outcomes: counters }: SiteCounte
 }
 
 /**
- * Returns the counters of a pair of pools. `pool` is the pool that the site names. `side` is the
- * pool that got the requests: either `pool` itself or its canary.
+ * Returns the counters of a pair of pools. `pool` is the pool in the site's settings. `side` is the pool to which nginx
+ * sent the requests: either `pool` itself or its canary.
  */
 type GetPoolCounters = (
   pool: string,
@@ -321,9 +321,9 @@ export class Cell {
   }
 
   /**
-   * Counts the requests for their pool, and each attempt for its backend. nginx retries a request
-   * that fails on a canary on the regular pool. Such a request counts for the regular pool, but its
-   * failed attempts count for the canary's backends.
+   * Counts the requests for their pool, and each attempt for its backend. If a request fails on a canary pool, nginx
+   * retries it on the regular pool. Such a request counts for the regular pool, but its failed attempts count for the
+   * canary's backends.
    */
   #addToPool(counts: Counts, poolOf: GetPoolCounters): void {
     const [pool = '', chosen = pool] = (this.#ruleIdOrPools || this.#pool).split(' ')

@@ -56,7 +56,7 @@ export interface SiteTally {
 export interface PoolTally {
   /** The pool that the site's settings name for the requested path. */
   readonly pool: string
-  /** The pool that got the requests: either `pool` itself or its canary. */
+  /** The pool to which nginx sent the requests: either `pool` itself or its canary. */
   readonly side: string
   /** Each request counts once, with the status that the visitor got. */
   readonly counts: Counts
@@ -78,8 +78,8 @@ export interface Tally {
   readonly sites: ReadonlyMap<string, SiteTally>
   readonly pools: readonly PoolTally[]
   /**
-   * The hits of rules that nginx applies without a script, by `KIND ID` (hits.ts). A rule may occur
-   * several times.
+   * How many requests each rule has acted on, by `KIND ID`, such as `['header cors', 3]`. The list covers only the
+   * rules that nginx applies without a script (hits.ts). A rule may occur several times.
    */
   readonly hits?: readonly Count[]
 }

@@ -1,8 +1,8 @@
 /**
- * Finds the sites whose backends fail on this particular gateway, for monitor.ts. A single host
- * checks the health of each backend, and the cluster stores that one result. The stored result is
- * not enough in two cases: a backend such as 127.0.0.1:3000 is a different process on each gateway,
- * and a remote backend may be unreachable from this gateway alone. This file does no I/O.
+ * Finds the sites whose backends fail on this particular gateway, for monitor.ts. Normally only one host checks the
+ * health of a backend, and the cluster stores that host's result for all gateways. The stored result is not enough in
+ * two cases: a backend such as 127.0.0.1:3000 is a different process on each gateway, and a remote backend may be
+ * unreachable from this gateway alone. This file does no I/O.
  *
  * The *catalog* is a summary of the stored sites and pools. In the names of fields and types,
  * `server` means a backend. A backend has the state `up` unless an operator has drained it or set

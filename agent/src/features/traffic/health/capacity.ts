@@ -27,7 +27,10 @@ export interface CapacityFacts {
   readonly catalog: Catalog
   /** The current Unix second. */
   readonly second: number
-  /** nginx's limits and the sites' default share of them. Undefined if no compiler reports them. */
+  /**
+   * nginx's limits, and the sites' default share of them. The compiler, the process that writes nginx's configuration,
+   * reports these values. Undefined if there is no such report.
+   */
   readonly budget: SiteBudget | undefined
   /** The connections and files that nginx's workers have open. */
   readonly usage: WorkerUsage | undefined
@@ -46,9 +49,9 @@ interface OpenConnections {
   /** The highest number of these connections in one worker. */
   readonly maxPerWorker: number
   /**
-   * Connections are counted by backend address, so the counts of a shared backend include the
-   * connections of other sites. This field lists the sites that share a backend with this site,
-   * including the site itself. If several backends are shared, it has the longest such list.
+   * The sites whose connections are included in these counts. Connections are counted by backend address, so they
+   * cannot be told apart if several sites use one backend. The list includes this site itself. If this site has several
+   * backends, the list is that of the backend with the most sites.
    */
   readonly sites: readonly string[]
 }

@@ -20,20 +20,20 @@ import type { Backend, StartPages } from './start-pages.ts'
 
 const LIMITS = {
   /**
-   * A site is reported if its streak has at least `failures` failures, lasts for `seconds`, and the
-   * failures are at least `share` of the streak's requests.
+   * A site is reported if its streak has at least `failures` failures, has lasted for `seconds`, and at least the
+   * fraction `share` of the streak's requests have failed.
    */
   failures: 5,
   seconds: 10,
   share: 0.75,
   /**
-   * A single page may be gone on purpose. So either the start page must fail, or this many other
-   * pages.
+   * A site is reported only if its start page fails, or if this many other pages do, because a single page may have
+   * been removed on purpose.
    */
   pages: 3,
   /**
-   * A load balancer sends no visitors to a gateway whose site is down, so no success could end the
-   * streak. Therefore the site stops counting as down after this time without a failure.
+   * A site stops counting as down after this time without a failure. A load balancer sends no visitors to a gateway on
+   * which the site is down. Without this limit, no request could succeed there, and the site would stay down for ever.
    */
   downSeconds: 60,
 } as const

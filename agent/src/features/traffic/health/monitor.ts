@@ -44,7 +44,10 @@ import { SiteSilences, siteFingerprint } from './unanswered.ts'
 
 export interface MonitorOptions {
   readonly id: string
-  /** An edge probes a failing backend less often, because there may be a thousand edges. */
+  /**
+   * Whether this gateway is an edge, which is not a Raft member. An edge probes a failing backend less often, because
+   * there may be a thousand edges.
+   */
   readonly isEdge?: boolean
   readonly clock: Pick<Clock, 'now' | 'wallMs' | 'every'>
   /** Whether this node has the cluster's newest rules. */
@@ -101,15 +104,18 @@ export class Monitor {
   problems: readonly ServingProblem[] = []
   readonly #options: MonitorOptions
   /**
-   * The six detectors below find, in the order of their fields: sites with a high error rate,
-   * single paths that always fail, sites whose visitors give up waiting, backends that fail, start
-   * pages that fail, and pages that used to work but now get 403 or 404.
+   * Finds the sites with a high error rate.
    */
   readonly #siteErrors = new SiteErrors()
+  /** Finds single host names and paths that always fail. */
   readonly #pathFailures: PathFailures
+  /** Finds the sites whose visitors give up waiting. */
   readonly #unanswered = new SiteSilences()
+  /** Finds the backends on which requests keep failing. */
   readonly #backendFailures = new BackendFailures()
+  /** Requests `/` from suspected backends, and remembers the results. */
   readonly #startPages: StartPages
+  /** Finds the sites whose pages used to work, but now get 403 or 404. */
   readonly #lostPages = new LostPages()
   /**
    * The start pages of the backends that `#lostPages` suspects. For these requests, a 4xx status
@@ -195,7 +201,7 @@ export class Monitor {
       this.#unanswered.add(site, second, tally, catalog)
       this.#lostPages.add(site, second, tally, catalog)
     }
-    // `side` is the pool that got the requests, which may be a canary.
+    // `side` is the pool to which nginx sent the requests. That may be a canary pool.
     for (const { side: pool, servers } of pools) {
       if (!catalog.pools.has(pool)) continue
       this.#lastRequestAt.set(pool, second)
@@ -235,9 +241,9 @@ export class Monitor {
   }
 
   /**
-   * A backend whose start page fails may also belong to other pools. If such a pool has no recent
-   * requests, its traffic cannot reveal the failure. This method returns the backend's entries in
-   * these idle pools, so that their start pages are requested too.
+   * Finds the other pools that contain a backend whose start page fails, and that have had no recent requests. The
+   * traffic of such an idle pool cannot reveal the failure. So this method returns the backend once for each of these
+   * pools, and the monitor requests the start page for them too.
    */
   #sameBackendsInIdlePools(suspects: readonly Backend[]): Backend[] {
     const failing = suspects.filter(backend => this.#startPages.responds(backend) === false)
@@ -312,10 +318,9 @@ export class Monitor {
   }
 
   /**
-   * Whether the site's errors must stay reported until a visitor's request succeeds. Waiting for a
-   * visitor is not needed if the agent's own checks of a backend will show the recovery. The result
-   * is also false for the operator's own `server` blocks, because the agent would not notice a
-   * change that fixes them.
+   * Whether the site's errors must stay reported until a visitor's request succeeds. The result is false if the agent's
+   * own checks of a backend will show the recovery. It is also false for a `server` block that the operator has written
+   * by hand, because the agent would not notice an edit that fixes the block.
    */
   #needsVisitorToRecover(name: string): boolean {
     const site = this.catalog.sites.get(name)
@@ -384,8 +389,7 @@ export class Monitor {
   }
 
   /**
-   * Returns the sites with errors and the faults of sites, from which the state of each site is
-   * derived.
+   * Returns this gateway's input to the status of each site: the sites that respond with errors, and the faults.
    */
   siteHealth(isVisible: IsVisible = () => true): SiteHealth {
     const problems = this.problems.filter(isVisible)

@@ -17,10 +17,9 @@ export interface NginxWatchOptions {
   /** The URL of this node's nginx, or null if there is none. */
   readonly gateway: string | null
   /**
-   * Returns the state of memory reads, whose released name is "edge reads", or null if they are
-   * off. For memory reads, the agent constantly sends data to nginx. The state `following` means
-   * that nginx accepts the data, and `stuck` that it does not react. In both cases no test
-   * connection is needed.
+   * Returns the state of *memory reads* (also called "edge reads"), or null if that feature is off. With memory reads,
+   * nginx serves keys from its shared memory, and the agent constantly sends it updates. The state `following` means
+   * that nginx accepts the updates, and `stuck` that it does not react. In both cases no test connection is needed.
    */
   edgeState(): string | null
   /** Whether the compiler finds nginx's master process. Null if no compiler reports that. */

@@ -192,8 +192,8 @@ function failedRequests(
   )
   if (!suspectsNetwork) return { cause }
   const network = `the firewalls and routes between ${facts.node} and the backends`
-  // A backend that has only just stopped looks the same, because its last health check was still
-  // good. Refused connections point to that case.
+  // A backend that has only just stopped has the same symptoms as a network fault, because its last health check still
+  // passed. If connections are refused, a stopped backend is the likelier cause.
   const mayHaveStopped = tried.some(server => failureOf(server)?.cause === REFUSED)
   const remedy = mayHaveStopped
     ? `Start the pool's backends if they have stopped. If they stay healthy, check ${network}`
@@ -292,8 +292,8 @@ function notServed({ node, nginx, rules, catalog, unreachable }: HealthFacts): S
     found.set(site, { alert: 'RaftNginxSiteNotServed', site, ...what })
   }
 
-  // `siteConditionOf` converts a problem that a compiler of any release has reported into the
-  // current form.
+  // The compiler, the process that writes nginx's configuration, reports the sites that it cannot fully serve. Older
+  // releases use another format for these reports, which `siteConditionOf` converts to the current one.
   for (const problem of (rules.siteProblems ?? []).map(siteConditionOf)) {
     const how = servingVerbPhrase(problem)
     for (const site of problem.sites)

@@ -29,9 +29,9 @@ import {
 } from './gateway-health.ts'
 
 /**
- * The merged report of all edges that responded, with their names. `down` lists the edges whose
- * nginx is down, and `degraded` those that fail to serve some site. `gateways` has rows for only a
- * few edges, and an unhealthy edge has its verdict in `trouble` there.
+ * The merged report of all edges (gateways that are not Raft members) that responded, with their names. `down` lists
+ * the edges whose nginx is down, and `degraded` those that fail to serve some site. `gateways` has rows for only a few
+ * edges. The row of an unhealthy edge has that edge's verdict in its field `trouble`.
  */
 export type MergedEdgeReport = EdgePart & { readonly names: readonly string[] }
 
@@ -45,8 +45,8 @@ export class RowHealth {
   /** The gateways of each group. The map is built on first use. */
   #gatewaysByGroup: Map<string, string[]> | null = null
   /**
-   * The first problem for each pair of an alert and a site or pool. A key looks like
-   * `RaftNginxPoolDown shop`.
+   * The reported problems, keyed by alert and by site or pool, such as `RaftNginxPoolDown shop`. If several problems
+   * have the same key, the first is kept.
    */
   readonly #problems = new Map<string, ServingProblem>()
   /** The cause of each failing backend, by `POOL ADDRESS`. */
@@ -73,8 +73,8 @@ export class RowHealth {
     const edgeProblems = edges?.problems ?? []
     for (const problem of edgeProblems)
       if (problem.alert === 'RaftNginxSiteNotServed') this.#notServed.set(problem.site, problem)
-    // `reportOfEdges` gives a problem of edges the form that members use. `joinProblems` merges the
-    // problems that several gateways report about the same thing.
+    // `reportOfEdges` converts a problem that edges report into the format in which members report theirs.
+    // `joinProblems` merges the problems that several gateways report about the same thing.
     for (const problem of joinProblems([...reported, ...edgeProblems.map(reportOfEdges)]).reverse())
       this.#problems.set(`${problem.alert} ${problem.site ?? problem.pool}`, problem)
 

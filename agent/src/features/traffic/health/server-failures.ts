@@ -107,8 +107,8 @@ export class BackendFailures {
   addFailedPage(backend: Backend, at: number): void {
     const key = `${backend.pool} ${backend.address}`
     if (this.#streaks.get(key)?.hasFailedPage || this.#streaks.size >= BACKENDS_MAX) return
-    // No attempt was made, but the streak starts with a few, so that the pool can be reported as
-    // down.
+    // No visitor's request was tried on this backend. The streak still starts with a few attempts, because problems.ts
+    // reports a pool as down only after a minimum number of failed attempts.
     const counts = { attempts: UNANSWERED_MIN, unanswered: 0 }
     this.#streaks.set(key, { ...backend, ...counts, at, probeFailure: '', hasFailedPage: true })
   }

@@ -70,8 +70,8 @@ export class SiteErrors {
   }
 
   /**
-   * Records a change of the site. The change may be a fix, so only later errors can make the site's
-   * failure total.
+   * Records a change of the site. The change may be a fix, so only the requests after the change count towards
+   * `isTotal`.
    */
   noteChange(site: string, now: number): void {
     if (this.#bySite.has(site)) this.#changedAt.set(site, now)

@@ -48,8 +48,9 @@ const TIERS = [
 ] as const
 
 /**
- * A step is summed up this many seconds after its end. A window ends only 2 s before now
- * (`SETTLE_SECONDS` in ../window.ts). So a summed step never reaches beyond the end of a window.
+ * A step is summed up this many seconds after its end. The delay must be longer than `SETTLE_SECONDS` in ../window.ts,
+ * because a read's window ends that long (2 s) before now. Otherwise a summed step could include seconds that lie after
+ * the end of the window.
  */
 const SUM_AFTER_SECONDS = 10
 /**
@@ -142,8 +143,9 @@ export class Store {
   }
 
   /**
-   * Answers a query. `curve`, `rows` and `notes` each select series. `window.sumTier` is the tier
-   * from which totals are read. With `isOverview`, each row also gets a small curve of its own.
+   * Answers a query. Its fields `curve`, `rows` and `notes` select the series for the result's fields of the same
+   * names. `window.sumTier` is the tier from which totals are read. With `isOverview`, each row also gets a small curve
+   * of its own.
    */
   read({ window, curve, rows, isOverview, notes }: HistoryQuery): HistoryResult {
     const { since, droppedUntil, gaps } = this.#state

@@ -40,7 +40,10 @@ export interface Entry extends Series {
   readonly sums: Sums
 }
 
-/** A site's busiest paths, client addresses and refusing rules in the second `at`. */
+/**
+ * A site's rankings in the second `at`: its busiest paths and client addresses, and the rules that refused the most
+ * requests.
+ */
 export interface RankingsEntry {
   readonly at: number
   readonly site: string
@@ -76,8 +79,8 @@ export interface Selection {
   /** Whether each row also gets a small curve of its own, as in the overview of `top`. */
   readonly isOverview: boolean
   /**
-   * The sites whose notes are added up: their busiest paths, client addresses and refusing rules.
-   * Null requests no notes.
+   * The sites whose *notes* are added up. Notes are the rankings of a site: its busiest paths and client addresses, and
+   * the rules that refused the most requests. Null requests no notes.
    */
   readonly notes: Selector | null
 }

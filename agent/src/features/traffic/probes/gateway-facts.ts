@@ -53,8 +53,7 @@ interface Traffic {
 
 const SITE_KIND = 'site'
 /**
- * The page `/` is busy if it had this many successes in each of the last three steps, which are
- * periods of 10 s.
+ * The page `/` is busy if it had at least 10 successful requests in each of the last three periods of 10 s.
  */
 const BUSY = { successes: 10, stepSeconds: 10, steps: [1, 2, 3] } as const
 
@@ -82,8 +81,8 @@ export function gatewayFacts(
     sites: () => current().sites,
     hasLoadedSites() {
       const report = gateway.report()
-      // `isExpected` is false if this host has no running nginx for the rules. `reloadedIndex` is
-      // the log index up to which nginx has loaded the sites.
+      // `isExpected` is false if this host has no running nginx that should apply the rules. `reloadedIndex` is the
+      // Raft log index up to which nginx has loaded the sites.
       return report.isExpected && (reloadedIndex(report) ?? -1) >= current().index
     },
     siteProblems() {

@@ -44,7 +44,7 @@ export class LocalNginxProber {
     return this.siteOf(target) === undefined
   }
 
-  /** Whether a site has the target's host name, with the target's scheme and port. */
+  /** Whether some site still serves the target's host name with the same scheme and port. */
   isServed(target: Target): boolean {
     const id = this.siteOf(target) ?? ''
     const site = this.facts.sites().get(id)

@@ -12,7 +12,7 @@ export const PROBE_TIMEOUT_MS = 3_000
 const BODY_MS = 500
 const BODY_BYTES_MAX = 2 ** 20
 
-/** The text with which callers report a page that has `isBrokenOff`. */
+/** The error text for a response whose body ended early (`Page.isBrokenOff`). */
 export const BROKEN_OFF = 'the response breaks off'
 
 /** Where to connect, regardless of the host that the URL names, and which User-Agent to send. */

@@ -24,9 +24,9 @@ export interface Target {
   readonly isTls: boolean
   readonly port: number
   /**
-   * A URL such as `https://shop.example`. The URL has a port only for an extra port of the site.
-   * Gateways may differ in their standard HTTP and HTTPS ports, so this makes the URL the same on
-   * all gateways.
+   * A URL such as `https://shop.example`. It includes the port only if that is one of the site's extra ports. The
+   * standard HTTP and HTTPS ports are left out because they may differ between gateways, and the URL must be the same
+   * on all gateways.
    */
   readonly url: string
 }

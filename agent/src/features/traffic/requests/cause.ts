@@ -31,7 +31,8 @@ const RULE_CAUSES = new Map([
   ['maintenance', 'maintenance'],
   ['redirect', 'redirected'],
   ['auth', 'not signed in at the access service'],
-  // This is no real kind. nginx logs it if it had to refuse a request because it had no rules yet.
+  // No rule has the kind `unknown`. nginx logs this word if it had to refuse a request because it had not received any
+  // rules yet.
   ['unknown', 'nginx has not got its rules yet'],
 ])
 
@@ -63,8 +64,8 @@ const NGINX_CAUSES = new Map([
 ])
 
 /**
- * Returns the cause of a request. `outcome` is the class of its result, such as `notFound`.
- * `line.limitedBy` names the limit of nginx's own that has refused the request, if any.
+ * Returns why a request failed, or an empty text. `outcome` is the class of the request's result, such as `notFound`.
+ * If one of nginx's built-in limits, such as `limit_req`, has refused the request, `line.limitedBy` names that limit.
  */
 export function causeOf(line: ParsedLine, outcome: Outcome, facts: BackendFacts): string {
   const { status, attempts, rule } = line
@@ -110,7 +111,10 @@ function ruleCause(kind: string, id: string): string {
   return id.startsWith('site:') ? `${words} (set in the site)` : `${words} (rule ${kind} ${id})`
 }
 
-/** Returns what went wrong on the way to a status below 400, or an empty text. */
+/**
+ * Describes a problem that occurred although the status is below 400: the visitor left early, or an earlier attempt
+ * failed. Returns an empty text if there was none.
+ */
 function successNote(
   { status, attempts, hasVisitorLeft }: ParsedLine,
   facts: BackendFacts,

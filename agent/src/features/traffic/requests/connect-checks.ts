@@ -63,9 +63,8 @@ export class ConnectChecks {
     const now = this.#clock.wallMs()
     if (now - 1000 * second > VALID_MS) return
 
-    // `side` is the pool that got the requests, and `servers` has the counts of its backends.
-    // `failed` counts a backend's attempts without a response. Only backends that the stored pool
-    // lists are tested.
+    // `side` is the pool to which nginx sent the requests, and `servers` has the counts of its backends. `failed`
+    // counts a backend's attempts without a response. Only backends that the stored pool lists are tested.
     const failed = pools.flatMap(({ side, servers }) =>
       (catalog.pools.get(side)?.servers ?? []).flatMap(({ address }) =>
         address !== null && servers.get(address)?.failed ? address : [],

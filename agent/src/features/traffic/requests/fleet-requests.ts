@@ -2,10 +2,10 @@
  * Collects the recent requests of one site from all gateways, for `site logs` and the site's web
  * page.
  *
- * Each gateway builds its *part* of the response in `ownPart`: it takes its latest log lines
- * (recent.ts), parses them (parse.ts), and explains the failures (cause.ts). The agent that was
- * asked merges the parts. The parts of the edges arrive already merged, by their parents in the
- * tree.
+ * Each gateway builds its *part* of the response in `ownPart`: it takes its latest log lines (recent.ts), parses them
+ * (parse.ts), and explains the failures (cause.ts). The agent that was asked merges the parts. Edges, which are
+ * gateways outside the Raft cluster, are connected to the members in a tree. Each parent in that tree merges the parts
+ * of its children before it passes them on.
  *
  * Gateways keep no state for `site logs --follow`. The command repeatedly asks for the requests of
  * the last few seconds, and skips the ids that it has seen.

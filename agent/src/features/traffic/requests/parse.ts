@@ -79,8 +79,8 @@ export function parseLine(line: string): ParsedLine {
     duration: Number(duration) || 0,
     bytes: Number(bytes) || 0,
     rule: kind === '' ? null : { kind, id },
-    // If no rule has responded, the field `id` may hold pool names, of which the last is the chosen
-    // pool.
+    // If no rule has responded, the log's field for the rule id may hold two pool names instead: the site's pool, and
+    // the pool to which nginx sent the request. The second name is used.
     pool: pool || (id.split(' ').at(-1) ?? ''),
     attempts,
     ranOutOfBackends: attempts.length < tried.length,
