@@ -109,8 +109,8 @@ export const certificateList = z
   .meta({ id: 'CertificateList' })
 
 /**
- * The response to a change. It names the changed certificate. After `--from-key KEY` it names KEY:
- * a key of the store whose value lists host names.
+ * The response to a change. `name` is the name of the changed certificate. For `--from-key KEY`,
+ * `name` is KEY: the key in the key-value store whose value lists the host names.
  */
 export const storedName = z.strictObject({ name: z.string() })
 

@@ -14,7 +14,7 @@
  * cluster job `certificates`. That member runs the due orders concurrently (`order.ts`), revokes
  * certificates (`revoker.ts`), and manages the ACME accounts (`accounts.ts`). Private keys are
  * stored encrypted. The key that encrypts them is in a local file on each member, the "key file".
- * Edges lack that key: see `edges/sharer.ts`.
+ * Edges (gateways that are not Raft members) do not have that key: see `edges/sharer.ts`.
  *
  * What must never happen: a private key enters the log, a log line or a response without encryption
  * (`platform/key-file.ts`); a crash causes a second certificate; a failed renewal takes the old

@@ -225,7 +225,8 @@ async function issue(context: Context, names: string[], options: IssueOptions): 
   const request = await buildIssueRequest(names, rest)
   if (isTrial) return runTrialCommand(context, request, { wait, within })
 
-  // The list before the change is undefined if it cannot be read. Only a preview fails without it.
+  // `before` is undefined if the list of certificates cannot be read. That is an error only with
+  // `--preview`.
   const before = await stateBefore(context, fetchList)
   if (context.preview && before) return previewIssue(context, before, request)
 

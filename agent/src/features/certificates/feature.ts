@@ -53,14 +53,16 @@ export const CERTIFICATES: Feature<CertificateService, Needs> = {
         // `cert add --from-key` reads host names from a key of the store. That key is "open" if a
         // request without a token may write it.
         isOpen(key) {
-          // These are the rights of a request without a token. A string is a refusal.
+          // `rightsOf(null)` returns the rights of a request without a token, or a string if such
+          // requests are refused.
           const rights = tokens.rightsOf(null)
           return (
             typeof rights !== 'string' &&
             (rights.unrestricted || rights.rules.mayWrite(Buffer.from(key)))
           )
         },
-        // `cert add --from-key` accepts open keys until this legacy permission is closed.
+        // `cert add --from-key` accepts open keys until an operator turns off the insecure legacy
+        // permission `followed-keys`.
         followsOpenKeys: () => !isClosed(agent.ledger, 'followed-keys'),
       },
     )

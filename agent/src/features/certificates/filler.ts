@@ -33,7 +33,7 @@ export type NginxRows = ReadonlyMap<string, string | null>
 const TIMEOUT_MS = 2_000
 /**
  * The number of rows per request. nginx writes a large request body to a temporary file, and these
- * bodies hold private keys. So a request stays far below that size.
+ * bodies hold private keys. So each request is kept small enough for nginx to hold it in memory.
  */
 const ROWS_PER_BATCH = 100
 /** nginx responds with this status if its zone lacks the last full copy, as after a restart. */
@@ -129,7 +129,7 @@ function requestsFor(
 /**
  * Builds all rows of the zone from the stored certificates.
  * @param decryptionKey decrypts the private keys; null if this host lacks it
- * @param isComplete whether `state` is known to be recent, so that nginx may stop using the
+ * @param isComplete whether `state` is known to be up to date, so that nginx may stop using the
  * certificates in the compiler's files
  */
 export function nginxRows(

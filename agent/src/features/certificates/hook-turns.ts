@@ -1,7 +1,9 @@
 /**
- * Queues the calls of the DNS hook for `validation.ts`. Hooks edit shared DNS zones, so they should
- * run one at a time. But a hook that hangs must not block the others. So each call runs alone only
- * for a limited time, its "turn", and then the next call starts beside it.
+ * Queues the calls of the DNS hook, the operator's program that adds and deletes the TXT records of
+ * DNS-01 challenges. `validation.ts` uses the queue. The calls edit shared DNS zones, so they
+ * should run one at a time. But a call that hangs must not block the others. So each call runs
+ * alone only for a limited time, its "turn". After that, the next call starts even if the previous
+ * one is still running.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { oneAtATime } from '../../os/one-at-a-time.ts'
@@ -18,8 +20,8 @@ type Call = () => Promise<void>
 
 /**
  * Returns a function that runs a hook call through the queue. A call starts when the previous call
- * has ended or used up its turn. Each used-up turn halves the length of the following turns, until
- * the queue is empty.
+ * has ended or used up its turn. Whenever a call uses up its turn, the following turns are half as
+ * long. The length is reset once the queue is empty.
  */
 export function createHookQueue(
   pause = (ms: number): Promise<void> => sleep(ms, undefined, { ref: false }),

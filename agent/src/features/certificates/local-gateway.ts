@@ -117,8 +117,8 @@ export class LocalGateway {
   }
 
   /**
-   * Whether updates fail, and the compiler has not been offered any certificates since this agent
-   * started.
+   * True if the last update has failed, and no update since the agent's start has got as far as
+   * offering the certificates to the compiler.
    */
   get isStuck(): boolean {
     return this.#problem !== null && this.source.digest() === null

@@ -47,8 +47,8 @@ export interface KeyTrust {
    */
   isOpen(key: string): boolean
   /**
-   * Whether a key that anybody may write is accepted as a name list. It is false once the legacy
-   * permission `followed-keys` is closed.
+   * Whether a key that anybody may write is accepted as a name list. It is false once an operator
+   * has turned off the insecure legacy permission `followed-keys`.
    */
   followsOpenKeys(): boolean
 }
@@ -126,8 +126,8 @@ export class NameLists {
   }
 
   /**
-   * Whether a certificate's list no longer has its name. It returns false while the list has an
-   * invalid line, because that line may be the one with the name.
+   * Whether the certificate's name has been removed from the list that requested the certificate.
+   * The result is false while the list has an invalid line, because the name may be on that line.
    */
   #isDropped({ name, wanted }: Certificate, { lists }: State): boolean {
     if (!wanted?.list) return false

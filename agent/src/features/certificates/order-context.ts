@@ -135,8 +135,8 @@ export async function poll<Body>(
 }
 
 /**
- * Turns a refusal by the CA into `OrderFailed`, which gives the order up. A refusal that may be due
- * to lagging replicas inside the CA is returned unchanged, so that the order is retried.
+ * Turns a refusal by the CA into `OrderFailed`, so that the order is abandoned. A refusal that may
+ * be due to lagging replicas inside the CA is returned unchanged, so that the order is retried.
  */
 export function toOrderFailedUnlessLag(error: unknown): unknown {
   return error instanceof AcmeProblem && error.mayBeLag ? error : new OrderFailed(messageOf(error))

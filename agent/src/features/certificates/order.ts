@@ -5,8 +5,8 @@
  *
  *     store: private key ─► new order ─► store: URL ─► store: challenges ─► validation ─► finalize ─► download
  *
- * `context.wanted` has the names and settings to order. `OrderFailed` gives the order up. After any
- * other error the order stays stored, and the next attempt resumes it.
+ * `context.wanted` has the names and settings to order. If a step throws `OrderFailed`, the order
+ * is abandoned. After any other error the order stays stored, and the next attempt resumes it.
  */
 import { messageOf } from '../../lib/error-message.ts'
 import { type AcmeClient, locationOf, newPrivateKey, signingRequest } from './acme.ts'
@@ -165,7 +165,7 @@ async function sendSigningRequest(
     if (error instanceof AcmeProblem && error.type === 'orderNotReady') return false
     const { status } = (await acme.post<RemoteOrder>(url)).data
     if (status === 'processing' || status === 'valid') return true
-    // The refusal gives the order up, unless it may be due to a lagging replica inside the CA.
+    // The order is abandoned, unless the refusal may be due to a lagging replica inside the CA.
     throw toOrderFailedUnlessLag(error)
   }
 }

@@ -165,9 +165,10 @@ async function recordFailure(
   const now = Date.now()
   const problem = error instanceof AcmeProblem ? error : null
   const requestedWaitMs = problem?.retryAfterMs ?? (problem?.isRateLimit ? RATE_LIMIT_WAIT_MS : 0)
-  // Until `limitedUntil`, not even an operator can retry the order. So the field is set only if the
-  // CA has sent `Retry-After`. Let's Encrypt omits that header for a paused account, which the
-  // operator can unpause at any time.
+  // Before the time `limitedUntil`, not even an operator can retry the order. So the field is set
+  // only if the CA has sent `Retry-After`. Let's Encrypt omits that header if it has paused the
+  // account. The operator can unpause the account at any time, and must then be able to retry at
+  // once.
   const limitedUntil =
     problem?.isRateLimit && problem.retryAfterMs !== null ? now + requestedWaitMs : 0
   const count = (certificate.failure?.count ?? 0) + 1
@@ -261,7 +262,7 @@ export async function updateRenewalWindow(
   }))
 }
 
-/** Has the CA move the account to the new account key. `openAccount` does the work. */
+/** Asks the CA to switch the account to the new account key. `openAccount` does the work. */
 export async function rollOverAccountKey(
   orderer: OrdererContext,
   directory: string,

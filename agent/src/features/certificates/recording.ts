@@ -20,8 +20,8 @@ import {
 type Node = Pick<RecordNode, 'query' | 'propose'>
 
 /**
- * The history's author (which the history calls `origin`) for the changes that no operator has
- * made: orders, renewals and the certificates that sites request.
+ * The author that the history shows for changes that no operator has made: orders, renewals and the
+ * certificates that sites request. The history stores the author in the field `origin`.
  */
 export const CLUSTER_AS_AUTHOR = { origin: BY_THE_CLUSTER, automatic: true } as const
 

@@ -2,12 +2,14 @@
  * Builds the store operations that replace the ACME account key (`raft-nginx rotate`) or revoke a
  * certificate (`cert revoke`). The operations only record what is wanted. The member that orders
  * certificates then talks to the CAs (`accounts.ts`, `revoker.ts`), and resumes that work after a
- * crash. Both operations need feature level 4.
+ * crash. Both actions need feature level 4, which means that every member runs release 1.2.0 or
+ * later.
  *
  * The stored state has three kinds of record about CAs. `secrets` is a single record, with the
- * account key that is used at every CA. `authorities` and `accounts` have one record for each CA,
- * by the URL of its ACME directory: the operator's settings, and the state of the account. In them,
- * `ca` holds the root certificates that verify the CA's HTTPS server.
+ * account key that is used at every CA. `authorities` holds the operator's settings for each CA,
+ * and `accounts` holds the state of the account at each CA. Both are keyed by the URL of the CA's
+ * ACME directory. In both, the field `ca` holds the root certificates that verify the CA's HTTPS
+ * server.
  */
 import { createHash } from 'node:crypto'
 import type { Operation } from '../../machine/kv/transaction.ts'

@@ -204,8 +204,9 @@ export const importPair: Action<{ pem: string; isStrict?: boolean }, ImportedNam
   const name = nameForImport(before, names)
   const old = before.certificates.get(name)?.issued
 
-  // A missing intermediate is taken from the stored chains. The chains that visitors get now are
-  // needed to check that no visitor loses an intermediate.
+  // If the import lacks an intermediate certificate, it is taken from the `stored` chains.
+  // `replaced` has the chains that visitors get now. They are used to detect an import that would
+  // replace a complete chain with an incomplete one.
   const chosen = bestCertificateByHost(issuedCertificates(before), Date.now())
   const replaced = [old, ...names.map(host => certificateForHost(chosen, host))].flatMap(
     issued => issued?.chain ?? [],

@@ -68,7 +68,7 @@ export function checkOrder(caller: Caller, state: State, request: IssueRequest):
     '--eab-kid': binding !== undefined,
   }
   const [usedOption] = Object.entries(adminOnly).find(([, isUsed]) => isUsed) ?? []
-  // `scopes.lacking` words the refusal for a token that lacks a right.
+  // `scopes.lacking` builds the error message for a token that lacks a right.
   if (usedOption !== undefined)
     throw new Forbidden(scopes.lacking(`the role admin for ${usedOption}`))
 }

@@ -5,8 +5,9 @@
  *
  * A route's `permission` says which API token it needs. `open` needs none. `viewer` allows the
  * roles monitor and admin, and tokens with scopes. `scoped` allows admins, and tokens whose scopes
- * cover the change. With `keys`, the token's rights for keys decide. `forPage` marks the routes
- * that the web page calls, and `forPeers` those that agents call without a token.
+ * cover the change. `keys` allows tokens that have access to the affected keys of the key-value
+ * store. `forPage` marks the routes that the web page calls, and `forPeers` those that agents call
+ * without a token.
  */
 
 import { X509Certificate } from 'node:crypto'
@@ -73,7 +74,10 @@ export interface CertificateService {
   readonly configPrefix: string | null
 }
 
-/** How long a read waits to catch up with the leader, before it shows what this node knows. */
+/**
+ * How long a read waits for this node to catch up with the leader. After that, the read returns
+ * this node's own state, which may be stale.
+ */
 const BARRIER_MS = 1_000
 const NO_ROOT_TEXT =
   'the cluster has no internal CA yet: it creates one for the first site with an internal name, or with --tls internal'
@@ -102,7 +106,8 @@ const UNKNOWN_NAME_EXAMPLE = {
 }
 
 export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
-  // Without a leader this route shows what this node knows, unless `?consistent` is given.
+  // If there is no leader, this route returns this node's own, possibly stale state. With
+  // `?consistent` it fails instead.
   route(`GET ${CERTIFICATES_PATH}`, {
     ...ADMIN,
     name: 'certificates',

@@ -17,7 +17,10 @@ const HOUR_MS = 3_600_000
  */
 const MESSAGE_CHARS = 1_500
 
-/** Returns a new record. `round` is a random id: a running order is abandoned when it changes. */
+/**
+ * Returns a new record. Its `round` is a random id. Changing that id later aborts the running
+ * order, if there is one.
+ */
 export function emptyCertificate(name: string): Certificate {
   const nothing = { wanted: null, issued: null, order: null, advice: null, failure: null }
   return { name, round: randomUUID(), orderAt: 0, ...nothing }
@@ -81,9 +84,9 @@ export function nextOrderAt(certificate: Certificate, { accounts }: State): numb
 }
 
 /**
- * Returns the time of renewal: after two thirds of the lifetime, but not before a third of the time
- * from the certificate's storing (`storedAt`) to its expiry has passed. The second limit matters if
- * the CA has backdated the certificate.
+ * Returns the time of renewal: after two thirds of the lifetime, as after 60 of 90 days. If the CA
+ * has backdated the certificate, that time may come very soon. So the renewal also waits for at
+ * least a third of the validity that was left when the certificate was stored (`storedAt`).
  */
 export function renewalTime({ notBefore, notAfter, storedAt }: IssuedCertificate): number {
   const usual = notBefore + ((notAfter - notBefore) * 2) / 3

@@ -48,8 +48,8 @@ export function servedCertificates({
     return { served, ...problemAndReload(generation, displaced.size > 0) }
   }
 
-  // Without shared memory, the companion's files count if no `server` block uses the compiler's
-  // files.
+  // If nginx has no shared memory, and no `server` block uses the compiler's files, then nginx
+  // serves the certificates in the companion's files.
   if (companion !== null && !generation?.isUsed) return { served: companion, problem: null }
 
   // If no compiler is reporting, it is unknown what nginx serves.

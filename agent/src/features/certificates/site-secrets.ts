@@ -114,7 +114,8 @@ export class SiteSecrets {
   }
 
   /**
-   * Marks the key of every certificate as possibly leaked, and has the certificate ordered again.
+   * Marks the key of every certificate as possibly leaked, and schedules a new order for the
+   * certificate.
    * @param rotationId is stored in the field `round` of each certificate, so that a repeated call
    * skips the certificates that are already marked
    */

@@ -179,7 +179,7 @@ export interface Order {
   readonly account?: string
   /** The time when the CA forgets the order. */
   readonly expires?: number
-  /** The time since which the CA has refused to show the order, or a part of it. */
+  /** The time when the CA began to refuse requests for this order, or for a part of it. */
   readonly refusedSince?: number
 }
 

@@ -25,8 +25,9 @@ import {
 } from './store.ts'
 
 /**
- * At most this many running tasks may be younger than `START_WINDOW_MS`, because each task requests a
- * nonce, and Let's Encrypt accepts a burst of only 10 such requests from one IP address.
+ * Limits how fast tasks start: no task starts while this many running tasks have started within the
+ * last `START_WINDOW_MS`. Each task requests a nonce, and Let's Encrypt accepts a burst of only 10
+ * such requests from one IP address.
  */
 const STARTS_MAX = 8
 const START_WINDOW_MS = 1_000

@@ -1,11 +1,12 @@
 /**
- * Proves to an ACME CA that the cluster controls the names of an order (RFC 8555, 7.5), and words
- * the failures for the operator. `order.ts` calls it. For HTTP-01 the responses are stored, and
- * every gateway serves them. For DNS-01 the operator's DNS hook publishes them as TXT records.
+ * Proves to an ACME CA that the cluster controls the names of an order (RFC 8555, 7.5), and builds
+ * the error messages for failed validations. `order.ts` calls it. For HTTP-01 the responses are
+ * stored, and every gateway serves them. For DNS-01 the operator's DNS hook publishes them as TXT
+ * records.
  *
  * For each name, `offer` is the CA's challenge, and `answer` is the cluster's response to it. The
- * stored order keeps those responses as its `challenges`, of the type `Challenge`. `OrderFailed`
- * gives the order up. After any other error, the next attempt resumes the order.
+ * stored order keeps those responses as its `challenges`, of the type `Challenge`. If `OrderFailed`
+ * is thrown, the order is abandoned. After any other error, the next attempt resumes the order.
  */
 import { createHash } from 'node:crypto'
 import { messageOf } from '../../lib/error-message.ts'
@@ -76,8 +77,9 @@ export async function validate(context: OrderContext, order: PlacedOrder): Promi
 }
 
 /**
- * Has the CA validate each name. The order of a site goes on after a name has failed, to find all
- * failing names. The site's next order can then leave those names out.
+ * Asks the CA to validate each name. If a site has requested the certificate, validation continues
+ * after a name has failed, to find all failing names. The site's next order can then leave those
+ * names out.
  */
 async function validateNames(
   context: OrderContext,
@@ -112,7 +114,7 @@ async function requestValidation(
     // Another member may have sent this request just before it crashed, and some CAs refuse the
     // repetition. So the refusal counts only if the challenge is still pending.
     const known = await acme.post<RemoteChallenge>(url)
-    // The refusal gives the order up, unless it may be due to a lagging replica inside the CA.
+    // The order is abandoned, unless the refusal may be due to a lagging replica inside the CA.
     if (known.data.status === 'pending') throw toOrderFailedUnlessLag(error)
     return known
   })
@@ -153,7 +155,7 @@ function checkChallenge(
   }
 }
 
-/** Has the DNS hook delete the TXT records. A failure is only logged. */
+/** Runs the DNS hook to delete the TXT records. A failure is only logged. */
 async function cleanUp(context: OrderContext, challenges: readonly Challenge[]): Promise<void> {
   for (const challenge of challenges) {
     await runHook({ ...context, signal: context.lockLost }, 'cleanup', challenge).catch(error =>

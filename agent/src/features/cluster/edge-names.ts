@@ -1,7 +1,7 @@
 /**
- * Keeps a new member from taking the name of an edge, for the routes that add members. Names must
- * be unique among members and edges, because labels and `raft-nginx remove` identify a host by its
- * name alone.
+ * Checks that a new Raft member does not have the name of an edge (a gateway that is not a member).
+ * The routes that add members call this check. Names must be unique among members and edges,
+ * because labels and `raft-nginx remove` identify a host by its name alone.
  */
 
 import type { Roster } from '../../edges/roster/roster.ts'

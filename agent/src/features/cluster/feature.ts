@@ -1,7 +1,8 @@
 /**
  * The feature that serves the routes for membership and leadership, and the status, health and
  * metrics of this node. It also records changes of the members in the history. It needs the roster
- * of edges (`EdgeLookup`), so that no new member gets the name of an edge.
+ * (`EdgeLookup`), the list of the gateways that are not Raft members ("edges"), so that no new
+ * member gets the name of an edge.
  */
 import type { Feature } from '../feature.ts'
 import type { EdgeLookup } from './edge-names.ts'

@@ -1,9 +1,9 @@
 /**
  * Records each change of the cluster's members in the history (`raft-nginx log`). A membership
  * change is a Raft configuration entry and cannot carry a history record. So the leader regularly
- * compares the members with those that were recorded last, and records each difference. The
- * change's origin (its author and message) comes from a note that the proposer has stored
- * (changes/history/members.ts).
+ * compares the members with those that were recorded last, and records each difference. The node
+ * that proposes a change stores the author and message (the "origin") in a separate record, called
+ * a "note" (see changes/history/members.ts). The leader copies them from there into the history.
  */
 
 import {

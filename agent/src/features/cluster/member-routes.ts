@@ -283,7 +283,11 @@ function additionOf({ id, addr, voter }: NewMember): Addition {
   return { kind: 'add', id: asNodeId(id), raftBind: addr, edge: !voter }
 }
 
-/** Returns what self-join.ts needs to know: the ledger, its legacy permissions, and the time. */
+/**
+ * Returns the inputs of self-join.ts: the ledger, the time, and whether the insecure legacy
+ * permissions `rejoin` and `voters-return` are enabled. These permissions let a removed node add
+ * itself again.
+ */
 function joinStateOf({ ledger }: Api): SelfJoinState {
   const isOpen = !isClosed(ledger, 'rejoin')
   const votersReturn = !isClosed(ledger, 'voters-return')
@@ -369,7 +373,8 @@ async function changeMembers(
 ): Promise<MemberList | Reply> {
   const { node, plugin } = request.api
 
-  // With a plugin as the state machine there is no history, and so no author to note.
+  // Store the change's author for the history. With a plugin as the state machine, there is no
+  // history.
   if (plugin === null) noteMemberChange(node, membershipChange, originOf(request))
   const outcome = await node.changeMembership(membershipChange)
   const status = node.status()
@@ -446,8 +451,8 @@ function checkMemberId({ target }: Exchange): Refusal | null {
 
 /**
  * Refuses a removal with `?incarnation=` while the member is connected. A node sends that request
- * to remove itself before it starts. If the member is connected, the sender must be another host
- * with a copy of the member's data directory.
+ * to remove itself, before it has connected to its Raft peers. If the member is connected, the
+ * sender must be another host with a copy of the member's data directory.
  */
 function checkNotRunning(request: Request): Refusal | null {
   if (!request.target.query.has('incarnation')) return null

@@ -49,9 +49,9 @@ export const MEMBER_STATUS_ROUTE: RouteOf<unknown> = route('GET /v1/cluster/stat
       return { ...status, ...redactedFields, ...(rules && { rules: visibleReport(rules, caller) }) }
     }
 
-    // A member does not pass the caller's token on, since it might travel in plain HTTP. An edge
-    // has no rights of its own, so it must pass the token on. That is safe, because an edge's
-    // connection is encrypted.
+    // A member does not pass the caller's token on, since it might travel in plain HTTP. An edge (a
+    // gateway that is not a Raft member) has no rights of its own, so it must pass the token on.
+    // That is safe, because an edge's connection is encrypted.
     const token = api.node.status().edge ? head.token : null
     const request = { path: '/status', timeoutMs: STATUS_MS, token, parse }
     return askAgent(api.peers.send, member, request).catch(({ message }: MemberFailed) =>

@@ -4,14 +4,16 @@
  * These nodes may join:
  *
  * - A node that has removed itself to repair its log, for one hour.
- * - While the legacy permission `rejoin` is open: a node that was not connected when it was
- *   removed, as after the loss of its disk, and a certificate that the cluster has never seen.
+ * - While the legacy permission `rejoin` is open: a node that was not connected when it was removed
+ *   (for example, because it had lost its disk), and a node whose certificate the cluster has never
+ *   seen.
  * - While `voters-return` is open too: a voter that was connected when it was removed.
  *
- * A legacy permission allows something that older releases allowed, until an operator closes it.
- * The ledger records the right of a removed node to come back as a `Return`. A node that was a read
- * replica, or whose certificate says so, cannot join as a voter. All other nodes must be added by
- * an operator or with a join token.
+ * A legacy permission allows something that older releases allowed, and is "open" (enabled) until
+ * an operator closes it. If a removed node may come back, the ledger (the cluster's records about
+ * hosts) has a `Return` record for that node. A node that was a read replica, or whose certificate
+ * says so, cannot join as a voter. All other nodes must be added by an operator or with a join
+ * token.
  */
 import type { NodeStatus } from '../../node/node-api.ts'
 import { type HostRole, hostRoleOf } from '../../peers/credentials.ts'
@@ -73,7 +75,7 @@ export function selfJoinProblem(
 
 /**
  * Returns the ledger edits to commit with a member's removal, which record whether it may return.
- * @param isRepair whether the member itself asks, to repair its log
+ * @param isRepair whether the member has requested its own removal, in order to repair its log
  */
 export function returnRightEdits(
   { id: ownId, members, links }: Pick<NodeStatus, 'id' | 'members' | 'links'>,

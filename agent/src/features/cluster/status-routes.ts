@@ -3,8 +3,9 @@
  * Operators, load balancers and nginx itself call them. Features add their own fields to `/status`
  * and their own checks to `/readyz`.
  *
- * A node is quarantined if its data differs from that of the majority. `status.edge` is set only on
- * an edge, whereas a member's role `edge` means a read replica.
+ * A node is quarantined if its data differs from that of the majority. The word "edge" has two
+ * meanings here. `status.edge` is set only on a gateway that is not a Raft member. A member with
+ * the role `edge` is a read replica.
  */
 
 import { z } from 'zod'
@@ -169,7 +170,7 @@ function fullStatus(api: Api, status: NodeStatus, exchange: Exchange): object {
 function briefStatus(status: NodeStatus, forwardsWrites: boolean): object {
   const leader = status.members.find(member => member.id === status.leader)
   // The clients of an edge may be unable to reach the leader's gateway. So its URL is left out, and
-  // nginx forwards their writes, even in the write mode `redirect`.
+  // nginx proxies their writes to the leader, even if it is configured to redirect writes.
   const gateway = status.edge ? null : leader?.gateway
   return {
     me: { id: status.id },

@@ -37,7 +37,10 @@ export interface Needs {
   readonly certificateProblems: () => readonly SiteProblem[]
 }
 
-/** Replaces a text that may quote nginx's configuration, in a response that goes through nginx. */
+/**
+ * In a response that goes through nginx, this text replaces every message that may quote nginx's
+ * configuration.
+ */
 const REDACTED_TEXT = "shown on the agent's own port only"
 
 export const COMPILER: Feature<{ readonly gateways: Gateways }, Needs> = {

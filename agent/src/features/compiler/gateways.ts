@@ -3,9 +3,9 @@
  * in routes.ts use this class, and so do the features that wait for a change, such as sites.
  *
  * A gateway whose nginx has shared memory applies most changes at once. A gateway "without memory"
- * needs a reload for every change. Each command that changes rules must find the gateways without
- * memory, and should not wait for the other gateways. `Gateways` therefore remembers which members
- * have shared memory.
+ * needs a reload for every change. A command that changes rules must know which gateways need such
+ * a reload, but should not be slowed down by asking all the others. `Gateways` therefore remembers
+ * which members have shared memory.
  *
  * `gather` sends a request to other gateways, members and edges alike. It returns an `Outcome` for
  * each gateway: either the response (`value`), or the reason why there was none (`silence`). If the
@@ -277,8 +277,8 @@ export class Gateways {
   }
 
   /**
-   * Returns one element for each combination of groups among these edges, which have all sent the
-   * same report.
+   * Splits edges that have all sent the same report by their gateway groups. Edges that belong to
+   * the same groups share one element of the result.
    */
   #splitByGroups(names: readonly string[], result: ReportOrFailure): EdgeReport[] {
     const byGroups = new Map<string, ReportOrFailure & { nodes: string[] }>()
@@ -303,14 +303,15 @@ export class Gateways {
   ): Promise<ReportOrFailure | null> {
     const known = this.#memoryByMember.get(id)
     if (linkError !== null) {
-      // The member is down, and may come back without shared memory. So a record that it has shared
-      // memory is dropped.
+      // The member is down, and may restart without shared memory. So if the cache says that the
+      // member has shared memory, that entry is deleted.
       if (!known?.needsReload) this.#memoryByMember.delete(id)
       return known?.needsReload ? resultOf(silent('agent-down', linkError)) : null
     }
 
-    // The member had shared memory at the last check. An old check is repeated in the background.
-    // Its time is renewed first, so that the next command starts no second check.
+    // The member had shared memory at the last check. If that check is older than `RECHECK_MS`, the
+    // member is asked again in the background. The cached time is updated first, so that the next
+    // command does not start a second check.
     if (known?.needsReload === false) {
       if (this.#options.clock.now() - known.at < RECHECK_MS) return null
       this.#rememberMemory(id, false)

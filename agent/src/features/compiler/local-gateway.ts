@@ -25,7 +25,8 @@ export function localGateway(
 ): LocalGateway {
   const reporter = new Reporter()
   // `gateway` is the address of this node's nginx, if the settings give one. `config.edge.socket`
-  // is the fill socket of nginx's shared memory, and is unrelated to edges.
+  // is the socket through which the agent writes into nginx's shared memory. Despite its name, it
+  // is unrelated to edge nodes.
   const gateway = config.nodes.find(({ id }) => id === config.nodeId)?.gateway ?? null
 
   // A node counts as a gateway if any of its settings refers to an nginx.
@@ -56,7 +57,7 @@ export function localGateway(
       }
 
       // `fitted` is set only while nginx's shared memory is full. It is the log index of the last
-      // change that has still fitted.
+      // change that still fitted into that memory.
       return memory.fitted === undefined ? report : { ...report, fitted: memory.fitted }
     },
     probeSockets: () => service.probeSockets() ?? null,

@@ -1,6 +1,7 @@
 /**
  * Builds this gateway's report about its rules, for `/status` and the commands that wait for a
- * change. The report sums up the compiler and nginx's shared memory in one word:
+ * change. Rules reach nginx through its shared memory, and through configuration files that a
+ * separate process, the compiler, writes. The report's `state` sums up both in one word:
  *
  *     none       there are no rules
  *     stored     there are rules, but this host is not expected to apply them
@@ -82,9 +83,9 @@ export class Reporter {
   }
 
   /**
-   * Adds a condition if a problem has blocked new certificates for too long. In a cluster without
-   * rules, problems of the compiler count as harmless. But such a cluster may still have
-   * certificates, so blocked certificates need a condition of their own.
+   * Adds a condition if a problem has blocked new certificates for too long. A cluster without
+   * rules treats the compiler's problems as harmless. But the same problems can keep new
+   * certificates from reaching nginx, so that case gets a condition of its own.
    */
   #withBlockedCertificates(
     conditions: readonly Condition[],
@@ -101,8 +102,8 @@ export class Reporter {
   }
 
   /**
-   * Fills in the compiler's last report while the compiler is stopped. That report is still true,
-   * because nginx keeps running the same files.
+   * While the compiler is stopped, adds the values from its last report to `state`. Those values
+   * are still true, because nginx keeps running the same files.
    */
   #withLastSeen(state: GatewayState): GatewayState {
     if (state.compiler === 'running') {
@@ -150,8 +151,9 @@ function conditionsFrom(facts: ReportInputs, state: RulesState): readonly Condit
 
 /**
  * Returns true if the host is not expected to apply rules, and so is never behind. There are two
- * such cases. Either the host has no nginx, or it has none of these: shared memory, automatic
- * reloads, a site that uses the rules. Version 1.1 allowed rules on such hosts.
+ * such cases. In the first, the host has no nginx. In the second, its nginx has no shared memory,
+ * is not reloaded automatically, and has no site that uses the rules. Version 1.1 allowed rules on
+ * such hosts.
  */
 function isOnlyStored({ state, hasNginx, hasSites }: ReportInputs): boolean {
   return !hasNginx || (!state.hasMemory && state.reload === 'manual' && hasSites !== true)

@@ -1,8 +1,8 @@
 /**
  * Defines how an agent asks all gateways for their report on rules and sites. Such a definition is
- * a "topic" of platform/gather. Members are asked by `GET /status`. Edges are asked through their
- * parents, and each parent merges the equal responses of its children. gateways.ts registers and
- * uses this topic.
+ * a "topic" of platform/gather. Members are asked by `GET /status`. Edges (gateways that are not
+ * Raft members) form a tree, and are asked through their parents in that tree; each parent merges
+ * the equal responses of its children. gateways.ts registers and uses this topic.
  */
 import { z } from 'zod'
 import { type GatewayReport, gatewayReport } from '../../model/gateways/report.ts'

@@ -75,7 +75,10 @@ const SILENT_MS = 30_000
 const MS_PER_SITE = 10
 /** After the agent has started, an order waits this long for the compiler to connect. */
 const CONNECT_MS = 2_000
-/** The polling interval for waits that no event ends, such as the wait for a log index. */
+/**
+ * The interval for checking a condition whose change triggers no event, such as whether a log index
+ * is applied.
+ */
 const RECHECK_MS = 100
 /** The longest time for which new rules are held back until their certificates are ready. */
 const CERTIFICATES_WAIT_MS = 1_000
@@ -112,7 +115,8 @@ export class CompilerService {
    */
   #siteForms: Report['forms']
   /**
-   * The newest log index at which both the shared memory and the `upstream` blocks were current.
+   * The log index of the rules in shared memory, as of the last time that nginx's `upstream` blocks
+   * had the current backends of their pools.
    */
   #backendsIndex = 0
   /** When the compiler last polled or reported. */
@@ -154,7 +158,8 @@ export class CompilerService {
       written: report?.written ?? null,
       ...siteFieldsOf(report),
       latest: rules.index,
-      // `settled` is the edition that nginx is up to date with.
+      // `settled` is the edition of the rules and certificates that nginx is up to date with. It is
+      // null while nginx is behind.
       isSettled: report?.settled === this.#edition(),
       hasMemory,
       ...(crowdedLimits.length > 0 && { crowdedLimits }),
@@ -212,9 +217,10 @@ export class CompilerService {
   }
 
   /**
-   * Returns the problems and notices of the compiler's report. If the compiler hangs,
-   * `COMPILER_UNRESPONSIVE` replaces the reported problems. If the agent has not caught up with its
-   * cluster, `AGENT_BEHIND` is returned instead of the conditions that explain a delayed reload.
+   * Returns the problems and notices of the compiler's report, with two exceptions. If the compiler
+   * has stopped polling, its reported problems are dropped, and `COMPILER_UNRESPONSIVE` is added.
+   * If the agent has not caught up with its cluster, the conditions with the severity `waiting`
+   * (which say why a reload is delayed) are dropped, and `AGENT_BEHIND` is added.
    */
   #conditions(report: Report | null): readonly Condition[] {
     if (report === null)
@@ -341,8 +347,8 @@ export class CompilerService {
         return { ...this.#settings(), page, edition, part, order }
       }
 
-      // A change during the awaits above called `wake` while this loop was not sleeping. So the
-      // loop looks for such a change before it sleeps.
+      // If something changed during the awaits above, its call of `wake` had no effect, because
+      // this loop was not sleeping yet. So the loop checks for such a change before it sleeps.
       if (edition !== this.#edition() || order !== this.#order()) continue
       await this.#sleep(page === null ? RECHECK_MS : deadline - clock.now(), signal)
     }

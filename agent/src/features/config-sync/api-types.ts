@@ -2,9 +2,10 @@
  * Defines the JSON types of config sync's routes, `/v1/structure/…`. Config sync stores the
  * operator's nginx files as keys below a prefix; a file's name is its key without the prefix, such
  * as `http.d/shop.conf`. These keys are called the configuration keys. A revision is one numbered
- * state of all of them. It comes from a push (`config-sync push`), a rollback, or a "plain write"
- * of a key through `/v1/kv`. A push's base is the stored state from which its author started. The
- * field `canary` is a trial push, which one gateway runs first.
+ * state of all of them. A revision is created by a push (`config-sync push`), a rollback, or a
+ * "plain write" of a key through `/v1/kv`. A push's base is the stored state from which its author
+ * started. The field `canary` describes a "trial push": a push that runs on one gateway first,
+ * before the other gateways get it.
  *
  * This module imports nothing from Node, so that the web page can use the types.
  */

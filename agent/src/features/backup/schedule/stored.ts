@@ -1,7 +1,9 @@
 /**
- * Reads and encodes the two ledger lines (records) of scheduled backups: the schedule, and the
- * current series, which is the cluster's folder at the destination with its last full backup. They
- * are in the ledger and not in the key-value store, so that backups work with every state machine.
+ * Reads and encodes the two records that scheduled backups keep in the ledger, a small table that
+ * is replicated as part of the Raft configuration. One record (a "line" of the ledger) is the
+ * schedule. The other describes the current "series": this cluster's folder at the backup
+ * destination, and the last full backup in that folder. The records are not in the key-value store,
+ * so that backups work with every state machine.
  */
 import { randomBytes } from 'node:crypto'
 import { z } from 'zod'

@@ -1,7 +1,8 @@
 /**
- * Defines every operation of scheduled backups on their storage: upload, list, delete and probe.
- * The agent calls them by name through `uploader.ts`, and they run in a child process. A series is
- * the cluster's folder in the storage, and a share is a directory on a network file system.
+ * Defines the storage operations of scheduled backups: upload, list, delete and probe (test a new
+ * destination). The agent calls them by name through `uploader.ts`, and they run in a child
+ * process. A series is the cluster's folder in the storage, and a share is a directory on a network
+ * file system.
  *
  * `access` is a backup location (`place`) with its credentials. Files are encrypted for the
  * `recipient`, the public half of the operator's recovery key. A `Label` is what a file holds
@@ -77,7 +78,10 @@ export const TASKS = {
     return (await ownDiskOf(place.path, share.dataDirectory)) !== null
   },
 
-  /** Returns the last index and the total size of the log files that follow the entry `after`. */
+  /**
+   * Finds the uploaded log files that continue the Raft log after the index `after`. Returns the
+   * last index that they contain, and their total size.
+   */
   async logEnd(target: BackupTarget, after: number) {
     // The chain consists of the log files that continue the log without a gap.
     const { files } = await findLogChain(await openTargetStorage(target), target.series, after)

@@ -1,8 +1,8 @@
 /**
  * Sends the S3 requests of backups to one bucket, and finds the route on which the service accepts
  * them. A route is the bucket's URL (path style or virtual-hosted style) and the proxy, if any. The
- * first route is path style through the environment's proxy; an error may change either part. No
- * redirect is followed.
+ * first attempt uses path style and the proxy from the environment. Depending on the error, later
+ * attempts switch to virtual-hosted style or bypass the proxy. No redirect is followed.
  *
  * Because the route is detected, it needs no setting in the schedule and no option in a restore.
  */
@@ -59,7 +59,7 @@ export class S3Connection {
   }
 
   /**
-   * Sends a request. The request is repeated only if an error makes the route change.
+   * Sends a request. After an error, the request is repeated only if another route may succeed.
    * @throws StorageError
    */
   async send<Result>(request: S3Request<Result>, timeoutMs: number): Promise<Result> {

@@ -3,8 +3,8 @@
  * would change, and stores nothing. It also repeats the leader's checks, but only those checks that
  * need nothing except the list of certificates. It contacts no CA.
  *
- * In that list, `serial` is null until a certificate is issued. `directory` is the URL of the CA
- * that renews the certificate, or null if it is not renewed.
+ * In the list of certificates, `serial` is null until a certificate is issued. `directory` is the
+ * URL of the CA that renews the certificate, or null if it is not renewed.
  */
 import type { z } from 'zod'
 import { did, reportChange } from '../../../cli/changes.ts'
@@ -43,8 +43,8 @@ export async function checkScopes(
   const given = names.map(name => normalName(name) ?? name)
   const stored = certificates.find(({ name }) => name === given[0])?.names ?? []
   const scopes = await ownScopes(context)
-  // `scopes` is null unless the command has a token with scopes. Both methods return the text of a
-  // refusal.
+  // `scopes` is null unless the command has a token with scopes. `lacking` and `lackForCertificate`
+  // return an error message if the token does not allow the change.
   const refusal =
     given.length === 0
       ? scopes?.lacking('the role admin for --from-key')

@@ -1,7 +1,8 @@
 /**
- * Waits, for the `raft-nginx cert` commands, until a changed certificate has reached the gateways
- * that get it late. The command fails if a gateway stays behind. A gateway that reads certificates
- * from files needs a reload of nginx, and edges get a certificate a moment after the members do.
+ * Lets the `raft-nginx cert` commands wait until every gateway serves a changed certificate. Two
+ * kinds of gateway serve it with a delay. A gateway that reads certificates from files needs a
+ * reload of nginx. An edge (a gateway that is not a Raft member) gets a certificate a moment after
+ * the members do. The command fails if a gateway is still behind after the wait.
  */
 import { behindGatewayLines, notActiveError } from '../../../changes/cli/verdict-text.ts'
 import { POLICIES } from '../../../model/gateways/policies.ts'
@@ -51,8 +52,9 @@ export function requireActiveOnGateways(list: CertificateList): void {
 function certificateVerdict({ gateways, certificates }: CertificateList): Verdict {
   const reloads = gateways.flatMap(({ node, problem, reload }): Behind[] => {
     if (reload === undefined) return []
-    // `due` means that the compiler will reload nginx, and `manual` that an operator must. The
-    // verdict waits only for an obstacle that is `pending`.
+    // `due` means that the compiler will reload nginx, and `manual` means that an operator must do
+    // so. `obstacle` says why a gateway is behind. The command waits only if the obstacle is
+    // `pending`.
     const obstacle = reload === 'due' ? 'pending' : 'manual'
     return [
       {

@@ -1,5 +1,6 @@
 /**
- * Runs in the compiler, and renders the stored certificates as files of a generation. With these
+ * Renders the stored certificates as files for nginx. This code runs in the compiler, the process
+ * that writes nginx's configuration files; one version of those files is a "generation". With these
  * files nginx serves TLS even while its shared memory is empty, as after a restart.
  *
  *     certificate-store/table.conf   the certificate of each host name, and the chains, for njs

@@ -1,7 +1,8 @@
 /**
- * Runs in the compiler, and decrypts and checks the certificates that the agent has sent. A "pair"
- * is a certificate chain with its private key. `files.ts` writes the pairs into nginx's files, and
- * gets only text that OpenSSL has parsed and re-encoded.
+ * Decrypts and checks the certificates that the agent has sent to the compiler, the process that
+ * writes nginx's configuration files. This code runs in the compiler. A "pair" is a certificate
+ * chain with its private key. `files.ts` writes the pairs into nginx's files, and gets only text
+ * that OpenSSL has parsed and re-encoded.
  *
  * The private keys arrive encrypted. The key that decrypts them (a `StoreKey`) has the id `keyId`,
  * and is in the local file `keyFile`.

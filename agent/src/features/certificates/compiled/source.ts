@@ -15,7 +15,7 @@ import { accountThumbprintOf, issuedCertificates, type State, secretsOf } from '
 import { type CertificateContent, type GenerationReport, generationReport } from './messages.ts'
 
 export interface RunningGeneration extends GenerationReport {
-  /** Whether the generation was made from other certificates than the store has now. */
+  /** Whether the stored certificates have changed since the generation was written. */
   readonly isBehind: boolean
   /**
    * The fingerprints of the stored certificates that visitors do not get, because a `server` block

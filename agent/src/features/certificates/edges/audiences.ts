@@ -1,7 +1,7 @@
 /**
- * Decides which edge gets the private key of which certificate. An edge gets only the keys of the
- * sites that it serves, so that a stolen edge reveals no other keys. `sharer.ts` has the overview;
- * this file does no I/O.
+ * Decides which edge gets the private key of which certificate. An edge is a gateway that is not a
+ * Raft member. It gets only the keys of the sites that it serves, so that a stolen edge reveals no
+ * other keys. `sharer.ts` has the overview; this file does no I/O.
  *
  * An "audience" is a named set of edges: a gateway group, all edges, or the edges with the label
  * `certificates=without-site`. An edge gets a certificate if the edge belongs to one of the

@@ -1,13 +1,17 @@
 /**
- * Runs on an edge, and decrypts the private keys that the leader has shared with it. The result
- * looks like a member's certificate store, in which only the edge's own certificates are issued.
- * `sharer.ts` has the overview.
+ * Runs on an edge (a gateway that is not a Raft member), and decrypts the private keys that the
+ * leader has shared with this edge. The result can be read like a member's certificate store,
+ * except that certificates which were not shared with the edge appear as not issued. `sharer.ts`
+ * has the overview.
  *
- * The edge's private key decrypts its "grant". The grant holds the keys of the edge's "audiences"
- * (sets of edges), and those decrypt the "copies" of the certificates. The compiler and the
- * companion of config sync, which write nginx's files, expect each private key to be encrypted with
- * a key from their host's "key file", a local file of secret keys. So the edge encrypts each
- * private key again, with a key from its own key file.
+ * Decryption has three steps. The edge's private key decrypts the edge's "grant", a stored record.
+ * The grant holds one key for each "audience" (a set of edges) that the edge belongs to. An
+ * audience's key decrypts the private key in a "copy", the stored record of a certificate for
+ * edges.
+ *
+ * The edge then encrypts each private key again, with a key from its "key file", a local file of
+ * secret keys. That is the form which the processes that write nginx's files expect (the compiler,
+ * and the companion process of config sync).
  *
  * To "open" a certificate is to decrypt its private key. The class `StoreKey` stands for any
  * symmetric key: an audience's key, or a key from the key file.
@@ -48,9 +52,9 @@ export class EdgeCertificateStore {
   /** The key from this edge's own key file. */
   #localKey: StoreKey | null = null
   /**
-   * Caches the private keys as encrypted with `#localKey`, by their ciphertext in the copy.
-   * Encrypting a key again would give another ciphertext, and the compiler would then check the
-   * certificate again.
+   * Maps the ciphertext of a private key in a copy to the same private key encrypted with
+   * `#localKey`. Without this cache, every change of the store would produce a new ciphertext, and
+   * the compiler would check the unchanged certificate again.
    */
   #encrypted = new Map<string, string>()
 
@@ -141,7 +145,10 @@ export function grantedKeys(
   return new Map(keys.map(key => [key.id, key]))
 }
 
-/** Returns a granted key with the copy's ciphertext for it, or null if the edge has no such key. */
+/**
+ * Finds a granted key that can decrypt the copy's private key. Returns that key and the ciphertext
+ * that it decrypts, or null if the edge has no such key.
+ */
 function decryptableKeyOf(
   { keys }: Copy,
   granted: ReadonlyMap<string, StoreKey>,

@@ -1,7 +1,7 @@
 /**
  * Reads the "placement" from the stored rules: the group of each site, the label selector of each
- * group, and the labels of each gateway. From these, `audiences.ts` decides which edge gets which
- * certificate.
+ * group, and the labels of each gateway. From these, `audiences.ts` decides which edge (a gateway
+ * that is not a Raft member) gets which certificate.
  */
 
 import type { RuleBook } from '../../../changes/rule-book.ts'

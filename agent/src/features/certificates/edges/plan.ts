@@ -1,6 +1,7 @@
 /**
- * Plans the leader's next write of the records through which edges get private keys. It does no
- * I/O. `sharer.ts` has the overview, and calls `nextWrite` until nothing is left. The records are:
+ * Plans the leader's next write of the records through which edges (gateways that are not Raft
+ * members) get the private keys of certificates. This file does no I/O. `sharer.ts` has the
+ * overview, and calls `nextWrite` until nothing is left. The records are:
  *
  *     audience   a set of edges, such as a gateway group, with a key that they share
  *     grant      the keys of one edge's audiences, encrypted for that edge
@@ -53,8 +54,9 @@ export interface SharingState {
 
 /**
  * Returns the next transaction, which is empty if everything is up to date. Copies are written only
- * after all grants are up to date. So an edge can decrypt its copies after every transaction, and
- * the key of an audience that an edge has left is marked as spent before it could be used again.
+ * after all grants are up to date. This order ensures two things. After every transaction, an edge
+ * can decrypt its copies. And when an edge leaves an audience, the audience's key is marked as
+ * spent before another copy is encrypted with it.
  */
 export function nextWrite(sharing: SharingState): Operation[] {
   const { shared } = sharing
@@ -73,8 +75,9 @@ export function nextWrite(sharing: SharingState): Operation[] {
 }
 
 /**
- * Replaces the audience keys that were encrypted with an earlier key of the members' key file. That
- * key has been rotated because it may have leaked, and it would reveal these audience keys.
+ * Replaces each audience key that is still encrypted with a previous members' key. The members' key
+ * is rotated when it may have leaked, and anybody who has the previous one could decrypt these
+ * audience keys.
  */
 function rekeyAfterRotation(sharing: SharingState): Operation[] {
   return [...sharing.shared.audiences]
@@ -263,7 +266,9 @@ function decryptAudienceKey({ encryptedKey }: Audience, membersKey: StoreKey): S
   return new StoreKey(membersKey.decrypt(encryptedKey))
 }
 
-/** Returns a key of an audience, and the earlier keys that it decrypts. */
+/**
+ * Returns `key`, followed by the audience's earlier keys, which are stored encrypted with `key`.
+ */
 export function keyAndFormerKeys({ formerKeys }: Audience, key: StoreKey): StoreKey[] {
   const encrypted = formerKeys[key.id]
   return [key, ...(encrypted ? parseKeyFile(key.decrypt(encrypted), 'the keys of a group') : [])]

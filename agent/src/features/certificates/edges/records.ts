@@ -1,8 +1,8 @@
 /**
- * Defines and reads the records through which edges get the private keys of certificates. The
- * leader writes them into hidden keys of the store, and `sharer.ts` has the overview. An edge's own
- * key decrypts its `Grant`, the grant holds the key of each `Audience` that the edge belongs to,
- * and an audience's key decrypts a certificate's `Copy`.
+ * Defines and reads the records through which edges (gateways that are not Raft members) get the
+ * private keys of certificates. The leader writes them into hidden keys of the store, and
+ * `sharer.ts` has the overview. An edge's own key decrypts its `Grant`, the grant holds the key of
+ * each `Audience` that the edge belongs to, and an audience's key decrypts a certificate's `Copy`.
  *
  * The members encrypt secrets in the log with a key from their "key file": a local file with one
  * symmetric key per line. Edges do not get that file.
@@ -39,7 +39,7 @@ export interface Audience {
  * `Sealed` is that ciphertext. It is stored at `\0edge-keys/grants/<edge>`.
  */
 export interface Grant extends Sealed {
-  /** The edge's public key, as in the roster. */
+  /** The edge's public key, as stored in the roster (the cluster's list of edges). */
   readonly publicKey: string
   readonly keyIds: readonly (readonly [audience: string, keyId: string])[]
 }

@@ -1,8 +1,8 @@
 /**
- * Asks the edges which certificates they serve, and summarizes their reports for `cert list`.
- * `edgeReportsQuery` defines the query and an edge's response; `summarizeEdgeReports` runs on the
- * member that asks. Each edge reports only what it lacks, so that the equal reports of 1,000 edges
- * merge into one short response.
+ * Asks the edges (gateways that are not Raft members) which certificates they serve, and summarizes
+ * their reports for `cert list`. `edgeReportsQuery` defines the query and an edge's response;
+ * `summarizeEdgeReports` runs on the member that asks. Each edge reports only what it lacks, so
+ * most reports are identical, and even those of 1,000 edges can be merged into one short response.
  *
  * An edge should serve a certificate if the edge belongs to one of the certificate's "audiences".
  * These are sets of edges, such as a gateway group (see `audiences.ts`).
@@ -97,7 +97,8 @@ async function ownReport(
 ): Promise<EdgeReport> {
   if (!(await waitApplied(index, withinMs / 2))) return { lacking: null, problem: BEHIND_TEXT }
 
-  // The log index has been awaited above, so the index 0 waits for nothing more.
+  // The line above has already waited for the log index, so `reportAt` gets the index 0 and does
+  // not wait.
   const report = await gateway.reportAt(0)
   const state = await store.read()
   const currentPlacement = await placement()

@@ -24,7 +24,7 @@ export interface Sealed {
 
 /**
  * Encrypts a text for one edge.
- * @param edgeKey the edge's public key, as in the roster
+ * @param edgeKey the edge's Ed25519 public key, in base64url
  * @throws Error if it is not a usable public key
  */
 export function seal(text: string, edgeKey: string): Sealed {

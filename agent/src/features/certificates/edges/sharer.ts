@@ -1,8 +1,8 @@
 /**
- * Runs on the leader, and gives each edge the private keys of the sites that it serves. An edge has
- * the whole log, but the private keys in it are encrypted with a key that only members have, in a
- * local "key file". So the leader stores the private keys a second time, encrypted for "audiences":
- * sets of edges, such as a gateway group.
+ * Runs on the leader, and gives each edge the private keys of the sites that it serves. An edge is
+ * a gateway that is not a Raft member. It receives the whole log, but the private keys in it are
+ * encrypted with a key that only members have, in a local "key file". So the leader stores the
+ * private keys a second time, encrypted for "audiences": sets of edges, such as a gateway group.
  *
  *     the edge's own key ─decrypts─► its grant, which holds the key of each of its audiences
  *     an audience's key  ─decrypts─► the copies of the certificates that this audience needs
@@ -60,7 +60,8 @@ export class KeySharer {
   /** The inputs of the last plan that needed no write. */
   #upToDateInputs: readonly unknown[] = []
   /**
-   * Identifies the last plan by the version of the store's hidden keys and by the current minute.
+   * The version of the store's hidden keys and the minute at the time of the last plan. The leader
+   * plans again when either changes.
    */
   #lastPlanned = ''
   #isRunning = false

@@ -1,5 +1,5 @@
 /**
- * Keeps one name that fails validation from holding back the other names of its site. If
+ * Lets a site get a certificate for its other host names when one name fails ACME validation. If
  * `www.shop.example` has no DNS record yet, `shop.example` still gets a certificate. `orderer.ts`
  * calls these functions.
  *
@@ -18,8 +18,9 @@ import { renewalTime } from '../schedule.ts'
 import type { Certificate, State } from '../store.ts'
 
 /**
- * If a failing name is in the current certificate, a certificate without that name is ordered only
- * in this last fraction of the current certificate's lifetime.
+ * If the current certificate covers a failing name, a new certificate without that name would break
+ * TLS for the name. So such a certificate is ordered only when less than this fraction of the
+ * current certificate's lifetime is left.
  */
 const LAST_FRACTION_OF_LIFETIME = 1 / 6
 
@@ -47,8 +48,8 @@ export function namesToLeaveOut(
   const covered = wanted.names.filter(name => current?.names.includes(name))
   const blamed = namesBlamedBy(error)
   const unblamed = tried.filter(name => !blamed.includes(name))
-  // If the error blames no name, the second order has only the names that the current certificate
-  // covers.
+  // If the error does not say which name has failed, the second order has only the names that the
+  // current certificate covers.
   const toOrder =
     unblamed.length < tried.length ? unblamed : tried.filter(name => covered.includes(name))
   if (toOrder.length === 0 || toOrder.length === tried.length) return null
@@ -71,7 +72,10 @@ export function namesToLeaveOut(
   return isDue || toOrder.length > covered.length ? leftOut : null
 }
 
-/** Returns the names that an error blames. A CA that refuses a name quotes it in its message. */
+/**
+ * Returns the host names that an error reports as failing. A CA that refuses a name quotes the name
+ * in its message.
+ */
 function namesBlamedBy(error: unknown): readonly string[] {
   if (error instanceof OrderFailed) return error.names
   if (!(error instanceof AcmeProblem)) return []

@@ -1,8 +1,8 @@
 /**
  * Delays the ACME order for a site until the gateways serve that site, and so can answer its
- * HTTP-01 challenges. An earlier order would fail, and a CA allows only a few failed validations an
- * hour. `site-certificates.ts` calls `askInBackground` regularly, and requests the order once
- * `mayOrder` returns true.
+ * HTTP-01 challenges. An order that is placed before then would fail, and a CA allows only a few
+ * failed validations an hour. `site-certificates.ts` calls `askInBackground` regularly, and
+ * requests the order once `mayOrder` returns true.
  *
  * A gateway reports two digests for each site that it serves: one of the site's id, and one of all
  * its names. The second digest shows that the gateway also has the latest aliases.

@@ -1,8 +1,9 @@
 /**
  * Decides which certificate a site needs: for which names, from which CA, and in which record of
- * the store. Names that an operator's certificate covers (`cert add`, `cert import`) need no other.
- * The rest are ordered by ACME, or from the internal CA if no public CA can certify
- * them. This file does no I/O; `site-certificates.ts` has the overview.
+ * the store. If an operator's certificate already covers a host name, the site needs no certificate
+ * of its own for that name. For the remaining names, a certificate is ordered from an ACME CA, or
+ * from the internal CA if no public CA can certify them. This file does no I/O;
+ * `site-certificates.ts` has the overview.
  *
  * The "operator's certificates" are those from `cert add` and `cert import`, as opposed to those
  * that sites have asked for. In a stored record, `wanted` says what to order, and `wanted.site`
@@ -47,7 +48,8 @@ export interface CertificateNeed {
   readonly wanted: WantedCertificate | null
   /**
    * The name under which the certificate is stored, which is one of the site's names. It is null if
-   * nothing is to be ordered, or if operators' certificates are stored under all those names.
+   * nothing is to be ordered, or if every name that could be used is already taken by an operator's
+   * certificate.
    */
   readonly key: string | null
 }
@@ -69,8 +71,9 @@ export class CertificateIndex {
   /** The certificates that sites have asked for, by site id. */
   readonly owned = new Map<string, Certificate>()
   /**
-   * This map and the next two give the best valid certificate for each host name: among all
-   * certificates, among all but the leftovers, and among the operator's certificates.
+   * The best valid certificate for each host name. `#served` chooses among all certificates.
+   * `#withoutLeftOvers` ignores the "leftovers": certificates that were ordered for a site which no
+   * longer requests them. `#operatorCertificates` chooses only among the operator's certificates.
    */
   readonly #served: ReadonlyMap<string, ValidCertificate>
   readonly #withoutLeftOvers: ReadonlyMap<string, ValidCertificate>
@@ -169,9 +172,10 @@ export function certificateNeedOf(
 
 /**
  * Chooses the name under which a site's certificate is stored. The first choice is the name that
- * the certificate has now. The second is a name whose record no operator uses, and the third is a
- * name without a record. Returns null if operators use the records of all names. Two sites never
- * choose the same name, because they share no host name.
+ * the certificate has now. The second choice is a name with an existing record that may be reused:
+ * the record is not an operator's, or is an expired import. The third choice is a name without a
+ * record. Returns null if every name is taken by an operator's certificate. Two sites never choose
+ * the same name, because they share no host name.
  */
 function recordNameFor(
   { state, owned, now }: CertificateIndex,

@@ -4,10 +4,10 @@
  * is in the store, encrypted like the sites' keys, so every leader can sign and a backup has it.
  * This CA is unrelated to the CA of the agents: no member trusts it.
  *
- * Records name this CA by `INTERNAL_CA`, in place of an ACME directory URL. `context.storeKey()`
- * returns the key that encrypts private keys in the store. In a certificate's record, `wanted` says
- * what to sign, `issued` is the current certificate, and `orderAt` is the time at which the next
- * one is due.
+ * Where a stored record normally has an ACME directory URL, the constant `INTERNAL_CA` stands for
+ * this CA. `context.storeKey()` returns the key that encrypts private keys in the store. In a
+ * certificate's record, `wanted` says what to sign, `issued` is the current certificate, and
+ * `orderAt` is the time at which the next one is due.
  */
 import { createPrivateKey, randomBytes } from 'node:crypto'
 import { setImmediate as nextTurn } from 'node:timers/promises'
@@ -88,7 +88,8 @@ export async function issueDueCertificates(context: CaContext): Promise<void> {
 }
 
 /**
- * Returns the root. It creates one if there is none, and extends it after half of its lifetime.
+ * Returns the root of the internal CA, and creates one if there is none. After half of its
+ * lifetime, the root certificate is signed again with a later expiry.
  * @throws Error for the operator
  */
 export async function ensureRoot(context: CaContext): Promise<InternalCaRoot> {

@@ -27,7 +27,9 @@ export interface Plan {
   readonly certificates: ReadonlyMap<string, Certificate | null>
   /** The CAs that sites use for the first time. */
   readonly authorities: ReadonlyMap<string, AcmeCa>
-  /** The ids of the sites whose order must wait until the gateways can answer its challenges. */
+  /**
+   * The ids of the sites whose orders must wait until the gateways can answer the ACME challenges.
+   */
   readonly waiting: readonly string[]
 }
 
@@ -56,8 +58,8 @@ export function planSiteCertificates(
       certificates.set(record.name, asLeftOver(record))
   }
 
-  // `takeRoom` reserves the place for one more record. At the limit it evicts a spare leftover, and
-  // returns false if there is none.
+  // `takeRoom` makes room for one more record. If the store already has `CERTIFICATES_MAX` records,
+  // it deletes a leftover that no site uses. It returns false if there is no such leftover.
   let room = CERTIFICATES_MAX - state.certificates.size + obsolete.length
   const takeRoom = (): boolean => {
     if (room-- > 0) return true
@@ -170,7 +172,7 @@ function withSiteRequest(
   return { ...due, advice: adviceToRefresh, orderAt: renewalTime(issued) }
 }
 
-/** Whether an order is due that the CA validates by HTTP-01, so that gateways must answer it. */
+/** Whether an order is due and uses HTTP-01 challenges, which the gateways must answer. */
 function needsGateways({ wanted, orderAt }: Certificate, now: number): boolean {
   if (wanted === null || orderAt > now) return false
   const { directory, dns } = wanted.settings

@@ -46,7 +46,8 @@ import { UnservedSites } from './unserved.ts'
 const TICK_MS = 250
 const RETRY_MS = 2_000
 /**
- * The interval at which `gatewayProblems` runs, so that it knows how long a certificate is missing.
+ * The interval at which `gatewayProblems` runs. It must run regularly to measure how long a
+ * certificate has been missing from nginx.
  */
 const CHECK_GATEWAY_MS = 2_000
 /** The `CertificateIndex` is rebuilt at this interval, because certificates expire without a write. */
@@ -68,8 +69,8 @@ const EDGES_PAUSE_MS = 1_000
 
 export interface StoredSites {
   /**
-   * Returns the sites that are switched on, including the sites of a running rollout, as of the
-   * last entry that this node has applied. It returns the same map until a site changes.
+   * Returns the enabled sites, including the sites of a running rollout, as of the last entry that
+   * this node has applied. It returns the same map until a site changes.
    */
   read(): Promise<ReadonlyMap<string, SiteTls>>
   /** Returns the sites as of the last change that was announced to the listeners. */
@@ -139,7 +140,7 @@ export class SiteCertificateReconciler implements SiteCertificates {
     }
   }
 
-  /** Whether the internal CA is about to issue for a site that has just changed. */
+  /** Whether the internal CA is about to issue a certificate for a site that has just changed. */
   isIssuing(): boolean {
     const { local, options } = this.#certificates
     if (options.clock.now() > this.#changedAt + COMPILER_WAIT_MS) return false
@@ -240,7 +241,8 @@ export class SiteCertificateReconciler implements SiteCertificates {
       const record = this.#indexOf(state).owned.get(id)
       if (!record?.wanted) return []
       const { site: _, ...wanted } = record.wanted
-      // An order that has left out failing names is dropped, because only sites leave names out.
+      // A running order is dropped if it omits names that have failed validation (`leftOut`),
+      // because only the orders of sites may omit names.
       const order = record.leftOut ? null : record.order
       return [put('certificates', record.name, { ...record, wanted, order, leftOut: null })]
     })

@@ -49,7 +49,7 @@ const NO_TLS: SiteCertificate = {
   summary: 'no TLS',
 }
 
-/** How far a site's certificate has got. `summaryOf` shows what each state means. */
+/** The progress of a site's certificate. `summaryOf` shows what each state means. */
 type Progress = Pick<SiteCertificate, 'state' | 'error' | 'nextAttempt'>
 
 /**

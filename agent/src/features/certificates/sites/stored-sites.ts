@@ -1,7 +1,7 @@
 /**
- * Reads from the rules the sites that need certificates, for `site-certificates.ts`. These are the
- * stored sites of all gateway groups, and the sites of a staged change: a rollout that only some
- * gateways apply so far.
+ * Gives `site-certificates.ts` the sites that need certificates. It reads them from the cluster's
+ * stored rules (the `RuleBook`). The result has the stored sites of all gateway groups, and also
+ * the "staged" sites: those of a running rollout, which only some gateways have applied so far.
  */
 
 import type { RuleBook } from '../../../changes/rule-book.ts'
@@ -54,8 +54,9 @@ export function storedSites(rules: RuleBook): StoredSites {
     // `isFor` says whether this gateway is meant to serve the site.
     isFor(node, id) {
       const site = stored().get(id)
-      // While a staged change adds names to the site, `currentSites` has a merged copy of it. No
-      // gateway counts then, so the order waits until all gateways have the new names.
+      // While a staged change adds names to the site, `currentSites` has a merged copy of it. The
+      // result is then false for every gateway, so the certificate order waits until all gateways
+      // have the new names.
       return (
         site !== undefined && site === currentSites().get(id) && rules.groups.isIn(node, site.group)
       )

@@ -37,8 +37,8 @@ export interface GatewayFacts {
 }
 
 /**
- * The sites by id. `isServed` says that a site still works in part: for some names, or by HTTP (the
- * site's option `keepHttp`).
+ * The sites whose certificate is missing, by id. `isServed` is true if a site still works in part:
+ * for some of its names, or over plain HTTP (the site's option `keepHttp`).
  */
 type SitesWithoutCertificate = ReadonlyMap<string, Pick<SiteProblem, 'isServed'>>
 

@@ -1,7 +1,8 @@
 /**
  * Fetches the `/status` of each member of the cluster, for `raft-nginx status` and other commands.
- * One agent is asked first, and names the members. A request "as node" uses the key of the agent on
- * this host and the encrypted Raft port, so it needs no token.
+ * It first asks one agent, whose response lists the members, and then asks those members. A request
+ * "as node" uses the key of the agent on this host and the encrypted Raft port, so it needs no
+ * token.
  */
 import { type Client, parseBody } from '../../../cli/client.ts'
 import { fetchAnswer, parseEndpoint } from '../../../cli/endpoint.ts'
@@ -19,7 +20,8 @@ import type { OwnOpenings } from '../../secure/commands.ts'
 
 /**
  * A member, with the addresses of its agent's HTTP port (`address`), of its Raft port (`raftBind`)
- * and of its nginx (`gateway`). `withoutNginx` marks a voter that is no gateway.
+ * and of its nginx (`gateway`). `withoutNginx` marks a voter that runs without nginx, and so is not
+ * a gateway.
  */
 export interface Member {
   readonly id: string
@@ -122,8 +124,9 @@ export async function fetchMemberStatuses(
     (local && (await fetchStatusAsNode(local))) ?? parseBody<Status>(await client.expect(request))
   onFirst?.(first)
 
-  // An edge has no direct connections to members. Its agent can ask only voters, by way of its
-  // parents.
+  // An edge (a gateway that is not a Raft member) has no direct connections to members. Its agent
+  // forwards the request through its parents in the tree of edges, and can reach only voters that
+  // way.
   const isEdge = first.tree?.parent !== undefined
   const ask = async (member: Member) =>
     isEdge
@@ -197,8 +200,8 @@ function fetchThroughAgent(client: Client, id: string): Promise<Status | null> {
 
 /**
  * Fetches a member's status, or returns null if it does not respond. A member's `address` serves
- * plain HTTP. A client that uses TLS must not send its credentials there, so it lets its own
- * endpoint fetch the status.
+ * plain HTTP. A client that uses TLS must not send its credentials there, so such a client asks the
+ * agent that it is connected to, and that agent fetches the member's status.
  */
 async function fetchStatus(client: Client, { id, address, role }: Member): Promise<Status | null> {
   const { token, endpoints } = client

@@ -1,6 +1,6 @@
 /**
  * Implements the commands `members` (list, show, add, remove) and `leader` (show, set). With
- * `--preview`, a command checks the change itself and sends nothing.
+ * `--preview`, a command validates the change locally, and does not send it to the cluster.
  *
  * `raftBind` is the address of a member's Raft port. `did` gives a verb such as "added", or "would
  * add" in a preview. A `repeatable` request is sent again if its response is lost.

@@ -87,8 +87,9 @@ export function statusProblems(
 
   const isTakeover = ({ alert }: ProblemWithRemedy): boolean => alert === 'RaftNginxTakeover'
   const reported = [
-    // In a takeover, one voter removes the others and continues alone. The problems after it come
-    // first, because they may mean that two clusters accept writes.
+    // `raft-nginx takeover` makes one voter remove the others and continue alone. Problems that
+    // result from a takeover are listed first, because they may mean that two clusters accept
+    // writes.
     ...featureProblems.filter(isTakeover),
     ...servingProblems(nodes, edges),
     ...nodes.flatMap(healthProblems),
@@ -110,7 +111,8 @@ export function statusProblems(
 export function problemLines(problems: readonly StatusProblem[]): string[] {
   const shown = rootCauses(problems).filter(({ alert }) => !SHOWN_ELSEWHERE.has(alert))
 
-  // The open legacy permissions ("openings") are listed last, in a format of their own.
+  // An "opening" is an insecure legacy permission that is still enabled. Openings are listed last,
+  // in a format of their own.
   const openings = shown.filter(({ alert }) => alert === 'RaftNginxOpening')
   const others = shown.filter(problem => !openings.includes(problem))
   const lines = others.flatMap(problem => {
@@ -146,7 +148,7 @@ function memberProblems(first: Status, nodes: readonly MemberStatus[]): ProblemW
         { alert: 'RaftNginxAgentDown', node: id, detail: `the agent of ${id} does not respond` },
       ]
     if (isReadyOrExplained(status)) return []
-    // Derive a reason code from the member's sentence.
+    // `status.notReady` is a message for people. `notReadyReasonOf` derives a reason code from it.
     const reason = notReadyReasonOf(status.notReady)
     const detail = `${id} is not ready: ${status.notReady}`
     return [{ alert: 'RaftNginxNotReady', node: id, reason, detail }]
@@ -172,7 +174,7 @@ function healthProblems({ id, status }: MemberStatus): ProblemWithRemedy[] {
   })
 }
 
-/** Returns the problems that visitors notice, as members and edges report them. */
+/** Returns the problems that affect the visitors of sites, as members and edges report them. */
 function servingProblems(
   nodes: readonly MemberStatus[],
   edges: EdgeFleet | null,

@@ -1,6 +1,7 @@
 /**
- * Builds the first line of `raft-nginx status`, which says whether visitors get the sites. It sums
- * up what the members and edges report about their nginx and its traffic.
+ * Builds the first line of `raft-nginx status`, which says whether the sites are being served. The
+ * line sums up what the Raft members and the edges (gateways that are not members) report about
+ * their nginx and its traffic.
  */
 
 import { harmless } from '../../../lib/harmless.ts'

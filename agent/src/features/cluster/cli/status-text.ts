@@ -6,8 +6,8 @@
  *     problem: …
  *
  * Each problem is followed by its remedy. If there are no problems, the third line is "nothing
- * needs attention". Then come the edges, a table of the members with their Raft indexes, and the
- * rules on each gateway.
+ * needs attention". Then come the edges (gateways that are not Raft members), a table of the
+ * members with their Raft indexes, and the rules on each gateway.
  *
  * A status has `tree.parent` only on an edge, and `tree.problem` if that edge does not follow the
  * log. Its field `structure` is the state of config sync.
@@ -103,8 +103,8 @@ function memberWarning({ id, status }: MemberStatus): string[] {
 }
 
 /**
- * Reports the members that refuse the leader's connection. The function reads the leader's status.
- * The refusing member's own status would only say that it knows no leader.
+ * Reports the members that refuse the leader's connection. This is read from the leader's status,
+ * because the refusing member's own status would only say that it knows no leader.
  */
 function refusedLinks(nodes: readonly MemberStatus[], leader: string): string[] {
   const { links = [] } = nodes.find(({ id }) => id === leader)?.status ?? {}

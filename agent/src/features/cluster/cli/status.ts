@@ -1,6 +1,7 @@
 /**
- * Implements `raft-nginx status`. It fetches the status of every member and a summary of the edges,
- * and prints them (status-text.ts). `status NAME` prints the details of one edge instead.
+ * Implements `raft-nginx status`. It fetches the status of every member and a summary of the edges
+ * (gateways that are not Raft members), and prints them (status-text.ts). `status NAME` prints the
+ * details of one edge instead.
  */
 import { Client } from '../../../cli/client.ts'
 import { type Context, printResult } from '../../../cli/context.ts'
@@ -56,7 +57,7 @@ function printStatus(
   members: readonly MemberStatus[],
   edges: EdgeFleet | null,
 ): void {
-  // Only an edge has a parent. It is no member, so its own status is added to the list.
+  // Only an edge has a parent. An edge is not a member, so its own status is added to the list.
   const isOnEdge = first.tree?.parent !== undefined
   const nodes = isOnEdge ? [...members, { id: first.me.id, status: first }] : members
   const leader = first.leader.id === '' ? null : first.leader.id

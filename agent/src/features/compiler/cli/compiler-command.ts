@@ -1,6 +1,7 @@
 /**
- * The command `raft-nginx compiler`, which runs the compiler process of a host until it is
- * interrupted. This file checks the options, reads the agent's settings, and makes sure that no
+ * The command `raft-nginx compiler`, which runs the compiler until it is interrupted. The compiler
+ * is the process that writes the cluster's sites, rules and certificates into this host's nginx
+ * configuration. This file checks the options, reads the agent's settings, and makes sure that no
  * other compiler manages the same nginx. compiler/process/compiler.ts does the work.
  */
 import { existsSync, mkdirSync, realpathSync } from 'node:fs'
@@ -97,7 +98,8 @@ async function runCompiler(
       paths,
       raftDir,
       sites,
-      // Sites must not use the agent's own ports: for its API, for Raft, and for feeding edges.
+      // Sites must not use the agent's own ports: for its API, for Raft, and for sending the log to
+      // edges (gateways that are not Raft members).
       agentPorts: portsOf([server.listen, transport.listen, tree.feed?.listen]),
       onCrashPoint,
       agentSocket: server.socket,
