@@ -188,7 +188,8 @@ export function serverBlocks(
 
 /**
  * Adds a block for each backend of the pool and of its canary.
- * @returns the marks under which the caller must add the blocks with `least_conn`
+ * @returns the marks (`~`, `=`) of the rows for which the caller must still add a block with all
+ * backends, if the pool uses `least_conn`
  */
 function addPoolBlocks(
   result: ServerBlocks,
@@ -217,8 +218,8 @@ function addPoolBlocks(
   if (!otherUses.some(use => use.isGrpc)) return [...marks, '=']
   result.grpcServers.push(...servers.map(server => `${name} ${server}`))
   // nginx can retry a gRPC call only within one upstream block, so a gRPC pool needs a block with
-  // all its backends. A pool that ties each client to one backend, by a cookie or a hash, gets
-  // none. Only such a pool has `ids`.
+  // all its backends. The exception is a pool that ties each client to one backend, by a cookie or
+  // a hash. Such a pool is recognized by its field `ids`.
   addWholePoolBlocks(result, pair, '=', ({ ids }) => ids === undefined)
   return marks
 }
@@ -268,8 +269,9 @@ function addServerBlock({ blocks }: ServerBlocks, server: string, sharingKey: st
 
 /**
  * Adds one block with all backends of the pool, and one with all backends of its canary. Each block
- * gets a row, whose text is a list of the backends (`blockKey`) followed by the block's name. By
- * that list, the script notices when the pool's backends have changed since the last reload.
+ * gets a row, whose text is a list of the backends (`blockKey`) followed by the block's name. The
+ * script compares that list with the current one, and so notices when the pool's backends have
+ * changed since the last reload.
  */
 function addWholePoolBlocks(
   { blocks, rows, leastKeys }: ServerBlocks,

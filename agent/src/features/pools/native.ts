@@ -71,10 +71,10 @@ export function nativePools({ rows, surroundings }: NativeInput<unknown>): Nativ
     .filter(([row]) => row.startsWith('pool '))
     .map(([row, text]) => [row.slice('pool '.length), JSON.parse(text)])
 
-  // A "plain" site runs no script, and has upstream blocks of its own. So a pool that only such
-  // sites use gets no blocks here. The exception is the canary of a pool that needs blocks. The
-  // pool's row is still written. If the operator adds a location with that pool, the script can
-  // then serve it at once.
+  // A "plain" site is one that runs no njs script, and it has upstream blocks of its own. So a pool
+  // that only plain sites use gets no blocks here, unless it is the canary of a pool that does get
+  // blocks. The row of a pool without blocks is still written, so that the script can serve the
+  // pool at once if the operator adds a location that uses it.
   const poolsWithoutBlocks = new Set(surroundings.poolsOfPlainSites)
   for (const [name, { canary }] of all)
     if (canary && !poolsWithoutBlocks.has(name)) poolsWithoutBlocks.delete(canary.to)
@@ -222,8 +222,9 @@ function shortcutMap(names: readonly string[]): Directive {
   const shortNames = names.filter(
     name => name.length <= KEY_BYTES_MAX && name === name.toLowerCase(),
   )
-  // The key begins with `0:` for a request's first choice of a backend, if its hits are not
-  // counted. All other requests take the longer way, `$rn_ch`.
+  // The key begins with `0:` if the request is choosing a backend for the first time, and
+  // `$raft_weight` is 0, which marks a request that needs no script. All other requests use the
+  // slower, general lookup, `$rn_ch`.
   return map('$raft_stage$raft_weight:$raft_key', 'raft_choice', [
     VOLATILE,
     ...shortNames.map(name => entry(`0:${name}`, text(name))),

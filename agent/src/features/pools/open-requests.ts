@@ -46,8 +46,8 @@ export class OpenRequestCounter {
   readonly #options: OpenRequestsOptions
   /**
    * The log index of the last change of any pool's backends. A gateway must have applied the log up
-   * to this index. The newest index would be too strict: with a steady stream of bans, some gateway
-   * is always behind it.
+   * to this index. Requiring the newest index of the whole log would be too strict: while unrelated
+   * rules such as bans are written all the time, some gateway is always behind.
    */
   #changedAt = 0
   readonly #sendQuery: Query<RequestsQuestion, readonly GatewayRequests[]>
@@ -80,12 +80,14 @@ export class OpenRequestCounter {
   }
 
   /**
-   * Returns the open requests of all gateways that serve the pool. If the query has an `index`,
-   * another node has sent it to collect the responses. The result then covers only this gateway.
+   * Returns the open requests of all gateways that serve the pool. A query with an `index` comes
+   * from another node, which is itself asking all gateways. The result then covers only this
+   * gateway.
    */
   async ask(query: RequestsQuestion, token: string | null): Promise<OpenRequests> {
     const { book, gather } = this.#options
-    // The rule book first takes in all changes that this node has applied.
+    // This waits until `book`, the node's view of the rules, has all changes that this node has
+    // applied.
     await book.current()
     if (query.index !== undefined) return summarize([await this.#ownRequests(query)])
 

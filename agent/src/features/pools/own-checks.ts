@@ -2,9 +2,9 @@
  * Lets an edge run health checks by itself while it is cut off from the core, that is, while it
  * reaches no voter. An edge is a node that follows the log without being a member. A cut-off edge
  * gets no new results of health checks and DNS lookups. It keeps using the old results as long as
- * requests succeed. When requests to a pool fail, the edge checks that pool's backends. It then
- * overrides the pool's `health` rule, which stores such results, for its own nginx, until it
- * reaches the core again.
+ * requests succeed. When requests to a pool fail, the edge checks that pool's backends. Until the
+ * edge reaches the core again, its nginx uses these results instead of the replicated ones in the
+ * pool's `health` rule.
  *
  * A thousand edges may check the same backends at once. So the pause between two checks doubles for
  * as long as no request fails.
@@ -22,8 +22,9 @@ import { SiteRequests } from './site-requests.ts'
 
 const TICK_MS = 1_000
 /**
- * An edge whose data is older than this counts as cut off. The time is longer than a switch to
- * another parent or an election takes.
+ * An edge whose data is older than this counts as cut off. The limit is longer than an election
+ * takes, and longer than the edge needs to switch to another parent (the node from which it gets
+ * the log).
  */
 const STALE_MS = 15_000
 /**
@@ -39,7 +40,7 @@ export interface CutOffEdgeChecksOptions {
   readonly id: string
   /**
    * `here` has the rules that apply on this edge, and `failingPools` lists the pools whose requests
-   * fail. `overrule` replaces a rule on this edge alone, and null ends that.
+   * fail. `overrule` replaces a rule on this edge alone; passing null restores the replicated rule.
    */
   readonly book: Pick<RuleBook, 'here' | 'failingPools' | 'overrule'>
   /** Returns the age of this edge's data. */
@@ -116,9 +117,10 @@ export class CutOffEdgeChecks {
     schedule.checkedAt = Number.POSITIVE_INFINITY
     const known = book.here.all(HEALTH).get(name)
 
-    // The pauses are long, so a single check must change a backend's health. `rise` and `fall`, the
-    // numbers of passes or failures that this takes, are therefore 1. `checkOf` returns the pool's
-    // health check, with the headers of the pool's site.
+    // The pauses between checks are long, so a single result must be enough to mark a backend as
+    // healthy or unhealthy. That is why `rise` and `fall`, the numbers of passes and failures
+    // needed, are set to 1. `checkOf` returns the pool's health check, with the headers of the
+    // pool's site.
     const configured = new SiteRequests(book.here).checkOf(name, schedule.pool)
     const check = configured && { ...configured, rise: 1, fall: 1 }
     const pool = withRegistered({ ...schedule.pool, check }, book.here.all(REGISTERED).get(name))

@@ -12,7 +12,8 @@ import type { Pool } from './schema.ts'
 interface CompiledPool {
   /**
    * The rules from which the pool's rows were made. The value is null for a pool that has a canary
-   * or is one. The rows of these two pools depend on each other, so they are rebuilt every time.
+   * or is one. The rows of a pool and of its canary depend on each other, so they are rebuilt every
+   * time.
    */
   readonly sources: readonly unknown[] | null
   readonly rowNames: string[]

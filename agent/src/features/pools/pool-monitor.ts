@@ -1,8 +1,8 @@
 /**
  * Decides which backends of one pool are healthy, from the results of successive health checks. A
  * round checks each backend once. A verdict (healthy or not) changes only after several contrary
- * results in a row. The monitor also notes when each backend's slow start began, the period in
- * which its weight rises to the full value.
+ * results in a row. The monitor also notes when each backend's slow start began. During a slow
+ * start, the backend's weight rises gradually to its full value.
  *
  * rounds.ts keeps one monitor for each pool. Each round returns `Findings`: the verdicts
  * (`servers`), the addresses of host names (`names`) and the slow start times (`started`). They are

@@ -129,8 +129,8 @@ export function hostHeaderFor(name: string, { host, tls }: Check): string {
 }
 
 /**
- * Checks backends once, whether or not a pool has them. A name passes if one of its addresses does.
- * Never rejects.
+ * Checks backends once, whether or not a pool has them. A backend with a host name passes if one of
+ * its addresses passes. Never rejects.
  * @param givenCheck the check to run. Without it, a backend passes if it accepts a connection
  */
 export function probeServers(
@@ -330,7 +330,8 @@ async function send(
     signal,
     timeoutMs: null,
   })
-  // The signal cuts off a body that does not end.
+  // The body is read and discarded. If it does not end, `signal` aborts the request at the check's
+  // timeout.
   const { statusCode: status = 0, headers } = response.resume()
   return { status, location: headers.location, cookies: headers['set-cookie'] }
 }

@@ -59,7 +59,10 @@ export class Registry {
     return this.#options.clock.every(TICK_MS, () => this.#tick())
   }
 
-  /** Restarts a backend's lifetime. An age that is still negative after an election is kept. */
+  /**
+   * Restarts a backend's lifetime. The backend keeps what is left of the extra time that it got
+   * after an election (a negative age).
+   */
   renew(pool: string, address: string): void {
     const key = `${pool} ${address}`
     this.#ages.set(key, Math.min(0, this.#ages.get(key) ?? 0))

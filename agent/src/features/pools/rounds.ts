@@ -1,7 +1,7 @@
 /**
- * Runs a round of health checks, which looks up and checks all backends of one pool once, on a node
- * that can reach them. health-checker.ts calls `run` on the member that coordinates the checks, and
- * the guards, which vet a change before it is committed, call `probe` for one-off checks.
+ * Runs rounds of health checks. A round resolves and checks all backends of one pool once, on a
+ * node that can reach them. health-checker.ts calls `run` on the member that coordinates the
+ * checks. The guards, which vet a change before it is committed, call `probe` for one-off checks.
  *
  * - For a pool of all gateways, this member runs the round itself.
  * - For a pool that is limited to a group, a member of that group runs it (in `answer`), because
@@ -10,8 +10,9 @@
  *   which has only the raw results. This member decides by their majority.
  *
  * In this file, findings are the outcome of a round: the health of each backend, and the addresses
- * of host names. They are stored in the pool's `health` rule. During a rollout, a pool has a stored
- * and a staged version, which are checked separately.
+ * of host names. They are stored in the pool's `health` rule. During a rollout, a pool has two
+ * versions, which are checked separately: the stored one, and the staged one that some gateways are
+ * trying.
  *
  * A monitor (`PoolMonitor`) remembers a pool's earlier results, and derives the findings from them.
  * An observer (`PoolObserver`) only makes sightings.
@@ -56,8 +57,8 @@ export const ROUND_PATH = '/v1/pools/round'
 /** Added to the check's timeout, for DNS lookups and the network. */
 const SPARE_MS = 5_000
 /**
- * A request for a round names a log index. The node waits this long until it has applied that
- * index.
+ * A request for a round names a log index. The node that gets the request waits at most this long
+ * to apply the log up to that index.
  */
 const APPLY_MS = 1_000
 const NO_GATEWAY_RESULT = { passed: false, detail: 'no gateway of the group answers' }
@@ -238,8 +239,8 @@ export class Rounds {
       method: 'POST',
       path: PROBE_PATH,
       body: { servers, check },
-      // An agent of an older release refuses `check.request`, the site's headers, and gets this
-      // body.
+      // An agent of an older release refuses the field `check.request` (the site's headers), so
+      // such an agent is sent `olderBody` instead.
       olderBody: check?.request && { servers, check: withoutSiteRequest(check) },
       timeoutMs: Math.min(check?.timeoutMs ?? SPARE_MS, SPARE_MS) + SPARE_MS,
       parse: (json: unknown) => probeAnswer.parse(json).servers,

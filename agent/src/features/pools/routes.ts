@@ -53,8 +53,9 @@ function readPermissionOf(request: Request<unknown>): (id: string, rule: CommonF
   const callerRights = caller.rights()
   if (isRefusal(callerRights)) return () => false
   // The route has already checked the caller's permission. Scopes, such as `pool:shop`, limit a
-  // token to certain rules. So a caller without scopes has the role `monitor` or `admin`, or is an
-  // agent, and may read all pools. `checkPermission` returns null if the caller has the role.
+  // token to certain rules. A caller that has passed that check without any scopes must be an agent
+  // or have the role `monitor` or `admin`, and so may read all pools. `checkPermission` returns
+  // null if the caller has the role.
   if (
     callerRights.scopes.list.length === 0 ||
     checkPermission(caller, 'monitor', target.query) === null

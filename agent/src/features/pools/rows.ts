@@ -76,9 +76,10 @@ function balancingOf(name: string, { balance = 'round-robin', salt = '' }: Pool)
   if (balance === 'sticky') return { balance: { cookie: `raft_pool_${name.toLowerCase()}` }, salt }
   const variable = balance === 'path' ? 'request_uri' : variableOf(balance)
 
-  // A pool with a hash has a salt only as a mark that it may use nginx's consistent hash (see
-  // `chooseSalt` in kinds.ts). Even then, the script must hash a header or cookie whose name has a
-  // dot or a dash, because nginx's `hash` directive cannot name such a variable.
+  // In a pool that balances by a hash, the value of `salt` is not used. Its presence only marks
+  // that the pool may use nginx's consistent hash (see `chooseSalt` in kinds.ts). Even then, the
+  // script must hash a header or cookie whose name has a dot or a dash, because nginx's `hash`
+  // directive cannot name such a variable.
   const hasNativeHash = salt !== '' && /^\w+$/.test(variable)
   return { balance: { hash: variable }, salt: '', hasNativeHash }
 }
@@ -88,7 +89,7 @@ function balancingOf(name: string, { balance = 'round-robin', salt = '' }: Pool)
  */
 function backendFields(pool: Pool, health: Health | undefined, balancing: Balancing): PoolRow {
   // `serverGroups` sorts the usable backends into the group that gets requests, followed by the
-  // groups of backups. A count-only pool (`dryRun`) has none.
+  // groups of backups. A pool with `dryRun` only counts requests, so it has no such groups.
   const [servers = [], ...backups] = pool.dryRun ? [] : serverGroups(pool, health)
   // This list has all backends, with host names replaced by their addresses.
   const resolved = resolvedServers(pool, health)
@@ -174,8 +175,9 @@ function canaryField(
   canary: Canary,
   { balance, hasNativeHash }: Balancing,
 ): CanaryRow {
-  // `sticky` keeps a visitor on one side by a cookie, and `by` does so by a hash of a value such as
-  // `ip`. `matches` lists the header and the cookie that always lead to the canary.
+  // `sticky` keeps a visitor on the same side (stable pool or canary) by a cookie, and `by` does so
+  // by a hash of a value such as `ip`. `matches` lists the header and the cookie that always lead
+  // to the canary.
   const { to: canaryPool, percent = 0, sticky, by, dryRun } = canary
   const matches = (['header', 'cookie'] as const).flatMap(source => {
     const [name, ...value] = canary[source]?.split('=') ?? []

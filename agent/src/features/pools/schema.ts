@@ -137,8 +137,9 @@ const MATCH = z
   .regex(/^[\w.-]{1,64}(?:=[ -~]{1,200})?$/, 'must be NAME or NAME=VALUE, in ASCII')
 
 /**
- * A canary sends `percent` of a pool's requests to the pool `to`. `sticky` keeps each visitor on
- * one side by a cookie, and `by` does so by a hash of the given value.
+ * A canary sends `percent` of a pool's requests to the pool `to`. `sticky` keeps each visitor with
+ * the same one of the two pools by a cookie. `by` does the same by hashing the client's address, a
+ * header or a cookie.
  */
 export const canarySchema = z.strictObject({
   ...COMMON_FIELDS,

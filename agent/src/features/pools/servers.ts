@@ -64,8 +64,9 @@ export function rankOf({ backup, priority = 0 }: ResolvedServer): number {
 
 /**
  * Returns the healthy backends. If none is healthy, returns the backends that have not been checked
- * yet. If all have failed their checks, returns all backends in the state `up`. The check itself or
- * the checker's network may then be at fault, so the requests still have a chance.
+ * yet. If all have failed their checks, returns all backends in the state `up`. In that case the
+ * fault may lie with the check itself or with the network of the checking node, so real requests
+ * may still succeed.
  */
 export function usableServers(pool: Pool, health: Health | undefined): ResolvedServer[] {
   // Until one of the pool's new host names has been looked up, its previous backends serve.

@@ -68,7 +68,8 @@ export class SiteRequests {
     const cgi = usesCgi(location) ? cgiSettingsFor(location, check.path) : undefined
     if (cgi === null) return connectOnly
     const request = { ...requestOf({ id, site, location }, check), ...(cgi && { cgi }) }
-    // With `mayRedirect`, a backend that passes with a redirect today keeps passing that way.
+    // With `mayRedirect`, a redirect counts as passing the check. It is set only if a backend of
+    // the pool currently passes with a redirect.
     return { ...check, request: { ...request, mayRedirect: this.#passesByRedirect(pool) } }
   }
 
@@ -163,9 +164,9 @@ function requestOf(
   const chosenHost = check.host === serverName ? undefined : check.host
   const scheme = site.tls === 'off' ? 'http' : 'https'
 
-  // A site can fill headers from parts of the visitor's request, and these are the values of those
-  // parts in a check. A check has no request id and no client certificate, so headers that are
-  // filled from these two are left out.
+  // A site can fill headers from parts of the visitor's request. `sources` has the values that a
+  // health check uses for those parts. A check has no request id and no client certificate, so
+  // headers that are filled from these two are left out.
   const sources: Partial<Record<HeaderSource, string>> = {
     'client-address': VISITOR_ADDRESS,
     scheme,

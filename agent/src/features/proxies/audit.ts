@@ -1,6 +1,6 @@
 /**
- * Finds the lines in the operator's own nginx configuration that give our rules (bans, limits) a
- * wrong client address: the address of a proxy, or one that the client has forged.
+ * Finds the lines in the operator's own nginx configuration that give raft-nginx's rules (bans,
+ * limits) a wrong client address: the address of a proxy, or one that the client has forged.
  * `raft-nginx rules check` prints the findings. They concern nginx's realip module and the PROXY
  * protocol. `rule` is the fleet's setting of trusted proxies (`raft-nginx proxy set`), if there is
  * one. `rule.from` has their networks, and `rule.header` the header with the client's address.

@@ -46,7 +46,8 @@ export const PROXY: RuleKind<ProxyRule> = {
   // new version, which makes the gateways reload.
   compiler: () =>
     wholeCompiler(rules => {
-      // The operator's note (`reason`) and the file that owns the rule (`applied`) need no reload.
+      // The operator's note (`reason`) and the file that owns the rule (`applied`) are left out of
+      // the hash, because changing them needs no reload.
       const rule = { ...rules.get(PROXY_ID), reason: undefined, applied: undefined }
       return new Map([['proxy#', hash('sha256', JSON.stringify(rule))]])
     }),

@@ -36,9 +36,10 @@ import { type ProxyRule, schemeSourceOf } from './schema.ts'
  * that it has `set_real_ip_from`, and `header` is the value of its `real_ip_header`
  */
 export function nativeProxies(stored: ProxyRule | undefined, operator: OwnRealIp = {}): NativePart {
-  // nginx allows only one `real_ip_header`. The operator's line may name another header than the
-  // fleet's setting. The fleet's proxies would pass that header on unchecked, so clients could
-  // choose their address. In that case the setting is ignored, and audit.ts reports the line.
+  // nginx allows only one `real_ip_header`. If the operator's line names a different header from
+  // the fleet's setting, nginx reads the operator's header. The fleet's proxies would pass that
+  // header on unchecked, so clients could choose their address. In that case the setting is
+  // ignored, and audit.ts reports the line.
   const rule =
     operator.header === undefined || isSameHeader(operator.header, stored) ? stored : undefined
   // `rows` are the texts that njs scripts look up. No script looks this setting up, so there are

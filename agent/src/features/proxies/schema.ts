@@ -17,7 +17,7 @@ export const PROXY_PROTOCOL = 'proxy_protocol'
  * network in turn.
  */
 const NETWORKS_MAX = 1000
-/** The widest network allowed is as wide as fc00::/7. */
+/** The shortest prefix of a trusted network. It still allows fc00::/7, IPv6's private range. */
 const PREFIX_BITS_MIN = 7
 
 function parseTrustedNetwork(text: string): string {

@@ -13,13 +13,13 @@ import type { Rollout } from '../../model/rollouts/api-types.ts'
 const WATCHED_EDGES_MAX = 16
 /**
  * A stage waits this long for absent edges before they are replaced. A short absence is normal, for
- * example while an edge connects to a new parent.
+ * example while an edge switches to another node as its source of the log.
  */
 const ABSENCE_MS = 10_000
 
 /**
- * `stage` counts from 1. `of` says whether the change consists of rules or of config sync's files.
- * `first` is the gateway of `--stage-first`.
+ * `stage` counts from 1. `of` says whether the change consists of rules, or of nginx files that the
+ * config sync feature distributes. `first` is the gateway of `--stage-first`.
  */
 type Stage = Pick<Rollout, 'gateways' | 'stage' | 'of'> & { readonly first?: string | undefined }
 

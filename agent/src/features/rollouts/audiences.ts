@@ -79,8 +79,9 @@ export function chooseFirstStageGateways(
   if (first !== undefined && !candidates.includes(first)) return []
 
   const chosen = first === undefined ? [] : [first]
-  // The smallest audiences go first, because their gateways may cover larger ones too. The last
-  // entry, `candidates`, ensures that at least one gateway is chosen.
+  // The smallest audiences are handled first, because a gateway chosen for a small audience may
+  // also belong to a larger one. The last entry, `candidates`, ensures that at least one gateway is
+  // chosen.
   for (const audience of [...audiences.toSorted((a, b) => a.length - b.length), candidates]) {
     const inAudience = new Set(audience)
     const best = candidates.find(node => inAudience.has(node))

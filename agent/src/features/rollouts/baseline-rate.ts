@@ -65,8 +65,8 @@ export function baselineRateOf(steps: readonly Sums[]): BaselineRate | null {
       ? busySteps.slice(0, -1)
       : busySteps
 
-  // The typical count is the one a third of the way up the sorted counts. Bursts only add requests,
-  // so they hardly change a count that is so low in the order.
+  // The typical count is the 33rd percentile of the steps' counts. Bursts only add requests, so
+  // they hardly affect such a low percentile.
   const typicalCount = (count: (sums: Sums) => number): number =>
     busySteps.map(count).sort((a, b) => a - b)[Math.floor(busySteps.length / 3)] ?? 0
   const requests = typicalCount(requestsOf)
@@ -87,7 +87,8 @@ function burstinessOf(counts: readonly number[]): number {
     .map((count, index) => (count - (counts[index] ?? 0)) ** 2 / 2)
   const ratio =
     sum(halfSquaredDifferences) / halfSquaredDifferences.length / (sum(counts) / counts.length)
-  // With few steps the ratio is unreliable, so the third argument assumes a higher burstiness.
+  // With few steps the ratio is unreliable. The third argument is therefore a lower limit that
+  // rises as the number of steps falls: 3 for three steps, and 1 for seven.
   return Math.max(1, ratio, FEW_STEPS / halfSquaredDifferences.length)
 }
 

@@ -93,9 +93,10 @@ interface Series {
    */
   readonly rates: ReadonlyMap<string, BaselineRate>
   /**
-   * Whether the change removes this site or pool and the rollout has no probes. If so, and either
-   * group has no baseline rates, each changed gateway is expected to get the control gateways' mean
-   * number of requests without a 4xx status.
+   * Whether the change removes this site or pool, and the rollout has no probes. This matters if
+   * one of the two groups has no baseline rates. The expected number of requests of each changed
+   * gateway is then the average of the control gateways, counting only requests without a 4xx
+   * status.
    */
   readonly isRemovedWithoutProbes: boolean
 }
@@ -220,11 +221,12 @@ export class TrafficComparison {
         window: (fromAgo, toAgo) => this.#window(subject, fromAgo, toAgo),
         dispersion: signal => series.dispersions.get(signal)?.factor ?? 1,
         // Burstiness says how unevenly requests arrive. The higher it is, the more requests must be
-        // missing before the traffic counts as stopped. If the change ends this subject and there
-        // are probes, the probes judge it instead, so an infinite value turns that test off.
+        // missing before the traffic counts as stopped. If the change ends this site or pool and
+        // the rollout has probes, a drop in traffic is expected. An infinite value then turns off
+        // the test for stopped traffic.
         burstiness: ending && hasProbes ? Number.POSITIVE_INFINITY : this.#burstinessOf(series),
-        // If the change ends this subject and there are no probes, the same test is stricter: it
-        // ignores burstiness, and a shorter time without traffic is enough.
+        // If the change ends this site or pool and the rollout has no probes, the test for stopped
+        // traffic is stricter: it ignores burstiness, and a shorter time without traffic is enough.
         isEnding: ending !== undefined && !hasProbes,
       }
 

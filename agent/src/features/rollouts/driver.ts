@@ -136,7 +136,7 @@ export class Driver {
     // Bring the rule book up to date, so that `book.staged` agrees with the rollouts.
     await book.current()
     const { all: rollouts, trial } = await read()
-    // A trial push that has just begun gets its rollout here.
+    // If a trial push has just begun and has no rollout yet, create one for it.
     if (trial?.state === 'running' && !rollouts.some(rollout => rollout.trial === trial.id))
       return moves.adoptTrial(trial, rollouts, gatewaysIn(null).length)
 
@@ -158,7 +158,8 @@ export class Driver {
     // If the trial push is over, its rollout ends too.
     if (rollout.of === 'files' && (trial?.id !== rollout.trial || trial?.state !== 'running'))
       return moves.closeTrial(rollout)
-    // A record with an older index than the last restore comes from the backup.
+    // If the rollout's record is older than the last restore from a backup, the record was part of
+    // that backup.
     if (rollout.index < restoredIndex(node.status()))
       return moves.withdraw(rollout, 'the cluster was restored from a backup', null)
     if (rollout.gateways.length === 0) return this.#startFirstStage(rollout)
@@ -179,9 +180,9 @@ export class Driver {
 
   /**
    * Withdraws the change if it would refuse recent requests and `--stage-expect` does not allow
-   * that. Otherwise it chooses the gateways of the first stage. This work takes time. It is kept
-   * out of the write that stages the change, because other writes, such as a ban, would have to
-   * wait.
+   * that. Otherwise it chooses the gateways of the first stage. Both steps take time. They run
+   * here, and not during the write that stages the change, so that they do not delay other writes,
+   * such as a ban.
    */
   async #startFirstStage(rollout: StoredRollout): Promise<boolean> {
     const { book, moves, observer, clock } = this.#options

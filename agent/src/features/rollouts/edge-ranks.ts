@@ -2,10 +2,10 @@
  * Finds out which edges are best suited for a stage of a rollout, for observer.ts. An edge is a
  * node that follows the log without being a member.
  *
- * A fleet may have a thousand edges, so the leader does not fetch their traffic. It sends one query
- * down the tree of edges, and each edge responds with its "standing" (`ScoreOrReason`): its own
- * score (`scoreOf` in stages.ts), or the reason why it cannot take part. Equal responses are merged
- * on their way up.
+ * A fleet may have a thousand edges, so the leader does not fetch their traffic. Edges form a tree,
+ * in which each one gets the log from its parent. The leader sends one query down that tree, and
+ * each edge responds with its "standing" (`ScoreOrReason`): its own score (`scoreOf` in stages.ts),
+ * or the reason why it cannot take part. Equal responses are merged on their way up.
  */
 import { createHash } from 'node:crypto'
 import { z } from 'zod'

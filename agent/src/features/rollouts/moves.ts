@@ -47,7 +47,7 @@ const REASON_CHARS_MAX = 1_000
 
 /**
  * A "move" is one transition. Each transition is a compare-and-set. It returns false if the rollout
- * has changed since it was read, and throws `WriteFailed` if the log does not take the write.
+ * has changed since it was read, and throws `WriteFailed` if the write to the Raft log fails.
  */
 export class Moves {
   readonly #options: MovesOptions
@@ -156,7 +156,10 @@ export class Moves {
     return commit(this.#options.node, [updateOperation(rollout, ending)])
   }
 
-  /** Records a withdrawal in the change history. Each agent then also writes it to its own log. */
+  /**
+   * Records a withdrawal in the change history. Each agent then also reports the withdrawal in its
+   * log output.
+   */
   async logWithdrawal(rollout: StoredRollout, origin: Origin): Promise<boolean> {
     const draft = { origin, objects: [], summary: withdrawalText(rollout) }
     const recordUpdate = updateOperation(rollout, { unlogged: undefined })

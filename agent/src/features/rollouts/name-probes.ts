@@ -1,7 +1,7 @@
 /**
  * Checks during a rollout that the changed sites can still be reached under all their old host
- * names, schemes and ports. A visitor whose connection or TLS handshake fails is in no access log,
- * so the traffic would not show such a fault.
+ * names, schemes and ports. A visitor whose connection or TLS handshake fails does not appear in
+ * the access log, so the traffic would not show such a fault.
  *
  * During a rollout, the leader asks the gateways for their state once a second. Each gateway then
  * sends test connections ("probes") to its own nginx, one for each URL of the changed sites. In
@@ -86,8 +86,8 @@ export class NameProbes {
     this.#lastRoundAt = now
 
     this.#siteProblems = nginxState.siteProblems()
-    // If nginx has loaded a new configuration since the last round, all targets become urgent
-    // again.
+    // If nginx has loaded a new configuration since the last round, all targets are probed again
+    // with priority, as if they were new.
     if (run.sites !== nginxState.sites()) run.schedule.prioritize(run.targets)
     run.sites = nginxState.sites()
     void run.schedule.round(now)
@@ -103,8 +103,8 @@ export class NameProbes {
       return wasServed ? listeners.targetsOf(name, site) : []
     })
 
-    // The callback returns the cause of a failure, null for a success, or undefined to skip a
-    // target that no site has any more.
+    // The callback returns the cause of a failure, null for a success, or undefined to skip a URL
+    // that no longer belongs to any site.
     const schedule = new ProbeSchedule(BUDGET, async target =>
       listeners.isServed(target)
         ? (this.#siteProblems.get(target.site) ?? listeners.probe(target))

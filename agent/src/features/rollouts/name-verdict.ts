@@ -46,10 +46,11 @@ interface ProbeReport {
 const FAILURES_MIN = 3
 
 /**
- * Returns a verdict against the change if a URL that used to work fails at a gateway with the
- * change, but not at any gateway without the change.
+ * Looks for a URL that used to work and now fails at a gateway with the change, but not at any
+ * gateway without the change. Returns a description of the worst such URL, or null if there is
+ * none.
  * @param intended the kinds of difference ("signals") that `--stage-expect` allows. A failing URL
- * has the signal `errors`, or `rate` if no site has its name any more.
+ * has the signal `errors`, or `rate` if its host name no longer belongs to any site.
  */
 export function nameVerdict(
   changed: readonly ProbeReport[],

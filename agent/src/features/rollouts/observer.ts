@@ -96,7 +96,10 @@ const AFTERMATH_SECONDS = 3
 export class Observer {
   readonly #options: ObserverOptions
   readonly #askRanks: Query<RankQuestion, Sample, ScoreOrReason>
-  /** The faults of sites that members had before they got the change of this rollout. */
+  /**
+   * The problems with serving sites that members reported before they got the change of the rollout
+   * `id`. The change is not blamed for these problems.
+   */
   #oldFaults = { id: 0, faults: new Set<string>() }
 
   constructor(options: ObserverOptions) {
@@ -198,7 +201,8 @@ export class Observer {
    * change is meant to cause, and `impacts` has its predicted effects on recent requests.
    * `isTakenOver` says that an earlier leader has begun the stage.
    * @param others the candidates for the control group: affected gateways that are in no rollout
-   * @param earlier all rollouts. The traffic during a withdrawn one is left out of the baseline.
+   * @param earlier all rollouts. The traffic during a withdrawn rollout is left out of the
+   * baseline.
    */
   async watch(
     rollout: StoredRollout,
@@ -304,7 +308,7 @@ interface TrafficWatchOptions extends Goal {
   readonly controls: readonly string[]
   readonly stage: StageJudge
   readonly redirects: RedirectTargets
-  /** These faults of sites are not caused by the change. */
+  /** The problems with serving sites that existed before the change, and are not blamed on it. */
   readonly oldFaults: readonly string[]
   /** The first second that is compared. */
   readonly from: number
@@ -355,8 +359,8 @@ export class TrafficWatch {
     const counted = attendance.countedGateways(
       allConditions.flatMap(([node, { kind }]) => (kind === 'loading' ? node : [])),
     )
-    // A silent agent does not hold up the last stage. Its gateway gets the stored change when the
-    // agent is back.
+    // The last stage does not wait for an agent that is not responding. Its gateway gets the stored
+    // change when the agent is back.
     const responding = counted.filter(node => typeof samples.get(node) === 'object')
     const gateways = isLastStage(rollout) && responding.length > 0 ? responding : counted
 
@@ -464,7 +468,8 @@ export function candidateOf(
   { sites }: StoredRollout,
   isLeader: boolean,
 ): Candidate {
-  // Other gateways are preferred to the leader, and to a gateway that has faults of these sites.
+  // Other gateways are preferred to the leader, and to a gateway that already has problems serving
+  // the rollout's sites.
   const isUnfit = isLeader || siteFaults(response, sites).length > 0
   return {
     node: response.node,

@@ -1,7 +1,8 @@
 /**
  * Tests during a rollout whether a staged change has broken a single host name or path that used to
- * work. Such a path may have 3 % of the requests, so the totals of its site (regression.ts) do not
- * show it. observer.ts adds the counts once a second, and stage-watch.ts asks for regressions.
+ * work. Such a path may get only 3 % of a site's requests, so its failure would not show in the
+ * site's totals, which regression.ts tests. observer.ts adds the counts once a second, and
+ * stage-watch.ts asks for regressions.
  *
  * A "key" names what is counted: `SITE`, `SITE HOSTNAME`, `SITE /PATH` or `SITE /FOLDER/*`. A
  * "signal" is a class of bad responses, such as `errors`. There are two tests:
@@ -273,8 +274,8 @@ export class PathComparison {
 
   /**
    * Chooses whether a finding reports the figures of one key or of its whole site. The key is
-   * reported if the bad responses are confined to it, which means that the rest of the site has
-   * less than half of the key's share of bad responses.
+   * reported if the bad responses are confined to it: the share of bad responses in the rest of the
+   * site is less than half as high.
    */
   #windowToReport(window: Window, signal: StatusSignal): Window {
     const seconds = this.#secondsSinceOnset(window, signal)
@@ -393,8 +394,10 @@ function worksWithoutChange(window: Window): boolean {
 }
 
 /**
- * Whether the control group shows that the key is not failing on all gateways. This is also true if
- * the control group had no good responses for the key before the change, and so cannot tell.
+ * Whether the host name or path still works at the control group, that is, has had at least two
+ * good responses there. If it fails there too, the change is not the cause. The result is also true
+ * if the control group had no good responses for it before the change, because the control group
+ * then proves nothing.
  */
 function isServedElsewhere({ before, now }: Window): boolean {
   return goodOf(before.unchanged) === 0 || goodOf(now.unchanged) >= 2

@@ -1,7 +1,7 @@
 /**
  * Requests the URLs of `--stage-probe` from the gateways of a rollout's stage, and decides which
  * responses pass. Each of these requests is a "probe". A status of 400 or more fails, and so does a
- * redirect where a gateway without the change serves a page.
+ * redirect if a gateway without the change responds to the same URL with a 2xx status.
  *
  * The leader sends the requests to members (observer.ts). The leader cannot connect to an edge, so
  * an edge sends the requests to its own nginx (rollouts.ts).

@@ -1,6 +1,7 @@
 /**
- * Lists the problems with rollouts that `status`, the page and the alerts report. There are two
- * problems: a rollout waits for a person, or the leader has recently withdrawn a change.
+ * Lists the problems with rollouts that `raft-nginx status`, the web page and the alerts report.
+ * There are two problems: a rollout waits for a person, or the leader has recently withdrawn a
+ * change.
  */
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'

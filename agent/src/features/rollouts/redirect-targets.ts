@@ -1,6 +1,6 @@
 /**
- * Tests during a rollout whether the pages to which a staged change redirects visitors work. If a
- * change redirects `/old` to `/new`, and `/new` responds with 404, the change is withdrawn.
+ * Tests during a rollout that the redirects of a staged change lead to working pages. If a change
+ * redirects `/old` to `/new`, and `/new` responds with 404, the change is withdrawn.
  *
  * path-comparison.ts cannot detect this fault, because it only tests paths that worked before the
  * change. The "targets" of the redirects come from the replay of recent requests (forecast.ts).

@@ -7,10 +7,11 @@
  * control group's upper bound by a margin. A difference that the two groups already had in the
  * baseline, the traffic before the change, is allowed.
  *
- * A "window" is the last so many seconds of the stage. A worse share is a regression only if it is
- * worse in each third of a window. Windows of several lengths are tested, so a severe regression
- * shows in seconds, and a slight regression in minutes. The tests ignore a fault of all gateways, a
- * gateway that has always been slower, one burst of errors, and the extra requests of a scanner.
+ * A "window" is the most recent part of the stage, such as its last 30 seconds. A worse share is a
+ * regression only if it is worse in each third of a window. Windows of several lengths are tested,
+ * so a severe regression shows in seconds, and a slight regression in minutes. The tests ignore a
+ * fault of all gateways, a gateway that has always been slower, one burst of errors, and the extra
+ * requests of a scanner.
  *
  * A "signal" names a kind of difference: `errors`, `refusals`, `redirects`, `missing` (other 4xx
  * statuses), `latency`, or `rate` (lost requests). The first four are counted from statuses, and
@@ -71,8 +72,8 @@ export interface Evidence {
 /** The lengths of one third of each tested window, in seconds. */
 const THIRD_SECONDS = [5, 10, 20, 30, 60, 180]
 /**
- * A regression is severe if the share is worse by half of all requests (`margin`). A window with
- * thirds of only 2 seconds is then enough.
+ * A regression is severe if the share is worse by 50 percentage points (`margin`). It is then
+ * enough to see it in a window of 6 seconds, whose thirds last 2 seconds each.
  */
 const SEVERE = { third: 2, margin: 0.5 }
 /** A share must exceed the usual share, the one to be expected without the change, by this much. */
@@ -119,7 +120,8 @@ export function shareOf(signal: StatusSignal, sums: Sums): Share {
   const whole = countOf(sums, 'requests')
   const refused = countOf(sums, 'refused')
   const parts = {
-    // Failed attempts count, because a retry hides a backend that does not respond.
+    // Failed attempts to reach a backend count too. Otherwise nginx's successful retry at another
+    // backend would hide the failure.
     errors: Math.max(countOf(sums, 'errors'), countOf(sums, 'failedAttempts')),
     refusals: refused,
     redirects: countOf(sums, '3xx'),
@@ -305,9 +307,9 @@ function usualShareOf(
 
 /**
  * Returns the share at the changed gateways without the bad responses that a scanner may have
- * caused. A regression replaces good responses, whereas a scanner adds requests. So requests above
- * the expected count are taken off the bad responses. If there are far more requests than expected,
- * the expected count may be wrong, and only half of that count is used.
+ * caused. A regression replaces good responses, whereas a scanner adds requests. So the number of
+ * requests beyond the expected count is subtracted from the bad responses. If there are far more
+ * requests than expected, the expected count may be wrong, and only half of that count is used.
  */
 function shareWithoutScanners(
   { signal, shareOf }: Measure,

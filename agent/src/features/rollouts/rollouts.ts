@@ -1,7 +1,7 @@
 /**
- * A rollout sends a change to one gateway, then to a tenth, then to all, and withdraws the change
- * if the traffic shows a regression. Each of these steps is a stage. The class `Rollouts` connects
- * the parts below, and serves the routes of routes.ts.
+ * A rollout sends a change to one gateway, then to a tenth of them, then to all, and withdraws the
+ * change if the traffic shows a regression. Each of these steps is a stage. The class `Rollouts`
+ * connects the parts below, and serves the routes of routes.ts.
  *
  * A write of rules with `--staged` stores a staged change (changes/staging) and the record of its
  * rollout (stager.ts, store.ts) in one transaction. A trial push of config sync, which tries new
@@ -23,7 +23,7 @@
  * new leader restarts the stage.
  *
  * What must never happen: a change passes its first stage untested; a ban waits for a rollout; a
- * rollout and its staged change disagree; a withdrawal leaves no line in the history.
+ * rollout and its staged change disagree; a withdrawal is missing from the change history.
  */
 
 import { setTimeout as pause } from 'node:timers/promises'

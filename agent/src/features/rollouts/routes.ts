@@ -1,7 +1,7 @@
 /**
- * The HTTP routes below `/v1/rollouts`. `raft-nginx rollout` and the page use them to list, promote
- * and abort rollouts, and to set whether changes are staged by default. During a rollout, the
- * leader requests `SAMPLE_PATH` from the other gateways, to get a "sample" of their state and
+ * The HTTP routes below `/v1/rollouts`. `raft-nginx rollout` and the web page use them to list,
+ * promote and abort rollouts, and to set whether changes are staged by default. During a rollout,
+ * the leader requests `SAMPLE_PATH` from the other gateways, to get a "sample" of their state and
  * traffic. `rollouts.ts` has the overview.
  */
 

@@ -140,8 +140,9 @@ export function isServing({ nginx, rules }: Sample): boolean {
 export function siteFaults({ rules }: Sample, sites: Rollout['sites']): string[] {
   return (rules?.siteProblems ?? []).flatMap(siteProblem => {
     const { sites: faultySites, isServed, problem } = siteProblem
-    // A site that is served despite a problem lacks some part. The exception is `site-outdated`:
-    // nginx then serves an earlier version of the site, and none of the current one.
+    // If a site has a problem but is still served, nginx normally serves only a part of it. The
+    // exception is the problem `site-outdated`: nginx then serves an earlier version of the site,
+    // which counts as not serving the current version at all.
     const isPartial = isServed && !isReason(siteConditionOf(siteProblem), 'site-outdated')
     return faultySites
       .filter(site => sites?.includes(site) ?? true)
@@ -150,8 +151,8 @@ export function siteFaults({ rules }: Sample, sites: Rollout['sites']): string[]
 }
 
 /**
- * Tells how far a gateway has come with the staged rules, which have the log index `goal.index`.
- * The result is `running`, `loading`, `stuck`, or `failed` if the gateway cannot serve a site.
+ * Tells whether a gateway has loaded the staged rules, which have the log index `goal.index`. The
+ * result is `running`, `loading`, `stuck`, or `failed` if the gateway cannot serve a site.
  * @param knownFaults faults of sites that the change has not caused
  */
 export function conditionOf(

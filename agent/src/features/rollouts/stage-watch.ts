@@ -32,7 +32,7 @@ export interface StageState {
   readonly names?: NameVerdict | null
   /** Set if the change redirects visitors to a page that fails. */
   readonly brokenRedirect?: Finding | null
-  /** Adds the HTTP status that visitors got to the text of a finding. */
+  /** Extends the text of a finding with the HTTP status that visitors have received. */
   withStatus?(finding: Finding): Finding
   /**
    * Requests the `--stage-probe` URLs. Returns why a request has failed, or null if all have
@@ -63,7 +63,7 @@ export interface Verdict {
   readonly why: string
 }
 
-/** nginx gets this time to test and load the configuration. */
+/** The time limit for a gateway to test and load the changed nginx configuration. */
 const LOAD_MS = 90_000
 /**
  * If a gateway stops running the change, for example while its agent restarts, the change is

@@ -20,7 +20,7 @@ export interface Candidate {
    * Whether the gateway is only a last choice: it can take part, but others should be preferred.
    * This is true if the gateway already has a fault in an affected site. It is also true for the
    * leader: if the change killed the leader's agent, the next leader would withdraw the change, but
-   * that gateway would keep it.
+   * the old leader's nginx would keep running it.
    */
   readonly isUnfit: boolean
 }
@@ -45,7 +45,8 @@ interface StageSettings {
  */
 const MIDDLE_STAGE_MAX = 100
 /**
- * More requests in a stage add little to a verdict, and a faulty change would affect more visitors.
+ * This many requests in a stage are enough. More would hardly improve the verdict, and would expose
+ * more visitors to a faulty change.
  */
 const ENOUGH_REQUESTS = 1_000
 

@@ -1,7 +1,8 @@
 /**
- * The statistics with which a rollout tells a regression from chance. `confidenceInterval` gives
- * the range in which a true share, such as an error rate, probably lies. `Dispersion` estimates how
- * much wider that range must be, because requests are not independent of each other.
+ * The statistics that a rollout uses to distinguish a real regression from random variation.
+ * `confidenceInterval` gives the range in which a true share, such as an error rate, probably lies.
+ * `Dispersion` estimates how much wider that range must be, because requests are not independent of
+ * each other.
  */
 
 /** A share is `part` requests out of `whole`. */
@@ -45,8 +46,9 @@ export function confidenceInterval(
 }
 
 /**
- * Estimates overdispersion: how much more the gateways with the same rules differ from each other
- * than chance explains. The estimate is Pearson's chi-square divided by its degrees of freedom.
+ * Estimates overdispersion: the factor by which gateways with the same rules differ more from each
+ * other than random variation would explain. The estimate is Pearson's chi-square divided by its
+ * degrees of freedom.
  */
 export class Dispersion {
   #chiSquare = 0

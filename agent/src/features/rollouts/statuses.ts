@@ -1,9 +1,9 @@
 /**
- * Adds the HTTP status that visitors got to the reason for a withdrawn rollout, as in "12 % of 250
- * requests in 30 s failed (mostly status 502)". That reason is called a `Finding`. The rollout's
- * comparisons of traffic only count classes of statuses, such as 5xx. So each gateway also reports
- * its latest unsuccessful requests (`ownStatuses`), and the leader collects them during a stage
- * (`StatusCollector`).
+ * Extends the reason for withdrawing a rollout with the HTTP status that visitors have received, as
+ * in "12 % of 250 requests in 30 s failed (mostly status 502)". That reason is called a `Finding`.
+ * The rollout's comparisons of traffic only count classes of statuses, such as 5xx. So each gateway
+ * also reports its latest unsuccessful requests (`ownStatuses`), and the leader collects them
+ * during a stage (`StatusCollector`).
  */
 import { z } from 'zod'
 import { groupBy } from '../../lib/group-by.ts'

@@ -30,8 +30,8 @@ export interface RolloutRecord extends Rollout {
   /** How often edges of a stage have stopped responding, and were replaced by other gateways. */
   readonly replacements?: number
   /**
-   * Set if the rollout carries nginx files of config sync instead of rules. The value is the id of
-   * that "trial push".
+   * Set if the rollout carries no rules, but a "trial push": new nginx files that the config sync
+   * feature tries on one gateway first. The value is the id of that trial push.
    */
   readonly trial?: string
   /**

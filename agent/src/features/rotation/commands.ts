@@ -202,7 +202,8 @@ async function watchRotation(
       throw error
     })
 
-    // Progress is a new step, or a step that waits for fewer things than ever before.
+    // The rotation has made progress if it has reached a new step, or if the list of things that
+    // the step waits for is shorter than at any earlier poll.
     const isNewStep = next.step !== status.step || next.since !== status.since
     const waitingCount = next.waiting.length || Number.POSITIVE_INFINITY
     if (isNewStep || waitingCount < fewestWaiting) {

@@ -94,7 +94,8 @@ export const ROTATION: Feature<Rotator, Needs> = {
     route(`GET ${MEMBER_PATH}`, {
       ...FOR_ADMINS,
       // The leader calls this route without a token, because agents have none. That is safe: the
-      // member does only the step that its own ledger names, and the report holds no secret.
+      // member takes the current step from its own copy of the replicated state, not from the
+      // request, and its report holds no secret.
       permission: 'open',
       name: 'rotation-member',
       tag: 'cluster',
@@ -117,7 +118,7 @@ export const ROTATION: Feature<Rotator, Needs> = {
   status: {
     field: 'secrets',
     schema: ownSecrets,
-    // `/status` shows the problems only on the agent's own port.
+    // `/status` hides the problems from requests that have come through nginx.
     of: (rotator, { incoming }) => ({
       problems: cameThroughGateway(incoming) ? [] : rotator.problems(),
     }),

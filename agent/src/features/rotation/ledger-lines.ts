@@ -84,8 +84,9 @@ export function certificateEdits(
 
 /**
  * Returns the edits that complete the change of the CA. The edits remove the members' old keys, and
- * delete the join tokens, because those name the old CA. A removed voter stays on record only if it
- * may know the new CA's key.
+ * delete the join tokens, because those name the old CA. The ledger also lists removed voters that
+ * may have kept a CA's key. The edits drop a voter from that list, unless it may know the new CA's
+ * key.
  */
 export function finishCaChangeEdits(lines: LedgerReader): LedgerEdit[] {
   const keys = [...lines.list(NODES)].flatMap(([id, pem]) =>

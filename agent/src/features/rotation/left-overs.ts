@@ -112,8 +112,8 @@ async function configSyncKeyFiles(
   { config, node }: Pick<Agent, 'config' | 'node'>,
   index: number,
 ): Promise<Item[]> {
-  // `structure` is the released name of config sync, which stores each file as a key below
-  // `prefix`.
+  // Config sync is the feature that distributes nginx files. Its settings are called `structure`,
+  // and it stores each file as a key below `prefix`.
   const { enabled, prefix } = config.structure
   if (!enabled) return []
   const bytes = Buffer.from(prefix)

@@ -2,8 +2,8 @@
  * Does one member's part of a rotation of secrets: it updates the member's certificate files, or
  * fetches the new key of the key file (`certificates.key`), which encrypts the private keys in the
  * store. The leader calls `doStepAndReport` on every member until all have done the current step
- * (`rotator.ts` lists the steps). The member takes the step from its own ledger, never from the
- * leader's request.
+ * (`rotator.ts` lists the steps). The member reads the current step from its own copy of the
+ * ledger, a small table that Raft replicates, and never from the leader's request.
  *
  * The steps that replace the cluster's CA are, in order: `ca-keys` (make a new key), `ca-trust`
  * (trust both CAs), `ca-switch` (use the new certificate), `ca-retire` (trust only the new CA) and

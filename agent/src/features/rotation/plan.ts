@@ -18,8 +18,9 @@ import {
 } from '../../model/rotation/api-types.ts'
 
 /**
- * The steps in order, each with its part. `issue` waits for the ACME CAs and the gateways. The
- * ledger stores these names.
+ * The steps in order, each with its part. `issue` waits until the ACME CAs have issued the new
+ * certificates and the gateways serve them. These names are stored in the ledger, the small
+ * replicated table that holds a rotation's state.
  */
 const PART_OF_STEP = {
   'ca-keys': 'ca',
@@ -187,9 +188,10 @@ export function rotationForRequest(
 /**
  * Adapts a rotation to a changed membership. Returns null if the members are unchanged.
  *
- * A removed member may know the new secrets, so the rotation begins again. From the step `account`
- * on, a restart would count against the rate limits of the ACME CAs. The member is then only listed
- * in `removed`, and the operator decides whether to rotate again.
+ * A removed member may know the new secrets, so the rotation begins again. Once the step `account`
+ * is reached, however, a restart would repeat requests to the ACME CAs, and use up their rate
+ * limits. At that point the member is only listed in `removed`, and the operator decides whether to
+ * rotate again.
  */
 export function adaptToMembers(rotation: Rotation, start: RotationStart): Rotation | null {
   const { members } = start

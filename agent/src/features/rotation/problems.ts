@@ -1,5 +1,5 @@
 /**
- * Reports two problems with secrets for `raft-nginx status`, the web page and the alert: a removed
+ * Reports two problems with secrets for `raft-nginx status`, the web page and the alerts: a removed
  * voter may still have the CA's key, or a rotation (`raft-nginx rotate`) is running. Only the
  * leader reports them, since no other member knows what a step waits for.
  */
@@ -13,7 +13,7 @@ import { isRunning, partOf, type Rotation } from './plan.ts'
 export const PROBLEM_NAMES = ['removed-voter', 'rotation'] as const
 
 interface SecretsState {
-  /** The records of the ledger. */
+  /** The records of the ledger, a small table that is replicated with Raft's configuration. */
   readonly lines: LedgerReader
   readonly members: readonly Pick<Member, 'id' | 'role'>[]
   /** Returns the fingerprints of the CAs that this node trusts. */

@@ -1,8 +1,9 @@
 /**
  * Drives `raft-nginx rotate`, which replaces the secrets that a stolen host could know. The state
- * is in the ledger, a small table in Raft's configuration. The current leader starts the next
- * step (`steps.ts`). A step ends when every member has done its share (`member.ts`), so members are
- * never two steps apart.
+ * is in the ledger, a small table in Raft's configuration. The leader runs the steps one after
+ * another (`steps.ts`), and a new leader continues from the stored state. A step ends only when
+ * every member has done its own work for that step (`member.ts`), so no member is ever more than
+ * one step ahead of another.
  *
  *     ca-keys      each member makes a new key; the leader makes a CA, and certifies those keys
  *     ca-trust     members trust both CAs
@@ -79,7 +80,8 @@ const TICK_MS = 250
  */
 const PAUSE_MS_MAX = 5_000
 /**
- * The wait after credential files have changed. Each host's relay process uses the same files, and
+ * The wait after credential files have changed. Each host also runs a relay, a process that passes
+ * nginx's requests to other nodes while the agent is down. The relay uses the same files, and
  * notices the change within this time.
  */
 const SETTLE_MS = 1_500
@@ -275,8 +277,8 @@ export class Rotator {
 
   /**
    * Starts a rotation automatically once the operator has removed the cluster's last certificate.
-   * The key file's key and the ACME account key then count as "spent", and later certificates get
-   * new ones.
+   * The key file's key and the ACME account key then count as "spent". The rotation replaces both,
+   * so that certificates that are added later do not depend on the old keys.
    *
    * A cluster from release 1.1.0 on which `raft-nginx secure` never ran (it lacks the ledger record
    * `SECURED`) keeps its key file. Its operator was told to save that file only once, and the saved

@@ -39,8 +39,9 @@ export interface LeaderAgent extends Pick<MemberAgent, 'config' | 'ledger' | 'no
   /** Asks every member to do its part of the step, and collects their reports. */
   askMembers(): Promise<MemberStepResponse[]>
   /**
-   * Pauses briefly. During the pause, each host's relay process reads the changed credential files,
-   * and the connections and requests that use the old secrets are replaced.
+   * Pauses briefly. During the pause, each host's relay (the process that passes nginx's requests
+   * to other nodes while the agent is down) reads the changed credential files, and the connections
+   * and requests that use the old secrets are replaced.
    */
   settle(): Promise<void>
 }

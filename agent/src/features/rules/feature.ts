@@ -33,8 +33,8 @@ export function rulesFeature(kinds: readonly RuleKind[]): Feature<RuleBook> {
       // Rules are stored as keys, so the feature is off if the cluster runs another state machine.
       if (machine.kind !== 'keys') return null
 
-      // Members send each other notices with the size of their zone, nginx's shared memory, so that
-      // the leader can refuse rules that would not fit.
+      // Members tell each other the size of their nginx's shared memory zone, so that the leader
+      // can refuse rules that would not fit.
       const zones = new ZoneSizes({
         id: config.nodeId,
         // Read replicas (role `edge`) are left out. Otherwise a single replica with very little
@@ -50,7 +50,8 @@ export function rulesFeature(kinds: readonly RuleKind[]): Feature<RuleBook> {
 
       // These are the agent's socket and nginx's fill socket, which no rule may use as a backend.
       // The fill socket is the unix socket through which the agent writes nginx's shared memory.
-      // The settings `edge.*` are about that memory, not about edges.
+      // Despite their name, the settings `edge.*` configure that memory, and have nothing to do
+      // with edge nodes.
       const ownSockets = [config.server.socket, config.edge.socket].filter(path => path !== null)
       // The book learns of changed keys from this feed.
       const feed = machine.changes
@@ -110,8 +111,8 @@ function serveNginx(
   // `freshness` says which rules this node can give nginx: `none` so far, the possibly outdated
   // ones from its own disk (`stored`), or those of a node that has caught up (`current`).
   let freshness: RowFreshness = 'none'
-  // A version is a digest of all rules of one kind. By the versions, a worker tells whether its
-  // static configuration is current.
+  // A version is a digest of all rules of one kind. An nginx worker compares versions to find out
+  // whether its static configuration is current.
   const publishVersions = (): void => {
     // Until this node has caught up, nginx keeps using the markers and rules from the agent's
     // previous run.
@@ -143,8 +144,9 @@ function serveNginx(
   const awaitFirstRules = async (): Promise<void> => {
     const { ready: hasCaughtUp, edge, needsSnapshot } = node.status()
 
-    // An edge may be cut off from the core for days, and must serve nevertheless. So an edge does
-    // not wait to catch up. It waits only if it needs a snapshot.
+    // An edge, a node that follows the log without being a member, may be unable to reach the
+    // cluster for days, and must serve nevertheless. So an edge does not wait to catch up. It waits
+    // only if it needs a snapshot.
     const ready = edge ? !needsSnapshot : hasCaughtUp
     const isDue = ready || (fallbackAt !== null && clock.now() >= fallbackAt)
 

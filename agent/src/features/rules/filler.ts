@@ -11,10 +11,11 @@
  *     switch    writing the row `#versions` starts a new epoch, whose requests see the new texts
  *     settle    a few seconds later, nginx drops the old texts
  *
- * With each batch, the agent stores a new random value in nginx, the watermark. The batch also
- * names the previous watermark. nginx may have a different one, after a restart of nginx or of the
- * agent, or after a lost response. The agent then writes all its rows again, and deletes all other
- * rows. It never clears the memory first, so the old rules keep applying in the meantime.
+ * With each batch, the agent stores a new random value in nginx, called the watermark. The batch
+ * also carries the watermark that the agent expects nginx to have. The two can differ after a
+ * restart of nginx or of the agent, or after a lost response. If they differ, the agent writes all
+ * its rows again, and deletes all other rows. It never clears the memory first, so the old rules
+ * keep applying in the meantime.
  */
 import { randomUUID } from 'node:crypto'
 import type { Logger } from '../../lib/logger.ts'
@@ -104,7 +105,7 @@ export class RuleFiller {
   #unsent: Changes = new Map()
   /**
    * The text of `#versions`. It has a digest of each kind's rows, and a list of workers between
-   * bars. The first value has neither, so nginx treats all kinds as dynamic.
+   * bars. The initial value has neither, so nginx reads the rules of all kinds from shared memory.
    */
   #versions = ' ||'
   #sentVersions: string | null = null

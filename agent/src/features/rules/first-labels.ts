@@ -1,8 +1,8 @@
 /**
  * Stores the labels of a cluster's first node, as given by `raft-nginx init --label region=eu`.
  * `init` may end before the agent runs, so it leaves the labels in the setting
- * `rules.first_labels`. The agent writes them as a rule once it leads. After that, they change like
- * any other labels.
+ * `rules.first_labels`. The agent writes them as a rule once it is the leader. After that, the
+ * operator can change them like any other labels.
  */
 
 import { writeLabels } from '../../changes/labels.ts'
@@ -16,10 +16,12 @@ import type { Agent } from '../feature.ts'
 
 /**
  * Records which nodes have had their first labels stored. Without this record, a restart would
- * bring back labels that an operator has removed. Only the record's log index is read. Its value is
- * `restoredIndex`, the log index at which the cluster was restored from a backup, or 0. Release
- * 1.2.0 stored `true` instead. A record gets a new log index only if its value changes, so the
- * value must differ after a restore from a backup.
+ * bring back labels that an operator has removed.
+ *
+ * The code reads only the log index at which a record was written, never its value. But writing the
+ * same value again does not update that index, and after a restore from a backup the record must
+ * get a new index. So the value is `restoredIndex`: the log index of the last restore, or 0 if
+ * there was none. Release 1.2.0 stored `true` instead.
  */
 const LABELLED_NODES = new Records<number | true>('labelled/')
 const RETRY_MS = 100

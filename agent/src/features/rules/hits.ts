@@ -1,7 +1,7 @@
 /**
  * Collects the hit counts that `GET /v1/rules` shows for each rule. A hit is a request on which the
- * rule has acted. The rule book knows the hits of the members, and this file adds those of the
- * edges.
+ * rule has acted. `RuleBook` already knows the hits on the cluster's members. This file adds the
+ * hits on the edges, the nodes that follow the log without being members.
  */
 
 import type { HitCountLookup, RuleBook } from '../../changes/rule-book.ts'
@@ -17,7 +17,8 @@ import type { RuleList } from '../../model/rules/api-types.ts'
  * hits.
  */
 export async function hitsWithEdges(book: RuleBook, request: Request): Promise<HitCountLookup> {
-  // `edge` is undefined on a member. On an edge, `edge.parent` is null while it has no parent.
+  // `edge` is undefined on a member. On an edge, `edge.parent` is null while the edge is not
+  // connected to a node from which it gets the log.
   const { edge } = request.api.node.status()
   if (edge === undefined) {
     const edgeHits = await book.hitsOfEdges()

@@ -77,8 +77,9 @@ export async function listRules(
   const faults = [...current.faults.values()]
     .filter(fault => reader?.ownsId(fault.kind, fault.id) ?? true)
     .slice(0, FAULTS_MAX)
-  // The response also has the state of the rules in nginx's shared memory, how much of that memory
-  // they take, and the members whose counts for rate limits do not reach this gateway.
+  // The response also has the state of the rules in nginx's shared memory (`nginx`), and how much
+  // of that memory they take (`room`). Members share their request counts for rate limits, and
+  // `silentMembers` lists those whose counts are not arriving at this gateway.
   const nginx = book.inNginx()
   const room = book.room()
   const silentMembers = book.silentMembers()

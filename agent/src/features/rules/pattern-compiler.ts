@@ -1,8 +1,8 @@
 /**
- * What the rule kinds with URL patterns (redirect, header and purge) share: their common fields,
- * the validation of regular expressions, and `PatternCompiler`. That class indexes the rules in
- * rows of nginx's shared memory, so that njs/src/rules/patterns.ts reads only the rules that can
- * match a request. An entry is the JSON of one rule (`PatternEntry`).
+ * The code that is shared by the rule kinds with URL patterns (redirect, header and purge): their
+ * common fields, the validation of regular expressions, and `PatternCompiler`. That class indexes
+ * the rules in rows of nginx's shared memory, so that njs/src/rules/patterns.ts reads only the
+ * rules that can match a request. An entry is the JSON of one rule (`PatternEntry`).
  *
  *     row name                     text
  *     redirect=shop.example/old    the entries of this exact path, with any query normalized
@@ -256,8 +256,9 @@ export class PatternCompiler<Rule extends OrderedRule> implements Compiler<Rule>
   /** For each directory row, the lengths of the starts that end in that directory. */
   readonly #lengths = new Map<string, Tally<number>>()
   /**
-   * One `Tally` for each digit of the head, which counts how many rules use each value. Each rule
-   * adds the value that it needs for a digit, and the digit is the highest value in its tally.
+   * One `Tally` (a counter for each value) for each digit of the head. Each rule needs a digit to
+   * have at least some value, such as 2 for a prefix that is two directories deep, and is counted
+   * under that value. The digit is the highest value that any rule needs.
    */
   readonly #head = Array.from({ length: 6 }, () => new Tally<number>())
   readonly #changed = new Set<string>()

@@ -29,7 +29,7 @@ import type { ThisHost } from './this-host.ts'
 const TICK_MS = 1_000
 /**
  * The longest interval of a check that only connects. Such a check costs the application nothing,
- * so it may run more often than the pool asks.
+ * so it may run more often than the interval that is configured for the pool.
  */
 const CONNECT_INTERVAL_MS_MAX = 2_000
 /** The maximum number of checks in one tick. The pools that have waited longest go first. */

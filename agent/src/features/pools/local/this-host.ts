@@ -109,8 +109,9 @@ export class ThisHost {
     const nginxCode = await this.#askNginx(path, mode).catch(() => null)
     if (nginxCode !== null) return nginxCode
 
-    // nginx has not responded, so the agent tries the path itself. Success also holds for nginx. So
-    // does a missing path, unless systemd hides that directory from the agent.
+    // nginx has not responded, so the agent tries the path itself. If the agent can access the
+    // path, nginx is assumed to have access too. If the path is missing for the agent, it is also
+    // missing for nginx, unless systemd hides that directory from the agent.
     const agentCode = await access(path, mode).then(() => '', codeOf)
     const isSure = agentCode === '' || (agentCode === 'ENOENT' && !HIDDEN_FROM_AGENT.test(path))
     return isSure ? agentCode : null
@@ -149,7 +150,8 @@ export class ThisHost {
 
   /**
    * Whether the path is inside one of `sites.roots`. Symbolic links are followed as far as the
-   * agent can see them. The compiler makes the final decision.
+   * agent can see them. This is only an early check: the compiler, which generates nginx's
+   * configuration, decides whether a site may serve the directory.
    */
   async #isBelowRoots(path: string): Promise<boolean> {
     const resolve = (target: string): Promise<string> => realpath(target).catch(() => target)

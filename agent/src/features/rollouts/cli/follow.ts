@@ -68,7 +68,8 @@ export async function followRollout(context: FollowContext, id: number): Promise
     }
     return rollout
   }
-  // `waitFor` repeats `read`. `waitMs` says for each result how long the waiting may last in all.
+  // `waitFor` calls `read` repeatedly. `waitMs` returns the total time limit, given the latest
+  // result: there is none while the rollout is running, and any other state ends the wait.
   return waitFor({
     first: await read(),
     read,

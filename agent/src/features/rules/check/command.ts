@@ -27,8 +27,9 @@ const MANUAL_CHECK_HINT = 'check it with "nginx -T | raft-nginx rules check --ng
 const INTENDED_HINT = 'If a line is intended, end it with the comment "# raft-nginx: intended".'
 
 export async function checkStoredRules(context: Context): Promise<void> {
-  // `audit` is the compiler's review of the operator's configuration, once no reload is pending.
-  // `audit.findings` is null if the compiler could not read that configuration.
+  // This waits until no reload is pending, and then reads the result of the compiler's check of the
+  // operator's nginx configuration. `audit.findings` is null if the compiler could not read that
+  // configuration.
   const audit = await awaitFindingsAfterReload(context).catch((error: unknown) => {
     // The agent is too old for this route.
     if (error instanceof CommandError && error.status === 404) return null
@@ -44,8 +45,8 @@ export async function checkStoredRules(context: Context): Promise<void> {
   const { total, counts, faults, nginx } = await fetchRulePage(context, { limit: '0' })
   const problems = faults.map(({ kind, id, fault }) => `left out: ${kind} ${id} (${fault})`)
 
-  // Some changes become active only by a reload, and `audit.lack` says why that reload has not
-  // happened. A missing reload is a problem in two cases. Either rules of such a kind exist, or the
+  // Some kinds of rules become active only after a reload, and `audit.lack` says why that reload
+  // has not happened. A missing reload is a problem if rules of such a kind exist, or if the
   // compiler has read the operator's configuration and may have copied lines from it.
   const needsReload =
     Array.isArray(audit?.findings) ||

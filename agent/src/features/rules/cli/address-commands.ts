@@ -43,8 +43,8 @@ const LISTS = {
 }
 const ADDRESSES_HELP = 'IPv4 or IPv6, alone or as a network in CIDR notation'
 /**
- * A command prints notes about covering networks for only this many addresses, because each address
- * needs a search of the whole list.
+ * A command prints a note if one of its addresses is also covered by another entry, such as a wider
+ * network. Only this many addresses are checked, because each needs a search of the whole list.
  */
 const EXPLAINED_MAX = 5
 

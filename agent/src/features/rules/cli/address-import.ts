@@ -57,7 +57,8 @@ export async function importList(
 
   const importer: Importer = {
     kind,
-    // The bans of a feed are short-lived, so the file may be empty or drop many of them.
+    // The bans of a feed are short-lived, so it is normal if the file is empty, or lacks many of
+    // the bans that the previous import had.
     isTransient: isFeed,
     // If the file has an address twice, the stronger entry is used.
     combine: (first, second) => (isStrongerThan(second, first) ? second : first),
@@ -143,8 +144,8 @@ function isStrongerThan(rule: RuleFields, other: RuleFields): boolean {
  * - Otherwise the new entry must be stronger. A ten-minute ban by fail2ban must not replace the
  *   operator's permanent ban. Nor may a count-only entry replace an active one, or an entry for one
  *   group of gateways replace an entry for all gateways.
- * - An entry for another group is replaced, because an address has only one entry, and the new ban
- *   would otherwise not apply at all.
+ * - A stored entry for a different group of gateways is replaced, because an address has only one
+ *   entry, and the new ban would otherwise not apply at all.
  */
 export function mayReplace(rule: RuleFields, old: RuleFields | undefined): boolean {
   if (old === undefined) return true

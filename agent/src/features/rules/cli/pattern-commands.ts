@@ -5,8 +5,8 @@
  * so it comes after all older rules. `--first` uses the negative of that number, so the rule comes
  * first. pattern-files.ts reads the files for `import`.
  *
- * A rule has its target in `to`. An `Entry` is one rule of an imported file, and `Rules` are the
- * imported rules by id.
+ * A redirect has its target in the field `to`. An `Entry` is one rule of an imported file, and
+ * `Rules` are the imported rules by id.
  */
 
 import { Option } from 'commander'

@@ -96,8 +96,8 @@ function inMatchingOrder(lines: readonly Line[], { tool, firstWins }: ParsedFile
   const applied = ranked.filter(({ place, redirect, id }) => {
     const earlier = byPattern.get(id)
 
-    // A pattern is implied if its row does not spell it out, such as `/a/` for the row `/a`. It
-    // gives way to other rows with that pattern.
+    // A pattern is implied if its row does not spell it out, such as `/a/` for the row `/a`. An
+    // implied pattern is dropped if another row with the same pattern takes precedence.
     if (redirect.isImplied && (earlier || (!firstWins && explicitIds.has(id)))) return false
 
     const isHidden = firstWins && earlier && (earlier.ignoreCase || !redirect.ignoreCase)

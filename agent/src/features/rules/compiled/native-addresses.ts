@@ -76,8 +76,8 @@ function prefixLengthsOf(rules: ReadonlyMap<string, CommonFields>): number[] {
 /**
  * Returns the ids of the rules that count a hit for a client in this network. The list begins with
  * the narrowest rule, and ends with the first enforced rule. If the prefixes of several rules end
- * in the same byte of the address, only one of these rules is listed. The dynamic rules have that
- * limit, and both must count the same hits.
+ * in the same byte of the address, only one of these rules is listed. The njs lookup in shared
+ * memory has the same limitation, and this `geo` block must count the same hits as that lookup.
  */
 function rulesHitByNetwork(
   { bytes, bits }: Network,

@@ -58,7 +58,7 @@ const NAMES_MAX = 12
 /** At most this many rules are considered as simple rules. All others need njs. */
 const CANDIDATES_MAX = 64
 const ID_BYTES_MAX = 200
-/** The number of slots for each server in the hash table of `ownHeadersVariable`. */
+/** The number of slots for each `server` block in the hash table of `ownHeadersVariable`. */
 const SLOTS_PER_SERVER = 200
 /** Sites include this file beside their own `add_header` lines. */
 const SITES_FILE = 'plain-headers.conf'
@@ -115,8 +115,9 @@ export function nativeHeaders({ rules, surroundings }: NativeInput<Rule>): Nativ
     ),
     ...addHeaderLines,
     ...ownHeadersVariable(surroundings.serversWithHeaders),
-    // These two maps tell whether njs must run: `HEADER` to set the headers of the cell, `header`
-    // to search all rules. `$raft_weight` is 0 for a request whose hits are not counted.
+    // The next two maps tell whether njs must run. The value `HEADER` makes njs set the headers of
+    // the cell, and `header` makes it search all rules. `$raft_weight` is 0 for a request whose
+    // hits are not counted.
     map('$raft_weight', 'rn_cv', [VOLATILE, entry('0', '$rn_co'), entry('default', 'HEADER')]),
     map('$rn_c', 'rn_cl', [
       VOLATILE,
@@ -126,8 +127,9 @@ export function nativeHeaders({ rules, surroundings }: NativeInput<Rule>): Nativ
     ]),
   ]
 
-  // `look` is the nginx variable that tells whether njs must run for a request. `lookOfMost` does
-  // the same more cheaply, but only for requests whose hits are not counted.
+  // `look` is the nginx variable that tells whether njs must run for a request. `lookOfMost` is a
+  // cheaper variable with the same meaning, which is valid only for requests whose hits are not
+  // counted.
   const hasServersWithHeaders = surroundings.serversWithHeaders.length > 0
   const [look, lookOfMost] = matchEveryRequest(cells)
     ? [`\${rn_cv}`, hasServersWithHeaders ? `\${rn_co}` : '']

@@ -49,8 +49,9 @@ interface Purge extends Trigger {
 }
 
 /**
- * The number of lines in a map is limited, because each request is compared with every line. The
- * older purges share one more line, which makes the script find the generation of their URLs.
+ * The number of lines in a map is limited, because each request is compared with every line. If a
+ * site has more purges, the older ones are merged into one extra line. For the URLs that match that
+ * line, the script finds the generation.
  */
 const LINES_MAX = 32
 /**

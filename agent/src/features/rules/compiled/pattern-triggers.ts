@@ -1,8 +1,8 @@
 /**
  * Derives the trigger of a redirect, header or purge rule: a cheap condition on host, scheme and
  * path that holds for every request that the rule can match. The compiler writes the triggers into
- * nginx's configuration, so that njs runs only for requests that meet one. For example, the pattern
- * `~^/p/(\d+)$` gives the path prefix `/p/`.
+ * nginx's configuration, so that njs runs only for requests that match at least one trigger. For
+ * example, the pattern `~^/p/(\d+)$` gives the path prefix `/p/`.
  */
 
 import { literalPart, literalStart } from '../../../model/expressions/expression.ts'

@@ -12,10 +12,10 @@
  * directory, so outdated workers no longer find their markers.
  *
  * There are two types of marker:
- * - `PID` is for the sites that are rendered in the plain form. These sites cache the
- *   marker's existence until the next whole second. The marker is a directory, because nginx would
- *   keep a descriptor open for each cached file. The sites' hits are counted from the traffic log,
- *   so this marker does not depend on the load.
+ * - `PID` is for "plain" sites, whose generated configuration normally runs no njs. These sites
+ *   cache the marker's existence until the next whole second. The marker is a directory, because
+ *   nginx would keep a descriptor open for each cached file. The sites' hits are counted from the
+ *   traffic log, so this marker does not depend on the load.
  * - `PID.SAMPLE` is a file, and is for the operator's own servers, where only njs can count hits.
  *   nginx gives each request a value of `$raft_sample`. A request runs njs if there is no marker
  *   for its value. So these files control how many requests are counted: all on a quiet gateway, 1
@@ -68,8 +68,8 @@ const THIN_SAMPLE_FROM = 2_000
 /** A worker updates its clock only once per turn of its event loop, so it may lag by this much. */
 const CLOCK_LAG_MS = 25
 /**
- * Matches the versions of sites and pools. A site in the plain form gets changes of these kinds
- * only by a reload, so its cached marker does not delay them.
+ * Matches the versions of sites and pools. A plain site gets changes of sites and pools only
+ * through a reload, so a cached marker does not delay such changes.
  */
 const RELOAD_ONLY_VERSIONS = /\b(?:site|pool|registered|canary|health)=\w+/g
 
@@ -98,8 +98,8 @@ export class WorkerMarkers {
   #level: SamplingLevel = 0
   #window: { readonly since: number; requests: number }
   /**
-   * The directory of the markers, or null if it is unknown. An earlier run of the agent may then
-   * have left markers.
+   * The directory of the markers, or null if it is unknown. While it is null, there may still be
+   * markers that an earlier run of the agent has left behind.
    */
   #directory: string | null = null
   #hasFailed = false

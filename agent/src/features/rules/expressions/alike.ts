@@ -1,7 +1,8 @@
 /**
- * Warns when a change leaves more than 500 redirects, headers or purges whose regular expressions
- * begin with the same literal text. That text is the rule's "start", by which rules are indexed.
- * For each request whose path has this start, njs would compile and try all these expressions.
+ * Warns if, after a change, there would be more than 500 redirects, headers or purges whose regular
+ * expressions begin with the same literal text. That text is the rule's "start", by which rules are
+ * indexed. For each request whose path has this start, njs would compile and try all these
+ * expressions.
  *
  * The leader keeps one `Reviewer` for each kind of rule, which checks changes of that kind.
  * `update` tells the reviewer about the stored rules, and `refusal` and `warning` check a change

@@ -134,7 +134,7 @@ function addressList(name: string): Omit<AddressList, 'schema' | 'summary'> {
   return {
     name,
     id: parsedBy(text => formatNetwork(parseNetwork(text))).describe('an address or a network'),
-    // A long list must leave 5 % of nginx's memory to more urgent rules.
+    // A long list must leave 5 % of nginx's shared memory free for more urgent rules.
     leavesFree: 0.05,
     // Tokens with a `ban:` or `deny:` scope may read all rules of this kind.
     readers: ['ban', 'deny'],

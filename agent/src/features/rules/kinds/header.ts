@@ -96,10 +96,10 @@ export const HEADER: RuleKind<HeaderRule> = {
     id: 'HeaderRule',
     description: 'Adds headers to the responses to matching requests.',
   }),
-  // njs runs the kinds of rules in steps, and this step comes first. It never responds itself, so
-  // it has no statuses.
+  // njs applies the kinds of rules by their `order`, and headers come first. `statuses` lists the
+  // HTTP statuses with which a kind can end a request. A header rule never ends a request.
   step: { order: 10, statuses: [] },
-  // These rules must leave 10 % of nginx's memory to more urgent rules.
+  // These rules must leave 10 % of nginx's shared memory free for more urgent rules.
   leavesFree: 0.1,
   // A token with the scope `site:NAME` may manage the rules for that host. A token with a `header:`
   // scope may read all header rules.

@@ -51,7 +51,8 @@ export const MAINTENANCE: RuleKind<z.output<typeof schema>> = {
     const host = parsedOrNull(() => parseHost(text))
     return host?.includes('.') ? id => id === '*' || id === host : null
   },
-  // In the static configuration, each rule has a trigger, which `triggerOf` describes.
+  // In nginx's static configuration, each rule has a trigger: the condition under which a request
+  // runs the njs handler.
   native: ({ rules }) => ({ triggers: [...rules.keys()].map(triggerOf) }),
   compiler: () =>
     // There are few such rules, so each change rebuilds all rows.

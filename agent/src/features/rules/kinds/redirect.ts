@@ -83,7 +83,7 @@ export const REDIRECT: RuleKind<Redirect> = {
   // njs applies redirects after headers, bans and maintenance, which have a lower `order` here.
   // `variable` names the nginx variable that runs this kind's handler alone.
   step: { order: 50, statuses: STATUSES, variable: 'raft_do_move' },
-  // These rules must leave 10 % of nginx's memory to more urgent rules.
+  // These rules must leave 10 % of nginx's shared memory free for more urgent rules.
   leavesFree: 0.1,
   // A token with the scope `site:NAME` may manage the rules for that host. A token with a
   // `redirect:` scope may read all redirects.
@@ -119,7 +119,7 @@ export const REDIRECT: RuleKind<Redirect> = {
   // A search for a URL finds the rules that match it.
   covering: patternTestForUrl,
   // In the static configuration, each rule has a trigger: a cheap condition on host and path. njs
-  // runs only for requests that meet a trigger.
+  // runs only for requests that match a trigger.
   native: ({ rules }) => ({ triggers: [...rules].map(([id, rule]) => patternTrigger(id, rule)) }),
   // njs gets the status, the target's origin, the rest of the target, and whether to drop the
   // query.

@@ -78,7 +78,7 @@ function aliasRedirects({ name, args }: Directive): Redirect[] {
 }
 
 /**
- * Pairs each directive with the innermost section, such as `<If>`, that limits it. `<IfModule>`
+ * Pairs each directive with the innermost section that encloses it, such as `<If>`. `<IfModule>`
  * does not count, because the module is assumed to be loaded.
  */
 function withSections(all: readonly Directive[]): [Directive, section: string | undefined][] {

@@ -168,8 +168,9 @@ export const AKAMAI = tableFormat({
         if (path.includes('?'))
           throw row.refusal('path', 'has the wildcard ?, which is not supported')
         if (query === '') return { ...base, from: scheme + host + (path || '/*') }
-        // A row with a query needs a regular expression, because the request may have further
-        // parameters (`'allowed'`). `withWholeQuery` passes all of them on to the target.
+        // A row with a query needs a regular expression, because it must also match a request with
+        // further parameters. The argument `'allowed'` permits such parameters. `withWholeQuery`
+        // passes all of them on to the target.
         const expression = `^${path === '' ? '/[^?]*' : regexForPath(toExactPattern(path))}${regexForQuery([escapeForRegex(query)], 'allowed')}`
         const redirect = { ...base, from: `${scheme}${host}~${expression}` }
         return base.dropQuery ? redirect : withWholeQuery(redirect)

@@ -159,7 +159,8 @@ export const RETOUR = tableFormat({
   note: ONLY_MISSING_PAGES_NOTE,
   fits: has => has('legacyurlpattern', 'redirectto'),
   firstWins: true,
-  // `site` names the column that tells the product's sites apart. A file may have only one site.
+  // One Craft installation can have several sites. `site` names the column with each row's site,
+  // which must be the same in all rows of a file.
   site: 'site',
   columns: {
     from: /^legacyurlpattern$/,
