@@ -62,7 +62,7 @@ export function explainPool(world: World, { home, pools }: PoolChoice, trail: Tr
   }
 
   const rule = { kind: 'pool', id: firstPool }
-  // `noteHit` adds a step with the summary of a rule, here of the pool and of its canary.
+  // The pool and its canary are both stored as rules. `noteHit` adds a step with a rule's summary.
   noteHit(world, trail, { kind: 'pool', id: home })
   if (world.rule('canary', home) !== null)
     noteHit(world, trail, { kind: 'canary', id: home }, canaryText(home, pools))

@@ -42,7 +42,7 @@ export interface Effect {
   readonly signal?: Signal
   /**
    * Set if the gateway would refuse the request regardless of the request's headers. A rollout
-   * counts such a response among the `refusals`.
+   * counts such a response under the signal `refusals`.
    */
   readonly isCertainRefusal?: boolean
   /** Set if the change takes a host name or a path away. */
@@ -98,7 +98,7 @@ export function* createEffectComparer(
     // The visitor's address is left out unless it can matter, so that more requests share a cached
     // result.
     const hasAnyLists = [site, after.siteFor(request.name)?.[1]].some(hasAddressLists)
-    // `client` is the visitor's address.
+    // `request.client` is the visitor's address.
     const hasClient = isIP(request.client) !== 0
     const needsClient = hasClient && (hasAnyLists || after.hasAllowRules)
     const explainRequest = explainRequestOf(request, site, needsClient)
@@ -166,8 +166,9 @@ function effectOn(
   if (oldResult === null || isRefusal(oldResult.outcome)) return null
 
   const newResult = explainWithVersion(after, visit)
-  // A lost host name is taken for a mistake if the site also gets a new name. The signal `rate`
-  // stands for lost requests.
+  // No site has the request's host name any more. If the change renames the site, losing the old
+  // name is probably a mistake, so the effect gets the signal `rate`, which stands for a drop in
+  // traffic.
   if (newResult === null)
     return { text: 'would reach no site', drops: 'name', ...(isRenamed && { signal: 'rate' }) }
   if (visit.scheme === 'https' && newResult.site.tls === 'off')
@@ -223,7 +224,8 @@ function refusalEffect(oldResult: ExplainedRequest, newResult: ExplainedRequest)
   return {
     text: `would get ${status}${reason === 'maintenance' ? ' for maintenance' : ''}`,
     ...(!isIntended(oldResult, newResult) && { signal: isDenied ? 'refusals' : otherSignal }),
-    // A new password is not among the certain refusals, because clients may already send it.
+    // A newly required password is not a certain refusal, because clients may already send the
+    // password.
     ...((reason === 'maintenance' || reason === 'access-list') && { isCertainRefusal: true }),
     ...(reason === 'no-path' && { drops: 'path' }),
   }
@@ -250,7 +252,7 @@ function credentialsEffect(
 /**
  * Returns an effect if the request would go to another target. A target is a pool, a directory, a
  * rewrite or a fixed response. The replay cannot know whether the new target has the page. So the
- * effect has no signal, and the traffic during the stages decides.
+ * effect has no signal, and the rollout judges the change by the real traffic during its stages.
  */
 function routeEffect(oldResult: ExplainedRequest, newResult: ExplainedRequest): Effect | null {
   const from = targetText(oldResult.location)

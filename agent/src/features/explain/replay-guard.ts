@@ -30,12 +30,13 @@ export function replayGuard(replay: Replay): Guard {
 }
 
 /**
- * Turns an impact, a group of requests on which the change has the same effect, into a finding,
- * which the type calls an `Observation`.
+ * Turns an `Impact` into a finding of this guard (an `Observation`). An impact is a group of
+ * requests on which the change has the same effect.
  */
 function observationOf(impact: Impact): Observation {
-  // `drops` is set if a host name or path is taken away. `signal` is the word that `--stage-expect`
-  // would need if the change were staged.
+  // `drops` is set if a host name or path is taken away. `signal` names a change in the traffic,
+  // such as `errors`. To roll the change out in stages, the author would have to accept that signal
+  // with `--stage-expect`.
   const { drops, signal } = impact.effect
   return {
     reason: drops ? TRAFFIC_DROPPED : TRAFFIC_AFFECTED,

@@ -137,8 +137,8 @@ export function* createRefusalSimulator(
 function explainWithFullBuckets(version: RulesVersion, request: LatestRequest): Explanation | null {
   const [, site] = version.siteFor(request.name) ?? []
   if (site === undefined || isIP(request.client) === 0) return null
-  // `debtOf` returns the debt of a bucket, and `FULL_BUCKET_DEBT_MS` is a debt that exceeds every
-  // limit.
+  // `debtOf` returns a bucket's "debt", the time until the bucket has drained.
+  // `FULL_BUCKET_DEBT_MS` is a debt that exceeds every limit.
   const world = { ...version.worldFor(request.name), debtOf: () => FULL_BUCKET_DEBT_MS }
   return parsedOrNull(() => explain(world, parseVisit(explainRequestOf(request, site, true))))
 }

@@ -11,7 +11,7 @@ import type { Effect } from './replay-effect.ts'
 /** The requests of one site on which a change has the same effect. */
 export interface Impact {
   readonly site: string
-  /** What would happen to the requests. Its `text` is such as `would get 405`. */
+  /** What would happen to the requests. Its `text` is a phrase such as `would get 405`. */
   readonly effect: Effect
   /**
    * The affected requests. An entry's field `requests` says how many real requests the entry

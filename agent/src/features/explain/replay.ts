@@ -6,14 +6,14 @@
  * The gateways report two sets of requests for each site: a sample of the last hour, and the latest
  * requests in their order. replay-effect.ts explains each sampled request with the rules before and
  * after the change; the difference is an `Effect`. replay-latest.ts applies new bans and limits to
- * the latest requests. The requests of a site that have the same effect form an `Impact`. The two
- * sets of one site are its `SiteUsage`.
+ * the latest requests. The requests of a site that have the same effect form an `Impact`. A
+ * `SiteUsage` holds both sets of requests for one site.
  *
  * The traffic log has the method, host name, path, address and size of a request, but not its
  * scheme, query or headers. The health of backends is ignored.
  *
- * What must never happen: a replay sends a request to a backend; it holds up the event loop; a
- * silent gateway fails a change.
+ * A replay must never send a request to a backend or block the event loop. A change must never fail
+ * because a gateway does not report its requests.
  */
 import type { RuleDiff } from '../../changes/guards/guard.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
@@ -47,13 +47,16 @@ const SITES_MAX = 100
  * sample are evaluated first.
  */
 const EVALUATION_MS = 3_000
-/** An effect on fewer requests is ignored, because crawlers alone bring a few to any name. */
+/**
+ * An effect on fewer requests than this is ignored, because crawlers alone send a few requests to
+ * any host name.
+ */
 const REQUESTS_MIN = 10
 /**
  * Refusals are "lasting" if a rollout would withdraw the change because of them. The latest
- * requests must cover at least 15 seconds. In each of the last two thirds of that time, at least 5
- * requests and at least 10 % of the requests must be refused. That share is twice the margin of
- * rollouts/regression.ts.
+ * requests must cover at least 15 seconds, and that time is split into three equal parts. In each
+ * of the two most recent parts, at least 5 requests and at least 10 % of the requests must be
+ * refused. That share is twice the margin that rollouts/regression.ts allows.
  */
 const LASTING = { share: 0.1, requests: 5, seconds: 15 }
 
@@ -90,7 +93,8 @@ export class Replay {
     const { book } = this.#options
     const storedSites = book.all(SITE)
 
-    // Each changed rule gives the host names to which it is limited. An empty list means all hosts.
+    // For each changed rule, list the host names to which the rule is limited. An empty list means
+    // all hosts.
     const hosts = changes.filter(isReplayed).map(({ kind, id, before, after }) => {
       if (kind === SITE.name) return [id]
       // If rules of this kind can be limited to sites, `scope.names` returns the rule's host names.

@@ -75,16 +75,16 @@ function runKind(scene: ScriptInput, kind: string): ScriptRun {
 }
 
 /**
- * Notes the limits that apply but are not exceeded. Only an exceeded limit counts a hit, so the
- * script is run again with full buckets.
+ * Notes the limits that apply but are not exceeded. The script reports a hit only for an exceeded
+ * limit. So the script is run again with all buckets full, which exceeds every limit that applies.
  */
 function noteLimits(
   { world, scene, trail }: { world: World; scene: ScriptInput; trail: Trail },
   { hits, unknown: unknownVariables }: ScriptRun,
   isExempt: boolean,
 ): void {
-  // The empty `$raft_allowed` ignores any `allow` rule, so the limits of an exempt visitor are
-  // found too. `debtOf` returns the debt of a bucket.
+  // An empty `$raft_allowed` makes the script ignore all `allow` rules, so the limits of an exempt
+  // visitor are found too. `debtOf` returns the debt of a bucket.
   const variables = { ...scene.variables, raft_allowed: '' }
   const applicable = runKind(
     { ...scene, variables, debtOf: () => FULL_BUCKET_DEBT_MS },
@@ -115,7 +115,8 @@ function noteHitsAndDecide(world: World, effects: ScriptRun, trail: Trail): Outc
   const actingHits = hits.filter(({ kind, id }) => !world.rule(kind, id)?.rule.dryRun)
   const decisiveHit = verdict ? actingHits[0] : undefined
 
-  // The script applies the first header rule last, so header rules are listed in reverse.
+  // The script applies header rules from the last to the first, so their hits are reversed for
+  // printing.
   const otherHits = (hits[0]?.kind === 'header' ? hits.toReversed() : hits).filter(
     hit => hit !== decisiveHit,
   )

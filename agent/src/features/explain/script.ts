@@ -61,8 +61,8 @@ export interface ScriptRun {
 }
 
 /**
- * The script's global `njs`. The script works around bugs of older njs versions, and version 0.8.9
- * turns those workarounds off.
+ * The script's global `njs`. The script works around bugs of older njs versions, and reporting
+ * version 0.8.9 here turns those workarounds off.
  */
 const NJS = { version_number: 0x809 }
 

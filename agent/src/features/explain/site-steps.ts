@@ -252,9 +252,9 @@ export function listedOptions(site: Site, location: ResolvedLocation): string[] 
 
 /**
  * Whether a rule would have stopped the request, but has let it pass because it may be an ACME
- * challenge. The script marks such a request with `$rn_ax`, and nginx then serves only the
- * challenge. The script is nginx's njs script, which `runScript` runs here once for each kind of
- * rule.
+ * challenge. nginx's njs script marks such a request with `$rn_ax`, and nginx then serves nothing
+ * but the challenge. This function runs the script once for each kind of rule, and looks for that
+ * mark.
  */
 function isExemptAsChallenge(scene: ScriptInput, kinds: readonly string[]): boolean {
   const marked = { ...scene, variables: { ...scene.variables, rn_ax: '' } }
@@ -319,9 +319,9 @@ function directoryResponse(location: ResolvedLocation, visit: Visit): Outcome | 
   if (runsPhp(location) && path === fileBaseOf(location)) return finalSlashRedirect(visit)
   if (location.pool !== undefined) return null
   if (!location.exact && path === location.base) return finalSlashRedirect(visit)
-  // A directory with options that need extra file lookups checks its names after the access check.
-  // A "hidden name" begins with a dot, and a "hidden script" is a file such as `a.php`, whose
-  // source is not served.
+  // If the directory's options need extra file lookups, nginx checks the file name only after the
+  // access check. A "hidden name" begins with a dot, and a "hidden script" is a file such as
+  // `a.php`, whose source is not served.
   if (needsLookup(location)) return null
   if (!location.exact) return isHiddenName(path) ? DOT_NAME : null
   const file = fileOf(location, path)
@@ -432,8 +432,9 @@ function whyHasCredentials(visit: Visit, site: Site, location: ResolvedLocation)
   if (header !== undefined) return `the request has the header ${header}`
   if (site.clientCertificates && !location.cacheShared && visit.scheme === 'https')
     return 'a client certificate is a credential'
-  // An access service that passes on no header about the visitor may have recognised the visitor in
-  // any way.
+  // The access service may be configured to pass no header about the visitor to the backend. It is
+  // then unknown how the service recognises visitors, so every request counts as having
+  // credentials.
   return hasUnnamedVisitors(location) ? 'the access service may have recognised the visitor' : null
 }
 

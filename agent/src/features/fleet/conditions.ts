@@ -62,7 +62,7 @@ export interface NodeAlertFacts {
   readonly quarantine: string | null
   /** The result of the last comparison of the voters' data. */
   readonly check: { readonly verdict: string } | null
-  /** The state of config sync, whose released name is `structure`. */
+  /** The state of config sync. The API calls config sync `structure`. */
   readonly structure: { readonly state: string } | null
   /** The gateway's report on its rules. */
   readonly rules?: GatewayReport | null

@@ -1,8 +1,8 @@
 /**
- * Adds the edges to `/metrics`. A member exports how many edges have each trouble (such as `off` or
- * `behind`), and how many of each group are well. An edge is `off` if it does not respond, and an
- * "outlier" if it has any trouble. A member exports no series for single edges, because there may
- * be a thousand. An edge exports only its own place in the tree.
+ * Adds the edges to `/metrics`. A member exports how many edges have each kind of trouble (such as
+ * `off` or `behind`), and how many edges of each group are healthy (`well`). An edge is `off` if it
+ * does not respond, and an "outlier" if it has any trouble. A member exports no series for single
+ * edges, because there may be a thousand. An edge exports only its own place in the tree.
  */
 import type { EdgeStatus } from '../../node/node-api.ts'
 import type { Metrics } from '../../platform/metrics.ts'

@@ -204,8 +204,8 @@ export class EdgesView {
     const silent = silentNames(responses)
 
     // This node may be an edge that is cut off from the voters. It then reports no figures, because
-    // the few edges that it reaches would be mistaken for the whole fleet. Among the responses, the
-    // one without a `silence` (the reason for not responding) has the merged values.
+    // the few edges that it reaches would be mistaken for the whole fleet. Otherwise the merged
+    // values are in the one response whose `silence` (the reason for not responding) is null.
     const merged = isCutOff ? undefined : responses.find(({ silence }) => silence === null)
     const value = merged?.value
     const summary = summarizeEdges({
@@ -221,8 +221,8 @@ export class EdgesView {
       ...summary,
       ...(isCutOff && { total: this.total }),
       failure: isCutOff ? CUT_OFF : '',
-      // `reportOfEdges` reports a problem under its first edge, and names the other edges in its
-      // text.
+      // Several edges may have the same problem. `reportOfEdges` attributes the problem to the
+      // first of these edges, and names the others in the problem's text.
       serving: serving.map(reportOfEdges),
     }
     this.#remember(fleet, merged?.nodes ?? [], silent)

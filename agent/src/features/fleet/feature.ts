@@ -23,8 +23,8 @@ export const FLEET = {
   start(agent, parts): FleetView {
     const { config, machine, node, version, gather } = agent
     const tree = { tree: agent.tree, roster: agent.roster }
-    // The view reports the names of the cluster and of its state machine. `keys` is the kind of the
-    // key-value store.
+    // The view reports the names of the cluster and of its state machine. The key-value store has
+    // the kind `keys`, and is reported as `kv`.
     const names = {
       cluster: config.clusterName,
       machine: machine.kind === 'keys' ? 'kv' : machine.name,
@@ -68,7 +68,7 @@ export const HEALTH = {
     field: 'health',
     schema: ownHealth,
     of: ({ recorder }, { incoming }) => ({
-      // A request through nginx may come from any client, so it gets no problems.
+      // A request through nginx may come from any client, so the response lists no problems.
       problems: cameThroughGateway(incoming) ? [] : recorder.healthProblems(),
     }),
   },

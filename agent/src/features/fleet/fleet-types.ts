@@ -128,7 +128,7 @@ export const mark = z.union([
 
 const member = z.object({
   id: z.string(),
-  // Here `edge` is the released name of a read replica.
+  // The value `edge` means a read replica here. The API keeps that name for compatibility.
   membership: z.enum(['voter', 'learner', 'edge', 'leaving']),
   address: z.string().describe("The address of the member's agent."),
   gateway: z

@@ -11,8 +11,8 @@
  * share the responses. Nothing goes through the Raft log, so the view works without a leader. The
  * steps of a member that has died stay in the view.
  *
- * What must never happen: memory that grows with the names that clients invent, or a silent member
- * that holds up the others.
+ * Memory use must never grow with the number of host names that clients send. A member that does
+ * not respond must never delay the reports of the other members.
  */
 import { messageOf } from '../../lib/error-message.ts'
 import { listProblems } from '../../model/problems.ts'

@@ -81,8 +81,8 @@ export function* buildHistory(
 }
 
 /**
- * Returns the marks, the elections and restarts of all members, in chronological order. Each
- * election appears once, at the time when the first member saw it.
+ * Returns the marks (elections and restarts) of all members in chronological order. Each election
+ * appears once, at the time when the first member saw it.
  */
 export function mergeMarks(members: readonly MemberRecording[]): readonly Mark[] {
   const seenTerms = new Set<number>()

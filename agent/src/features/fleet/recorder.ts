@@ -132,8 +132,8 @@ export class Recorder {
       node: status.id,
       now,
       status: {
-        // The schema keeps the fields that `/status` has too. `edge` and `structure` are the
-        // released names of memory reads and config sync.
+        // The schema keeps the fields that `/status` has too. In the API, `edge` is the state of
+        // memory reads, and `structure` is the state of config sync.
         ...sharedState.parse({
           ...status,
           version,

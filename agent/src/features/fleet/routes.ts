@@ -72,7 +72,7 @@ export const FLEET_ROUTES: readonly RouteOf<FleetView>[] = [
   route(`GET ${EDGES_PATH}/{name}`, {
     ...EDGE_ROUTE,
     name: 'fleet-edge',
-    // This is the kind of the path's parameter `{name}`.
+    // `id` means that `{name}` is the rest of the path, percent-decoded.
     parameter: 'id',
     summary: 'One edge, and its place in the tree.',
     parameters: [inPath('name', 'The name of the edge.')],

@@ -149,7 +149,7 @@ async function log(
   const shown = changes.filter(change => change.automatic).length
   const hidden = all || isSearch ? 0 : list.automatic - shown
   const kinds = context.ruleKinds.map(({ name }) => name)
-  // `meantBy` returns the kind of which the word is probably a misspelling.
+  // If the user has probably mistyped a kind, `meantBy` returns the correct spelling.
   const suggestedKind =
     kind && changes.length === 0 && !kinds.includes(kind) ? meantBy(kind, kinds) : null
   const hasOlder = list.next !== undefined
@@ -241,8 +241,9 @@ async function revert(
   const timeoutMs = context.client.timeoutMs + Math.floor(size * MS_PER_OBJECT)
   const client = context.client.with({ timeoutMs })
 
-  // `guards: true` asks the leader to run its guards. `checks` adds the option for strict mode to
-  // the path, and prints the guards' findings as warnings.
+  // `guards: true` asks the leader to run its guards, the checks that warn about a risky change.
+  // `checks` adds the option for strict mode to the path, and prints the guards' findings as
+  // warnings.
   const { checks, preview } = context
   const requestPath = checks.pathOf(pathWithQuery(path, { ...(preview && body), guards: true }))
   const request = preview

@@ -10,9 +10,8 @@
  * objects a query names, and visibility.ts which of them the caller may see. An undo is a write of
  * rules, and is recorded like any other.
  *
- * What must never happen: a change without its record, or a record without its change; a secret in
- * a record or a reply; an undo that overwrites a later change, or that makes a change for which the
- * caller has no rights.
+ * A change and its record are always stored together. No record or response may contain a secret.
+ * An undo must never overwrite a later change, or make a change for which the caller has no rights.
  */
 
 import type { UndoHandler } from '../../changes/history/other-kinds.ts'

@@ -167,7 +167,8 @@ async function visibleChange(
   if (objects.length === 0) return null
   // The outline has the generated summary, the counts, and the names of the objects.
   const outline = outlineOf(objects)
-  // If the stored summary differs from the generated one, a feature has written it, and it is kept.
+  // A stored summary that differs from the generated one is a custom text from the feature that
+  // made the change. Such a summary is kept.
   if (seesAll && change.summary !== outline.summary) return change
   return { ...change, ...outline, summary: summaryBySite(objects) ?? outline.summary }
 }

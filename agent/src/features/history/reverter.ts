@@ -204,8 +204,8 @@ export class Reverter {
     }: { readonly isPreview: boolean; readonly guards: GuardRequest | undefined },
   ): Promise<{ readonly written: RuleWriteResult; readonly report: Reverted }> {
     const { node } = httpRequest.api
-    // The second argument is the node from which replaced secrets are read. A string in place of a
-    // plan says why the rules cannot be restored.
+    // The restorer reads replaced secrets from `node`, and gets null if the caller may not restore
+    // them. If the rules cannot be restored, `plan` is a string with the reason.
     const plan = await restorer.plan(
       revertTargets.rules,
       revertTargets.mayRestoreSecrets ? node : null,

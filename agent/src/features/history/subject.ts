@@ -59,7 +59,7 @@ export class ObjectSearch {
     if (this.#matchesDirectly(object)) return true
     if (!this.#includesSites) return false
     if (POOL_PART_KINDS.includes(object.kind)) return this.#belongsToSitePool(object)
-    // `siteOf` returns the site that the object is, or whose own pool it is.
+    // For a site, `siteOf` returns its id. For a site's own pool, it returns the id of that site.
     const site = siteOf(object)
     return site !== null && this.#isId(site)
   }

@@ -7,9 +7,9 @@
  * The history has two lists of changes, called lanes: `people`, and `programs` for automatic
  * changes such as bans.
  *
- * `restorer` compares recorded rules with the stored ones: `isAs(rule, 'after')` says whether a
- * rule is still as the change has left it. `foldChanges` combines the effects of several changes on
- * each object into a `NetChange`, whose `by` is the last of these changes.
+ * `restorer` compares recorded rules with the stored ones: `matchesSide(rule, 'after')` says
+ * whether a rule is still as the change has left it. `foldChanges` combines the effects of several
+ * changes on each object into a `NetChange`, whose `by` is the last of these changes.
  */
 
 import { whyNotUndone } from '../../changes/history/other-kinds.ts'
@@ -74,7 +74,8 @@ export async function undoTargets(
   )
   const later = await laterChangesOf(context.history, change, [...editedRules, ...others])
   // An object that is not a rule has no `restorer`, so its current state is taken from the history.
-  // `isChanged` compares an object's `before` with its `after`.
+  // `isChanged` compares an object's `before` with its `after`. Below, one of the two is replaced
+  // by the current state, to compare that state with the other one.
   const currentStateOf = (object: RecordedObject) => (later.get(objectKey(object)) ?? object).after
   const notYetRestored = others.filter(object =>
     isChanged({ ...object, after: currentStateOf(object) }),

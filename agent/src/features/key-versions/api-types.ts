@@ -1,7 +1,8 @@
 /**
  * Defines the request and response bodies of `/v1/versions`. For the prefixes that an operator
  * chooses, the store keeps the earlier values of each key, so that they can be listed, read and
- * rolled back. A moment is a log index or a time. This file imports nothing from Node.
+ * rolled back. A "moment" is a point in the past, given as a log index or a time. This file imports
+ * nothing from Node.
  */
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'

@@ -2,7 +2,8 @@
  * Implements the routes of `/v1/versions` that read earlier versions of keys and roll a prefix
  * back, for `kv log`, `--at` and `kv rollback`. Each handler checks the caller's rights and asks
  * the state machine. Where the state machine cannot answer, it returns a `NoPast` string such as
- * `too-old`, which `refusalFor` turns into an HTTP error. A moment is a log index or a time.
+ * `too-old`, which `refusalFor` turns into an HTTP error. A "moment" is a point in the past, given
+ * as a log index or a time.
  *
  * The check functions return a refusal or null, so `a ?? b` runs `b` only if `a` has passed.
  * `checkReservedKeys` protects the keys in which config sync stores nginx's files. A version's

@@ -1,7 +1,8 @@
 /**
- * Turns the versions of keys on and off for a prefix, and lists such prefixes, for the routes
- * behind `kv versions`. The bounds of a prefix limit the size and the age of its versions. In the
- * state machine, a size limit of 0 means that versions are off.
+ * Implements the routes behind `kv versions`. The store can keep the earlier values ("versions") of
+ * all keys with a prefix. This file turns that on and off for a prefix, and lists the prefixes for
+ * which it is on. The bounds of a prefix limit the size and the age of its versions. In the state
+ * machine, a size limit of 0 means that versions are off.
  */
 
 import { recordAfterwards } from '../../changes/history/record.ts'

@@ -3,8 +3,8 @@
  * keys. The handlers are in `prefixes.ts` and `past.ts`. Every read shows all acknowledged writes,
  * so it needs a leader.
  *
- * A moment is a log index or a time. The handlers ignore their first argument (`_none`), because
- * this feature has no service object.
+ * A "moment" is a point in the past, given as a log index or a time. The handlers ignore their
+ * first argument (`_none`), because this feature has no service object.
  */
 import { z } from 'zod'
 import { IDEMPOTENCY, index, inPath, query, WRITE_PROBLEMS } from '../../http/operation.ts'

@@ -4,8 +4,8 @@
  * and the leader's `Expirer` proposes a log entry for those that are due.
  *
  * A session is a client's lease for locking keys, as in Consul. An `Expiry` identifies one thing
- * that can expire by its `kind` and `id`; its `index` is that of the log entry that created or last
- * renewed it. A `Lifetime` is an `Expiry` with its duration.
+ * that can expire by its `kind` and `id`; the field `index` is the log index at which the thing was
+ * created or last renewed. A `Lifetime` is an `Expiry` with its duration.
  */
 
 import type { Logger } from '../../lib/logger.ts'

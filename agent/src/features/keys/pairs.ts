@@ -18,8 +18,8 @@ export interface PairLimits {
 const LONE_SURROGATE = /\p{Surrogate}/u
 
 /**
- * Returns the schema of the body of `POST /key`, for the OpenAPI document. It must accept the same
- * as `parsePairs`: a test compares them.
+ * Returns the schema of the body of `POST /key`, for the OpenAPI document. The schema must accept
+ * the same bodies as `parsePairs`, and a test checks that.
  */
 export function pairsBodySchema({ keyBytesMax, valueBytesMax, pairsMax }: PairLimits) {
   const isWellFormed = (text: string): boolean => !LONE_SURROGATE.test(text)
@@ -122,7 +122,7 @@ class Scanner {
     const end = this.#closingQuote()
     const literal = this.#text.slice(start, end + 1)
     const value = end === -1 ? null : parseLiteral(literal)
-    // Only an escape such as \ud800 can be half a character: the text itself was valid UTF-8.
+    // The body was valid UTF-8, so a lone surrogate can come only from an escape such as \ud800.
     if (value === null || (literal.includes('\\') && LONE_SURROGATE.test(value))) {
       this.#offset = start
       return null

@@ -1,7 +1,7 @@
 /**
  * A token bucket with which an agent limits its own work, such as the number of counts that it
- * sends or reads each second. It is unrelated to the rate limits of visitors. Allowance that is not
- * used accumulates, up to the allowance of `savedMsMax` milliseconds.
+ * sends or reads each second. It is unrelated to the rate limits of visitors. Unused tokens
+ * accumulate, but the bucket holds at most the tokens of `savedMsMax` milliseconds.
  */
 export class Budget {
   readonly #savedMsMax: number

@@ -1,7 +1,8 @@
 /**
- * Limits what a host accepts from its children, the edges that it feeds, when they report the usage
- * of rate limits. An attacker who controls an edge could otherwise flood the parent, or lock
- * visitors out with invented usage. tree-neighbours.ts and tree-counts.ts apply these caps.
+ * Edges form a tree, and each edge reports the usage of rate limits to its parent. This file limits
+ * how much a parent accepts from its children. An attacker who controls an edge could otherwise
+ * flood the parent, or lock visitors out with invented usage. tree-neighbours.ts and tree-counts.ts
+ * apply these caps.
  *
  * Children report *costs* in notices (small messages). A cost is the time in ms by which requests
  * have filled one bucket, which is one visitor's counter for one limit (fleet-buckets.ts). Both the
@@ -41,7 +42,7 @@ const FEEDER_WEIGHT = 16
  */
 const TOLERANCE = 2
 /**
- * Each notice is deducted from the child's budget like this many costs, so that a flood of empty
+ * Each notice counts as this many costs against the child's budget, so that a flood of empty
  * notices is limited too.
  */
 const NOTICE_COSTS = 2
@@ -52,8 +53,8 @@ export class ChildCaps {
   /** Each child's budget is a token bucket for the number of costs that it may send. */
   readonly #children = new Map<string, { readonly feeds: boolean; readonly budget: Budget }>()
   /**
-   * One bucket for each pair of a visitor's bucket and a child. It holds only the costs that this
-   * child has reported.
+   * Tracks how much each child has added to each visitor's bucket. The keys are
+   * `BUCKET_KEY CHILD_NAME`.
    */
   readonly #added = new FleetBuckets(BUCKET_CHILD_PAIRS_MAX)
   #totalWeight = 0
@@ -100,8 +101,8 @@ export class ChildCaps {
 
   /**
    * Returns how many ms of a reported cost are accepted; 0 or less means none. `key` names the
-   * visitor's bucket. An honest nginx lets a visitor send one burst, and after that only the
-   * limit's rate. So a child that reports more than that is not believed.
+   * visitor's bucket. An honest nginx lets a visitor send one burst, and after that only requests
+   * at the limit's rate. So whatever a child reports beyond that amount is discarded.
    */
   acceptCostMs(
     child: Child,

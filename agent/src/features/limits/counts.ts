@@ -8,11 +8,12 @@
  *
  * 1. nginx lets the request pass, and notes its cost (njs/src/limits/bucket.ts).
  * 2. Its agent collects the costs, and sends them to all other members (report.ts).
- * 3. Each agent adds them to its `FleetBuckets`, and raises the bucket in its own nginx.
+ * 3. Each agent adds the costs to its `FleetBuckets`, and sends the bucket's new debt to its own
+ *    nginx.
  *
  * nginx never waits for the agent. So several gateways may use up the same allowance before they
- * learn of each other. The excess requests stay in the bucket, so the visitor must wait longer for
- * the next one.
+ * learn of each other. The excess requests stay in the bucket, so the visitor must wait longer
+ * until another request is allowed.
  *
  * A *report* in this file is a list of costs, debts or hits for another member. To *raise* a bucket
  * is to increase its debt to a given value. A report travels as a *notice*: a message on Raft's
@@ -21,8 +22,8 @@
  * its release has no rate limits. While there are no rules, nothing is sent. Edges have their own
  * exchange: see `tree-counts.ts` and `edge-hits.ts`.
  *
- * What must never happen: a visitor who keeps to a limit is refused because counts arrive late or
- * in batches.
+ * A visitor who stays within a limit must never be refused because counts arrive late or in
+ * batches.
  */
 
 import { randomInt } from 'node:crypto'
@@ -91,8 +92,8 @@ const FLEET_COSTS_PER_SECOND = 40_000
 const CATCH_UP_MAX = 10_000
 /**
  * The edges report debts of visitors whom this nginx may never see. Once nginx's zone has less free
- * memory than this, nginx gets such a debt only if the visitor has a bucket in `buckets` too. So
- * such debts cannot fill the last two thirds of the zone.
+ * memory than this, nginx gets such a debt only if a member has counted that visitor too, in
+ * `buckets`. This keeps the last two thirds of the zone free of such debts.
  */
 const RESERVED_ZONE_BYTES = 32 * 1024 * 1024
 
@@ -292,7 +293,7 @@ export class CountExchange {
 
     this.hits.addOwn(hits)
     this.crowding.recordRefusals(hits, freeBytes)
-    // nginx counts its requests among the hits, under the key `request `.
+    // nginx reports its number of requests in the list of hits, under the key `request `.
     this.#options.onRequests?.(hits.find(([key]) => key === 'request ')?.[1] ?? 0)
 
     // An nginx that has restarted (`isNew`) has empty buckets, so it gets all debts again.

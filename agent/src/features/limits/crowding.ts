@@ -9,8 +9,8 @@ import type { Count } from '../../model/njs-types.ts'
 import type { Clock } from '../../os/clock.ts'
 
 /**
- * nginx counts these refusals among the hits of rules, under the key `crowded LIMIT_ID`
- * (njs/src/limits/handlers/limit-verdict.ts).
+ * nginx reports these refusals in the same list as the hits of rules, under the key
+ * `crowded LIMIT_ID` (njs/src/limits/handlers/limit-verdict.ts).
  */
 const CROWDED_PREFIX = 'crowded '
 /** A limit is reported as crowded for this long after its last refusal. */
@@ -39,8 +39,8 @@ export class Crowding {
   }
 
   /**
-   * Records the refusals for lack of memory among the hits that were just collected from nginx, and
-   * the zone's free memory.
+   * Processes the hits that were just collected from nginx, and records the entries that count
+   * refusals for lack of memory. It also records the zone's free memory.
    */
   recordRefusals(hits: readonly Count[], freeBytes: number | undefined): void {
     this.freeBytes = freeBytes

@@ -1,8 +1,8 @@
 /**
  * Starts the feature that makes rate limits count over all gateways. While there are rules, it
  * exchanges the usage of limits and the hits of all rules with the other agents; counts.ts has the
- * overview. This file connects that exchange to the rule book and the metrics. limit.ts defines the
- * rule itself.
+ * overview. This file connects that exchange to the metrics and to the `RuleBook`, which holds the
+ * cluster's rules. limit.ts defines the rule itself.
  */
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { Metrics } from '../../platform/metrics.ts'
@@ -30,7 +30,7 @@ export const LIMITS: Feature<LimitCounts, RuleBook | null> = {
         const kind = kinds.get(name)
         return kind && (rules.here.all(kind).get(id) ?? rules.all(kind).get(id))
       },
-      // The rule book is told how many requests nginx has served.
+      // Passes on the number of requests that nginx has served since the last collection.
       onRequests: requests => rules.nginx?.countRequests(requests),
       peers: () =>
         node
@@ -87,10 +87,10 @@ export const LIMITS: Feature<LimitCounts, RuleBook | null> = {
 }
 
 /**
- * Returns the stored limits and the limits of a running rollout. A limit keeps a counter, or
- * bucket, for each visitor, and the map's key is the prefix of these buckets' keys. Limits for
- * other groups of gateways are included, because this host may have to pass on the counts of such
- * gateways.
+ * Returns the stored limits and the limits of a running rollout. A limit keeps a counter ("bucket")
+ * for each visitor. The keys of one limit's buckets share a prefix, and the returned map is keyed
+ * by that prefix. Limits for other groups of gateways are included, because this host may have to
+ * pass on the counts of such gateways.
  */
 function knownLimits(rules: RuleBook): Map<string, KnownLimit> {
   const staged = [...rules.staged.idsOf(LIMIT.name)].flatMap(id => {

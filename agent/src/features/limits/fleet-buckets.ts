@@ -18,9 +18,9 @@ interface Bucket {
   /** The earliest time of the bucket's costs. */
   usedSince: number
   /**
-   * The ms for which the bucket was empty between `usedSince` and `filledSince`. A cost from that
-   * period may be reported late. Had it been known in time, it would have drained while the bucket
-   * was empty. So up to `idleMs` of such a cost is not added.
+   * For how many ms the bucket was empty between `usedSince` and `filledSince`. Another gateway may
+   * report a cost from that period late. If the cost had been added in time, it would have drained
+   * during those ms. So up to `idleMs` is subtracted from such a cost.
    */
   idleMs: number
   /**
@@ -42,7 +42,10 @@ export interface Usage {
 
 /** The key of a bucket begins with this many characters that identify its limit. */
 export const PREFIX_LENGTH = 16
-/** The default maximum number of buckets. It is more than fit into nginx's zone `raft_limits`. */
+/**
+ * The default maximum number of buckets. nginx's zone `raft_limits` has room for fewer buckets than
+ * this.
+ */
 const BUCKETS_MAX = 200_000
 /**
  * Costs that are older than this on arrival count as late: a stalled agent or network has delayed
@@ -51,7 +54,8 @@ const BUCKETS_MAX = 200_000
 export const LATE_MS = 1_000
 
 /**
- * A cost counts from the start of the period in which it arose, not from its arrival. Otherwise 40
+ * The buckets of all limits. Gateways report their costs in batches, each of which covers a short
+ * period. A cost is added as of the start of that period, not as of its arrival. Otherwise 40
  * requests that were evenly spread over 50 ms would look like a burst, and a visitor who keeps to
  * 1,000 a second would be refused.
  */
@@ -82,8 +86,8 @@ export class FleetBuckets {
     for (const [key, cost] of costs) {
       const bucket = this.#bucketAt(key, since)
 
-      // If a report is more than `LATE_MS` late, its cost is reduced by the rest of the delay, as
-      // far as the bucket was filled during that time.
+      // A report may be more than `LATE_MS` late. Its cost is then reduced by the time between
+      // `since` and `now - LATE_MS`, or between `since` and `emptyAt` if that is shorter.
       const drainedWhileLate = Math.max(0, Math.min(bucket.emptyAt, now - LATE_MS) - since)
       const remaining = Math.max(0, cost - drainedWhileLate)
 

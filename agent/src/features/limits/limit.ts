@@ -64,8 +64,9 @@ export type Limit = z.output<typeof schema>
 
 export const LIMIT: RuleKind<Limit> = {
   name: 'limit',
-  // A row that `isLiveOnly` exists only in nginx's memory. Only the index rows `limit#…` go into
-  // the static configuration. The other rows are for the scripts of release 1.1.0 (rows.ts).
+  // Limits are compiled into "rows", named texts that nginx's script reads. If `isLiveOnly` returns
+  // true for a row, that row exists only in nginx's shared memory. Only the index rows `limit#…` go
+  // into the static configuration. The other rows are for the scripts of release 1.1.0 (rows.ts).
   isLiveOnly: row => !row.startsWith('limit#'),
   id: RULE_NAME,
   schema: schema.meta({

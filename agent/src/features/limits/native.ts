@@ -77,8 +77,9 @@ export function nativeLimits(
   const rows = [...allRows].filter(([name]) => name.startsWith('limit#'))
   const fields = commonFields(limits)
 
-  // Find the simple limits that are alone in covering all requests of the gateway, or of a site.
-  // The short script applies them.
+  // The short script can apply a simple limit (see `isSimple`) in two cases: it is the only limit
+  // that covers all requests of the gateway, or the only limit that covers all requests of one
+  // site.
   const [first, second] = limits.filter(limit => limit[CONDITIONS] === 0)
   const globalLimit = first !== undefined && second === undefined && isSimple(first) ? first : null
   const limitBySite = onlyLimitsOfSites(limits)
@@ -115,9 +116,9 @@ export function nativeLimits(
   ]
   const patternResults = patterns.map((_, index) => `\${rn_q${index}}`).join('')
 
-  // A site evaluates only the variables that can matter for its own requests.
-  // `SiteReach.concerns` tells whether any of these triggers can match a request for a site. In the
-  // `look` of a site, `ONE_LIMIT` has the role of `LIMIT_MARK`.
+  // A site evaluates only the variables that can matter for its own requests. `SiteReach.concerns`
+  // tells whether any of these triggers can match a request for a site. A site's `look` marks a
+  // request with a single known limit by `ONE_LIMIT` instead of `LIMIT_MARK`.
   const sitesWithFieldTriggers = new SiteReach(
     triggers.filter(trigger => trigger.fields?.some(([name]) => name !== SITE_VARIABLE)),
   )
@@ -158,8 +159,9 @@ function singleLimitMark(
 }
 
 /**
- * Maps each site that has exactly one limit on all its requests to that limit. The limit is written
- * into the site's own `server` block, so it costs the other sites nothing.
+ * Finds the sites whose requests are all covered by exactly one limit, and returns that limit by
+ * site. The limit is written into the site's own `server` block, so it costs the other sites
+ * nothing.
  */
 function onlyLimitsOfSites(limits: readonly CompiledLimit[]): Map<string, CompiledLimit> {
   if (limits.some(limit => limit[CONDITIONS] === 0)) return new Map()

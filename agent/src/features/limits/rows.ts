@@ -7,7 +7,7 @@
  * to look up, such as its host or the first six characters of its path (`/6`). The request's
  * *answer* completes the name of the next row, if there is one. So a request reads about as many
  * rows among 1,000 limits as among ten. A limit with several conditions is filed first under the
- * one that the fewest other limits share. For example:
+ * condition that the fewest other limits share. For example:
  *
  *     `limit#`                       the root: the limits without conditions; asks `host` and `/6`
  *     `limit# /6 /login`             the limits filed under a path that begins with `/login`

@@ -1,6 +1,8 @@
 /**
- * Makes rate limits count over the edges too. A *bucket* is one visitor's counter for one limit. A
- * request adds a *cost* to it, and its *debt* is the time until it has drained (fleet-buckets.ts).
+ * Shares the usage of rate limits with the edges, so that a limit counts their requests too. The
+ * edges form a tree below the members, and a *feeder* is an edge that has children. A *bucket* is
+ * one visitor's counter for one limit. A request adds a *cost* to it, and its *debt* is the time
+ * until it has drained (fleet-buckets.ts).
  *
  * Costs go up the tree of edges, summed by bucket at each level. Debts come down, but only those of
  * nearly full buckets. Each host passes them to its nginx.
@@ -23,9 +25,9 @@
  * travel in *notices*, which are messages without a response. A `TreeReport` is a decoded notice,
  * and its `receiver.at` is the time of sending by this host's clock.
  *
- * What must never happen: a debt ends later than the visitor's requests justify. So every timestamp
- * errs on the early side (`tree-report.ts`). And received debts are kept apart from the sums,
- * because a received debt may already contain this host's costs.
+ * A visitor must never have to wait longer than the visitor's own requests justify. So every
+ * timestamp errs on the early side (`tree-report.ts`). And received debts are kept apart from the
+ * sums, because a received debt may already contain this host's costs.
  */
 import type { Count } from '../../model/njs-types.ts'
 import type { NodeId } from '../../raft/types.ts'
@@ -103,8 +105,8 @@ export class TreeCounts {
 
   constructor(options: TreeCountsOptions) {
     this.#options = options
-    // `run` returns the random id of this period of counting. The id 0 makes this host ignore all
-    // notices, which it does while there are no limits.
+    // `run` returns the random id of this period of counting. While there are no limits, `run`
+    // returns 0, which makes this host ignore all notices.
     this.neighbours = new Neighbours(
       { ...options, run: () => (this.#limits.size > 0 ? options.run() : 0) },
       {
@@ -182,8 +184,9 @@ export class TreeCounts {
       const limit = this.limitOf(key)
       if (limit === undefined) continue
 
-      // A cost counts as at most `LATE_MS` old, and what would have drained before that is
-      // deducted. So a child cannot save up costs by backdating them.
+      // A cost that is older than `LATE_MS` is treated as exactly that old, and is reduced by the
+      // rest of its age, because that much would have drained already. So a child cannot save up
+      // costs by backdating them.
       const since = Math.max(receiver.at - ageMs, now - LATE_MS)
       const undrained = reported - (since - (receiver.at - ageMs))
       const accepted = child

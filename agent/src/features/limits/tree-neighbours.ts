@@ -1,5 +1,5 @@
 /**
- * Sends and receives the notices with which rate limits are counted over the tree of edges;
+ * Sends and receives the notices that carry the usage of rate limits through the tree of edges;
  * `tree-counts.ts` has the overview. A *notice* is a message that gets no response. A `TreeReport`
  * is a decoded notice, and its `counts` are costs or debts. A host's neighbours are its parent, its
  * children and, for a member, the *hubs*: the members that add up the usage of all edges. Costs

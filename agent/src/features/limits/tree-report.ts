@@ -1,9 +1,10 @@
 /**
- * Encodes and decodes the notices with which rate limits are counted over the tree of edges
- * (`tree-counts.ts`). Their counts are by bucket, which is one visitor's counter for one limit. A
- * *cost* is the time in ms by which requests have filled a bucket, and a *debt* is the time until
- * the bucket is empty. A *notice* is a message between two hosts that gets no response, and
- * `TreeReport` is its decoded form. Each notice can be decoded alone:
+ * Encodes and decodes the notices that carry the usage of rate limits through the tree of edges
+ * (`tree-counts.ts`). A notice lists a cost or a debt for each of several buckets. A *bucket* is
+ * one visitor's counter for one limit. A *cost* is the time in ms by which requests have filled a
+ * bucket, and a *debt* is the time until the bucket is empty. A *notice* is a message between two
+ * hosts that gets no response, and `TreeReport` is its decoded form. Each notice can be decoded
+ * alone:
  *
  *     u8 NOTICE.treeCounts | u8 kind | u32 run | f64 sentAt | u32 receiver.run | f64 receiver.at
  *     | u32 share | (key, f64 ms, f64 ageMs)…

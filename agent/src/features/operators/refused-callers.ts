@@ -5,8 +5,7 @@
  *
  *     403 NOT_AN_OPERATOR ─► http/refused-users.ts ─► problems ─► /status, /v1/fleet, /metrics
  *
- * What must never happen: this report gives a user any rights, or advises a command that would not
- * help.
+ * This report must never give a user any rights, or suggest a command that would not help.
  */
 import { z } from 'zod'
 import type { Config } from '../../config/config.ts'
@@ -65,9 +64,10 @@ export class RefusedCallers {
   }
 
   /**
-   * Whether the refusal no longer says anything about this user. That is so if the cluster now
-   * requires tokens. It is also so if the user can log in, and the insecure legacy permission
-   * `login-users`, which admits all such users, still applies.
+   * Whether a recorded refusal is obsolete, because being an operator no longer makes a difference
+   * for this user. That is so if the cluster now requires tokens. It is also so if the user can log
+   * in, and the insecure legacy permission `login-users`, which admits all such users, still
+   * applies.
    */
   #isRefusalOutdated({ canLogIn }: User): boolean {
     const { ledger, requiresTokens } = this.#options

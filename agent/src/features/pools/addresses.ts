@@ -32,7 +32,10 @@ export function socketPathOf(address: string): string | null {
   return address.startsWith('unix:/') ? address.slice('unix:'.length) : null
 }
 
-/** Whether each gateway reaches a backend of its own at this address: a unix socket or loopback. */
+/**
+ * Whether the address is a unix socket or a loopback address. With such an address, each gateway
+ * uses a backend on its own host.
+ */
 export function isLocal(address: string): boolean {
   return socketPathOf(address) !== null || isLoopback(parseHostPort(address)?.host ?? '')
 }

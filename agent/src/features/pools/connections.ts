@@ -97,7 +97,8 @@ function allWorkers(): number[] {
 /**
  * Returns a function that tells whether a connection belongs to one of the workers. It looks for
  * the connection's socket among the workers' file descriptors. Only the workers' own user may read
- * those. For any other user, the function compares the connection's user id with the workers'.
+ * those. If the agent cannot read them, the function compares the connection's user id with the
+ * workers' user ids instead.
  */
 async function createOwnerTest(
   workers: readonly number[],

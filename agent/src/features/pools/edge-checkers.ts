@@ -1,9 +1,9 @@
 /**
- * A pool can be limited to a group of gateways. If no member of that group is reachable, edges of
- * the group run the pool's health checks, and this file chooses those edges. An edge is a node that
- * follows the log without being a member. On a member, rounds.ts calls `ask`, which sends the same
- * request to three edges. The same three edges are used as long as they respond. An edge that fails
- * moves to the end of the group's list, and the next edge replaces it.
+ * Chooses the edges that run a pool's health checks. That is needed if the pool is limited to a
+ * group of gateways, and no member of the cluster in that group is reachable. An edge is a node
+ * that follows the log without being a member. On a member, rounds.ts calls `ask`, which sends the
+ * same request to three edges. The same three edges are used as long as they respond. An edge that
+ * fails moves to the end of the group's list, and the next edge replaces it.
  */
 import { createHash } from 'node:crypto'
 import type { RuleBook } from '../../changes/rule-book.ts'

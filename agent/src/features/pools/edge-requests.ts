@@ -1,10 +1,10 @@
 /**
- * Defines how edges take part in the query of `pool drain --wait`: which gateways still have open
- * requests to some backends? Edges are the nodes that follow the log without being members, and
- * they form a tree. open-requests.ts sends the query down that tree, and each parent merges the
- * responses of its children. An edge is "busy" if it has open requests, or cannot confirm yet that
- * they have ended; `obstacle` then says why. To stay small, a response describes at most ten busy
- * edges, and only counts the others.
+ * `pool drain --wait` asks all gateways whether they still have open requests to some backends.
+ * This file defines how the edges answer that query. Edges are the nodes that follow the log
+ * without being members, and they form a tree. open-requests.ts sends the query down that tree, and
+ * each parent merges the responses of its children. An edge is "busy" if it has open requests, or
+ * cannot confirm yet that they have ended; `obstacle` then says why. To stay small, a response
+ * describes at most ten busy edges, and only counts the others.
  *
  * `RequestsQuestion` is the type of the query: a pool and some of its backends (`servers`).
  * `GatewayRequests` is one gateway's result: its name (`node`), its number of connections to each

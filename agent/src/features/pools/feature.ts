@@ -77,8 +77,8 @@ export const POOLS: Feature<Pools, Needs> = {
   start(agent, { book, gateway }) {
     if (book === null || gateway === null) return null
     const { config, node, peers, gather, tree, roster, clock, logger } = agent
-    // The fill socket is the unix socket on which nginx takes the agent's requests. In its setting,
-    // `edge` stands for nginx's shared memory, and not for an edge node.
+    // The fill socket is the unix socket on which nginx takes the agent's requests. In the name of
+    // the setting `edge.socket`, `edge` stands for nginx's shared memory, and not for an edge node.
     const fillSocket = config.edge.socket
     const registry = new Registry({ book, node, clock, logger })
     // A request to another member uses the connection between the agents, or else its HTTP port.

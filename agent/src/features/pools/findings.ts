@@ -26,7 +26,10 @@ import { HEADERS_FILE } from './native-headers.ts'
 
 /** The category under which the findings of this file are reported. */
 const topic = 'pool'
-/** For each header that pool.conf sets, the values that are roughly equivalent. */
+/**
+ * For each header that pool.conf sets, a pattern for the operator's values that mean roughly the
+ * same as the value in pool.conf. Replacing such a value is not reported.
+ */
 const EQUIVALENT_VALUES: Readonly<Record<string, RegExp>> = {
   host: /^\$(?:host|http_host|raft_pool_host|raft_authority|host:\$server_port)$/,
   'x-real-ip': /^\$remote_addr$/,

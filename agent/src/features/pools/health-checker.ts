@@ -187,7 +187,7 @@ async function runRound(
       ? stored
       : buildHealthRule(storedRound, stagedRound, versions.staged !== undefined)
   if (!signal.aborted && hasSameRules(book, name, schedule) && !isDeepStrictEqual(health, stored)) {
-    // `writeBehind` queues the write behind those of operators. `guard` makes the write fail if
+    // `writeBehind` lets the operators' pending writes go first. `guard` makes the write fail if
     // another member has taken over the job.
     const { kind } = await book.writeBehind({ kind: HEALTH.name, id: name, rule: health }, guard)
     if (kind !== 'changed') throw new Error(`cannot store the health of the pool ${name} (${kind})`)

@@ -55,7 +55,7 @@ export const POOL: RuleKind<Pool> = {
   readers: ['canary'],
   // A token with the scope `site:NAME` may manage the pools of that site.
   scope: { kind: 'site', names: (_, { site }) => (site === undefined ? [] : [site]) },
-  // These are the addresses to which the rule sends requests.
+  // `servers` returns the addresses to which the rule sends requests.
   servers: ({ servers }) => servers.map(({ address }) => address),
   summary: ({ servers, check, balance, slowStartMs }) =>
     [
@@ -99,9 +99,10 @@ export const POOL: RuleKind<Pool> = {
       ? `a canary uses it; first run "raft-nginx canary remove ${canaryInUse[0]}"`
       : null
   },
-  // A change of one of these kinds makes the pools compile again.
+  // The pools are compiled again whenever a rule of one of these kinds changes.
   uses: ['health', 'canary', 'registered'],
-  // `native` renders the static configuration, and `audit` finds mistakes in the operator's own.
+  // `native` renders the static configuration, and `audit` finds mistakes in the operator's own
+  // nginx configuration.
   native: nativePools,
   audit: poolFindings,
   // A busy gateway counts the hits of pools from a sample of its requests.

@@ -44,9 +44,9 @@ export class FailoverClient {
    * Asks the current agent for the cluster's members, and adds their addresses to the list of
    * agents. Never rejects.
    *
-   * The token must not travel over a less safe connection than the user chose. So no address is
-   * added if the user gave a TLS endpoint or a unix socket. A user who gave only loopback addresses
-   * gets only loopback addresses.
+   * The token must not be sent over a connection that is less secure than the one the user chose.
+   * So no address is added if the user gave a TLS endpoint or a unix socket. A user who gave only
+   * loopback addresses gets only loopback addresses.
    */
   async addClusterMembers(timeoutMs: number): Promise<void> {
     const { endpoints: given, token } = this.#client

@@ -165,8 +165,9 @@ function remainingIn({ gateways, silentEdges }: OpenRequests): RemainingRequests
 }
 
 /**
- * An agent that cannot be reached may only be restarting. So that error (`EXIT.unsettled`) is
- * reported as "the open requests are unknown", and the polling goes on. Other errors are thrown.
+ * An agent that cannot be reached may only be restarting. So a failure to reach it
+ * (`EXIT.unsettled`) is reported as "the open requests are unknown", and the polling goes on. Other
+ * errors are thrown.
  */
 function remainingAfterError(error: unknown): RemainingRequests {
   if (!(error instanceof CommandError) || error.exitCode !== EXIT.unsettled) throw error

@@ -70,7 +70,8 @@ export function guardSettingsForReplace(
   return {
     ...common,
     // Both codes mean that new backends do not respond. With `BACKENDS_DOWN`, the pool would have
-    // no working backend left. `NEW_BACKENDS_DOWN` is the list of both codes.
+    // no working backend left. With `SOME_BACKENDS_DOWN`, at least one backend would still work.
+    // `NEW_BACKENDS_DOWN` is the list of both codes.
     severities: { [BACKENDS_DOWN]: 'refuse', [SOME_BACKENDS_DOWN]: 'warn', ...extraSeverities },
     wait: { reasons: NEW_BACKENDS_DOWN, ms: options.wait ?? WAIT_MS },
   }

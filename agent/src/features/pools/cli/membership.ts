@@ -160,8 +160,9 @@ export class PoolMembership {
       const text = `registered ${address} in pool ${pool}, with a lifetime of ${ttlMs / 1000} s`
       this.#printEvent(reply.state, text + state)
     } catch (error) {
-      // A permanent refusal ends the command only before the first successful registration. Later,
-      // ending the command would stop a backend that works, so the request is retried.
+      // A permanent refusal ends the command only before the first successful registration. After
+      // that, ending the command would also stop a working backend, so the request is retried
+      // instead.
       if (!(error instanceof CommandError) || (!this.#wasRegistered && isPermanent(error)))
         throw error
       this.#printEvent(

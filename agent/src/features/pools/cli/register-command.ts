@@ -87,7 +87,7 @@ function parseTtl(text: string): number {
 
 /**
  * Builds and validates the body of the registration request. The agent would validate the body too,
- * but only after the backend has been started, which is late for a typing error.
+ * but only after the backend has been started. A typing error should be reported before that.
  */
 function registrationOf(
   pool: string,
@@ -141,7 +141,8 @@ async function registerOnce(context: Context, body: RegistrationBody): Promise<v
 /** Waits until the gateways have applied the registration, and fails if they do not. */
 async function confirmPool(context: Context, pool: string): Promise<void> {
   // Each member reports which changes its gateway has applied. `reports.first` is the first round
-  // of these reports, which has the short timeout `FIRST_REPORT_TIMEOUT_MS`. An older agent has no reports.
+  // of these reports, which has the short timeout `FIRST_REPORT_TIMEOUT_MS`. An older agent has no
+  // reports.
   const reports = await readMemberReports(context, FIRST_REPORT_TIMEOUT_MS)
   if (reports === null) return
   // `awaitVerdict` polls the reports, with the timeouts for rules (`POLICIES.rules`).

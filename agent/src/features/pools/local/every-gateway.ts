@@ -4,9 +4,10 @@
  * UDP ports it can use. The leader's checks of pools and sites (the guards) ask these questions
  * before a change is committed.
  *
- * The class both asks and responds. `probe`, `directories` and `streamChances` (for ports) send a
- * query to all gateways, and `answer` responds to it on each gateway. A gateway that is down, does
- * not respond or runs an older release is left out of the results.
+ * `EveryGateway` implements both sides of the query. Its methods `probe`, `directories` and
+ * `streamChances` (for ports) send a query to all gateways, and `answer` responds to the query on
+ * each gateway. A gateway that is down, does not respond or runs an older release is left out of
+ * the results.
  */
 import { setTimeout as pause } from 'node:timers/promises'
 import { z } from 'zod'
