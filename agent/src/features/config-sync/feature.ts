@@ -1,9 +1,9 @@
 /**
- * Starts the agent's part of config sync, which keeps the operator's nginx files equal on all
- * gateways. Each file is stored as one key below a prefix, such as `nginx/http.d/shop.conf`. These
- * keys are called the configuration keys. The agent keeps their numbered revisions (`revisions/`),
- * and shows the state of this host in `/status` and the metrics. A separate process, the companion
- * (`companion/`), installs the files. `structure` is the feature's released name.
+ * Starts the agent's part of config sync, which keeps the operator's nginx files equal on all gateways. Each file is
+ * stored as one key below a prefix, such as `nginx/http.d/shop.conf`. These keys are called the configuration keys. The
+ * agent keeps their numbered revisions (`revisions/`), and shows the state of this host in `/status` and the metrics. A
+ * separate process, the companion (`companion/`), installs the files. The feature was first released as `structure`,
+ * and its settings, routes and metrics keep that name.
  */
 
 import type { UndoHandler } from '../../changes/history/other-kinds.ts'
@@ -48,9 +48,9 @@ export const CONFIG_SYNC: Feature<ConfigSyncService, Pick<ConfigSyncService, 'to
       new RevisionUpkeep({ revisions, node, feed: machine.changes, log }).run(stopping)
     if (!tree.isEdge) return { ...service, withoutNginx: config.withoutNginx }
 
-    // An edge serves the configuration keys to its companion from its own data. While a new edge
-    // catches up, that data passes through outdated configurations. So the data is used only if the
-    // edge had data at its start, or has been ready at least once.
+    // An edge (a gateway that is not a Raft member) serves the configuration keys to its companion from its local copy
+    // of the store. While a new edge replays the log, that copy holds outdated configurations. So the copy is used only
+    // if the edge had data at its start, or has been ready at least once.
     let hasData = node.status().appliedIndex > 0
     const edgeHasData = () => {
       hasData ||= node.status().ready

@@ -40,8 +40,9 @@ export class FileCheck {
     const path = `${FILE_CHECK_PATH}?own`
     const parse = (json: unknown) =>
       z.object({ gateways: z.tuple([fileAnswer.loose()]) }).parse(json).gateways[0]
-    // A topic says how each gateway is asked: this one directly (`own`), members over HTTP, and
-    // edges by a message. `question` and `value` validate an edge's question and answer.
+    // `gather.topic` defines a query to all gateways. This gateway is asked by a direct call (`own`), other Raft
+    // members over HTTP, and edges (gateways that are not members) by a message. `question` and `value` validate the
+    // JSON that is sent to an edge and received from it.
     this.#askAllGateways = gather.topic<FileQuestion, FileAnswer>({
       own: question => this.askOwnCompanion(question),
       members: { request: body => ({ method: 'POST', path, body, timeoutMs: TIMEOUT_MS, parse }) },

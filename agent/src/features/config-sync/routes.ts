@@ -1,7 +1,7 @@
 /**
- * Defines the routes of config sync, whose released name is `structure`. Operators push, roll back
- * and inspect revisions of their nginx files. The companion, the process that installs the files on
- * a host, fetches them and reports its state.
+ * Defines the routes of config sync, which use its original name `structure` in their paths. Operators push, roll back
+ * and inspect revisions of their nginx files. The companion, the process that installs the files on a host, fetches
+ * them and reports its state.
  *
  * Each file is stored as one key below a prefix, such as `nginx/http.d/shop.conf`. These are the
  * configuration keys. The routes need the same rights as those keys themselves. A trial push is a
@@ -65,8 +65,8 @@ export interface ConfigSyncService {
   readonly fileCheck: FileCheck
   readonly tokens: Pick<Acl, 'tokens'>
   /**
-   * Tells whether this edge has caught up; members do not have this function. An edge that has
-   * caught up serves its companion from its own data, without a request to the leader.
+   * Set only on an edge, a gateway that is not a Raft member. Tells whether the edge has caught up with the log. An
+   * edge that has caught up serves its companion from its own data, without a request to the leader.
    */
   readonly edgeHasData?: () => boolean
 }

@@ -33,7 +33,8 @@ export const CONFIG_SYNC_STATES = [...REPORTED_STATES, 'none', 'lost'] as const
 
 const index = z.int().min(0)
 /**
- * The maximum length of an error or warning. nginx's first lines are enough to find the mistake.
+ * The maximum length of an error or warning. Longer output of nginx is cut off, because its first lines are enough to
+ * find the error.
  */
 export const MESSAGE_CHARS_MAX = 2_000
 

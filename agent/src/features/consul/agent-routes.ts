@@ -1,13 +1,12 @@
 /**
- * Serves the routes of Consul's API that describe the cluster itself: status, agent, catalog and
- * Raft configuration. Consul's command line and client libraries call them, often when they
- * connect. The members appear as Consul servers of one data center, without services. Any other
- * route of Consul's API gets 501. `fast: ALONE` tells the fast HTTP server not to pipeline a
- * route's requests.
+ * Serves the routes of Consul's API that describe the cluster itself: status, agent, catalog and Raft configuration.
+ * Consul's command line and client libraries call them, often when they connect. The Raft members appear as Consul
+ * servers of one data center, without services. Any route of Consul's API that the agent does not implement gets 501.
  *
- * `raw` is a handler that builds its reply itself. The permission `open` needs no token, and
- * `token` accepts any token. A member's `raftBind` is its Raft address. A node's status has the
- * field `edge` only on an edge, and its `links` are its connections to the other members.
+ * In the route declarations at the end of the file:
+ * - `raw` is a handler that builds its reply itself.
+ * - The permission `open` needs no token, and `token` accepts any token.
+ * - `fast: ALONE` tells the agent's own HTTP server (http/fast/) not to pipeline the route's requests.
  */
 
 import { z } from 'zod'
@@ -125,8 +124,8 @@ const FAILED = 4
 
 function memberJson({ id, raftBind }: MemberStatus, node: NodeStatus, version: string): object {
   const { host, port } = splitAddress(raftBind)
-  // An edge has no links to the members. So it shows all members as alive for as long as it is
-  // ready itself.
+  // `node.links` are this node's connections to the other members. An edge (a gateway that is not a Raft member) has no
+  // such connections, so it shows all members as alive while it is ready itself.
   const isAlive = node.edge
     ? node.ready
     : id === node.id || node.links.some(link => link.peer === id && link.connected)
@@ -134,8 +133,8 @@ function memberJson({ id, raftBind }: MemberStatus, node: NodeStatus, version: s
     Name: id,
     Addr: host,
     Port: port,
-    // `consul members` takes its column Build from `build`, up to the colon, and its column
-    // Protocol from `vsn`.
+    // `consul members` prints the part of `build` before the colon in its Build column, and `vsn` in its Protocol
+    // column.
     Tags: { role: 'consul', dc: DATACENTER, id, port: `${port}`, build: `${version}:`, vsn: '2' },
     Status: isAlive ? ALIVE : FAILED,
     ProtocolMin: 1,
@@ -156,8 +155,8 @@ const CATALOG_INDEX = 1
 const NEVER_CHANGES = { kind: 'key' as const, bytes: Buffer.of(0) }
 
 /**
- * Responds to a read of the catalog. A blocking query waits for its whole time, because a client
- * that was answered at once would ask again in a tight loop.
+ * Responds to a read of the catalog. A blocking query always waits until its timeout, because a client that got an
+ * immediate response would ask again in a tight loop.
  */
 async function catalogReply(
   api: Api,

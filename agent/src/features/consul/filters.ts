@@ -9,8 +9,8 @@ import { isRefusal, type Refusal, refuse } from '../../http/reply.ts'
 const COMPARISON = /^\s*([A-Za-z]+)\s*(==|!=)\s*(?:"([^"\\]*)"|`([^`]*)`|([A-Za-z0-9_]+))\s*$/
 
 /**
- * Returns the items that `?filter=` selects. Only a comparison of one text field is supported.
- * Other filters are refused, because a client would trust a list for which its filter was ignored.
+ * Returns the items that `?filter=` selects. Only a comparison of one text field is supported. Other filters are
+ * refused, because a client would mistake an unfiltered list for the result of its filter.
  */
 export function applyFilter(
   items: readonly object[],

@@ -64,8 +64,8 @@ export function splitPage(
 }
 
 /**
- * Reads names until the page is full of names that the caller may see. Filtering a finished page
- * instead could put a hidden key's name into the cursor.
+ * Reads names until the page is full of names that the caller may see. If a page were read first and filtered
+ * afterwards, its cursor could reveal the name of a hidden key.
  */
 export async function readFilteredPage(
   api: Api,
@@ -79,7 +79,8 @@ export async function readFilteredPage(
   const { applied } = await readStateMachine(api, { ...query, page: { ...page, limit: 1 } })
   const { prefix, separator } = query
   for await (const name of scanKeyNames(api, exchange, query, page.after)) {
-    // A name that was cut at the separator is a folder. It is visible if one of its keys is.
+    // A name that was cut at the separator is a folder, such as `app/`. A folder is visible if the caller may read at
+    // least one key in it.
     const isFolder =
       separator.length > 0 && bufferOf(name).includes(bufferOf(separator), prefix.length)
     const isVisible = isFolder
@@ -107,8 +108,8 @@ async function hasReadableKey(api: Api, exchange: Exchange, prefix: Uint8Array):
 }
 
 /**
- * Yields the names after `start`. It ends early if the client has left, because there may be
- * millions of hidden keys.
+ * Yields the names after `start`. It ends early if the client has disconnected, because there may be millions of hidden
+ * keys.
  */
 async function* scanKeyNames(
   api: Api,

@@ -87,7 +87,8 @@ async function readVisible(
   const readable = readableKeyFilter(exchange)
   if (query.kind === 'rows' && query.scope.kind === 'key') {
     const answer = await readStateMachine(api, query)
-    // After a stale read, this lets the gateway serve later reads of the key from its own memory.
+    // After a `?stale` read, `noteRead` lets the key be copied into nginx's shared memory, so that nginx can answer
+    // later reads of it without the agent.
     noteRead(api, exchange, answer.rows?.[0] ?? null)
     return readable?.(query.scope.bytes) === false ? { ...answer, rows: [] } : answer
   }
@@ -136,7 +137,7 @@ function cutAfter(key: Uint8Array, from: number, separator: Uint8Array): Uint8Ar
 function parseQuery({ target }: Exchange): ReadQuery | Refusal {
   const { query, key } = target
   if (query.has('keys')) {
-    // Old clients know the parameter by its first, misspelt name.
+    // Old Consul clients send the misspelt name `seperator`.
     const separator = query.get('separator') || query.get('seperator') || ''
     const paging = parsePage(query)
     if (isRefusal(paging)) return paging

@@ -1,7 +1,7 @@
 /**
- * Implements `PUT` and `DELETE /v1/kv/<key>` of Consul's API. Each request becomes one operation of
- * a transaction: a set or delete, a compare-and-set (`?cas=`, `If-Match`, `If-None-Match`), or a
- * lock or unlock by a session. Transactions and sessions use `proposeCommand` too.
+ * Implements `PUT` and `DELETE /v1/kv/<key>` of Consul's API. Each request becomes one operation of a transaction: a
+ * set or delete, a compare-and-set (`?cas=`, `If-Match`, `If-None-Match`), or a lock or unlock by a session. This file
+ * also exports `proposeCommand` for `txn.ts` and `sessions.ts`.
  *
  * A key's modify index is the log index of its last change, and also its ETag. A session is a
  * client's lease for locking keys.
@@ -186,7 +186,7 @@ export const putKv: Handler = async (api, exchange) => {
   if (isRefusal(put)) return put
 
   const limits = bodyLimits(api)
-  // The fast HTTP server has already read the whole body of a buffered request.
+  // A request is buffered if the agent's own HTTP server (http/fast/) has already read its whole body.
   const body = isBuffered(incoming)
     ? bufferedBody(incoming, limits)
     : await readBody(incoming, limits)
@@ -291,7 +291,7 @@ async function proposeOperation(
 
   const node = api.node.status()
   const { answer, index: raftIndex } = written
-  // `rows` means success, and lists the written key. Otherwise the answer lists the failures.
+  // An answer of the kind `rows` means success, and contains the written key. Any other answer lists the failures.
   if (answer.kind === 'rows') {
     const reply = jsonReply(node, { text: 'true', raftIndex })
     const [row] = answer.rows

@@ -1,9 +1,8 @@
 /**
- * Implements the routes below `/v1/session` of Consul's API. A session lets a client lock keys. It
- * ends when it is destroyed, or is not renewed within its TTL; its keys are then released or
- * deleted (`Behavior`), and cannot be locked again for a while, the lock delay. While tokens are
- * on, a session belongs to the token that created it. Limits, statuses and messages follow Consul,
- * because its clients depend on them.
+ * Implements the routes below `/v1/session` of Consul's API. A session lets a client lock keys. It ends when it is
+ * destroyed, or is not renewed within its TTL; its keys are then released or deleted (`Behavior`), and cannot be locked
+ * again for a while, the lock delay. When access tokens are enabled, a session belongs to the token that created it.
+ * Limits, statuses and messages follow Consul, because its clients depend on them.
  */
 
 import { createHash, randomUUID } from 'node:crypto'
@@ -227,9 +226,9 @@ export const createSession: Handler = async (api, exchange) => {
   const node = members.find(member => isSameNode(member, requestedNode)) ?? requestedNode
 
   const command = { kind: 'create-session', session: { ...parsed, node } } as const
-  // A repeated request is recognized by comparing `requested`, which leaves out the default node.
-  // The default node is the leader, so it would differ if the leader has changed since the first
-  // request.
+  // `requested` is the command without the default node. A retry with the same Idempotency-Key is compared with these
+  // bytes. The default node is the leader, so including it would make the retry look like a different request after a
+  // leader change.
   const requested = encodeCommand({ ...command, session: parsed })
   const written = await proposeCommand(api, exchange, command, requested)
   if (written.kind === 'failed') return written.reply
@@ -287,8 +286,8 @@ async function checkLockedKeys(
   const { sessions } = await readStateMachine(api, { kind: 'sessions', id })
   if (sessions[0]?.behavior !== 'delete') return null
   const { rows } = await readStateMachine(api, { kind: 'rows', scope })
-  // `rows` is null if the reserved keys are too large to read. The session may then lock one of
-  // them.
+  // `rows` is null if the reserved keys are too large to read. The request is then refused, because the session might
+  // hold a lock on one of them.
   return rows === null || rows.some(({ session }) => session === id) ? refusal : null
 }
 

@@ -86,9 +86,9 @@ function rowCount({ verb, key }: Operation, rows: readonly ResultRow[], start: n
  * Counts the rows at the start of `rows` that a `get-tree` has returned. Those rows have the
  * prefix, have a value, and are in ascending order.
  *
- * A row of a later operation is never counted by mistake. To continue the sequence, it would need a
- * greater key with the prefix. `get-tree` has returned all such keys, so a later write must have
- * created that key. The write's own row comes first and has no value, which ends the sequence.
+ * A row of a later operation is never counted by mistake. Such a row would need a key that has the prefix and sorts
+ * after all keys that `get-tree` returned. That key did not exist when `get-tree` ran, so a later write in the
+ * transaction must have created it. But that write adds a row without a value first, and the count stops at that row.
  */
 function treeRowCount(prefix: Uint8Array, rows: readonly ResultRow[]): number {
   const end = rows.findIndex(({ key, value }, position) => {

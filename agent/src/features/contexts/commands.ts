@@ -40,7 +40,7 @@ export function addContextCommands(program: Command): void {
     )
     .addHelpText('after', EPILOGUE)
 
-  // With `offline`, a command works whatever endpoint or token its environment has.
+  // `offline()` keeps an invalid endpoint or token in the environment from making the command fail.
   const command = (name: string, description: string): Command =>
     group.command(name).description(description).offline()
   command(

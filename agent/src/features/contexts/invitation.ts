@@ -1,8 +1,8 @@
 /**
- * Implements `context invite`, which runs on a member. It prints the `context add` command with
- * which an operator reaches this cluster from another host: the voters' addresses and the
- * fingerprint of the cluster's CA. The output is no secret. But the operator must get it from a
- * real member, because the other host will trust whichever CA the command names.
+ * Implements `context invite`, which runs on a member. It prints the `context add` command with which an operator
+ * reaches this cluster from another host: the voters' addresses and the fingerprint of the cluster's CA. The output is
+ * not secret. But the operator must get it from a real member, because the other host will trust whichever CA the
+ * command names.
  */
 
 import { existsSync } from 'node:fs'

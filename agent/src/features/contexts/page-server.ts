@@ -74,8 +74,9 @@ function digestOf(text: string): Buffer {
 }
 
 /**
- * Returns true if a request comes from a foreign page. A foreign page may link or redirect to
- * `/ui/`, as the file of browser.ts does, but must not call the API.
+ * Returns true if a request comes from a foreign page (one of another origin) and must be refused. A foreign page may
+ * link or redirect to `/ui/`, but must not call the API. The redirect must be allowed because browser.ts opens the page
+ * through a local HTML file.
  */
 function isForeign({ headers, method }: IncomingMessage, path: string): boolean {
   const { host = '', origin = `http://${host}`, 'sec-fetch-site': site = 'none' } = headers

@@ -71,7 +71,10 @@ export interface Batch extends BatchHeader {
   readonly noted?: boolean
   /** The log index of an acknowledged write that may have been lost (see lost-writes.ts). */
   readonly doubted?: number
-  /** A formerly `doubted` index, for which nginx's reads need not wait any longer. */
+  /**
+   * An index that an earlier batch sent as `doubted`. nginx may now answer reads from memory again without waiting for
+   * its copy to reach that index.
+   */
   readonly settled?: number
   /** The rows to store or delete. */
   readonly ops: readonly RowUpdate[]
@@ -97,7 +100,10 @@ export interface AcceptedBatchResponse {
 
 /** What nginx says about its copy. */
 export interface Watermark extends BatchHeader {
-  /** The copy is the state after this log entry, unless `next` is greater. */
+  /**
+   * The index of the last log entry that nginx has applied completely. The copy equals the store's state at this index,
+   * unless `next` is greater.
+   */
   readonly index: number
   /**
    * This is greater than `index` if nginx has begun to apply a batch up to this log entry and has
@@ -157,10 +163,10 @@ export function buildDelta(
 const APPENDED_BYTES_MIN = 4096
 
 /**
- * Returns the body of a request to nginx: one line of JSON, followed by an appendix with the long
- * rows as they are. Escaping and parsing them would take most of the time that a large value costs.
- * In the JSON, such a row is replaced by its length. Only ASCII rows are appended, because nginx's
- * two script engines (njs and QuickJS) would compute different lengths for other text.
+ * Returns the body of a request to nginx: one line of JSON, followed by an appendix that holds the long rows unescaped.
+ * This is faster, because JSON escaping and parsing are the main cost of sending a large value. In the JSON, an
+ * appended row is replaced by its length. Only ASCII rows are appended, because nginx's two script engines (njs and
+ * QuickJS) would compute different lengths for other text.
  */
 export function encodeBatch(batch: Batch): string {
   let appendix = ''
@@ -179,10 +185,7 @@ export function isCachedKey(encodedKey: string, only: readonly string[]): boolea
   return only.length === 0 || only.some(prefix => encodedKey.startsWith(prefix))
 }
 
-/**
- * Returns the watermark in nginx's 409 response, or null if nginx has none or the body is something
- * else.
- */
+/** Returns the watermark in nginx's 409 response, or null if the response contains no watermark. */
 export function parseWatermark(body: string): Watermark | null {
   try {
     const { watermark } = JSON.parse(body) as { watermark: Watermark | null }

@@ -6,16 +6,15 @@
  *
  *     agent: source.ts ─► filler.ts ─► batch.ts ─► nginx: shared memory ◄─ GET /key/a?stale
  *
- * When log entry 7 is applied, the filler posts the batch "from 6 to 7: a = 2". nginx accepts it
- * only if its copy is the state after entry 6, and otherwise responds with its own index. The
- * filler then continues from that index, or sends a full copy if it no longer has the changes
- * since. Every 250 ms, a batch without changes (a heartbeat) confirms how old the copy is.
+ * When log entry 7 is applied, the filler posts the batch "from 6 to 7: a = 2". nginx accepts it only if its copy is
+ * the state after entry 6, and otherwise responds with its own index. The filler then continues from that index, or
+ * sends a full copy if it no longer has the changes after that index. Every 250 ms, a batch without changes (a
+ * heartbeat) confirms how old the copy is.
  *
- * nginx must never show a state that the store never had, call a value fresher than it is, or show
- * a key to a client that may not read it. Suppose that node0 loses contact with the other nodes,
- * which commit a = 2. If a heartbeat simply meant "up to date", node0's nginx would present a = 1
- * as fresh for ever. So each batch carries `knownAt`: the latest time at which this node is sure
- * that its data was up to date.
+ * nginx must never show a state that the store never had, report a value as fresher than it is, or show a key to a
+ * client that may not read it. Suppose that node0 loses contact with the other nodes, which commit a = 2. If a
+ * heartbeat simply meant "up to date", node0's nginx would present a = 1 as fresh for ever. So each batch carries
+ * `knownAt`: the latest time at which this node is sure that its data was up to date.
  */
 
 import { createHash } from 'node:crypto'

@@ -49,8 +49,8 @@ export interface FillerOptions {
    */
   readonly acknowledged?: AcknowledgedWrites | null | undefined
   /**
-   * `raft-nginx takeover` can lose an acknowledged write. This object ends nginx's wait for such a
-   * write.
+   * `raft-nginx takeover`, in which one voter continues alone, can lose an acknowledged write. nginx would then wait
+   * for ever for its copy to include that write. This object ends the wait.
    */
   readonly lostWrites?: LostWrites
   readonly clock: Clock
@@ -222,7 +222,8 @@ export class CacheFiller {
       return { minMs: HEARTBEAT_MS, maxMs: HEARTBEAT_MS }
     }
 
-    // With a partial copy: try all keys again if they may fit now, or renew a copy that is too old.
+    // If nginx holds a partial copy, switch back to a full copy when all keys may fit again. Otherwise, start a new
+    // partial copy if the current one is full and old. `unusable` triggers either one below.
     const memory = this.#memoryState()
     if (this.#overflow?.mayFit(memory)) {
       this.#overflow = null
@@ -313,9 +314,9 @@ export class CacheFiller {
     const knownAt = this.#knownAt
 
     const access = source.publicAccess()
-    // `access` holds the access rules as of `last`, but a full batch may end at an earlier entry.
-    // If the rules have changed in between, they could expose a value that was still private at
-    // that entry. So nothing is public until nginx has reached `last`.
+    // `access` holds the access rules as of `last`, but a delta that reaches the size limit may end at an earlier
+    // entry. If the rules have changed in between, they could expose a value that was still private at that entry. So
+    // nothing is public until nginx has reached `last`.
     const isAccessValid = to === last || access.version === this.#accessVersion
     const open = isAccessValid ? access.open : NOTHING_PUBLIC
     for (const [position, ops] of parts.entries()) {
@@ -341,8 +342,8 @@ export class CacheFiller {
   /** Returns the changes to send, or null if nginx's copy cannot be continued from this index. */
   #changesAfter(index: number): readonly EntryChange[] | null {
     const keys = this.#overflow?.keys
-    // With a partial copy, only the changes of the keys in that copy are sent. `onConfirmed`
-    // returns false if a delayed batch has set the partial copy back too far.
+    // With a partial copy, only the changes of the keys in that copy are sent. `onConfirmed` returns false if a delayed
+    // batch has reverted nginx's copy to an index at which it may hold keys that the filler no longer tracks.
     if (keys?.onConfirmed(index) === false) return null
     if (keys?.isEmpty) return []
     const entries = this.#options.source.changesAfter(index)
@@ -483,9 +484,9 @@ export class CacheFiller {
   }
 
   /**
-   * Decides from the watermark in a 409 answer whether nginx's copy can be continued. The copy must
-   * be of the same store (`epoch`) and complete (`whole`), and this node must still have all
-   * changes since (`feedStart`).
+   * Decides from the watermark in a 409 answer whether nginx's copy can be continued. The copy must be of the same
+   * store (`epoch`) and complete (`whole`), and this node must still have all changes after the watermark's index
+   * (`feedStart`).
    */
   #copyStateFromWatermark(body: string): CopyState {
     const watermark = parseWatermark(body)

@@ -1,20 +1,20 @@
 /**
- * Keeps reads from nginx's memory from waiting for a write that was lost. After nginx has
- * acknowledged a write, it answers no reads from memory ("reads wait") until its copy of the store
- * has reached that write's log index, the pending index. But `raft-nginx takeover`, in which one
- * voter continues alone, can lose the write, and the copy then never gets there. So if nginx keeps
- * reporting the same pending index, the batches with which the agent fills that copy (filler.ts)
- * resolve it:
+ * Lets nginx resume answering reads from its shared memory after an acknowledged write was lost.
  *
- * 1. A batch sends the index in `doubted`. Reads still wait for it. But new writes may now have
- *    smaller indexes than the lost one, so nginx starts to track those too.
- * 2. The agent makes a Raft read barrier. Every earlier write that was not lost is at or below the
- *    index that the barrier returns.
- * 3. Once the copy has reached the barrier's index, a batch sends the doubted index in `settled`,
- *    and nginx's reads stop waiting for that index.
+ * nginx keeps a copy of the store, which the agent updates with batches (filler.ts). Once nginx has acknowledged a
+ * write, it passes all reads to the agent until its copy has reached that write's log index, the pending index. The
+ * comments below say that reads "wait" for that index. But `raft-nginx takeover`, in which one voter continues alone,
+ * can lose the write, and the copy may then never reach the index. So if nginx keeps reporting the same pending index,
+ * the agent clears it in three steps:
  *
- * These steps are also safe if the write was only late. njs/src/edge-reads/pending.ts is nginx's
- * side.
+ * 1. A batch sends the index in `doubted`. Reads still wait for it. But new writes may now have smaller indexes than
+ *    the lost one, so nginx starts to track those too.
+ * 2. The agent runs a Raft read barrier. Every earlier write that was not lost is at or below the index that the
+ *    barrier returns.
+ * 3. Once the copy has reached the barrier's index, a batch sends the doubted index in `settled`, and nginx's reads
+ *    stop waiting for that index.
+ *
+ * These steps are also safe if the write was only late. njs/src/edge-reads/pending.ts is nginx's side.
  */
 
 import type { NodeStatus, ReadOutcome } from '../../node/node-api.ts'
@@ -53,9 +53,9 @@ export class LostWrites {
   }
 
   /**
-   * Whether nginx's copy, which reaches up to `index`, has entries that this node's log lacks. That
-   * happens only if the data directory was restored from an earlier copy, and nginx's copy may then
-   * hold lost writes. The result is false on an edge, which has no log.
+   * Whether nginx's copy, which reaches up to `index`, has entries that this node's log lacks. That happens only if the
+   * data directory was replaced by an older copy of itself, and nginx's copy may then hold lost writes. The result is
+   * false on an edge (a gateway that is not a Raft member), which has no log.
    */
   isBeyondLog(index: number): boolean {
     const { lastIndex, edge } = this.#node.status()

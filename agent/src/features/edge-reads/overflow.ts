@@ -14,8 +14,8 @@ const RETRY_MS = 30_000
  */
 const RETRY_ANYWAY_MS = 3_600_000
 /**
- * A partial copy that has reached its limit of keys is emptied after this time. Keys that were read
- * once would otherwise keep others out for ever.
+ * A partial copy that has reached its limit of keys is emptied after this time. Otherwise keys that were read only once
+ * would occupy the copy for ever, and no new key could be added.
  */
 const RENEW_MS = 600_000
 
@@ -29,7 +29,10 @@ export interface MemoryState {
   readonly capacity: number
 }
 
-/** Exists from the moment that the keys did not fit until the next attempt at a full copy. */
+/**
+ * The state of the partial copy. The filler creates an instance when the keys do not fit, and discards it when it next
+ * attempts a full copy.
+ */
 export class Overflow {
   keys: PartialCopyKeys = new PartialCopyKeys()
   /**

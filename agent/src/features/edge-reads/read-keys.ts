@@ -31,14 +31,14 @@ export class PartialCopyKeys {
   /** Keys whose rows nginx may have, with the number of changes that were sent. */
   readonly #held = new Map<string, number>()
   /**
-   * The leaving keys, with the log index at which their row is deleted. They stay held until nginx
-   * has confirmed that index, since a batch may fail.
+   * The leaving keys, each with the log index at which its row is deleted. A key also stays in `#held` until nginx has
+   * confirmed that index, because the batch with the deletion may fail.
    */
   readonly #leaving = new Map<string, number>()
   /**
-   * The last log index that `filter` has seen. After a failed batch, `filter` gets the same entries
-   * again. Their changes are not counted twice, so that the new batch has the same rows as the
-   * failed one, which may still reach nginx.
+   * The last log index that `filter` has seen. After a failed batch, `filter` gets the same entries again. Their
+   * changes must not be counted twice: the failed batch may still reach nginx, so the new batch must contain the same
+   * rows.
    */
   #filteredUpTo = 0
   /**

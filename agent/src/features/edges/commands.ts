@@ -1,6 +1,6 @@
 /**
- * Implements `raft-nginx edges`, which lists and removes edges: the gateways that follow the log
- * without being members. `raft-nginx remove` also calls `removeEdge` for a name that is no member.
+ * Implements `raft-nginx edges`, which lists and removes edges: the gateways that follow the log without being members.
+ * `raft-nginx remove` also calls `removeEdge` when it is given a name that does not belong to a member.
  */
 import { did, reportChange } from '../../cli/changes.ts'
 import { parseBody } from '../../cli/client.ts'
@@ -47,8 +47,8 @@ async function list(context: Context): Promise<void> {
     `${joined.slice(0, 19)}Z`,
   ])
   const connected = edges.filter(({ parent }) => parent).length
-  // `FEEDS AT` is the address at which an edge passes the log on to other edges. The text `CUT_OFF`
-  // says that the connections are unknown, because the edge that was asked reaches no voter.
+  // `FEEDS AT` is the address at which an edge passes the log on to other edges. `CUT_OFF` is printed if the command
+  // was sent to an edge that cannot reach a voter, and therefore does not know which edges are connected.
   const text = [
     formatTable([['EDGE', 'PARENT', 'FEEDS AT', 'LABELS', 'JOINED'], ...rows]),
     edges.some(({ parent }) => parent === undefined)
@@ -60,7 +60,7 @@ async function list(context: Context): Promise<void> {
   printResult(context, { edges }, edges.length === 0 ? noEdgesText : text)
 }
 
-/** Fetches the edges. The list is empty if the agent's release has no edges. */
+/** Fetches the edges. The list is empty if the agent is too old to support edges. */
 async function fetchEdges({ client }: Context, query: string): Promise<readonly ListedEdge[]> {
   try {
     return (await client.get<EdgeList>(`${EDGES_PATH}?${query}`)).edges
@@ -83,9 +83,9 @@ async function requestRemoval(
   try {
     return parseBody(await context.client.expect(request))
   } catch (error) {
-    // `raft-nginx remove` sends this request for any name that is no member. If no such edge is
-    // listed, two errors just mean that there is nothing to remove: 404 from a leader that is too
-    // old for edges, and 403 for a read replica, which may remove only members.
+    // `raft-nginx remove` sends this request for any name that does not belong to a member. If no such edge is listed,
+    // two errors just mean that there is nothing to remove: 404 from a leader that is too old for edges, and 403 for a
+    // read replica, which may remove only members.
     const status = error instanceof CommandError ? error.status : null
     if (isKnown || (status !== 403 && status !== 404)) throw error
     return { removed: false }

@@ -1,8 +1,7 @@
 /**
- * The feature that manages the roster: the list of the cluster's edges, which are gateways that
- * follow the log without being members. It serves `/v1/edges`, records the keys with which voters
- * sign the log for edges, and tracks the feature level that the edges support. edges/edge.ts has
- * the overview.
+ * The feature that manages the roster: the list of the cluster's edges, which are gateways that follow the log without
+ * being members. It serves `/v1/edges`, records the keys with which voters sign the log for edges, and tracks the
+ * edges' feature level, a number that says which kinds of log entries they can read. edges/edge.ts has the overview.
  */
 
 import type { RuleBook } from '../../changes/rule-book.ts'
@@ -16,7 +15,10 @@ import { createLabelStore } from './labels.ts'
 import { EdgeLevels } from './levels.ts'
 import { EDGE_ROUTES, type EdgeServices } from './routes.ts'
 
-/** The feature's `start` gets the `RuleBook`, in which the edges' labels are stored. */
+/**
+ * The second argument of `start` is the `RuleBook`, the store of the cluster's rules. The edges' labels are stored
+ * there.
+ */
 export const EDGES = {
   routes: EDGE_ROUTES,
   start(agent, rules): EdgeServices {
@@ -34,7 +36,8 @@ export const EDGES = {
       agent.edgeLevel.read = () => levels.highestReadableLevel()
       untilStopping(agent, levels.startSurveys())
     }
-    // The tree is this node's connections to its parent and its children.
+    // The log reaches the edges along a tree of connections. `tree` holds this node's connections to its parent and its
+    // children.
     return { registry, tree: agent.tree, node: agent.node }
   },
   // On an edge, `/readyz?verbose` shows the connection to its parent. This check never fails,

@@ -1,7 +1,8 @@
 /**
- * Stores the labels of edges, such as `region=eu`, for the roster (the list of edges). Labels are
- * rules of the kind `gateway`. So a change of the roster is written through the `RuleBook`, which
- * commits the roster's operations and the labels in one transaction.
+ * Stores the labels of edges, such as `region=eu`. An edge is a gateway that is not a Raft member, and the roster is
+ * the list of edges. The labels are not part of the roster: they are stored with the cluster's rules, as rules of the
+ * kind `gateway`. So every change of the roster goes through the `RuleBook`, which writes those rules. It commits the
+ * roster's operations and the labels in one transaction.
  */
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { EdgesRefused } from '../../edges/roster/draft.ts'
@@ -21,8 +22,8 @@ export function createLabelStore(rules: RuleBook, node: RecordNode): LabelStore 
         id,
         rule: edgeLabels ? { labels: edgeLabels } : null,
       }))
-      // The write has no token (`accessor`) and unlimited rights. The history shows `origin` as its
-      // author, and the objects in `recordedAs`, the edges, in place of the labels.
+      // The write is made without a token (`accessor`) and with unlimited rights. The cluster's history shows `origin`
+      // as the author. It lists the changed edges (`recordedAs`) instead of the label rules.
       const author = { accessor: null, origin, rights: () => null, recordedAs }
       const written = await rules.write(changes, operations, node, author)
 

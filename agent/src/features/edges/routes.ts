@@ -1,6 +1,6 @@
 /**
- * Serves `/v1/edges`, which lists, adds and removes edges: the gateways that follow the log without
- * being members. The registry holds their list, the roster. Hosts that have a join token are added
+ * Serves `/v1/edges`, which lists, adds and removes edges: the gateways that follow the log without being members. The
+ * list of edges is called the roster, and `EdgeRegistry` reads and changes it. Hosts that have a join token are added
  * by features/enrolment instead.
  */
 import { z } from 'zod'

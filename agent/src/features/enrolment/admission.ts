@@ -5,10 +5,9 @@
  * is replicated as part of Raft's configuration. The functions here do no I/O; `token-keeper.ts`
  * applies their plans on the leader.
  *
- * What must never happen: a host joins in another role than its token names, or a use is lost or
- * counted twice. So a use is counted in the log entry that adds the member, and given back in the
- * entry that withdraws the member. Each such entry fails if the token's record has changed since it
- * was read.
+ * What must never happen: a host joins in a role that its token does not allow, or a use is lost or counted twice. So a
+ * use is counted in the log entry that adds the member, and given back in the entry that withdraws the member. Each
+ * such entry fails if the token's record has changed since it was read.
  *
  * A token admits one role: `voter`, `replica` or `edge`. A token with the role `any` is "without a
  * role", as in release 1.1.0, and admits both voters and replicas. The voter on which a token was
@@ -85,8 +84,8 @@ export function planAdmission(
   const record = requireValidRecord(state, token, wantedRole(request))
   const node = chooseName(request, state.members, state.isEdge)
 
-  // If a member has this name, the host is repeating an interrupted `join`. If the earlier attempt
-  // had the same token, the token's use has been counted already.
+  // If a member already has the chosen name, the host is repeating an interrupted `join`. If the earlier attempt used
+  // the same token, the token's use has been counted already.
   const memberKeys = state.members.some(({ id }) => id === node) ? keysOf(state.ledger, node) : []
   const earlier = record.joined.find(host => host.node === node && memberKeys.includes(host.key))
   const others = record.joined.filter(host => host !== earlier)
@@ -181,8 +180,9 @@ function recordForUnlistedToken(
  * unrecorded tokens with it.
  */
 function unlistedUntil({ ledger, nowMs }: ClusterState): number | null {
-  // `UPGRADED_AT` holds the time of the upgrade from 1.1.0. `isExposed(ledger, null)` is true if a
-  // removed voter has the key of any CA, and `isClosed` if the legacy permission is closed.
+  // `UPGRADED_AT` holds the time of the upgrade from 1.1.0. `isExposed(ledger, null)` is true if a removed voter may
+  // still have the key of one of the cluster's CAs. `isClosed` is true once an operator has disallowed tokens without a
+  // role.
   const until = Number(ledger.get(UPGRADED_AT) ?? Number.NEGATIVE_INFINITY) + TOKEN_TTL_MS_MAX
   return until > nowMs && !isExposed(ledger, null) && !isClosed(ledger, ROLELESS_TOKENS_PERMISSION)
     ? until

@@ -4,8 +4,8 @@
  * voter has its key in `peer_tls.ca_key`. `init`, `join` and the renewal of certificates use these
  * functions.
  *
- * `peer_tls` is the group of settings that names the agent's TLS files. A "host" in a certificate
- * is a DNS name or an IP address of the node.
+ * `peer_tls` is the group of settings that names the agent's TLS files. A certificate's `hosts` are the node's DNS
+ * names and IP addresses.
  */
 
 import { createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto'

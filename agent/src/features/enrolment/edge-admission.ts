@@ -1,12 +1,12 @@
 /**
- * Decides whether a join token admits hosts as edges, and plans their entries in the roster (the
- * list of edges). `token-keeper.ts` applies the plan on the leader. An "applicant" is a host that
- * runs `raft-nginx join` with a token for edges.
+ * Decides whether a join token admits hosts as edges, and plans their entries in the roster (the list of edges).
+ * `token-keeper.ts` applies the plan on the leader. An edge is a gateway that is not a Raft member. An "applicant" is a
+ * host that runs `raft-nginx join` with a token for edges.
  *
- * The ledger is part of Raft's configuration, and must stay small. One token may admit thousands of
- * edges, so the token's record in the ledger does not list them. With the key-value state machine
- * the record does not change at all: a hidden key counts the uses, in the log entry that adds the
- * edges.
+ * Join tokens are recorded in the ledger, a table that is part of Raft's configuration and must therefore stay small.
+ * One token may admit thousands of edges, so the token's record in the ledger does not list them. With the key-value
+ * state machine, the record does not even count the token's uses. They are counted in a hidden key of the store, which
+ * is written by the same log entry that adds the edges.
  */
 
 import { EdgesRefused, type RosterDraft } from '../../edges/roster/draft.ts'
@@ -97,8 +97,8 @@ function admit(
   applicant: Applicant,
   featureLevel: number,
 ): AdmittedEdge {
-  // `key` is the applicant's public key, and `address` is where it will feed other edges. `level`
-  // is the highest feature level that it can read; release 1.2.0 sends none.
+  // `key` is the applicant's public key, and `address` is where other edges can get the log from it. `level` is its
+  // feature level, which says which kinds of log entries it can read; release 1.2.0 sends none.
   const { step, names, key, address, level = FIRST_EDGE_LEVEL } = applicant
   const { labels } = tokenUse.record
   const [firstName = ''] = names

@@ -1,8 +1,8 @@
 /**
- * Defines the messages with which a host joins as an edge. The host (the "applicant") sends an
- * `edgeApplication` to any voter. The voter passes applications to the leader in batches
- * (`edgeAdmissions`), gets `edgeVerdicts`, and answers each host with an `edgeWelcome`.
- * `edge-reception.ts` is the voter's side.
+ * Defines the messages with which a host joins as an edge, a gateway that follows the log without being a Raft member.
+ * A node "feeds" an edge by passing the log on to it. The host (the "applicant") sends an `edgeApplication` to any
+ * voter. The voter passes applications to the leader in batches (`edgeAdmissions`), gets `edgeVerdicts`, and answers
+ * each host with an `edgeWelcome`. `edge-reception.ts` is the voter's side.
  */
 import { type KeyObject, sign, verify } from 'node:crypto'
 import { z } from 'zod'
@@ -23,7 +23,8 @@ const applicant = z.object({
   /** The address at which the edge will feed other edges, or null if it will feed none. */
   address: feedAddress.nullable(),
   /**
-   * The highest feature level that the edge can read. An edge of release 1.2.0 omits this field.
+   * The edge's feature level, which says which kinds of log entries it can read. An edge of release 1.2.0 omits this
+   * field.
    */
   level: z.int().min(0).max(1_000).optional(),
 })

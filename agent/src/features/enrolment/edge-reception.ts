@@ -1,7 +1,7 @@
 /**
- * Handles `raft-nginx join` with a token for edges, on a voter. The voter verifies that the host
- * (the "applicant") has the token and its own private key, lets the leader decide, and responds.
- * The host sends two requests:
+ * Handles `raft-nginx join` with a token for edges (gateways that are not Raft members), on a voter. The voter verifies
+ * that the host (the "applicant") has the token and its own private key, lets the leader decide, and responds. The host
+ * sends two requests:
  *
  *     check   The leader picks a free name (edge-admission.ts). The voter connects back to the
  *             host, to see whether other edges could fetch changes from it (its "feed"), and sends
@@ -111,12 +111,13 @@ export class EdgeReception {
       throw new EnrolmentRefused('CHANGE_PENDING', problem)
     }
 
-    // An IPv4 address loses its IPv6 prefix `::ffff:`.
+    // Strip the prefix `::ffff:` from an IPv4-mapped IPv6 address.
     const host = sender?.replace(/^::ffff:(?=\d+\.)/, '')
     const welcome: EdgeWelcome = {
       ...admitted,
       ...common,
-      // The companion is the process of config sync. If it runs, the cluster uses config sync.
+      // The companion is the process that installs config sync's nginx files. If it runs on this voter, the cluster
+      // uses config sync.
       ...(this.#options.hasCompanion() && { hasCompanion: true }),
       voters,
       // `reachedAt` is the address at which the voter could connect back to the applicant.

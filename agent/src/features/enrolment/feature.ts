@@ -124,8 +124,9 @@ export const ENROLMENT: Feature<
     // A new edge can also send its join request to the port from which edges get the log.
     agent.tree.onApplicant(socket => void serveApplicant(socket, edgeReception, log))
 
-    // This sends the leader the tokens that wait in files. Errors are ignored: the next tick tries
-    // again, and a host that joins is told the reason.
+    // Join tokens that were created while the cluster could not record them are saved in files. This sends them to the
+    // leader. Errors are ignored: the next tick tries again, and a host that tries to join meanwhile gets the error in
+    // its response.
     const record = () => reception.sendWaitingTokens().catch(() => {})
     untilStopping(
       agent,

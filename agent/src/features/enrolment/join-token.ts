@@ -1,8 +1,7 @@
 /**
- * Creates, parses and verifies join tokens: the secrets with which `raft-nginx join` gets a host
- * into a cluster. A token has an id, which the host sends, and a secret, with which the host signs
- * its message (the "proof"). The ledger, the cluster's replicated records about hosts, has the hash
- * of the id (`admission.ts`).
+ * Creates, parses and verifies join tokens: the secrets with which `raft-nginx join` gets a host into a cluster. A
+ * token has an id, which the host sends, and a secret, with which the host signs its message (the "proof"). The ledger,
+ * the cluster's replicated records about hosts, stores the hash of the id (`admission.ts`).
  *
  * A token is a prefix and then these fields in base64url, with their sizes in bytes:
  *

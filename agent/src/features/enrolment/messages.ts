@@ -123,8 +123,8 @@ export const welcome = z.object({
   certificate: z.string(),
   members: z.array(z.object({ id: z.string(), address: z.string(), raftBind: z.string() })),
   /**
-   * The content of the file `certificates.key_file`, whose keys encrypt the private keys of sites.
-   * It is encrypted for the new host. It is sent only in the step `join`.
+   * The content of the file `certificates.key_file`, encrypted with the new host's public key. That file holds the keys
+   * with which the sites' TLS private keys are encrypted. It is sent only in the step `join`.
    */
   keyFile: z.object({ publicKey: z.string(), encrypted: z.string() }).nullish(),
   /**

@@ -117,8 +117,8 @@ export class Reception {
       ...(verified.labels && ledger.isAvailable && { takesLabels: true }),
       ...(this.#options.hasCompanion() && { hasCompanion: true }),
       settings: sharedSettings(config, this.#options.node.status()),
-      // The key file has the keys that encrypt the private keys of sites. It is encrypted for the
-      // new host. If it cannot be sent, the new agent fetches the key when it needs it.
+      // The key file holds the keys with which the sites' TLS private keys are encrypted. It is sent encrypted with the
+      // new host's public key. If it cannot be sent, the new agent fetches the key when it needs it.
       keyFile: joins ? parsedOrNull(() => wrapKeyFile(config.certificates.keyFile, pem)) : null,
     }
     return signedWelcome(request, welcome, authority)
@@ -190,7 +190,7 @@ export class Reception {
     const { members } = this.#options.node.status()
     // A single node has no ledger only while it starts. The error then says to try again.
     if (members.length === 1) throw noLedgerError({ members })
-    // Only a token without a role works here, and only while its legacy permission is open.
+    // Only a token without a role works here, and only as long as the cluster still allows such tokens.
     if (token.role !== 'any' || isClosed(this.#options.ledger, ROLELESS_TOKENS_PERMISSION)) {
       throw tokenRefusal(TOKEN_NOT_LISTED_TEXT, wantedRole(verified))
     }

@@ -188,10 +188,9 @@ export class Registrar {
   }
 
   /**
-   * Returns why a certificate with this member's name is not trusted, or null if it is trusted. A
-   * removed member may have a certificate with the same name, and may have read the incarnation in
-   * the log. So the certificate's key is also checked against the keys and revocations in the
-   * ledger.
+   * Returns why a certificate with this member's name is not trusted, or null if it is trusted. A removed member may
+   * have a certificate with the same name, and may have read the incarnation in the log. So the certificate's key is
+   * also checked against the keys and revocations in the ledger, the cluster's replicated records about hosts.
    */
   #whyUntrusted({ id }: Member, certificate: X509Certificate): string | null {
     const { config, node } = this.#options

@@ -20,8 +20,9 @@ export function sharedSettings(
   const { allowedPages, structure, limits, sites, snapshot, tracing } = config
   const values = {
     machine: config.machine,
-    // The new node learns from the log which legacy permissions are closed. `secure` closes them
-    // from the start, before the node has received the log.
+    // A legacy permission allows something insecure that older releases allowed, until an operator closes it. The log
+    // says which ones are closed, but the new node has no log yet. So the setting `secure` closes them on that node
+    // from the start.
     secure: secureSetting(config, ledger),
     election_timeout_ms: config.electionTimeoutMs,
     heartbeat_interval_ms: config.heartbeatIntervalMs,
@@ -40,7 +41,8 @@ export function sharedSettings(
     transport: { timeout_sec: config.transport.timeoutSec },
     server: { allowed_origins: allowedPages.origins, allowed_hosts: allowedPages.hosts },
     sites: { http: sites.http, https: sites.https, roots: sites.roots },
-    // `edge` is the released name for nginx's shared memory, and `structure` for config sync.
+    // The setting `edge` configures the copy of the keys in nginx's shared memory, and `structure` configures config
+    // sync.
     edge: { prefixes: config.edge.prefixes },
     ...(tracing && {
       tracing: { endpoint: tracing.endpoint, per_second_max: tracing.perSecondMax },
@@ -69,7 +71,7 @@ function secureSetting({ secure }: Config, ledger: NodeStatus['ledger']): Config
   // that, this voter's own setting does.
   if (secure === true || ledger?.has(SECURED) !== true) return secure
   const basic = closedBySetting('basic')
-  // "Opening" is the released name for a legacy permission.
+  // `OPENING_NAMES` lists all legacy permissions.
   const closesMore = OPENING_NAMES.some(
     name => ledger.has(CLOSED_PREFIX + name) && !basic.includes(name),
   )
@@ -77,8 +79,8 @@ function secureSetting({ secure }: Config, ledger: NodeStatus['ledger']): Config
 }
 
 /**
- * Removes the settings that have their default value. If a later release changed a default, a node
- * with the old value in its file would differ from the other nodes.
+ * Removes the settings that have their default value. If they were written to the new node's file and a later release
+ * changed a default, this node would keep the old value while the other nodes got the new one.
  */
 function withoutDefaults(values: RawSettings, { properties = {} }: SettingShape): RawSettings {
   const entries = Object.entries(values).flatMap(([name, value]) => {

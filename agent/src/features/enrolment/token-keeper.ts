@@ -139,7 +139,8 @@ export class TokenKeeper {
     const state = this.#state()
     const { tokens, unlistedUntil } = listTokens(state)
 
-    // The ledger has neither the uses nor the hosts of a token for edges, so they are added here.
+    // For a token for edges, the ledger does not list the hosts that have joined, and may not count the uses. So both
+    // are added here, from the list of edges and from the store.
     const withEdgeUses = tokens.map(token => {
       if (token.role !== 'edge') return token
       const edges = [...this.#options.edges.roster.all().values()]
@@ -169,8 +170,8 @@ export class TokenKeeper {
   }
 
   /**
-   * Makes a membership change, and plans it again if another change has come first. The ledger is
-   * part of Raft's configuration, so an edit of the ledger is a membership change too.
+   * Makes a membership change, and plans it again if a concurrent change has made the plan outdated. The ledger is part
+   * of Raft's configuration, so an edit of the ledger is a membership change too.
    */
   async #change<Plan extends { readonly change: MembershipChange | null }>(
     plan: (state: ClusterState) => Plan,

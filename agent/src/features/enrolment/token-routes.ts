@@ -36,8 +36,8 @@ function requireVoter({ api, incoming }: Request<unknown>): NodeId {
 }
 
 /**
- * The routes' common options. A follower does not forward these requests, but responds with 421. So
- * the leader's TLS connection always identifies the voter that has made a token.
+ * The routes' common options. A follower does not forward these requests, but responds with 421. So each request
+ * reaches the leader directly, and its TLS client certificate identifies the voter that created the token.
  */
 const FOR_VOTERS = {
   permission: 'admin',

@@ -110,7 +110,7 @@ function repeat(
   })
 }
 
-/** Renews the certificate if it expires soon, or names another role than the node has. */
+/** Renews the certificate if it expires soon, or if the role in it differs from the node's current role. */
 async function renewIfDue(options: UpkeepOptions): Promise<void> {
   const { config, clock, files, log, send, registrar } = options
   const ownFiles = readCertificates(config)
@@ -140,8 +140,8 @@ async function renewIfDue(options: UpkeepOptions): Promise<void> {
 }
 
 /**
- * Whether the certificate names another role than the node has, as after an operator has added the
- * node again in a new role. A certificate without a role stays until it is renewed.
+ * Whether the role in the certificate differs from the node's current role. That happens when an operator removes the
+ * node and adds it again in a new role. A certificate without a role stays until it is renewed.
  */
 async function hasOutdatedRole(options: UpkeepOptions, ownFiles: Certificates): Promise<boolean> {
   const certifiedRole = roleInCertificate(new X509Certificate(ownFiles.cert).subjectAltName)
@@ -161,9 +161,9 @@ function ownRole({ config, node }: UpkeepOptions): HostRole | null {
 }
 
 /**
- * Deletes the CA's key on a former voter that is now a read replica. To become a replica, a voter
- * is first removed. That removal marks the CA as "exposed" in the ledger, because the voter may
- * have kept the key. So the key is deleted only if the CA has that mark.
+ * Deletes the CA's key on a former voter that is now a read replica. To become a replica, a voter is first removed.
+ * That removal marks the CA as "exposed" in the ledger (the cluster's replicated records about hosts), because the
+ * voter may have kept the key. So the key is deleted only if the CA has that mark.
  */
 async function dropCaKey(options: UpkeepOptions): Promise<void> {
   const { config, node, files, log, registrar } = options
@@ -241,7 +241,7 @@ async function saveMembers(options: UpkeepOptions): Promise<void> {
   await rememberMembers(options.config, options.identity, addresses)
 }
 
-/** Asks one voter after the other, until `check` accepts a response. */
+/** Asks the voters in turn, until `check` accepts a response. */
 async function askVoters(
   options: UpkeepOptions,
   path: string,

@@ -86,7 +86,8 @@ function networksText(networks: readonly string[]): string {
 
 /** Checks HTTP basic authentication. Returns the refusal, or null. */
 function checkUser({ users }: Access, visit: Visit, trail: Trail): Outcome | null {
-  // `isSignedIn` is set for a replayed request, which is known to have had the right password.
+  // `isSignedIn` is set when a recent real request is replayed against a planned change, and that request is taken to
+  // have had the right password.
   if (users === undefined || visit.isSignedIn) return null
   const credentials = basicCredentialsOf(visit)
   const refuse = (text: string) => refused('authentication', 401, text)

@@ -61,7 +61,7 @@ async function explain(context: Context, url: string, { header, ...rest }: Optio
   printResult(context, result, textOf(result))
 }
 
-/** Formats the explanation. `harmless` keeps users' text from controlling the terminal. */
+/** Formats the explanation. `harmless` neutralizes terminal control characters in text that comes from users. */
 function textOf({ method, url, from, gateway, steps, servers, outcome }: Explanation): string {
   const request = url.startsWith('http') ? `${method} ${url}` : url
   const head = `${request}${from ? ` from ${from}` : ''}, on ${gateway}`

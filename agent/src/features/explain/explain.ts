@@ -185,7 +185,7 @@ interface Request {
   readonly visitor: Visitor
 }
 
-/** Chooses the server for the request, and explains the request's way through it. */
+/** Chooses the server for the request, and explains how that server handles it. */
 function routeRequest(request: Request, trail: Trail): Outcome {
   const { world, visit, port, visitor } = request
   const { server, name } = chooseServer(world, port, visit.host) ?? {}
@@ -264,8 +264,8 @@ function whyNoSite(
  * would have set in this server.
  */
 function buildScriptInput({ world, visit, port, visitor }: Request, server: Server): ScriptInput {
-  // `row` reads a row of the compiled rules, and `debtOf` returns the debt of a rate limit's
-  // bucket.
+  // `row` reads an entry of the rules, in the form in which nginx's shared memory holds them. `debtOf` returns the
+  // milliseconds until a rate limit's bucket has drained.
   const { row, debtOf } = world
   const answersChallenges = server.kind === 'site' || server.answersChallenges
   const scene = {
@@ -307,8 +307,8 @@ function explainOwnServer({ world, scene, trail }: ArrivedRequest, server: OwnSe
     trail.note('server', `your own lines in ${where} may answer, or send it elsewhere`, {
       effect: 'may-answer',
     })
-  // `server.steps` has the kinds of rule that the block includes. `all` stands for every kind, and
-  // `world.steps` lists them.
+  // `server.steps` lists the kinds of rule that the block includes. The entry `all` is replaced by `world.steps`, the
+  // list of all kinds.
   const kinds = server.steps.flatMap(step => (step === 'all' ? world.steps : step))
   if (kinds.length === 0) trail.note('server', 'it includes no rules')
   if (server.isIntricate) noteUncertainty('this server')

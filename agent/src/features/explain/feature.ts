@@ -118,8 +118,8 @@ export const EXPLAIN: Feature<Service, StartServices> = {
 }
 
 /**
- * Forwards the query to an edge. A query for a member is refused, because members do not accept
- * this route from each other.
+ * Forwards the query to an edge, a gateway that is not a Raft member. A query for a member is refused, because members
+ * do not accept requests for this route from each other.
  */
 async function askEdge(gather: Gather, name: string, body: object): Promise<Explanation | Refusal> {
   const request = {
@@ -165,8 +165,8 @@ async function collectWorld({
 
   const { nodeId } = agent.config
   const staged = rules.staged.current
-  // The kinds of rule that have a `step` act on every request. `steps` has their names, in the
-  // order in which they act.
+  // A kind of rule that has a `step` is applied to every request. `steps` lists the names of those kinds, in the order
+  // in which they are applied.
   const steps = rules.kinds
     .flatMap(({ name, step }) => (step ? { name, order: step.order } : []))
     .sort((a, b) => a.order - b.order)

@@ -1,7 +1,7 @@
 /**
- * Implements `raft-nginx config-sync check DIR`, which validates a directory of nginx files without
- * the cluster. With `--main`, it also builds a temporary release (the directory that the companion
- * would install) and lets nginx test it.
+ * Implements `raft-nginx config-sync check DIR`, which validates a directory of nginx files without the cluster. With
+ * `--main`, it also builds a temporary release and lets nginx test it. A release is a directory with the files of one
+ * configuration; on a gateway, the process `raft-nginx companion` writes it and makes nginx include it.
  */
 
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -27,7 +27,7 @@ export async function check(
   directory: string,
   { main, nginx, link }: CheckOptions,
 ): Promise<void> {
-  // The layout has the files under the paths that they would have in a release.
+  // `layout.files` maps the path that each file would have inside a release to its content.
   const layout = requireValidLayout(readFiles(directory), '')
   const files = [...layout.files.keys()]
   if (main !== undefined) await testWithNginx(layout, { main: resolve(main), nginx, link })

@@ -2,9 +2,9 @@
  * Sends the requests to the cluster that the `config-sync` commands share: reading the members'
  * status and the stored files, and calling the routes of revisions below `/v1/structure/`.
  *
- * The cluster stores each nginx file as one key below a prefix, such as `nginx/http.d/shop.conf`.
- * These are the configuration keys, and a revision is one numbered state of them. `structure` is
- * the released name of config sync.
+ * The cluster stores each nginx file as one key below a prefix, such as `nginx/http.d/shop.conf`. These are the
+ * configuration keys, and a revision is one numbered state of them. Config sync was first released as `structure`, and
+ * routes and fields keep that name.
  */
 
 import { randomUUID } from 'node:crypto'
@@ -119,7 +119,7 @@ export async function callRevisionRoute<T>(
 /**
  * Returns the newest revision and what each gateway runs, or null if the endpoint keeps no
  * revisions.
- * @param asksEdges also ask the edges, which costs one message for each edge
+ * @param asksEdges also ask the edges (gateways that are not Raft members), which costs one message for each edge
  */
 export async function fetchFleetStatus(
   context: Context,

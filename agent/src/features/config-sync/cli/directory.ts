@@ -55,8 +55,8 @@ export function readFiles(directory: string): Files {
 }
 
 /**
- * Returns the files as the companion will lay them out in a release, the directory that it installs
- * for nginx. `prefix` turns a file's name into its key in the store.
+ * Returns the files as they will be laid out in a release, the directory that `raft-nginx companion` installs for nginx
+ * on each gateway. `prefix` turns a file's name into its key in the store.
  * @throws CommandError that lists all invalid files
  */
 export function requireValidLayout(

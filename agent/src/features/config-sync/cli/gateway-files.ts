@@ -55,8 +55,8 @@ export async function checkGatewayFiles(
       `to push ${source.folder}, run "sudo raft-nginx host refresh --config-sync" on every host, with version 1.4 or later`,
     )
 
-  // Each item stands for the gateways (`nodes`) that gave the same answer. `differs` lists the
-  // paths that the push adds, and that exist there with another content.
+  // Gateways that gave the same answer share one item, and `nodes` has their names. `differs` lists the files that are
+  // new in this push but already exist on those gateways with different content.
   const lacking = reply.gateways.flatMap(({ nodes, lacks, differs, error }) => {
     const names = namesText(nodes)
     if (error !== null) warn(`the files of ${names} were not checked: ${error}`)

@@ -61,7 +61,8 @@ export async function readNginxFolder(
 ): Promise<NginxFolder> {
   const folder = resolve(directory)
   const mainFile = join(folder, 'nginx.conf')
-  // The argument is the root below which raft-nginx is installed: empty for /etc/nginx itself.
+  // `installationPaths` takes the directory below which raft-nginx is installed. That is the empty string if the folder
+  // is /etc/nginx.
   const installation = installationPaths(folder.replace(/\/etc\/nginx$/, ''))
   const binary = installedSettings(installation)?.nginx ?? COMPANION_DEFAULTS.nginx
   const output = await testInPlace({ binary, mainFile, prefix: null, pidFile: null }, '-T')
@@ -152,9 +153,9 @@ class FileCollector {
     if (READS_FILE.test(name)) {
       const path = resolve(this.#folder, words.at(-1) ?? '')
       if (!/[*?[]/.test(path)) return words.length > 0 ? [path] : []
-      // A glob pattern is expanded to the files that it matches on this host. nginx accepts a
-      // pattern that matches nothing, so a gateway that lacks those files would lack their `server`
-      // blocks without any error.
+      // A glob pattern is expanded to the files that it matches on this host, so that each file is pushed or checked.
+      // nginx accepts a pattern that matches nothing, so a gateway without those files would silently run without their
+      // `server` blocks.
       return filesMatching(this.#dump, path)
     }
     if (READS_PATH.test(name) && isAbsolute(first)) return [first]

@@ -1,11 +1,12 @@
 /**
- * Implements `config-sync status`, and the waiting of `push` and `rollback` until every nginx runs
- * the new configuration. A configuration is identified by its log index, and each gateway reports
- * the newest index that it has tried. A trial push (`canary`) runs on one gateway first.
+ * Implements `config-sync status`, and lets `push` and `rollback` wait until every nginx runs the new configuration. A
+ * configuration is identified by its log index, and each gateway reports the newest index that it has tried. A trial
+ * push (`canary`) runs on one gateway first.
  *
- * A member's state is in the field `structure` of its `/status`; that is config sync's released
- * name. A gateway is `silent` if its agent does not respond. Edges that report the same state come
- * as one `EdgesState`, with their names in `nodes`.
+ * On each gateway, the companion process applies the files and reports to the agent. A member shows that report in the
+ * field `structure` (config sync's original name) of its `/status`. A gateway is `silent` if its agent does not
+ * respond. Edges are gateways that are not Raft members. Edges that report the same state are grouped into one
+ * `EdgesState`, with their names in `nodes`.
  */
 
 import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
@@ -227,7 +228,7 @@ export async function reportResults(
     )
     return namesText(names, 0, members.length + EDGE_NAMES_MAX)
   }
-  // The verdict's `result` names the exit status.
+  // The exit status depends on the verdict's `result`.
   const error = (message: string) => new CommandError(EXIT[result], message, null)
   const configuration = `the configuration of index ${index}`
 

@@ -35,8 +35,8 @@ export async function pull(
   { force, keep }: PullOptions,
 ): Promise<void> {
   const { index, files: storedFiles } = await fetchStoredFiles(context)
-  // `history` is a random id of this cluster's revisions. A directory keeps one base for each such
-  // id.
+  // `history` is a random id that identifies this cluster's sequence of revisions. The directory stores a separate base
+  // for each id, so that it can be used with several clusters.
   const history = (await fetchFleetStatus(context))?.history ?? null
   // A stored file is skipped if a segment of its name is empty or begins with a dot. That name
   // could write a file outside the directory, or into the directory's `.git`.

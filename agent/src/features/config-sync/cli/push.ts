@@ -7,9 +7,9 @@
  * leader uses the base to refuse a push that would undo other people's changes. The diff and all
  * notes go to stderr, so that scripts can read the result.
  *
- * A revision is a numbered state of the stored files. The `history` is a random id of one cluster's
- * revisions; a directory keeps one base for each history. `structure` is the released name of
- * config sync.
+ * A revision is a numbered state of the stored files. `history` is a random id that identifies one cluster's sequence
+ * of revisions; a directory keeps a separate base for each id. The companion is the process that installs the stored
+ * files on each gateway. `structure` is config sync's original name.
  */
 
 import { resolve } from 'node:path'
@@ -233,8 +233,8 @@ async function sendPush(context: Context, plan: Plan): Promise<PushResult> {
     return { history: plan.status?.history ?? null, revision: null, canary: null, replaced: [] }
   }
   try {
-    // The client may write even in a preview. That is safe, because the request then has `dryRun`,
-    // and every agent that has this route knows that field.
+    // A preview normally forbids write requests, and `mayWrite` lifts that ban. This is safe, because in a preview the
+    // request has `dryRun`, which every agent that has this route understands.
     const writeContext = { ...context, client: context.client.with({ mayWrite: true }) }
     const result =
       plan.status &&
@@ -337,9 +337,9 @@ async function awaitNameCheck(
 }
 
 /**
- * Undoes the revision if a member reports that the revision uses a server name of one of that
- * member's own `server` blocks. Returns the members' errors, or null if there are none. Reports of
- * edges are ignored, because a stolen edge could otherwise undo a push for all gateways.
+ * Undoes the revision if a member reports that the revision uses a server name of one of that member's own `server`
+ * blocks. Returns the members' errors, or null if there are none. Reports from edges (gateways that are not Raft
+ * members) are ignored, because a compromised edge could otherwise undo a push for all gateways.
  */
 async function undoIfNameIsTaken(
   context: Context,

@@ -139,7 +139,8 @@ export async function rollback(
   const wait = {
     index,
     timeoutMs: options.within,
-    // If nothing has changed, the gateways' old reports already match, so newer ones are awaited.
+    // If the rollback changed nothing, the gateways' old reports already have the right index, but may be out of date.
+    // The command then waits for new reports.
     needsNewReports: revision === null,
     canary,
     begunAt: performance.now(),

@@ -29,8 +29,8 @@ export interface LocalAgentOptions {
 }
 
 /**
- * Added to the requested wait to get the HTTP timeout. An agent prolongs waits by up to 1/16, and
- * may first have to wait for a leader.
+ * Added to the wait of a blocking query to get the HTTP timeout. The agent may wait up to 1/16 longer than requested,
+ * and may first have to wait for a leader.
  */
 const EXTRA_WAIT_MS = 10_000
 const REPORT_MS = 3_000
@@ -82,8 +82,9 @@ export class LocalAgent implements SyncAgent {
     const client = new Client({ endpoints: [endpoint], timeoutMs: waitMs * 1.1 + EXTRA_WAIT_MS })
     const path = `/v1/structure/release${waits ? `?after=${after}&wait_ms=${ms}` : ''}`
     const answer = await client.send({ method: 'GET', path, repeatable: true, signal })
-    // The route above adds the edits of a trial push, which only this gateway runs. An older agent
-    // has neither that route nor trial pushes, so its keys are read from `/v1/kv`.
+    // The route above returns the configuration keys. If this gateway was chosen to run a push before the others (a
+    // trial push), the result includes that push. An older agent has neither that route nor trial pushes, so its keys
+    // are read from `/v1/kv`.
     const block = waits ? `&index=${after}&wait=${ms}ms` : ''
     const keys =
       answer.status === 404 ? await readPrefix(client, prefix, { block, signal }) : rowsOf(answer)

@@ -1,8 +1,8 @@
 /**
- * Gives the cluster's stored certificates to an nginx that cannot get them through shared memory.
- * `AgentWithCertificateFiles` wraps the companion's agent client, and adds each certificate to the
- * configuration keys (the keys of the store that hold nginx's files) as `certs/NAME.pem` and
- * `certs/NAME.key`. The certificates thus become files of the next release, the directory that the
+ * Gives the cluster's stored certificates to an nginx that cannot get them through shared memory. This code runs in the
+ * companion, the process that applies config sync on a gateway. `AgentWithCertificateFiles` wraps the companion's agent
+ * client, and adds each certificate to the configuration keys (the keys of the store that hold nginx's files) as
+ * `certs/NAME.pem` and `certs/NAME.key`. The certificates thus become files of the next release, the directory that the
  * companion installs for nginx.
  */
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
@@ -19,7 +19,7 @@ import { LIMITS, type ReleaseFiles } from './release-files.ts'
 import type { SyncAgent } from './sync-loop.ts'
 
 const POLL_MS = 2_000
-/** This first line distinguishes the store's certificates from pushed files. */
+/** The first line of each certificate file that comes from the store. Pushed files do not have it. */
 const STORED_CERTIFICATE_MARK = '# From the certificate store of raft-nginx\n'
 
 interface CertificatePair {

@@ -109,7 +109,7 @@ async function companion(context: Context, options: CompanionOptions): Promise<v
   // Tests set RAFT_NGINX_FAIL to make the process crash at a chosen step.
   const { RAFT_NGINX_FAIL: crashPlan = '' } = context.env
   const onCrashPoint = plannedCrash(crashPlan, 'structure', CRASH_POINTS)
-  // A string is the error message for an invalid value of that variable.
+  // `plannedCrash` returns an error message if the variable's value is invalid.
   if (typeof onCrashPoint === 'string') throw usageError(onCrashPoint)
 
   const signal = context.interrupt()
@@ -169,8 +169,8 @@ async function companion(context: Context, options: CompanionOptions): Promise<v
       // This wrapper adds the cluster's stored certificates to the files.
       agent: new AgentWithCertificateFiles({ agent, client, agentUid, running, signal }),
       intervals: { ...DEFAULT_INTERVALS, reloadGapMs, retryMs },
-      // Reloads leave old workers behind. The default setting, `retire`, ends those that exceed the
-      // limits.
+      // After a reload, nginx's old workers keep running until their connections close. With the default setting,
+      // `retire`, the limiter ends old workers once they exceed its limits.
       oldWorkers: new OldWorkerLimiter({
         nginx,
         settings: config?.rules ?? { oldWorkers: 'retire' },

@@ -50,15 +50,18 @@ export interface NginxProcess {
   install?(directory: string): Promise<() => Promise<void>>
   reload(): Promise<ReloadResult>
   signalReload(): void
-  /** Runs the task under a lock, so that the compiler process cannot reload nginx meanwhile. */
+  /**
+   * Runs the task under a lock, so that nginx is not reloaded meanwhile by the compiler, the separate process that
+   * turns the cluster's sites into nginx configuration.
+   */
   exclusively?(task: () => Promise<void>): Promise<void>
   /** Returns null if nginx is not running. */
   masterPid(): number | null
 }
 
 /**
- * Steps after which a crash must do no harm. Tests end the process there. `returned` means that the
- * previous release is back after a failed reload.
+ * The steps of applying a release. A crash after any of them must do no harm, so tests kill the process at each one.
+ * `returned` is the step that restores the previous release after a failed reload.
  */
 export const CRASH_POINTS = [
   'written',

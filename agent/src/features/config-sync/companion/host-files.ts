@@ -1,9 +1,9 @@
 /**
- * Installs the files of `config-sync push /etc/nginx` on this host, for the companion. A release is
- * the directory with all pushed files, which nginx includes through a link. Files that were pushed
- * from /etc/nginx are copied from the release to their original paths, so that they work unchanged
- * and certbot still finds them. `host-files.json` remembers what was installed at each path, and
- * what was there before.
+ * Installs the files of `config-sync push /etc/nginx` on this host. It runs in the companion, the process that applies
+ * config sync on a gateway. A release is the directory with all pushed files, which nginx includes through a link.
+ * Files that were pushed from /etc/nginx are copied from the release to their original paths, so that they work
+ * unchanged and certbot still finds them. `host-files.json` remembers what was installed at each path, and what was
+ * there before.
  *
  * A file that exists only on this host must never be lost. So the host's original is saved when a
  * push first replaces it. And if somebody edits an installed file on this host, the gateway rejects
@@ -61,9 +61,9 @@ export interface HostPlan {
 }
 
 /**
- * Matches a file in one of the folders that nginx includes entirely. Any file there enables its
- * `server` blocks, so a file that is deleted in the cluster must not be replaced by the host's
- * original.
+ * Matches a file in a folder from which nginx includes all files. A file there is active merely by existing. So when
+ * such a file is deleted in the cluster, the host's original must not be restored: that would enable the original's
+ * `server` blocks.
  */
 const ENABLING_FOLDERS = /\/(?:sites-enabled|conf\.d)\/[^/]+$/
 /**
@@ -263,7 +263,7 @@ function entryAt(path: string, folder = dirname(path)): PathEntry {
   return { base64: readFileSync(path, 'base64'), readers: readersOfFile(path, folder) }
 }
 
-/** Returns what is compared to detect an edit. The mode is left out: changing it is no edit. */
+/** Returns the value that is compared to detect an edit. A changed file mode does not count as an edit. */
 function contentOf(entry: PathEntry): string | null {
   return entry && ('link' in entry ? `link ${entry.link}` : entry.base64)
 }
@@ -314,8 +314,8 @@ function contentAfter(
   if (entry !== null && 'base64' in entry)
     return { bytes: Buffer.from(entry.base64, 'base64'), isEdited }
   if (entry === null && isEdited) return { bytes: Buffer.alloc(0), isEdited }
-  // nginx cannot open a missing file or a loop of links, so the test in the mirror must fail too.
-  // The returned content includes the unreadable path, which has that effect.
+  // The path is missing or is a loop of links. nginx would fail to open it, so the test in the mirror must fail too. To
+  // cause that failure, the returned content is an `include` of the unreadable path.
   if (entry === null || linksLeft === 0)
     return { bytes: Buffer.from(`include "${path}";`), isEdited }
   const target = contentAfter(resolve(dirname(path), entry.link), edits, linksLeft - 1)

@@ -44,7 +44,10 @@ export function readersOfFile(path: string, folder: string): ReaderClass {
   return READERS.find(readers => classes.includes(readers)) ?? 'root'
 }
 
-/** Returns who has a right to a path. An owner or group other than root counts as the workers. */
+/**
+ * Returns which class has the permission `right` (`READ` or `ENTER`) on a path. An owner or group other than root is
+ * assumed to be that of nginx's workers.
+ */
 function whoMay(right: number, path: string): ReaderClass {
   const { mode, uid, gid } = statSync(path)
   if (mode & right) return 'all'

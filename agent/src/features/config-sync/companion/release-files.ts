@@ -227,7 +227,10 @@ function plainText(value: Buffer): { readonly bytes: Buffer } | { readonly fault
   }
 }
 
-/** Returns a digest that is equal for equal files, whatever the order of their keys was. */
+/**
+ * Hashes the path, mode and content of all files. The files are sorted by path, so the order of the keys does not
+ * affect the digest.
+ */
 export function digestOf(files: ReleaseFiles): string {
   const hash = createHash('sha256')
   for (const [path, { bytes, mode }] of files) {

@@ -1,7 +1,6 @@
 /**
- * Keeps config sync's releases on disk, for the companion. A release is a directory with the files
- * of one configuration, and never changes after it was written. A symbolic link leads to the active
- * one:
+ * Keeps config sync's releases on disk, for the companion process that runs beside nginx. A release is a directory with
+ * the files of one configuration, and never changes after it was written. A symbolic link leads to the active one:
  *
  *     /etc/nginx/raft-structure -> /var/lib/raft-nginx-structure/releases/17-<sha256>/
  *                                    http.conf     includes upstreams/*.conf and http.d/*.conf
@@ -25,8 +24,9 @@ export interface Release {
 }
 
 /**
- * The content of `confirmed.json`: the name of the release that nginx runs, and the newest log
- * index at which the files stored in the cluster were known to equal that release's files.
+ * The content of `confirmed.json`. `release` is the name of the release that nginx runs. `index` is the newest log
+ * index at which the cluster is known to have stored exactly these files. It can be higher than the index in the
+ * release's name.
  */
 export interface ConfirmedRelease {
   readonly release: string

@@ -17,9 +17,9 @@ import type { OldWorkerLimiter } from './worker-bound.ts'
 /** The agent on this host. */
 export interface SyncAgent {
   /**
-   * Waits until the index of the configuration keys differs from `after`, or until `waitMs` has
-   * passed, and returns all keys. On a member, the result includes every write that was
-   * acknowledged before the call; on an edge it may not.
+   * Waits until the index of the configuration keys differs from `after`, or until `waitMs` has passed, and returns all
+   * keys. On a Raft member, the result includes every write that was acknowledged before the call. On an edge (a
+   * gateway that is not a member), the result may be stale.
    * @throws Error with a message for the operator
    */
   fetchKeys(after: number | null, waitMs: number): Promise<ConfigKeys>
@@ -39,7 +39,7 @@ export interface SyncIntervals {
   readonly retryMs: number
   /** Maximum time between two reports. */
   readonly reportMs: number
-  /** After this time, a wait for old workers is reported as blocked. */
+  /** If a reload has waited this long for old workers to exit, the report changes from `pending` to `blocked`. */
   readonly blockedMs: number
 }
 
@@ -86,9 +86,8 @@ export async function runSyncLoop(options: SyncLoopOptions): Promise<void> {
     const keys = await nextKeys(options, lastIndex, configSync.shouldRetry ? untilRetryMs : WAIT_MS)
     if (signal.aborted) return
     if (keys === null) {
-      // The agent did not respond, and the report now says "blocked". Only applying keys clears
-      // that state. So a retry is made due, and the next keys are applied even if they have not
-      // changed.
+      // The agent did not respond, and the report now says "blocked". Only applying keys clears that state. Resetting
+      // `triedAt` forces a retry, so the next keys are applied even if they have not changed.
       triedAt = Number.NEGATIVE_INFINITY
       continue
     }
@@ -191,7 +190,7 @@ export async function runReportLoop({
       if (!signal.aborted && message !== lastError) log(`cannot report to the agent: ${message}`)
       lastError = message
     }
-    // The pause merges changes that follow each other closely.
+    // Because of this pause, several changes in quick succession cause only one report.
     await pause(REPORT_GAP_MS, signal)
     await Promise.race([next, pause(intervals.reportMs, signal)])
   }

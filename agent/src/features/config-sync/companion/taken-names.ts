@@ -1,8 +1,8 @@
 /**
- * Protects a host's own `server` blocks from config sync: it finds pushed `server` blocks that
- * claim a name which another server of this host has on the same port. nginx only warns of that,
- * and gives the name to the server that it has read first. The companion then rejects the pushed
- * files, unless the pushed file has a line like `# raft-nginx: takes shop.example`.
+ * Protects a host's own `server` blocks from config sync: it finds pushed `server` blocks whose `server_name` is
+ * already used on the same port by one of the host's own blocks. nginx itself only prints a warning, and uses whichever
+ * block it read first. Config sync rejects such a push, unless the pushed file has a line like `# raft-nginx: takes
+ * shop.example`.
  */
 
 import { HostNginx } from '../../../nginx/config/host-nginx.ts'
@@ -18,7 +18,8 @@ export const TAKEN_NAME_MESSAGE = "is a name of this host's own site"
 const TAKES_COMMENT = /#[ \t]*raft-nginx:[ \t]*takes[ \t]+(.+)/g
 
 /**
- * Returns an error message for each name that a pushed server takes.
+ * Returns an error message for each name that a pushed `server` block would take over from one of the host's own
+ * blocks.
  * @param output the output of `nginx -T`
  * @param directory the directory that holds the pushed files
  */

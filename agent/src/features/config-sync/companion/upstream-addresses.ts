@@ -1,7 +1,7 @@
 /**
- * Replaces the host names in config sync's `upstream` blocks by their addresses, before the
- * companion writes the files. nginx looks names up when it starts, and does not start at all if a
- * name is gone from DNS. A single missing name would take down every site.
+ * Replaces the host names in config sync's `upstream` blocks by their addresses, before the files are written for
+ * nginx. nginx looks names up when it starts, and does not start at all if a name is gone from DNS. A single missing
+ * name would take down every site.
  *
  *     server app.internal:8080;   →   server 10.0.0.7:8080; # app.internal
  */

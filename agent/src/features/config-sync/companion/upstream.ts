@@ -115,8 +115,8 @@ interface IssuePath {
 }
 
 /**
- * Returns the deepest path of an issue. For a union, that is the path in the variant that fits
- * best.
+ * Returns the path of the innermost field that a validation issue refers to. An issue of a union has errors for each
+ * variant. The deepest of those paths is used, because that variant matched the input best.
  */
 function innermost(issue: z.core.$ZodIssue): IssuePath {
   const { path, code } = issue

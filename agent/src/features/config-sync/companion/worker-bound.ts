@@ -1,8 +1,11 @@
 /**
- * Limits the old nginx workers that config sync's reloads leave behind while they still have
- * clients. The companion asks `obstacle` before a reload, and calls `retire` after it. The setting
- * `rules.old_workers` chooses the method, as it does for the compiler's reloads. The value `wait`
- * delays reloads. The value `retire` ends the surplus: the old workers that exceed the limits.
+ * Limits the number and the memory of old nginx workers. After a reload, the old workers keep running until their
+ * clients disconnect, so frequent reloads make them pile up. Config sync calls `obstacle` before a reload, and `retire`
+ * after it.
+ *
+ * The setting `rules.old_workers` chooses the method. With `wait`, reloads are delayed until enough old workers have
+ * exited. With `retire`, the old workers that exceed the limits (the surplus) are ended. The same setting applies to
+ * the compiler, the other process that reloads nginx.
  */
 import { OldWorkers, type Surplus } from '../../../compiler/process/old-workers.ts'
 import type { Config } from '../../../config/config.ts'
@@ -50,8 +53,8 @@ export class OldWorkerLimiter {
 
     this.#oldWorkers.update(this.#pids(true), now())
     const master = nginx.masterPid()
-    // `oldWorkersMb` limits the memory of all old workers. The surplus may be ended from
-    // `retirableAt` on.
+    // `oldWorkersMb` limits the total memory of the old workers. The surplus workers must not be ended before the time
+    // `retirableAt`.
     const surplus =
       master === null ? null : this.#oldWorkers.surplus(master, settings.oldWorkersMb, now())
     const isEarly = surplus !== null && now() < surplus.retirableAt

@@ -113,11 +113,11 @@ function describeLastChange(last: LastChange | undefined): string {
   return `revision ${number}, ${kind} by ${author || token || 'an unnamed client'}${from}`
 }
 
-/** Returns the hash of each file as the author knows it, or null if the push has no base. */
+/** Returns the hash of each file in the push's base, or null if the push has no base. */
 async function knownVersions(store: RevisionStore, base: Push['base']): Promise<Manifest | null> {
   if (base === undefined) return null
   if (base.files !== undefined) return new Map(base.files.map(file => [file.name, file.sha256]))
-  // The base names only a log index, so the author knows the newest revision up to that index.
+  // The base has only a log index, so the author is assumed to have seen the newest revision at or before that index.
   const revision = (await store.revisions()).find(({ index }) => index <= base.index)
   return store.manifest(revision?.number ?? 0)
 }

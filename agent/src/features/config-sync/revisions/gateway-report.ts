@@ -1,9 +1,11 @@
 /**
- * Defines how one agent asks the others which config sync configuration their nginx runs. Members
- * are asked through their `/status`, where config sync has its released name `structure`. Edges are
- * asked by a message of the type `config-sync`; `platform/gather` calls such a type of query a
- * topic. `gateways.ts` sends the queries. Edges are trusted less than members, so an edge's report
- * never causes a stored push to be undone.
+ * Defines how an agent asks the other gateways which version of the config sync files their nginx runs. `gateways.ts`
+ * sends these queries.
+ *
+ * A Raft member is asked over HTTP: the report is in the field `structure` (config sync's original name) of its
+ * `/status`. An edge, a gateway that is not a member, is asked with a message of the type `config-sync`.
+ * `platform/gather` calls the definition of such a query a topic. Edges are trusted less than members, so an edge's
+ * report never causes a stored push to be undone.
  */
 import { z } from 'zod'
 import type { GatewayRequest, Outcome, Topic } from '../../../platform/gather/topic.ts'

@@ -1,6 +1,6 @@
 /**
- * Asks the gateways which config sync configuration their nginx runs, for `config-sync status`. It
- * also chooses the gateway for a trial push: a push that one gateway runs before all others.
+ * Asks the gateways which version of the config sync files their nginx runs, for `config-sync status`. It also chooses
+ * the gateway for a trial push: a push that one gateway runs before all others.
  */
 
 import { TOO_OLD_FOR } from '../../../legacy/model/upgrade-messages.ts'
@@ -58,9 +58,9 @@ export class Gateways {
    * can
    */
   async chooseForTrial(requested: string | undefined, token: string | null): Promise<string> {
-    // The chosen gateway's report decides whether all gateways get the push, so a member is
-    // preferred to an edge. `reports` lists the members first, and the first suitable gateway is
-    // chosen.
+    // The chosen gateway's report decides whether all gateways get the push, so a Raft member is preferred to an edge
+    // (a non-member gateway, which is trusted less). `reports` lists the members first, and the first suitable gateway
+    // is chosen.
     const groups = await this.reports(token)
     const candidates = groups
       .map(group => ({ ...group, nodes: group.nodes.filter(id => id === (requested ?? id)) }))
@@ -76,8 +76,8 @@ export class Gateways {
       )
     }
 
-    // In these states the companion works. `runsCanaries` says that it is new enough for trial
-    // pushes.
+    // In these states, the gateway's companion (the process that installs the files) is working. `runsCanaries` says
+    // that the companion is new enough for trial pushes.
     const isUp = ({ state }: { state: string }) => ['ok', 'pending', 'rejected'].includes(state)
     const [chosen] = candidates.find(report => isUp(report) && report.runsCanaries)?.nodes ?? []
     if (chosen !== undefined) return chosen

@@ -53,9 +53,8 @@ export function manifestAt(side: 'before' | 'after', objects: readonly ChangedOb
 }
 
 /**
- * Adds the author and message of a push or rollback to its origin, each as one short line. The
- * origin calls the author `claimed`, because the client has given that name and nobody has checked
- * it.
+ * Adds the author and message of a push or rollback to its origin, each as one short line. The author goes into the
+ * field `claimed`, because the client supplies that name and it is not verified.
  */
 export function withNotes(origin: Origin, notes: Pick<Revision, 'author' | 'message'>): Origin {
   const [claimed, message] = [notes.author, notes.message].map(text =>

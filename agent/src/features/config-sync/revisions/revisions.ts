@@ -84,9 +84,9 @@ export class Revisions {
   readonly #node: RevisionNode
   readonly #oneAtATime = oneAtATime()
   /**
-   * Whether this node has ever found the keys equal to the newest revision (or empty, with no
-   * revision yet). If not, the keys may be older than all revisions, and the first revision gets
-   * the kind `initial`.
+   * True once this node has seen a state without unrecorded plain writes: the keys equalled the newest revision, or
+   * there were neither keys nor revisions. Until then, the keys may date from before revisions were kept, so the first
+   * revision gets the kind `initial` instead of `keys`.
    */
   #hasSeenKeys = false
   /** The log index and the monotonic time of the latest change of a configuration key. */
@@ -108,7 +108,8 @@ export class Revisions {
     const canary = head.canary && (await this.#publicTrial(head.canary))
     const trial = canary?.state === 'running' ? canary : null
 
-    // A gateway that runs the trial push runs no revision.
+    // Returns the number of the revision that a gateway runs. The result is null for the gateway that runs the trial
+    // push, because a trial push is not a revision yet.
     const revisionOf = (id: string | undefined, index: number | null): number | null => {
       if (index === null || (trial !== null && id === trial.node && index >= trial.index))
         return null

@@ -36,8 +36,8 @@ import { ConfigSyncRefusal } from './requests.ts'
 export type RevisionNode = NodeApi<KvQuery, KvAnswer>
 
 /**
- * The number of newest revisions that are kept. The same number of newest pushes and rollbacks is
- * kept even if they are older, so that frequent writes through `/v1/kv` cannot displace them.
+ * How many revisions are kept: the newest 51 of any kind, plus the newest 51 pushes and rollbacks. The second rule
+ * keeps frequent writes through `/v1/kv` from displacing all pushes.
  */
 const REVISIONS_KEPT = 51
 /** Contents are written in log entries of about this size. */
@@ -77,7 +77,8 @@ interface PreparedCommit {
   /** The changed files, as the cluster's history lists them. */
   readonly objects: readonly ChangedObject[]
   /**
-   * Whether the revision is one of many recent writes through `/v1/kv`, so probably a program's.
+   * Whether the revision is one of many recent writes through `/v1/kv`, which suggests that a program made it and not a
+   * person.
    */
   readonly isRoutine: boolean
 }
@@ -247,7 +248,7 @@ export class RevisionStore {
     if (draft.kind === 'initial' || objects.length === 0) return this.#write(operations)
     const { id: host } = this.#node.status()
     const origin: Origin = draft.origin ?? { author: { kind: 'unknown', name: '', host } }
-    // `byHand` means that the client says that a person has typed the command.
+    // The client sets `byHand` if a person typed the command. Such a change is never marked as automatic.
     const change = { origin, objects, ...(isRoutine && !origin.byHand && { automatic: true }) }
     if ((await recordChange(this.#node, change, operations)) === null) throw concurrentChange()
   }

@@ -1,9 +1,11 @@
 /**
- * Does the background work of config sync in each agent. The configuration keys are the keys of the
- * store that hold the nginx files, and a revision is a numbered state of them. On the leader, this
- * file makes revisions of plain writes, which change those keys through `/v1/kv` instead of a push.
- * On every node it wakes the companion's waiting query when a trial push, which only that node
- * runs, begins or ends. While no key changes, it neither reads nor writes the store.
+ * Does the background work of config sync in each agent. The configuration keys are the keys of the store that hold the
+ * nginx files, and a revision is a numbered state of them. On the leader, this file makes revisions of plain writes,
+ * which change those keys through `/v1/kv` instead of a push.
+ *
+ * On every node, it also watches for a trial push, a push that this node runs before all others. When a trial push
+ * begins or ends, it wakes the blocking query of the companion, the process that installs the files. While no key
+ * changes, this code neither reads nor writes the store.
  */
 
 import { messageOf } from '../../../lib/error-message.ts'

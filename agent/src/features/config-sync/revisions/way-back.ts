@@ -3,10 +3,10 @@
  * files of config sync. The history has only the files' hashes, so the contents come from the
  * stored revisions. An undo makes a new revision, like any other change.
  *
- * A revision is a numbered state of all files. In the history, a changed file is an object whose
- * `id` is the file's name, and whose `before` and `after` hold its hashes. The file's key in the
- * store is the prefix plus that name. `UndoHandler` is the interface through which the history undoes
- * objects that are not rules.
+ * A revision is a numbered state of all files. In the history, a changed file is an object whose `id` is the file's
+ * name, and whose `before` and `after` hold its hashes. The file's key in the store is the prefix plus that name. The
+ * history can undo changes of rules by itself. For any other kind of object, such as these files, it calls an
+ * `UndoHandler`.
  */
 import { randomUUID } from 'node:crypto'
 import type { HistoryClient, UndoHandler, UndoPlan } from '../../../changes/history/other-kinds.ts'
@@ -77,8 +77,8 @@ export class FilesInHistory implements UndoHandler {
     // `left` would explain the objects that the undo leaves unchanged. Here there are never any.
     if (edits.size === 0) return { operations: [], objects: [], left: [] }
 
-    // `author` is who the agent has verified, and `claimed` is the name that the client has given.
-    // A token's `accessor` is its public id.
+    // `author` is the identity that the agent has verified, and `claimed` is the unverified name that the client
+    // supplied. A token's `accessor` is its public id.
     const { author, claimed = authorText(author), message = DEFAULT_MESSAGE } = client.origin
     const token = author.kind === 'token' ? author.name || (author.accessor ?? null) : null
     const draft: RevisionDraft = {

@@ -1,7 +1,8 @@
 /**
- * Finds two kinds of address while `raft-nginx join` sets up an edge: the addresses at which the
- * new edge reaches the voters, and the address at which other edges will reach the new edge. All of
- * them are "feed ports", on which a node passes the log on to edges.
+ * Finds two kinds of address while `raft-nginx join` sets up an edge: the addresses at which the new edge reaches the
+ * voters, and the address at which other edges will reach the new edge. All of them are "feed ports", on which a node
+ * passes the log on to edges. An edge is a gateway that is not a Raft member. To "feed" an edge means to send it the
+ * log.
  *
  * The voter answers each request of the new edge with an `EdgeWelcome`. Its answer to the step
  * `check`, which changes nothing yet, is called the `offer`.
@@ -111,7 +112,7 @@ export async function reachVoters(
   { port: joinPort }: EdgeContact,
 ): Promise<VoterAddresses> {
   const addressOf = async ({ id, address }: (typeof voters)[number]): Promise<string> => {
-    // `joinPort` has accepted the join request, and `joinPort.to` is its address.
+    // If the join request went to this voter's feed port, that address (`joinPort.to`) is already known to work.
     if (id === via && joinPort.isFeedPort) return addressText(joinPort.to)
     const recorded = parseHostPort(address) ?? { host: '', port: FEED_PORT }
     const alternatives = id === via ? [{ ...recorded, host: joinPort.to.host }] : []

@@ -1,8 +1,7 @@
 /**
- * Sends the join request (the "application") of a new edge to a voter, for `raft-nginx join` with a
- * token for edges, and retries while the cluster is busy. It prefers the voter's feed port, from
- * which edges get the log, and falls back on its HTTP port. `edge-reception.ts` is the voter's
- * side.
+ * Sends the join request (the "application") of a new edge to a voter, for `raft-nginx join` with a token for edges,
+ * and retries while the cluster is busy. An edge is a gateway that is not a Raft member. The client prefers the voter's
+ * feed port, from which edges get the log, and falls back on its HTTP port. `edge-reception.ts` is the voter's side.
  *
  * A `ProvenMessage` is a text with its signature (`proof`). The voter's response, the "welcome", is
  * signed by the cluster's CA. `EXIT.unsettled` is exit status 3: the outcome is not known.
@@ -87,8 +86,8 @@ export class EdgeContact {
 
   /**
    * Finds a port of the voter that accepts connections.
-   * @param voterAddress has the default HTTP port unless the operator has named a port. Another
-   * port may be the voter's feed port or its HTTP port
+   * @param voterAddress the address from the command line. If the operator gave no port, it has the default HTTP port,
+   * and the default feed port is tried first. Any other port is tried first as a feed port, and then as an HTTP port
    * @throws CommandError if nobody listens
    */
   static async open(
@@ -107,8 +106,8 @@ export class EdgeContact {
       new EdgeContact(ports, await connectAndGetLocalIp(to), token, retryLimits)
 
     return contactAt(isDefault ? [feed] : [feed, http], feed.to).catch(error => {
-      // The token may have expired: a voter of a cluster without edges closes its feed port when
-      // the last token for edges expires.
+      // An expired token may be the reason why the port is closed. In a cluster without edges, a voter closes its feed
+      // port when the last token for edges expires.
       const { expires } = readTokenFacts(token)
       const advice =
         expires > Date.now()
@@ -135,7 +134,7 @@ export class EdgeContact {
    */
   async sendApplication(fields: ApplicationFields, key: KeyObject): Promise<EdgeWelcome> {
     const token = this.#token.id.toString('base64url')
-    // `level` is the highest feature level that this release can read.
+    // `level` is this release's feature level, which says which kinds of log entries it can read.
     const application = { ...fields, key: publicKeyText(key), level: FEATURE_LEVEL }
     const signature = signEdgeApplication(token, application, key)
     const message = JSON.stringify({ ...application, token, signature })

@@ -4,10 +4,10 @@
  * certificate, sets the host up, and prints a `join` command for further hosts. Running it again
  * completes an interrupted set-up.
  *
- * A `Host` is this machine, with its paths (`places`). `host.dryRun` is set with `--preview`, and
- * `host.say` prints a step. An "invitation" is a join token with its `join` command. A node's
- * `keyFile` is the content of the file whose keys encrypt the private keys of sites;
- * `new StoreKey().line()` creates that content.
+ * A `Host` is this machine, with its paths (`places`). `host.dryRun` is set with `--preview`, and `host.say` prints a
+ * step. An "invitation" is a join token with its `join` command. The sites' TLS private keys are stored encrypted.
+ * `keyFile` is the content of the file with the encryption keys, and `new StoreKey().line()` creates that content for a
+ * new cluster.
  */
 import { failure, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
@@ -71,10 +71,10 @@ const NOT_SECURE_NOTE =
   'without --secure the cluster keeps the insecure legacy permissions of release 1.1.0. To close them: sudo raft-nginx secure'
 const CONFIG_SYNC_NOTE = 'the cluster uses config sync: add --structure to each join'
 /**
- * A backup may have keys below `nginx/` without saying whether config sync was on. The operator
- * must then decide. If the keys are files of config sync but are treated as ordinary keys, clients
- * can read the private keys in them. In the opposite case, nginx would load as root what clients
- * have written.
+ * A backup may have keys below `nginx/` without saying whether config sync was on. The operator must then decide. If
+ * the keys are files of config sync but are treated as ordinary keys, clients can read the private keys in them. If
+ * they are ordinary keys but are treated as config sync's files, nginx's master process, which runs as root, would load
+ * data that clients have written.
  */
 const UNKNOWN_CONFIG_SYNC =
   'the backup has keys below nginx/: add --structure if they are the files of config sync, else --no-structure'
@@ -111,10 +111,9 @@ export async function init(context: Context, options: InitOptions): Promise<void
 }
 
 /**
- * Makes a join token for further hosts, although the agent may not run yet. For a secure or
- * restored cluster, the token admits two voters. If the backup's cluster had more than three
- * voters, the token admits enough voters to reach that number again. For any other cluster it
- * admits any number of members.
+ * Makes a join token for further hosts, even if the agent is not running yet. For a secure or restored cluster, the
+ * token admits two voters. If the backup's cluster had more than three voters, the token admits enough voters to reach
+ * that number again. For any other cluster it admits any number of members.
  */
 function inviteOthers(
   config: Config,
@@ -147,7 +146,8 @@ function emptyClusterSetUp(options: InitOptions): SetUp {
 
   return async host => {
     const gateway = await checkNewHost(host, address, options)
-    // Without `--secure`, the value `basic` closes only some of the insecure legacy permissions.
+    // Without `--secure`, the value `basic` closes only some of the legacy permissions: insecure behaviours of older
+    // releases that stay allowed until they are closed.
     const settings = { machine, secure: secure || 'basic' }
     return await createFirstNode(
       host,
@@ -251,7 +251,8 @@ function settingsWithOptions(
   const section = (name: string) => (isObject(settings[name]) ? settings[name] : {})
   return {
     ...settings,
-    // The compiler reloads nginx by itself. The node gives itself `first_labels` when it starts.
+    // `AUTO_RELOAD` lets the compiler, the process that generates nginx's configuration, reload nginx automatically.
+    // `first_labels` are the labels that the node assigns to itself when it starts.
     rules: { ...AUTO_RELOAD.rules, ...section('rules'), first_labels: label },
     ...((structure || configSync) && { structure: { ...section('structure'), enabled: true } }),
   }

@@ -96,8 +96,8 @@ export async function createInvitation(
     const needsRole = error.code === 'ROLE_REQUIRED' || (role === 'any' && config.secure === true)
     if (needsRole) return createInvitation(config, { ...requested, role: 'voter', uses: 1 })
 
-    // If no leader has answered, or the cluster has no ledger yet, the token can be saved in a
-    // file. The agent sends it to the leader later.
+    // If no leader has answered, or the cluster has no ledger (the replicated table that records tokens) yet, the token
+    // can be saved in a file. The agent sends it to the leader later.
     const mayWait = retryForMs === null && (error.status === null || error.code === 'NO_LEDGER')
     if (!mayWait) throw tokenCreationError(requested, error)
     addWaitingToken(authority.file, entry)

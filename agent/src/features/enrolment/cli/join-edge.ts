@@ -1,8 +1,8 @@
 /**
- * Implements `raft-nginx join` with a token for edges. It creates the edge's key, has the cluster
- * add the edge to its roster, writes the configuration, and waits until the agent follows the log.
- * If the set-up fails, the edge is withdrawn again. Running the command again completes an
- * interrupted set-up.
+ * Implements `raft-nginx join` with a token for edges. An edge is a gateway that follows the log without being a Raft
+ * member. The command creates the edge's key, has the cluster add the edge to its roster (the list of edges), writes
+ * the configuration, and waits until the agent follows the log. If the set-up fails, the edge is withdrawn again.
+ * Running the command again completes an interrupted set-up.
  *
  * The command sends a voter up to three steps: `check` changes nothing, `join` adds the edge, and
  * `withdraw` removes it again. The response to `check` is the `offer`, and the response to `join`
@@ -48,7 +48,10 @@ export interface EdgeOptions extends NodeOptions {
   readonly feed?: FeedChoice
 }
 
-/** The file with the edge's private key. "Tree" is the name for edges in settings and files. */
+/**
+ * The file with the edge's private key. Settings and file names say "tree", because the edges get the log along a tree
+ * of connections.
+ */
 const KEY_FILE = 'tree.key'
 /**
  * The default address of an edge's agent. It is on loopback, because no other host calls an edge's
@@ -193,7 +196,7 @@ function candidateNames(key: KeyObject): string[] {
   return [name, `${name.slice(0, 55)}-${suffix}`]
 }
 
-/** Returns a note for the operator if the edge has not got the name that it asked for first. */
+/** Returns a note for the operator if the edge did not get its first choice of name. */
 function nameNotes([wanted]: readonly string[], { node }: EdgeWelcome): string[] {
   if (node === wanted) return []
   return [

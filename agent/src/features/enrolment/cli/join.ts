@@ -1,6 +1,6 @@
 /**
- * Implements `raft-nginx join`, which makes this host a voter or a read replica of an existing
- * cluster. A token for edges is handed on to `join-edge.ts`.
+ * Implements `raft-nginx join`, which makes this host a voter or a read replica of an existing cluster. If the token is
+ * for an edge (a gateway that is not a Raft member), `join-edge.ts` does the work instead.
  *
  * The command sends its request (the "application") to a voter in two steps: `check` finds mistakes
  * without changing anything, and `join` adds the member and returns its certificate. Then it sets
@@ -195,8 +195,8 @@ async function enrol(
     ...welcome.settings,
   }
   try {
-    // The key file has the keys that encrypt the private keys of sites. The voter has encrypted it
-    // for this host's key.
+    // The sites' TLS private keys are stored encrypted, and the key file holds the encryption keys. The voter has
+    // encrypted that file with this host's public key.
     const keyFile = welcome.keyFile ? unwrapKeyFile(welcome.keyFile, key) : null
     const outcome = await setUpNewNode(
       host,

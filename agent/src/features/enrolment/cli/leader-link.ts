@@ -17,7 +17,7 @@ import { NO_LEDGER_MESSAGE } from '../token-keeper.ts'
 const ATTEMPT_MS = 5_000
 const RETRY_MS = 200
 
-/** Request headers that describe a change for the history. */
+/** Request headers that describe a change for the cluster's history (`raft-nginx log`). */
 export type HistoryHeaders = Readonly<Record<string, string>>
 
 export class LeaderLink {
@@ -77,7 +77,8 @@ function isFinal({ status }: AgentResponse): boolean {
 
 function bodyOrThrow({ status, body }: AgentResponse): string {
   if (status === 200) return body
-  // A leader of an older release has no ledger for the tokens, and does not have this route.
+  // A leader of an older release lacks this route. It also has no ledger, the replicated table in which tokens are
+  // recorded.
   if (status === 404)
     throw new CommandError(EXIT.failed, NO_LEDGER_MESSAGE, { status, code: 'NO_LEDGER' })
   const code = String(parsedOrNull(() => JSON.parse(body).code) ?? '')

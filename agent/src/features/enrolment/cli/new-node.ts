@@ -84,7 +84,7 @@ export interface NodeOutcome extends Outcome {
 
 /**
  * Returns this host's configuration, or null if the host is not a node yet.
- * @throws CommandError if it is another node than the options describe
+ * @throws CommandError if the host is already a node, and the options contradict that node's configuration
  */
 export function readInstalledNodeConfig(
   { places }: Host,
@@ -110,7 +110,7 @@ export function readInstalledNodeConfig(
 }
 
 /**
- * Returns the error for a command that contradicts the node which this host already is.
+ * Returns the error for a host that is already a node, when the command's options do not fit that node.
  * @param difference ends the sentence "this host is already the node …, which"
  */
 export function alreadyANodeError(config: Config, difference: string): CommandError {
@@ -245,13 +245,14 @@ export async function waitUntilVoter(
   }
 }
 
-/** Warns if there are exactly two voters, because such a cluster survives the loss of neither. */
+/** Warns if there are exactly two voters, because such a cluster loses its majority when either one fails. */
 function twoVoterWarnings(
   members: readonly { readonly id: string; readonly role: string }[],
 ): string[] {
   const voters = members.filter(({ role }) => role === 'voter')
   if (voters.length !== 2) return []
-  // `toleranceOf` words how many voters may fail, here for two ready voters with a leader.
+  // `toleranceOf` returns a text that says how many voters may fail. Its arguments here describe two ready voters that
+  // have a leader.
   const { text, remedy } = toleranceOf(
     voters.map(({ id }) => ({ id, status: { ready: true } })),
     true,
@@ -260,9 +261,9 @@ function twoVoterWarnings(
 }
 
 /**
- * Waits until the node has the labels of `--label`, and adds a note if it does not. The first node
- * of a cluster writes its own labels after it has started, so they appear a moment late. Repeating
- * `init` or `join` changes no labels, so new labels then never appear.
+ * Waits until the node has the labels of `--label`, and adds a note if it does not. The first node of a cluster writes
+ * its own labels after it has started, so they appear a moment late. A repeated `init` or `join` does not change
+ * labels, so if it was given new ones, the wait times out and the note tells how to set them.
  */
 export async function waitForLabels(
   host: Host,

@@ -135,8 +135,8 @@ async function create(context: Context, options: TokenOptions): Promise<void> {
   const config = readAgentConfig(options)
   if (context.preview) {
     requireCa(config)
-    // A preview records nothing. It lists the tokens instead, because that fails in the same way if
-    // there is no leader, or if the cluster is too old to record tokens.
+    // A preview must not record a token, but should report the same errors as a real run. So it lists the tokens, which
+    // also fails if there is no leader, or if the cluster is too old to record tokens.
     if (invitationOptions.role !== 'any')
       await new LeaderLink(config, retryForMs)
         .list()
