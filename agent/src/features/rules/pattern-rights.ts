@@ -1,17 +1,18 @@
 /**
- * Helps to decide what a limited token may do with redirects, headers and purges, whose ids are URL
- * patterns. A token with the scope `site:shop.example` owns the rules whose pattern has that host.
- * `mayOverlap` tells whether two rules can match the same request, in which case their order
- * matters. changes/plan/rights.ts uses `PATTERN_SITE_SCOPE` and `mayOverlap` through the rule
- * kinds.
+ * Access control for the rules whose ids are URL patterns: redirects, headers and purges.
+ *
+ * An API token with the scope `site:shop.example` may change the rules whose pattern has that host
+ * (`PATTERN_SITE_SCOPE`). `mayOverlap` tells whether two rules can match the same request, in which
+ * case their order matters. The permission checks that use both are in changes/plan/rights.ts.
  */
 import type { RuleScope } from '../../model/rules/kind.ts'
 import { hostOf, parsePattern } from './pattern.ts'
 import { indexedStartOf } from './pattern-compiler.ts'
 
 /**
- * A rule belongs to the site of its pattern's host. Everybody may read a rule for all hosts
- * (`isShared`). `limits` is the explanation for a token that is refused.
+ * A rule belongs to the site that the host in its pattern names. A rule without a host applies to
+ * all sites, so every token may read it (`isShared`). `limits` is the explanation in the error for
+ * a refused token.
  */
 export const PATTERN_SITE_SCOPE: RuleScope<unknown> = {
   kind: 'site',

@@ -163,8 +163,10 @@ export function decodePath(path: string): string {
 }
 
 /**
- * Normalizes the escapes of a query. njs/src/rules/handlers/query-key.ts does the same.
- * @param isLoose whether to also ignore empty values and the order of the parameters, as purges do
+ * Normalizes the percent escapes of a query, so that two spellings of the same query compare equal.
+ * njs/src/rules/handlers/query-key.ts does the same inside nginx.
+ * @param isLoose whether to also treat `a=` like `a` and to ignore the order of the parameters, as
+ * purges do
  */
 export function queryKey(query: string, isLoose: boolean): string {
   // An escape is decoded unless its character is unprintable or has a meaning in a query. A space

@@ -1,14 +1,16 @@
 /**
  * The HTTP routes under `/v1/rules`, through which the command line, the web page and programs read
  * and change the rules that all gateways share. Three routes run on the leader: one writes changes,
- * one previews them, and one imports very many in several parts. Any node serves the list. The
- * `route(…)` definitions also generate the API reference.
+ * one previews them, and one receives a large import in several parts. Any node serves the list.
+ * The `route(…)` definitions also generate the API reference.
  *
- * In a route's options, the permission `scoped` admits an admin, or a token whose scopes (such as
- * `site:shop.example`) limit it to certain rules. `viewer` also admits the role `monitor`.
- * `needsKeys` requires the key-value state machine, and `forPage` lets the web page call the route.
- * `THROUGH_GATEWAY` documents the 403 for a request that has come through nginx. `WITH_STRICT_MODE`
- * adds the parameter `strict`, which turns warnings into refusals.
+ * The routes use these options:
+ * - `permission: 'scoped'` admits an admin, or a token whose scopes (such as `site:shop.example`)
+ *   limit it to certain rules. `'viewer'` also admits the role `monitor`.
+ * - `needsKeys` requires the key-value state machine.
+ * - `forPage` lets the web page call the route.
+ * - `THROUGH_GATEWAY` documents the 403 for a request that has come through nginx.
+ * - `WITH_STRICT_MODE` adds the parameter `strict`, which turns warnings into refusals.
  */
 
 import { z } from 'zod'
@@ -212,8 +214,8 @@ const LIST_ROUTE: RouteOf<RuleBook> = route('GET /v1/rules', {
 })
 
 /**
- * A leader of an older release refuses changes that it cannot read. This function adds to such a
- * refusal which parts of the changes need an upgrade.
+ * A leader that runs an older release refuses changes that it does not understand. This function
+ * extends the leader's error with the parts of the changes that need a newer release.
  */
 function withUpgradeAdvice(
   { kinds }: RuleBook,

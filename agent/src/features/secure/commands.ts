@@ -186,7 +186,8 @@ async function awaitMembers(
   return waitFor({
     first: await read(),
     read,
-    // The total time to wait depends on the latest response. It is 0 once no member is behind.
+    // `waitMs` is evaluated again for each response. Returning 0 ends the wait once no member is
+    // behind.
     waitMs: ({ members }) => (members.some(isBehind) ? context.client.timeoutMs : 0),
     pollMs: POLL_MS,
   })

@@ -52,9 +52,10 @@ export const SECURE = {
 } satisfies Feature<Openings, () => Circumstances>
 
 /**
- * Copies this node's setting `secure` into the ledger, so that the setting applies to the whole
- * cluster. Only the leader can write to the ledger. So this function checks periodically whether
- * this node leads, and stops once any node has stored its setting.
+ * Copies this node's setting `secure` into the ledger, a small replicated table in Raft's
+ * configuration, so that the setting applies to the whole cluster. Only the leader can write to the
+ * ledger. So this function checks periodically whether this node is the leader, and stops once any
+ * node has stored its setting.
  */
 function storeSettingAsLeader(agent: Agent, openings: Openings): void {
   const { node, ledger, clock, logger } = agent

@@ -33,9 +33,9 @@ const LOCKED_OUT = refuse(
  */
 function checkCaller(request: Request): Refusal | null {
   const { api, caller } = request
-  // A proven operator would have access even if all legacy permissions were closed. Anybody else
-  // gets the usual refusal from `checkOperator`, or `LOCKED_OUT` if only a legacy permission admits
-  // them.
+  // `isProvenOperator` is true for a caller who would keep access even if all legacy permissions
+  // were closed. Any other caller gets the usual refusal from `checkOperator`, or `LOCKED_OUT` if
+  // the caller has access only through a legacy permission.
   if (!isProvenOperator(api, request)) return checkOperator(api, request) ?? LOCKED_OUT
   const { id, members } = api.node.status()
   // The role `edge` of a member means a read replica.
@@ -90,8 +90,9 @@ export const OPENING_ROUTES: readonly RouteOf<Openings>[] = [
           `there is no such legacy permission; the known ones are: ${OPENING_NAMES.join(', ')}`,
         )
       }
-      // The obstacle is the reason why the ledger cannot be written yet. The token is needed to ask
-      // the other members for their releases.
+      // Permissions cannot be changed until every member is known to run release 1.2.0. Until then,
+      // `obstacle` has the error message. The caller's token is needed to ask the other members for
+      // their releases.
       const obstacle = await openings.whyUnwritable(head.token)
       if (obstacle !== null) return refuse(409, 'BAD_CHANGE', obstacle)
       return { changed: await openings.setClosed(known, closed) }

@@ -58,9 +58,10 @@ export async function awaitActivation(
     startedAt,
   })
 
-  // A gateway without shared memory and without automatic reloads is asked to reload now.
-  // The index is read again, because storing the addresses may have been a further change. A
-  // "survey" has the stored sites and the gateways' reports at one moment.
+  // A gateway that has neither shared memory nor automatic reloads would not pick up the change by
+  // itself, so it is asked to reload now. The log index is read again, because storing the
+  // looked-up addresses may have been a further change. `sites.survey` returns a snapshot of the
+  // stored sites and the gateways' reports.
   const { index } = sites.book
   const first = await sites.survey(token)
   const { timeoutMs } = policy
@@ -68,14 +69,15 @@ export async function awaitActivation(
   // Errors are ignored here, because the reports below show the outcome.
   sites.requestReloads(first, order).catch(() => {})
 
-  // New surveys are taken until the change is active. A gateway has the change once it has applied
-  // the log index `index`, and has reloaded for the log index `reloadIndex`.
+  // The survey is repeated until the change is active. A gateway has the change once it has applied
+  // the log up to `index`, and has reloaded nginx with a configuration at least as new as
+  // `reloadIndex`.
   const progressIn = (survey: Survey) => {
     // The argument `true` leaves the site's secrets unmasked.
     const site = spec && sites.infoOf(name, { ...survey, probes }, true)
     const reloadIndex = site ? sites.requiredIndexes(name, survey.stored).reloadIndex : writeIndex
-    // Only the gateways in the group of the old or the new version (`versions`) must have the
-    // change.
+    // A site can be limited to a group of gateways. `versions` has the site before and after the
+    // change, so that only the gateways that serve either version are awaited.
     const receipt = { site: name, index, reloadIndex, versions: [old, spec] }
     return { site, gateways: siteGateways(receipt, survey.reports) }
   }
@@ -107,8 +109,9 @@ function isPending({ state, certificate }: SiteInfo): boolean {
 }
 
 /**
- * Returns true if a backend's host name has no stored address yet, but is expected to get one
- * because it has passed its probe. UDP backends may have no probe, so they are awaited without one.
+ * Returns true if a backend is given by a host name whose address is not stored yet, but is about
+ * to be. That is expected if the backend has passed its first health check. UDP backends may have
+ * no health check, so their addresses are always awaited if there are no results.
  */
 function hasPendingDnsLookup(
   { book }: Sites,

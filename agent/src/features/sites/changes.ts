@@ -169,8 +169,9 @@ export function siteToSpec(
       ...poolToSpecFields(pool, location, streamPortsOf(site)[0]),
     }
   }
-  // A spec lacks these fields of the stored rule: the file that has written it (`applied`), the
-  // count-only flag (`dryRun`), and the release whose default values it has (`defaults`).
+  // These fields of the stored rule are not part of a spec: `applied` (the file from which the site
+  // was applied), `dryRun` (the count-only flag), and `defaults` (the release whose default values
+  // the site uses).
   const { applied, dryRun, defaults, ...fields } = site
   return withoutUndefined({ ...withBackends(fields), paths: site.paths?.map(withBackends) })
 }
@@ -279,9 +280,8 @@ function buildSiteRule(
 }
 
 /**
- * Refuses a site that is too large. A stored site may already exceed the same limit. That case is
- * not refused here, because `sizeFault` in kind.ts decides which changes of such a site are
- * allowed.
+ * Refuses a site that is too large, unless its stored version already exceeds the same limit. For
+ * such a site, the check in kind.ts decides which changes are allowed.
  * @throws BadSite
  */
 function checkSize(name: string, spec: SiteSpec, stored: StoredRulesByKind): void {

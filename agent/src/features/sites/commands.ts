@@ -133,7 +133,8 @@ async function removeSite(
     changed.rollout === undefined
       ? await awaitGateways(context, changed)
       : await awaitRemoval(context, name, changed.before)
-  // In a fleet with edges, the command also prints on how many gateways the removal is active.
+  // If there are edges (gateways outside the Raft cluster), the command also prints on how many
+  // gateways the removal is active.
   const { total, behind } = siteVerdict(gateways)
   const count = activeLines(total, behind)
   if (gateways.hasEdges && !context.json) context.stdout.write(`${count.join('\n')}\n`)

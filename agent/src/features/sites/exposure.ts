@@ -63,8 +63,9 @@ function exposedBy(option: ExposingOption, site: Site): ExposedFiles[] {
   return exposing.flatMap(location => {
     const { path, exact, directory = '' } = location
 
-    // Collects the entries of `paths` that turn the option off for a part of this location. An
-    // entry that selects by suffix or pattern may also lie above the location.
+    // Collects the entries of `paths` that turn the option off for a part of this location. That
+    // includes entries with a matcher in an enclosing path: `*.php` in `/` also applies to the
+    // location `/docs`.
     const exceptions = turnedOff.flatMap((entry): Selector[] => {
       if (exact || (hasMatcher(location) && isTriedLater(entry, location, site))) return []
       if (covers(location, barePath(entry))) return [entry]
@@ -77,8 +78,9 @@ function exposedBy(option: ExposingOption, site: Site): ExposedFiles[] {
 
     // The option `fallback` names the file that is served in place of a missing one. If that file
     // is a script, `serveScripts` exposes it too, even if it lies outside the path's folder.
-    // `fallbackOf` returns the file only if it may be served. So the file is a script if
-    // `fallbackOf` returns it with `serveScripts`, but not without.
+    // `fallbackOf` returns the fallback only if it may be served, so it is called twice to
+    // recognize a script: a script is refused without `serveScripts` (the first call), and allowed
+    // with it (the second).
     const fallback =
       option === 'serveScripts' &&
       !fallbackOf({ fallback: location.fallback }) &&
@@ -97,7 +99,8 @@ function isTriedLater(entry: SitePath, location: ResolvedLocation, { paths = [] 
 
 /** Returns the files on disk from which `location` serves the URLs that `entry` selects. */
 function fileSetOnDisk(entry: Selector, location: ResolvedLocation): FileSet {
-  // `fileBaseOf` is the prefix of the URL that is not part of the path on disk.
+  // `fileBaseOf` returns the leading part of the URL path that is cut off before the file is looked
+  // up.
   const rest = barePath(entry).slice(fileBaseOf(location).length)
   return {
     path: posix.resolve(location.directory ?? '/', `./${rest}`),

@@ -1,6 +1,7 @@
 /**
- * The agent's entry point of the sites feature: host names that all gateways serve. It registers
- * the routes and the guards that check each change of a site, and exports what other features need.
+ * The agent's entry point for the sites feature. A site is a host name that the gateways serve,
+ * with its backends and options. This file registers the HTTP routes and the guards (checks that
+ * the leader runs before it commits a change of a site), and exports what other features need.
  * sites.ts has the overview.
  */
 
@@ -66,7 +67,7 @@ export const SITES: Feature<Sites, Needs> = {
       ...siteGuards(sites),
     ])
 
-    // A token for a site may also change the pools that hold the backends of the site's spec, so
+    // A token that is limited to a site may also change the pools that the site itself defines. So
     // the tokens feature needs to know which site owns a pool.
     tokens.siteOfPool = name => rules.all(POOL).get(name)?.site
 

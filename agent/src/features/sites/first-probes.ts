@@ -41,10 +41,12 @@ function probe(
 }
 
 /**
- * Probes the pools that hold the backends which the site lists itself (option `to` or `php`), if
- * their backends or health check change. `SitePlan` has these pools and all rules that the write
- * changes, and `stored` returns the present rules of a kind. Returns the results by pool. Never
- * rejects.
+ * Probes the backends that the site lists itself (option `to` or `php`), and returns the results by
+ * pool. A pool is probed only if the write changes its backends, its health check or its group of
+ * gateways. Never rejects.
+ *
+ * The `SitePlan` has the pools that store these backends, and all rules that the write changes.
+ * `stored` returns the present rules of a kind.
  */
 export function probeChangedPools(
   prober: Prober,

@@ -3,10 +3,11 @@
  * are the checks that the leader runs before it commits a change of rules. They return their
  * findings as `Observation`s.
  *
- * The guards of pools notice when backends change within one pool. `poolSwitchGuard` covers the
- * remaining case: a location (the site itself or one of its paths) switches from one pool to
- * another, and the new pool was created from the backends that the site lists. `siteGuardRequest`
- * says which findings of the guards refuse a write by `/v1/sites`.
+ * The pools feature has guards for backends that change within one pool. `poolSwitchGuard` covers
+ * the remaining case: a location (the site itself or one of its paths) switches from one pool to
+ * another, and the new pool was created from the backends that the site lists.
+ *
+ * `siteGuardRequest` chooses which findings make a write through `/v1/sites` fail.
  */
 import {
   findingSubject,
@@ -45,9 +46,9 @@ export const BACKEND_REASONS: readonly string[] = [
 ]
 
 /**
- * The severities for `site remove --keep`. After that command, the operator's own server block
- * serves the site's visitors and uses its pools. So the warnings about lost traffic and about pools
- * that stay are turned off.
+ * The severities for `site remove --keep`. With that command, the operator replaces the site by a
+ * hand-written `server` block, which serves the same visitors and uses the same pools. So the
+ * warnings about lost traffic and about leftover pools are turned off.
  */
 const TAKE_OVER_SEVERITIES: Severities = {
   [TRAFFIC_DROPPED]: 'off',

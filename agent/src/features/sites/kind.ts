@@ -46,7 +46,8 @@ export const SITE: RuleKind<Site> = {
     description: 'Host names that all gateways serve. /v1/sites writes a site with its pools.',
   }),
   needsReload: true,
-  // `newParts` lists the features that the site uses, each with the release that it needs.
+  // `newParts` lists the features that the site uses, each with the raft-nginx release that
+  // introduced it.
   newParts: site => [
     ...newPartsOf(site),
     ...(site.defaults ? [{ since: site.defaults, what: 'a site with its defaults' }] : []),
@@ -101,10 +102,10 @@ export const SITE: RuleKind<Site> = {
   requires: site => poolsOf(site).map(pool => ['pool', pool]),
   derive: ownRules,
   compiler: versionCompiler,
-  // `native` says what a kind gives to nginx: directives, and `rows`, the named texts that njs
-  // scripts read. Sites give no directives here, because the files in render/ write their `server`
-  // blocks. No script reads rows of sites, so the empty list replaces the rows of
-  // `versionCompiler`.
+  // `native` returns what a kind contributes to nginx's configuration: directives, and `rows`
+  // (key-value data for njs scripts). Sites contribute nothing this way. Their `server` blocks are
+  // written by the files in render/, and no script reads their rows, so the rows of
+  // `versionCompiler` are replaced by an empty list.
   native: () => ({ rows: [] }),
 }
 
@@ -226,10 +227,12 @@ function hasSameServerBlock(site: Site, stored: Site | undefined): boolean {
 }
 
 /**
- * Produces one row for each site, which holds the site's hash from `serverBlockHash`. The rows of
- * other kinds are data for an njs script. No script reads the rows of sites. They exist because the
- * version of a kind is computed from its rows, and must change when a site changes. `Compiler` is
- * here the interface that turns a kind's rules into rows, and not the compiler process.
+ * Makes the version of the kind `site` change whenever a site's `server` block changes.
+ *
+ * A `Compiler` turns the rules of a kind into rows (key-value data, normally for an njs script),
+ * and the kind's version is computed from those rows. So this compiler produces one row for each
+ * site, holding its `serverBlockHash`, although no script reads these rows. The interface is
+ * unrelated to the compiler process.
  */
 function versionCompiler(): Compiler<Site> {
   const changed = new Map<string, string | null>()

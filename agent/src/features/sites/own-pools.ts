@@ -1,8 +1,8 @@
 /**
- * Converts between the backends that a site's spec lists for one location and the "own pool" that
- * stores them. For example, `to: [':3000', '10.0.0.9:80*2']` becomes a pool with two backends and a
- * TCP health check. changes.ts calls `buildOwnPool` to store a spec, and `poolToSpecFields` to show
- * it again. This file does no I/O.
+ * Converts between a list of backends in a site's options (its "spec") and the pool that stores
+ * them. Such a pool belongs to the site, and is called its "own pool". For example, `to: [':3000',
+ * '10.0.0.9:80*2']` becomes a pool with two backends and a TCP health check. changes.ts calls
+ * `buildOwnPool` to store a spec, and `poolToSpecFields` to show it again. This file does no I/O.
  *
  * A "location" is the site itself or one of its paths. Pools call a backend a `server`. A "word" is
  * a value as the user has typed it in the spec, such as the backend `10.0.0.9:80*2`. A health

@@ -23,8 +23,8 @@ import { SITE } from './kind.ts'
 
 const PATH = '/readyz/'
 /**
- * How long a node caches the other gateways' reports. An edge caches them longer, because a
- * thousand edges may be asking.
+ * How long a node caches the other gateways' reports. An edge (a gateway outside the Raft cluster)
+ * caches them longer, because a thousand edges may be asking.
  */
 const REUSE_MS = { member: 1_000, edge: 10_000 }
 /** How much of a site a gateway cannot serve. */
@@ -38,7 +38,8 @@ export interface ReadinessOptions {
 }
 
 /**
- * A gateway's report: `rules` says what its nginx runs, and `SiteHealth` which sites fail there.
+ * A gateway's report. `rules` describes the configuration that its nginx runs, and the fields of
+ * `SiteHealth` list the sites that fail on that gateway.
  */
 type Report = SiteHealth & { readonly rules: GatewayReport | null }
 

@@ -39,8 +39,8 @@ export function readGhostYaml(text: string): ParsedFile {
     return (isMap(section) ? section.items : []).map(({ key, value }) => {
       const from = textOf(key)
       const to = textOf(value)
-      // Ghost tries the temporary redirects first. The lowest rank comes first, so 302 precedes
-      // 301.
+      // Ghost tries temporary redirects before permanent ones. The import tries lower ranks first,
+      // so the negated status puts 302 before 301.
       const read = () =>
         ghostRedirects(from, to, status).map(redirect => ({ ...redirect, rank: [-status] }))
       // `tryConvertLine` catches an error of `read`, and keeps it as the error of this line alone.

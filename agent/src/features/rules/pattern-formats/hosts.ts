@@ -1,16 +1,20 @@
 /**
- * The CSV and JSON formats of the hosting services Vercel, Firebase, Webflow and HubSpot, for
- * `raft-nginx redirect import`. In each definition (table-format.ts), `fits` recognizes a file by
- * its column titles, `columns` maps our name for each column to its title, and `read` converts one
- * row into redirects that behave as in that service. A source with placeholders, such as
- * `/blog/:slug`, becomes a regular expression (templates.ts). `placeholdersToCaptures` then
- * replaces the placeholders in the target with `$1` to `$9`. `firstWins` says that the service uses
- * the first of two rows with the same source.
+ * Reads the CSV and JSON redirect files of Vercel, Firebase, Webflow and HubSpot for `raft-nginx
+ * redirect import`.
  *
- * `from` is a redirect's source, and `to` its target. The first argument of `redirectsForRegex` is
- * a host, or `''` for all hosts. `withEitherSlash` makes a redirect match both `/a` and `/a/`. In
- * the result of a template, `source` is the regular expression, and `names` has the names of its
- * captures.
+ * Each format is a `tableFormat` definition (table-format.ts):
+ * - `fits` recognizes a file by its column titles.
+ * - `columns` maps our name for each column to its title. `from` is a redirect's source, and `to`
+ *   its target.
+ * - `read` converts one row into redirects that behave as they did in that service.
+ * - `firstWins` says that the service uses the first of two rows with the same source.
+ *
+ * A source with placeholders, such as `/blog/:slug`, is converted by templates.ts into a regular
+ * expression (`source`) and the names of its captures (`names`). `placeholdersToCaptures` then
+ * replaces the placeholders in the target with `$1` to `$9`.
+ *
+ * The first argument of `redirectsForRegex` is a host, or `''` for all hosts. `withEitherSlash`
+ * makes a redirect match both `/a` and `/a/`.
  */
 
 import { fromPcre } from '../../../lib/pcre.ts'

@@ -142,8 +142,9 @@ export function readMapValues(text: string): ParsedFile {
 export const QUERY_SUFFIX = /(?:\$is_args|\?)\$(?:args|query_string)$/
 
 /**
- * Reads the `return` or `rewrite` directive that uses the map's variable. Returns the directive's
- * status, the origin that it puts before the map's value, and whether it passes the query on.
+ * Reads the `return` or `rewrite` directive that uses the map's variable, such as `return 301
+ * https://shop.example$new$is_args$args`. Returns its status (301), the origin before the variable
+ * (`https://shop.example`), and whether it passes the query on.
  * @throws Error if several such directives differ, or if the directive adds anything else to the
  * map's value
  */
@@ -195,9 +196,10 @@ export function readRedirectMap(text: string): ParsedFile {
   const lines = entries.map(entry =>
     tryConvertLine(places.get(entry) ?? '', [entry.name, ...entry.args], () =>
       convertEntry(entry, hasHost).map(({ to, ...rest }) => {
-        // A map of `$request_uri` sees the query. A string key then matches only the exact URL, so
-        // there is no other query to drop. A target that ends in a capture includes the query. In
-        // both cases nginx dropped no query, so the imported rule must not drop one either.
+        // The keys of a `$request_uri` map are compared with the path and the query together. In
+        // two cases nginx therefore lost no query, and the imported rule must not drop one either:
+        // - The key is a plain string, so it matched only requests with exactly that query.
+        // - The target ends in a capture, which carries the query along.
         const keyHandlesQuery = seesQuery && (!rest.from.startsWith('~') || /\$\d$/.test(to))
         const hasQuery = QUERY_SUFFIX.test(to) || /\$\{?request_uri/.test(entry.args.join())
         const dropQuery = !keepsQuery && !hasQuery && !keyHandlesQuery

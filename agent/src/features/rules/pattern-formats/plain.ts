@@ -108,8 +108,9 @@ const STATUS_TITLE =
 const MATCH_TYPE = /prefix|wildcard|glob|start|end|contain|rewrite|proxy|pass|error|match/
 
 /**
- * In a file without titles, the fourth column is a note. But a value that matches this expression
- * is probably another tool's flag, so its row is refused.
+ * In a file without titles, the fourth column is read as a note. A value such as `true`, `en` or
+ * `regex` is more likely an option of another tool than a note, so a row with such a value is
+ * refused.
  */
 const LOOKS_LIKE_FLAG =
   /^(?:true|false|yes|no|[a-z]{2}(?:[-_][a-z]{2})?|[01]|\w+=\S+|regexp?|prefix|wildcard|exact)$/i

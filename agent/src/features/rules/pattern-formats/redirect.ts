@@ -24,8 +24,8 @@ export interface Redirect {
    */
   readonly rank?: readonly number[] | undefined
   /**
-   * True if the row does not spell this pattern out, as with `/a/` for the source `/a`. If another
-   * row has exactly this pattern, that row takes precedence.
+   * True if the importer has added this redirect itself, such as the one for `/a/` when the row
+   * only has `/a`. If another row has exactly this pattern, that row takes precedence.
    */
   readonly isImplied?: boolean
 }
@@ -51,7 +51,9 @@ export interface ParsedFile {
    * have the same target and status.
    */
   readonly firstWins?: boolean | undefined
-  /** Notes for the operator, such as on a setting that the file lacks. */
+  /**
+   * Notes for the operator, for example that the export format omits some of the tool's settings.
+   */
   readonly notes: readonly string[]
   /** Warnings about the file as a whole. */
   readonly warnings?: readonly string[]

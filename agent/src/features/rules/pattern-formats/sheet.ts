@@ -1,11 +1,12 @@
 /**
  * Reads a CSV or JSON file for `redirect import` and `header import` as a sheet: rows with titled
- * columns. Each format names the columns that it knows by "roles", such as `from`, `to` and
- * `status`. `bindColumns` finds the column of each role by its title, and `Row` then reads the
- * cells by role.
+ * columns. Each file format has its own names for the columns that it understands, such as `from`,
+ * `to` and `status`. These names are called roles. `bindColumns` finds the column of each role by
+ * its title, and `Row` then reads the cells by role.
  *
- * A column that has values but no role is never dropped silently. It gives a note or a warning if
- * it looks harmless, and otherwise the file is refused until the user adds `--ignore-column`.
+ * A column that has values but no role is never dropped silently. If the column looks harmless, the
+ * import prints a note or a warning. Otherwise it refuses the file until the user adds
+ * `--ignore-column`.
  */
 
 import { mayBeHost, mayBeSwitch, mayBeTime } from '../../../changes/cli/cell-values.ts'
@@ -142,9 +143,10 @@ const BOOKKEEPING_TITLES =
   /^(?:[ur]?id|no\.?|hits?|hitcount|count|clicks|last(?:hit|access|accessed|used)(?:on|at)?|(?:date)?(?:created|updated|modified)(?:at|on|by)?|author|owner|ticket|title|description|notes?|comments?|remarks?|category|group)$/
 
 /**
- * Describes unknown columns that may say when a row applies or what it does. In each pair, the
- * regular expression matches the column's title, and the function tests a value. The column is
- * significant if its title matches and one of its values passes the test.
+ * Recognizes unknown columns that are unsafe to ignore, because they may limit when a row applies
+ * or change what it does, such as an expiry date. Each pair has a regular expression for the
+ * column's title and a test for its values. A column is significant if its title matches and at
+ * least one value passes the test.
  */
 const SIGNIFICANT_COLUMNS: readonly (readonly [
   title: RegExp,

@@ -30,7 +30,7 @@ interface Definition<Role extends string> extends Layout<Role | 'from'> {
   readonly hasOtherSources?: boolean
   /** A note for the operator about how the imported rules may differ from the tool's behavior. */
   readonly note?: string
-  /** The column that says to which of the tool's sites a row belongs. */
+  /** For a tool that manages several websites: the column that names the website of each row. */
   readonly site?: NoInfer<Role>
   /** Whether the row is disabled or has expired. */
   isOff?(row: Row<NoInfer<Role> | 'from'>): boolean
@@ -50,7 +50,7 @@ export interface TableFormat {
   read(sheet: Sheet, ignored: readonly string[]): ParsedFile
 }
 
-/** The note for tools that redirect only where they would respond with 404. */
+/** The note for tools that apply a redirect only if the requested page does not exist. */
 export const ONLY_MISSING_PAGES_NOTE =
   'that tool redirects only paths that have no page; the imported rules redirect even if the page exists'
 

@@ -107,10 +107,11 @@ type QueryMode = 'only' | 'ordered' | 'drop' | 'pass'
 function convertRegexRow(given: Redirect, mode: QueryMode): Redirect[] {
   const { source, to, ignoreCase } = redirectionExpression(given.from, given.to)
 
-  // The plugin matches the path together with its query, so a final `$` also means "no query". Our
-  // regular expressions are matched against the query only if they contain `\?`. So an optional
-  // `\?` is added before the `$`, which makes a request with a query fail to match. An expression
-  // that ends in `.*` (`isOpenEnded`) accepts any query anyway.
+  // In the plugin, `^/a$` does not match `/a?x=1`, because the plugin matches the path together
+  // with the query. Our rules match against the query only if the regular expression contains `\?`.
+  // So `^/a$` is rewritten as `^/a\??$`, which is matched against the query too, and fails if there
+  // is one. An expression that ends in `.*` (`isOpenEnded`) accepts any query, and needs no
+  // rewriting.
   const needsQueryCheck = !isOpenEnded(source) && !source.includes('\\?') && /^[ -~]*$/.test(source)
   const from = `~${needsQueryCheck ? source.replace(/\$$/, () => '\\??$') : source}`
   const dropQuery = mode !== 'pass' && isOpenEnded(source) && !/\$\d$/.test(to)
@@ -125,7 +126,8 @@ function convertPathRow(given: Redirect, mode: QueryMode, eitherSlash: boolean):
   const hasOneOrder = mode === 'ordered' || (mode === 'only' && !query.includes('&'))
 
   // Our exact pattern `/a` matches `/a` with any query, and `/a?x=1` matches only that query. If
-  // the row has one of these two meanings, it needs no regular expression.
+  // the plugin matches this row in the same way, an exact pattern is enough and no regular
+  // expression is needed.
   if (query === '' ? allowsOthers : hasOneOrder) {
     const redirect = { ...given, from, dropQuery: mode === 'drop' }
     return eitherSlash ? withEitherSlash(redirect) : [redirect]

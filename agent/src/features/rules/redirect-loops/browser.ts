@@ -18,7 +18,7 @@ import type { RedirectEntry, RedirectIndex } from './redirect-index.ts'
 
 export interface Url {
   readonly scheme: string
-  /** The host. Empty stands for a host that no rule names. */
+  /** The host name. An empty string represents any host that has no rules of its own. */
   readonly host: string
   /** The port, or empty for the scheme's default. */
   readonly port: string
@@ -120,8 +120,8 @@ function compiledExpressionOf(entry: RedirectEntry): CompiledExpression {
 
 export class SimulatedBrowser {
   /**
-   * The remaining allowance of work, counted in simulated requests. Running a regular expression
-   * costs extra, depending on its number of steps.
+   * How much more work the browser may do, counted in simulated requests. Running a regular
+   * expression costs extra, depending on its number of steps.
    */
   allowance: number
   readonly #index: RedirectIndex

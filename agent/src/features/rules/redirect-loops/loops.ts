@@ -1,19 +1,22 @@
 /**
- * Refuses a change of redirects that would create a redirect loop. Before the leader stores the
- * change, `LoopReviewer` applies it to an index of the rules, and lets a simulated browser
- * (browser.ts) follow some example URLs. So the reviewer refuses only loops that the browser has
- * actually run into. The order of the rules and their schemes have the same effect as in nginx.
+ * Refuses a change of redirect rules that would create a redirect loop.
  *
- * The search tries an example URL of each changed rule first. While its allowance of simulated
- * requests lasts, it then tries two more sets of URLs:
+ * Before the leader stores the change, `LoopReviewer` applies it to an index of the rules, and lets
+ * a simulated browser (browser.ts) follow example URLs. The browser matches rules in the same order
+ * as nginx, and respects their schemes. A change is refused only if the browser actually runs into
+ * a loop.
+ *
+ * The search first tries an example URL of each changed rule. It has a budget of simulated requests
+ * (`allowance`), and spends what is left on two more sets of URLs:
  * - The same URLs on each host that has rules of its own.
- * - For a target with captures, examples of the rules below that target. For instance, `/a/*` →
- *   `/b/$1` forms a loop with `/b/page` → `/a/page`.
+ * - For a target with captures, such as `/b/$1`, example URLs of the rules whose paths begin with
+ *   `/b/`. This finds that `/a/*` → `/b/$1` forms a loop with `/b/page` → `/a/page`.
  *
- * The generators can pause (`Work`), and each `yield` reports how much work was done.
+ * The search is written as generators so that it can pause (`Work`). Each `yield` reports how much
+ * work was done.
  *
- * A `Hop` is a URL together with the rule that redirects it. In a URL, the empty host stands for a
- * host that no rule names.
+ * A `Hop` is a URL together with the rule that redirects it. In a URL, an empty host represents any
+ * host that has no rules of its own.
  */
 import type { Work } from '../../../lib/work.ts'
 import { examplesOf } from '../../../model/expressions/expression.ts'
@@ -71,8 +74,8 @@ export class LoopReviewer implements Reviewer<RedirectRule> {
       for (const [id, old] of before) {
         if (old === undefined) duplicate ??= this.#duplicateQueryRefusal(id)
 
-        // A removed rule is tried too, because it may have matched before a wider rule, and so have
-        // kept that rule from forming a loop.
+        // Removing a rule can create a loop too: its URLs now fall through to a broader rule, which
+        // may redirect them in a loop. So the URLs of a removed rule are tried as well.
         const entry = index.get(id) ?? old
         if (entry !== undefined) yield* search.tryRule(id, entry)
       }
@@ -185,12 +188,13 @@ class LoopSearch {
   }
 
   /**
-   * The chain was followed for a host that no rule names. This method yields the same start URL for
-   * each host whose own rules could change the chain.
+   * Takes a redirect chain that was followed with the empty host, that is, with only the rules for
+   * all hosts. Yields the chain's start URL again for each host whose own rules could send the
+   * browser elsewhere.
    */
   *#onOtherHosts(start: Url, { hops, end }: RedirectChain): Generator<Url> {
-    // The first URL of the chain is skipped. A host's own rule for that URL was searched for loops
-    // when it was written.
+    // The first URL of the chain is skipped. If a host has its own rule for that URL, that rule was
+    // already checked for loops when it was stored.
     const urls = [...hops.slice(1).map(({ url }) => url), end]
     for (const url of urls) {
       if (url.host !== '') {

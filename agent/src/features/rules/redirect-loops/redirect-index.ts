@@ -1,9 +1,11 @@
 /**
- * An in-memory index of the redirects, without the count-only ones (`dryRun`), for the search for
- * redirect loops (loops.ts). It finds the rules that may match a URL, and the rules below a path,
- * without scanning all rules. Each rule is filed under its host and its "start": the whole path of
- * an exact pattern, or the literal beginning of a prefix or regular expression. The empty host
- * stands for every host.
+ * An in-memory index of the redirect rules, which loops.ts uses to search for redirect loops.
+ * Without scanning all rules, it finds the rules that may match a URL, and the rules whose paths
+ * begin with a given text. Rules that only count hits and do not redirect (`dryRun`) are left out.
+ *
+ * Each rule is indexed by its host and its "start", the literal text with which every matching path
+ * begins. The start of the exact pattern `/old` is `/old`, and the start of the prefix `/docs/*` is
+ * `/docs/`. A rule with an empty host applies to every host.
  */
 import { Tally } from '../../../model/rules/kind.ts'
 import type { Pattern } from '../pattern.ts'
@@ -37,7 +39,10 @@ function keyOf(pattern: Pattern): string {
 export class RedirectIndex {
   readonly #byId = new Map<string, RedirectEntry>()
   readonly #byKey = new Map<string, RedirectEntry[]>()
-  /** The lengths of the indexed starts of prefixes and regular expressions. */
+  /**
+   * The lengths of the starts of all prefix and regular expression rules. A lookup cuts the
+   * request's path to each of these lengths to get the keys to try.
+   */
   readonly #lengths = new Tally<number>()
   /** The number of rules that name each host. */
   readonly #hosts = new Map<string, number>()

@@ -1,7 +1,7 @@
 /**
- * A site check that tells the user when a pool of the written site has no healthy backend. This
- * check never refuses a change. Refusing is left to the guards of pools, which do so if a change
- * replaces backends that work.
+ * A check that runs when a site is written, and tells the user if one of the site's pools has no
+ * healthy backend. This check never refuses the change. A separate check on pools refuses a change
+ * that would replace working backends with dead ones.
  */
 import type { GuardContext } from '../../../changes/guards/guard.ts'
 import { locationsOf, poolsOf } from '../../../model/sites/parts.ts'
@@ -11,8 +11,9 @@ import type { Sites } from '../sites.ts'
 import type { CheckedSite, Remark, SlowSiteCheck } from './site-check.ts'
 
 /**
- * A probe imitates the requests that sites send to the pool, and `SiteRequests` describes these
- * requests. Building it takes a pass over all sites, so one object is cached for each write.
+ * Caches one `SiteRequests` for each write, because building it takes a pass over all sites.
+ * `SiteRequests` describes the requests that sites send to each pool, so that a health probe can
+ * imitate them.
  */
 const requestsByContext = new WeakMap<GuardContext, SiteRequests>()
 

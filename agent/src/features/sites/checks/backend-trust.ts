@@ -1,10 +1,11 @@
 /**
  * A site check that reports TLS backends whose certificate nginx will refuse. Such backends pass
  * every health check, but each visitor gets a 502. The leader finds them by making a TLS handshake
- * itself, with the name and the roots that nginx will use.
+ * itself, with the server name and the trusted root certificates that nginx will use.
  *
  * The option `serverTls` has the TLS settings for a site's backends. The protocols with TLS end in
- * `s`: `https` and `grpcs`. A pool's field `site` names the site whose spec has defined the pool.
+ * `s`: `https` and `grpcs`. If a site lists its backends directly, they are stored as a pool whose
+ * field `site` names that site.
  */
 
 import { once } from 'node:events'
@@ -59,9 +60,10 @@ export const TRUST_CHECK: SlowSiteCheck = {
 
 /**
  * Finds the pools that a change wrongly switches to TLS: none of their first few backends speaks
- * TLS. Only pools that the site itself defines are checked. A backend with an untrusted certificate
- * is not reported here, because each gateway has its own roots. Pools for a group of gateways are
- * skipped, because those gateways may reach other backends than this host does.
+ * TLS. Only pools that the site itself defines are checked. An untrusted certificate is not
+ * reported here, because each gateway has its own root certificates. Pools that are limited to a
+ * group of gateways are skipped, because the same address may lead to a different backend from
+ * those gateways than from this host.
  */
 export async function poolsWithoutTls(
   name: string,

@@ -73,8 +73,9 @@ export function directoryGuard(gateways: Pick<EveryGateway, 'directories'>): Gua
       const all = [...siteChangesOf(changes, context, NEW_DIRECTORIES_MAX)].flatMap(newDirectories)
       if (all.length === 0) return []
 
-      // A site for a group needs its directories only on the gateways of that group. The findings
-      // of an undo (`isRestoring`) are marked as accepted, so that an undo is never refused.
+      // A site that is limited to a group of gateways needs its directories only on those gateways.
+      // If the change is an undo (`isRestoring`), its findings are marked as accepted, so that an
+      // undo is never refused.
       const groups = new Set(all.map(({ group }) => group))
       const found = [...groups].map(group => observeGroup(all.slice(0, NEW_DIRECTORIES_MAX), group))
       return Promise.all(found).then(lists =>

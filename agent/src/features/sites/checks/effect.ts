@@ -80,7 +80,8 @@ export const EFFECT_CHECK: SiteCheck = {
   severity: 'inform',
   isReportedOnce: true,
   check: inEachLocation(function* (entry, { spec, locations }) {
-    // An option has an effect if its need is met in any location that inherits it.
+    // An option has an effect if its prerequisite is met in at least one location that inherits the
+    // option.
     const inheritors = locations.filter(location => mayInherit(location, entry))
     // A rewritten request continues in another location, where the option may have an effect.
     if (inheritors.some(({ rewrite }) => rewrite !== undefined)) return

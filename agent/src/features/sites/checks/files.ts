@@ -3,10 +3,14 @@
  * fallbacks, error pages and scripts. The user sees their remarks as warnings when the site is
  * written: see site-check.ts.
  *
- * An `entry` is the site itself or one of its paths, as the user has written it. A `location` is
- * the same with all inherited options. A location's `owner` is the entry of `paths` that sets its
- * target, or undefined if the site does. The option `fallback` names the file that is served in
- * place of a missing one. `fullFieldName` returns a field's full name, such as `paths.0.fallback`.
+ * Terms used here:
+ * - An `entry` is the site itself or one of its paths, with only the options that the user has
+ *   written there.
+ * - A `location` is an entry together with the options that it inherits.
+ * - A location's `owner` is the entry of `paths` that says where its requests go, such as to a
+ *   directory. It is undefined if the site itself says so.
+ * - The option `fallback` names the file that is served in place of a missing one.
+ * - `fullFieldName` returns a field's full name, such as `paths.0.fallback`.
  */
 import { access } from 'node:fs/promises'
 import { join } from 'node:path'

@@ -1,7 +1,8 @@
 /**
  * A site check that reports a gRPC backend which was given without `grpc://`. Such a backend passes
- * the TCP health check, but each visitor gets an error. Most gRPC servers greet a new connection
- * with their HTTP/2 settings, so the leader only connects and listens, and sends nothing.
+ * the TCP health check, but each visitor gets an error. Most gRPC servers send an HTTP/2 SETTINGS
+ * frame as soon as a client connects. So the leader detects them by connecting and waiting for that
+ * greeting, without sending anything.
  */
 
 import { once } from 'node:events'

@@ -1,6 +1,7 @@
 /**
  * Site checks for removals. They tell the user what stays behind or stops working when a site or
- * one of its paths is removed: a pool that is still in use, and a certificate that edges lose.
+ * one of its paths is removed: a pool that is still in use, and a certificate that edges would no
+ * longer receive. An edge is a gateway that is not a member of the Raft cluster.
  *
  * A check gets the site `before` and `after` the change; `after` is null for a removal. A pool's
  * field `site` names the site that has created the pool.
@@ -31,10 +32,10 @@ export const KEPT_POOL_CHECK: SlowSiteCheck = {
 }
 
 /**
- * Reports the edges that lose the site's certificate when the site is removed. Only
- * `site remove --keep` turns this check on, because the operator's own server block then still
- * needs the certificate. The check never refuses, because that server block may exist only on the
- * members, and not on the edges.
+ * Reports the edges that lose the site's certificate when the site is removed. The check is off
+ * except for `site remove --keep`, with which the operator replaces the site by a hand-written
+ * `server` block that still needs the certificate. The check never refuses the removal, because the
+ * edges may not have that `server` block at all.
  */
 export function keptCertificateCheck(certificates: SiteCertificates): SlowSiteCheck {
   return {

@@ -76,9 +76,9 @@ function findSettingLeak(address: string, use: FpmUse, context: GuardContext): R
 }
 
 /**
- * Returns the sites that use each php-fpm address. If many sites send equal settings, only two of
- * them are listed, to keep the lists short. Two are needed, because one may be the site that is
- * being checked.
+ * Returns the sites that use each php-fpm address. To keep the lists short, at most two sites with
+ * the same settings are listed. One would not be enough: it could be the site that is being
+ * checked, which is not compared with itself.
  */
 function fpmUsesByAddress(context: GuardContext): UsesByAddress {
   const known = usesByContext.get(context)

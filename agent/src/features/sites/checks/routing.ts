@@ -30,8 +30,9 @@ const BYPASSED_LIMIT: SiteCheck = {
   *check(site) {
     const { paths = [], limits = [] } = site.stored
     const limited = [...new Set(limits.map(({ path = '/' }) => path))].filter(path => path !== '/')
-    // Suppose that `/en/login` is rewritten to `/login`. If both paths have limits, the operator
-    // knows about the rewrite, and needs no warning.
+    // A limited path is skipped if a variant of it has a limit too, such as `/login` and
+    // `/en/login`. The operator has then evidently thought of the rewrite from one to the other,
+    // and needs no warning.
     const withoutVariant = limited.filter(path => !limited.some(other => isVariant(path, other)))
     for (const path of withoutVariant) {
       // `uncounted` lists the entries of `paths` that can be rewritten to `path` without being

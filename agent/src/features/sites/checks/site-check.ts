@@ -2,17 +2,19 @@
  * The framework for site checks, which find likely mistakes in a site that is valid. The other
  * files of this folder define the checks, and list.ts lists them.
  *
- * A check gets a site and yields `Remark`s: a field, a message and a remedy. This file wraps checks
- * as guards, which the leader runs on every change of rules. So flags, files, the web page, the API
- * and undo all get the same findings.
+ * A check gets a site and yields `Remark`s: a field, a message and a remedy. This file wraps the
+ * checks as guards, which the leader runs before it commits any change of rules. So a change gets
+ * the same findings whether it comes from the command line, a file, the web page, the API or an
+ * undo.
  *
- * A `SiteCheck` reads only rules, so `apply --check` runs it too. A `SlowSiteCheck` does I/O.
+ * A `SiteCheck` reads only rules, so the offline command `apply --check` runs it too. A
+ * `SlowSiteCheck` does I/O.
  *
  * A guard returns its findings as `Observation`s, which are remarks with a reason code and the name
  * of the site. A "location" is the site itself or one of its paths.
  *
- * What must never happen: a check refuses an undo, or refuses a change because of a mistake that
- * the stored site already has.
+ * A check must never refuse an undo, or refuse a change because of a mistake that the stored site
+ * already has.
  */
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises'
 import {
@@ -175,8 +177,8 @@ export function siteGuard(checks: readonly SiteCheck[]): Guard {
 }
 
 /**
- * Turns a slow check into a guard. The guard yields after it has started each site's check. It ends
- * with a promise only if some site needs I/O.
+ * Turns a slow check into a guard. The guard is a generator that yields after starting the check
+ * for each site. It returns a promise only if some site needs I/O, and otherwise a plain list.
  */
 export function slowSiteGuard({ reason, severity, check }: SlowSiteCheck): Guard {
   return {
@@ -191,7 +193,9 @@ export function slowSiteGuard({ reason, severity, check }: SlowSiteCheck): Guard
         const result = Array.isArray(remarks)
           ? observationsOf(remarks)
           : remarks.then(observationsOf)
-        // An error is passed on below, in a later turn. Until then it must not count as unhandled.
+        // A rejection reaches the caller through `Promise.all` below, but this generator may pause
+        // before it gets there. The empty handler keeps Node from reporting an unhandled rejection
+        // in the meantime.
         if (!Array.isArray(result)) result.catch(() => {})
         results.push(result)
         yield change.after?.locations.length ?? 1

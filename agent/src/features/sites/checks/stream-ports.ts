@@ -1,7 +1,7 @@
 /**
- * A guard, that is, a check that the leader runs before it commits a change. This guard refuses a
- * TCP or UDP site whose new port cannot be opened. The guard asks every gateway for its
- * `StreamChances`: whether the gateway can serve TCP and UDP at all, and which ports are taken. A
+ * A guard (a check that the leader runs before it commits a change) that refuses a TCP or UDP site
+ * whose new port cannot be opened. The guard asks every gateway whether it can serve TCP and UDP at
+ * all, and which of its ports are taken. `StreamChances` is the type of a gateway's response. A
  * gateway that does not respond is ignored.
  */
 import type { Guard, Observation } from '../../../changes/guards/guard.ts'

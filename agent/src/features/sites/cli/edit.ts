@@ -1,20 +1,24 @@
 /**
- * Applies the flags of `site set` to a site's spec, and leaves all other fields unchanged. This
- * file does no I/O, and the leader validates the result.
+ * Applies the flags of `site set` to a site's spec (its options as people write them), and leaves
+ * all other fields unchanged. This file does no I/O, and the leader validates the result.
  *
- * The flags arrive as steps, in the order of the command line. `--path`, `--exact-path`, `--suffix`
- * and `--pattern` select the "location" to which the following flags apply: an entry of the site's
- * `paths`, or at first the site itself. For example, `--path /api --to :3000` gives
- * `{ paths: [{ path: '/api', to: [':3000'] }] }`.
+ * The flags arrive as "steps": pairs of a flag and its value, in the order of the command line.
+ * `--path`, `--exact-path`, `--suffix` and `--pattern` select the "location" to which the following
+ * flags apply, which is an entry of the site's `paths`. Before the first of these flags, the
+ * location is the site itself. For example, `--path /api --to :3000` gives `{ paths: [{ path:
+ * '/api', to: [':3000'] }] }`.
  *
  * A location's "target" says where its requests go: backends, a directory, a redirect and so on.
  * Giving a new target removes the fields that belonged to the old one.
  *
- * `OPTIONS` is the table of all site options, and `FLAGS` has the `ValueField` of each flag. In a
- * `ValueField`, `path` is the field's name with dots, such as `access.service.url`, and not a URL
- * path. `top` is the outermost option of that name, here `access`. Its `scope` says where the
- * option may stand: `site` only on the site itself, `path` only in an entry of `paths`. `pathKey`
- * returns a text that identifies a location, such as `/api`, or `=/api` for an exact path.
+ * `OPTIONS` is the table of all site options, and `FLAGS` maps each flag to a `ValueField`, which
+ * has:
+ * - `path`: the field's name with dots, such as `access.service.url`. It is not a URL path.
+ * - `top`: the outermost option in that name, here `access`. `top.scope` is `site` if only the site
+ *   itself may have the option, and `path` if only an entry of `paths` may.
+ *
+ * `pathKey` returns a text that identifies a location, such as `/api`, or `=/api` for an exact
+ * path.
  */
 
 import { usageError } from '../../../cli/command-error.ts'
@@ -143,7 +147,8 @@ class SpecEditor {
   finish(): Draft {
     const site = this.#site
 
-    // A location that has lost its target also loses the fields that none of its targets uses.
+    // Where `--unset` has removed a target, the fields that no remaining target uses are removed
+    // too.
     for (const location of this.#withoutTarget) {
       const isOrphan = ([, targets]: (typeof TARGET_FIELDS)[number]): boolean =>
         targets.every(target => location[target] === undefined)
@@ -268,9 +273,9 @@ class SpecEditor {
     const location = this.#location()
     const former = this.#former.get(location) ?? { ...location }
     this.#former.set(location, former)
-    // A location can have two targets: a directory and backends. `partners` lists the targets that
-    // stay beside the new target: those that this command names too, and those of a location that
-    // already had two.
+    // A directory and backends can be combined in one location. `partners` lists the targets that
+    // are kept beside the new one. A target is kept if it can be combined with the new one, and if
+    // either this command sets it too or the location already combined two targets.
     const formerPair = targetsOf(former).length > 1 ? targetsOf(former) : []
     const partners = [...givenFields, ...formerPair].filter(other => canCombine(target, other))
 
@@ -282,8 +287,8 @@ class SpecEditor {
         targets.includes(keptTarget),
       )
       if (!stays) setOrRemoveField(location, field, undefined)
-      // An earlier flag of this command may have removed a field that a partner needs. The field is
-      // then restored.
+      // An earlier flag of this command may have removed a field that one of the kept targets
+      // needs. That field is restored from the location's former fields.
       else if (partners.length > 0)
         setOrRemoveField(location, field, location[field] ?? former[field])
     }
@@ -474,8 +479,9 @@ function keyNotAllowedError(name: string, key: string): Error {
 }
 
 /**
- * Returns the field that `--unset` removes. An object is invalid without its required field, so
- * unsetting a required field removes the whole object. A required switch is only turned off.
+ * Returns the field that `--unset` removes. Unsetting a required field removes the whole object
+ * around it, because the object would be invalid without that field. The exception is a required
+ * switch, which is only turned off.
  */
 function fieldToUnset({ path, option }: ValueField): string {
   return option.isRequired && option.type.kind !== 'switch' ? path.replace(/\.\w+$/, '') : path

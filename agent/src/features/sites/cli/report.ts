@@ -1,6 +1,6 @@
 /**
- * Formats the status of sites as text: the lines on backends, certificate and gateways that `site
- * set` and `site show` print, and the table of `site list`.
+ * Formats the status of sites as text: the lines about backends, certificate and gateways that
+ * `site set` and `site show` print, and the table of `site list`.
  *
  * A backend's `state` is what the operator has set: `up`, `drain` or `down`. `healthy` is the
  * result of its health check. `firstLines` shortens a long list of lines.

@@ -235,9 +235,9 @@ async function awaitAndReport(
   if (preview) return
   requireActive([site])
 
-  // If `awaitSites` had nothing to wait for, it has returned the leader's response without asking
-  // the gateways. A gateway may then still lack the addresses of a backend that is given by host
-  // name, so the gateways are asked now.
+  // If `awaitSites` had nothing to wait for, it returned the status from the leader's response
+  // without asking the gateways. But if a backend is given by host name, a gateway may not have
+  // received that backend's addresses yet. So the gateways are asked now.
   if (status === changed.site) await awaitGateways(context, changed)
 }
 

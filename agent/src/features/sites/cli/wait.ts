@@ -112,8 +112,9 @@ function waitMsOf({ certificate, gateways }: SiteStatus, policy: Policy): number
 }
 
 /**
- * Returns true if the certificate order cannot start until this gateway serves the site. The order
- * waits for every member, but for an edge only while the edge is about to apply the change.
+ * Returns true if the certificate cannot be ordered until this gateway serves the site. That holds
+ * for every member of the cluster. It holds for an edge (a gateway outside the Raft cluster) only
+ * while the edge is about to apply the change.
  */
 function delaysCertificateOrder({ isEdge, state }: LackingGateway): boolean {
   return !isEdge || state === 'waiting'
@@ -145,7 +146,8 @@ export async function awaitGateways(
 ): Promise<SiteGateways> {
   const { name, site, before, lacking, hasEdges } = changed
   const startedAt = performance.now() - GRACE_MS
-  // Only the gateways in the group of the old or the new version must have the change.
+  // A site can be limited to a group of gateways. `versions` has the site before and after the
+  // change, so that only the gateways that serve either version are awaited.
   const versions = [before, site?.spec]
   let index: number | undefined
   const read = async (): Promise<SiteGateways | null> => {
@@ -153,8 +155,8 @@ export async function awaitGateways(
     if (fleet === null) return null
     index ??= fleet.index
 
-    // A gateway must have applied the log index `index`. For a removal, it must also have reloaded
-    // for that index.
+    // A gateway has the change once it has applied the log up to `index`. For a removal, it must
+    // also have reloaded nginx with a configuration at least that new.
     const reloadIndex = site === null ? index : 0
     return siteGateways({ site: name, index, reloadIndex, versions }, fleet)
   }
@@ -177,9 +179,10 @@ export async function awaitGateways(
 }
 
 /**
- * Waits until no gateway serves a removed site. It is for removals during which the leader did not
- * wait for the gateways: by the routes for rules, or in stages. A placeholder for a gateway that is
- * behind makes `awaitGateways` ask all gateways.
+ * Waits until no gateway serves a removed site. Use it when the leader's response does not list the
+ * gateways that are behind, which is the case if the site was removed through `/v1/rules` or by a
+ * staged rollout. `awaitGateways` polls only while some gateway is behind, so it is given a made-up
+ * one to start with.
  * @throws CommandError
  */
 export function awaitRemoval(

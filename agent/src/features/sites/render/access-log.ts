@@ -1,12 +1,13 @@
 /**
  * Renders the `access_log` lines of a site's server block. A site writes to up to three kinds of
- * log: the operator's logs from `http {}`, the traffic logs from which the agent counts requests,
- * and a log of its own (option `accessLog`).
+ * log: the logs that the operator has configured in `http {}`, the traffic logs from which the
+ * agent counts requests, and a log of its own (option `accessLog`).
  *
  * The option `logQuery: false` keeps query strings out of the logs. The site then writes to the
- * same files, but with copies of the log formats. In these copies, variables such as `$request` are
- * replaced by maps. A map keeps the query only if every location that handled the request allows
- * logging it. A request that ends before it reaches a location is logged without its query.
+ * same files, but with copies of the log formats, in which variables such as `$request` are
+ * replaced by `map` variables that cut off the query. The query is kept only if every location that
+ * handled the request allows logging it. A request that ends before it reaches a location is logged
+ * without its query.
  *
  * The renderer's `scope` describes the site and its gateway. `scope.hasTraffic` is true if the
  * gateway writes traffic logs. `scope.cacheZone` is, despite its name, only a prefix for the names
@@ -85,9 +86,9 @@ function inheritedLogs(scope: SiteScope, hasOwnLog: boolean): Statements {
     ),
   )
 
-  // The copied formats may use variables that the operator defines. If the operator deletes such a
-  // variable, nginx would not start. So the site declares each variable too, in a block that never
-  // runs.
+  // The copied formats may use variables that the operator defines. If the operator later deleted
+  // such a variable, nginx would not start. So the site declares each variable too, by a `set`
+  // inside an `if` that is never true.
   const declarations = operatorLogs.variables.map(name => set(name, ''))
   return [
     ...lines,

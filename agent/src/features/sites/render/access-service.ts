@@ -29,7 +29,7 @@ import { type Header, identityVariable, REMOVED, setHeaders } from './request-he
 
 type Service = NonNullable<NonNullable<SiteLocation['access']>['service']>
 
-/** Passes a cookie that the service has set on to the visitor. */
+/** If the login service has set a cookie, this directive passes it on to the visitor. */
 export const SERVICE_COOKIE = directive('add_header', 'Set-Cookie', '$rn_auth_cookie', 'always')
 
 const SIGN_IN = '@sign-in'

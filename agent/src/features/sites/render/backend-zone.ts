@@ -18,8 +18,8 @@ import { verbatim } from '../../../compiler/output/values.ts'
 /** The size of a zone is a multiple of this. */
 const STEP_MB = 32
 /**
- * A `server` line takes up to 1 kB of the zone, so these lines fill at most half of each megabyte.
- * The other half is for TLS sessions.
+ * How many backends are planned for each megabyte of the zone. A `server` line takes up to 1 kB, so
+ * they fill at most half of the zone. The other half is left for TLS sessions.
  */
 const SERVER_LINES_PER_MB = 512
 

@@ -69,9 +69,9 @@ export function responseBuffering(location: SiteLocation, { form }: SiteScope): 
   const module = moduleOf(location)
   return [
     directive(`${module}_buffering`, 'on'),
-    // `fastcgi_keep_conn` makes nginx pass on PHP's output sooner. Normally, an idle connection
-    // would then occupy a worker of php-fpm. But in the plain form (form.ts), the site's `upstream`
-    // block closes idle connections, so the directive is safe there.
+    // `fastcgi_keep_conn` makes nginx pass on PHP's output sooner. Its drawback is that an idle
+    // connection occupies a worker of php-fpm. So it is used only if the site has ordinary
+    // `upstream` blocks (`form.isPlain`), because those blocks close idle connections.
     ...when<Statement>(
       module === 'fastcgi' && form.isPlain,
       comment(

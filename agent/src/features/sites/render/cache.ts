@@ -1,19 +1,20 @@
 /**
  * Renders the directives by which a location uses its site's response cache (option `cache`).
  *
- * "Credentials" are the request headers that identify a visitor, such as `Cookie`, and a client
+ * "Credentials" are whatever identifies a visitor: request headers such as `Cookie`, and a client
  * certificate. nginx looks for a cache entry before it knows whether the response is personal. So
- * each URL has two entries:
- *
- *     requests without credentials   store whatever the backends or the default time allow
- *     requests with credentials      store only `public` or `s-maxage` responses (RFC 9111, 3.5)
+ * each URL has two cache entries:
+ * - The entry for requests without credentials stores any response that the backend's cache
+ *   headers, or the default time, allow.
+ * - The entry for requests with credentials stores only responses with `public` or `s-maxage` (RFC
+ *   9111, 3.5).
  *
  * The "default time" is the value of the option `cache`, such as `10m`. It applies to responses
  * without cache headers. With the option `cacheShared`, the cache ignores credentials, and all
  * visitors share one entry. `inherited` has the directives of the operator's `http {}`.
  *
- * What must never happen: a visitor gets a response that was made for another visitor's
- * credentials, or the anonymous response in place of their own.
+ * A visitor must never get a response that was made for another visitor's credentials, or the
+ * anonymous response in place of their own.
  */
 import { hash } from 'node:crypto'
 import {
@@ -85,9 +86,11 @@ const BARE_EVENT_STREAM = '~^[|][|][|]text/event-stream'
 const DECIDING_HEADERS = /^(?:Set-Cookie|Cache-Control|Expires|Vary)$/i
 
 /**
- * This variable is 1 for a response that must not be stored. Operators may keep files from
- * `site show --nginx`, which define maps with the same names. So if the meaning of a map changes,
- * the map needs a new name.
+ * This variable is 1 for a response that must not be stored.
+ *
+ * If you change the meaning of one of these maps, rename it. Operators may have saved the output of
+ * `site show --nginx` in their own configuration, and that copy still defines the old map under the
+ * same name.
  */
 const NOT_STORED = variable('rn_no_store', [
   // This empty map declares the variable, because `nginx -t` may run without the sites that set it.
@@ -114,7 +117,8 @@ const STATUS = namedMap('rn_cache_state', verbatim(variablesOf(UNCACHED_HEADERS)
 
 /** Returns true if the location has the option `cache`, and has backends that are not gRPC. */
 export function usesCache(location: SiteLocation): boolean {
-  // For a location with `cache`, `breaksStreaming` only tests that it has backends other than gRPC.
+  // With `cache` set, `breaksStreaming` is true exactly if the location has backends and they are
+  // not gRPC.
   return breaksStreaming(location) && Boolean(location.cache)
 }
 
@@ -145,13 +149,13 @@ export function cacheDirectives(location: SiteLocation, scope: SiteScope): State
   const identityHeaders = cacheShared ? [] : (access?.service?.headers ?? [])
   const identity = concat(identityHeaders.map((_, index) => template` ${identityVariable(index)}`))
 
-  // The key includes a hash of which headers count as credentials. A response that was stored while
-  // other headers counted, for example by an earlier release, may be personal. With the hash in the
-  // key, nginx never finds such a response again.
+  // The key includes a hash of the list of headers that count as credentials. If that list changes,
+  // for example in a new release, a response that was stored as anonymous may really be personal.
+  // The new hash makes such old entries unreachable.
   const credentialsHash = hash('sha256', [credentials, ...identityHeaders].join()).slice(0, 8)
 
-  // The key also has `$http_host` and the host that a trusted proxy has named. Backends may build
-  // links from both, and `$host` lacks the port.
+  // Besides `$host`, the key has `$http_host`, which includes the port, and the host name that a
+  // trusted proxy has forwarded. Backends may build the links in a response from either of them.
   const url = template`$raft_scheme://$host$request_uri $http_host ${PROXY_HOST}`
 
   // These variables are set after an internal redirect: to an error page, or by X-Accel-Redirect.

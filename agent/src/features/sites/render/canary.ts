@@ -1,13 +1,17 @@
 /**
- * Renders the maps that choose between a stable pool and its canary, the pool that gets a part of
- * the traffic. Sites in the plain form (form.ts) use these maps. The other sites use
- * njs/src/pools/handlers/canary-pool.ts, which must choose in the same way.
+ * Renders the nginx maps that send a request either to a stable pool or to its canary, a second
+ * pool that gets a part of the traffic. These maps are for sites with ordinary `upstream` blocks
+ * (the "plain form" of form.ts). The other sites use njs/src/pools/handlers/canary-pool.ts, which
+ * must choose in the same way.
  *
- * A request goes to the canary if one of the rule's `matches` applies, such as a header's value.
- * Otherwise the rule's `share` decides: of 10,000 visitors, that many go to the canary.
+ * A canary rule has these fields:
+ * - `to` is the name of the canary pool.
+ * - `matches` lists conditions, such as a header's value. A request that meets one goes to the
+ *   canary.
+ * - `share` applies to all other requests: of 10,000 visitors, that many go to the canary.
  *
- * The rule's `to` is the canary's name. `digestNamedMap` and `namedMap` define an nginx `map`, and
- * return its variable. `$raft_pool_name` names the pool that handles the request.
+ * `digestNamedMap` and `namedMap` define an nginx `map`, and return its variable. `$raft_pool_name`
+ * names the pool that handles the request.
  */
 import { hash } from 'node:crypto'
 import { block, comment, directive, entry, when } from '../../../compiler/output/directives.ts'

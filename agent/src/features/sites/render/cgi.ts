@@ -13,9 +13,9 @@ import { attemptLimits } from './retry.ts'
 
 const MODULES = ['fastcgi', 'uwsgi'] as const
 /**
- * A site needs these values, which are nginx's defaults. A line is written only if the operator's
- * `http {}` sets the same directive. `keep_conn` is off because an idle connection would occupy a
- * worker of php-fpm.
+ * A site relies on nginx's default values for these directives. So if the operator's `http {}` sets
+ * one of them, the site resets it. `keep_conn` must be off because an idle connection would occupy
+ * a worker of php-fpm.
  */
 const OVERRIDDEN = [
   ['cache', 'off'],
@@ -33,7 +33,8 @@ export function cgiDefaults(scope: SiteScope): Statements {
   )
   return usedModules.flatMap(module => [
     directive(`${module}_buffering`, 'off'),
-    // In the plain form (form.ts), nginx retries. In the snippet form, an njs script does.
+    // With ordinary `upstream` blocks (`isPlain`), nginx itself retries a failed request. Otherwise
+    // an njs script chooses the backends and retries, so nginx's own retries are turned off.
     ...(scope.form.isPlain
       ? attemptLimits(module, scope)
       : [directive(`${module}_next_upstream`, 'off')]),

@@ -47,14 +47,15 @@ function foreignCertificate(name: string, reused: string): Value {
 }
 
 /**
- * The test for an nginx without a session cache. This test treats every resumed session as foreign.
- * The site issues no session tickets, so a resumed session must come from another server block.
+ * Detects a foreign certificate if nginx has no TLS session cache. Every resumed session then
+ * counts as foreign: the site issues no session tickets, so the session must come from another
+ * server block.
  */
 const FOREIGN_OR_RESUMED = foreignCertificate('rn_other_sess', '[.]')
 /**
- * The test for an nginx with a session cache. This test accepts resumed sessions, because the cache
- * also holds the site's own sessions. Since 1.26.3, nginx itself refuses a session from another
- * server block (CVE-2025-23419).
+ * Detects a foreign certificate if nginx has a TLS session cache. Resumed sessions are then
+ * accepted, because the cache also holds the site's own sessions. nginx 1.26.3 and later refuse to
+ * resume a session from another server block (CVE-2025-23419).
  */
 const FOREIGN = foreignCertificate('rn_other_cert', '.')
 
@@ -79,9 +80,10 @@ export function verifyClients({ site, inherited, file }: SiteScope): Statements 
 /**
  * Responds with 421 if another server block has verified the certificate.
  *
- * These lines run before ACME challenges are served, and a CA has no client certificate. So for a
- * visitor who lacks a required certificate, the lines set `$rn_ax`. The snippet acme-site.conf then
- * serves the cluster's own challenges, but passes no other challenge on to the backends.
+ * These lines also handle ACME challenges, which must work without a client certificate because the
+ * CA has none. If a required certificate is missing, the lines set `$rn_ax`. The snippet
+ * acme-site.conf, which runs later, then serves the cluster's own challenges, but passes no other
+ * challenge on to the backends.
  */
 export function foreignCertificateGuard(scope: SiteScope): Statements {
   if (scope.site.clientCertificates === undefined) return []
@@ -97,8 +99,8 @@ export function foreignCertificateGuard(scope: SiteScope): Statements {
 
 /**
  * Responds with 403 if the site requires a certificate and the request has none. This guard is for
- * plain HTTP, to which `ssl_verify_client` does not apply. A plain HTTP request is not redirected
- * to HTTPS if a trusted proxy reports that the visitor has used HTTPS.
+ * plain HTTP, to which `ssl_verify_client` does not apply. The redirect to HTTPS is not enough,
+ * because it is skipped if a trusted proxy reports that the visitor has already used HTTPS.
  */
 export function missingCertificateGuard(scope: SiteScope): Statements {
   return when(isRequired(scope), ifBlock(LACKS_CERTIFICATE, [directive('return', 403)]))

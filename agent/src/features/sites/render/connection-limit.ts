@@ -86,9 +86,9 @@ const HTTP3_ZONE = limitZone('raft_site_http3', HTTP3_KEY, ZONE_SIZE, [
   ),
 ])
 /**
- * HTTP/3 requests may use this fraction of a site's limit. An HTTP/3 request may take eight
- * connections, and another request takes two. So with one sixth, a site uses at most 1.5 times its
- * share of connections.
+ * HTTP/3 requests may use this fraction of a site's request limit. An HTTP/3 request may take eight
+ * of nginx's connections, whereas other requests take two. With one sixth, the site uses at most
+ * 1.5 times its share of connections: (1/6 × 8 + 5/6 × 2) / 2.
  */
 const HTTP3_PART = 1 / 6
 
@@ -99,8 +99,8 @@ const HTTP3_PART = 1 / 6
 export function connectionLimits(location: ResolvedLocation, scope: SiteScope): Statements {
   const { inherited, operatorLimits } = scope
 
-  // The upload limits must come last. Only by that order can the traffic log tell whether an upload
-  // limit or another limit has refused a request.
+  // The upload limits must come last. The traffic log relies on that order to tell whether an
+  // upload limit or another limit has refused a request.
   const siteLimits = [...requestLimits(location, scope), ...uploadLimits(location, scope)]
   const dryRunOff = when(
     inherited.has('limit_conn_dry_run'),
@@ -143,17 +143,17 @@ function requestLimits(location: ResolvedLocation, { site, budget, http3 }: Site
   const http3Limit = directive('limit_conn', HTTP3_ZONE, asLimit(limit * HTTP3_PART))
   return [
     directive('limit_conn', SITE_ZONE, limit),
-    // A host may have too few connections to give each site a share. A site may then use all
-    // connections except a reserve. `limit` is then high enough for HTTP/2 requests, which share a
-    // client connection. Requests with a client connection of their own get these lower limits: one
-    // for each site, and one for all sites with backends together.
+    // If the host has too few connections to give each site a share, a site may use all connections
+    // except a reserve. `limit` is then sized for HTTP/2, where many requests share one client
+    // connection, and is too high for requests that each have their own. These requests get two
+    // lower limits: one for each site, and one for all sites with backends together.
     ...when(
       leavesOnlyReserves(site.connectionShare, budget),
       directive('limit_conn', CLIENT_CONNECTIONS_ZONE, budget.requests),
       ...when(location.pool, directive('limit_conn', ALL_SITES_ZONE, proxiedLimitOf(budget))),
     ),
-    // `isRaised` is true if the line `worker_connections` has raft-nginx's comment, by which the
-    // operator agrees that sites get small shares.
+    // `isRaised` is true if the line `worker_connections` in nginx.conf carries raft-nginx's marker
+    // comment. With that marker, the operator has agreed to the stricter limits for each site.
     ...when(http3 !== null && budget.isRaised, http3Limit),
   ]
 }

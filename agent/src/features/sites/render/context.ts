@@ -46,9 +46,9 @@ export interface SiteContext {
   /** The arguments of all directives in the operator's `http {}`, by directive name. */
   readonly inherited: ReadonlyMap<string, readonly string[]>
   /**
-   * The `add_header` lines of the operator and of the fleet's rules, by header name. They are
-   * "hidden" from any block that has an `add_header` line of its own: such a block inherits none of
-   * them, and must repeat them.
+   * The `add_header` lines at http level, by header name: the operator's own, and those from the
+   * cluster's header rules. In nginx, a block with an `add_header` line of its own inherits none of
+   * these lines, so it must repeat them.
    */
   readonly hiddenHeaders: ReadonlyMap<string, Statements>
   /** True if nginx may leave `//` in a path, because of `merge_slashes off`. */

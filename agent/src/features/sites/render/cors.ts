@@ -73,9 +73,9 @@ export function corsHeaders(location: InheritedSettings, { locations }: SiteScop
 
 /**
  * Sets the CORS variables to the site's values, in the server block. These lines run before the
- * fleet's bans and limits, so that a script in a web page can read a 403 or 429 too. Subrequests
- * and internal redirects run the lines again; `IS_SET` then keeps them from overwriting the values
- * of a location.
+ * cluster's bans and rate limits, so that a 403 or 429 also has CORS headers and a script in a web
+ * page can read it. Subrequests and internal redirects run the lines again. `IS_SET` then keeps
+ * them from overwriting the values of a location.
  */
 export function siteCors({ locations: [site] }: SiteScope): Statements {
   const cors = corsOf(site)

@@ -92,10 +92,10 @@ export class ErrorPageFiles {
   }
 
   /**
-   * Whether the page's usual location may refuse the request: for its user agent, its method or its
-   * body size. The body size matters if paths have different limits. One path may have accepted a
-   * large body, but over HTTP/2 nginx checks that body again against the limit of the page's
-   * location.
+   * Whether the page's usual location may refuse the request because of its user agent, its method
+   * or its body size. The body size matters if the site's paths have different limits. Even after
+   * one path has accepted an HTTP/2 body, nginx checks its size again, against the limit of the
+   * error page's location.
    */
   #mayRefuse({ denyUserAgents = [], methods, bodySize }: ResolvedLocation): boolean {
     const hasOtherSizes = this.#scope.locations.some(other => other.bodySize !== bodySize)

@@ -80,8 +80,9 @@ export function backendFailurePages(scope: SiteScope): Statements {
   const withoutPage = failuresWithoutPage(scope)
   const statuses = [...statusesOf(scope), ...withoutPage]
   return [
-    // The named location for a status without a page only returns that status again. With this
-    // line, an `error_page` in the operator's `http {}` then applies.
+    // For a status without a page, the named location only returns the same status again. Recursion
+    // is turned on so that an `error_page` in the operator's `http {}` can still handle that
+    // status.
     ...when(withoutPage.length > 0, directive('recursive_error_pages', 'on')),
     ...RETRIED_STATUSES.filter(status => statuses.includes(status)).map(errorPage),
   ]
@@ -89,10 +90,13 @@ export function backendFailurePages(scope: SiteScope): Statements {
 
 /**
  * Returns the statuses, out of 502 and 504, that need a named location although the site has no
- * page for them. These locations keep the behaviour of sites from before 1.4.0, which lack the
- * field `site.defaults`. In such a site, if it has the plain form, a 502 or 504 has the response
- * headers of the site and not of the path. And with `interceptErrors`, nginx's built-in page
- * replaces a 502 or 504 that a backend has sent.
+ * error page for them.
+ *
+ * This only concerns sites that were created before raft-nginx 1.4.0 (they lack `site.defaults`)
+ * and that use ordinary `upstream` blocks (`form.isPlain`). The named locations preserve two
+ * behaviours of those sites:
+ * - A 502 or 504 has the response headers of the site, and not those of the path.
+ * - With `interceptErrors`, nginx's built-in page replaces a 502 or 504 that a backend has sent.
  */
 function failuresWithoutPage(scope: SiteScope): string[] {
   const { site, form, locations } = scope

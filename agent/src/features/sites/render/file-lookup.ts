@@ -1,19 +1,22 @@
 /**
- * Serves the option `directory` in the two cases that files.ts cannot handle. In the first case, a
- * missing file leads to further lookups: backends, PHP, or the option `extensions`. In the second
- * case, the location is a regular expression, where nginx's `alias` works differently.
+ * Renders the option `directory` in the two cases that files.ts cannot handle:
+ * - A missing file is not simply a 404, but leads to further lookups: backends, PHP, or the option
+ *   `extensions`.
+ * - The location is a regular expression, where nginx's `alias` works differently.
  *
  * locations.ts puts the parts together. The location itself tries only the requested file
  * (`tryFile`). If that file is missing, the request goes to a named location, which runs
- * `tryExtensionsAndIndex`, and then either `missingFileDirectives` or the backends. The named
- * location serves another file by a rewrite, so that the rules for the other file's path apply too.
- *
- * Operators may keep files from `site show --nginx`, which define maps with the same names as this
- * file. So if the meaning of a map changes, the map needs a new name.
+ * `tryExtensionsAndIndex`, and then either `missingFileDirectives` or the backends. If the named
+ * location finds another file, it rewrites the request to that file's path, so that the rules for
+ * that path apply too.
  *
  * The option `extensions` lists endings to try, so that `/about` finds `about.html`. A location's
  * `base`, or `fileBaseOf`, is the prefix of the URL that is not part of the path on disk.
  * `HIDDEN_NAME` and `isHiddenName` match dotfiles, which are never served.
+ *
+ * If you change the meaning of a map in this file, rename it. Operators may have saved the output
+ * of `site show --nginx` in their own configuration, and that copy still defines the old map under
+ * the same name.
  */
 import { posix } from 'node:path'
 import {

@@ -73,7 +73,8 @@ function wholeFolder(location: ResolvedLocation): Statements {
   return [
     ifBlock(['$uri', '~', verbatim(HIDDEN_NAME)], [NOT_FOUND]),
     // A request for a script is rewritten to the same path with a final slash, which matches no
-    // file. Unlike a 404, this still serves a folder that has such a name, or the fallback.
+    // file. Returning 404 instead would be wrong in two cases: the name may belong to a folder, or
+    // the location may have a fallback for missing files.
     ...when(
       scripts.length > 0,
       comment('Hides scripts: with a final slash, a name matches no file.'),

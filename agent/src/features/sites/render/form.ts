@@ -58,9 +58,8 @@ export function routeFor({ pool }: { readonly pool?: string | undefined }, form:
 /**
  * Returns true if retries need a named location (retry.ts), because `proxy_next_upstream` alone
  * would be wrong. There are three such cases:
- *
- * - A site from before 1.4.0, which lacks the field `site.defaults`, must never send a PUT or
- * DELETE twice.
+ * - A site that was created before raft-nginx 1.4.0 (it lacks `site.defaults`) must never send a
+ *   PUT or DELETE twice, but nginx would retry these methods.
  * - With a canary, a failed request must go to the stable pool, which is another `upstream` block.
  * - With sticky sessions, a closed keepalive connection must not move a visitor to another backend.
  *
@@ -86,9 +85,10 @@ function plainFormObstacle(
   const { protocol, serverTls, bufferRequests } = location
   const module = moduleOf(location)
 
-  // With a wildcard name, the TLS name for the backends depends on the request. An `upstream` block
-  // would reuse a TLS session for one name in a request for another name. The protocols with TLS,
-  // `https` and `grpcs`, end in `s`. The TLS name is `serverTls.name`, or else the site's id.
+  // The TLS name for the backends is `serverTls.name`, or else the site's id. If that is a
+  // wildcard, the name differs from request to request, and an `upstream` block would reuse a TLS
+  // session for one name in a request for another. The protocols with TLS, `https` and `grpcs`, end
+  // in `s`.
   if (protocol?.endsWith('s') && (serverTls?.name ?? id).startsWith('*'))
     return 'the name for TLS to its backends depends on the request'
   if (module === 'grpc') return route.canary ? 'it has gRPC with a canary' : null

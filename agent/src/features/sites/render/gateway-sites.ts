@@ -1,17 +1,20 @@
 /**
- * Renders single HTTP sites for one gateway. gateway.ts calls `GatewaySites.renderSite` for each
- * site.
+ * Renders the server block of one HTTP site at a time, for one gateway. gateway.ts calls
+ * `GatewaySites.renderSite` for each site.
  *
- * `renderSite` checks the site's names and ports against the operator's own server blocks (the
- * `neighbours`), builds the context for server.ts, and prints the server block. It throws if the
+ * `renderSite` checks the site's names and ports against the operator's hand-written server blocks
+ * (`neighbours`), builds the context for server.ts, and prints the server block. It throws if the
  * site cannot be served at all. If only a part of the site cannot be served, such as an alias or a
  * directory, the result lists a problem. Results are cached, so unchanged sites are not rendered
  * again.
  *
- * The "default lines" are the directives that most sites have, such as `gzip on`. Sites include
- * them from shared files (`SharedDefaults`). The "catch-all" site gets the requests for unknown
- * host names. An `Endpoint` is one port with one protocol. A `Condition` is a problem with a reason
- * code.
+ * Terms used here:
+ * - The "default lines" are the directives that most sites have, such as `gzip on`. Sites include
+ *   them from shared files (`SharedDefaults`).
+ * - A site in the "plain form" has ordinary `upstream` blocks. In the "snippet form", an njs script
+ *   chooses each backend (form.ts).
+ * - The "catch-all" site gets the requests for unknown host names.
+ * - An `Endpoint` is one port with one protocol. A `Condition` is a problem with a reason code.
  */
 import { hash } from 'node:crypto'
 import { join } from 'node:path'
@@ -74,7 +77,10 @@ interface SiteRenderInputs {
    * The name of the folder with the site's certificate among the compiled files, if there is one.
    */
   readonly certificates: string | undefined
-  /** The ports, the catch-all role and the logs that this site wants, but other sites have. */
+  /**
+   * What this site asks for but cannot get, because other sites already have it: ports, the
+   * catch-all role, or one of the limited number of access logs.
+   */
   readonly rivals: TakenResources
 }
 
@@ -94,8 +100,8 @@ interface CachedRendering {
  */
 const NAME_PREFIX = 'raft_sites'
 /**
- * Includes the `add_header` lines of the fleet's rules, which
- * features/rules/compiled/native-headers.ts writes.
+ * Includes the `add_header` lines for the cluster's header rules.
+ * features/rules/compiled/native-headers.ts writes the included files.
  */
 const FLEET_HEADERS = [include(`${COMPILED_LINK}/plain-headers*.conf`)]
 
@@ -163,9 +169,9 @@ export class GatewaySites {
       roots: host.roots,
       resolvers: host.resolvers,
       // `hiddenHeaders` has the `add_header` lines of `http {}`, which a block with its own
-      // `add_header` must repeat. `plainHeaders` has the operator's lines without variables, by
-      // header name. The lines of the fleet's rules get an empty name, so no site's header replaces
-      // them.
+      // `add_header` must repeat. `plainHeaders` has those of the operator's lines that use no
+      // variables, by header name. The `include` for the cluster's header rules is filed under the
+      // empty name, so that a site's own header never replaces it.
       hiddenHeaders: neighbours.plainHeaders.set('', FLEET_HEADERS),
       keepsSlashes: neighbours.keepsSlashes,
       cacheZone: NAME_PREFIX,
@@ -230,7 +236,8 @@ export class GatewaySites {
     const redirects = hasTls && !site.keepHttp
     this.#requireSockets(hasTls, redirects)
 
-    // A fault of the first name refuses the whole site. A faulty alias is only left out.
+    // If the site's first name cannot be used, the whole site is refused. An unusable alias is only
+    // left out.
     const faults = namesOf(id, site).map(name => this.faultOfName(name))
     if (faults[0]) throw new Error(faults[0])
     const names = namesOf(id, site).filter((_, index) => !faults[index])

@@ -167,7 +167,8 @@ class Rendering {
       secureStreams: tlsSites.filter(([, site]) => isStream(site)).map(([id]) => id),
       sockets: [...sockets, ...this.#streams.sockets],
       probeSockets: probeSocketsOf(endpointsOf(served), this.#sites.gateway.settings.address),
-      // A "pool use" says how a location with our snippets connects to its pool.
+      // A "pool use" describes the protocol and TLS settings with which a location connects to a
+      // pool whose backends njs chooses.
       poolUses: [...this.#sites.gateway.neighbours.poolUses, ...distinctUses.values()],
       ...forms,
       plainPools: { ...forms.plainPools, ...this.#streams.plainPools },
@@ -190,8 +191,9 @@ class Rendering {
     const { sites, refused } = this.#selection
     const { neighbours } = this.#sites.gateway
     const stored = [...refused.keys(), ...[...sites].flatMap(([id, site]) => namesOf(id, site))]
-    // A name is reserved if its site is stored, but not served on a port. Requests for it are
-    // refused, so that they do not reach a wildcard or catch-all site.
+    // If a site is stored but not served on some port, its names are "reserved" on that port: a
+    // separate server block refuses requests for them, so that they do not reach a wildcard or
+    // catch-all site.
     const reserved = reserveNames(this.#sites, new Set(stored), served)
     const names = [...served.flatMap(site => site.names), ...reserved.names]
     // Definitions are what the sites need outside their server blocks: maps, zones, `upstream`
@@ -207,8 +209,9 @@ class Rendering {
         comment('The sites of raft-nginx. Do not edit: change them with "raft-nginx site set".'),
         ...variableSizes(served.length > 0, neighbours),
         ...withZoneSize(defined),
-        // The caches come last for speed. For each `limit_conn` line, nginx searches the list of
-        // all zones from its start.
+        // The cache zones are declared last so that nginx loads the configuration faster. For each
+        // `limit_conn` line, nginx searches the list of all shared memory zones from the start, and
+        // would otherwise have to pass every cache zone.
         ...caches.map(cachePathDirective),
       ],
       shared: new Map([

@@ -18,8 +18,9 @@ import { allowedUpgrade } from './upgrades.ts'
 
 /** Sends WebSockets, other allowed upgrades and event streams to the location `name`. */
 export function handOverStreams(location: SiteLocation, name: Value): Statements {
-  // `upgrade` is an nginx variable that is not empty for an allowed upgrade. `upgrade` is null if
-  // the location allows only WebSockets.
+  // If the location allows only WebSocket upgrades, `upgrade` is null and the `Upgrade` header is
+  // tested directly. Otherwise `upgrade` is an nginx variable that is not empty if the request asks
+  // for an allowed protocol.
   const upgrade = allowedUpgrade(location)
   const onUpgrade = ifBlock(upgrade ? [upgrade] : ['$http_upgrade', '~*', 'websocket'], jump(name))
   return [

@@ -19,15 +19,15 @@ const BUCKET_BYTES = { usual: 64, overhead: 18, ours: 512 }
 /** The length of the longest server name that fits into nginx's default bucket. */
 export const NAME_CHARS_USUAL = BUCKET_BYTES.usual - BUCKET_BYTES.overhead
 /**
- * Above `bucket` server names, the default bucket size may cause a warning. Above `hash` names, the
- * default table size may cause one.
+ * The numbers of server names above which nginx's defaults may cause a warning: `bucket` for the
+ * default bucket size, and `hash` for the default table size.
  */
 const NAMES_MAX = { bucket: 40, hash: 200 }
 
 /**
- * Returns the size line for nginx's table of variables. Any site needs the line, because every site
- * uses the variables with which our snippet fleet-rules.conf applies bans and limits, which alone
- * can overfill the default table.
+ * Returns the line that enlarges nginx's hash table of variables. It is needed as soon as there is
+ * one site, because every site uses the variables for bans and rate limits from fleet-rules.conf,
+ * and these alone can overfill the default table.
  */
 export function variableSizes(hasSites: boolean, neighbours: Neighbours): Statements {
   return when(hasSites, ...sizeLine(VARIABLES_SIZE.name, VARIABLES_SIZE.value, neighbours))
@@ -51,8 +51,8 @@ export function nameSizes(siteNames: readonly string[], neighbours: Neighbours):
 
 /**
  * Returns the directive, unless the operator's `http {}` already has it, because nginx refuses a
- * duplicate. The operator may also add the directive later. So callers ask for it only when the
- * default size is too small.
+ * duplicate. The same error would occur if the operator added the directive later. To make that
+ * less likely, callers use this function only when the default size is too small.
  */
 function sizeLine(name: string, value: number, { http }: Neighbours): Statements {
   // `named` returns the directives of this name.

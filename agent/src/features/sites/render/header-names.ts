@@ -17,8 +17,8 @@ import { variableOf } from '../../../model/rules/kind.ts'
 import type { SiteContext, SiteScope } from './context.ts'
 
 /**
- * The other spellings of a name are listed only up to this many `-` or `_`, because each separator
- * doubles their number.
+ * `otherSpellings` handles only header names with at most this many `-` or `_`, because each
+ * separator doubles the number of spellings.
  */
 const SEPARATORS_MAX = 4
 const SEPARATOR = /[-_]/
@@ -70,7 +70,8 @@ export function otherSpellings(name: string): string[] {
  * `$http_NAME` matches all spellings.
  */
 export function longNameGuards({ locations }: SiteScope): Statements {
-  // A site sets request headers by two options, and from the response of its login service.
+  // The request headers that a site sets come from the options `requestHeaders` and
+  // `requestHeadersFrom`, and from the response of its login service.
   const names = locations.flatMap(({ requestHeaders, requestHeadersFrom, access }) => [
     ...Object.keys({ ...requestHeaders, ...requestHeadersFrom }),
     ...(access?.service?.headers ?? []),

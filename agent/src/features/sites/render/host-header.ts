@@ -6,9 +6,10 @@ import { comment, entry, jsVar, map, VOLATILE } from '../../../compiler/output/d
 import { type Value, variable } from '../../../compiler/output/values.ts'
 
 /**
- * The value of `Host` for a request that names a port. Without a cache (`$upstream_cache_status` is
- * empty), the backend gets that port. With a cache, the backend gets the port only if nginx has
- * received the request on it. A false port could otherwise end up in the links of a cached page.
+ * The value of `Host` for a request whose own `Host` header has a port. Without a cache
+ * (`$upstream_cache_status` is empty), the backend gets that port. With a cache, the backend gets
+ * the port only if it is the one on which nginx has received the request. Otherwise a visitor could
+ * put a false port into the links of a cached page.
  */
 const HOST_WITH_PORT = variable('rn_host_with_port', [
   comment(

@@ -1,10 +1,10 @@
 /**
- * Renders the headers for a site with the option `http3`: `Alt-Svc`, which tells browsers about
- * HTTP/3, and the `Host` for backends, from which HTTP/3 would drop the port. listeners.ts writes
- * the `listen` lines.
+ * Renders two headers for a site with the option `http3`: `Alt-Svc`, which tells browsers about
+ * HTTP/3, and the `Host` for backends, which needs special handling because nginx loses the port of
+ * an HTTP/3 request. listeners.ts writes the `listen` lines.
  *
- * The gateway's ports are "forwarded" if visitors may reach them through the ports 80 and 443, as
- * with `docker run -p 443:8143`.
+ * The gateway's ports are "forwarded" if nginx listens on other ports than 80 and 443, and visitors
+ * may reach it through a port mapping such as `docker run -p 443:8143`.
  */
 import { directive, entry, map, type Statements } from '../../../compiler/output/directives.ts'
 import { template, text, type Value, variable } from '../../../compiler/output/values.ts'
@@ -16,8 +16,8 @@ import { FORWARDED_HOST, HOST, PROXY_HOST } from './host-header.ts'
 const REMEMBERED_SECONDS = 86_400
 
 /**
- * With HTTP/3, nginx 1.26 has no variable for the port that a request names. This variable replaces
- * that port. For an HTTP/3 request, it is nginx's listening port, such as `:8443`. For any other
+ * A substitute for the port in the URL of an HTTP/3 request, for which nginx 1.26 has no variable.
+ * For an HTTP/3 request, this variable is nginx's listening port, such as `:8443`. For any other
  * request, it is empty.
  */
 const LOST_PORT = variable('rn_h3_port', [

@@ -2,14 +2,15 @@
  * Renders the `listen` lines for the server blocks of a gateway, including HTTP/2 and HTTP/3.
  *
  * An `Endpoint` is one port with one protocol. It has the sockets (address and port) that sites may
- * use, as sockets.ts has planned them, and says why any are missing. The `neighbours` are the
- * operator's own server blocks, with which sites may have to share a socket.
+ * use, as sockets.ts has planned them, and the reason why any are missing.
  *
- * `host.http2` says how this nginx enables HTTP/2: for each `server` (since 1.25.1), for each
- * `socket`, or not at all (`none`).
- *
- * A socket's `shared` lists the operator's `listen` lines for that socket. `inherited` has the
+ * Sites may have to share a socket with the operator's hand-written server blocks (`neighbours`). A
+ * socket's `shared` lists the operator's `listen` lines for that socket. `inherited` has the
  * directives of the operator's `http {}`.
+ *
+ * `host.http2` says how the installed nginx enables HTTP/2: `server` for the directive `http2 on`
+ * (since nginx 1.25.1), `socket` for the `listen` parameter `http2`, and `none` if it has no
+ * HTTP/2.
  */
 import {
   type Directive,

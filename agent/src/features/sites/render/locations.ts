@@ -171,9 +171,10 @@ class Locations {
       ? addVariant('uncached', [...settings, ...buffering])
       : null
 
-    // Streams can share the location for uncached requests if that location has no buffering and no
-    // timeout. A site from before 1.4.0 (without the field `site.defaults`) keeps two locations,
-    // because its streams must lack the header X-Cache, as they always did.
+    // Streams can use the same named location as uncached requests if that location has no
+    // buffering and no timeout. Sites created before raft-nginx 1.4.0 (they lack `site.defaults`)
+    // always get a separate one, because their streams must keep going out without the header
+    // X-Cache.
     const streamsShareUncached =
       !breaksStreaming(uncachedLocation) && this.#scope.site.defaults !== undefined
     const streamName =
@@ -189,9 +190,10 @@ class Locations {
       : buffering
     const pass = this.#passLines(location, 'retry', [...settings, ...lines])
 
-    // A handover uses `error_page`, and the named location may then need a second error page. That
-    // needs `recursive_error_pages`, which the snippet form and locations with retries already
-    // have.
+    // The jump to a named location is done with `error_page`, and that location may need
+    // `error_page` again. So `recursive_error_pages` must be on. It already is if the location has
+    // retries, or if the site uses our njs snippets instead of `upstream` blocks (`isPlain` is
+    // false).
     const needsRecursion = this.#scope.form.isPlain && !contains(pass, 'recursive_error_pages')
     return [
       ...handOverStreams(location, streamName),
@@ -213,7 +215,8 @@ class Locations {
     purpose: string,
     settings = this.#settings.of(location),
   ): Statements {
-    // `route` describes the pool's `upstream` block. It is undefined in the snippet form.
+    // `route` describes the pool's `upstream` block. It is undefined if an njs script chooses the
+    // site's backends.
     const route = routeFor(location, this.#scope.form)
     if (route === undefined || !needsRetryLocation(route, location, this.#scope.site))
       return passToPool(location, this.#scope)

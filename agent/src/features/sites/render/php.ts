@@ -81,9 +81,11 @@ const NAMED_PATH_INFO = namedMap('rn_path_rest', RELATIVE_PATH, [
 
 /**
  * This variable is the request's path if the method is not GET, HEAD or POST. For these three
- * methods, it is a name that no file has. Sites from before 1.4.0 use the variable to keep their
- * behaviour: a method such as PUT gets 405 unless a script handles the request. A redirect in place
- * of the 405 could make the PUT look successful.
+ * methods, it is a name that no file has, so that tests on the variable fail.
+ *
+ * Only sites created before raft-nginx 1.4.0 use it. They respond with 405 to a method such as PUT
+ * unless a script handles the request, because a redirect instead of the 405 could make the PUT
+ * look successful.
  */
 const OTHER_METHOD_PATH = namedMap('rn_put_path', template`$request_method ${RELATIVE_PATH}`, [
   comment('The path, if the method is one that nginx does not allow for files.'),
@@ -106,8 +108,8 @@ export function phpDirectives(location: ResolvedLocation, scope: SiteScope): Sta
   // if the directory is served at `/`. `fileBaseOf` is the URL prefix at which the directory is
   // served.
   const refusesFolders = isBefore14 && fileBaseOf(location) === ''
-  // `refusedPathRegex` matches the other paths that get this 405: all of them, if there is no front
-  // controller.
+  // Apart from such folders, the 405 goes to the paths that `refusedPathRegex` matches: dotfiles
+  // and `.php` names, or every path if there is no front controller.
   const refusedPathRegex = frontControllerOf(location)?.script === undefined ? '^/' : REFUSED_PATH
   return [
     ...rootDirectives(location),
@@ -174,9 +176,9 @@ export function scriptGuard(): Statements[number] {
 }
 
 /**
- * Drops the chosen script if the script's own URL belongs to another location with other rules.
- * Such a location is called a "rival". Without this test, `/login.php/x` would bypass the rules for
- * the exact path `/login.php`. `mayRun` in model/sites/php.ts must apply the same test.
+ * Keeps a script from running here if the script's own URL belongs to another location with
+ * different rules (a "rival"). Without this test, `/login.php/x` would bypass the rules for the
+ * exact path `/login.php`. `mayRun` in model/sites/php.ts must apply the same test.
  */
 function protectOtherLocations(
   location: ResolvedLocation,

@@ -26,7 +26,10 @@ import type { Endpoint } from './listeners.ts'
 const NAME = 'raft-probe'
 const PATTERN = `^${PROBE_PATH.replaceAll('.', '\\.')}\\z`
 
-/** Sends a probe to its location. These lines come before the fleet's bans and limits. */
+/**
+ * Rewrites a request for `PROBE_PATH` to the probe location. These lines run before bans and rate
+ * limits.
+ */
 export function probeRewrite(scope: SiteScope): Statements {
   if (!isProbed(scope)) return []
   return [

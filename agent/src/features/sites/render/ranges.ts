@@ -2,10 +2,10 @@
  * Renders how a location with a cache treats requests with a `Range` header.
  *
  * To fill its cache, nginx drops a request's `Range` and conditional headers, and fetches the whole
- * response. That is right for `bytes=0-`, with which browsers begin to play a video. But some
- * responses may not be stored, and then every request for a small range would fetch the whole file
- * again. So for any other range, the backend gets the visitor's headers, and the response is not
- * stored.
+ * response. That is right for `bytes=0-`, with which browsers begin to play a video. But if the
+ * response turns out not to be cacheable, every request for a small range would fetch the whole
+ * file again. So for any range other than `bytes=0-`, the backend gets the visitor's headers, and
+ * the response is not stored.
  */
 import {
   comment,

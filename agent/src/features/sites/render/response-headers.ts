@@ -29,10 +29,10 @@ export const ALLOWED_METHODS = settableVariable('rn_allow')
 export function hiddenResponseHeaders(location: InheritedSettings, scope: SiteScope): Statements {
   const names = replacedNames(location, scope)
 
-  // If the site has CORS, the server block hides the backend's CORS headers. A path without CORS
-  // must not inherit these lines, but inherits them unless it has a `*_hide_header` line of its
-  // own. So it gets a line without effect: nginx hides X-Accel-Redirect anyway.
-  // The first location is the site itself. `corsOf` returns a location's CORS settings, if any.
+  // If the site itself (`locations[0]`) has CORS settings, the server block hides the backend's
+  // CORS headers. A path without CORS should let them through, but nginx applies the server block's
+  // `*_hide_header` lines to any location that has none of its own. So such a path gets a dummy
+  // line for X-Accel-Redirect, which nginx hides anyway.
   const isInheriting = names.length === 0 && corsOf(scope.locations[0]) !== undefined
   return [...names, ...when(isInheriting, 'X-Accel-Redirect')].map(name =>
     directive(`${moduleOf(location)}_hide_header`, verbatim(name)),
@@ -40,10 +40,10 @@ export function hiddenResponseHeaders(location: InheritedSettings, scope: SiteSc
 }
 
 /**
- * Returns the `add_header` lines. A block with any such line inherits no `add_header` line. So the
- * lines of the operator and of the fleet's rules are repeated, except for the headers that the site
- * replaces. `scope.hiddenHeaders` has those lines by header name; it is unrelated to
- * `*_hide_header`.
+ * Returns the `add_header` lines. In nginx, a block with its own `add_header` inherits none from
+ * outer blocks. So the lines at http level (the operator's, and those of the cluster's header
+ * rules) are repeated here, except for headers that the site replaces. `scope.hiddenHeaders` has
+ * those lines by header name. Despite its name, it is unrelated to `*_hide_header`.
  */
 export function responseHeaders(location: InheritedSettings, scope: SiteScope): Statements {
   const names = new Set(replacedNames(location, scope).map(name => name.toLowerCase()))

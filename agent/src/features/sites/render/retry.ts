@@ -31,11 +31,12 @@ import { namedMap } from './variables.ts'
 
 export const CONNECT_TIMEOUT = '2s'
 const ATTEMPTS = 3
-/** Matches a text that begins with a method that only reads. */
+/** Matches a text that begins with a read-only HTTP method. */
 const READ_METHOD_REGEX = '^(?:GET|HEAD|OPTIONS) '
 /**
- * This variable is empty if the request may be sent again: its method only reads, or no byte was
- * sent. Otherwise the variable is `$upstream_status`, whose last status goes to the visitor.
+ * Decides whether a failed request is retried. This variable is empty if the request may be sent
+ * again, because its method is GET, HEAD or OPTIONS, or because no byte was sent. Otherwise it is
+ * `$upstream_status`, and the last status in that list is returned to the visitor.
  */
 const FINAL_FAILURE_STATUS = namedMap(
   'rn_failure',
@@ -49,8 +50,8 @@ const FINAL_FAILURE_STATUS = namedMap(
 )
 /**
  * Like `FINAL_FAILURE_STATUS`, but for a pool with one backend. There, a retry helps only if the
- * backend has just closed a keepalive connection. So a request is repeated only if its method only
- * reads, it has no body, and it got a 502 after it was sent.
+ * backend has just closed a keepalive connection. So a request is repeated only if it has a
+ * read-only method and no body, and failed with a 502 after it was sent.
  */
 const SINGLE_BACKEND_FINAL_STATUS = namedMap(
   'rn_sole_fails',
@@ -65,8 +66,9 @@ const SINGLE_BACKEND_FINAL_STATUS = namedMap(
 
 /**
  * Returns the retry limits for the whole site. nginx starts no further attempt after
- * `*_next_upstream_timeout`. That time allows each attempt its connect timeout, so unreachable
- * backends are skipped. A request that fails after a longer time is not repeated.
+ * `*_next_upstream_timeout`. That timeout is just long enough for every attempt to use up its
+ * connect timeout. So unreachable backends are skipped, but a request that fails after a longer
+ * time is not repeated.
  */
 export function attemptLimits(module: Module, { locations, inherited }: SiteScope): Statements {
   // Despite its name, `parseDays` converts a duration such as `2s` into milliseconds.

@@ -47,8 +47,9 @@ export function rewriteDirectives(location: ResolvedLocation, scope: SiteScope):
     ...pathSpellingGuards(scope.site),
     ...when(internalPaths.length > 0, comment('A capture must not lead to an internal path.')),
     ...internalPaths.map(regex => ifBlock(['$uri', '~', verbatim(regex)], notFound)),
-    // Some paths may stay open during maintenance. With a capture, such a path could be rewritten
-    // to any closed path, so maintenance is checked again.
+    // The operator may exempt some paths from maintenance mode. If the rewrite has a capture, a
+    // visitor could use an exempt path to reach any other path, so maintenance mode is checked
+    // again.
     ...when(highestCapture(rewrite) > 0, includeSnippet('rules-maintenance')),
   ]
 }

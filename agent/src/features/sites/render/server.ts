@@ -4,8 +4,9 @@
  * --nginx`.
  *
  * The block has, in this order: the `listen` lines and names, the settings that locations inherit,
- * the checks that run before nginx chooses a location, and the locations. A "slot" is a placeholder
- * that the compiler later fills with the fleet's rules, such as bans and limits.
+ * the checks that run before nginx chooses a location, and the locations. The "fleet's rules" are
+ * the rules that apply on all gateways, such as bans and rate limits. A "slot" is a placeholder
+ * that the compiler later fills with the directives for these rules.
  *
  * The functions named `…Guard` return `if` blocks that refuse a request. `scope.inherited` has the
  * directives of the operator's `http {}`. The first of `scope.locations` is the site itself, and

@@ -2,9 +2,9 @@
  * Decides which settings, such as timeouts, headers and compression, go into a site's server block,
  * and which into each `location`.
  *
- * Settings come in groups. nginx inherits the lines of a directive such as `add_header` all or not
- * at all, so a group is never split. The server block gets each group once. A location repeats a
- * group only if its lines differ from the server block's.
+ * nginx inherits the lines of a directive such as `add_header` either all together or not at all.
+ * So settings are handled in groups that are never split. The server block gets each group once,
+ * and a location repeats a group only if its lines differ from the server block's.
  *
  * `scope.locations` has the site itself and then its paths, each with all options that it inherits.
  */
@@ -112,10 +112,12 @@ export class BlockSettings {
 }
 
 /**
- * Returns true if the location opens files, and so must turn `open_file_cache` off. The server
- * block of a site in the plain form turns that cache on: every request tests on disk whether the
- * compiled rules are current, and the cache makes this test cheap. But with the cache on, a file
- * that has just changed would be served wrongly for a second.
+ * Returns true if the location opens files, and so must turn `open_file_cache` off. With that cache
+ * on, a file that has just changed would be served wrongly for a second.
+ *
+ * The cache is on in the server block of a site with ordinary `upstream` blocks (`form.isPlain`).
+ * Such a site checks a file on disk for every request, to see whether its compiled rules are
+ * current, and the cache makes that check cheap.
  */
 function opensFiles({ directory, cache }: ResolvedLocation): boolean {
   return directory !== undefined || Boolean(cache)

@@ -1,11 +1,12 @@
 /**
  * Decides on which ports one site listens on one gateway, from its options `tls`, `ports`, `http3`
- * and `catchAll`. If the gateway cannot meet one of these options, the site is served without it,
- * and the result names the problem. An `Endpoint` (listeners.ts) is one port with one protocol.
+ * and `catchAll`. If the gateway cannot provide what one of these options asks for, the site is
+ * served without that option, and the result names the problem.
  *
- * The "catch-all" site gets the requests for unknown host names. The `neighbours` are the
- * operator's own server blocks, and a socket's `shared` lists their `listen` lines for that socket.
- * A `Condition` is a problem with a reason code.
+ * An `Endpoint` (listeners.ts) is one port with one protocol. The "catch-all" site gets the
+ * requests for unknown host names. `neighbours` describes the operator's hand-written server
+ * blocks, and a socket's `shared` lists their `listen` lines for that socket. A `Condition` is a
+ * problem with a reason code.
  */
 import type { Neighbours } from '../../../compiler/operator/neighbours.ts'
 import { when } from '../../../compiler/output/directives.ts'

@@ -142,8 +142,9 @@ export function planQuic(request: PortRequest, udp: OperatorSockets, https: Port
 }
 
 /**
- * Whether our `listen` line may set a socket option such as `reuseport`. It may if no wildcard
- * socket covers this address, and none of the operator's lines for the socket has an option.
+ * Whether our `listen` line may set a socket option such as `reuseport`. That is allowed only if no
+ * wildcard socket covers this address, and none of the operator's lines for the socket sets a
+ * socket option.
  */
 export function maySetSocketOptions(socket: Socket, plan: PortPlan): boolean {
   const given = socket.shared.flatMap(({ parameters }) => parameters)

@@ -48,7 +48,7 @@ const COMPRESSED = ['.gz', '.br', '.zst']
 /** A protected path. A request is refused if it matches `loose`, but not `strict`. */
 interface Spelling {
   readonly path: string
-  /** Matches, ignoring case, everything that a backend may read as the path. */
+  /** Matches every spelling that a backend may read as this path. It is applied ignoring case. */
   readonly loose: string
   /** Matches the spellings that nginx itself reads as this path, or as another path of the site. */
   readonly strict: string
@@ -122,7 +122,8 @@ function protectedCopies(site: Site): string[] {
 }
 
 /**
- * Returns true if the site has both a protected path and backends, which could misread a spelling.
+ * Returns true if the site has both a protected path and backends. Only a backend could mistake an
+ * odd spelling for the protected path.
  */
 function hasProtectedPathAndBackends(site: Site): boolean {
   const { paths = [] } = site

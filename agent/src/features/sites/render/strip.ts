@@ -99,9 +99,10 @@ export function stripDirectives(location: ResolvedLocation, scope: SiteScope): S
   const { base, keepRedirects } = location
 
   // After a rewrite or a backend's X-Accel-Redirect, `$request_uri` is no longer the path to serve,
-  // so `STRIPPED_URI` must be empty. The prefix is therefore placed between two variables, one of
-  // which is not empty in these cases. The map for `STRIPPED_URI` then does not match.
-  // `pathChangeVariable` returns the variable that a rewrite sets.
+  // so `STRIPPED_URI` must be empty. To achieve that, the prefix is wrapped in two variables that
+  // are normally empty: the one that a rewrite sets (`pathChangeVariable`), and the
+  // X-Accel-Redirect header. If either has a value, the wrapped prefix no longer matches
+  // `$request_uri`, and the map yields an empty value.
   const prefixToMatch = template`${pathChangeVariable(scope)}${escapeForUrl(base)}$upstream_http_x_accel_redirect`
   return [
     ...when(keepsSpelling(location), set(PREFIX_VARIABLE, prefixToMatch)),

@@ -48,8 +48,8 @@ const LOG_FOLDER = '/var/log/nginx'
 const USUAL_LOG = `${LOG_FOLDER}/access.log`
 
 /**
- * A site whose JSON is shorter than this needs no check. Escaping makes a text at most nine times
- * as long, so no argument of a directive can exceed nginx's limit of 4 kB.
+ * `renderingFault` skips a site whose JSON is shorter than this. Escaping makes a text at most nine
+ * times as long, so no argument of such a site's directives can exceed nginx's limit of 4 kB.
  */
 const SAFE_CHARS_MAX = 400
 /** Stand-in settings for checks whose result does not depend on a gateway's ports. */
@@ -94,7 +94,8 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
   // The context assumes a usual host, since nothing is known about the operator's configuration.
   const context: SiteContext = {
     names: namesOf(id, site),
-    // The file uses the snippet form, so it needs no change when the backends of a pool change.
+    // With `isPlain: false`, an njs script chooses the backends instead of an `upstream` block. So
+    // the file needs no change when the backends of a pool change.
     form: { isPlain: false, reason: "it is in a file of the operator's" },
     listen: listenDirectives(id, site, settings),
     protocols: [],
@@ -173,8 +174,9 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
       'It refuses resumed TLS sessions, so its ports must have no "ssl_session_cache".',
     )
 
-  // The second argument of `print` fills the placeholder for the fleet's rules in the server block.
-  // With this variable set, the site's stored rate limits still apply.
+  // The server block has a placeholder for the site's rate limits, which the second argument of
+  // `print` fills. Setting `SITE_LIMIT_VARIABLE` there keeps the site's stored rate limits active
+  // in the exported file.
   const limits = when(site.limits?.length, set(SITE_LIMIT_VARIABLE, 'limit'))
   return print(
     [comment(...notes), ...http, BLANK_LINE, ...server],

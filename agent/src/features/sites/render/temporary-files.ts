@@ -65,8 +65,8 @@ const CLASSES: readonly (BodyClass & { readonly digits: string })[] = [
 const UNKNOWN_LENGTH: BodyClass = { name: 'unknown', fromBytes: 0, toBytes: 1.1e8 }
 
 /**
- * This variable is the name of the request's size class, or empty. The entries for GET and HEAD
- * spare most requests the regular expressions.
+ * This variable is the name of the request's size class, or empty. The exact entries for GET and
+ * HEAD let most requests skip the regular expressions.
  */
 const BODY_CLASS = variable('rn_body_class', [
   comment(
@@ -82,9 +82,10 @@ const BODY_CLASS = variable('rn_body_class', [
 ])
 
 /**
- * Today's date, which is part of each counter's key. When nginx evaluates this variable, the map
- * also sets `$rn_upload_date`. The traffic log reads `$rn_upload_date` to learn whether nginx has
- * checked an upload limit.
+ * Today's date, which is part of each upload counter's key. A killed worker never releases its
+ * counts, and the new key each day gets rid of them. When nginx evaluates this variable, the map
+ * also sets `$rn_upload_date`, which tells the traffic log that nginx has checked an upload limit
+ * for the request.
  */
 const TODAY = variable('rn_today', [
   comment(

@@ -44,9 +44,9 @@ export function tlsVersions(inherited: SiteContext['inherited']): Statements {
  * `site.defaults`, keep nginx's default ciphers, because their visitors may need them.
  */
 export function tlsCiphers({ site, inherited, defaults }: SiteScope): Statements {
-  // `defaults`, unlike `site.defaults`, is set if sites include their common directives from shared
-  // files. A site can include such a file only if it needs every line of it. The ciphers are among
-  // these lines, so a site without TLS gets them too.
+  // A site without TLS gets the line too if it uses the shared files of common directives
+  // (`defaults`, not to be confused with `site.defaults`). The line has no effect there, but a site
+  // can include a shared file only if it has every line of that file, and this line is one of them.
   const isWanted =
     site.defaults && (site.tls !== 'off' || defaults) && !inherited.has('ssl_ciphers')
   return when(isWanted, directive('ssl_ciphers', verbatim(CIPHERS.join(':'))))

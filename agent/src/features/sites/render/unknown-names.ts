@@ -101,8 +101,8 @@ export function reserveNames(
 }
 
 /**
- * Returns the stored names that no site on this port has, but that a wildcard or catch-all site on
- * this port would get.
+ * Returns the names of stored sites that are not served on this port, and whose requests would
+ * therefore go to a wildcard or catch-all site on this port.
  * @param present the sites that listen on the port
  */
 function missingNames(stored: ReadonlySet<string>, present: readonly ServedSite[]): string[] {

@@ -1,7 +1,8 @@
 /**
  * Renders nginx's `stream` block, and the lines in it that all TCP and UDP sites share: the zone
- * for connection limits, the fleet's bans, and the format of the traffic log. stream-site.ts
- * renders the single sites, whose `server` blocks set `$raft_site` and pass to `$raft_upstream`.
+ * for connection limits, the cluster-wide address bans, and the format of the traffic log.
+ * stream-site.ts renders each site's `server` block, which sets `$raft_site` and has `proxy_pass
+ * $raft_upstream`.
  */
 import {
   BLANK_LINE,
@@ -64,9 +65,10 @@ const FIELDS = [
 ]
 
 /**
- * Defines the format of the traffic log, and its variables. nginx writes to two log files in turn,
- * and `$rn_t0` or `$rn_t1` is set to select the file for the current time. `$raft_attempts`
- * imitates HTTP's `$upstream_status`, with one status for each attempt.
+ * Defines the format of the traffic log, from which the agent counts sessions, and the variables in
+ * it. nginx alternates between two log files every 2.5 seconds. Exactly one of `$rn_t0` and
+ * `$rn_t1` is set at any time, and selects the file. `$raft_attempts` imitates HTTP's
+ * `$upstream_status`, with one status for each attempt.
  */
 const TRAFFIC: Statements = [
   comment('The agent counts sessions from two logs, which take turns of 2.5 s.'),

@@ -1,7 +1,7 @@
 /**
  * Renders one TCP or UDP site for nginx's `stream` block: an `upstream` block with the site's
- * backends, a `server` block for TCP, and a `server` block for UDP. A site may have only one of the
- * two. gateway-streams.ts calls this file.
+ * backends, and one `server` block for each protocol that the site serves (TCP, UDP or both).
+ * gateway-streams.ts calls this file.
  */
 
 import {
@@ -69,8 +69,9 @@ function upstreamLines(backends: Backends): Statements {
   // has the parameters `max_fails` and `fail_timeout`.
   const zone = STREAM_ZONE.line
 
-  // nginx does not allow `backup` together with `hash`, so the backups are left out. When the
-  // health check has taken all other backends out, the backups arrive here as `servers`.
+  // nginx does not allow `backup` together with `hash`, so the backups are left out. They are still
+  // used: once the health check has taken all other backends out, `servers` lists the backups
+  // instead.
   if (balance?.hash === 'remote_addr')
     return [
       zone,
