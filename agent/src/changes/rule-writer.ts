@@ -92,8 +92,9 @@ export interface StagingHooks {
     lastStep: RunInWriteQueue | null,
   ): Promise<RuleWriteResult | null>
   /**
-   * Handles an ordinary write that touches the same rules as the staged change. Returns the
-   * operations that take those rules out of the staged change, or that drop it.
+   * Returns the operations that an unstaged write must apply to the staged change, if any. If the
+   * write touches staged rules or conflicts with them, the operations take those rules out of the
+   * staged change, or drop it.
    * @throws RolloutRunning
    */
   resolveOverlap(write: CheckedWrite): Promise<readonly Operation[]>

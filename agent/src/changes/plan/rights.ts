@@ -1,9 +1,9 @@
 /**
  * Decides what a token with scopes may do with rules. A scope, such as `pool:api`, names the rules
  * to which a token is limited. The plan of a write (change-plan.ts) and the routes that list rules
- * call this. A token owns a rule if it has the scope `KIND:ID`. A kind can name other scopes that
- * also give ownership (`RuleKind.scope`). For example, a token with `site:shop.example` owns the
- * redirects of shop.example.
+ * call this. A token owns a rule if it has the scope `KIND:ID`. A kind can also name other scopes
+ * for a rule (`RuleKind.scope`), and a token that has all of them owns the rule too. For example, a
+ * token with `site:shop.example` owns the redirects of shop.example.
  *
  * A token may write a rule only if it owns both the stored and the new version. For kinds whose
  * first matching rule wins, a token must never order its rule before the rule of another owner,

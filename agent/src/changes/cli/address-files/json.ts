@@ -153,8 +153,8 @@ function hasAnyAddress(text: string): boolean {
 function cellsOf([key, value]: [string, unknown]): Cell[] {
   const textOf = (element: unknown) =>
     typeof element === 'string' ? element.trim() : JSON.stringify(element)
-  // Arrays of addresses never get here, because `walk` handles them. Of any other array, the first
-  // 100 values are enough to tell whether the key affects the import.
+  // An array under a key that holds entries (`hasEntries`) never gets here, because `walk` handles
+  // it. Of any other array, the first 100 values are enough to tell whether the key affects the import.
   const values = Array.isArray(value) ? value.slice(0, 100) : [value]
   return values.map((element): Cell => [key, textOf(element)]).filter(([, text]) => text !== '')
 }

@@ -32,8 +32,9 @@ export interface LogShipperSource {
   /** The indexes of the commands that the operator has told the nodes to skip (`skip_entries`). */
   readonly skippedEntries: readonly number[]
   /**
-   * Whether a command is idle, such as a session's renewal. An idle command causes no upload by
-   * itself, and is shipped with the next change.
+   * Whether a command is idle, such as a session's renewal. A restore does not need an idle command,
+   * unless other commands follow it. So it is shipped only with the next change, or once
+   * `IDLE_ENTRIES_MAX` entries are waiting.
    */
   readonly isIdle: (command: Uint8Array) => boolean
 }
