@@ -159,7 +159,7 @@ function singleLimitMark(
 }
 
 /**
- * Finds the sites whose requests are all covered by exactly one limit, and returns that limit by
+ * Finds the sites that have exactly one limit that covers all their requests, and returns it by
  * site. The limit is written into the site's own `server` block, so it costs the other sites
  * nothing.
  */

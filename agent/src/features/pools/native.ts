@@ -223,7 +223,7 @@ function shortcutMap(names: readonly string[]): Directive {
     name => name.length <= KEY_BYTES_MAX && name === name.toLowerCase(),
   )
   // The key begins with `0:` if the request is choosing a backend for the first time, and
-  // `$raft_weight` is 0, which marks a request that needs no script. All other requests use the
+  // `$raft_weight` is 0, which means that its hits are not counted. All other requests use the
   // slower, general lookup, `$rn_ch`.
   return map('$raft_stage$raft_weight:$raft_key', 'raft_choice', [
     VOLATILE,

@@ -203,7 +203,7 @@ async function watchRotation(
     })
 
     // The rotation has made progress if it has reached a new step, or if the list of things that
-    // the step waits for is shorter than at any earlier poll.
+    // the step waits for is shorter than at any earlier poll of this step.
     const isNewStep = next.step !== status.step || next.since !== status.since
     const waitingCount = next.waiting.length || Number.POSITIVE_INFINITY
     if (isNewStep || waitingCount < fewestWaiting) {

@@ -257,7 +257,7 @@ export class PatternCompiler<Rule extends OrderedRule> implements Compiler<Rule>
   readonly #lengths = new Map<string, Tally<number>>()
   /**
    * One `Tally` (a counter for each value) for each digit of the head. Each rule needs a digit to
-   * have at least some value, such as 2 for a prefix that is two directories deep, and is counted
+   * have at least some value, such as 2 for a start with two slashes (`/blog/20`), and is counted
    * under that value. The digit is the highest value that any rule needs.
    */
   readonly #head = Array.from({ length: 6 }, () => new Tally<number>())

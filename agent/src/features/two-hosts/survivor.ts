@@ -79,8 +79,8 @@ export class Survivor {
     const { isComplete, supersededBy } = plan
     const outcome = { isComplete, supersededBy, dropped: plan.dropped }
 
-    // With `--force`, another voter has taken over before, and this node has therefore stopped taking part in Raft (it
-    // is "fenced"). The node must take part again in order to become the leader.
+    // If `--force` overrides another voter's earlier takeover, this node has stopped taking part in Raft (it is
+    // "fenced"). The node must take part again in order to become the leader.
     await detector.unfence()
     agent.logger.warn(plan, "this node takes over as the only voter, at an operator's command")
     takeover.begin(

@@ -64,7 +64,8 @@ const NGINX_CAUSES = new Map([
 ])
 
 /**
- * Returns why a request failed, or an empty text. `outcome` is the class of the request's result, such as `notFound`.
+ * Explains a request's result, or returns an empty text. A redirect by a rule, or a success after a failed attempt,
+ * gets an explanation too. `outcome` is the class of the request's result, such as `notFound`.
  * If one of nginx's built-in limits, such as `limit_req`, has refused the request, `line.limitedBy` names that limit.
  */
 export function causeOf(line: ParsedLine, outcome: Outcome, facts: BackendFacts): string {
