@@ -27,7 +27,7 @@ export interface AwaitedChange
 }
 
 export interface VerdictWithFleet extends Verdict {
-  /** The last report that was read. It holds one report for each gateway. */
+  /** The state of the rules on each gateway, as it was last read. */
   readonly fleet: FleetRules
 }
 

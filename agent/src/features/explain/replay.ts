@@ -158,10 +158,11 @@ export class Replay {
   }
 
   /**
-   * Returns the impacts on the sample of the last hour. A `signal` is a word such as `refusals`. An
-   * effect with a signal stops a staged change, unless `--stage-expect` names that signal. An
-   * intended refusal, such as maintenance, normally has no signal. It gets a signal here if the
-   * latest requests show that the refusals are lasting.
+   * Evaluates the change against the sample of the last hour, and marks lasting refusals.
+   *
+   * An intended refusal, such as maintenance, does not stop a staged change by itself. But if the
+   * latest requests show that such refusals are lasting, the effect gets a `signal`, such as
+   * `refusals`. A signal stops a staged change, unless `--stage-expect` names it.
    */
   *#impactsOfHour(
     usages: readonly SiteUsage[],

@@ -116,6 +116,7 @@ function onlyDescribesAddress([title, value]: Cell, { cells }: Item): boolean {
   const [[firstTitle, first] = [title, value]] = addresses
   if (!startsWithAddress(value)) {
     const isName = /\p{L}/u.test(value) && !value.includes(':') && !mayBeLength(value)
+    // A column titled `network` may hold the network's name, even if it comes first.
     const isSecondaryColumn = title !== firstTitle || /^network$/i.test(title)
     return isName && isSecondaryColumn && addresses.some(([, other]) => startsWithAddress(other))
   }

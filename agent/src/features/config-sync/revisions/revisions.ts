@@ -84,11 +84,11 @@ export class Revisions {
   readonly #node: RevisionNode
   readonly #oneAtATime = oneAtATime()
   /**
-   * True once this node has seen a state without unrecorded plain writes: the keys equalled the newest revision, or
-   * there were neither keys nor revisions. Until then, the keys may date from before revisions were kept, so the first
-   * revision gets the kind `initial` instead of `keys`.
+   * True once this node has found that all configuration keys, if any, are recorded in a revision. Later differences
+   * then come from plain writes, and their revision gets the kind `keys`. Until then, the keys may date from before
+   * revisions were kept, so the first revision gets the kind `initial`.
    */
-  #hasSeenKeys = false
+  #hasBaseline = false
   /** The log index and the monotonic time of the latest change of a configuration key. */
   #lastWrite = { index: 0, at: 0 }
 
@@ -106,6 +106,7 @@ export class Revisions {
     const { head } = await this.store.head()
     const revisions = await this.log()
     const canary = head.canary && (await this.#publicTrial(head.canary))
+    // `canary` is the latest trial push in any state. `trial` is set only while it runs.
     const trial = canary?.state === 'running' ? canary : null
 
     // Returns the number of the revision that a gateway runs. The result is null for the gateway that runs the trial
@@ -369,7 +370,7 @@ export class Revisions {
     const origin = this.plainWriters.take(state.index)
     if (changesBetween(await this.store.manifest(newest), manifestOf(state.files)).length > 0) {
       // A revision of plain writes has the kind `keys`.
-      const kind = newest > 0 || this.#hasSeenKeys ? 'keys' : 'initial'
+      const kind = newest > 0 || this.#hasBaseline ? 'keys' : 'initial'
       await this.store.commit(
         state,
         { ...DRAFT_DEFAULTS, kind, ...(origin && { origin }) },
@@ -378,7 +379,7 @@ export class Revisions {
       )
       return { ...state, ...(await this.store.head()) }
     }
-    this.#hasSeenKeys = true
+    this.#hasBaseline = true
     return state
   }
 }
