@@ -14,6 +14,7 @@ export const SITE_OPTIONS_FILE = join(ROOT, 'agent/docs/reference/site-options.m
 const GENERATED = '<!-- Generated from the program by `npm run reference`. -->'
 
 const SITE_SET = 'raft-nginx site set'
+const NGINX_CHECK = 'raft-nginx nginx check'
 const SITE_FLAGS = new Set(
   VALUE_FIELDS.flatMap(({ option }) => usagesOf(option)).map(usage => usage.split(' ')[0]),
 )
@@ -47,10 +48,23 @@ export function referencePage(): string {
       commands
         .filter(({ path }) => `${path} `.startsWith(`${group.path} `))
         .filter(command => command.effect !== null || !hasSubcommands(command))
-        .map(commandLine)
+        .map(command => commandLine(withoutRepetition(command, commands)))
         .join('\n'),
     ]),
   ].join('\n\n')}\n`
+}
+
+/** Leaves out what the line of another command says. */
+function withoutRepetition(command: CommandHelp, all: readonly CommandHelp[]): CommandHelp {
+  // Its description refers to the options of `nginx render`.
+  if (command.path === NGINX_CHECK) return { ...command, flags: [] }
+
+  const defaultSubcommand = all.find(
+    ({ path, description }) =>
+      path.startsWith(`${command.path} `) && description === command.description,
+  )
+  if (defaultSubcommand === undefined) return command
+  return { ...command, description: `the same as "${nameOf(defaultSubcommand.path)}"`, flags: [] }
 }
 
 function commandLine({ path, usage, description, aliases, flags }: CommandHelp): string {
