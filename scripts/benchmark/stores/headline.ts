@@ -40,7 +40,7 @@ const ROWS: readonly Row[] = [
   },
   { text: 'linearizable reads/s', load: 'linearizable-reads', must: 3.5 },
   { text: 'local reads/s', load: 'local-reads', must: 4 },
-  { text: 'edge reads/s, against local reads', load: 'edge-reads', ours: 'edge' },
+  { text: 'memory reads/s, against local reads', load: 'edge-reads', ours: 'edge' },
   {
     text: 'writes/s of 256 clients, against gRPC without nginx',
     load: 'writes',
