@@ -454,6 +454,7 @@ const WEBHOOK: Readonly<Record<string, string>> = {
   'a post to the webhook': time(constantIn('features/webhook', 'POST_MS')),
   'attempts to post one message': count(constantIn('features/webhook', 'ATTEMPTS_MAX')),
   'text of a message, in bytes': count(constantIn('features/webhook', 'LINES_BYTES_MAX')),
+  'problems in each list of a message': count(constantIn('features/webhook', 'LISTED_MAX')),
   'problems of one kind that the webhook reports separately': count(
     constantIn('features/webhook', 'TRACKED_MAX'),
   ),
