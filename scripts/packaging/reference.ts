@@ -56,7 +56,7 @@ export function referencePage(): string {
 
 /** Leaves out what the line of another command says. */
 function withoutRepetition(command: CommandHelp, all: readonly CommandHelp[]): CommandHelp {
-  // Its description refers to the options of `nginx render`.
+  // The description of `nginx check` says that it takes the options of `nginx render`.
   if (command.path === NGINX_CHECK) return { ...command, flags: [] }
 
   const defaultSubcommand = all.find(

@@ -55,7 +55,7 @@ export function findOwnedRules(
 }
 
 /**
- * Returns the new mark of each entry whose mark must change, by `kind/id`. An entry that another
+ * Returns the owner marks to change, by `kind/id`. A mark names the file that owns an entry. An entry that another
  * file owns keeps its mark, unless `--take-over` is given. Such an entry is reported as a mistake
  * if the plan would change it, and otherwise in a note.
  */

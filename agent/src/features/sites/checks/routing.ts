@@ -31,7 +31,7 @@ const BYPASSED_LIMIT: SiteCheck = {
     const { paths = [], limits = [] } = site.stored
     const limited = [...new Set(limits.map(({ path = '/' }) => path))].filter(path => path !== '/')
     // A limited path is skipped if a variant of it has a limit too, such as `/login` and
-    // `/en/login`. The operator has then evidently thought of the rewrite from one to the other,
+    // `/en/login`. Two such limits show that the operator knows about the rewrite between the paths,
     // and needs no warning.
     const withoutVariant = limited.filter(path => !limited.some(other => isVariant(path, other)))
     for (const path of withoutVariant) {
