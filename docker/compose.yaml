@@ -9,7 +9,7 @@ x-secret: &secret RAFT_NGINX_PEER_SECRET_FILE=/var/lib/raft-nginx/secret/peers
 x-make: &make RAFT_NGINX_MAKE_PEER_SECRET=yes
 
 x-node: &node
-  image: raft-nginx:1.4.0
+  image: raft-nginx:1.5.0
   build:
     context: ..
     dockerfile: docker/Dockerfile
