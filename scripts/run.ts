@@ -1,6 +1,6 @@
 /** Runs a local cluster in the foreground: see `USAGE`. */
 
-import { alreadyRunning, clusterCommand } from './lib/advice.ts'
+import { alreadyRunning, clusterCommand, programCommand } from './lib/advice.ts'
 import { parseLine, runProgram } from './lib/command-line.ts'
 import { startDemo } from './lib/demo.ts'
 import { type DemoSite, startDemoSite } from './lib/demo-site.ts'
@@ -90,10 +90,13 @@ ${gateways.join('\n')}
   data  ${directory}${shape.inMemory ? ' (in memory: lost at the end)' : ''}
 ${site && `\n${site}\n`}
 ${KEY_MACHINES.includes(shape.machine) ? keyCommands : otherMachine}
-  curl ${at(0)}/raft
+  curl ${at(0)}/status
+  ${programCommand(place, 'status')}
   ${clusterCommand(directory, 'status')}
-  ${clusterCommand(directory, 'kill node0')}
+  ${clusterCommand(directory, `kill ${nodes[0]?.id}`)}
+  ${clusterCommand(directory, `start ${nodes[0]?.id}`)}
 
+Where the manual or a message says "raft-nginx", type "scripts/raft-nginx".
 Press Ctrl-C to stop the cluster.
 `
 }

@@ -1,78 +1,138 @@
-/** Every command of the README, and of the guide's pages for the demo cluster. The test has its own ports and directories. */
+/**
+ * Every command of the README, of the guide's pages for the demo, and of what `scripts/run` prints. They run exactly as
+ * printed: in a clone, on the demo's ports, with the installed nginx.
+ */
 
-import { type ChildProcess, execFile, spawn } from 'node:child_process'
+import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { symlinkSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, realpathSync, rmSync, statSync, symlinkSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import t, { type Test } from 'tap'
-import { CLI_PROGRAM } from '../../../scripts/lib/compiler-server.ts'
-import { DEFAULT_SHAPE, ROOT } from '../../../scripts/lib/layout.ts'
+import t from 'tap'
 import { down } from '../../../scripts/lib/operations.ts'
+import { portTakenBy } from '../../../scripts/lib/ports.ts'
 import { serverEnvironment } from '../../../scripts/lib/processes.ts'
 import { poll } from '../../../scripts/lib/until.ts'
-import { followPage, guidePages, type Ran, type Shell } from '../docs/reader.ts'
-import { freeBasePort, temporaryDirectory } from './harness.ts'
+import { VERSION } from '../../src/os/package-files.ts'
+import { commandsIn } from '../docs/page-commands.ts'
+import { followCommands, followPage, guidePages, type Ran, type Shell } from '../docs/reader.ts'
+import { longTest } from '../tier.ts'
+import { cloneInto } from './clone.ts'
 
 const timeout = 900_000
 const RUN_MS = 240_000
+/** The first port and the directory of each cluster that the pages start. */
+const CLUSTERS = [
+  { port: 8100, directory: '.cluster' },
+  { port: 7100, directory: 'build/redirect' },
+  { port: 7100, directory: 'build/counter' },
+]
 
 t.setTimeout(timeout)
 
-t.test('the demo', { timeout }, async t => {
-  const shell = await demoShell(t)
-  for (const page of ['README.md', ...guidePages('demo')]) {
-    if (t.passing()) await t.test(page, { timeout }, t => followPage(t, page, shell))
-  }
+// As root, `scripts/test` gives each test a network of its own. Otherwise these ports may be those of the user's demo.
+for (const { port } of CLUSTERS) {
+  if ((await portTakenBy(port)) === null) continue
+  t.plan(0, `the port ${port} is in use`)
+  process.exit()
+}
+
+const clone = realpathSync(mkdtempSync(join(tmpdir(), 'clone-')))
+cloneInto(clone)
+const env = {
+  ...serverEnvironment(),
+  NGINX_PROGRAM: undefined,
+  npm_config_cache: join(clone, '.npm'),
+}
+let demo: Demo | null = null
+
+t.teardown(async () => {
+  await demo?.stop()
+  for (const { directory } of CLUSTERS) await down(join(clone, directory))
+  rmSync(clone, { recursive: true })
 })
 
-async function demoShell(t: Test): Promise<Shell> {
-  const cwd = temporaryDirectory(t)
-  symlinkSync(join(ROOT, 'node_modules'), join(cwd, 'node_modules'))
-  const basePort = await freeBasePort(DEFAULT_SHAPE)
-  const env = { ...serverEnvironment(), RAFT_NGINX_ENDPOINT: `127.0.0.1:${basePort + 85}` }
-  const data = join(cwd, 'demo')
-  const counter = join(cwd, 'counter')
-  let demo: ChildProcess | null = null
+const shell: Shell = async ({ text, comment }) => {
+  // The first is what runs this test. guide.test.ts compares the commands for hosts with those of guide-hosts.process.ts.
+  if (text === './scripts/test' || comment.startsWith('on ')) return []
+  if (text !== './scripts/run') return [await type(text)]
+  await demo?.stop()
+  demo = await startDemo(text)
+  return [demo]
+}
 
+t.test('the README', { timeout }, t => followPage(t, 'README.md', shell))
+
+t.test('what scripts/run prints', { timeout }, async t => {
+  const lines = demo?.output.match(/(?<=^ {2})(?:curl |scripts\/).*/gm) ?? []
+  t.equal(lines.length, 10)
+  await followCommands(t, commandsIn(`\`\`\`sh\n${lines.join('\n')}\n\`\`\``), shell)
+})
+
+t.test('no way to start the command rebuilds it', { timeout }, async t => {
+  const builtAt = (): number => statSync(join(clone, 'agent/dist/main.js')).mtimeMs
+  const before = builtAt()
+  mkdirSync(join(clone, 'some bin'))
+  symlinkSync('../scripts/raft-nginx', join(clone, 'some bin/link'))
+  for (const command of [
+    'scripts/raft-nginx',
+    'cd scripts && ./raft-nginx',
+    `cd / && '${clone}/some bin/link'`,
+    `cd / && PATH='${clone}/some bin':$PATH link`,
+    'npx raft-nginx',
+  ]) {
+    const { isSuccess, output } = await type(`${command} --version`)
+    t.strictSame([isSuccess, output.split('\n')[0], builtAt()], [true, VERSION, before], command)
+  }
+  t.match(await type('scripts/raft-nginx kv get "no such key" || echo status $?'), {
+    output: 'status 1',
+  })
+})
+
+longTest(
+  'the guide',
+  async t => {
+    for (const page of guidePages('demo')) {
+      if (t.passing()) await t.test(page, { timeout }, t => followPage(t, page, shell))
+    }
+  },
+  { timeout },
+)
+
+t.test('the command says what to do in a clone that is not built', { timeout }, async t => {
+  await demo?.stop()
+  rmSync(join(clone, 'agent/dist'), { recursive: true })
+  t.strictSame(await type('scripts/raft-nginx status'), {
+    isSuccess: false,
+    output: `\nraft-nginx: this checkout is not built. Run ${clone}/scripts/setup.sh first\n`,
+  })
+})
+
+interface Demo extends Ran {
+  /** Presses Ctrl-C. */
+  stop(): Promise<void>
+}
+
+async function startDemo(program: string): Promise<Demo> {
+  const child = spawn(program, { cwd: clone, env })
+  let output = ''
+  for (const stream of [child.stdout, child.stderr]) stream.on('data', text => (output += text))
+  const isReady = (): boolean => output.includes('Press Ctrl-C')
+  await poll(() => isReady() || child.exitCode !== null, RUN_MS)
   const stop = async (): Promise<void> => {
-    if (demo?.kill('SIGINT')) await once(demo, 'exit')
-    demo = null
+    if (child.kill('SIGINT')) await once(child, 'exit')
   }
-  t.teardown(() => stop().then(() => down(counter)))
+  return { isSuccess: isReady(), output, stop }
+}
 
-  const start = async (): Promise<Ran> => {
-    await stop()
-    const child = spawn(join(ROOT, 'scripts/run'), ['--data', data, '--base-port', `${basePort}`], {
-      cwd,
-      env,
-    })
-    demo = child
-    let output = ''
-    for (const stream of [child.stdout, child.stderr]) stream.on('data', text => (output += text))
-    const isReady = (): boolean => output.includes('raft-nginx is ready')
-    await poll(() => isReady() || child.exitCode !== null, RUN_MS)
-    return { isSuccess: isReady(), output }
-  }
-
-  const adapted = (text: string): string =>
-    text
-      .replace(/(?<=:)8[1-4]\d\d\b/g, port => `${Number(port) - DEFAULT_SHAPE.basePort + basePort}`)
-      .replace('npx raft-nginx', `${process.execPath} ${join(ROOT, CLI_PROGRAM)}`)
-      .replace(/^scripts\/cluster (?!.*--data).*/, `$& --data ${data}`)
-      .replace(/^scripts\/cluster up/, `$& --base-port ${basePort}`)
-      .replace(/^scripts\//, `${join(ROOT, 'scripts')}/`)
-      .replace('--data /tmp/counter', `--data ${counter}`)
-
-  return async ({ text }) => {
-    if (text === './scripts/run') return [await start()]
-    // That command is what runs this test.
-    if (text === './scripts/test') return []
-    // keys.md tells the reader to press Ctrl-C before it.
-    if (text.startsWith('scripts/cluster up')) await stop()
-    return new Promise(resolve => {
-      execFile('bash', ['-ec', adapted(text)], { cwd, env }, (error, stdout, stderr) =>
-        resolve([{ isSuccess: error === null, output: `${stdout}\n${stderr}` }]),
-      )
-    })
-  }
+function type(command: string): Promise<Ran> {
+  return new Promise(resolve => {
+    execFile(
+      'bash',
+      ['-o', 'pipefail', '-ec', command],
+      { cwd: clone, env },
+      (error, stdout, stderr) =>
+        resolve({ isSuccess: error === null, output: `${stdout}\n${stderr}` }),
+    )
+  })
 }

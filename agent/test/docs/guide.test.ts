@@ -22,13 +22,34 @@ t.test('the guide and the README stay short, and begin with commands', async t =
   t.ok(words <= 10_000, `${words} words`)
   const lines = readPage('README.md').trimEnd().split('\n').length
   t.ok(lines <= 120, `${lines} lines`)
-  for (const name of NAMES) t.match(read(name), /^(?:.*\n){1,10}```(?:sh|console)\n/, name)
+  for (const name of NAMES) t.match(read(name), /^(?:.*\n){1,10}```sh\n/, name)
+})
+
+t.test('each block can be pasted', async t => {
+  const manual = readdirSync(join(ROOT, 'agent/docs'), { recursive: true, encoding: 'utf8' })
+    .filter(name => name.endsWith('.md'))
+    .map(name => `agent/docs/${name}`)
+  const all = ['README.md', 'README.zh-CN.md', ...manual]
+  const pagesWith = (pattern: RegExp) => all.filter(page => pattern.test(readPage(page)))
+  t.strictSame(pagesWith(/^\$ /m), [], 'no prompts')
+  t.strictSame(pagesWith(/^\.\/scripts\/run.*\n(?!```)/m), [], 'nothing follows what never returns')
+  t.strictSame(pagesWith(/^(?:.*&& )?npx raft-nginx/m), [], 'npx takes seconds to start')
+})
+
+t.test("the README's commands for hosts are those of the guide, which a test runs", async t => {
+  const onHosts = (page: string) =>
+    commandsIn(page)
+      .filter(({ comment }) => comment.startsWith('on '))
+      .map(({ text }) => text)
+  const [install, init, joining] = onHosts(read('install.md'))
+  t.strictSame(onHosts(readPage('README.md')), [install, init])
+  t.match(readPage('README.md'), `\`${joining}\``)
 })
 
 t.test('commands are read with their comments and their output', async t => {
   const page = [
     "```sh\n# on each host\ncat > a <<'END'\nb\n\nEND\nls \\\n  -l\npwd   # on gw1\n```",
-    '```console\n$ echo 1\n1\n$ true\n```',
+    '```sh\necho 1\n# => 1\ntrue\n```',
     '```js\n// a.mjs\nb()\n```',
     '```yaml\na: b\n```',
   ]

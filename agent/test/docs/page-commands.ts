@@ -9,7 +9,7 @@ export interface PageCommand {
   readonly text: string
   /** its own comment, or else the one that opens its block, such as `on each host` */
   readonly comment: string
-  /** the lines of output that a `console` block shows */
+  /** the lines of output that the page shows below it, each after `# => ` */
   readonly shown: readonly string[]
 }
 
@@ -17,17 +17,18 @@ const BLOCK = /^```(\w+)\n([\s\S]*?)^```$/gm
 /** A line with its continuations, and with its here-document. */
 const COMMAND = /^.*<<'END'\n[\s\S]*?^END$|^(?:.*\\\n)*.+$/gm
 const COMMENT = / +# (.*)$/
+/** Output is shown as a comment, so that a block can be pasted. */
+const OUTPUT = '# => '
 
 /** @param page from the top of the checkout */
 export function readPage(page: string): string {
   return readFileSync(join(ROOT, page), 'utf8')
 }
 
-/** Those of `sh` and `console` blocks. A `js` block that begins with `// NAME.mjs` counts as the command that saves it. */
+/** Those of `sh` blocks. A `js` block that begins with `// NAME.mjs` counts as the command that saves it. */
 export function commandsIn(markdown: string): readonly PageCommand[] {
   return [...markdown.matchAll(BLOCK)].flatMap(([, language, code = '']) => {
     if (language === 'sh') return scriptOf(code)
-    if (language === 'console') return sessionOf(code)
     const [, file] = /^\/\/ (\S+\.mjs)\n/.exec(code) ?? []
     return file === undefined ? [] : [commandOf(`cat > ${file} <<'END'\n${code}END`)]
   })
@@ -50,17 +51,15 @@ export function withJoinToken(command: string, printed: string): string {
 
 function scriptOf(code: string): readonly PageCommand[] {
   const [, opening = ''] = /^# (.*)/.exec(code) ?? []
-  return (code.match(COMMAND) ?? [])
-    .filter(line => !line.startsWith('#'))
-    .map(line => commandOf(line, opening))
-}
-
-function sessionOf(code: string): readonly PageCommand[] {
-  const [, ...exchanges] = code.split(/^\$ /m)
-  return exchanges.map(exchange => {
-    const [line = '', ...shown] = exchange.split('\n').filter(one => one !== '')
-    return { ...commandOf(line), shown }
-  })
+  const commands: PageCommand[] = []
+  let shown: string[] = []
+  for (const line of code.match(COMMAND) ?? []) {
+    if (line.startsWith(OUTPUT)) shown.push(line.slice(OUTPUT.length))
+    if (line.startsWith('#')) continue
+    shown = []
+    commands.push({ ...commandOf(line, opening), shown })
+  }
+  return commands
 }
 
 function commandOf(line: string, opening = ''): PageCommand {

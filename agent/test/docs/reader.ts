@@ -42,9 +42,17 @@ export function guidePages(place: (typeof GUIDE)[keyof typeof GUIDE]): readonly 
   )
 }
 
+export function followPage(t: Test, page: string, shell: Shell): Promise<void> {
+  return followCommands(t, commandsIn(readPage(page)), shell)
+}
+
 /** Stops at a command that fails unexpectedly, because the later ones build on it. */
-export async function followPage(t: Test, page: string, shell: Shell): Promise<void> {
-  for (const command of commandsIn(readPage(page))) {
+export async function followCommands(
+  t: Test,
+  commands: readonly PageCommand[],
+  shell: Shell,
+): Promise<void> {
+  for (const command of commands) {
     let results: readonly Ran[] = []
     const isAsShown = async (): Promise<boolean> => {
       results = await shell(command)

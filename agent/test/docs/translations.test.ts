@@ -5,10 +5,10 @@ import t from 'tap'
 
 const ROOT = new URL('../../../', import.meta.url)
 
-/** Code blocks with a language, without comments. Blocks without one are diagrams, whose labels are translated. */
+/** Code blocks with a language, with their output but without other comments. Blocks without one are diagrams, whose labels are translated. */
 function commandsIn(page: string): readonly string[] {
   return [...page.matchAll(/^ *```\w+\n([\s\S]*?)^ *```$/gm)].flatMap(([, code = '']) =>
-    code.replace(/(^|[ \t]+)# .*$/gm, '').split('\n'),
+    code.replace(/(^|[ \t]+)# (?!=> ).*$/gm, '').split('\n'),
   )
 }
 
