@@ -25,6 +25,7 @@ import { start, stop } from '../../../scripts/lib/operations.ts'
 import { buildOfCommit, LAST_RELEASE, RELEASES } from '../../../scripts/lib/other-builds.ts'
 import { poll, until } from '../../../scripts/lib/until.ts'
 import { VERSION } from '../../src/os/package-files.ts'
+import { FEATURE_LEVEL } from '../../src/raft/configuration.ts'
 import { run } from '../cli/harness.ts'
 import { CALM, startCluster, type TestCluster } from '../cluster/harness.ts'
 import { type Load, statusesText } from '../cluster/load.ts'
@@ -63,8 +64,10 @@ const VISITS: readonly Expectation[] = [
 
 type Version = keyof typeof RELEASES
 
-/** Those with edges and sites. The default tier starts only from the last. */
+/** Those with edges and sites. */
 const VERSIONS = (Object.keys(RELEASES) as Version[]).slice(2)
+/** CI starts from the last release, and from the last one that lacks an option of sites. */
+const IN_CI = [LAST_RELEASE, VERSIONS.findLast(siteNewerThan)]
 
 interface Fleet {
   readonly cluster: TestCluster
@@ -116,8 +119,12 @@ async function serveSites(t: Test, fleet: Fleet, version: Version): Promise<void
   for (const visit of VISITS) await everywhere(fleet, visit)
 }
 
+async function statusOf(node: NodePlace): Promise<{ version: string; featureLevel: number }> {
+  return JSON.parse(await (await fetch(`${agentUrl(node)}/status`)).text())
+}
+
 async function versionOf(node: NodePlace): Promise<string> {
-  return JSON.parse(await (await fetch(`${agentUrl(node)}/status`)).text()).version
+  return (await statusOf(node)).version
 }
 
 /** A new rule, through this member, becomes active on old and new gateways. */
@@ -242,11 +249,13 @@ async function upgradeUnderTraffic(t: Test, from: Version): Promise<void> {
   if ((await cluster.leader()).id === third.id) await succeed([third], 'leader', 'set', second.id)
   await changeRule(fleet, third, 'new-leader')
   await step(third, ROOT)
+  const hasRisen = async () => (await statusOf(third)).featureLevel === FEATURE_LEVEL
+  await until('the feature level rises', hasRisen, 60_000)
   if (newerSite) {
     const isAccepted = async () => (await previewRule(agentUrl(third), newerSite)).startsWith('200')
-    await until('the feature level rises', isAccepted, 60_000)
-    await changeRule(fleet, third, 'new-level')
+    await until('the new option is accepted', isAccepted, 60_000)
   }
+  await changeRule(fleet, third, 'new-level')
   const lostMetrics = async () => compareFacts(releasedMetrics, await metricsOf(fleet))
   await poll(async () => (await lostMetrics()).length === 0, 60_000)
   t.strictSame(await lostMetrics(), [], `${Object.keys(releasedMetrics).length} metrics stay`)
@@ -327,7 +336,7 @@ async function upgradeEdgesLast(t: Test, from: Version, newerSite: object): Prom
 
 for (const from of VERSIONS) {
   const title = `a rolling upgrade from ${from} under traffic`
-  if (from === LAST_RELEASE) t.test(title, { ...options }, t => upgradeUnderTraffic(t, from))
+  if (IN_CI.includes(from)) t.test(title, { ...options }, t => upgradeUnderTraffic(t, from))
   else longTest(title, t => upgradeUnderTraffic(t, from), options)
   const site = siteNewerThan(from)
   if (site === undefined) continue
