@@ -3,14 +3,15 @@
 set -euo pipefail
 
 case "$*" in
-  '' | --with-tests | --for-package) ;;
+  '' | --for-ci | --with-tests | --for-package) ;;
   --help | -h)
     cat <<'END'
 Prepares this checkout: installs missing programs and the npm packages, and builds. Quick if that was done before.
 
-usage: setup.sh [--with-tests | --for-package]
+usage: setup.sh [--for-ci | --with-tests | --for-package]
 
-  --with-tests   also install programs that only the tests need
+  --for-ci       also install the programs that "scripts/test --rest" needs
+  --with-tests   also install the programs that any test needs
   --for-package  install the tools that build a Debian package, and not nginx
 
 Installing programs needs apt-get, and root or sudo without a password. Otherwise it prints what to install.
@@ -256,18 +257,25 @@ ensure_build() {
 }
 
 # Programs that only the tests need, as PROGRAM:PACKAGE. Without one, its tests are skipped.
-TEST_TOOLS=(dpkg-shlibdeps:dpkg-dev lintian:lintian chromium:chromium pebble:pebble faketime:faketime openssl:openssl promtool:prometheus
-  knotd:knot knsupdate:knot-dnsutils curl:curl shellcheck:shellcheck uwsgi_python3:uwsgi-plugin-python3)
+TEST_TOOLS=(dpkg-shlibdeps:dpkg-dev lintian:lintian chromium:chromium pebble:pebble openssl:openssl promtool:prometheus
+  curl:curl shellcheck:shellcheck uwsgi_python3:uwsgi-plugin-python3)
 # For the nginx of other Debian releases, and for simulated hosts, networks and disks. Only root can use these.
-ROOT_TEST_TOOLS=(debootstrap:debootstrap patchelf:patchelf ip:iproute2 nft:nftables strace:strace mkfs.ext4:e2fsprogs)
+ROOT_TEST_TOOLS=(debootstrap:debootstrap patchelf:patchelf ip:iproute2 mkfs.ext4:e2fsprogs)
+# The same, for the tests that CI leaves out.
+LONG_TEST_TOOLS=(faketime:faketime knotd:knot knsupdate:knot-dnsutils)
+ROOT_LONG_TEST_TOOLS=(nft:nftables strace:strace)
 
 ensure_test_tools() {
   local tools=("${TEST_TOOLS[@]}") missing=() tool
   if [ "$(id -u)" = 0 ]; then tools+=("${ROOT_TEST_TOOLS[@]}"); fi
+  if [ "$tests" = all ]; then
+    tools+=("${LONG_TEST_TOOLS[@]}")
+    if [ "$(id -u)" = 0 ]; then tools+=("${ROOT_LONG_TEST_TOOLS[@]}"); fi
+  fi
   for tool in "${tools[@]}"; do has "${tool%%:*}" || missing+=("${tool#*:}"); done
   # Its name has the version.
   compgen -G '/usr/sbin/php-fpm*' >/dev/null || missing+=(php-fpm)
-  has acme.sh || has lexicon || missing+=(dns-tool)
+  [ "$tests" = ci ] || has acme.sh || has lexicon || missing+=(dns-tool)
   [ ${#missing[@]} -gt 0 ] && may_install || return 0
   apt_update
   # The tool of the DNS hook: Debian 13 has only acme.sh, Debian 12 only lexicon.
@@ -285,6 +293,12 @@ ensure_test_tools() {
   fi
 }
 
+case ${1-} in
+  --for-ci) tests=ci ;;
+  --with-tests) tests=all ;;
+  *) tests= ;;
+esac
+
 [ -d /proc/self ] || fail 'this needs Linux (with /proc).'
 ensure_node
 if [ "${1-}" = --for-package ]; then
@@ -295,14 +309,14 @@ else
   ensure_stream_module
   ensure_curl
 fi
-if [ "${1-}" = --with-tests ]; then has git || need git git; fi
+if [ -n "$tests" ]; then has git || need git git; fi
 ensure_packages
 begin_database
 # In a subshell, so that after a failure this script still waits for the compiler.
 status=0
 (
   ensure_build
-  if [ "${1-}" = --with-tests ]; then ensure_test_tools; fi
+  if [ -n "$tests" ]; then ensure_test_tools; fi
 ) || status=$?
 finish_database
 exit "$status"

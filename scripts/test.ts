@@ -2,7 +2,7 @@
  * Runs the tests: see `USAGE`.
  *
  * A run consists of stages: test files, `npm run check`, and the programs that open released data. In scripts/testing,
- * plan.ts chooses and orders them by the lists of tiers.ts, groups.ts joins the unit tests of a folder, bundles.ts
+ * plan.ts chooses and orders them by the lists of tiers.ts and quick-tier.ts, groups.ts joins the unit tests of a folder, bundles.ts
  * compiles the test files, schedule.ts starts stages side by side, stage.ts runs one and ends what it leaves behind, and
  * report.ts counts.
  */
@@ -12,17 +12,20 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseLine, runProgram, UsageError } from './lib/command-line.ts'
 import { ROOT } from './lib/layout.ts'
-import { useNewestNginx } from './lib/matrix.ts'
+import { nginxProgram, useNewestNginx } from './lib/matrix.ts'
 import { Bundles, sourceArguments } from './testing/bundles.ts'
 import { inGroups } from './testing/groups.ts'
 import {
   filesLeftOut,
+  isCheck,
+  isQuickTier,
   isShort,
   planOf,
   recordSeconds,
   type Stage,
   secondsOf,
   type Wishes,
+  withNginx,
 } from './testing/plan.ts'
 import { Report } from './testing/report.ts'
 import { runJobs } from './testing/schedule.ts'
@@ -33,10 +36,11 @@ import { FROM_SOURCE, isIn } from './testing/tiers.ts'
 
 const USAGE = `Runs the tests: types, style and import rules; unit tests; and tests with real processes.
 
-usage: test [FEATURE... | --changed] [--long] [--only PATTERN] [--matrix] [--list] [--record]
+usage: test [FEATURE... | --changed] [--rest | --long] [--only PATTERN] [--matrix] [--list] [--record]
 
-Without arguments it runs the default tier: about 40 minutes on two cores.
+Without arguments it runs the quick tier: about five minutes on two cores, with only what scripts/run installs.
 
+  --rest           run the other tests of CI: about 40 minutes. As root, this installs further programs and a newer nginx
   FEATURE          run all tests of a feature, such as certificates, or of another folder of tests, such as raft
   --changed        run the tests nearest to the files that are not committed or not pushed, else to the last commit.
                    Ends within two minutes, and names the tests that were left out
@@ -44,12 +48,12 @@ Without arguments it runs the default tier: about 40 minutes on two cores.
   --only PATTERN   run only stages and test files whose name contains PATTERN, such as check, raft/ or nemesis
   --matrix         run only the gateway's tests, with the nginx of Debian 12, 13 and sid. These are unpacked to
                    /var/tmp, 250 MB each, which needs root and debootstrap
-  --list           print the test files and the other stages, and run nothing
+  --list           print the test files and the other stages, and install and run nothing
   --record         store how long each stage took, which decides the order of later runs
 
-Each assertion counts as one test, the stage "check" as one, and a test file that crashes as one failure. The last
-line is "N passed, N failed", followed by ", N skipped" if tests were skipped. Each skip is named above that line.
-The default tier also says how many tests it left to --long.
+Each assertion counts as one test, each check of the source as one, and a test file that crashes as one failure. The
+last line is "N passed, N failed", followed by ", N skipped" if tests were skipped. Each skip is named above that line.
+--rest also says how many tests it left to --long.
 
 Exit status: 0 no test failed, 1 a test failed or none ran, 2 bad usage.
 `
@@ -75,6 +79,7 @@ async function main(): Promise<number> {
   const flag = { type: 'boolean', default: false } as const
   const options = {
     changed: flag,
+    rest: flag,
     long: flag,
     matrix: flag,
     list: flag,
@@ -89,6 +94,8 @@ async function main(): Promise<number> {
   }
   if (values.changed && (parts.length > 0 || values.matrix))
     throw new UsageError('--changed chooses the tests itself: leave out the feature and --matrix')
+  if (values.rest && (values.long || values.changed || values.matrix))
+    throw new UsageError('--rest is a tier of its own: leave out --long, --changed and --matrix')
   const wishes = { ...values, only: values.only ?? null, parts }
   const stages = await planOf(wishes)
   if (stages.length === 0) {
@@ -100,17 +107,24 @@ async function main(): Promise<number> {
     console.log(stages.map(listLine).join('\n'))
     return 0
   }
-  const whyOlder = useNewestNginx()
-  if (whyOlder !== null)
-    console.log(`using the installed nginx, without shared memory: ${whyOlder}`)
+  if (isQuickTier(wishes)) console.log('the quick tier; --rest runs the other tests of CI')
+  chooseNginx(wishes)
   announceTier(wishes)
   const { TEST_SETUP_SECONDS = '0' } = process.env
   const secondsMax = values.changed ? CHANGED_SECONDS_MAX - Number(TEST_SETUP_SECONDS) : Infinity
-  const { report, seconds } = await runAll(stages, secondsMax * 1000)
+  const { report, seconds } = await runAll(withNginx(stages, wishes), secondsMax * 1000)
   for (const file of filesLeftOut(wishes)) report.leaveOut(declaredTests(file))
   if (values.record) recordSeconds(seconds)
   console.log(report.summary(performance.now() / 1000))
   return report.isGreen ? 0 : 1
+}
+
+/** The quick tier takes the nginx that `scripts/run` takes. Other runs may fetch a newer one. */
+function chooseNginx(wishes: Wishes): void {
+  if (isQuickTier(wishes)) Object.assign(process.env, { NGINX_PROGRAM: nginxProgram() })
+  const whyOlder = useNewestNginx()
+  if (whyOlder !== null)
+    console.log(`using the installed nginx, without shared memory: ${whyOlder}`)
 }
 
 /** Tells the tests whether to run at their full size. Tests that were asked for by name keep the caller's TEST_SHORT. */
@@ -183,8 +197,8 @@ async function runOne(
 ): Promise<void> {
   const { name, files } = stage
   const leftMs = deadline - performance.now()
-  // The check always starts: its findings matter most.
-  const fits = leftMs > (name === 'check' ? 0 : secondsOf(stage) * 1000)
+  // The checks always start: their findings matter most.
+  const fits = leftMs > (isCheck(stage) ? 0 : secondsOf(stage) * 1000)
   const skip = stage.skip ?? (fits ? null : NO_TIME)
   if (skip !== null) return report.skip(name, skip)
   const bundled = isBundled(stage) ? bundles : null

@@ -5,18 +5,18 @@ import { LEFT_TO_LONG } from '../../scripts/testing/tiers.ts'
 
 const { TEST_SHORT, TEST_OLDEST } = process.env
 
-/** This is the default tier, or `--changed`. */
+/** This is the quick tier, `--rest`, or `--changed`. */
 export const IS_SHORT_RUN: boolean = TEST_SHORT === '1'
 
 /** This is a second run of the file, with the oldest supported nginx. */
 export const IS_OLDEST_RUN: boolean = TEST_OLDEST === '1'
 
-/** A count, a duration or a list of cases: `short` in the default tier, else `full`. */
+/** A count, a duration or a list of cases: `short` in CI, else `full`. */
 export function sized<T>(short: T, full: T): T {
   return IS_SHORT_RUN ? short : full
 }
 
-/** A top-level test that the default tier leaves to `--long`, and counts in its summary. */
+/** A top-level test that CI leaves to `--long`, and counts in its summary. */
 export function longTest(
   name: string,
   test: (t: Test) => Promise<void>,

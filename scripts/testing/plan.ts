@@ -6,6 +6,7 @@ import { messageOf } from '../../agent/src/lib/error-message.ts'
 import { ROOT } from '../lib/layout.ts'
 import { nginxOf, oldestNginx } from '../lib/matrix.ts'
 import { importGraph } from './bundles.ts'
+import { isQuick } from './quick-tier.ts'
 import type { Output } from './report.ts'
 import { changedFiles, isProcessTest, testFiles, testsOfChange, testsOfPart } from './selection.ts'
 import {
@@ -20,6 +21,7 @@ import {
 } from './tiers.ts'
 
 export interface Wishes {
+  readonly rest: boolean
   readonly long: boolean
   readonly changed: boolean
   readonly matrix: boolean
@@ -43,12 +45,14 @@ export interface Stage {
   readonly needsNetwork: boolean
   /** stages with the same lock run one after the other */
   readonly lock: string
+  /** gets the nginx for this stage, or throws; null: that of the whole run */
+  readonly fetchNginx: (() => string) | null
   /** why it cannot run, or null */
   readonly skip: string | null
 }
 
 const MINUTE_MS = 60_000
-/** Seconds that stages of the default tier have taken. Only their order depends on it. */
+/** Seconds that stages of CI have taken. Only their order depends on it. */
 const SECONDS_FILE = join(import.meta.dirname, 'seconds.json')
 const RECORDED = JSON.parse(readFileSync(SECONDS_FILE, 'utf8')) as Readonly<Record<string, number>>
 const QUICK_SECONDS_MAX = 5
@@ -64,56 +68,80 @@ function limitsOf(minutes: number): Limits {
 }
 
 /** Whether the long tier is left out. Tests that were asked for by name run completely. */
-export function isShort({ long, changed, matrix, only, parts }: Wishes): boolean {
-  return !long && (changed || (!matrix && only === null && parts.length === 0))
+export function isShort(wishes: Wishes): boolean {
+  return isQuickTier(wishes) || (!wishes.long && (wishes.rest || wishes.changed))
 }
 
-/**
- * Fetches the nginx programs that the stages need.
- * @throws Error if `--matrix` cannot have one of them
- */
+/** A run that asks for nothing else is the quick tier. */
+export function isQuickTier({ rest, long, changed, matrix, only, parts }: Wishes): boolean {
+  return !(rest || long || changed || matrix) && only === null && parts.length === 0
+}
+
+/** Installs nothing: see `withNginx`. */
 export async function planOf(wishes: Wishes): Promise<Stage[]> {
-  const { changed, matrix, only, parts } = wishes
+  const { rest, changed, matrix, only, parts } = wishes
   if (changed) return changePlan(wishes)
   const all = testFiles()
+  if (isQuickTier(wishes)) return inOrder([SOURCE_CHECK, ...all.filter(isQuick).map(fileStage)])
   const graph = parts.length === 0 ? new Map() : await importGraph(all)
   const isNamed = (name: string) => only === null || name.includes(only)
   const isWanted = (file: string) => !isShort(wishes) || !isIn(LONG_ONLY, file)
-  const chosen =
-    parts.length === 0 ? all.filter(isWanted) : parts.flatMap(name => testsOfPart(name, all, graph))
-  const files = [...new Set(chosen)].filter(isNamed)
+  const chosen = parts.length === 0 ? all : parts.flatMap(name => testsOfPart(name, all, graph))
+  const files = [...new Set(chosen)].filter(isWanted).filter(isNamed)
   const isForOldest = (file: string) =>
     isIn(ALSO_OLDEST, file) || (!isShort(wishes) && isIn(ALSO_OLDEST_LONG, file))
   const isForNewest = (file: string) => !isShort(wishes) && isIn(ALSO_NEWEST_LONG, file)
-  const programs = parts.length === 0 ? [checkStage(), ...releasedStages(!isShort(wishes))] : []
+  const checks = rest ? [STRUCTURE_CHECK] : CHECKS
+  const programs = parts.length === 0 ? [...checks, ...releasedStages(!isShort(wishes))] : []
   const stages = matrix
     ? matrixStages(files.filter(file => file.startsWith('njs/') && isProcessTest(file)))
     : [
         ...programs.filter(({ name }) => isNamed(name)),
-        ...files.map(fileStage),
+        ...files.filter(file => !(rest && isQuick(file))).map(fileStage),
         ...stagesOn('the oldest nginx', oldestNginx, files.filter(isForOldest)),
         ...stagesOn('sid', () => nginxOf('sid'), files.filter(isForNewest)),
       ]
   return inOrder(stages)
 }
 
-/** The test files that a run leaves to `--long`. */
-export function filesLeftOut(wishes: Wishes): string[] {
-  const isDefaultTier = isShort(wishes) && !wishes.changed
-  return isDefaultTier ? testFiles().filter(file => isIn(LONG_ONLY, file)) : []
+/**
+ * Fetches the nginx programs that the stages need. A stage that cannot have its nginx is skipped.
+ * @throws Error instead with `--matrix`, which must not pass without one of them
+ */
+export function withNginx(stages: readonly Stage[], { matrix }: Wishes): Stage[] {
+  const failures = new Map<Stage['fetchNginx'], string>()
+  return stages.map(stage => {
+    const { fetchNginx } = stage
+    if (fetchNginx === null) return stage
+    const skip = failures.get(fetchNginx)
+    if (skip !== undefined) return { ...stage, skip }
+    try {
+      return { ...stage, env: { ...stage.env, NGINX_PROGRAM: fetchNginx() } }
+    } catch (error) {
+      if (matrix) throw error
+      failures.set(fetchNginx, messageOf(error))
+      return { ...stage, skip: messageOf(error) }
+    }
+  })
 }
 
-/** The check, then the quick stages. The slow ones start with the slowest, so that none is left to run alone. */
+/** The test files that CI leaves to `--long`. `--rest` counts them. */
+export function filesLeftOut({ rest, only, parts }: Wishes): string[] {
+  const isWholeRest = rest && only === null && parts.length === 0
+  return isWholeRest ? testFiles().filter(file => isIn(LONG_ONLY, file)) : []
+}
+
+/** The checks, then the quick stages. The slow ones start with the slowest, so that none is left to run alone. */
 export function inOrder(stages: readonly Stage[]): Stage[] {
   return [...stages].sort((a, b) => rankOf(a) - rankOf(b))
 }
 
 function rankOf(stage: Stage): number {
-  if (stage.name === 'check') return 0
+  if (isCheck(stage)) return 0
   return secondsOf(stage) <= QUICK_SECONDS_MAX ? 1 : 1 + 1 / secondsOf(stage)
 }
 
-/** The check, then the tests that are nearest to the change, the quick ones first. */
+/** The checks, then the tests that are nearest to the change, the quick ones first. */
 async function changePlan({ long, only }: Wishes): Promise<Stage[]> {
   const all = testFiles()
   const changed = changedFiles()
@@ -126,7 +154,7 @@ async function changePlan({ long, only }: Wishes): Promise<Stage[]> {
     const stage = { ...fileStage(file), isCalm: false, skip }
     return { stage, rank: distance + secondsOf(stage) / (2 * QUICK_SECONDS_MAX + secondsOf(stage)) }
   })
-  const stages = [checkStage(), ...ranked.sort((a, b) => a.rank - b.rank).map(({ stage }) => stage)]
+  const stages = [...CHECKS, ...ranked.sort((a, b) => a.rank - b.rank).map(({ stage }) => stage)]
   return stages.filter(({ name }) => name.includes(only ?? ''))
 }
 
@@ -160,38 +188,35 @@ function fileStage(file: string): Stage {
     needsNetwork: isIn(NEEDS_NETWORK, file),
     // Two runs of a file would share the folders of `t.testdir`.
     lock: file,
+    fetchNginx: null,
     skip: null,
   }
 }
 
-/** The gateway's tests on every supported nginx. A matrix that lacks one must not pass. */
+/** The gateway's tests on every supported nginx. */
 function matrixStages(files: readonly string[]): Stage[] {
-  const stages = [
+  return [
     ...stagesOn('bookworm', oldestNginx, files),
     ...stagesOn('trixie', () => nginxOf('trixie'), files),
     ...stagesOn('sid', () => nginxOf('sid'), files),
     ...stagesOn('sid with QuickJS', () => nginxOf('sid'), files, { GATEWAY_TEST_ENGINE: 'qjs' }),
   ]
-  const reason = stages.find(({ skip }) => skip !== null)?.skip
-  if (reason) throw new Error(reason)
-  return stages
 }
 
-/** Test files with another nginx. They are skipped if `fetch` throws. */
+/** Test files with another nginx. */
 function stagesOn(
   where: string,
-  fetch: () => string,
+  fetchNginx: () => string,
   files: readonly string[],
   env: Stage['env'] = {},
 ): Stage[] {
-  if (files.length === 0) return []
-  const stages = files.map(file => ({ ...fileStage(file), name: `${file} on ${where}` }))
-  try {
-    const nginx = { NGINX_PROGRAM: fetch(), ...(fetch === oldestNginx && { TEST_OLDEST: '1' }) }
-    return stages.map(stage => ({ ...stage, env: { ...stage.env, ...env, ...nginx } }))
-  } catch (error) {
-    return stages.map(stage => ({ ...stage, skip: messageOf(error) }))
-  }
+  const oldest = fetchNginx === oldestNginx && { TEST_OLDEST: '1' }
+  return files.map(fileStage).map(stage => ({
+    ...stage,
+    name: `${stage.name} on ${where}`,
+    env: { ...stage.env, ...env, ...oldest },
+    fetchNginx,
+  }))
 }
 
 const PROGRAM = {
@@ -201,11 +226,21 @@ const PROGRAM = {
   env: {},
   isCalm: false,
   needsNetwork: false,
+  fetchNginx: null,
   skip: null,
 } as const
 
-function checkStage(): Stage {
-  return { ...PROGRAM, name: 'check', command: ['npm', 'run', '--silent', 'check'], lock: 'check' }
+/** The two halves of `npm run check`. The second needs git and shellcheck. */
+const SOURCE_CHECK = checkStage('check-source')
+const STRUCTURE_CHECK = checkStage('check-structure')
+const CHECKS = [SOURCE_CHECK, STRUCTURE_CHECK]
+
+function checkStage(name: string): Stage {
+  return { ...PROGRAM, name, command: ['npm', 'run', '--silent', name], lock: 'check' }
+}
+
+export function isCheck({ name }: Stage): boolean {
+  return CHECKS.some(check => check.name === name)
 }
 
 /** Names the file of the wrong results that this version has corrected, if there is one. */

@@ -1,9 +1,9 @@
 /**
- * The test files that are treated in a special way. A file that no list names runs in the default tier and in `--long`.
+ * The test files that are treated in a special way. A file that no list names runs in CI and in `--long`; quick-tier.ts says in which part of CI.
  * An entry is the end of a file's path; a test checks that it fits exactly one file.
  */
 
-/** Run only with `--long`. A file can also stay in the default tier with fewer cases or tests: see agent/test/tier.ts. */
+/** Run only with `--long`. A file can also stay in CI with fewer cases or tests: see agent/test/tier.ts. */
 export const LONG_ONLY: readonly string[] = [
   'attackers.process.ts',
   'backup/init-from.test.ts',
@@ -171,12 +171,13 @@ export const OWN_PROCESS: readonly string[] = [
 /** Run through tsx and not as a bundle, because they load sources whose names are only known when they run. */
 export const FROM_SOURCE: readonly string[] = ['conformance.test.ts', 'interface.process.ts']
 
-/** Data that released versions have stored, beside the checkout. The default tier opens only `archives`. */
+/** Data that released versions have stored, beside the checkout. CI opens only `archives`. */
 export const RELEASED_DATA = [
   { version: '1.0.0', program: '../shared/released/open.sh', archives: ['kv-killed'] },
   { version: '1.1.0', program: '../shared/released/1.1.0/open.sh', archives: ['kv-killed'] },
   { version: '1.2.0', program: '../shared/released/1.2.0/open.sh', archives: ['kv-killed'] },
   { version: '1.3.0', program: '../shared/released/1.3.0/open.sh', archives: ['killed'] },
+  { version: '1.4.0', program: '../shared/released/1.4.0/open.sh', archives: ['killed'] },
 ] as const
 
 /** The TAP comment that stands for a test which only `--long` runs. */

@@ -7,27 +7,39 @@ import t from 'tap'
 import { ROOT } from '../../../scripts/lib/layout.ts'
 import { inGroups } from '../../../scripts/testing/groups.ts'
 import { filesLeftOut, planOf, type Wishes } from '../../../scripts/testing/plan.ts'
+import * as quickTier from '../../../scripts/testing/quick-tier.ts'
 import { testFiles, testsOfChange, testsOfPart } from '../../../scripts/testing/selection.ts'
 import * as tiers from '../../../scripts/testing/tiers.ts'
 
 const FILES = testFiles()
-const DEFAULT: Wishes = { long: false, changed: false, matrix: false, only: null, parts: [] }
+const DEFAULT: Wishes = {
+  rest: false,
+  long: false,
+  changed: false,
+  matrix: false,
+  only: null,
+  parts: [],
+}
 
 async function namesOf(wishes: Partial<Wishes>): Promise<string[]> {
   return (await planOf({ ...DEFAULT, ...wishes })).map(({ name }) => name)
 }
 
-t.test('each entry of a list in tiers.ts fits exactly one test file', async t => {
-  const { isIn, LEFT_TO_LONG, RELEASED_DATA, ...lists } = tiers
+async function namesInCi(): Promise<string[]> {
+  return [...(await namesOf({})), ...(await namesOf({ rest: true }))]
+}
+
+t.test('each entry of a list of a tier fits exactly one test file', async t => {
+  const { isIn, isQuick, LEFT_TO_LONG, RELEASED_DATA, ...lists } = { ...tiers, ...quickTier }
   for (const [name, list] of Object.entries(lists)) {
     const unfit = list.filter(entry => FILES.filter(file => isIn([entry], file)).length !== 1)
     t.strictSame(unfit, [], name)
   }
 })
 
-t.test('--long runs every test file, and the default tier all that are not listed', async t => {
+t.test('--long runs every test file, and CI all that are not listed', async t => {
   const long = await namesOf({ long: true })
-  const short = await namesOf({})
+  const short = await namesInCi()
   t.strictSame(
     FILES.filter(file => !long.includes(file)),
     [],
@@ -36,10 +48,36 @@ t.test('--long runs every test file, and the default tier all that are not liste
     FILES.filter(file => !short.includes(file)),
     FILES.filter(file => tiers.isIn(tiers.LONG_ONLY, file)),
   )
-  t.equal(short[0], 'check')
-  const parts = ['power-cuts', 'ui/page', 'acme', 'package/debian', 'simulation/seeds']
-  for (const part of [...parts, 'data of 1.0.0', 'data of 1.1.0', 'on the oldest nginx'])
-    t.ok(short.join().includes(part), `the default tier has ${part}`)
+  t.equal(new Set(short).size, short.length, 'no stage is in both tiers')
+  const parts = [
+    'check-structure',
+    'power-cuts',
+    'ui/page',
+    'acme',
+    'package/debian',
+    'simulation/seeds',
+  ]
+  for (const part of [...parts, 'data of 1.0.0', 'data of 1.4.0', 'on the oldest nginx'])
+    t.ok(short.join().includes(part), `CI has ${part}`)
+})
+
+t.test('the quick tier has the check of the source, unit tests, and the journey', async t => {
+  const quick = await namesOf({})
+  t.strictSame(
+    quick.filter(name => !name.endsWith('.test.ts')),
+    ['check-source', 'agent/test/cluster/journey.process.ts'],
+  )
+  for (const file of ['simulation/simulation', 'machine/sqlite/crash', 'raft/reads'])
+    t.ok(quick.includes(`agent/test/${file}.test.ts`), file)
+})
+
+t.test('no test of the quick tier starts a program that scripts/run does not install', async t => {
+  const start = /(?:spawn|execFile)(?:Sync)?\(\s*'(?:git|openssl|ip|promtool|shellcheck|python3)'/
+  const needsMore = (file: string) => {
+    const source = readFileSync(join(ROOT, file), 'utf8')
+    return start.test(source) || /import .*\bwithoutMemory\b/.test(source)
+  }
+  t.strictSame(FILES.filter(quickTier.isQuick).filter(needsMore), [])
 })
 
 /** Features whose main process tests are not in a folder of their name. */
@@ -48,8 +86,8 @@ const TESTED_IN: Readonly<Record<string, string>> = {
   operators: 'released/rolling-upgrade',
 }
 
-t.test('each feature has a process test in the default tier', async t => {
-  const short = await namesOf({})
+t.test('each feature has a process test in CI', async t => {
+  const short = await namesInCi()
   const entries = readdirSync(join(ROOT, 'agent/src/features'), { withFileTypes: true })
   const features = entries.filter(entry => entry.isDirectory()).map(entry => entry.name)
   const hasTest = (feature: string) =>
@@ -63,10 +101,10 @@ t.test('each feature has a process test in the default tier', async t => {
   )
 })
 
-t.test('the files that a run leaves to --long are exactly those that it does not run', async t => {
-  const short = await namesOf({})
+t.test('the files that CI leaves to --long are exactly those that it does not run', async t => {
+  const short = await namesInCi()
   t.strictSame(
-    filesLeftOut(DEFAULT),
+    filesLeftOut({ ...DEFAULT, rest: true }),
     FILES.filter(file => !short.includes(file)),
   )
   t.strictSame(filesLeftOut({ ...DEFAULT, long: true }), [])
@@ -77,7 +115,7 @@ t.test('the unit tests of a folder share a stage, and no file is lost', async t 
   const grouped = inGroups(planned)
   const filesOf = (stages: typeof planned) => stages.flatMap(stage => stage.files).sort()
   t.strictSame(filesOf(grouped), filesOf(planned))
-  t.equal(grouped[0]?.name, 'check')
+  t.equal(grouped[0]?.name, 'check-source')
   const raft = grouped.find(stage => stage.name === 'agent/test/raft/*.test.ts')
   t.strictSame(
     raft?.files,
@@ -90,7 +128,7 @@ t.test('the unit tests of a folder share a stage, and no file is lost', async t 
   )
 })
 
-t.test('a file with nothing but long tests is not in the default tier', async t => {
+t.test('a file with nothing but long tests is not in CI', async t => {
   const isEmpty = (file: string) => {
     const source = readFileSync(join(ROOT, file), 'utf8')
     return /^longTest\(/m.test(source) && !/\bt\.test\(/.test(source)
@@ -124,7 +162,8 @@ t.test('--matrix fails if an nginx cannot be fetched', async t => {
     syncBuiltinESMExports()
     process.getuid = () => 1000`
   const module = `data:text/javascript,${encodeURIComponent(asUserWithoutRoots)}`
-  t.match(runner(['--matrix', '--list'], [module]), { status: 1, stderr: 'that needs root' })
+  t.match(runner(['--matrix'], [module]), { status: 1, stderr: 'that needs root' })
+  t.match(runner(['--matrix', '--list'], [module]), { status: 0, stdout: ' on sid\n' })
 })
 
 const GRAPH = new Map([

@@ -8,7 +8,7 @@ import { releasedSites } from './released-sites.ts'
 
 type Njs = 'recent' | 'old'
 
-/** The last field names the njs with which the default tier runs the test. */
+/** The last field names the njs with which CI runs the test. */
 const TESTS: readonly (readonly [string, (t: Test) => Promise<void>, readonly Njs[], Njs?])[] = [
   ['nginx serves without our processes', outages.withoutOurProcesses, ['recent', 'old'], 'recent'],
   ['WebSockets and downloads go on', outages.longConnections, ['recent', 'old']],

@@ -1,4 +1,4 @@
-/** Sites beside hand-written `server` blocks, at full size. served.process.ts runs the small form in the default tier. */
+/** Sites beside hand-written `server` blocks, at full size. served.process.ts runs the small form in CI. */
 import t from 'tap'
 import { PHP_FPM, UWSGI } from './cgi-backends.ts'
 import { compareWithHandWritten } from './hand-written/comparison.ts'
