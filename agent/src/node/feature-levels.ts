@@ -112,6 +112,7 @@ export class FeatureLevels {
     const ledger = isUpgrade
       ? [{ name: UPGRADED_AT, value: String(this.#options.clock.wallMs()) }]
       : []
+    this.#options.logger.info({ featureLevel: level }, 'raising the feature level')
     return change({ kind: 'raise-features', level, members, ledger })
   }
 

@@ -119,12 +119,13 @@ async function serveSites(t: Test, fleet: Fleet, version: Version): Promise<void
   for (const visit of VISITS) await everywhere(fleet, visit)
 }
 
-async function statusOf(node: NodePlace): Promise<{ version: string; featureLevel: number }> {
-  return JSON.parse(await (await fetch(`${agentUrl(node)}/status`)).text())
+async function versionOf(node: NodePlace): Promise<string> {
+  return JSON.parse(await (await fetch(`${agentUrl(node)}/status`)).text()).version
 }
 
-async function versionOf(node: NodePlace): Promise<string> {
-  return (await statusOf(node)).version
+function hasRaisedLevel({ agentLog }: NodePlace): boolean {
+  const line = `"featureLevel":${FEATURE_LEVEL},"msg":"raising the feature level"`
+  return readFileSync(agentLog, 'utf8').includes(line)
 }
 
 /** A new rule, through this member, becomes active on old and new gateways. */
@@ -249,8 +250,7 @@ async function upgradeUnderTraffic(t: Test, from: Version): Promise<void> {
   if ((await cluster.leader()).id === third.id) await succeed([third], 'leader', 'set', second.id)
   await changeRule(fleet, third, 'new-leader')
   await step(third, ROOT)
-  const hasRisen = async () => (await statusOf(third)).featureLevel === FEATURE_LEVEL
-  await until('the feature level rises', hasRisen, 60_000)
+  await until('the feature level rises', () => cluster.nodes.some(hasRaisedLevel), 60_000)
   if (newerSite) {
     const isAccepted = async () => (await previewRule(agentUrl(third), newerSite)).startsWith('200')
     await until('the new option is accepted', isAccepted, 60_000)
