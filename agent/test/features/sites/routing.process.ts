@@ -445,10 +445,10 @@ t.test('an error page is not refused for the same reason as the request', async 
   t.equal(await text(session.request(headers).end('x'.repeat(2_000))), '404.html', 'HTTP/2')
 })
 
-t.test('downloads, and links to the files of another owner', async t => {
+t.test('scripts, and links to the files of another owner', async t => {
   await check(t, 'linked', [
     ['/pub/setup.py', '200 app /pub/setup.py'],
-    ['/own/pub/setup.py', '200 pub/setup.py'],
+    ['/own/pub/setup.py', '404'],
     ['/own/config.php', '404'],
     ['/own/uploads/a.txt', isRoot ? '403' : '200 pub/a.txt'],
     ['/any/uploads/a.txt', '200 pub/a.txt'],
@@ -474,6 +474,37 @@ t.test(
     t.strictSame(await ask('/film', 'bytes=0-99999'), ['HIT', undefined])
   },
 )
+
+t.test('a response that is not cacheable gets its range', async t => {
+  const kinds = {
+    private: { 'Reply-Cache-Control': 'private' },
+    'no-store': { 'Reply-Cache-Control': 'no-store' },
+    'set-cookie': { 'Reply-Set-Cookie': 'a=1' },
+    cookie: { Cookie: 'a=1' },
+    authorization: { Authorization: 'Bearer a' },
+  }
+  const requests = [
+    ['GET', { Range: 'bytes=0-' }, '206 bytes 0-3/4 film'],
+    ['GET', { Range: 'bytes=2-' }, '206 bytes 2-3/4 lm'],
+    ['HEAD', { Range: 'bytes=0-' }, '206 bytes 0-3/4'],
+    ['GET', { Range: 'bytes=0-', 'If-Range': '"a"' }, '206 bytes 0-3/4 film'],
+    ['GET', { Range: 'bytes=0-', 'If-Range': '"b"' }, '200 film'],
+    ['GET', { Range: 'bytes=0-', 'If-None-Match': '"a"' }, '304'],
+    ['GET', { Range: 'bytes=0-', 'If-Match': '"b"' }, '412 film'],
+    ['GET', {}, '200 film'],
+  ] as const
+  for (const [kind, own] of Object.entries(kinds)) {
+    for (const [method, asked, expected] of requests) {
+      const visit = { method, headers: { ...own, ...asked } }
+      const { status, headers, body } = await gateway.visit(
+        `http://cached.test/ranged/${kind}`,
+        visit,
+      )
+      const seen = [status, headers['content-range'], headers['accept-ranges'], body]
+      t.equal(seen.filter(Boolean).join(' '), expected, `${kind}: ${JSON.stringify(visit)}`)
+    }
+  }
+})
 
 t.test('a rewrite counts in the limit of its new path', async t => {
   const statuses: number[] = []

@@ -154,6 +154,19 @@ export class Served {
 
 let count = 0
 
+/** Like many applications, it serves ranges but does not send Accept-Ranges. */
+function sendRange(headers: http.IncomingHttpHeaders, response: http.ServerResponse): void {
+  const [, first] = /^bytes=(\d)-$/.exec(headers.range ?? '') ?? []
+  response.setHeader('ETag', '"a"')
+  if (headers['if-none-match'] === '"a"') response.statusCode = 304
+  else if (headers['if-match'] === '"b"') response.statusCode = 412
+  else if (first && headers['if-range'] !== '"b"') {
+    response.statusCode = 206
+    response.setHeader('Content-Range', `bytes ${first}-3/4`)
+  }
+  response.end('film'.slice(response.statusCode === 206 ? Number(first) : 0))
+}
+
 /** `/events` never ends, and `/check` is an access service. A header `Reply-X` becomes the response's header `X`. */
 function application(request: http.IncomingMessage, response: http.ServerResponse): void {
   const { url = '', headers, socket } = request.resume()
@@ -166,6 +179,8 @@ function application(request: http.IncomingMessage, response: http.ServerRespons
   if (url.includes('/events')) {
     if (url.endsWith('?unframed')) response.removeHeader('Transfer-Encoding')
     response.writeHead(200, { 'Content-Type': 'text/event-stream' }).write(`data: ${++count}\n\n`)
+  } else if (url.startsWith('/ranged')) {
+    sendRange(headers, response)
   } else if (url.startsWith('/check')) {
     const status = { 'user=ann': 200, 'user=bob': 403 }[headers.cookie ?? ''] ?? 401
     const asked = `${headers['x-original-method']} ${headers['x-original-url']}`

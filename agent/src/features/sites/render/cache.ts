@@ -50,7 +50,6 @@ import type { SiteContext, SiteScope } from './context.ts'
 import { PROXY_HOST } from './host-header.ts'
 import { type Module, moduleOf } from './protocols.ts'
 import { breaksStreaming } from './proxy.ts'
-import { rangeDirectives } from './ranges.ts'
 import { identityVariable } from './request-headers.ts'
 import { diskShareBytes } from './temporary-files.ts'
 import { namedMap, settableVariable } from './variables.ts'
@@ -191,7 +190,6 @@ export function cacheDirectives(location: SiteLocation, scope: SiteScope): State
     ...(time === null ? [] : [directive(`${module}_cache_valid`, verbatim(time))]),
     ...inheritedCacheOverrides(module, inherited, time !== null),
     ...ageDirectives(module, inherited),
-    ...rangeDirectives(location),
     // `$raft_cache_tags` is read here only so that its njs script runs, and records the response's
     // tags for purges.
     directive(`${module}_no_cache`, ...reasonsNotToStore, '$raft_cache_tags'),

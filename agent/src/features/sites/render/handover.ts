@@ -1,8 +1,8 @@
 /**
  * Renders the lines by which a location passes some requests on to a named location: WebSockets,
  * event streams, and requests that bypass the cache. These requests must not be buffered. They need
- * another location, because nginx can turn buffering off only for a whole location. locations.ts
- * writes the named locations.
+ * another location, because nginx can turn buffering off only for a whole location. ranges.ts has
+ * a further case. locations.ts writes the named locations.
  */
 import {
   comment,
@@ -35,6 +35,14 @@ export function handOverUncached(bypassVariable: Value, name: Value): Statements
   return [
     comment('The cache would buffer the responses that it cannot store too.'),
     ifBlock([bypassVariable], jump(name)),
+  ]
+}
+
+/** Sends a request to the location `name` if the variable `isWholeRange` is not empty. */
+export function handOverWholeRange(isWholeRange: Value, name: Value): Statements {
+  return [
+    comment('Range: bytes=0- fills the cache. The backends get other ranges as they are.'),
+    ifBlock([isWholeRange], jump(name)),
   ]
 }
 

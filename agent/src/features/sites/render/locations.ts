@@ -41,10 +41,11 @@ import {
 import { directoryDirectives } from './files.ts'
 import { fixedResponse } from './fixed-response.ts'
 import { needsRetryLocation, routeFor } from './form.ts'
-import { handOverStreams, handOverUncached } from './handover.ts'
+import { handOverStreams, handOverUncached, handOverWholeRange } from './handover.ts'
 import { locationRegex } from './matchers.ts'
 import { phpDirectives, scriptGuard } from './php.ts'
 import { breaksStreaming, passToPool, retryPassDirectives } from './proxy.ts'
+import { passedRangeDirectives, wholeRangeDirectives, wholeRangeVariable } from './ranges.ts'
 import { redirectDirectives } from './redirect.ts'
 import { ALLOWED_METHODS } from './response-headers.ts'
 import { rewriteDirectives } from './rewrites.ts'
@@ -148,7 +149,8 @@ class Locations {
   /**
    * Passes requests to the backends. A cache, buffering or a timeout would break streams
    * (WebSockets and event streams). So a location with such a setting hands streams over to a named
-   * location without it. Requests that bypass the cache get a named location too.
+   * location without it. Requests that bypass the cache get a named location too, and so does
+   * `Range: bytes=0-` (ranges.ts).
    */
   #poolLines(location: ResolvedLocation): Statements {
     if (!breaksStreaming(location)) return this.#passLines(location, 'retry')
@@ -182,12 +184,17 @@ class Locations {
         ? uncachedName
         : addVariant('stream', this.#settings.of({ ...uncachedLocation, timeout: undefined }))
 
-    const lines = uncachedName
+    const common = uncachedName
       ? [
           ...cacheDirectives(location, this.#scope),
           ...tempFileSizeDirectives(location, this.#scope),
         ]
       : buffering
+    const wholeRangeName =
+      uncachedName && !location.cacheShared
+        ? addVariant('range', [...settings, ...common, ...wholeRangeDirectives(location)])
+        : null
+    const lines = wholeRangeName ? [...common, ...passedRangeDirectives(location)] : common
     const pass = this.#passLines(location, 'retry', [...settings, ...lines])
 
     // The jump to a named location is done with `error_page`, and that location may need
@@ -199,6 +206,9 @@ class Locations {
       ...handOverStreams(location, streamName),
       ...(uncachedName
         ? handOverUncached(cacheBypassVariable(location, this.#scope), uncachedName)
+        : []),
+      ...(wholeRangeName
+        ? handOverWholeRange(wholeRangeVariable(this.#scope), wholeRangeName)
         : []),
       ...when(needsRecursion, directive('recursive_error_pages', 'on')),
       ...lines,

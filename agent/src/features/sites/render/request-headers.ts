@@ -18,7 +18,6 @@ import { sourcedHeaders } from './header-sources.ts'
 import { FORWARDED_HOST, HOST } from './host-header.ts'
 import { http3Headers } from './http3.ts'
 import { type Module, moduleOf } from './protocols.ts'
-import { passesRanges, RANGE_HEADERS } from './ranges.ts'
 import { upgradeHeaders } from './upgrades.ts'
 
 export type Header = readonly [name: string, value: Value]
@@ -59,10 +58,7 @@ const SPELLINGS_NOTE = comment(
  */
 export function setHeaders(module: Module, headers: readonly Header[]): Statements {
   const own = lastHeaderByName(headers)
-  const spellings = [...own].flatMap(([name, header]) =>
-    // The range headers identify nobody, so their other spellings need not be removed.
-    RANGE_HEADERS.includes(header) ? [] : otherSpellings(name),
-  )
+  const spellings = [...own.keys()].flatMap(name => otherSpellings(name))
   const removed = spellings.filter(name => !own.has(name)).map((name): Header => [name, REMOVED])
   const removedSpellings = [...lastHeaderByName(removed).values()]
 
@@ -125,8 +121,6 @@ function headersOf(location: SiteLocation, scope: SiteScope): Header[] {
       'X-Forwarded-Prefix',
       text(encodeURI(path)),
     ]),
-    // A location with a cache decides for each request whether the backend gets `Range`.
-    ...when(passesRanges(location), ...RANGE_HEADERS),
     ...http3Headers(scope),
     ...certificateHeaders(scope),
     ...identityHeaders(location, scope),
