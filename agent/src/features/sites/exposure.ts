@@ -2,11 +2,10 @@
  * Computes which files a change of a site newly exposes to visitors. rights.ts uses the result: a
  * token that may only edit its site must not expose more than an administrator has allowed.
  *
- * The options `listing`, `serveScripts` and `followLinks` expose files. So does the computed field
- * `hasDownloads`, which is true for a directory that serves programs as downloads. It is not enough
- * to compare these options before and after the change: a path inherits an option from the site,
- * and a path below it can turn the option off again. So this file compares the folders on disk to
- * which each option applies.
+ * The options `listing`, `serveScripts` and `followLinks` expose files. It is not enough to
+ * compare these options before and after the change: a path inherits an option from the site, and a
+ * path below it can turn the option off again. So this file compares the folders on disk to which
+ * each option applies.
  *
  * A "location" is the site itself or one entry of its `paths`, with all options that it inherits.
  * An entry "has a matcher" if it selects files by suffixes or by a pattern. `covers(a, b)` tests
@@ -26,7 +25,7 @@ import {
 import { fallbackOf } from '../../model/sites/scripts.ts'
 import type { Site } from '../../model/sites/site.ts'
 
-type ExposingOption = 'listing' | 'serveScripts' | 'followLinks' | 'hasDownloads'
+type ExposingOption = 'listing' | 'serveScripts' | 'followLinks'
 
 /** A set of files: all files below `path` that `matcher` selects. */
 interface FileSet {
@@ -54,12 +53,8 @@ export function newlyExposedPaths(option: ExposingOption, site: Site, stored: Si
 
 /** Returns the exposed files of each location that has a directory and has this option on. */
 function exposedBy(option: ExposingOption, site: Site): ExposedFiles[] {
-  const turnedOff = (site.paths ?? []).filter(
-    entry => option !== 'hasDownloads' && entry[option] === false,
-  )
-  const isOn = (location: ResolvedLocation): boolean | undefined =>
-    location[option] || (option === 'hasDownloads' && location.serveScripts)
-  const exposing = resolveLocations(site).filter(location => isOn(location) && location.directory)
+  const turnedOff = (site.paths ?? []).filter(entry => entry[option] === false)
+  const exposing = resolveLocations(site).filter(location => location[option] && location.directory)
   return exposing.flatMap(location => {
     const { path, exact, directory = '' } = location
 

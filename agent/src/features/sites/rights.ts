@@ -9,7 +9,6 @@
  * A "location" is the site itself or one of its paths.
  */
 import { hash } from 'node:crypto'
-import { posix } from 'node:path'
 import type { Need } from '../../model/rules/kind.ts'
 import { resolveLocations } from '../../model/sites/locations.ts'
 import type { Fields } from '../../model/sites/options/option.ts'
@@ -57,9 +56,6 @@ export function requiredSiteRights(site: Site, stored?: Site): Need[] {
  * example by removing a limit or by inheriting an option. Each result needs an administrator.
  */
 function indirectNeeds(site: Site, stored: Site | undefined): string[] {
-  const directories = locationsOf(stored ?? {}).flatMap(([, { directory }]) =>
-    directory === undefined ? [] : posix.join(directory, '/'),
-  )
   const removed = RESOURCE_LIMITS.filter(name => stored?.[name] && site[name] === undefined)
   // A TCP or UDP site that leaves its group of gateways opens its ports on other gateways.
   const movedPorts = stored?.group && stored.group !== site.group ? streamPortsOf(site) : []
@@ -69,12 +65,6 @@ function indirectNeeds(site: Site, stored: Site | undefined): string[] {
       path => `the source of the scripts in ${path}`,
     ),
     ...newlyExposedPaths('followLinks', site, stored).map(path => `following all links in ${path}`),
-    // `hasDownloads` is true for a directory that serves programs as downloads. Only the
-    // directories that the stored site already has are listed, because a new directory needs an
-    // administrator anyway.
-    ...newlyExposedPaths('hasDownloads', site, stored)
-      .filter(path => directories.some(directory => `${path}/`.startsWith(directory)))
-      .map(path => `serving the programs in ${path}`),
     ...removed.map(name => `removing ${name}`),
     ...movedPorts.map(port => `opening the ${portText(port)} on other gateways`),
   ]

@@ -7,7 +7,6 @@ import {
   covers,
   hasMatcher,
   pathsAround,
-  poolsOf,
   type SiteLocation,
   type SitePath,
   targetPathAround,
@@ -30,8 +29,6 @@ export interface ResolvedLocation extends InheritedSettings {
   readonly base: string
   /** The entry of `paths` whose target it has. Undefined: the site's. */
   readonly owner?: SitePath | undefined
-  /** Its directory is neither in front of backends nor the root of a site that has some, so it holds no application of the site. */
-  readonly hasDownloads?: boolean | undefined
 }
 
 /** A site with no pattern and at most this many lists of suffixes for one request is never too slow. */
@@ -109,14 +106,12 @@ function resolveAll(site: Site): Resolved {
       return { ...outer, suffixes, pattern, ignoreCase }
     })
   const others = [...paths, ...entries.filter(hasMatcher).flatMap(variantsOf)]
-  const hasBackends = poolsOf(site).length > 0
   const complete = (location: ResolvedLocation): ResolvedLocation => ({
     ...location,
     ...(site.defaults &&
       BUFFERED.includes(location.protocol) && {
         bufferResponses: location.bufferResponses ?? true,
       }),
-    hasDownloads: location.pool === undefined && !(hasBackends && location.base === ''),
   })
   return [complete(whole), ...others.map(complete)]
 }

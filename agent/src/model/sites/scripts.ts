@@ -7,40 +7,34 @@
 interface Settings {
   readonly serveScripts?: boolean | undefined
   readonly fallback?: string | undefined
-  /** The directory cannot be the one of the site's application, so programs in it are downloads. */
-  readonly hasDownloads?: boolean | undefined
 }
 
-/** A web server runs these where they lie, among the public files. */
-const SERVER_PAGES = String.raw`php\w{0,16}|phtml?|pht|aspx?|as[acmh]x|(?:cs|vb)html|jsp[xf]?|cf[mc]|erb|f?cgi|wsgi|psgi`
-/** Some of these are also codes of languages or countries, as in `manual.pl.txt`. So only the suffix of a backup or a compressed copy may follow. */
-const PROGRAMS = 'pyw?|rb|p[lm]'
-/** SMB shares ignore final dots and spaces. */
-const BACKUP = String.raw`(?:[._-](?:bak|backup|old|orig|save|swp|tmp|copy|dist|gz|br|zst|bz2|xz|\d+)){0,4}[~#. ]*$`
+const SCRIPTS = [
+  String.raw`php\w{0,16}|phtml?|pht|phar|inc`,
+  'aspx?|as[acmh]x|(?:cs|vb)html|jsp[xf]?|cf[mc]',
+  'erb|f?cgi|wsgi|psgi|py[cow]?|rb|pm',
+].join('|')
 /** Such as `mode.php.js` and `index.php.html`. */
 const ASSETS = [
   'html?|css|m?js|map|json|wasm|woff2?|[ot]tf',
   'svg|png|jpe?g|gif|webp|avif|ico|mp[34]|webm|ogg',
   'pdf|epub|docx|xlsx|pptx',
 ].join('|')
-/** Applications have their entry points and their passwords in files with such paths. */
-const APPLICATION_NAMES = String.raw`settings|config|secret|credential|database|[aw]sgi|/(?:app|db|index|main|manage|server)\.`
+/** Perl's `pl` is also the code of Polish, as in `manual.pl.txt` and `film.pl.vtt`. */
+const TRANSLATIONS = String.raw`(?:${ASSETS}|txt|md|xml|vtt|srt|[pm]o|xlf|ftl)(?:\.(?:gz|br|zst))?`
 
-/** Also with any further suffix, as in `config.php.bak` and `config.php~`. Only the last name of the path is searched. */
-function withAnySuffix(extensions: string): string {
-  return String.raw`/(?=[^/]*$)(?=.*\.(?:${extensions})(?![a-z0-9]))(?!.*\.(?:${ASSETS})$)`
+/**
+ * Matches these extensions with any further suffix, as in `config.php.bak`, `models.py~` and
+ * `login.pl copy`, unless the name ends with one of `exceptions`. Only the last name of the path is
+ * searched. `(?!.)` is the end: PCRE's `$` also matches before a final newline.
+ */
+function withAnySuffix(extensions: string, exceptions: string): string {
+  return String.raw`/(?=[^/]*$)(?=.*\.(?:${extensions})(?![a-z0-9]))(?!.*\.(?:${exceptions})(?!.))`
 }
 
-const ALL_SCRIPTS: readonly string[] = [
-  withAnySuffix(`${SERVER_PAGES}|phar|inc`),
-  String.raw`\.(?:${PROGRAMS}|py[co])${BACKUP}`,
-]
-
-/** `setup.py` and `tool.phar` are not among them. */
-const SCRIPTS_AMONG_DOWNLOADS: readonly string[] = [
-  withAnySuffix(SERVER_PAGES),
-  String.raw`\.(?:inc|py[co])${BACKUP}`,
-  String.raw`^(?=.*\.(?:${PROGRAMS})${BACKUP}).*(?:${APPLICATION_NAMES})`,
+const HIDDEN_SCRIPTS: readonly string[] = [
+  withAnySuffix(SCRIPTS, ASSETS),
+  withAnySuffix('pl', TRANSLATIONS),
 ]
 
 /** A name that begins with a dot. */
@@ -51,9 +45,8 @@ export function isHiddenName(path: string): boolean {
 }
 
 /** The expressions for the scripts that a directory treats as missing. */
-export function hiddenScriptsOf({ serveScripts, hasDownloads }: Settings): readonly string[] {
-  if (serveScripts) return []
-  return hasDownloads ? SCRIPTS_AMONG_DOWNLOADS : ALL_SCRIPTS
+export function hiddenScriptsOf({ serveScripts }: Settings): readonly string[] {
+  return serveScripts ? [] : HIDDEN_SCRIPTS
 }
 
 export function isHiddenScript(path: string, location: Settings): boolean {

@@ -5,16 +5,6 @@ import type { SitePath } from '../../../src/model/sites/parts.ts'
 import type { Site } from '../../../src/model/sites/site.ts'
 import { needsAdmin } from './needs-admin.ts'
 
-t.test("a token cannot turn an application's programs into downloads", async t => {
-  const files = { directory: '/srv/app' }
-  const before = { ...files, pool: 'app' }
-  t.ok(needsAdmin(before, files), 'without the backends')
-  t.ok(needsAdmin(before, { ...before, paths: [{ path: '/a', ...files }] }), 'below a path')
-  t.notOk(needsAdmin(files, { ...files, paths: [{ path: '/a', ...files }] }), 'they were already')
-  const shown = { serveScripts: true }
-  t.notOk(needsAdmin({ ...before, ...shown }, { ...files, ...shown }), 'all scripts were shown')
-})
-
 for (const option of ['listing', 'serveScripts', 'followLinks']) {
   t.test(`a token cannot widen ${option}`, async t => {
     const on = { [option]: true }

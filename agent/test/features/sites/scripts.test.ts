@@ -8,7 +8,8 @@ const SCRIPTS = `a.php A.PHP a.php5 a.php74 a.phps a.phtml a.pht a.phar a.inc a.
   a.py a.pyc a.rb a.pl a.pm a.py~ a.py.bak a.rb.orig.1`
 const OTHERS = `index.html php php/a.txt a.php.html mode.php.min.js a.php.png Acme.Inc.pdf acme.inc/ a.include
   a.aspect a.pls manual.pl.txt strings.pl.json shop.pl/ a.py.html install.sh a.js a.tar.gz
-  old.php/index.html Acme.Inc.2024.xlsx grammar.php.wasm grammar.php.json Learn.PHP.mp4`
+  old.php/index.html Acme.Inc.2024.xlsx grammar.php.wasm grammar.php.json Learn.PHP.mp4
+  index.pl.html jquery.inc.js film.pl.vtt messages.pl.po sitemap.pl.xml.gz app.pl-PL.js a.py3-none.whl a.rbs`
 
 t.test('scripts and their backups are hidden, and similar names are not', async t => {
   const hidden = (names: string, place = {}) =>
@@ -18,11 +19,23 @@ t.test('scripts and their backups are hidden, and similar names are not', async 
   t.strictSame(hidden(SCRIPTS, { serveScripts: true }), [])
 })
 
-t.test("among downloads, only what could be an application's source is hidden", async t => {
-  const hidden = (names: string) =>
-    names.split(/\s+/).filter(name => isHiddenScript(`/sub/${name}`, { hasDownloads: true }))
-  const sources = `a.php a.php.bak a.jsp db.inc a.inc~ a.pyc settings.py settings.py. Settings.PY.orig
-    settings/live.py config/boot.rb wsgi.py app.py`
-  t.strictSame(hidden(sources), sources.split(/\s+/))
-  t.strictSame(hidden('setup.py get-pip.py a.rb tool.phar tool.phar.sha256 acme.inc.zip'), [])
+const EXTENSIONS = `php php8 phtml phar inc asp aspx ashx cshtml jsp cfm erb cgi fcgi wsgi psgi
+  py pyc pyo pyw rb pl pm`.split(/\s+/)
+const SUFFIXES = [
+  ...`~ # ,v .1 -old _bak .local .dpkg-old .ucf-dist .rpmsave .~1~ .bak.2.old.3.orig .tar.gz .zip .
+    .html.bak .txt~ :Zone.Identifier .é`.split(/\s+/),
+  '',
+  ' copy',
+  ' (2)',
+  '.js\n',
+  `.${'x'.repeat(240)}`,
+]
+
+t.test('each kind of script is hidden with any further suffix, in any case', async t => {
+  const names = EXTENSIONS.flatMap(extension => SUFFIXES.map(suffix => `/a.${extension}${suffix}`))
+  const served = [...names, ...names.map(name => name.toUpperCase()), '/a.py.txt', '/a.rb.txt']
+  t.strictSame(
+    served.filter(name => !isHiddenScript(name, {})),
+    [],
+  )
 })

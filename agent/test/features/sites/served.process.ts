@@ -35,7 +35,8 @@ for (const name of ['app.css', 'sub/index.html', '.env', '../secret'])
   gateway.save(`www/$a "b"/${name}`, name)
 const SCRIPTS =
   `index.php config.php UPPER.PHP a.phtml a.php5 db.inc config.php.bak config.php~ config.php.txt
-  #config.php# sub/a.jsp settings.py settings.py.orig settings.py.gz`.split(/\s+/)
+  #config.php# sub/a.jsp settings.py settings.py.orig settings.py.gz models.py keys.rb login.pl
+  db.inc.local tool.phar a.py.dpkg-old A.RB,v a.pl_bak a.pm#`.split(/\s+/)
 for (const name of [...SCRIPTS, 'mode.php.js']) gateway.save(`www/$a "b"/${name}`, 'source')
 gateway.save('www/$a "b"/old.php/index.html', 'folder')
 const link = join(www, '../link')

@@ -63,15 +63,10 @@ const BARE_PATH = namedMap('rn_bare_path', variable('request_uri'), [
  * must not get a file.
  */
 function servableFileVariable(location: ResolvedLocation): Value {
-  const { pool, serveScripts, hasDownloads } = location
+  const { pool, serveScripts } = location
   if (!runsPhp(location) && isHiddenName(`${fileBaseOf(location)}/`)) return text(NO_FILE)
 
-  // Locations hide different files, depending on their options: `serveScripts` hides no scripts,
-  // and a directory of downloads (`hasDownloads`) hides fewer than others. `hiddenScriptsOf`
-  // returns the regular expressions for the hidden scripts. Each variant of the map has its own
-  // name.
-  const kind = hasDownloads ? 'rn_download' : 'rn_static'
-  const name = serveScripts ? 'rn_file' : kind
+  const name = serveScripts ? 'rn_file' : 'rn_shown'
   const file = namedMap(name, RELATIVE_PATH, [
     comment(`The file to serve. Dotfiles${serveScripts ? '' : ' and scripts'} count as missing.`),
     VOLATILE,

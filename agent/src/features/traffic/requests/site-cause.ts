@@ -20,6 +20,7 @@ import {
 } from '../../../model/sites/locations.ts'
 import { methodsOf } from '../../../model/sites/parts.ts'
 import { decodedPath, mayRun, namedScript, runsPhp } from '../../../model/sites/php.ts'
+import { rewrittenPath } from '../../../model/sites/rewrites.ts'
 import { isHiddenName, isHiddenScript } from '../../../model/sites/scripts.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import type { ParsedLine } from './parse.ts'
@@ -29,6 +30,8 @@ import type { ParsedLine } from './parse.ts'
  * which location handled the request.
  */
 const LOGGED_BYTES = 128
+
+const SCRIPT_SOURCE = 'the source of scripts is not served'
 
 /** A refused request, with the site and the location that handled it. */
 interface Refusal extends ParsedLine {
@@ -147,10 +150,16 @@ function causesOf403({ site, location, client, path }: Refusal): Candidate[] {
 }
 
 /** Returns the possible causes of a 404 that no backend sent. */
-function causesOf404({ site, location, path, attempts }: Refusal): Candidate[] {
+function causesOf404(refusal: Refusal): Candidate[] {
+  const { site, location, path, attempts } = refusal
   const { directory, pool, cache, rewrite, redirect, respond, errorPages = {} } = location
-  if (rewrite !== undefined)
+  if (rewrite !== undefined) {
+    const target = rewrittenPath(location, Buffer.from(path))
+    const targetLocation = locationFor(resolveLocations(site), target)
+    if (servesOnlyFiles(targetLocation) && isHiddenScript(String(target), targetLocation))
+      return [`${SCRIPT_SOURCE} (--serve-scripts)`]
     return [`nothing is served at the rewritten path (--rewrite ${rewrite})`]
+  }
   if ((directory ?? pool ?? redirect ?? respond) === undefined)
     return ['no path of the site matches']
 
@@ -158,10 +167,21 @@ function causesOf404({ site, location, path, attempts }: Refusal): Candidate[] {
   // missing file. That does not follow if the site has an error page for 404, because nginx may
   // have asked the backend only for that page.
   if (attempts.length > 0 && errorPages[404] === undefined)
-    return ["the backend's X-Accel-Redirect leads to no file"]
+    return [
+      "the backend's X-Accel-Redirect leads to no file",
+      resolveLocations(site).some(other => servesOnlyFiles(other) && !other.serveScripts) &&
+        'to the source of a script (--serve-scripts)',
+    ]
   const cached = cache ? "the cache has the backend's 404" : undefined
   if (directory === undefined || (pool !== undefined && !runsPhp(location))) return [cached]
+  return missingFileCauses(refusal, cached)
+}
 
+/**
+ * Returns why a directory has no file for the request.
+ * @param cached the further cause that is possible if the location has a cache
+ */
+function missingFileCauses({ site, location, path }: Refusal, cached: Candidate): Candidate[] {
   // `fileBaseOf` is the start of the path that is left out when a file is looked up in the
   // directory.
   const file = path.slice(fileBaseOf(location).length)
@@ -175,6 +195,13 @@ function causesOf404({ site, location, path, attempts }: Refusal): Candidate[] {
   )
     return ['the script may not run (--scripts)']
   if (!runsPhp(location) && isHiddenScript(file, location))
-    return ['the source of scripts is not served (--serve-scripts)']
-  return [`${directory} has no such file that nginx may read`, cached]
+    return [`${SCRIPT_SOURCE} (--serve-scripts)`]
+  // A directory with PHP cannot have `--serve-scripts`. A path that names a PHP script is run.
+  if (runsPhp(location) && !file.startsWith(script) && isHiddenScript(file, {}))
+    return [`${SCRIPT_SOURCE} (--serve-scripts, on a path without --php)`]
+  return [`${location.directory} has no such file that nginx may read`, cached]
+}
+
+function servesOnlyFiles({ directory, pool }: ResolvedLocation): boolean {
+  return directory !== undefined && pool === undefined
 }
