@@ -1,17 +1,21 @@
 /** What the page wants of the leader's guards, and what it does with their findings. */
-import { NEW_BACKENDS_DOWN, SITE_BACKENDS_DOWN } from '../../src/model/pools/reasons.ts'
+import {
+  LOCAL_BACKENDS_DOWN,
+  NEW_BACKENDS_DOWN,
+  SITE_BACKENDS_DOWN,
+} from '../../src/model/pools/reasons.ts'
 import { GUARD_REFUSED, type GuardRequest, severitiesOf } from '../../src/model/rules/guards.ts'
 import { Overridable } from '../forms/faults.ts'
 import { codeOf, messageOf } from '../lib/api.ts'
 
 const GUARDS: GuardRequest = {
-  severities: severitiesOf(NEW_BACKENDS_DOWN, 'refuse'),
+  severities: severitiesOf([...NEW_BACKENDS_DOWN, LOCAL_BACKENDS_DOWN], 'refuse'),
   confirm: true,
 }
 
 /** The reader may still be typing an address, so a preview does not wait for backends that replace others. */
 export const PREVIEW_GUARDS: GuardRequest = {
-  severities: severitiesOf([...NEW_BACKENDS_DOWN, SITE_BACKENDS_DOWN], 'off'),
+  severities: severitiesOf([...NEW_BACKENDS_DOWN, LOCAL_BACKENDS_DOWN, SITE_BACKENDS_DOWN], 'off'),
 }
 
 interface Guarding {

@@ -2,6 +2,7 @@
 
 import type { JSX } from 'preact'
 import { badField } from '../../src/model/field-errors.ts'
+import { LOCAL_TARGET_LOST } from '../../src/model/pools/reasons.ts'
 import type { SiteChanged, SiteInfo, SitePut } from '../../src/model/sites/api-types.ts'
 import { behindOf, namesBehind } from '../../src/model/sites/gateways.ts'
 import { Overridable } from '../forms/faults.ts'
@@ -63,7 +64,13 @@ function SiteForm({ stored, file }: SiteFormProps): JSX.Element {
       throw error
     })
   }
+  const askAboutLostTargets = async (values: Values): Promise<void> => {
+    const { findings = [] } = await put(values, { preview: true })
+    const lost = findings.filter(({ reason }) => LOCAL_TARGET_LOST.includes(reason))
+    if (lost.length > 0) throw new Overridable(lost.map(({ message }) => message).join('; '))
+  }
   const save = async (values: Values, force: boolean): Promise<Done> => {
+    if (stored && !force) await askAboutLostTargets(values)
     const changed = await put(values, { force })
     location.hash = linkTo('sites', { site: changed.name })
     return { message: outcomeOf(`${stored ? 'Saved' : 'Added'} ${changed.name}`, changed) }

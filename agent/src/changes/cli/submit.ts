@@ -45,6 +45,8 @@ export interface GuardSettings {
   readonly wait?: { readonly reasons: readonly string[]; readonly ms: number }
   /** In strict mode, the user at a terminal is asked about findings of the severity `confirm`. */
   readonly ask?: YesOption
+  /** Outside strict mode, the user at a terminal is asked about warnings with these reasons. */
+  readonly askAbout?: YesOption & { readonly reasons: readonly string[] }
   /** Formats a finding for the command's user. Default: `findingText`. */
   readonly describe?: (finding: Finding) => string
   /**
@@ -79,10 +81,15 @@ export async function submitChanges(
   const send = createSender(context, changes, forOlderLeader, local)
   const guardWait = new GuardWait(context, choice.wait)
   let confirm = mayAsk(context, ask) && (await checks.isStrict())
+  let askedReasons = await reasonsToAskAbout(context, choice)
   for (;;) {
+    // The leader is told to refuse the findings for which the command waits or asks.
     const awaitedReasons = guardWait.reasons
     const request = {
-      severities: { ...severities, ...severitiesOf(awaitedReasons, 'refuse') },
+      severities: {
+        ...severities,
+        ...severitiesOf([...awaitedReasons, ...askedReasons], 'refuse'),
+      },
       confirm,
     }
     const { counts, planned, findings = [] } = await send(request)
@@ -94,7 +101,9 @@ export async function submitChanges(
     // The change was refused. Fail, unless waiting or the user's consent can clear every finding.
     const refusing = findings.filter(({ refuses }) => refuses)
     const notAwaited = refusing.filter(({ reason }) => !awaitedReasons.includes(reason))
-    const fatal = notAwaited.filter(({ severity }) => severity !== 'confirm')
+    const fatal = notAwaited.filter(
+      ({ severity, reason }) => severity !== 'confirm' && !askedReasons.includes(reason),
+    )
     if (fatal.length > 0) throw guardRefusalError(fatal, choice)
     if (notAwaited.length === 0) {
       await guardWait.pause(refusing)
@@ -102,10 +111,19 @@ export async function submitChanges(
     }
 
     // The remaining findings need the user's consent. `askTerminal` throws if the user declines.
-    checks.warn(messagesOf(notAwaited))
-    await askTerminal(context, 'Go on?', ask)
+    checks.warn(notAwaited.map(describe))
+    await askTerminal(context, 'Go on?', {})
     confirm = false
+    askedReasons = askedReasons.filter(asked => notAwaited.every(({ reason }) => reason !== asked))
   }
+}
+
+async function reasonsToAskAbout(
+  context: Context,
+  { askAbout }: GuardSettings,
+): Promise<readonly string[]> {
+  if (askAbout === undefined || !mayAsk(context, askAbout)) return []
+  return (await context.checks.isStrict()) ? [] : askAbout.reasons
 }
 
 /** Tracks how long a command still waits for findings to go away. */

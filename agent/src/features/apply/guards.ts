@@ -16,7 +16,11 @@ import { answerError, jsonRequest, parseBody } from '../../cli/client.ts'
 import { failure } from '../../cli/command-error.ts'
 import type { Context } from '../../cli/context.ts'
 import { explainedError, newPartsIn } from '../../legacy/changes/unknown-parts.ts'
-import { DIRECTORY_LOST, SOME_BACKENDS_DOWN } from '../../model/pools/reasons.ts'
+import {
+  DIRECTORY_LOST,
+  LOCAL_BACKENDS_DOWN,
+  SOME_BACKENDS_DOWN,
+} from '../../model/pools/reasons.ts'
 import { CHANGES_MAX, type RulesChanged } from '../../model/rules/api-types.ts'
 import type { Finding } from '../../model/rules/guards.ts'
 import type { Site } from '../../model/sites/site.ts'
@@ -121,18 +125,23 @@ export function changedPools(plan: Plan): { id: string; before: Pool; after: Poo
 
 /**
  * Returns the settings for the leader's safety checks (guards). `guardSettingsForReplace` supplies the
- * settings that `pool set` uses when it replaces working backends. `apply` is stricter in two ways:
- * every new backend must respond, and a site's new directory must exist on every gateway.
+ * settings that `pool set` uses when it replaces working backends. `apply` is stricter: every
+ * new backend must respond. A terminal is also asked about a directory that a gateway lacks.
  */
 export function applyGuardSettings(context: Context, options: GuardOptions): GuardSettings {
-  const directorySeverity = options.force ? 'inform' : 'refuse'
+  const directorySeverity = options.force ? 'inform' : 'warn'
   const severities = {
     [SOME_BACKENDS_DOWN]: 'refuse',
     [DIRECTORY_LOST]: directorySeverity,
   } as const
   const choice = guardSettingsForReplace(context, { ...options, yes: true }, severities)
+  const reasons = options.force ? [] : [LOCAL_BACKENDS_DOWN, DIRECTORY_LOST]
   // The command runs the guards in `forOlderLeader` itself if the leader is too old to run them.
-  return { ...choice, forOlderLeader: [...(choice.forOlderLeader ?? []), offlineSiteGuard()] }
+  return {
+    ...choice,
+    askAbout: { reasons, yes: options.yes },
+    forOlderLeader: [...(choice.forOlderLeader ?? []), offlineSiteGuard()],
+  }
 }
 
 /**

@@ -18,9 +18,12 @@ import {
 } from '../../changes/guards/guard.ts'
 import {
   BACKENDS_DOWN,
+  LOCAL_BACKENDS_DOWN,
   REMAINING_BACKENDS_DOWN,
+  REMAINING_LOCAL_BACKENDS_DOWN,
   SOME_BACKENDS_DOWN,
 } from '../../model/pools/reasons.ts'
+import { socketPathOf } from './addresses.ts'
 import { POOL, REGISTERED } from './kinds.ts'
 import type { ServerProbe } from './probe.ts'
 import type { Check, Pool, SiteCheck } from './schema.ts'
@@ -84,7 +87,9 @@ export function backendGuard(prober: Prober): Guard {
     reasons: {
       [BACKENDS_DOWN]: 'warn',
       [SOME_BACKENDS_DOWN]: 'warn',
+      [LOCAL_BACKENDS_DOWN]: 'warn',
       [REMAINING_BACKENDS_DOWN]: 'confirm',
+      [REMAINING_LOCAL_BACKENDS_DOWN]: 'confirm',
     },
     // The leader passes only these changes to `check`.
     concerns: changesBackends,
@@ -111,7 +116,7 @@ export function backendGuard(prober: Prober): Guard {
 function observationOf({ id, before }: PoolChange, { reason, list }: FailingBackends): Observation {
   // `subjects` names the rule concerned, and `override` the option that forces the change.
   const subjects = [findingSubject({ kind: POOL.name, id })]
-  if (reason === REMAINING_BACKENDS_DOWN)
+  if (reason === REMAINING_BACKENDS_DOWN || reason === REMAINING_LOCAL_BACKENDS_DOWN)
     return {
       reason,
       subjects,
@@ -119,7 +124,7 @@ function observationOf({ id, before }: PoolChange, { reason, list }: FailingBack
       override: '--yes',
     }
   const message = `new backends of the pool ${id} do not answer: ${list}`
-  if (reason === SOME_BACKENDS_DOWN) return { reason, subjects, message, override: '--force' }
+  if (reason !== BACKENDS_DOWN) return { reason, subjects, message, override: '--force' }
   // `ifRefused` replaces the message if the change is refused.
   const ifRefused = `the pool ${id} keeps ${truncatedList(upAddresses(before))}, because new backends do not answer: ${list}`
   return { reason, subjects, message, ifRefused, override: '--force' }
@@ -154,9 +159,21 @@ export async function findFailingBackends(
   if (!losesWorking) return null
 
   const list = truncatedList(failed.map(({ address, detail }) => `${address} (${detail})`))
-  if (added.length === 0) return { reason: REMAINING_BACKENDS_DOWN, list }
-  const isAnyLeft = isAnyAnswering || otherResults.some(({ passed }) => passed)
+  if (added.length === 0) {
+    const isLocal = failed.some(mayYetServe)
+    return { reason: isLocal ? REMAINING_LOCAL_BACKENDS_DOWN : REMAINING_BACKENDS_DOWN, list }
+  }
+  if (failed.every(mayYetServe)) return { reason: LOCAL_BACKENDS_DOWN, list }
+  const isAnyLeft = [...results, ...otherResults].some(mayYetServe)
   return { reason: isAnyLeft ? SOME_BACKENDS_DOWN : BACKENDS_DOWN, list }
+}
+
+/**
+ * Whether a backend counts as working when a command decides to refuse a change. A socket always
+ * does, because scripts that name it before they start its server must keep working.
+ */
+function mayYetServe(probe: ServerProbe): boolean {
+  return passesAnywhere(probe) || socketPathOf(probe.address) !== null
 }
 
 /**

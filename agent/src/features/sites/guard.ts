@@ -17,7 +17,8 @@ import {
   type RuleDiff,
 } from '../../changes/guards/guard.ts'
 import {
-  DIRECTORY_LOST,
+  LOCAL_BACKENDS_DOWN,
+  LOCAL_TARGET_LOST,
   NEW_BACKENDS_DOWN,
   NO_BACKEND_UP,
   REMAINING_BACKENDS_DOWN,
@@ -42,7 +43,6 @@ export const BACKEND_REASONS: readonly string[] = [
   ...NEW_BACKENDS_DOWN,
   REMAINING_BACKENDS_DOWN,
   SITE_BACKENDS_DOWN,
-  DIRECTORY_LOST,
 ]
 
 /**
@@ -64,7 +64,10 @@ const TAKE_OVER_SEVERITIES: Severities = {
  */
 export function siteGuardRequest(checksBackends: boolean, isTakenOver = false): GuardRequest {
   const takeOverSeverities = isTakenOver ? TAKE_OVER_SEVERITIES : {}
-  const backendSeverities = severitiesOf(BACKEND_REASONS, checksBackends ? 'refuse' : 'off')
+  const backendSeverities = {
+    ...severitiesOf(BACKEND_REASONS, checksBackends ? 'refuse' : 'off'),
+    ...severitiesOf(LOCAL_TARGET_LOST, checksBackends ? 'warn' : 'off'),
+  }
   // `NO_BACKEND_UP` is off, because the response shows the state of each pool anyway.
   return { severities: { ...backendSeverities, ...takeOverSeverities, [NO_BACKEND_UP]: 'off' } }
 }
@@ -96,19 +99,19 @@ export function poolSwitchGuard(prober: Prober): Guard {
       after: requests.poolWithSiteRequest(to, after),
     })
     if (failing === null) return []
-    return [
-      {
-        reason: SITE_BACKENDS_DOWN,
-        subjects: [findingSubject({ kind: SITE.name, id: site })],
-        message: `new backends of ${site}${path} do not answer: ${failing.list}`,
-        // The user gets this text in place of `message` if the change is refused.
-        ifRefused: `${site}${path} keeps ${upAddresses(before).join(', ')}, because these backends do not answer: ${failing.list}`,
-        override: '--force',
-      },
-    ]
+    const observation = {
+      subjects: [findingSubject({ kind: SITE.name, id: site })],
+      message: `new backends of ${site}${path} do not answer: ${failing.list}`,
+      override: '--force',
+    }
+    if (LOCAL_TARGET_LOST.includes(failing.reason))
+      return [{ ...observation, reason: LOCAL_BACKENDS_DOWN }]
+    // The user gets this text in place of `message` if the change is refused.
+    const ifRefused = `${site}${path} keeps ${upAddresses(before).join(', ')}, because these backends do not answer: ${failing.list}`
+    return [{ ...observation, reason: SITE_BACKENDS_DOWN, ifRefused }]
   }
   return {
-    reasons: { [SITE_BACKENDS_DOWN]: 'warn' },
+    reasons: { [SITE_BACKENDS_DOWN]: 'warn', [LOCAL_BACKENDS_DOWN]: 'warn' },
     concerns: change => poolSwitchesIn(change).length > 0,
     async check(changes, context) {
       const requests = new SiteRequests(context.rules)

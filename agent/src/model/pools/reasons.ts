@@ -8,6 +8,13 @@ export const SOME_BACKENDS_DOWN = 'SOME_BACKENDS_DOWN'
 export const REMAINING_BACKENDS_DOWN = 'REMAINING_BACKENDS_DOWN'
 /** A location of a site would move from a working pool to a new one whose backends do not answer. */
 export const SITE_BACKENDS_DOWN = 'SITE_BACKENDS_DOWN'
+/**
+ * Working backends would leave for sockets that do not answer, or for loopback ports that answer
+ * only on some gateways. Scripts name such a backend first and start it afterwards, so commands only warn.
+ */
+export const LOCAL_BACKENDS_DOWN = 'LOCAL_BACKENDS_DOWN'
+/** The same for the backends that stay, if no new ones come. */
+export const REMAINING_LOCAL_BACKENDS_DOWN = 'REMAINING_LOCAL_BACKENDS_DOWN'
 /** A location of a site that works would get a directory that a gateway cannot serve. */
 export const DIRECTORY_LOST = 'DIRECTORY_LOST'
 /** No backend would be in the state `up`. */
@@ -18,3 +25,9 @@ export const BACKENDS_UNRESOLVED = 'BACKENDS_UNRESOLVED'
 export const POOL_EXPIRES = 'POOL_EXPIRES'
 
 export const NEW_BACKENDS_DOWN: readonly string[] = [BACKENDS_DOWN, SOME_BACKENDS_DOWN]
+/** The warnings that a gateway lacks a site's new target. A terminal and the page ask before they go on. */
+export const LOCAL_TARGET_LOST: readonly string[] = [
+  LOCAL_BACKENDS_DOWN,
+  REMAINING_LOCAL_BACKENDS_DOWN,
+  DIRECTORY_LOST,
+]

@@ -25,8 +25,8 @@ const gateways = cluster.nodes.map(node => new Served(node))
 const own = new Served(leader)
 const { name: server } = await speaker(t, (_, answer) => answer(200))
 
-function cli(line: string, stdin = '') {
-  return run(['-e', agentUrl(follower), '--timeout', '60', ...line.split(' ')], { stdin })
+function cli(line: string, stdin = '', terminal = false) {
+  return run(['-e', agentUrl(follower), '--timeout', '60', ...line.split(' ')], { stdin, terminal })
 }
 
 async function does(line: string, stdin = ''): Promise<string> {
@@ -83,6 +83,66 @@ t.test('a site that answers errors on one gateway is degraded, and on all is dow
   await does('site remove failing.example')
 })
 
+t.test('a socket or directory that comes after the change only gives a warning', async t => {
+  const folder = dirname(own.save('www/later/index.html', 'files'))
+  const serve = async (name: string) => {
+    const backend = createServer((_, response) => response.end(name))
+    await listen(backend, { path: join(folder, name) }, 0o666)
+    t.teardown(() => void backend.close())
+  }
+  const copy = async (name: string) => void own.save(`www/later/${name}/index.html`, name)
+  const socket = (name: string) => `unix:${join(folder, name)}`
+  const site = 'site set later.example --no-tls'
+  const file = (spec: object) =>
+    JSON.stringify({ sites: { 'later.example': { tls: 'off', ...spec } } })
+  const apply = (name: string, spec: object) =>
+    `apply ${own.save(`${name}.json`, file(spec))} --name later --take-over`
+  const body = async () => (await own.visit('http://later.example/')).body
+
+  await serve('first')
+  await does(`${site} --to ${socket('first')}`)
+  for (const [name, command, create] of [
+    ['a', `${site} --to ${socket('a')}`, serve],
+    ['b', `pool set later.example ${socket('b')}`, serve],
+    ['c', apply('c', { to: [socket('c')] }), serve],
+    ['d', apply('d', { directory: join(folder, 'd') }), copy],
+    ['e', `${site} --directory ${join(folder, 'e')}`, copy],
+  ] as const) {
+    const line = `${command} --wait 0.01`
+    const before = await body()
+    t.match(
+      await cli(`${line} --strict`),
+      { code: 1, stderr: /does not exist.*Strict mode/s },
+      `strict: ${line}`,
+    )
+    t.match(
+      await cli(line, 'n\n', true),
+      { code: 1, stderr: /does not exist.*Go on\?/s },
+      'declined',
+    )
+    t.equal(await body(), before)
+    const stderr = /^warning: .*does not exist/m
+    t.match(await cli(`${line} --preview`), { code: 0, stderr }, 'a preview')
+    // `site set --to` and `pool set` are accepted at a terminal, the others run as in a script.
+    const accepted = await (name < 'c' ? cli(line, 'y\n', true) : cli(line))
+    t.match(accepted, { code: create === copy ? 3 : 0, stderr }, 'stored')
+    await create(name)
+    await until(`${name} is served`, async () => (await body()) === name)
+  }
+
+  const put = (query: string) =>
+    fetch(`${agentUrl(leader)}/v1/sites/later.example${query}`, {
+      method: 'PUT',
+      body: JSON.stringify({ spec: { tls: 'off', directory: join(folder, 'f') } }),
+    })
+  t.hasStrict(await (await put('?strict=true')).json(), { code: 'GUARD_REFUSED' })
+  t.hasStrict(await (await put('')).json(), {
+    result: 'changed',
+    findings: [{ reason: 'DIRECTORY_LOST', refuses: false }],
+  })
+  await does('site remove later.example')
+})
+
 t.test('every gateway checks sockets and directories, before a change and after it', async t => {
   const folder = dirname(own.save('www/local/index.html', 'files'))
   const socket = join(folder, 'app.sock')
@@ -94,7 +154,11 @@ t.test('every gateway checks sockets and directories, before a change and after 
     [`--to unix:${socket}2`, 'the socket does not exist'],
     [`--path /f --directory ${folder}2`, /does not exist on node\d, node\d, node\d/],
   ] as const)
-    t.match(await cli(`site set local.example ${flags} --wait 0.1`), { code: 1, stderr }, flags)
+    t.match(
+      await cli(`site set local.example ${flags} --wait 0.1 --strict`),
+      { code: 1, stderr },
+      flags,
+    )
   t.strictSame(await everywhere('http://local.example/f/'), [200, 200, 200])
   t.match(await cli(`site set new.example --no-tls --directory ${folder}2 --preview`), {
     code: 0,

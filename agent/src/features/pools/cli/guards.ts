@@ -14,9 +14,11 @@ import type { Command } from '../../../cli/command.ts'
 import { type Context, secondsOption } from '../../../cli/context.ts'
 import {
   BACKENDS_DOWN,
+  LOCAL_BACKENDS_DOWN,
   NEW_BACKENDS_DOWN,
   NO_BACKEND_UP,
   REMAINING_BACKENDS_DOWN,
+  REMAINING_LOCAL_BACKENDS_DOWN,
   SOME_BACKENDS_DOWN,
 } from '../../../model/pools/reasons.ts'
 import { type Severities, severitiesOf } from '../../../model/rules/guards.ts'
@@ -25,9 +27,11 @@ import { probe } from './probe.ts'
 
 /** The default of `--wait`. */
 const WAIT_MS = 10_000
+/** A command waits for new backends while there are findings with these reasons. */
+const AWAITED_REASONS = [...NEW_BACKENDS_DOWN, LOCAL_BACKENDS_DOWN]
 /** With `--force`, all guards about backends that do not respond are off. */
 const FORCE_SEVERITIES = severitiesOf(
-  [...NEW_BACKENDS_DOWN, REMAINING_BACKENDS_DOWN, NO_BACKEND_UP],
+  [...AWAITED_REASONS, REMAINING_BACKENDS_DOWN, REMAINING_LOCAL_BACKENDS_DOWN, NO_BACKEND_UP],
   'off',
 )
 
@@ -57,7 +61,7 @@ export function guardSettingsForEdit(context: Context, ask: YesOption): GuardSet
 /**
  * Returns the guard settings for a command that replaces backends. For the time of `--wait`, the
  * command retries until the new backends respond. If no new backend responds by then, the change is
- * refused.
+ * refused. For sockets and loopback ports it is a warning, about which a terminal is asked.
  * @param extraSeverities additional severities for this command
  */
 export function guardSettingsForReplace(
@@ -69,10 +73,15 @@ export function guardSettingsForReplace(
   if (options.force) return { ...common, severities: { ...extraSeverities, ...FORCE_SEVERITIES } }
   return {
     ...common,
-    // Both codes mean that new backends do not respond. With `BACKENDS_DOWN`, the pool would have
-    // no working backend left. With `SOME_BACKENDS_DOWN`, at least one backend would still work.
-    // `NEW_BACKENDS_DOWN` is the list of both codes.
-    severities: { [BACKENDS_DOWN]: 'refuse', [SOME_BACKENDS_DOWN]: 'warn', ...extraSeverities },
-    wait: { reasons: NEW_BACKENDS_DOWN, ms: options.wait ?? WAIT_MS },
+    // With `BACKENDS_DOWN`, the pool would have no working backend left. With
+    // `SOME_BACKENDS_DOWN`, at least one backend would still work.
+    severities: {
+      [BACKENDS_DOWN]: 'refuse',
+      [SOME_BACKENDS_DOWN]: 'warn',
+      [LOCAL_BACKENDS_DOWN]: 'warn',
+      ...extraSeverities,
+    },
+    wait: { reasons: AWAITED_REASONS, ms: options.wait ?? WAIT_MS },
+    askAbout: { reasons: [LOCAL_BACKENDS_DOWN], yes: options.yes },
   }
 }

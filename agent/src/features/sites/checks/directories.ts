@@ -3,7 +3,7 @@
  * gateway about the directories that a change adds to a site: whether they exist, have files, and
  * can be read by nginx. An unusable directory is reported as `DIRECTORY_UNUSABLE`. If that
  * directory would replace one that works, or other working content, the finding is
- * `DIRECTORY_LOST`, and `site set` refuses the change unless it has `--force`.
+ * `DIRECTORY_LOST`, a warning about which commands ask at a terminal.
  *
  * A guard returns its findings as `Observation`s. A "location" is the site itself or one of its
  * paths. A gateway reports the state `filled` for a readable directory that has files.
@@ -66,7 +66,6 @@ export function directoryGuard(gateways: Pick<EveryGateway, 'directories'>): Gua
     return inGroup.flatMap(directory => directoryObservations(directory, states))
   }
   return {
-    // These are the default severities. The route for `site set` makes `DIRECTORY_LOST` a refusal.
     reasons: { [DIRECTORY_UNUSABLE]: 'inform', [DIRECTORY_LOST]: 'warn' },
     concerns: change => affectedSiteName(change) !== undefined,
     check(changes, context) {
@@ -126,8 +125,8 @@ function directoryObservations(directory: NewDirectory, states: DirectoryStates)
   return (Object.keys(FAULTS) as Fault[]).flatMap(fault => {
     const failing = nodes.filter(node => stateOn(node) === fault)
     const losesFiles = failing.some(workedBefore)
-    // A directory that is empty on all gateways never refuses the change, because the user may be
-    // about to fill it.
+    // A directory that is empty on all gateways is no loss, because the user may be about to
+    // fill it.
     const isEmptyEverywhere = fault === 'empty' && !isFilledAnywhere
     if (failing.length === 0 || (isEmptyEverywhere && !losesFiles)) return []
 
@@ -135,10 +134,6 @@ function directoryObservations(directory: NewDirectory, states: DirectoryStates)
     const remark = { field, message: `${path} ${what} on ${namesText(failing)}`, remedy }
     if (!losesFiles || isEmptyEverywhere)
       return [remarkToObservation(DIRECTORY_UNUSABLE, site, remark)]
-    // The user gets this text in place of the remark's message if the change is refused.
-    const ifRefused = `${site} keeps what it serves now, because ${remark.message}`
-    return [
-      { ...remarkToObservation(DIRECTORY_LOST, site, remark), ifRefused, override: '--force' },
-    ]
+    return [{ ...remarkToObservation(DIRECTORY_LOST, site, remark), override: '--force' }]
   })
 }

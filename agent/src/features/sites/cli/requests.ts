@@ -86,14 +86,7 @@ export async function writeSite(
     },
   )
 
-  // A preview is a PUT or DELETE too, because the leader runs the same checks as for a write.
-  // `mayWrite` lets the client send such a request during a preview. `repeatable` lets it send the
-  // request again if the response is lost.
-  const slowClient = client.with({
-    mayWrite: true,
-    timeoutMs: client.timeoutMs + WRITE_EXTRA_TIMEOUT_MS,
-  })
-  const answer = await slowClient.send({ ...request, repeatable: true })
+  const answer = await sendWrite(client, request)
   if (answer.status === 200) {
     const changed = parseBody<SiteChanged>(answer)
     // For a change that is rolled out in stages, the response describes the site before the
@@ -111,6 +104,36 @@ export async function writeSite(
   const lines = refusalLines(error.code, answer, body.spec ?? {})
   if (lines === null) throw error
   throw new CommandError(EXIT.failed, lines.join('\n'), { status: answer.status, code: error.code })
+}
+
+/**
+ * Returns the findings that a write would get outside strict mode. The list is empty if the leader
+ * would refuse the write: the write itself then reports why.
+ */
+export async function previewFindings(
+  { client }: Context,
+  name: string,
+  body: object,
+): Promise<readonly Finding[]> {
+  const request = jsonRequest('PUT', `${siteApiPath(name)}?strict=false`, {
+    ...body,
+    preview: true,
+  })
+  const answer = await sendWrite(client, request)
+  return answer.status === 200 ? (parseBody<SiteChanged>(answer).findings ?? []) : []
+}
+
+/**
+ * A preview is a PUT or DELETE too, because the leader runs the same checks as for a write.
+ * `mayWrite` lets the client send such a request during a preview. `repeatable` lets it send the
+ * request again if the response is lost.
+ */
+function sendWrite(
+  client: Context['client'],
+  request: ReturnType<typeof jsonRequest>,
+): Promise<Answer> {
+  const timeoutMs = client.timeoutMs + WRITE_EXTRA_TIMEOUT_MS
+  return client.with({ mayWrite: true, timeoutMs }).send({ ...request, repeatable: true })
 }
 
 /**
@@ -143,7 +166,7 @@ export function warningLines({ findings, warnings, site }: SiteChanged): readonl
   return findings?.map(finding => findingLine(finding, site?.spec ?? {})) ?? warnings
 }
 
-function findingLine(finding: Finding, spec: object): string {
+export function findingLine(finding: Finding, spec: object): string {
   const { field } = finding
   const flags = field === undefined ? '' : flagTextForField(field, spec, false)
   return flags === '' ? adviceOf(finding) : `${adviceOf(finding)} [${flags}]`

@@ -19,6 +19,7 @@ import { locationsOf } from '../../../model/sites/parts.ts'
 import type { SiteSpec } from '../../../model/sites/site.ts'
 import { editSpec } from './edit.ts'
 import { readInputs } from './inputs.ts'
+import { awaitLocalTargets } from './local-targets.ts'
 import { addSiteFlags, type FlagStep } from './options.ts'
 import { siteStatusLines } from './report.ts'
 import {
@@ -132,14 +133,13 @@ async function writeWithRetries(
   const waitMs = context.preview ? 0 : (options.wait ?? BACKENDS_WAIT_MS)
   const end = performance.now() + waitMs
   for (let conflicts = 0, waits = 0; ; ) {
-    // Only the first attempt may ask the user for a confirmation.
-    const result = await editAndWriteOnce(context, edit, {
-      ...options,
-      yes: options.yes || conflicts + waits > 0,
-    }).catch((error: unknown) => {
-      if (error instanceof CommandError && error.status === 409) return error
-      throw error
-    })
+    const isFirst = conflicts + waits === 0
+    const result = await editAndWriteOnce(context, edit, { ...options, waitMs, isFirst }).catch(
+      (error: unknown) => {
+        if (error instanceof CommandError && error.status === 409) return error
+        throw error
+      },
+    )
     if (!(result instanceof CommandError)) return result
 
     if (result.code === 'CONFLICT' && ++conflicts < CONFLICTS_MAX) {
@@ -181,8 +181,9 @@ async function pauseForBackends(
 async function editAndWriteOnce(
   context: Context,
   edit: SiteEdit,
-  options: Options,
+  options: Options & { readonly waitMs: number; readonly isFirst: boolean },
 ): Promise<SiteChanged> {
+  const { waitMs, isFirst, force } = options
   const { name, aliases, steps, defaults, binding } = edit
   const old = await readSite(context, name)
   if (old !== null && old.name !== name)
@@ -191,14 +192,17 @@ async function editAndWriteOnce(
     )
 
   const spec = editSpec(old?.spec ?? {}, aliases, old ? steps : [...defaults, ...steps])
-  if ('expires' in spec && old !== null && old.spec.expires === undefined)
+  // Only the first attempt may ask the user for a confirmation.
+  if (isFirst && 'expires' in spec && old !== null && old.spec.expires === undefined)
     await askTerminal(
       context,
       `The whole site ${name} will be removed at ${spec.expires}. Continue?`,
       options,
     )
+  if (isFirst && old !== null && !force && !context.preview)
+    await awaitLocalTargets(context, { name, before: old.spec, spec, waitMs }, options)
   // `index` is the log index of the version that was read, or 0 for a new site.
-  return writeSite(context, name, { spec, index: old?.index ?? 0, force: options.force, binding })
+  return writeSite(context, name, { spec, index: old?.index ?? 0, force, binding })
 }
 
 /** Waits for the site and prints its status. Throws unless the site is active on all gateways. */
@@ -224,8 +228,7 @@ async function awaitAndReport(
     ...siteStatusLines(site, { isPreview: preview }),
     ...undo,
   ]
-  if (!context.json)
-    for (const line of warningLines(changed)) context.stderr.write(`warning: ${line}\n`)
+  if (!context.json) context.checks.warn(warningLines(changed))
   reportChange(context, {
     summary,
     // `lacking` lists the gateways that do not serve the change yet.
