@@ -240,20 +240,7 @@ ensure_packages() {
 }
 
 ensure_build() {
-  local inputs=(agent/src agent/ui agent/examples njs/src agent/tsconfig*.json scripts/build-*.ts package-lock.json)
-  if [ -e build/.built ] && [ -e agent/dist/main.js ] && [ -e build/njs/gateway.js ] &&
-    [ -z "$(find "${inputs[@]}" -newer build/.built -print -quit)" ]; then return; fi
-  say 'building: about 15 seconds'
-  local log started
-  log=$(mktemp)
-  started=$(mktemp)
-  if ! npm run build >"$log" 2>&1; then
-    cat "$log" >&2
-    fail 'the build failed: see above.'
-  fi
-  # Dated to the start of the build, so that files changed during the build are built next time.
-  touch -r "$started" build/.built
-  rm -f "$log" "$started"
+  sh scripts/packaging/prepare || fail 'the build failed: see above.'
 }
 
 # Programs that only the tests need, as PROGRAM:PACKAGE. Without one, its tests are skipped.

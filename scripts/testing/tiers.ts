@@ -40,7 +40,6 @@ export const LONG_ONLY: readonly string[] = [
   'far-behind.test.ts',
   'full-disk.process.ts',
   'guards/overwrite.test.ts',
-  'guide-demo.process.ts',
   'guide-hosts.process.ts',
   'package/archive.process.ts',
   'package/own-files.process.ts',
