@@ -15,6 +15,7 @@
  * If nginx repeated the first write now, it would overwrite 6 with 5.
  */
 
+import { type Attempts, lostAttempts, mayRepeatModuleRead } from './module-read.ts'
 import {
   AGENT_DOWN,
   type BriefStatus,
@@ -26,13 +27,17 @@ import {
   wasNotSent,
 } from './write-route.ts'
 
-const TITLES: Record<number, string> = { 503: 'Service Unavailable', 504: 'Gateway Timeout' }
+const TITLES: Record<number, string> = {
+  500: 'Internal Server Error',
+  503: 'Service Unavailable',
+  504: 'Gateway Timeout',
+}
 
 /** An error that nginx answers itself, in the same form as the agents (RFC 9457). */
 export interface Problem {
-  /** 503: the write was not applied. 504: it may or may not have been applied. */
-  readonly status: 503 | 504
-  readonly code: 'NO_LEADER' | 'AGENT_DOWN' | 'COMMIT_UNKNOWN'
+  /** 503: the write was not applied. 504: it may or may not have been applied. 500: do not repeat the read. */
+  readonly status: 500 | 503 | 504
+  readonly code: 'INTERNAL' | 'NO_LEADER' | 'AGENT_DOWN' | 'COMMIT_UNKNOWN'
   readonly detail: string
 }
 
@@ -148,14 +153,24 @@ async function awaitAgent(r: NginxHTTPRequest): Promise<void> {
     await pause(r, begin)
   }
   if (r.variables.raft_min_index) r.variables.raft_reread_index = r.variables.raft_min_index
-  r.internalRedirect('@raft_reread')
+  r.internalRedirect(r.variables.raft_for_module ? '@raft_module_read' : '@raft_reread')
 }
 
 /** Not a health check, which is about the agent on this host, nor a read that has used up its timeout. */
 function mayRepeatRead(r: NginxHTTPRequest): boolean {
+  if (r.variables.raft_for_module && !mayRepeatModuleRead(attemptsOf(r))) return false
   const isWatch = /^\/v1\/watch(?:\?|$)/.test(r.variables.request_uri || '')
   const hasTimedOut = (r.variables.upstream_status || '').includes('504')
   return (isWatch || !!r.variables.raft_uri) && !hasTimedOut && countReroute(r)
+}
+
+function attemptsOf(r: NginxHTTPRequest): Attempts {
+  return {
+    addresses: r.variables.upstream_addr || '',
+    statuses: r.variables.upstream_status || '',
+    bytesSent: r.variables.upstream_bytes_sent || '',
+    seconds: r.variables.upstream_response_time || '',
+  }
 }
 
 /**
@@ -177,8 +192,16 @@ function fallBackToMemory(r: NginxHTTPRequest): boolean {
   return true
 }
 
+const MODULE_READ_LOST =
+  'an agent ended or hung while it had this read. The read may be the cause, so it is not sent to further agents; see the logs of the agents'
+
 /** A read got no response from the agent on this host. */
 function agentDown(r: NginxHTTPRequest): void {
+  // After a 503, clients and load balancers would take the read to the next gateway.
+  if (r.variables.raft_for_module && lostAttempts(attemptsOf(r)).length > 0) {
+    sendProblem(r, { status: 500, code: 'INTERNAL', detail: MODULE_READ_LOST })
+    return
+  }
   if (fallBackToMemory(r)) return
   if (isEventSource(r)) {
     allowPage(r)

@@ -13,12 +13,20 @@ export interface RequestOptions extends WriteOptions, Pick<SentRequest, 'waitMs'
   readonly body?: Value | undefined
   /** sent as JSON, in place of `body` */
   readonly json?: unknown
-  /** Whether it may be sent again after its response was lost. Default: reads, and writes that take an `Idempotency-Key`. */
+  /**
+   * Whether it may be sent again after its response was lost. Default: reads, and writes that take an `Idempotency-Key`. A
+   * read of your own state machine is then sent again only once, because it may be what has stopped the agent.
+   */
   readonly repeatable?: boolean | undefined
 }
 
 /** The routes of data: they heed `Idempotency-Key` and `X-Raft-Min-Index`. */
 const DATA_PATH = /^\/(?:key|fsm|v1\/(?:kv|txn|session|versions))(?:[/?]|$)/
+
+/** The routes of a user's module. */
+const MODULE_PATH = /^\/fsm\/(?!sql\/|level-kv\/)/
+/** Gateways treat a POST to such a path as a read. */
+const QUERY_PATH = /^[^?]+\/query(?:\?|$)/
 
 /** Adds the headers by which a write takes effect once, and a read shows everything that this client has seen. */
 export class Requests {
@@ -41,6 +49,7 @@ export class Requests {
     const isRead = method === 'GET' || method === 'HEAD'
     const { json, repeatable = isRead || isData } = options
     const body = json === undefined ? options.body : JSON.stringify(json)
+    const isModuleRead = MODULE_PATH.test(path) && (isRead || QUERY_PATH.test(path))
     const before = this.index
     const answer = await this.sender.send({
       ...options,
@@ -54,6 +63,7 @@ export class Requests {
       },
       body: body === undefined ? body : toBytes(body),
       repeatable,
+      mayStopAgent: isModuleRead && options.repeatable === undefined,
     })
     const shown = indexOf(answer)
     // Only a cluster that was restored from a backup goes back. Stale reads would wait in vain for the old index.

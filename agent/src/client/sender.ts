@@ -36,6 +36,11 @@ export interface CallOptions {
 export interface SentRequest extends HttpRequest, CallOptions {
   /** whether it may be sent again after its response was lost */
   readonly repeatable: boolean
+  /**
+   * It runs a user's code, which may end or block an agent. So it stays at an endpoint as long as that is alive, and is given
+   * up after its second lost response.
+   */
+  readonly mayStopAgent?: boolean | undefined
   /** how long the agent may hold a blocking query; added to the time limits */
   readonly waitMs?: number | undefined
 }
@@ -52,13 +57,16 @@ interface Attempts {
   /** the latest one of each endpoint */
   readonly failures: Map<string, Failure>
   limitMs: number
-  inDoubt: boolean
+  /** number of attempts that may have taken effect */
+  unanswered: number
 }
 
 const RETRY_PAUSE_MS = 200
 /** No new round begins with less time left than this, since it could not finish. */
 const ROUND_MS_MIN = 300
 const REDIRECTS_MAX = 3
+/** nginx refuses this itself, without its agent. */
+const PROBE: HttpRequest = { method: 'GET', path: '/key' }
 
 /**
  * Sends requests to the first endpoint that can answer them. It follows redirects, looks up the leader if a follower refuses a
@@ -93,7 +101,7 @@ export class Sender {
       deadline: performance.now() + checkTime('timeoutMs', timeoutMs) + waitMs,
       failures: new Map(),
       limitMs: (repeatable ? attemptMs : timeoutMs) + waitMs,
-      inDoubt: false,
+      unanswered: 0,
     }
     for (;;) {
       const answer = await this.#round(request, attempts)
@@ -112,19 +120,31 @@ export class Sender {
       const leftMs = attempts.deadline - performance.now()
       if (leftMs <= 0 && at > 0) break
       request.signal?.throwIfAborted()
-      const limit = new Deadline(request.signal).set(Math.min(leftMs, attempts.limitMs))
+      const limit = new Deadline(request.signal).set(leftMs)
+      if (request.mayStopAgent) void this.#endIfSilent(endpoint, limit, attempts.limitMs)
+      else limit.set(Math.min(leftMs, attempts.limitMs))
       const result = await this.#follow(endpoint, request, limit.signal).finally(() => limit.end())
       if ('status' in result) {
         this.#preferred = endpoint
-        return { ...result, inDoubt: attempts.inDoubt }
+        return { ...result, inDoubt: attempts.unanswered > 0 }
       }
       request.signal?.throwIfAborted()
       this.#preferred = endpoints[(at + 1) % endpoints.length] as string
       this.#leader = null
       record(attempts, endpoint, result)
-      if (attempts.inDoubt && !request.repeatable) throw unavailable(attempts, request)
+      if (attempts.unanswered > repeatsMax(request)) throw unavailable(attempts, request)
     }
     return null
+  }
+
+  /** Ends an attempt after `ms`, unless the endpoint shows that it is alive. A gateway does so while its agent hangs. */
+  async #endIfSilent(endpoint: string, limit: Deadline, ms: number): Promise<void> {
+    await pause(ms / 2, limit.signal)
+    if (limit.signal.aborted) return
+    const probe = new Deadline(limit.signal).set(ms / 2)
+    const result = await this.attempt(endpoint, PROBE, probe.signal).catch(() => null)
+    probe.end()
+    if (result !== null && 'kind' in result && result.kind === 'late') limit.end()
   }
 
   /** Sends a request to one endpoint, and from there to the leader if necessary. */
@@ -209,17 +229,24 @@ interface Target {
   readonly path: string
 }
 
+/** How often the request may be sent again after a lost response. */
+function repeatsMax({ repeatable, mayStopAgent }: SentRequest): number {
+  if (!repeatable) return 0
+  return mayStopAgent ? 1 : Number.POSITIVE_INFINITY
+}
+
 function record(attempts: Attempts, endpoint: string, failure: Failure): void {
   // An agent without a leader holds each attempt for a while, so the deadline usually cuts the last one short.
   const before = attempts.failures.get(endpoint)
   const hidesCause = failure.kind === 'late' && before?.kind === 'refused'
   const reason = failure.reason + (hidesCause ? `; the attempt before: ${before.reason}` : '')
   attempts.failures.set(endpoint, { ...failure, reason })
-  attempts.inDoubt ||= failure.kind === 'lost' || failure.kind === 'late'
+  if (failure.kind === 'lost' || failure.kind === 'late') attempts.unanswered++
   if (failure.kind === 'late') attempts.limitMs *= 2
 }
 
-function unavailable({ failures, inDoubt }: Attempts, { method }: SentRequest): ClientError {
+function unavailable({ failures, unanswered }: Attempts, { method }: SentRequest): ClientError {
+  const inDoubt = unanswered > 0
   const lines = [...failures.values()].map(({ endpoint, reason }) => `${endpoint}: ${reason}`)
   if (inDoubt && method !== 'GET')
     lines.push('It is unknown whether the request has taken effect, or still will.')

@@ -1,9 +1,9 @@
 /** The client against a scripted `fetch`: the failures that a real cluster rarely shows. */
 import { getEventListeners } from 'node:events'
 import { mock } from 'node:test'
-import { setImmediate as nextTurn } from 'node:timers/promises'
+import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
-import { type ConnectOptions, connect, type Machine } from '../../src/client/client.ts'
+import { type ConnectOptions, connect, type Machine, type Method } from '../../src/client/client.ts'
 
 type Reply = (signal: AbortSignal) => Response | Promise<Response>
 
@@ -54,6 +54,34 @@ t.test(
     t.strictSame(getEventListeners(signal, 'abort'), [])
   },
 )
+
+t.test('a read of a module is not taken to all the agents that it could stop', async t => {
+  const lost: Reply = () => Promise.reject(new TypeError('failed', { cause: { code: 'EPIPE' } }))
+  const slow: Reply = signal => sleep(500).then(() => answer(500)(signal))
+  const ok = json(1)
+  const cases: [string, Reply[], string, string][] = [
+    ['GET /fsm/own/x', [lost], 'UNAVAILABLE', 'a b'],
+    ['POST /fsm/own/query', [lost], 'UNAVAILABLE', 'a b'],
+    ['GET /fsm/own/x', [lost, ok], '200', 'a b'],
+    ['GET /fsm/own/x', [refused, answer(503), lost, ok], '200', 'a b c a'],
+    ['GET /fsm/own/x', [answer(500)], '500', 'a'],
+    // The second request asks whether the endpoint is alive.
+    ['GET /fsm/own/x', [slow, answer(405)], '500', 'a a'],
+    ['GET /fsm/own/x', [silent, silent, ok], '200', 'a a b'],
+    ['POST /fsm/own/write', [lost, lost, ok], '200', 'a b c'],
+    ['POST /fsm/sql/query', [lost, lost, ok], '200', 'a b c'],
+    ['GET /key/x', [lost, lost, ok], '200', 'a b c'],
+  ]
+  for (const [line, replies, result, asked] of cases) {
+    const { store, urls } = scripted(replies, { attemptMs: 40 }, 'a, b, c')
+    const [method, path] = line.split(' ') as [Method, string]
+    const found = await store.request(method, path).then(
+      () => '200',
+      error => `${error.status ?? error.code}`,
+    )
+    t.strictSame([found, urls.map(url => url[0]).join(' ')], [result, asked], line)
+  }
+})
 
 t.test('an error is in doubt exactly if an attempt may have taken effect', async t => {
   const put = (replies: Reply[], timeoutMs?: number) =>

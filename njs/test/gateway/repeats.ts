@@ -16,6 +16,9 @@ function inTurn(...behaviours: Behaviour[]): Behaviour {
 const answerOverloaded: Behaviour = (_, response) => response.writeHead(503).end('overloaded')
 const answerStopping: Behaviour = (_, response) => response.socket?.end(MISDIRECTED)
 
+/** As an agent whose memory a query uses up. */
+const closeLater: Behaviour = (...args) => void setTimeout(closeUnanswered, 400, ...args)
+
 function post({ port }: MockCluster, target: string, ...headers: string[]): Promise<RawAnswer> {
   return send(port, `${request('POST', target, 'Content-Length: 2', ...headers)}{}`)
 }
@@ -80,6 +83,45 @@ export function repeats(t: Test): void {
     for (const target of ['/key/a', '/readyz']) {
       t.match(await send(port, request('GET', target)), { status: 503, body: /AGENT_DOWN/ })
     }
+  })
+
+  t.test('a read that may have ended an agent does not go on to all the others', async t => {
+    const cluster = await startMockCluster(t, '--agent-wait', '2000')
+    const { localAgent, agent1, agent2, port } = cluster
+    const outcome = async (line: string, local: Behaviour, remote: Behaviour) => {
+      localAgent.behaviour = local
+      agent1.behaviour = remote
+      agent2.behaviour = remote
+      const before = cluster.requestCount()
+      const [method = '', target = ''] = line.split(' ')
+      const asked = method === 'POST' ? post(cluster, target) : send(port, request(method, target))
+      return `${(await asked).status} after ${cluster.requestCount() - before}`
+    }
+    const lostOnce = () => inTurn(closeUnanswered, answerApplied)
+    const read = 'GET /fsm/own/a'
+    t.equal(await outcome(read, lostOnce(), answerApplied), '200 after 2', 'without a relay')
+    t.equal(await outcome(read, closeUnanswered, answerApplied), '500 after 2')
+    t.equal(await outcome(read, closeLater, answerApplied), '500 after 1')
+    await startRelayOf(t, cluster)
+    for (const line of [read, 'HEAD /fsm/own/', 'POST /fsm/own/query', 'GET /fsm/sql2/a']) {
+      t.equal(await outcome(line, closeUnanswered, answerApplied), '200 after 2', line)
+      t.equal(await outcome(line, closeUnanswered, closeUnanswered), '500 after 2', line)
+      t.equal(await outcome(line, closeLater, answerApplied), '500 after 1', line)
+      const stopsTwice = inTurn(answerStopping, answerStopping, answerApplied)
+      t.equal(await outcome(line, stopsTwice, answerApplied), '200 after 3', line)
+    }
+    for (const line of ['GET /key/a', 'POST /fsm/sql/query', 'GET /fsm/level-kv/keys']) {
+      t.equal(await outcome(line, closeLater, lostOnce()), '200 after 3', line)
+    }
+    await localAgent.stop()
+    t.equal(await outcome(read, answerApplied, answerApplied), '200 after 1', 'the agent is down')
+    t.equal(await outcome('POST /fsm/own/query', answerApplied, answerApplied), '200 after 1')
+    t.hasStrict(agent1.requests.at(-1), { method: 'POST', body: Buffer.from('{}') })
+    t.equal(await outcome(read, answerApplied, closeUnanswered), '500 after 1')
+    await Promise.all([agent1.stop(), agent2.stop()])
+    const impatient = request('GET', '/fsm/own/a', 'Prefer: wait=0')
+    t.match(await send(port, impatient), { status: 503, body: /AGENT_DOWN/ }, 'no agent had it')
+    t.strictSame(cluster.nginx.loggedErrors(), [])
   })
 
   t.test('with Prefer: wait=0 nginx does not wait for its agent', async t => {

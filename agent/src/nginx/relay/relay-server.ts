@@ -11,6 +11,8 @@
  *   no agent has executed the write          421: nginx may send it again
  *   a write was sent and got no response       closes the connection: nginx repeats it only if it has an Idempotency-Key
  *   no agent answers a read                  closes the connection
+ *   a read of a user's module got no response  closes the connection, and asks no other agent: the read may have ended this one
+ *   no agent has executed such a read        421, as a stopping agent does: nginx may send it again
  *
  * What must never happen: a write that may have been executed is sent again or answered 421 (`forwarder.ts` has an
  * example); or a client gets the rights of the member whose credentials carry its request.
@@ -21,7 +23,13 @@ import type { Socket } from 'node:net'
 import { buffer } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Logger } from '../../lib/logger.ts'
-import { clearSocketPath, closeListener, listen, waitUntilEmpty } from '../../os/sockets.ts'
+import {
+  clearSocketPath,
+  closeListener,
+  listen,
+  MISDIRECTED,
+  waitUntilEmpty,
+} from '../../os/sockets.ts'
 import { endWithWorker, WORKER_HEADER } from '../old-workers.ts'
 import { AgentFinder, type AgentFinderOptions } from './agent-finder.ts'
 import { type Delivery, endToEndHeaders, type RelayedRequest } from './agent-link.ts'
@@ -40,6 +48,8 @@ export interface Relay {
 
 /** The same as `$raft_is_write` in nginx's configuration. */
 const READ = /^(?:GET|HEAD|OPTIONS) |^POST \/fsm\/[^?]+\/query(?:\?|$)/
+/** The same as `$raft_for_module`. */
+const FOR_MODULE = /^\/fsm\/(?!sql\/|level-kv\/)/
 /** How long a request waits here for an agent: enough for a leader to hand over. */
 const REROUTE_MS = 500
 const PAUSE_MS = 25
@@ -123,6 +133,7 @@ async function serve(
   const delivery = await sendToAnyAgent(finder, kind, request, left.signal)
   if (typeof delivery !== 'string') passResponse(delivery, outgoing)
   else if (kind === 'write' && delivery === 'unsent') outgoing.writeHead(421).end()
+  else if (FOR_MODULE.test(target) && delivery === 'unsent') incoming.socket.end(MISDIRECTED)
   else outgoing.destroy()
 }
 
@@ -141,10 +152,11 @@ async function sendToAnyAgent(
   request: RelayedRequest,
   signal: AbortSignal,
 ): Promise<Delivery> {
+  const mayRepeatLost = kind === 'read' && !FOR_MODULE.test(request.target)
   let agent = await finder.find(kind, REROUTE_MS)
   for (let attempt = 0; attempt < ATTEMPTS_MAX && agent !== null && !signal.aborted; attempt++) {
     const delivery = await agent.send(request, signal)
-    if (signal.aborted || !mayRepeat(kind, delivery)) return delivery
+    if (signal.aborted || !mayRepeat(delivery, mayRepeatLost)) return delivery
     await sleep(PAUSE_MS)
     agent.forgetReport()
     const next = await finder.find(kind, REROUTE_MS)
@@ -159,8 +171,8 @@ async function sendToAnyAgent(
 }
 
 /** 421 and 503 both mean that the agent has not executed the request. */
-function mayRepeat(kind: 'read' | 'write', delivery: Delivery): boolean {
-  if (typeof delivery === 'string') return kind === 'read' || delivery === 'unsent'
+function mayRepeat(delivery: Delivery, mayRepeatLost: boolean): boolean {
+  if (typeof delivery === 'string') return mayRepeatLost || delivery === 'unsent'
   return delivery.statusCode === 421 || delivery.statusCode === 503
 }
 
