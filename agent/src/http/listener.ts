@@ -25,7 +25,7 @@ export type Listener = (incoming: IncomingMessage, outgoing: ServerResponse) => 
 
 /** Answers the requests that Node's HTTP server reads: all that the fast path does not serve. */
 export function createListener({ api, connections, closing }: ListenerOptions): Listener {
-  const servePlugin = api.plugin && pluginServer(api)
+  const servePlugin = api.plugin && createPluginHandler(api)
 
   const send = (incoming: IncomingMessage, outgoing: ServerResponse, reply: Reply): void => {
     const { Connection: connection } = reply.headers
@@ -148,15 +148,6 @@ async function streamResult(
   } catch (error) {
     return failureReply(api, error)
   }
-}
-
-/** Loads the fetch API, which adds megabytes to a process. Only plugins need it. */
-function pluginServer(
-  api: Api,
-): (exchange: Exchange<IncomingMessage>, outgoing: ServerResponse) => Promise<void> {
-  const respond = createPluginHandler(api)
-  const writer = import('./fetch-responses.ts').then(each => each.createResponseWriter(api))
-  return async (exchange, outgoing) => (await writer)(exchange, outgoing, () => respond(exchange))
 }
 
 /** The names of headers in lower case, as the operators' routes have always sent them. */

@@ -1,9 +1,13 @@
 /** `/fsm/<name>/…`: the HTTP routes of a state machine that a user wrote. */
-import type { IncomingMessage } from 'node:http'
+import type { IncomingMessage, ServerResponse } from 'node:http'
 import { type MachineHost, Unserved, type WebApp } from '../machine/plugin/api.ts'
+import { createErrorLog, type ErrorLog } from '../machine/plugin/error-log.ts'
+import { runAsAgent, runAsUser } from '../machine/plugin/user-code.ts'
+import { QueryFailed } from '../machine/state-machine.ts'
 import { NotServing } from '../node/node-api.ts'
 import { readBody } from './body.ts'
 import { type Api, bodyLimits, type Exchange, failureReply, refuseRequest } from './exchange.ts'
+import { writeResponse } from './fetch-responses.ts'
 import { awaitConsistency, idempotencyOf, patienceOf } from './read-write.ts'
 import {
   isRefusal,
@@ -32,37 +36,70 @@ type PluginExchanges = WeakMap<Request, PluginExchange>
 /** Headers about the client's connection, not about its request. */
 const HOP_BY_HOP = ['connection', 'keep-alive', 'transfer-encoding', 'upgrade', 'te', 'trailer']
 
+type PluginHandler = (
+  exchange: Exchange<IncomingMessage>,
+  outgoing: ServerResponse,
+) => Promise<void>
+
 /** Returns the handler of all `/fsm/` routes. The limits for requests and bodies hold for plugins too. */
-export function createPluginHandler(
-  api: Api,
-): (exchange: Exchange<IncomingMessage>) => Promise<Response> {
+export function createPluginHandler(api: Api): PluginHandler {
   const { plugin } = api
-  if (plugin === null || plugin.routes === null) {
-    return exchange => Promise.resolve(toResponse(missingReply(api, exchange)))
+  const answerMissing: PluginHandler = (exchange, outgoing) =>
+    writeResponse(toResponse(missingReply(api, exchange)), outgoing)
+  if (plugin === null || plugin.routes === null) return answerMissing
+  const { routes } = plugin
+  const context: PluginContext = {
+    api,
+    exchanges: new WeakMap(),
+    logError: createErrorLog(api.log),
   }
-  const exchanges: PluginExchanges = new WeakMap()
-  const app = plugin.routes(hostOf(api, exchanges))
-  const prefix = `/fsm/${plugin.name}/`
-  return async exchange => {
-    if (!exchange.target.path.startsWith(prefix)) return toResponse(missingReply(api, exchange))
+  const app = runAsUser(() => routes(hostOf(context)))
+  const pluginApp: PluginApp = { ...context, app, prefix: `/fsm/${plugin.name}/` }
+  return async (exchange, outgoing) => {
+    if (!exchange.target.path.startsWith(pluginApp.prefix)) return answerMissing(exchange, outgoing)
+    const response = await respond(pluginApp, exchange, outgoing)
     try {
-      const handle = () => serve({ api, app, exchanges, prefix }, exchange)
-      return await (api.tracer?.serve(exchange.incoming, prefix, handle) ?? handle())
+      await writeResponse(response, outgoing)
     } catch (error) {
-      return error instanceof Unserved ? error.getResponse() : toResponse(failureReply(api, error))
+      const reply = failedReply(context, 'the response of a route', error)
+      // An incomplete body must not look complete.
+      if (outgoing.headersSent) outgoing.destroy()
+      else await writeResponse(toResponse(reply), outgoing)
     }
   }
 }
 
-interface PluginApp {
+interface PluginContext {
   readonly api: Api
-  readonly app: WebApp
   readonly exchanges: PluginExchanges
+  readonly logError: ErrorLog
+}
+
+interface PluginApp extends PluginContext {
+  readonly app: WebApp
   /** `/fsm/<name>/` */
   readonly prefix: string
 }
 
-async function serve(pluginApp: PluginApp, exchange: Exchange<IncomingMessage>): Promise<Response> {
+async function respond(
+  pluginApp: PluginApp,
+  exchange: Exchange<IncomingMessage>,
+  outgoing: ServerResponse,
+): Promise<Response> {
+  const { api, prefix } = pluginApp
+  try {
+    const handle = () => serve(pluginApp, exchange, outgoing)
+    return await (api.tracer?.serve(exchange.incoming, prefix, handle) ?? handle())
+  } catch (error) {
+    return toResponse(failureReply(api, error))
+  }
+}
+
+async function serve(
+  pluginApp: PluginApp,
+  exchange: Exchange<IncomingMessage>,
+  outgoing: ServerResponse,
+): Promise<Response> {
   const { api, app, exchanges, prefix } = pluginApp
   const { incoming, target } = exchange
   const method = incoming.method ?? 'GET'
@@ -81,7 +118,34 @@ async function serve(pluginApp: PluginApp, exchange: Exchange<IncomingMessage>):
     hasWritten: false,
   }
   exchanges.set(request, pluginExchange)
-  const response = await app.fetch(request)
+  abortWhenClientLeaves(request, outgoing)
+  try {
+    return withRaftHeaders(api, pluginExchange, await runAsUser(() => app.fetch(request)))
+  } catch (error) {
+    if (error instanceof Unserved) return error.getResponse()
+    return toResponse(failedReply(pluginApp, 'a route', error))
+  }
+}
+
+/** The signal is created at its first use: few routes need one, and it is expensive. */
+function abortWhenClientLeaves(request: Request, outgoing: ServerResponse): void {
+  let controller: AbortController | null = null
+  const abortIfUnfinished = (): void => {
+    if (!outgoing.writableEnded) runAsUser(() => controller?.abort())
+  }
+  const get = (): AbortSignal => {
+    if (controller === null) {
+      controller = new AbortController()
+      if (outgoing.destroyed) abortIfUnfinished()
+      else outgoing.once('close', abortIfUnfinished)
+    }
+    return controller.signal
+  }
+  Object.defineProperty(request, 'signal', { get })
+}
+
+function withRaftHeaders(api: Api, pluginExchange: PluginExchange, response: Response): Response {
+  if (typeof response?.status !== 'number') throw new TypeError('a route must return a Response')
   const headers = new Headers(response.headers)
   const own = raftHeaders(api.node.status(), pluginExchange.shown)
   for (const [name, value] of Object.entries(own)) headers.set(name, value)
@@ -99,7 +163,19 @@ function headersOf({ incoming }: Exchange<IncomingMessage>): Headers {
   return headers
 }
 
-function hostOf(api: Api, exchanges: PluginExchanges): MachineHost {
+/** The user's code calls these methods, but what they start is the agent's work. */
+function hostOf(context: PluginContext): MachineHost {
+  const host = agentsHostOf(context)
+  // `await` gives the route a promise of its own context: if the route drops it, a rejection is the user's error.
+  return {
+    propose: async (...args) => await runAsAgent(() => host.propose(...args)),
+    query: async (...args) => await runAsAgent(() => host.query(...args)),
+    status: host.status,
+  }
+}
+
+function agentsHostOf(context: PluginContext): MachineHost {
+  const { api, exchanges } = context
   const exchangeOf = (request: Request): PluginExchange => {
     const pluginExchange = exchanges.get(request)
     if (pluginExchange === undefined)
@@ -109,6 +185,8 @@ function hostOf(api: Api, exchanges: PluginExchanges): MachineHost {
   return {
     async propose(request, command, requested = command) {
       const pluginExchange = exchangeOf(request)
+      // Authors write JavaScript too. An ArrayBuffer or an object would become a malformed log entry.
+      if (typeof command?.length !== 'number') throw new TypeError('a command must be a Uint8Array')
       const idempotency = idempotencyOf(pluginExchange.exchange.head.idempotencyKey, requested)
       const proposal = api.node.propose(command, idempotency, patienceOf(pluginExchange.exchange))
       api.tracer?.proposed(pluginExchange.exchange.incoming, proposal)
@@ -131,7 +209,9 @@ function hostOf(api: Api, exchanges: PluginExchanges): MachineHost {
       })
       if (problem !== null) throw failure(api, pluginExchange, problem)
       if (api.plugin === null) throw new TypeError('this cluster runs no plugin')
-      const { applied, value } = await api.plugin.query(query).catch(notServed(api, pluginExchange))
+      const { applied, value } = await api.plugin
+        .query(query)
+        .catch(notServed(context, pluginExchange))
       pluginExchange.shown = applied.index
       return new Uint8Array(value)
     },
@@ -142,13 +222,31 @@ function hostOf(api: Api, exchanges: PluginExchanges): MachineHost {
   }
 }
 
-/** Turns the error of a quarantined node into one that Hono answers with its reason. */
-function notServed(api: Api, pluginExchange: PluginExchange): (error: unknown) => never {
+/** Turns the error of a query into one that Hono answers with its reason. */
+function notServed(
+  context: PluginContext,
+  pluginExchange: PluginExchange,
+): (error: unknown) => never {
+  const { api } = context
   return error => {
-    if (!(error instanceof NotServing)) throw error
+    if (!(error instanceof NotServing)) {
+      const cause = error instanceof QueryFailed ? error.cause : error
+      throw unserved(failedReply(context, 'the query', cause), { cause })
+    }
     const reply = problemReply(notServingProblem(error.message), api.node.status())
     throw failure(api, pluginExchange, reply)
   }
+}
+
+/** Logs the error. The client learns which part has failed, but not the message: it could reveal paths or data. */
+function failedReply({ api, logError }: PluginContext, part: string, error: unknown): TextReply {
+  const what = `${part} of the state machine ${api.plugin?.name}`
+  logError(error, `a request failed in ${what}`)
+  const detail = `an error in ${what}; see this agent's log`
+  return problemReply(
+    { status: 500, code: 'INTERNAL', detail, retryable: false },
+    api.node.status(),
+  )
 }
 
 /** 421 and 503 promise that nothing was changed, so gateways and clients would send a request again that has written. */
@@ -158,9 +256,9 @@ function failure(api: Api, { hasWritten }: PluginExchange, reply: TextReply): Un
   return unserved(problemReply({ ...OUTCOME_PROBLEMS.unknown, detail }, api.node.status()))
 }
 
-function unserved(reply: TextReply): Unserved {
+function unserved(reply: TextReply, options?: ErrorOptions): Unserved {
   const { code, detail } = JSON.parse(reply.body) as { code: string; detail: string }
-  return new Unserved({ status: reply.status, code, detail }, () => toResponse(reply))
+  return new Unserved({ status: reply.status, code, detail }, () => toResponse(reply), options)
 }
 
 export function missingReply(api: Api, { incoming }: Exchange<IncomingMessage>): Reply {

@@ -7,6 +7,7 @@ import { KvStateMachine } from './kv/kv-state-machine.ts'
 import type { KvAnswer, KvQuery } from './kv/query.ts'
 import type { PlugInAnswer, PlugInPlace, Routes } from './plugin/api.ts'
 import { asStateMachine, createPlugIn, importModule } from './plugin/module.ts'
+import { loadAsUser } from './plugin/user-code.ts'
 import type { StateMachine } from './state-machine.ts'
 
 /** The state machine of this node. */
@@ -49,7 +50,8 @@ const BUILT_IN: Readonly<Record<(typeof BUILT_IN_MACHINES)[number], Create>> = {
   'level-kv': async place => {
     const { LevelStateMachine } = await import('./level/level-state-machine.ts')
     const machine = new LevelStateMachine(place)
-    return { kind: 'plug-in', name: machine.name, machine, routes: machine.routes }
+    const { name, routes } = machine
+    return { kind: 'plug-in', name, machine: asStateMachine(machine, place), routes }
   },
 }
 
@@ -77,7 +79,7 @@ async function createFromModule(path: string, place: PlugInPlace): Promise<Confi
     throw new Error(`machine: there is no built-in state machine "${path}"; ${choices}`)
   }
   if (!existsSync(path)) throw new Error(`machine: there is no module ${path}; ${choices}`)
-  const plugIn = createPlugIn(path, await importModule(path), place)
+  const plugIn = await loadAsUser(async () => createPlugIn(path, await importModule(path), place))
   const { name, routes } = plugIn
   return {
     kind: 'plug-in',

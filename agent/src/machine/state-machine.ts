@@ -143,6 +143,17 @@ export class MachineDamaged extends Error {
   }
 }
 
+/** A query has failed, but the storage is intact. The node goes on; after any other error of a query it stops. */
+export class QueryFailed extends Error {
+  override readonly name = 'QueryFailed'
+
+  constructor(cause: unknown) {
+    super(cause instanceof Error ? `the query failed: ${cause.message}` : 'the query failed', {
+      cause,
+    })
+  }
+}
+
 /** A file that the disk cannot read is as good as damaged. Returns other errors unchanged. */
 export function toMachineDamaged(error: unknown): unknown {
   if (!(error instanceof UnreadableFile)) return error
@@ -185,7 +196,11 @@ export interface StateMachine<Query, Answer> {
     entries: readonly CommittedEntry[],
     configuration: Uint8Array,
   ): Awaitable<readonly (Result | null)[]>
-  /** Reads without changing anything. Sees every `apply` that has resolved. */
+  /**
+   * Reads without changing anything. Sees every `apply` that has resolved.
+   * @throws MachineDamaged, which stops the node, as SQLite's errors for a corrupt file do. Any other
+   *   error of a module fails this request only
+   */
   query(query: Query): Awaitable<Answer>
   /**
    * Like `query`. A response with many rows is read in many turns of the event loop: it shows the

@@ -10,6 +10,8 @@ import { operatorCertificateSource } from '../features/enrolment/feature.ts'
 import type { Agent } from '../features/feature.ts'
 import { HostUsers } from '../http/host-users.ts'
 import { startHttp } from '../http/server.ts'
+import { BUILT_IN_MACHINES } from '../machine/built-in-names.ts'
+import { runAsAgent } from '../machine/plugin/user-code.ts'
 import { type Leadership, Signs } from '../nginx/signs.ts'
 import { optimizeEarly, whenStoreIsUsed } from '../os/early-optimization.ts'
 import { operatorsFileOf } from '../os/operators-file.ts'
@@ -21,7 +23,7 @@ import { catchUp, hasRelay } from './catch-up.ts'
 import { startAsEdge } from './edge.ts'
 import { mountFeatures, startFeatures } from './features.ts'
 import { startMember } from './member.ts'
-import { version } from './process.ts'
+import { surviveUsersErrors, version } from './process.ts'
 import { collectProcessMetrics } from './process-metrics.ts'
 import type { Process } from './running-node.ts'
 
@@ -32,6 +34,7 @@ const FINISH_TIMEOUT_MS = 1_400
 const STOP_TIMEOUT_MS = 1_800
 
 export async function runAgent(config: Config, { clock, logger, reach }: Process): Promise<void> {
+  if (!BUILT_IN_MACHINES.some(name => name === config.machine)) surviveUsersErrors(logger)
   const running = await (isEdge(config) ? startAsEdge : startMember)(config, {
     clock,
     logger,
@@ -149,6 +152,8 @@ function stopOnSignal(
     logger.info('stopped')
     process.exit(0)
   }
-  process.on('SIGTERM', signal => void onSignal(signal))
-  process.on('SIGINT', signal => void onSignal(signal))
+  // All listeners of a signal run in the context of the first one, which may be a module's.
+  for (const signal of ['SIGTERM', 'SIGINT']) {
+    process.on(signal, () => void runAsAgent(() => onSignal(signal)))
+  }
 }

@@ -6,6 +6,8 @@ import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import type { Logger } from 'pino'
 import { type Config, readConfig } from '../config/config.ts'
+import { createErrorLog } from '../machine/plugin/error-log.ts'
+import { containUserCode, runAsAgent } from '../machine/plugin/user-code.ts'
 import { failedEntryOf } from '../machine/state-machine.ts'
 import { crashAt, type FaultPointHook, parsePlannedCrash } from '../node/fault-points.ts'
 import { encodeFlightLog, type FlightLog, type Recording } from '../node/flight-recorder.ts'
@@ -103,8 +105,22 @@ export function fatalExit(
     const entry = failedEntryOf(error)
     const atEntry = entry === null ? '' : ` (at entry ${entry} of the log)`
     logger.fatal({ err: error, flightLog }, `stopped: ${message}${atEntry}`)
-    return process.exit(1)
+    // A user's query may be the caller, by `onLateDamage`.
+    return runAsAgent(() => process.exit(1))
   }
+}
+
+/** For an agent with a user's module: an uncaught error of its queries or routes is logged, and any other ends the process. */
+export function surviveUsersErrors(logger: Logger): void {
+  const logError = createErrorLog(logger)
+  containUserCode({
+    onUsers: error =>
+      logError(error, 'uncaught error in a query or route of the state machine; the agent goes on'),
+    onAgents: error => {
+      logger.fatal({ err: error }, `stopped: ${errorMessage(error)}`)
+      process.exit(1)
+    },
+  })
 }
 
 /** Writes the last inputs of the Raft core, with which the failure can be replayed. @returns the file; null if it failed */

@@ -1,4 +1,4 @@
-import type { Idempotency } from '../machine/state-machine.ts'
+import { type Idempotency, QueryFailed } from '../machine/state-machine.ts'
 import { type MembershipChange, planChange } from '../raft/configuration.ts'
 import type { Input } from '../raft/inputs-and-effects.ts'
 import { LEDGER_CONFLICT } from '../raft/ledger.ts'
@@ -181,6 +181,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
    * If the state machine cannot be read, it is damaged. The node then stops, so that it does not
    * answer for some keys only.
    * @throws NotServing if the node is quarantined or waits for a snapshot
+   * @throws QueryFailed if only this query has failed
    */
   async query(query: Query): Promise<Answer> {
     this.#stateHashes.requireTrusted()
@@ -190,7 +191,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
       const answer = machine.queryInTurns?.(query) ?? machine.query(query)
       return answer instanceof Promise ? await answer : answer
     } catch (error) {
-      this.#fail(error)
+      if (!(error instanceof QueryFailed)) this.#fail(error)
       throw error
     }
   }

@@ -5,16 +5,18 @@
 
 import { join } from 'node:path'
 import t from 'tap'
+import { agentStatus } from '../../../scripts/lib/agent-server.ts'
 import { ROOT } from '../../../scripts/lib/layout.ts'
 import { machineOf } from '../../../scripts/lib/machine-path.ts'
 import { down, kill, start, up } from '../../../scripts/lib/operations.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import type { Answer, Client } from './client.ts'
-import { startCluster } from './harness.ts'
+import { CALM, startCluster } from './harness.ts'
 
 t.setTimeout(600_000)
 
 const COUNTER = machineOf(join(ROOT, 'agent/examples/2-counter'))
+const FAULTY = join(ROOT, 'agent/test/cluster/faulty-machine.mjs')
 const QUEUE = machineOf(join(ROOT, 'agent/examples/3-queue/queue.ts'))
 
 t.test(
@@ -159,6 +161,37 @@ t.test(
     }
   },
 )
+
+t.test('no error of a query or route stops a member or an edge', async t => {
+  const cluster = await startCluster(t, { machine: FAULTY, relay: true }, CALM)
+  const edge = await cluster.addEdge('node5')
+  const leader = await cluster.leader()
+  const later = 'promise query propose timer tick microtask awaited subscriber listener'.split(' ')
+  for (const node of [leader, edge]) {
+    const gateway = cluster.gateway(node)
+    const get = async (path: string): Promise<string> => {
+      const answer = await gateway.get(`/fsm/faulty/${path}`)
+      const outcome = answer.status === 200 ? '200' : codeOf(answer)
+      return `${outcome} from ${answer.headers['x-raft-node']}`
+    }
+    await until('the node serves', async () => (await get('query/fine')) === `200 from ${node.id}`)
+    for (const bug of ['throws', 'throws?consistent', 'rejects', 'exits', 'aborts', 'kills']) {
+      t.equal(await get(`query/${bug}`), `500 INTERNAL from ${node.id}`, bug)
+    }
+    for (const path of ['query/timer', 'body', ...later.map(bug => `later/${bug}`)]) {
+      t.equal(await get(path), `200 from ${node.id}`, path)
+      t.equal(await get('query/fine?consistent'), `200 from ${node.id}`, `after ${path}`)
+    }
+  }
+  await cluster
+    .agent(leader)
+    .ask({ method: 'POST', path: '/fsm/faulty/apply' })
+    .catch(() => null)
+  await until(
+    'an uncaught error of other work still stops the node, although a route has caused that work',
+    async () => (await agentStatus(leader)) === null,
+  )
+})
 
 function codeOf(answer: Answer | undefined): string {
   if (answer === undefined) return 'no answer'

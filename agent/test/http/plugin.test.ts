@@ -1,10 +1,13 @@
 import { createHash } from 'node:crypto'
 import type { NetConnectOpts } from 'node:net'
+import { Readable } from 'node:stream'
+import type { UnderlyingSource } from 'node:stream/web'
 import { Hono } from 'hono'
 import t, { type Test } from 'tap'
+import { until } from '../../../scripts/lib/until.ts'
 import type { HttpLimits } from '../../src/http/limits.ts'
 import { startHttp } from '../../src/http/server.ts'
-import type { Routes } from '../../src/machine/plugin/api.ts'
+import type { MachineHost, Routes } from '../../src/machine/plugin/api.ts'
 import type { Idempotency } from '../../src/machine/state-machine.ts'
 import { NotServing, type WriteOutcome } from '../../src/node/node-api.ts'
 import { FEATURE_LEVEL } from '../../src/raft/configuration.ts'
@@ -70,6 +73,7 @@ const routes: Routes = host =>
 
 interface Served {
   readonly node: SumNode
+  readonly port: number
   readonly errors: string[]
   ask(line: string, body?: string | Buffer, ...headers: string[]): Promise<Answer>
 }
@@ -94,6 +98,7 @@ async function serve(
   const where: NetConnectOpts = { host: '127.0.0.1', port: http.port }
   return {
     node,
+    port: http.port,
     errors,
     ask: (line, body = '', ...headers) => request(where, line, { body, headers }),
   }
@@ -221,11 +226,100 @@ t.test('a failing query fails only its request, without revealing the error', as
   const failed = await ask('GET /fsm/sum/')
   t.equal(codeOf(failed), '500 INTERNAL')
   t.notMatch(failed.body, /secret/)
-  t.strictSame(errors, [
-    'a request failed with an internal error of the agent; the client gets status 500',
-  ])
+  t.strictSame(errors, ['a request failed in the query of the state machine sum'])
   node.broken = false
   t.equal((await ask('GET /fsm/sum/')).body, '0')
+})
+
+const streamed = (source: UnderlyingSource): Response => new Response(new ReadableStream(source))
+
+t.test('a failing route gets 500 and a line in the log', async t => {
+  const inRoute = 'a route'
+  const inResponse = 'the response of a route'
+  const throws = (value: unknown) => (): never => {
+    throw value
+  }
+  const cases: [string, string, (request: Request, host: MachineHost) => unknown][] = [
+    ['throws', inRoute, throws(new Error('secret'))],
+    ['throws a frozen error', inRoute, throws(Object.freeze(new Error('secret')))],
+    ['throws null', inRoute, throws(null)],
+    ['rejects', inRoute, () => Promise.reject(Object.create(null))],
+    ['returns nothing', inRoute, () => undefined],
+    ['returns text', inRoute, () => 'text'],
+    ['returns a network error', inRoute, () => Response.error()],
+    ['proposes no bytes', inRoute, (request, host) => host.propose(request, {} as Uint8Array)],
+    ['invalid header', inResponse, () => new Response('', { headers: { a: '\u0001' } })],
+    ['failing body', inResponse, () => streamed({ pull: throws(new Error('secret')) })],
+    ['body of numbers', inResponse, () => streamed({ pull: body => body.enqueue(1) })],
+  ]
+  for (const [name, part, fetch] of cases) {
+    const { ask, errors } = await serve(t, host => ({
+      fetch: request => fetch(request, host) as Response,
+    }))
+    const failed = await ask('GET /fsm/sum/')
+    const what = `${part} of the state machine sum`
+    t.strictSame(
+      [codeOf(failed), JSON.parse(failed.body).detail, errors],
+      [
+        '500 INTERNAL',
+        `an error in ${what}; see this agent's log`,
+        [`a request failed in ${what}`],
+      ],
+      name,
+    )
+  }
+})
+
+t.test('clients cannot flood the log with errors', async t => {
+  const { ask, node, errors } = await serve(t)
+  node.broken = true
+  for (let sent = 0; sent < 40; sent++) t.equal(codeOf(await ask('GET /fsm/sum/')), '500 INTERNAL')
+  t.ok(errors.length >= 10 && errors.length < 20, `${errors.length} lines`)
+})
+
+t.test('responses are written whole, or streamed until one side ends them', async t => {
+  const large = Buffer.alloc(1024 * 1024, 'a')
+  const ended: string[] = []
+  let events: ReadableStreamDefaultController | undefined
+  const { port, errors } = await serve(t, () =>
+    new Hono()
+      .get(
+        '/cookies',
+        () =>
+          new Response(large, {
+            headers: [
+              ['Set-Cookie', 'a=1'],
+              ['Set-Cookie', 'b=2'],
+            ],
+          }),
+      )
+      .get('/parts', () => new Response(Readable.from(Array(8).fill(large))))
+      .get('/events', c => {
+        c.req.raw.signal.addEventListener('abort', () => ended.push('signal'))
+        const start = (body: ReadableStreamDefaultController): void => {
+          events = body
+        }
+        return streamed({ start, cancel: () => void ended.push('body') })
+      }),
+  )
+  const get = (path: string) => fetch(`http://127.0.0.1:${port}/fsm/sum/${path}`)
+  const whole = await get('cookies')
+  t.strictSame(whole.headers.getSetCookie(), ['a=1', 'b=2'])
+  t.equal(whole.headers.get('content-length'), `${(await whole.text()).length}`)
+  t.equal(whole.headers.get('content-type'), 'text/plain; charset=UTF-8')
+  t.equal((await (await get('parts')).text()).length, 8 * large.length)
+
+  const reader = (await get('events')).body?.getReader()
+  events?.enqueue(Buffer.from('one'))
+  t.equal(text((await reader?.read())?.value), 'one')
+  await reader?.cancel()
+  await until('the route learns that its client has left', () => ended.length === 2)
+  t.strictSame(errors, [])
+
+  const broken = await get('events')
+  events?.error(new Error('broken'))
+  await t.rejects(broken.text(), /terminated/, 'an incomplete body does not look complete')
+  t.strictSame(errors, ['a request failed in the response of a route of the state machine sum'])
 })
 
 t.test('with a plugin key routes get 501, and /fsm/ is served only under its name', async t => {

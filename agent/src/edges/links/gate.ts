@@ -1,6 +1,6 @@
 import type { Duplex } from 'node:stream'
+import { Allowance } from '../../lib/allowance.ts'
 import type { Cancel, Clock } from '../../os/clock.ts'
-import { Allowance } from './allowance.ts'
 
 /** A handshake takes one or two milliseconds of CPU, so Raft's timers are late by 20 ms at most. */
 export const HANDSHAKES = { perSecond: 200, burst: 10 }

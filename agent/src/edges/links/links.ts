@@ -19,6 +19,7 @@
  */
 import type { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
+import { throttled } from '../../lib/allowance.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import type { ReadOutcome } from '../../node/node-api.ts'
 import { type HostPort, misdirect } from '../../os/sockets.ts'
@@ -27,7 +28,6 @@ import { type SendToAgent, sendOnConnection } from '../../platform/agent-client.
 import type { AskTree, NoticeListener, Tree, TreeTopic } from '../../platform/gather/tree.ts'
 import { asNodeId, type LogIndex, type NodeId } from '../../raft/types.ts'
 import { Admissions } from './admissions.ts'
-import { throttled } from './allowance.ts'
 import { Connection, type ConnectionListener } from './connection.ts'
 import type { Context } from './context.ts'
 import { Handshakes } from './handshakes.ts'

@@ -1,9 +1,9 @@
 /** The links of one host: to its parent, and from its children. */
 import { createServer, type Server } from 'node:net'
 import type { TLSSocket } from 'node:tls'
+import { Allowance } from '../../lib/allowance.ts'
 import { type HostPort, listen } from '../../os/sockets.ts'
 import type { PeerStream } from '../../peers/stream.ts'
-import { Allowance } from './allowance.ts'
 import type { Connection } from './connection.ts'
 import type { Context } from './context.ts'
 import { FEED_STREAM, FeedLink } from './feed-link.ts'

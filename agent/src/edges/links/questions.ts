@@ -5,9 +5,9 @@
  *              `fleet`              `branch`       `branch`        `branch`
  */
 import { randomUUID } from 'node:crypto'
+import { Allowance } from '../../lib/allowance.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import { NO_RESULT, type TreeResult, type TreeTopic } from '../../platform/gather/tree.ts'
-import { Allowance } from './allowance.ts'
 import type { Context } from './context.ts'
 import { QUESTIONS_FROM_EDGES } from './limits.ts'
 import { askVoters } from './members.ts'

@@ -10,7 +10,7 @@
  * otherwise serve the time before the first token, and give nginx the rules of last year. So it serves nothing until `hasData`.
  */
 import { Histogram } from '../../lib/histogram.ts'
-import type { Idempotency, StateMachine } from '../../machine/state-machine.ts'
+import { type Idempotency, QueryFailed, type StateMachine } from '../../machine/state-machine.ts'
 import { memberStatuses } from '../../node/membership.ts'
 import type { NodeMetrics } from '../../node/metrics.ts'
 import {
@@ -103,7 +103,7 @@ export class EdgeNode<Query, Answer> implements NodeApi<Query, Answer> {
     try {
       return await (machine.queryInTurns?.(query) ?? machine.query(query))
     } catch (error) {
-      if (!this.#isStopping) onFatal(error)
+      if (!this.#isStopping && !(error instanceof QueryFailed)) onFatal(error)
       throw error
     }
   }

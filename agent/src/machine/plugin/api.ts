@@ -44,7 +44,7 @@ export interface MemoryMachine {
    * state may be half changed, and would differ from the other nodes.
    */
   apply(command: Uint8Array, context: CommandContext): Uint8Array | undefined
-  /** Reads the state without changing it. An error fails this request only. */
+  /** Reads the state without changing it. Must not be async. An error fails this request only. */
   query(query: Uint8Array): Uint8Array
   /** Returns the whole state. Two nodes in the same state must return the same bytes. */
   snapshot(): Uint8Array
@@ -117,7 +117,8 @@ export interface MachineHost {
   /**
    * Reads the state of this node, which may be behind the leader. With `?consistent` in the
    * request, the response is linearizable. With `X-Raft-Min-Index`, it includes at least that entry.
-   * @throws Unserved if the node cannot reach the required state in time
+   * @throws Unserved if the node cannot reach the required state in time, or with status 500 if
+   *   the state machine's `query` has failed; `cause` is its error then
    */
   query(request: Request, query: Uint8Array): Promise<Uint8Array<ArrayBuffer>>
   status(): HostStatus
@@ -150,8 +151,9 @@ export class Unserved extends Error {
   constructor(
     problem: { readonly status: number; readonly code: string; readonly detail: string },
     respond: () => Response,
+    options?: ErrorOptions,
   ) {
-    super(problem.detail)
+    super(problem.detail, options)
     this.status = problem.status
     this.code = problem.code
     this.#respond = respond

@@ -21,6 +21,7 @@ import {
 } from '../state-machine.ts'
 import type { CommandContext, MemoryMachine, PlugInAnswer, PlugInPlace } from './api.ts'
 import { decodeImage, encodeImage, type MachineImage } from './image.ts'
+import { queryMemoryMachine } from './queries.ts'
 
 const DONE: Result = { kind: 'done', value: null }
 /** Size of an entry in the log besides its command, estimated. */
@@ -110,7 +111,7 @@ export class MemoryMachineAdapter implements StateMachine<Uint8Array, PlugInAnsw
 
   query(query: Uint8Array): PlugInAnswer {
     const { position } = this.#opened().state
-    return { applied: position, value: this.#author.query(query) }
+    return { applied: position, value: queryMemoryMachine(this.#author, query) }
   }
 
   applied(): Applied {

@@ -2,6 +2,7 @@ import { pathToFileURL } from 'node:url'
 import type { StateMachine } from '../state-machine.ts'
 import type { DurableMachine, MemoryMachine, PlugInAnswer, PlugInPlace } from './api.ts'
 import { MemoryMachineAdapter } from './memory-machine-adapter.ts'
+import { withCheckedQueries } from './queries.ts'
 
 const NAME = /^[a-z0-9-]{1,32}$/
 const MEMORY_MACHINE_METHODS = ['apply', 'query', 'snapshot', 'restore'] as const
@@ -65,7 +66,7 @@ export function asStateMachine(
   plugIn: MemoryMachine | DurableMachine,
   place: PlugInPlace,
 ): StateMachine<Uint8Array, PlugInAnswer> {
-  return 'storage' in plugIn ? plugIn : new MemoryMachineAdapter(plugIn, place)
+  return 'storage' in plugIn ? withCheckedQueries(plugIn) : new MemoryMachineAdapter(plugIn, place)
 }
 
 function fieldOf(value: unknown, name: string): unknown {

@@ -1,9 +1,10 @@
 import type Database from 'better-sqlite3'
 import { messageOf } from '../../lib/error-message.ts'
+import { codeOf } from '../../os/files.ts'
 import type { LogPosition } from '../../raft/types.ts'
 import type { PlugInAnswer } from '../plugin/api.ts'
 import type { Connection, Engine, EntryContext, UncommittedChanges } from '../sqlite/engine.ts'
-import type { Result } from '../state-machine.ts'
+import { QueryFailed, type Result } from '../state-machine.ts'
 import {
   type DecidedCommand,
   type DecidedStatement,
@@ -244,8 +245,12 @@ export class SqlEngine implements Engine<Uint8Array, Promise<PlugInAnswer>> {
   }
 
   async query(query: Uint8Array, applied: LogPosition): Promise<PlugInAnswer> {
-    const value = Buffer.from(JSON.stringify(await this.#answer(query)))
-    return { applied, value }
+    try {
+      const value = Buffer.from(JSON.stringify(await this.#answer(query)))
+      return { applied, value }
+    } catch (error) {
+      throw isTooLarge(error) ? new QueryFailed(error) : error
+    }
   }
 
   async closeReaders(): Promise<void> {
@@ -269,6 +274,11 @@ export class SqlEngine implements Engine<Uint8Array, Promise<PlugInAnswer>> {
     this.#connection.commit()
     return toAnswer(await this.#reader.run({ sql, params: bound }))
   }
+}
+
+/** A limit of JavaScript, such as the length of a string. Only a database in memory returns such a result. */
+function isTooLarge(error: unknown): boolean {
+  return error instanceof RangeError || codeOf(error) === 'ERR_STRING_TOO_LONG'
 }
 
 function toAnswer(response: QueryResponse): SqlAnswer {

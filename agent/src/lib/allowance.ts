@@ -1,19 +1,23 @@
-import type { Logger } from '../../lib/logger.ts'
-import type { Clock } from '../../os/clock.ts'
+import type { Logger } from './logger.ts'
+
+interface Clock {
+  /** monotonic, ms */
+  now(): number
+}
 
 export interface Rate {
   readonly perSecond: number
   readonly burst: number
 }
 
-/** A token bucket: how much of something a neighbour may still ask for. */
+/** A token bucket: how much of something may still be used. */
 export class Allowance {
   readonly #rate: Rate
-  readonly #clock: Pick<Clock, 'now'>
+  readonly #clock: Clock
   #left: number
   #at: number
 
-  constructor(rate: Rate, clock: Pick<Clock, 'now'>) {
+  constructor(rate: Rate, clock: Clock) {
     this.#rate = rate
     this.#clock = clock
     this.#left = rate.burst
@@ -33,7 +37,7 @@ export class Allowance {
 }
 
 /** For warnings that a neighbour can cause at will: it logs one in ten seconds, after the first few. */
-export function throttled(logger: Logger, clock: Pick<Clock, 'now'>): Logger {
+export function throttled(logger: Logger, clock: Clock): Logger {
   const allowance = new Allowance({ perSecond: 0.1, burst: 5 }, clock)
   return {
     info: (fields, message) => logger.info(fields, message),
