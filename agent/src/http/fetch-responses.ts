@@ -1,7 +1,7 @@
 /** A plugin's route returns a `Response` of the fetch API. This file writes it to Node's HTTP server. */
 import { type OutgoingHttpHeaders, type ServerResponse, validateHeaderValue } from 'node:http'
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import { runAsUser } from '../machine/plugin/user-code.ts'
+import { runAsUser } from '../os/user-code.ts'
 
 /** A body that ends within so many reads, and without waiting, gets a `Content-Length`. */
 const EARLY_READS = 3

@@ -1,10 +1,10 @@
 /** `/fsm/<name>/…`: the HTTP routes of a state machine that a user wrote. */
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { type MachineHost, Unserved, type WebApp } from '../machine/plugin/api.ts'
-import { createErrorLog, type ErrorLog } from '../machine/plugin/error-log.ts'
-import { runAsAgent, runAsUser } from '../machine/plugin/user-code.ts'
 import { QueryFailed } from '../machine/state-machine.ts'
 import { NotServing } from '../node/node-api.ts'
+import { createErrorLog, type ErrorLog } from '../os/error-log.ts'
+import { runAsAgent, runAsUser } from '../os/user-code.ts'
 import { readBody } from './body.ts'
 import { type Api, bodyLimits, type Exchange, failureReply, refuseRequest } from './exchange.ts'
 import { writeResponse } from './fetch-responses.ts'

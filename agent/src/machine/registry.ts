@@ -1,13 +1,13 @@
 import { existsSync } from 'node:fs'
 import { isAbsolute, join } from 'node:path'
 import { readIfExists, replaceDurably } from '../os/files.ts'
+import { loadAsUser } from '../os/user-code.ts'
 import { BUILT_IN_MACHINES } from './built-in-names.ts'
 import type { ChangeFeed } from './kv/change-feed.ts'
 import { KvStateMachine } from './kv/kv-state-machine.ts'
 import type { KvAnswer, KvQuery } from './kv/query.ts'
 import type { PlugInAnswer, PlugInPlace, Routes } from './plugin/api.ts'
 import { asStateMachine, createPlugIn, importModule } from './plugin/module.ts'
-import { loadAsUser } from './plugin/user-code.ts'
 import type { StateMachine } from './state-machine.ts'
 
 /** The state machine of this node. */

@@ -1,6 +1,6 @@
 import { inspect } from 'node:util'
-import { Allowance, type Rate } from '../../lib/allowance.ts'
-import type { Logger } from '../../lib/logger.ts'
+import { Allowance, type Rate } from '../lib/allowance.ts'
+import type { Logger } from '../lib/logger.ts'
 
 /** Any client can cause these errors, as often as it likes. */
 const LINES: Rate = { perSecond: 0.1, burst: 10 }
