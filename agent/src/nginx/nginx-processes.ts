@@ -13,6 +13,8 @@ export interface Worker {
 
 /** Times in /proc count hundredths of a second, on all architectures that Node supports. */
 const TICK_MS = 10
+/** The most by which `bootTimeMs` plus the start of a process is too early: both are rounded to ticks. */
+export const ROUNDING_MS = 2 * TICK_MS
 /** Workers that have started within this time of each other are one generation. */
 const SAME_START_MS = 400
 

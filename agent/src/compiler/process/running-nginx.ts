@@ -16,6 +16,7 @@ import {
   isUpgrading,
   lingeringGenerations,
   openFilesOf,
+  ROUNDING_MS,
   timesOf,
   uptimeMs,
   type Worker,
@@ -74,8 +75,6 @@ export interface RunningNginxOptions {
 
 /** For 0.1 s after a reload, old and new workers accept connections. */
 const OVERLAP_MS = 200
-/** Start times of processes and of the host are rounded to 10 ms. */
-const ROUNDING_MS = 20
 /** How fast nginx reads a generation, roughly, and how much longer a load may take on a busy host. */
 const BYTES_PER_MS = 10_000
 const SLACK_MS = 2_000

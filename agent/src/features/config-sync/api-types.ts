@@ -53,7 +53,11 @@ const revision = z
     message: text,
     forced: z.array(text).describe('Files in which changes of others were overwritten by force.'),
     replaced,
-    restored: index.nullable().describe('The revision that a rollback restored.'),
+    restored: index
+      .nullable()
+      .describe(
+        'The revision that a rollback restored. After an undo: the revision from which the changed files come.',
+      ),
     canary: text.nullable().describe('The gateway that ran the revision first, as a trial push.'),
     changes: z.array(change),
   })

@@ -1,5 +1,6 @@
 /** A pushed /etc/nginx, with a real `nginx -T`. One folder plays both hosts. package/own-files.process.ts has real ones. */
-import { execFileSync } from 'node:child_process'
+import { execFileSync, spawn } from 'node:child_process'
+import { once } from 'node:events'
 import {
   chmodSync,
   chownSync,
@@ -14,8 +15,10 @@ import {
 import { dirname, join } from 'node:path'
 import t from 'tap'
 import { NGINX, temporaryFolder } from '../../../../njs/test/gateway/mock-cluster.ts'
+import { until } from '../../../../scripts/lib/until.ts'
 import { requireValidLayout } from '../../../src/features/config-sync/cli/directory.ts'
 import { readNginxFolder } from '../../../src/features/config-sync/cli/nginx-folder.ts'
+import type { ReleaseHistory } from '../../../src/features/config-sync/companion/own-versions.ts'
 import { ReleaseNginx } from '../../../src/features/config-sync/companion/release-nginx.ts'
 import { ReleaseStore } from '../../../src/features/config-sync/companion/release-store.ts'
 import type { Files } from '../../../src/features/config-sync/revisions/files.ts'
@@ -62,12 +65,12 @@ const nginx = new ReleaseNginx({
 store.open()
 
 /** @returns nginx's objection, or `installed` */
-async function arrive(files: Files): Promise<string> {
+async function arrive(files: Files, history?: ReleaseHistory): Promise<string> {
   const layout = requireValidLayout(files, '')
   const { directory } = store.write(layout.files, { index: 1, digest: layout.digest })
-  const result = await nginx.check(directory)
+  const result = await nginx.check(directory, history)
   if (result.kind !== 'passed') return result.kind === 'refused' ? result.message : result.kind
-  await nginx.install(directory)
+  await nginx.install(directory, history)
   return 'installed'
 }
 
@@ -172,6 +175,38 @@ t.test("a linked folder of certbot's is pushed as files, and certbot keeps its l
   newHost('default')
   t.equal(await arrive(pushed), 'installed')
   t.equal(read('ssl/cert.pem'), 'one')
+})
+
+t.test('a rollback leaves what a real nginx ran, although it was edited for the push', async t => {
+  newHost('default')
+  rmSync(join(work, 'host-files.json'))
+  rmSync(join(work, 'own-versions.json'))
+  const first = (await readNginxFolder(folder, [])).files
+  await arrive(first, { index: 1, revisions: [] })
+  const master = spawn(NGINX, ['-c', at('nginx.conf'), '-g', 'daemon off;'], { stdio: 'ignore' })
+  const watching = new AbortController()
+  t.teardown(async () => {
+    watching.abort()
+    master.kill()
+    await once(master, 'exit')
+  })
+  await until('nginx runs', () => nginx.workers().length > 0)
+  nginx.watchFiles(watching.signal)
+
+  put('conf.d/own.conf', '# ran')
+  t.strictSame(await nginx.reload(), { kind: 'reloaded' })
+  put('conf.d/own.conf', '# edited')
+  put('conf.d/new.conf', '# new')
+  await arrive((await readNginxFolder(folder, [])).files, { index: 2, revisions: [] })
+  const revisions = [3, 2, 1].map(number => ({
+    number,
+    index: number,
+    kind: number === 3 ? ('rollback' as const) : ('push' as const),
+    restored: number === 3 ? 1 : null,
+    changes: [],
+  }))
+  t.equal(await arrive(first, { index: 3, revisions }), 'installed')
+  t.strictSame(['conf.d/own.conf', 'conf.d/new.conf'].map(read), ['# ran', null])
 })
 
 t.test('a key cannot name any other file', async t => {

@@ -9,7 +9,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { answerError, Client, jsonRequest, parseBody } from '../../../cli/client.ts'
 import type { Answer, Endpoint } from '../../../cli/endpoint.ts'
 import { oneAtATime } from '../../../os/one-at-a-time.ts'
-import type { ReportReply } from '../api-types.ts'
+import type { ReportReply, Revision, RevisionList } from '../api-types.ts'
 import type { ConfigSyncReport } from '../status.ts'
 import type { ConfigKeys } from './config-sync.ts'
 import { answerFileQuestion } from './host-files.ts'
@@ -92,6 +92,17 @@ export class LocalAgent implements SyncAgent {
     // `keys` may be incomplete; the agent then refuses the report, and this call fails.
     if (this.#latestReport !== null) await this.sendReport(this.#latestReport)
     return keys
+  }
+
+  /** Returns the revisions, newest first. An older agent keeps none. */
+  async fetchRevisions(): Promise<readonly Revision[]> {
+    const { endpoint, signal } = this.#options
+    const client = new Client({ endpoints: [endpoint], timeoutMs: EXTRA_WAIT_MS })
+    const path = '/v1/structure/log'
+    const answer = await client.send({ method: 'GET', path, repeatable: true, signal })
+    if (answer.status === 404) return []
+    if (answer.status !== 200) throw answerError(answer)
+    return parseBody<RevisionList>(answer).revisions
   }
 
   /** Sends one report at a time, always the latest one, so that an older one cannot arrive last. */

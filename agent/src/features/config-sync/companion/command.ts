@@ -129,6 +129,7 @@ async function companion(context: Context, options: CompanionOptions): Promise<v
   const directory = resolve(options.dir)
   const configSync = new ConfigSync({
     prefix: () => agent.prefix,
+    revisions: () => agent.fetchRevisions(),
     store,
     addresses: new UpstreamAddresses(join(directory, 'addresses.json'), lookupAll),
     nginx,
@@ -153,6 +154,7 @@ async function companion(context: Context, options: CompanionOptions): Promise<v
   }
 
   try {
+    nginx.watchFiles(signal)
     await configSync.open().catch(error => {
       throw failure(messageOf(error))
     })

@@ -23,6 +23,7 @@
 
 import type { ReloadResult } from '../../../nginx/nginx-control.ts'
 import { type ConfigSyncReport, MESSAGE_CHARS_MAX } from '../status.ts'
+import type { ReleaseHistory } from './own-versions.ts'
 import { type ConfigKey, digestOf, layOutRelease } from './release-files.ts'
 import type { CheckResult } from './release-nginx.ts'
 import type { ConfirmedRelease, Release, ReleaseStore } from './release-store.ts'
@@ -42,12 +43,16 @@ export interface ConfigKeys {
 
 /** The nginx on this host. */
 export interface NginxProcess {
-  check(directory: string): Promise<CheckResult>
+  check(directory: string, history?: ReleaseHistory): Promise<CheckResult>
   /**
    * Installs the release's files that belong in /etc/nginx.
    * @returns a function that undoes the installation
    */
-  install?(directory: string): Promise<() => Promise<void>>
+  install?(directory: string, history?: ReleaseHistory): Promise<() => Promise<void>>
+  /** Whether a release has ever installed such files. */
+  hasHostFiles?(): boolean
+  /** Whether `install` would change a file. A rollback can do that without a change of the keys. */
+  needsInstall?(directory: string, history: ReleaseHistory): boolean
   reload(): Promise<ReloadResult>
   signalReload(): void
   /**
@@ -77,6 +82,8 @@ export type CrashPoint = (typeof CRASH_POINTS)[number]
 export interface ConfigSyncOptions {
   /** Returns the prefix of the keys. It is not called before there are keys. */
   readonly prefix: () => string
+  /** Returns the revisions that the cluster keeps, newest first. */
+  readonly revisions?: () => Promise<ReleaseHistory['revisions']>
   readonly store: ReleaseStore
   readonly addresses: UpstreamAddresses
   readonly nginx: NginxProcess
@@ -94,6 +101,7 @@ interface Activation {
   /** The release that becomes active again if nginx cannot be reloaded with the new one. */
   readonly previous: Release | null
   readonly warning: string | null
+  readonly history?: ReleaseHistory
 }
 
 const ERRORS_SHOWN = 10
@@ -208,7 +216,10 @@ export class ConfigSync {
     const unresolved = lost.length === 0 ? null : `no address found for ${lost.join(', ')}`
 
     const current = store.active()
-    if (current !== null && confirmed?.release === current.name && current.digest === digest) {
+    const history = await this.#historyAt(index)
+    const isRunning =
+      current !== null && confirmed?.release === current.name && current.digest === digest
+    if (isRunning && !nginx.needsInstall?.(current.directory, history)) {
       // The same files at a newer index need no reload.
       this.#confirm({ release: current.name, index })
       this.#reportRunning(unresolved ?? this.#checkWarning)
@@ -217,7 +228,7 @@ export class ConfigSync {
 
     const release = store.write(files, { index, digest })
     onCrashPoint('written')
-    const check = await nginx.check(release.directory)
+    const check = await nginx.check(release.directory, history)
     if (check.kind !== 'passed') {
       await this.#onCheckFailed(index, { check, release, current })
       return
@@ -232,7 +243,13 @@ export class ConfigSync {
     onCrashPoint('checked')
     this.#checkWarning = check.warning
     const warning = unresolved ?? check.warning
-    await this.#activate(release, { index, previous: current, warning })
+    await this.#activate(release, { index, previous: current, warning, history })
+  }
+
+  /** Only the files of a pushed /etc/nginx depend on how the keys came about. */
+  async #historyAt(index: number): Promise<ReleaseHistory> {
+    const { nginx, revisions } = this.#options
+    return { index, revisions: revisions && nginx.hasHostFiles?.() ? await revisions() : [] }
   }
 
   /**
@@ -296,9 +313,10 @@ export class ConfigSync {
   }
 
   /** Links the release and reloads nginx. If nginx refuses it, the previous release comes back. */
-  async #switchTo(release: Release, { index, previous, warning }: Activation): Promise<void> {
+  async #switchTo(release: Release, activation: Activation): Promise<void> {
+    const { index, previous, warning, history } = activation
     const { store, nginx, onCrashPoint } = this.#options
-    const undoInstall = await nginx.install?.(release.directory)
+    const undoInstall = await nginx.install?.(release.directory, history)
     store.activate(release)
     onCrashPoint('linked')
     const reload = await nginx.reload()

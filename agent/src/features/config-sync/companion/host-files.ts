@@ -3,7 +3,11 @@
  * config sync on a gateway. A release is the directory with all pushed files, which nginx includes through a link.
  * Files that were pushed from /etc/nginx are copied from the release to their original paths, so that they work
  * unchanged and certbot still finds them. `host-files.json` remembers what was installed at each path, and what was
- * there before.
+ * there before. `own-versions.json` remembers what the host ran of its own at each revision.
+ *
+ *     host-plan.ts      decides what each path gets
+ *     own-versions.ts   finds what a rollback gives back
+ *     loaded-files.ts   knows which files nginx ran before a push
  *
  * A file that exists only on this host must never be lost. So the host's original is saved when a
  * push first replaces it. And if somebody edits an installed file on this host, the gateway rejects
@@ -11,12 +15,12 @@
  */
 
 import {
+  chmodSync,
+  chownSync,
   existsSync,
-  lstatSync,
   mkdirSync,
   readdirSync,
   readFileSync,
-  readlinkSync,
   realpathSync,
   renameSync,
   rmSync,
@@ -24,7 +28,6 @@ import {
   symlinkSync,
 } from 'node:fs'
 import { dirname, join, relative, resolve } from 'node:path'
-import { isDeepStrictEqual } from 'node:util'
 import { isWithin } from '../../../config/installation-paths.ts'
 import { fileStep, filesBelow, takeFileStep } from '../../../host/file-steps.ts'
 import { workerGroupIn } from '../../../host/nginx.ts'
@@ -34,38 +37,18 @@ import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import { writeDurable } from '../../../nginx/linked-directories.ts'
 import type { FileAnswer, FileQuestion } from '../api-types.ts'
 import { hashOf, hasPrivateKey } from '../revisions/files.ts'
-import { MODE_BY_READERS, type ReaderClass, readersOfFile, readersOfKey } from './readers.ts'
+import { ENABLING_FOLDERS, type HostPlan, planHostFiles } from './host-plan.ts'
+import type { LoadedFiles } from './loaded-files.ts'
+import {
+  NO_OWN_VERSIONS,
+  type OwnVersions,
+  type ReleaseHistory,
+  RevisionLog,
+} from './own-versions.ts'
+import { entryAt, type FileAccess, hasAccessOf, type PathEntry } from './path-entry.ts'
+import { MODE_BY_READERS, readersOfKey } from './readers.ts'
 import { HOST_FOLDERS, hostPathOf } from './release-files.ts'
 
-/**
- * What is at a path: a file, a symbolic link, or nothing (null). `readers` says who may read the
- * file: root, nginx's workers too, or everybody.
- */
-type PathEntry =
-  { readonly base64: string; readonly readers: ReaderClass } | { readonly link: string } | null
-
-interface PathRecord {
-  /** What the host had at the path before config sync. */
-  readonly original: PathEntry
-  /** What config sync has put there last. */
-  readonly installed: PathEntry
-}
-
-export interface HostPlan {
-  /** The new entry for each path that has to change. */
-  readonly edits: ReadonlyMap<string, PathEntry>
-  /** A message for each file that was changed both on this host and in the cluster. */
-  readonly conflicts: readonly string[]
-  /** The content of `host-files.json` after the edits. */
-  readonly known: Readonly<Record<string, PathRecord>>
-}
-
-/**
- * Matches a file in a folder from which nginx includes all files. A file there is active merely by existing. So when
- * such a file is deleted in the cluster, the host's original must not be restored: that would enable the original's
- * `server` blocks.
- */
-const ENABLING_FOLDERS = /\/(?:sites-enabled|conf\.d)\/[^/]+$/
 /**
  * Matches a directive that names a file by its absolute path. Only directives that resolve a
  * relative path against nginx's folder are matched, because `contentsForMirror` makes the path
@@ -75,73 +58,71 @@ const FILE_DIRECTIVE =
   /(\b(?:include|\w*ssl_\w+|js_import(?:\s+\w+\s+from)?)\s+["']?)(\/[^\s;"']+)/g
 const CONFIG_BYTES_MAX = 2 ** 20
 
+interface StoredState {
+  /** `host-files.json`, whose records are keyed by path. */
+  readonly records: HostPlan['known']
+  readonly own: OwnVersions
+}
+
 export class HostFiles {
   readonly #folder: string
-  readonly #stateFile: string
+  readonly #loaded: LoadedFiles
+  readonly #recordsFile: string
+  readonly #ownFile: string
 
   /**
    * @param folder the folder of nginx's main file
    * @param directory the companion's directory
    */
-  constructor(folder: string, directory: string) {
+  constructor(folder: string, directory: string, loaded: LoadedFiles) {
     this.#folder = folder
-    this.#stateFile = join(directory, 'host-files.json')
+    this.#loaded = loaded
+    this.#recordsFile = join(directory, 'host-files.json')
+    this.#ownFile = join(directory, 'own-versions.json')
+  }
+
+  /** Whether a release has ever installed files on this host. */
+  get isInUse(): boolean {
+    return existsSync(this.#recordsFile)
   }
 
   /**
    * Works out what installing a release would change on this host, without changing anything.
    * @param release the directory of the release
+   * @param history without it, the release counts as the one that was installed last
    */
-  plan(release: string): HostPlan {
+  plan(release: string, history?: ReleaseHistory): HostPlan {
     const pushed = this.#entriesOf(release)
-    const records = this.#read()
-    const paths = [...new Set([...pushed.keys(), ...Object.keys(records)])]
-
-    const files = paths.flatMap(path => {
-      const local = entryAt(path, this.#folder)
-      const { original, installed } = records[path] ?? { original: local, installed: local }
-      // When a file is removed from the cluster, the host's original is restored, unless that would
-      // enable its `server` blocks again.
-      const isRestored = pushed.size === 0 || (local !== null && !ENABLING_FOLDERS.test(path))
-      const fallback = isRestored ? original : null
-      const target = pushed.has(path) ? (pushed.get(path) ?? null) : fallback
-      return isCertbotLink(path, local) ? [] : { path, local, original, installed, target }
-    })
-
-    const changing = files.filter(
-      ({ local, installed, target }) =>
-        !isDeepStrictEqual(target, installed) && !isDeepStrictEqual(target, local),
-    )
-
-    // A path that has to change is a conflict if somebody has edited it since the last install.
-    const editedOnHost = changing.filter(
-      ({ local, installed }) => local !== null && contentOf(local) !== contentOf(installed),
-    )
-    const kept = files.filter(({ path }) => pushed.has(path))
-
-    return {
-      edits: new Map(changing.map(({ path, target }) => [path, target])),
-      conflicts: editedOnHost.map(
-        ({ path }) =>
-          `${path} was changed on this host and in the cluster. Move it away, or push it from this host with --force`,
-      ),
-      known: Object.fromEntries(
-        kept.map(({ path, original, target }) => [path, { original, installed: target }]),
-      ),
-    }
+    const { records, own } = this.#read()
+    const paths = new Set([...pushed.keys(), ...Object.keys(records), ...Object.keys(own.paths)])
+    const local = [...paths]
+      .map(path => [path, entryAt(path, this.#folder)] as const)
+      .filter(([path, entry]) => !isCertbotLink(path, entry))
+    const { index, revisions } = history ?? { index: own.index, revisions: [] }
+    const log = new RevisionLog({ index, revisions }, this.#folder)
+    const loaded = this.#loaded
+    loaded.scan()
+    return planHostFiles({ index, log, pushed, local: new Map(local), loaded, records, own })
   }
 
   /** Carries out a plan. @returns a function that undoes the installation */
-  async install({ edits, known }: HostPlan): Promise<() => Promise<void>> {
+  async install({ edits, known, own }: HostPlan): Promise<() => Promise<void>> {
+    if (!this.isInUse && Object.keys(known).length === 0) return async () => {}
     const before = this.#read()
-    if (Object.keys({ ...before, ...known }).length === 0) return async () => {}
-    // The originals are saved before any file is replaced. After a crash, the next plan then still
-    // knows which files were the host's own.
+    // What the host has of its own is saved before any file is replaced. After a crash, the next
+    // plan then still knows it.
     const originals = Object.entries(known).map(([path, { original }]) => [
       path,
       { original, installed: original },
     ])
-    this.#write({ ...Object.fromEntries(originals), ...before })
+    const paths = Object.entries(own.paths).map(([path, { versions }]) => [
+      path,
+      { versions, left: before.own.paths[path]?.left ?? null },
+    ])
+    this.#write({
+      records: { ...Object.fromEntries(originals), ...before.records },
+      own: { ...before.own, paths: Object.fromEntries(paths) },
+    })
 
     const main = contentAfter(join(this.#folder, 'nginx.conf'), edits).bytes.toString('latin1')
     const group = workerGroupIn(main)
@@ -154,7 +135,7 @@ export class HostFiles {
 
     // Each step is one action on a file, and can be undone. `say` discards the progress messages.
     const done = await performAll(steps, { dryRun: false, say: () => {} })
-    this.#write(known)
+    this.#write({ records: known, own })
     return async () => {
       for (const step of done.reverse()) await step.undo()
       this.#write(before)
@@ -215,14 +196,19 @@ export class HostFiles {
     )
   }
 
-  /** Reads `host-files.json`, whose records are keyed by path. */
-  #read(): Record<string, PathRecord> {
-    return existsSync(this.#stateFile) ? JSON.parse(readFileSync(this.#stateFile, 'utf8')) : {}
+  #read(): StoredState {
+    const read = <T>(file: string, missing: T): T =>
+      existsSync(file) ? JSON.parse(readFileSync(file, 'utf8')) : missing
+    return { records: read(this.#recordsFile, {}), own: read(this.#ownFile, NO_OWN_VERSIONS) }
   }
 
-  #write(known: HostPlan['known']): void {
-    writeDurable(`${this.#stateFile}.new`, JSON.stringify(known), 0o600)
-    renameSync(`${this.#stateFile}.new`, this.#stateFile)
+  #write({ records, own }: StoredState): void {
+    const write = (file: string, content: object): void => {
+      writeDurable(`${file}.new`, JSON.stringify(content), 0o600)
+      renameSync(`${file}.new`, file)
+    }
+    write(this.#ownFile, own)
+    write(this.#recordsFile, records)
   }
 }
 
@@ -255,19 +241,6 @@ export function isInCertbotFolder(path: string): boolean {
   return [folder, realpathSync(folder)].some(candidate => candidate.includes('/letsencrypt/live/'))
 }
 
-/** Reads what is at a path now. @param folder the folder of nginx's main file */
-function entryAt(path: string, folder = dirname(path)): PathEntry {
-  const stats = lstatSync(path, { throwIfNoEntry: false })
-  if (stats?.isSymbolicLink()) return { link: readlinkSync(path) }
-  if (!stats?.isFile()) return null
-  return { base64: readFileSync(path, 'base64'), readers: readersOfFile(path, folder) }
-}
-
-/** Returns the value that is compared to detect an edit. A changed file mode does not count as an edit. */
-function contentOf(entry: PathEntry): string | null {
-  return entry && ('link' in entry ? `link ${entry.link}` : entry.base64)
-}
-
 /**
  * Returns the steps that put an entry at a path. `takeFileStep` removes what is there.
  * @param group the group of nginx's workers
@@ -276,15 +249,26 @@ function stepsFor(path: string, entry: PathEntry, folder: string, group: string)
   if (entry === null) return [takeFileStep(path)]
   if ('link' in entry) return [takeFileStep(path), linkStep(path, entry.link)]
   const bytes = Buffer.from(entry.base64, 'base64')
-  const readers = hasPrivateKey(path, bytes) ? 'root' : entry.readers
+  const { access } = entry
+  const readers = access || hasPrivateKey(path, bytes) ? 'root' : entry.readers
   const write = fileStep(path, bytes, MODE_BY_READERS[readers])
   const local = entryAt(path, folder)
   // An existing regular file with the right readers is overwritten, and keeps its owner and mode.
   // Anything else at the path is removed first, so nothing is written through a link.
-  if (local !== null && 'readers' in local && local.readers === readers) return [write]
+  if (local !== null && 'readers' in local && hasAccessOf(local, { ...entry, readers }))
+    return [write]
+  if (access) return [takeFileStep(path), write, accessStep(path, access)]
   // `actStep` makes a step without an undo, and `must` runs a program and throws if it fails.
   const giveToWorkers = actStep('', () => must('chgrp', ['--', group, path]))
   return [takeFileStep(path), write, ...(readers === 'workers' ? [giveToWorkers] : [])]
+}
+
+/** Gives a host's own file its owner and mode back. */
+function accessStep(path: string, { mode, uid, gid }: FileAccess): Step {
+  return actStep('', () => {
+    chownSync(path, uid, gid)
+    chmodSync(path, mode)
+  })
 }
 
 function linkStep(path: string, target: string): Step {

@@ -38,6 +38,7 @@ import type {
   RevisionDiff,
   TrialPush,
 } from '../api-types.ts'
+import { isHostFile } from '../companion/release-files.ts'
 import { checkConflicts } from './conflicts.ts'
 import {
   changesBetween,
@@ -48,6 +49,7 @@ import {
   withEdits,
 } from './files.ts'
 import { Gateways, type GatewaysOptions } from './gateways.ts'
+import { mayChangeOwnFiles } from './own-files.ts'
 import { PlainWriters, withNotes } from './recording.ts'
 import {
   ConfigSyncRefusal,
@@ -317,7 +319,10 @@ export class Revisions {
     const manifest = await this.store.manifest(number)
     const files = await this.store.contents(manifest)
     assert(files.size === manifest.size, 'a kept revision has all its contents')
-    return editsBetween(state.files, files)
+    const edits = editsBetween(state.files, files)
+    if (edits.size > 0 || !mayChangeOwnFiles(await this.store.revisions(), number)) return edits
+    // Only a write of a key reaches the companions, so one file is written again.
+    return new Map([...files].filter(([name]) => isHostFile(name)).slice(0, 1))
   }
 
   #requireRights(edits: Edits, requester: Requester): void {

@@ -314,11 +314,15 @@ export class RevisionStore {
       ),
       ...unused.map(hash => CONTENTS.delete(hash)),
       ...(endedTrial === null ? [] : [trialWrite(endedTrial.node, new Map())]),
-      ...[...edits].map(([name, value]) => {
+      ...[...edits].flatMap(([name, value]) => {
         const key = Buffer.from(this.#prefix + name)
         const index = state.modifyIndexes.get(name) ?? 0
-        return value === null
-          ? operation('delete-cas', key, { index })
+        const deletion = operation('delete-cas', key, { index })
+        if (value === null) return deletion
+        // A write of the same value would leave the key's index as it is.
+        const isSame = state.files.get(name)?.equals(value)
+        return isSame
+          ? [deletion, operation('cas', key, { index: 0, value })]
           : operation('cas', key, { index, value })
       }),
     ]

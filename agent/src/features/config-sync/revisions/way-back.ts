@@ -15,9 +15,9 @@ import { authorText } from '../../../model/history/words.ts'
 import {
   changesBetween,
   diffFiles,
+  type Edits,
   editsBetween,
   manifestOf,
-  printable,
   withEdits,
 } from './files.ts'
 import { manifestAt, NGINX_FILE } from './recording.ts'
@@ -88,6 +88,7 @@ export class FilesInHistory implements UndoHandler {
       author: claimed,
       token,
       message,
+      restored: await this.#lastRevisionWith(edits),
     }
 
     const withdrawn: StoredTrial | null =
@@ -101,6 +102,19 @@ export class FilesInHistory implements UndoHandler {
       withdrawn,
     )
     return { operations, objects: changed, left: [] }
+  }
+
+  /**
+   * Returns the newest revision in which the edited files were as the undo makes them. For these
+   * files, each host returns to what it had of its own at that revision.
+   */
+  async #lastRevisionWith(edits: Edits): Promise<number> {
+    const wanted = manifestOf(withEdits(new Map(), edits))
+    for (const { number } of await this.#store.revisions()) {
+      const manifest = await this.#store.manifest(number)
+      if ([...edits.keys()].every(name => manifest.get(name) === wanted.get(name))) return number
+    }
+    return 0
   }
 
   /** Adds a unified diff to each changed file that the client may read. */
@@ -123,6 +137,6 @@ export class FilesInHistory implements UndoHandler {
     const after = await this.#store.contents(next)
     if (before.size < old.size || after.size < next.size) return `(not shown: ${NOT_KEPT})`
     const [diff] = await diffFiles(before, after)
-    return diff?.hidden ? `(not shown: ${diff.hidden})` : printable(diff?.patch ?? '')
+    return diff?.hidden ? `(not shown: ${diff.hidden})` : (diff?.patch ?? '')
   }
 }
