@@ -4,7 +4,7 @@
  * A preview only reads. The command works out the change by itself, so agents of every version can serve a preview.
  */
 import { CommandError } from './command-error.ts'
-import { type Context, printResult } from './context.ts'
+import { type Context, joinLines, printResult } from './context.ts'
 
 const PAST = {
   add: 'added',
@@ -69,15 +69,20 @@ export function differences(
 export interface Report {
   /** one line for each change */
   readonly summary: readonly string[]
+  /** printed in place of `summary`, if a change takes several lines */
+  readonly lines?: readonly string[]
   /** for `--json`, which adds `summary` and `preview` */
   readonly json?: object
   /** What scripts read, such as a secret; may be empty. It has stdout for itself, and the summary goes to stderr. */
   readonly data?: string
 }
 
-export function reportChange(context: Context, { summary, json, data }: Report): void {
+export function reportChange(
+  context: Context,
+  { summary, lines = summary, json, data }: Report,
+): void {
   const { preview, stdout, stderr, contextName } = context
-  const text = [...summary, ...(preview ? [PREVIEW_NOTICE] : [])].join('\n')
+  const text = joinLines([...lines, ...(preview ? [PREVIEW_NOTICE] : [])])
   if (context.json || preview || data === undefined) {
     printResult(
       context,

@@ -1,4 +1,5 @@
 /** The warnings of one command: see platform/strict.ts. */
+import { harmlessLine } from '../lib/harmless.ts'
 import {
   firstWarnings,
   STRICT_PATH,
@@ -81,7 +82,7 @@ export class Checks {
   }
 
   #print(text: string): void {
-    this.#options.stderr.write(`warning: ${text}\n`)
+    this.#options.stderr.write(`warning: ${harmlessLine(text)}\n`)
   }
 
   async #isClusterStrict(): Promise<boolean> {

@@ -3,6 +3,7 @@
 import type { Readable } from 'node:stream'
 import { InvalidArgumentError, Option } from 'commander'
 import type { Config } from '../config/config.ts'
+import { harmlessLine } from '../lib/harmless.ts'
 import type { RuleKind } from '../model/rules/kind.ts'
 import type { Checks } from './checks.ts'
 import type { Client } from './client.ts'
@@ -11,7 +12,11 @@ import type { Client } from './client.ts'
 export interface ProcessIo {
   readonly env: Readonly<Record<string, string | undefined>>
   readonly stdin: Readable & { readonly isTTY?: boolean }
-  readonly stdout: { write(chunk: string | Uint8Array): unknown; readonly isTTY?: boolean }
+  readonly stdout: {
+    write(chunk: string | Uint8Array): unknown
+    readonly isTTY?: boolean
+    readonly fd?: number
+  }
   readonly stderr: { write(chunk: string): unknown; readonly isTTY?: boolean }
   /** Returns a signal that Ctrl-C and SIGTERM abort. From then on they no longer end the process. */
   interrupt(): AbortSignal
@@ -33,14 +38,28 @@ export interface Context extends ProcessIo {
   readonly preview: boolean
 }
 
-/** Prints `value` as one line of JSON with `--json`, otherwise `text`. */
-export function printResult(context: Context, value: unknown, text: string): void {
-  const line = context.json ? JSON.stringify(context.checks.withWarnings(value)) : text
+/**
+ * Prints `value` as one line of JSON with `--json`, otherwise `text`.
+ * @param text a list of lines if a value in it may have a line break; see `joinLines`
+ */
+export function printResult(
+  context: Context,
+  value: unknown,
+  text: string | readonly string[],
+): void {
+  const shown = typeof text === 'string' ? text : joinLines(text)
+  const line = context.json ? JSON.stringify(context.checks.withWarnings(value)) : shown
   context.stdout.write(`${line}\n`)
 }
 
-/** Left-aligned columns. */
-export function formatTable(rows: readonly (readonly string[])[]): string {
+/** Joins lines. A line break within one is escaped, so that a user's text cannot pass for a line of the command. */
+export function joinLines(lines: readonly string[]): string {
+  return lines.map(harmlessLine).join('\n')
+}
+
+/** Left-aligned columns. Each row stays on one line. */
+export function formatTable(given: readonly (readonly string[])[]): string {
+  const rows = given.map(row => row.map(cell => harmlessLine(cell.replaceAll('\t', ' '))))
   const columns = rows[0]?.length ?? 0
   const widths = Array.from({ length: columns }, (_, at) =>
     rows.reduce((width, row) => Math.max(width, row[at]?.length ?? 0), 0),

@@ -1,13 +1,15 @@
 /**
- * Visitors and the holders of tokens choose much of the text that commands print. Its control characters must not reach a terminal.
- * A pipe or file on stdout gets the exact text. Bytes always pass unchanged, which is how `top` controls the screen.
+ * Visitors, backends and the holders of tokens choose much of the text that commands print. Its control characters must not reach a
+ * terminal, and a pipe or a file often ends on one. So main/cli/runner.ts gives every command streams that escape all strings.
+ *
+ * - Bytes pass unchanged. They are for data that must be exact, such as the value of `kv get`, and for the screen of `top`.
+ * - The streams cannot tell whose a line break is. `formatTable` and `joinLines` escape those within a cell or a line.
  */
 import { harmlessLines } from '../lib/harmless.ts'
 import type { ProcessIo } from './context.ts'
 
 export function withHarmlessOutput(io: ProcessIo): ProcessIo {
-  const { stdout, stderr } = io
-  return { ...io, stdout: stdout.isTTY ? escaping(stdout) : stdout, stderr: escaping(stderr) }
+  return { ...io, stdout: escaping(io.stdout), stderr: escaping(io.stderr) }
 }
 
 /** The stream keeps its other members, such as the size of the terminal and its events. */

@@ -134,5 +134,6 @@ async function write(context: Context, options: Options, text: string, result: s
     throw failure(`cannot write ${file}: ${messageOf(error)}${advice}`)
   }
   const summary = [`${changed ? `${did(context, 'write')} ${file}` : 'unchanged'}; ${result}`]
-  reportChange(context, { summary, json: { changed, operators: namesIn(text) } })
+  const lines = summary.flatMap(text => text.split('\n'))
+  reportChange(context, { summary, lines, json: { changed, operators: namesIn(text) } })
 }

@@ -75,21 +75,6 @@ t.test('an empty prefix warns, asks at a terminal, and is refused in strict mode
   })
 })
 
-t.test('control characters reach a pipe, but no terminal', async t => {
-  const cli = await commandLine(t)
-  const text = 'a\x1b[2J\x9b\u202e\r!'
-  const { stderr } = await cli(`kv set ${text} ${text}`)
-  t.notMatch(stderr.trimEnd(), /[\p{Cc}\u202e]/u)
-  for (const line of ['kv list', `kv show ${text}`]) {
-    t.equal((await cli(line)).stdout.trimEnd(), text, line)
-    t.equal(
-      (await cli(line, { terminal: true })).stdout,
-      'a\\u001b[2J\\u009b\\u202e\\u000d!\n',
-      line,
-    )
-  }
-})
-
 t.test('changes of rules and pools say what they were', async t => {
   const cli = await commandLine(t)
   for (const [line, says] of [

@@ -1,5 +1,7 @@
 /** Numbers, times and commands as people read them. */
 
+import { shellQuoted } from '../../src/lib/shell-word.ts'
+
 export const NONE = '–'
 
 const WHOLE = new Intl.NumberFormat('en', { maximumFractionDigits: 0 })
@@ -68,18 +70,9 @@ export function capitalize(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1)
 }
 
-/** A terminal acts on these even between quotes: a pasted Ctrl-C starts a new command. A line feed is harmless there. */
-const CONTROLS = /(?:(?!\n)[\p{Cc}\p{Bidi_Control}])+/gu
-
 /** Quotes a word for a POSIX shell. */
 export function shellWord(word: string): string {
-  if (/^[\w@%+:,./-]+$/.test(word)) return word
-  const quoted = `'${word.replaceAll("'", "'\\''")}'`
-  return quoted.replace(CONTROLS, found => `'"$(printf '${octal(found)}')"'`)
-}
-
-function octal(text: string): string {
-  return Array.from(new TextEncoder().encode(text), byte => `\\${byte.toString(8)}`).join('')
+  return /^[\w@%+:,./-]+$/.test(word) ? word : shellQuoted(word)
 }
 
 /**

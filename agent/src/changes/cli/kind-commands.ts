@@ -112,7 +112,10 @@ export async function showRule(context: Context, kind: string, id: string): Prom
   }
   const { summary, rule, hits, index } = listed
   const rows = Object.entries({ ...fieldTexts(rule), hits: String(hits), index: String(index) })
-  printResult(context, listed, `${kind} ${listed.id}: ${summary}\n${formatTable(rows)}`)
+  printResult(context, listed, [
+    `${kind} ${listed.id}: ${summary}`,
+    ...formatTable(rows).split('\n'),
+  ])
 }
 
 export function addListCommand(

@@ -11,7 +11,7 @@ import { listRules } from '../../changes/cli/list-rules.ts'
 import { type GuardSettings, submitChanges } from '../../changes/cli/submit.ts'
 import { countOf, firstLines } from '../../cli/changes.ts'
 import { CommandError, failure } from '../../cli/command-error.ts'
-import { type Context, printResult } from '../../cli/context.ts'
+import { type Context, joinLines, printResult } from '../../cli/context.ts'
 import { type Finding, findingText } from '../../model/rules/guards.ts'
 import { indexRulesByKind } from './declared.ts'
 import { type Difference, describeDifference, outOfServiceNotes } from './difference.ts'
@@ -98,12 +98,8 @@ export async function applyFile(
   // With `preview` set to true, this call only checks that the sites can get certificates. The
   // second call, below, also creates their ACME accounts.
   refuseMistakes(context, parsedFile, await checkTlsOnLeader(context, plan, entries, true))
-  if (!context.json)
-    context.stdout.write(
-      differenceLines(context, difference)
-        .map(line => `${line}\n`)
-        .join(''),
-    )
+  const lines = differenceLines(context, difference)
+  if (!context.json && lines.length > 0) context.stdout.write(`${joinLines(lines)}\n`)
 
   const notes = [
     ...plan.notes,

@@ -6,8 +6,10 @@
  * The file has one section for each kind of rule, and an entry is one rule in it. A file owns the
  * rules that it has applied, and their field `applied.file` names that file.
  */
+
 import { basename } from 'node:path'
 import { countOf } from '../../cli/changes.ts'
+import { harmlessLines } from '../../lib/harmless.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import type { RuleFields } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
@@ -195,10 +197,15 @@ export async function formatYaml(document: object, schema: string): Promise<stri
   // Tools for YAML 1.1 would read `off` as false.
   const yaml = new Document(document, { aliasDuplicateObjects: false, compat: 'yaml-1.1' })
   visit(yaml, {
+    // Only double quotes have escapes.
+    Scalar(_key, scalar) {
+      const text = String(scalar.value)
+      if (harmlessLines(text) !== text) scalar.type = 'QUOTE_DOUBLE'
+    },
     Seq(_key, list) {
       list.flow = list.items.every(isScalar) && list.items.join(', ').length <= LINE_CHARS_MAX
     },
   })
   const text = yaml.toString({ lineWidth: 0, flowCollectionPadding: false })
-  return `# yaml-language-server: $schema=${schema}\n${text}`
+  return `# yaml-language-server: $schema=${schema}\n${harmlessLines(text)}`
 }

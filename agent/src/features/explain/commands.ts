@@ -4,8 +4,7 @@
  */
 import { jsonRequest, parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
-import { type Context, formatTable, printResult } from '../../cli/context.ts'
-import { harmless } from '../../lib/harmless.ts'
+import { type Context, formatTable, joinLines, printResult } from '../../cli/context.ts'
 import {
   EXPLAIN_PATH,
   type ExplainStep,
@@ -61,16 +60,15 @@ async function explain(context: Context, url: string, { header, ...rest }: Optio
   printResult(context, result, textOf(result))
 }
 
-/** Formats the explanation. `harmless` neutralizes terminal control characters in text that comes from users. */
 function textOf({ method, url, from, gateway, steps, servers, outcome }: Explanation): string {
   const request = url.startsWith('http') ? `${method} ${url}` : url
   const head = `${request}${from ? ` from ${from}` : ''}, on ${gateway}`
 
   const rows = [...steps.map(stepRow), ...backendRows(servers)]
-  const table = rows.length > 0 ? [formatTable(rows.map(row => row.map(harmless)))] : []
+  const table = rows.length > 0 ? formatTable(rows).split('\n') : []
 
   const lastLine = `${verdictText(outcome)}: ${causeText(outcome, steps.at(-1))}`
-  return [harmless(head), ...table, harmless(lastLine)].join('\n')
+  return joinLines([head, ...table, lastLine])
 }
 
 function stepRow({ stage, effect, text, rule }: ExplainStep): string[] {

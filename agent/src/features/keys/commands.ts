@@ -318,7 +318,7 @@ async function list(
     at === undefined
       ? await context.client.withKeys(prefix, store => store.keys(prefix, { separator, stale }))
       : { keys: (await fetchKeysAtMoment(context, prefix, at, 'keys')).map(({ key }) => key) }
-  if (context.json || keys.length > 0) printResult(context, keys, keys.join('\n'))
+  if (context.json || keys.length > 0) printResult(context, keys, keys)
 }
 
 function parseIndex(text: string): number {

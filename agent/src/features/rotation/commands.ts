@@ -15,7 +15,7 @@ import { countOf, did, firstLines, reportChange } from '../../cli/changes.ts'
 import { type ClientRequest, jsonRequest, parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
 import { CommandError, EXIT, failure } from '../../cli/command-error.ts'
-import { type Context, printResult, secondsOption } from '../../cli/context.ts'
+import { type Context, joinLines, printResult, secondsOption } from '../../cli/context.ts'
 import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import {
   type Item,
@@ -94,7 +94,7 @@ export function addRotateCommands(program: Command): void {
     .description('what the last rotation has replaced, and what is left')
     .reads(async context => {
       const status = await requestStatus(context, GET_STATUS)
-      printResult(context, status, statusLines(status).join('\n'))
+      printResult(context, status, statusLines(status))
       requireComplete(status)
     })
   rotate
@@ -214,7 +214,7 @@ async function watchRotation(
     status = next
 
     if (!hasPrintedWait && next.waiting.length > 0 && performance.now() - progressAt > QUIET_MS) {
-      context.stderr.write(`${itemLines('waiting for', next.waiting).join('\n')}\n`)
+      context.stderr.write(`${joinLines(itemLines('waiting for', next.waiting))}\n`)
       hasPrintedWait = true
     }
   }
@@ -279,7 +279,7 @@ function statusLines(status: RotationStatus): string[] {
 
 function itemLines(label: string, items: readonly Item[]): string[] {
   return firstLines(
-    items.map(({ what, why }) => `${label} ${what}: ${why}`.replace(/\p{Cc}+/gu, ' ')),
+    items.map(({ what, why }) => `${label} ${what}: ${why}`),
     30,
   )
 }

@@ -3,11 +3,13 @@
  * subcommands `list`, `show` and `remove`; cli/set-command.ts has `set`. It also exports what the
  * commands of other features need, such as `apply`.
  */
+import { fstatSync } from 'node:fs'
 import { askTerminal, mayAsk, YES_OPTION, type YesOption } from '../../cli/ask.ts'
 import { did, reportChange } from '../../cli/changes.ts'
 import type { Command } from '../../cli/command.ts'
 import { failure } from '../../cli/command-error.ts'
 import { type Context, printResult } from '../../cli/context.ts'
+import { harmlessLine, harmlessLines } from '../../lib/harmless.ts'
 import { activeLines } from '../../model/gateways/progress-text.ts'
 import {
   SITES_PATH,
@@ -87,9 +89,21 @@ async function showSite(
     ...settingLines(spec).map(line => `  ${line}`),
     ...siteStatusLines(site, { isBeforeProblems: true }),
     ...problems.map(problem => `problem: ${problem}`),
-    ...(mayChange ? [`as a command: ${commandLine(name, spec)}`] : []),
+    ...(mayChange ? `as a command: ${commandLine(name, spec)}`.split('\n') : []),
   ]
-  printResult(context, site, site.nginx?.trimEnd() ?? lines.join('\n'))
+  if (typeof site.nginx === 'string' && !context.json) printConfiguration(context, site.nginx)
+  else printResult(context, site, lines)
+}
+
+/** nginx has no escapes for most control characters. So a file gets the exact text, and other readers a warning. */
+function printConfiguration({ stdout, stderr }: Context, configuration: string): void {
+  const text = `${configuration.trimEnd()}\n`
+  const isFile = stdout.fd !== undefined && fstatSync(stdout.fd).isFile()
+  stdout.write(isFile ? Buffer.from(text) : text)
+  if (!isFile && harmlessLines(text) !== text)
+    stderr.write(
+      'warning: control characters are shown as \\uXXXX, which nginx does not decode. Redirect the output to a file to get the exact text\n',
+    )
 }
 
 async function removeSite(
@@ -122,7 +136,7 @@ async function removeSite(
   const lines = [
     // `did` returns `removed`, or `would remove` in a preview.
     `${did(context, 'remove')} site ${name}: ${summary}`,
-    ...(context.preview ? [] : [`to undo this: ${undo}`]),
+    ...(context.preview ? [] : `to undo this: ${undo}`.split('\n')),
   ]
   if (!context.json && !isWarnedFirst) printWarnings(context, changed)
   reportChange(context, { summary: lines, json: changed })
@@ -141,7 +155,7 @@ async function removeSite(
 }
 
 function printWarnings({ stderr }: Context, { warnings }: SiteChanged): void {
-  for (const line of warnings) stderr.write(`warning: ${line}\n`)
+  for (const line of warnings) stderr.write(`warning: ${harmlessLine(line)}\n`)
 }
 
 /**

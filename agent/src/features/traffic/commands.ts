@@ -3,8 +3,7 @@
  * `site logs` from cli/logs.ts. `top` shows either an overview, with a row for each site, pool,
  * backend, gateway or group, or the detail of one of them, which is called the subject.
  *
- * The flags and the API say `server` for a backend. Visitors choose some of the printed text, so
- * `harmless` escapes its control characters.
+ * The flags and the API say `server` for a backend.
  */
 
 import { setTimeout as pause } from 'node:timers/promises'
@@ -12,9 +11,8 @@ import { Option } from 'commander'
 import { parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
 import { CommandError, failure, usageError } from '../../cli/command-error.ts'
-import { type Context, parseSeconds } from '../../cli/context.ts'
+import { type Context, joinLines, parseSeconds } from '../../cli/context.ts'
 import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
-import { harmless } from '../../lib/harmless.ts'
 import {
   BREAKDOWNS,
   type Breakdown,
@@ -113,7 +111,7 @@ async function print(
   // terminal.
   const { head, body } = layout(terminalWidth(context))
   const lines = context.json ? [JSON.stringify(json)] : [...head, ...body].map(({ text }) => text)
-  context.stdout.write(lines.map(line => `${harmless(line)}\n`).join(''))
+  context.stdout.write(`${joinLines(lines)}\n`)
 }
 
 /**

@@ -145,10 +145,10 @@ async function show(context: Context): Promise<void> {
   const lines = [
     `a webhook is set, with a delay of ${durationText(delayMs ?? 0)}; its URL is secret`,
     `last message about problems: ${lastPostMs === null ? 'none' : new Date(lastPostMs).toISOString()}`,
-    ...open.map(id => `posted, and not ended: ${id.replace(/\p{Cc}+/gu, ' ')}`),
+    ...open.map(id => `posted, and not ended: ${id}`),
     ...problems.flatMap(({ risk, remedy }) => [`problem: ${risk}`, `  ${remedy}`]),
   ]
-  printResult(context, status, isSet ? lines.join('\n') : NO_WEBHOOK)
+  printResult(context, status, isSet ? lines : NO_WEBHOOK)
 }
 
 async function remove(context: Context): Promise<void> {

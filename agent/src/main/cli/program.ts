@@ -27,7 +27,6 @@ import type { ExitCode } from '../../cli/command-error.ts'
 import { type CommandHelp, helpOf } from '../../cli/command-help.ts'
 import { COMPLETIONS } from '../../cli/completion.ts'
 import { type ProcessIo, printResult } from '../../cli/context.ts'
-import { withHarmlessOutput } from '../../cli/harmless-output.ts'
 import { messageOption } from '../../cli/notes.ts'
 import type { Services } from '../../host/agent-commands.ts'
 import { addCommands } from './commands.ts'
@@ -66,10 +65,9 @@ export function helpOfCommands(): CommandHelp[] {
 /** Runs one command. @returns the exit status */
 export function runProgram(
   args: readonly string[],
-  given: ProcessIo,
+  io: ProcessIo,
   options: ProgramOptions,
 ): Promise<ExitCode> {
-  const io = withHarmlessOutput(given)
   return runCommand(args, io, mode => createProgram(io, options, mode))
 }
 

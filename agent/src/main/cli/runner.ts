@@ -6,6 +6,7 @@ import { Client } from '../../cli/client.ts'
 import { type Access, Command } from '../../cli/command.ts'
 import { CommandError, EXIT, type ExitCode, usageError } from '../../cli/command-error.ts'
 import { type Context, type ProcessIo, parseList, parseSeconds } from '../../cli/context.ts'
+import { withHarmlessOutput } from '../../cli/harmless-output.ts'
 import { FULL_HELP, helpLayout } from '../../cli/help-layout.ts'
 import { MESSAGE_HINT, noteHeaders } from '../../cli/notes.ts'
 import {
@@ -17,6 +18,7 @@ import {
 } from '../../cli/target.ts'
 import { looksLikeJoinToken } from '../../features/enrolment/join-token.ts'
 import { stagedWrites } from '../../features/rollouts/cli/staging.ts'
+import { harmlessLines } from '../../lib/harmless.ts'
 import { RULE_KINDS } from '../rule-kinds.ts'
 
 const TIMEOUT_MS = 10_000
@@ -74,10 +76,11 @@ export interface OutputMode {
 
 /** Has the global options, and no command yet. */
 export function emptyProgram(
-  io: ProcessIo,
+  rawIo: ProcessIo,
   version: string,
   { json = false, isFullHelp = false }: OutputMode,
 ): Command {
+  const io = withHarmlessOutput(rawIo)
   const program = new Command('raft-nginx', (given, access, isForHost) =>
     createContext(io, given as GlobalOptions, { access, isForHost }),
   )
@@ -92,9 +95,10 @@ export function emptyProgram(
 /** Runs one command. @returns the exit status */
 export async function runCommand(
   args: readonly string[],
-  io: ProcessIo,
+  rawIo: ProcessIo,
   createProgram: (mode: OutputMode) => Command,
 ): Promise<ExitCode> {
+  const io = withHarmlessOutput(rawIo)
   const words = args.slice(0, args.includes('--') ? args.indexOf('--') : args.length)
   // Parsing may fail before it reaches the option.
   const json = words.includes('--json')
@@ -214,7 +218,11 @@ function reportError(error: unknown, io: ProcessIo, json: boolean): ExitCode {
     if (json) return reportError(usageError(usageMessage(error)), io, json)
     return EXIT.usage
   }
-  if (!(error instanceof CommandError)) throw error
+  if (!(error instanceof CommandError)) {
+    // Node.js prints the stack, whose message may quote a response.
+    if (error instanceof Error) error.stack = harmlessLines(error.stack ?? error.message)
+    throw error
+  }
   const { message, exitCode, status, code } = error
   if (json) {
     const settled = exitCode !== EXIT.unsettled

@@ -1,4 +1,5 @@
 /** One changed object in words, for the command line and the page. */
+import { harmlessLine } from '../../lib/harmless.ts'
 import { LEADERS_FIELDS } from '../rules/leaders-fields.ts'
 import type { ChangedObject } from './api-types.ts'
 import { siteOf } from './site-parts.ts'
@@ -21,12 +22,9 @@ export function objectLines(object: ChangedObject): string[] {
   const parts = shown.length > 0 || !before || !after ? shown : leadersParts(object)
   const line = parts.length === 0 ? title : `${title}: ${parts.join(', ')}`
   const { patch } = after ?? before ?? {}
-  const hunks = typeof patch === 'string' && patch !== '' ? patch.trimEnd().split('\n') : []
+  const hunks = typeof patch === 'string' && patch !== '' ? patch.trimEnd().split(/\r?\n/) : []
   const [first, rest] = line.length > LINE_LENGTH_MAX ? [title, parts] : [line, []]
-  // A terminal would obey control characters.
-  return [first, ...[...rest, ...hunks].map(each => `    ${each}`)].map(each =>
-    each.replace(/(?!\t)\p{Cc}/gu, '\ufffd'),
-  )
+  return [first, ...[...rest, ...hunks].map(each => `    ${each}`)].map(harmlessLine)
 }
 
 /** For a rule of which nothing else has changed. */

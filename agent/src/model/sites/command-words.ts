@@ -1,4 +1,5 @@
 /** A site as the options of `site set`. Imports neither Node nor zod, so that the page can show the equal command. */
+import { shellQuoted } from '../../lib/shell-word.ts'
 import { valueAt } from './options/option.ts'
 import { FLAGS, isOffUnlessSet, targetsOf, type ValueField } from './options/table.ts'
 import {
@@ -82,7 +83,7 @@ function isReordered(before: SiteSpec, after: SiteSpec): boolean {
 /** As `commandWords`, for a shell. */
 export function commandLine(name: string, spec: SiteSpec, before?: SiteSpec | null): string {
   const quoted = (word: string): string =>
-    /^[\w./:@,+-][\w./:@,+=-]*$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`
+    /^[\w./:@,+-][\w./:@,+=-]*$/.test(word) ? word : shellQuoted(word)
   return ['raft-nginx', ...commandWords(name, spec, before)].map(quoted).join(' ')
 }
 

@@ -148,7 +148,7 @@ t.test('pull keeps local work, and no diff shows a private key', async t => {
     ['push', b, '--delete'],
   ]) {
     const { stdout, stderr } = await sync(...args)
-    t.match(stdout + stderr, /private key.*private key.*of a\\x1b/s)
+    t.match(stdout + stderr, /private key.*private key.*of a\\u001b/s)
     t.notMatch(stdout + stderr, 'SECRET')
   }
   await send('PUT', 'kv/nginx/.git/config', 'x')

@@ -1,5 +1,6 @@
 /** What operators see of 1,000 edges. */
 import t from 'tap'
+import { joinLines } from '../../../src/cli/context.ts'
 import { sitesOnOfflineEdges } from '../../../src/features/apply/report.ts'
 import { edgeDetailLines, edgeSummaryLines } from '../../../src/features/fleet/cli/edges-text.ts'
 import { Attendance } from '../../../src/features/rollouts/attendance.ts'
@@ -129,7 +130,7 @@ t.test('edges that are off count against a site only if no gateway serves it', a
 })
 
 t.test('status shows groups and outliers', async t => {
-  const text = edgeSummaryLines(await member.view.fleet.get(0)).join('\n')
+  const text = joinLines(edgeSummaryLines(await member.view.fleet.get(0)))
   t.match(text, '1,000 edges: 895 well, 2 off, 103 in trouble; version 1.2.0 (997), 1.1.9 (1)')
   t.match(text, /^eu +0 +500 +2 +0\nus +0 +500 +0 +103$/m)
   for (const line of [

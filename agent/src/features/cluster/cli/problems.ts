@@ -7,7 +7,6 @@
  */
 
 import { notReadyReasonOf } from '../../../legacy/model/older-agents.ts'
-import { harmless } from '../../../lib/harmless.ts'
 import { alertOf, hasProblem, hasReason, mainCondition } from '../../../model/gateways/state.ts'
 import {
   affectedText,
@@ -99,12 +98,7 @@ export function statusProblems(
     ...edgeProblems(first, edges),
   ]
 
-  // `harmless` makes text from other hosts safe to print on a terminal.
-  return listProblems(reported).map(({ detail, remedy, ...rest }) => ({
-    ...rest,
-    risk: harmless(detail),
-    remedy: harmless(remedy),
-  }))
+  return listProblems(reported).map(({ detail, ...rest }) => ({ ...rest, risk: detail }))
 }
 
 /** Formats the problems, with each root cause once. */

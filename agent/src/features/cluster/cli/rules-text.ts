@@ -23,7 +23,7 @@ export function rulesText(members: readonly Member[]): string[] {
   // A report is worth showing if the gateway has rules or a problem.
   if (!hasLabels && !members.some(({ status }) => isWorthShowing(status?.rules))) return []
   const header = hasLabels ? [...HEADER, 'groups', 'labels'] : HEADER
-  return [formatTable([header, ...members.map(rowOf)]), ...noteLines(members)]
+  return [...formatTable([header, ...members.map(rowOf)]).split('\n'), ...noteLines(members)]
 }
 
 /**

@@ -4,7 +4,6 @@
  * their nginx and its traffic.
  */
 
-import { harmless } from '../../../lib/harmless.ts'
 import { namesText } from '../../../model/gateways/progress-text.ts'
 import type { ServingProblem } from '../../../model/traffic/problems.ts'
 import type { EdgeFleet } from '../../fleet/commands.ts'
@@ -52,8 +51,7 @@ export function sitesLine(members: readonly MemberStatus[], edges: EdgeFleet | n
   ]
   const unknownPhrase =
     unreported.length > 0 ? [`state unknown on ${unreported.join(' and ')}`] : []
-  // `harmless` makes text from other hosts safe to print on a terminal.
-  return harmless(`sites: ${[...failures, ...served, ...unknownPhrase].join('; ')}`)
+  return `sites: ${[...failures, ...served, ...unknownPhrase].join('; ')}`
 }
 
 function servedText(serving: number, total: number): string {

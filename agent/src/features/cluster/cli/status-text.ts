@@ -12,7 +12,7 @@
  * A status has `tree.parent` only on an edge, and `tree.problem` if that edge does not follow the
  * log. Its field `structure` is the state of config sync.
  */
-import { formatTable } from '../../../cli/context.ts'
+import { formatTable, joinLines } from '../../../cli/context.ts'
 import type { Tolerance } from '../../../model/tolerance.ts'
 import { type EdgeFleet, edgeSummaryLines } from '../../fleet/commands.ts'
 import { ownEdgeLines } from './edge-status.ts'
@@ -48,12 +48,12 @@ export function statusText(view: ClusterView): string {
   const sections = [
     summaryLines(view, gateways),
     edges ? edgeSummaryLines(edges) : [],
-    [membersTable(nodes)],
+    membersTable(nodes).split('\n'),
     rulesText(gateways),
   ]
   return sections
     .filter(lines => lines.length > 0)
-    .map(lines => lines.join('\n'))
+    .map(joinLines)
     .join('\n\n')
 }
 
@@ -110,9 +110,7 @@ function refusedLinks(nodes: readonly MemberStatus[], leader: string): string[] 
   const { links = [] } = nodes.find(({ id }) => id === leader)?.status ?? {}
   return links
     .filter(({ refused }) => refused)
-    .map(({ peer, lastError }) =>
-      `warning: link from ${leader} to ${peer}: ${lastError}`.replace(/\p{Cc}+/gu, ' '),
-    )
+    .map(({ peer, lastError }) => `warning: link from ${leader} to ${peer}: ${lastError}`)
 }
 
 /** Returns a text such as `3 voters, 2 ready`. */

@@ -31,7 +31,7 @@ export async function status(
 
   if (edge !== undefined) {
     const detail = await fetchEdge(client, local, edge)
-    return printResult(context, detail, edgeDetailLines(detail).join('\n'))
+    return printResult(context, detail, edgeDetailLines(detail))
   }
 
   // Start fetching the edges as soon as the first status has arrived, in parallel with the other

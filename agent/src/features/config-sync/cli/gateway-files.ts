@@ -9,7 +9,7 @@ import type { Context } from '../../../cli/context.ts'
 import { namesText } from '../../../model/gateways/progress-text.ts'
 import type { FileCheckReply, FileQuestion } from '../api-types.ts'
 import { hostPathOf } from '../companion/release-files.ts'
-import { type Edits, type Files, hashOf, printable } from '../revisions/files.ts'
+import { type Edits, type Files, hashOf } from '../revisions/files.ts'
 import { type StoredFiles, tryRevisionRoute } from './cluster.ts'
 import type { NginxFolder } from './nginx-folder.ts'
 
@@ -36,7 +36,7 @@ export async function checkGatewayFiles(
   const question = buildFileQuestion(source, stored.files, edits)
   if (question.needed.length + question.added.length === 0) return
 
-  const warn = (line: string) => context.stderr.write(printable(`warning: ${line}\n`))
+  const warn = (line: string) => context.stderr.write(`warning: ${line}\n`)
   // The check is a POST that changes nothing, so `mayWrite` allows it even in a preview.
   const checkContext = {
     ...context,
@@ -66,9 +66,7 @@ export async function checkGatewayFiles(
 
   if (lacking.length > 0 && !isForced)
     throw failure(
-      printable(
-        `the files refer to others that are not pushed:\n  ${lacking.join('\n  ')}\nNothing was stored. Create them there, or push with --force`,
-      ),
+      `the files refer to others that are not pushed:\n  ${lacking.join('\n  ')}\nNothing was stored. Create them there, or push with --force`,
     )
   for (const line of lacking) warn(line)
 }

@@ -19,7 +19,6 @@ import { type Verdict, verdictOn } from '../../../model/gateways/verdict.ts'
 import { waitFor } from '../../../platform/wait.ts'
 import { configSyncText } from '../../cluster/commands.ts'
 import type { EdgesState, FleetStatus, TrialPush } from '../api-types.ts'
-import { printable } from '../revisions/files.ts'
 import type { MemberStatus } from './cluster.ts'
 import { callRevisionRoute, fetchFleetStatus, fetchMembers, requirePrefix } from './cluster.ts'
 
@@ -97,7 +96,11 @@ function printStatus(
 
   const table = formatTable([['node', 'config-sync', 'since', ''], ...rows, ...edgeRows])
   const json = { nodes, ...(edges.length > 0 && { edges }), ...(canary && { canary }) }
-  printResult(context, json, [table, ...(canary ? [trialText(canary)] : []), ...lines].join('\n'))
+  printResult(context, json, [
+    ...table.split('\n'),
+    ...(canary ? [trialText(canary)] : []),
+    ...lines,
+  ])
 }
 
 /** Describes the state of a trial push in one line. */
@@ -107,7 +110,7 @@ export function trialText({ node, state, author, reason, healthyForMs }: TrialPu
     promoted: 'was healthy, and went to all gateways',
     withdrawn: `was withdrawn, and no other gateway got it: ${reason}`,
   }
-  return printable(`the trial push by ${author} on ${node} ${texts[state]}`)
+  return `the trial push by ${author} on ${node} ${texts[state]}`
 }
 
 /**

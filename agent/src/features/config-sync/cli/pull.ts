@@ -19,7 +19,6 @@ import {
   formatDiff,
   hasPrivateKey,
   manifestOf,
-  printable,
 } from '../revisions/files.ts'
 import { fetchFleetStatus, fetchStoredFiles } from './cluster.ts'
 import { isHidden, readBase, readFiles, writeBase } from './directory.ts'
@@ -66,8 +65,8 @@ export async function pull(
 
   const changes = incoming.filter(({ name }) => force || !conflicts.includes(name))
   const verbs = { added: 'add', changed: 'change', deleted: 'remove' } as const
-  const summary = changes.map(({ kind, name }) =>
-    printable(`${did(context, verbs[kind])} ${join(directory, name)}`),
+  const summary = changes.map(
+    ({ kind, name }) => `${did(context, verbs[kind])} ${join(directory, name)}`,
   )
   if (summary.length === 0) summary.push(`unchanged: ${directory}`)
   if (context.preview) return reportChange(context, { summary, json: { index, changes } })
@@ -78,12 +77,11 @@ export async function pull(
     throw failure(`cannot write to ${directory}: ${messageOf(error)}`)
   }
   writeBase(context, directory, history, { index, files: clusterHashes })
-  const lines = changes.map(({ kind, name }) => printable(`${kind} ${name}\n`))
-  printResult(
-    context,
-    { index, changes, summary, preview: false },
-    `${lines.join('')}${changes.length} changes, index ${index}`,
-  )
+  const lines = changes.map(({ kind, name }) => `${kind} ${name}`)
+  printResult(context, { index, changes, summary, preview: false }, [
+    ...lines,
+    `${changes.length} changes, index ${index}`,
+  ])
 }
 
 /** Writes or deletes the changed files. A file with a private key gets mode 0600. */

@@ -29,7 +29,6 @@ import {
   formatDiff,
   hashOf,
   manifestOf,
-  printable,
   withEdits,
 } from '../revisions/files.ts'
 import type { PushRequest } from '../revisions/requests.ts'
@@ -105,7 +104,11 @@ export async function push(
   )
   if (context.preview) {
     const lines = changes.map(({ key, kind }) => `${kind} ${key}`)
-    printResult(context, { changes, summary, preview: true }, lines.join('\n') || 'no changes')
+    printResult(
+      context,
+      { changes, summary, preview: true },
+      lines.length > 0 ? lines : 'no changes',
+    )
     if (!context.json) context.stderr.write(`${PREVIEW_NOTICE}\n`)
     return
   }
@@ -293,7 +296,7 @@ function printDiff({ stderr, json }: Context, { diff, stored, local, edits }: Pl
   const kept = [...stored.files.keys()].filter(name => !local.has(name) && !edits.has(name))
   if (kept.length === 0) return
   const names = kept.length > 10 ? `${kept.length} files` : kept.join(', ')
-  stderr.write(printable(`only in the cluster, and kept: ${names}\n`))
+  stderr.write(`only in the cluster, and kept: ${names}\n`)
 }
 
 /**

@@ -9,7 +9,7 @@
 
 import { did, firstLines, reportChange } from '../../../cli/changes.ts'
 import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'
-import { type Context, printResult } from '../../../cli/context.ts'
+import { type Context, joinLines, printResult } from '../../../cli/context.ts'
 import { claimedAuthor } from '../../../cli/notes.ts'
 import type {
   FileDiff,
@@ -20,7 +20,8 @@ import type {
   RevisionDiff,
   RevisionList,
 } from '../api-types.ts'
-import { diffFiles, formatDiff, printable } from '../revisions/files.ts'
+import { diffFiles, formatDiff } from '../revisions/files.ts'
+import { mayChangeOwnFiles } from '../revisions/own-files.ts'
 import { callRevisionRoute, fetchStoredFiles, sendRollback } from './cluster.ts'
 import { readFiles } from './directory.ts'
 import { isNginxFolder, readNginxFolder } from './nginx-folder.ts'
@@ -70,7 +71,8 @@ function revisionText(revision: Revision, gateways: readonly GatewayState[]): st
     changes.length > FILES_SHOWN && `and ${changes.length - FILES_SHOWN} more files`,
     running.length > 0 && `running on ${running.map(({ id }) => id).join(', ')}`,
   ]
-  return printable(lines.filter(Boolean).join('\n    '))
+  const [heading = '', ...details] = lines.flatMap(line => line || [])
+  return joinLines([heading, ...details.map(line => `    ${line}`)])
 }
 
 /**
@@ -80,7 +82,7 @@ function revisionText(revision: Revision, gateways: readonly GatewayState[]): st
 export function replacedLines(replaced: readonly ReplacedChange[]): string[] {
   return [...new Set(replaced.map(({ origin }) => origin))].map(origin => {
     const names = replaced.filter(change => change.origin === origin).map(({ name }) => name)
-    return printable(`replaces ${names.join(', ')} (${origin})`)
+    return `replaces ${names.join(', ')} (${origin})`
   })
 }
 
@@ -132,7 +134,8 @@ export async function rollback(
   const { revision, canary } = result
   const lines = [canary && trialText(canary), revision && revisionText(revision, [])]
   const text = lines.filter(Boolean).join('\n') || `no changes: the keys equal revision ${to}`
-  if (!options.wait) return reportChange(context, { summary: [text], json: result })
+  if (!options.wait)
+    return reportChange(context, { summary: [text], lines: text.split('\n'), json: result })
 
   if (!context.json) context.stderr.write(`${text}\n`)
   const { index } = revision ?? (await fetchStoredFiles(context))
@@ -159,12 +162,13 @@ async function previewRollback(context: Context, requested: number | undefined):
   // Without a number, a rollback withdraws the running trial push, or else goes back one revision.
   const to = requested ?? (trial ? from : from - 1)
   const { files } = await callRevisionRoute<RevisionDiff>(context, `diff?from=${from}&to=${to}`)
+  const { revisions } = await callRevisionRoute<RevisionList>(context, 'log')
   const summary = [
-    ...(trial ? [printable(`${did(context, 'withdraw')} the trial push on ${trial.node}`)] : []),
-    files.length === 0
+    ...(trial ? [`${did(context, 'withdraw')} the trial push on ${trial.node}`] : []),
+    files.length === 0 && !mayChangeOwnFiles(revisions, to)
       ? `unchanged: the keys equal revision ${to}`
       : `${did(context, 'restore')} revision ${to}`,
-    ...firstLines(files.map(({ kind, name }) => printable(`    ${kind} ${name}`))),
+    ...firstLines(files.map(({ kind, name }) => `    ${kind} ${name}`)),
   ]
   reportChange(context, { summary, json: { to, files } })
 }

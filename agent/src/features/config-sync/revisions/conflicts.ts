@@ -8,8 +8,9 @@
  * `initial` (the file is older than the first push).
  */
 
+import { harmlessLine } from '../../../lib/harmless.ts'
 import type { Revision } from '../api-types.ts'
-import { diffFiles, type Edits, formatDiff, type Manifest, manifestOf, printable } from './files.ts'
+import { diffFiles, type Edits, formatDiff, type Manifest, manifestOf } from './files.ts'
 import { ConfigSyncRefusal, type PushRequest } from './requests.ts'
 import type { LastChange, RevisionDraft, RevisionStore, RevisionStoreState } from './store.ts'
 
@@ -98,7 +99,7 @@ async function conflictRefusal(
     base === undefined
       ? 'this push is not based on a pull, and would delete these files that others have pushed:'
       : `this push started from index ${base.index}, and would undo these changes of others:`,
-    ...names.map(name => printable(`  ${name}: ${describeLastChange(lastChanges.get(name))}`)),
+    ...names.map(name => harmlessLine(`  ${name}: ${describeLastChange(lastChanges.get(name))}`)),
     formatDiff(await diffFiles(before, onlyConflicting(state.files))),
     'Nothing was written. Fetch these changes with "config-sync pull", or overwrite them with --force',
   ]

@@ -5,6 +5,7 @@
 
 import { createHash } from 'node:crypto'
 import { setImmediate as nextTurn } from 'node:timers/promises'
+import { harmlessLine } from '../../../lib/harmless.ts'
 import { decodeAsciiText } from '../../../os/files.ts'
 import type { FileChange, FileDiff } from '../api-types.ts'
 
@@ -118,17 +119,10 @@ export function formatDiff(diffs: readonly FileDiff[]): string {
   const lines = diffs.flatMap(({ name, kind, patch, hidden }) => {
     const withoutPatch = kind === 'changed' ? '(only the encoding differs)' : '(empty)'
     return [
-      `--- ${kind === 'added' ? '/dev/null' : `a/${name}`}`,
-      `+++ ${kind === 'deleted' ? '/dev/null' : `b/${name}`}`,
+      `--- ${kind === 'added' ? '/dev/null' : `a/${harmlessLine(name)}`}`,
+      `+++ ${kind === 'deleted' ? '/dev/null' : `b/${harmlessLine(name)}`}`,
       hidden === null ? patch || withoutPatch : `(not shown: ${hidden})`,
     ]
   })
-  return printable(lines.join('\n'))
-}
-
-/** Escapes control characters, because a text could use them to hide lines on a terminal. */
-export function printable(text: string): string {
-  const escaped = (character: string) =>
-    `\\x${character.charCodeAt(0).toString(16).padStart(2, '0')}`
-  return text.replace(/(?![\n\t]|\r$)\p{Cc}/gmu, escaped)
+  return lines.join('\n')
 }

@@ -1,11 +1,9 @@
 /**
  * Formats the edges for the terminal. `edgeSummaryLines` is the section about all edges in
- * `raft-nginx status`, and `edgeDetailLines` is the output of `raft-nginx status EDGE`. `harmless`
- * keeps text from an edge from controlling the terminal.
+ * `raft-nginx status`, and `edgeDetailLines` is the output of `raft-nginx status EDGE`.
  */
 import { firstLines } from '../../../cli/changes.ts'
 import { formatTable } from '../../../cli/context.ts'
-import { harmless } from '../../../lib/harmless.ts'
 import { thousands } from '../../../lib/thousands.ts'
 import { namesText } from '../../../model/gateways/progress-text.ts'
 import { labelText } from '../../../model/rules/groups.ts'
@@ -32,11 +30,11 @@ export function edgeSummaryLines(fleet: EdgeFleet): string[] {
 
   const exampleEdge = outliers[0]?.nodes[0]
   return [
-    harmless(edgesSummary(fleet)),
+    edgesSummary(fleet),
     ...(groups.some(({ name }) => name) ? firstLines(table.split('\n'), GROUPS_MAX + 1) : []),
     ...outliers.flatMap(({ trouble, detail, nodes }) => [
       `${TROUBLES[trouble]}: ${namesText(nodes)}`,
-      `  ${harmless(detail)}`,
+      `  ${detail}`,
     ]),
     ...(exampleEdge
       ? [`"raft-nginx status ${exampleEdge}" shows one edge, and --json all names`]
@@ -63,10 +61,8 @@ export function edgeDetailLines(edge: EdgeDetail): string[] {
 
   // `conditions` are the alerts that apply to the edge. Those about a site or pool are listed too.
   const siteProblems = edge.conditions.filter(({ site, pool }) => site ?? pool)
-  const problems = [...findings, ...siteProblems].map(
-    ({ detail }) => `problem: ${harmless(detail)}`,
-  )
-  return [formatTable(rows.map(row => row.map(harmless))), ...firstLines(problems)]
+  const problems = [...findings, ...siteProblems].map(({ detail }) => `problem: ${detail}`)
+  return [...formatTable(rows).split('\n'), ...firstLines(problems)]
 }
 
 function seenText(seenAt: number | null): string {

@@ -2,7 +2,7 @@
  * Formats a rollout for the terminal: one line for `rollout list` and for the progress of
  * `--staged`, and the details for `rollout show`.
  */
-import { formatTable } from '../../../cli/context.ts'
+import { formatTable, joinLines } from '../../../cli/context.ts'
 import type { Figures, RolloutList } from '../../../model/rollouts/api-types.ts'
 import { gatewaysText } from '../../../model/rollouts/words.ts'
 
@@ -44,14 +44,14 @@ export function detailText(rollout: ListedRollout): string {
     `rollout ${id}: ${summary}, by ${author}, ${new Date(startedAt).toISOString()}`,
     stateText(rollout),
   ]
-  if (progress === null) return lines.join('\n')
+  if (progress === null) return joinLines(lines)
 
   const table = formatTable([
     ['', 'gateways', 'requests', 'errors', 'refusals', 'redirects', '4xx', 'p95'],
     rowOf('changed', progress.changed),
     rowOf('unchanged', progress.unchanged),
   ])
-  return [...lines, `gateways in each stage: ${stages.join(', ')}`, '', table].join('\n')
+  return [joinLines(lines), `gateways in each stage: ${stages.join(', ')}`, '', table].join('\n')
 }
 
 function rowOf(name: string, figures: Figures): string[] {

@@ -7,7 +7,7 @@
  */
 
 import { firstLines } from '../../../cli/changes.ts'
-import { formatTable } from '../../../cli/context.ts'
+import { formatTable, joinLines } from '../../../cli/context.ts'
 import { thousands } from '../../../lib/thousands.ts'
 import { isReason } from '../../../model/gateways/reasons.ts'
 import type { Behind } from '../../../model/gateways/verdict.ts'
@@ -119,5 +119,5 @@ export function siteTable(sites: readonly SiteStatus[]): string {
     ['SITE', 'STATE', 'SERVERS', 'CERTIFICATE', 'GATEWAYS', 'REQUESTS'],
     ...rows,
   ])
-  return [table, ...(problems.length > 0 ? ['', ...firstLines(problems)] : [])].join('\n')
+  return problems.length > 0 ? `${table}\n\n${joinLines(firstLines(problems))}` : table
 }

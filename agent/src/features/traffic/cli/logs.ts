@@ -4,7 +4,7 @@
  * not seen yet.
  *
  * A *request* in this file is a logged request of a visitor, and a *query* is a call of the agent's
- * API. Visitors choose some of the printed text, so `harmless` escapes its control characters.
+ * API. Visitors choose some of the printed text, so `harmless` escapes it before it is measured.
  */
 
 import { setTimeout as pause } from 'node:timers/promises'
@@ -116,7 +116,7 @@ async function logs(context: Context, name: string, options: LogsOptions): Promi
     return follow(context, printer, { filters, first, askedAt, since })
   }
 
-  if (context.json) context.stdout.write(`${harmless(JSON.stringify(first))}\n`)
+  if (context.json) context.stdout.write(`${JSON.stringify(first)}\n`)
   else if (first.requests.length > 0) printer.requests(first.requests)
   else printer.note(`no recent request of ${first.site} matches`)
 }
@@ -214,9 +214,7 @@ class Printer {
   requests(requests: readonly LoggedRequest[]): void {
     if (requests.length === 0) return
     const { json, stdout } = this.#context
-    const lines = json
-      ? requests.map(request => harmless(JSON.stringify(request)))
-      : this.#table(requests)
+    const lines = json ? requests.map(request => JSON.stringify(request)) : this.#table(requests)
     stdout.write(`${lines.join('\n')}\n`)
   }
 
