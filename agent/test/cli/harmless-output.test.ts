@@ -51,7 +51,7 @@ const setSite = (body: string) => [
   '--respond',
   '200',
   '--body',
-  body
+  body,
 ]
 const storedBody = async () =>
   JSON.stringify(JSON.parse((await cli(['site', 'show', SITE, '--json'])).stdout).spec)
@@ -68,14 +68,14 @@ t.test('every output escapes foreign text', async t => {
   ]
   for (const args of changes) {
     const { code, stdout, stderr } = await cli(args)
-    t.equal(code, 0, `${args[0]} ${args[1]}`, { stderr })
+    // A site is stored, but is not active without an nginx.
+    t.equal(code, args[0] === 'site' ? 3 : 0, `${args[0]} ${args[1]}`, { stderr })
     t.notMatch(stdout + stderr, UNSAFE)
   }
 
   const reads = [
     ...[
       `site show ${SITE}`,
-      `site remove ${SITE} --preview`,
       'kv list',
       'kv remove a --recurse --preview',
       'diff 2',
@@ -84,6 +84,7 @@ t.test('every output escapes foreign text', async t => {
       'config-sync diff',
       'config-sync rollback 1 --preview',
       `config-sync pull ${folder}/pulled --preview`,
+      `site remove ${SITE} --preview`,
       'acl list',
       'deny list',
       'rules show deny 192.0.2.1',

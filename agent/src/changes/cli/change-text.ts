@@ -3,8 +3,10 @@
  * set`. Each rule gets a line with the action, the kind and the id, followed by a summary of the
  * rule or by the fields that have changed (`old → new`).
  */
+
 import { countOf, did, differences, firstLines, LINES_MAX } from '../../cli/changes.ts'
 import type { Context } from '../../cli/context.ts'
+import { harmlessLine } from '../../lib/harmless.ts'
 import type { CommonFields, PlannedChange, RulesChanged } from '../../model/rules/api-types.ts'
 import { kindNamed } from '../plan/validation.ts'
 
@@ -47,7 +49,7 @@ export function changeSummaryLines(
   const lineOf = (change: PlannedChange): string => {
     const customLine = wording?.(change) ?? null
     const usesDefault = customLine === null || (customLine !== '' && change.action === 'none')
-    return usesDefault ? defaultChangeLine(context, change) : customLine
+    return usesDefault ? harmlessLine(defaultChangeLine(context, change)) : customLine
   }
 
   const shown = isLong ? changed.slice(0, LINES_MAX) : planned

@@ -87,7 +87,9 @@ export async function changeRules(
     ...(context.preview && { before, after }),
   }))
   const summary = changeSummaryLines(context, { planned, counts, notes, wording })
-  const report = { summary, json: { ...counts, changes: listed } }
+  // A command's own wording may take several lines.
+  const lines = summary.flatMap(text => text.split('\n'))
+  const report = { summary, lines, json: { ...counts, changes: listed } }
   await reportAndConfirm(context, report, async countingContext => {
     // Confirm even if nothing has changed: the user may be repeating a command whose change was
     // stored, but did not become active (exit status 3).

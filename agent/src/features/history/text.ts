@@ -7,7 +7,7 @@
  * touched, such as a site or a ban.
  */
 import { countOf } from '../../cli/changes.ts'
-import { type Context, formatTable } from '../../cli/context.ts'
+import { type Context, formatTable, joinLines } from '../../cli/context.ts'
 import type { Change, Difference, Reverted } from '../../model/history/api-types.ts'
 import { objectLines } from '../../model/history/object-lines.ts'
 import { authorText, countsText, titleOf } from '../../model/history/words.ts'
@@ -59,14 +59,14 @@ export function differenceText(found: Difference, point: Point, hasAutomatic: bo
   const { change, total, objects, counts, automatic = 0 } = found
   const since = `since ${pointText(point)}`
   const title = total === 0 ? `nothing has changed ${since}` : `${since}: ${countsText(counts)}`
-  return [
+  return joinLines([
     ...(change ? changeLines(change) : [title]),
     ...objects.flatMap(objectLines),
     ...(total > objects.length ? [`and ${total - objects.length} more: add --full`] : []),
     ...(automatic > 0 && !hasAutomatic
       ? [`left out: ${countOf(automatic, 'automatic change')}; add --all`]
       : []),
-  ].join('\n')
+  ])
 }
 
 function changeLines(change: Change): string[] {
@@ -82,7 +82,7 @@ function changeLines(change: Change): string[] {
     ['command:', via],
     ['message:', message],
   ].filter((row): row is string[] => row[1] !== undefined)
-  return [`change ${number}: ${titleOf(change)}`, formatTable(facts)]
+  return [`change ${number}: ${titleOf(change)}`, ...formatTable(facts).split('\n')]
 }
 
 /**

@@ -6,7 +6,7 @@
  */
 import { did } from '../../../cli/changes.ts'
 import type { Context } from '../../../cli/context.ts'
-import { formatTable } from '../../../cli/context.ts'
+import { formatTable, joinLines } from '../../../cli/context.ts'
 import { namesText, reasonLines } from '../../../model/gateways/progress-text.ts'
 import type { CertificateInfo, CertificateList } from '../api-types.ts'
 import { servedText } from '../served-text.ts'
@@ -40,7 +40,9 @@ export function listText(list: CertificateList): string {
     ...gatewayProblems,
     ...edgeLines(certificates),
     // `lists` are the keys of `cert add --from-key`, whose values list host names.
-    ...lists.map(({ key, faults }) => [`following the key ${key}`, ...faults].join('\n  ')),
+    ...lists.map(({ key, faults }) =>
+      joinLines([`following the key ${key}`, ...faults.map(fault => `  ${fault}`)]),
+    ),
   ].join('\n')
 }
 

@@ -18,6 +18,7 @@ import { did, PREVIEW_NOTICE } from '../../../cli/changes.ts'
 import { CommandError, failure, usageError } from '../../../cli/command-error.ts'
 import { type Context, printResult } from '../../../cli/context.ts'
 import { claimedAuthor } from '../../../cli/notes.ts'
+import { harmlessLine } from '../../../lib/harmless.ts'
 import type { FileDiff, FleetStatus, PushResult, Revision } from '../api-types.ts'
 import { readPrefix } from '../companion/agent.ts'
 import { TAKEN_NAME_MESSAGE } from '../companion/taken-names.ts'
@@ -94,7 +95,7 @@ export async function push(
   printDiff(context, plan)
   // `replaced` lists the changes of other people that this push has overwritten.
   for (const line of replacedLines(result.replaced))
-    context.stderr.write(`warning: this push ${line}\n`)
+    context.stderr.write(`warning: this push ${harmlessLine(line)}\n`)
   const changes = [...plan.edits].map(([name, content]) => ({
     key: prefix + name,
     kind: content === null ? 'delete' : 'set',
@@ -296,7 +297,7 @@ function printDiff({ stderr, json }: Context, { diff, stored, local, edits }: Pl
   const kept = [...stored.files.keys()].filter(name => !local.has(name) && !edits.has(name))
   if (kept.length === 0) return
   const names = kept.length > 10 ? `${kept.length} files` : kept.join(', ')
-  stderr.write(`only in the cluster, and kept: ${names}\n`)
+  stderr.write(`only in the cluster, and kept: ${harmlessLine(names)}\n`)
 }
 
 /**

@@ -12,6 +12,7 @@
 import { createHash } from 'node:crypto'
 import { join } from 'node:path'
 import { messageOf } from '../../../lib/error-message.ts'
+import { harmlessLine } from '../../../lib/harmless.ts'
 import { decodeText } from '../../../os/files.ts'
 import { FOLDER_BY_READERS } from './readers.ts'
 import { upstreamBlock } from './upstream.ts'
@@ -90,7 +91,7 @@ export function layOutRelease(rows: readonly ConfigKey[], prefix: string): Relea
     if ((name === '' || name.endsWith('/')) && value.length === 0) continue
     const placed = fileForKey(name, value)
     bytes += value.length
-    if ('fault' in placed) faults.push(`${key}: ${placed.fault}`)
+    if ('fault' in placed) faults.push(`${harmlessLine(key)}: ${placed.fault}`)
     else if (files.has(placed.path)) {
       faults.push(`${key}: another key already becomes the file ${placed.path}`)
     } else files.set(placed.path, placed.file)
