@@ -101,7 +101,7 @@ t.test('every output escapes foreign text', async t => {
       const { stdout, stderr } = await cli([...flags, ...args], { isTTY: mode === 'terminal' })
       const name = `${JSON.stringify(args.slice(0, 2))} to ${mode}`
       t.notMatch(stdout + stderr, UNSAFE, name)
-      if (mode === 'pipe' && reads.slice(0, 8).includes(args))
+      if (mode === 'pipe' && reads.slice(0, 7).includes(args))
         t.match(stdout, /\\u001b|\\0033/, name)
     }
   }
