@@ -695,7 +695,7 @@ type SiteRule = {
   readonly compress?: boolean | undefined
   /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
   readonly bufferRequests?: boolean | undefined
-  /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site was created before 1.4.0. */
+  /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site has the defaults of 1.3. */
   readonly bufferResponses?: boolean | undefined
   /** Requests of one address that each gateway processes at a time; further ones get 429. */
   readonly connectionsPerClient?: number | false | undefined
@@ -813,7 +813,7 @@ type SiteRule = {
     readonly compress?: boolean | undefined
     /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
     readonly bufferRequests?: boolean | undefined
-    /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site was created before 1.4.0. */
+    /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site has the defaults of 1.3. */
     readonly bufferResponses?: boolean | undefined
     /** Requests of one address that each gateway processes at a time; further ones get 429. */
     readonly connectionsPerClient?: number | false | undefined
@@ -826,8 +826,8 @@ type SiteRule = {
     /** All visitors share the cache, whatever their cookies and credentials. Default: off. */
     readonly cacheShared?: boolean | undefined
   }> | undefined
-  /** The release whose defaults the site got when it was created. Missing: an earlier one. */
-  readonly defaults?: '1.4' | undefined
+  /** The release whose defaults the site has. A stored site without the field has those of 1.3. A write without it keeps the stored value, and gives a new site 1.4. */
+  readonly defaults?: '1.3' | '1.4' | undefined
 }
 
 /** The backends to which a location passes its requests. */
@@ -1155,7 +1155,7 @@ type SiteRuleInput = {
   readonly compress?: boolean | undefined
   /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
   readonly bufferRequests?: boolean | undefined
-  /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site was created before 1.4.0. */
+  /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site has the defaults of 1.3. */
   readonly bufferResponses?: boolean | undefined
   /** Requests of one address that each gateway processes at a time; further ones get 429. */
   readonly connectionsPerClient?: number | false | undefined
@@ -1273,7 +1273,7 @@ type SiteRuleInput = {
     readonly compress?: boolean | undefined
     /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
     readonly bufferRequests?: boolean | undefined
-    /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site was created before 1.4.0. */
+    /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site has the defaults of 1.3. */
     readonly bufferResponses?: boolean | undefined
     /** Requests of one address that each gateway processes at a time; further ones get 429. */
     readonly connectionsPerClient?: number | false | undefined
@@ -1286,8 +1286,8 @@ type SiteRuleInput = {
     /** All visitors share the cache, whatever their cookies and credentials. Default: off. */
     readonly cacheShared?: boolean | undefined
   }> | undefined
-  /** The release whose defaults the site got when it was created. Missing: an earlier one. */
-  readonly defaults?: '1.4' | undefined
+  /** The release whose defaults the site has. A stored site without the field has those of 1.3. A write without it keeps the stored value, and gives a new site 1.4. */
+  readonly defaults?: '1.3' | '1.4' | undefined
 }
 
 /** The backends to which a location passes its requests. */
@@ -1525,7 +1525,7 @@ type SiteSpecInput = {
   readonly compress?: boolean | undefined
   /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
   readonly bufferRequests?: boolean | undefined
-  /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site was created before 1.4.0. */
+  /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site has the defaults of 1.3. */
   readonly bufferResponses?: boolean | undefined
   /** Requests of one address that each gateway processes at a time; further ones get 429. */
   readonly connectionsPerClient?: number | false | undefined
@@ -1560,6 +1560,8 @@ type SiteSpecInput = {
   readonly slowStart?: string | undefined
   /** Php-fpm for the directory's scripts: unix:/PATH or HOST:PORT, each optionally with *WEIGHT. */
   readonly php?: ReadonlyArray<string> | undefined
+  /** 1.3: nginx's ciphers, unbuffered PHP and uwsgi, and inherited headers win over a path's. A stored site keeps its value. Default: 1.4. */
+  readonly defaults?: '1.3' | '1.4' | undefined
   readonly paths?: ReadonlyArray<{
     /** /api covers /api and /api/…. The longest wins. With suffixes or a pattern: where they apply. */
     readonly path?: string | undefined
@@ -1655,7 +1657,7 @@ type SiteSpecInput = {
     readonly compress?: boolean | undefined
     /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
     readonly bufferRequests?: boolean | undefined
-    /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site was created before 1.4.0. */
+    /** Read a response ahead, so that a slow client does not hold up the backend. Default: off; on for PHP and uwsgi, unless the site has the defaults of 1.3. */
     readonly bufferResponses?: boolean | undefined
     /** Requests of one address that each gateway processes at a time; further ones get 429. */
     readonly connectionsPerClient?: number | false | undefined

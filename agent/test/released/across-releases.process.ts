@@ -1,18 +1,16 @@
 /**
- * An upgrade changes no site. The last release stores seeded sites and all its recipes, and generated exchanges go through
- * them. Then the node is upgraded to this build, and the same exchanges are sent again. Visitors and backends must see the
- * same, except for the results in across/corrected.ts.
+ * An upgrade changes no site. 1.3.0 stores some seeded sites, which have other defaults. The last release stores all seeded
+ * sites and its recipes, and generated exchanges go through them. Then the node is upgraded to this build, and the same
+ * exchanges are sent again. Visitors and backends must see the same, except for the results in across/corrected.ts. At last,
+ * the files of both releases must change nothing, and an export must give a new cluster the same sites.
  *
  * SEED=7 chooses other sites and exchanges. SITES=REGEX keeps only the sites whose names match, such as ^php or nextcloud.
  */
-import { execFile } from 'node:child_process'
 import { readdirSync, readFileSync, rmSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { promisify } from 'node:util'
 import t, { type Test } from 'tap'
 import { useBuild } from '../../../scripts/lib/builds.ts'
 import {
-  CLI_PROGRAM,
   compilerServer,
   loadCompiled,
   startCompiler,
@@ -24,13 +22,14 @@ import { buildOfCommit, LAST_RELEASE, RELEASES } from '../../../scripts/lib/othe
 import { endServer } from '../../../scripts/lib/processes.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { SITE_CACHES } from '../../src/compiler/process/cache-directories.ts'
-import { startCluster } from '../cluster/harness.ts'
+import { startCluster, type TestCluster } from '../cluster/harness.ts'
 import { PHP_FPM, UWSGI } from '../features/sites/cgi-backends.ts'
 import { Served } from '../features/sites/served.ts'
 import { IS_SHORT_RUN, sized } from '../tier.ts'
 import { startBackends } from './across/backends.ts'
 import { CORRECTED } from './across/corrected.ts'
 import { describe, differencesOf } from './across/differences.ts'
+import { checkExport, checkFiles, runRelease } from './across/exports.ts'
 import { fillDirectory } from './across/files.ts'
 import { type SeededSite, type Spec, seededSites } from './across/seeded-sites.ts'
 import { recipesOf, targetsNamedBy } from './across/stored-recipes.ts'
@@ -62,6 +61,13 @@ async function store({ node }: Served, { name, specs }: SeededSite): Promise<Spe
   throw new Error(`${LAST_RELEASE} refuses ${name}: ${refusal}`)
 }
 
+/** Copies of the sites in which the defaults matter most, and of a share of the others. */
+function earlierCopies(all: readonly SeededSite[]): SeededSite[] {
+  const isCopied = ({ name, specs, isPlain }: SeededSite, at: number) =>
+    isPlain || name.startsWith('overlap') || (specs.length === 1 && at % sized(8, 3) === 0)
+  return all.filter(isCopied).map(site => ({ ...site, name: `earlier-${site.name}` }))
+}
+
 /** Waits until nginx runs all sites with their certificates. @returns the sites that it does not serve fully */
 async function settle(gateway: Served, sites: ReadonlyMap<string, Spec>): Promise<string[]> {
   await loadCompiled(gateway.node)
@@ -69,6 +75,16 @@ async function settle(gateway: Served, sites: ReadonlyMap<string, Spec>): Promis
   await loadCompiled(gateway.node)
   const { siteProblems = [] } = await gateway.report()
   return siteProblems.map(({ sites, problem }) => `${sites}: ${problem}`)
+}
+
+/** Returns when the cluster accepts a site that the version `from` cannot read, if there is such a site. */
+async function upgrade(cluster: TestCluster, build: string, from: string): Promise<void> {
+  const node = cluster.nodes[0] as NodePlace
+  await install(cluster, node, build)
+  const newer = siteNewerThan(from)
+  if (newer === undefined) return
+  const isAccepted = async () => (await previewSite(agentUrl(node), newer)).startsWith('200')
+  await until('the feature level rises', isAccepted)
 }
 
 /** nginx treats a response whose file is gone as not cached. */
@@ -95,9 +111,10 @@ function checkBreadth(t: Test, views: readonly View[]): void {
 }
 
 t.test(`sites of ${LAST_RELEASE} respond as before`, { skip, timeout: TIMEOUT_MS }, async t => {
+  const earlier = buildOfCommit(RELEASES['1.3.0'])
   const release = buildOfCommit(RELEASES[LAST_RELEASE])
   const cluster = await startCluster(t, { nodes: 1, compiler: 'auto' }, node => {
-    useBuild(node, release)
+    useBuild(node, earlier)
     return {}
   })
   const node = cluster.nodes[0] as NodePlace
@@ -106,14 +123,19 @@ t.test(`sites of ${LAST_RELEASE} respond as before`, { skip, timeout: TIMEOUT_MS
   const www = join(dirname(node.directory), 'www')
   fillDirectory(join(www, 'seeded'), backends.script)
 
+  const breadth = { seed, isFull: !IS_SHORT_RUN, randomSites: sized(10, 60) }
+  const seeded = await seededSites(backends, join(www, 'seeded'), breadth)
+  const copies = earlierCopies(seeded).filter(({ name }) => isChosen(name))
+  const earlierSites = Object.fromEntries(copies.map(({ name, specs }) => [name, specs[0] as Spec]))
+  const earlierFile = gateway.save('earlier.json', JSON.stringify({ sites: earlierSites }))
+  await runRelease(earlier, node, 'apply', earlierFile)
+  const earlierExport = gateway.save('earlier.yaml', await runRelease(earlier, node, 'export'))
+  await upgrade(cluster, release, '1.3.0')
+
   const recipes = await recipesOf(release, backends, www)
   for (const name of Object.keys(recipes.sites)) if (!isChosen(name)) delete recipes.sites[name]
   const file = gateway.save('recipes.json', JSON.stringify(recipes))
-  const apply = [join(release, CLI_PROGRAM), 'apply', file, '-e', agentUrl(node)]
-  await promisify(execFile)(process.execPath, apply).catch(error => {
-    // On a busy host the sites are stored, but not served yet. `settle` waits for them.
-    if (error.code !== 3) throw error
-  })
+  await runRelease(release, node, 'apply', file)
   const sites = new Map(Object.entries(recipes.sites))
   const visits = [...sites].map(([name, spec], at) =>
     visitsOf(name, spec, {
@@ -125,10 +147,9 @@ t.test(`sites of ${LAST_RELEASE} respond as before`, { skip, timeout: TIMEOUT_MS
 
   // Otherwise nginx would be reloaded for each site.
   await endServer(compilerServer(node), GRACE_MS)
-  const breadth = { seed, isFull: !IS_SHORT_RUN, randomSites: sized(10, 60) }
-  for (const [at, site] of (await seededSites(backends, join(www, 'seeded'), breadth)).entries()) {
+  for (const [at, site] of [...seeded, ...copies].entries()) {
     if (!isChosen(site.name)) continue
-    const spec = await store(gateway, site)
+    const spec = earlierSites[site.name] ?? (await store(gateway, site))
     sites.set(site.name, spec)
     const count = site.isPlain ? sized(at < 4 ? Infinity : 10, Infinity) : sized(5, 30)
     visits.push(visitsOf(site.name, spec, { seed: seed + at, count, targets: site.targets }))
@@ -136,13 +157,9 @@ t.test(`sites of ${LAST_RELEASE} respond as before`, { skip, timeout: TIMEOUT_MS
   await startCompiler(cluster.place, node)
   t.strictSame(await settle(gateway, sites), [], `${LAST_RELEASE} serves all ${sites.size} sites`)
   const before = (await viewsOf(gateway, backends.http, visits)).flat()
+  const lastExport = gateway.save('last.yaml', await runRelease(release, node, 'export'))
 
-  await install(cluster, node, ROOT)
-  const newer = siteNewerThan(LAST_RELEASE)
-  if (newer !== undefined) {
-    const isAccepted = async () => (await previewSite(agentUrl(node), newer)).startsWith('200')
-    await until('the feature level rises', isAccepted)
-  }
+  await upgrade(cluster, ROOT, LAST_RELEASE)
   t.strictSame(await settle(gateway, sites), [], 'this build serves them too')
   emptyCaches(node)
   const after = (await viewsOf(gateway, backends.http, visits)).flat()
@@ -156,6 +173,8 @@ t.test(`sites of ${LAST_RELEASE} respond as before`, { skip, timeout: TIMEOUT_MS
   for (const line of unexplained.flatMap(text => text.split('\n'))) t.comment(line)
   t.equal(unexplained.length, 0, `no other differences in ${before.length} visits, seed ${seed}`)
   t.notMatch(readFileSync(gatewayErrorLog(node), 'utf8'), /exited on signal/, 'no worker crashed')
+  await checkFiles(t, node, [earlierFile, earlierExport, file, lastExport])
+  await checkExport(t, node)
   if (SITES !== '') return
 
   checkBreadth(t, before)

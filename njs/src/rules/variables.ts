@@ -1,6 +1,7 @@
 /** The variables that sites read themselves, and the response to a verdict. */
 import allowed from './handlers/allowed.ts'
 import answer from './handlers/answer.ts'
+import flush from './handlers/flush.ts'
 import generation from './handlers/generation.ts'
 import hostAndPort from './handlers/host-and-port.ts'
 import noteTags from './handlers/note-tags.ts'
@@ -17,4 +18,5 @@ export default {
   answer,
   signIn,
   preventGzip,
+  flush,
 }

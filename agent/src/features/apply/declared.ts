@@ -93,9 +93,16 @@ function withoutDefaults(value: unknown, shape: Shape): unknown {
 /**
  * Returns the digest of a rule's declared form. `apply` stores it, and later compares it to detect
  * that somebody has edited the rule. Switching a rule off or to count-only (`dryRun`), or a site
- * into maintenance, does not count as an edit.
+ * into maintenance, does not count as an edit. A site's `defaults` are left out too, because the
+ * stored digests of earlier releases lack them.
  */
-export function declaredDigest({ off, dryRun, maintenance, ...rest }: RuleFields): string {
+export function declaredDigest({
+  off,
+  dryRun,
+  maintenance,
+  defaults,
+  ...rest
+}: RuleFields): string {
   return hash('sha256', canonicalJson(rest), 'base64url').slice(0, 12)
 }
 

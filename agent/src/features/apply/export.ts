@@ -14,6 +14,7 @@ import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import type { RuleFields } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
 import type { SiteSpec } from '../../model/sites/site.ts'
+import { hasOtherHashThanNew, type Pool } from '../pools/feature.ts'
 import { planSite, storedSiteToSpec } from '../sites/feature.ts'
 import {
   canonicalJson,
@@ -47,7 +48,7 @@ export interface ExportResult {
 const LINE_CHARS_MAX = 70
 
 /**
- * Returns the file's contents for the selected rules, and notes on the rules that were left out.
+ * Returns the file's contents for the selected rules, and notes on what the file does not carry.
  */
 export function buildExport(
   sections: readonly Section[],
@@ -107,7 +108,11 @@ export function buildExport(
       ? []
       : `left out ${countOf(omittedCount, `${kind} rule`)} that came from an import or will expire; --all has them too`,
   )
-  return { document, notes }
+  const hashNotes = [...stored('pool').values()]
+    .filter(entry => isChosen(entry) || belongsToChosenSite(entry))
+    .filter(({ rule }) => hasOtherHashThanNew(rule as Pool))
+    .map(({ id }) => `on a new cluster, the pool ${id} gets another hash, which moves most clients`)
+  return { document, notes: [...notes, ...hashNotes] }
 }
 
 /** Returns the export as YAML for `GET /v1/export`, which runs this in the job thread. */
@@ -164,7 +169,8 @@ function siteWithBackends(
   const isLossless =
     pools.length > 0 &&
     pools.every(([name, pool]) => text(pool) === text(stored('pool').get(name)?.rule))
-  return isLossless ? { spec, pools: pools.map(([name]) => name) } : { spec: rule, pools: [] }
+  if (isLossless) return { spec, pools: pools.map(([name]) => name) }
+  return { spec: { ...rule, defaults: spec.defaults }, pools: [] }
 }
 
 /** Returns a section as a map, or as a plain list if no entry has any field. */

@@ -9,7 +9,8 @@
 
 import { serialAt } from '../../changes/plan/change-plan.ts'
 import type { RuleFields } from '../../model/rules/api-types.ts'
-import type { SiteSpec } from '../../model/sites/site.ts'
+import { defaultsOf } from '../../model/sites/options/defaults.ts'
+import type { Site, SiteSpec } from '../../model/sites/site.ts'
 import { BadSite, planSite } from '../sites/commands.ts'
 import type { RulesByKind, Server } from './declared.ts'
 import type { Entry } from './file/entries.ts'
@@ -83,7 +84,21 @@ export function buildWantedRules(
         })
     }
   }
+  messages.notes.push(...keptDefaultsNotes(entries, stored))
   return wanted
+}
+
+/** Returns a note if the file would give its sites other defaults on a new cluster. */
+function keptDefaultsNotes(entries: readonly Entry[], stored: RulesByKind): string[] {
+  const [first, ...more] = entries.filter(({ section, id, given }) => {
+    const old = section.kind.name === 'site' && (stored('site').get(id)?.rule as Site | undefined)
+    return old && defaultsOf(old) === '1.3' && (given as SiteSpec).defaults === undefined
+  })
+  if (first === undefined) return []
+  const subject = `${entryTitle(first)} ${more.length === 0 ? 'keeps' : `and ${more.length} more keep`}`
+  return [
+    `${subject} the defaults of 1.3; to get the same site on a new cluster, add "defaults: 1.3"`,
+  ]
 }
 
 /**

@@ -98,6 +98,7 @@ const SCRIPT_SOURCE: Outcome = refused('no-path', 404, NO_SCRIPT_SOURCE_TEXT)
 const UNLISTED_OPTIONS: ReadonlySet<string> = new Set([
   ...TARGETS,
   ...Object.keys({ ...LIFECYCLE.options, ...GATEWAYS.options }),
+  'defaults',
   'tls',
   'acme',
   'keepHttp',

@@ -39,7 +39,7 @@ import { SERVER_ROUTES } from './server-routes.ts'
 
 export { isLocal, parseServerWord } from './addresses.ts'
 export { findFailingBackends, type Prober, upAddresses } from './backend-guard.ts'
-export { CANARY, HEALTH, POOL, REGISTERED, SITE } from './kinds.ts'
+export { CANARY, HEALTH, hasOtherHashThanNew, POOL, REGISTERED, SITE } from './kinds.ts'
 export { DIRECTORIES_MAX, type DirectoryStates } from './local/every-gateway.ts'
 export type { DirectoryState } from './local/this-host.ts'
 export type { ServerProbe } from './probe.ts'

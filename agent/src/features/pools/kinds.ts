@@ -21,7 +21,7 @@ import { socketPathOf, srvNameOf } from './addresses.ts'
 import { poolFindings } from './findings.ts'
 import { nativePools } from './native.ts'
 import { poolCompiler } from './pool-compiler.ts'
-import { hasRoomOnRing } from './ring.ts'
+import { hasRoomOnRing, RING_WEIGHT_MAX } from './ring.ts'
 import {
   type Canary,
   canarySchema,
@@ -222,6 +222,13 @@ function chooseSalt(
   return featureLevel >= featureLevelOf('1.3') && hasRoomOnRing(servers)
     ? CONSISTENT_HASH_MARK
     : undefined
+}
+
+/** Whether a new pool with the same backends would get another hash function than this stored one. */
+export function hasOtherHashThanNew(pool: Pool): boolean {
+  const weight = pool.servers.reduce((sum, server) => sum + server.weight, 0)
+  const isLight = weight <= RING_WEIGHT_MAX
+  return isLight && pool.balance !== 'sticky' && pool.salt !== chooseSalt(pool, undefined, Infinity)
 }
 
 /** Names a feature of the pool that came with release 1.2, or returns null if it uses none. */

@@ -19,11 +19,11 @@ const POINTS_PER_WEIGHT = 160
 /**
  * Whether a pool is small enough to start using the ring. If the pool later grew beyond
  * `RING_WEIGHT_MAX`, it would switch to another hash function, and most clients would move to other
- * backends. So the pool must have room for eight more backends of its highest weight.
+ * backends. So the pool must have room for one more backend of its highest weight.
  */
 export function hasRoomOnRing(servers: readonly { readonly weight: number }[]): boolean {
   const weights = servers.map(({ weight }) => weight)
-  const reserve = 8 * Math.max(0, ...weights)
+  const reserve = Math.max(0, ...weights)
   return weights.reduce((sum, weight) => sum + weight, reserve) <= RING_WEIGHT_MAX
 }
 

@@ -24,6 +24,7 @@ import type { CommonFields, RuleChange } from '../../model/rules/api-types.ts'
 import type { RuleView } from '../../model/rules/kind.ts'
 import { valueCountFault } from '../../model/rules/value-count.ts'
 import { faultsOf } from '../../model/sites/faults.ts'
+import { defaultsOf, shownDefaults, storedDefaults } from '../../model/sites/options/defaults.ts'
 import { OPTIONS } from '../../model/sites/options/table.ts'
 import {
   backendsOf,
@@ -60,7 +61,7 @@ export interface SitePlan {
    * nothing.
    */
   readonly changes: readonly RuleChange[]
-  /** Null if the site is removed. */
+  /** The site as it will be stored, or null if it is removed. */
   readonly site: Site | null
   /** The site's own pools, by name. */
   readonly pools: ReadonlyMap<string, Pool>
@@ -170,10 +171,13 @@ export function siteToSpec(
     }
   }
   // These fields of the stored rule are not part of a spec: `applied` (the file from which the site
-  // was applied), `dryRun` (the count-only flag), and `defaults` (the release whose default values
-  // the site uses).
-  const { applied, dryRun, defaults, ...fields } = site
-  return withoutUndefined({ ...withBackends(fields), paths: site.paths?.map(withBackends) })
+  // was applied), and `dryRun` (the count-only flag).
+  const { applied, dryRun, ...fields } = site
+  return withoutUndefined({
+    ...withBackends(fields),
+    paths: site.paths?.map(withBackends),
+    ...shownDefaults(site),
+  })
 }
 
 /**
@@ -192,7 +196,13 @@ export function planSite(
 ): SitePlan {
   const old = storedSite(name, stored)
   const pools = new Map<string, Pool>()
-  const site = spec && buildSiteRule(name, spec, stored, pools)
+  const rule = spec && buildSiteRule(name, spec, stored, pools)
+  // The change names the defaults only if they differ from those that the leader gives the site
+  // anyway, because a leader of an older release refuses the value 1.3.
+  const implied = old === undefined ? '1.4' : defaultsOf(old)
+  const defaults = spec?.defaults ?? implied
+  const site = rule && { ...rule, ...storedDefaults(defaults) }
+  if (site !== null) throwIfSiteFault(renderingFault(name, site))
 
   const used = poolsOf(site ?? {})
   const unusedPools = (keepsPools ? [] : poolsOf(old ?? {}))
@@ -208,7 +218,7 @@ export function planSite(
   return {
     changes: [
       ...[...pools].map(([id, pool]) => change('pool', id, pool)),
-      change('site', name, site),
+      change('site', name, rule && { ...rule, ...(defaults !== implied && { defaults }) }),
       ...unusedPools.map(pool => change('pool', pool, null)),
     ],
     site,
@@ -267,7 +277,7 @@ function buildSiteRule(
 
   errors.push(...faultsOf(spec, name), ...servicePortErrors(spec))
   if (errors.length > 0) throw new BadSite(errors.slice(0, ERRORS_MAX))
-  const site = siteSchema.parse(
+  return siteSchema.parse(
     withStreamDefaults(
       withoutUndefined({
         ...siteFields,
@@ -275,8 +285,6 @@ function buildSiteRule(
       }),
     ),
   )
-  throwIfSiteFault(renderingFault(name, site))
-  return site
 }
 
 /**

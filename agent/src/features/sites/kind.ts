@@ -16,6 +16,7 @@ import { errorText } from '../../model/field-errors.ts'
 import type { Compiler, RuleKind } from '../../model/rules/kind.ts'
 import { faultsOf } from '../../model/sites/faults.ts'
 import { hasOwnListeners, listenerConflict } from '../../model/sites/listener-conflicts.ts'
+import { defaultsOf, storedDefaults } from '../../model/sites/options/defaults.ts'
 import { fieldsSetIn, targetsOf } from '../../model/sites/options/table.ts'
 import { maskSecrets } from '../../model/sites/options/values.ts'
 import { ownRules } from '../../model/sites/own-rules.ts'
@@ -48,16 +49,16 @@ export const SITE: RuleKind<Site> = {
   needsReload: true,
   // `newParts` lists the features that the site uses, each with the raft-nginx release that
   // introduced it.
-  newParts: site => [
-    ...newPartsOf(site),
-    ...(site.defaults ? [{ since: site.defaults, what: 'a site with its defaults' }] : []),
-  ],
-  // The field `defaults` names the release whose default values the site has. It is set when the
-  // site is created and never changes, so an upgrade does not change what visitors get.
-  complete({ defaults: _, ...site }, { old, featureLevel }) {
-    const isNew = old === undefined && featureLevel >= featureLevelOf('1.4')
-    const defaults = isNew ? '1.4' : old?.defaults
-    return withStreamDefaults(defaults === undefined ? site : { ...site, defaults })
+  newParts: ({ defaults, ...site }) =>
+    defaults === '1.4'
+      ? [...newPartsOf(site), { since: '1.4', what: 'a site with its defaults' }]
+      : newPartsOf({ ...site, defaults }),
+  // A site keeps its defaults unless the write names others, so an upgrade does not change what
+  // visitors get.
+  complete({ defaults: given, ...site }, { old, featureLevel }) {
+    const ofNewSite = featureLevel >= featureLevelOf('1.4') ? '1.4' : '1.3'
+    const defaults = given ?? (old === undefined ? ofNewSite : defaultsOf(old))
+    return withStreamDefaults({ ...site, ...storedDefaults(defaults) })
   },
   summary(site) {
     if (isStream(site))

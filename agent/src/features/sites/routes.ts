@@ -24,6 +24,7 @@ import {
 import { WITH_STRICT_MODE } from '../../http/strict-mode.ts'
 import { explainedReply, newPartsOfSpec } from '../../legacy/changes/unknown-parts.ts'
 import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
+import { featureLevelOf } from '../../lib/releases.ts'
 import {
   SITES_PATH,
   type SiteInfo,
@@ -273,8 +274,11 @@ async function showSite(sites: Sites, request: Request): Promise<SiteInfo | Refu
 
   const survey = await sites.survey(request.head.token)
   const site = storedSite(name, survey.stored)
-  const info = sites.infoOf(name, survey, refusal === null)
-  if (site === undefined || info === null) return noSuchSite(requestedName)
+  const found = sites.infoOf(name, survey, refusal === null)
+  if (site === undefined || found === null) return noSuchSite(requestedName)
+  // Clients send the spec back, and a leader of an older release would refuse the field `defaults`.
+  const isKnownToAll = request.api.node.status().featureLevel >= featureLevelOf('1.5')
+  const info = isKnownToAll ? found : { ...found, spec: { ...found.spec, defaults: undefined } }
   if (request.target.query.get('nginx') !== '1') return info
   return { ...info, nginx: await sites.nginxText(name, site, refusal === null) }
 }

@@ -252,11 +252,11 @@ function unresponsiveBackendsRefusal(written: RuleWriteResult): Refusal | null {
 }
 
 /** Returns the rules as they will be after the plan. */
-function withPlan(stored: StoredRulesByKind, { changes }: SitePlan): StoredRulesByKind {
+function withPlan(stored: StoredRulesByKind, { changes, site }: SitePlan): StoredRulesByKind {
   const kinds = new Map(changes.map(({ kind }) => [kind, new Map(stored(kind))]))
   for (const { kind, id, rule, index = 0 } of changes) {
     if (rule === null) kinds.get(kind)?.delete(id)
-    else kinds.get(kind)?.set(id, { rule, index })
+    else kinds.get(kind)?.set(id, { rule: (kind === SITE.name && site) || rule, index })
   }
   return kind => kinds.get(kind) ?? stored(kind)
 }

@@ -1,4 +1,5 @@
 /** The settings that each part of a site has in the end, and which part gets a request. */
+import { defaultsOf } from './options/defaults.ts'
 import type { Fields } from './options/option.ts'
 import { OPTIONS, targetsOf } from './options/table.ts'
 import { corsOverrides, withoutOverridden } from './overrides.ts'
@@ -29,6 +30,8 @@ export interface ResolvedLocation extends InheritedSettings {
   readonly base: string
   /** The entry of `paths` whose target it has. Undefined: the site's. */
   readonly owner?: SitePath | undefined
+  /** Its responses are buffered although no option asks for that. */
+  readonly isBufferedByDefault?: boolean | undefined
 }
 
 /** A site with no pattern and at most this many lists of suffixes for one request is never too slow. */
@@ -108,9 +111,11 @@ function resolveAll(site: Site): Resolved {
   const others = [...paths, ...entries.filter(hasMatcher).flatMap(variantsOf)]
   const complete = (location: ResolvedLocation): ResolvedLocation => ({
     ...location,
-    ...(site.defaults &&
-      BUFFERED.includes(location.protocol) && {
-        bufferResponses: location.bufferResponses ?? true,
+    ...(defaultsOf(site) === '1.4' &&
+      BUFFERED.includes(location.protocol) &&
+      location.bufferResponses === undefined && {
+        bufferResponses: true,
+        isBufferedByDefault: true,
       }),
   })
   return [complete(whole), ...others.map(complete)]

@@ -1,4 +1,5 @@
 /** Different options can set the same thing. Then a path's own option replaces what the path would inherit through the other one. */
+import { defaultsOf } from './options/defaults.ts'
 import type { SiteLocation } from './parts.ts'
 import type { Site } from './site.ts'
 
@@ -8,7 +9,7 @@ const REQUEST_HEADERS = ['requestHeaders', 'requestHeadersFrom'] as const
 type HeaderFields = typeof RESPONSE_HEADERS | typeof REQUEST_HEADERS
 
 /**
- * In 1.3.0 the inherited option won. A site from then keeps that, except for `Cache-Control` and the CORS headers: there it
+ * With the defaults of 1.3 the inherited option wins, except for `Cache-Control` and the CORS headers: there it
  * could show a private response to others.
  *
  * @param outer what is inherited
@@ -18,11 +19,11 @@ type HeaderFields = typeof RESPONSE_HEADERS | typeof REQUEST_HEADERS
 export function withoutOverridden(
   outer: SiteLocation,
   own: SiteLocation,
-  { defaults }: Site,
+  site: Site,
 ): SiteLocation {
   const response = namesIn(own, RESPONSE_HEADERS)
   const rest = response.has('cache-control') ? { ...outer, cacheControl: undefined } : outer
-  if (defaults === undefined) return rest
+  if (defaultsOf(site) === '1.3') return rest
   const request = new Set([
     ...namesIn(own, REQUEST_HEADERS),
     ...(own.access?.service?.headers ?? []).map(name => name.toLowerCase()),

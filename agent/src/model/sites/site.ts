@@ -114,10 +114,10 @@ export const siteSchema = z.strictObject({
     .max(PATHS_MAX)
     .optional(),
   defaults: z
-    .enum(['1.4'])
+    .enum(['1.3', '1.4'])
     .optional()
     .describe(
-      'The release whose defaults the site got when it was created. Missing: an earlier one.',
+      'The release whose defaults the site has. A stored site without the field has those of 1.3. A write without it keeps the stored value, and gives a new site 1.4.',
     ),
 })
 

@@ -145,10 +145,13 @@ function generate(fixture: Fixture): Map<string, string> {
 function storedRules(fixture: Fixture): RuleFiles {
   const rules = new RuleFiles(RULE_KINDS)
   for (const [name, spec] of Object.entries(fixture.sites)) {
-    const { changes } = planSite(name, parseSpec(spec), () => new Map())
-    const isNew = !fixture.earlier.includes(name)
+    const { changes, site } = planSite(name, parseSpec(spec), () => new Map())
+    const isNew = !fixture.earlier.includes(name) && site?.defaults === '1.4'
     for (const { kind, id, rule } of changes)
-      rules.put(`${kind}/${id}`, kind === 'site' && isNew ? { ...rule, defaults: '1.4' } : rule)
+      rules.put(
+        `${kind}/${id}`,
+        kind === 'site' ? { ...rule, defaults: isNew ? '1.4' : undefined } : rule,
+      )
   }
   for (const [name, rule] of Object.entries(fixture.rules)) rules.put(name, rule)
   if (rules.faults.length > 0) throw new Error(`invalid rules: ${JSON.stringify(rules.faults)}`)

@@ -23,6 +23,23 @@ const CANARIES = {
   random: { percent: 50 },
 }
 
+/** `canary` is the percentage for a canary whose backend is dead. */
+const WRITE_KINDS: Record<string, { balance?: string; key?: string; canary?: number }> = {
+  turns: {},
+  least: { balance: 'least-conn' },
+  sticky: { balance: 'sticky' },
+  hash: { balance: HASHES.user, key: 'ann' },
+  keyless: { balance: HASHES.user },
+  canary: { canary: 100 },
+  'hash-canary': { balance: HASHES.user, key: 'ann', canary: 99.99 },
+  'hash-stable': { balance: HASHES.user, key: 'ann', canary: 0.01 },
+}
+const WRITE_POOLS = Object.entries(WRITE_KINDS).flatMap(([kind, pool]) =>
+  ['PUT', 'DELETE', 'POST', 'PATCH', 'MOVE'].map(
+    method => [`new-${kind}-${method.toLowerCase()}`, { ...pool, method }] as const,
+  ),
+)
+
 interface Answer {
   readonly backend: string
   /** a script has chosen the backend */
@@ -42,7 +59,7 @@ t.test('nginx and the script choose alike', { timeout: 300_000 }, async t => {
   const { port, log } = await serveFixture(t, {
     sites: { ...sites, ...faulty.sites },
     earlier: Object.keys(faulty.sites).filter(name => !name.startsWith('new')),
-    rules,
+    rules: { ...rules, ...faulty.rules },
     nginx: SHOWS_SCRIPT,
   })
   const ask: Ask = async (url, visit) => {
@@ -56,6 +73,7 @@ t.test('nginx and the script choose alike', { timeout: 300_000 }, async t => {
   }
   const options = { timeout: 120_000 }
   await t.test('further attempts', options, t => retries(t, port, faulty))
+  await t.test('no second backend gets a write', options, t => writes(t, port, faulty))
   await t.test('canaries', options, t => canaries(t, ask, () => n?.stop()))
   await t.test('hashes', options, t => hashes(t, ask, () => c?.stop()))
   await t.test('sticky sessions', options, t => stickySessions(t, ask, () => b?.stop()))
@@ -170,13 +188,14 @@ async function canaries(t: Test, ask: Ask, stopCanary: () => void): Promise<void
   t.equal(backend, 'a', 'the stable pool serves for a dead canary')
 }
 
-/** They close the connection for `/close`, never respond to `/hang`, and otherwise send back what they have got. */
+/** They close the connection for `/close`, never respond to `/hang` or the first `/hang-once`, and otherwise send back what they have got. */
 async function faultyBackends(t: Test) {
   const seen: string[] = []
   const start = async (): Promise<string> => {
     const server = createServer(async (request, response) => {
       const line = `${request.method} ${request.url} ${(await request.toArray()).join('')}`.trim()
       seen.push(line)
+      if (request.url === '/hang-once' && seen.length === 1) return
       if (request.url === '/close') request.socket.destroy()
       else if (request.url !== '/hang') response.end(line)
     })
@@ -186,6 +205,7 @@ async function faultyBackends(t: Test) {
   }
   const one = await start()
   const other = await start()
+  const third = await start()
   const dead = `127.0.0.1:${await freePort()}`
   const site = (to: string[], more = {}) => ({ tls: 'off', check: false, to, ...more })
   const page = { path: '/sorry', respond: { status: 200, body: 'sorry' } }
@@ -203,7 +223,41 @@ async function faultyBackends(t: Test) {
       paths: [{ path: '/a', to: [`${dead}*9`, one], strip: true, check: false }],
     }),
   }
-  return { sites, seen }
+  // Each write has a pool of its own, in which nginx has not seen the dead backend fail yet.
+  const rules: Record<string, object> = {}
+  const poolOf = (addresses: string[], weight = 1) =>
+    addresses.map(address => ({ address, weight: address === dead ? weight : 1 }))
+  for (const [name, { balance, canary, key }] of WRITE_POOLS) {
+    // The dead backend is the first in turn, and its weight gives it the key.
+    const servers = poolOf([dead, one, other, third], key ? 200 : 1)
+    rules[`pool/${name}`] = { servers, balance, ...(balance && { salt, check: CHECK }) }
+    if (canary) {
+      rules[`pool/${name}-next`] = { servers: poolOf([dead]), check: CHECK }
+      rules[`canary/${name}`] = { to: `${name}-next`, percent: canary }
+    }
+    Object.assign(sites, { [`${name}.example`]: { tls: 'off', pool: name } })
+  }
+  return { sites, rules, seen }
+}
+
+/** The first backend is unreachable, and the second closes the connection after it has read the request. */
+async function writes(t: Test, port: number, { seen }: { seen: string[] }): Promise<void> {
+  for (const [name, { method, key }] of WRITE_POOLS) {
+    const headers = { 'Content-Length': '4', ...(key && { 'X-User': key }) }
+    const visit = { host: `${name}.example`, method, headers, body: 'body' }
+    const send = async (path: string): Promise<string> => {
+      seen.length = 0
+      const got = await fetchPage(port, path, visit)
+      return `${got.status} by ${got.headers['x-scripted'] ? 'the script' : 'nginx'}: ${seen}`
+    }
+    t.equal(await send('/close'), `502 by nginx: ${method} /close body`, name)
+    t.equal(await send('/'), `200 by nginx: ${method} / body`, name)
+    t.equal(
+      await send('/close'),
+      `502 by nginx: ${method} /close body`,
+      `${name}, on a kept connection`,
+    )
+  }
 }
 
 async function retries(t: Test, port: number, { seen }: { seen: string[] }): Promise<void> {
@@ -221,9 +275,9 @@ async function retries(t: Test, port: number, { seen }: { seen: string[] }): Pro
     ['strip DELETE /a/a/b%2Fc', '200, sent 1: DELETE /a/b%2Fc'],
     ['new-put PUT / body', '200, sent 1: PUT / body'],
     ['new-paged GET /', '502, sent 0: sorry'],
-    ['new PUT /close body', '502, sent 3'],
+    ['new PUT /close body', '502, sent 1'],
     ['new POST /close body', '502, sent 1'],
-    ['new GET /hang', '504, sent 1'],
+    ['new GET /hang-once', '200, sent 2: GET /hang-once'],
     ['new GET /', '200, sent 1: GET /'],
     ['paged GET /', '502, sent 0: sorry'],
     ['sole GET /', '200, sent 1: GET /'],

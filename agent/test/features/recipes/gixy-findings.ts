@@ -23,7 +23,7 @@ const EXPLAINED: Readonly<Record<string, string>> = {
     'With open_file_cache, a changed file would be served wrongly for a while.',
   unanchored_regex: 'The expression of each location begins with ^, and ends as its pattern says.',
   weak_ssl_tls:
-    "A site that was stored before 1.4.0 keeps nginx's ciphers, and the default server has no certificate.",
+    "Old clients need one cipher with CBC, a site with the defaults of 1.3 keeps nginx's ciphers, and the default server has no certificate.",
   worker_rlimit_nofile_vs_connections: 'The hard limit of the host caps the number of open files.',
 }
 

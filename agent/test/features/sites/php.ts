@@ -1,6 +1,10 @@
 /** Sites with real php-fpm and uWSGI behind them. */
-import { rmSync, symlinkSync } from 'node:fs'
+import { createHash } from 'node:crypto'
+import { once } from 'node:events'
+import { existsSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { buffer } from 'node:stream/consumers'
+import { createGunzip } from 'node:zlib'
 import type { Test } from 'tap'
 import { until } from '../../../../scripts/lib/until.ts'
 import { hashPassword } from '../../../src/model/sites/passwords.ts'
@@ -15,6 +19,16 @@ if (isset($_GET['sleep'])) sleep(2);
 header('X-Own: php');
 echo json_encode($_SERVER + ['ran' => __FILE__, 'body' => strlen(file_get_contents('php://input')),
   'limit' => ini_get('memory_limit'), 'time' => hrtime(true)], JSON_INVALID_UTF8_SUBSTITUTE);`
+/** Goes on when the file `go` exists. nginx holds a first part of fewer than 8 bytes. */
+const PROGRESS = `<?php
+echo 'the first step'; flush();
+for ($i = 0; $i < 3000 && !file_exists(__DIR__ . '/go'); $i++) usleep(10000);
+echo $i < 3000 ? 'the second' : 'too late';`
+/** 32 MB that are no valid UTF-8, which is more than the sockets take. */
+const DOWNLOAD = `<?php
+header('Content-Type: application/zip');
+for ($i = 0; $i < 4000; $i++) echo str_repeat(md5($i, true), 500);
+touch(__DIR__ . '/sent');`
 const WSGI = `import json, time
 def application(env, respond):
     body = env['wsgi.input'].read()
@@ -84,6 +98,7 @@ export async function testPhp(t: Test, gateway: Served): Promise<void> {
   await t.test('no upload runs, and no source is served', t => uploads(t, gateway))
   await t.test('what a script learns of the request', t => request(t, gateway))
   await t.test('the other options of a site', t => options(t, gateway))
+  await t.test('flushed output and slow visitors', t => output(t, gateway))
   const explained = await succeed([gateway.node], 'explain', 'https://blog.example/info.php/a')
   t.match(explained, /the script .*current.info.php with PATH_INFO .a.*pool/s)
   await t.test('health checks in FastCGI', t => checks(t, gateway, directory, tcp))
@@ -266,4 +281,36 @@ export async function testUwsgi(t: Test, gateway: Served): Promise<void> {
   t.strictSame(await variables(gateway, 'wsgi.example/shop/cart'), shop, 'cached')
   t.match(await set('--check', '/broken'), /status 500/)
   await gateway.write({ 'site/wsgi.example': null })
+}
+
+/** The site has no option for buffering. */
+async function output(t: Test, gateway: Served): Promise<void> {
+  await gateway.awaitCertificates(['blog.example'])
+  const folder = dirname(gateway.save('www/php/one/progress.php', PROGRESS))
+  gateway.save('www/php/one/download.php', DOWNLOAD)
+  const open = async (url: string, visit?: Visit) =>
+    (await once(gateway.open(url, visit).end(), 'response'))[0]
+  const expected = createHash('sha256')
+  for (let part = 0; part < 4_000; part++)
+    expected.update(Buffer.alloc(8_000, createHash('md5').update(`${part}`).digest()))
+  const digest = expected.digest('hex')
+
+  for (const scheme of ['http', 'https']) {
+    for (const encoding of ['identity', 'gzip']) {
+      rmSync(join(folder, 'go'), { force: true })
+      const headers = { 'Accept-Encoding': encoding }
+      const response = await open(`${scheme}://blog.example/progress.php`, { headers })
+      const body = encoding === 'gzip' ? response.pipe(createGunzip()) : response
+      await once(body, 'readable')
+      t.equal(`${body.read()}`, 'the first step', `${scheme}, ${encoding}`)
+      writeFileSync(join(folder, 'go'), '')
+      t.equal(`${await buffer(body)}`, 'the second')
+    }
+
+    rmSync(join(folder, 'sent'), { force: true })
+    const stalled = await open(`${scheme}://blog.example/download.php`)
+    await until('the script ends before its visitor reads', () => existsSync(join(folder, 'sent')))
+    const received = createHash('sha256').update(await buffer(stalled))
+    t.equal(received.digest('hex'), digest, `${scheme}: the download is whole`)
+  }
 }

@@ -191,7 +191,9 @@ async function editAndWriteOnce(
       `${name} is a name of the site ${old.name}: change that site, or first remove the name from it`,
     )
 
-  const spec = editSpec(old?.spec ?? {}, aliases, old ? steps : [...defaults, ...steps])
+  const edited = editSpec(old?.spec ?? {}, aliases, old ? steps : [...defaults, ...steps])
+  // A site keeps its defaults if the spec has none, so `--unset defaults` must name the new ones.
+  const spec = old?.spec.defaults === undefined ? edited : { defaults: '1.4', ...edited }
   // Only the first attempt may ask the user for a confirmation.
   if (isFirst && 'expires' in spec && old !== null && old.spec.expires === undefined)
     await askTerminal(

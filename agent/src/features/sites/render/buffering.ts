@@ -15,6 +15,7 @@ import {
   when,
 } from '../../../compiler/output/directives.ts'
 import { template } from '../../../compiler/output/values.ts'
+import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
 import type { SiteScope } from './context.ts'
 import { moduleOf } from './protocols.ts'
@@ -64,20 +65,29 @@ export function lengthGuard(location: SiteLocation): Statements {
  * Returns the lines for the option `bufferResponses`. They override the server block, which turns
  * buffering off. A location with a cache gets its buffering from cache.ts instead.
  */
-export function responseBuffering(location: SiteLocation, { form }: SiteScope): Statements {
+export function responseBuffering(location: ResolvedLocation, scope: SiteScope): Statements {
   if (!location.bufferResponses) return []
-  const module = moduleOf(location)
+  return [directive(`${moduleOf(location)}_buffering`, 'on'), ...phpFlushes(location, scope)]
+}
+
+/**
+ * Returns the lines with which nginx passes on what PHP flushes, although it buffers. uwsgi has no
+ * equivalent: nginx passes its output on only in full buffers.
+ */
+function phpFlushes(location: ResolvedLocation, { form, inherited }: SiteScope): Statements {
+  // With `fastcgi_keep_conn`, an idle connection occupies a worker of php-fpm. Only ordinary
+  // `upstream` blocks (`form.isPlain`) close such connections.
+  if (moduleOf(location) !== 'fastcgi' || !form.isPlain) return []
+  // The snippets declare this variable if their script has the filter.
+  const hasFilter = inherited.get('js_var')?.includes('$rn_flushed')
   return [
-    directive(`${module}_buffering`, 'on'),
-    // `fastcgi_keep_conn` makes nginx pass on PHP's output sooner. Its drawback is that an idle
-    // connection occupies a worker of php-fpm. So it is used only if the site has ordinary
-    // `upstream` blocks (`form.isPlain`), because those blocks close idle connections.
+    comment('With this, nginx takes each part of the output as soon as PHP flushes it.'),
+    directive('fastcgi_keep_conn', 'on'),
     ...when<Statement>(
-      module === 'fastcgi' && form.isPlain,
-      comment(
-        'With this, nginx passes on what PHP flushes. gzip, and TLS without HTTP/2, still hold it.',
-      ),
-      directive('fastcgi_keep_conn', 'on'),
+      location.isBufferedByDefault && hasFilter,
+      comment('gzip, and TLS without HTTP/2, would still hold it. The filter cannot read files.'),
+      directive('js_body_filter', 'raft_site.more.variables.flush', 'buffer_type=buffer'),
+      directive('sendfile', 'off'),
     ),
   ]
 }

@@ -9,7 +9,6 @@ import { directive, type Statements, when } from '../../../compiler/output/direc
 import { responseBuffers } from './buffers.ts'
 import type { SiteScope } from './context.ts'
 import { moduleOf } from './protocols.ts'
-import { attemptLimits } from './retry.ts'
 
 const MODULES = ['fastcgi', 'uwsgi'] as const
 /**
@@ -33,11 +32,9 @@ export function cgiDefaults(scope: SiteScope): Statements {
   )
   return usedModules.flatMap(module => [
     directive(`${module}_buffering`, 'off'),
-    // With ordinary `upstream` blocks (`isPlain`), nginx itself retries a failed request. Otherwise
-    // an njs script chooses the backends and retries, so nginx's own retries are turned off.
-    ...(scope.form.isPlain
-      ? attemptLimits(module, scope)
-      : [directive(`${module}_next_upstream`, 'off')]),
+    // With ordinary `upstream` blocks (`isPlain`), each location has its own line (retry.ts).
+    // Otherwise an njs script chooses the backends and retries.
+    ...when(!scope.form.isPlain, directive(`${module}_next_upstream`, 'off')),
     ...responseBuffers(module, scope),
     // The operator's `http {}` may allow invalid header names. The site forbids them again, because
     // PHP would read a visitor's header X.Real.IP as X-Real-IP.

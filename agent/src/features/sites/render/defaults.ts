@@ -33,8 +33,8 @@ export class SharedDefaults {
   readonly #whole: Statement
 
   /**
-   * @param suffix the suffix of the file names, such as `-1.3` for the default lines of sites from
-   * before 1.4.0
+   * @param suffix the suffix of the file names, such as `-1.3` for the default lines of sites with
+   * the defaults of 1.3
    */
   constructor(suffix: string, sections: readonly Section[]) {
     const contentOf = ({ title, statements }: Section) => [comment(title), ...statements]

@@ -77,35 +77,8 @@ export function locationErrorPages(location: ResolvedLocation, scope: SiteScope)
  * reach a backend.
  */
 export function backendFailurePages(scope: SiteScope): Statements {
-  const withoutPage = failuresWithoutPage(scope)
-  const statuses = [...statusesOf(scope), ...withoutPage]
-  return [
-    // For a status without a page, the named location only returns the same status again. Recursion
-    // is turned on so that an `error_page` in the operator's `http {}` can still handle that
-    // status.
-    ...when(withoutPage.length > 0, directive('recursive_error_pages', 'on')),
-    ...RETRIED_STATUSES.filter(status => statuses.includes(status)).map(errorPage),
-  ]
-}
-
-/**
- * Returns the statuses, out of 502 and 504, that need a named location although the site has no
- * error page for them.
- *
- * This only concerns sites that were created before raft-nginx 1.4.0 (they lack `site.defaults`)
- * and that use ordinary `upstream` blocks (`form.isPlain`). The named locations preserve two
- * behaviours of those sites:
- * - A 502 or 504 has the response headers of the site, and not those of the path.
- * - With `interceptErrors`, nginx's built-in page replaces a 502 or 504 that a backend has sent.
- */
-function failuresWithoutPage(scope: SiteScope): string[] {
-  const { site, form, locations } = scope
-  // The location with the index 0 is the site itself, and the others are its paths.
-  const isAffected = ({ pool, interceptErrors }: ResolvedLocation, index: number) =>
-    pool !== undefined && (index > 0 || interceptErrors)
-  if (site.defaults !== undefined || !form.isPlain || !locations.some(isAffected)) return []
-  const withPage = statusesOf(scope)
-  return RETRIED_STATUSES.filter(status => !withPage.includes(status))
+  const statuses = statusesOf(scope)
+  return RETRIED_STATUSES.filter(status => statuses.includes(status)).map(errorPage)
 }
 
 /**
@@ -150,14 +123,7 @@ export function errorLocations(scope: SiteScope, settings: LocationSettingsSourc
       ...sendPage(sitePages[status]),
     ])
   })
-
-  const withoutPage = failuresWithoutPage(scope).map(status =>
-    locationBlock({ named: errorLocationName(status) }, [
-      comment("nginx's own page, with the site's headers and not those of a path."),
-      directive('return', Number(status)),
-    ]),
-  )
-  return [...statusLocations, ...withoutPage, ...files.locations]
+  return [...statusLocations, ...files.locations]
 }
 
 /**

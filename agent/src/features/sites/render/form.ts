@@ -10,7 +10,6 @@
  */
 import type { Route, Routes } from '../../../model/pools/route.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
-import type { Site } from '../../../model/sites/site.ts'
 import { moduleOf } from './protocols.ts'
 
 export type SiteForm =
@@ -22,7 +21,6 @@ interface FormInputs {
   readonly hasSiteSnippets: boolean
   /** The arguments of the directives in the operator's `http {}`, by directive name. */
   readonly inherited: ReadonlyMap<string, readonly string[]>
-  readonly site: Site
   /** Returns the route of a pool, or the reason why only the snippets can serve that pool. */
   readonly routes: Routes
 }
@@ -55,21 +53,6 @@ export function routeFor({ pool }: { readonly pool?: string | undefined }, form:
   return form.isPlain ? form.routes.find(route => route.pool === pool) : undefined
 }
 
-/**
- * Returns true if retries need a named location (retry.ts), because `proxy_next_upstream` alone
- * would be wrong. There are three such cases:
- * - A site that was created before raft-nginx 1.4.0 (it lacks `site.defaults`) must never send a
- *   PUT or DELETE twice, but nginx would retry these methods.
- * - With a canary, a failed request must go to the stable pool, which is another `upstream` block.
- * - With sticky sessions, a closed keepalive connection must not move a visitor to another backend.
- *
- * gRPC never gets such a location, because only `grpc_next_upstream` can retry a gRPC call.
- */
-export function needsRetryLocation(route: Route, location: ResolvedLocation, site: Site): boolean {
-  const isCanaryOrSticky = route.canary !== undefined || route.balance?.cookie !== undefined
-  return moduleOf(location) !== 'grpc' && (site.defaults === undefined || isCanaryOrSticky)
-}
-
 /** Whether a failed request has another backend to go to. */
 export function hasAlternativeBackend({ servers, backups, canary }: Route): boolean {
   return servers.length > 1 || backups !== undefined || canary !== undefined
@@ -80,7 +63,7 @@ function plainFormObstacle(
   id: string,
   location: ResolvedLocation,
   route: Route,
-  { inherited, site }: FormInputs,
+  { inherited }: FormInputs,
 ): string | null {
   const { protocol, serverTls, bufferRequests } = location
   const module = moduleOf(location)
@@ -92,7 +75,6 @@ function plainFormObstacle(
   if (protocol?.endsWith('s') && (serverTls?.name ?? id).startsWith('*'))
     return 'the name for TLS to its backends depends on the request'
   if (module === 'grpc') return route.canary ? 'it has gRPC with a canary' : null
-  if (!needsRetryLocation(route, location, site)) return null
 
   const isBuffered =
     bufferRequests ?? !inherited.get(`${module}_request_buffering`)?.includes('off')

@@ -32,6 +32,7 @@ import { COMPILED_LINK, type PoolUse } from '../../../model/rules/compiled.ts'
 import type { Definition } from '../../../model/rules/directives.ts'
 import type { Finding } from '../../../model/rules/findings.ts'
 import { type ResolvedLocation, resolveLocations } from '../../../model/sites/locations.ts'
+import { type Defaults, defaultsOf } from '../../../model/sites/options/defaults.ts'
 import { namesOf } from '../../../model/sites/parts.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import { lineFileOf, SITE_LOGS_MAX, type SiteLog } from '../../../nginx/site-logs.ts'
@@ -142,10 +143,8 @@ export class GatewaySites {
     | 'cacheZoneOf'
     | 'defaults'
   >
-  /**
-   * The shared default lines: `earlier` for sites from before 1.4.0, and `current` for the rest.
-   */
-  readonly #defaults: { readonly current: SharedDefaults; readonly earlier: SharedDefaults }
+  /** The shared default lines, for each set of defaults. */
+  readonly #defaults: Readonly<Record<Defaults, SharedDefaults>>
   readonly #rendered = new WeakMap<Site, CachedRendering>()
 
   constructor(gateway: Gateway, budget: SiteBudget) {
@@ -181,8 +180,8 @@ export class GatewaySites {
     }
     const context = { ...this.shared, ...NO_SITE }
     this.#defaults = {
-      current: buildSharedDefaults(context, '1.4'),
-      earlier: buildSharedDefaults(context, undefined),
+      '1.4': buildSharedDefaults(context, '1.4'),
+      '1.3': buildSharedDefaults(context, '1.3'),
     }
   }
 
@@ -193,7 +192,7 @@ export class GatewaySites {
   renderSite(id: string, site: Site, placement: SiteRenderInputs, routes: Routes): ServedSite {
     const cached = this.#rendered.get(site)
     const locations = cached?.locations ?? resolveLocations(site)
-    const form = chooseSiteForm(id, locations, { ...this.shared, site, routes })
+    const form = chooseSiteForm(id, locations, { ...this.shared, routes })
     const inputs = JSON.stringify([id, placement, form])
     if (cached?.inputs === inputs) return cached.served
     const served = this.#render(id, site, placement, form)
@@ -255,8 +254,7 @@ export class GatewaySites {
     const context: SiteContext = {
       ...this.shared,
       names,
-      // Sites from before 1.4.0 lack the field `site.defaults`.
-      defaults: site.defaults ? this.#defaults.current : this.#defaults.earlier,
+      defaults: this.#defaults[defaultsOf(site)],
       form,
       // `hasAllLogs` is true if other sites have used up the gateway's limit of access logs.
       accessLog: rivals.hasAllLogs ? null : accessLog,

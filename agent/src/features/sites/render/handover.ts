@@ -50,6 +50,6 @@ export function handOverWholeRange(isWholeRange: Value, name: Value): Statements
  * Returns the lines that jump to a named location. `rewrite` cannot reach a named location. So the
  * lines return the otherwise unused status 418, and make the named location the error page for 418.
  */
-function jump(name: Value): Statements {
+export function jump(name: Value): Statements {
   return [directive('error_page', 418, '=', name), directive('return', 418)]
 }

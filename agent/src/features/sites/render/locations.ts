@@ -40,14 +40,22 @@ import {
 } from './file-lookup.ts'
 import { directoryDirectives } from './files.ts'
 import { fixedResponse } from './fixed-response.ts'
-import { needsRetryLocation, routeFor } from './form.ts'
+import { routeFor } from './form.ts'
 import { handOverStreams, handOverUncached, handOverWholeRange } from './handover.ts'
 import { locationRegex } from './matchers.ts'
 import { phpDirectives, scriptGuard } from './php.ts'
-import { breaksStreaming, passToPool, retryPassDirectives } from './proxy.ts'
+import { moduleOf } from './protocols.ts'
+import {
+  breaksStreaming,
+  passToPool,
+  rehashPassDirectives,
+  resendPassDirectives,
+  retryPassDirectives,
+} from './proxy.ts'
 import { passedRangeDirectives, wholeRangeDirectives, wholeRangeVariable } from './ranges.ts'
 import { redirectDirectives } from './redirect.ts'
 import { ALLOWED_METHODS } from './response-headers.ts'
+import { needsResendLocation } from './retry.ts'
 import { rewriteDirectives } from './rewrites.ts'
 import type { BlockSettings } from './settings.ts'
 import { finalSlashRedirect } from './strip.ts'
@@ -153,7 +161,7 @@ class Locations {
    * `Range: bytes=0-` (ranges.ts).
    */
   #poolLines(location: ResolvedLocation): Statements {
-    if (!breaksStreaming(location)) return this.#passLines(location, 'retry')
+    if (!breaksStreaming(location)) return this.#passLines(location, '')
 
     const uncachedLocation = withoutCache(location)
     const buffering = [
@@ -166,7 +174,7 @@ class Locations {
         ...lines,
         // `scriptGuard` responds with 404 if no PHP script has been chosen for the request.
         ...when(runsPhp(location), scriptGuard()),
-        ...this.#passLines(location, `${purpose}-retry`, lines),
+        ...this.#passLines(location, `${purpose}-`, lines),
       ])
 
     const uncachedName = usesCache(location)
@@ -174,13 +182,9 @@ class Locations {
       : null
 
     // Streams can use the same named location as uncached requests if that location has no
-    // buffering and no timeout. Sites created before raft-nginx 1.4.0 (they lack `site.defaults`)
-    // always get a separate one, because their streams must keep going out without the header
-    // X-Cache.
-    const streamsShareUncached =
-      !breaksStreaming(uncachedLocation) && this.#scope.site.defaults !== undefined
+    // buffering and no timeout.
     const streamName =
-      uncachedName && streamsShareUncached
+      uncachedName && !breaksStreaming(uncachedLocation)
         ? uncachedName
         : addVariant('stream', this.#settings.of({ ...uncachedLocation, timeout: undefined }))
 
@@ -195,7 +199,7 @@ class Locations {
         ? addVariant('range', [...settings, ...common, ...wholeRangeDirectives(location)])
         : null
     const lines = wholeRangeName ? [...common, ...passedRangeDirectives(location)] : common
-    const pass = this.#passLines(location, 'retry', [...settings, ...lines])
+    const pass = this.#passLines(location, '', [...settings, ...lines])
 
     // The jump to a named location is done with `error_page`, and that location may need
     // `error_page` again. So `recursive_error_pages` must be on. It already is if the location has
@@ -217,25 +221,37 @@ class Locations {
   }
 
   /**
-   * Passes requests to the pool, and adds the named location for retries if the site needs one.
-   * @param settings the settings of that named location
+   * Passes requests to the pool, and adds the named locations for retries (retry.ts).
+   * @param prefix begins their names
+   * @param settings the settings of these named locations
    */
   #passLines(
     location: ResolvedLocation,
-    purpose: string,
+    prefix: string,
     settings = this.#settings.of(location),
   ): Statements {
     // `route` describes the pool's `upstream` block. It is undefined if an njs script chooses the
     // site's backends.
     const route = routeFor(location, this.#scope.form)
-    if (route === undefined || !needsRetryLocation(route, location, this.#scope.site))
+    if (route === undefined || moduleOf(location) === 'grpc')
       return passToPool(location, this.#scope)
-    const retry = this.#addNamed(location, purpose, [
-      ...settings,
-      ...when(runsPhp(location), scriptGuard()),
-      ...retryPassDirectives(route, location, this.#scope),
-    ])
-    return passToPool(location, this.#scope, retry)
+
+    const addAttempt = (kind: string, lines: Statements): Value =>
+      this.#addNamed(location, prefix + kind, [
+        ...settings,
+        ...when(runsPhp(location), scriptGuard()),
+        ...lines,
+      ])
+    const retry = addAttempt('retry', retryPassDirectives(route, location, this.#scope))
+    if (!needsResendLocation(route)) return passToPool(location, this.#scope, retry)
+
+    const resend = verbatim(this.#nameOf(location, `${prefix}resend`))
+    const rehash = route.balance?.hash
+      ? addAttempt('rehash', rehashPassDirectives(route, location, this.#scope))
+      : undefined
+    const names = { resend, retry, rehash }
+    addAttempt('resend', resendPassDirectives(route, location, this.#scope, names))
+    return passToPool(location, this.#scope, resend)
   }
 
   /**
@@ -249,12 +265,14 @@ class Locations {
     return [directive('root', '/dev/null'), directive('try_files', '/none', name)]
   }
 
-  /**
-   * Adds a named location, and returns its name. The name ends with the number of the site's
-   * location that needs it, as in `@retry-2`.
-   */
+  /** The name ends with the number of the site's location that needs it, as in `@retry-2`. */
+  #nameOf(location: ResolvedLocation, purpose: string): string {
+    return `@${purpose}-${this.#scope.locations.indexOf(location) + 1}`
+  }
+
+  /** Adds a named location, and returns its name. */
   #addNamed(location: ResolvedLocation, purpose: string, statements: Statements): Value {
-    const named = `@${purpose}-${this.#scope.locations.indexOf(location) + 1}`
+    const named = this.#nameOf(location, purpose)
     // `accelRedirectGuard` keeps a backend from sending a request here by X-Accel-Redirect.
     const guarded = [...accelRedirectGuard(this.#scope), ...statements]
     this.#named.set(named, locationBlock({ named }, guarded))

@@ -43,14 +43,21 @@ import { routeFor } from './form.ts'
 import { frontControllerQuery } from './php.ts'
 import { moduleOf } from './protocols.ts'
 import { responseRewriting } from './response-rewriting.ts'
-import { attemptLimits, CONNECT_TIMEOUT, firstAttemptDirectives, retryDirectives } from './retry.ts'
+import {
+  handOverHashed,
+  handOverToRetry,
+  nextUpstream,
+  retryDirectives,
+  singleAttemptDirectives,
+} from './retry.ts'
 import { stripDirectives, strippedTarget } from './strip.ts'
-import { stickyCookie, transportOf, upstreamOf } from './upstreams.ts'
+import { stickyCookie, transportOf, upstreamOf, withoutKeepalive } from './upstreams.ts'
 
 /**
  * The default timeout. It is long, because WebSockets, event streams and gRPC calls may be idle.
  */
 const IDLE_TIMEOUT = '1h'
+const CONNECT_TIMEOUT = '2s'
 /** The variable with the pool's name, for the logs and the cache key. */
 const POOL_NAME = 'raft_pool_name'
 
@@ -63,7 +70,6 @@ export function proxyDefaults(scope: SiteScope): Statements {
   return [
     directive('proxy_http_version', '1.1'),
     directive('proxy_buffering', 'off'),
-    ...attemptLimits('proxy', scope),
     ...responseBuffers('proxy', scope),
     ...when(
       scope.locations.some(location => moduleOf(location) === 'grpc'),
@@ -88,7 +94,7 @@ export function timeouts(location: SiteLocation): Statements {
 
 /**
  * Returns the lines for a request's first attempt.
- * @param retry the named location for retries, if the site needs one (retry.ts)
+ * @param retry the named location for retries (retry.ts). gRPC and the snippet form have none.
  */
 export function passToPool(
   location: ResolvedLocation,
@@ -102,7 +108,7 @@ export function passToPool(
   const upstream = route ? firstUpstream(route, location, scope) : variable('raft_pool_pass')
   // A 502 or 504 leads to the location for retries, or else to the site's error pages.
   const failureHandling = (): Statements =>
-    retry ? firstAttemptDirectives(module, retry) : backendFailurePages(scope)
+    retry ? singleAttemptDirectives(module, retry) : backendFailurePages(scope)
 
   // With a `route`, these lines name the pool and handle failures. Without one, the snippet
   // pool-choice.conf does both.
@@ -121,25 +127,77 @@ export function passToPool(
   ]
 }
 
-/**
- * Returns the directives for the named location that retries a request. The first attempt has
- * already rewritten the path. A request that has failed on a canary is retried on the stable pool.
- */
+/** Returns the directives for the retry location (retry.ts). */
 export function retryPassDirectives(
   route: Route,
   location: ResolvedLocation,
   scope: SiteScope,
 ): Statements {
-  const stripLines = runsPhp(location) ? [] : stripDirectives(location, scope)
   return [
     ...backendFailurePages(scope),
     ...retryDirectives(route, moduleOf(location)),
+    ...passAgain(route, location, scope, upstreamOf(route, transportOf(location, scope))),
+  ]
+}
+
+/**
+ * Returns the directives for the resend location (retry.ts).
+ * @param names of the named locations. Only a pool with a hash has `rehash`.
+ */
+export function resendPassDirectives(
+  route: Route,
+  location: ResolvedLocation,
+  scope: SiteScope,
+  names: { readonly resend: Value; readonly retry: Value; readonly rehash: Value | undefined },
+): Statements {
+  const { resend, retry, rehash } = names
+  const { cookie, hash } = route.balance ?? {}
+  // A sticky cookie would choose the unreachable backend again.
+  const backends = cookie ? { ...route, balance: undefined } : route
+  return [
+    ...handOverToRetry(retry),
+    ...(hash && rehash ? handOverHashed(route.pool, hash, rehash) : []),
+    ...singleAttemptDirectives(moduleOf(location), resend),
+    ...passAgain(route, location, scope, upstreamOf(backends, transportOf(location, scope))),
+  ]
+}
+
+/**
+ * Returns the directives for the rehash location (retry.ts). Only `*_next_upstream` can choose the
+ * backend that follows in the order of the hash. Its first attempt goes to the unreachable backend
+ * again. After a failure on a keepalive connection, nginx would grant itself a third attempt.
+ */
+export function rehashPassDirectives(
+  route: Route,
+  location: ResolvedLocation,
+  scope: SiteScope,
+): Statements {
+  const upstream = upstreamOf(route, withoutKeepalive(transportOf(location, scope)))
+  return [
+    ...backendFailurePages(scope),
+    ...nextUpstream(moduleOf(location), 2),
+    ...passAgain(route, location, scope, upstream),
+  ]
+}
+
+/**
+ * Returns the lines that pass a request on after its first attempt, which has already rewritten
+ * the path. A request that has failed on a canary goes to the stable pool.
+ */
+function passAgain(
+  route: Route,
+  location: ResolvedLocation,
+  scope: SiteScope,
+  upstream: Value,
+): Statements {
+  const stripLines = runsPhp(location) ? [] : stripDirectives(location, scope)
+  return [
     ...when(route.canary, set(POOL_NAME, text(route.pool))),
     ...responseRewriting(location),
     // The option `strip` has already changed the path. Only its `proxy_*` lines, which change the
     // response, are repeated.
     ...stripLines.filter(line => line.type === 'directive' && line.name.startsWith('proxy_')),
-    passTo(upstreamOf(route, transportOf(location, scope)), location),
+    passTo(upstream, location),
   ]
 }
 

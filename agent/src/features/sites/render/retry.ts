@@ -1,16 +1,20 @@
 /**
  * Renders how a site in the plain form (form.ts) retries a failed request on another backend.
  *
- * Most sites leave retries to nginx's `proxy_next_upstream`, and need only `attemptLimits`. But
- * that directive repeats a PUT or DELETE that a backend may already have carried out. Sites from
- * before 1.4.0 must never repeat such a request. So these sites retry in two steps, and so do pools
- * with a canary or sticky sessions (see `needsRetryLocation` in form.ts):
+ * nginx's `proxy_next_upstream` repeats a PUT or DELETE that a backend may already have carried
+ * out. So a site decides in named locations, which a request reaches only after a failure:
  *
- *     first attempt    has `proxy_next_upstream off`; a 502 or 504 leads to a named location
- *     retry location   repeats a request that is safe to repeat, and ends any other request
+ *     first attempt     has `proxy_next_upstream off`; a 502 or 504 leads to the resend location,
+ *                       or to the retry location if the pool needs no resend location
+ *     resend location   sends a request such as a DELETE, whose backend was unreachable, to one
+ *                       more backend at a time. It hands all other requests to the retry location
+ *     rehash location   gets such a request if a hash would choose the unreachable backend again
+ *     retry location    ends a request that is not safe to repeat, and leaves the others to nginx
  *
- * A `Route` describes a pool's backends and its balancing method. `inherited` has the directives of
- * the operator's `http {}`.
+ * gRPC has no such locations, because only `grpc_next_upstream` can retry a call. Each call is a
+ * POST, which nginx does not repeat once it is sent.
+ *
+ * A `Route` describes a pool's backends and its balancing method.
  */
 import {
   comment,
@@ -19,24 +23,23 @@ import {
   ifBlock,
   type Statements,
   VOLATILE,
-  when,
 } from '../../../compiler/output/directives.ts'
-import { template, type Value, verbatim } from '../../../compiler/output/values.ts'
-import { parseDays } from '../../../lib/duration.ts'
+import { hashKey } from '../../../compiler/output/upstreams.ts'
+import { template, type Value } from '../../../compiler/output/values.ts'
 import type { Route } from '../../../model/pools/route.ts'
-import type { SiteScope } from './context.ts'
+import { escapeRegex } from './escapes.ts'
 import { hasAlternativeBackend } from './form.ts'
+import { jump } from './handover.ts'
 import type { Module } from './protocols.ts'
-import { namedMap } from './variables.ts'
+import { digestNamedMap, namedMap } from './variables.ts'
 
-export const CONNECT_TIMEOUT = '2s'
 const ATTEMPTS = 3
 /** Matches a text that begins with a read-only HTTP method. */
 const READ_METHOD_REGEX = '^(?:GET|HEAD|OPTIONS) '
 /**
  * Decides whether a failed request is retried. This variable is empty if the request may be sent
- * again, because its method is GET, HEAD or OPTIONS, or because no byte was sent. Otherwise it is
- * `$upstream_status`, and the last status in that list is returned to the visitor.
+ * again, because its method is GET, HEAD or OPTIONS, or because no byte was sent. Otherwise, and
+ * after the third attempt, it is `$upstream_status`. The visitor gets the last status in that list.
  */
 const FINAL_FAILURE_STATUS = namedMap(
   'rn_failure',
@@ -44,10 +47,19 @@ const FINAL_FAILURE_STATUS = namedMap(
   [
     comment('A request may go to another backend if it only reads, or if nothing was sent.'),
     VOLATILE,
+    entry('~ 0 : 0 : 0$', '$upstream_status'),
     entry(`~${READ_METHOD_REGEX}| 0$`, ''),
     entry('default', '$upstream_status'),
   ],
 )
+/**
+ * This variable is 1 if a request has failed for good, or if nginx's own retries are safe for it:
+ * its method only reads, or nginx does not repeat that method once it is sent.
+ */
+const IS_FOR_RETRY = namedMap('rn_for_retry', template`$request_method ${FINAL_FAILURE_STATUS}`, [
+  VOLATILE,
+  entry(`~${READ_METHOD_REGEX}|^(?:POST|PATCH|LOCK) | .`, 1),
+])
 /**
  * Like `FINAL_FAILURE_STATUS`, but for a pool with one backend. There, a retry helps only if the
  * backend has just closed a keepalive connection. So a request is repeated only if it has a
@@ -65,36 +77,22 @@ const SINGLE_BACKEND_FINAL_STATUS = namedMap(
 )
 
 /**
- * Returns the retry limits for the whole site. nginx starts no further attempt after
- * `*_next_upstream_timeout`. That timeout is just long enough for every attempt to use up its
- * connect timeout. So unreachable backends are skipped, but a request that fails after a longer
- * time is not repeated.
+ * Returns the directives for a location that makes one attempt.
+ * @param next the named location that gets a failed request
  */
-export function attemptLimits(module: Module, { locations, inherited }: SiteScope): Statements {
-  // Despite its name, `parseDays` converts a duration such as `2s` into milliseconds.
-  const connectMs = locations.map(
-    ({ connectTimeout = CONNECT_TIMEOUT }) => parseDays(connectTimeout) ?? 0,
-  )
-  const seconds = Math.ceil((ATTEMPTS * Math.max(...connectMs)) / 1000)
-  return [
-    ...when(
-      inherited.has(`${module}_next_upstream`),
-      directive(`${module}_next_upstream`, 'error', 'timeout'),
-    ),
-    directive(`${module}_next_upstream_tries`, ATTEMPTS),
-    directive(`${module}_next_upstream_timeout`, verbatim(`${seconds}s`)),
-  ]
-}
-
-/**
- * Returns the directives for the location of the first attempt.
- * @param retry the name of the location for retries
- */
-export function firstAttemptDirectives(module: Module, retry: Value): Statements {
+export function singleAttemptDirectives(module: Module, next: Value): Statements {
   return [
     directive(`${module}_next_upstream`, 'off'),
     directive('recursive_error_pages', 'on'),
-    directive('error_page', 502, 504, '=', retry),
+    directive('error_page', 502, 504, '=', next),
+  ]
+}
+
+/** Returns the `if` block that sends a request from the resend location to the retry location. */
+export function handOverToRetry(retry: Value): Statements {
+  return [
+    comment('Only a request such as a PUT or DELETE stays here, and only if nothing was sent.'),
+    ifBlock([IS_FOR_RETRY], jump(retry)),
   ]
 }
 
@@ -106,10 +104,38 @@ export function retryDirectives(route: Route, module: Module): Statements {
     comment(`${module}_next_upstream alone would send a PUT or DELETE twice.`),
     ifBlock([failure, '~', '504$'], [directive('return', 504)]),
     ifBlock([failure], [directive('return', 502)]),
-    directive(`${module}_next_upstream`, 'error', 'timeout'),
     // With balancing by a hash or a cookie (`route.ids`), the retry first goes to the failed
     // backend again. Such a pool gets one more attempt.
-    directive(`${module}_next_upstream_tries`, route.ids ? ATTEMPTS : ATTEMPTS - 1),
+    ...nextUpstream(module, route.ids ? ATTEMPTS : ATTEMPTS - 1),
+  ]
+}
+
+/**
+ * Whether nginx, in the retry location, could send a request to one backend and then to another.
+ * With a hash over two backends, one of the two is the unreachable one.
+ */
+export function needsResendLocation(route: Route): boolean {
+  const isHashedPair = route.balance?.hash && route.servers.length <= 2 && !route.canary
+  return hasAlternativeBackend(route) && !isHashedPair
+}
+
+/**
+ * Returns the `if` block that sends a request from the resend location to the rehash location. A
+ * request stays if it has no key for the hash, or if it has failed on the canary.
+ */
+export function handOverHashed(pool: string, key: string, rehash: Value): Statements {
+  const isHashed = digestNamedMap('hashed', template`$raft_pool_name ${hashKey(key)}`, [
+    VOLATILE,
+    entry(`~^${escapeRegex(pool)} .`, 1),
+  ])
+  return [ifBlock([isHashed], jump(rehash))]
+}
+
+/** Returns the directives with which nginx makes this many attempts, however long they take. */
+export function nextUpstream(module: Module, tries: number): Statements {
+  return [
+    directive(`${module}_next_upstream`, 'error', 'timeout'),
+    directive(`${module}_next_upstream_tries`, tries),
     directive(`${module}_next_upstream_timeout`, 0),
   ]
 }

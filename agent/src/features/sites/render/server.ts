@@ -26,6 +26,7 @@ import {
 } from '../../../compiler/output/directives.ts'
 import { verbatim } from '../../../compiler/output/values.ts'
 import { resolveLocations } from '../../../model/sites/locations.ts'
+import type { Defaults } from '../../../model/sites/options/defaults.ts'
 import { SITE_VARIABLE } from '../../../model/sites/own-rules.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import { accessDirectives } from './access.ts'
@@ -90,15 +91,11 @@ export function serverDirectives(site: Site, context: SiteContext): Statements {
  * Returns the "default lines": the directives that most sites have, such as `gzip on`, and that
  * they include from shared files. The function gets these lines by rendering a site that has a pool
  * and no other option.
- * @param defaults the sites' field `defaults`: `1.4`, or undefined for sites from before 1.4.0
  */
-export function buildSharedDefaults(
-  context: SiteContext,
-  defaults: Site['defaults'],
-): SharedDefaults {
-  const scope = scopeOf({ pool: 'any', ...(defaults && { defaults }) }, context)
+export function buildSharedDefaults(context: SiteContext, defaults: Defaults): SharedDefaults {
+  const scope = scopeOf({ pool: 'any', defaults }, context)
   const [location] = scope.locations
-  return new SharedDefaults(defaults ? '' : '-1.3', [
+  return new SharedDefaults(defaults === '1.4' ? '' : '-1.3', [
     {
       name: 'basics',
       title:

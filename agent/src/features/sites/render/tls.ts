@@ -15,6 +15,7 @@ import {
 } from '../../../compiler/output/directives.ts'
 import { template, text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
 import { COMPILED_LINK } from '../../../model/rules/compiled.ts'
+import { defaultsOf } from '../../../model/sites/options/defaults.ts'
 import { isForwarded, type Ports } from '../../../model/sites/ports.ts'
 import { includeSnippet, type SiteContext, type SiteScope } from './context.ts'
 
@@ -22,6 +23,11 @@ import { includeSnippet, type SiteContext, type SiteScope } from './context.ts'
 export const CIPHERS = ['AES128-GCM-SHA256', 'AES256-GCM-SHA384', 'CHACHA20-POLY1305'].flatMap(
   cipher => [`ECDHE-ECDSA-${cipher}`, `ECDHE-RSA-${cipher}`],
 )
+/**
+ * For clients that have only ciphers with CBC, such as Java 7 and Safari 8. It has forward secrecy,
+ * and no SHA-1.
+ */
+const CBC_CIPHERS = ['ECDHE-ECDSA-AES128-SHA256', 'ECDHE-RSA-AES128-SHA256']
 
 export const REJECT_HANDSHAKE = directive('ssl_reject_handshake', 'on')
 
@@ -40,16 +46,16 @@ export function tlsVersions(inherited: SiteContext['inherited']): Statements {
 }
 
 /**
- * Returns the ciphers of Mozilla's intermediate profile. Sites from before 1.4.0, which lack
- * `site.defaults`, keep nginx's default ciphers, because their visitors may need them.
+ * Returns the ciphers of Mozilla's intermediate profile, and one with CBC. A site with the defaults
+ * of 1.3 keeps nginx's default ciphers, because its visitors may need them.
  */
 export function tlsCiphers({ site, inherited, defaults }: SiteScope): Statements {
   // A site without TLS gets the line too if it uses the shared files of common directives
   // (`defaults`, not to be confused with `site.defaults`). The line has no effect there, but a site
   // can include a shared file only if it has every line of that file, and this line is one of them.
   const isWanted =
-    site.defaults && (site.tls !== 'off' || defaults) && !inherited.has('ssl_ciphers')
-  return when(isWanted, directive('ssl_ciphers', verbatim(CIPHERS.join(':'))))
+    defaultsOf(site) === '1.4' && (site.tls !== 'off' || defaults) && !inherited.has('ssl_ciphers')
+  return when(isWanted, directive('ssl_ciphers', verbatim([...CIPHERS, ...CBC_CIPHERS].join(':'))))
 }
 
 /**

@@ -77,6 +77,12 @@ export function transportOf(location: SiteLocation, context: SiteContext): Trans
   }
 }
 
+/** Returns a transport whose requests each get a new connection. */
+export function withoutKeepalive(transport: Transport): Transport {
+  if (transport.keepalive !== KEEPALIVE) return transport
+  return { suffix: transport.suffix.replace('.', '.once-'), keepalive: NO_KEEPALIVE }
+}
+
 /**
  * Returns the name of the upstream block that gets a request. With sticky sessions, the name is a
  * variable.

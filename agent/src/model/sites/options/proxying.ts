@@ -60,7 +60,7 @@ export const PROXYING = {
       type: SWITCH,
       flag: '--buffer-responses [on|off]',
       help: 'read a response ahead, so that a slow client does not hold up the backend',
-      default: 'off; on for PHP and uwsgi, unless the site was created before 1.4.0',
+      default: 'off; on for PHP and uwsgi, unless the site has the defaults of 1.3',
       fault: (isOn, { cache }) =>
         !isOn && Boolean(cache) && 'cannot be off with the cache, which buffers responses',
       form: { label: 'Buffer responses', isHalf: true },

@@ -7,7 +7,7 @@ const STREAM_FIELDS: readonly string[] = [
   ...['tcp', 'udp', 'proxyProtocol', 'aliases', 'tls', 'acme'],
   ...['to', 'pool', 'check', 'backup', 'balance'],
   ...['access.allow', 'access.deny', 'timeout', 'connectTimeout', 'connectionShare'],
-  ...['off', 'expires', 'reason', 'group'],
+  ...['off', 'expires', 'reason', 'group', 'defaults'],
 ]
 
 interface StreamPorts {

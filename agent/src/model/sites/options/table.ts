@@ -4,6 +4,7 @@ import { ACCESS } from './access.ts'
 import { BACKENDS } from './backends.ts'
 import { CACHE } from './cache.ts'
 import { CORS } from './cors.ts'
+import { DEFAULTS } from './defaults.ts'
 import { FILES } from './files.ts'
 import { FORWARDING } from './forwarding.ts'
 import { HEADER_OPTIONS } from './headers.ts'
@@ -47,6 +48,7 @@ const GROUP_LIST = [
   SHARES,
   LIFECYCLE,
   GATEWAYS,
+  DEFAULTS,
 ] as const
 
 type Joined<Groups> = Groups extends readonly [{ readonly options: infer First }, ...infer Rest]

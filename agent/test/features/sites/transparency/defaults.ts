@@ -53,7 +53,7 @@ export async function testDefaults(t: Test, gateway: Served): Promise<void> {
   await t.test('no spelling impersonates a header of the site', t => spellings(t, gateway))
   await t.test('behind a trusted proxy', t => behindProxy(t, gateway))
   await t.test('below a stripped path', t => stripped(t, gateway))
-  await t.test('a new site has no cipher with CBC', t => ciphers(t, gateway))
+  await t.test('a new site has one cipher with CBC', t => ciphers(t, gateway))
   await t.test('no-transform prevents compression', t => noTransform(t, gateway))
   await t.test('a cache holds back no stream that it could not store', t => streams(t, gateway))
   await t.test("a backend's own ACME challenges", t => challenges(t, gateway))
@@ -141,7 +141,9 @@ async function ciphers(t: Test, gateway: Served): Promise<void> {
     return once(socket, 'secureConnect').finally(() => socket.destroy())
   }
   await t.resolves(shakeHands('AES128-GCM-SHA256'))
-  await t.rejects(shakeHands('AES128-SHA'), /handshake failure/)
+  await t.resolves(shakeHands('AES128-SHA256'))
+  for (const cipher of ['AES128-SHA', 'AES256-SHA384'])
+    await t.rejects(shakeHands(cipher), /handshake failure/)
 }
 
 async function noTransform(t: Test, gateway: Served): Promise<void> {

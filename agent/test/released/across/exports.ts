@@ -1,0 +1,60 @@
+/** Files for `apply` after an upgrade: those of earlier releases, and an export of this build. */
+import { execFile } from 'node:child_process'
+import { basename, join } from 'node:path'
+import { promisify } from 'node:util'
+import type { Test } from 'tap'
+import { CLI_PROGRAM } from '../../../../scripts/lib/compiler-server.ts'
+import { agentUrl, type NodePlace } from '../../../../scripts/lib/layout.ts'
+import { connect } from '../../../src/client/client.ts'
+import { run } from '../../cli/harness.ts'
+import { realAgent } from '../../http/real-agent.ts'
+
+/** The exit status if the sites are stored, but not served yet. */
+const STORED = 3
+
+/** Runs a command of this release. @returns its output */
+export async function runRelease(
+  build: string,
+  node: NodePlace,
+  ...words: string[]
+): Promise<string> {
+  const line = [join(build, CLI_PROGRAM), ...words, '-e', agentUrl(node)]
+  const { stdout } = await promisify(execFile)(process.execPath, line).catch(error => {
+    if (error.code !== STORED) throw error
+    return error
+  })
+  return stdout
+}
+
+/** The files that earlier releases have applied or exported change nothing. */
+export async function checkFiles(
+  t: Test,
+  node: NodePlace,
+  files: readonly string[],
+): Promise<void> {
+  for (const file of files) {
+    const { stdout, stderr } = await run(['apply', file, '--preview', '-e', agentUrl(node)])
+    t.match(stdout + stderr, /^unchanged/, `${basename(file)} changes nothing`)
+  }
+}
+
+/** A gateway's configuration follows from the stored rules, so equal rules are equal sites. */
+export async function checkExport(t: Test, node: NodePlace): Promise<void> {
+  const { base } = await realAgent(t)
+  const { stdout: stdin } = await run(['export', '-e', agentUrl(node)])
+  const { code, stderr } = await run(['apply', '-', '-e', base], { stdin })
+  t.equal(code, STORED, 'a new cluster without gateways stores the export', { stderr })
+  const expected = await rulesOf(agentUrl(node))
+  t.strictSame(await rulesOf(base), expected, 'and has the same sites and pools')
+}
+
+/** Without the mark of the file that owns a rule, and the random salt of sticky sessions. */
+async function rulesOf(endpoint: string): Promise<Record<string, object>> {
+  const { rules } = connect(endpoint)
+  const all = [...(await rules.list({ kind: 'site' })), ...(await rules.list({ kind: 'pool' }))]
+  const entries = all.map(({ kind, id, rule }) => {
+    const { applied, ...fields } = rule as Record<string, unknown>
+    return [`${kind} ${id}`, fields.balance === 'sticky' ? { ...fields, salt: 'any' } : fields]
+  })
+  return Object.fromEntries(entries)
+}
