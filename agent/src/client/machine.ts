@@ -26,6 +26,7 @@ export function machineOf<Routes>(requests: Requests, name: string): Machine<Rou
     const [method, pattern] = route.split(' ')
     if (!pattern?.startsWith('/'))
       throw new TypeError(`the route "${route}" must be a method and a path, such as "GET /items"`)
+    if (name === 'sql') JSON.stringify(input.json, requireFinite)
     const path = pattern.replace(/\/:(\w+)/g, (_, parameter: string) => {
       const value = input.params?.[parameter]
       if (value === undefined) throw new TypeError(`${route} needs params.${parameter}`)
@@ -36,4 +37,12 @@ export function machineOf<Routes>(requests: Requests, name: string): Machine<Rou
     )
   }
   return call as Machine<Routes>
+}
+
+/** `JSON.stringify` writes Infinity and NaN as null, which a statement would store. */
+function requireFinite(_key: string, value: unknown): unknown {
+  if (typeof value !== 'number' || Number.isFinite(value)) return value
+  throw new TypeError(
+    `JSON cannot express the parameter ${value}; send null, or write 1e999 in the statement`,
+  )
 }

@@ -188,7 +188,7 @@ export interface StateMachine<Query, Answer> {
    * back the newest batches: the log gives their entries again. Entries at or below the applied
    * position are skipped (result null). Results must not depend on where a batch begins or ends.
    * @param configuration cluster membership after the last entry, to be stored in the same
-   *   transaction
+   *   transaction. In a running node, only the last entry of a batch changes it
    * @throws Divergence | Gap | an error of this node, such as a full disk; nothing of the batch is
    *   applied then
    */

@@ -223,11 +223,15 @@ export class Applier {
 
 /**
  * End of the batch that begins at `at`. A `check` entry ends a batch, because its state hash is
- * read right after it.
+ * read right after it. So does a change of membership: a state machine that commits in the middle of
+ * a batch must know the membership at that place.
  */
 function batchEnd(entries: readonly Entry[], at: number): number {
   const most = Math.min(entries.length, at + BATCH_ENTRIES_MAX)
-  for (let end = at; end < most; end++) if (entries[end]?.kind === 'check') return end + 1
+  for (let end = at; end < most; end++) {
+    const kind = entries[end]?.kind
+    if (kind === 'check' || kind === 'configuration') return end + 1
+  }
   return most
 }
 

@@ -148,6 +148,19 @@ t.test(
     )
     const nodes = answers.map(({ headers }) => headers['x-raft-node'])
     t.equal(new Set(nodes).size, 3, 'each node answers queries itself')
+    const orders = [
+      'CREATE TABLE orders(user REFERENCES users ON DELETE CASCADE)',
+      'INSERT INTO orders VALUES(1)',
+    ]
+    await post(first, 'execute', { statements: orders })
+    const rebuild = [
+      'PRAGMA foreign_keys=OFF',
+      table.replace('users', 'new_users'),
+      'INSERT INTO new_users SELECT * FROM users',
+      'DROP TABLE users',
+      'ALTER TABLE new_users RENAME TO users',
+    ]
+    t.equal((await post(second, 'execute', { statements: rebuild })).status, 200)
     await kill(await cluster.leader())
     await until('the other nodes accept writes', async () => {
       const next = { sql: 'INSERT OR IGNORE INTO users(name) VALUES(?)', params: ['robin'] }
@@ -158,7 +171,10 @@ t.test(
     await cluster.settled()
     for (const client of clients) {
       t.match((await post(client, 'query', { sql: 'SELECT count(*) FROM users' })).body, '[[2]]')
+      t.match((await post(client, 'query', { sql: 'SELECT user FROM orders' })).body, '[[1]]')
     }
+    const dropped = await post(third, 'execute', { statements: ['DROP TABLE users'] })
+    t.match(dropped, { status: 200, body: 'also deleted 1 row of the table orders' })
   },
 )
 

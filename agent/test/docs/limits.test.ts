@@ -109,6 +109,7 @@ const SQL: Readonly<Record<string, string>> = {
   'size of all results of a write': bytes(
     constantIn('machine/sql/sql-engine.ts', 'RESULT_BYTES_MAX'),
   ),
+  'warnings in a response': count(constantIn('machine/sql', 'WARNINGS_MAX')),
   '`randomblob()`': bytes(constantIn('machine/sql', 'BLOB_BYTES_MAX')),
   'rows that a write visits, [estimated](../topics/store.md#cost-of-a-write)': count(
     constantIn('machine/sql', 'ROWS_VISITED_MAX'),

@@ -10,6 +10,7 @@ import { answerTo } from './result-codes.ts'
 import { withRowOrder } from './row-order.ts'
 import { TableSizes } from './table-sizes.ts'
 import { changesSchema, type Token, tokenize } from './tokenizer.ts'
+import { controlOf } from './transaction-plan.ts'
 import { EXPANDED_TOKENS_MAX, expandViews } from './view-expansion.ts'
 
 /**
@@ -56,14 +57,15 @@ export class Decider {
   }
 
   /**
+   * @param foreignKeys whether they are on while the command runs
    * @returns null if a statement cannot be prepared here. It is wrong, or needs a table of a command
    *   that this node has not applied yet: each node decides when it applies the command
    */
-  decide(command: SqlCommand): DecidedCommand | null {
+  decide(command: SqlCommand, foreignKeys: boolean): DecidedCommand | null {
     const [{ sql } = { sql: '' }, second] = command.statements
     if (second === undefined && this.#isUndisputed(sql)) return command
     try {
-      const decided = decideOrThrow(this.#db, command)
+      const decided = decideOrThrow(this.#db, command, foreignKeys)
       const [only] = decided?.statements ?? []
       const isUndisputed = only?.rowsMax === undefined && only?.sql === sql
       // Whether a SELECT gets an order depends on the size of the tables.
@@ -85,30 +87,24 @@ export class Decider {
   }
 }
 
-function decideOrThrow(db: Database.Database, command: SqlCommand): DecidedCommand | null {
+function decideOrThrow(
+  db: Database.Database,
+  command: SqlCommand,
+  foreignKeys: boolean,
+): DecidedCommand | null {
   const { statements, transaction } = command
   const sizes = new TableSizes(db)
   const tokens = statements.map(({ sql }) => tokenize(sql) ?? [])
-  const schema = new SchemaAhead(db, tokens)
-  const decided: { readonly statement: SqlStatement; readonly costs: Costs }[] = []
+  const schema = new SchemaAhead(db, tokens, foreignKeys)
+  const context = { db, schema: schema.db, sizes, isOnly: statements.length === 1 }
+  const decided: Decided[] = []
   const total = (place: number): number =>
     decided.reduce((sum, { costs }) => sum + (costs[place] ?? 0), 0)
   try {
     for (const [at, statement] of statements.entries()) {
-      const bound = toBoundValues(statement.params)
-      const expanded = expandViews(schema.db, tokens[at] ?? [])
-      // To prepare such a statement could take all memory.
-      if (expanded.expandedTokens > EXPANDED_TOKENS_MAX || !Array.isArray(bound)) return null
-      const costs = costsOf(headroom => {
-        const plan = new PlanCost(schema.db, expanded, sizes, headroom)
-        return plan.estimate(statement.sql, bound, statements.length === 1)
-      })
-      const ordered = withRowOrder(schema.db, statement.sql, expanded.texts)
-      const isAffordable =
-        ordered === statement.sql ||
-        !sorts(schema.db, ordered, bound) ||
-        bytesOf(db, sizes, Math.max(sizes.largest, costs.at(-1) ?? 0)) <= SORTED_BYTES_MAX
-      decided.push({ statement: isAffordable ? { ...statement, sql: ordered } : statement, costs })
+      const next = decideStatement(statement, tokens[at] ?? [], context)
+      if (next === null) return null
+      decided.push(next)
       if (total(HEADROOMS.length - 1) > ROWS_VISITED_MAX) return refuse(command)
       schema.follow(statement.sql, tokens[at] ?? [])
     }
@@ -123,6 +119,42 @@ function decideOrThrow(db: Database.Database, command: SqlCommand): DecidedComma
     }),
     transaction,
   }
+}
+
+interface Decided {
+  readonly statement: SqlStatement
+  readonly costs: Costs
+}
+
+interface StatementContext {
+  readonly db: Database.Database
+  /** has the tables that the statement will find */
+  readonly schema: Database.Database
+  readonly sizes: TableSizes
+  /** whether the command has no other statement */
+  readonly isOnly: boolean
+}
+
+function decideStatement(
+  statement: SqlStatement,
+  tokens: readonly Token[],
+  { db, schema, sizes, isOnly }: StatementContext,
+): Decided | null {
+  if (controlOf(statement.sql) !== null) return { statement, costs: [] }
+  const bound = toBoundValues(statement.params)
+  const expanded = expandViews(schema, tokens)
+  // To prepare such a statement could take all memory.
+  if (expanded.expandedTokens > EXPANDED_TOKENS_MAX || !Array.isArray(bound)) return null
+  const costs = costsOf(headroom => {
+    const plan = new PlanCost(schema, expanded, sizes, headroom)
+    return plan.estimate(statement.sql, bound, isOnly)
+  })
+  const ordered = withRowOrder(schema, statement.sql, expanded.texts)
+  const isAffordable =
+    ordered === statement.sql ||
+    !sorts(schema, ordered, bound) ||
+    bytesOf(db, sizes, Math.max(sizes.largest, costs.at(-1) ?? 0)) <= SORTED_BYTES_MAX
+  return { statement: isAffordable ? { ...statement, sql: ordered } : statement, costs }
 }
 
 function sorts(db: Database.Database, sql: string, bound: readonly unknown[]): boolean {
@@ -150,14 +182,20 @@ function costsOf(estimate: (headroom: number) => number): Costs {
 
 /**
  * The schema that each statement of a command will find. If an earlier statement changes it, it is
- * followed in a copy without rows.
+ * followed in a copy without rows. Foreign keys, too, can be switched off in a copy only.
  */
 class SchemaAhead {
   readonly #copy: Database.Database | null
   readonly db: Database.Database
 
-  constructor(db: Database.Database, statements: readonly (readonly Token[])[]) {
-    this.#copy = statements.slice(0, -1).some(changesSchema) ? copySchema(db) : null
+  constructor(
+    db: Database.Database,
+    statements: readonly (readonly Token[])[],
+    foreignKeys: boolean,
+  ) {
+    const needsCopy = !foreignKeys || statements.slice(0, -1).some(changesSchema)
+    this.#copy = needsCopy ? copySchema(db) : null
+    if (!foreignKeys) this.#copy?.pragma('foreign_keys = OFF')
     this.db = this.#copy ?? db
   }
 

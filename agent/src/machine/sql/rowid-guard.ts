@@ -1,7 +1,7 @@
 import Database from 'better-sqlite3'
 import { quoteName, rowidName } from '../sqlite/database.ts'
 import { SqlRejection } from './deterministic-functions.ts'
-import { isSign, isWord, type Token } from './tokenizer.ts'
+import { isSign, isWord, nameAt, type Token } from './tokenizer.ts'
 import type { ExpandedStatement } from './view-expansion.ts'
 
 /** Largest id of a row. A table that contains it has no next id. */
@@ -167,11 +167,9 @@ function existsIdFrom(id: bigint, target: Omit<Target, 'isNearlyFull'>): string 
 
 /** Names after INTO, in lower case. */
 function insertedTables(tokens: Tokens): readonly string[] {
-  return tokens.flatMap((token, at) => {
-    if (!isWord(token, 'into')) return []
-    const name = tokens[isSign(tokens[at + 2], '.') ? at + 3 : at + 1]
-    return name?.kind === 'word' ? [name.word] : []
-  })
+  return tokens.flatMap((token, at) =>
+    isWord(token, 'into') ? (nameAt(tokens, at + 1) ?? []) : [],
+  )
 }
 
 /**

@@ -9,13 +9,15 @@ import {
   type DecidedCommand,
   type DecidedStatement,
   decodeCommand,
-  type JsonValue,
+  exactJson,
+  type LoggedCommand,
   parseQuery,
   type Rows,
   type SqlCommand,
   type SqliteValue,
   toBoundValues,
   toJson,
+  usesForeignKeys,
 } from './command.ts'
 import { Decider } from './decision.ts'
 import {
@@ -23,7 +25,10 @@ import {
   requireStableColumns,
   SqlRejection,
 } from './deterministic-functions.ts'
+import { ForeignKeys } from './foreign-keys.ts'
 import { InMemoryReader } from './in-memory-reader.ts'
+import { LossWatch } from './loss-watch.ts'
+import { valueNotices, warningOf, withNotices } from './notices.ts'
 import { PlanCost, ROWS_VISITED_MAX } from './plan-cost.ts'
 import type { QueryResponse } from './query.ts'
 import { QueryProcess } from './query-process.ts'
@@ -31,7 +36,8 @@ import { answerTo, RefusalDetails } from './result-codes.ts'
 import { RowidGuard } from './rowid-guard.ts'
 import { checkRead, checkWrite, type SqlError } from './statement-rules.ts'
 import { TableSizes } from './table-sizes.ts'
-import { changesSchema, tokenize } from './tokenizer.ts'
+import { changesSchema, type Token, tokenize } from './tokenizer.ts'
+import { type Control, controlOf } from './transaction-plan.ts'
 import { EXPANDED_TOKENS_MAX, type ExpandedStatement, expandViews } from './view-expansion.ts'
 
 /** Result of one statement. */
@@ -41,6 +47,20 @@ type StatementResult =
   | Rows
   /** code of a failed statement, if each statement is a transaction of its own */
   | { readonly error: string }
+
+/** Result of a statement as the driver gives it. */
+type RawResult =
+  | { readonly changes: number }
+  | { readonly columns: readonly string[]; readonly rows: readonly SqliteValue[][] }
+
+/** The command that is being executed. */
+interface Execution {
+  readonly command: LoggedCommand
+  /** tokens of each statement */
+  readonly texts: readonly (readonly Token[])[]
+  /** null for commands of older versions */
+  readonly watch: LossWatch | null
+}
 
 /**
  * Limits for the results of a command: every node hashes them, and may store them by idempotency
@@ -55,6 +75,7 @@ class SqlExecutor {
   readonly #db: Database.Database
   readonly #functions: DeterministicFunctions
   readonly #rowidGuard: RowidGuard
+  readonly #foreignKeys: ForeignKeys
   /** rows that the present command may still visit */
   #rowsLeft = ROWS_VISITED_MAX
   #isOnlyStatement = true
@@ -67,6 +88,7 @@ class SqlExecutor {
     db.pragma('recursive_triggers = OFF')
     this.#functions = new DeterministicFunctions(db)
     this.#rowidGuard = new RowidGuard(db)
+    this.#foreignKeys = new ForeignKeys(db)
   }
 
   close(): void {
@@ -79,16 +101,21 @@ class SqlExecutor {
     if (command === null) return { kind: 'rejected', code: 'UNDECODABLE' }
     this.#functions.useEntry(context)
     this.#rowsLeft = ROWS_VISITED_MAX
-    const { statements, transaction, isDecided } = command
+    const { statements, transaction, isWatched, foreignKeys } = command
     this.#isOnlyStatement = statements.length === 1
+    const texts = statements.map(({ sql }) => tokenize(sql) ?? [])
+    const watch = isWatched ? new LossWatch(this.#db, this.#foreignKeys, texts) : null
+    const execution = { command, texts, watch }
     let place = ''
     const run = (): Result => {
       const results = statements.map((each, at) => {
         place = `statements.${at}: `
-        return transaction ? this.#run(each, isDecided) : this.#tryRun(each, isDecided)
+        return transaction ? this.#run(each, at, execution) : this.#tryRun(each, at, execution)
       })
       place = ''
-      return { kind: 'done', value: encodeResults(results) }
+      if (!foreignKeys) this.#foreignKeys.check(texts)
+      const json = isWatched ? exactJson({ results }) : JSON.stringify({ results })
+      return { kind: 'done', value: withNotices(limited(json), watch?.finish() ?? []) }
     }
     const result = resultOrCode(
       () => this.#inSavepoint(run),
@@ -100,8 +127,8 @@ class SqlExecutor {
   }
 
   /** Runs one statement as a transaction of its own. */
-  #tryRun(statement: DecidedStatement, isDecided: boolean): StatementResult {
-    const result = resultOrCode(() => this.#inSavepoint(() => this.#run(statement, isDecided)))
+  #tryRun(statement: DecidedStatement, at: number, execution: Execution): StatementResult {
+    const result = resultOrCode(() => this.#inSavepoint(() => this.#run(statement, at, execution)))
     return typeof result === 'string' ? { error: result } : result
   }
 
@@ -110,10 +137,16 @@ class SqlExecutor {
     return this.#db.transaction(run)()
   }
 
-  #run({ sql, params, rowsMax }: DecidedStatement, isDecided: boolean): StatementResult {
+  #run(
+    { sql, params, rowsMax }: DecidedStatement,
+    at: number,
+    { command, texts, watch }: Execution,
+  ): StatementResult {
+    const control = command.isWatched ? controlOf(sql) : null
+    if (control !== null) return resultOfControl(control)
     const problem = checkWrite(sql)
     if (problem !== null) throw new SqlRejection(problem.code, problem.detail)
-    const tokens = tokenize(sql) ?? []
+    const tokens = texts[at] ?? []
     const expanded = expandViews(this.#db, tokens)
     if (expanded.expandedTokens > EXPANDED_TOKENS_MAX) {
       throw new SqlRejection('TOO_COSTLY', `views expand to over ${EXPANDED_TOKENS_MAX} tokens`)
@@ -127,7 +160,7 @@ class SqlExecutor {
     }
     const bound = toBoundValues(params)
     if (!Array.isArray(bound)) throw new SqlRejection('BAD_STATEMENT', bound.problem)
-    if (!isDecided) this.#requireAffordable(expanded, sql, bound)
+    if (!command.isDecided) this.#requireAffordable(expanded, sql, bound)
     if (rowsMax !== undefined && new TableSizes(this.#db).largest > rowsMax) {
       throw new SqlRejection('TOO_COSTLY', `a table has more than ${rowsMax} rows`)
     }
@@ -135,9 +168,13 @@ class SqlExecutor {
       this.#changesSchema = true
       this.#rowidGuard.onSchemaChange()
     }
-    const result = this.#rowidGuard.run(expanded, () => runStatement(statement, bound))
+    const execute = () => this.#rowidGuard.run(expanded, () => runStatement(statement, bound))
+    const result = watch === null ? execute() : watch.run(at, execute)
     requireStableColumns(this.#db, tokens)
-    return result
+    if ('changes' in result) return result
+    const { columns, rows } = result
+    watch?.add(at, valueNotices(columns, rows))
+    return { columns, rows: rows.map(row => row.map(toJson)) }
   }
 
   /** An expensive statement would block every node until it ends. @throws SqlRejection */
@@ -148,25 +185,31 @@ class SqlExecutor {
   }
 }
 
+/** A command that violates a foreign key is rejected, so `PRAGMA foreign_key_check` has no rows. */
+function resultOfControl(control: Control): StatementResult {
+  if (control !== 'check') return { changes: 0 }
+  return { columns: ['table', 'rowid', 'parent', 'fkid'], rows: [] }
+}
+
 function runStatement(
   statement: Database.Statement<unknown[], SqliteValue[]>,
   bound: readonly unknown[],
-): StatementResult {
+): RawResult {
   if (!statement.reader) return { changes: statement.run(...bound).changes }
-  const rows: JsonValue[][] = []
+  const rows: SqliteValue[][] = []
   const returned = statement.raw().safeIntegers()
   // Not `all`: the rows of a large table would not fit into memory, on every node.
   for (const row of returned.iterate(...bound)) {
     if (rows.length === ROWS_MAX) {
       throw new SqlRejection('RESULT_TOO_LARGE', `RETURNING gives more than ${ROWS_MAX} rows`)
     }
-    rows.push(row.map(toJson))
+    rows.push(row)
   }
   return { columns: statement.columns().map(column => column.name), rows }
 }
 
-function encodeResults(results: readonly StatementResult[]): Uint8Array {
-  const bytes = Buffer.from(JSON.stringify({ results }))
+function limited(results: string): Buffer {
+  const bytes = Buffer.from(results)
   if (bytes.length <= RESULT_BYTES_MAX) return bytes
   throw new SqlRejection('RESULT_TOO_LARGE', `the results exceed ${RESULT_BYTES_MAX} bytes`)
 }
@@ -191,7 +234,8 @@ function resultOrCode<T>(
 }
 
 /** JSON answer to a query. */
-export type SqlAnswer = Rows | { readonly error: SqlError }
+export type SqlAnswer =
+  (Rows & { readonly warnings?: readonly string[] }) | { readonly error: SqlError }
 
 /** Runs commands and queries on tables that clients create. */
 export class SqlEngine implements Engine<Uint8Array, Promise<PlugInAnswer>> {
@@ -216,8 +260,12 @@ export class SqlEngine implements Engine<Uint8Array, Promise<PlugInAnswer>> {
   onOpen(): void {}
 
   /** Call it before the command is in the log. Null: each node decides */
-  decide(command: SqlCommand): DecidedCommand | null {
-    return this.#decider.decide(command)
+  decide(command: SqlCommand, foreignKeys: boolean): DecidedCommand | null {
+    return this.#decider.decide(command, foreignKeys)
+  }
+
+  suspendsForeignKeys(command: Uint8Array): boolean {
+    return !usesForeignKeys(command)
   }
 
   /** Why this node refused a command with this code; null if that is not known. */
@@ -246,7 +294,7 @@ export class SqlEngine implements Engine<Uint8Array, Promise<PlugInAnswer>> {
 
   async query(query: Uint8Array, applied: LogPosition): Promise<PlugInAnswer> {
     try {
-      const value = Buffer.from(JSON.stringify(await this.#answer(query)))
+      const value = Buffer.from(exactJson(await this.#answer(query)))
       return { applied, value }
     } catch (error) {
       throw isTooLarge(error) ? new QueryFailed(error) : error
@@ -263,7 +311,7 @@ export class SqlEngine implements Engine<Uint8Array, Promise<PlugInAnswer>> {
   }
 
   async #answer(query: Uint8Array): Promise<SqlAnswer> {
-    const parsed = parseQuery(Buffer.from(query).toString())
+    const parsed = parseQuery(Buffer.from(query).toString(), 'exact')
     if ('problem' in parsed) return { error: { code: 'BAD_BODY', detail: parsed.problem } }
     const { sql, params } = parsed
     const problem = checkRead(sql)
@@ -286,6 +334,9 @@ function toAnswer(response: QueryResponse): SqlAnswer {
     const { code, detail } = response
     return { error: { code, detail } }
   }
-  const { columns, rows } = response
-  return { columns, rows: rows.map(row => row.map(value => toJson(value as SqliteValue))) }
+  const { columns } = response
+  const values = response.rows as SqliteValue[][]
+  const rows = values.map(row => row.map(toJson))
+  const warnings = valueNotices(columns, values).map(warningOf)
+  return warnings.length === 0 ? { columns, rows } : { columns, rows, warnings }
 }

@@ -15,12 +15,18 @@ import {
   type DecidedCommand,
   encodeCommand,
   encodeDecided,
+  encodeWatched,
+  exactJson,
   parseExecute,
   parseQuery,
   type SqlCommand,
+  WATCHED_LEVEL,
 } from './command.ts'
+import { splitNotices, WARNINGS_MAX } from './notices.ts'
+import { readBody, unusedParameterWarnings } from './request-body.ts'
 import { type SqlAnswer, SqlEngine } from './sql-engine.ts'
 import { checkRead, checkWrite, dateIndexProblem } from './statement-rules.ts'
+import { controlOf, planDuringUpgrade, planTransaction } from './transaction-plan.ts'
 
 /** HTTP status by error code; 400 for all others. Clients may repeat a request after 503. */
 const STATUS: Readonly<Record<string, 413 | 500 | 503>> = {
@@ -32,46 +38,85 @@ const STATUS: Readonly<Record<string, 413 | 500 | 503>> = {
   NOT_SERVING: 503,
 }
 
+type Engine = Pick<SqlEngine, 'decide' | 'refusalDetail'>
+
 /** `POST execute` goes through the Raft log; `POST query` reads this node. */
-function sqlRoutes(
-  host: MachineHost,
-  engine: () => Pick<SqlEngine, 'decide' | 'refusalDetail'>,
-): WebApp {
+function sqlRoutes(host: MachineHost, engine: () => Engine): WebApp {
   return new Hono()
-    .post('/execute', async c => {
-      const command = parseExecute(await c.req.text())
-      if ('problem' in command) return refused(c, 'BAD_BODY', command.problem)
-      const refusal = refusalOf(c, command)
-      if (refusal !== null) return refusal
-      const requested = encodeCommand(command)
-      const canDecide = (host.status().featureLevel ?? 0) >= DECIDED_LEVEL
-      const decided = canDecide ? decideOrRefuse(c, engine(), command) : null
-      if (decided instanceof Response) return decided
-      const logged = decided === null ? requested : encodeDecided(decided)
-      return host.propose(c.req.raw, logged, requested).then(json, error => {
-        const detail = error instanceof Unserved ? engine().refusalDetail(logged, error.code) : null
-        if (detail === null) throw error
-        return withDetail(error.getResponse(), detail)
-      })
-    })
-    .post('/query', async c => {
-      const query = parseQuery(await c.req.text())
-      if ('problem' in query) return refused(c, 'BAD_BODY', query.problem)
-      const problem = checkRead(query.sql)
-      if (problem !== null) return refused(c, problem.code, problem.detail)
-      const bytes = await host.query(c.req.raw, Buffer.from(JSON.stringify(query)))
-      const answer = JSON.parse(Buffer.from(bytes).toString()) as SqlAnswer
-      if (!('error' in answer)) return json(bytes)
-      return refused(c, answer.error.code, answer.error.detail)
-    })
+    .post('/execute', c => execute(c, host, engine))
+    .post('/query', c => query(c, host))
     .notFound(c =>
       refused(c, 'NOT_FOUND', 'unknown route; use POST /fsm/sql/execute or POST /fsm/sql/query'),
     )
 }
 
+async function execute(c: Context, host: MachineHost, engine: () => Engine): Promise<Response> {
+  const body = readBody(new Uint8Array(await c.req.arrayBuffer()), parseExecute)
+  if ('problem' in body) return refused(c, 'BAD_BODY', body.problem)
+  const {
+    content: command,
+    losses: [loss],
+  } = body
+  if (loss !== undefined) return refused(c, 'BAD_BODY', loss)
+  const refusal = refusalOf(c, command)
+  if (refusal !== null) return refusal
+  const level = host.status().featureLevel ?? 0
+  const plan = level >= WATCHED_LEVEL ? planTransaction(command) : planDuringUpgrade(command)
+  if ('detail' in plan) {
+    return refused(c, 'STATEMENT_NOT_ALLOWED', `statements.${plan.at}: ${plan.detail}`)
+  }
+  const { foreignKeys } = plan
+  const decided = level >= DECIDED_LEVEL ? decideOrRefuse(c, engine(), command, foreignKeys) : null
+  if (decided instanceof Response) return decided
+  const requested = encodeCommand(command)
+  const logged = encodeAtLevel(level, { command, decided, foreignKeys })
+  try {
+    const { results, warnings } = splitNotices(await host.propose(c.req.raw, logged, requested))
+    const unused = command.statements.flatMap((statement, at) =>
+      unusedParameterWarnings(statement).map(warning => `statements.${at}: ${warning}`),
+    )
+    return json(results, [...warnings, ...plan.warnings, ...body.warnings, ...unused])
+  } catch (error) {
+    if (!(error instanceof Unserved)) throw error
+    const detail = engine().refusalDetail(logged, error.code)
+    if (detail === null) throw error
+    return withDetail(error.getResponse(), detail)
+  }
+}
+
+interface Proposal {
+  readonly command: SqlCommand
+  readonly decided: DecidedCommand | null
+  readonly foreignKeys: boolean
+}
+
+/** The newest version of the command that all members can read. */
+function encodeAtLevel(level: number, { command, decided, foreignKeys }: Proposal): Uint8Array {
+  if (level >= WATCHED_LEVEL) {
+    return encodeWatched({ ...(decided ?? command), isDecided: decided !== null, foreignKeys })
+  }
+  return decided === null ? encodeCommand(command) : encodeDecided(decided)
+}
+
+async function query(c: Context, host: MachineHost): Promise<Response> {
+  const body = readBody(new Uint8Array(await c.req.arrayBuffer()), parseQuery)
+  if ('problem' in body) return refused(c, 'BAD_BODY', body.problem)
+  const problem = checkRead(body.content.sql)
+  if (problem !== null) return refused(c, problem.code, problem.detail)
+  const bytes = await host.query(c.req.raw, Buffer.from(JSON.stringify(body.content)))
+  const text = Buffer.from(bytes).toString()
+  const answer = JSON.parse(text) as SqlAnswer
+  if ('error' in answer) return refused(c, answer.error.code, answer.error.detail)
+  const { columns, rows, warnings = [] } = answer
+  const rowsOnly = warnings.length === 0 ? text : exactJson({ columns, rows })
+  const unused = unusedParameterWarnings(body.content)
+  return json(rowsOnly, [...warnings, ...body.losses, ...body.warnings, ...unused])
+}
+
 /** Refuses a command that would fail on every node, where more can be said than a code. */
 function refusalOf(c: Context, { statements, transaction }: SqlCommand): Response | null {
   for (const [at, { sql }] of statements.entries()) {
+    if (controlOf(sql) !== null) continue
     const problem = checkWrite(sql)
     if (problem !== null) return refused(c, problem.code, `statements.${at}: ${problem.detail}`)
     // Without a transaction, the other statements take effect all the same.
@@ -86,9 +131,10 @@ function decideOrRefuse(
   c: Context,
   engine: Pick<SqlEngine, 'decide'>,
   command: SqlCommand,
+  foreignKeys: boolean,
 ): DecidedCommand | Response | null {
   try {
-    return engine.decide(command)
+    return engine.decide(command, foreignKeys)
   } catch (error) {
     if (!(error instanceof Database.SqliteError)) throw error
     const detail = `this node cannot read its database (${error.message}); nothing was changed`
@@ -104,8 +150,12 @@ async function withDetail(response: Response, detail: string): Promise<Response>
   return new Response(`${JSON.stringify({ ...problem, detail })}\n`, { status, headers })
 }
 
-function json(bytes: Uint8Array<ArrayBuffer>): Response {
-  return new Response(bytes, { headers: { 'Content-Type': 'application/json' } })
+/** @param object JSON, to which the warnings are added as a field */
+function json(object: string, warnings: readonly string[]): Response {
+  const shown = [...new Set(warnings)].slice(0, WARNINGS_MAX)
+  const body =
+    shown.length === 0 ? object : `${object.slice(0, -1)},"warnings":${JSON.stringify(shown)}}`
+  return new Response(body, { headers: { 'Content-Type': 'application/json' } })
 }
 
 function refused(
@@ -124,7 +174,9 @@ function refused(
  * SQL on tables that clients create.
  *
  *     POST /fsm/sql/execute
- *       command.ts, statement-rules.ts     parse and check the statements
+ *       request-body.ts, command.ts        parse the body
+ *       statement-rules.ts                 check the statements
+ *       transaction-plan.ts                BEGIN, COMMIT and PRAGMA: whether foreign keys are on
  *       decision.ts, on the node that got the request:
  *         view-expansion.ts, plan-cost.ts  refuse what could run for minutes
  *         row-order.ts                     add the order in which rows are inserted
@@ -132,9 +184,11 @@ function refused(
  *       sql-engine.ts, on every node:
  *         deterministic-functions.ts       replace now and random(), refuse random names of columns
  *         rowid-guard.ts                   refuse ids that SQLite would choose at random
+ *         loss-watch.ts, notices.ts        report what a DROP or REPLACE removes elsewhere
+ *         foreign-keys.ts                  check foreign keys that were off
  *         result-codes.ts                  tell errors of the statement from those of the host
  *     POST /fsm/sql/query
- *       command.ts, statement-rules.ts
+ *       request-body.ts, command.ts, statement-rules.ts
  *       query-process.ts, query-child.ts   run the query in a process with a time limit
  *
  * The log contains statements, not their effects. What must never happen: a statement has different
@@ -205,6 +259,17 @@ export const samples: readonly Uint8Array[] = [
       { sql: 'INSERT INTO users(id) VALUES(1)', params: [] },
     ],
     transaction: false,
+  }),
+  encodeWatched({
+    statements: [
+      'CREATE TABLE new_users(id INTEGER PRIMARY KEY, name TEXT UNIQUE, at TEXT)',
+      'INSERT INTO new_users SELECT * FROM users',
+      'DROP TABLE users',
+      'ALTER TABLE new_users RENAME TO users',
+    ].map(sql => ({ sql, params: [] })),
+    transaction: true,
+    isDecided: true,
+    foreignKeys: false,
   }),
 ]
 

@@ -24,6 +24,10 @@ const RESERVED = /^_(?:raft|sessions)/
 /** Text that `PlanCost` would take for a part of a query plan if it stood in a name. */
 const LOOKS_LIKE_PLAN = /constant row|-row values clause| using (?:integer|index|covering) |=\?/
 
+/** See transaction-plan.ts. */
+export const REBUILD_ADVICE =
+  'To rebuild a table, send PRAGMA foreign_keys=OFF and all steps as the statements of one request'
+
 const RESERVED_NAME: SqlError = {
   code: 'RESERVED_NAME',
   detail: 'names that begin with _raft or _sessions are reserved for the state machine',
@@ -38,6 +42,11 @@ const RESERVED_NAME: SqlError = {
 export function checkWrite(sql: string): SqlError | null {
   const tokens = readTokens(sql)
   if ('code' in tokens) return tokens
+  if (isWord(tokens[0], 'pragma')) {
+    return notAllowed(
+      `only the pragmas of foreign keys are supported, each as a statement of its own. ${REBUILD_ADVICE}`,
+    )
+  }
   return (
     checkFirstWord(tokens, WRITE_STATEMENTS, WRITES) ??
     checkWords(tokens, checkWrittenWord) ??
@@ -93,7 +102,9 @@ function checkWrittenWord({ word, quoted }: Word, before: Token | undefined): Sq
     return error('NON_DETERMINISTIC', `${word.slice(0, 32)} differs between nodes`)
   }
   if (word === 'temp' || word === 'temporary') {
-    return notAllowed('temporary tables are not allowed: snapshots do not contain them')
+    return notAllowed(
+      'temporary tables are not allowed: snapshots do not contain them; use an ordinary table',
+    )
   }
   if (quoted) {
     if (!LOOKS_LIKE_PLAN.test(word)) return null

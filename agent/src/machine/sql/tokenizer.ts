@@ -48,9 +48,15 @@ export function tokenize(sql: string): readonly Token[] | null {
   return tokens
 }
 
-function split(sql: string): readonly Token[] | null {
+/** The keyword with which a statement begins, in lower case. Takes no longer for a long statement. */
+export function firstWord(sql: string): string | null {
+  const [first] = split(sql, 1) ?? []
+  return first?.kind === 'word' && !first.quoted ? first.word : null
+}
+
+function split(sql: string, tokensMax = Number.POSITIVE_INFINITY): readonly Token[] | null {
   const tokens: Token[] = []
-  for (let rest = sql; rest !== ''; ) {
+  for (let rest = sql; rest !== '' && tokens.length < tokensMax; ) {
     const skipped = (SPACE.exec(rest) ?? LINE_COMMENT.exec(rest) ?? COMMENT.exec(rest))?.[0]
     if (skipped !== undefined) {
       rest = rest.slice(skipped.length)
@@ -103,6 +109,18 @@ export function isSign(token: Token | undefined, sign: string): boolean {
 /** Whether a statement is a CREATE, DROP or ALTER. */
 export function changesSchema([first]: readonly Token[]): boolean {
   return isWord(first, 'create') || isWord(first, 'drop') || isWord(first, 'alter')
+}
+
+/** The name at this place, in lower case and without the `main.` before it. */
+export function nameAt(tokens: readonly Token[], at: number): string | null {
+  const name = tokens[isSign(tokens[at + 1], '.') ? at + 2 : at]
+  return name?.kind === 'word' ? name.word : null
+}
+
+/** The table of a DROP TABLE, in lower case; null for other statements. */
+export function droppedTable(tokens: readonly Token[]): string | null {
+  if (!isWord(tokens[0], 'drop') || !isWord(tokens[1], 'table')) return null
+  return nameAt(tokens, isWord(tokens[2], 'if') && isWord(tokens[3], 'exists') ? 4 : 2)
 }
 
 /**

@@ -75,6 +75,8 @@ export interface Engine<Query, Answer> {
    * @throws on errors of this node, such as a full disk: the batch is rolled back
    */
   execute(command: Uint8Array, context: EntryContext, isDeferred: boolean): Result
+  /** Whether the command must run with `PRAGMA foreign_keys = OFF`. It then has a transaction of its own. */
+  suspendsForeignKeys?(command: Uint8Array): boolean
   /** Called after each batch. @param timeMs the log's time */
   onApplied(applied: LogPosition, timeMs: number): void
   /** Rows that are applied but still in memory. */

@@ -179,8 +179,41 @@ export class SqliteStore<Query, Answer> {
     return this.#engine.deferral?.needsFlush(query) ?? false
   }
 
-  /** See `StateMachine.apply`. An error rolls back the whole batch. */
+  /**
+   * See `StateMachine.apply`. An error rolls back the whole batch. But a command that suspends foreign keys is a batch
+   * of its own, and the entries before it stay applied, as they would if the caller had ended the batch there.
+   */
   apply(entries: readonly CommittedEntry[], configuration: Uint8Array): (Result | null)[] {
+    if (!entries.some(this.#suspendsForeignKeys)) return this.#applyBatch(entries, configuration)
+    // Throws if any of the entries is out of place.
+    countApplied(this.position, entries)
+    return entries.flatMap((entry, at) => {
+      // Only the last entry of a batch can change the membership.
+      const after = at === entries.length - 1 ? configuration : this.#applied.configuration
+      const apply = () => this.#applyBatch([entry], after)
+      return this.#suspendsForeignKeys(entry) ? this.#withoutForeignKeys(apply) : apply()
+    })
+  }
+
+  readonly #suspendsForeignKeys = ({ command }: CommittedEntry): boolean =>
+    command !== null && this.#engine.suspendsForeignKeys?.(command) === true
+
+  /** Inside a transaction, SQLite ignores this pragma. */
+  #withoutForeignKeys<T>(apply: () => T): T {
+    this.commit()
+    this.#db.pragma('foreign_keys = OFF')
+    try {
+      const results = apply()
+      this.commit()
+      return results
+    } finally {
+      // After an error the transaction may be open, without changes.
+      if (this.#db.inTransaction) this.#rollback.run()
+      this.#db.pragma('foreign_keys = ON')
+    }
+  }
+
+  #applyBatch(entries: readonly CommittedEntry[], configuration: Uint8Array): (Result | null)[] {
     const skipped = countApplied(this.position, entries)
     const last = entries.at(-1)
     if (last === undefined || skipped === entries.length) return entries.map(() => null)

@@ -1,22 +1,41 @@
+import { hash } from 'node:crypto'
 import type { Test } from 'tap'
 import { Unserved } from '../../../src/machine/plugin/api.ts'
-import { DECIDED_LEVEL, encodeCommand } from '../../../src/machine/sql/command.ts'
+import { encodeCommand, WATCHED_LEVEL } from '../../../src/machine/sql/command.ts'
+import { splitNotices } from '../../../src/machine/sql/notices.ts'
 import type { SqlAnswer } from '../../../src/machine/sql/sql-engine.ts'
 import { SqlStateMachine } from '../../../src/machine/sql/sql-state-machine.ts'
-import type { Result } from '../../../src/machine/state-machine.ts'
+import type { CommittedEntry, Result } from '../../../src/machine/state-machine.ts'
 import { entry, IDENTITY, NONE } from '../entries.ts'
 
 /** When the leader proposed each command. */
 export const TIME_MS = Date.UTC(2026, 0, 31, 12, 34, 56, 789)
+
+export interface Reply {
+  readonly status: number
+  /** the body */
+  readonly text: string
+  readonly code?: string
+  readonly detail?: string
+  readonly warnings?: readonly string[]
+}
+
+interface Exchange {
+  /** null if the command did not get into the log */
+  readonly result: Result | null
+  readonly response: Response
+}
 
 /** Sends statements to one state machine, each as a log entry of its own. */
 export class SqlClient {
   readonly machine: SqlStateMachine
   readonly #featureLevel: number
   #index = 0
+  /** all that has been applied */
+  readonly log: CommittedEntry[] = []
 
   /** @param featureLevel of the cluster; at level 1, each node estimates the cost of a command */
-  constructor(directory: string | null, featureLevel = DECIDED_LEVEL) {
+  constructor(directory: string | null, featureLevel = WATCHED_LEVEL) {
     this.machine = new SqlStateMachine({ directory })
     this.#featureLevel = featureLevel
   }
@@ -24,7 +43,7 @@ export class SqlClient {
   static async open(
     t: Test,
     where: 'file' | 'memory' = 'memory',
-    featureLevel = DECIDED_LEVEL,
+    featureLevel = WATCHED_LEVEL,
   ): Promise<SqlClient> {
     const client = new SqlClient(where === 'file' ? t.testdir() : null, featureLevel)
     await client.machine.open(IDENTITY)
@@ -45,15 +64,27 @@ export class SqlClient {
     return response.json()
   }
 
-  async #send(body: object): Promise<{ result: Result | null; response: Response }> {
+  /** Response of a route to a body exactly as it is given. */
+  async post(route: 'execute' | 'query', body: string | Uint8Array, key?: string): Promise<Reply> {
+    const { response } = await this.#request(route, body, key)
+    const text = await response.text()
+    return { ...(JSON.parse(text) as object), status: response.status, text }
+  }
+
+  #send(body: object): Promise<Exchange> {
+    return this.#request('execute', JSON.stringify(body))
+  }
+
+  async #request(route: string, body: string | Uint8Array, key?: string): Promise<Exchange> {
     let result: Result | null = null
     const app = this.machine.routes({
-      propose: async (_, command) => {
-        result = await this.apply(command)
+      propose: async (_, command, requested = command) => {
+        const requestHash = hash('sha256', requested, 'buffer')
+        result = await this.apply(command, key === undefined ? null : { key, requestHash })
         if (result?.kind === 'rejected') throw rejected(result.code)
         return new Uint8Array(result?.value ?? [])
       },
-      query: () => Promise.reject(new Error('not used')),
+      query: async (_, query) => new Uint8Array((await this.machine.query(query)).value),
       status: () => ({
         node: 'n1',
         leader: 'n1',
@@ -61,16 +92,17 @@ export class SqlClient {
         featureLevel: this.#featureLevel,
       }),
     })
-    const request = new Request('http://agent/execute', {
-      method: 'POST',
-      body: JSON.stringify(body),
-    })
+    const request = new Request(`http://agent/${route}`, { method: 'POST', body })
     return { response: await app.fetch(request), result }
   }
 
   /** Applies a command from the log. */
-  async apply(command: Uint8Array): Promise<Result | null> {
-    const next = { ...entry(++this.#index, 1, command), timeMs: TIME_MS }
+  async apply(
+    command: Uint8Array,
+    idempotency: CommittedEntry['idempotency'] = null,
+  ): Promise<Result | null> {
+    const next = { ...entry(++this.#index, 1, command), timeMs: TIME_MS, idempotency }
+    this.log.push(next)
     const [result] = await this.machine.apply([next], NONE)
     return result ?? null
   }
@@ -113,5 +145,6 @@ function rejected(code: string): Unserved {
 
 function resultsOf(result: Result | null): unknown {
   if (result?.kind !== 'done') return result?.code ?? null
-  return (JSON.parse(Buffer.from(result.value ?? []).toString()) as { results: unknown }).results
+  const { results } = splitNotices(result.value ?? new Uint8Array())
+  return (JSON.parse(results) as { results: unknown }).results
 }

@@ -99,7 +99,7 @@ t.test('a refused write is answered with the reason', async t => {
     ['INSERT INTO nope VALUES(1)', [], 'SQLITE_ERROR', 'no such table: nope'],
     ['INSERT INTO t(x) VALUES(1)', [], 'SQLITE_CONSTRAINT_UNIQUE', 'UNIQUE constraint failed: t.x'],
     [
-      'BEGIN',
+      'VACUUM',
       [],
       'STATEMENT_NOT_ALLOWED',
       /INSERT, REPLACE, UPDATE, DELETE, WITH, CREATE, DROP, ALTER$/,

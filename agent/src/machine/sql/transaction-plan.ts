@@ -1,0 +1,184 @@
+/**
+ * SQLite's procedure to rebuild a table (sqlite.org/lang_altertable.html#otheralter), as one request:
+ *
+ *     PRAGMA foreign_keys=OFF                    or else DROP TABLE runs ON DELETE CASCADE
+ *     BEGIN
+ *     CREATE TABLE new_users(…)
+ *     INSERT INTO new_users SELECT * FROM users
+ *     DROP TABLE users
+ *     ALTER TABLE new_users RENAME TO users
+ *     PRAGMA foreign_key_check
+ *     COMMIT
+ *     PRAGMA foreign_keys=ON
+ *
+ * SQLite never sees the PRAGMA, BEGIN and COMMIT of a client. They decide how the whole request runs.
+ */
+
+import { hasWholeReal, type SqlCommand } from './command.ts'
+import { REBUILD_ADVICE } from './statement-rules.ts'
+import { droppedTable, firstWord, isSign, isWord, type Token, tokenize } from './tokenizer.ts'
+
+type Tokens = readonly Token[]
+
+/** A statement about the transaction. `defer` has no effect of its own while foreign keys are off. */
+export type Control = 'begin' | 'commit' | 'off' | 'on' | 'defer' | 'check'
+
+/** Matched against the tokens, with a space between them. */
+const CONTROLS: readonly (readonly [Control, RegExp])[] = [
+  ['begin', /^begin( deferred| immediate| exclusive)?( transaction)?$/],
+  ['commit', /^(commit|end)( transaction)?$/],
+  ['off', /^pragma foreign_keys (= (0|off|no|false)|\( (0|off|no|false) \))$/],
+  ['on', /^pragma foreign_keys (= (1|on|yes|true)|\( (1|on|yes|true) \))$/],
+  ['defer', /^pragma defer_foreign_keys (= \w+|\( \w+ \))$/],
+  ['check', /^pragma foreign_key_check( \( [^;]+ \))?$/],
+]
+const FIRST_WORDS: ReadonlySet<string | null> = new Set(['pragma', 'begin', 'commit', 'end'])
+
+/** Null for all other statements. */
+export function controlOf(sql: string): Control | null {
+  if (!FIRST_WORDS.has(firstWord(sql))) return null
+  const words = (tokenize(sql) ?? []).map(token => {
+    if (token.kind === 'value') return /^\w*/.exec(sql.slice(token.start))?.[0]
+    return token.kind === 'word' ? token.word : token.sign
+  })
+  const text = words
+    .join(' ')
+    .replace(/ ;$/, '')
+    .replace(/^pragma main \./, 'pragma')
+  return CONTROLS.find(([, pattern]) => pattern.test(text))?.[0] ?? null
+}
+
+export interface TransactionPlan {
+  /** false: foreign keys have no actions, and are checked after the last statement */
+  readonly foreignKeys: boolean
+  readonly warnings: readonly string[]
+}
+
+export interface Misplaced {
+  /** index of the statement */
+  readonly at: number
+  readonly detail: string
+}
+
+export function planTransaction(command: SqlCommand): TransactionPlan | Misplaced {
+  const controls = command.statements.map(({ sql }) => controlOf(sql))
+  const misplaced = misplacedControl(command, controls)
+  if (misplaced !== null) return misplaced
+  const hasDrop = command.statements.some(({ sql }) => firstWord(sql) === 'drop')
+  if (!hasDrop && !controls.includes('off')) return { foreignKeys: true, warnings: [] }
+  const statements = command.statements.map(({ sql }) => tokenize(sql) ?? [])
+  if (controls.includes('off')) {
+    return needsForeignKeys(statements, controls) ?? { foreignKeys: false, warnings: [] }
+  }
+  const at = command.transaction ? rebuildWithoutPragma(statements) : -1
+  if (at === -1) return { foreignKeys: true, warnings: [] }
+  const warning = `statements.${at}: another table takes the name of the dropped one, so the request ran as with PRAGMA foreign_keys=OFF and kept the rows that refer to it`
+  return { foreignKeys: false, warnings: [warning] }
+}
+
+/** Until all nodes can read such commands, foreign keys stay on and no node counts what they do. */
+export function planDuringUpgrade({ statements }: SqlCommand): TransactionPlan | Misplaced {
+  const until = 'until all nodes run 1.5.0 or later'
+  const warnings: string[] = []
+  for (const [at, statement] of statements.entries()) {
+    if (controlOf(statement.sql) !== null) {
+      return {
+        at,
+        detail: `BEGIN, COMMIT and PRAGMA are refused ${until}. Do not rebuild a table with child rows before that`,
+      }
+    }
+    if (droppedTable(tokenize(statement.sql) ?? []) !== null) {
+      warnings.push(
+        `statements.${at}: foreign keys may also have deleted or updated rows of other tables; those are not counted ${until}`,
+      )
+    }
+    if (hasWholeReal(statement)) {
+      warnings.push(`statements.${at}: a number such as 1.0 is bound as an integer ${until}`)
+    }
+  }
+  return { foreignKeys: true, warnings }
+}
+
+/** A control is refused wherever it would not do what it does in SQLite. */
+function misplacedControl(
+  { statements, transaction }: SqlCommand,
+  controls: readonly (Control | null)[],
+): Misplaced | null {
+  for (const [at, { params }] of statements.entries()) {
+    if (controls[at] === null) continue
+    if (Object.keys(params).length > 0) return { at, detail: 'this statement takes no parameters' }
+    if (!transaction)
+      return { at, detail: 'this statement does not work with "transaction": false' }
+    const detail = placeProblem(controls, at)
+    if (detail !== null) return { at, detail }
+  }
+  return null
+}
+
+function placeProblem(controls: readonly (Control | null)[], at: number): string | null {
+  const control = controls[at]
+  const firstWrite = controls.indexOf(null)
+  if (control === 'begin' || control === 'commit') {
+    const isOutside = control === 'begin' ? at < firstWrite : at > controls.lastIndexOf(null)
+    if (isOutside && controls.includes('begin') && controls.includes('commit')) return null
+    return 'a request is one transaction, so BEGIN and COMMIT must enclose all of its writes'
+  }
+  if (firstWrite === -1) return `a PRAGMA lasts for its own request only. ${REBUILD_ADVICE}`
+  if (control !== 'defer' || controls.includes('off')) return null
+  return `defer_foreign_keys is only allowed together with foreign_keys=OFF. ${REBUILD_ADVICE}`
+}
+
+/** Foreign keys are off for the whole request, even before OFF and after ON. */
+function needsForeignKeys(
+  statements: readonly Tokens[],
+  controls: readonly (Control | null)[],
+): Misplaced | null {
+  let isOff = false
+  for (const [at, tokens] of statements.entries()) {
+    const control = controls[at]
+    if (control === 'off' || control === 'on') isOff = control === 'off'
+    if (isOff || control !== null || !mayRunActions(tokens)) continue
+    const detail =
+      'foreign keys cannot be both on and off in one request. Move this statement behind PRAGMA foreign_keys=OFF, or send it in a request of its own'
+    return { at, detail }
+  }
+  return null
+}
+
+/**
+ * Django and Alembic print a rebuild without the PRAGMA, because their connection has foreign keys off.
+ * @returns the place of its DROP; -1 if there is none, or if another statement may need foreign keys
+ */
+function rebuildWithoutPragma(statements: readonly Tokens[]): number {
+  const first = statements.findIndex(mayRunActions)
+  const isRebuild = statements.every(
+    (tokens, at) => !mayRunActions(tokens) || isReplacedLater(statements, at),
+  )
+  return isRebuild ? first : -1
+}
+
+/** Whether the statement drops a table, and a later one gives its name to another table. */
+export function isReplacedLater(statements: readonly Tokens[], at: number): boolean {
+  const table = droppedTable(statements[at] ?? [])
+  return table !== null && statements.slice(at + 1).some(tokens => newTableName(tokens) === table)
+}
+
+function newTableName(tokens: Tokens): string | null {
+  if (!isWord(tokens[0], 'alter')) return null
+  const at = tokens.findIndex(
+    (token, at) => isWord(token, 'to') && isWord(tokens[at - 1], 'rename'),
+  )
+  const name = tokens[at + 1]
+  return at !== -1 && name?.kind === 'word' ? name.word : null
+}
+
+/** Whether the text of a statement allows that it runs ON DELETE or ON UPDATE of a foreign key. */
+function mayRunActions(tokens: Tokens): boolean {
+  if (isWord(tokens[0], 'create') || isWord(tokens[0], 'alter')) return false
+  if (droppedTable(tokens) !== null) return true
+  return tokens.some((token, at) => {
+    if (token.kind !== 'word' || token.quoted) return false
+    const isReplace = token.word === 'replace' && !isSign(tokens[at + 1], '(')
+    return isReplace || token.word === 'delete' || token.word === 'update'
+  })
+}
