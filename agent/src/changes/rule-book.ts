@@ -102,6 +102,8 @@ export interface LocalNginx {
    * Returns the log index of the rules in nginx's memory, or null if nginx has none or lacks some.
    */
   inForce(): number | null
+  /** The same for plain sites that follow their pools in that memory. It may be a second later. */
+  poolsInForce(): number | null
   setWorkers(workers: Workers): void
   /** Reports how many requests nginx has served since the previous call. */
   countRequests(requests: number): void
@@ -214,6 +216,11 @@ export class RuleBook implements RuleView {
    */
   inForce(): number | null {
     return this.nginx?.inForce() ?? null
+  }
+
+  /** The same for plain sites that follow their pools in that memory. */
+  poolsInForce(): number | null {
+    return this.nginx?.poolsInForce() ?? null
   }
 
   /** The rows of a kind on this gateway. */

@@ -81,6 +81,7 @@ export const report = z.object({
     .object({
       plainPools: z.record(z.string(), z.string()),
       snippetSites: z.record(z.string(), z.string()),
+      transports: z.record(z.string(), z.string()).optional(),
     })
     .nullish(),
   /** the edition that nginx is up to date with; null: it is behind */

@@ -5,6 +5,7 @@ import type { Routes } from '../model/pools/route.ts'
 import type { PoolUse, SiteProblem } from '../model/rules/compiled.ts'
 import type { Finding } from '../model/rules/findings.ts'
 import type { Site } from '../model/sites/site.ts'
+import type { Transports } from '../model/sites/transports.ts'
 import type { Http2Way } from '../nginx/http2-file.ts'
 import type { StreamModule } from '../nginx/nginx-binary.ts'
 import type { SiteLog } from '../nginx/site-logs.ts'
@@ -97,6 +98,8 @@ export interface SiteForms {
   readonly plainPools: PlainPools
   /** By id: why a site uses the snippets. */
   readonly snippetSites: Readonly<Record<string, string>>
+  /** Those of the served sites. Missing: plain sites get new backends only by a reload. */
+  readonly transports?: Transports | undefined
 }
 
 export interface RenderedSites extends SiteForms {

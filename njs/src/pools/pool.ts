@@ -2,7 +2,7 @@
  * Pools in nginx (pool-choice.conf, rules-pools-http.conf, rules-pools-server.conf).
  *
  * In the static configuration the first attempt needs no script: `$raft_chosen` names the pool, and its `upstream` block chooses
- * the server. Plain sites never come here (agent/src/features/sites/render/form.ts). All else does,
+ * the server. Plain sites come here only between a change of their pool and the next reload (pool-changed.ts). All else does,
  * such as canaries, cookies, slow starts, further attempts, a second location or subrequest with a pool, and dynamic rules:
  *
  *     rewrite phase    pool-choose.ts   canary (canary-pool.ts), then the server (pool-server.ts, unless they just take turns)

@@ -1,4 +1,5 @@
 /** The functions that rules-pools-http.conf and rules-pools-server.conf name. pool.ts has the overview. */
+import poolChanged from './handlers/pool-changed.ts'
 import poolChoose from './handlers/pool-choose.ts'
 import poolHost from './handlers/pool-host.ts'
 import poolRetry from './handlers/pool-retry.ts'
@@ -10,4 +11,4 @@ function poolAnswer(r: PoolRequest): void {
   r.return(Number(r.raftOutcome ?? 502))
 }
 
-export default { poolChoose, poolTarget, poolHost, poolRetry, poolAnswer }
+export default { poolChanged, poolChoose, poolTarget, poolHost, poolRetry, poolAnswer }

@@ -69,9 +69,12 @@ export async function confirmChanges(
   const ignoresBackends = changes.every(
     ({ kind }) => !BACKEND_KINDS.includes(kind) && !isMembershipKind(kind),
   )
+  // The id of these rules is the name of their pool. A site or a group may concern any pool.
+  const isOfPools = changes.every(({ kind }) => kind !== 'site' && BACKEND_KINDS.includes(kind))
+  const pools = isOfPools ? changes.map(({ id }) => id) : undefined
   // With `isLastWriteOnly`, it is enough that this write fits into nginx's memory, even if earlier
   // rules do not. With `ignoresBackends`, the wait does not include reloads for changed backends.
-  const change = { versions, isLastWriteOnly: hasWritten && !isImport, ignoresBackends }
+  const change = { versions, isLastWriteOnly: hasWritten && !isImport, ignoresBackends, pools }
   const firstReportMs =
     ignoresBackends && !isImport ? FIRST_REPORT_TIMEOUT_MS : context.client.timeoutMs
 

@@ -22,7 +22,7 @@ type ClientContext = Pick<Context, 'client'>
  * wait.
  */
 export interface AwaitedChange
-  extends Pick<Receipt, 'versions' | 'nodes' | 'isLastWriteOnly' | 'ignoresBackends'> {
+  extends Pick<Receipt, 'versions' | 'nodes' | 'isLastWriteOnly' | 'ignoresBackends' | 'pools'> {
   readonly needsReload?: boolean | undefined
 }
 

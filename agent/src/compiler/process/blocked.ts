@@ -1,5 +1,6 @@
 /** Turns a reload that stays held, for whatever reason, into a problem. Pure; all times are in ms. */
 import { type Condition, isReason } from '../../model/gateways/reasons.ts'
+import { isStreamKey } from '../../model/pools/route.ts'
 import { when } from '../output/directives.ts'
 import type { Description } from './generations.ts'
 import { reloadBlocked, WORKERS_UNSTEADY } from './messages.ts'
@@ -33,8 +34,10 @@ export class BlockedReload {
     const { waiting } = held
     // Nobody knows what nginx runs during a binary upgrade, and a stopped one starts with the newest files.
     const isUnknown = isReason(waiting, 'nginx-upgrading', 'nginx-stopped')
-    const lacksBackends =
-      held.newest !== null && replacedPools(held.running, held.newest).length > 0
+    const replaced = held.newest === null ? [] : replacedPools(held.running, held.newest)
+    // Only sites for HTTP can follow their pools in shared memory.
+    const followsPools = held.hasLiveWay && held.running?.sites?.transports !== undefined
+    const lacksBackends = replaced.some(pool => !followsPools || isStreamKey(pool))
     const missing = isUnknown
       ? []
       : [...missingWithoutReload(held), ...when(lacksBackends, 'backends')]

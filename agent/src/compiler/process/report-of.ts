@@ -47,6 +47,7 @@ export function reportOf(facts: Facts): { report: Omit<Report, 'done'>; part: Ru
     forms: generation && {
       plainPools: { ...generation.sites?.plainPools, ...lingering },
       snippetSites: generation.sites?.snippetSites ?? {},
+      transports: generation.sites?.transports,
     },
     settled: isCurrent && isWhole && !workers.isMismatch ? built.known.edition : null,
     isNginxRunning: nginx.state !== 'stopped',

@@ -45,9 +45,9 @@ export const GATE: Statements = [
   directive('open_file_cache_valid', '1s'),
   directive('open_file_cache_errors', 'on'),
   comment(
-    'This one goes when a rule changes. From then until the next reload, a script reads the rules from shared memory.',
+    'This one goes when a rule changes. From then until the next reload, scripts read the rules and pools from shared memory.',
   ),
-  ifBlock(['-d', '$raft_current'], [set('raft_weight', 0)]),
+  ifBlock(['-d', '$raft_current'], [set('raft_weight', 0), set('rn_changed', '')]),
   comment('With this one, the traffic log has only a sample of the successful requests.'),
   ifBlock(['-d', '$raft_busy_dir'], [set('raft_busy', 'on')]),
   BLANK_LINE,
@@ -94,20 +94,14 @@ export function gateVariables(look: string): Statements {
     jsVar('raft_hits'),
     jsVar('raft_path', '$uri'),
     comment(
-      'While the configuration is current, a script runs only for a request that some rule may concern.',
+      'While the configuration is current (weight 0), a script runs only for a request that some rule may concern.',
       '$raft_do_all applies all rules, and $rn_or is its short form for a single limit.',
-    ),
-    map(verbatim(`${look}$raft_concerns`), 'raft_static', [
-      entry('', ''),
-      entry(ONE_LIMIT, '$rn_or'),
-      entry('default', '$raft_do_all'),
-    ]),
-    comment(
       'Reading this variable applies the rules, which may put a status into $raft_verdict. Its value is empty.',
       'nginx remembers it, so error pages and subrequests do not apply the rules again.',
     ),
-    map('$raft_weight', 'raft_apply', [
-      entry('0', '$raft_static'),
+    map(verbatim(`$raft_weight${look}$raft_concerns`), 'raft_apply', [
+      entry('0', ''),
+      entry(`0${ONE_LIMIT}`, '$rn_or'),
       entry('default', '$raft_do_all'),
     ]),
     comment(

@@ -28,8 +28,15 @@ import {
   type RunningPart,
 } from '../../compiler/protocol.ts'
 import { conditionsOf } from '../../legacy/model/older-agents.ts'
-import { type Condition, condition, messagesOf } from '../../model/gateways/reasons.ts'
+import {
+  CONDITION_LIMITS,
+  type Condition,
+  condition,
+  messagesOf,
+} from '../../model/gateways/reasons.ts'
+import { isStreamKey, poolOfKey } from '../../model/pools/route.ts'
 import type { GatewayRules } from '../../model/rules/compiled.ts'
+import { poolsWithNewTransport, transportsIn } from '../../model/sites/transports.ts'
 import type { NodeApi, NodeStatus } from '../../node/node-api.ts'
 import type { Clock } from '../../os/clock.ts'
 
@@ -47,6 +54,7 @@ export interface CompilerServiceOptions {
     | 'crowdedLimits'
     | 'current'
     | 'inForce'
+    | 'poolsInForce'
     | 'inNginx'
     | 'rowsOf'
     | 'setWorkers'
@@ -94,6 +102,13 @@ const AGENT_BEHIND = condition(
   'the agent has not caught up with its cluster; if that lasts, check that it reaches the leader',
 )
 
+interface OutdatedPools {
+  /** The pools whose `upstream` blocks in the running nginx lack a change. */
+  readonly outdated: readonly string[]
+  /** The pools among them that a site cannot follow in shared memory, and their canaries. */
+  readonly frozen: readonly string[]
+}
+
 export class CompilerService {
   readonly #options: CompilerServiceOptions
   /**
@@ -115,8 +130,8 @@ export class CompilerService {
    */
   #siteForms: Report['forms']
   /**
-   * The log index of the rules in shared memory, as of the last time that nginx's `upstream` blocks
-   * had the current backends of their pools.
+   * The log index of the rules in shared memory, as of the last time that the plain sites used the
+   * current backends of their pools.
    */
   #backendsIndex = 0
   /** When the compiler last polled or reported. */
@@ -152,8 +167,10 @@ export class CompilerService {
     // `crowdedLimits` are the rate limits that have recently had no memory left to track a new
     // visitor.
     const crowdedLimits = [...rules.crowdedLimits()]
+    const pools = this.#outdatedPools()
+    const frozen = pools.frozen.length > 0 && inMemory !== null ? [poolsFrozen(pools.frozen)] : []
     return {
-      ...this.#activeIndexes(inMemory, compiled),
+      ...this.#activeIndexes(inMemory, compiled, pools),
       compiled,
       written: report?.written ?? null,
       ...siteFieldsOf(report),
@@ -169,41 +186,52 @@ export class CompilerService {
       // `hasEdit` is true if the operator has edited nginx's files since nginx last loaded them.
       ...(report?.hasEdit && { hasEdit: true }),
       ...(report?.capacity && { capacity: report.capacity }),
-      conditions: this.#conditions(report),
+      conditions: [...this.#conditions(report), ...frozen],
     }
   }
 
   /**
    * Returns the log index of the active rules (`inForce`). Shared memory makes most rules active at
-   * once. But a site with `upstream` blocks gets new backends only by a reload. Until that reload,
-   * `inForce` keeps the older index, and `exceptBackends` has the index of the shared memory.
+   * once, and the pools of plain sites within a second. Until then, or until the reload that a pool
+   * needs, `inForce` keeps the older index, and `exceptBackends` has the index of the other rules.
    */
   #activeIndexes(
     inMemory: number | null,
     compiled: number | null,
+    { outdated, frozen }: OutdatedPools,
   ): Pick<GatewayRules, 'inForce' | 'exceptBackends'> {
     if (inMemory === null) return { inForce: compiled }
-    if (this.#hasCurrentBackends()) {
-      this.#backendsIndex = inMemory
-      return { inForce: inMemory }
-    }
-    const inForce = Math.min(inMemory, Math.max(this.#backendsIndex, compiled ?? 0))
-    return { inForce, exceptBackends: inMemory }
-  }
-
-  /**
-   * Returns true if the `upstream` blocks that nginx runs have the current backends of their pools.
-   */
-  #hasCurrentBackends(): boolean {
-    const { settings, siteCount } = this.#options
+    const { rules, settings, siteCount } = this.#options
 
     // nginx may already have been running sites with `upstream` blocks when this agent started. The
     // backends in these blocks are unknown until the compiler has sent its first report.
     const isUnknown = this.#hasSites === null && settings.reload === 'auto' && siteCount() > 0
+    const withPools = outdated.length === 0 ? inMemory : (rules.poolsInForce() ?? 0)
+    if (!isUnknown && frozen.length === 0) {
+      this.#backendsIndex = Math.min(inMemory, Math.max(this.#backendsIndex, withPools))
+      if (withPools >= inMemory) return { inForce: inMemory }
+    }
+    const inForce = Math.min(inMemory, Math.max(this.#backendsIndex, compiled ?? 0))
+    // Beside a list of frozen pools, the index vouches for all other pools.
+    return { inForce, exceptBackends: frozen.length > 0 ? withPools : inMemory }
+  }
 
-    // `outdated` lists the pools whose backends have changed since nginx's files were written.
-    // `plainPools` has a digest of each pool's backends as they are in those files.
-    return !isUnknown && this.#poolRoutes.outdated(this.#siteForms?.plainPools).length === 0
+  #outdatedPools(): OutdatedPools {
+    // `plainPools` has a digest of each pool's backends as they are in the files that nginx runs.
+    const { plainPools, transports } = this.#siteForms ?? {}
+    const outdated = this.#poolRoutes.outdated(plainPools)
+    if (outdated.length === 0) return { outdated, frozen: [] }
+
+    const stored = transportsIn(this.#options.rules.rowsOf('site').rows)
+    const moved = transports && poolsWithNewTransport(transports, stored)
+    const frozen = outdated
+      .filter(key => isStreamKey(key) || (moved?.has(key) ?? true))
+      .flatMap(key => {
+        const route = this.#poolRoutes.of(key)
+        const canary = typeof route === 'string' ? undefined : route.canary
+        return canary ? [key, canary.backends.pool] : poolOfKey(key)
+      })
+    return { outdated, frozen: [...new Set(frozen)] }
   }
 
   /** Returns how the running sites reach their backends, or null or undefined if unknown. */
@@ -463,6 +491,16 @@ export class CompilerService {
       this.#sleepers.add(wake)
     })
   }
+}
+
+function poolsFrozen(pools: readonly string[]): Condition {
+  const names = pools.slice(0, CONDITION_LIMITS.subjects).join(', ')
+  const rest = pools.length > CONDITION_LIMITS.subjects ? ' and more pools' : ''
+  return condition(
+    'pools-frozen',
+    `sites keep the former backends of ${names}${rest} until nginx is reloaded, even drained and unhealthy ones`,
+    pools,
+  )
 }
 
 function siteFieldsOf(report: Report | null): Pick<GatewayRules, 'reloaded' | 'siteProblems'> {

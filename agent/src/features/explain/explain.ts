@@ -343,6 +343,6 @@ function notePlainOrSnippets({ snippetSites: reasons }: World, site: string, tra
   if (reasons === undefined) return
   const text = Object.hasOwn(reasons, site)
     ? `snippets, so a script may choose the backend: ${reasons[site]}`
-    : "plain: nginx's own directives serve it, and its backends change by a reload"
+    : "plain: nginx's own directives serve it, and a script only between a change of its pool and the reload"
   trail.note('form', text)
 }

@@ -11,9 +11,10 @@
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { TOO_OLD_FOR } from '../../legacy/model/upgrade-messages.ts'
 import { messageOf } from '../../lib/error-message.ts'
+import { hasReached } from '../../model/gateways/progress.ts'
 import { namesText } from '../../model/gateways/progress-text.ts'
 import type { GatewayReport } from '../../model/gateways/report.ts'
-import { hasApplied, obstacleOf } from '../../model/gateways/state.ts'
+import { obstacleOf } from '../../model/gateways/state.ts'
 import {
   type GatewayRequests,
   type OpenRequests,
@@ -159,7 +160,7 @@ export class OpenRequestCounter {
       return withoutCounts(
         isStopped ? '' : 'its agent sees neither the processes nor the network of nginx',
       )
-    if (report.isExpected && !hasApplied(report, index))
+    if (report.isExpected && !hasReached(report, { index, pools: [pool] }))
       return {
         open,
         obstacle: `it has not applied the change: ${obstacleOf(report) || 'it is on its way'}`,

@@ -129,6 +129,7 @@ function serveNginx(
     isTrusted: () => freshness === 'current',
     filled: async () => filler?.waitUntilFilled(),
     inForce: () => markers.inForce,
+    poolsInForce: () => markers.poolsInForce,
     setWorkers: workers => markers.setWorkers(workers),
     countRequests: requests => markers.countRequests(requests),
   }

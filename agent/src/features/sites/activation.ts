@@ -75,10 +75,10 @@ export async function awaitActivation(
   const progressIn = (survey: Survey) => {
     // The argument `true` leaves the site's secrets unmasked.
     const site = spec && sites.infoOf(name, { ...survey, probes }, true)
-    const reloadIndex = site ? sites.requiredIndexes(name, survey.stored).reloadIndex : writeIndex
+    const required = site ? sites.requiredIndexes(name, survey.stored) : { reloadIndex: writeIndex }
     // A site can be limited to a group of gateways. `versions` has the site before and after the
     // change, so that only the gateways that serve either version are awaited.
-    const receipt = { site: name, index, reloadIndex, versions: [old, spec] }
+    const receipt = { ...required, site: name, index, versions: [old, spec] }
     return { site, gateways: siteGateways(receipt, survey.reports) }
   }
   const { site, gateways } = await waitFor({

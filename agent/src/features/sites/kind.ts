@@ -33,6 +33,7 @@ import {
 import { type Site, type SiteSpec, siteName, siteSchema } from '../../model/sites/site.ts'
 import { sizeFault } from '../../model/sites/size.ts'
 import { isStream, portText, streamPortsOf, withStreamDefaults } from '../../model/sites/streams.ts'
+import { transportRows, transportsIn } from '../../model/sites/transports.ts'
 import { loginServiceAddresses, requiredSiteRights } from './rights.ts'
 import { renderedSizeFault } from './site-text.ts'
 
@@ -104,10 +105,9 @@ export const SITE: RuleKind<Site> = {
   derive: ownRules,
   compiler: versionCompiler,
   // `native` returns what a kind contributes to nginx's configuration: directives, and `rows`
-  // (key-value data for njs scripts). Sites contribute nothing this way. Their `server` blocks are
-  // written by the files in render/, and no script reads their rows, so the rows of
-  // `versionCompiler` are replaced by an empty list.
-  native: () => ({ rows: [] }),
+  // (key-value data for njs scripts). The sites' `server` blocks are written by the files in
+  // render/, and a script reads only their transports.
+  native: ({ rows }) => ({ rows: Object.entries(transportsIn(rows)) }),
 }
 
 /**
@@ -232,13 +232,21 @@ function hasSameServerBlock(site: Site, stored: Site | undefined): boolean {
  *
  * A `Compiler` turns the rules of a kind into rows (key-value data, normally for an njs script),
  * and the kind's version is computed from those rows. So this compiler produces one row for each
- * site, holding its `serverBlockHash`, although no script reads these rows. The interface is
- * unrelated to the compiler process.
+ * site, holding its `serverBlockHash`, although no script reads these rows. It adds the site's
+ * `transportRows`. The interface is unrelated to the compiler process.
  */
 function versionCompiler(): Compiler<Site> {
   const changed = new Map<string, string | null>()
+  const transportsBySite = new Map<string, readonly [string, string][]>()
   return {
-    update: (id, site) => void changed.set(`site ${id}`, site && serverBlockHash(site)),
+    update(id, site) {
+      changed.set(`site ${id}`, site && serverBlockHash(site))
+      for (const [name] of transportsBySite.get(id) ?? []) changed.set(name, null)
+      const transports = site ? transportRows(id, site) : []
+      for (const [name, digest] of transports) changed.set(name, digest)
+      if (transports.length > 0) transportsBySite.set(id, transports)
+      else transportsBySite.delete(id)
+    },
     compile() {
       const rows = [...changed]
       changed.clear()

@@ -163,6 +163,7 @@ export class Sites {
     return {
       site: name,
       reloadIndex: known && known.site === rule ? known.index : index,
+      pools: rule && poolsOf(rule),
       index: lastSiteChangeIndex(name, stored),
     }
   }

@@ -7,8 +7,10 @@ import {
 } from '../../legacy/model/older-agents.ts'
 import {
   CHANGE_PENDING,
+  CONDITION_LIMITS,
   type Condition,
   condition,
+  isAbout,
   isReason,
   NGINX_STOPPED,
   RELOAD_MANUAL,
@@ -28,6 +30,8 @@ export interface Target {
   readonly isLastWriteOnly?: boolean | undefined
   /** The change concerns no pool, so it does not wait for the backends of plain sites. */
   readonly ignoresBackends?: boolean | undefined
+  /** The change concerns only these pools, so it does not wait for the backends of others. */
+  readonly pools?: readonly string[] | undefined
 }
 
 /** What keeps a change from being active on a gateway. A policy says what each one means for a command. */
@@ -121,12 +125,20 @@ function siteFinding(report: GatewayReport, { site, reloadIndex = 0 }: Target): 
 }
 
 function hasRules(report: GatewayReport, target: Target): boolean {
-  const { index, isLastWriteOnly, ignoresBackends } = target
+  const { index, isLastWriteOnly, ignoresBackends, pools } = target
+  const lacksOnlyOthers = ignoresBackends === true || areOnlyOthersFrozen(report, pools)
   return (
     hasApplied(report, index) ||
-    (ignoresBackends === true && (report.exceptBackends ?? -1) >= index) ||
+    (lacksOnlyOthers && (report.exceptBackends ?? -1) >= index) ||
     (isLastWriteOnly === true && (report.fitted ?? -1) >= index)
   )
+}
+
+function areOnlyOthersFrozen(report: GatewayReport, pools: Target['pools']): boolean {
+  const frozen = conditionsOf(report).find(each => isReason(each, 'pools-frozen'))
+  // A full list may have been cut.
+  if (!pools || !frozen || frozen.subjects.length >= CONDITION_LIMITS.subjects) return false
+  return !pools.some(pool => isAbout(frozen, pool))
 }
 
 function indexFindings(report: GatewayReport, target: Target): Finding[] {

@@ -3,7 +3,7 @@
  * reworded. docs/internals/compiled-rules.md lists the codes. Read the conditions of a report with older-agents.ts.
  */
 
-/** `waiting`: a reload is due later, or is held. `problem`: somebody has to act. `notice`: something has happened lately. */
+/** `waiting`: a reload is due later, or is held. `problem`: somebody has to act. `notice`: a recent event, or an effect of the others. */
 export type Severity = 'waiting' | 'problem' | 'notice'
 
 export const REASONS = {
@@ -26,6 +26,7 @@ export const REASONS = {
   'reload-blocked': 'problem',
   'memory-behind': 'problem',
   'workers-retired': 'notice',
+  'pools-frozen': 'notice',
   // In `siteProblems` of a report.
   'site-refused': 'problem',
   'site-outdated': 'problem',

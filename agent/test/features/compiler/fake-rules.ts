@@ -20,6 +20,8 @@ export class FakeRules {
   readonly service: CompilerService
   index = 0
   siteCount = 0
+  /** By how many writes the plain sites lag behind nginx's memory. */
+  poolLag = 0
   isTrusted = true
   workers: Workers = { verified: [], isMismatch: false }
   readonly #rules = new Map<string, object>()
@@ -44,6 +46,7 @@ export class FakeRules {
         crowdedLimits: () => [],
         current: async () => undefined as never,
         inForce: () => (fillsMemory ? this.index : null),
+        poolsInForce: () => (fillsMemory ? this.index - this.poolLag : null),
         inNginx: () => ({ state: fillsMemory ? 'following' : 'off', detail: '' }),
         rowsOf: () => ({ rows: new Map(), version: '0' }),
         setWorkers: workers => {

@@ -6,6 +6,7 @@ import { until } from '../../../../scripts/lib/until.ts'
 import { AgentLink } from '../../../src/compiler/process/agent-link.ts'
 import type { Report } from '../../../src/compiler/protocol.ts'
 import { serveCompiler } from '../../../src/features/compiler/socket.ts'
+import type { Transports } from '../../../src/model/sites/transports.ts'
 import { SystemClock } from '../../../src/os/clock.ts'
 import { sendRequest } from '../../../src/os/http-request.ts'
 import { temporaryDirectory } from '../../cluster/harness.ts'
@@ -165,4 +166,24 @@ t.test('the backends of sites are not active before a compiler has reported', as
   t.strictSame(indexesOf(rules), { inForce: 0, exceptBackends: 1 })
   rules.service.recordReport({ ...REPORT, hasMemory: true })
   t.strictSame(indexesOf(rules), active)
+})
+
+t.test('a changed pool is active without a reload only where a script applies it', async t => {
+  const stateWith = (key: string, transports: Transports | undefined, poolLag = 0) => {
+    const rules = new FakeRules({ reload: 'auto', clock: new ManualClock(), fillsMemory: true })
+    const forms = { plainPools: { [key]: 'older' }, snippetSites: {}, transports }
+    rules.service.recordReport({ ...REPORT, hasMemory: true, compiled: 0, forms })
+    rules.write({ 'pool/shop': {} })
+    rules.poolLag = poolLag
+    const { inForce, conditions } = rules.service.state()
+    const notices = conditions.filter(({ severity }) => severity === 'notice')
+    return [inForce, ...notices.map(({ reason, subjects }) => `${reason} ${subjects}`)]
+  }
+  const frozen = [0, 'pools-frozen shop']
+  t.strictSame(stateWith('shop', {}), [1])
+  t.strictSame(stateWith('shop', {}, 1), [0], 'sites have cached their marker')
+  t.strictSame(stateWith('shop', undefined), frozen, 'a generation without the script')
+  t.strictSame(stateWith('stream:shop', {}), frozen, 'TCP or UDP')
+  t.strictSame(stateWith('shop', { 'transport a.example shop': 'tls' }), frozen, 'a new protocol')
+  t.strictSame(stateWith('shop', { 'transport a.example api': 'tls' }), [1], 'of another pool')
 })

@@ -86,9 +86,12 @@ t.test('a change is active once sites have forgotten their marker', async t => {
   ways.setWorkers({ ...VERIFIED, cachedMarkers: [markerDirectory(agentSocket, 'a=5 pool=1')] })
   ways.setVersions('a=5 pool=2', false)
   seen.index = 6
-  t.equal(ways.inForce, 6, 'the marker does not decide about pools')
+  t.equal(ways.inForce, 6, 'a reload may bring a pool sooner')
+  t.equal(ways.poolsInForce, 5, 'without one, sites see it when their marker expires')
   change(7)
   t.equal(ways.inForce, 6, 'but a ban right after that waits')
+  seen.now = 6_000
+  t.equal(ways.poolsInForce, 7)
 })
 
 t.test('another user can open a marker, whatever the umask', async t => {

@@ -74,7 +74,10 @@ export class Served {
   }
 
   /** Returns when nginx runs them. @param rules by `kind/id`; null removes */
-  async write(rules: Readonly<Record<string, Site | object | null>>): Promise<void> {
+  async write(
+    rules: Readonly<Record<string, Site | object | null>>,
+    { isReloaded = true } = {},
+  ): Promise<void> {
     const changes = Object.entries(rules).map(([name, rule]) => {
       const [kind, ...id] = name.split('/')
       return { kind, id: id.join('/'), rule }
@@ -87,7 +90,7 @@ export class Served {
     const gateways = await fetch(`${agentUrl(this.node)}/v1/rules/gateways`)
     const { index } = (await gateways.json()) as { index: number }
     const isRunning = ({ reloaded, inForce }: GatewayReport) =>
-      Math.min(reloaded ?? 0, inForce ?? 0) >= index
+      Math.min(isReloaded ? (reloaded ?? 0) : index, inForce ?? 0) >= index
     await until('nginx runs it', async () => isRunning(await this.report())).catch(async () => {
       throw new Error(`nginx lacks index ${index}: ${JSON.stringify(await this.report())}`)
     })

@@ -26,6 +26,8 @@ export default function (r: PoolRequest): string {
   variables.raft_pool_try = isOnly
     ? 'only'
     : `${r.uri}\0${attempt.home}\0${attempt.tried}\0${attempt.uri}\0${attempt.args}\0${whole || ''}\0${attempt.pool}`
+  // A plain site keeps no connections here. The backend should close first, or this host would run out of ports.
+  if (variables.raft_hits && !variables.raft_pool_conn) variables.raft_pool_conn = 'close'
   // A keepalive connection may have been the cause of a failure, so a further attempt makes a new one.
   return attempt.tried === ''
     ? whole || blockOf(r, attempt, lane)
@@ -34,6 +36,7 @@ export default function (r: PoolRequest): string {
 
 /** Which of the generation's blocks the location may use. `*`: all share them. `@`: those of proxy_pass. `+`: the others. */
 function laneOf(r: PoolRequest): '' | '*' | '@' | '+' {
+  if (r.variables.raft_hits) return ''
   const blocks = r.variables.rn_pb
   if (blocks === 'own') return r.variables.rn_px ? '@' : '+'
   return blocks ? '*' : ''
@@ -42,6 +45,8 @@ function laneOf(r: PoolRequest): '' | '*' | '@' | '+' {
 /** nginx keeps only the connections of an upstream block. */
 function blockOf(r: PoolRequest, attempt: Attempt, lane: string): string {
   const server = attempt.server
+  // A plain site uses no block of others, whose connections may have another protocol or other TLS settings.
+  if (r.variables.raft_hits) return server
   if (lane === '@' || lane === '+')
     return tableRow(r, 'raft_row', `pool${lane}${attempt.home} ${server}`) || server
   // Declared by the file that `raft-nginx pool upstreams` prints.

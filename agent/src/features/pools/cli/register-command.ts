@@ -148,10 +148,12 @@ async function confirmPool(context: Context, pool: string): Promise<void> {
   // `awaitVerdict` polls the reports, with the timeouts for rules (`POLICIES.rules`).
   // `requireActiveOnMembers` throws unless the change is then active on the members.
   if (!reports.first.hasEdges)
-    return requireActiveOnMembers(await awaitVerdict(context, {}, POLICIES.rules, reports))
+    return requireActiveOnMembers(
+      await awaitVerdict(context, { pools: [pool] }, POLICIES.rules, reports),
+    )
   // The pool's rule tells which group of gateways must have the change.
   const { rule } = await readRule<RuleVersion>(context, 'pool', pool)
-  await confirmWithEdges(context, { versions: [rule] }, POLICIES.rules)
+  await confirmWithEdges(context, { versions: [rule], pools: [pool] }, POLICIES.rules)
 }
 
 /**

@@ -68,10 +68,10 @@ const THIN_SAMPLE_FROM = 2_000
 /** A worker updates its clock only once per turn of its event loop, so it may lag by this much. */
 const CLOCK_LAG_MS = 25
 /**
- * Matches the versions of sites and pools. A plain site gets changes of sites and pools only
- * through a reload, so a cached marker does not delay such changes.
+ * Matches the versions of sites and pools. A reload usually brings their changes to a plain site
+ * before its cached marker expires.
  */
-const RELOAD_ONLY_VERSIONS = /\b(?:site|pool|registered|canary|health)=\w+/g
+const SITE_AND_POOL_VERSIONS = /\b(?:site|pool|registered|canary|health)=\w+/g
 
 /**
  * The sampling levels: 0 counts every request, 1 counts a sample, and 2 counts the thin sample.
@@ -84,6 +84,15 @@ const LEVELS = [
   { weight: 2_000, marked: [0, 200] },
 ] as const
 type SamplingLevel = 0 | 1 | 2
+
+/**
+ * A site that has cached a removed marker does not see the new rules yet. Until the time `until`,
+ * some sites may therefore still apply the rules of the older log index `index`.
+ */
+interface Lag {
+  readonly until: number
+  readonly index: number | null
+}
 
 export class WorkerMarkers {
   readonly #options: WorkerMarkersOptions
@@ -105,11 +114,10 @@ export class WorkerMarkers {
   #hasFailed = false
   /** Until this time, sites may still have a removed marker in their cache. */
   #cachedUntil = 0
-  /**
-   * A site that has cached a removed marker does not see the new rules yet. Until the time `until`,
-   * some sites may therefore still apply the rules of the older log index `index`.
-   */
-  #lag: { readonly until: number; readonly index: number | null } = { until: 0, index: null }
+  /** For all rules but sites and pools. */
+  #lag: Lag = { until: 0, index: null }
+  /** For all rules. */
+  #lagWithPools: Lag = this.#lag
 
   constructor(options: WorkerMarkersOptions) {
     this.#options = options
@@ -127,16 +135,29 @@ export class WorkerMarkers {
     this.#hasRulesCountedByNjs = hasRulesCountedByNjs
     this.#publish()
 
-    if (before !== versions && mayBeCached) this.#noteRemoval()
-    if (before?.replace(RELOAD_ONLY_VERSIONS, '') !== versions.replace(RELOAD_ONLY_VERSIONS, ''))
+    if (before === versions) return
+    if (mayBeCached) this.#noteRemoval()
+    this.#lagWithPools = { until: this.#cachedUntil, index: this.poolsInForce }
+    if (
+      before?.replace(SITE_AND_POOL_VERSIONS, '') !== versions.replace(SITE_AND_POOL_VERSIONS, '')
+    )
       this.#lag = { until: this.#cachedUntil, index: this.inForce }
   }
 
   /** The log index of the rules that apply to every request, or null if it is unknown. */
   get inForce(): number | null {
+    return this.#indexDespite(this.#lag)
+  }
+
+  /** The same, including the pools of plain sites that nginx has not been reloaded for. */
+  get poolsInForce(): number | null {
+    return this.#indexDespite(this.#lagWithPools)
+  }
+
+  #indexDespite(lag: Lag): number | null {
     const { clock, inMemory } = this.#options
     const index = inMemory()
-    return index !== null && clock.now() < this.#lag.until ? this.#lag.index : index
+    return index !== null && clock.now() < lag.until ? lag.index : index
   }
 
   /**

@@ -2,6 +2,7 @@
  * Decides in which of two forms a gateway renders a site:
  *
  *     plain form     The backends are in ordinary `upstream` blocks, and change by a reload.
+ *                    Until that reload, the njs script chooses (changed-pool.ts).
  *     snippet form   The site includes our snippets, and an njs script chooses each backend.
  *
  * The "snippets" are the nginx configuration files that raft-nginx installs on each host. A site

@@ -46,9 +46,11 @@ import { usesAcme } from '../../../model/sites/options/tls.ts'
 import { namesOf } from '../../../model/sites/parts.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import { isStream, streamPortsOf } from '../../../model/sites/streams.ts'
+import { transportRows } from '../../../model/sites/transports.ts'
 import { serverBlockHash } from '../kind.ts'
 import { HTTP_ZONE, zoneResizer } from './backend-zone.ts'
 import { type CacheZone, cachePathDirective, cacheZonesOf } from './cache-zones.ts'
+import { canFollowPools } from './changed-pool.ts'
 import { GatewaySites, type ServedSite } from './gateway-sites.ts'
 import { nameSizes, variableSizes } from './hash-sizes.ts'
 import { probeSocketsOf } from './probe.ts'
@@ -90,10 +92,12 @@ function hostQuestions(sites: readonly Site[]): HostQuestions {
  * Returns the pools that are written as `upstream` blocks, and the sites that use the njs snippets
  * instead, each with the reason.
  */
-function formsOf(sites: ReadonlyMap<string, ServedSite>): SiteForms {
+function formsOf(sites: ReadonlyMap<string, ServedSite>, followsPools: boolean): SiteForms {
   const routes = [...sites.values()].flatMap(({ form }) => (form.isPlain ? form.routes : []))
   const reasons = [...sites].flatMap(([id, { form }]) => (form.isPlain ? [] : [[id, form.reason]]))
+  const transports = [...sites].flatMap(([id, { site }]) => transportRows(id, site))
   return {
+    ...(followsPools && { transports: Object.fromEntries(transports) }),
     plainPools: Object.fromEntries(routes.map(route => [route.pool, digestOfRoute(route)])),
     snippetSites: Object.fromEntries(reasons),
   }
@@ -143,7 +147,7 @@ class Rendering {
     )
     const tlsSites = [...versions].filter(([, { tls }]) => tls !== 'off')
 
-    const forms = formsOf(this.#served)
+    const forms = formsOf(this.#served, canFollowPools(this.#sites.shared))
     const sockets = endpointsOf(served).flatMap(({ sockets, isUdp }) =>
       sockets.map(({ address, port }) => ({ address, port, ...(isUdp && { isUdp }) })),
     )

@@ -234,7 +234,7 @@ class Locations {
     // site's backends.
     const route = routeFor(location, this.#scope.form)
     if (route === undefined || moduleOf(location) === 'grpc')
-      return passToPool(location, this.#scope)
+      return passToPool(location, this.#scope, settings)
 
     const addAttempt = (kind: string, lines: Statements): Value =>
       this.#addNamed(location, prefix + kind, [
@@ -243,7 +243,7 @@ class Locations {
         ...lines,
       ])
     const retry = addAttempt('retry', retryPassDirectives(route, location, this.#scope))
-    if (!needsResendLocation(route)) return passToPool(location, this.#scope, retry)
+    if (!needsResendLocation(route)) return passToPool(location, this.#scope, settings, retry)
 
     const resend = verbatim(this.#nameOf(location, `${prefix}resend`))
     const rehash = route.balance?.hash
@@ -251,7 +251,7 @@ class Locations {
       : undefined
     const names = { resend, retry, rehash }
     addAttempt('resend', resendPassDirectives(route, location, this.#scope, names))
-    return passToPool(location, this.#scope, resend)
+    return passToPool(location, this.#scope, settings, resend)
   }
 
   /**

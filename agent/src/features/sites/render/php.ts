@@ -24,6 +24,7 @@
  */
 import {
   comment,
+  type Directive,
   directive,
   entry,
   ifBlock,
@@ -110,21 +111,25 @@ export function phpDirectives(location: ResolvedLocation, scope: SiteScope): Sta
 }
 
 /**
- * Adds the query that the site has configured for its front controller, such as `q=$1`. The
- * `rewrite` has the flag `break`, after which nginx runs no `set` or `if`. So it must come after
+ * Adds the query that the site has configured for its front controller, such as `q=$1`. These
+ * lines end with `break`, after which nginx runs no `set` or `if`. So they must come after
  * the lines that choose the pool.
+ * @param lastIf an `if` block that must come last, because nginx uses the settings of the last block
+ * that applies
  */
-export function frontControllerQuery(location: ResolvedLocation): Statements {
+export function frontControllerQuery(location: ResolvedLocation, lastIf?: Directive): Statements {
   const query = frontControllerOf(location)?.query
   if (!query) return []
   const regex = location.pattern === undefined ? '^' : locationRegex(location)
 
   // The schema allows `$` only before the digit of a capture. nginx escapes the captures, and
   // appends the visitor's query.
-  const addQuery = directive('rewrite', verbatim(regex), verbatim(`$uri?${query}`), 'break')
+  const addQuery = directive('rewrite', verbatim(regex), verbatim(`$uri?${query}`))
   return [
     comment('Only the front controller gets this query.'),
     ifBlock([RELATIVE_PATH], [addQuery]),
+    ...(lastIf ? [lastIf] : []),
+    directive('break'),
   ]
 }
 

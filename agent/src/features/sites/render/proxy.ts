@@ -4,7 +4,7 @@
  *
  * A site has one of two forms (form.ts). In the plain form, the pool has a `Route` and the location
  * names an `upstream` block. In the snippet form there is no route, and an njs script chooses the
- * backend.
+ * backend. That script also serves a plain site whose pool has changed (changed-pool.ts).
  *
  * `moduleOf` returns the prefix of a location's directives: `proxy`, `grpc`, `fastcgi` or `uwsgi`.
  * `scope.inherited` has the directives of the operator's `http {}`. A "transport" is the protocol
@@ -37,6 +37,7 @@ import { backendTls } from './backend-tls.ts'
 import { grpcBuffer, responseBuffers } from './buffers.ts'
 import { canaryCookie, chosenPool } from './canary.ts'
 import { cgiDefaults } from './cgi.ts'
+import { canFollowPools, ifPoolChanged, scriptedChoice, scriptedRetry } from './changed-pool.ts'
 import { includeSnippet, type SiteContext, type SiteScope } from './context.ts'
 import { backendFailurePages } from './error-pages.ts'
 import { routeFor } from './form.ts'
@@ -60,6 +61,8 @@ const IDLE_TIMEOUT = '1h'
 const CONNECT_TIMEOUT = '2s'
 /** The variable with the pool's name, for the logs and the cache key. */
 const POOL_NAME = 'raft_pool_name'
+/** The backend that the njs script has chosen. */
+const SCRIPTED_TARGET = variable('raft_pool_pass')
 
 /**
  * Returns the server block's lines for a site with backends. Responses are not buffered, so that no
@@ -94,21 +97,29 @@ export function timeouts(location: SiteLocation): Statements {
 
 /**
  * Returns the lines for a request's first attempt.
+ * @param settings the other lines of the location
  * @param retry the named location for retries (retry.ts). gRPC and the snippet form have none.
  */
 export function passToPool(
   location: ResolvedLocation,
   scope: SiteScope,
+  settings: Statements,
   retry?: Value,
 ): Statements {
   const { pool = '', timeout = IDLE_TIMEOUT } = location
   const module = moduleOf(location)
   const route = routeFor(location, scope.form)
-  // In the snippet form, the njs script puts its choice into `$raft_pool_pass`.
-  const upstream = route ? firstUpstream(route, location, scope) : variable('raft_pool_pass')
+  const upstream = route ? firstUpstream(route, location, scope) : SCRIPTED_TARGET
   // A 502 or 504 leads to the location for retries, or else to the site's error pages.
   const failureHandling = (): Statements =>
     retry ? singleAttemptDirectives(module, retry) : backendFailurePages(scope)
+
+  const followsPool = route !== undefined && canFollowPools(scope)
+  const scriptedPass = [...scriptedRetry(settings), passTo(SCRIPTED_TARGET, location)]
+  const untilReload = ifPoolChanged([
+    ...scriptedChoice(pool, cookieVariables(location, scope)),
+    ...scriptedPass,
+  ])
 
   // With a `route`, these lines name the pool and handle failures. Without one, the snippet
   // pool-choice.conf does both.
@@ -117,10 +128,13 @@ export function passToPool(
       ? poolNameDirectives(route)
       : [set('raft_pool', verbatim(pool)), includeSnippet('pool-choice')]),
     ...(route ? failureHandling() : []),
+    ...when(followsPool, untilReload),
     ...responseRewriting(location),
     // PHP may get an extra query for its front controller, the script that gets all URLs without a
     // file. Other backends may get the path without its prefix (option `strip`).
-    ...(runsPhp(location) ? frontControllerQuery(location) : stripDirectives(location, scope)),
+    ...(runsPhp(location)
+      ? frontControllerQuery(location, followsPool ? ifPoolChanged(scriptedPass) : undefined)
+      : stripDirectives(location, scope)),
     // A gRPC call may stream its request body, with long pauses.
     ...when(module === 'grpc', directive('client_body_timeout', verbatim(timeout))),
     passTo(upstream, location),
@@ -206,11 +220,16 @@ function passAgain(
  * needs no such lines, because the njs script sets these cookies.
  */
 export function poolCookies(location: SiteLocation, scope: SiteScope): Statements {
+  return cookieVariables(location, scope).map(cookie =>
+    directive('add_header', 'Set-Cookie', cookie, 'always'),
+  )
+}
+
+function cookieVariables(location: SiteLocation, scope: SiteScope): readonly Value[] {
   const route = routeFor(location, scope.form)
   if (route === undefined) return []
   const sticky = route.balance?.cookie ? [stickyCookie(route, transportOf(location, scope))] : []
-  const cookies = route.canary ? canaryCookie(route.canary.rule) : sticky
-  return cookies.map(cookie => directive('add_header', 'Set-Cookie', cookie, 'always'))
+  return route.canary ? canaryCookie(route.canary.rule) : sticky
 }
 
 /**

@@ -32,6 +32,7 @@ import type { Site } from '../../../model/sites/site.ts'
 import { accessDirectives } from './access.ts'
 import { accessLogs } from './access-log.ts'
 import { serviceLocations } from './access-service.ts'
+import { failedAttemptLocation } from './changed-pool.ts'
 import {
   foreignCertificateGuard,
   missingCertificateGuard,
@@ -80,6 +81,7 @@ export function serverDirectives(site: Site, context: SiteContext): Statements {
     BLANK_LINE,
     ...beforeLocations(scope),
     ...locationBlocks(scope, settings),
+    ...failedAttemptLocation(scope),
     ...serviceLocations(scope),
     ...errorLocations(scope, settings),
     ...maintenanceLocation(scope),
