@@ -168,6 +168,9 @@ t.test(
       for (let turn = 0; turn < times; turn++) {
         await shop.moveTo(backends[turn % 2].name)
         t.equal(await gateway.status(SITE), statuses[turn % 2])
+        // The command may return before the reload, which would then cover several changes.
+        const isLoaded = async () => (await gateway.report()).isSettled || !(await shop.isPlain())
+        await until('a plain site has its reload', isLoaded)
       }
     }
     t.ok(await shop.isPlain())

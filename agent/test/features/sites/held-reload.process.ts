@@ -200,6 +200,10 @@ t.test('sites of all kinds', async t => {
     const [, port] = (await freeAddress()).split(':')
     await run(`site set db --tcp ${port} --to ${a} --to ${b}`)
   }
+  const own = `server { listen ${node.host}:${gateway.ports.http}; server_name own.example;
+    include snippets/raft-nginx/rules.conf;
+    location / { set $raft_pool http; include snippets/raft-nginx/pool.conf; } }`
+  gateway.save(`${node.id}/nginx/sites/own.conf`, own)
   await run('rules compile')
   t.strictSame(await respondersOfKinds(), everyKind('a'))
 })
@@ -223,6 +227,7 @@ t.test('beside an unloaded edit', WITH_MEMORY, async t => {
   await t.test('every kind of site follows its pool', async t => {
     await gateway.write(poolsWithOnly(1), { isReloaded: false })
     t.strictSame(await respondersOfKinds(), everyKind('b'))
+    t.equal(await responders('own'), 'b', "the operator's own server")
     t.equal(await isPlain('quiet'), true, 'other sites keep their upstream blocks')
 
     const path = await gateway.visit('http://path.example/api/a%2Fb?c')
@@ -245,12 +250,13 @@ t.test('beside an unloaded edit', WITH_MEMORY, async t => {
       ['canary set shop.example --to next --percent 100', 'c'],
       [`pool set next ${a}`, 'a'],
       ['canary remove shop.example', 'b'],
-      [`pool register shop.example ${c} --once --ttl 10m`, 'b c'],
     ]
     for (const [words, expected] of commands) {
       await run(words)
       t.equal(await responders('shop'), expected, words)
     }
+    await run(`pool register shop.example ${c} --once --ttl 10m`)
+    await t.resolves(becomes('shop', 'b c'), 'a registered backend serves after its first check')
     await run(`pool register shop.example ${c} --once --ttl 3s`)
     await t.resolves(becomes('shop', 'b'), 'the registration expires')
   })
