@@ -1,91 +1,42 @@
 /** A plugin's route returns a `Response` of the fetch API. This file writes it to Node's HTTP server. */
-import { type OutgoingHttpHeaders, type ServerResponse, validateHeaderValue } from 'node:http'
-import { setImmediate as nextTurn } from 'node:timers/promises'
+import type { IncomingMessage, ServerResponse } from 'node:http'
+import { getRequestListener } from '@hono/node-server'
 import { runAsUser } from '../os/user-code.ts'
+import type { Exchange } from './exchange.ts'
 
-/** A body that ends within so many reads, and without waiting, gets a `Content-Length`. */
-const EARLY_READS = 3
-const DEFAULT_TYPE = 'text/plain; charset=UTF-8'
-
-/** Null at the end of the body. */
-type NextChunk = () => Promise<Uint8Array | null>
+/** If the body fails, the library logs that and sends 500, or cuts a response that has begun. */
+export async function writeResponse(
+  response: Response,
+  { incoming, target }: Exchange<IncomingMessage>,
+  outgoing: ServerResponse,
+): Promise<void> {
+  const { body } = response
+  if (body !== null) readAsUser(body)
+  const isHead = incoming.method === 'HEAD'
+  if (isHead && body !== null) runAsUser(() => void body.cancel().catch(() => {}))
+  const listener = getRequestListener(() => (isHead ? new Response(null, response) : response), {
+    overrideGlobalObjects: false,
+    autoCleanupIncoming: false,
+  })
+  // `getRequestListener` builds a URL from these two, and would fail for an unusual Host header. Nothing else reads them.
+  incoming.headers.host = 'agent'
+  incoming.url = target.path
+  await listener(incoming, outgoing)
+}
 
 /**
- * Resolves when the response is complete, or the client has left.
- * @throws if the head is invalid or the body fails. `outgoing.headersSent` tells whether another response is still possible
+ * A read or a cancellation calls the stream's callbacks, which are the user's code. A second stream around the body would do
+ * too, but it delays the first chunk, and then the library sends no `Content-Length`.
  */
-export async function writeResponse(response: Response, outgoing: ServerResponse): Promise<void> {
-  const reader = response.body?.getReader()
-  // The callbacks of the stream are the user's code.
-  const cancel = (): void => void runAsUser(() => reader?.cancel().catch(() => {}))
-  outgoing.once('close', cancel)
-  try {
-    if (reader === undefined || outgoing.req.method === 'HEAD') {
-      outgoing.writeHead(response.status, headersOf(response)).end()
-    } else if (!outgoing.destroyed) {
-      await writeBody(response, outgoing, () => runAsUser(() => reader.read()).then(chunkOf))
-    }
-  } finally {
-    outgoing.off('close', cancel)
-    cancel()
+function readAsUser(body: ReadableStream): void {
+  const getReader = (): ReadableStreamDefaultReader => {
+    const reader = new ReadableStreamDefaultReader(body)
+    const read = reader.read.bind(reader)
+    const cancel = reader.cancel.bind(reader)
+    return Object.assign(reader, {
+      read: () => runAsUser(read),
+      cancel: (reason: unknown) => runAsUser(() => cancel(reason)),
+    })
   }
-}
-
-async function writeBody(
-  response: Response,
-  outgoing: ServerResponse,
-  nextChunk: NextChunk,
-): Promise<void> {
-  const headers = headersOf(response)
-  headers['content-type'] ??= DEFAULT_TYPE
-  const early: Uint8Array[] = []
-  const turn = nextTurn('waits' as const)
-  let next = nextChunk()
-  for (let reads = 0; reads < EARLY_READS; reads++) {
-    const chunk = await Promise.race([next, turn])
-    if (chunk === 'waits') break
-    if (chunk === null) {
-      const body = Buffer.concat(early)
-      if (headers['transfer-encoding'] === undefined) headers['content-length'] ??= body.length
-      outgoing.writeHead(response.status, headers).end(body)
-      return
-    }
-    early.push(chunk)
-    next = nextChunk()
-  }
-  // If the head is invalid, nobody awaits this read.
-  next.catch(() => {})
-  outgoing.writeHead(response.status, headers).flushHeaders()
-  for (const chunk of early) outgoing.write(chunk)
-  for (let chunk = await next; chunk !== null; chunk = await nextChunk()) {
-    if (outgoing.destroyed) return
-    if (!outgoing.write(chunk)) await drained(outgoing)
-  }
-  outgoing.end()
-}
-
-function chunkOf({ done, value }: { done: boolean; value?: unknown }): Uint8Array | null {
-  if (done) return null
-  if (value instanceof Uint8Array) return value
-  if (typeof value === 'string') return Buffer.from(value)
-  throw new TypeError(`the body of a response must consist of bytes, not of ${typeof value}`)
-}
-
-/** @throws for a value that the fetch API allows and Node does not. `writeHead` would throw with the head half set */
-function headersOf({ headers }: Response): OutgoingHttpHeaders {
-  for (const [name, value] of headers) validateHeaderValue(name, value)
-  const record: OutgoingHttpHeaders = Object.fromEntries(headers)
-  if (headers.has('set-cookie')) record['set-cookie'] = headers.getSetCookie()
-  return record
-}
-
-/** Also resolves when the client leaves. */
-function drained(outgoing: ServerResponse): Promise<void> {
-  return new Promise(resolve => {
-    const settle = (): void => {
-      outgoing.off('drain', settle).off('close', settle)
-      resolve()
-    }
-    outgoing.on('drain', settle).on('close', settle)
-  })
+  Object.assign(body, { getReader })
 }

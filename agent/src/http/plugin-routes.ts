@@ -1,5 +1,5 @@
 /** `/fsm/<name>/…`: the HTTP routes of a state machine that a user wrote. */
-import type { IncomingMessage, ServerResponse } from 'node:http'
+import { type IncomingMessage, type ServerResponse, validateHeaderValue } from 'node:http'
 import { type MachineHost, Unserved, type WebApp } from '../machine/plugin/api.ts'
 import { QueryFailed } from '../machine/state-machine.ts'
 import { NotServing } from '../node/node-api.ts'
@@ -7,7 +7,6 @@ import { createErrorLog, type ErrorLog } from '../os/error-log.ts'
 import { runAsAgent, runAsUser } from '../os/user-code.ts'
 import { readBody } from './body.ts'
 import { type Api, bodyLimits, type Exchange, failureReply, refuseRequest } from './exchange.ts'
-import { writeResponse } from './fetch-responses.ts'
 import { awaitConsistency, idempotencyOf, patienceOf } from './read-write.ts'
 import {
   isRefusal,
@@ -43,10 +42,23 @@ type PluginHandler = (
 
 /** Returns the handler of all `/fsm/` routes. The limits for requests and bodies hold for plugins too. */
 export function createPluginHandler(api: Api): PluginHandler {
+  const pluginApp = appOf(api)
+  // Loads the fetch API, which adds megabytes to a process. Only plugins need it.
+  const writer = import('./fetch-responses.ts')
+  return async (exchange, outgoing) => {
+    const { writeResponse } = await writer
+    const response =
+      pluginApp !== null && exchange.target.path.startsWith(pluginApp.prefix)
+        ? await respond(pluginApp, exchange, outgoing)
+        : toResponse(missingReply(api, exchange))
+    await writeResponse(response, exchange, outgoing)
+  }
+}
+
+/** Null if the state machine has no routes. */
+function appOf(api: Api): PluginApp | null {
   const { plugin } = api
-  const answerMissing: PluginHandler = (exchange, outgoing) =>
-    writeResponse(toResponse(missingReply(api, exchange)), outgoing)
-  if (plugin === null || plugin.routes === null) return answerMissing
+  if (plugin === null || plugin.routes === null) return null
   const { routes } = plugin
   const context: PluginContext = {
     api,
@@ -54,19 +66,7 @@ export function createPluginHandler(api: Api): PluginHandler {
     logError: createErrorLog(api.log),
   }
   const app = runAsUser(() => routes(hostOf(context)))
-  const pluginApp: PluginApp = { ...context, app, prefix: `/fsm/${plugin.name}/` }
-  return async (exchange, outgoing) => {
-    if (!exchange.target.path.startsWith(pluginApp.prefix)) return answerMissing(exchange, outgoing)
-    const response = await respond(pluginApp, exchange, outgoing)
-    try {
-      await writeResponse(response, outgoing)
-    } catch (error) {
-      const reply = failedReply(context, 'the response of a route', error)
-      // An incomplete body must not look complete.
-      if (outgoing.headersSent) outgoing.destroy()
-      else await writeResponse(toResponse(reply), outgoing)
-    }
-  }
+  return { ...context, app, prefix: `/fsm/${plugin.name}/` }
 }
 
 interface PluginContext {
@@ -147,6 +147,8 @@ function abortWhenClientLeaves(request: Request, outgoing: ServerResponse): void
 function withRaftHeaders(api: Api, pluginExchange: PluginExchange, response: Response): Response {
   if (typeof response?.status !== 'number') throw new TypeError('a route must return a Response')
   const headers = new Headers(response.headers)
+  // The fetch API allows values that Node refuses.
+  for (const [name, value] of headers) validateHeaderValue(name, value)
   const own = raftHeaders(api.node.status(), pluginExchange.shown)
   for (const [name, value] of Object.entries(own)) headers.set(name, value)
   if (!headers.has('Cache-Control')) headers.set('Cache-Control', 'no-store')

@@ -231,33 +231,29 @@ t.test('a failing query fails only its request, without revealing the error', as
   t.equal((await ask('GET /fsm/sum/')).body, '0')
 })
 
+const throws = (value: unknown) => (): never => {
+  throw value
+}
 const streamed = (source: UnderlyingSource): Response => new Response(new ReadableStream(source))
 
 t.test('a failing route gets 500 and a line in the log', async t => {
-  const inRoute = 'a route'
-  const inResponse = 'the response of a route'
-  const throws = (value: unknown) => (): never => {
-    throw value
-  }
-  const cases: [string, string, (request: Request, host: MachineHost) => unknown][] = [
-    ['throws', inRoute, throws(new Error('secret'))],
-    ['throws a frozen error', inRoute, throws(Object.freeze(new Error('secret')))],
-    ['throws null', inRoute, throws(null)],
-    ['rejects', inRoute, () => Promise.reject(Object.create(null))],
-    ['returns nothing', inRoute, () => undefined],
-    ['returns text', inRoute, () => 'text'],
-    ['returns a network error', inRoute, () => Response.error()],
-    ['proposes no bytes', inRoute, (request, host) => host.propose(request, {} as Uint8Array)],
-    ['invalid header', inResponse, () => new Response('', { headers: { a: '\u0001' } })],
-    ['failing body', inResponse, () => streamed({ pull: throws(new Error('secret')) })],
-    ['body of numbers', inResponse, () => streamed({ pull: body => body.enqueue(1) })],
+  const cases: [string, (request: Request, host: MachineHost) => unknown][] = [
+    ['throws', throws(new Error('secret'))],
+    ['throws a frozen error', throws(Object.freeze(new Error('secret')))],
+    ['throws null', throws(null)],
+    ['rejects', () => Promise.reject(Object.create(null))],
+    ['returns nothing', () => undefined],
+    ['returns text', () => 'text'],
+    ['returns a network error', () => Response.error()],
+    ['proposes no bytes', (request, host) => host.propose(request, {} as Uint8Array)],
+    ['invalid header', () => new Response('', { headers: { a: '\u0001' } })],
   ]
-  for (const [name, part, fetch] of cases) {
+  for (const [name, fetch] of cases) {
     const { ask, errors } = await serve(t, host => ({
       fetch: request => fetch(request, host) as Response,
     }))
     const failed = await ask('GET /fsm/sum/')
-    const what = `${part} of the state machine sum`
+    const what = 'a route of the state machine sum'
     t.strictSame(
       [codeOf(failed), JSON.parse(failed.body).detail, errors],
       [
@@ -268,6 +264,23 @@ t.test('a failing route gets 500 and a line in the log', async t => {
       name,
     )
   }
+})
+
+t.test('a body that fails at once never looks like a success', async t => {
+  const logged = t.capture(console, 'error')
+  const sources: UnderlyingSource[] = [
+    { start: body => body.error(new Error('secret')) },
+    { pull: throws(new Error('secret')) },
+    { pull: body => body.enqueue(1) },
+  ]
+  for (const source of sources) {
+    const { port } = await serve(t, () => ({ fetch: () => streamed(source) }))
+    const outcome = await fetch(`http://127.0.0.1:${port}/fsm/sum/`)
+      .then(async response => `${response.status} ${await response.text()}`)
+      .catch(() => 'cut')
+    t.match(outcome, /^(?:500 Internal Server Error|cut)$/)
+  }
+  t.equal(logged().length, sources.length)
 })
 
 t.test('clients cannot flood the log with errors', async t => {
@@ -316,10 +329,11 @@ t.test('responses are written whole, or streamed until one side ends them', asyn
   await until('the route learns that its client has left', () => ended.length === 2)
   t.strictSame(errors, [])
 
+  const logged = t.capture(console, 'error')
   const broken = await get('events')
   events?.error(new Error('broken'))
   await t.rejects(broken.text(), /terminated/, 'an incomplete body does not look complete')
-  t.strictSame(errors, ['a request failed in the response of a route of the state machine sum'])
+  t.match(logged.args(), [[{ message: 'broken' }]])
 })
 
 t.test('with a plugin key routes get 501, and /fsm/ is served only under its name', async t => {
