@@ -89,6 +89,10 @@ export function visitsOf(
     ),
     ...(hasFiles ? sample(OF_FILES) : []),
   ]
+  // Sites that 1.3.0 has stored do not buffer PHP and uwsgi by default.
+  const buffers =
+    /"cache"|"bufferResponses"/.test(spec) ||
+    (!site.startsWith('earlier-') && /"php"|uwsgi:/.test(spec))
   const hasPath = spec.includes(PATH)
   const exchanges = [
     ...BASIC,
@@ -100,19 +104,19 @@ export function visitsOf(
   return exchanges.flatMap((exchange, at) => {
     const isPlainHttp = given.tls === 'off' || at % (given.keepHttp ? 2 : 20) === 1
     const scheme = isPlainHttp ? 'http' : 'https'
-    const visit = { site, spec, scheme, exchange: adapted(exchange, spec, at) } as const
+    const visit = { site, spec, scheme, exchange: adapted(exchange, spec, at, buffers) } as const
     // The second may come from the cache.
     return spec.includes('"cache"') ? [visit, visit] : [visit]
   })
 }
 
 /** Most visitors know the password. With a cache, each exchange has a URL of its own. A stream that is held back would never end. */
-function adapted(exchange: Exchange, spec: string, at: number): Exchange {
+function adapted(exchange: Exchange, spec: string, at: number, buffers: boolean): Exchange {
   const { target, reply } = exchange
   const login: Field = ['Authorization', `Basic ${btoa('ann:pw')}`]
   const logsIn = spec.includes('"users"') && at % 8 > 0
   const others = exchange.headers.filter(([name]) => !logsIn || name !== 'Authorization')
-  const isHeldBack = reply.framing === 'stream' && /"cache"|"bufferResponses"/.test(spec)
+  const isHeldBack = reply.framing === 'stream' && buffers
   const isCached = spec.includes('"cache"')
   return {
     ...exchange,
