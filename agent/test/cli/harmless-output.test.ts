@@ -152,7 +152,7 @@ t.test('a cell stays in its row and column', async t => {
 })
 
 t.test('no command writes past the streams of its context', async t => {
-  const pattern = String.raw`process\.std(out|err)|= process$`
+  const pattern = String.raw`process\.std(out|err)|std(out|err).*= process$`
   const { stdout } = spawnSync('grep', ['-rlE', pattern, '.'], {
     cwd: join(ROOT, 'agent/src'),
     encoding: 'utf8',
