@@ -160,7 +160,12 @@ t.test(
       'DROP TABLE users',
       'ALTER TABLE new_users RENAME TO users',
     ]
-    t.equal((await post(second, 'execute', { statements: rebuild })).status, 200)
+    await until(
+      'the new cluster has raised its feature level, and rebuilds the table',
+      async () => {
+        return (await post(second, 'execute', { statements: rebuild })).status === 200
+      },
+    )
     await kill(await cluster.leader())
     await until('the other nodes accept writes', async () => {
       const next = { sql: 'INSERT OR IGNORE INTO users(name) VALUES(?)', params: ['robin'] }

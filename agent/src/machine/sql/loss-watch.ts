@@ -1,6 +1,6 @@
 import Database from 'better-sqlite3'
 import { SqlRejection } from './deterministic-functions.ts'
-import type { ForeignKeys } from './foreign-keys.ts'
+import { type ForeignKeys, hasRows } from './foreign-keys.ts'
 import type { Notice, StatementNotice } from './notices.ts'
 import { REBUILD_ADVICE } from './statement-rules.ts'
 import { copyOf } from './table-copies.ts'
@@ -130,6 +130,26 @@ export class LossWatch {
       .safeIntegers()
       .get(table)
   }
+}
+
+/** Predicts UNSAFE_REBUILD, for commands of older versions. @returns the place of the DROP, or -1 */
+export function unsafeDrop(
+  db: Database.Database,
+  foreignKeys: ForeignKeys,
+  statements: readonly Tokens[],
+): number {
+  const tables = db
+    .prepare<[], string>("SELECT name FROM sqlite_schema WHERE type = 'table'")
+    .pluck()
+    .all()
+  return statements.findIndex((tokens, at) => {
+    const table = tables.find(name => isSameName(name, droppedTable(tokens)))
+    if (table === undefined) return false
+    const hasChildren = foreignKeys
+      .dependentsOf(table)
+      .some(child => child !== table && hasRows(db, child))
+    return hasChildren && (isReplacedLater(statements, at) || copyOf(db, table) !== null)
+  })
 }
 
 /** For a foreign key without an action, SQLite only says that the constraint failed. */

@@ -27,7 +27,7 @@ import {
 } from './deterministic-functions.ts'
 import { ForeignKeys } from './foreign-keys.ts'
 import { InMemoryReader } from './in-memory-reader.ts'
-import { LossWatch } from './loss-watch.ts'
+import { LossWatch, unsafeDrop } from './loss-watch.ts'
 import { valueNotices, warningOf, withNotices } from './notices.ts'
 import { PlanCost, ROWS_VISITED_MAX } from './plan-cost.ts'
 import type { QueryResponse } from './query.ts'
@@ -36,7 +36,7 @@ import { answerTo, RefusalDetails } from './result-codes.ts'
 import { RowidGuard } from './rowid-guard.ts'
 import { checkRead, checkWrite, type SqlError } from './statement-rules.ts'
 import { TableSizes } from './table-sizes.ts'
-import { changesSchema, type Token, tokenize } from './tokenizer.ts'
+import { changesSchema, firstWord, type Token, tokenize } from './tokenizer.ts'
 import { type Control, controlOf } from './transaction-plan.ts'
 import { EXPANDED_TOKENS_MAX, type ExpandedStatement, expandViews } from './view-expansion.ts'
 
@@ -93,6 +93,15 @@ class SqlExecutor {
 
   close(): void {
     this.#functions.close()
+  }
+
+  unsafeDrop({ statements }: SqlCommand): number {
+    if (!statements.some(({ sql }) => firstWord(sql) === 'drop')) return -1
+    return unsafeDrop(
+      this.#db,
+      this.#foreignKeys,
+      statements.map(({ sql }) => tokenize(sql) ?? []),
+    )
   }
 
   /** @throws on errors of this node, such as a full disk */
@@ -262,6 +271,11 @@ export class SqlEngine implements Engine<Uint8Array, Promise<PlugInAnswer>> {
   /** Call it before the command is in the log. Null: each node decides */
   decide(command: SqlCommand, foreignKeys: boolean): DecidedCommand | null {
     return this.#decider.decide(command, foreignKeys)
+  }
+
+  /** Place of a DROP that seems to be a step of a rebuild and to endanger child rows; -1 if there is none. */
+  unsafeDrop(command: SqlCommand): number {
+    return this.#executor.unsafeDrop(command)
   }
 
   suspendsForeignKeys(command: Uint8Array): boolean {

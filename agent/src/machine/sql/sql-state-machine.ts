@@ -25,7 +25,7 @@ import {
 import { splitNotices, WARNINGS_MAX } from './notices.ts'
 import { readBody, unusedParameterWarnings } from './request-body.ts'
 import { type SqlAnswer, SqlEngine } from './sql-engine.ts'
-import { checkRead, checkWrite, dateIndexProblem } from './statement-rules.ts'
+import { checkRead, checkWrite, dateIndexProblem, REBUILD_ADVICE } from './statement-rules.ts'
 import { controlOf, planDuringUpgrade, planTransaction } from './transaction-plan.ts'
 
 /** HTTP status by error code; 400 for all others. Clients may repeat a request after 503. */
@@ -38,7 +38,7 @@ const STATUS: Readonly<Record<string, 413 | 500 | 503>> = {
   NOT_SERVING: 503,
 }
 
-type Engine = Pick<SqlEngine, 'decide' | 'refusalDetail'>
+type Engine = Pick<SqlEngine, 'decide' | 'refusalDetail' | 'unsafeDrop'>
 
 /** `POST execute` goes through the Raft log; `POST query` reads this node. */
 function sqlRoutes(host: MachineHost, engine: () => Engine): WebApp {
@@ -66,7 +66,7 @@ async function execute(c: Context, host: MachineHost, engine: () => Engine): Pro
     return refused(c, 'STATEMENT_NOT_ALLOWED', `statements.${plan.at}: ${plan.detail}`)
   }
   const { foreignKeys } = plan
-  const decided = level >= DECIDED_LEVEL ? decideOrRefuse(c, engine(), command, foreignKeys) : null
+  const decided = decideOrRefuse(c, engine(), command, { level, foreignKeys })
   if (decided instanceof Response) return decided
   const requested = encodeCommand(command)
   const logged = encodeAtLevel(level, { command, decided, foreignKeys })
@@ -129,12 +129,17 @@ function refusalOf(c: Context, { statements, transaction }: SqlCommand): Respons
 /** Deciding reads the database. If this host's disk fails, the command is not in the log, so the client may repeat it. */
 function decideOrRefuse(
   c: Context,
-  engine: Pick<SqlEngine, 'decide'>,
+  engine: Engine,
   command: SqlCommand,
-  foreignKeys: boolean,
+  { level, foreignKeys }: { readonly level: number; readonly foreignKeys: boolean },
 ): DecidedCommand | Response | null {
   try {
-    return engine.decide(command, foreignKeys)
+    const at = level < WATCHED_LEVEL ? engine.unsafeDrop(command) : -1
+    if (at !== -1) {
+      const detail = `statements.${at}: this rebuild would delete or update child rows. ${REBUILD_ADVICE}, once all nodes run 1.5.0 or later and the feature level has risen`
+      return refused(c, 'UNSAFE_REBUILD', detail, 422)
+    }
+    return level >= DECIDED_LEVEL ? engine.decide(command, foreignKeys) : null
   } catch (error) {
     if (!(error instanceof Database.SqliteError)) throw error
     const detail = `this node cannot read its database (${error.message}); nothing was changed`

@@ -78,7 +78,7 @@ export function planTransaction(command: SqlCommand): TransactionPlan | Misplace
 
 /** Until all nodes can read such commands, foreign keys stay on and no node counts what they do. */
 export function planDuringUpgrade({ statements }: SqlCommand): TransactionPlan | Misplaced {
-  const until = 'until all nodes run 1.5.0 or later'
+  const until = 'until all nodes run 1.5.0 or later and the feature level has risen'
   const warnings: string[] = []
   for (const [at, statement] of statements.entries()) {
     if (controlOf(statement.sql) !== null) {

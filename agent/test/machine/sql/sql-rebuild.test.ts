@@ -300,6 +300,11 @@ t.test(
   async t => {
     const client = await fill(await SqlClient.open(t, 'memory', WATCHED_LEVEL - 1))
     t.match(await send(client, [OFF, ...REBUILD]), { status: 400, detail: /all nodes run 1.5.0/ })
+    t.equal(await client.execute({ statements: REBUILD }), 'UNSAFE_REBUILD')
+    await send(client, [CREATE, COPY])
+    t.equal(await client.run(DROP), 'UNSAFE_REBUILD')
+    t.strictSame(await client.rows(ORDERS), ALL_ORDERS)
+    await client.run('DROP TABLE new_users')
     t.match((await send(client, [DROP])).warnings, [/may also have deleted/])
     const whole = '{"statements":[{"sql":"CREATE TABLE t AS SELECT ?","params":[1.0]}]}'
     t.match((await client.post('execute', whole)).warnings, [/bound as an integer/])
