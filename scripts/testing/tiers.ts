@@ -107,6 +107,7 @@ export const ALSO_OLDEST_LONG: readonly string[] = [
   'proxies.process.ts',
   'recipes/recipes.process.ts',
   'sites/hand-written.process.ts',
+  'sites/held-reload.process.ts',
   'sites/served.process.ts',
   'sites/transparency.process.ts',
   'tls-and-tokens.process.ts',
