@@ -22,16 +22,17 @@ import {
   entry,
   ifBlock,
   type Statements,
+  set,
   VOLATILE,
 } from '../../../compiler/output/directives.ts'
 import { hashKey } from '../../../compiler/output/upstreams.ts'
-import { template, type Value } from '../../../compiler/output/values.ts'
+import { template, type Value, verbatim } from '../../../compiler/output/values.ts'
 import type { Route } from '../../../model/pools/route.ts'
 import { escapeRegex } from './escapes.ts'
 import { hasAlternativeBackend } from './form.ts'
 import { jump } from './handover.ts'
 import type { Module } from './protocols.ts'
-import { digestNamedMap, namedMap } from './variables.ts'
+import { namedMap } from './variables.ts'
 
 const ATTEMPTS = 3
 /** Matches a text that begins with a read-only HTTP method. */
@@ -120,15 +121,15 @@ export function needsResendLocation(route: Route): boolean {
 }
 
 /**
- * Returns the `if` block that sends a request from the resend location to the rehash location. A
+ * Returns the lines that send a request from the resend location to the rehash location. A
  * request stays if it has no key for the hash, or if it has failed on the canary.
  */
 export function handOverHashed(pool: string, key: string, rehash: Value): Statements {
-  const isHashed = digestNamedMap('hashed', template`$raft_pool_name ${hashKey(key)}`, [
-    VOLATILE,
-    entry(`~^${escapeRegex(pool)} .`, 1),
-  ])
-  return [ifBlock([isHashed], jump(rehash))]
+  // One variable serves all pools, because a map for each would crowd nginx's variables_hash.
+  return [
+    set('rn_hashed', template`$raft_pool_name ${hashKey(key)}`),
+    ifBlock(['$rn_hashed', '~', verbatim(`^${escapeRegex(pool)} .`)], jump(rehash)),
+  ]
 }
 
 /** Returns the directives with which nginx makes this many attempts, however long they take. */
