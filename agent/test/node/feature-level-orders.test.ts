@@ -172,6 +172,7 @@ class Fleet {
       featureLevel,
       identity: { nodeId: id },
       clock: this.#clock,
+      logger: { info() {} },
       transport: {
         notify: (to: NodeId, notice: Uint8Array) =>
           this.#agents.get(to)?.features.onNotice(id, notice),

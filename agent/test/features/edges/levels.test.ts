@@ -102,7 +102,12 @@ for (const [state, level] of [
 async function proposed(featureLevel: number, read: EdgeLevel['read']): Promise<number[]> {
   let now = 0
   const clock = { now: () => now }
-  const options = { identity: { nodeId: 'a' }, clock, logger: { warn() {} }, edgeLevel: { read } }
+  const options = {
+    identity: { nodeId: 'a' },
+    clock,
+    logger: { info() {}, warn() {} },
+    edgeLevel: { read },
+  }
   const configuration = { members: [{ id: 'a' }], featureLevel }
   const features = new FeatureLevels(
     options as unknown as NodeOptions<never, unknown>,

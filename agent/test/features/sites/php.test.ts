@@ -32,7 +32,7 @@ function checkOf(sites: Readonly<Record<string, Site>>, path: string): SiteCheck
 
 t.test('the backends become a pool, and come back as they are read', async t => {
   const { site, changes } = plan({ ...SPEC, php: ['/run/php.sock', 'fpm*2', ':9001'] })
-  t.strictSame(site, { pool: NAME, protocol: 'fastcgi', directory: '/srv/blog' })
+  t.strictSame(site, { pool: NAME, protocol: 'fastcgi', directory: '/srv/blog', defaults: '1.4' })
   const pools = new Map([[NAME, { rule: changes[0]?.rule ?? {}, index: 1 }]])
   t.strictSame(
     storedSiteToSpec(NAME, site ?? {}, () => pools),

@@ -237,7 +237,7 @@ t.test('the zone of the upstream blocks grows with their backends', async t => {
 
 t.test('with few connections, sites with backends leave some to sites of files', async t => {
   const ofAll = /(?<=limit_conn raft_all_proxied )\d+/g
-  t.strictSame(rendered(PROXY).match(ofAll), ['352'])
+  t.strictSame(rendered(PROXY).match(ofAll), ['352', '352'], 'the first attempt and the retry')
   t.equal(rendered({ directory: '/var/www/a' }).match(ofAll), null)
   t.equal(rendered(PROXY, { host: RAISED }).match(ofAll), null)
 })
