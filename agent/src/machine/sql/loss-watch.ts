@@ -1,10 +1,11 @@
 import Database from 'better-sqlite3'
+import { handlesChild, isEmptied, mayAddChildRows } from './child-rows.ts'
 import { SqlRejection } from './deterministic-functions.ts'
 import { type ForeignKeys, hasRows } from './foreign-keys.ts'
 import type { Notice, StatementNotice } from './notices.ts'
 import { REBUILD_ADVICE } from './statement-rules.ts'
 import { copyOf } from './table-copies.ts'
-import { droppedTable, isWord, nameAt, type Token, tokenize } from './tokenizer.ts'
+import { droppedTable, isWord, nameAt, namesAfter, type Token, tokenize } from './tokenizer.ts'
 import { isReplacedLater } from './transaction-plan.ts'
 
 type Tokens = readonly Token[]
@@ -84,11 +85,13 @@ export class LossWatch {
     const lastId = this.#lastId(table)
     const others = this.#foreignKeys.dependentsOf(table).filter(other => other !== table)
     const { result, effects } = this.#foreignKeys.observe(others, () => withAdvice(execute))
-    if (effects.length > 0 && (copy !== null || isReplacedLater(this.#statements, at))) {
-      const changed = [...new Set(effects.map(effect => effect.table))].join(', ')
+    const changed = [...new Set(effects.map(effect => effect.table))].filter(
+      child => !handlesChild(this.#statements, at, child.toLowerCase()),
+    )
+    if (changed.length > 0 && (copy !== null || isReplacedLater(this.#statements, at))) {
       throw new SqlRejection(
         'UNSAFE_REBUILD',
-        `${copy ?? 'another table'} seems to replace ${table}, but the DROP would delete or update rows of ${changed}. ${REBUILD_ADVICE}. If those rows shall go, run DELETE FROM ${table} first`,
+        `${copy ?? 'another table'} seems to replace ${table}, but the DROP would delete or update rows of ${changed.join(', ')}. ${REBUILD_ADVICE}. If those rows shall go, run DELETE FROM ${table} first`,
       )
     }
     this.add(at, effects)
@@ -145,10 +148,16 @@ export function unsafeDrop(
   return statements.findIndex((tokens, at) => {
     const table = tables.find(name => isSameName(name, droppedTable(tokens)))
     if (table === undefined) return false
-    const hasChildren = foreignKeys
-      .dependentsOf(table)
-      .some(child => child !== table && hasRows(db, child))
-    return hasChildren && (isReplacedLater(statements, at) || copyOf(db, table) !== null)
+    const children = foreignKeys.dependentsOf(table).filter(child => child !== table)
+    const family = [table, ...children].map(name => name.toLowerCase())
+    const isPredictable = !mayAddChildRows(statements, at, family)
+    const isSafe = (child: string): boolean =>
+      handlesChild(statements, at, child) ||
+      [table.toLowerCase(), child].some(name => isEmptied(statements, at, name))
+    const losesRows = children.some(
+      child => hasRows(db, child) && !(isPredictable && isSafe(child.toLowerCase())),
+    )
+    return losesRows && (isReplacedLater(statements, at) || copyOf(db, table) !== null)
   })
 }
 
@@ -177,11 +186,7 @@ function replacedTable(tokens: Tokens): string | null {
 }
 
 function namesTable(definition: string, table: string): boolean {
-  const tokens = tokenize(definition) ?? []
-  return tokens.some(
-    (token, at) =>
-      BEFORE_TABLE.some(word => isWord(token, word)) && isSameName(table, nameAt(tokens, at + 1)),
-  )
+  return namesAfter(tokenize(definition) ?? [], BEFORE_TABLE).includes(table.toLowerCase())
 }
 
 /** The name as the schema spells it. */

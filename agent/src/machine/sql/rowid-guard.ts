@@ -1,7 +1,7 @@
 import Database from 'better-sqlite3'
 import { quoteName, rowidName } from '../sqlite/database.ts'
 import { SqlRejection } from './deterministic-functions.ts'
-import { isSign, isWord, nameAt, type Token } from './tokenizer.ts'
+import { isSign, isWord, namesAfter, type Token } from './tokenizer.ts'
 import type { ExpandedStatement } from './view-expansion.ts'
 
 /** Largest id of a row. A table that contains it has no next id. */
@@ -54,7 +54,7 @@ export class RowidGuard {
    */
   run<T>({ texts: [statement = []], triggers }: ExpandedStatement, execute: () => T): T {
     const texts = [statement, ...triggers]
-    const names = new Set(texts.flatMap(insertedTables))
+    const names = new Set(texts.flatMap(tokens => namesAfter(tokens, ['into'])))
     const targets = [...names].flatMap(name => this.#targetOf(name) ?? [])
     if (targets.length === 0) return execute()
     const isNearlyFull = targets.some(target => target.isNearlyFull.get() === 1)
@@ -163,13 +163,6 @@ function existsIdFrom(id: bigint, target: Omit<Target, 'isNearlyFull'>): string 
   if (!target.isAutoincrement) return isUsed
   const name = target.table.slice(1, -1).replaceAll('""', '"').replaceAll("'", "''")
   return `(${isUsed} OR EXISTS(SELECT 1 FROM main.sqlite_sequence WHERE seq >= ${id} AND name = '${name}'))`
-}
-
-/** Names after INTO, in lower case. */
-function insertedTables(tokens: Tokens): readonly string[] {
-  return tokens.flatMap((token, at) =>
-    isWord(token, 'into') ? (nameAt(tokens, at + 1) ?? []) : [],
-  )
 }
 
 /**

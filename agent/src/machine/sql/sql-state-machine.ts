@@ -190,6 +190,7 @@ function refused(
  *         deterministic-functions.ts       replace now and random(), refuse random names of columns
  *         rowid-guard.ts                   refuse ids that SQLite would choose at random
  *         loss-watch.ts, notices.ts        report what a DROP or REPLACE removes elsewhere
+ *         table-copies.ts, child-rows.ts   tell whether a DROP is a step of an unsafe rebuild
  *         foreign-keys.ts                  check foreign keys that were off
  *         result-codes.ts                  tell errors of the statement from those of the host
  *     POST /fsm/sql/query

@@ -117,6 +117,17 @@ export function nameAt(tokens: readonly Token[], at: number): string | null {
   return name?.kind === 'word' ? name.word : null
 }
 
+/** The names that follow any of these keywords. */
+export function namesAfter(tokens: readonly Token[], keywords: readonly string[]): string[] {
+  const names: string[] = []
+  for (const [at, token] of tokens.entries()) {
+    const isKeyword = token.kind === 'word' && keywords.includes(token.word)
+    const name = isKeyword ? nameAt(tokens, at + 1) : null
+    if (name !== null) names.push(name)
+  }
+  return names
+}
+
 /** The table of a DROP TABLE, in lower case; null for other statements. */
 export function droppedTable(tokens: readonly Token[]): string | null {
   if (!isWord(tokens[0], 'drop') || !isWord(tokens[1], 'table')) return null

@@ -14,6 +14,7 @@
  * SQLite never sees the PRAGMA, BEGIN and COMMIT of a client. They decide how the whole request runs.
  */
 
+import { mayRestoreChild } from './child-rows.ts'
 import { hasWholeReal, type SqlCommand } from './command.ts'
 import { REBUILD_ADVICE } from './statement-rules.ts'
 import { droppedTable, firstWord, isSign, isWord, type Token, tokenize } from './tokenizer.ts'
@@ -154,7 +155,8 @@ function rebuildWithoutPragma(statements: readonly Tokens[]): number {
   const isRebuild = statements.every(
     (tokens, at) => !mayRunActions(tokens) || isReplacedLater(statements, at),
   )
-  return isRebuild ? first : -1
+  // Rows that were kept and are then restored would be there twice.
+  return isRebuild && !mayRestoreChild(statements, first) ? first : -1
 }
 
 /** Whether the statement drops a table, and a later one gives its name to another table. */

@@ -179,6 +179,54 @@ t.test('a rebuild in several requests stops at the DROP', async t => {
   t.equal((await send(client, [DROP])).status, 200, 'the way that the refusal names')
 })
 
+t.test('a request that takes care of the child rows works as it does in SQLite', async t => {
+  const SAVE = 'CREATE TABLE saved AS SELECT * FROM orders'
+  const RESTORE = 'INSERT INTO orders SELECT * FROM saved'
+  const RELINK = 'REPLACE INTO orders SELECT * FROM saved'
+  const RENAME_ORDERS = 'ALTER TABLE new_orders RENAME TO orders'
+  const copyOrders = (parent: string) => [
+    `CREATE TABLE new_orders(id INTEGER PRIMARY KEY, user REFERENCES ${parent} ON DELETE CASCADE)`,
+    'INSERT INTO new_orders SELECT * FROM orders',
+  ]
+  const BOTH = [CREATE, COPY, ...copyOrders('new_users')]
+  const UPDATE = "UPDATE users SET name = 'c'"
+  const kept: readonly (readonly [string, string[], number[][]])[] = [
+    ['CASCADE', [SAVE, ...REBUILD, RESTORE], ALL_ORDERS],
+    ['SET NULL', [SAVE, ...REBUILD, RELINK], ALL_ORDERS],
+    ['CASCADE', [SAVE, 'DELETE FROM orders', ...REBUILD, RESTORE], ALL_ORDERS],
+    ['CASCADE', [UPDATE, ...BOTH, 'DROP TABLE orders', DROP, RENAME, RENAME_ORDERS], ALL_ORDERS],
+    ['CASCADE', [UPDATE, ...BOTH, DROP, 'DROP TABLE orders', RENAME, RENAME_ORDERS], ALL_ORDERS],
+    ['CASCADE', [CREATE, COPY, 'DELETE FROM users', DROP, RENAME], []],
+    ['CASCADE', ['DELETE FROM orders;', ...REBUILD], []],
+  ]
+  const lossy = [
+    [...REBUILD, 'INSERT INTO orders(user) SELECT id FROM users'],
+    [SAVE, ...REBUILD, 'UPDATE orders SET user = (SELECT max(user) FROM saved)'],
+    [
+      'INSERT INTO users(name) SELECT id FROM orders',
+      ...REBUILD,
+      'INSERT INTO orders(user) SELECT id FROM users',
+    ],
+    ['DELETE FROM orders WHERE id = 1', ...REBUILD],
+    [UPDATE, ...copyOrders('users'), 'DROP TABLE orders', RENAME_ORDERS, ...REBUILD],
+    [UPDATE, ...REBUILD, ...copyOrders('users'), 'DROP TABLE orders', RENAME_ORDERS],
+  ]
+  for (const level of [WATCHED_LEVEL - 1, WATCHED_LEVEL]) {
+    const open = async (action?: string) => fill(await SqlClient.open(t, 'memory', level), action)
+    for (const [action, statements, orders] of kept) {
+      const client = await open(action)
+      const { status } = await send(client, statements)
+      t.strictSame([status, await client.rows(ORDERS)], [200, orders], `${level}: ${statements}`)
+    }
+    const client = await open()
+    for (const statements of lossy) {
+      t.equal(await client.execute({ statements }), 'UNSAFE_REBUILD', `${level}: ${statements}`)
+    }
+    await client.run('CREATE TABLE users_backup AS SELECT * FROM users')
+    t.equal((await send(client, [DROP, 'DROP TABLE orders'])).status, 200)
+  }
+})
+
 t.test('a statement that removes more than it names succeeds with warnings', async t => {
   const deleted = 'foreign keys also deleted 2 rows of the table orders'
   const updated = 'foreign keys also updated 2 rows of the table orders'
@@ -212,6 +260,22 @@ t.test('a statement that removes more than it names succeeds with warnings', asy
     ['CASCADE', [], ["REPLACE INTO users VALUES(2, 'c')"], []],
     ['CASCADE', [], ['UPDATE OR REPLACE users SET id = 1 WHERE id = 2'], [deleted]],
     ['CASCADE', [], ['DELETE FROM users'], []],
+    [
+      'CASCADE',
+      [
+        'CREATE TABLE "a""%b"(id INTEGER PRIMARY KEY)',
+        'CREATE TABLE c(id REFERENCES [A"%B] ON DELETE CASCADE, n REFERENCES "a""%b")',
+        'CREATE TABLE d(id references "a""%b" ON DELETE SET NULL)',
+        'INSERT INTO "a""%b" VALUES(1)',
+        'INSERT INTO c(id) VALUES(1)',
+        'INSERT INTO d VALUES(1)',
+      ],
+      ['REPLACE INTO "a""%b" VALUES(1)'],
+      [
+        'foreign keys also deleted 1 row of the table c',
+        'foreign keys also updated 1 row of the table d',
+      ],
+    ],
     ['CASCADE', [], ['DROP TABLE orders', DROP, 'DROP TABLE IF EXISTS absent'], []],
     [
       'CASCADE',
