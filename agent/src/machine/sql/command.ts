@@ -84,13 +84,18 @@ export function toJson(value: SqliteValue): JsonValue {
  * be 0, and 2^60 would be the integer 1152921504606847000.
  */
 export function exactJson(value: unknown): string {
-  if (typeof value === 'number' && Number.isInteger(value)) {
-    if (Object.is(value, -0)) return '-0.0'
-    return Number.isSafeInteger(value) ? String(value) : value.toExponential()
-  }
-  if (typeof value !== 'object' || value === null) return JSON.stringify(value)
+  if (!hasAmbiguousReal(value)) return JSON.stringify(value)
+  if (typeof value === 'number') return value === 0 ? '-0.0' : value.toExponential()
   if (Array.isArray(value)) return `[${value.map(exactJson)}]`
   return `{${Object.entries(value).map(([key, each]) => `"${key}":${exactJson(each)}`)}}`
+}
+
+function hasAmbiguousReal(value: unknown): value is number | object {
+  if (typeof value === 'number') {
+    return Object.is(value, -0) || (Number.isInteger(value) && !Number.isSafeInteger(value))
+  }
+  if (typeof value !== 'object' || value === null) return false
+  return (Array.isArray(value) ? value : Object.values(value)).some(hasAmbiguousReal)
 }
 
 const STATEMENTS_MAX = 1000

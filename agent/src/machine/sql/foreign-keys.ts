@@ -17,6 +17,9 @@ export interface SideEffect {
   readonly rows: number
 }
 
+/** Characters of a name in a LIKE pattern, whose length SQLite limits. */
+const PATTERN_MAX = 64
+
 const EVENTS = [
   ['deleted', 'DELETE'],
   ['updated', 'UPDATE'],
@@ -25,7 +28,8 @@ const EVENTS = [
 /** Checks foreign keys, and observes their actions, on the writer's connection. */
 export class ForeignKeys {
   readonly #db: Database.Database
-  readonly #references: Database.Statement<[], Reference>
+  /** of the tables whose definition has this LIKE pattern after REFERENCES */
+  readonly #references: Database.Statement<[string], Reference>
   /** rows by the number of the trigger that counts them */
   #counts: number[] = []
 
@@ -35,7 +39,7 @@ export class ForeignKeys {
       `SELECT s.name AS child, f."table" AS parent,
          f.on_delete NOT IN ('NO ACTION', 'RESTRICT') OR f.on_update NOT IN ('NO ACTION', 'RESTRICT') AS acts
        FROM sqlite_schema s, pragma_foreign_key_list(s.name) f
-       WHERE s.type = 'table' AND s.sql LIKE '%references%' ORDER BY 1, 2`,
+       WHERE s.type = 'table' AND s.sql LIKE '%references%' || ? || '%' ORDER BY 1, 2`,
     )
     db.function('_raft_count', (at: unknown) => {
       this.#counts[Number(at)] = (this.#counts[Number(at)] ?? 0) + 1
@@ -55,7 +59,7 @@ export class ForeignKeys {
     const tokens = [...statements, ...triggers.map(sql => tokenize(sql) ?? [])].flat()
     const words = new Set(tokens.flatMap(token => (token.kind === 'word' ? [token.word] : [])))
     const touched = this.#references
-      .all()
+      .all('')
       .filter(({ child, parent }) => [child, parent].some(name => words.has(name.toLowerCase())))
     for (const child of new Set(touched.map(({ child }) => child))) {
       if (!hasRows(this.#db, child)) continue
@@ -73,12 +77,14 @@ export class ForeignKeys {
 
   /** Tables that may change when rows of `table` are deleted, directly or through other tables. */
   dependentsOf(table: string): readonly string[] {
-    const references = this.#references.all().filter(({ acts }) => acts === 1)
     const dependents = new Set<string>()
     const pending = [table]
     for (let next = pending.pop(); next !== undefined; next = pending.pop()) {
-      for (const { child, parent } of references) {
-        if (parent.toLowerCase() !== next.toLowerCase() || dependents.has(child)) continue
+      // Each REPLACE gets here, so most tables must be ruled out by their text. Quotes may be doubled there.
+      const pattern = /\w+/.exec(next)?.[0].slice(0, PATTERN_MAX) ?? ''
+      for (const { child, parent, acts } of this.#references.all(pattern)) {
+        if (acts === 0 || parent.toLowerCase() !== next.toLowerCase()) continue
+        if (dependents.has(child)) continue
         dependents.add(child)
         pending.push(child)
       }

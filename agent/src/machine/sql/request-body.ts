@@ -25,12 +25,13 @@ const DIGITS_MAX = 101
 /** Characters of a key or a number in a message. */
 const SHOWN_MAX = 64
 const PARAMETER = /^[?:@#$]([\w$\u0080-\uFFFF]+)/
+const DECODER = new TextDecoder()
 
 export function readBody<Content extends object>(
   bytes: Uint8Array,
   parse: BodyParser<Content>,
 ): Body<Content> | Problem {
-  const text = new TextDecoder().decode(bytes)
+  const text = DECODER.decode(bytes)
   const sent = parse(text)
   if ('problem' in sent) return sent
   const { exact, losses, warnings } = scan(text)
@@ -46,7 +47,7 @@ function scan(json: string): { exact: string; losses: string[]; warnings: string
   /** keys so far of each open object */
   const objects: Set<string>[] = []
   const readKey = (quoted: string): void => {
-    const key = JSON.parse(quoted) as string
+    const key = quoted.includes('\\') ? (JSON.parse(quoted) as string) : quoted.slice(1, -1)
     const keys = objects.at(-1)
     if (keys?.has(key)) losses.push(`the key "${key.slice(0, SHOWN_MAX)}" is given twice`)
     keys?.add(key)

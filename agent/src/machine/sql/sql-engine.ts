@@ -76,6 +76,7 @@ class SqlExecutor {
   readonly #functions: DeterministicFunctions
   readonly #rowidGuard: RowidGuard
   readonly #foreignKeys: ForeignKeys
+  readonly #transaction: Database.Transaction<(run: () => unknown) => unknown>
   /** rows that the present command may still visit */
   #rowsLeft = ROWS_VISITED_MAX
   #isOnlyStatement = true
@@ -89,6 +90,7 @@ class SqlExecutor {
     this.#functions = new DeterministicFunctions(db)
     this.#rowidGuard = new RowidGuard(db)
     this.#foreignKeys = new ForeignKeys(db)
+    this.#transaction = db.transaction(run => run())
   }
 
   close(): void {
@@ -143,7 +145,7 @@ class SqlExecutor {
 
   /** An error undoes everything that `run` did. */
   #inSavepoint<T>(run: () => T): T {
-    return this.#db.transaction(run)()
+    return this.#transaction(run) as T
   }
 
   #run(

@@ -50,7 +50,7 @@ export function tokenize(sql: string): readonly Token[] | null {
 
 /** The keyword with which a statement begins, in lower case. Takes no longer for a long statement. */
 export function firstWord(sql: string): string | null {
-  const [first] = split(sql, 1) ?? []
+  const [first] = recent.get(sql) ?? split(sql, 1) ?? []
   return first?.kind === 'word' && !first.quoted ? first.word : null
 }
 

@@ -1,4 +1,4 @@
-import type { Database } from 'better-sqlite3'
+import type { Database, Statement } from 'better-sqlite3'
 import { commonTableExpressions, isSign, isWord, type Token, tokenize } from './tokenizer.ts'
 
 /**
@@ -38,13 +38,22 @@ interface SchemaRow {
   readonly sql: string
 }
 
-/** Expands a statement with the views and triggers of the present schema. */
-export function expandViews(db: Database, statement: Tokens): ExpandedStatement {
-  const stored = db
-    .prepare<[], SchemaRow>(
+/** To prepare this query takes longer than a small write. */
+const definitionQueries = new WeakMap<Database, Statement<[], SchemaRow>>()
+
+function viewsAndTriggers(db: Database): readonly SchemaRow[] {
+  const query =
+    definitionQueries.get(db) ??
+    db.prepare<[], SchemaRow>(
       "SELECT type, name, sql FROM sqlite_schema WHERE type IN ('view', 'trigger') ORDER BY name",
     )
-    .all()
+  definitionQueries.set(db, query)
+  return query.all()
+}
+
+/** Expands a statement with the views and triggers of the present schema. */
+export function expandViews(db: Database, statement: Tokens): ExpandedStatement {
+  const stored = viewsAndTriggers(db)
     .map(({ type, name, sql }) => ({ type, name: name.toLowerCase(), tokens: tokenize(sql) ?? [] }))
   const views: Definitions = new Map()
   for (const { type, name, tokens } of stored) if (type === 'view') define(views, name, tokens)
