@@ -37,7 +37,8 @@ t.test('a commit in the middle of a batch stores the membership of its position'
   ]
   const entries = log.map((each, at) => ({ ...each, index: asLogIndex(at + 1), term: asTerm(1) }))
   const directory = t.testdir({ running: {} })
-  const [running, crashed] = [join(directory, 'running'), join(directory, 'crashed')]
+  const running = join(directory, 'running')
+  const crashed = join(directory, 'crashed')
   const machine = new SqlStateMachine({ directory: running })
   await machine.open(IDENTITY)
   await new Promise<void>((resolve, reject) => {
@@ -54,7 +55,7 @@ t.test('a commit in the middle of a batch stores the membership of its position'
         onError: reject,
         reach: () => {},
       },
-      new Stopwatch(() => 0, new Histogram([1])),
+      new Stopwatch(() => 0, new Histogram()),
     )
     applier.submit({ kind: 'apply', from: asLogIndex(1), upTo: asLogIndex(log.length), entries })
     applier.applyQueued()

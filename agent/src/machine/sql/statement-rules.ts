@@ -42,6 +42,11 @@ const RESERVED_NAME: SqlError = {
 export function checkWrite(sql: string): SqlError | null {
   const tokens = readTokens(sql)
   if ('code' in tokens) return tokens
+  if (isWord(tokens[0], 'pragma') && isWord(tokens[1], 'legacy_alter_table')) {
+    return notAllowed(
+      'legacy_alter_table is not supported. Leave it out: drop the views of the table first, rename the new table rather than the old one, and create the views again',
+    )
+  }
   if (isWord(tokens[0], 'pragma')) {
     return notAllowed(
       `only the pragmas of foreign keys are supported, each as a statement of its own. ${REBUILD_ADVICE}`,

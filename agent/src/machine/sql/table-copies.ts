@@ -4,6 +4,8 @@ import { hasRows } from './foreign-keys.ts'
 
 /** What people and tools add to the name of a table while they rebuild it. */
 const AFFIX = /^(?:[^a-z]|new|old|te?mp|copy|backup|bak|alembic|v[0-9])+$/
+/** sqlite-utils adds this, too. */
+const RANDOM_SUFFIX = /(?<=_)[0-9a-f]{12}$/
 
 /**
  * Finds the table into which the rows of `table` were copied. If there is one, a DROP of `table` is
@@ -30,7 +32,7 @@ export function copyOf(db: Database, table: string): string | null {
 
 function isVariant(variant: string, name: string): boolean {
   const rest = variant.toLowerCase().replace(name.toLowerCase(), '')
-  return rest.length < variant.length && AFFIX.test(rest)
+  return rest.length < variant.length && AFFIX.test(rest.replace(RANDOM_SUFFIX, ''))
 }
 
 function hasSameRows(db: Database, table: string, other: string): boolean {

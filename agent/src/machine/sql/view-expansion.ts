@@ -53,8 +53,11 @@ function viewsAndTriggers(db: Database): readonly SchemaRow[] {
 
 /** Expands a statement with the views and triggers of the present schema. */
 export function expandViews(db: Database, statement: Tokens): ExpandedStatement {
-  const stored = viewsAndTriggers(db)
-    .map(({ type, name, sql }) => ({ type, name: name.toLowerCase(), tokens: tokenize(sql) ?? [] }))
+  const stored = viewsAndTriggers(db).map(({ type, name, sql }) => ({
+    type,
+    name: name.toLowerCase(),
+    tokens: tokenize(sql) ?? [],
+  }))
   const views: Definitions = new Map()
   for (const { type, name, tokens } of stored) if (type === 'view') define(views, name, tokens)
   const triggers = stored.flatMap(({ type, tokens }) => (type === 'trigger' ? [tokens] : []))

@@ -140,7 +140,11 @@ t.test('a rebuild that would lose or orphan rows is refused and changes nothing'
     [[`${OFF}; ${DROP}`], NOT_ALLOWED, ADVICE],
     [['PRAGMA foreign_keys=of', DROP], NOT_ALLOWED, ADVICE],
     [['PRAGMA defer_foreign_keys=ON', ...REBUILD], NOT_ALLOWED, ADVICE],
-    [[OFF, 'PRAGMA legacy_alter_table=ON', ...OLD_FIRST], NOT_ALLOWED, /^statements.1/],
+    [
+      [OFF, 'PRAGMA legacy_alter_table=ON', ...OLD_FIRST],
+      NOT_ALLOWED,
+      /^statements.1.*Leave it out/,
+    ],
     [[OFF, 'CREATE TEMPORARY TABLE ausers(id)'], NOT_ALLOWED, /use an ordinary table/],
     [['DELETE FROM users', OFF, ...REBUILD], NOT_ALLOWED, /both on and off/],
     [[OFF, ...REBUILD, 'PRAGMA foreign_keys=1', UPDATE], NOT_ALLOWED, /both on and off/],
@@ -167,6 +171,9 @@ t.test('a rebuild in several requests stops at the DROP', async t => {
       t.strictSame(await client.rows(ORDERS), ALL_ORDERS)
     }
   }
+  const transformed = await shop(t)
+  await transformed.run('CREATE TABLE users_new_09bf87101e0d AS SELECT id FROM users')
+  t.equal(await transformed.run(DROP), 'UNSAFE_REBUILD', 'a name of sqlite-utils')
   const client = await shop(t)
   t.strictSame(await client.execute({ statements: REBUILD, transaction: false }), [
     { changes: 0 },
