@@ -163,6 +163,20 @@ t.test('pull keeps local work, and no diff shows a private key', async t => {
   t.equal(readFileSync(join(a, 'files/one'), 'utf8'), 'of b\n')
 })
 
+t.test('pull takes a directory with nginx.conf and etc/, and leaves those alone', async t => {
+  const { a, b, sync } = await twoColleagues(t)
+  write(a, 'files/two', '2\n')
+  await sync('push', a)
+  write(b, 'nginx.conf', 'own')
+  write(b, 'etc/notes', 'own')
+  t.match(await sync('pull', b), {
+    code: 0,
+    stdout: /^added files\/two\n1 changes/,
+    stderr: /^warning: .* is the folder of an nginx/,
+  })
+  t.equal(readFileSync(join(b, 'etc/notes'), 'utf8'), 'own')
+})
+
 t.test(
   'rollback reaches 50 pushes back, whatever was written in between',
   { timeout: 120_000 },

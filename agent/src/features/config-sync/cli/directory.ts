@@ -34,20 +34,27 @@ export function isHidden(name: string): boolean {
   return name.split('/').some(part => part.startsWith('.'))
 }
 
-/** Reads all files except hidden ones. */
+/** Reads the files of a directory that is to be pushed. */
 export function readFiles(directory: string): Files {
   if (isNginxFolder(directory))
     throw failure(
       `${directory} is the folder of an nginx: only "push" and "diff" take it, and the companion keeps it up to date`,
     )
+  const files = readVisibleFiles(directory)
+  // Names below `etc/`, `links/` and the like are reserved for the files of a pushed /etc/nginx.
+  const misplaced = [...files.keys()].find(isHostFile)
+  if (misplaced !== undefined)
+    throw failure(`cannot read ${resolve(directory)}: ${misplaced}: push /etc/nginx itself instead`)
+  return files
+}
+
+/** Reads all files except hidden ones. */
+export function readVisibleFiles(directory: string): Files {
   try {
     const isFile = (name: string) =>
       statSync(join(directory, name), { throwIfNoEntry: false })?.isFile()
     const names = readdirSync(directory, { recursive: true, encoding: 'utf8' }).sort()
     const visible = names.filter(name => !isHidden(name) && isFile(name))
-    // Names below `etc/`, `links/` and the like are reserved for the files of a pushed /etc/nginx.
-    const misplaced = visible.find(isHostFile)
-    if (misplaced !== undefined) throw new Error(`${misplaced}: push /etc/nginx itself instead`)
     return new Map(visible.map(name => [name, readFileSync(join(directory, name))]))
   } catch (error) {
     throw failure(`cannot read ${resolve(directory)}: ${messageOf(error)}`)

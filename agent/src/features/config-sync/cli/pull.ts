@@ -12,6 +12,7 @@ import { failure } from '../../../cli/command-error.ts'
 import { type Context, printResult } from '../../../cli/context.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import type { FileChange } from '../api-types.ts'
+import { isHostFile } from '../companion/release-files.ts'
 import {
   changesBetween,
   diffFiles,
@@ -21,7 +22,8 @@ import {
   manifestOf,
 } from '../revisions/files.ts'
 import { fetchFleetStatus, fetchStoredFiles } from './cluster.ts'
-import { isHidden, readBase, readFiles, writeBase } from './directory.ts'
+import { isHidden, readBase, readVisibleFiles, writeBase } from './directory.ts'
+import { isNginxFolder } from './nginx-folder.ts'
 
 interface PullOptions {
   readonly force?: boolean
@@ -43,7 +45,12 @@ export async function pull(
     [...storedFiles].filter(([name]) => !isHidden(name) && !name.split('/').includes('')),
   )
 
-  const local: Files = existsSync(directory) ? readFiles(directory) : new Map()
+  if (isNginxFolder(directory))
+    await context.checks.warnOrRefuse([
+      `${directory} is the folder of an nginx. The companion keeps it up to date; "pull" brings only the files of a pushed directory`,
+    ])
+  const found = existsSync(directory) ? readVisibleFiles(directory) : []
+  const local: Files = new Map([...found].filter(([name]) => !isHostFile(name)))
   const localHashes = manifestOf(local)
   const clusterHashes = manifestOf(files)
   const base = readBase(directory, history)?.files
