@@ -6,6 +6,7 @@ import { Readable } from 'node:stream'
 import t from 'tap'
 import { ROOT } from '../../../scripts/lib/layout.ts'
 import { formatTable } from '../../src/cli/context.ts'
+import { harmless } from '../../src/lib/harmless.ts'
 import { shellQuoted } from '../../src/lib/shell-word.ts'
 import { runProgram } from '../../src/main/cli/short-programs.ts'
 import { realAgent } from '../http/real-agent.ts'
@@ -99,7 +100,8 @@ t.test('every output escapes foreign text', async t => {
     for (const mode of ['pipe', 'terminal', 'json']) {
       const flags = mode === 'json' ? ['--json'] : []
       const { stdout, stderr } = await cli([...flags, ...args], { isTTY: mode === 'terminal' })
-      const name = `${JSON.stringify(args.slice(0, 2))} to ${mode}`
+      // A line separator in a name would end the report of this test.
+      const name = `${harmless(args.slice(0, 2).join(' '))} to ${mode}`
       t.notMatch(stdout + stderr, UNSAFE, name)
       if (mode === 'pipe' && reads.slice(0, 7).includes(args))
         t.match(stdout, /\\u001b|\\0033/, name)
@@ -111,6 +113,9 @@ t.test('data for programs are exact', async t => {
   t.equal((await cli(['kv', 'get', EVIL])).stdout, EVIL)
   t.notMatch((await cli(['kv', 'get', EVIL], { isTTY: true })).stdout, '\x1b')
   t.strictSame(JSON.parse((await cli(['kv', 'list', 'a', '--json'])).stdout), [EVIL])
+  t.match((await cli(['kv', 'list', 'a'])).stderr, '--json has the exact names')
+  await cli(['kv', 'set', 'tab\tkey', '1'])
+  t.strictSame(await cli(['kv', 'list', 'tab']), { code: 0, stdout: 'tab\tkey\n', stderr: '' })
 
   const file = join(folder, 'exported')
   for (const body of [EVIL, REVERSED, `one\n${REVERSED}\n`, 'a\r\nb\x7f']) {

@@ -21,6 +21,7 @@ import type { Entry, Written } from '../../client/keys.ts'
 import { watchJson } from '../../client/watch.ts'
 import { HTTP_LIMITS } from '../../http/limits.ts'
 import { parseDuration } from '../../lib/duration.ts'
+import { harmlessLine } from '../../lib/harmless.ts'
 import { bufferOf } from '../../os/buffers.ts'
 import {
   addVersionCommands,
@@ -319,6 +320,11 @@ async function list(
       ? await context.client.withKeys(prefix, store => store.keys(prefix, { separator, stale }))
       : { keys: (await fetchKeysAtMoment(context, prefix, at, 'keys')).map(({ key }) => key) }
   if (context.json || keys.length > 0) printResult(context, keys, keys)
+  // A script that passes such a name on would miss the key.
+  if (!context.json && keys.some(key => harmlessLine(key) !== key))
+    context.stderr.write(
+      'warning: control characters are shown as \\uXXXX; --json has the exact names\n',
+    )
 }
 
 function parseIndex(text: string): number {
