@@ -35,10 +35,15 @@ export interface UndoHandler {
   readonly kind: string
   /**
    * Plans to bring each object from `after` back to `before`. The method must write nothing,
-   * because it also runs for a preview.
+   * because it also runs for a preview. In a rollback, `before` may equal `after`.
+   * @param backToMs in a rollback, the Unix time of the change to which it returns, if that is known
    * @returns the plan, or a string that says why the undo is not possible now
    */
-  planUndo(objects: readonly ChangedObject[], client: HistoryClient): Promise<UndoPlan | string>
+  planUndo(
+    objects: readonly ChangedObject[],
+    client: HistoryClient,
+    backToMs?: number,
+  ): Promise<UndoPlan | string>
   /**
    * Completes the objects for `raft-nginx diff` with details that the history does not store. It
    * adds only details that the client may see.

@@ -11,7 +11,6 @@
 
 import type { UndoHandler, UndoPlan } from '../../changes/history/other-kinds.ts'
 import { mayAccess, RuleRestorer } from '../../changes/history/restoring.ts'
-import type { RecordedObject } from '../../changes/history/storage.ts'
 import { authorOf, authorWithChecks, writeFailureResponse } from '../../changes/requests.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { RuleWriteResult } from '../../changes/rule-writer.ts'
@@ -29,7 +28,7 @@ import { oneAtATime } from '../../os/one-at-a-time.ts'
 import { catchUp } from '../../platform/records.ts'
 import { differencePage, foldChanges } from './fold.ts'
 import { historyClientOf } from './history-client.ts'
-import { History } from './reader.ts'
+import { History, NotInHistory } from './reader.ts'
 import {
   CannotRevert,
   type RevertContext,
@@ -49,6 +48,8 @@ interface RevertTargets extends Targets {
   readonly marks: Pick<Change, 'undoes' | 'rollsBackTo'>
   /** Whether the caller may restore secrets that a change has replaced. */
   readonly mayRestoreSecrets: boolean
+  /** See `UndoHandler.planUndo`. */
+  readonly backToMs?: number | undefined
 }
 
 const ATTEMPTS = 3
@@ -134,7 +135,8 @@ export class Reverter {
         throw new CannotRevert(
           `change ${newest} was made after the preview; preview the rollback again`,
         )
-      return { ...targets, marks: { rollsBackTo: number }, mayRestoreSecrets: true }
+      const backToMs = await timeOfChange(context.history, number)
+      return { ...targets, marks: { rollsBackTo: number }, mayRestoreSecrets: true, backToMs }
     })
   }
 
@@ -211,7 +213,7 @@ export class Reverter {
       revertTargets.mayRestoreSecrets ? node : null,
     )
     if (typeof plan === 'string') throw new CannotRevert(plan)
-    const { left, ...others } = await this.#planOtherKinds(httpRequest, revertTargets.others)
+    const { left, ...others } = await this.#planOtherKinds(httpRequest, revertTargets)
 
     const author = {
       ...authorWithChecks(httpRequest, guards),
@@ -239,7 +241,7 @@ export class Reverter {
    */
   async #planOtherKinds(
     httpRequest: HttpRequest,
-    objects: readonly RecordedObject[],
+    { others: objects, backToMs }: RevertTargets,
   ): Promise<UndoPlan> {
     const plans: UndoPlan[] = []
     for (const other of this.#others) {
@@ -251,7 +253,7 @@ export class Reverter {
         after,
       }))
       if (withoutDigests.length === 0) continue
-      const undoPlan = await other.planUndo(withoutDigests, historyClientOf(httpRequest))
+      const undoPlan = await other.planUndo(withoutDigests, historyClientOf(httpRequest), backToMs)
       if (typeof undoPlan === 'string') throw new CannotRevert(undoPlan)
       plans.push(undoPlan)
     }
@@ -268,6 +270,16 @@ export class Reverter {
     if (id === undefined || marks.rollsBackTo === undefined) return []
     const unless = isPreview ? ', unless it has the same rules' : ''
     return [`rollout ${id} continues${unless}; "raft-nginx rollout abort ${id}" withdraws it`]
+  }
+}
+
+/** Returns Unix time in ms; undefined if the history does not have the change. */
+async function timeOfChange(history: History, number: number): Promise<number | undefined> {
+  try {
+    return Date.parse((await history.find(number)).change.time)
+  } catch (error) {
+    if (error instanceof NotInHistory) return undefined
+    throw error
   }
 }
 

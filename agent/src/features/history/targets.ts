@@ -137,6 +137,7 @@ export async function rollbackTargets(
   // A ban may differ from the state in which the last change by a person left it. A program has
   // then changed the ban since, and the ban is restored only with `withBans`.
   const isTarget = (object: NetChange): boolean => {
+    if (context.otherKinds.includes(object.kind)) return true
     if (!restorer.isRule(object)) return isChanged(object)
     return withBans || object.kind !== 'deny' || restorer.matchesSide(object, 'after')
   }

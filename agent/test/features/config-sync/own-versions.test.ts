@@ -182,6 +182,22 @@ const SCENARIOS: Record<string, Scenario> = {
     await fleet.command('undo', `${number}`)
     expect('a one x', 'b one x')
   },
+  async "the history's rollback across a push and a deletion"(fleet, expect) {
+    const [{ number }] = JSON.parse(await fleet.command('log', '--json')).changes
+    await takeAlong(fleet)
+    await pushSaved(fleet, 'conf.d/own', null)
+    await fleet.command('rollback', '--to', `${number}`)
+    expect('a one', 'b one')
+  },
+  async "the history's rollback to the same keys names the command"(fleet, expect, t) {
+    const [{ number }] = JSON.parse(await fleet.command('log', '--json')).changes
+    fleet.b.save('conf.d/own', 'b').reload()
+    await pushSaved(fleet, 'conf.d/own', 'a')
+    await pushSaved(fleet, 'conf.d/own', null)
+    t.match(await fleet.command('rollback', '--to', `${number}`), 'config-sync rollback 1"')
+    await fleet.rollback(1)
+    expect('one', 'b one')
+  },
   async 'deleting one key deletes the file, and deleting all gives the originals'(fleet, expect) {
     await takeAlong(fleet)
     await fleet.command('kv', 'remove', 'nginx/etc/nginx/conf.d/own')

@@ -9,6 +9,7 @@
  * `UndoHandler`.
  */
 import { randomUUID } from 'node:crypto'
+import { isDeepStrictEqual } from 'node:util'
 import type { HistoryClient, UndoHandler, UndoPlan } from '../../../changes/history/other-kinds.ts'
 import type { ChangedObject } from '../../../model/history/api-types.ts'
 import { authorText } from '../../../model/history/words.ts'
@@ -17,9 +18,11 @@ import {
   diffFiles,
   type Edits,
   editsBetween,
+  type Files,
   manifestOf,
   withEdits,
 } from './files.ts'
+import { mayChangeOwnFiles } from './own-files.ts'
 import { manifestAt, NGINX_FILE } from './recording.ts'
 import {
   DRAFT_DEFAULTS,
@@ -50,10 +53,12 @@ export class FilesInHistory implements UndoHandler {
    * refused.
    */
   async planUndo(
-    objects: readonly ChangedObject[],
+    touched: readonly ChangedObject[],
     client: HistoryClient,
+    backToMs?: number,
   ): Promise<UndoPlan | string> {
     const store = this.#store
+    const objects = touched.filter(({ before, after }) => !isDeepStrictEqual(before, after))
     const denied = objects.find(({ id }) => !client.may('write', this.#prefix + id))
     if (denied) return `Permission denied: you may not write ${this.#prefix}${denied.id}`
 
@@ -64,7 +69,8 @@ export class FilesInHistory implements UndoHandler {
 
     // Files that were just written through `/v1/kv` are in no revision yet, and must not be
     // overwritten. A manifest maps file names to hashes.
-    if (changesBetween(await store.manifest(newest), manifestOf(state.files)).length > 0)
+    const unrecorded = changesBetween(await store.manifest(newest), manifestOf(state.files))
+    if (objects.length > 0 && unrecorded.length > 0)
       return "nginx's files were written as keys a moment ago; try again"
 
     const contents = await store.contents(manifestAt('before', objects))
@@ -73,9 +79,14 @@ export class FilesInHistory implements UndoHandler {
     if (lost) return `${NGINX_FILE} ${lost.id} cannot go back: ${NOT_KEPT}`
 
     const restoring = new Map(objects.map(({ id }) => [id, contents.get(id) ?? null]))
-    const edits = editsBetween(state.files, withEdits(state.files, restoring))
-    // `left` would explain the objects that the undo leaves unchanged. Here there are never any.
-    if (edits.size === 0) return { operations: [], objects: [], left: [] }
+    const files = withEdits(state.files, restoring)
+    const edits = editsBetween(state.files, files)
+    const withOwnFiles = await this.#revisionWithOwnFiles(files, backToMs)
+    if (edits.size === 0) {
+      // The history records no change without objects, so nothing would reach the companions.
+      const note = `a host's own nginx files that pushes have deleted stay deleted; "raft-nginx config-sync rollback ${withOwnFiles}" gives them back`
+      return { operations: [], objects: [], left: withOwnFiles === null ? [] : [note] }
+    }
 
     // `author` is the identity that the agent has verified, and `claimed` is the unverified name that the client
     // supplied. A token's `accessor` is its public id.
@@ -83,12 +94,12 @@ export class FilesInHistory implements UndoHandler {
     const token = author.kind === 'token' ? author.name || (author.accessor ?? null) : null
     const draft: RevisionDraft = {
       ...DRAFT_DEFAULTS,
-      kind: 'push',
+      kind: withOwnFiles === null ? 'push' : 'rollback',
       id: randomUUID(),
       author: claimed,
       token,
       message,
-      restored: await this.#lastRevisionWith(edits),
+      restored: withOwnFiles ?? (await this.#lastRevisionWith(edits)),
     }
 
     const withdrawn: StoredTrial | null =
@@ -102,6 +113,21 @@ export class FilesInHistory implements UndoHandler {
       withdrawn,
     )
     return { operations, objects: changed, left: [] }
+  }
+
+  /**
+   * Returns the revision to which a rollback returns, if hosts may have had files of their own then
+   * that were pushed and deleted since. Otherwise null.
+   * @param files as the rollback leaves them
+   */
+  async #revisionWithOwnFiles(files: Files, backToMs: number | undefined): Promise<number | null> {
+    if (backToMs === undefined) return null
+    const revisions = await this.#store.revisions()
+    const number = revisions.find(({ time }) => time <= backToMs)?.number
+    if (number === undefined || !mayChangeOwnFiles(revisions, number)) return null
+    // They differ if automatic changes stay.
+    const differences = changesBetween(await this.#store.manifest(number), manifestOf(files))
+    return differences.length === 0 ? number : null
   }
 
   /**
