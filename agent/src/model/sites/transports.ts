@@ -1,12 +1,12 @@
 /**
- * Describes how each site reaches the backends of its pools, as one row for each pool that does not
- * get plain HTTP:
+ * Describes how each site passes requests to the backends of its pools, as one row for each pool that
+ * does not get everybody's requests in plain HTTP:
  *
- *     transport shop.example api    a digest of the protocol and the TLS settings
+ *     transport shop.example api    a digest of the protocol, the TLS settings, and who has access
  *
- * A site follows a change of its pool without a reload only while that row stays the same. New
- * backends that came with another protocol would otherwise get requests that they cannot read, or
- * get them without TLS.
+ * A site takes new backends without a reload only while that row stays the same. Backends that came
+ * with other settings would otherwise get requests that they cannot read, get them without TLS, or
+ * get them from visitors who must stay out.
  */
 import { hash } from 'node:crypto'
 import { locationsOf, poolsOf } from './parts.ts'
@@ -21,14 +21,25 @@ const PREFIX = 'transport '
 
 export function transportRows(id: string, site: Site): [name: string, digest: string][] {
   if (isStream(site)) return []
+  const restrictions = restrictionsOf(site)
   return poolsOf(site).flatMap(pool => {
     const used = locationsOf(site)
       .filter(([, location]) => location.pool === pool && (location.protocol ?? 'http') !== 'http')
       .map(([, { protocol, serverTls }]) => JSON.stringify([protocol, serverTls]))
-    if (used.length === 0) return []
-    const digest = hash('sha256', [...new Set(used)].sort().join(), 'base64url').slice(0, 16)
+    const facts = [...new Set([...used, ...restrictions])].sort()
+    if (facts.length === 0) return []
+    const digest = hash('sha256', facts.join(), 'base64url').slice(0, 16)
     return [[`${PREFIX}${id} ${pool}`, digest]]
   })
+}
+
+/** Those of all paths, because a path may inherit its pool. */
+function restrictionsOf(site: Site): string[] {
+  const ofPaths = (site.paths ?? []).filter(path => path.access || path.internal || path.methods)
+  const { access, clientCertificates, methods } = site
+  return [access, clientCertificates, methods, ...ofPaths].flatMap(part =>
+    part === undefined ? [] : JSON.stringify(part),
+  )
 }
 
 /** @param rows all rows of the kind `site` */

@@ -104,6 +104,7 @@ const KINDS: Record<string, Kind> = {
     site: { access: { service: { url: `http://${c}/login`, signIn: 'https://in.example/' } } },
     visit: { headers: { Cookie: 'user=ann' } },
   },
+  guarded: { site: { paths: [{ path: '/admin', access: { allow: ['10.0.0.0/8'] } }] } },
   pages: {
     site: {
       errorPages: { 404: '/404.html' },
@@ -194,6 +195,7 @@ t.test('sites of all kinds', async t => {
   await run(`site set shop.example --tls off --to ${a} --to ${b}`)
   await run(`site set checked.example --tls off --to ${a} --to ${b}`)
   await run('pool set checked.example --check /health --check-interval 200ms')
+  await run(`site set private.example --tls off --to ${a} --to ${b}`)
   await run(`site set quiet.example --tls off --to ${a}`)
   await run(`pool set next ${c}`)
   if (hasStreams) {
@@ -294,6 +296,15 @@ t.test('beside an unloaded edit', WITH_MEMORY, async t => {
     await run(`site set shop.example --to ${b} --to ${c}`)
     await run(`pool drain shop.example ${b} --wait 30`)
     t.equal(await responders('shop'), 'c')
+  })
+
+  await t.test('a new backend waits for the access rules that came with it', async t => {
+    const exitOf = async (words: string) =>
+      (await cli([node], '--timeout', '3', ...words.split(' '))).code
+    t.equal(await exitOf(`site set private.example --to ${c} --allow 10.0.0.0/8 --force`), 3)
+    t.equal(await responders('private'), 'a b')
+    await exitOf(`pool set private.example ${b}`)
+    await t.resolves(becomes('private', 'b'), 'a known backend can still be removed')
   })
 
   await t.test('the reload makes the site plain again, and no request fails', async t => {

@@ -20,8 +20,15 @@ export default function (r: NginxHTTPRequest): string {
   if (pool === undefined) return ''
   const canary = pool.indexOf('"canary":') < 0 ? '' : JSON.parse(pool).canary.to
   if (!differs(r, `pool ${home}`) && !(canary && differs(r, `pool ${canary}`))) return ''
-  // New backends may expect another protocol, or another name in TLS, than this location has.
-  return differs(r, `transport ${variables.rn_site} ${home}`) ? '' : '1'
+  if (!differs(r, `transport ${variables.rn_site} ${home}`)) return '1'
+  // New backends may expect another protocol or other access rules than this location has. Drains of the known ones still act.
+  const known = backendsIn(tableRow(r, 'raft_row', `pool ${home}`) || '{}')
+  return !canary && backendsIn(pool).every(address => known.indexOf(address) >= 0) ? '1' : ''
+}
+
+function backendsIn(poolRow: string): string[] {
+  const pool = JSON.parse(poolRow)
+  return (pool.servers || []).concat(pool.idle || [])
 }
 
 function differs(r: NginxHTTPRequest, name: string): boolean {
