@@ -90,6 +90,7 @@ export async function testPhp(t: Test, gateway: Served): Promise<void> {
         { path: '/small', bodySize: '1k', timeout: '1s' },
       ],
     },
+    'site/earlier.example': { ...php, tls: 'off', defaults: '1.3' },
   })
   const set = ['site', 'set', 'blog.example', '--keep-http', '--directory', directory]
   await succeed([gateway.node], ...set, '--php', socket)
@@ -108,6 +109,7 @@ export async function testPhp(t: Test, gateway: Served): Promise<void> {
   await gateway.write({
     'site/blog.example': null,
     'site/more.example': null,
+    'site/earlier.example': null,
     'site/checked.example': null,
   })
 }
@@ -151,6 +153,17 @@ async function routing(t: Test, gateway: Served): Promise<void> {
       t.equal(await gateway.redirect(`http://${start}/${folder}?a`), `301 ${base}/${folder}/?a`)
   }
   t.equal(await gateway.redirect('http://more.example/strict?a'), '301 /strict/?a')
+  for (const [path, statuses] of [
+    ['/docs', [405, 301]],
+    ['/wp-admin', [405, 301]],
+    ['/lib/none.php', [405, 404]],
+    ['/2027/hello', [200, 200]],
+  ] as const) {
+    const put = async (host: string) =>
+      (await gateway.visit(`http://${host}${path}`, { method: 'PUT' })).status
+    const seen = [await put('earlier.example'), await put('blog.example')]
+    t.strictSame(seen, statuses, `PUT ${path} with the defaults of 1.3 and of 1.4`)
+  }
   for (const path of ['/', '/none', '/index.php'])
     t.equal(await gateway.status(`http://more.example/strict${path}`), 404, path)
 }

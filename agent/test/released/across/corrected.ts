@@ -34,14 +34,4 @@ export const CORRECTED: readonly Correction[] = [
       field === 'header accept-ranges' &&
       after[field] === 'bytes',
   },
-  {
-    reason:
-      'PHP with the defaults of 1.3 answered a PUT with 405 where a GET gets 404 or a redirect.',
-    covers: ({ site, spec, exchange, before, after }) =>
-      site.startsWith('earlier-') &&
-      spec.includes('"php"') &&
-      !['GET', 'HEAD', 'POST'].includes(exchange.method) &&
-      before.status === '405' &&
-      /^(?:404|30[18])$/.test(after.status ?? ''),
-  },
 ]

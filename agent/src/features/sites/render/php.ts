@@ -35,6 +35,7 @@ import {
 } from '../../../compiler/output/directives.ts'
 import { template, text, variable, verbatim } from '../../../compiler/output/values.ts'
 import { fileBaseOf, type ResolvedLocation } from '../../../model/sites/locations.ts'
+import { defaultsOf } from '../../../model/sites/options/defaults.ts'
 import { hasMatcher } from '../../../model/sites/parts.ts'
 import {
   frontControllerOf,
@@ -60,6 +61,7 @@ const SCRIPT_URL = 'rn_script_url'
 const SPLIT = String.raw`~(?s)^${SCRIPT_AND_PATH_INFO}\z`
 const FOLDER_INDEX = template`${RELATIVE_PATH}${INDEX_SCRIPT}`
 const NO_SCRIPT = [set(SCRIPT_VARIABLE, '')]
+const NOT_ALLOWED = [directive('return', 405)]
 const NOT_FOUND = [directive('return', 404)]
 
 /**
@@ -80,12 +82,36 @@ const NAMED_PATH_INFO = namedMap('rn_path_rest', RELATIVE_PATH, [
 ])
 
 /**
+ * This variable is the request's path if the method is not GET, HEAD or POST. For these three
+ * methods, it is a name that no file has, so that tests on the variable fail.
+ *
+ * Only sites with the defaults of 1.3 use it. They respond with 405 to a method such as PUT
+ * unless a script handles the request, because a redirect instead of the 405 could make the PUT
+ * look successful.
+ */
+const OTHER_METHOD_PATH = namedMap('rn_put_path', template`$request_method ${RELATIVE_PATH}`, [
+  comment('The path, if the method is one that nginx does not allow for files.'),
+  VOLATILE,
+  entry('~^(?!(?:GET|HEAD|POST) )[^ ]+ /', RELATIVE_PATH),
+  entry('default', '.no-file'),
+])
+
+/**
  * Returns the lines that choose the script. If no script may run, the lines respond with an error
  * or a redirect. They go into the named location for missing files, before the lines that pass the
  * request to php-fpm.
  */
 export function phpDirectives(location: ResolvedLocation, scope: SiteScope): Statements {
   const script = variable(SCRIPT_VARIABLE)
+  // Sites with the defaults of 1.3 respond with 405 to methods such as PUT: see `OTHER_METHOD_PATH`.
+  const refusesMethods = defaultsOf(scope.site) === '1.3'
+  // These sites also respond with 405 if the request is for a folder with an index file, but only
+  // if the directory is served at `/`. `fileBaseOf` is the URL prefix at which the directory is
+  // served.
+  const refusesFolders = refusesMethods && fileBaseOf(location) === ''
+  // Apart from such folders, the 405 goes to the paths that `refusedPathRegex` matches: dotfiles
+  // and `.php` names, or every path if there is no front controller.
+  const refusedPathRegex = frontControllerOf(location)?.script === undefined ? '^/' : REFUSED_PATH
   return [
     ...rootDirectives(location),
     ifBlock(['!-d', '$document_root'], NOT_FOUND),
@@ -94,12 +120,24 @@ export function phpDirectives(location: ResolvedLocation, scope: SiteScope): Sta
     ifBlock([script, '!~', verbatim(`(?s)${listedScripts(location)}`)], NO_SCRIPT),
     ...protectOtherLocations(location, scope.locations),
     ifBlock(['!-f', template`$document_root${script}`], NO_SCRIPT),
+    ...when(
+      refusesFolders,
+      ifBlock([script, '=', template`${OTHER_METHOD_PATH}${INDEX_SCRIPT}`], NOT_ALLOWED),
+    ),
     comment('A folder with index.php needs its final slash.'),
     ifBlock([script, '=', FOLDER_INDEX], [redirectToSelf('/')]),
     set(PATH_INFO_VARIABLE, NAMED_PATH_INFO),
     comment('If a script was found, the next tests do not apply.'),
     ifBlock([script], [directive('set', RELATIVE_PATH, '')]),
+    ...when(
+      refusesFolders,
+      ifBlock(['-f', template`$document_root${OTHER_METHOD_PATH}/index.html`], NOT_ALLOWED),
+    ),
     ...indexPage(location),
+    ...when(
+      refusesMethods,
+      ifBlock([OTHER_METHOD_PATH, '~*', verbatim(refusedPathRegex)], NOT_ALLOWED),
+    ),
     comment('Dotfiles and other scripts do not reach the front controller.'),
     ifBlock([RELATIVE_PATH, '~*', verbatim(REFUSED_PATH)], NOT_FOUND),
     ifBlock([script, '=', ''], frontController(location)),

@@ -5,6 +5,7 @@
  *     ciphers (render/tls.ts)                           nginx's         Mozilla's, and one with CBC
  *     responses of PHP and uwsgi (locations.ts)         not buffered    buffered
  *     two options that set one thing (overrides.ts)     inherited wins  innermost wins
+ *     a PUT that no PHP script gets (render/php.ts)     405             as a GET: 404 or a redirect
  *
  * A stored site has the field `defaults` only for 1.4, because that is what agents of 1.3.0 and 1.4.0 read. A spec shows the
  * field only for 1.3, because a new site gets 1.4. A write without the field leaves a site's defaults as they are.
