@@ -40,7 +40,9 @@ export function newPartsIn(kinds: readonly RuleKind[], changes: readonly RuleCha
 /** The same for a site as `/v1/sites` takes it. */
 export function newPartsOfSpec(kinds: readonly RuleKind[], spec: unknown): readonly NewPart[] {
   const { data } = siteSpec.safeParse(spec)
-  return (data && kinds.find(({ name }) => name === 'site')?.newParts?.(data, '')) ?? []
+  // 1.4.0 stores `defaults: 1.4`, but refuses the field in a spec, whatever its value.
+  const site = data?.defaults === undefined ? data : { ...data, defaults: '1.3' }
+  return (site && kinds.find(({ name }) => name === 'site')?.newParts?.(site, '')) ?? []
 }
 
 /** For an agent: the leader's reply to a forwarded request, or a better refusal. @param level of the cluster */

@@ -4,6 +4,8 @@ import { connect } from '../../../src/client/client.ts'
 import { declaredDigest } from '../../../src/features/apply/declared.ts'
 import { hasOtherHashThanNew, POOL, type Pool } from '../../../src/features/pools/feature.ts'
 import { planSite } from '../../../src/features/sites/changes.ts'
+import { SITE } from '../../../src/features/sites/kind.ts'
+import { newPartsOfSpec } from '../../../src/legacy/changes/unknown-parts.ts'
 import { run } from '../../cli/harness.ts'
 import { realAgent } from '../../http/real-agent.ts'
 
@@ -85,6 +87,11 @@ t.test('a change that keeps them has no field that an older leader refuses', asy
     kind === 'site' ? old : new Map(),
   )
   t.strictSame(changes[0]?.rule, { pool: 'b' })
+})
+
+t.test("an older leader's refusal of either value is explained by the upgrade", async t => {
+  for (const defaults of ['1.3', '1.4'])
+    t.match(newPartsOfSpec([SITE], { pool: 'a', defaults }).at(-1), { since: '1.5' }, defaults)
 })
 
 t.test("a new pool gets nginx's hash if one more backend would fit", async t => {
