@@ -42,8 +42,9 @@ export async function checkFiles(
 export async function checkExport(t: Test, node: NodePlace): Promise<void> {
   const { base } = await realAgent(t)
   const { stdout: stdin } = await run(['export', '-e', agentUrl(node)])
-  const { code, stderr } = await run(['apply', '-', '-e', base], { stdin })
-  t.equal(code, STORED, 'a new cluster without gateways stores the export', { stderr })
+  const applied = await run(['apply', '-', '-e', base], { stdin })
+  const stored = { code: STORED, stderr: /stored, but not active everywhere/ }
+  t.match(applied, stored, 'a new cluster without gateways stores the export')
   const expected = await rulesOf(agentUrl(node))
   t.strictSame(await rulesOf(base), expected, 'and has the same sites and pools')
 }
