@@ -42,7 +42,7 @@ export async function checkFiles(
 export async function checkExport(t: Test, node: NodePlace): Promise<void> {
   const { base } = await realAgent(t)
   const { stdout: stdin } = await run(['export', '-e', agentUrl(node)])
-  const applied = await run(['apply', '-', '-e', base], { stdin })
+  const applied = await run(['apply', '-', '--timeout', '120', '-e', base], { stdin })
   const stored = { code: STORED, stderr: /stored, but not active everywhere/ }
   t.match(applied, stored, 'a new cluster without gateways stores the export')
   const expected = await rulesOf(agentUrl(node))
