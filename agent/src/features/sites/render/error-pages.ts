@@ -23,6 +23,7 @@ import {
 } from '../../../compiler/output/directives.ts'
 import { text, variable, verbatim } from '../../../compiler/output/values.ts'
 import { locationFor, type ResolvedLocation } from '../../../model/sites/locations.ts'
+import { defaultsOf } from '../../../model/sites/options/defaults.ts'
 import { recordPathChange } from './changed-path.ts'
 import type { SiteScope } from './context.ts'
 import { ErrorPageFiles, type LocationSettingsSource } from './error-page-files.ts'
@@ -77,8 +78,35 @@ export function locationErrorPages(location: ResolvedLocation, scope: SiteScope)
  * reach a backend.
  */
 export function backendFailurePages(scope: SiteScope): Statements {
-  const statuses = statusesOf(scope)
-  return RETRIED_STATUSES.filter(status => statuses.includes(status)).map(errorPage)
+  const withoutPage = failuresWithoutPage(scope)
+  const statuses = [...statusesOf(scope), ...withoutPage]
+  return [
+    // For a status without a page, the named location only returns the same status again. Recursion
+    // is turned on so that an `error_page` in the operator's `http {}` can still handle that
+    // status.
+    ...when(withoutPage.length > 0, directive('recursive_error_pages', 'on')),
+    ...RETRIED_STATUSES.filter(status => statuses.includes(status)).map(errorPage),
+  ]
+}
+
+/**
+ * Returns the statuses, out of 502 and 504, that need a named location although the site has no
+ * error page for them.
+ *
+ * This only concerns sites that have the defaults of 1.3
+ * and that use ordinary `upstream` blocks (`form.isPlain`). The named locations preserve two
+ * behaviours of those sites:
+ * - A 502 or 504 has the response headers of the site, and not those of the path.
+ * - With `interceptErrors`, nginx's built-in page replaces a 502 or 504 that a backend has sent.
+ */
+function failuresWithoutPage(scope: SiteScope): string[] {
+  const { site, form, locations } = scope
+  // The location with the index 0 is the site itself, and the others are its paths.
+  const isAffected = ({ pool, interceptErrors }: ResolvedLocation, index: number) =>
+    pool !== undefined && (index > 0 || interceptErrors)
+  if (defaultsOf(site) === '1.4' || !form.isPlain || !locations.some(isAffected)) return []
+  const withPage = statusesOf(scope)
+  return RETRIED_STATUSES.filter(status => !withPage.includes(status))
 }
 
 /**
@@ -123,7 +151,14 @@ export function errorLocations(scope: SiteScope, settings: LocationSettingsSourc
       ...sendPage(sitePages[status]),
     ])
   })
-  return [...statusLocations, ...files.locations]
+
+  const withoutPage = failuresWithoutPage(scope).map(status =>
+    locationBlock({ named: errorLocationName(status) }, [
+      comment("nginx's own page, with the site's headers and not those of a path."),
+      directive('return', Number(status)),
+    ]),
+  )
+  return [...statusLocations, ...withoutPage, ...files.locations]
 }
 
 /**

@@ -24,6 +24,7 @@ import {
 } from '../../../compiler/output/directives.ts'
 import { type Value, verbatim } from '../../../compiler/output/values.ts'
 import { locationFor, type ResolvedLocation } from '../../../model/sites/locations.ts'
+import { defaultsOf } from '../../../model/sites/options/defaults.ts'
 import { hasMatcher, methodsOf } from '../../../model/sites/parts.ts'
 import { runsPhp } from '../../../model/sites/php.ts'
 import { accelRedirectGuard, emptyServerRoot } from './accel-redirect.ts'
@@ -182,9 +183,12 @@ class Locations {
       : null
 
     // Streams can use the same named location as uncached requests if that location has no
-    // buffering and no timeout.
+    // buffering and no timeout. With the defaults of 1.3 they get a separate one, because they go
+    // out without the header X-Cache.
+    const streamsShareUncached =
+      !breaksStreaming(uncachedLocation) && defaultsOf(this.#scope.site) === '1.4'
     const streamName =
-      uncachedName && !breaksStreaming(uncachedLocation)
+      uncachedName && streamsShareUncached
         ? uncachedName
         : addVariant('stream', this.#settings.of({ ...uncachedLocation, timeout: undefined }))
 

@@ -6,6 +6,8 @@
  *     responses of PHP and uwsgi (locations.ts)         not buffered    buffered
  *     two options that set one thing (overrides.ts)     inherited wins  innermost wins
  *     a PUT that no PHP script gets (render/php.ts)     405             as a GET: 404 or a redirect
+ *     headers of a 502 (render/error-pages.ts)          the site's      the path's
+ *     X-Cache on streams (render/locations.ts)          missing         sent
  *
  * A stored site has the field `defaults` only for 1.4, because that is what agents of 1.3.0 and 1.4.0 read. A spec shows the
  * field only for 1.3, because a new site gets 1.4. A write without the field leaves a site's defaults as they are.
