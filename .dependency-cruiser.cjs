@@ -1,118 +1,164 @@
-// The layers of agent/docs/internals/architecture.md: imports go down only. `legacy/NAME/` belongs to the layer `NAME/`.
+// The layers of agent/docs/internals/architecture.md: imports go down only. `HALF/legacy/NAME/` belongs to the layer `HALF/NAME/`.
+const source = path => `^agent/src/${path.replace(/^(store|fleet)\//, '$1/(?:legacy/)?')}`
+
 const layer = (name, ...below) => ({
   name: `${name} imports only from layers below`,
   severity: 'error',
-  from: { path: `^agent/src/(?:legacy/)?${name}/` },
-  to: {
-    path: '^agent/src/',
-    pathNot: [`${name}/`, ...below].map(path => `^agent/src/(?:legacy/)?${path}`),
-  },
+  from: { path: source(`${name}/`) },
+  to: { path: '^agent/src/', pathNot: [`${name}/`, ...below].map(source) },
 })
+
+const LIB = 'shared/lib/'
+const OS = 'shared/os/'
 
 /** What `node` sees of the folders below it: interfaces, never their implementations. */
 const ports = [
-  'os/clock\\.ts$',
-  'log/log-store\\.ts$',
-  'log/snapshot-store\\.ts$',
-  'peers/transport\\.ts$',
-  'peers/member-keys\\.ts$',
-  'machine/state-machine\\.ts$',
+  'shared/os/clock\\.ts$',
+  'store/log/log-store\\.ts$',
+  'store/log/snapshot-store\\.ts$',
+  'store/peers/transport\\.ts$',
+  'store/peers/member-keys\\.ts$',
+  'store/machine/state-machine\\.ts$',
 ]
 
 /** Commands, queries and their results; never what carries them out. */
-const kvInterface = 'machine/kv/(?:command|transaction|query|row|change|change-feed)\\.ts$'
+const kvInterface = 'store/machine/kv/(?:command|transaction|query|row|change|change-feed)\\.ts$'
 
 /** `platform/` and what it sees. The layers above it see the same. */
 const platformAndBelow = [
-  'platform/',
-  'model/',
-  'nginx/config/',
-  'node/',
+  'store/platform/',
+  'shared/model/',
+  'shared/nginx/config/',
+  'store/node/',
   kvInterface,
-  'raft/(?:types|ledger)\\.ts$',
-  'lib/',
-  'os/',
+  'store/raft/(?:types|ledger)\\.ts$',
+  LIB,
+  OS,
 ]
+
+const inStore = (...names) => names.map(name => `store/${name}/`)
+
+const FEATURE = '^agent/src/(?:store|fleet)/features/'
 
 module.exports = {
   forbidden: [
     { name: 'no cycle', severity: 'error', from: {}, to: { circular: true } },
     {
+      name: 'only the fleet and main/ import the fleet',
+      severity: 'error',
+      from: { path: '^agent/src/(?!fleet/|main/)' },
+      to: { path: '^agent/src/fleet/' },
+    },
+    {
+      name: 'the fleet reaches the store only through its interface',
+      severity: 'error',
+      from: { path: '^agent/src/fleet/' },
+      to: {
+        path: '^agent/src/store/',
+        pathNot: [
+          ...inStore('children', 'config', 'http', 'platform'),
+          'store/features/(?:feature|[^/]+/commands)\\.ts$',
+          'store/node/(?:node-api|notices)\\.ts$',
+          'store/raft/types\\.ts$',
+          kvInterface,
+        ].map(source),
+      },
+    },
+    {
       name: 'core is alone',
       severity: 'error',
-      from: { path: '^agent/src/(lib|raft|client)/' },
+      from: { path: '^agent/src/(?:shared/lib|store/raft|client)/' },
       to: { dependencyTypes: ['core', 'npm'] },
     },
-    layer('lib'),
     layer('client'),
-    layer('os', 'lib/'),
-    layer('raft', 'lib/'),
-    layer('log', 'raft/', 'lib/', 'os/'),
-    layer('peers', 'raft/', 'lib/', 'os/'),
-    layer('machine', 'raft/types\\.ts$', 'lib/', 'os/'),
+    layer('shared/lib'),
+    layer('shared/os', LIB),
+    layer('shared/nginx/config', LIB),
+    layer('shared/model', LIB),
+    layer('shared/nginx', 'shared/'),
+    layer('store/raft', LIB),
+    layer('store/log', 'store/raft/', LIB, OS),
+    layer('store/peers', 'store/raft/', LIB, OS),
+    layer('store/machine', 'store/raft/types\\.ts$', LIB, OS),
     {
       name: 'a shared state machine layer does not know the one above',
       severity: 'error',
-      from: { path: '^agent/src/machine/sqlite/' },
-      to: { path: '^agent/src/machine/(?:kv|sql|level|plugin)/' },
+      from: { path: '^agent/src/store/machine/sqlite/' },
+      to: { path: '^agent/src/store/machine/(?:kv|sql|level|plugin)/' },
     },
-    layer('node', 'raft/', 'lib/', ...ports),
+    layer('store/node', 'store/raft/', LIB, ...ports),
     layer(
-      'config',
-      'raft/types\\.ts$',
-      'peers/credentials\\.ts$',
-      'machine/built-in-names\\.ts$',
-      'lib/',
-      'os/',
+      'store/config',
+      'store/raft/types\\.ts$',
+      'store/peers/credentials\\.ts$',
+      'store/machine/built-in-names\\.ts$',
+      LIB,
+      OS,
     ),
-    layer('nginx/config', 'lib/'),
-    layer('model', 'nginx/config/', 'lib/'),
+    layer('store/platform', ...platformAndBelow),
+    layer(
+      'store/http',
+      'store/machine/plugin/api\\.ts$',
+      'store/machine/state-machine\\.ts$',
+      ...platformAndBelow,
+    ),
+    layer('store/children', 'store/http/', ...platformAndBelow),
+    layer('store/nginx', ...platformAndBelow),
+    layer('store/repair', ...inStore('config', 'log', 'machine', 'raft'), ...platformAndBelow),
+    layer('store/edges', ...inStore('log', 'peers', 'machine', 'raft'), ...platformAndBelow),
+    layer('cli', 'client/', 'shared/', ...inStore('config', 'peers'), ...platformAndBelow),
+    layer('host', 'cli/', 'shared/', 'store/config/'),
+    layer('fleet/model', 'shared/model/', 'shared/nginx/config/', LIB),
     {
       name: 'the model does no I/O',
       severity: 'error',
-      from: { path: '^agent/src/(?:legacy/)?model/' },
+      from: { path: ['fleet/model/', 'shared/model/'].map(source) },
       // For hashes, and for parsing addresses and host names.
       to: { dependencyTypes: ['core'], pathNot: '^(?:crypto|net|url)$' },
     },
-    layer('platform', ...platformAndBelow),
-    layer('http', 'machine/plugin/api\\.ts$', 'machine/state-machine\\.ts$', ...platformAndBelow),
-    layer('nginx', ...platformAndBelow),
-    layer('repair', 'config/', 'log/', 'machine/', 'raft/', ...platformAndBelow),
-    layer('edges', 'log/', 'peers/', 'machine/', 'raft/', ...platformAndBelow),
-    layer('cli', 'client/', 'config/', 'nginx/', 'peers/', ...platformAndBelow),
-    layer('host', 'cli/', 'nginx/', 'config/', 'lib/', 'os/'),
-    layer('changes', 'cli/', 'http/', 'config/', ...platformAndBelow),
-    layer('compiler', 'changes/', 'nginx/', 'config/', ...platformAndBelow),
+    layer(
+      'fleet/changes',
+      'fleet/model/',
+      'cli/',
+      ...inStore('http', 'config'),
+      ...platformAndBelow,
+    ),
+    layer(
+      'fleet/compiler',
+      'fleet/(?:changes|model)/',
+      'shared/',
+      'store/config/',
+      ...platformAndBelow,
+    ),
     {
       name: 'an adapter in legacy/ is in the folder of its layer',
       severity: 'error',
       from: {},
-      to: { path: '^agent/src/legacy/(?!(?:changes|cli|compiler|host|http|machine|model|nginx)/)' },
+      to: {
+        path: '^agent/src/(?:store|fleet)/legacy/(?!(?:changes|cli|compiler|http|machine|model|nginx)/)',
+      },
     },
     {
       name: 'no cycle between features',
       severity: 'error',
       scope: 'folder',
-      from: { path: '^agent/src/features/[^/]+$' },
-      to: { path: '^agent/src/features/[^/]+$', circular: true },
+      from: { path: `${FEATURE}[^/]+$` },
+      to: { path: `${FEATURE}[^/]+$`, circular: true },
     },
     {
       name: 'a feature imports another only through feature.ts or commands.ts',
       severity: 'error',
-      from: { path: '^agent/src/features/([^/]+)/' },
+      from: { path: `${FEATURE}([^/]+)/` },
       to: {
-        path: '^agent/src/features/[^/]+/',
-        pathNot: [
-          '^agent/src/features/$1/',
-          '^agent/src/features/[^/]+/(?:feature|commands)\\.ts$',
-        ],
+        path: `${FEATURE}[^/]+/`,
+        pathNot: [`${FEATURE}$1/`, `${FEATURE}[^/]+/(?:feature|commands)\\.ts$`],
       },
     },
     {
-      name: 'features do not know who starts them',
+      name: 'the halves do not know who starts them',
       severity: 'error',
-      from: { path: '^agent/src/features/' },
-      to: { path: '^agent/src/main[/.]' },
+      from: { path: '^agent/src/(?:store|fleet)/' },
+      to: { path: '^agent/src/main/' },
     },
   ],
   options: {

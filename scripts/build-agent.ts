@@ -6,7 +6,7 @@
 import { mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { build, type Plugin } from 'esbuild'
-import { ENTRY_POINTS, PACKAGE_ROOT, sourceOf } from '../agent/src/os/package-files.ts'
+import { ENTRY_POINTS, PACKAGE_ROOT, sourceOf } from '../agent/src/shared/os/package-files.ts'
 import { buildUi } from './build-ui.ts'
 import { asScript, codeCacheOf, entryModule, LOADER, providedByLoader } from './packaging/chunks.ts'
 import { DRIVERS, licencesOf, packagesOfFiles } from './packaging/libraries.ts'

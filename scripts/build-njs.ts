@@ -8,7 +8,7 @@ import { basename, dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { type BuildOptions, build, type Plugin } from 'esbuild'
 import { RULE_KINDS } from '../agent/src/main/rule-kinds.ts'
-import { RULE_STEPS_FILE } from '../agent/src/nginx/render/rule-steps.ts'
+import { RULE_STEPS_FILE } from '../agent/src/shared/nginx/render/rule-steps.ts'
 import { LAZY_HANDLERS, type Parts, scriptOfParts, sharedPart } from './lib/lazy-scripts.ts'
 import { bulkKindsOf, rulesEntry, stepsOf } from './lib/rule-script.ts'
 

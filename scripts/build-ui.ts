@@ -2,7 +2,7 @@
 
 import { join } from 'node:path'
 import { build, type OutputFile } from 'esbuild'
-import { PACKAGE_ROOT } from '../agent/src/os/package-files.ts'
+import { PACKAGE_ROOT } from '../agent/src/shared/os/package-files.ts'
 import { licencesOf, packagesOfFiles } from './packaging/libraries.ts'
 
 const FOLDER = join(PACKAGE_ROOT, 'agent/dist/ui')

@@ -3,8 +3,8 @@
 import { existsSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { messageOf } from '../agent/src/lib/error-message.ts'
-import { Chance } from '../agent/test/simulation/chance.ts'
+import { messageOf } from '../agent/src/shared/lib/error-message.ts'
+import { Chance } from '../agent/test/store/simulation/chance.ts'
 import { type CounterOptions, type CounterReport, runCounter } from './faults/counter.ts'
 import { whyNoPowerCuts } from './faults/disks.ts'
 import { KINDS, type KindName } from './faults/mixed/nemesis.ts'
@@ -32,7 +32,7 @@ usage: npm run faults -- --minutes M [--seed S] [--nodes N] [--edges N] [--only 
   lists the faults that were not possible.
 
 counter increments a counter through random gateways while agents are killed with SIGKILL: at random times, and
-  between two steps of their work (agent/src/node/fault-points.ts). Snapshots are frequent, and nodes lose their
+  between two steps of their work (agent/src/store/node/fault-points.ts). Snapshots are frequent, and nodes lose their
   state machine or whole disk. Increments are not idempotent. At the end all nodes must have the same count and
   state hash, and acknowledged <= count <= acknowledged + unknown.
 

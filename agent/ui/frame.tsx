@@ -1,14 +1,14 @@
 /** What surrounds or replaces the views. */
 import type { JSX } from 'preact'
 import { useLayoutEffect, useRef } from 'preact/hooks'
-import type { Fleet } from '../src/features/fleet/fleet-types.ts'
-import { ProblemsLink } from './fleet/problems.tsx'
+import type { Fleet } from '../src/fleet/features/overview/fleet-types.ts'
 import { codeOf, statusOf, token } from './lib/api.ts'
 import { connection, fleetNow } from './lib/connection.ts'
 import { formatTime } from './lib/format.ts'
 import { useRights } from './lib/rights.ts'
 import { Store, useStore } from './lib/store.ts'
 import { theme, toggleTheme } from './lib/theme.ts'
+import { ProblemsLink } from './overview/problems.tsx'
 import { Button, Command, Failure, Notice, type Parent, State } from './parts/basics.tsx'
 
 /** While tokens are off, a reader on another host may still want to show one. */

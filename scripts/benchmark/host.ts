@@ -13,7 +13,7 @@ import {
 } from 'node:fs'
 import { cpus, release, totalmem } from 'node:os'
 import { join } from 'node:path'
-import { codeOf } from '../../agent/src/os/files.ts'
+import { codeOf } from '../../agent/src/shared/os/files.ts'
 import { ROOT } from '../lib/layout.ts'
 import { childrenOf } from '../lib/processes.ts'
 import { median } from './figures.ts'

@@ -6,12 +6,12 @@
 import { readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Prng } from '../../agent/src/lib/prng.ts'
+import type { Prng } from '../../agent/src/shared/lib/prng.ts'
 import {
   FAULT_POINTS,
   type FaultPoint,
   type PlannedCrash,
-} from '../../agent/src/node/fault-points.ts'
+} from '../../agent/src/store/node/fault-points.ts'
 import { agentPid, agentStatus } from '../lib/agent-server.ts'
 import { agentUrl, type NodePlace } from '../lib/layout.ts'
 import { wipe } from '../lib/operations.ts'

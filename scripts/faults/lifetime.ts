@@ -1,4 +1,4 @@
-import { messageOf } from '../../agent/src/lib/error-message.ts'
+import { messageOf } from '../../agent/src/shared/lib/error-message.ts'
 import type { Owner } from '../../agent/test/cluster/harness.ts'
 
 /** Cleanup functions of a run outside of tests. They run in reverse order. */

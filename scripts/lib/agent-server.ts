@@ -10,9 +10,9 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { UNFINISHED_RESTORE, unexpectedFiles } from '../../agent/src/log/identity-file.ts'
-import { SAVING_ENVIRONMENT } from '../../agent/src/os/heap-growth.ts'
-import { isSmallHost } from '../../agent/src/os/host-memory.ts'
+import { SAVING_ENVIRONMENT } from '../../agent/src/shared/os/heap-growth.ts'
+import { isSmallHost } from '../../agent/src/shared/os/host-memory.ts'
+import { UNFINISHED_RESTORE, unexpectedFiles } from '../../agent/src/store/log/identity-file.ts'
 import { clusterCommand } from './advice.ts'
 import { AGENT_PROGRAM, buildOf } from './builds.ts'
 import { wantsCompiler } from './compiler-server.ts'
@@ -47,7 +47,7 @@ export function writeAgentConfig(
   const edge = memory ? { edge: { socket: node.edgeSocket } } : {}
   const { rules, sites, tree } = extra as Partial<Record<'rules' | 'sites' | 'tree', object>>
   const roots = ['/var/www', '/srv', join(dirname(node.directory), 'www')]
-  const knowsSites = existsSync(join(buildOf(node), 'agent/src/features/sites'))
+  const knowsSites = existsSync(join(buildOf(node), 'agent/src/fleet/features/sites'))
   const forCompiler = {
     rules: { reload: place.shape.compiler, ...rules },
     ...(knowsSites && { sites: { ...node.sitePorts, address: node.host, roots, ...sites } }),

@@ -2,7 +2,7 @@
 
 import { existsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { messageOf } from '../../agent/src/lib/error-message.ts'
+import { messageOf } from '../../agent/src/shared/lib/error-message.ts'
 import { clusterCommand } from './advice.ts'
 import {
   agentPid,

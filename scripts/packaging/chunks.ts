@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs'
 import { basename, dirname, join, relative } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { type Plugin, transform } from 'esbuild'
-import { type EntryPoint, PACKAGE_ROOT, sourceOf } from '../../agent/src/os/package-files.ts'
+import { type EntryPoint, PACKAGE_ROOT, sourceOf } from '../../agent/src/shared/os/package-files.ts'
 
 /** Without its extension, below agent/dist. */
 export const LOADER = 'chunks/loader'

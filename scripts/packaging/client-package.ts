@@ -4,7 +4,7 @@ import { execFileSync } from 'node:child_process'
 import { copyFileSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { PACKAGE_ROOT } from '../../agent/src/os/package-files.ts'
+import { PACKAGE_ROOT } from '../../agent/src/shared/os/package-files.ts'
 import { filesIn } from './program-files.ts'
 
 const NAME = 'raft-nginx-client'

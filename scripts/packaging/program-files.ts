@@ -4,8 +4,8 @@ import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { dirname, join, relative } from 'node:path'
 import { buildSync } from 'esbuild'
-import { PACKAGE_ROOT } from '../../agent/src/os/package-files.ts'
-import { sqliteDriverProblem } from '../../agent/src/os/sqlite-driver.ts'
+import { PACKAGE_ROOT } from '../../agent/src/shared/os/package-files.ts'
+import { sqliteDriverProblem } from '../../agent/src/shared/os/sqlite-driver.ts'
 import { DRIVERS, licencesOf, packagesOfFiles } from './libraries.ts'
 
 /** Compiled into the driver of LevelDB. SQLite is in the public domain. */

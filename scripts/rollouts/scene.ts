@@ -3,8 +3,8 @@ import { once } from 'node:events'
 import { Agent, createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { setTimeout as pause } from 'node:timers/promises'
-import type { RolloutList } from '../../agent/src/model/rollouts/api-types.ts'
-import { sendRequest } from '../../agent/src/os/http-request.ts'
+import type { RolloutList } from '../../agent/src/fleet/model/rollouts/api-types.ts'
+import { sendRequest } from '../../agent/src/shared/os/http-request.ts'
 import { type Ran, run } from '../../agent/test/cli/harness.ts'
 import {
   CALM,

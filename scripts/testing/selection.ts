@@ -27,19 +27,25 @@ export function declaredTests(file: string): number {
   return source.match(/\b(?:t\.test|longTest)\(/g)?.length ?? 1
 }
 
-/** The feature or part to which a file belongs: the name of its first folder, the same in sources and tests. */
+/** The folders that hold features, in sources and tests. */
+const HALVES = ['store', 'fleet']
+const PART =
+  /^(?:agent|njs)\/(?:src|test|ui)\/(?:(?:store|fleet|shared)\/)?(?:features\/)?([^/]+)\//
+
+/** The feature or part to which a file belongs: the name of its first folder in its half, the same in sources and tests. */
 function partOf(file: string): string | null {
-  return /^(?:agent|njs)\/(?:src|test|ui)\/(?:features\/)?([^/]+)\//.exec(file)?.[1] ?? null
+  return PART.exec(file)?.[1] ?? null
 }
 
 /** The tests in the folders called `name`, and those elsewhere that import from them or are named after them. */
 export function testsOfPart(name: string, files: readonly string[], graph: ImportGraph): string[] {
-  const isFeature = existsSync(join(ROOT, 'agent/src/features', name))
+  const isFeature = HALVES.some(half => existsSync(join(ROOT, 'agent/src', half, 'features', name)))
   const hasScreen = existsSync(join(ROOT, 'agent/ui', name))
   const word = new RegExp(`(?:^|-)${name.replace(/s$/, '')}s?[-.]`)
-  const isOwn = (file: string) => partOf(file) === name
+  const isOwn = (file: string) => partOf(file) === name || file.startsWith(`agent/test/${name}/`)
   const isSource = (file: string) =>
-    file.includes(`/src/features/${name}/`) || file.startsWith(`njs/src/${name}/`)
+    (file.startsWith('agent/src/') && file.includes(`/features/${name}/`)) ||
+    file.startsWith(`njs/src/${name}/`)
   const belongs = (file: string) =>
     word.test(basename(file)) ||
     (graph.get(file) ?? []).some(isSource) ||
@@ -74,9 +80,12 @@ const GUARDS: readonly (readonly [RegExp, readonly string[]])[] = [
   [/\.md$/, ['docs']],
   [/^agent\/ui\//, ['ui']],
   [/^nginx\//, ['nginx', 'gateway', 'docs']],
-  [/^(?:njs\/src\/[^/]+$|agent\/src\/nginx\/)/, ['gateway']],
-  [/^agent\/src\/(?!features\/|cli\/|host\/|client\/)|^scripts\/(?:lib\/|cluster)/, ['cluster']],
-  [/^agent\/src\/raft\//, ['simulation']],
+  [/^(?:njs\/src\/[^/]+$|agent\/src\/(?:shared|store)\/nginx\/)/, ['gateway']],
+  [
+    /^agent\/src\/(?!\w+\/features\/|cli\/|host\/|client\/)|^scripts\/(?:lib\/|cluster)/,
+    ['cluster'],
+  ],
+  [/^agent\/src\/store\/raft\//, ['simulation']],
   [/^agent\/examples\//, ['machine']],
   [/^(?:package|docker\/|scripts\/packag)/, ['package']],
 ]

@@ -1,11 +1,11 @@
 /** The warnings of one command: see platform/strict.ts. */
-import { harmlessLine } from '../lib/harmless.ts'
+import { harmlessLine } from '../shared/lib/harmless.ts'
 import {
   firstWarnings,
   STRICT_PATH,
   type StrictSetting,
   strictRefusal,
-} from '../platform/strict.ts'
+} from '../store/platform/strict.ts'
 import { answerError, type Client, parseBody } from './client.ts'
 import { failure } from './command-error.ts'
 

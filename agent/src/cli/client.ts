@@ -4,8 +4,8 @@ import { Keys } from '../client/keys.ts'
 import { Requests } from '../client/requests.ts'
 import { Sender, type SentRequest } from '../client/sender.ts'
 import { DOT_SEGMENT, type HeaderMap } from '../client/transport.ts'
-import { assert } from '../lib/assert.ts'
-import { bufferOf } from '../os/buffers.ts'
+import { assert } from '../shared/lib/assert.ts'
+import { bufferOf } from '../shared/os/buffers.ts'
 import { CommandError, EXIT } from './command-error.ts'
 import {
   type Answer,

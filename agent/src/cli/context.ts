@@ -2,9 +2,9 @@
 
 import type { Readable } from 'node:stream'
 import { InvalidArgumentError, Option } from 'commander'
-import type { Config } from '../config/config.ts'
-import { harmlessLine } from '../lib/harmless.ts'
-import type { RuleKind } from '../model/rules/kind.ts'
+import type { RuleKind } from '../fleet/model/rules/kind.ts'
+import { harmlessLine } from '../shared/lib/harmless.ts'
+import type { Config } from '../store/config/config.ts'
 import type { Checks } from './checks.ts'
 import type { Client } from './client.ts'
 

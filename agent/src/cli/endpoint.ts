@@ -7,8 +7,13 @@ import {
   NotConnected,
   type Transport,
 } from '../client/transport.ts'
-import { messageOf } from '../lib/error-message.ts'
-import { type HttpResponse, openRequest, RequestFailed, readResponse } from '../os/http-request.ts'
+import { messageOf } from '../shared/lib/error-message.ts'
+import {
+  type HttpResponse,
+  openRequest,
+  RequestFailed,
+  readResponse,
+} from '../shared/os/http-request.ts'
 import { usageError } from './command-error.ts'
 import { connectVerified, PUBLIC_TLS, type TlsSettings } from './tls.ts'
 

@@ -1,13 +1,13 @@
 /** The agent that is installed on this host, as commands find it. */
 
 import type { Socket } from 'node:net'
-import { type Config, readConfig } from '../config/config.ts'
-import { messageOf } from '../lib/error-message.ts'
-import { parsedOrNull } from '../lib/parsed-or-null.ts'
-import type { HostPort } from '../os/sockets.ts'
-import { readCredentials } from '../peers/credentials.ts'
-import { TlsConnector } from '../peers/tls-connector.ts'
-import { type SendToAgent, sendToPeerPort } from '../platform/agent-client.ts'
+import { messageOf } from '../shared/lib/error-message.ts'
+import { parsedOrNull } from '../shared/lib/parsed-or-null.ts'
+import type { HostPort } from '../shared/os/sockets.ts'
+import { type Config, readConfig } from '../store/config/config.ts'
+import { readCredentials } from '../store/peers/credentials.ts'
+import { TlsConnector } from '../store/peers/tls-connector.ts'
+import { type SendToAgent, sendToPeerPort } from '../store/platform/agent-client.ts'
 import { failure } from './command-error.ts'
 
 /** @throws CommandError with all errors of the file */

@@ -1,5 +1,5 @@
-import { CALLER_PATH, type CallerJson } from '../model/caller.ts'
-import { Scopes } from '../model/scopes.ts'
+import { CALLER_PATH, type CallerJson } from '../shared/model/caller.ts'
+import { Scopes } from '../shared/model/scopes.ts'
 import { CommandError } from './command-error.ts'
 import type { Context } from './context.ts'
 

@@ -3,7 +3,7 @@
 import type { Command } from '../cli/command.ts'
 import { failure } from '../cli/command-error.ts'
 import { type Context, printResult, secondsOption } from '../cli/context.ts'
-import { messageOf } from '../lib/error-message.ts'
+import { messageOf } from '../shared/lib/error-message.ts'
 import { type Host, openHost } from './host.ts'
 import { removeHost } from './removal.ts'
 import { DEFAULT_WAIT_MS, refreshHost } from './set-up.ts'

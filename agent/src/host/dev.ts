@@ -14,7 +14,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { failure } from '../cli/command-error.ts'
 import type { ProcessIo } from '../cli/context.ts'
 import { fetchAnswer, parseEndpoint } from '../cli/endpoint.ts'
-import { entryFile } from '../os/package-files.ts'
+import { entryFile } from '../shared/os/package-files.ts'
 
 export interface DevOptions {
   readonly nodes: number

@@ -17,7 +17,11 @@
 
 import { existsSync, realpathSync, statSync } from 'node:fs'
 import { join } from 'node:path'
-import { type InstallationPaths, installationPaths, UNIT } from '../config/installation-paths.ts'
+import {
+  type InstallationPaths,
+  installationPaths,
+  UNIT,
+} from '../store/config/installation-paths.ts'
 import { POLICY_FILE, Policy } from './policy.ts'
 import { type HostSettings, installedSettings } from './settings.ts'
 import type { StepOptions } from './steps.ts'

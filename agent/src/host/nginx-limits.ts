@@ -4,10 +4,15 @@
  */
 
 import { realpathSync } from 'node:fs'
-import { isWithin } from '../config/installation-paths.ts'
-import { RAISED_LIMITS } from '../nginx/config/raised-limits.ts'
-import { childrenOf, type Directive, named, parseDirectives } from '../nginx/config/syntax.ts'
-import { openFilesMaxOf, RAISED_COMMENT } from '../nginx/host-capacity.ts'
+import { RAISED_LIMITS } from '../shared/nginx/config/raised-limits.ts'
+import {
+  childrenOf,
+  type Directive,
+  named,
+  parseDirectives,
+} from '../shared/nginx/config/syntax.ts'
+import { openFilesMaxOf, RAISED_COMMENT } from '../shared/nginx/host-capacity.ts'
+import { isWithin } from '../store/config/installation-paths.ts'
 import { bytesAsText, fileStep } from './file-steps.ts'
 import type { Host } from './host.ts'
 import { mainFileOf, runningNginx, testNginx } from './nginx.ts'

@@ -5,11 +5,16 @@ import { did, reportChange } from '../cli/changes.ts'
 import type { Command } from '../cli/command.ts'
 import { failure } from '../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../cli/context.ts'
-import { installationPaths, USER } from '../config/installation-paths.ts'
-import { messageOf } from '../lib/error-message.ts'
-import { codeOf } from '../os/files.ts'
-import { nameInLine, namesIn, operatorsFileOf, readOperatorsText } from '../os/operators-file.ts'
-import { findUser } from '../os/users.ts'
+import { messageOf } from '../shared/lib/error-message.ts'
+import { codeOf } from '../shared/os/files.ts'
+import {
+  nameInLine,
+  namesIn,
+  operatorsFileOf,
+  readOperatorsText,
+} from '../shared/os/operators-file.ts'
+import { findUser } from '../shared/os/users.ts'
+import { installationPaths, USER } from '../store/config/installation-paths.ts'
 import { fileStep } from './file-steps.ts'
 import type { Step } from './steps.ts'
 

@@ -3,12 +3,12 @@
 import { lookup } from 'node:dns/promises'
 import { BlockList, createServer, isIP, isIPv6 } from 'node:net'
 import { networkInterfaces } from 'node:os'
-import { isLoopback } from '../config/cross-checks.ts'
-import { SNIPPETS } from '../config/installation-paths.ts'
-import { parseAddress } from '../nginx/render/input.ts'
-import { bracketed } from '../nginx/render/render.ts'
-import { codeOf } from '../os/files.ts'
-import { listen, parseHostPort } from '../os/sockets.ts'
+import { parseAddress } from '../shared/nginx/render/input.ts'
+import { bracketed } from '../shared/nginx/render/render.ts'
+import { codeOf } from '../shared/os/files.ts'
+import { listen, parseHostPort } from '../shared/os/sockets.ts'
+import { isLoopback } from '../store/config/cross-checks.ts'
+import { SNIPPETS } from '../store/config/installation-paths.ts'
 
 const DEFAULT_PORT = 8100
 

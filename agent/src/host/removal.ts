@@ -2,7 +2,11 @@
 
 import { existsSync, realpathSync, statSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
-import { readConfig } from '../config/config.ts'
+import { messageOf } from '../shared/lib/error-message.ts'
+import { flatten, parseDirectives } from '../shared/nginx/config/syntax.ts'
+import { SITES_LINE_FILE } from '../shared/nginx/sites-line.ts'
+import { STREAM_LINE_FILE } from '../shared/nginx/stream-line.ts'
+import { readConfig } from '../store/config/config.ts'
 import {
   COMPANION_UNIT,
   COMPILER_UNIT,
@@ -16,11 +20,7 @@ import {
   UNIT,
   UNITS,
   USER,
-} from '../config/installation-paths.ts'
-import { messageOf } from '../lib/error-message.ts'
-import { flatten, parseDirectives } from '../nginx/config/syntax.ts'
-import { SITES_LINE_FILE } from '../nginx/sites-line.ts'
-import { STREAM_LINE_FILE } from '../nginx/stream-line.ts'
+} from '../store/config/installation-paths.ts'
 import { endedStep, removeUserStep } from './account.ts'
 import { serviceEnvironment } from './agent-files.ts'
 import {

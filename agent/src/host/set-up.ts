@@ -3,7 +3,10 @@
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import type { Client } from '../cli/client.ts'
-import type { Config } from '../config/config.ts'
+import { messageOf } from '../shared/lib/error-message.ts'
+import { LEFT_OUT } from '../shared/nginx/render-main.ts'
+import { parseHostPort } from '../shared/os/sockets.ts'
+import type { Config } from '../store/config/config.ts'
 import {
   COMPANION_UNIT,
   COMPILER_UNIT,
@@ -13,12 +16,8 @@ import {
   UNIT,
   UNITS,
   type Unit,
-} from '../config/installation-paths.ts'
-import { isEdge } from '../config/tree.ts'
-import { tunnelsStep } from '../legacy/host/old-relay.ts'
-import { messageOf } from '../lib/error-message.ts'
-import { LEFT_OUT } from '../nginx/render-main.ts'
-import { parseHostPort } from '../os/sockets.ts'
+} from '../store/config/installation-paths.ts'
+import { isEdge } from '../store/config/tree.ts'
 import { userStep } from './account.ts'
 import {
   type AgentFileSteps,
@@ -45,6 +44,7 @@ import {
   siteStep,
 } from './gateway.ts'
 import type { Host } from './host.ts'
+import { tunnelsStep } from './legacy/old-relay.ts'
 import { checkNginx, isAmong, testNginx, workerGroup } from './nginx.ts'
 import { limitSteps } from './nginx-limits.ts'
 import { firstOperatorSteps } from './operators.ts'

@@ -12,7 +12,7 @@ export type {
   PlugInPlace,
   Routes,
   WebApp,
-} from './plugin/api.ts'
+} from '../store/machine/plugin/api.ts'
 export type {
   Applied,
   CommittedEntry,
@@ -20,5 +20,5 @@ export type {
   Result,
   SnapshotView,
   StateMachine,
-} from './state-machine.ts'
-export { countApplied, Divergence, Gap, MachineDamaged } from './state-machine.ts'
+} from '../store/machine/state-machine.ts'
+export { countApplied, Divergence, Gap, MachineDamaged } from '../store/machine/state-machine.ts'

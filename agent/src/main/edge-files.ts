@@ -7,14 +7,19 @@
 import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { z } from 'zod'
-import type { TreeHost } from '../edges/links/link-api.ts'
-import type { Logger } from '../lib/logger.ts'
-import { systemDisk } from '../log/disk.ts'
-import { lockDirectory } from '../log/identity-file.ts'
-import { dataFilePrefixIn } from '../machine/registry.ts'
-import { replaceDurably } from '../os/files.ts'
-import { QUARANTINE_FILE, readJsonFile, removeIfPresent } from '../repair/repair-files.ts'
-import { DAMAGED_DIRECTORY, finishSetAside, setAside, setAsideName } from '../repair/set-aside.ts'
+import type { Logger } from '../shared/lib/logger.ts'
+import { replaceDurably } from '../shared/os/files.ts'
+import type { TreeHost } from '../store/edges/links/link-api.ts'
+import { systemDisk } from '../store/log/disk.ts'
+import { lockDirectory } from '../store/log/identity-file.ts'
+import { dataFilePrefixIn } from '../store/machine/registry.ts'
+import { QUARANTINE_FILE, readJsonFile, removeIfPresent } from '../store/repair/repair-files.ts'
+import {
+  DAMAGED_DIRECTORY,
+  finishSetAside,
+  setAside,
+  setAsideName,
+} from '../store/repair/set-aside.ts'
 
 const OWNER_FILE = 'edge.json'
 const FAILED_ENTRY_FILE = 'failed-entry.json'

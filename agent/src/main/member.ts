@@ -1,11 +1,11 @@
 /** Starts this agent as a member: its Raft node, its connections to the other members, and its part in the tree of edges. */
 
-import type { Config } from '../config/config.ts'
-import { Roster } from '../edges/roster/roster.ts'
-import type { EdgeLevel } from '../node/node-options.ts'
-import type { NodeAddresses } from '../peers/transport.ts'
-import { sendToOperatorPort, startJoining } from '../platform/agent-client.ts'
-import { Ledger } from '../platform/ledger.ts'
+import type { Config } from '../store/config/config.ts'
+import { Roster } from '../store/edges/roster/roster.ts'
+import type { EdgeLevel } from '../store/node/node-options.ts'
+import type { NodeAddresses } from '../store/peers/transport.ts'
+import { sendToOperatorPort, startJoining } from '../store/platform/agent-client.ts'
+import { Ledger } from '../store/platform/ledger.ts'
 import { type AgentContext, type AgentNode, startNode } from './agent-node.ts'
 import { startMemberTree } from './member-tree.ts'
 import { createPeerConnections, publishMembers, startForwarding } from './peer-connections.ts'

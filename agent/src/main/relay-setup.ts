@@ -1,16 +1,20 @@
 /** Builds the relay from the agent's configuration: its socket, the members that it asks, and how it connects to them. */
 
-import type { Config } from '../config/config.ts'
-import { messageOf } from '../lib/error-message.ts'
-import type { Logger } from '../lib/logger.ts'
-import { type AgentLink, authenticatedLink, plainLink } from '../nginx/relay/agent-link.ts'
-import { type KnownMember, type MemberFile, readMemberFile } from '../nginx/relay/member-file.ts'
-import { type Relay, startRelay } from '../nginx/relay/relay-server.ts'
-import { SystemClock } from '../os/clock.ts'
-import { parseHostPort, relaySocketPath } from '../os/sockets.ts'
-import { type CredentialOwner, readCredentials } from '../peers/credentials.ts'
-import { StreamPool } from '../peers/stream-pool.ts'
-import { TlsConnector } from '../peers/tls-connector.ts'
+import { messageOf } from '../shared/lib/error-message.ts'
+import type { Logger } from '../shared/lib/logger.ts'
+import { SystemClock } from '../shared/os/clock.ts'
+import { parseHostPort, relaySocketPath } from '../shared/os/sockets.ts'
+import type { Config } from '../store/config/config.ts'
+import { type AgentLink, authenticatedLink, plainLink } from '../store/nginx/relay/agent-link.ts'
+import {
+  type KnownMember,
+  type MemberFile,
+  readMemberFile,
+} from '../store/nginx/relay/member-file.ts'
+import { type Relay, startRelay } from '../store/nginx/relay/relay-server.ts'
+import { type CredentialOwner, readCredentials } from '../store/peers/credentials.ts'
+import { StreamPool } from '../store/peers/stream-pool.ts'
+import { TlsConnector } from '../store/peers/tls-connector.ts'
 import { memberFileOf } from './member-file-path.ts'
 
 /** The part of the configuration that the relay uses. */

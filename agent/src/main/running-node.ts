@@ -1,11 +1,11 @@
 /** What `main.ts` needs of this agent's node, be it a member (`member.ts`) or an edge (`edge.ts`). */
 
 import type { Logger } from 'pino'
-import type { Agent } from '../features/feature.ts'
-import type { HttpOptions, HttpServer } from '../http/server.ts'
-import type { Forwarder } from '../nginx/forward/forwarder.ts'
-import type { FaultPointHook } from '../node/fault-points.ts'
-import type { Clock } from '../os/clock.ts'
+import type { Clock } from '../shared/os/clock.ts'
+import type { Agent } from '../store/features/feature.ts'
+import type { HttpOptions, HttpServer } from '../store/http/server.ts'
+import type { Forwarder } from '../store/nginx/forward/forwarder.ts'
+import type { FaultPointHook } from '../store/node/fault-points.ts'
 
 export interface Process {
   readonly clock: Clock

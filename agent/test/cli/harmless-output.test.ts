@@ -6,10 +6,10 @@ import { Readable } from 'node:stream'
 import t from 'tap'
 import { ROOT } from '../../../scripts/lib/layout.ts'
 import { formatTable } from '../../src/cli/context.ts'
-import { harmless } from '../../src/lib/harmless.ts'
-import { shellQuoted } from '../../src/lib/shell-word.ts'
 import { runProgram } from '../../src/main/cli/short-programs.ts'
-import { realAgent } from '../http/real-agent.ts'
+import { harmless } from '../../src/shared/lib/harmless.ts'
+import { shellQuoted } from '../../src/shared/lib/shell-word.ts'
+import { realAgent } from '../store/http/real-agent.ts'
 
 t.setTimeout(300_000)
 
@@ -164,13 +164,13 @@ t.test('no command writes past the streams of its context', async t => {
   })
   t.strictSame(stdout.trim().split('\n').sort(), [
     // Outside of main/cli, these print only their own constants, or what is on this host.
-    './features/backup/storage/s3.ts',
-    './features/certificates/dns/hook-main.ts',
-    './features/certificates/dns/tools.ts',
+    './fleet/features/certificates/dns/hook-main.ts',
+    './fleet/features/certificates/dns/tools.ts',
     './main/cli/program.ts',
     './main/cli/raft-nginx.ts',
     './main/process.ts',
-    './nginx/render-main.ts',
-    './relay.ts',
+    './main/relay.ts',
+    './shared/nginx/render-main.ts',
+    './store/features/backup/storage/s3.ts',
   ])
 })

@@ -8,9 +8,9 @@ import { until } from '../../../scripts/lib/until.ts'
 import { Client } from '../../src/cli/client.ts'
 import { parseEndpoint } from '../../src/cli/endpoint.ts'
 import { helpOfCommands } from '../../src/main/cli/program.ts'
-import { keysBackup, writeConfig } from '../features/backup/backup-fixtures.ts'
-import { realAgent } from '../http/real-agent.ts'
 import { NGINX } from '../nginx-program.ts'
+import { keysBackup, writeConfig } from '../store/features/backup/backup-fixtures.ts'
+import { realAgent } from '../store/http/real-agent.ts'
 import { run, speaker } from './harness.ts'
 
 t.setTimeout(300_000)

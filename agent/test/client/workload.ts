@@ -4,7 +4,7 @@ import type { Acquisition, Guarded } from '../../../scripts/faults/mixed/locks.t
 import type { Acknowledged } from '../../../scripts/faults/mixed/record.ts'
 import type { Watcher } from '../../../scripts/faults/mixed/watches.ts'
 import type { Client, Entry, Written } from '../../src/client/client.ts'
-import type { Action, Answer, Operation } from '../simulation/model.ts'
+import type { Action, Answer, Operation } from '../store/simulation/model.ts'
 
 const PAUSE_MS = 15
 

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import t from 'tap'
 import { type CounterReport, runCounter } from '../../../scripts/faults/counter.ts'
 import { ROOT } from '../../../scripts/lib/layout.ts'
-import { FAULT_POINTS } from '../../src/node/fault-points.ts'
+import { FAULT_POINTS } from '../../src/store/node/fault-points.ts'
 
 t.setTimeout(540_000)
 

@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises'
-import { EventStream } from '../features/keys/event-stream.ts'
+import { EventStream } from '../store/features/keys/event-stream.ts'
 
 interface Change {
   readonly index: number

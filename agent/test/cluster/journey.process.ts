@@ -12,7 +12,7 @@ import { nginxProgram } from '../../../scripts/lib/matrix.ts'
 import { kill, start } from '../../../scripts/lib/operations.ts'
 import { serverEnvironment } from '../../../scripts/lib/processes.ts'
 import { until } from '../../../scripts/lib/until.ts'
-import { Served, startServers } from '../features/sites/served.ts'
+import { Served, startServers } from '../fleet/features/sites/served.ts'
 import { CALM, startCluster } from './harness.ts'
 import { statusesText } from './load.ts'
 

@@ -11,7 +11,7 @@ import { DEFAULT_SHAPE, nodePlace, ROOT } from '../../../scripts/lib/layout.ts'
 import { start, stop } from '../../../scripts/lib/operations.ts'
 import { buildWithOlderSqlite } from '../../../scripts/lib/other-builds.ts'
 import { until } from '../../../scripts/lib/until.ts'
-import { messageOf } from '../../src/lib/error-message.ts'
+import { messageOf } from '../../src/shared/lib/error-message.ts'
 import type { Answer, Client } from './client.ts'
 import { startCluster, temporaryDirectory } from './harness.ts'
 

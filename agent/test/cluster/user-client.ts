@@ -5,9 +5,9 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { NodePlace } from '../../../scripts/lib/layout.ts'
-import { EventStream } from '../features/keys/event-stream.ts'
-import { type Asking, Interrupted } from '../http/client-cases/api.ts'
-import { type Answer, request } from '../http/raw-client.ts'
+import { EventStream } from '../store/features/keys/event-stream.ts'
+import { type Asking, Interrupted } from '../store/http/client-cases/api.ts'
+import { type Answer, request } from '../store/http/raw-client.ts'
 
 /** What has happened to the requests. */
 export interface Tally {

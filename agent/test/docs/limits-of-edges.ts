@@ -1,6 +1,6 @@
 /** The rows of `agent/docs/reference/limits.md` about edges, for `limits.test.ts`. */
-import { DEPTH_MAX, HANDOVERS_MAX } from '../../src/edges/feed/messages.ts'
-import { HANDSHAKES } from '../../src/edges/links/gate.ts'
+import { DEPTH_MAX, HANDOVERS_MAX } from '../../src/store/edges/feed/messages.ts'
+import { HANDSHAKES } from '../../src/store/edges/links/gate.ts'
 import {
   type ChildLimits,
   FEEDER,
@@ -8,8 +8,8 @@ import {
   QUESTIONS_FROM_EDGES,
   TUNNEL,
   TUNNELS_PER_HOST,
-} from '../../src/edges/links/limits.ts'
-import { OVERHEAD_BYTES } from '../../src/edges/links/requests.ts'
+} from '../../src/store/edges/links/limits.ts'
+import { OVERHEAD_BYTES } from '../../src/store/edges/links/requests.ts'
 import { bytes, constantIn, count } from './source-figures.ts'
 
 const ofChild = (figure: (limits: ChildLimits) => string) => [LEAF, FEEDER].map(figure).join('; ')
@@ -30,38 +30,40 @@ export const EDGES = {
     QUESTIONS_FROM_EDGES.perSecond,
   ),
   '[edges](../topics/edges.md), and uses of a join token for them': count(
-    constantIn('edges/roster/roster.ts', 'EDGES_MAX'),
+    constantIn('store/edges/roster/roster.ts', 'EDGES_MAX'),
   ),
   'edges, with a state machine other than key-value': count(
-    constantIn('edges/roster/roster.ts', 'EDGES_IN_LEDGER_MAX'),
+    constantIn('store/edges/roster/roster.ts', 'EDGES_IN_LEDGER_MAX'),
   ),
-  'edges that one request adds': count(constantIn('edges/roster', 'EDGES_PER_REQUEST_MAX')),
-  'edges that wait to join at one voter': count(constantIn('features/enrolment', 'WAITING_MAX')),
+  'edges that one request adds': count(constantIn('store/edges/roster', 'EDGES_PER_REQUEST_MAX')),
+  'edges that wait to join at one voter': count(
+    constantIn('store/features/enrolment', 'WAITING_MAX'),
+  ),
   'different visitors a second that one edge reports for rate limits': count(
-    constantIn('features/limits', 'EDGE_COSTS_PER_SECOND'),
+    constantIn('fleet/features/limits', 'EDGE_COSTS_PER_SECOND'),
   ),
   'visitors a second that a feeder reports': count(
-    constantIn('features/limits', 'FEEDER_COSTS_PER_SECOND'),
+    constantIn('fleet/features/limits', 'FEEDER_COSTS_PER_SECOND'),
   ),
   'visitors a second that all children of one host report': count(
-    constantIn('features/limits', 'ALL_CHILDREN_COSTS_PER_SECOND'),
+    constantIn('fleet/features/limits', 'ALL_CHILDREN_COSTS_PER_SECOND'),
   ),
   'visitors near a limit who are announced to all edges each second': count(
-    constantIn('features/limits', 'DEBTS_PER_SECOND'),
+    constantIn('fleet/features/limits', 'DEBTS_PER_SECOND'),
   ),
   'rules of a kind whose hits on edges are listed': count(
-    constantIn('features/limits', 'RULES_PER_KIND'),
+    constantIn('fleet/features/limits', 'RULES_PER_KIND'),
   ),
   'edges with a row of their own in the traffic': count(
-    constantIn('features/traffic', 'EDGE_ROWS_MAX'),
+    constantIn('fleet/features/traffic', 'EDGE_ROWS_MAX'),
   ),
   "sites, pools or backends in an overview of the edges' traffic": count(
-    constantIn('features/traffic', 'OVERVIEW_ROWS_MAX'),
+    constantIn('fleet/features/traffic', 'OVERVIEW_ROWS_MAX'),
   ),
   'sites, pools or backends in a detailed view, each': count(
-    constantIn('features/traffic', 'DETAIL_ROWS_MAX'),
+    constantIn('fleet/features/traffic', 'DETAIL_ROWS_MAX'),
   ),
   'addresses that an edge finds for the host names of a pool': count(
-    constantIn('features/pools/sighting.ts', 'ADDRESSES_MAX'),
+    constantIn('fleet/features/pools/sighting.ts', 'ADDRESSES_MAX'),
   ),
 }

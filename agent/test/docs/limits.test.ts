@@ -1,21 +1,29 @@
 /** Checks that `agent/docs/reference/limits.md` has the figures of the source code. */
 
 import t from 'tap'
-import { settings } from '../../src/config/settings.ts'
-import { OPERATIONS_MAX } from '../../src/features/consul/txn.ts'
-import { RETENTION_LIMITS, type RetentionLimits } from '../../src/features/history/upkeep.ts'
-import { DEFAULT_BOUNDS } from '../../src/features/key-versions/api-types.ts'
-import { HTTP_LIMITS } from '../../src/http/limits.ts'
-import { IDEMPOTENCY_KEY_LIFETIME_MS, IDEMPOTENCY_KEYS_MAX } from '../../src/machine/idempotency.ts'
+import { RETENTION_LIMITS, type RetentionLimits } from '../../src/fleet/features/history/upkeep.ts'
+import {
+  SERVERS_MAX,
+  SLOW_START_MS,
+  TTL_MS,
+  WEIGHT,
+} from '../../src/fleet/model/pools/api-types.ts'
+import { DEFAULT_SHARES } from '../../src/fleet/model/sites/options/shares.ts'
+import { DEFAULTS } from '../../src/shared/nginx/render/render.ts'
+import { settings } from '../../src/store/config/settings.ts'
+import { OPERATIONS_MAX } from '../../src/store/features/consul/txn.ts'
+import { DEFAULT_BOUNDS } from '../../src/store/features/key-versions/api-types.ts'
+import { HTTP_LIMITS } from '../../src/store/http/limits.ts'
+import {
+  IDEMPOTENCY_KEY_LIFETIME_MS,
+  IDEMPOTENCY_KEYS_MAX,
+} from '../../src/store/machine/idempotency.ts'
 import {
   ANSWER_ROWS_BYTES_MAX,
   DELETE_TREE_KEYS_MAX,
   KEY_LIST_BYTES_MAX,
-} from '../../src/machine/kv/row.ts'
-import { SERVERS_MAX, SLOW_START_MS, TTL_MS, WEIGHT } from '../../src/model/pools/api-types.ts'
-import { DEFAULT_SHARES } from '../../src/model/sites/options/shares.ts'
-import { DEFAULTS } from '../../src/nginx/render/render.ts'
-import { DEFAULT_LIMITS } from '../../src/raft/state.ts'
+} from '../../src/store/machine/kv/row.ts'
+import { DEFAULT_LIMITS } from '../../src/store/raft/state.ts'
 import { EDGES } from './limits-of-edges.ts'
 import {
   bytes,
@@ -43,8 +51,10 @@ const STORE: Readonly<Record<string, string>> = {
   'key names in one response': bytes(KEY_LIST_BYTES_MAX),
   'headers of a request': bytes(HTTP_LIMITS.headBytesMax),
   'concurrent writes at one gateway': count(DEFAULTS.writesInFlight),
-  'writes per second of one client address': count(numberIn('nginx', "write-rate.*isDropIn \\? '")),
-  'concurrent writes at the leader': count(constantIn('node/requests.ts', 'WRITES_MAX')),
+  'writes per second of one client address': count(
+    numberIn('shared/nginx', "write-rate.*isDropIn \\? '"),
+  ),
+  'concurrent writes at the leader': count(constantIn('store/node/requests.ts', 'WRITES_MAX')),
   'uncommitted writes at the leader': bytes(DEFAULT_LIMITS.uncommittedBytesMax),
   'concurrent `?consistent` reads at the leader': count(DEFAULT_LIMITS.readsMax),
   "request bodies in an agent's memory": bytes(HTTP_LIMITS.bodiesBytesMax),
@@ -52,153 +62,168 @@ const STORE: Readonly<Record<string, string>> = {
   'watches and blocking queries': count(HTTP_LIMITS.watchersMax),
   'HTTP connections on one port or socket': count(HTTP_LIMITS.connectionsMax),
   'unanswered requests on one connection': count(
-    constantIn('http/fast/request-queue.ts', 'REQUESTS_MAX'),
+    constantIn('store/http/fast/request-queue.ts', 'REQUESTS_MAX'),
   ),
   'a write waits for a new leader': time(defaults.leader_wait_ms),
   'a write waits for a majority': time(defaults.commit_timeout_ms),
   'a gateway waits for a write on another host': time(DEFAULTS.forwardTimeoutMs),
   'a `?consistent` read waits for the leader': time(HTTP_LIMITS.consistentWaitMs),
   'a read waits for `X-Raft-Min-Index`': time(HTTP_LIMITS.minIndexWaitMs),
-  'a blocking query waits for a change': time(constantIn('features/consul', 'WAIT_MS_MAX')),
+  'a blocking query waits for a change': time(constantIn('store/features/consul', 'WAIT_MS_MAX')),
   'a client sends the headers': time(HTTP_LIMITS.headTimeoutMs),
   'a client sends the whole request': time(HTTP_LIMITS.requestTimeoutMs),
   'a connection without requests': time(HTTP_LIMITS.keepAliveMs),
   'a client reads nothing of its response': time(HTTP_LIMITS.sendStallMs),
   'time for which an `Idempotency-Key` is known': time(IDEMPOTENCY_KEY_LIFETIME_MS),
   'number of `Idempotency-Key`s that are known': count(IDEMPOTENCY_KEYS_MAX),
-  'changes kept for watches': bytes(constantIn('machine/kv/change-feed.ts', 'KEPT_BYTES_MAX')),
+  'changes kept for watches': bytes(
+    constantIn('store/machine/kv/change-feed.ts', 'KEPT_BYTES_MAX'),
+  ),
   'log entries kept for nodes that were offline': count(defaults.log.trailing_logs),
   'average size of the kept log entries': bytes(
-    constantIn('node/compactor.ts', 'TRAILING_ENTRY_BYTES'),
+    constantIn('store/node/compactor.ts', 'TRAILING_ENTRY_BYTES'),
   ),
   'log kept for a slow node that is connected': bytes(
-    constantIn('node/compactor.ts', 'FOLLOWER_BYTES_MAX'),
+    constantIn('store/node/compactor.ts', 'FOLLOWER_BYTES_MAX'),
   ),
-  'prefixes with versions': count(constantIn('machine/kv/versions', 'VERSIONED_PREFIXES_MAX')),
+  'prefixes with versions': count(
+    constantIn('store/machine/kv/versions', 'VERSIONED_PREFIXES_MAX'),
+  ),
   'size of the versions of a prefix, by default': bytes(DEFAULT_BOUNDS.maxBytes),
   'age of a version, by default': `${DEFAULT_BOUNDS.maxDays} days`,
   'keys that one rollback changes': count(DELETE_TREE_KEYS_MAX),
-  'versions in one page': count(numberIn('features/key-versions', 'usual: 20, max: ')),
-  tokens: count(constantIn('features/tokens', 'TOKENS_MAX')),
+  'versions in one page': count(numberIn('store/features/key-versions', 'usual: 20, max: ')),
+  tokens: count(constantIn('store/features/tokens', 'TOKENS_MAX')),
   '[join tokens](../topics/security.md#join-tokens) that have not expired': count(
-    constantIn('features/enrolment', 'TOKENS_MAX'),
+    constantIn('store/features/enrolment', 'TOKENS_MAX'),
   ),
-  'uses of a join token': count(constantIn('features/enrolment', 'MEMBER_USES_MAX')),
-  'lifetime of a join token': time(constantIn('features/enrolment', 'TOKEN_TTL_MS_MAX')),
+  'uses of a join token': count(constantIn('store/features/enrolment', 'MEMBER_USES_MAX')),
+  'lifetime of a join token': time(constantIn('store/features/enrolment', 'TOKEN_TTL_MS_MAX')),
   'hosts that `join-token list` names for one token': count(
-    constantIn('features/enrolment', 'JOINED_MAX'),
+    constantIn('store/features/enrolment', 'JOINED_MAX'),
   ),
-  'rules of a token': count(constantIn('features/tokens', 'RULES_MAX')),
-  'scopes of a token': count(constantIn('features/tokens', 'SCOPES_MAX')),
-  'characters of a scope': count(constantIn('features/tokens', 'SCOPE_CHARS_MAX')),
-  'free space': bytes(constantIn('lib/disk-reserve.ts', 'RESERVE_BYTES')),
-  'repairs in `raft_dir/damaged/`': count(constantIn('repair', 'REPAIRS_MAX')),
+  'rules of a token': count(constantIn('store/features/tokens', 'RULES_MAX')),
+  'scopes of a token': count(constantIn('store/features/tokens', 'SCOPES_MAX')),
+  'characters of a scope': count(constantIn('store/features/tokens', 'SCOPE_CHARS_MAX')),
+  'free space': bytes(constantIn('shared/lib/disk-reserve.ts', 'RESERVE_BYTES')),
+  'repairs in `raft_dir/damaged/`': count(constantIn('store/repair', 'REPAIRS_MAX')),
 }
 
 const SQL: Readonly<Record<string, string>> = {
   'time of a query, including its wait in the queue': time(
-    numberIn('machine/sql', 'QueryLimits = { timeMs: '),
+    numberIn('store/machine/sql', 'QueryLimits = { timeMs: '),
   ),
-  'queries that run or wait on a node': count(numberIn('machine/sql', 'queuedMax: ')),
-  'memory of the process that runs queries': bytes(constantIn('machine/sql', 'MEMORY_KIB') * 1024),
-  'rows in the result of a query': count(constantIn('machine/sql/query.ts', 'ROWS_MAX')),
-  "size of a query's result": bytes(constantIn('machine/sql/query-child.ts', 'RESULT_BYTES_MAX')),
+  'queries that run or wait on a node': count(numberIn('store/machine/sql', 'queuedMax: ')),
+  'memory of the process that runs queries': bytes(
+    constantIn('store/machine/sql', 'MEMORY_KIB') * 1024,
+  ),
+  'rows in the result of a query': count(constantIn('store/machine/sql/query.ts', 'ROWS_MAX')),
+  "size of a query's result": bytes(
+    constantIn('store/machine/sql/query-child.ts', 'RESULT_BYTES_MAX'),
+  ),
   'rows that a statement of a write returns': count(
-    constantIn('machine/sql/sql-engine.ts', 'ROWS_MAX'),
+    constantIn('store/machine/sql/sql-engine.ts', 'ROWS_MAX'),
   ),
   'size of all results of a write': bytes(
-    constantIn('machine/sql/sql-engine.ts', 'RESULT_BYTES_MAX'),
+    constantIn('store/machine/sql/sql-engine.ts', 'RESULT_BYTES_MAX'),
   ),
-  'warnings in a response': count(constantIn('machine/sql', 'WARNINGS_MAX')),
-  '`randomblob()`': bytes(constantIn('machine/sql', 'BLOB_BYTES_MAX')),
+  'warnings in a response': count(constantIn('store/machine/sql', 'WARNINGS_MAX')),
+  '`randomblob()`': bytes(constantIn('store/machine/sql', 'BLOB_BYTES_MAX')),
   'rows that a write visits, [estimated](../topics/store.md#cost-of-a-write)': count(
-    constantIn('machine/sql', 'ROWS_VISITED_MAX'),
+    constantIn('store/machine/sql', 'ROWS_VISITED_MAX'),
   ),
   'words of a statement, with views and WITH expanded': count(
-    constantIn('machine/sql', 'EXPANDED_TOKENS_MAX'),
+    constantIn('store/machine/sql', 'EXPANDED_TOKENS_MAX'),
   ),
 }
 
-const UPLOADS = 'changes/store/import-uploads.ts'
+const UPLOADS = 'fleet/changes/store/import-uploads.ts'
 
 const RULES: Readonly<Record<string, string>> = {
-  'changes in one `POST /v1/rules`': count(numberIn('model/rules', 'export const CHANGES_MAX = ')),
-  'changes in one import': count(constantIn('model/rules', 'IMPORT_CHANGES_MAX')),
+  'changes in one `POST /v1/rules`': count(
+    numberIn('fleet/model/rules', 'export const CHANGES_MAX = '),
+  ),
+  'changes in one import': count(constantIn('fleet/model/rules', 'IMPORT_CHANGES_MAX')),
   'imports that are sent at the same time': count(constantIn(UPLOADS, 'UPLOADS_MAX')),
   'total size of concurrent imports, as JSON': bytes(constantIn(UPLOADS, 'BYTES_MAX')),
   'pause between two parts of an import': time(constantIn(UPLOADS, 'IDLE_MS')),
-  'all rules': count(constantIn('changes/plan/room.ts', 'RULES_MAX')),
-  'a file of rules': `${constantIn('changes/cli', 'INPUT_MIB_MAX')} MiB`,
+  'all rules': count(constantIn('fleet/changes/plan/room.ts', 'RULES_MAX')),
+  'a file of rules': `${constantIn('fleet/changes/cli', 'INPUT_MIB_MAX')} MiB`,
   'columns in a file of redirects or headers': count(
-    constantIn('features/rules/pattern-formats', 'COLUMNS_MAX'),
+    constantIn('fleet/features/rules/pattern-formats', 'COLUMNS_MAX'),
   ),
   'characters of one value in a [file of redirects](../topics/rules.md#redirects)': count(
-    constantIn('features/rules/pattern-formats', 'CHARS_MAX'),
+    constantIn('fleet/features/rules/pattern-formats', 'CHARS_MAX'),
   ),
   '[matching steps of regular expressions](../topics/rules.md#regular-expressions), for each request and kind of rule': `${count(constantIn('../../njs/src/rules', 'STEPS_MAX'))}, and ${count(constantIn('../../njs/src/rules', 'STEPS_EACH'))} for each expression`,
-  'URLs that one write checks for [redirect loops](../topics/rules.md#redirects)': `${count(constantIn('features/rules/redirect-loops', 'REQUESTS_MAX'))}, and ${constantIn('features/rules/redirect-loops', 'REQUESTS_PER_CHANGE')} for each change`,
+  'URLs that one write checks for [redirect loops](../topics/rules.md#redirects)': `${count(constantIn('fleet/features/rules/redirect-loops', 'REQUESTS_MAX'))}, and ${constantIn('fleet/features/rules/redirect-loops', 'REQUESTS_PER_CHANGE')} for each change`,
   'steps of the bounded matcher, for each kind and request': count(
     constantIn('../../njs/src/rules', 'BOUNDED_STEPS_MAX'),
   ),
   'regular expressions of one kind of rule that begin with the same text': count(
-    constantIn('features/rules', 'EXPRESSIONS_PER_START_MAX'),
+    constantIn('fleet/features/rules', 'EXPRESSIONS_PER_START_MAX'),
   ),
-  'rules that an import removes from its `--source`': `half of them; ${constantIn('changes/cli', 'FREE_REMOVALS')} are allowed if any remain`,
+  'rules that an import removes from its `--source`': `half of them; ${constantIn('fleet/changes/cli', 'FREE_REMOVALS')} are allowed if any remain`,
   'networks in one [file of addresses](../topics/rules.md#address-lists), after ranges are split':
-    count(constantIn('changes/cli/address-files', 'NETWORKS_MAX')),
+    count(constantIn('fleet/changes/cli/address-files', 'NETWORKS_MAX')),
   'characters of a line in a file of addresses, unless it is JSON or has a header row': count(
-    constantIn('changes/cli/address-files', 'LINE_CHARS_MAX'),
+    constantIn('fleet/changes/cli/address-files', 'LINE_CHARS_MAX'),
   ),
-  'headers of one rule': count(constantIn('features/rules', 'HEADERS_MAX')),
+  'headers of one rule': count(constantIn('fleet/features/rules', 'HEADERS_MAX')),
   'exceptions of one maintenance rule': count(
-    numberIn('features/rules', 'except: z\\n.*\\n +\\.max\\('),
+    numberIn('fleet/features/rules', 'except: z\\n.*\\n +\\.max\\('),
   ),
   'networks of [trusted proxies](../topics/sites.md#behind-a-load-balancer-or-cdn)': count(
-    constantIn('features/proxies', 'NETWORKS_MAX'),
+    constantIn('fleet/features/proxies', 'NETWORKS_MAX'),
   ),
   "shortest prefix length of a trusted proxy's network": count(
-    constantIn('features/proxies', 'PREFIX_BITS_MIN'),
+    constantIn('fleet/features/proxies', 'PREFIX_BITS_MIN'),
   ),
-  'findings that `rules check` names': count(constantIn('model/rules', 'FINDINGS_MAX')),
+  'findings that `rules check` names': count(constantIn('fleet/model/rules', 'FINDINGS_MAX')),
   'rules of one kind with a metric series each': count(constantIn('features', 'SERIES_PER_KIND')),
-  '`rules compile` waits for one gateway': time(constantIn('model/gateways', 'COMPILE_MS_MAX')),
+  '`rules compile` waits for one gateway': time(
+    constantIn('fleet/model/gateways', 'COMPILE_MS_MAX'),
+  ),
   'time for which the [compiled files](../internals/compiled-rules.md#files) lag under a stream of changes':
-    time(constantIn('compiler/process', 'PAUSE_MS_MAX')),
+    time(constantIn('fleet/compiler/process', 'PAUSE_MS_MAX')),
   '[old workers](../internals/compiled-rules.md#old-workers) of nginx': count(
-    constantIn('compiler/process', 'OLD_WORKERS_MAX'),
+    constantIn('fleet/compiler/process', 'OLD_WORKERS_MAX'),
   ),
   'records that are collected from [partial DNS responses](../topics/pools.md#host-names)': count(
-    constantIn('os/dns-records.ts', 'COLLECTED_MAX'),
+    constantIn('shared/os/dns-records.ts', 'COLLECTED_MAX'),
   ),
-  'DNS queries in one lookup of a name': count(constantIn('os/dns-records.ts', 'QUERIES_MAX')),
+  'DNS queries in one lookup of a name': count(
+    constantIn('shared/os/dns-records.ts', 'QUERIES_MAX'),
+  ),
   'DNS lookups that may miss a record before its address leaves the pool': count(
-    numberIn('os', 'export const LOOKUPS_KEPT = '),
+    numberIn('shared/os', 'export const LOOKUPS_KEPT = '),
   ),
   'earlier configurations that old workers still run after optional reloads': count(
-    numberIn('nginx', 'export const LINGERING_MAX = '),
+    numberIn('shared/nginx', 'export const LINGERING_MAX = '),
   ),
   'header names that nginx sets [without a script](../internals/compiled-rules.md#which-requests-run-njs)':
-    count(constantIn('features/rules/compiled', 'NAMES_MAX')),
+    count(constantIn('fleet/features/rules/compiled', 'NAMES_MAX')),
   'combinations of host and path for headers without a script': count(
-    constantIn('features/rules/compiled', 'CELLS_MAX'),
+    constantIn('fleet/features/rules/compiled', 'CELLS_MAX'),
   ),
   'lookup tables in the static configuration, one for each combination of host, path and condition types':
-    count(constantIn('compiler/rules', 'LOOKUPS_MAX')),
+    count(constantIn('fleet/compiler/rules', 'LOOKUPS_MAX')),
   'regular expressions that are indexed by a text in the middle of the path': count(
-    constantIn('compiler/rules', 'PARTS_MAX'),
+    constantIn('fleet/compiler/rules', 'PARTS_MAX'),
   ),
   'bytes of one compiled row, such as all limits for one host and path': count(
-    constantIn('model/rules', 'ROW_BYTES_MAX') * constantIn('model/rules', 'WORD_BYTES_MAX'),
+    constantIn('fleet/model/rules', 'ROW_BYTES_MAX') *
+      constantIn('fleet/model/rules', 'WORD_BYTES_MAX'),
   ),
   "combinations of one limit's `--match` values that are indexed": count(
-    constantIn('features/limits', 'COPIES_PER_LIMIT_MAX'),
+    constantIn('fleet/features/limits', 'COPIES_PER_LIMIT_MAX'),
   ),
   'visitors who are counted [without shared memory](../topics/rules.md#how-exact-it-is)': count(
     constantIn('../../njs/src/limits', 'SETS') * constantIn('../../njs/src/limits', 'SLOTS'),
   ),
-  'rate, in requests a second': count(constantIn('model/rules', 'PER_SECOND_MAX')),
-  burst: count(constantIn('model/rules', 'BURST_MAX')),
-  'conditions of one limit': count(maximumOf('features/limits', 'match')),
+  'rate, in requests a second': count(constantIn('fleet/model/rules', 'PER_SECOND_MAX')),
+  burst: count(constantIn('fleet/model/rules', 'BURST_MAX')),
+  'conditions of one limit': count(maximumOf('fleet/features/limits', 'match')),
   'memory for visitors that is rationed': bytes(
     constantIn('../../njs/src/limits', 'RESERVE_BYTES'),
   ),
@@ -209,150 +234,156 @@ const RULES: Readonly<Record<string, string>> = {
     constantIn('../../njs/src/limits', 'VISITORS_MAX'),
   ),
   'methods, headers, cookies and parameters that nginx compares without a script': count(
-    constantIn('features/limits', 'FIELDS_MAX'),
+    constantIn('fleet/features/limits', 'FIELDS_MAX'),
   ),
-  'visitors that an agent tracks': count(constantIn('features/limits', 'BUCKETS_MAX')),
+  'visitors that an agent tracks': count(constantIn('fleet/features/limits', 'BUCKETS_MAX')),
   'different visitors a second whose counts the members exchange': count(
-    constantIn('features/limits', 'FLEET_COSTS_PER_SECOND'),
+    constantIn('fleet/features/limits', 'FLEET_COSTS_PER_SECOND'),
   ),
   'visitors whose counts an agent receives when it reconnects': count(
-    constantIn('features/limits', 'CATCH_UP_MAX'),
+    constantIn('fleet/features/limits', 'CATCH_UP_MAX'),
   ),
   'backends of one pool': count(SERVERS_MAX),
   'registered backends of one pool, in addition': count(SERVERS_MAX),
   'rounds of health checks in a second on distant gateways of a group': count(
-    1000 / constantIn('features/pools', 'HEAD_START_MS'),
+    1000 / constantIn('fleet/features/pools', 'HEAD_START_MS'),
   ),
   "sum of the weights in a pool with [nginx's hash](../topics/pools.md#balancing)": count(
-    constantIn('features/pools', 'RING_WEIGHT_MAX'),
+    constantIn('fleet/features/pools', 'RING_WEIGHT_MAX'),
   ),
   'backends of a sticky pool whose cookie a site reads without a script': count(
-    constantIn('model/pools', 'STICKY_BACKENDS_MAX'),
+    constantIn('fleet/model/pools', 'STICKY_BACKENDS_MAX'),
   ),
   'backends of one SRV name': count(SERVERS_MAX),
   'lifetime of a registered backend': `${time(TTL_MS.minValue ?? 0)} to ${time(TTL_MS.maxValue ?? 0)}`,
   'slow start': `${time(SLOW_START_MS.minValue ?? 0)} to ${time(SLOW_START_MS.maxValue ?? 0)}`,
-  "path of a backend's unix socket": `${constantIn('os', 'SOCKET_PATH_BYTES_MAX')} bytes`,
+  "path of a backend's unix socket": `${constantIn('shared/os', 'SOCKET_PATH_BYTES_MAX')} bytes`,
   'weight of a backend': count(WEIGHT.maxValue ?? 0),
   'names of [headers that the compiler repeats](../topics/own-nginx.md#pools)': count(
-    constantIn('compiler/operator', 'POOL_HEADERS_MAX'),
+    constantIn('fleet/compiler/operator', 'POOL_HEADERS_MAX'),
   ),
   'attempts for one request': count(constantIn('../../njs/src/pools', 'ATTEMPTS_MAX')),
 }
 
 const CERTIFICATES_AND_FILES: Readonly<Record<string, string>> = {
-  certificates: count(constantIn('features/certificates', 'CERTIFICATES_MAX')),
+  certificates: count(constantIn('fleet/features/certificates', 'CERTIFICATES_MAX')),
   '[replaced certificates](../topics/security.md#replace-secrets) that can be revoked later': count(
-    constantIn('features/certificates', 'REPLACED_MAX'),
+    constantIn('fleet/features/certificates', 'REPLACED_MAX'),
   ),
-  'size of all certificates': bytes(constantIn('features/certificates', 'BYTES_MAX')),
-  'size of one chain': bytes(constantIn('features/certificates', 'CHAIN_BYTES_MAX')),
-  'certificates in one chain': count(constantIn('features/certificates', 'CHAIN_MAX')),
+  'size of all certificates': bytes(constantIn('fleet/features/certificates', 'BYTES_MAX')),
+  'size of one chain': bytes(constantIn('fleet/features/certificates', 'CHAIN_BYTES_MAX')),
+  'certificates in one chain': count(constantIn('fleet/features/certificates', 'CHAIN_MAX')),
   'certificates given to one import': count(
-    constantIn('features/certificates', 'IMPORT_CERTIFICATES_MAX'),
+    constantIn('fleet/features/certificates', 'IMPORT_CERTIFICATES_MAX'),
   ),
   'size of one file of `cert import`': bytes(
-    constantIn('features/certificates/cli', 'FILE_BYTES_MAX'),
+    constantIn('fleet/features/certificates/cli', 'FILE_BYTES_MAX'),
   ),
-  'size of `pem` in an import': bytes(constantIn('features/certificates', 'PEM_BYTES_MAX')),
+  'size of `pem` in an import': bytes(constantIn('fleet/features/certificates', 'PEM_BYTES_MAX')),
   'former roots of the internal CA that clients may still use': count(
-    constantIn('features/certificates', 'BRIDGES_MAX'),
+    constantIn('fleet/features/certificates', 'BRIDGES_MAX'),
   ),
-  'headers given to `explain`': count(numberIn('model/explain.ts', '\\)\\)\\n +\\.max\\(')),
-  'characters of a URL or header given to `explain`': count(maximumOf('model/explain.ts', 'url')),
+  'headers given to `explain`': count(numberIn('fleet/model/explain.ts', '\\)\\)\\n +\\.max\\(')),
+  'characters of a URL or header given to `explain`': count(
+    maximumOf('fleet/model/explain.ts', 'url'),
+  ),
   'description of your own `server` blocks for `explain`': bytes(
-    constantIn('compiler/operator/own-servers.ts', 'BYTES_MAX'),
+    constantIn('fleet/compiler/operator/own-servers.ts', 'BYTES_MAX'),
   ),
   'folders in `raft-compiled/certificates`': count(
-    constantIn('features/certificates', 'FOLDERS_MAX'),
+    constantIn('fleet/features/certificates', 'FOLDERS_MAX'),
   ),
   'names of one ordered certificate': count(
-    numberIn('model/host-names.ts', "\\.max\\((?=\\d+, 'a certificate has)"),
+    numberIn('fleet/model/host-names.ts', "\\.max\\((?=\\d+, 'a certificate has)"),
   ),
   'trial orders (`cert add --trial`) that run at a time': count(
-    constantIn('features/certificates', 'TRIALS_MAX'),
+    constantIn('fleet/features/certificates', 'TRIALS_MAX'),
   ),
-  'time of the tool that the supplied DNS hook runs': `${constantIn('features/certificates', 'TOOL_SECONDS')} s`,
-  '`DNS_HOOK_WAIT`': `${constantIn('features/certificates', 'WAIT_SECONDS_MAX')} s`,
-  'size of `dns-hook.env`': bytes(constantIn('features/certificates', 'SETTINGS_BYTES_MAX')),
+  'time of the tool that the supplied DNS hook runs': `${constantIn('fleet/features/certificates', 'TOOL_SECONDS')} s`,
+  '`DNS_HOOK_WAIT`': `${constantIn('fleet/features/certificates', 'WAIT_SECONDS_MAX')} s`,
+  'size of `dns-hook.env`': bytes(constantIn('fleet/features/certificates', 'SETTINGS_BYTES_MAX')),
   'CNAME records that the supplied DNS hook follows': count(
-    constantIn('features/certificates', 'ALIASES_MAX'),
+    constantIn('fleet/features/certificates', 'ALIASES_MAX'),
   ),
-  'time of the DNS hook': time(constantIn('features/certificates', 'HOOK_MS')),
-  files: count(numberIn('features/config-sync', 'LIMITS = { files: ')),
-  'size of all files': bytes(numberIn('features/config-sync', 'LIMITS = {.* bytes: ')),
+  'time of the DNS hook': time(constantIn('fleet/features/certificates', 'HOOK_MS')),
+  files: count(numberIn('fleet/features/config-sync', 'LIMITS = { files: ')),
+  'size of all files': bytes(numberIn('fleet/features/config-sync', 'LIMITS = {.* bytes: ')),
   "characters of a file's name": count(
-    numberIn('features/config-sync', 'LIMITS = {.* nameBytes: '),
+    numberIn('fleet/features/config-sync', 'LIMITS = {.* nameBytes: '),
   ),
 }
 
-const SCHEMAS = 'model/sites/schemas.ts'
+const SCHEMAS = 'fleet/model/sites/schemas.ts'
 
 /** The first number after `before` in the declaration of a site's option. */
 const inOption = (file: string, name: string, before: string): number =>
   numberIn(`model/sites/options/${file}`, `\\b${name}: option\\([^]*?${before}`)
 
 const SITES: Readonly<Record<string, string>> = {
-  'labels of one gateway, or of one group': count(constantIn('config/labels.ts', 'LABELS_MAX')),
+  'labels of one gateway, or of one group': count(
+    constantIn('store/config/labels.ts', 'LABELS_MAX'),
+  ),
   "characters of a label's name, and of its value": count(
-    constantIn('config/labels.ts', 'WORD_CHARS_MAX'),
+    constantIn('store/config/labels.ts', 'WORD_CHARS_MAX'),
   ),
   'rules of a running rollout that later bans and purges may override': count(
-    constantIn('changes/staging/staged-writer.ts', 'SKIPPED_MAX'),
+    constantIn('fleet/changes/staging/staged-writer.ts', 'SKIPPED_MAX'),
   ),
   'names of one site': count(inOption('tls.ts', 'aliases', 'max: ') + 1),
   "bytes of a header's value or a redirect target, where each `$` counts as 8": count(
-    constantIn('compiler/output/print.ts', 'WORD_BYTES_MAX'),
+    constantIn('fleet/compiler/output/print.ts', 'WORD_BYTES_MAX'),
   ),
   '[further ports](../topics/sites.md#listeners) of one site': count(
-    constantIn('model/sites/options/listeners.ts', 'PORTS_MAX'),
+    constantIn('fleet/model/sites/options/listeners.ts', 'PORTS_MAX'),
   ),
   'sites of one gateway with their own access log': count(
-    constantIn('nginx/site-logs.ts', 'SITE_LOGS_MAX'),
+    constantIn('shared/nginx/site-logs.ts', 'SITE_LOGS_MAX'),
   ),
-  'paths of one site': count(constantIn('model/sites/site.ts', 'PATHS_MAX')),
-  'headers, error pages and cookie flags of a site, counted again for each path and suffix or pattern that inherits them': `${constantIn('model/sites/size.ts', 'REPEATED_BYTES_MAX') / 1e6} MB`,
-  'nginx configuration of one site': `${constantIn('features/sites/site-text.ts', 'TEXT_BYTES_MAX') / 1e6} MB`,
+  'paths of one site': count(constantIn('fleet/model/sites/site.ts', 'PATHS_MAX')),
+  'headers, error pages and cookie flags of a site, counted again for each path and suffix or pattern that inherits them': `${constantIn('fleet/model/sites/size.ts', 'REPEATED_BYTES_MAX') / 1e6} MB`,
+  'nginx configuration of one site': `${constantIn('fleet/features/sites/site-text.ts', 'TEXT_BYTES_MAX') / 1e6} MB`,
   'characters of all patterns of a site, with counts in `{ }` written out': count(
-    constantIn('model/sites/size.ts', 'PATTERN_STEPS_MAX'),
+    constantIn('fleet/model/sites/size.ts', 'PATTERN_STEPS_MAX'),
   ),
   'characters of the name of a TCP or UDP site': count(
-    constantIn('model/sites/streams.ts', 'NAME_CHARS_MAX'),
+    constantIn('fleet/model/sites/streams.ts', 'NAME_CHARS_MAX'),
   ),
   'backends that one TCP connection tries': count(
-    constantIn('features/sites/render/streams/stream-block.ts', 'ATTEMPTS_MAX'),
+    constantIn('fleet/features/sites/render/streams/stream-block.ts', 'ATTEMPTS_MAX'),
   ),
-  'passwords in one change of a site': count(constantIn('model/sites/size.ts', 'PASSWORDS_MAX')),
+  'passwords in one change of a site': count(
+    constantIn('fleet/model/sites/size.ts', 'PASSWORDS_MAX'),
+  ),
   'values in one rule or site, where an object counts as 10': count(
-    constantIn('model/rules/value-count.ts', 'VALUES_MAX'),
+    constantIn('fleet/model/rules/value-count.ts', 'VALUES_MAX'),
   ),
   'time to check a large site or an imported certificate': time(
-    constantIn('os/job-thread.ts', 'JOB_MS'),
+    constantIn('shared/os/job-thread.ts', 'JOB_MS'),
   ),
   'characters of a path': count(numberIn(SCHEMAS, 'such as /api, of at most ')),
-  'limits of one site': count(numberIn('model/sites/options/limits.ts', '\\.max\\(')),
+  'limits of one site': count(numberIn('fleet/model/sites/options/limits.ts', '\\.max\\(')),
   "paths that stay open during a site's maintenance": count(
     inOption('lifecycle.ts', 'except', 'max: '),
   ),
   'headers of a site or path, in each direction': count(
-    numberIn('model/sites/options/value-types.ts', 'const HEADERS\\b[^]*?entriesMax: '),
+    numberIn('fleet/model/sites/options/value-types.ts', 'const HEADERS\\b[^]*?entriesMax: '),
   ),
   "characters of a header's name": count(numberIn(SCHEMAS, 'header, of at most ')),
   "characters of a header's value": count(numberIn(SCHEMAS, 'HEADER_VALUE = LINE\\.max\\(')),
   'users, and networks of each address list, of a site or path': count(
-    constantIn('model/sites', 'USERS_MAX'),
+    constantIn('fleet/model/sites', 'USERS_MAX'),
   ),
   'characters of a password': count(inOption('access.ts', 'passwords', '\\.max\\(')),
-  'cost of a bcrypt hash': count(constantIn('model/sites', 'BCRYPT_COST_MAX')),
+  'cost of a bcrypt hash': count(constantIn('fleet/model/sites', 'BCRYPT_COST_MAX')),
   'characters of a maintenance page, or of a file of root certificates': count(
-    numberIn('model/sites/options/value-types.ts', 'const HTML\\b[^]*?\\.max\\('),
+    numberIn('fleet/model/sites/options/value-types.ts', 'const HTML\\b[^]*?\\.max\\('),
   ),
   '[requests of one site](../topics/sites.md#connections) at a time, as a share of a worker with raised limits': `${DEFAULT_SHARES.connections} %`,
   '[temporary files of one site](../topics/sites.md#temporary-files), of the free disk space': `${DEFAULT_SHARES.disk} %`,
-  'sites in one `GET /v1/sites`': count(constantIn('features/sites', 'PAGE_SITES_MAX')),
+  'sites in one `GET /v1/sites`': count(constantIn('fleet/features/sites', 'PAGE_SITES_MAX')),
 }
 
-const TRAFFIC_CODE = 'features/traffic'
+const TRAFFIC_CODE = 'fleet/features/traffic'
 
 const bound = ({ bytes: size, days }: RetentionLimits['people']): string =>
   `${bytes(size)}, ${days} days`
@@ -360,29 +391,31 @@ const bound = ({ bytes: size, days }: RetentionLimits['people']): string =>
 const CHANGES: Readonly<Record<string, string>> = {
   'changes made by people': bound(RETENTION_LIMITS.people),
   'file of `--recovery-key` or `--certificates-key`': bytes(
-    constantIn('features/backup', 'KEY_FILE_BYTES_MAX'),
+    constantIn('store/features/backup', 'KEY_FILE_BYTES_MAX'),
   ),
   'automatic changes': bound(RETENTION_LIMITS.programs),
-  'replaced secrets that the history keeps': `${constantIn('changes/history', 'FORMER_SECRETS_DAYS')} days`,
+  'replaced secrets that the history keeps': `${constantIn('fleet/changes/history', 'FORMER_SECRETS_DAYS')} days`,
   'characters of a message, or of a claimed author': count(
-    constantIn('model/history', 'NOTE_LENGTH_MAX'),
+    constantIn('fleet/model/history', 'NOTE_LENGTH_MAX'),
   ),
   'changes, and objects of a diff, in one response': ['CHANGES_MAX', 'OBJECTS_MAX']
-    .map(name => count(constantIn('features/history', name)))
+    .map(name => count(constantIn('fleet/features/history', name)))
     .join('; '),
 }
 
 const APPLIED: Readonly<Record<string, string>> = {
-  'size of a file': `${constantIn('features/apply', 'FILE_MIB_MAX')} MiB`,
-  'values in a file, with YAML anchors expanded': count(constantIn('features/apply', 'VALUES_MAX')),
-  "characters of a file's declared name": count(
-    numberIn('features/apply', 'FILE_NAME = .*\\.max\\('),
+  'size of a file': `${constantIn('fleet/features/apply', 'FILE_MIB_MAX')} MiB`,
+  'values in a file, with YAML anchors expanded': count(
+    constantIn('fleet/features/apply', 'VALUES_MAX'),
   ),
-  'errors that one run shows': count(constantIn('features/apply', 'MISTAKES_SHOWN')),
-  'entries in `GET /v1/export`': count(constantIn('features/apply', 'EXPORTED_MAX')),
-  'rules that one `POST /v1/apply` writes': count(constantIn('model/rules', 'CHANGES_MAX')),
+  "characters of a file's declared name": count(
+    numberIn('fleet/features/apply', 'FILE_NAME = .*\\.max\\('),
+  ),
+  'errors that one run shows': count(constantIn('fleet/features/apply', 'MISTAKES_SHOWN')),
+  'entries in `GET /v1/export`': count(constantIn('fleet/features/apply', 'EXPORTED_MAX')),
+  'rules that one `POST /v1/apply` writes': count(constantIn('fleet/model/rules', 'CHANGES_MAX')),
   'stored rules that `POST /v1/apply` compares, except bans that expire or were imported': count(
-    constantIn('features/apply', 'COMPARED_MAX'),
+    constantIn('fleet/features/apply', 'COMPARED_MAX'),
   ),
 }
 
@@ -393,7 +426,7 @@ const loggedPathBytes =
 
 const HISTORY: Readonly<Record<string, string>> = {
   'each of the two [traffic logs](../topics/monitoring.md#how-nginx-counts)': bytes(
-    2 ** numberIn('nginx/render/traffic.ts', 'LOG_BYTES_MAX = 2 \\*\\* '),
+    2 ** numberIn('shared/nginx/render/traffic.ts', 'LOG_BYTES_MAX = 2 \\*\\* '),
   ),
   'a path in the traffic': bytes(loggedPathBytes),
   '[history of traffic](../topics/monitoring.md#traffic) of one gateway, on disk': bytes(
@@ -415,7 +448,9 @@ const HISTORY: Readonly<Record<string, string>> = {
   'recent requests of all sites on one gateway': bytes(
     constantIn(TRAFFIC_CODE, 'RECENT_BYTES_MAX'),
   ),
-  'requests in one response of `site logs`': count(constantIn('model/traffic', 'REQUESTS_MAX')),
+  'requests in one response of `site logs`': count(
+    constantIn('fleet/model/traffic', 'REQUESTS_MAX'),
+  ),
   'concurrent queries for recent requests': count(constantIn(TRAFFIC_CODE, 'REQUEST_QUERIES_MAX')),
   'counters for host names and paths that one gateway keeps for the last hour': count(
     constantIn(`${TRAFFIC_CODE}/by-path.ts`, 'ENTRIES_MAX'),
@@ -433,39 +468,39 @@ const HISTORY: Readonly<Record<string, string>> = {
 
 const STAGES: Readonly<Record<string, string>> = {
   'time of a [stage](../topics/stages.md)': time(
-    1000 * numberIn('model/rollouts', 'positive\\(\\).max\\('),
+    1000 * numberIn('fleet/model/rollouts', 'positive\\(\\).max\\('),
   ),
-  'probes of a rollout': count(constantIn('model/rollouts', 'PROBES_MAX')),
+  'probes of a rollout': count(constantIn('fleet/model/rollouts', 'PROBES_MAX')),
   'sites and pools of a rollout that are judged one by one': count(
-    constantIn('features/rollouts', 'SUBJECTS_MAX'),
+    constantIn('fleet/features/rollouts', 'SUBJECTS_MAX'),
   ),
   'names and paths of a rollout that are judged one by one': count(
-    constantIn('features/rollouts', 'SERIES_MAX'),
+    constantIn('fleet/features/rollouts', 'SERIES_MAX'),
   ),
   'sites of one change that are checked against recent requests': count(
-    constantIn('features/explain/replay.ts', 'SITES_MAX'),
+    constantIn('fleet/features/explain/replay.ts', 'SITES_MAX'),
   ),
-  'rollouts that are kept': count(constantIn('features/rollouts', 'ROLLOUTS_KEPT')),
+  'rollouts that are kept': count(constantIn('fleet/features/rollouts', 'ROLLOUTS_KEPT')),
 }
 
 const WEBHOOK: Readonly<Record<string, string>> = {
   'URL of the [webhook](../topics/monitoring.md#webhook), in characters': count(
-    constantIn('features/webhook', 'URL_CHARS_MAX'),
+    constantIn('fleet/features/webhook', 'URL_CHARS_MAX'),
   ),
-  'a post to the webhook': time(constantIn('features/webhook', 'POST_MS')),
-  'attempts to post one message': count(constantIn('features/webhook', 'ATTEMPTS_MAX')),
-  'text of a message, in bytes': count(constantIn('features/webhook', 'LINES_BYTES_MAX')),
-  'problems in each list of a message': count(constantIn('features/webhook', 'LISTED_MAX')),
+  'a post to the webhook': time(constantIn('fleet/features/webhook', 'POST_MS')),
+  'attempts to post one message': count(constantIn('fleet/features/webhook', 'ATTEMPTS_MAX')),
+  'text of a message, in bytes': count(constantIn('fleet/features/webhook', 'LINES_BYTES_MAX')),
+  'problems in each list of a message': count(constantIn('fleet/features/webhook', 'LISTED_MAX')),
   'problems of one kind that the webhook reports separately': count(
-    constantIn('features/webhook', 'TRACKED_MAX'),
+    constantIn('fleet/features/webhook', 'TRACKED_MAX'),
   ),
 }
 
-const keysZoneMiB = numberIn('nginx', "const DEFAULT_EDGE_SIZE = '")
+const keysZoneMiB = numberIn('shared/nginx', "const DEFAULT_EDGE_SIZE = '")
 
 const ZONES: Readonly<Record<string, string>> = {
   '`raft_kv`': `${keysZoneMiB} MiB`,
-  '`raft_rules`': `${keysZoneMiB * numberIn('nginx', "'rules_size', `\\$\\{")} MiB`,
+  '`raft_rules`': `${keysZoneMiB * numberIn('shared/nginx', "'rules_size', `\\$\\{")} MiB`,
   '`raft_limits`': zoneSize('raft_limits'),
   '`raft_cache_tags`': zoneSize('raft_cache_tags'),
   '`raft_certificates`': zoneSize('raft_certificates'),

@@ -6,7 +6,7 @@
  */
 
 import t from 'tap'
-import { Chance } from '../simulation/chance.ts'
+import { Chance } from '../store/simulation/chance.ts'
 import { runFaults } from './run-faults.ts'
 
 const MINUTES = 2

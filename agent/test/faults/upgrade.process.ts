@@ -7,7 +7,7 @@
 
 import t from 'tap'
 import { buildOfCommit, RELEASES } from '../../../scripts/lib/other-builds.ts'
-import { messageOf } from '../../src/lib/error-message.ts'
+import { messageOf } from '../../src/shared/lib/error-message.ts'
 import { runFaults } from './run-faults.ts'
 
 /** Each upgrade begins at most 10 s after the one before. */

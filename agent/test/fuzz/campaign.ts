@@ -1,5 +1,5 @@
-import { messageOf } from '../../src/lib/error-message.ts'
-import { Chance } from '../simulation/chance.ts'
+import { messageOf } from '../../src/shared/lib/error-message.ts'
+import { Chance } from '../store/simulation/chance.ts'
 import { Mutator } from './mutator.ts'
 import type { Target } from './target.ts'
 

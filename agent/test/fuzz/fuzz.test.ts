@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs'
 import t from 'tap'
-import { Chance } from '../simulation/chance.ts'
+import { Chance } from '../store/simulation/chance.ts'
 import { sized } from '../tier.ts'
 import { FuzzFailure, fuzz, takeOne } from './campaign.ts'
 import { Mutator } from './mutator.ts'

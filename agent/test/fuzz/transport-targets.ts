@@ -1,16 +1,20 @@
 import fc from 'fast-check'
-import { ByteReader, ByteWriter, DecodeError } from '../../src/lib/bytes.ts'
-import { FRAME_HEADER_BYTES, FrameReader } from '../../src/peers/frame.ts'
-import { decodeHandshake, greetingFrame, refusalFrame } from '../../src/peers/handshake.ts'
-import { decodeMessage, encodeMessage, messageBytesMax } from '../../src/peers/message-codec.ts'
+import { ByteReader, ByteWriter, DecodeError } from '../../src/shared/lib/bytes.ts'
+import { FRAME_HEADER_BYTES, FrameReader } from '../../src/store/peers/frame.ts'
+import { decodeHandshake, greetingFrame, refusalFrame } from '../../src/store/peers/handshake.ts'
+import {
+  decodeMessage,
+  encodeMessage,
+  messageBytesMax,
+} from '../../src/store/peers/message-codec.ts'
 import {
   chunkAnswerFrame,
   chunkFrame,
   decodeChunk,
   decodeChunkAnswer,
   encodeMessages,
-} from '../../src/peers/payload-codec.ts'
-import { addressesOf, anyMessage, chunk, node0, node1, texts } from '../peers/harness.ts'
+} from '../../src/store/peers/payload-codec.ts'
+import { addressesOf, anyMessage, chunk, node0, node1, texts } from '../store/peers/harness.ts'
 import type { Target } from './target.ts'
 
 const BODY_BYTES_MAX = 1 << 20

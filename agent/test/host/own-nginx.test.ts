@@ -23,7 +23,7 @@ import { checkPortIsFree, isPrivate, parseListen } from '../../src/host/own-serv
 import { removeHost } from '../../src/host/removal.ts'
 import { refreshHost, setUpHost } from '../../src/host/set-up.ts'
 import type { GivenSettings } from '../../src/host/settings.ts'
-import { findJsModule } from '../../src/nginx/nginx-binary.ts'
+import { findJsModule } from '../../src/shared/nginx/nginx-binary.ts'
 
 const nodes = [
   {

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { build } from 'esbuild'
 import t from 'tap'
 import { DEPENDS } from '../../../scripts/packaging/debian-package.ts'
-import { PACKAGE_ROOT } from '../../src/os/package-files.ts'
+import { PACKAGE_ROOT } from '../../src/shared/os/package-files.ts'
 
 t.test('the build context has every file that the build scripts import', async t => {
   const lines = readFileSync(join(PACKAGE_ROOT, '.dockerignore'), 'utf8').split('\n')

@@ -16,17 +16,17 @@ import { temporaryDirectory } from '../cluster/harness.ts'
 
 const FILES = [
   // These use Node's undocumented fields and V8's flags.
-  'agent/test/os/direct-io.test.ts',
-  'agent/test/os/early-optimization.test.ts',
-  'agent/test/os/heap-growth.test.ts',
-  'agent/test/http/fast-connection.test.ts',
+  'agent/test/shared/os/direct-io.test.ts',
+  'agent/test/shared/os/early-optimization.test.ts',
+  'agent/test/shared/os/heap-growth.test.ts',
+  'agent/test/store/http/fast-connection.test.ts',
   // Files, the driver, worker threads and child processes.
-  'agent/test/log/log-store.test.ts',
-  'agent/test/machine/sqlite/restore.test.ts',
-  'agent/test/machine/sqlite/checkpointer.test.ts',
-  'agent/test/machine/sql/sql.test.ts',
+  'agent/test/store/log/log-store.test.ts',
+  'agent/test/store/machine/sqlite/restore.test.ts',
+  'agent/test/store/machine/sqlite/checkpointer.test.ts',
+  'agent/test/store/machine/sql/sql.test.ts',
   // OpenSSL.
-  'agent/test/peers/tls-transport.test.ts',
+  'agent/test/store/peers/tls-transport.test.ts',
   // Whole clusters.
   'agent/test/cluster/snapshots.process.ts',
 ]
@@ -34,7 +34,7 @@ const PARTS = ['package.json', 'agent', 'njs', 'nginx', 'scripts', 'build/njs', 
 const DRIVER = 'better-sqlite3'
 const TIMEOUT_MS = 15 * 60_000
 
-/** This script aborts Node.js if the SQLite driver has the faulty cleanup hooks: see agent/src/os/sqlite-driver.ts. */
+/** This script aborts Node.js if the SQLite driver has the faulty cleanup hooks: see agent/src/shared/os/sqlite-driver.ts. */
 const COLLECT_STATEMENTS = `const db = require('${DRIVER}')(':memory:')
 let garbage = []
 for (let count = 0; count < 3_000_000; count++) {

@@ -5,7 +5,7 @@ import { cpSync, existsSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { ROOT } from '../../../scripts/lib/layout.ts'
-import { VERSION } from '../../src/os/package-files.ts'
+import { VERSION } from '../../src/shared/os/package-files.ts'
 import { temporaryDirectory } from '../cluster/harness.ts'
 import { tryInstalledProgram } from './installed-program.ts'
 

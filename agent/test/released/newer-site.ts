@@ -1,9 +1,9 @@
 /** A site that an older release cannot read, and the ways in which users send it. */
 
-import { SITE } from '../../src/features/sites/kind.ts'
-import { featureLevelOf, releaseOf } from '../../src/lib/releases.ts'
-import { FIELDS } from '../../src/model/sites/options/table.ts'
-import type { Site } from '../../src/model/sites/site.ts'
+import { SITE } from '../../src/fleet/features/sites/kind.ts'
+import { FIELDS } from '../../src/fleet/model/sites/options/table.ts'
+import type { Site } from '../../src/fleet/model/sites/site.ts'
+import { featureLevelOf, releaseOf } from '../../src/shared/lib/releases.ts'
 import { run } from '../cli/harness.ts'
 
 const NAME = 'newer.example'

@@ -5,8 +5,8 @@ import type { IncomingMessage } from 'node:http'
 import { buffer } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { TLSSocket } from 'node:tls'
-import { messageOf } from '../../src/lib/error-message.ts'
-import type { Served, Visit } from '../features/sites/served.ts'
+import { messageOf } from '../../src/shared/lib/error-message.ts'
+import type { Served, Visit } from '../fleet/features/sites/served.ts'
 
 export interface Expectation {
   readonly url: string

@@ -88,7 +88,9 @@ const TESTED_IN: Readonly<Record<string, string>> = {
 
 t.test('each feature has a process test in CI', async t => {
   const short = await namesInCi()
-  const entries = readdirSync(join(ROOT, 'agent/src/features'), { withFileTypes: true })
+  const entries = ['store', 'fleet'].flatMap(half =>
+    readdirSync(join(ROOT, 'agent/src', half, 'features'), { withFileTypes: true }),
+  )
   const features = entries.filter(entry => entry.isDirectory()).map(entry => entry.name)
   const hasTest = (feature: string) =>
     short.some(
@@ -116,10 +118,10 @@ t.test('the unit tests of a folder share a stage, and no file is lost', async t 
   const filesOf = (stages: typeof planned) => stages.flatMap(stage => stage.files).sort()
   t.strictSame(filesOf(grouped), filesOf(planned))
   t.equal(grouped[0]?.name, 'check-source')
-  const raft = grouped.find(stage => stage.name === 'agent/test/raft/*.test.ts')
+  const raft = grouped.find(stage => stage.name === 'agent/test/store/raft/*.test.ts')
   t.strictSame(
     raft?.files,
-    FILES.filter(file => file.startsWith('agent/test/raft/')),
+    FILES.filter(file => file.startsWith('agent/test/store/raft/')),
   )
   const shared = filesOf(grouped.filter(stage => stage.files.length > 1))
   t.strictSame(
@@ -167,29 +169,29 @@ t.test('--matrix fails if an nginx cannot be fetched', async t => {
 })
 
 const GRAPH = new Map([
-  ['agent/test/http/a.test.ts', ['agent/src/features/tokens/acl.ts']],
-  ['agent/test/http/b.test.ts', ['agent/test/http/harness.ts']],
-  ['agent/test/http/harness.ts', ['agent/src/features/tokens/acl.ts']],
+  ['agent/test/store/http/a.test.ts', ['agent/src/store/features/tokens/acl.ts']],
+  ['agent/test/store/http/b.test.ts', ['agent/test/store/http/harness.ts']],
+  ['agent/test/store/http/harness.ts', ['agent/src/store/features/tokens/acl.ts']],
 ])
 
 t.test(
   'a feature has the tests in its folders, and those that import it or bear its name',
   async t => {
     const own = [
-      'agent/test/features/tokens/c.test.ts',
+      'agent/test/store/features/tokens/c.test.ts',
       'njs/test/tokens/d.process.ts',
       'njs/test/gateway/tls-and-tokens.process.ts',
-      'agent/test/http/a.test.ts',
+      'agent/test/store/http/a.test.ts',
     ]
-    t.strictSame(testsOfPart('tokens', [...own, 'agent/test/http/b.test.ts'], GRAPH), own)
+    t.strictSame(testsOfPart('tokens', [...own, 'agent/test/store/http/b.test.ts'], GRAPH), own)
   },
 )
 
 t.test(
   'a change selects its importers, the process tests of its feature, and nothing else',
   async t => {
-    const [near = '', far = ''] = FILES.filter(file => file.startsWith('agent/test/raft/'))
-    const source = `agent/src/features/enrolment/${'new'}.ts`
+    const [near = '', far = ''] = FILES.filter(file => file.startsWith('agent/test/store/raft/'))
+    const source = `agent/src/store/features/enrolment/${'new'}.ts`
     const graph = new Map([
       [near, [source]],
       [far, [near]],
@@ -198,7 +200,7 @@ t.test(
     t.strictSame([found.get(near), found.get(far)], [1, 2])
     const others = [...found.keys()].filter(file => !graph.has(file))
     t.strictSame(others, testsOfPart('enrolment', FILES, new Map()))
-    t.equal(found.get('agent/test/features/enrolment/enrolment.process.ts'), 2)
+    t.equal(found.get('agent/test/store/features/enrolment/enrolment.process.ts'), 2)
     t.equal(testsOfChange([near], FILES, new Map()).get(near), 0)
   },
 )

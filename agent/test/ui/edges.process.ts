@@ -1,7 +1,7 @@
 /** The page in Chromium, with 1,000 edges in memory. `--screenshots DIR` saves its screens. */
 import t from 'tap'
-import { NAMES, thousandEdges } from '../features/fleet/thousand.ts'
-import { serve } from '../http/harness.ts'
+import { NAMES, thousandEdges } from '../fleet/features/overview/thousand.ts'
+import { serve } from '../store/http/harness.ts'
 import { BROWSER, openTab } from './browser.ts'
 
 const TIMEOUT_MS = 300_000

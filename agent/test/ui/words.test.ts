@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import fc from 'fast-check'
 import t from 'tap'
-import { ADVICE, ADVICE_BY_REASON } from '../../src/features/fleet/advice.ts'
+import { ADVICE, ADVICE_BY_REASON } from '../../src/fleet/features/overview/advice.ts'
 import { classify, indentJson, lineEndOf } from '../../ui/keys/values.ts'
 import { shellWord } from '../../ui/lib/format.ts'
 

@@ -1,6 +1,9 @@
 import type { JSX } from 'preact'
-import type { CertificateInfo, CertificateList } from '../../src/features/certificates/api-types.ts'
-import { servedText } from '../../src/features/certificates/served-text.ts'
+import type {
+  CertificateInfo,
+  CertificateList,
+} from '../../src/fleet/features/certificates/api-types.ts'
+import { servedText } from '../../src/fleet/features/certificates/served-text.ts'
 import { postJson } from '../lib/api.ts'
 import type { Tone } from '../lib/condition.ts'
 import { commandLine, formatDate, formatTime, NONE, plural } from '../lib/format.ts'

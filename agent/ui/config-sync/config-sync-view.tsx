@@ -7,8 +7,8 @@ import type {
   RevisionDiff,
   RevisionList,
   TrialPush,
-} from '../../src/features/config-sync/api-types.ts'
-import { namesText } from '../../src/model/gateways/progress-text.ts'
+} from '../../src/fleet/features/config-sync/api-types.ts'
+import { namesText } from '../../src/shared/model/gateways/progress-text.ts'
 import { codeOf, postJson } from '../lib/api.ts'
 import { formatTime, NONE, plural } from '../lib/format.ts'
 import { linkTo, place } from '../lib/location.ts'

@@ -1,17 +1,17 @@
 /** The changes that may have touched a site, for its curves. */
 import type { JSX } from 'preact'
 import { withQuery } from '../../src/client/encoding.ts'
-import type { Change, ChangeList } from '../../src/model/history/api-types.ts'
-import { authorText, totalOf } from '../../src/model/history/words.ts'
-import type { Rollout } from '../../src/model/rollouts/api-types.ts'
-import { withdrawalText } from '../../src/model/rollouts/words.ts'
-import type { ChartMark } from '../fleet/chart.tsx'
+import { authorText, totalOf } from '../../src/fleet/model/history/words.ts'
+import type { Rollout } from '../../src/fleet/model/rollouts/api-types.ts'
+import { withdrawalText } from '../../src/fleet/model/rollouts/words.ts'
+import type { Change, ChangeList } from '../../src/shared/model/history/api-types.ts'
 import { getJson } from '../lib/api.ts'
 import { formatTime } from '../lib/format.ts'
 import { linkTo } from '../lib/location.ts'
 import { usePolled } from '../lib/polling.ts'
 import { useRights } from '../lib/rights.ts'
 import { useStore } from '../lib/store.ts'
+import type { ChartMark } from '../overview/chart.tsx'
 import { rolloutsNow } from '../rollouts/following.ts'
 
 const ASKED = 200

@@ -2,7 +2,7 @@
 
 import { keyPath } from '../../src/client/encoding.ts'
 import { writtenOf } from '../../src/client/keys.ts'
-import type { CurrentVersion, KeyVersion } from '../../src/features/keys/api-types.ts'
+import type { CurrentVersion, KeyVersion } from '../../src/store/features/keys/api-types.ts'
 import { send } from '../lib/api.ts'
 import { commandLine } from '../lib/format.ts'
 import type { Done } from '../parts/actions.tsx'

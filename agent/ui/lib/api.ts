@@ -1,10 +1,10 @@
-/** Requests to the page's own origin: see `agent/src/http/page-requests.ts`. */
+/** Requests to the page's own origin: see `agent/src/store/http/page-requests.ts`. */
 import { BasicClient, requestsTo } from '../../src/client/basic-client.ts'
 import { ClientError, expectSuccess } from '../../src/client/errors.ts'
 import { indexOf, type RequestOptions } from '../../src/client/requests.ts'
 import type { Answer, Method } from '../../src/client/transport.ts'
-import { BadFields, type FieldError, OUTDATED_INDEX } from '../../src/model/field-errors.ts'
-import type { Finding } from '../../src/model/rules/guards.ts'
+import { BadFields, type FieldError, OUTDATED_INDEX } from '../../src/shared/model/field-errors.ts'
+import type { Finding } from '../../src/shared/model/rules/guards.ts'
 import { capitalize } from './format.ts'
 import { headersOf, type Intent } from './intent.ts'
 import { Store } from './store.ts'

@@ -1,6 +1,7 @@
 /** What the reader says about a change besides its content: why, and whether it goes out in stages. */
-import type { NOTE_HEADERS } from '../../src/model/history/api-types.ts'
-import type { Signal } from '../../src/model/rollouts/api-types.ts'
+
+import type { Signal } from '../../src/fleet/model/rollouts/api-types.ts'
+import type { NOTE_HEADERS } from '../../src/shared/model/history/api-types.ts'
 import { shellWord } from './format.ts'
 
 /** A copy, since their module would bring zod into the page. */

@@ -1,6 +1,6 @@
 /** The end of each dialog: the message for the history, stages, and the equal command. */
 import type { JSX } from 'preact'
-import type { Signal } from '../../src/model/rollouts/api-types.ts'
+import type { Signal } from '../../src/fleet/model/rollouts/api-types.ts'
 import { commandFor, type Intent } from '../lib/intent.ts'
 import { useStore } from '../lib/store.ts'
 import { rolloutsNow } from '../rollouts/following.ts'

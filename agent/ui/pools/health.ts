@@ -1,7 +1,7 @@
 /** Turns the status of a server or pool into a `Condition`: a colour and a short text. Green needs a health check that passes, and requests that succeed. */
-import type { PoolStatus, ServerStatus } from '../../src/model/pools/api-types.ts'
-import { OWN_SOCKETS } from '../../src/model/pools/details.ts'
-import type { TrafficRow } from '../../src/model/traffic/api-types.ts'
+import type { PoolStatus, ServerStatus } from '../../src/fleet/model/pools/api-types.ts'
+import { OWN_SOCKETS } from '../../src/fleet/model/pools/details.ts'
+import type { TrafficRow } from '../../src/fleet/model/traffic/api-types.ts'
 import { type Condition, worstOf } from '../lib/condition.ts'
 
 type Server = Pick<ServerStatus, 'healthy'> & { readonly state: string; readonly detail?: string }

@@ -1,7 +1,11 @@
 /** A pool with a row for each server. With a canary, both sides stand next to each other above it. */
 import type { JSX } from 'preact'
-import type { OpenRequests, PoolStatus, ServerStatus } from '../../src/model/pools/api-types.ts'
-import type { TrafficDetail, TrafficRow } from '../../src/model/traffic/api-types.ts'
+import type {
+  OpenRequests,
+  PoolStatus,
+  ServerStatus,
+} from '../../src/fleet/model/pools/api-types.ts'
+import type { TrafficDetail, TrafficRow } from '../../src/fleet/model/traffic/api-types.ts'
 import { askJson } from '../lib/api.ts'
 import { formatNumber, formatSeconds, formatShare, NONE, plural } from '../lib/format.ts'
 import { usePolled } from '../lib/polling.ts'

@@ -1,7 +1,7 @@
 /** Gives a pool the servers of its canary, as `canary remove --promote` does. */
 import type { JSX } from 'preact'
-import type { ListedRule } from '../../src/model/rules/api-types.ts'
-import { messagesOf } from '../../src/model/rules/guards.ts'
+import type { ListedRule } from '../../src/fleet/model/rules/api-types.ts'
+import { messagesOf } from '../../src/shared/model/rules/guards.ts'
 import { Overridable } from '../forms/faults.ts'
 import { askJson, findingsOf, statusOf } from '../lib/api.ts'
 import { capitalize, commandLine } from '../lib/format.ts'

@@ -1,5 +1,5 @@
 import { useEffect } from 'preact/hooks'
-import type { RolloutList } from '../../src/model/rollouts/api-types.ts'
+import type { RolloutList } from '../../src/fleet/model/rollouts/api-types.ts'
 import { getJson } from '../lib/api.ts'
 import { usePolled } from '../lib/polling.ts'
 import { Store } from '../lib/store.ts'

@@ -1,7 +1,7 @@
 /** A change that goes out in stages: how far it is, what its traffic says, and how it has ended. */
 import type { JSX } from 'preact'
-import type { Figures, Rollout, RolloutList } from '../../src/model/rollouts/api-types.ts'
-import { gatewaysText } from '../../src/model/rollouts/words.ts'
+import type { Figures, Rollout, RolloutList } from '../../src/fleet/model/rollouts/api-types.ts'
+import { gatewaysText } from '../../src/fleet/model/rollouts/words.ts'
 import { postJson } from '../lib/api.ts'
 import type { Tone } from '../lib/condition.ts'
 import {

@@ -1,13 +1,13 @@
 /** Which rules each gateway has applied, and which it has compiled. */
 import type { JSX } from 'preact'
-import type { FleetMember } from '../../src/features/fleet/fleet-types.ts'
-import type { GatewayReport, RulesState } from '../../src/model/gateways/report.ts'
-import { isWorthShowing, notesOf } from '../../src/model/gateways/state.ts'
-import { FIGURES } from '../fleet/figures.ts'
+import type { FleetMember } from '../../src/fleet/features/overview/fleet-types.ts'
+import type { GatewayReport, RulesState } from '../../src/fleet/model/gateways/report.ts'
+import { isWorthShowing, notesOf } from '../../src/fleet/model/gateways/state.ts'
 import type { Tone } from '../lib/condition.ts'
 import { fleetNow } from '../lib/connection.ts'
 import { NONE } from '../lib/format.ts'
 import { useStore } from '../lib/store.ts'
+import { FIGURES } from '../overview/figures.ts'
 import { Card, State } from '../parts/basics.tsx'
 import { type Column, Table } from '../parts/table.tsx'
 

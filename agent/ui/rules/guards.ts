@@ -3,8 +3,12 @@ import {
   LOCAL_BACKENDS_DOWN,
   NEW_BACKENDS_DOWN,
   SITE_BACKENDS_DOWN,
-} from '../../src/model/pools/reasons.ts'
-import { GUARD_REFUSED, type GuardRequest, severitiesOf } from '../../src/model/rules/guards.ts'
+} from '../../src/fleet/model/pools/reasons.ts'
+import {
+  GUARD_REFUSED,
+  type GuardRequest,
+  severitiesOf,
+} from '../../src/shared/model/rules/guards.ts'
 import { Overridable } from '../forms/faults.ts'
 import { codeOf, messageOf } from '../lib/api.ts'
 

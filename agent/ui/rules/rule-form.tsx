@@ -2,14 +2,14 @@
 
 import type { JSX } from 'preact'
 import { withQuery } from '../../src/client/encoding.ts'
-import { badField } from '../../src/model/field-errors.ts'
 import type {
   ListedRule,
   RuleChange,
   RuleList,
   RulesChanged,
-} from '../../src/model/rules/api-types.ts'
-import { messagesOf } from '../../src/model/rules/guards.ts'
+} from '../../src/fleet/model/rules/api-types.ts'
+import { badField } from '../../src/shared/model/field-errors.ts'
+import { messagesOf } from '../../src/shared/model/rules/guards.ts'
 import type { Values } from '../forms/fields.ts'
 import { Form } from '../forms/form.tsx'
 import { askJson, getJson, isOutdated, postJson, statusOf } from '../lib/api.ts'

@@ -2,8 +2,8 @@
 
 import type { JSX } from 'preact'
 import { useRef } from 'preact/hooks'
-import type { ApplyResponse } from '../../src/features/apply/api-types.ts'
-import { messagesOf } from '../../src/model/rules/guards.ts'
+import type { ApplyResponse } from '../../src/fleet/features/apply/api-types.ts'
+import { messagesOf } from '../../src/shared/model/rules/guards.ts'
 import { fieldsOf, optionsOf, type Section, type Values } from '../forms/fields.ts'
 import { Form } from '../forms/form.tsx'
 import { askJson, postJson } from '../lib/api.ts'

@@ -1,14 +1,14 @@
 /** The form of a site, and the way from its values to a spec and to a command. */
-import type { SiteInfo } from '../../src/model/sites/api-types.ts'
-import { commandWords } from '../../src/model/sites/command-words.ts'
-import { ACCESS } from '../../src/model/sites/options/access.ts'
-import { BACKENDS } from '../../src/model/sites/options/backends.ts'
-import type { OptionGroup } from '../../src/model/sites/options/option.ts'
-import { isStream } from '../../src/model/sites/options/streams.ts'
-import { GROUPS, targetsOf } from '../../src/model/sites/options/table.ts'
-import { namesAcmeDirectory, TLS } from '../../src/model/sites/options/tls.ts'
-import { readValues } from '../../src/model/sites/options/values.ts'
-import type { SiteSpec } from '../../src/model/sites/site.ts'
+import type { SiteInfo } from '../../src/fleet/model/sites/api-types.ts'
+import { commandWords } from '../../src/fleet/model/sites/command-words.ts'
+import { ACCESS } from '../../src/fleet/model/sites/options/access.ts'
+import { BACKENDS } from '../../src/fleet/model/sites/options/backends.ts'
+import type { OptionGroup } from '../../src/fleet/model/sites/options/option.ts'
+import { isStream } from '../../src/fleet/model/sites/options/streams.ts'
+import { GROUPS, targetsOf } from '../../src/fleet/model/sites/options/table.ts'
+import { namesAcmeDirectory, TLS } from '../../src/fleet/model/sites/options/tls.ts'
+import { readValues } from '../../src/fleet/model/sites/options/values.ts'
+import type { SiteSpec } from '../../src/fleet/model/sites/site.ts'
 import {
   type FieldSpec,
   rowsAt,

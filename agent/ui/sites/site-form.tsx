@@ -1,10 +1,10 @@
 /** Creates and edits a site. */
 
 import type { JSX } from 'preact'
-import { badField } from '../../src/model/field-errors.ts'
-import { LOCAL_TARGET_LOST } from '../../src/model/pools/reasons.ts'
-import type { SiteChanged, SiteInfo, SitePut } from '../../src/model/sites/api-types.ts'
-import { behindOf, namesBehind } from '../../src/model/sites/gateways.ts'
+import { LOCAL_TARGET_LOST } from '../../src/fleet/model/pools/reasons.ts'
+import type { SiteChanged, SiteInfo, SitePut } from '../../src/fleet/model/sites/api-types.ts'
+import { behindOf, namesBehind } from '../../src/fleet/model/sites/gateways.ts'
+import { badField } from '../../src/shared/model/field-errors.ts'
 import { Overridable } from '../forms/faults.ts'
 import type { Values } from '../forms/fields.ts'
 import { Form } from '../forms/form.tsx'

@@ -2,12 +2,16 @@
 
 import type { JSX } from 'preact'
 import { withQuery } from '../../src/client/encoding.ts'
-import { namesText } from '../../src/model/gateways/progress-text.ts'
-import type { PoolList, PoolStatus } from '../../src/model/pools/api-types.ts'
-import type { SiteInfo } from '../../src/model/sites/api-types.ts'
-import { errorsHint, isCertificateProblem, siteProblems } from '../../src/model/sites/problems.ts'
-import { streamPortsOf } from '../../src/model/sites/streams.ts'
-import type { TrafficDetail, TrafficRow } from '../../src/model/traffic/api-types.ts'
+import type { PoolList, PoolStatus } from '../../src/fleet/model/pools/api-types.ts'
+import type { SiteInfo } from '../../src/fleet/model/sites/api-types.ts'
+import {
+  errorsHint,
+  isCertificateProblem,
+  siteProblems,
+} from '../../src/fleet/model/sites/problems.ts'
+import { streamPortsOf } from '../../src/fleet/model/sites/streams.ts'
+import type { TrafficDetail, TrafficRow } from '../../src/fleet/model/traffic/api-types.ts'
+import { namesText } from '../../src/shared/model/gateways/progress-text.ts'
 import type { Subject } from '../history/marks.tsx'
 import { getJson, statusOf } from '../lib/api.ts'
 import { type Condition, worstOf } from '../lib/condition.ts'

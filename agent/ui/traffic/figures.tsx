@@ -1,6 +1,10 @@
 /** The figures of visitors' requests, as each table shows them. */
 import type { JSX } from 'preact'
-import type { Range, TrafficDetail, TrafficFigures } from '../../src/model/traffic/api-types.ts'
+import type {
+  Range,
+  TrafficDetail,
+  TrafficFigures,
+} from '../../src/fleet/model/traffic/api-types.ts'
 import { formatNumber, formatSeconds, formatShare, NONE } from '../lib/format.ts'
 import { linkTo, place, replacePlace } from '../lib/location.ts'
 import { useStore } from '../lib/store.ts'

@@ -60,7 +60,7 @@ export function clearPending(pending: PendingWrites, cachedIndex: number): void 
   }
 }
 
-/** Removes an index that a takeover has lost, in the steps of agent/src/features/edge-reads/lost-writes.ts. */
+/** Removes an index that a takeover has lost, in the steps of agent/src/store/features/edge-reads/lost-writes.ts. */
 export function reviewPending(
   pending: PendingWrites,
   batch: Pick<Batch, 'doubted' | 'settled'>,

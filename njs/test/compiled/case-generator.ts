@@ -6,9 +6,9 @@ import {
   kindNamed,
   parseId,
   parseRule,
-} from '../../../agent/src/changes/plan/validation.ts'
-import { finish } from '../../../agent/src/lib/work.ts'
+} from '../../../agent/src/fleet/changes/plan/validation.ts'
 import { RULE_KINDS } from '../../../agent/src/main/rule-kinds.ts'
+import { finish } from '../../../agent/src/shared/lib/work.ts'
 import {
   type Block,
   type Case,

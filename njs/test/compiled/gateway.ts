@@ -4,14 +4,14 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 
 import http from 'node:http'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
-import { messageOf } from '../../../agent/src/lib/error-message.ts'
 import {
   COMPILE_PATH,
   type FleetRules,
   GATEWAYS_PATH,
   type GatewayReport,
-} from '../../../agent/src/model/gateways/report.ts'
-import type { RuleChange, RuleList } from '../../../agent/src/model/rules/api-types.ts'
+} from '../../../agent/src/fleet/model/gateways/report.ts'
+import type { RuleChange, RuleList } from '../../../agent/src/fleet/model/rules/api-types.ts'
+import { messageOf } from '../../../agent/src/shared/lib/error-message.ts'
 import { signalProcess } from '../../../agent/test/cluster/harness.ts'
 import {
   gatewayErrorLog,

@@ -7,8 +7,8 @@
 
 import fc from 'fast-check'
 import t, { type Test } from 'tap'
-import { messageOf } from '../../../agent/src/lib/error-message.ts'
 import { RULE_KINDS } from '../../../agent/src/main/rule-kinds.ts'
+import { messageOf } from '../../../agent/src/shared/lib/error-message.ts'
 import { startCluster } from '../../../agent/test/cluster/harness.ts'
 import { withoutMemory } from '../../../agent/test/nginx-program.ts'
 import { sized } from '../../../agent/test/tier.ts'

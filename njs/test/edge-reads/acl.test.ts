@@ -1,17 +1,24 @@
 import { equal } from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
-import { createPublicAccessReader, encodeKey } from '../../../agent/src/features/edge-reads/rows.ts'
+import {
+  createPublicAccessReader,
+  encodeKey,
+} from '../../../agent/src/store/features/edge-reads/rows.ts'
 import {
   type AclSource,
   aclSource,
   NO_ACL,
   switchWrite,
   TOKENS,
-} from '../../../agent/src/features/tokens/acl.ts'
-import { type Access, ANONYMOUS, PrefixRules } from '../../../agent/src/features/tokens/token.ts'
-import { commit } from '../../../agent/src/platform/records.ts'
-import { SimulatedNode } from '../../../agent/test/http/simulated-node.ts'
+} from '../../../agent/src/store/features/tokens/acl.ts'
+import {
+  type Access,
+  ANONYMOUS,
+  PrefixRules,
+} from '../../../agent/src/store/features/tokens/token.ts'
+import { commit } from '../../../agent/src/store/platform/records.ts'
+import { SimulatedNode } from '../../../agent/test/store/http/simulated-node.ts'
 import { mayAnswer, sendsToken } from '../../src/edge-reads/acl.ts'
 
 type RuleList = readonly { readonly prefix: string; readonly access: Access }[]

@@ -6,7 +6,7 @@
 import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Test } from 'tap'
-import { type Batch, CACHE_FORMAT } from '../../../agent/src/features/edge-reads/batch.ts'
+import { type Batch, CACHE_FORMAT } from '../../../agent/src/store/features/edge-reads/batch.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { answerAsAgent } from './edge-reads.ts'
 import { EPOCH, type MockEdgeCluster, servedBy, startMockEdgeCluster } from './mock-edge-cluster.ts'

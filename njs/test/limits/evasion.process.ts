@@ -2,7 +2,7 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
-import { notesOf } from '../../../agent/src/model/gateways/state.ts'
+import { notesOf } from '../../../agent/src/fleet/model/gateways/state.ts'
 import { startCluster } from '../../../agent/test/cluster/harness.ts'
 import { withoutMemory } from '../../../agent/test/nginx-program.ts'
 import { agentUrl, type NodePlace } from '../../../scripts/lib/layout.ts'

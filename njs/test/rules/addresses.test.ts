@@ -2,8 +2,8 @@
 import { BlockList } from 'node:net'
 import fc from 'fast-check'
 import t from 'tap'
-import { DENY } from '../../../agent/src/features/rules/kinds/address-lists.ts'
-import { formatNetwork, type Network } from '../../../agent/src/model/network.ts'
+import { DENY } from '../../../agent/src/fleet/features/rules/kinds/address-lists.ts'
+import { formatNetwork, type Network } from '../../../agent/src/fleet/model/network.ts'
 import { isListed } from '../../src/rules/addresses.ts'
 
 const rows = new Map<string, string | undefined>()

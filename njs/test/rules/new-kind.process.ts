@@ -10,7 +10,7 @@ import { until } from '../../../scripts/lib/until.ts'
 import { withEdgeNginx } from '../gateway/edge-nginx.ts'
 import type { Fleet, startFleet } from './fleet.ts'
 
-const KIND_FILE = 'src/features/rules/kinds/login.ts'
+const KIND_FILE = 'src/fleet/features/rules/kinds/login.ts'
 const HANDLER_FILE = '../njs/src/rules/handlers/login.ts'
 
 /** The blocks of the manual's example: the kind, and its handler. */

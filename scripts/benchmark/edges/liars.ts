@@ -1,7 +1,7 @@
 /** Lets a feeder of the benchmark spoil what it passes on. */
 
-import type { Link } from '../../../agent/src/edges/links/link-api.ts'
-import { Links } from '../../../agent/src/edges/links/links.ts'
+import type { Link } from '../../../agent/src/store/edges/links/link-api.ts'
+import { Links } from '../../../agent/src/store/edges/links/links.ts'
 
 export const LIES = ['alters', 'drops', 'replays'] as const
 export type Lie = (typeof LIES)[number]

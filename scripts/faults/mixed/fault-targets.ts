@@ -6,7 +6,7 @@
 import { existsSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Chance } from '../../../agent/test/simulation/chance.ts'
+import type { Chance } from '../../../agent/test/store/simulation/chance.ts'
 import { agentPid } from '../../lib/agent-server.ts'
 import type { NodePlace } from '../../lib/layout.ts'
 import type { Hosts } from '../../net/hosts.ts'

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { startCluster } from '../../../agent/test/cluster/harness.ts'
-import { Chance } from '../../../agent/test/simulation/chance.ts'
+import { Chance } from '../../../agent/test/store/simulation/chance.ts'
 import { buildOf, useBuild } from '../../lib/builds.ts'
 import {
   DEFAULT_SHAPE,

@@ -1,29 +1,29 @@
 /** The list of commands, in the order of `--help-all`. short-programs.ts loads the frequent ones alone. */
 
 import type { Command } from '../../cli/command.ts'
-import {
-  addBackupCommands,
-  addScheduleCommands,
-  addVerifyCommand,
-} from '../../features/backup/commands.ts'
-import { addCertCommands } from '../../features/certificates/commands.ts'
-import { addClusterCommands } from '../../features/cluster/commands.ts'
-import { addConfigSyncCommands } from '../../features/config-sync/commands.ts'
-import { addContextCommands } from '../../features/contexts/commands.ts'
-import { addEdgeCommands } from '../../features/edges/commands.ts'
-import { addEnrolCommands, addTlsCommands } from '../../features/enrolment/commands.ts'
-import { addHistoryCommands } from '../../features/history/commands.ts'
-import { addKvCommands } from '../../features/keys/commands.ts'
-import { addRotateCommands } from '../../features/rotation/commands.ts'
-import { addSecureCommands } from '../../features/secure/commands.ts'
-import { addAclCommands } from '../../features/tokens/commands.ts'
-import { addTopCommand } from '../../features/traffic/commands.ts'
-import { addTakeoverCommands } from '../../features/two-hosts/commands.ts'
-import { addWebhookCommands } from '../../features/webhook/commands.ts'
+import { addCertCommands } from '../../fleet/features/certificates/commands.ts'
+import { addConfigSyncCommands } from '../../fleet/features/config-sync/commands.ts'
+import { addHistoryCommands } from '../../fleet/features/history/commands.ts'
+import { addTopCommand } from '../../fleet/features/traffic/commands.ts'
+import { addWebhookCommands } from '../../fleet/features/webhook/commands.ts'
 import { addAgentCommands, type Services } from '../../host/agent-commands.ts'
 import { addHostCommands } from '../../host/commands.ts'
 import { addNginxCommands } from '../../host/nginx-commands.ts'
 import { addOperatorCommands } from '../../host/operators.ts'
+import {
+  addBackupCommands,
+  addScheduleCommands,
+  addVerifyCommand,
+} from '../../store/features/backup/commands.ts'
+import { addClusterCommands } from '../../store/features/cluster/commands.ts'
+import { addContextCommands } from '../../store/features/contexts/commands.ts'
+import { addEdgeCommands } from '../../store/features/edges/commands.ts'
+import { addEnrolCommands, addTlsCommands } from '../../store/features/enrolment/commands.ts'
+import { addKvCommands } from '../../store/features/keys/commands.ts'
+import { addRotateCommands } from '../../store/features/rotation/commands.ts'
+import { addSecureCommands } from '../../store/features/secure/commands.ts'
+import { addAclCommands } from '../../store/features/tokens/commands.ts'
+import { addTakeoverCommands } from '../../store/features/two-hosts/commands.ts'
 import { addCompiler } from './compiler-program.ts'
 import { addRulesSection } from './rules-section.ts'
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env node
 /** Entry point of the command line. See program.ts, and `raft-nginx --help`. */
-import { VERSION } from '../../os/package-files.ts'
+import { VERSION } from '../../shared/os/package-files.ts'
 
 /** 128 + SIGPIPE: the exit status of a program whose output nobody reads any more. */
 const READER_GONE = 141
@@ -47,11 +47,11 @@ async function main(): Promise<void> {
       version: VERSION,
       startRelay: async args => {
         process.argv.splice(2, process.argv.length, ...args)
-        await import('../../relay.ts')
+        await import('../relay.ts')
       },
       startAgent: async args => {
         process.argv.splice(2, process.argv.length, ...args)
-        await import('../../main.ts')
+        await import('../main.ts')
       },
     },
   )

@@ -16,9 +16,9 @@ import {
   type TargetOptions,
   targetOf,
 } from '../../cli/target.ts'
-import { looksLikeJoinToken } from '../../features/enrolment/join-token.ts'
-import { stagedWrites } from '../../features/rollouts/cli/staging.ts'
-import { harmlessLines } from '../../lib/harmless.ts'
+import { stagedWrites } from '../../fleet/features/rollouts/cli/staging.ts'
+import { harmlessLines } from '../../shared/lib/harmless.ts'
+import { looksLikeJoinToken } from '../../store/features/enrolment/join-token.ts'
 import { RULE_KINDS } from '../rule-kinds.ts'
 
 const TIMEOUT_MS = 10_000

@@ -7,7 +7,7 @@ import type { Command } from '../../cli/command.ts'
 import type { ExitCode } from '../../cli/command-error.ts'
 import type { ProcessIo } from '../../cli/context.ts'
 import { messageOption } from '../../cli/notes.ts'
-import { addStagingOptions } from '../../features/rollouts/cli/staging.ts'
+import { addStagingOptions } from '../../fleet/features/rollouts/cli/staging.ts'
 import { markEveryday } from './everyday.ts'
 import type { ProgramOptions } from './program.ts'
 import { emptyProgram, type OutputMode, runCommand } from './runner.ts'
@@ -18,13 +18,13 @@ type AddCommands = (program: Command) => void
 export const SECTIONS: Readonly<Record<string, () => Promise<AddCommands>>> = {
   'site rules deny allow redirect header purge maintenance pool canary limit proxy explain apply export rollout':
     async () => (await import('./rules-section.ts')).addRulesSection,
-  kv: async () => unstaged((await import('../../features/keys/commands.ts')).addKvCommands),
+  kv: async () => unstaged((await import('../../store/features/keys/commands.ts')).addKvCommands),
   'log undo': async () =>
-    unstaged((await import('../../features/history/commands.ts')).addHistoryCommands),
+    unstaged((await import('../../fleet/features/history/commands.ts')).addHistoryCommands),
   'status members leader': async () =>
-    unstaged((await import('../../features/cluster/commands.ts')).addClusterCommands),
+    unstaged((await import('../../store/features/cluster/commands.ts')).addClusterCommands),
   cert: async () =>
-    unstaged((await import('../../features/certificates/commands.ts')).addCertCommands),
+    unstaged((await import('../../fleet/features/certificates/commands.ts')).addCertCommands),
 }
 
 /** The global options that often come before a command, with the number of their words. */

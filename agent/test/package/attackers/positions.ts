@@ -6,12 +6,16 @@ import { join } from 'node:path'
 import { until } from '../../../../scripts/lib/until.ts'
 import type { SystemdHost } from '../../../../scripts/net/systemd-host.ts'
 import { requireConfig, sendAsNode } from '../../../src/cli/local-agent.ts'
-import type { Config } from '../../../src/config/config.ts'
-import { certifyNodeKey, readCa, readCertificates } from '../../../src/features/enrolment/ca.ts'
-import { CA_KEY_PATH, signStatement } from '../../../src/features/enrolment/messages.ts'
-import { assert } from '../../../src/lib/assert.ts'
-import { createKeyPair, keyText } from '../../../src/os/key-pairs.ts'
-import { asNodeId } from '../../../src/raft/types.ts'
+import { assert } from '../../../src/shared/lib/assert.ts'
+import { createKeyPair, keyText } from '../../../src/shared/os/key-pairs.ts'
+import type { Config } from '../../../src/store/config/config.ts'
+import {
+  certifyNodeKey,
+  readCa,
+  readCertificates,
+} from '../../../src/store/features/enrolment/ca.ts'
+import { CA_KEY_PATH, signStatement } from '../../../src/store/features/enrolment/messages.ts'
+import { asNodeId } from '../../../src/store/raft/types.ts'
 import { addressOf } from '../machines.ts'
 
 export interface Request {

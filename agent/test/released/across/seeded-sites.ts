@@ -1,6 +1,7 @@
 /** Sites with each kind of target, first alone, then with each option, then with random options and paths. All backends are on loopback. */
-import { Prng } from '../../../src/lib/prng.ts'
-import { hashPassword } from '../../../src/model/sites/passwords.ts'
+
+import { hashPassword } from '../../../src/fleet/model/sites/passwords.ts'
+import { Prng } from '../../../src/shared/lib/prng.ts'
 import type { Backends } from './backends.ts'
 
 export type Spec = Readonly<Record<string, unknown>>

@@ -1,15 +1,15 @@
 /** Chooses the exchanges for a site, sends them, and returns what visitor and backend have seen. */
-import { Prng } from '../../../src/lib/prng.ts'
-import type { Served } from '../../features/sites/served.ts'
-import type { Backend } from '../../features/sites/transparency/backend.ts'
-import { Client, type Observation } from '../../features/sites/transparency/client.ts'
+import { Prng } from '../../../src/shared/lib/prng.ts'
+import type { Served } from '../../fleet/features/sites/served.ts'
+import type { Backend } from '../../fleet/features/sites/transparency/backend.ts'
+import { Client, type Observation } from '../../fleet/features/sites/transparency/client.ts'
 import {
   type Exchange,
   type Field,
   mixedExchanges,
   PLAIN,
   singleExchanges,
-} from '../../features/sites/transparency/exchanges.ts'
+} from '../../fleet/features/sites/transparency/exchanges.ts'
 import { FILE_TARGETS } from './files.ts'
 import { PATH, type Spec } from './seeded-sites.ts'
 

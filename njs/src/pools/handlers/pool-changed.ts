@@ -7,7 +7,7 @@ const IDLE = /,"idle":\[".*?"\]/
 
 /**
  * For a plain site: `1` if the pool of the location, or its canary, differs from that in the worker's generation.
- * agent/src/features/sites/render/changed-pool.ts has the overview.
+ * agent/src/fleet/features/sites/render/changed-pool.ts has the overview.
  */
 export default function (r: NginxHTTPRequest): string {
   if (!isLive(r, 'pool')) return ''

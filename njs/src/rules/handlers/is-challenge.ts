@@ -2,7 +2,7 @@ import { tableRow } from '../table.ts'
 
 /**
  * Whether the request fetches an ACME challenge, and nothing else. Certificates must be renewed even while a site is closed or
- * has moved, or the CA's network is banned. agent/src/compiler/audit/challenges.ts finds the servers in which such a
+ * has moved, or the CA's network is banned. agent/src/fleet/compiler/audit/challenges.ts finds the servers in which such a
  * request cannot reach the application.
  * @param passedBefore whether a configuration of 1.1.0, which has no generation, lets challenges pass this rule
  */

@@ -1,7 +1,7 @@
 /** A ban every second, each removed later; and requests from the banned addresses to every gateway. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { messageOf } from '../../../../agent/src/lib/error-message.ts'
+import { messageOf } from '../../../../agent/src/shared/lib/error-message.ts'
 import type { NodePlace } from '../../../lib/layout.ts'
 import { poll } from '../../../lib/until.ts'
 import { writeRules } from '../../rules/fleet.ts'

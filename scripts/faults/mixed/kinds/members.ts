@@ -2,7 +2,7 @@
 
 import { rmSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { messageOf } from '../../../../agent/src/lib/error-message.ts'
+import { messageOf } from '../../../../agent/src/shared/lib/error-message.ts'
 import type { TestCluster } from '../../../../agent/test/cluster/harness.ts'
 import { agentStatus } from '../../../lib/agent-server.ts'
 import type { NodePlace } from '../../../lib/layout.ts'

@@ -1,0 +1,138 @@
+/**
+ * Connects the HTTP routes that change rules to the `RuleBook`. It identifies the author of a
+ * request, with the rights of its token, and turns each outcome of a write into a response.
+ *
+ * In strict mode, a warning refuses a write. `ROUTE_OVERRIDE` is the advice on how to turn that
+ * mode off for one request.
+ */
+
+import { OUTDATED_INDEX } from '../../shared/model/field-errors.ts'
+import {
+  type Finding,
+  GUARD_REFUSED,
+  type GuardRequest,
+  messagesOf,
+} from '../../shared/model/rules/guards.ts'
+import { originOf } from '../../store/http/origin.ts'
+import { accessorOf } from '../../store/http/permissions.ts'
+import {
+  isRefusal,
+  outcomeReply,
+  type Refusal,
+  type Reply,
+  refuse,
+} from '../../store/http/reply.ts'
+import type { Request } from '../../store/http/route.ts'
+import { isStrict } from '../../store/http/strict-mode.ts'
+import { hasLevelSoon, withOlderEdges } from '../../store/platform/feature-level.ts'
+import { ROUTE_OVERRIDE, strictRefusal } from '../../store/platform/strict.ts'
+import { STAGING_HEADER } from '../model/rollouts/api-types.ts'
+import type { RuleChanges, RulesChanged } from '../model/rules/api-types.ts'
+import { Forbidden, RuleRights } from './plan/rights.ts'
+import type { RuleBook } from './rule-book.ts'
+import type { Author, RuleWriteResult } from './rule-writer.ts'
+
+export function authorOf(request: Pick<Request, 'api' | 'caller' | 'incoming'>): Author {
+  const { api, caller } = request
+  return {
+    // The accessor is the public id of the token. The origin is the author and message for the
+    // history, and `staging` is the header that asks for a rollout.
+    accessor: accessorOf({ caller }),
+    origin: originOf(request),
+    staging: request.incoming.headers[STAGING_HEADER.toLowerCase()]?.toString(),
+    rights() {
+      const rights = caller.rights()
+      if (isRefusal(rights)) throw new Forbidden(rights.detail)
+      if (rights.unrestricted) return null
+      return new RuleRights(rights.scopes, api.node.status().members)
+    },
+  }
+}
+
+type AuthorRequest = Pick<Request, 'api' | 'caller' | 'incoming' | 'target'>
+
+/**
+ * Like `authorOf`, for a route that supports strict mode and safety checks (guards). Without
+ * `guards`, no safety check runs.
+ */
+export function authorWithChecks(request: AuthorRequest, guards?: GuardRequest): Author {
+  return { ...authorOf(request), guards, isStrict: () => isStrict(request.api, request.target) }
+}
+
+/** Makes the changes of a request, or previews them. */
+export async function writeRules(
+  book: RuleBook,
+  request: AuthorRequest & { readonly body: RuleChanges },
+  { preview = false }: { readonly preview?: boolean | undefined } = {},
+): Promise<RulesChanged | Reply | Refusal> {
+  const { api, body } = request
+  const author = authorWithChecks(request, body.guards)
+  // The write goes through `api.node` rather than the book's own node, because `api.node` refuses
+  // writes while a disk is nearly full.
+  const written = await retryAtNewLevel(api, () =>
+    preview
+      ? book.preview(body.changes, api.node, author)
+      : book.write(body.changes, [], api.node, author),
+  )
+  return written.kind === 'changed' ? written.counts : writeFailureResponse(written, api)
+}
+
+/**
+ * Runs the write. Right after an upgrade, the write may be refused because the cluster has not yet
+ * raised its feature level. If the level rises shortly, the write is tried once more.
+ */
+async function retryAtNewLevel(
+  api: Request['api'],
+  write: () => Promise<RuleWriteResult>,
+): Promise<RuleWriteResult> {
+  const written = await write()
+  if (written.kind !== 'refused' || written.needsLevel === undefined) return written
+  return (await hasLevelSoon(api.node, written.needsLevel)) ? write() : written
+}
+
+/** Returns the response for a write that has not succeeded. */
+export function writeFailureResponse(
+  written: Exclude<RuleWriteResult, { kind: 'changed' }>,
+  api: Request['api'],
+): Reply | Refusal {
+  switch (written.kind) {
+    case 'guarded':
+      return guardRefusal(written.findings)
+    case 'no-room':
+      return refuse(409, 'NO_ROOM', written.why)
+    case 'rollout-running':
+      return refuse(409, 'ROLLOUT_RUNNING', written.why)
+    case 'forbidden':
+      return refuse(403, 'FORBIDDEN', written.why)
+    case 'refused': {
+      // If the feature level is too low, the message also names the edges whose release is too old
+      // for the required level.
+      const edges = written.needsLevel === undefined ? [] : api.edgesBelow(written.needsLevel)
+      return {
+        ...refuse(400, 'BAD_RULE', withOlderEdges(written.why, edges)),
+        errors: written.errors,
+      }
+    }
+    case 'conflict':
+      return {
+        ...refuse(
+          409,
+          'CONFLICT',
+          'the rule was changed meanwhile; nothing was written, try again',
+        ),
+        // This error tells a form that its copy of the rule is out of date.
+        errors: [OUTDATED_INDEX],
+      }
+    default:
+      return outcomeReply(written.outcome, api.node.status())
+  }
+}
+
+function guardRefusal(findings: readonly Finding[]): Refusal {
+  const refusing = findings.filter(({ refuses }) => refuses)
+  const causes = messagesOf(refusing)
+  const detail = refusing.every(({ severity }) => severity === 'warn')
+    ? strictRefusal(causes, ROUTE_OVERRIDE)
+    : `nothing was changed: ${causes.join('; ')}`
+  return { ...refuse(409, GUARD_REFUSED, detail), findings }
+}

@@ -1,0 +1,140 @@
+/** What the compiler finds out about its host for sites. */
+
+import {
+  closeSync,
+  existsSync,
+  openSync,
+  readFileSync,
+  readlinkSync,
+  readSync,
+  realpathSync,
+} from 'node:fs'
+import { isIP, isIPv6 } from 'node:net'
+import { basename, dirname, join } from 'node:path'
+import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
+import { bootId, socketsOf } from '../../../shared/nginx/nginx-processes.ts'
+import { endpointIn, TCP_STATES } from '../../../shared/os/socket-tables.ts'
+import { ROOT_FILES } from '../../../shared/os/trusted-roots.ts'
+import type { Config } from '../../../store/config/config.ts'
+import type { HostFacts, HostQuestions, Listener } from '../site-renderer.ts'
+
+const UNCONNECTED_STATE = '07'
+const CHUNK_BYTES = 16_384
+
+/** @param folder of nginx's main file */
+export function hostFacts(
+  { directories, hostNames }: HostQuestions,
+  { roots }: Config['sites'],
+  folder: string,
+): Omit<
+  HostFacts,
+  'listeners' | 'agentPorts' | 'http2' | 'hasHttp3' | 'capacity' | 'streamModule'
+> {
+  return {
+    hasIpv6: existsSync('/proc/net/tcp6'),
+    hasTraffic: countsTraffic(join(folder, 'snippets/raft-nginx/traffic-only.conf')),
+    hasSiteSnippets: existsSync(join(folder, 'snippets/raft-nginx/acme-site.conf')),
+    roots: ROOT_FILES.find(existsSync) ?? ROOT_FILES[0],
+    resolvers: resolvers(),
+    addresses: addressesOf(hostNames),
+    directories: directoryFaults(directories, roots),
+  }
+}
+
+/** @param master process id; null: nginx does not run */
+export async function listenersOfHost(master: number | null): Promise<Listener[]> {
+  const rows = [...['tcp', 'tcp6'].flatMap(listeningRows), ...['udp', 'udp6'].flatMap(boundRows)]
+  const inodes = master === null ? new Set() : await socketsOf(master)
+  const all = rows.map(row => {
+    const isOfNginx = inodes?.has(Number(row[9])) ?? true
+    const transport = row[3] === UNCONNECTED_STATE && { isUdp: true }
+    return JSON.stringify({ ...endpointIn(row[1] ?? ''), ...transport, isOfNginx })
+  })
+  return [...new Set(all)].sort().map(text => JSON.parse(text))
+}
+
+/** Equal for processes that share their ports. */
+export function networkOfHost(): string {
+  return `${bootId()} ${parsedOrNull(() => readlinkSync('/proc/self/ns/net')) ?? process.pid}`
+}
+
+/** The kernel lists them first, and a busy gateway has very many others. */
+function listeningRows(table: string): string[][] {
+  const file = parsedOrNull(() => openSync(`/proc/net/${table}`, 'r'))
+  if (file === null) return []
+  const chunk = Buffer.alloc(CHUNK_BYTES)
+  try {
+    for (let text = ''; ; ) {
+      const length = readSync(file, chunk)
+      text += chunk.toString('latin1', 0, length)
+      const rows = text
+        .split('\n')
+        .slice(1, -1)
+        .map(line => line.trim().split(/\s+/))
+      const listening = rows.filter(row => row[3] === TCP_STATES.listen)
+      if (length === 0 || listening.length < rows.length) return listening
+    }
+  } finally {
+    closeSync(file)
+  }
+}
+
+function boundRows(table: string): string[][] {
+  return wordsOfLines(`/proc/net/${table}`).filter(row => row[3] === UNCONNECTED_STATE)
+}
+
+function wordsOfLines(file: string): string[][] {
+  const text = parsedOrNull(() => readFileSync(file, 'utf8')) ?? ''
+  return text.split('\n').map(line => line.replace(/#.*/, '').trim().split(/\s+/))
+}
+
+function bracketed(address: string): string {
+  return isIPv6(address) ? `[${address}]` : address
+}
+
+function resolvers(): string[] {
+  const found = wordsOfLines('/etc/resolv.conf').flatMap(([key, address = '']) =>
+    key === 'nameserver' && isIP(address) && !address.includes('%') ? bracketed(address) : [],
+  )
+  return found.length > 0 ? found : ['127.0.0.1']
+}
+
+/** From /etc/hosts; IPv4 if the name has both. */
+function addressesOf(names: readonly string[]): Record<string, string> {
+  const lines = names.length === 0 ? [] : wordsOfLines('/etc/hosts')
+  const usable = lines.filter(([address = '']) => isIP(address) && !address.includes('%'))
+  usable.sort(([a = ''], [b = '']) => isIP(a) - isIP(b))
+  return Object.fromEntries(
+    names.flatMap(name => {
+      const address = usable.find(words => words.includes(name, 1))?.[0]
+      return address === undefined ? [] : [[name, bracketed(address)]]
+    }),
+  )
+}
+
+/** Symbolic links are followed. */
+function directoryFaults(
+  directories: readonly string[],
+  roots: readonly string[],
+): HostFacts['directories'] {
+  const allowed = directories.length === 0 ? [] : roots.map(root => join(realPath(root), '/'))
+  return Object.fromEntries(
+    directories.flatMap((directory): [string, 'outside' | 'missing'][] => {
+      const path = join(realPath(directory), '/')
+      if (!allowed.some(root => path.startsWith(root))) return [[directory, 'outside']]
+      return existsSync(path) ? [] : [[directory, 'missing']]
+    }),
+  )
+}
+
+/** As far as it exists. */
+function realPath(path: string): string {
+  return (
+    parsedOrNull(() => realpathSync.native(path)) ?? join(realPath(dirname(path)), basename(path))
+  )
+}
+
+/** Rendered without `traffic.directory`, the snippet has only comments. */
+function countsTraffic(snippet: string): boolean {
+  return existsSync(snippet) && /^include /m.test(readFileSync(snippet, 'utf8'))
+}

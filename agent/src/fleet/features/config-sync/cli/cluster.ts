@@ -1,0 +1,140 @@
+/**
+ * Sends the requests to the cluster that the `config-sync` commands share: reading the members'
+ * status and the stored files, and calling the routes of revisions below `/v1/structure/`.
+ *
+ * The cluster stores each nginx file as one key below a prefix, such as `nginx/http.d/shop.conf`. These are the
+ * configuration keys, and a revision is one numbered state of them. Config sync was first released as `structure`, and
+ * routes and fields keep that name.
+ */
+
+import { randomUUID } from 'node:crypto'
+import { answerError, type ClientRequest, jsonRequest, parseBody } from '../../../../cli/client.ts'
+import { failure } from '../../../../cli/command-error.ts'
+import type { Context } from '../../../../cli/context.ts'
+import { TOO_OLD_FOR } from '../../../../shared/model/upgrade-messages.ts'
+import { fetchMemberStatuses } from '../../../../store/features/cluster/commands.ts'
+import type { ChangeResult, FleetStatus } from '../api-types.ts'
+import { type KvRow, readPrefix } from '../companion/agent.ts'
+import { isHostFile } from '../companion/release-files.ts'
+import type { Files } from '../revisions/files.ts'
+import type { RollbackRequest } from '../revisions/requests.ts'
+import type { ConfigSyncStatus } from '../status.ts'
+
+/** The error message for agents that are too old to keep revisions. */
+export const NO_REVISIONS = TOO_OLD_FOR.revisions
+
+export interface MemberStatus {
+  readonly id: string
+  /** Null if the member does not respond. */
+  readonly status: { readonly structure?: ConfigSyncStatus | null } | null
+}
+
+/**
+ * The configuration keys at one log index, both as the store returns them (`rows`) and as files by
+ * name.
+ */
+export interface StoredFiles {
+  readonly prefix: string
+  readonly index: number
+  readonly rows: readonly KvRow[]
+  readonly files: Files
+}
+
+export async function fetchMembers({
+  client,
+  installed,
+}: Context): Promise<readonly MemberStatus[]> {
+  // `installed` is the configuration of the agent on this host, if there is one.
+  const { nodes } = await fetchMemberStatuses(client, installed, { onlyGateways: true })
+  return nodes as readonly MemberStatus[]
+}
+
+/**
+ * Returns the prefix of the configuration keys.
+ * @throws CommandError if config sync is off everywhere
+ */
+export function requirePrefix(members: readonly MemberStatus[]): string {
+  for (const { status } of members) if (status?.structure) return status.structure.prefix
+  throw failure(
+    'config sync is off: structure.enabled is false on every node. Run on each host: sudo raft-nginx host refresh --config-sync',
+  )
+}
+
+/**
+ * Reads the stored configuration. The cluster stores two kinds of files: files from a push of
+ * /etc/nginx, and files from a push of any other directory. The result's `files` has only one kind.
+ * @param ofNginxFolder true selects the files from /etc/nginx
+ */
+export async function fetchStoredFiles(
+  context: Context,
+  ofNginxFolder = false,
+): Promise<StoredFiles> {
+  const prefix = requirePrefix(await fetchMembers(context))
+  const { index, rows } = await readPrefix(context.client, prefix)
+  const allFiles = rows.map(({ key, value }) => [key.slice(prefix.length), value] as const)
+  // A "host file" is one that came from a push of /etc/nginx.
+  const files = new Map(allFiles.filter(([name]) => isHostFile(name) === ofNginxFolder))
+  return { prefix, index, rows, files }
+}
+
+/**
+ * Calls `/v1/structure/<path>`, with POST if there is a body. Returns null if the endpoint keeps no
+ * revisions, as in a cluster that is being upgraded.
+ */
+export async function tryRevisionRoute<T>(
+  { client }: Context,
+  path: string,
+  body?: object,
+): Promise<T | null> {
+  const fullPath = `/v1/structure/${path}`
+  const request: Omit<ClientRequest, 'repeatable'> =
+    body === undefined
+      ? { method: 'GET', path: fullPath }
+      : jsonRequest('POST', fullPath, { id: randomUUID(), ...body })
+  const answer = await client.send({ ...request, repeatable: true })
+  if (answer.status === 200) return parseBody<T>(answer)
+
+  const error = answerError(answer)
+  if (error.code === 'BODY_TOO_LARGE') throw filesTooLargeError()
+
+  // These responses mean that the route is not available: nginx has refused the path itself, config
+  // sync is off, or the agent is too old.
+  const isFromGateway = answer.status === 400 && answer.headers['x-raft-served-by'] !== 'agent'
+  const isOff = answer.status === 409 && error.code !== 'CONFLICT'
+  if (isFromGateway || isOff || error.code === 'NOT_FOUND') return null
+  throw error
+}
+
+/** Like `tryRevisionRoute`, but fails if the endpoint keeps no revisions. */
+export async function callRevisionRoute<T>(
+  context: Context,
+  path: string,
+  body?: object,
+): Promise<T> {
+  const answer = await tryRevisionRoute<T>(context, path, body)
+  if (answer === null) throw failure(NO_REVISIONS)
+  return answer
+}
+
+/**
+ * Returns the newest revision and what each gateway runs, or null if the endpoint keeps no
+ * revisions.
+ * @param asksEdges also ask the edges (gateways that are not Raft members), which costs one message for each edge
+ */
+export async function fetchFleetStatus(
+  context: Context,
+  asksEdges = false,
+): Promise<FleetStatus | null> {
+  const status = await tryRevisionRoute<FleetStatus>(context, asksEdges ? 'status?edges' : 'status')
+  return status?.gateways === undefined ? null : status
+}
+
+export function sendRollback(context: Context, request: RollbackRequest): Promise<ChangeResult> {
+  return callRevisionRoute(context, 'rollback', request)
+}
+
+export function filesTooLargeError(): Error {
+  return failure(
+    'the files are too large for one transaction (limits.body_bytes_max); push them in several parts',
+  )
+}

@@ -1,0 +1,170 @@
+/**
+ * Reads the change history from this node's own data. changes/history/storage.ts describes the
+ * records.
+ *
+ * Changes are kept in two lists, called *lanes*: `people`, and `programs` for automatic changes. A
+ * change has a *number*, which users see and which rises across both lanes, and a *position* within
+ * its lane. The *head* record has the range of positions that each lane still holds, from `first`
+ * to just before `next`. An `Entry` is the stored record of one change.
+ */
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { inflateRawSync } from 'node:zlib'
+import type { Change } from '../../../shared/model/history/api-types.ts'
+import type { RecordReader } from '../../../store/platform/records.ts'
+import {
+  ENTRIES,
+  type Entry,
+  type Head,
+  LANES,
+  type LaneName,
+  PARTS,
+  type RecordedObject,
+  readHead,
+} from '../../changes/history/storage.ts'
+
+/** The history does not have the requested change or time. The message is for the operator. */
+export class NotInHistory extends Error {
+  override readonly name = 'NotInHistory'
+}
+
+/** The number of a change, or a time in ISO 8601. */
+export type Point = number | string
+
+/** A long read yields to the event loop after this many changes. */
+const ENTRIES_PER_TURN = 100
+
+/**
+ * A view of the history that ends with the newest change in `head`. Later changes are not visible.
+ * The leader may drop old changes while the view is in use.
+ */
+export class History {
+  readonly head: Head
+  readonly #node: RecordReader
+
+  constructor(node: RecordReader, head: Head) {
+    this.#node = node
+    this.head = head
+  }
+
+  static async of(node: RecordReader): Promise<History> {
+    return new History(node, (await readHead(node)).head)
+  }
+
+  /** Returns the change at a position of a lane, or null if the history does not have it. */
+  async at(lane: LaneName, position: number): Promise<Entry | null> {
+    if (position < this.head[lane].first || position >= this.head[lane].next) return null
+    return (await ENTRIES.get(this.#node, `${lane}/${position}`))?.json() ?? null
+  }
+
+  /**
+   * Returns the change with this number.
+   * @throws NotInHistory
+   */
+  async find(number: number): Promise<Entry> {
+    this.#requireExisting(number)
+    for (const lane of LANES) {
+      const entry = await this.at(lane, await this.positionAfter(lane, number - 1))
+      if (entry?.change.number === number) return entry
+    }
+    throw new NotInHistory(`the history no longer has change ${number}`)
+  }
+
+  /**
+   * Returns the position of the lane's first change after a point, by binary search.
+   * @param from the position at which the search starts
+   */
+  async positionAfter(lane: LaneName, point: Point, from = 0): Promise<number> {
+    let low = Math.max(from, this.head[lane].first)
+    let high = this.head[lane].next
+    while (low < high) {
+      const middle = Math.floor((low + high) / 2)
+      const entry = await this.at(lane, middle)
+      if (entry !== null && isAfter(entry.change, point)) high = middle
+      else low = middle + 1
+    }
+    return low
+  }
+
+  /**
+   * Returns the number of the last change up to a point, or 0 if there is none.
+   * @throws NotInHistory if the history has already dropped a person's change that came after the
+   * point
+   */
+  async lastChangeNumberAt(point: Point): Promise<number> {
+    // `forgotten` is the newest change that the lane has dropped.
+    const { forgotten } = this.head.people
+    if (forgotten && isAfter(forgotten, point))
+      throw new NotInHistory(
+        `the history reaches back only to change ${forgotten.number}, of ${forgotten.time}`,
+      )
+    if (typeof point === 'number') return this.#requireExisting(point)
+
+    let last = 0
+    for (const lane of LANES) {
+      const entry = await this.at(lane, (await this.positionAfter(lane, point)) - 1)
+      const change = entry?.change ?? this.head[lane].forgotten
+      if (change && !isAfter(change, point)) last = Math.max(last, change.number)
+    }
+    return last
+  }
+
+  /** Yields the changes after a point, oldest first. */
+  after(lanes: readonly LaneName[], point: Point): AsyncGenerator<Entry> {
+    return this.#walk(lanes, point, 1)
+  }
+
+  /** Yields the changes up to a point, newest first. */
+  upTo(lanes: readonly LaneName[], point: Point): AsyncGenerator<Entry> {
+    return this.#walk(lanes, point, -1)
+  }
+
+  /**
+   * Yields the objects, such as sites or bans, that a change has touched. They are stored in
+   * compressed parts, and each part gives one array.
+   * @throws NotInHistory
+   */
+  async *objectsOf({ change, parts }: Entry): AsyncGenerator<RecordedObject[]> {
+    for (let number = 0; number < parts.count; number++) {
+      const part = await PARTS.get(this.#node, `${parts.id}/${number}`)
+      if (part === null) throw new NotInHistory(`the history no longer has change ${change.number}`)
+      yield JSON.parse(inflateRawSync(part.bytes).toString()) as RecordedObject[]
+      if (parts.count > 1) await nextTurn()
+    }
+  }
+
+  /**
+   * Yields the changes of several lanes in the order of their numbers, starting at a point. The
+   * direction 1 goes to newer changes, and -1 goes to older changes.
+   */
+  async *#walk(lanes: readonly LaneName[], point: Point, direction: 1 | -1): AsyncGenerator<Entry> {
+    const cursors = await Promise.all(
+      lanes.map(async lane => {
+        const position = (await this.positionAfter(lane, point)) + Math.min(0, direction)
+        return { lane, position, entry: await this.at(lane, position) }
+      }),
+    )
+
+    const rank = ({ entry }: (typeof cursors)[number]): number =>
+      entry ? entry.change.number * direction : Number.MAX_SAFE_INTEGER
+    for (let count = 1; ; count++) {
+      const [next] = cursors.sort((a, b) => rank(a) - rank(b))
+      if (!next?.entry) return
+      yield next.entry
+      next.position += direction
+      next.entry = await this.at(next.lane, next.position)
+      if (count % ENTRIES_PER_TURN === 0) await nextTurn()
+    }
+  }
+
+  #requireExisting(number: number): number {
+    const { last } = this.head
+    if (number <= last) return number
+    throw new NotInHistory(
+      `there is no change ${number}; ${last === 0 ? 'the history is empty' : `the last is ${last}`}`,
+    )
+  }
+}
+
+export function isAfter({ number, time }: Pick<Change, 'number' | 'time'>, point: Point): boolean {
+  return typeof point === 'number' ? number > point : Date.parse(time) > Date.parse(point)
+}

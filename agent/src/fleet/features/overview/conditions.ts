@@ -1,0 +1,216 @@
+/**
+ * Decides which alerts apply to one node, from facts about that node. A "condition" is an alert of
+ * `agent/docs/alerts.yml` whose test holds now, such as a disk that is nearly full. So `status`,
+ * the page and the webhook show the same problems as Prometheus would. recorder.ts calls
+ * `evaluateAlerts` twice a second.
+ */
+
+import type { Reason } from '../../../shared/model/gateways/reasons.ts'
+import type { NodeStatus } from '../../../store/node/node-api.ts'
+import type { GatewayReport } from '../../model/gateways/report.ts'
+import { alertOf, obstacleOf } from '../../model/gateways/state.ts'
+import {
+  type FeatureProblem,
+  featureAlert,
+  PROBLEM_SOURCES,
+  type ProblemSource,
+} from '../../model/problems.ts'
+import type { AlertName } from './fleet-types.ts'
+import type { Condition } from './report.ts'
+
+/** These thresholds repeat those of `alerts.yml`. A test checks that they are equal. */
+export const ALERT_LIMITS = {
+  leaderChanges: 3,
+  leaderChangesMinutes: 15,
+  persistSeconds: 0.1,
+  persistMinutes: 5,
+  certificateDays: 14,
+  configSyncStates: 'rejected|blocked|stopped|lost|none',
+} as const
+
+/**
+ * The alerts about a member's own disk, data, certificate and config sync. They belong to no
+ * feature, so `/status` shows them in its field `health`. Every other alert appears under the
+ * feature that causes it.
+ */
+export const HEALTH_ALERTS: ReadonlySet<AlertName> = new Set([
+  'RaftNginxQuarantined',
+  'RaftNginxDataUndecided',
+  'RaftNginxDiskNearlyFull',
+  'RaftNginxLeaderChanges',
+  'RaftNginxSlowDisk',
+  'RaftNginxCertificateExpires',
+  'RaftNginxConfigSync',
+])
+
+/** With less free space than this, the alert's text says "full" instead of "nearly full". */
+const FULL_BYTES = 2 ** 20
+
+export interface DataDirectories {
+  readonly data: string
+  readonly log: string
+}
+
+/** The state of a node. For a member of an older release, the optional facts are unknown. */
+export interface NodeAlertFacts {
+  /** Why the node is not ready, or an empty string. */
+  readonly notReady: string
+  /**
+   * Why the node is in quarantine, or null. A node goes there if its data differ from the
+   * majority's.
+   */
+  readonly quarantine: string | null
+  /** The result of the last comparison of the voters' data. */
+  readonly check: { readonly verdict: string } | null
+  /** The state of config sync. The API calls config sync `structure`. */
+  readonly structure: { readonly state: string } | null
+  /** The gateway's report on its rules. */
+  readonly rules?: GatewayReport | null
+  /** Why this edge does not follow the log. */
+  readonly edgeProblem?: string | undefined
+  readonly isDiskShort?: boolean
+  readonly freeBytes?: number | null
+  readonly directories?: DataDirectories | null
+  readonly leaderChanges?: number
+  /** The 99th percentile of the time for a write to the Raft log, in seconds. */
+  readonly persistP99?: number
+  /** The days until the certificate for peers expires. */
+  readonly certificateDays?: number
+  readonly notReadyReason?: Reason
+  /** The problems that features such as backups report, by the feature's name (its "source"). */
+  readonly features?: Partial<Record<ProblemSource, readonly FeatureProblem[]>>
+}
+
+/**
+ * Returns the conditions that hold.
+ * @param before the previous result. A condition that still holds keeps its `since`.
+ */
+export function evaluateAlerts(
+  facts: NodeAlertFacts,
+  before: readonly Condition[],
+  now: number,
+): Condition[] {
+  return testAllAlerts(facts).flatMap(([alert, holds, detail, rest]) => {
+    const earlier = before.find(
+      condition => condition.alert === alert && condition.subject === rest?.subject,
+    )
+    return holds ? [{ alert, since: earlier?.since ?? now, detail, ...rest }] : []
+  })
+}
+
+/**
+ * Returns the reason code for a node that is not ready. `node-status.ts` tests the causes in the
+ * same order for the text `notReady`, so the code and the text agree.
+ */
+export function notReadyReason({
+  leader,
+  needsSnapshot,
+  edge,
+  links,
+  members,
+}: NodeStatus): Reason {
+  // `edge` is set if this node is an edge. `links` are its connections to its peers.
+  if (leader !== null || needsSnapshot || edge) return 'agent-behind'
+  const refusal = refusalReason(links.find(({ refused }) => refused))
+  return refusal ?? (members.length === 0 ? 'not-added' : 'leader-unknown')
+}
+
+/**
+ * Returns the reason code for a refused connection to a peer, or null if the connection is not
+ * refused.
+ */
+export function refusalReason(link: NodeStatus['links'][number] | undefined): Reason | null {
+  if (!link?.refused) return null
+  // `stranger` means that the peer knows another data directory under this node's name.
+  return link.stranger ? 'data-directory-replaced' : 'peer-refused'
+}
+
+/**
+ * The result of testing one alert. If `holds` is true, `detail` and `rest` become the fields of a
+ * condition.
+ */
+type AlertTest = readonly [
+  alert: AlertName,
+  holds: boolean,
+  detail: string,
+  rest?: Pick<Condition, 'subject' | 'reason' | 'remedy'> | undefined,
+]
+
+function testRuleAlerts(rules: GatewayReport): readonly AlertTest[] {
+  const alert = alertOf(rules)
+  if (alert === null) return []
+  // `inForce` is the log index of the active rules. `obstacleOf` says why they are not the newest.
+  const indexes = `index ${rules.inForce ?? 'none'} is active, but ${rules.latest} is the newest`
+  const detail = rules.state === 'behind' ? obstacleOf(rules) || indexes : rules.problem
+  return [[alert, true, detail]]
+}
+
+/**
+ * Turns a feature's problem into an alert that holds. The sources `openings`, `takeover` and
+ * `operators` build `detail` exactly as earlier releases did. Members of different releases then
+ * report the same text, and their problems can be merged.
+ */
+function featureAlertTest(source: ProblemSource, problem: FeatureProblem): AlertTest {
+  // `risk` describes the problem. The source `openings` reports legacy permissions.
+  const { name, subject = name, risk, remedy } = problem
+  const alert = featureAlert(source, name)
+  if (source === 'openings') return [alert, true, `${name}: ${risk}`, { subject }]
+  if (source === 'takeover' || source === 'operators')
+    return [alert, true, `${risk}. ${remedy}`, { subject }]
+  return [alert, true, risk, { subject, remedy }]
+}
+
+function testDiskAlert({ isDiskShort = false, freeBytes, directories }: NodeAlertFacts): AlertTest {
+  const detail = `its disk is ${(freeBytes ?? FULL_BYTES) < FULL_BYTES ? 'full' : 'nearly full'}`
+  if (!directories) return ['RaftNginxDiskNearlyFull', isDiskShort, detail]
+  const { data, log } = directories
+  const paths = log.startsWith(data) ? data : `${data} ${log}`
+  const remedy = `Make room, or enlarge the disk that "df -h ${paths}" shows. In ${data}, delete only damaged/ and flight-*.json. The agent detects freed space by itself`
+  return ['RaftNginxDiskNearlyFull', isDiskShort, detail, { remedy }]
+}
+
+function testEdgeAlerts({ edgeProblem }: NodeAlertFacts): readonly AlertTest[] {
+  return edgeProblem ? [['RaftNginxEdgeNotFollowing', true, edgeProblem]] : []
+}
+
+function testAllAlerts(facts: NodeAlertFacts): readonly AlertTest[] {
+  const { notReady, quarantine, check, structure, leaderChanges = 0, persistP99 = 0 } = facts
+  const { certificateDays: days = Number.POSITIVE_INFINITY } = facts
+  const syncState = structure?.state ?? ''
+  return [
+    ['RaftNginxQuarantined', quarantine !== null, quarantine ?? ''],
+    ['RaftNginxDataUndecided', check?.verdict === 'undecided', 'no majority has the same data'],
+    testDiskAlert(facts),
+    [
+      'RaftNginxNotReady',
+      notReady !== '' && quarantine === null && !facts.edgeProblem,
+      notReady,
+      facts.notReadyReason && { reason: facts.notReadyReason },
+    ],
+    [
+      'RaftNginxLeaderChanges',
+      leaderChanges > ALERT_LIMITS.leaderChanges,
+      `${leaderChanges} changes of the leader in ${ALERT_LIMITS.leaderChangesMinutes} minutes`,
+    ],
+    [
+      'RaftNginxSlowDisk',
+      persistP99 > ALERT_LIMITS.persistSeconds,
+      `a write to its log takes ${Math.round(persistP99 * 1000)} ms (p99)`,
+    ],
+    [
+      'RaftNginxCertificateExpires',
+      days < ALERT_LIMITS.certificateDays,
+      `its certificate for peers ${days < 0 ? 'has expired' : `expires in ${days.toFixed(1)} days`}`,
+    ],
+    [
+      'RaftNginxConfigSync',
+      ALERT_LIMITS.configSyncStates.split('|').includes(syncState),
+      `the state of config sync is "${syncState}"`,
+    ],
+    ...testEdgeAlerts(facts),
+    ...(facts.rules ? testRuleAlerts(facts.rules) : []),
+    ...PROBLEM_SOURCES.flatMap(source =>
+      (facts.features?.[source] ?? []).map(problem => featureAlertTest(source, problem)),
+    ),
+  ]
+}

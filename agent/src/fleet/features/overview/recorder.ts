@@ -1,0 +1,273 @@
+/**
+ * Records what happens on this node, for the view of the fleet (fleet-view.ts). Twice a second it
+ * checks which alerts apply ("conditions"), and notes elections and restarts ("marks"). Every 10
+ * seconds it closes a "step" of request counts. It sends nothing by itself: other agents fetch its
+ * `report` from `GET /v1/fleet/self`.
+ */
+import { register } from 'prom-client'
+import { quantileOf } from '../../../shared/lib/histogram.ts'
+import { onBeat } from '../../../shared/os/beat.ts'
+import type { NodeApi, NodeStatus } from '../../../store/node/node-api.ts'
+import { type FeatureProblem, PROBLEM_SOURCES, type ProblemSource } from '../../model/problems.ts'
+import type { Serving } from '../../model/traffic/problems.ts'
+import { ClientRequests, OTHER_NAME } from './client-requests.ts'
+import {
+  ALERT_LIMITS,
+  type DataDirectories,
+  evaluateAlerts,
+  HEALTH_ALERTS,
+  notReadyReason,
+} from './conditions.ts'
+import type { Disk, MemberState } from './fleet-types.ts'
+import { sharedState } from './fleet-types.ts'
+import { LastHourStore } from './own-hour.ts'
+import { type Condition, type Report, STEP_MS } from './report.ts'
+
+export interface RecorderOptions {
+  readonly node: Pick<NodeApi<never, unknown>, 'status' | 'metrics'>
+  readonly version: string
+  /**
+   * The part of the agent that provides memory reads, which nginx answers from its own memory, or
+   * null if they are off. Despite its name, the field has nothing to do with edges.
+   */
+  readonly edgeCache: PartOfAgent | null
+  readonly configSync: PartOfAgent | null
+  readonly rules?: { report(): NonNullable<MemberState['rules']> } | null
+  /** The features that report problems of their own. An entry is null if its feature is off. */
+  readonly features?: Partial<Record<ProblemSource, ProblemReporter | null>>
+  /** Reports whether nginx is up, and the problems of sites and pools. */
+  readonly visitors?: { serving(): Serving } | null
+}
+
+interface ProblemReporter {
+  problems(): readonly FeatureProblem[]
+}
+
+interface PartOfAgent {
+  status(): NonNullable<MemberState['edge']>
+}
+
+/** The paths from the agent's configuration. */
+export interface RecorderPaths {
+  /** The file that keeps the last hour across a restart, or null for none. */
+  readonly hourFile: string | null
+  readonly directories: DataDirectories | null
+}
+
+const TICK_MS = 500
+const DAY_MS = 86_400_000
+const STEPS_A_MINUTE = 60_000 / STEP_MS
+
+/** The node's cumulative counters at the end of a step. */
+interface CounterSample {
+  readonly leaderChanges: number
+  /** The histogram of the times for writes to the Raft log. */
+  readonly persists: readonly number[]
+}
+
+export class Recorder {
+  readonly requests = new ClientRequests(
+    id => this.#status()?.members.some(member => member.id === id) ?? false,
+  )
+  /** Since when this member has known no leader. Null while there is a known leader. */
+  leaderlessSince: number | null = null
+  /**
+   * For each peer to which this member has no Raft connection, the time since when the connection
+   * has been missing.
+   */
+  unlinkedSince: ReadonlyMap<string, number> = new Map()
+  readonly #options: RecorderOptions
+  readonly #features: NonNullable<RecorderOptions['features']>
+  /** The steps and marks of the last hour. */
+  #hour = new LastHourStore(null)
+  #directories: DataDirectories | null = null
+  #stopObserving = (): void => {}
+  #stepBeganAt = Date.now()
+  /** The last term in which a leader was seen. Null before the first observation. */
+  #term: number | null = null
+  #conditions: Condition[] = []
+  #samples: readonly CounterSample[] = []
+
+  constructor(options: RecorderOptions) {
+    this.#options = options
+    this.#features = { ...options.features }
+  }
+
+  /**
+   * Registers another feature that reports problems. It is for features that start after the
+   * fleet's feature.
+   */
+  addSource(source: ProblemSource, reporter: ProblemReporter): void {
+    this.#features[source] = reporter
+  }
+
+  start({ hourFile = null, directories = null }: Partial<RecorderPaths>): void {
+    this.#directories = directories
+    this.#hour = new LastHourStore(hourFile)
+    this.#stopObserving = onBeat(TICK_MS, () => void this.#observe())
+  }
+
+  stop(): Promise<void> {
+    this.#stopObserving()
+    this.#endStep(Date.now())
+    return this.#hour.close()
+  }
+
+  /**
+   * Returns this node's report.
+   * @param after only steps that began after this time are included, so `Infinity` leaves all out
+   */
+  async report(after: number): Promise<Report> {
+    const { node, version, edgeCache, configSync, rules } = this.#options
+    const disk = await readDiskSpace()
+    await this.#observe()
+    // Wait until the last hour has been read from its file, and has the latest additions.
+    await this.#hour.settled
+
+    const status = node.status()
+    const now = Date.now()
+    const { steps, marks } = this.#hour.recording
+    const { nginx = 'unknown', problems = [] } = this.#options.visitors?.serving() ?? {}
+    return {
+      node: status.id,
+      now,
+      status: {
+        // The schema keeps the fields that `/status` has too. In the API, `edge` is the state of
+        // memory reads, and `structure` is the state of config sync.
+        ...sharedState.parse({
+          ...status,
+          version,
+          edge: edgeCache?.status(),
+          structure: configSync?.status(),
+          rules: rules?.report(),
+        }),
+        leader: status.leader,
+        startedAt: now - status.uptimeMs,
+        disk,
+        nginx,
+        // `OTHER_NAME` is the entry that sums up further host names.
+        hosts: [...this.requests.hosts.byName.keys()].filter(name => name !== OTHER_NAME).sort(),
+      },
+      conditions: [...this.#conditions, ...problems],
+      // On a leader, these are the numbers of log entries that the peers have not confirmed.
+      lags: [...node.metrics().peers],
+      steps: steps.filter(({ at }) => at > after),
+      marks,
+    }
+  }
+
+  /** Returns the conditions about this node's own disk, data, certificate and config sync. */
+  healthProblems(): Condition[] {
+    return this.#conditions.filter(({ alert }) => HEALTH_ALERTS.has(alert))
+  }
+
+  /** Returns the node's status, or null until the node has started. */
+  #status(): NodeStatus | null {
+    try {
+      return this.#options.node.status()
+    } catch {
+      return null
+    }
+  }
+
+  /** Ends the current step if its time is over, and updates the marks and conditions. */
+  async #observe(): Promise<void> {
+    const diskShort = await readGauge('raft_nginx_disk_short')
+    const freeBytes = await readGauge('raft_nginx_disk_free_bytes')
+    const expirySeconds = await readGauge('raft_nginx_peer_certificate_expiry_timestamp_seconds')
+    const status = this.#status()
+    const now = Date.now()
+    if (status === null) return
+
+    if (Math.floor(now / STEP_MS) !== Math.floor(this.#stepBeganAt / STEP_MS)) {
+      this.#endStep(now)
+      this.#sampleCounters()
+    }
+    this.#noteChanges(status, now)
+
+    const facts = {
+      ...status,
+      ...this.#recentFigures(),
+      structure: this.#options.configSync?.status() ?? null,
+      rules: this.#options.rules?.report() ?? null,
+      features: Object.fromEntries(
+        PROBLEM_SOURCES.map(source => [source, this.#features[source]?.problems() ?? []]),
+      ),
+      notReadyReason: notReadyReason(status),
+      // On an edge, `notReady` is a getter, so `...status` above does not copy it.
+      notReady: status.notReady,
+      // Here `edge` is set only if this node is an edge.
+      edgeProblem: status.edge?.problem?.message,
+      isDiskShort: diskShort === 1,
+      freeBytes,
+      directories: this.#directories,
+      ...(expirySeconds !== null && { certificateDays: (expirySeconds * 1000 - now) / DAY_MS }),
+    }
+    this.#conditions = evaluateAlerts(facts, this.#conditions, now)
+  }
+
+  /** Records a restart or an election, and since when the leader or a peer has been missing. */
+  #noteChanges({ id, leader, term, uptimeMs, links }: NodeStatus, now: number): void {
+    if (this.#term === null)
+      this.#hour.add({ steps: [], marks: [{ kind: 'restart', at: now - uptimeMs, node: id }] })
+    this.#term ??= 0
+    if (leader !== null && term !== this.#term) {
+      this.#term = term
+      this.#hour.add({ steps: [], marks: [{ kind: 'election', at: now, node: leader, term }] })
+    }
+
+    this.leaderlessSince = leader === null ? (this.leaderlessSince ?? now) : null
+    const unlinked = links.filter(({ connected }) => !connected)
+    this.unlinkedSince = new Map(
+      unlinked.map(({ peer }) => [peer, this.unlinkedSince.get(peer) ?? now]),
+    )
+  }
+
+  #endStep(now: number): void {
+    const { gateways, hosts } = this.requests
+    const step = { at: this.#stepBeganAt, gateways: gateways.endStep(), hosts: hosts.endStep() }
+    this.#stepBeganAt = now
+    if (step.hosts.length > 0) this.#hour.add({ steps: [step], marks: [] })
+  }
+
+  /**
+   * Records the node's cumulative counters. The samples are kept for the longest period over which
+   * an alert is computed.
+   */
+  #sampleCounters(): void {
+    const { leaderChanges, persistSeconds } = this.#options.node.metrics()
+    const kept = this.#samples.slice(-ALERT_LIMITS.leaderChangesMinutes * STEPS_A_MINUTE)
+    this.#samples = [...kept, { leaderChanges, persists: persistSeconds.counts() }]
+  }
+
+  /**
+   * Returns the number of leader changes in the last 15 minutes, and the latency of log writes in
+   * the last 5 minutes. The latency is 0 during the agent's first 5 minutes, because a few writes
+   * give no reliable percentile.
+   */
+  #recentFigures(): { leaderChanges?: number; persistP99?: number } {
+    const oldest = this.#samples[0]
+    const newest = this.#samples.at(-1)
+    if (oldest === undefined || newest === undefined) return {}
+    const before = this.#samples.at(-1 - ALERT_LIMITS.persistMinutes * STEPS_A_MINUTE) ?? newest
+    const persists = newest.persists.map((count, bucket) => count - (before.persists[bucket] ?? 0))
+    return {
+      leaderChanges: newest.leaderChanges - oldest.leaderChanges,
+      persistP99: quantileOf(0.99, persists) ?? 0,
+    }
+  }
+}
+
+/**
+ * Reads a gauge of `/metrics`, so that the conditions agree with Prometheus. Returns null if this
+ * agent has no such gauge.
+ */
+async function readGauge(name: string): Promise<number | null> {
+  return (await register.getSingleMetric(name)?.get())?.values[0]?.value ?? null
+}
+
+async function readDiskSpace(): Promise<Disk | null> {
+  const freeBytes = await readGauge('raft_nginx_disk_free_bytes')
+  const sizeBytes = await readGauge('raft_nginx_disk_size_bytes')
+  return freeBytes === null || sizeBytes === null ? null : { freeBytes, sizeBytes }
+}

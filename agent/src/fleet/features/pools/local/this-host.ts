@@ -1,0 +1,189 @@
+/**
+ * Checks a local backend (a unix socket or a loopback port) or a site's directory on this host, for
+ * every-gateway.ts and local-checks.ts. A result of null means that the state is unknown.
+ *
+ * What matters is whether nginx's workers can use a path. The agent runs as another user, and its
+ * systemd unit hides some directories from it. So the agent asks nginx about paths
+ * (njs/src/pools/access.ts), through the fill socket, the unix socket on which nginx takes the
+ * agent's requests. The agent is in the workers' group, so it can connect to most backend sockets
+ * itself. For the remaining sockets, it lets nginx try the connection.
+ */
+import { constants } from 'node:fs'
+import { access, opendir, readFile, realpath } from 'node:fs/promises'
+import { join } from 'node:path'
+import { z } from 'zod'
+import { codeOf } from '../../../../shared/os/files.ts'
+import { sendRequest } from '../../../../shared/os/http-request.ts'
+import { socketPathOf } from '../addresses.ts'
+import { type ProbeResult, probe, responds, USER_AGENT } from '../probe.ts'
+import type { SiteCheck } from '../schema.ts'
+
+/**
+ * The state of a site's directory. `filled` means that it has files, or that the agent may not list
+ * it. `outside` means that it is not below `sites.roots`, the setting that lists the directories
+ * from which sites may serve files.
+ */
+export const directoryState = z.enum(['filled', 'empty', 'missing', 'unreadable', 'outside'])
+export type DirectoryState = z.infer<typeof directoryState>
+
+const NGINX_TIMEOUT_MS = 1_000
+const accessAnswer = z.object({ code: z.string() })
+/**
+ * Matches the directories that `ProtectHome` and `PrivateTmp` in host/units.ts hide from the agent.
+ */
+const HIDDEN_FROM_AGENT = /^\/(?:home|root|run\/user|tmp|var\/tmp)\//
+
+/**
+ * Matches a line of /proc/net/unix with the flag of a listening socket, and captures its name. See
+ * proc_net(5).
+ */
+const LISTENING = /^\S+ \S+ \S+ 00010000 \S+ \S+ +\d+ (.+)$/gm
+
+export class ThisHost {
+  readonly #fillSocket: string | null
+  readonly #roots: readonly string[]
+
+  /** @param roots the setting `sites.roots` */
+  constructor(fillSocket: string | null, roots: readonly string[]) {
+    this.#fillSocket = fillSocket
+    this.#roots = roots
+  }
+
+  /**
+   * Runs one health check. Never rejects.
+   * @param address an IP address with a port, or a socket
+   */
+  async checkBackend(address: string, check: SiteCheck): Promise<ProbeResult | null> {
+    const path = socketPathOf(address)
+    // `probe` runs the check. Its last argument is the backend's name, for the `Host` header.
+    if (path === null) return probe(address, check, address)
+
+    const code = await this.#accessError(path, constants.W_OK)
+    if (code === 'EACCES') return { passed: false, detail: "nginx's user may not open the socket" }
+    if (code) return { passed: false, detail: 'the socket does not exist' }
+
+    if (await mayConnect(address)) return probe(address, check, address)
+
+    // The agent may not open the socket. nginx could try it, but would have to send the backend a
+    // request. So the kernel's list of listening sockets is searched first, and nginx is asked only
+    // if the socket is not in that list.
+    const listens =
+      (await isListedAsListening(path)) || (await this.#connectByNginx(path).catch(() => null))
+    if (listens === false) return { passed: false, detail: 'connection refused' }
+
+    // A listening socket passes a TCP check. The result of an HTTP check stays unknown.
+    return listens && check.path === 'tcp' ? { passed: true, detail: 'listening' } : null
+  }
+
+  /**
+   * Checks whether a backend responds with a status below `statusLimit`. Returns null if the agent
+   * may not connect to it.
+   * @param name the backend as its pool names it
+   */
+  async responds(
+    address: string,
+    check: SiteCheck,
+    name: string,
+    statusLimit: number,
+  ): Promise<boolean | null> {
+    return (await mayConnect(address)) ? responds(address, check, name, statusLimit) : null
+  }
+
+  /**
+   * Returns the state of a directory. For a path outside `sites.roots`, the result does not reveal
+   * whether the path exists. Never rejects.
+   */
+  async directory(path: string): Promise<DirectoryState | null> {
+    if (!(await this.#isBelowRoots(path))) return 'outside'
+    const code = await this.#accessError(`${path}/.`, constants.X_OK)
+    if (code === null) return null
+    if (code) return code === 'EACCES' ? 'unreadable' : 'missing'
+    return (await isEmpty(path).catch(() => false)) ? 'empty' : 'filled'
+  }
+
+  /**
+   * Returns the error code that an nginx worker gets for a path: empty if there is no error, and
+   * null if that is unknown.
+   */
+  async #accessError(path: string, mode: number): Promise<string | null> {
+    const nginxCode = await this.#askNginx(path, mode).catch(() => null)
+    if (nginxCode !== null) return nginxCode
+
+    // nginx has not responded, so the agent tries the path itself. If the agent can access the
+    // path, nginx is assumed to have access too. If the path is missing for the agent, it is also
+    // missing for nginx, unless systemd hides that directory from the agent.
+    const agentCode = await access(path, mode).then(() => '', codeOf)
+    const isSure = agentCode === '' || (agentCode === 'ENOENT' && !HIDDEN_FROM_AGENT.test(path))
+    return isSure ? agentCode : null
+  }
+
+  /** Lets an nginx worker call access(2) on the path, and returns the error code. */
+  async #askNginx(path: string, mode: number): Promise<string | null> {
+    if (this.#fillSocket === null) return null
+    const response = await sendRequest({
+      socketPath: this.#fillSocket,
+      method: 'POST',
+      path: '/access',
+      body: JSON.stringify({ path, mode }),
+      timeoutMs: NGINX_TIMEOUT_MS,
+      bytesMax: 1_000,
+    })
+    return accessAnswer.parse(JSON.parse(response.body.toString())).code
+  }
+
+  /** Whether an nginx worker can connect to the socket. Null if that is unknown. */
+  async #connectByNginx(path: string): Promise<boolean | null> {
+    if (this.#fillSocket === null) return null
+    const { headers } = await sendRequest({
+      socketPath: this.#fillSocket,
+      method: 'HEAD',
+      path: '/connect',
+      headers: { 'X-Raft-Socket': path, 'User-Agent': USER_AGENT },
+      timeoutMs: NGINX_TIMEOUT_MS,
+      bytesMax: 1_000,
+    })
+
+    // The header has nginx's `$upstream_connect_time`, which is `-` if the connection has failed.
+    const time = headers['x-raft-connect-time']
+    return time === undefined ? null : time !== '-'
+  }
+
+  /**
+   * Whether the path is inside one of `sites.roots`. Symbolic links are followed as far as the
+   * agent can see them. This is only an early check: the compiler, which generates nginx's
+   * configuration, decides whether a site may serve the directory.
+   */
+  async #isBelowRoots(path: string): Promise<boolean> {
+    const resolve = (target: string): Promise<string> => realpath(target).catch(() => target)
+    const roots = [...this.#roots, ...(await Promise.all(this.#roots.map(resolve)))]
+    const real = join(await resolve(path), '/')
+    return roots.some(root => real.startsWith(join(root, '/')))
+  }
+}
+
+/** Whether the agent has the permission to connect to the address. */
+async function mayConnect(address: string): Promise<boolean> {
+  const path = socketPathOf(address)
+  if (path === null) return true
+  return access(path, constants.W_OK).then(
+    () => true,
+    () => false,
+  )
+}
+
+/**
+ * Whether the kernel lists a listening socket with this path. The list has the path that a program
+ * passed to bind(2), which may be relative or go through a symbolic link. The sockets of containers
+ * are not listed at all. So false does not prove that nothing listens.
+ */
+async function isListedAsListening(path: string): Promise<boolean> {
+  const list = await readFile('/proc/net/unix', 'utf8').catch(() => '')
+  return [...list.matchAll(LISTENING)].some(([, name = '']) =>
+    name.startsWith('/') ? name === path : path.endsWith(join('/', name)),
+  )
+}
+
+async function isEmpty(path: string): Promise<boolean> {
+  for await (const _ of await opendir(path)) return false
+  return true
+}

@@ -1,0 +1,239 @@
+/**
+ * Reads the traffic logs of this host's nginx twice a second, and delivers the counts in batches to
+ * intake.ts. A batch has *tallies*, each with the counts of one second.
+ *
+ *     nginx ─► 0.log, 1.log ─► log-file.ts ─► lines.ts ─► second.ts ─► onBatch
+ *
+ * nginx writes a line for each request, or for a sample of them (busy-sites.ts). A log cannot be
+ * emptied without loss while workers append to it, so nginx switches between two logs, once every
+ * 2.5 seconds. The log that nginx is not writing to is *idle*. The collector empties the idle log
+ * once intake.ts has stored all counts from that log and has called `release`.
+ *
+ * While no agent runs, a script in nginx (njs/src/traffic) empties a log that has grown too large,
+ * and says so in the log's new first line. The collector reports such a loss as a *gap*: a period
+ * in which requests may be missing.
+ *
+ * What must never happen: nginx waits for the agent; a request counts twice; lines are lost without
+ * a gap; counting blocks the event loop for longer than one read of `SLICE_BYTES` takes.
+ */
+import { statfsSync, statSync } from 'node:fs'
+import { messageOf } from '../../../../shared/lib/error-message.ts'
+import type { Logger } from '../../../../shared/lib/logger.ts'
+import { FLUSH_MS, TURN_MS, trafficLogs } from '../../../../shared/nginx/traffic-logs.ts'
+import type { Cancel, Clock } from '../../../../shared/os/clock.ts'
+import { LineCounter } from './lines.ts'
+import { type Cursor, LogFile } from './log-file.ts'
+import type { Batch, Gap } from './tally.ts'
+
+export interface CollectorOptions {
+  /** The directory of the logs, from the setting `traffic.directory`. */
+  readonly directory: string
+  /** The position from which to continue, as stored with the last batch. Null if there is none. */
+  readonly from: string | null
+  /**
+   * Receives each batch. It is called about twice a second, even if there were no requests, and
+   * more often during a backlog. If it returns a promise, the collector awaits that before it reads
+   * on.
+   */
+  readonly onBatch: (batch: Batch) => unknown
+  readonly clock: Pick<Clock, 'wallMs' | 'every' | 'now'>
+  readonly logger: Logger
+}
+
+/**
+ * How far both logs have been read. intake.ts stores this position as JSON. Each log has a
+ * *cursor*: `offset` is the number of bytes read, and all lines from before the Unix `second` have
+ * been read. `head` has the log's first bytes, which change when the log is emptied.
+ */
+interface Position {
+  /**
+   * When the logs were created, in Unix milliseconds, or 0 if they were never seen. A reboot
+   * creates new logs.
+   */
+  readonly created: number
+  readonly cursors: readonly Cursor[]
+}
+
+const POLL_MS = 500
+/** The size of one read, or slice: about 2,500 lines, which take 2 ms to count. */
+const SLICE_BYTES = 2 ** 18
+/**
+ * A batch ends after this many bytes, or after `BATCH_CELLS` cells. A cell is a group of log lines
+ * with the same second, site, status and backends (second.ts).
+ */
+const BATCH_BYTES = 2 ** 23
+const BATCH_CELLS = 2_000
+/**
+ * Once a log has this size, the collector asks intake.ts to store the counts early
+ * (`wantsRelease`), so that the log can be emptied.
+ */
+const LARGE_LOG_BYTES = 2 ** 19
+/** The safety margin between a worker's write and the truncation of the same log. */
+const MARGIN_MS = 200
+/** How long `close` goes on reading a backlog. */
+const CLOSE_MS = 500
+
+export class Collector {
+  /** Why requests are not counted or the logs cannot be emptied. Null if all is well. */
+  problem: string | null = null
+  readonly #options: CollectorOptions
+  readonly #logs: readonly LogFile[]
+  readonly #buffer = Buffer.allocUnsafeSlow(SLICE_BYTES)
+  readonly #cancel: Cancel
+  #created: number
+  /** For each log, the cursor up to which intake.ts has stored the counts. */
+  #stored: readonly Cursor[]
+  #running: Promise<void> | null = null
+  /** After `close`, the time at which the reading of a backlog stops. */
+  #endsAt = Number.POSITIVE_INFINITY
+
+  constructor(options: CollectorOptions) {
+    const { created, cursors } = parsePosition(options.from)
+    const start = { head: '', offset: 0, second: Math.floor(options.clock.wallMs() / 1000) }
+    this.#options = options
+    this.#created = created
+    this.#stored = cursors
+    this.#logs = trafficLogs(options.directory).map(
+      (path, logIndex) => new LogFile(path, cursors[logIndex] ?? start),
+    )
+    this.#cancel = options.clock.every(POLL_MS, () => void this.collect())
+  }
+
+  /**
+   * Whether a large log could be emptied now, if the last batch were stored. intake.ts reads this value after each
+   * batch, and stores the counts at once if it is true.
+   */
+  get wantsRelease(): boolean {
+    return this.#logs.some(
+      ({ cursor }, logIndex) =>
+        this.#isIdle(logIndex, 0) &&
+        cursor.offset >= LARGE_LOG_BYTES &&
+        !isSameCursor(cursor, this.#stored[logIndex]),
+    )
+  }
+
+  /** Notes that the batches up to this position are stored, so their lines may be deleted. */
+  release(position: string): void {
+    this.#stored = parsePosition(position).cursors
+  }
+
+  /** Reads all that nginx has written. Never rejects. */
+  collect(): Promise<void> {
+    this.#running ??= this.#readAll().finally(() => {
+      this.#running = null
+    })
+    return this.#running
+  }
+
+  /** Delivers a last batch. Any backlog stays in the logs until the next start. */
+  async close(): Promise<void> {
+    this.#cancel()
+    this.#endsAt = this.#options.clock.now() + CLOSE_MS
+    await this.#running
+    await this.collect()
+  }
+
+  async #readAll(): Promise<void> {
+    const { clock, logger } = this.#options
+    let problem: string | null = null
+    try {
+      while ((await this.#readBatch()) && clock.now() < this.#endsAt) await this.#emptyStoredLogs()
+      await this.#emptyStoredLogs()
+    } catch (error) {
+      problem = `cannot use the traffic logs: ${messageOf(error)}`
+      // If the logs have never existed, nginx is probably not set up yet. That does not deserve a
+      // warning.
+      const level = this.#created === 0 ? 'info' : 'warn'
+      if (problem !== this.problem) logger[level]({ err: error }, 'cannot use the traffic logs')
+    }
+    this.problem = problem
+  }
+
+  /** Reads and delivers one batch, and returns whether more lines are waiting. */
+  async #readBatch(): Promise<boolean> {
+    const { clock, onBatch } = this.#options
+    const counter = new LineCounter()
+    const gaps: Gap[] = []
+
+    // nginx buffers its log for up to `FLUSH_MS`. So all lines from before `second` have reached
+    // the files by now.
+    const second = Math.floor((clock.wallMs() - FLUSH_MS - MARGIN_MS) / 1000)
+    let waiting = this.#logs
+    try {
+      gaps.push(...this.#gapsOfDirectory(second))
+
+      // Read the logs alternately, one slice at a time, until both end or the batch is full.
+      for (
+        let bytes = 0;
+        waiting.length > 0 && bytes < BATCH_BYTES && counter.cells < BATCH_CELLS;
+        bytes += SLICE_BYTES
+      ) {
+        const [log, ...others] = waiting as [LogFile, ...LogFile[]]
+        const { lines, gap, hasMore } = await log.read(this.#buffer, second)
+        if (gap) gaps.push(gap)
+        const lastSecond = counter.add(lines, log.cursor.second)
+        if (hasMore) log.cursor = { ...log.cursor, second: lastSecond }
+        waiting = hasMore ? [...others, log] : others
+      }
+    } finally {
+      const position: Position = {
+        created: this.#created,
+        cursors: this.#logs.map(log => log.cursor),
+      }
+      await onBatch({
+        tallies: counter.tallies(),
+        gaps: [...gaps, ...counter.gaps],
+        position: JSON.stringify(position),
+      })
+    }
+    return waiting.length > 0
+  }
+
+  /**
+   * Returns a gap if lines were lost because the directory was recreated or its file system is
+   * full.
+   */
+  #gapsOfDirectory(second: number): Gap[] {
+    const { directory } = this.#options
+    const from = Math.min(...this.#logs.map(log => log.cursor.second))
+    const createdBefore = this.#created
+    this.#created = statSync(directory).mtimeMs
+    const { blocks, bavail } = statfsSync(directory)
+    if (blocks > 0 && bavail === 0) return [{ from: Math.min(from, second), to: second + 1 }]
+
+    // A new modification time of the directory means that its logs were created anew.
+    const to = Math.floor(this.#created / 1000)
+    return createdBefore === 0 || createdBefore === this.#created
+      ? []
+      : [{ from: Math.min(from, to), to }]
+  }
+
+  /** Empties each log that is idle, and whose lines are all counted and stored. */
+  async #emptyStoredLogs(): Promise<void> {
+    for (const [logIndex, log] of this.#logs.entries()) {
+      const stored = this.#stored[logIndex]
+      const isIdle = (): boolean => this.#isIdle(logIndex, MARGIN_MS)
+      if (stored?.offset && isSameCursor(log.cursor, stored) && isIdle())
+        await log.empty(stored, isIdle)
+    }
+  }
+
+  /**
+   * Whether nginx is writing to the other log now, and the workers have flushed their buffers for
+   * this one. nginx switches logs every `TURN_MS` by the wall clock, so the agent can tell from the
+   * time which log is idle.
+   */
+  #isIdle(logIndex: number, marginMs: number): boolean {
+    // This is the time since nginx last switched away from this log.
+    const idleMs = (this.#options.clock.wallMs() + (logIndex === 0 ? TURN_MS : 0)) % (2 * TURN_MS)
+    return idleMs > FLUSH_MS + marginMs && idleMs < TURN_MS - MARGIN_MS
+  }
+}
+
+function isSameCursor(cursor: Cursor, other: Cursor | undefined): boolean {
+  return cursor.head === other?.head && cursor.offset === other.offset
+}
+
+function parsePosition(text: string | null): Position {
+  return text === null ? { created: 0, cursors: [] } : JSON.parse(text)
+}

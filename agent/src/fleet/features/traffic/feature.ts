@@ -1,0 +1,208 @@
+/**
+ * Starts the traffic feature, which counts the requests of visitors and watches whether this
+ * gateway serves its sites. It provides the data for `top`, `site logs`, the field `serving` of
+ * `/status`, and the traffic metrics. This file connects the parts; `fleet-traffic.ts` explains how
+ * they work together.
+ *
+ * In imported names, `server` means a backend. `edgeReads`, `edgeState` and `config.edge` are not about edges (gateways
+ * that are not Raft members). They belong to *memory reads*, the feature with which nginx serves reads of the key-value
+ * store from its own shared memory. `parsedOrNull(f)` returns null if `f` throws.
+ */
+import { join } from 'node:path'
+import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
+import { type Agent, type Feature, untilStopping } from '../../../store/features/feature.ts'
+import { cameThroughGateway } from '../../../store/http/access.ts'
+import { isRefusal, refuse } from '../../../store/http/reply.ts'
+import type { RuleBook } from '../../changes/rule-book.ts'
+import { hasMaster } from '../../model/gateways/state.ts'
+import { serving } from '../../model/traffic/problems.ts'
+import type { LocalChecks } from '../pools/feature.ts'
+import { ByPath } from './by-path.ts'
+import { createCatalogReader } from './catalog.ts'
+import { BusySites } from './collect/busy-sites.ts'
+import { FleetTraffic, isProblemVisible } from './fleet-traffic.ts'
+import { Monitor, type MonitorOptions } from './health/monitor.ts'
+import { NginxWatch } from './health/nginx-watch.ts'
+import { History } from './history/history.ts'
+import { Intake } from './intake.ts'
+import { registerHealth, registerTraffic } from './metrics.ts'
+import { gatewayFacts, type ProbedGateway } from './probes/gateway-facts.ts'
+import { LocalNginxProber } from './probes/own-listeners.ts'
+import { SiteProbes } from './probes/site-probes.ts'
+import { RequestSample } from './request-sample.ts'
+import { ConnectChecks } from './requests/connect-checks.ts'
+import { RecentLines } from './requests/recent.ts'
+import { TRAFFIC_ROUTES } from './routes.ts'
+import { Totals } from './totals.ts'
+import { CallerView, scopesOf } from './view.ts'
+
+export type { OutcomeCounts, SiteCounts } from './by-path.ts'
+export { BROKEN_OFF, requestPage } from './probes/page.ts'
+export { ProbeSchedule } from './probes/schedule.ts'
+export type { Target } from './probes/targets.ts'
+export { countOf, percentileOf, type Sums, slowerThan, totalOf } from './sums.ts'
+export type { LatestRequest, SampledRequest, SiteUsage } from './usage.ts'
+export { SETTLE_SECONDS } from './window.ts'
+export type { FleetTraffic, SiteProbes }
+
+/** The services of other features. Each is null if its feature is off on this node. */
+export interface Needs {
+  readonly rules: RuleBook | null
+  /**
+   * Reports which configuration this host's nginx has loaded, and how many connections its workers
+   * use.
+   */
+  readonly gateway: (ProbedGateway & Pick<MonitorOptions, 'usage'>) | null
+  readonly certificates: { servedFor(host: string): object | undefined } | null
+  /** Runs this host's own health checks and test connections to backends. */
+  readonly localChecks: LocalChecks | null
+  /** The feature for memory reads. Its state shows whether nginx responds to the agent. */
+  readonly edgeReads: { status(): { readonly state: string } } | null
+}
+
+export const TRAFFIC: Feature<FleetTraffic, Needs> = {
+  routes: TRAFFIC_ROUTES,
+  start(agent, needs) {
+    const { config, gather, tree, clock, logger } = agent
+    const gatewayUrl = config.nodes.find(({ id }) => id === config.nodeId)?.gateway ?? null
+    // The catalog is a summary of the stored sites and pools.
+    const catalog = createCatalogReader(needs.rules, tree.isEdge)
+    const historyFile = config.inMemory ? null : join(config.raftDir, 'traffic/history.sqlite')
+
+    // `byPath` counts the requests of the last hour by host name and path. `connectChecks` makes
+    // test connections to failing backends, and remembers the results.
+    const byPath = new ByPath(clock)
+    const connectChecks = new ConnectChecks(
+      async address => (await needs.localChecks?.connect(address)) ?? { passed: true, detail: '' },
+      clock,
+    )
+    const monitor = createMonitor(agent, needs, {
+      gateway: gatewayUrl,
+      catalog,
+      byPath,
+      probe: connectChecks.probe,
+    })
+
+    // `Intake` writes the counted requests into these objects, and `FleetTraffic` reads them.
+    const shared = {
+      history: new History(historyFile, logger),
+      totals: new Totals(),
+      byPath,
+      sample: new RequestSample(clock),
+      recent: new RecentLines(clock),
+      connectChecks,
+      monitor,
+      catalog,
+      clock,
+    }
+
+    // The rule book, which stores the sites and pools, gets a function that lists the pools in which a backend fails
+    // the requests of this gateway.
+    if (needs.rules)
+      needs.rules.failingPools = () => monitor.failingServers().map(({ pool }) => pool)
+
+    // After a command has changed a pool, the command reads the state of the pool's sites.
+    // The change may have fixed a problem, so the monitor evaluates the problems at once, and not
+    // only at its next periodic run.
+    const onRulesChanged = (kinds: ReadonlySet<string>): void => {
+      if (kinds.has('pool') && monitor.problems.length > 0) void monitor.evaluate()
+    }
+    if (needs.rules) untilStopping(agent, needs.rules.onChange(onRulesChanged))
+
+    const { directory } = config.traffic
+    const { socket } = config.server
+    return new FleetTraffic({
+      ...shared,
+      gather,
+      // This host has an nginx if its settings name nginx's URL, the socket through which the agent fills nginx's
+      // shared memory, or the directory of the traffic logs.
+      hasNginx: (gatewayUrl ?? config.edge.socket ?? directory) !== null,
+      intake: new Intake({
+        ...shared,
+        directory,
+        busySites: socket === null ? null : new BusySites(socket, clock),
+        onHits: hits => needs.rules?.addHits(hits),
+        logger,
+      }),
+    })
+  },
+  // `monitor.start()` starts the monitor now, and returns the function that stops it.
+  serving: ({ monitor }, { closing }) => closing.addEventListener('abort', monitor.start()),
+  close: ({ intake }) => intake.close(),
+  off: refuse(503, 'NOT_SERVING', 'traffic is not counted on this agent'),
+  status: {
+    field: 'serving',
+    schema: serving.describe('A request through nginx needs a token to see the problems.'),
+    of({ monitor }, { incoming, caller }) {
+      const rights = caller.rights()
+
+      // No problems are shown to a caller who is refused, or who comes through nginx without a
+      // token (`accessor` is null). For any other caller, `CallerView` leaves out the sites and
+      // pools that its token does not cover.
+      if (isRefusal(rights) || (rights.accessor === null && cameThroughGateway(incoming)))
+        return monitor.serving(() => false)
+      const view = new CallerView(scopesOf(rights), monitor.catalog)
+      return monitor.serving(problem => isProblemVisible(view, problem))
+    },
+  },
+  metrics({ totals, monitor }, into) {
+    registerTraffic(into, totals)
+    registerHealth(into, monitor)
+  },
+}
+
+/** Creates the probes that check whether this gateway's nginx accepts requests for each site. */
+function createSiteProbes(
+  { config, clock }: Pick<Agent, 'config' | 'clock'>,
+  byPath: ByPath,
+  { rules, gateway, certificates }: Needs,
+): SiteProbes | undefined {
+  if (rules === null || gateway === null) return undefined
+  const hasCertificate = (name: string): boolean =>
+    parsedOrNull(() => certificates?.servedFor(name) !== undefined) ?? false
+  const facts = gatewayFacts(
+    rules,
+    gateway,
+    { byPath, clock },
+    { ports: config.sites, hasCertificate },
+  )
+  return new SiteProbes(new LocalNginxProber(facts))
+}
+
+/** Creates the health monitor, and connects it to nginx, the compiler's report and the checks. */
+function createMonitor(
+  { config, node, tree, clock }: Agent,
+  needs: Needs,
+  {
+    gateway,
+    catalog,
+    byPath,
+    probe,
+  }: Pick<MonitorOptions, 'catalog' | 'probe'> & {
+    readonly gateway: string | null
+    readonly byPath: ByPath
+  },
+): Monitor {
+  const gatewayReport = () => needs.gateway?.report() ?? null
+  const nginx = new NginxWatch({
+    socket: config.edge.socket,
+    gateway,
+    edgeState: () => needs.edgeReads?.status().state ?? null,
+    hasMaster: () => hasMaster(gatewayReport()),
+  })
+  return new Monitor({
+    id: config.nodeId,
+    isEdge: tree.isEdge,
+    byPath,
+    siteProbes: createSiteProbes({ config, clock }, byPath, needs),
+    clock,
+    catalog,
+    rules: gatewayReport,
+    // `status()` throws if the node has not started yet, and `parsedOrNull` turns that into null.
+    isCurrent: () => parsedOrNull(() => node.status().ready) ?? false,
+    usage: () => needs.gateway?.usage?.(),
+    checkNginx: () => nginx.checkState(),
+    probe,
+    localChecks: needs.localChecks ?? undefined,
+  })
+}

@@ -1,0 +1,445 @@
+/**
+ * Watches whether this gateway serves its visitors, and keeps the list of problems for `/status`,
+ * `top` and the metrics. The monitor asks no other member, so it works without a leader.
+ *
+ * Each kind of failure has a detector in this folder. The monitor gives the detectors the traffic
+ * of each second (`add`), and the results of the probes that it runs periodically (`start`). Once a
+ * second, `evaluate` lets problems.ts turn their findings into *suspicions*. A suspicion that lasts
+ * long enough becomes a problem. A backend's *start page* is its response to the agent's own
+ * request for `/`. A *fault* is the effect of a problem on the status of a site, such as "down".
+ *
+ * An *alert* is a kind of problem, such as `RaftNginxPoolDown`. The *catalog* is a summary of the
+ * stored sites and pools. In the names of fields and types, `server` means a backend.
+ */
+
+import type { WorkerUsage } from '../../../../shared/model/gateways/capacity-schema.ts'
+import type { Cancel, Clock } from '../../../../shared/os/clock.ts'
+import type { GatewayReport } from '../../../model/gateways/report.ts'
+import { FURTHER, problemId } from '../../../model/problems.ts'
+import {
+  FAULT_CHARS_MAX,
+  type NginxState,
+  type Serving,
+  type ServingProblem,
+  SITE_FAULTS_MAX,
+  type SiteFault,
+  type SiteHealth,
+} from '../../../model/traffic/problems.ts'
+import type { LocalChecks } from '../../pools/feature.ts'
+import type { ByPath } from '../by-path.ts'
+import { type Catalog, EMPTY_CATALOG, type KnownBackend, passesPathCheck } from '../catalog.ts'
+import type { Tally } from '../collect/tally.ts'
+import type { SiteProbes } from '../probes/site-probes.ts'
+import { backendFaults, withLocalHealthChecks } from './backend-faults.ts'
+import { type CapacityFacts, silentBackends } from './capacity.ts'
+import { LostPages } from './lost-pages.ts'
+import { type NginxVerdict, UNKNOWN_NGINX_STATE } from './nginx-watch.ts'
+import { PathFailures } from './path-failures.ts'
+import { findSuspicions, type HealthFacts } from './problems.ts'
+import { BackendFailures, type Probe } from './server-failures.ts'
+import { ERROR_LIMITS, SiteErrors } from './site-errors.ts'
+import { type Backend, StartPages } from './start-pages.ts'
+import type { Suspicion } from './suspicion.ts'
+import { SiteSilences, siteFingerprint } from './unanswered.ts'
+
+export interface MonitorOptions {
+  readonly id: string
+  /**
+   * Whether this gateway is an edge, which is not a Raft member. An edge probes a failing backend less often, because
+   * there may be a thousand edges.
+   */
+  readonly isEdge?: boolean
+  readonly clock: Pick<Clock, 'now' | 'wallMs' | 'every'>
+  /** Whether this node has the cluster's newest rules. */
+  isCurrent(): boolean
+  catalog(): Promise<Catalog>
+  /** Returns this gateway's report on which rules nginx has loaded. */
+  rules(): GatewayReport | null
+  /**
+   * Returns the connections and files that nginx's workers have open, if a compiler reports them.
+   */
+  usage?(): WorkerUsage | undefined
+  /** Checks whether nginx is alive. */
+  checkNginx(): Promise<NginxVerdict>
+  /** Tests whether a backend accepts a connection. */
+  readonly probe: Probe
+  /**
+   * This host's own health checks of backends. The field is missing if the feature for pools is
+   * off.
+   */
+  readonly localChecks?: Pick<LocalChecks, 'verdictOf' | 'askStartPage'> | undefined
+  /** This gateway's request counts by host name and by path. */
+  readonly byPath: Pick<ByPath, 'counts'>
+  /**
+   * The test connections to this host's nginx. The field is missing if the feature for sites is
+   * off.
+   */
+  readonly siteProbes?: SiteProbes | undefined
+}
+
+export interface FailingBackend {
+  readonly pool: string
+  readonly address: string
+  readonly cause: string
+}
+
+type IsVisible = (subject: Pick<ServingProblem, 'site' | 'pool'>) => boolean
+
+const JUDGE_MS = 1_000
+const PROBE_MS = 2_000
+const START_PAGE_MS = 3_000
+const EDGE_PROBE_MS = 20_000
+/** The maximum number of problems listed for each alert. The rest become one summary entry. */
+export const LISTED_MAX = 10
+/**
+ * If this node has been behind on the rules for this long, the monitor ignores the stored results
+ * of health checks, because they may be outdated too. The grace period keeps problems from
+ * vanishing during a short election.
+ */
+const STALE_RULES_GRACE_MS = 10_000
+
+export class Monitor {
+  /** The catalog that the last evaluation used. */
+  catalog: Catalog = EMPTY_CATALOG
+  problems: readonly ServingProblem[] = []
+  readonly #options: MonitorOptions
+  /**
+   * Finds the sites with a high error rate.
+   */
+  readonly #siteErrors = new SiteErrors()
+  /** Finds single host names and paths that always fail. */
+  readonly #pathFailures: PathFailures
+  /** Finds the sites whose visitors give up waiting. */
+  readonly #unanswered = new SiteSilences()
+  /** Finds the backends on which requests keep failing. */
+  readonly #backendFailures = new BackendFailures()
+  /** Requests `/` from suspected backends, and remembers the results. */
+  readonly #startPages: StartPages
+  /** Finds the sites whose pages used to work, but now get 403 or 404. */
+  readonly #lostPages = new LostPages()
+  /**
+   * The start pages of the backends that `#lostPages` suspects. For these requests, a 4xx status
+   * counts as a failure too. For `#startPages`, only a 5xx status does.
+   */
+  readonly #lostStartPages: StartPages
+  /** The last second with a request, by pool. */
+  readonly #lastRequestAt = new Map<string, number>()
+  #nginx = UNKNOWN_NGINX_STATE
+  /** The effect of each current problem on the state of its site. */
+  #faults = new Map<ServingProblem, SiteFault>()
+  #backendFaults: readonly SiteFault[] = []
+  /**
+   * When each current suspicion first appeared, by the id of its problem. The time is given in
+   * monotonic (`at`) and Unix (`since`) milliseconds.
+   */
+  #firstSuspected = new Map<string, { readonly at: number; readonly since: number }>()
+  /** When this node last had the cluster's newest rules. */
+  #hadNewestRulesAt = Number.NEGATIVE_INFINITY
+
+  constructor(options: MonitorOptions) {
+    this.#options = options
+    this.#pathFailures = new PathFailures(options.byPath)
+    const startPagesFailingFrom = (status: number) =>
+      new StartPages(
+        async (pool, address) =>
+          (await options.localChecks?.askStartPage(pool, address, status)) ?? null,
+      )
+    this.#startPages = startPagesFailingFrom(500)
+    this.#lostStartPages = startPagesFailingFrom(400)
+  }
+
+  get nginx(): NginxState {
+    return this.#nginx.state
+  }
+
+  get siteProbes(): SiteProbes | undefined {
+    return this.#options.siteProbes
+  }
+
+  /** Starts the periodic tasks. A task is skipped while its previous run is still going on. */
+  start(): Cancel {
+    const { clock, isEdge } = this.#options
+    const repeat = (ms: number, task: () => Promise<void>): Cancel => {
+      let isRunning = false
+      const run = (): void => {
+        if (isRunning) return
+        isRunning = true
+        void task().finally(() => {
+          isRunning = false
+        })
+      }
+      run()
+      return clock.every(ms, run)
+    }
+    const stops = [
+      repeat(JUDGE_MS, () => this.evaluate()),
+      repeat(PROBE_MS, () => this.checkNginx()),
+      repeat(PROBE_MS, () => this.probeSites()),
+      repeat(isEdge ? EDGE_PROBE_MS : PROBE_MS, () => this.probeBackends()),
+      repeat(isEdge ? EDGE_PROBE_MS : START_PAGE_MS, () => this.askStartPages()),
+    ]
+    return () => {
+      for (const stop of stops) stop()
+    }
+  }
+
+  /**
+   * Passes the traffic of one second to the detectors. A second that is too old to matter, as in a
+   * backlog after a restart, is ignored.
+   */
+  add({ second, sites, pools }: Tally, catalog: Catalog): void {
+    if (second < this.#second() - ERROR_LIMITS.secondsMax) return
+    for (const [site, { counts }] of sites) {
+      this.#siteErrors.add(site, second, counts)
+      // `statuses` has the counts of the classes 1xx to 5xx, so the index 3 is 4xx.
+      const clientErrors = counts.statuses[3]
+      const hasFailures = counts.errors + clientErrors > 0
+      if (hasFailures && catalog.sites.has(site)) this.#pathFailures.enqueue(site, this.#second())
+      this.siteProbes?.noteVisit(site, this.#options.clock.now())
+    }
+    for (const [site, tally] of sites) {
+      this.#unanswered.add(site, second, tally, catalog)
+      this.#lostPages.add(site, second, tally, catalog)
+    }
+    // `side` is the pool to which nginx sent the requests. That may be a canary pool.
+    for (const { side: pool, servers } of pools) {
+      if (!catalog.pools.has(pool)) continue
+      this.#lastRequestAt.set(pool, second)
+      for (const [address, counts] of servers)
+        this.#backendFailures.add({ pool, address }, second, counts)
+    }
+  }
+
+  async checkNginx(): Promise<void> {
+    this.#nginx = await this.#options.checkNginx()
+  }
+
+  probeBackends(): Promise<void> {
+    return this.#backendFailures.probe(this.#options.probe, this.#second())
+  }
+
+  /** Requests `/` from all suspected backends, and passes the results to the detectors. */
+  async askStartPages(): Promise<void> {
+    // A site is silent if it has not responded for a while, and its visitors give up waiting.
+    const silent = silentBackends(this.#capacityFacts())
+    const suspects = [...this.#backendFailures.suspects(), ...[...silent.values()].flat()]
+    const inIdlePools = this.#sameBackendsInIdlePools(suspects)
+    await Promise.all([
+      this.#startPages.ask([...suspects, ...inIdlePools]),
+      this.#lostStartPages.ask(this.#lostPages.suspects()),
+    ])
+
+    this.#lostPages.applyStartPages(this.#lostStartPages)
+    for (const backend of inIdlePools)
+      if (this.#startPages.responds(backend) === false)
+        this.#backendFailures.addFailedPage(backend, this.#second())
+    this.#backendFailures.applyStartPages(this.#startPages, this.#second())
+    // If a start page of a silent site fails too, the site stays suspected even without visitors.
+    for (const [site, backends] of silent)
+      if (backends.some(backend => this.#startPages.responds(backend) === false))
+        this.#unanswered.confirm(site, this.#second())
+  }
+
+  /**
+   * Finds the other pools that contain a backend whose start page fails, and that have had no recent requests. The
+   * traffic of such an idle pool cannot reveal the failure. So this method returns the backend once for each of these
+   * pools, and the monitor requests the start page for them too.
+   */
+  #sameBackendsInIdlePools(suspects: readonly Backend[]): Backend[] {
+    const failing = suspects.filter(backend => this.#startPages.responds(backend) === false)
+    if (failing.length === 0) return []
+    const addresses = new Set(failing.map(({ address }) => address))
+    const suspected = new Set(suspects.map(({ pool }) => pool))
+    return [...this.catalog.pools].flatMap(([pool, known]) => {
+      if (suspected.has(pool) || this.#lastRequestAt.has(pool) || passesPathCheck(known)) return []
+      return known.servers.flatMap(({ address, state }) =>
+        state === 'up' && address && addresses.has(address) ? { pool, address } : [],
+      )
+    })
+  }
+
+  async probeSites(): Promise<void> {
+    if (this.nginx === 'up') await this.siteProbes?.round(this.#options.clock.now())
+  }
+
+  /** Evaluates all findings, and updates `problems`. */
+  async evaluate(): Promise<void> {
+    const { id, clock, localChecks } = this.#options
+    const stored = await this.#options.catalog()
+    const catalog = localChecks ? withLocalHealthChecks(stored, localChecks) : stored
+    const now = clock.now()
+    const second = this.#second()
+
+    // If a failing site or its backends have changed, the change may be a fix. So the site's
+    // earlier errors are allowed to expire.
+    for (const { site = '' } of this.problems) {
+      if (siteFingerprint(site, catalog) === siteFingerprint(site, this.catalog)) continue
+      this.#siteErrors.noteChange(site, second)
+      this.#letErrorsExpire(site)
+    }
+    this.catalog = catalog
+    if (this.#options.isCurrent()) this.#hadNewestRulesAt = now
+
+    // Forget the backends that are no longer watched, and the pools that have become idle.
+    this.#backendFailures.forget(second, (pool, address) =>
+      (catalog.pools.get(pool)?.servers ?? []).some(
+        server => server.address === address && this.#isWatched(server),
+      ),
+    )
+    for (const [pool, last] of this.#lastRequestAt)
+      if (last < second - ERROR_LIMITS.secondsMax) this.#lastRequestAt.delete(pool)
+
+    this.#pathFailures.examineDueSites(second)
+    const siteErrors = this.#siteErrors.failing(second)
+    for (const site of [...siteErrors.keys(), ...this.#pathFailures.failing.keys()])
+      if (!this.#needsVisitorToRecover(site)) this.#letErrorsExpire(site)
+    this.#unanswered.forget(second, catalog)
+
+    const facts: HealthFacts = {
+      ...this.#capacityFacts(),
+      hasNewestRules: now - this.#hadNewestRulesAt < STALE_RULES_GRACE_MS,
+      nginx: this.#nginx,
+      rules: catalog.sites.size > 0 ? this.#options.rules() : null,
+      siteErrors,
+      failingPaths: this.#pathFailures.failing,
+      lostPages: this.#lostPages.failing(second, catalog),
+      unreachable: this.siteProbes?.unreachable(now) ?? new Map(),
+      failures: this.#backendFailures,
+      hasRecentRequests: pool => this.#lastRequestAt.has(pool),
+    }
+    this.#updateProblems(findSuspicions(facts), now)
+    this.#backendFaults = backendFaults(id, catalog, this.#backendFailures)
+  }
+
+  /** Lets a site's errors expire with time. Otherwise they last until a request succeeds. */
+  #letErrorsExpire(site: string): void {
+    this.#siteErrors.allowExpiry(site, this.#second())
+    this.#pathFailures.allowExpiry(site)
+  }
+
+  /**
+   * Whether the site's errors must stay reported until a visitor's request succeeds. The result is false if the agent's
+   * own checks of a backend will show the recovery. It is also false for a `server` block that the operator has written
+   * by hand, because the agent would not notice an edit that fixes the block.
+   */
+  #needsVisitorToRecover(name: string): boolean {
+    const site = this.catalog.sites.get(name)
+    if (site === undefined || site.isOff || site.isClosed) return false
+    const showsRecoveryByCheck = (pool: string, { address, healthy }: KnownBackend): boolean => {
+      // A failure `isConfirmed` if the agent's own test has failed too, and `isUnanswered` if some
+      // requests got no response.
+      const failure = this.#backendFailures.of(pool, address)
+      if (healthy === false || failure?.isConfirmed) return true
+      return Boolean(
+        address && failure?.isUnanswered && this.#startPages.responds({ pool, address }),
+      )
+    }
+    return !site.pools.some(pool =>
+      this.catalog.pools.get(pool)?.servers.some(server => showsRecoveryByCheck(pool, server)),
+    )
+  }
+
+  #capacityFacts(): Omit<CapacityFacts, 'budget'> {
+    return {
+      node: this.#options.id,
+      catalog: this.catalog,
+      second: this.#second(),
+      usage: this.#options.usage?.(),
+      unanswered: this.#unanswered,
+      startPages: this.#startPages,
+    }
+  }
+
+  /** Returns the backends that fail this gateway's own health check, or its visitors' requests. */
+  failingServers(): FailingBackend[] {
+    return [...this.catalog.pools].flatMap(([pool, { servers }]) =>
+      servers.flatMap(({ address, healthy, detail, isCheckedHere }) => {
+        const cause =
+          isCheckedHere && !healthy ? detail : this.#backendFailures.of(pool, address)?.cause
+        return cause && address ? { pool, address, cause } : []
+      }),
+    )
+  }
+
+  /**
+   * Returns the field `serving` of `/status`. It stays short however much is wrong, because at most
+   * `LISTED_MAX` problems are listed for each alert.
+   */
+  serving(isVisible: IsVisible = () => true): Serving {
+    const visible = this.problems.filter(isVisible)
+    const problems = [...new Set(visible.map(({ alert }) => alert))].flatMap(alert => {
+      const all = visible.filter(problem => problem.alert === alert)
+      const firstUnlisted = all[LISTED_MAX]
+      if (firstUnlisted === undefined || all.length === LISTED_MAX + 1) return all
+
+      // Two or more problems are left over, so one entry summarizes them. It has the subject
+      // `FURTHER`. If all of them are caused by other problems (`causedBy`), the entry names a
+      // cause too.
+      const [things, option] =
+        firstUnlisted.pool === undefined ? ['sites', ''] : ['pools', ' --by pool']
+      const detail = `${all.length - LISTED_MAX} more ${things} have this problem`
+      const remedy = `"raft-nginx top${option}" lists them`
+      const summary = { alert, subject: FURTHER, since: firstUnlisted.since, detail, remedy }
+      const isExplained = all.slice(LISTED_MAX).every(({ causedBy }) => causedBy !== undefined)
+      const cause = isExplained && { causedBy: firstUnlisted.causedBy }
+      return [...all.slice(0, LISTED_MAX), { ...summary, ...cause }]
+    })
+    const hasSites = this.catalog.sites.size > 0
+    return { nginx: this.nginx, hasSites, problems, ...this.siteHealth(isVisible) }
+  }
+
+  /**
+   * Returns this gateway's input to the status of each site: the sites that respond with errors, and the faults.
+   */
+  siteHealth(isVisible: IsVisible = () => true): SiteHealth {
+    const problems = this.problems.filter(isVisible)
+    const sitesWithErrors = problems.flatMap(({ alert, site }) =>
+      alert === 'RaftNginxSiteErrors' && site ? site : [],
+    )
+    const visibleBackendFaults = this.#backendFaults
+      .filter(({ site }) => isVisible({ site }))
+      .map(fault => ({ ...fault, problem: fault.problem.slice(0, FAULT_CHARS_MAX) }))
+    const siteFaults = [
+      ...visibleBackendFaults,
+      ...problems.flatMap(problem => this.#faults.get(problem) ?? []),
+    ]
+      .sort((a, b) => Number(b.isDown) - Number(a.isDown))
+      .slice(0, SITE_FAULTS_MAX)
+    return {
+      ...(sitesWithErrors.length > 0 && { sitesWithErrors }),
+      ...(siteFaults.length > 0 && { siteFaults }),
+    }
+  }
+
+  /**
+   * Whether the monitor tracks the failures of a backend. The backend must be set `up`. An edge
+   * also stops tracking a backend once it fails its health check and its `share` of the pool's
+   * traffic is 0.
+   */
+  #isWatched({ state, healthy, share }: KnownBackend): boolean {
+    return state === 'up' && !(this.#options.isEdge && healthy === false && share === 0)
+  }
+
+  /** Sets `problems` to the suspicions that have lasted for their `waitMs`. */
+  #updateProblems(suspicions: readonly Suspicion[], now: number): void {
+    const before = this.#firstSuspected
+    this.#firstSuspected = new Map()
+    this.#faults = new Map()
+    this.problems = suspicions.flatMap(({ waitMs = 0, fault, ...problem }) => {
+      const subject = problemId({ ...problem, node: null })
+      const first = before.get(subject) ?? { at: now, since: this.#options.clock.wallMs() }
+      this.#firstSuspected.set(subject, first)
+      if (now - first.at < waitMs) return []
+      const lasting = { ...problem, since: first.since }
+      if (fault && problem.site) {
+        const text = fault.problem.slice(0, FAULT_CHARS_MAX)
+        this.#faults.set(lasting, { ...fault, site: problem.site, problem: text })
+      }
+      return lasting
+    })
+  }
+
+  #second(): number {
+    return Math.floor(this.#options.clock.wallMs() / 1000)
+  }
+}

@@ -1,0 +1,42 @@
+/**
+ * Connects the webhook, which posts the fleet's problems to a chat or to ntfy, to the agent: its
+ * routes, its jobs, the field `webhook` of `/status`, and its metric. `webhook.ts` has the
+ * overview.
+ */
+
+import { type Feature, untilStopping } from '../../../store/features/feature.ts'
+import { cameThroughGateway } from '../../../store/http/access.ts'
+import { refuse } from '../../../store/http/reply.ts'
+import { ownWebhook } from './api-types.ts'
+import { WEBHOOK_ROUTES } from './routes.ts'
+import { type Needs, Webhook } from './webhook.ts'
+
+export const WEBHOOK: Feature<Webhook, Needs> = {
+  routes: WEBHOOK_ROUTES,
+  start(agent, needs) {
+    const { machine } = agent
+    // The webhook is off unless the state machine is the key-value store (`keys`).
+    if (machine.kind !== 'keys') return null
+    // The webhook reads its records from the state machine, and `feed` announces their changes.
+    const store = { reader: machine.machine, feed: machine.changes }
+    const webhook = new Webhook(agent, store, needs)
+    // `start` returns a function that stops the jobs. It is called when the agent stops.
+    untilStopping(agent, webhook.start())
+    return webhook
+  },
+  off: refuse(501, 'NO_KEYS', 'a webhook needs the key-value state machine'),
+  status: {
+    field: 'webhook',
+    schema: ownWebhook,
+    of: (webhook, { incoming }) => ({
+      // A request through nginx may come from any client, so it gets no problems.
+      problems: cameThroughGateway(incoming) ? [] : webhook.problems(),
+    }),
+  },
+  metrics: (webhook, metrics) =>
+    metrics.gauge(
+      'webhook_problem',
+      '1 while this member cannot post to the webhook.',
+      webhook.problems().length,
+    ),
+}

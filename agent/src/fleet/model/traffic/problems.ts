@@ -1,0 +1,128 @@
+/** What keeps visitors from a site. Each gateway tells its own; `status` and `/v1/fleet` join them. */
+import { z } from 'zod'
+import type { Json } from '../../../shared/lib/json-type.ts'
+import { namesText } from '../../../shared/model/gateways/progress-text.ts'
+import { problemId } from '../problems.ts'
+
+export const NGINX_STATES = ['up', 'down', 'stuck', 'unknown'] as const
+
+export type ServingAlert =
+  | 'RaftNginxNginxDown'
+  | 'RaftNginxPoolDown'
+  | 'RaftNginxSiteErrors'
+  | 'RaftNginxSiteNotServed'
+  | 'RaftNginxCapacity'
+
+const servingProblem = z.object({
+  /** Any name is accepted: a newer member may know more alerts. */
+  alert: z.string() as z.ZodType<string> as z.ZodType<ServingAlert>,
+  since: z.number().describe('Unix ms.'),
+  detail: z.string().describe('What is wrong, and the cause.'),
+  remedy: z.string(),
+  site: z.string().optional(),
+  pool: z.string().optional(),
+  subject: z.string().max(100).optional().describe('Tells apart problems of one alert.'),
+  causedBy: z.string().max(1_000).optional().describe('The id of the problem that explains it.'),
+})
+
+export const SITE_FAULTS_MAX = 1_000
+export const FAULT_CHARS_MAX = 600
+
+/** Without the gateway's name and without counts, so that the responses of edges fold. */
+export const siteFaults = z
+  .array(
+    z.object({
+      site: z.string().max(253),
+      problem: z.string().max(FAULT_CHARS_MAX),
+      isDown: z.boolean().describe('No visitor of the site is served here.'),
+      backends: z
+        .object({ pool: z.string().max(300), areAllDown: z.boolean() })
+        .optional()
+        .describe("This gateway's own checks of the pool's backends fail."),
+    }),
+  )
+  .max(SITE_FAULTS_MAX)
+
+/** The field `serving` of `/status`. */
+export const serving = z
+  .object({
+    nginx: z.enum(NGINX_STATES),
+    hasSites: z.boolean().optional().describe('Whether any site is stored. Missing before 1.3.'),
+    problems: z.array(servingProblem),
+    sitesWithErrors: z
+      .array(z.string())
+      .optional()
+      .describe('All that answer errors; `problems` names only the first.'),
+    siteFaults: siteFaults
+      .optional()
+      .describe('What fails for visitors besides that: names, responses, paths.'),
+  })
+  .meta({ id: 'Serving' })
+
+export type NginxState = (typeof NGINX_STATES)[number]
+export type ServingProblem = Json<typeof servingProblem>
+export type Serving = Json<typeof serving>
+export type SiteFault = Json<typeof siteFaults>[number]
+export type SiteHealth = Pick<Serving, 'sitesWithErrors' | 'siteFaults'>
+
+const NODES_NAMED_MAX = 5
+const EDGE_PROBLEMS_MAX = 500
+const words = z.string().max(2_000)
+
+/** What keeps visitors from a site on some edges. Bounded, because an edge may send anything. */
+export const edgeProblems = z
+  .array(
+    servingProblem.extend({
+      alert: z.string().max(100) as z.ZodType<string> as z.ZodType<ServingAlert>,
+      detail: words.describe('As the first of `nodes` says it.'),
+      remedy: words,
+      site: words.optional(),
+      pool: words.optional(),
+      nodes: z.array(words).min(1).max(NODES_NAMED_MAX),
+      others: z.int().min(0).describe('Further edges that have it.'),
+    }),
+  )
+  .max(EDGE_PROBLEMS_MAX)
+
+export type EdgeProblem = Json<typeof edgeProblems>[number]
+
+export function edgeProblemsOf(node: string, problems: readonly ServingProblem[]): EdgeProblem[] {
+  return problems.slice(0, EDGE_PROBLEMS_MAX).map(problem => ({
+    ...problem,
+    detail: problem.detail.slice(0, 2_000),
+    nodes: [node],
+    others: 0,
+  }))
+}
+
+/** One problem for each alert, site and pool. If there are too many, those of the most edges stay. */
+export function mergeEdgeProblems(lists: readonly (readonly EdgeProblem[])[]): EdgeProblem[] {
+  const merged = new Map<string, EdgeProblem>()
+  for (const problem of lists.flat()) {
+    const key = problemId({ ...problem, node: null })
+    const known = merged.get(key)
+    merged.set(key, known === undefined ? problem : joinTwo(known, problem))
+  }
+  return [...merged.values()].sort((a, b) => edgesOf(b) - edgesOf(a)).slice(0, EDGE_PROBLEMS_MAX)
+}
+
+export function edgesOf({ nodes, others }: EdgeProblem): number {
+  return nodes.length + others
+}
+
+/** In the form that `joinProblems` takes. Its detail names the other edges. */
+export function reportOfEdges({
+  nodes: [node = '', ...rest],
+  others,
+  ...problem
+}: EdgeProblem): ServingProblem & { readonly node: string } {
+  const also = rest.length > 0 ? `; also on ${namesText(rest, others)}` : ''
+  return { ...problem, node, detail: problem.detail + also }
+}
+
+/** The lowest name speaks, so the text does not change with the order in which answers arrive. */
+function joinTwo(a: EdgeProblem, b: EdgeProblem): EdgeProblem {
+  const nodes = [...a.nodes, ...b.nodes].sort().slice(0, NODES_NAMED_MAX)
+  const others = edgesOf(a) + edgesOf(b) - nodes.length
+  return { ...(a.nodes[0] === nodes[0] ? a : b), since: Math.min(a.since, b.since), nodes, others }
+}

@@ -1,0 +1,25 @@
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { bytesAsText } from '../../host/file-steps.ts'
+import {
+  COMPANION_UNIT,
+  CONF,
+  type InstallationPaths,
+  SNIPPETS,
+  UNIT,
+} from '../../store/config/installation-paths.ts'
+
+/** Version 1.0 wrote no host.json, so its options are read from the files that it rendered. */
+export function optionsOfFirstRelease({ nginx, units }: InstallationPaths): object | null {
+  if (!existsSync(join(units, UNIT)) || !existsSync(join(nginx, CONF))) return null
+  const find = (name: string, pattern: RegExp) => pattern.exec(bytesAsText(join(nginx, name)))?.[1]
+  const hasEdgeReads = find(CONF, /^(include) \S+edge-http\.conf/m) !== undefined
+  return {
+    writeMode: find(`${SNIPPETS}/server.conf`, /^set \$raft_write_mode (\w+);/m),
+    writeRate: find(CONF, /zone=raft_writes:\w+ rate=(\d+)/) ?? '0',
+    edgeReads: hasEdgeReads
+      ? find(`${SNIPPETS}/edge-http.conf`, /^js_shared_dict_zone zone=\w+:(\d+m)/m)
+      : 'off',
+    structure: existsSync(join(units, COMPANION_UNIT)),
+  }
+}

@@ -1,0 +1,57 @@
+/**
+ * The agent process of one node: `node agent/dist/main.js --config FILE`.
+ *
+ * It starts its parts in this order (`main/agent.ts`):
+ *
+ * 1. the configuration (`config/`)
+ * 2. the node, which repairs a damaged disk: a member's with Raft (`main/member.ts`), or an edge's (`main/edge.ts`)
+ * 3. the forwarder, on which nginx sends writes to the leader
+ * 4. the features (`main/features.ts`), and the HTTP server with their routes (`http/`)
+ * 5. with the setting `join`: requests to the agents of the cluster to add this node
+ * 6. if a relay serves nginx meanwhile: the socket for nginx, once the node has caught up (`main/catch-up.ts`)
+ *
+ * On SIGTERM and SIGINT a leader first lets another node take over. Then the agent answers the requests that it has, while
+ * gateways send new ones elsewhere (`http/shutdown.ts`). The node stops last, because those requests need it.
+ *
+ * An error in the Raft node ends the process at once, with nothing closed: see `fatalExit`.
+ */
+
+import { setDefaultResultOrder } from 'node:dns'
+import { pino } from 'pino'
+import { SystemClock } from '../shared/os/clock.ts'
+import { createFilesPrivately } from '../shared/os/files.ts'
+import { letSmallHeapGrow, saveMemory } from '../shared/os/heap-growth.ts'
+import { journalHooks } from '../shared/os/journal.ts'
+import { sqliteDriverProblem } from '../shared/os/sqlite-driver.ts'
+import { feedWatchdog } from '../shared/os/watchdog.ts'
+import { isEdge } from '../store/config/tree.ts'
+import { configFromCommandLine, errorMessage, plannedCrash } from './process.ts'
+
+void main()
+
+async function main(): Promise<void> {
+  createFilesPrivately()
+  const config = configFromCommandLine()
+  // The agent listens on the first address of a name, such as localhost. nginx connects to the IPv4 one.
+  setDefaultResultOrder('ipv4first')
+  const reach = plannedCrash()
+  const logger = pino({
+    level: config.log.level,
+    hooks: journalHooks(),
+    base: { node: config.nodeId },
+  })
+  const driverProblem = sqliteDriverProblem()
+  if (driverProblem !== null) logger.error(driverProblem)
+  feedWatchdog(logger, { isPatient: !['sqlite-kv', 'level-kv'].includes(config.machine) })
+  const clock = new SystemClock()
+  // Before most of the program is loaded, which makes the heap grow.
+  if (isEdge(config)) saveMemory()
+  else letSmallHeapGrow(clock)
+  try {
+    const { runAgent } = await import('./agent.ts')
+    await runAgent(config, { clock, logger, reach })
+  } catch (error) {
+    logger.fatal({ err: error }, `cannot start: ${errorMessage(error)}`)
+    process.exit(1)
+  }
+}

@@ -1,0 +1,53 @@
+/** Finds the files that come with the program: in a checkout, an npm package or an installation. */
+
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+
+/**
+ * The modules that Node starts or users import: the file of each in agent/dist, and its source in agent/src. Units and
+ * users' scripts name the files, so they never move.
+ */
+const SOURCES = {
+  main: 'main/main',
+  relay: 'main/relay',
+  'dns-hook': 'fleet/features/certificates/dns/hook-main',
+  'cli/raft-nginx': 'main/cli/raft-nginx',
+  'features/backup/schedule/uploader-child': 'store/features/backup/schedule/uploader-child',
+  'features/traffic/history/history-worker': 'fleet/features/traffic/history/history-worker',
+  'gateway/render-main': 'shared/nginx/render-main',
+  'machine/author': 'machine/author',
+  'machine/kv/commit-worker': 'store/machine/kv/commit-worker',
+  'machine/sql/query-child': 'store/machine/sql/query-child',
+  'machine/sqlite/checkpoint-worker': 'store/machine/sqlite/checkpoint-worker',
+  'machine/sqlite/snapshot-worker': 'store/machine/sqlite/snapshot-worker',
+  'main/apply-worker': 'main/apply-worker',
+  'main/job-worker': 'main/job-worker',
+} as const
+
+export type EntryPoint = keyof typeof SOURCES
+
+export const ENTRY_POINTS = Object.keys(SOURCES) as readonly EntryPoint[]
+
+/** Path of an entry point's source, from the root of the package. */
+export function sourceOf(name: EntryPoint): string {
+  return `agent/src/${SOURCES[name]}.ts`
+}
+
+/** True in tests, which run the TypeScript sources and not the bundle. */
+export const RUNS_FROM_SOURCE: boolean = import.meta.url.endsWith('.ts')
+
+/** The folder of package.json, seen from agent/src/shared/os or from agent/dist/chunks. */
+export const PACKAGE_ROOT: string = join(
+  fileURLToPath(import.meta.url),
+  RUNS_FROM_SOURCE ? '../../../../..' : '../../../..',
+)
+
+export const { version: VERSION } = JSON.parse(
+  readFileSync(join(PACKAGE_ROOT, 'package.json'), 'utf8'),
+) as { readonly version: string }
+
+/** Absolute path of an entry point: its source if this process runs from source. */
+export function entryFile(name: EntryPoint): string {
+  return join(PACKAGE_ROOT, RUNS_FROM_SOURCE ? sourceOf(name) : `agent/dist/${name}.js`)
+}

@@ -1,0 +1,190 @@
+/**
+ * `gather`: a question goes down the tree, and each tier merges the responses on their way up.
+ *
+ *     an edge ─ tunnel ─► a member ─► each voter ─► its children ─► their children
+ *              `fleet`              `branch`       `branch`        `branch`
+ */
+import { randomUUID } from 'node:crypto'
+import { Allowance } from '../../../shared/lib/allowance.ts'
+import { parsedOrNull } from '../../../shared/lib/parsed-or-null.ts'
+import { NO_RESULT, type TreeResult, type TreeTopic } from '../../platform/gather/tree.ts'
+import type { Context } from './context.ts'
+import { QUESTIONS_FROM_EDGES } from './limits.ts'
+import { askVoters } from './members.ts'
+import type { Child } from './neighbours.ts'
+import type { Pool } from './pool.ts'
+import { REQUEST_MS_MAX, type Request, within } from './requests.ts'
+
+/** Kinds of request. On the wire. */
+export const ASK_BRANCH = 'branch'
+export const ASK_FLEET = 'fleet'
+
+/** An edge is told this much less time than it has for its own response. */
+const OWN_MARGIN_MS = 50
+/** An edge that changes its parent may get a question twice, and must be counted once. */
+const REMEMBERED_MAX = 128
+
+interface Question {
+  readonly id: string
+  readonly topic: string
+  readonly question: unknown
+}
+
+/** The merged response of some edges. A reply is a list of parts: one, unless the topic is unknown where it comes from. */
+interface Part {
+  readonly names: readonly string[]
+  readonly value: unknown
+}
+
+export interface Ways {
+  children(): Iterable<Child>
+  readonly members: Pool
+  /** For an edge. @returns null if no voter has replied */
+  askVoter(request: Request): Promise<unknown>
+}
+
+export class Questions {
+  readonly #context: Context
+  readonly #ways: Ways
+  readonly #topics = new Map<string, TreeTopic<unknown, unknown>>()
+  readonly #seen = new Set<string>()
+  /** what edges have asked of this voter, by JSON, until it is answered */
+  readonly #forEdges = new Map<string, Promise<Part[]>>()
+  readonly #allowance: Allowance
+
+  constructor(context: Context, ways: Ways) {
+    this.#context = context
+    this.#ways = ways
+    this.#allowance = new Allowance(QUESTIONS_FROM_EDGES, context.clock)
+  }
+
+  add(topic: TreeTopic<unknown, unknown>): void {
+    this.#topics.set(topic.name, topic)
+  }
+
+  /** Never rejects. */
+  async gather(topic: string, question: unknown, timeoutMs: number): Promise<TreeResult<unknown>> {
+    const { isEdge, directory } = this.#context
+    const roster = parsedOrNull(() => directory.edgeNames()) ?? []
+    if (roster.length === 0) return NO_RESULT
+    const withinMs = Math.min(timeoutMs, REQUEST_MS_MAX)
+    const asked = { id: randomUUID(), topic, question }
+    const parts = isEdge ? this.#askThroughVoter(asked, withinMs) : this.#askFleet(asked, withinMs)
+    const [part] = await parts.catch(() => [])
+    const answered = new Set(part?.names)
+    return {
+      value: part?.value ?? null,
+      answered: [...answered].sort(),
+      silent: roster.filter(name => !answered.has(name)).sort(),
+    }
+  }
+
+  /** For the parent, or for another member. @throws if the request is malformed */
+  async answerForBranch(body: unknown, withinMs: number): Promise<Part[]> {
+    const asked = questionIn(body)
+    if (this.#seen.has(asked.id)) return []
+    this.#seen.add(asked.id)
+    const [oldest = ''] = this.#seen
+    if (this.#seen.size > REMEMBERED_MAX) this.#seen.delete(oldest)
+    const parts = await Promise.all([
+      this.#own(asked, withinMs),
+      this.#askChildren(asked, withinMs),
+    ])
+    return this.#merge(asked, parts.flat())
+  }
+
+  /** For an edge. Equal questions share one response. @returns null if edges ask too often @throws if the request is malformed */
+  answerForFleet(body: unknown, withinMs: number): Promise<Part[]> | null {
+    const { topic, question } = questionIn(body)
+    const key = JSON.stringify([topic, question])
+    const running = this.#forEdges.get(key)
+    if (running !== undefined || !this.#allowance.take()) return running ?? null
+    const parts = this.#askFleet({ id: randomUUID(), topic, question }, withinMs)
+    const answer = parts.finally(() => this.#forEdges.delete(key))
+    this.#forEdges.set(key, answer)
+    return answer
+  }
+
+  async #askThroughVoter(asked: Question, withinMs: number): Promise<Part[]> {
+    const reply = await this.#ways.askVoter({ kind: ASK_FLEET, body: asked, withinMs })
+    return this.#merge(asked, this.#partsIn(reply, asked, { name: 'a voter', feeds: true }))
+  }
+
+  async #askFleet(asked: Question, withinMs: number): Promise<Part[]> {
+    const [own, replies] = await Promise.all([
+      this.#askChildren(asked, withinMs),
+      askVoters(this.#context, this.#ways.members, { kind: ASK_BRANCH, body: asked, withinMs }),
+    ])
+    const others = replies.flatMap(({ name, reply }) =>
+      this.#partsIn(reply, asked, { name, feeds: true }),
+    )
+    return this.#merge(asked, [...own, ...others])
+  }
+
+  async #askChildren(asked: Question, withinMs: number): Promise<Part[]> {
+    const ask = async (child: Child): Promise<Part[]> => {
+      const reply = await child.connection.request({ kind: ASK_BRANCH, body: asked, withinMs })
+      return this.#partsIn(reply, asked, child)
+    }
+    return (await Promise.all([...this.#ways.children()].map(ask))).flat()
+  }
+
+  async #own({ topic: name, question }: Question, withinMs: number): Promise<Part[]> {
+    const { isEdge, name: self, clock } = this.#context
+    const topic = this.#topics.get(name)
+    if (!isEdge || topic === undefined) return []
+    const ms = Math.max(withinMs - OWN_MARGIN_MS, 0)
+    const answer = async (): Promise<Part[]> => [
+      { names: [self], value: await topic.own(topic.question(question), ms) },
+    ]
+    return (await within(clock, withinMs, answer())) ?? []
+  }
+
+  /** What a reply holds; nothing if any of it is wrong. */
+  #partsIn(reply: unknown, asked: Question, from: Pick<Child, 'name' | 'feeds'>): Part[] {
+    const { directory, isEdge, logger } = this.#context
+    const topic = this.#topics.get(asked.topic)
+    // The roster of an edge may lack the newest edges of another branch.
+    const isKnown = (name: string): boolean =>
+      from.feeds ? isEdge || directory.edge(name) !== null : name === from.name
+    try {
+      return ((reply ?? []) as readonly Part[]).map(({ names, value }) => {
+        if (names.length === 0 || !names.every(name => typeof name === 'string' && isKnown(name))) {
+          throw new Error('it reports for an edge that is not below it in the tree')
+        }
+        return { names, value: topic === undefined ? value : topic.parse(value, names) }
+      })
+    } catch (error) {
+      logger.warn(
+        { err: error },
+        `ignored an invalid response of ${from.name} to the query ${asked.topic}, so the result omits that edge and the edges connected through it`,
+      )
+      return []
+    }
+  }
+
+  /** If two parts name the same edge, one is a lie. The one that speaks for fewer edges is kept. */
+  #merge({ topic: name, question }: Question, all: readonly Part[]): Part[] {
+    const names = new Set<string>()
+    const parts = [...all]
+      .sort((a, b) => a.names.length - b.names.length)
+      .filter(part => {
+        const isNew = part.names.every(each => !names.has(each))
+        if (isNew) for (const each of part.names) names.add(each)
+        return isNew
+      })
+    const topic = this.#topics.get(name)
+    if (topic === undefined || parts.length < 2) return parts
+    const values = parts.map(({ value }) => value)
+    return [{ names: [...names], value: topic.merge(values, topic.question(question)) }]
+  }
+}
+
+/** @throws TypeError */
+function questionIn(body: unknown): Question {
+  const { id, topic, question = null } = body as Partial<Record<keyof Question, unknown>>
+  if (typeof id !== 'string' || id.length > 64 || typeof topic !== 'string') {
+    throw new TypeError('a query needs an id and a topic')
+  }
+  return { id, topic, question }
+}

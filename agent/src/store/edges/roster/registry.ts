@@ -1,0 +1,183 @@
+/**
+ * The leader's writes of the roster (`roster.ts`).
+ *
+ *     raft-nginx join         ─► features/enrolment/edge-admission.ts ─┬─► change ─► one log entry: roster, labels, history
+ *     POST, DELETE /v1/edges  ─► features/edges/routes.ts ─────────────┘
+ *
+ * What must never happen: an edge exists without its labels, or gets those of an earlier holder of its name; a name passes to
+ * another key without a removal.
+ */
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { ChangedObject, Origin } from '../../../shared/model/history/api-types.ts'
+import type { Labels } from '../../../shared/model/rules/groups.ts'
+import type { Clock } from '../../../shared/os/clock.ts'
+import { oneAtATime } from '../../../shared/os/one-at-a-time.ts'
+import type { Operation } from '../../machine/kv/transaction.ts'
+import type { NodeApi } from '../../node/node-api.ts'
+import { hasLevelSoon } from '../../platform/feature-level.ts'
+import { type Ledger, LedgerRefused } from '../../platform/ledger.ts'
+import { catchUp, commit, type RecordNode, WriteFailed } from '../../platform/records.ts'
+import { LEDGER_LEVEL } from '../../raft/ledger.ts'
+import { type KnownVoters, NEEDS_UPGRADE } from './api-types.ts'
+import { EdgesRefused, RosterDraft } from './draft.ts'
+import { EDGES_IN_LEDGER_MAX, EDGES_MAX, type Edge, type Roster } from './roster.ts'
+
+/** More labels in one write would wait for an import of rules. */
+export const EDGES_PER_ENTRY_MAX = 50
+
+const ATTEMPTS = 5
+/** Voters make their feed key when the cluster gets its first edge or token for edges. */
+const FEED_KEYS_MS = 3_000
+const POLL_MS = 50
+
+export interface LabelStore {
+  of(name: string): Labels
+  /** Resolves when `of` shows what this node has applied. */
+  refresh(): Promise<void>
+  /**
+   * Writes one log entry.
+   * @returns false if another change has come first
+   * @throws EdgesRefused | WriteFailed
+   */
+  write(change: {
+    /** by name; undefined removes them */
+    readonly labels: ReadonlyMap<string, Labels | undefined>
+    readonly operations: readonly Operation[]
+    readonly origin: Origin
+    /** what the history shows */
+    readonly recordedAs: readonly ChangedObject[]
+  }): Promise<boolean>
+}
+
+/** The key tells an edge from a later holder of its name. */
+type LevelReport = Required<Pick<Edge, 'name' | 'key' | 'level'>>
+
+interface Options {
+  readonly node: RecordNode & Pick<NodeApi<never, unknown>, 'status'>
+  readonly ledger: Ledger
+  readonly roster: Roster
+  readonly clock: Pick<Clock, 'now'>
+  /** Null: the state machine stores no rules. */
+  readonly labels: LabelStore | null
+}
+
+export class EdgeRegistry {
+  readonly roster: Roster
+  readonly #options: Options
+  readonly #inTurn = oneAtATime()
+
+  constructor(options: Options) {
+    this.#options = options
+    this.roster = options.roster
+  }
+
+  labelsOf(name: string): Labels {
+    return this.#options.labels?.of(name) ?? {}
+  }
+
+  /** Resolves when `labelsOf` shows what this node has applied. */
+  async readLabels(): Promise<void> {
+    await this.#options.labels?.refresh()
+  }
+
+  /**
+   * Makes the changes that `plan` puts into the draft, all or none. Works on the leader only.
+   * @param plan sees every acknowledged write. It is called again if another change has come first
+   * @throws EdgesRefused | WriteFailed
+   */
+  change<Result>(origin: Origin, plan: (draft: RosterDraft) => Result): Promise<Result> {
+    const { node } = this.#options
+    return this.#inTurn(async () => {
+      for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
+        await catchUp(node)
+        await this.readLabels()
+        const draft = this.draft()
+        const result = plan(draft)
+        if (draft.edges.size === 0) return result
+        if (!(await hasLevelSoon(node, LEDGER_LEVEL))) throw new EdgesRefused(NEEDS_UPGRADE)
+        if (await this.#write(draft, origin)) return result
+      }
+      throw new WriteFailed({ kind: 'overloaded' })
+    })
+  }
+
+  /**
+   * Stores the feature levels that edges have reported, without an entry in the history. Works on the leader only.
+   * @throws WriteFailed
+   */
+  async recordLevels(reports: readonly LevelReport[]): Promise<void> {
+    for (let at = 0; at < reports.length; at += EDGES_PER_ENTRY_MAX)
+      await this.#inTurn(() => this.#writeLevels(reports.slice(at, at + EDGES_PER_ENTRY_MAX)))
+  }
+
+  /** From what this node has applied. Only a draft of `change` is written. */
+  draft(): RosterDraft {
+    const { node, labels } = this.#options
+    const { members } = node.status()
+    return new RosterDraft({
+      roster: this.roster,
+      isMember: name => members.some(({ id }) => id === name),
+      edgesMax: labels === null ? EDGES_IN_LEDGER_MAX : EDGES_MAX,
+      takesLabels: labels !== null,
+    })
+  }
+
+  /** The voters that a new edge believes. Waits a moment for those that run and have not recorded their key yet. */
+  async knownVoters(): Promise<KnownVoters> {
+    const { node, clock } = this.#options
+    for (const deadline = clock.now() + FEED_KEYS_MS; ; await sleep(POLL_MS)) {
+      const feeds = this.roster.voters()
+      const { id: own, members, links } = node.status()
+      const runs = (id: string) => id === own || links.some(it => it.peer === id && it.connected)
+      const isAwaited = members.some(
+        ({ id, role }) => role === 'voter' && runs(id) && feeds.every(({ name }) => name !== id),
+      )
+      if (!isAwaited || clock.now() >= deadline)
+        return feeds.map(({ name, address, key }) => ({ id: name, address, key }))
+    }
+  }
+
+  /** @returns false if another change has come first */
+  async #write(draft: RosterDraft, origin: Origin): Promise<boolean> {
+    const { ledger, labels } = this.#options
+    if (labels === null) {
+      return ledger.change([...this.roster.editsFor(draft.edges), ...draft.edits]).catch(error => {
+        throw error instanceof LedgerRefused ? new EdgesRefused(error.message) : error
+      })
+    }
+    const names = [...draft.edges.keys()]
+    return labels.write({
+      labels: new Map(names.map(name => [name, draft.labels.get(name)])),
+      operations: [...this.roster.operationsFor(draft.edges), ...draft.operations],
+      origin,
+      // As changes of rules, a rollback would take the labels from every edge that has joined since.
+      recordedAs: names.map(name => this.#objectOf(draft, name)),
+    })
+  }
+
+  async #writeLevels(reports: readonly LevelReport[]): Promise<void> {
+    const { node, ledger, labels } = this.#options
+    await catchUp(node)
+    const changes = new Map<string, Edge>()
+    for (const { name, key, level } of reports) {
+      const edge = this.roster.get(name)
+      if (edge?.key === key) changes.set(name, { ...edge, level })
+    }
+    if (changes.size === 0) return
+    const isWritten = await (labels === null
+      ? ledger.change(this.roster.editsFor(changes))
+      : commit(node, this.roster.operationsFor(changes)))
+    if (!isWritten) throw new WriteFailed({ kind: 'overloaded' })
+  }
+
+  #objectOf(draft: RosterDraft, name: string): ChangedObject {
+    const stateOf = (edge: Edge | null, labels: Labels = {}) =>
+      edge && { key: edge.key, ...(edge.address && { address: edge.address }), labels }
+    return {
+      kind: 'edge',
+      id: name,
+      before: stateOf(this.roster.get(name), this.labelsOf(name)),
+      after: stateOf(draft.get(name), draft.labels.get(name)),
+    }
+  }
+}

@@ -1,0 +1,226 @@
+/**
+ * Collects the problems that `raft-nginx status` lists, from the statuses of all members and the
+ * summary of the edges, and formats them. Each problem has an alert name, such as
+ * `RaftNginxNoLeader`, a remedy, and a description. The description is called `detail` in a
+ * reported problem, and `risk` in a feature's status and in the output. model/problems.ts merges
+ * the problems and finds their root causes.
+ */
+
+import {
+  adviceFor,
+  type Condition,
+  type EdgeFleet,
+  problemsByTrouble,
+} from '../../../../fleet/features/overview/commands.ts'
+import { notReadyReasonOf } from '../../../../fleet/legacy/model/older-agents.ts'
+import {
+  alertOf,
+  hasProblem,
+  hasReason,
+  mainCondition,
+} from '../../../../fleet/model/gateways/state.ts'
+import {
+  affectedText,
+  type FeatureProblem,
+  featureAlert,
+  type Listing,
+  listProblems,
+  PROBLEM_SOURCES,
+  type ReportedProblem,
+  rootCauses,
+} from '../../../../fleet/model/problems.ts'
+import { problemsText } from '../../secure/commands.ts'
+import {
+  isCutOffEdge,
+  isReadyOrExplained,
+  type MemberStatus,
+  type Status,
+} from './member-statuses.ts'
+
+type ProblemWithRemedy = ReportedProblem & Pick<FeatureProblem, 'name' | 'remedy'>
+
+type MemberProblem = ReportedProblem & Pick<Condition, 'alert' | 'remedy'>
+
+/** An element of `problems` of `status --json`. */
+export type StatusProblem = Omit<ProblemWithRemedy, 'detail'> &
+  Listing &
+  Pick<FeatureProblem, 'risk'>
+
+/**
+ * The alerts that the list of problems leaves out, because other parts of the output show them: the
+ * warnings about members, the table of edges, or the opening lines when `status` runs on an edge.
+ */
+const SHOWN_ELSEWHERE: ReadonlySet<string> = new Set([
+  'RaftNginxNoLeader',
+  'RaftNginxAgentDown',
+  'RaftNginxNotReady',
+  'RaftNginxEdgesOff',
+  'RaftNginxEdgesInTrouble',
+  'RaftNginxEdgeNotFollowing',
+])
+/** The alerts for a gateway that does not apply the newest rules. */
+const RULE_ALERTS: ReadonlySet<string> = new Set([
+  'RaftNginxRulesNotInForce',
+  'RaftNginxRulesNotCompiled',
+])
+
+/**
+ * Returns the problems of the whole cluster.
+ * @param first the status of the agent that was asked
+ */
+export function statusProblems(
+  first: Status,
+  nodes: readonly MemberStatus[],
+  edges: EdgeFleet | null,
+): StatusProblem[] {
+  // `PROBLEM_SOURCES` lists the fields of `/status` in which features report problems, such as
+  // `backups`.
+  const featureProblems = PROBLEM_SOURCES.flatMap(source =>
+    nodes.flatMap(({ id, status }) =>
+      (status?.[source]?.problems ?? []).map(
+        ({ risk, ...problem }: FeatureProblem): ProblemWithRemedy => ({
+          ...problem,
+          alert: featureAlert(source, problem.name),
+          node: id,
+          subject: problem.subject ?? problem.name,
+          detail: risk,
+        }),
+      ),
+    ),
+  )
+
+  const isTakeover = ({ alert }: ProblemWithRemedy): boolean => alert === 'RaftNginxTakeover'
+  const reported = [
+    // `raft-nginx takeover` makes one voter remove the others and continue alone. Problems that
+    // result from a takeover are listed first, because they may mean that two clusters accept
+    // writes.
+    ...featureProblems.filter(isTakeover),
+    ...servingProblems(nodes, edges),
+    ...nodes.flatMap(healthProblems),
+    ...nodes.flatMap(ruleProblems),
+    ...featureProblems.filter(problem => !isTakeover(problem)),
+    ...memberProblems(first, nodes),
+    ...edgeProblems(first, edges),
+  ]
+
+  return listProblems(reported).map(({ detail, ...rest }) => ({ ...rest, risk: detail }))
+}
+
+/** Formats the problems, with each root cause once. */
+export function problemLines(problems: readonly StatusProblem[]): string[] {
+  const shown = rootCauses(problems).filter(({ alert }) => !SHOWN_ELSEWHERE.has(alert))
+
+  // An "opening" is an insecure legacy permission that is still enabled. Openings are listed last,
+  // in a format of their own.
+  const openings = shown.filter(({ alert }) => alert === 'RaftNginxOpening')
+  const others = shown.filter(problem => !openings.includes(problem))
+  const lines = others.flatMap(problem => {
+    if (RULE_ALERTS.has(problem.alert)) return ruleLines(problem, others)
+    return [`problem: ${problem.risk}${affectedText(problem)}`, `  ${problem.remedy}`]
+  })
+  return [...lines, ...problemsText(openings)]
+}
+
+/**
+ * Formats the problem of a gateway that does not apply the newest rules. Its `remedy` holds the
+ * whole message. Gateways with the same message share one line, so the result is empty for all but
+ * the first of them.
+ */
+function ruleLines(problem: StatusProblem, all: readonly StatusProblem[]): string[] {
+  const same = all.filter(
+    ({ alert, remedy }) => RULE_ALERTS.has(alert) && remedy === problem.remedy,
+  )
+  if (same[0] !== problem) return []
+  const sites = [...new Set(same.flatMap(other => other.sites ?? []))]
+  const { hasFurtherSites } = same.find(other => other.hasFurtherSites) ?? problem
+  const nodes = same.map(({ node }) => node).join(', ')
+  return [`problem: ${nodes}: ${problem.remedy}${affectedText({ sites, hasFurtherSites })}`]
+}
+
+/** Returns the problems of members that are down or not ready, and of a missing leader. */
+function memberProblems(first: Status, nodes: readonly MemberStatus[]): ProblemWithRemedy[] {
+  // An edge that reaches no member cannot tell whether the members are down.
+  if (isCutOffEdge(first, nodes)) return []
+  const problems = nodes.flatMap(({ id, status }): MemberProblem[] => {
+    if (status === null)
+      return [
+        { alert: 'RaftNginxAgentDown', node: id, detail: `the agent of ${id} does not respond` },
+      ]
+    if (isReadyOrExplained(status)) return []
+    // `status.notReady` is a message for people. `notReadyReasonOf` derives a reason code from it.
+    const reason = notReadyReasonOf(status.notReady)
+    const detail = `${id} is not ready: ${status.notReady}`
+    return [{ alert: 'RaftNginxNotReady', node: id, reason, detail }]
+  })
+  if (!nodes.some(({ status }) => status?.leader.id))
+    problems.unshift({ alert: 'RaftNginxNoLeader', node: null, detail: 'there is no leader' })
+  return problems.map(withAdvice)
+}
+
+/** Adds the standard remedy for the alert, unless the problem has its own. */
+function withAdvice(problem: MemberProblem): ProblemWithRemedy {
+  const remedy = problem.remedy ?? adviceFor(problem).remedy.replaceAll('`', '"')
+  return { ...problem, name: problem.alert, remedy }
+}
+
+function healthProblems({ id, status }: MemberStatus): ProblemWithRemedy[] {
+  return (status?.health?.problems ?? []).map(problem => {
+    // If the alert's standard title has the placeholder `…`, the alert is about a single node. The
+    // node's name is then put before the detail.
+    const isAboutOneNode = adviceFor(problem).title.includes('…')
+    const detail = isAboutOneNode ? `${id}: ${problem.detail}` : problem.detail
+    return withAdvice({ ...problem, node: id, detail })
+  })
+}
+
+/** Returns the problems that affect the visitors of sites, as members and edges report them. */
+function servingProblems(
+  nodes: readonly MemberStatus[],
+  edges: EdgeFleet | null,
+): ProblemWithRemedy[] {
+  const reported = [
+    ...nodes.flatMap(({ id, status }) =>
+      (status?.serving?.problems ?? []).map(problem => ({ ...problem, node: id })),
+    ),
+    ...(edges?.serving ?? []),
+  ]
+  return reported.map(problem => ({
+    name: problem.alert,
+    ...problem,
+    remedy: problem.remedy ?? '',
+  }))
+}
+
+function ruleProblems({ id, status }: MemberStatus): ProblemWithRemedy[] {
+  const rules = status?.rules
+  const alert = rules?.hasNginx && hasProblem(rules) ? alertOf(rules) : null
+  if (!rules || alert === null) return []
+  const detail = `${id} does not run the newest rules and sites`
+  // Prefer the reason that nginx cannot be reloaded. Otherwise take the one that best explains why
+  // the gateway is behind.
+  const reason = hasReason(rules, 'reload-blocked')
+    ? 'reload-blocked'
+    : mainCondition(rules)?.reason
+  const remedy = rules.problem.replaceAll('\n', '; ')
+  return [{ name: alert, alert, node: id, reason, detail, remedy }]
+}
+
+/**
+ * Returns the problems of the edges. If the agent that was asked is itself an edge, its own problem
+ * comes first.
+ */
+function edgeProblems({ me, tree }: Status, edges: EdgeFleet | null): ProblemWithRemedy[] {
+  const all = (edges ? problemsByTrouble(edges) : []).map(({ alert, trouble, detail }) => ({
+    name: alert,
+    alert,
+    node: null,
+    subject: trouble,
+    detail: `edges ${detail}`,
+    remedy: '"raft-nginx status NAME" shows the details of one edge',
+  }))
+  // `tree.problem` is set if the agent that was asked is an edge that does not follow the log.
+  if (!tree?.problem) return all
+  const alert = 'RaftNginxEdgeNotFollowing'
+  const detail = `${me.id} does not follow the log`
+  return [{ name: alert, alert, node: me.id, detail, remedy: tree.problem.message }, ...all]
+}

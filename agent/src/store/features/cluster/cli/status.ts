@@ -1,0 +1,85 @@
+/**
+ * Implements `raft-nginx status`. It fetches the status of every member and a summary of the edges
+ * (gateways that are not Raft members), and prints them (status-text.ts). `status NAME` prints the
+ * details of one edge instead.
+ */
+import { Client } from '../../../../cli/client.ts'
+import { type Context, printResult } from '../../../../cli/context.ts'
+import { parseEndpoint } from '../../../../cli/endpoint.ts'
+import { localAddress, requireConfig } from '../../../../cli/local-agent.ts'
+import { type EdgeFleet, edgeDetailLines } from '../../../../fleet/features/overview/commands.ts'
+import { type Tolerance, toleranceOf } from '../../../../shared/model/tolerance.ts'
+import { isEdge } from '../../../config/tree.ts'
+import { fetchEdge, fetchEdges, readinessIfRefused } from './edge-status.ts'
+import { fetchMemberStatuses, type MemberStatus, type Status } from './member-statuses.ts'
+import { problemLines, statusProblems } from './problems.ts'
+import { statusText } from './status-text.ts'
+
+export async function status(
+  context: Context,
+  edge: string | undefined,
+  { config }: { readonly config?: string },
+): Promise<void> {
+  // On a host with an agent, ask that agent. On other hosts, ask the command's endpoints.
+  const local = config === undefined ? context.installed : requireConfig(config)
+  const { token, timeoutMs } = context.client
+  const endpoints =
+    local === null
+      ? context.client.endpoints
+      : [parseEndpoint(localAddress(local.server.listen), token)]
+  const client = new Client({ endpoints, timeoutMs })
+
+  if (edge !== undefined) {
+    const detail = await fetchEdge(client, local, edge)
+    return printResult(context, detail, edgeDetailLines(detail))
+  }
+
+  // Start fetching the edges as soon as the first status has arrived, in parallel with the other
+  // members' statuses.
+  let edges: Promise<EdgeFleet | null> | null = null
+  const { first, nodes } = await fetchMemberStatuses(client, local, {
+    onFirst(firstStatus) {
+      edges = fetchEdges(client, local, firstStatus)
+    },
+  }).catch(async (error: unknown) => {
+    // Without a token an edge refuses `/status`, so print at least its public readiness report.
+    if (local !== null && isEdge(local) && !context.json)
+      context.stdout.write(await readinessIfRefused(client, error))
+    throw error
+  })
+  printStatus(context, first, nodes, await edges)
+}
+
+/** Prints the status as text or JSON. `first` is the status of the agent that was asked. */
+function printStatus(
+  context: Context,
+  first: Status,
+  members: readonly MemberStatus[],
+  edges: EdgeFleet | null,
+): void {
+  // Only an edge has a parent. An edge is not a member, so its own status is added to the list.
+  const isOnEdge = first.tree?.parent !== undefined
+  const nodes = isOnEdge ? [...members, { id: first.me.id, status: first }] : members
+  const leader = first.leader.id === '' ? null : first.leader.id
+  const tolerance = toleranceNow(first, nodes)
+  const problems = statusProblems(first, nodes, edges)
+  printResult(
+    context,
+    { asked: first.me.id, leader, nodes, tolerance, problems, ...(edges && { edges }) },
+    statusText({ first, nodes, edges, tolerance, problems: problemLines(problems) }),
+  )
+}
+
+/** Returns how many more voters may fail, given those that respond now. */
+function toleranceNow({ members, takeover }: Status, nodes: readonly MemberStatus[]): Tolerance {
+  // If another voter has run `raft-nginx takeover`, this node is no longer a member, and reports
+  // the problem `superseded`. Its list of voters is out of date, so count none of them.
+  if (takeover?.problems.some(({ name }) => name === 'superseded')) return toleranceOf([], false)
+  const voters = nodes.filter(({ id }) =>
+    members.some(member => member.id === id && member.role === 'voter'),
+  )
+  return toleranceOf(
+    voters,
+    nodes.some(({ status }) => status?.leader.id),
+  )
+}

@@ -1,0 +1,169 @@
+/**
+ * Defines the interface between the agent and its features, such as sites, limits and traffic. Each
+ * feature has a folder here with two entry points: `feature.ts` for the agent and `commands.ts` for
+ * the command line. Other folders import only these two files. `main/features.ts` lists the
+ * features, and gives each feature the services of the other features that it needs.
+ *
+ * A feature's *service* is the object that its `start` returns. The agent passes the service to the
+ * feature's routes and hooks, in this order:
+ *
+ *     start ─► HTTP server listens ─► serving ─► agent.stopping ─► last response ─► close
+ */
+import type { KeyObject } from 'node:crypto'
+import type { Logger } from '../../shared/lib/logger.ts'
+import type { Clock } from '../../shared/os/clock.ts'
+import type { Config } from '../config/config.ts'
+import type { Roster } from '../edges/roster/roster.ts'
+import type { Api, MountedFeature } from '../http/exchange.ts'
+import type { Refusal } from '../http/reply.ts'
+import type { Binding, Request, RouteOf } from '../http/route.ts'
+import type { LogStore } from '../log/log-store.ts'
+import type { ConfiguredMachine } from '../machine/registry.ts'
+import type { EdgeLevel, LogReader } from '../node/node-options.ts'
+import type { Takeover } from '../node/takeover.ts'
+import type { TcpTransport } from '../peers/tcp-transport.ts'
+import type { AcknowledgedWrites } from '../platform/acknowledged-writes.ts'
+import type { SendToAgent } from '../platform/agent-client.ts'
+import type { Gather } from '../platform/gather/gather.ts'
+import type { Tree } from '../platform/gather/tree.ts'
+import type { Ledger } from '../platform/ledger.ts'
+import type { Metrics } from '../platform/metrics.ts'
+import type { Identity } from '../raft/types.ts'
+
+/** The parts of the agent that every feature may use. */
+export interface Agent {
+  readonly config: Config
+  readonly version: string
+  readonly clock: Clock
+  readonly logger: Logger
+  /** The ids by which Raft identifies this node and its cluster. */
+  readonly identity: Identity
+  /**
+   * A repair replaces this node's copy of the data. This is the name of the last repair, or empty
+   * if there was none.
+   */
+  readonly lastRepair: string
+  /**
+   * The Raft node, for the agent's own writes. It accepts them even while a disk is nearly full.
+   */
+  readonly node: Api['node']
+  /**
+   * The same Raft node, for the writes of clients. While a disk is nearly full, the leader refuses
+   * the writes that are made through this object.
+   */
+  readonly clientNode: Api['node']
+  readonly ledger: Ledger
+  readonly roster: Roster
+  /** The Raft log on disk. */
+  readonly log: LogStore
+  /**
+   * Lets a feature keep `log` from being compacted until the feature has read the entries. Only one
+   * feature may use it.
+   */
+  readonly logReader: LogReader
+  /**
+   * Lets a feature hold the cluster's feature level down, so that the edges can still read all log
+   * entries. Only one feature may use it. The field is missing on an edge.
+   */
+  readonly edgeLevel?: EdgeLevel
+  /** The state machine to which the log is applied, such as the key-value store. */
+  readonly machine: ConfiguredMachine
+  /** The connections to the other members. A notice is a message that gets no response. */
+  readonly peers: Pick<TcpTransport, 'notify' | 'onNotice'> & {
+    /** Sends a request to another agent's encrypted port. Null if agents do not authenticate each other. */
+    readonly send: SendToAgent | null
+    /** Reads the files of this agent's credentials again. @throws Error if they are invalid */
+    readonly reloadCredentials: () => void
+  }
+  /**
+   * Records the index of this agent's latest acknowledged write, so that nginx's memory reads
+   * include it. Null if memory reads are off, or if nginx has no socket to the agent.
+   */
+  readonly acknowledged: AcknowledgedWrites | null
+  /**
+   * In a cluster of two hosts, lets this node continue alone after the other has failed
+   * (features/two-hosts). The field is missing on an edge.
+   */
+  readonly takeover?: Takeover
+  /** Sends a query to all gateways, members and edges alike. */
+  readonly gather: Gather
+  /**
+   * This node's connections to its parent and its children in the tree of edges, for messages that
+   * `gather` cannot send.
+   */
+  readonly tree: Tree
+  /** Set only on an edge. `key` is the edge's private key; the roster has its public key. */
+  readonly edge: { readonly key: KeyObject } | null
+  /** Aborted when this node is quarantined, because its data differs from that of the majority. */
+  readonly quarantine: AbortSignal
+  /** Aborted when the agent begins to stop. Background work ends then. */
+  readonly stopping: AbortSignal
+}
+
+/**
+ * One feature. `Needs` is what `main/features.ts` passes to `start`, usually the services of other
+ * features.
+ */
+export interface Feature<Service, Needs = void> {
+  /** The routes, in the order of the OpenAPI document. */
+  readonly routes: readonly RouteOf<Service>[]
+  /**
+   * Creates the service, or returns null if the feature is off on this node. A feature that has
+   * only routes needs no `start`.
+   */
+  readonly start?: (agent: Agent, needs: Needs) => Service | null | Promise<Service | null>
+  /** The response of the feature's routes while the feature is off. */
+  readonly off?: Refusal
+  /** Converts an error that one of the feature's routes throws into a response. */
+  readonly replyFor?: Binding<Service>['replyFor']
+  /** Called once the HTTP server listens. */
+  readonly serving?: (service: Service, api: Api) => void
+  /** Called after the last response, before the node stops. */
+  readonly close?: (service: Service) => Promise<void>
+  /**
+   * The feature's field in `/status`. `field` is its name, and `schema` documents it. The function
+   * `of` returns the field's value. While the feature is off, the value is null.
+   */
+  readonly status?: Omit<NonNullable<MountedFeature['status']>, 'of'> & {
+    readonly of: (service: Service, request: Pick<Request, 'incoming' | 'caller'>) => object | null
+  }
+  /** Returns the feature's line in `/readyz?verbose`. */
+  readonly readiness?: (service: Service) => ReturnType<MountedFeature['readiness']>
+  /** Adds the feature's metrics to a response of `/metrics`. */
+  readonly metrics?: (service: Service, into: Metrics) => void
+}
+
+/**
+ * Binds a feature's routes and hooks to its service, and returns them in the form that the HTTP
+ * server uses. If the feature is off, its routes respond with `off` and its hooks do nothing.
+ */
+export function mount<Service>(
+  feature: Feature<Service, never>,
+  service: Service | null,
+): MountedFeature {
+  const { routes, start, off = null, replyFor = () => null, status } = feature
+  const isOn = start === undefined || service !== null
+  // The service can be null here only if the feature is off, or has no `start`.
+  const running = service as Service
+  const binding = { service: running, off: isOn ? null : off, replyFor }
+  const { serving, close, readiness, metrics }: Partial<typeof feature> = isOn ? feature : {}
+
+  return {
+    routes: routes.map(route => ({ ...route, ...route.bind(binding) })),
+    serving: api => serving?.(running, api),
+    close: async () => close?.(running),
+    status: status
+      ? { ...status, of: request => (isOn ? status.of(running, request) : null) }
+      : null,
+    readiness: () => readiness?.(running) ?? null,
+    metrics: into => metrics?.(running, into),
+  }
+}
+
+/** Calls each function when the agent begins to stop. */
+export function untilStopping(
+  { stopping }: Pick<Agent, 'stopping'>,
+  ...stops: (() => void)[]
+): void {
+  for (const stop of stops) stopping.addEventListener('abort', () => stop())
+}

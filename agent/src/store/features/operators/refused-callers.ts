@@ -1,0 +1,92 @@
+/**
+ * Reports the users of this host whose requests were refused because they are not operators.
+ * Without this report, a job that runs as a service user, such as a nightly backup, could fail
+ * unnoticed.
+ *
+ *     403 NOT_AN_OPERATOR ─► http/refused-users.ts ─► problems ─► /status, /v1/fleet, /metrics
+ *
+ * This report must never give a user any rights, or suggest a command that would not help.
+ */
+import { z } from 'zod'
+import type { Json } from '../../../shared/lib/json-type.ts'
+import { shellWord } from '../../../shared/lib/shell-word.ts'
+import type { User } from '../../../shared/os/users.ts'
+import type { Config } from '../../config/config.ts'
+import type { HostUsers } from '../../http/host-users.ts'
+import { REFUSAL_HOURS, type RefusedUser } from '../../http/refused-users.ts'
+import type { Ledger } from '../../platform/ledger.ts'
+import { isClosed } from '../../platform/openings.ts'
+
+/** The default of `operators add --config`. */
+const USUAL_CONFIG = '/etc/raft-nginx/agent.json'
+
+export const refusedCaller = z.object({
+  name: z.string().describe('The id of the problem: `refused/NODE/USER`.'),
+  risk: z.string().describe('Says which user was refused, how often, and when.'),
+  remedy: z.string(),
+  node: z.string(),
+  user: z.string().describe('The name of the user, or the numeric id if there is no name.'),
+  command: z.string().describe('The command that makes the user an operator. Run it on `node`.'),
+})
+
+export type RefusedCaller = Json<typeof refusedCaller>
+
+export interface RefusedCallersOptions {
+  readonly config: Pick<Config, 'nodeId' | 'file'>
+  readonly ledger: Pick<Ledger, 'get'>
+  /** Whether the cluster requires tokens. If so, a user needs a token even as an operator. */
+  readonly requiresTokens: () => boolean
+}
+
+export class RefusedCallers {
+  readonly #options: RefusedCallersOptions
+  #users: HostUsers | null = null
+
+  constructor(options: RefusedCallersOptions) {
+    this.#options = options
+  }
+
+  /** Connects this report to the HTTP server's record of local users, once the server listens. */
+  watch(users: HostUsers): void {
+    this.#users = users
+  }
+
+  /**
+   * Returns one problem for each refused user, after forgetting the refusals that no longer apply.
+   */
+  problems(): RefusedCaller[] {
+    const users = this.#users
+    if (users === null) return []
+    for (const { user } of users.refused.list()) {
+      if (users.isOperator(user) || this.#isRefusalOutdated(user)) users.refused.forget(user)
+    }
+    return users.refused.list().map(refused => this.#problemOf(refused))
+  }
+
+  /**
+   * Whether a recorded refusal is obsolete, because being an operator no longer makes a difference
+   * for this user. That is so if the cluster now requires tokens. It is also so if the user can log
+   * in, and the insecure legacy permission `login-users`, which admits all such users, still
+   * applies.
+   */
+  #isRefusalOutdated({ canLogIn }: User): boolean {
+    const { ledger, requiresTokens } = this.#options
+    return requiresTokens() || (canLogIn && !isClosed(ledger, 'login-users'))
+  }
+
+  #problemOf({ user, count, request, lastMs }: RefusedUser): RefusedCaller {
+    const { nodeId: node, file } = this.#options.config
+    const option = file === USUAL_CONFIG ? '' : ` --config ${shellWord(file)}`
+    const command = `sudo raft-nginx operators add${option} ${shellWord(user.name)}`
+    const time = new Date(lastMs).toISOString().replace(/\.\d+Z$/, 'Z')
+    const requests = count === 1 ? '1 request' : `${count} requests`
+    return {
+      name: `refused/${node}/${user.name}`,
+      risk: `${node} refused ${requests} of the local user ${user.name}, who is not an operator; the last was ${request} at ${time}`,
+      remedy: `This problem clears ${REFUSAL_HOURS} hours after the last refusal. If that user runs one of your jobs, and no web application, run on ${node}: ${command}`,
+      node,
+      user: user.name,
+      command,
+    }
+  }
+}

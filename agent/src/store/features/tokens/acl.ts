@@ -1,0 +1,286 @@
+/**
+ * Looks up the rights of a request's token, for `http/permissions.ts`. A token has a secret, which
+ * clients send, and an accessor, which is its public id. Only the hash of the secret is stored, so
+ * a backup or a stolen disk contains nothing that can be used as a token.
+ *
+ * Tokens are records in the state machine (`platform/records.ts`), and each node checks them in its
+ * own data, without asking the leader. So a revoked token stops working on a node when that node
+ * applies the revocation, normally milliseconds after the leader has answered.
+ *
+ * A token's `rules` give access to keys by prefix, such as `app/=write`; they are unrelated to the
+ * gateways' rules. Its scopes (`allow`) name what else it may change, such as `pool:shop`. The
+ * token `anonymous` holds the rights of requests without a token.
+ */
+
+import { existsSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import type { z } from 'zod'
+import type { RuleKind } from '../../../fleet/model/rules/kind.ts'
+import { Scopes, type SiteOfPool } from '../../../shared/model/scopes.ts'
+import type { Rights as CallerRights } from '../../http/permissions.ts'
+import type { ChangeFeed } from '../../machine/kv/change-feed.ts'
+import type { Operation } from '../../machine/kv/transaction.ts'
+import {
+  cachedUntilChange,
+  type RecordReader,
+  Records,
+  type Stored,
+} from '../../platform/records.ts'
+import {
+  ANONYMOUS,
+  hashSecret,
+  type PrefixRule,
+  PrefixRules,
+  type StoredToken,
+  storedSwitch,
+  storedToken,
+} from './token.ts'
+
+type StoredSwitch = z.infer<typeof storedSwitch>
+
+/** The record that turns tokens on and off. It exists once the first token was created. */
+const SWITCH = new Records<StoredSwitch>('acl/switch')
+/** The tokens, by accessor. */
+export const TOKENS = new Records<StoredToken>('acl/token/')
+
+/**
+ * By this host's clock, a token counts as expired only this long after its expiry time. The margin keeps a clock that
+ * runs ahead from expiring tokens early.
+ */
+const CLOCK_SKEW_MS = 30_000
+
+/** Where `Acl` reads tokens and the time. */
+export interface AclSource {
+  /** Returns a number that changes whenever `state` may have changed. */
+  version(): number
+  /**
+   * Returns the tokens, which are parsed again only after a change.
+   * @throws while the state machine cannot be read
+   */
+  state(): State
+  /** Returns the time of the last applied log entry, in Unix ms. */
+  timeMs(): number
+  /** Returns this host's clock, in Unix ms. */
+  wallMs(): number
+  /**
+   * An operator who has lost the admin token can allow another `acl bootstrap`, by creating a reset
+   * file on this node. `isRequested` tests for that file, and `finish` deletes it.
+   */
+  readonly reset: { isRequested(): boolean; finish(): void }
+}
+
+export interface Token extends StoredToken {
+  readonly accessor: string
+  readonly createIndex: number
+  readonly modifyIndex: number
+}
+
+type Rights = CallerRights & { readonly rules: PrefixRules }
+
+interface State {
+  readonly enabled: boolean
+  /** Whether tokens have ever been switched on. */
+  readonly bootstrapped: boolean
+  readonly tokens: readonly Token[]
+  readonly byHash: ReadonlyMap<string, Rights & { readonly expiresAt: number | null }>
+  readonly anonymous: Rights
+}
+
+const NO_RULES = new PrefixRules([])
+const NO_SCOPES = new Scopes([])
+/**
+ * The rights of a request without a token while tokens are off. `unrestricted` overrides the empty
+ * rules and scopes.
+ */
+const UNRESTRICTED_RIGHTS: Rights = {
+  role: 'admin',
+  accessor: null,
+  unrestricted: true,
+  rules: NO_RULES,
+  scopes: NO_SCOPES,
+}
+const NO_TOKENS = stateOf(null, [])
+
+/**
+ * The source for state machines without keys. They cannot store tokens, so tokens are always off.
+ */
+export const NO_ACL: AclSource = {
+  version: () => 0,
+  state: () => NO_TOKENS,
+  timeMs: () => 0,
+  wallMs: () => 0,
+  reset: { isRequested: () => false, finish: () => undefined },
+}
+
+/** The tokens that this node has applied. */
+export class Acl {
+  readonly hashOf = hashSecret
+  readonly source: AclSource
+  /** The kinds of the gateways' rules, such as `pool`, that scopes may name. */
+  readonly ruleKinds: readonly RuleKind[]
+  /**
+   * Finds the site that owns a pool. The constructor cannot take this function, because the feature
+   * that stores sites and pools starts after this one.
+   */
+  siteOfPool: SiteOfPool | undefined
+
+  constructor(source: AclSource, ruleKinds: readonly RuleKind[] = []) {
+    this.ruleKinds = ruleKinds
+    this.source = source
+  }
+
+  /** Whether requests are checked. @throws while the state machine cannot be read */
+  get enabled(): boolean {
+    return this.source.state().enabled
+  }
+
+  /** Whether tokens have ever been switched on. @throws like `enabled` */
+  get bootstrapped(): boolean {
+    return this.source.state().bootstrapped
+  }
+
+  /** What requests without a token may do; each prefix occurs once. @throws like `enabled` */
+  get anonymousRules(): readonly PrefixRule[] {
+    return this.source.state().anonymous.rules.list
+  }
+
+  /**
+   * All tokens, in no particular order.
+   * @throws like `enabled`
+   */
+  get tokens(): readonly Token[] {
+    return this.source.state().tokens
+  }
+
+  /**
+   * The rights of a request. The lookup is by hash, so its duration reveals nothing about stored
+   * secrets: an attacker cannot choose the bytes of a hash.
+   * @param hash the hash of the secret that was sent, or null if there was none
+   * @throws like `enabled`
+   */
+  rightsOf(hash: string | null): Rights | 'unknown' | 'expired' {
+    const { enabled, byHash, anonymous } = this.source.state()
+    if (hash === null) return enabled ? anonymous : UNRESTRICTED_RIGHTS
+    const found = byHash.get(hash)
+    if (found === undefined) return 'unknown'
+    if (this.hasExpired(found)) return 'expired'
+
+    // A scope for a site also covers the site's pools, which `siteOfPool` looks up.
+    const { scopes } = found
+    return scopes.hasKind('site')
+      ? { ...found, scopes: new Scopes(scopes.list, this.siteOfPool) }
+      : found
+  }
+
+  /**
+   * Whether a token has expired. This is normally decided by the time of the log, which is the same
+   * on all nodes and never goes back. The host's clock only matters while nothing is written, when
+   * the log's time stands still.
+   */
+  hasExpired({ expiresAt }: Pick<Token, 'expiresAt'>): boolean {
+    const { timeMs, wallMs } = this.source
+    return expiresAt !== null && Math.max(timeMs(), wallMs() - CLOCK_SKEW_MS) >= expiresAt
+  }
+
+  /** Whether `bootstrap` may create a first token once more. */
+  get isResetRequested(): boolean {
+    return this.source.reset.isRequested()
+  }
+
+  finishReset(): void {
+    this.source.reset.finish()
+  }
+
+  /** The time at which the lifetime of a new token begins, Unix ms. */
+  get nowMs(): number {
+    return Math.max(this.source.timeMs(), this.source.wallMs())
+  }
+}
+
+/**
+ * Returns the operation that switches tokens on or off. With `ifIndex`, it fails if tokens have
+ * ever been switched on.
+ */
+export function switchWrite(enabled: boolean, condition: { readonly ifIndex?: 0 } = {}): Operation {
+  return SWITCH.set('', { version: 1, enabled }, condition)
+}
+
+/**
+ * Parses the records. A record that this release cannot read must grant nothing. So an unreadable
+ * token counts as unknown, and an unreadable switch means that tokens are on.
+ */
+function stateOf(
+  switchRecord: Stored<StoredSwitch> | null,
+  records: readonly Stored<StoredToken>[],
+): State {
+  const tokens = records.flatMap((record): Token[] => {
+    const { id: accessor, createIndex, index: modifyIndex } = record
+    // `checked` returns null if the record does not match the schema.
+    const token = record.checked(storedToken)
+    return token === null ? [] : [{ ...token, accessor, createIndex, modifyIndex }]
+  })
+
+  const byHash = new Map(
+    tokens
+      .filter(({ hash }) => hash !== '')
+      .map(token => [token.hash, { ...rightsOfToken(token), expiresAt: token.expiresAt }]),
+  )
+
+  const anonymous = tokens.find(({ accessor }) => accessor === ANONYMOUS)
+  const rules = new PrefixRules(anonymous?.rules ?? [])
+  return {
+    enabled: switchRecord !== null && (switchRecord.checked(storedSwitch)?.enabled ?? true),
+    bootstrapped: switchRecord !== null,
+    tokens,
+    byHash,
+    anonymous: { role: 'client', accessor: null, unrestricted: false, rules, scopes: NO_SCOPES },
+  }
+}
+
+function rightsOfToken({ role, accessor, name, rules, allow = [] }: Token): Rights {
+  const unrestricted = role === 'admin'
+  return {
+    role,
+    accessor,
+    name,
+    unrestricted,
+    rules: new PrefixRules(rules),
+    scopes: new Scopes(allow),
+  }
+}
+
+/**
+ * An empty file of this name in the data directory requests another bootstrap, after the admin
+ * token was lost. Whoever can create the file controls the node anyway.
+ */
+const RESET_FILE = 'acl-bootstrap-reset'
+
+export interface AclSourceOptions {
+  /** The state machine, which must answer queries synchronously. */
+  readonly stateMachine: RecordReader
+  /** Announces the changes of keys that this node applies. */
+  readonly feed: ChangeFeed
+  readonly wallMs: () => number
+  /** This node's data directory, or null if it has none. */
+  readonly directory: string | null
+}
+
+/** Reads tokens from this node's state machine. */
+export function aclSource({ stateMachine, feed, wallMs, directory }: AclSourceOptions): AclSource {
+  const file = directory === null ? null : join(directory, RESET_FILE)
+  return {
+    // Tokens are stored in the agent's hidden keys, which the feed calls reserved keys.
+    version: () => feed.reservedKeysVersion,
+    state: cachedUntilChange(feed, () =>
+      stateOf(SWITCH.allNow(stateMachine)[0] ?? null, TOKENS.allNow(stateMachine)),
+    ),
+    timeMs: () => feed.logTimeMs,
+    wallMs,
+    reset: {
+      isRequested: () => file !== null && existsSync(file),
+      finish: () => {
+        if (file !== null) rmSync(file, { force: true })
+      },
+    },
+  }
+}

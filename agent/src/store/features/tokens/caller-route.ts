@@ -1,0 +1,91 @@
+/**
+ * Defines `GET /v1/caller`, which says what the sender of the request may do. The web page and the
+ * previews of commands call this route, so that they offer no action that would be refused.
+ *
+ * A token's `accessor` is its public id, and is null for a request without a token. Its `rules`
+ * give access to keys by prefix, and its scopes (`allow`) name what else it may change, such as
+ * `pool:shop`. A legacy permission, which the code calls an opening, is an insecure right that an
+ * older release granted, until `raft-nginx secure` closes it.
+ */
+
+import { CALLER_PATH, type CallerJson, callerJson } from '../../../shared/model/caller.ts'
+import { checkOperator, isTreatedAsOperator } from '../../http/access.ts'
+import { THROUGH_GATEWAY } from '../../http/operation.ts'
+import { callerOf } from '../../http/permissions.ts'
+import { isRefusal, type Refusal } from '../../http/reply.ts'
+import { checkReservedKeys } from '../../http/reserved-keys.ts'
+import { type Request, type RouteOf, route } from '../../http/route.ts'
+import { isClosed, type OpeningName } from '../../platform/openings.ts'
+import type { Acl } from './acl.ts'
+
+export const CALLER_ROUTE: RouteOf<Acl> = route(`GET ${CALLER_PATH}`, {
+  name: 'caller',
+  // Any role may call this route, but only directly at an agent (`operatorsOnly`) or from the web
+  // page (`forPage`).
+  permission: 'keys',
+  operatorsOnly: true,
+  forPage: true,
+  tag: 'acl',
+  summary: 'Show what the sender of this request may do, given its token and its address.',
+  reply: { description: 'The rights according to this node.', schema: callerJson },
+  responses: THROUGH_GATEWAY,
+  examples: [{ name: 'without a token', status: 200 }],
+  handle: describeCaller,
+})
+
+function describeCaller(acl: Acl, request: Request): CallerJson | Refusal {
+  const { api, incoming, caller } = request
+  const rights = caller.rights()
+  if (isRefusal(rights)) return rights
+  const { accessor, role, scopes } = rights
+
+  // The web page that a gateway serves is read-only, unless the token has the role admin.
+  // `isTreatedAsOperator` is true for the requests of that page.
+  const isReadOnly = isTreatedAsOperator(incoming) && role !== 'admin'
+  const keyRules = rights.unrestricted
+    ? [{ prefix: '', access: 'write' } as const]
+    : rights.rules.list
+  const isRefused = (opening: OpeningName) => accessor === null && needsTokenToForward(api, opening)
+  const isOperator = !isReadOnly && checkOperator(api, { incoming, caller }) === null
+
+  return {
+    accessor,
+    name: acl.tokens.find(token => token.accessor === accessor)?.name ?? '',
+    role,
+    allow: [...scopes.list],
+    rules: keyRules.map(rule =>
+      isReadOnly && rule.access === 'write' ? { ...rule, access: 'read' } : rule,
+    ),
+    // Until they are closed, these two legacy permissions let a request without a token change rules and add members
+    // through a read replica.
+    mayOperate: isOperator && !isRefused('replica-commands'),
+    mayAddMembers: isOperator && role === 'admin' && !isRefused('replica-admin'),
+    reserved: deniedReservedPrefix(acl, request),
+  }
+}
+
+/**
+ * Tells whether the leader refuses a request without a token if this node forwards it. The leader
+ * always refuses such a request from an edge. From a read replica (a member with the role `edge`),
+ * it refuses the request once the insecure legacy permission `opening` is closed.
+ */
+function needsTokenToForward({ node, ledger }: Request['api'], opening: OpeningName): boolean {
+  const { id, members, edge } = node.status()
+  const isReplica = members.some(member => member.id === id && member.role === 'edge')
+  // The status has the field `edge` only on an edge.
+  return edge !== undefined || (isReplica && isClosed(ledger, opening))
+}
+
+/**
+ * Returns the prefix of the reserved keys, in which config sync stores nginx's files, if the caller
+ * may not use those keys. Otherwise it returns null.
+ */
+function deniedReservedPrefix(acl: Acl, { api, incoming, head, target }: Request): string | null {
+  const bytes = api.reservedPrefix
+  if (bytes === null) return null
+  // While tokens are off, the key-value routes ignore most tokens, but `/v1/caller` does not. So the caller is
+  // identified again here, the way a key-value route would do it.
+  const caller = callerOf(acl, head, { ...target, route: { operatorsOnly: false } })
+  const refusal = checkReservedKeys(api, { incoming, caller, head }, [{ kind: 'prefix', bytes }])
+  return refusal && Buffer.from(bytes).toString()
+}

@@ -1,0 +1,334 @@
+/**
+ * The checks that every request passes before its handler runs, whether Node or the fast path has read it.
+ * The order matters: it decides which error a request with several mistakes gets.
+ */
+import type { IncomingMessage } from 'node:http'
+import type { Socket } from 'node:net'
+import { SCOPED_MARK } from '../../shared/model/scopes.ts'
+import type { KeyScope } from '../machine/kv/query.ts'
+import { NotServing } from '../node/node-api.ts'
+import {
+  cameThroughGateway,
+  checkOperator,
+  hasToken,
+  isLocal,
+  isTreatedAsOperator,
+} from './access.ts'
+import { checkAgent, checkEdge } from './agent-rights.ts'
+import { checkBodyLength, type IncomingRequest } from './body.ts'
+import { checkPlace, forConsulClient } from './consul-errors.ts'
+import { isPreflight, PREFLIGHT } from './cors.ts'
+import { admitOnEdge } from './edge-requests.ts'
+import {
+  type Api,
+  type Endpoint,
+  type Exchange,
+  failureReply,
+  type Handler,
+  type Plugin,
+  type RequestTracer,
+  type Route,
+  refuseRequest,
+  statusOrNull,
+  type Target,
+} from './exchange.ts'
+import { checkPage } from './foreign-pages.ts'
+import { type Head, readHead } from './head.ts'
+import { checkTlsRequest, isOverTls } from './operator-tls.ts'
+import { checkPageRequest, UI_API, withForwarding } from './page-requests.ts'
+import { checkParameters } from './parameters.ts'
+import { type Caller, callerOf, checkPermission } from './permissions.ts'
+import { isRefusal, type Problem, problemReply, type Refusal, type Reply, refuse } from './reply.ts'
+import { checkReservedKeys, includesReserved } from './reserved-keys.ts'
+import { isStrict } from './strict-mode.ts'
+
+type Parsed = Pick<Exchange, 'head' | 'target'>
+export type Received = Exchange<IncomingMessage> | Refusal
+
+/** Parses and checks a request that Node has read. A promise only if it has to look something up, such as the user who has sent it. */
+export function receiveRequest(api: Api, incoming: IncomingMessage): Received | Promise<Received> {
+  const head = readHead(incoming, api.limits.headBytesMax)
+  if (isRefusal(head)) return head
+  const { url = '' } = incoming
+  const isFromPage = url.startsWith(`${UI_API}/`)
+  const target = api.routes.parse(isFromPage ? url.slice(UI_API.length) : url, api.limits)
+  if (isRefusal(target)) return target
+  const parsed = { head: isOverTls(incoming.socket) ? { ...head, fromTls: true } : head, target }
+  if (isFromPage || !mayIgnoreToken(api, incoming, parsed))
+    return identifyAndAdmit(api, incoming, parsed, isFromPage)
+  const withoutToken = { head: { ...head, token: null }, target }
+  return isStrict(api, target)
+    .catch(() => true)
+    .then(counts => identifyAndAdmit(api, incoming, counts ? parsed : withoutToken, false))
+}
+
+/**
+ * While tokens are off, release 1.1.0 ignored a token, so root could have an application's token in its environment. A token
+ * without scopes whose role does not suffice is therefore dropped. The sender gains nothing: it could leave the token out.
+ */
+function mayIgnoreToken(api: Api, incoming: IncomingMessage, { head, target }: Parsed): boolean {
+  if (head.token === null || !target.route.operatorsOnly) return false
+  if (head.fromTls || head.forwarded || head.browser !== null) return false
+  // A token that was made with scopes stays limited when they are taken away.
+  if (head.token.startsWith(SCOPED_MARK)) return false
+  const endpoint = endpointOf(target.route, incoming.method ?? '')
+  const caller = callerOf(api.acl, head, target)
+  const rights = caller.rights()
+  if (endpoint === null || isRefusal(rights) || api.acl.enabled) return false
+  const isDenied = checkPermission(caller, endpoint.permission, target.query) !== null
+  return isDenied && rights.scopes.list.length === 0
+}
+
+function identifyAndAdmit(
+  api: Api,
+  incoming: IncomingMessage,
+  parsed: Parsed,
+  isFromPage: boolean,
+): Received | Promise<Received> {
+  const { socket, method = '' } = incoming
+  const isAuthor = isLocalVersionedWrite(api, incoming, parsed) && !api.hostUsers.of(socket)
+  if (cameThroughGateway(incoming) || !(isAuthor || needsUser(api, socket, method, parsed)))
+    return admitParsed(api, incoming, parsed, isFromPage)
+  return api.hostUsers.identify(socket).then(() => admitParsed(api, incoming, parsed, isFromPage))
+}
+
+function admitParsed(
+  api: Api,
+  incoming: IncomingMessage,
+  parsed: Parsed,
+  isFromPage: boolean,
+): Received {
+  const isTls = isOverTls(incoming.socket)
+  const isForwarded =
+    isOperatorsKey(api, incoming, parsed) || isLocalVersionedWrite(api, incoming, parsed)
+  if (!isFromPage && !isTls && !isForwarded) return admitRequest(api, incoming, parsed)
+  const exchange =
+    (isTls ? checkTlsRequest(api, parsed) : null) ??
+    (isFromPage ? checkPageRequest(api, incoming, parsed) : null) ??
+    admitRequest(api, incoming, parsed)
+  return isRefusal(exchange) ? exchange : withForwarding(exchange)
+}
+
+/** The leader cannot tell who on this host has asked, so a follower forwards an operator's write of nginx's configuration. */
+function isOperatorsKey(
+  { reservedPrefix }: Api,
+  incoming: IncomingMessage,
+  { target }: Parsed,
+): boolean {
+  if (reservedPrefix === null || cameThroughGateway(incoming) || !isLocal(incoming.socket))
+    return false
+  return includesReserved(keysOf(target), reservedPrefix)
+}
+
+/** A follower forwards it for the same reason: the version gets the user as its author. */
+function isLocalVersionedWrite(api: Api, incoming: IncomingMessage, { target }: Parsed): boolean {
+  const prefixes = api.changeFeed.versionedPrefixes
+  if (prefixes.isEmpty || incoming.method === 'GET') return false
+  if (cameThroughGateway(incoming) || !isLocal(incoming.socket)) return false
+  if (target.route.name === 'versions-rollback') return true
+  return keysOf(target).some(scope => prefixes.concern(scope))
+}
+
+/**
+ * For a request that did not come through a gateway: whether the user who has connected must be identified first. That takes
+ * time, so it happens once for a connection, and only if a check may ask. A check that finds nobody refuses.
+ */
+export function needsUser(
+  api: Api,
+  socket: Socket,
+  method: string,
+  { head, target }: Parsed,
+): boolean {
+  if (!mayAskForOperator(api, method, target)) return false
+  if (api.peers.insecure || api.peers.peerOf(socket) !== null || !isLocal(socket)) return false
+  return api.hostUsers.of(socket) === null && !hasToken(callerOf(api.acl, head, target))
+}
+
+function mayAskForOperator({ reservedPrefix }: Api, method: string, target: Target): boolean {
+  const { route } = target
+  const endpoint = endpointOf(route, method)
+  if (endpoint === null) return false
+  if (isSensitive(route, endpoint, method) || route.name === 'caller') return true
+  // Differences and previews of the history include nginx's files.
+  if (route.name.startsWith('changes-')) return true
+  if (reservedPrefix === null || endpoint.permission !== 'keys') return false
+  const keys = keysOf(target)
+  // Without keys in the target, the handler finds them in the body or the query.
+  return keys.length === 0 || includesReserved(keys, reservedPrefix)
+}
+
+const OPERATORS_ONLY = refuse(
+  403,
+  'OPERATORS_ONLY',
+  "this path is served on the agent's own port only, not through nginx",
+)
+
+/** Checks a parsed request against its entry in the route table. */
+export function admitRequest<From extends IncomingRequest>(
+  api: Api,
+  incoming: From,
+  parsed: Parsed,
+): Exchange<From> | Refusal {
+  const { head, target } = parsed
+  const { method = '' } = incoming
+  const { route, query } = target
+  if (route.operatorsOnly && cameThroughGateway(incoming)) return OPERATORS_ONLY
+  if (route.needsKeys && api.plugin !== null) return noKeys(api.plugin)
+  if (isPreflight(api, method, head.browser?.origin)) {
+    return { incoming, target, endpoint: PREFLIGHT, head, caller: callerOf(api.acl, head, target) }
+  }
+  const endpoint = endpointOf(route, method)
+  if (endpoint === null) return methodNotAllowed(route)
+  const misplaced = checkPlace(target, head)
+  if (misplaced !== null) return misplaced
+  const mistyped = query.size === 0 ? null : checkParameters(route, endpoint, query)
+  if (mistyped !== null) return mistyped
+  const foreign = checkBrowser(api, incoming, head)
+  if (foreign !== null) return foreign
+  const caller = callerOf(api.acl, head, target)
+  const exchange = { incoming, target, endpoint, head, caller }
+  const refusal = checkRights(api, exchange) ?? checkBodyLength(head, api.limits.bodyBytesMax)
+  return refusal ?? (api.isEdge ? admitOnEdge(api, exchange) : exchange)
+}
+
+function checkRights(api: Api, exchange: Exchange): Refusal | null {
+  const { incoming, target, endpoint, caller } = exchange
+  const host = api.peers.hostOf(incoming.socket)
+  const byRole = host ? checkAgent(api, host, exchange) : checkEdge(api, exchange)
+  if (byRole !== null) return byRole === 'granted' ? null : byRole
+  const isPeer = endpoint.forPeers && api.peers.peerOf(incoming.socket) !== null
+  return (
+    (isSensitive(target.route, endpoint, incoming.method ?? '')
+      ? checkOnOwnPort(api, incoming, caller)
+      : null) ??
+    (isPeer ? null : checkPermission(caller, endpoint.permission, target.query)) ??
+    checkKeysOfTarget(api, incoming, caller, exchange)
+  )
+}
+
+function checkBrowser(api: Api, incoming: IncomingRequest, { browser }: Head): Refusal | null {
+  if (browser === null) return null
+  const members = statusOrNull(api)?.members ?? []
+  const refusal = checkPage({ allowed: api.allowedPages, members }, incoming, browser)
+  // A relay brings the page's requests to agents that do not know the gateway's name. A stranger's page has no token.
+  return refusal?.code === 'UNKNOWN_HOST' && isTreatedAsOperator(incoming) ? null : refusal
+}
+
+/** Null: the route does not have this method. */
+export function endpointOf(route: Route, method: string): Endpoint | null {
+  return route.anyMethod ?? route.endpoints.get(method) ?? null
+}
+
+/** Whether the request would change the cluster, or take a copy of all its data. */
+function isSensitive(route: Route, endpoint: Endpoint, method: string): boolean {
+  if (endpoint.provenByBody) return false
+  return endpoint.copiesData || (route.operatorsOnly && method !== 'GET' && method !== 'HEAD')
+}
+
+/** Of the sensitive routes a gateway serves Consul's snapshot, which has only what its clients may read anyway. */
+function checkOnOwnPort(api: Api, incoming: IncomingRequest, caller: Caller): Refusal | null {
+  return cameThroughGateway(incoming) ? null : checkOperator(api, { incoming, caller })
+}
+
+function checkKeysOfTarget(
+  api: Api,
+  incoming: IncomingRequest,
+  caller: Caller,
+  { head, target }: Parsed,
+): Refusal | null {
+  if (api.reservedPrefix === null) return null
+  const isList = target.route.name === 'kv' && incoming.method === 'GET' && target.query.has('keys')
+  return checkReservedKeys(
+    api,
+    { incoming, caller, head },
+    keysOf(target),
+    isList ? 'names' : 'values',
+  )
+}
+
+/** The keys that the target itself names. */
+function keysOf({ route, key, query }: Target): readonly KeyScope[] {
+  const { parameter } = route
+  if (parameter !== 'key-segment' && parameter !== 'key-path') return []
+  const isPrefix = route.name === 'kv' && (query.has('recurse') || query.has('keys'))
+  return [{ kind: isPrefix ? 'prefix' : 'key', bytes: key }]
+}
+
+function noKeys({ name, routes }: Plugin): Refusal {
+  const where = routes === null ? '' : `; its own routes are under /fsm/${name}/`
+  const detail = `this cluster runs the state machine ${name}, which has no keys${where}`
+  return refuse(501, 'NO_KEYS', detail)
+}
+
+function methodNotAllowed({ allow }: Route): Refusal {
+  return { ...refuse(405, 'METHOD_NOT_ALLOWED', `this path supports only ${allow}`), allow }
+}
+
+/** Shorter replies are not counted: there are many of them, and connections limit their memory. */
+const LONG_REPLY_BYTES = 64 * 1024
+const NO_REPLY_MEMORY = refuse(
+  503,
+  'OVERLOADED',
+  'response buffers are full because of slow clients. Try again',
+)
+
+/** Whether there is memory for the reply until its client has read it. A write has taken effect, so its reply is sent anyway. */
+function hasMemory({ replyBudget }: Api, incoming: IncomingRequest, { body }: Reply): boolean {
+  if (body.length < LONG_REPLY_BYTES || incoming.method === 'HEAD') return true
+  return replyBudget.reserve(incoming, body.length) || incoming.method !== 'GET'
+}
+
+const STOPPING: Problem = {
+  status: 421,
+  code: 'CLOSING',
+  detail: 'this agent is stopping; nothing was changed. Send the request to another node',
+  retryable: true,
+}
+
+/** Makes the gateway ask another agent: it repeats a write after 421, and a read after a closed connection. */
+function sendElsewhere(api: Api, { method, socket }: IncomingRequest): Reply {
+  if (method === 'GET' || method === 'HEAD') socket.destroy()
+  return problemReply(STOPPING, statusOrNull(api))
+}
+
+/** Runs the handler. Never rejects: an error becomes its reply. */
+export function runHandler(api: Api, handler: Handler, exchange: Exchange): Promise<Reply> {
+  const { incoming, target, head } = exchange
+  const finish = (result: Reply | Refusal): Reply => {
+    const checked = isRefusal(result) || hasMemory(api, incoming, result) ? result : NO_REPLY_MEMORY
+    const reply = isRefusal(checked) ? refuseRequest(api, incoming, checked) : checked
+    if (reply.status < 500) return reply
+    const isForOthers = reply.status === 503 && api.closing.aborted && cameThroughGateway(incoming)
+    return isForOthers ? sendElsewhere(api, incoming) : forConsulClient(reply, target, head)
+  }
+  return startHandler(api, handler, exchange).then(finish, (error: unknown) =>
+    finish(
+      error instanceof NotServing
+        ? refuse(503, 'NOT_SERVING', error.message)
+        : failureReply(api, error),
+    ),
+  )
+}
+
+function startHandler(api: Api, handler: Handler, exchange: Exchange): ReturnType<Handler> {
+  try {
+    return api.tracer === null
+      ? handler(api, exchange)
+      : startTraced(api, api.tracer, handler, exchange)
+  } catch (error) {
+    return Promise.reject(error)
+  }
+}
+
+/** Apart from `startHandler`, which would otherwise allocate the closure's context for every request. */
+function startTraced(
+  api: Api,
+  tracer: RequestTracer,
+  handler: Handler,
+  exchange: Exchange,
+): ReturnType<Handler> {
+  const { path, name } = exchange.target.route
+  return tracer.serve(exchange.incoming, typeof path === 'string' ? path : name, () =>
+    handler(api, exchange),
+  )
+}

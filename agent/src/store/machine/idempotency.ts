@@ -1,0 +1,133 @@
+import { type ByteReader, type ByteWriter, DecodeError } from '../../shared/lib/bytes.ts'
+import type { Idempotency, Result } from './state-machine.ts'
+
+/**
+ * How long a result is kept, ms of the log's time. Must be equal on all nodes, because it changes
+ * results.
+ */
+export const IDEMPOTENCY_KEY_LIFETIME_MS = 24 * 60 * 60 * 1000
+/** If there are more results, the oldest is deleted. */
+export const IDEMPOTENCY_KEYS_MAX = 100_000
+
+/** The key was used for another command before. */
+export const KEY_REUSED: Result = { kind: 'rejected', code: 'KEY_REUSED' }
+
+/** Codes of results in snapshots and in LevelDB: never to be changed. */
+const NO_VALUE = 0
+const VALUE = 1
+const REJECTED = 2
+
+/** Result of one request. */
+export interface RecordedResult {
+  /** SHA-256 of the command */
+  readonly requestHash: Uint8Array
+  readonly result: Result
+  /** when the request was executed, Unix ms of the log's time */
+  readonly timeMs: number
+}
+
+/**
+ * Results by `Idempotency-Key`, in memory. Follows the same rules as `sqlite/idempotency-store.ts`:
+ * a repeated request gets the first result and is not executed again. Results expire by the log's
+ * time, so all replicas delete the same ones.
+ */
+export class MemoryIdempotencyStore {
+  /**
+   * Oldest first: the log's time never falls, and a result that replaces an expired one moves to
+   * the end.
+   */
+  readonly #results = new Map<string, RecordedResult>()
+  readonly #onChange: (key: string, recorded: RecordedResult | null) => void
+
+  /**
+   * @param onChange called for every result that is stored, and with null for every one that is
+   *   deleted
+   */
+  constructor(onChange: (key: string, recorded: RecordedResult | null) => void = () => undefined) {
+    this.#onChange = onChange
+  }
+
+  /** Returns the stored result of this request, or executes it and stores the result. */
+  runOnce({ key, requestHash }: Idempotency, nowMs: number, execute: () => Result): Result {
+    const expiredUpToMs = nowMs - IDEMPOTENCY_KEY_LIFETIME_MS
+    const stored = this.#results.get(key)
+    if (stored !== undefined && stored.timeMs > expiredUpToMs) {
+      return Buffer.compare(stored.requestHash, requestHash) === 0 ? stored.result : KEY_REUSED
+    }
+    const result = execute()
+    this.#results.delete(key)
+    const recorded = { requestHash: requestHash.slice(), result: copyOf(result), timeMs: nowMs }
+    this.#results.set(key, recorded)
+    this.#onChange(key, recorded)
+    // Two deletions for one insertion: the map shrinks, and no entry takes long.
+    this.#deleteOldestIf(({ timeMs }) => timeMs <= expiredUpToMs)
+    this.#deleteOldestIf(({ timeMs }) => timeMs <= expiredUpToMs)
+    this.#deleteOldestIf(() => this.#results.size > IDEMPOTENCY_KEYS_MAX)
+    return result
+  }
+
+  /** Adds a result read from a file. Results have to be added oldest first. */
+  add(key: string, recorded: RecordedResult): void {
+    this.#results.set(key, recorded)
+  }
+
+  writeTo(writer: ByteWriter): void {
+    writer.u32(this.#results.size)
+    for (const [key, recorded] of this.#results) writeRecordedResult(writer.ascii(key), recorded)
+  }
+
+  /**
+   * Reads what `writeTo` wrote, and copies it.
+   * @throws DecodeError
+   */
+  static readFrom(reader: ByteReader): MemoryIdempotencyStore {
+    const store = new MemoryIdempotencyStore()
+    for (let left = reader.u32(); left > 0; left--) {
+      store.add(reader.ascii(), readRecordedResult(reader))
+    }
+    return store
+  }
+
+  #deleteOldestIf(condition: (recorded: RecordedResult) => boolean): void {
+    const oldest = this.#results.entries().next()
+    if (oldest.done === true) return
+    const [key, recorded] = oldest.value
+    if (!condition(recorded)) return
+    this.#results.delete(key)
+    this.#onChange(key, null)
+  }
+}
+
+export function writeRecordedResult(
+  writer: ByteWriter,
+  { requestHash, result, timeMs }: RecordedResult,
+): void {
+  writer.bytes(requestHash).f64(timeMs)
+  if (result.kind === 'rejected') writer.u8(REJECTED).ascii(result.code)
+  else if (result.value === null) writer.u8(NO_VALUE)
+  else writer.u8(VALUE).bytes(result.value)
+}
+
+/**
+ * Reads what `writeRecordedResult` wrote, and copies it.
+ * @throws DecodeError
+ */
+export function readRecordedResult(reader: ByteReader): RecordedResult {
+  const requestHash = reader.bytes().slice()
+  const timeMs = reader.f64()
+  return { requestHash, timeMs, result: readResult(reader) }
+}
+
+function readResult(reader: ByteReader): Result {
+  const kind = reader.u8()
+  if (kind === REJECTED) return { kind: 'rejected', code: reader.ascii() }
+  if (kind === NO_VALUE) return { kind: 'done', value: null }
+  if (kind === VALUE) return { kind: 'done', value: reader.bytes().slice() }
+  throw new DecodeError(`unknown kind of result ${kind}`)
+}
+
+/** The state machine may reuse the buffer of its result. */
+function copyOf(result: Result): Result {
+  if (result.kind === 'rejected' || result.value === null) return result
+  return { kind: 'done', value: result.value.slice() }
+}

@@ -1,0 +1,234 @@
+import type { Database, Statement } from 'better-sqlite3'
+import { assert } from '../../../shared/lib/assert.ts'
+import { finish, type Work } from '../../../shared/lib/work.ts'
+import { latin1 } from '../../../shared/os/buffers.ts'
+import { MachineDamaged } from '../state-machine.ts'
+import {
+  KeyListing,
+  PrefixAggregate,
+  PrefixScan,
+  PrefixStatement,
+  Tombstones,
+} from './key-ranges.ts'
+import {
+  ANSWER_ROWS_BYTES_MAX,
+  checksumOf,
+  DELETE_TREE_KEYS_MAX,
+  isReservedKey,
+  type KvRow,
+  RESERVED_KEYS_END,
+  ROW_OVERHEAD_BYTES,
+  rowBytes,
+  type StoredRow,
+} from './row.ts'
+import { RowCache } from './row-cache.ts'
+import { FastSetStatements, WriteBuffer } from './write-buffer.ts'
+
+/** A row as SQLite returns it: `flags` are text, because SQLite has no unsigned 64-bit integers. */
+type SelectedRow = Omit<StoredRow, 'flags'> & { readonly flags: string; readonly checksum: number }
+
+/** Rows that one statement of `sizeOf` measures. */
+const MEASURED_ROWS = 4096
+
+const COLUMNS = `key, value, create_index AS createIndex, modify_index AS modifyIndex, checksum, flags,
+  lock_index AS lockIndex, session, ttl_ms AS ttlMs, content_type AS contentType`
+
+/**
+ * The table `kv` with the write buffer in front of it and the row cache beside it.
+ *
+ *     get, getCached:  write buffer ─▶ row cache (getCached only) ─▶ table
+ *
+ * All other methods see the table only: the rows they concern must be flushed before. Every method
+ * that changes rows of the table removes them from buffer and cache. Methods that read throw
+ * MachineDamaged if a value does not match its checksum.
+ */
+export class KvTable {
+  readonly tombstones: Tombstones
+  readonly keyListing: KeyListing
+  readonly writeBuffer: WriteBuffer
+  /** Called before a command changes or deletes a key. Null while no prefix has versions. */
+  beforeChange: ((key: Uint8Array) => void) | null = null
+  readonly #cache = new RowCache()
+  readonly #file: string
+  readonly #fastSet: FastSetStatements
+  readonly #select: Statement<[Uint8Array], SelectedRow>
+  readonly #replace: Statement<
+    [Uint8Array, Uint8Array, number, number, number, string, number, string, number, string]
+  >
+  readonly #delete: Statement<[Uint8Array]>
+  readonly #selectHeldBy: Statement<[string], SelectedRow>
+  readonly #selectAfter: Statement<[Uint8Array], SelectedRow>
+  readonly #selectPrefix: PrefixScan<SelectedRow>
+  readonly #sizes: PrefixAggregate
+  readonly #selectKeys: PrefixScan<{ readonly key: Uint8Array }>
+  readonly #deletePrefix: PrefixStatement<never>
+
+  constructor(db: Database) {
+    this.tombstones = new Tombstones(db)
+    this.keyListing = new KeyListing(db)
+    this.#fastSet = new FastSetStatements(db, this.#cache)
+    this.writeBuffer = new WriteBuffer(this.#fastSet)
+    this.#file = db.name
+    this.#select = db.prepare(`SELECT ${COLUMNS} FROM kv WHERE key = ?`)
+    this.#replace = db.prepare('INSERT OR REPLACE INTO kv VALUES(?, ?, ?, ?, ?, ?, ?, ?, ?, ?)')
+    this.#delete = db.prepare('DELETE FROM kv WHERE key = ?')
+    this.#selectHeldBy = db.prepare(
+      `SELECT ${COLUMNS} FROM kv WHERE session = ? AND session <> '' ORDER BY key`,
+    )
+    this.#selectAfter = db.prepare(`SELECT ${COLUMNS} FROM kv WHERE key > ? ORDER BY key`)
+    this.#selectPrefix = new PrefixScan(db, `SELECT ${COLUMNS} FROM kv`)
+    this.#sizes = new PrefixAggregate(db, {
+      value: `${ROW_OVERHEAD_BYTES} + length(key) + length(value)`,
+      combine: 'sum',
+      rowsMax: MEASURED_ROWS,
+    })
+    this.#selectKeys = new PrefixScan(db, 'SELECT key FROM kv')
+    this.#deletePrefix = new PrefixStatement(db, 'DELETE FROM kv', '')
+  }
+
+  get(key: Uint8Array): StoredRow | null {
+    const buffered = this.writeBuffer.isEmpty ? null : this.writeBuffer.find(key, latin1(key))
+    return buffered ?? this.#read(key)
+  }
+
+  /**
+   * Like `get`, and caches the row. For queries only: a command reads rows that a failing
+   * transaction may roll back, and they must not stay in the cache.
+   */
+  getCached(key: Uint8Array): StoredRow | null {
+    const keyText = latin1(key)
+    const known = this.writeBuffer.find(key, keyText) ?? this.#cache.find(keyText)
+    if (known !== null) return known
+    const row = this.#read(key)
+    if (row !== null) this.#cache.add(keyText, row)
+    return row
+  }
+
+  /** Must be called when the open transaction was rolled back. */
+  discardUncommitted(): void {
+    this.writeBuffer.clear()
+    this.#cache.clear()
+  }
+
+  /** Inserts or replaces a whole row. */
+  put(row: StoredRow): void {
+    const { key, value, createIndex, modifyIndex, flags, lockIndex, session } = row
+    this.beforeChange?.(key)
+    this.#forget(key)
+    this.#replace.run(
+      key,
+      value,
+      createIndex,
+      modifyIndex,
+      checksumOf(key, value),
+      String(flags),
+      lockIndex,
+      session,
+      row.ttlMs,
+      row.contentType,
+    )
+  }
+
+  /** Stores a reserved key that has nothing but a value. */
+  putReserved(key: Uint8Array, value: Uint8Array, index: number): void {
+    this.#fastSet.put(key, value, { keyText: latin1(key), createIndex: index, modifyIndex: index })
+  }
+
+  /** Executes the command `set` for one key. @returns the new row */
+  setValue(key: Uint8Array, value: Uint8Array, index: number): KvRow {
+    this.beforeChange?.(key)
+    this.writeBuffer.forget(key)
+    const indexes = { createIndex: index, modifyIndex: index }
+    this.#fastSet.put(key, value, { keyText: latin1(key), ...indexes })
+    const kept = this.#fastSet.keptFields(key)
+    assert(kept !== undefined, 'a key exists after it was set')
+    return { ...kept, value, modifyIndex: index, flags: 0n, contentType: '' }
+  }
+
+  /** @returns false if the key does not exist */
+  delete(key: Uint8Array, index: number): boolean {
+    this.beforeChange?.(key)
+    this.#forget(key)
+    if (this.#delete.run(key).changes === 0) return false
+    if (!isReservedKey(key)) this.tombstones.add({ kind: 'key', bytes: key }, index)
+    return true
+  }
+
+  /**
+   * Deletes all keys with a prefix.
+   * @returns the keys in order; null if there are more than `DELETE_TREE_KEYS_MAX`, and then none
+   *   is deleted
+   */
+  deleteTree(prefix: Uint8Array, index: number): Uint8Array[] | null {
+    const keys: Uint8Array[] = []
+    finish(this.#selectKeys.visit(prefix, ({ key }) => keys.push(key) <= DELETE_TREE_KEYS_MAX))
+    if (keys.length > DELETE_TREE_KEYS_MAX) return null
+    if (this.beforeChange !== null) for (const key of keys) this.beforeChange(key)
+    this.#deletePrefix.run(prefix)
+    // Enough, because buffer and cache have no other keys with this prefix: all buffered rows are
+    // flushed.
+    for (const key of keys) this.#forget(key)
+    if (keys.length > 0) this.tombstones.add({ kind: 'prefix', bytes: prefix }, index)
+    return keys
+  }
+
+  /** Returns the keys that a session has locked. */
+  heldBy(session: string): StoredRow[] {
+    return this.#selectHeldBy.all(session).map(row => this.#checked(row))
+  }
+
+  /** Size of all rows with a prefix; if above `ANSWER_ROWS_BYTES_MAX`, perhaps only of a part. */
+  sizeOf(prefix: Uint8Array): number {
+    let bytes = 0
+    for (const { value } of this.#sizes.values(prefix)) {
+      bytes += value
+      if (bytes > ANSWER_ROWS_BYTES_MAX) break
+    }
+    return bytes
+  }
+
+  /** Returns all rows with a prefix; null if they are larger than `ANSWER_ROWS_BYTES_MAX`. */
+  *list(prefix: Uint8Array): Work<StoredRow[] | null> {
+    const rows: StoredRow[] = []
+    let bytes = 0
+    yield* this.#selectPrefix.visit(prefix, row => {
+      bytes += rowBytes(row)
+      if (bytes > ANSWER_ROWS_BYTES_MAX) return false
+      rows.push(this.#checked(row))
+      return true
+    })
+    return bytes > ANSWER_ROWS_BYTES_MAX ? null : rows
+  }
+
+  /** See the query `page`. */
+  page(after: Uint8Array | null, bytesMax: number): StoredRow[] {
+    const rows: StoredRow[] = []
+    let bytes = 0
+    for (const row of this.#selectAfter.iterate(after ?? RESERVED_KEYS_END)) {
+      rows.push(this.#checked(row))
+      bytes += row.key.length + row.value.length
+      if (bytes >= bytesMax) break
+    }
+    return rows
+  }
+
+  #read(key: Uint8Array): StoredRow | null {
+    const row = this.#select.get(key)
+    return row === undefined ? null : this.#checked(row)
+  }
+
+  #forget(key: Uint8Array): void {
+    this.writeBuffer.forget(key)
+    this.#cache.forget(latin1(key))
+  }
+
+  #checked(row: SelectedRow): StoredRow {
+    const { key, value, createIndex, modifyIndex, lockIndex, session, ttlMs, contentType } = row
+    if (row.checksum !== checksumOf(key, value)) {
+      // Without the key: logs must not show reserved keys, and a client's key may be confidential.
+      throw new MachineDamaged(this.#file, 'a value in table kv differs from its checksum')
+    }
+    const flags = BigInt(row.flags)
+    return { key, value, createIndex, modifyIndex, lockIndex, session, ttlMs, contentType, flags }
+  }
+}

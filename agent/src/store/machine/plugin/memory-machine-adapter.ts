@@ -1,0 +1,355 @@
+import { readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { messageOf } from '../../../shared/lib/error-message.ts'
+import { type FileLock, lockExclusively } from '../../../shared/os/file-lock.ts'
+import { readIfExists, replaceDurably, writeSynced } from '../../../shared/os/files.ts'
+import { type Identity, type LogPosition, ZERO_POSITION } from '../../raft/types.ts'
+import { MemoryIdempotencyStore } from '../idempotency.ts'
+import { StateHash } from '../state-hash.ts'
+import {
+  type Applied,
+  type BackupInfo,
+  type ClusterStart,
+  type CommittedEntry,
+  countApplied,
+  MachineDamaged,
+  noteFailedEntry,
+  type Result,
+  requireSameIdentity,
+  type SnapshotView,
+  type StateMachine,
+} from '../state-machine.ts'
+import type { CommandContext, MemoryMachine, PlugInAnswer, PlugInPlace } from './api.ts'
+import { decodeImage, encodeImage, type MachineImage } from './image.ts'
+import { queryMemoryMachine } from './queries.ts'
+
+const DONE: Result = { kind: 'done', value: null }
+/** Size of an entry in the log besides its command, estimated. */
+const ENTRY_OVERHEAD_BYTES = 64
+/** Up to this size, every checkpoint writes the file, so that the log can be compacted early. */
+const SMALL_FILE_BYTES = 256 * 1024
+
+/** What exists between `open` and `close`. */
+interface OpenState {
+  readonly identity: Identity
+  /** null in memory */
+  readonly lock: FileLock | null
+  state: State
+}
+
+/** What is stored besides the author's state. A restore replaces the whole object. */
+interface State {
+  position: LogPosition
+  configuration: Uint8Array
+  readonly stateHash: StateHash
+  /** the log's time, Unix ms; never falls */
+  nowMs: number
+  readonly idempotency: MemoryIdempotencyStore
+}
+
+/**
+ * Makes a StateMachine of an author's MemoryMachine. Keeps applied position, state hash,
+ * idempotency records and cluster membership, and stores them together with the author's state in
+ * one file, `<name>.image`. A checkpoint replaces the whole file. After a crash, the file gives the
+ * state at the last checkpoint, and the node applies the log entries after it again.
+ */
+export class MemoryMachineAdapter implements StateMachine<Uint8Array, PlugInAnswer> {
+  readonly storage: 'durable' | 'memory'
+  readonly #author: MemoryMachine
+  readonly #file: string | null
+  #open: OpenState | null = null
+  /**
+   * Error thrown by the author's `apply`. The state may be half changed, so nothing is served
+   * afterwards.
+   */
+  #failure: unknown = null
+  #durable: LogPosition = ZERO_POSITION
+  /** size of the file */
+  #fileBytes = 0
+  /** size of the log entries applied since the file was written */
+  #logBytesSince = 0
+  #checkpoint: Promise<LogPosition> | null = null
+
+  constructor(author: MemoryMachine, { directory }: PlugInPlace) {
+    this.storage = directory === null ? 'memory' : 'durable'
+    this.#author = author
+    this.#file = directory === null ? null : join(directory, `${author.name}.image`)
+  }
+
+  /** @throws also if another process has the file open, or the file is damaged */
+  async open(identity: Identity): Promise<Applied> {
+    if (this.#open !== null) throw new Error('the state machine is already open')
+    const lock = this.#file === null ? null : lockExclusively(this.#file)
+    try {
+      const image = this.#file === null ? null : await this.#readIfExists(this.#file)
+      if (image !== null) {
+        requireSameIdentity(image.identity, identity, this.#file ?? undefined)
+        this.#author.restore(image.state)
+      }
+      const state = stateOf(image)
+      this.#open = { identity, lock, state }
+      this.#durable = state.position
+      return appliedOf(state)
+    } catch (error) {
+      lock?.release()
+      throw error
+    }
+  }
+
+  apply(entries: readonly CommittedEntry[], configuration: Uint8Array): readonly (Result | null)[] {
+    const { state } = this.#opened()
+    const skipped = countApplied(state.position, entries)
+    if (skipped === entries.length) return entries.map(() => null)
+    state.configuration = configuration
+    try {
+      return entries.map((entry, at) => (at < skipped ? null : this.#applyOne(state, entry)))
+    } catch (error) {
+      this.#failure = error
+      throw error
+    }
+  }
+
+  query(query: Uint8Array): PlugInAnswer {
+    const { position } = this.#opened().state
+    return { applied: position, value: queryMemoryMachine(this.#author, query) }
+  }
+
+  applied(): Applied {
+    return appliedOf(this.#opened().state)
+  }
+
+  durablePosition(): LogPosition {
+    return this.#durable
+  }
+
+  /**
+   * Writes the file. A large one is written only when the log has grown by the size of the file
+   * since the last time, so that a few commands do not cost a whole copy of the state. Joins a
+   * checkpoint that is running.
+   */
+  checkpoint(): Promise<LogPosition> {
+    const open = this.#opened()
+    const due = this.#fileBytes <= SMALL_FILE_BYTES || this.#logBytesSince >= this.#fileBytes
+    if (!due) return Promise.resolve(this.durablePosition())
+    return this.#store(open)
+  }
+
+  snapshot(): SnapshotView {
+    const open = this.#opened()
+    const bytes = this.#encode(open)
+    return {
+      applied: appliedOf(open.state),
+      writeTo: file => writeSynced(file, bytes),
+      release: () => undefined,
+    }
+  }
+
+  async inspect(file: string): Promise<Applied> {
+    const { identity } = this.#opened()
+    const image = await this.#read(file)
+    const { clusterId } = image.identity
+    if (clusterId !== identity.clusterId) {
+      throw new Error(`${file}: belongs to clusterId ${clusterId}, not ${identity.clusterId}`)
+    }
+    await replaceDurably(file, encodeImage({ ...image, identity }))
+    return appliedOf(stateOf(image))
+  }
+
+  async adopt(file: string, begin: (backup: BackupInfo) => ClusterStart): Promise<Applied> {
+    const { identity } = this.#opened()
+    const image = await this.#read(file)
+    const { clusterId } = image.identity
+    const { position, configuration } = begin({
+      clusterId,
+      applied: image.position,
+      configuration: image.configuration,
+    })
+    const adopted = { ...image, identity, position, configuration }
+    await replaceDurably(file, encodeImage(adopted))
+    return appliedOf(stateOf(adopted))
+  }
+
+  async restore(file: string): Promise<Applied> {
+    const open = this.#opened()
+    await this.#checkpoint
+    const image = await this.#read(file)
+    requireSameIdentity(image.identity, open.identity, file)
+    if (this.#file !== null) await replaceDurably(this.#file, await readFile(file))
+    this.#author.restore(image.state)
+    open.state = stateOf(image)
+    this.#durable = image.position
+    this.#logBytesSince = 0
+    return appliedOf(open.state)
+  }
+
+  /** Stores the applied state, so that the next start has no log entries to apply again. */
+  async close(): Promise<void> {
+    const open = this.#open
+    if (open === null) return
+    await Promise.allSettled([this.#checkpoint])
+    try {
+      if (this.#failure === null) await this.#store(open)
+    } finally {
+      this.#open = null
+      open.lock?.release()
+    }
+  }
+
+  #applyOne(state: State, entry: CommittedEntry): Result {
+    try {
+      return this.#execute(state, entry)
+    } catch (error) {
+      noteFailedEntry(error, entry.position.index)
+      throw error
+    }
+  }
+
+  #execute(state: State, entry: CommittedEntry): Result {
+    const { position, command, idempotency } = entry
+    // Leaders' clocks differ, but the log's time never falls.
+    const timeMs = Math.max(state.nowMs, entry.timeMs)
+    const execute = (): Result => {
+      if (command === null) return DONE
+      return applyOrReject({ index: position.index, timeMs }, context =>
+        this.#author.apply(command, context),
+      )
+    }
+    const result =
+      idempotency === null ? execute() : state.idempotency.runOnce(idempotency, timeMs, execute)
+    state.stateHash.add(entry, result)
+    state.position = position
+    state.nowMs = timeMs
+    this.#logBytesSince += ENTRY_OVERHEAD_BYTES + (command?.length ?? 0)
+    return result
+  }
+
+  #store(open: OpenState): Promise<LogPosition> {
+    this.#checkpoint ??= this.#writeFile(open).finally(() => {
+      this.#checkpoint = null
+    })
+    return this.#checkpoint
+  }
+
+  async #writeFile(open: OpenState): Promise<LogPosition> {
+    const { position } = open.state
+    if (this.#file === null || position === this.#durable) return this.#durable
+    const bytes = this.#encode(open)
+    this.#logBytesSince = 0
+    await replaceDurably(this.#file, bytes)
+    this.#fileBytes = bytes.length
+    this.#durable = position
+    return position
+  }
+
+  #encode({ identity, state }: OpenState): Uint8Array {
+    const { position, configuration, stateHash, nowMs, idempotency } = state
+    return encodeImage({
+      machine: this.#author.name,
+      identity,
+      position,
+      configuration,
+      stateHash: stateHash.bytes(),
+      nowMs,
+      idempotency,
+      state: this.#author.snapshot(),
+    })
+  }
+
+  async #read(file: string): Promise<MachineImage> {
+    const image = await this.#readIfExists(file)
+    if (image === null) throw new Error(`${file} does not exist`)
+    return image
+  }
+
+  async #readIfExists(file: string): Promise<MachineImage | null> {
+    const bytes = await readIfExists(file)
+    if (bytes === null) return null
+    const image = decode(bytes, file)
+    const { name } = this.#author
+    if (image.machine === name) return image
+    throw new Error(`${file}: belongs to the state machine ${image.machine}, not ${name}`)
+  }
+
+  #opened(): OpenState {
+    if (this.#failure !== null) throw this.#failure
+    if (this.#open === null) throw new Error('the state machine is not open')
+    return this.#open
+  }
+}
+
+function stateOf(image: MachineImage | null): State {
+  if (image === null) {
+    return {
+      position: ZERO_POSITION,
+      configuration: new Uint8Array(0),
+      stateHash: new StateHash(),
+      nowMs: 0,
+      idempotency: new MemoryIdempotencyStore(),
+    }
+  }
+  const { position, configuration, nowMs, idempotency } = image
+  const stateHash = new StateHash(image.stateHash)
+  return { position, configuration, stateHash, nowMs, idempotency }
+}
+
+function appliedOf({ position, configuration, stateHash }: State): Applied {
+  return { ...position, configuration, chainHash: stateHash.hash() }
+}
+
+/** @throws MachineDamaged */
+function decode(bytes: Uint8Array, file: string): MachineImage {
+  try {
+    return decodeImage(bytes)
+  } catch (cause) {
+    const problem = messageOf(cause)
+    throw new MachineDamaged(file, problem, { cause })
+  }
+}
+
+const REJECTION_CODE = /^[A-Z0-9_]{1,64}$/
+
+/** Thrown by `context.reject`, so that the author's `apply` ends at once. */
+class Rejection extends Error {
+  override readonly name = 'Rejection'
+  readonly code: string
+
+  constructor(code: string) {
+    super(`the state machine rejected the command: ${code}`)
+    this.code = code
+  }
+}
+
+/**
+ * Calls the author's `apply` for one command.
+ * @throws every error of the author except a call of `context.reject`
+ */
+function applyOrReject(
+  at: Pick<CommandContext, 'index' | 'timeMs'>,
+  apply: (context: CommandContext) => Uint8Array | undefined,
+): Result {
+  try {
+    return { kind: 'done', value: checkedResult(apply({ ...at, reject })) }
+  } catch (error) {
+    if (error instanceof Rejection) return { kind: 'rejected', code: error.code }
+    throw error
+  }
+}
+
+function reject(code: string): never {
+  if (!REJECTION_CODE.test(code)) {
+    throw new TypeError(`reject("${code}"): a code has 1 to 64 characters of A-Z, 0-9 and _`)
+  }
+  throw new Rejection(code)
+}
+
+/**
+ * Checked at run time, because authors write JavaScript too: nobody would await a Promise returned
+ * here.
+ */
+function checkedResult(value: unknown): Uint8Array | null {
+  if (value === undefined || value === null) return null
+  if (value instanceof Uint8Array) return value
+  throw new TypeError(
+    `apply must return bytes or nothing, and must not be async; it returned ${typeof value}`,
+  )
+}

@@ -1,0 +1,121 @@
+import { existsSync } from 'node:fs'
+import { isAbsolute, join } from 'node:path'
+import { readIfExists, replaceDurably } from '../../shared/os/files.ts'
+import { loadAsUser } from '../../shared/os/user-code.ts'
+import { BUILT_IN_MACHINES } from './built-in-names.ts'
+import type { ChangeFeed } from './kv/change-feed.ts'
+import { KvStateMachine } from './kv/kv-state-machine.ts'
+import type { KvAnswer, KvQuery } from './kv/query.ts'
+import type { PlugInAnswer, PlugInPlace, Routes } from './plugin/api.ts'
+import { asStateMachine, createPlugIn, importModule } from './plugin/module.ts'
+import type { StateMachine } from './state-machine.ts'
+
+/** The state machine of this node. */
+export type ConfiguredMachine =
+  /** Keys and values, served by the API under `/v1/kv` and its like. */
+  | {
+      readonly kind: 'keys'
+      readonly name: string
+      readonly machine: StateMachine<KvQuery, KvAnswer>
+      /** recent changes, for watchers */
+      readonly changes: ChangeFeed
+    }
+  /** Any other: it brings its own routes, served under `/fsm/<name>/`. */
+  | {
+      readonly kind: 'plug-in'
+      readonly name: string
+      readonly machine: StateMachine<Uint8Array, PlugInAnswer>
+      readonly routes: Routes | null
+    }
+
+export const DEFAULT_MACHINE = 'sqlite-kv'
+
+/** Names the state machine to which a data directory belongs. */
+const NAME_FILE = 'machine'
+
+type Create = (place: PlugInPlace) => ConfiguredMachine | Promise<ConfiguredMachine>
+
+const BUILT_IN: Readonly<Record<(typeof BUILT_IN_MACHINES)[number], Create>> = {
+  'sqlite-kv': ({ directory }) => {
+    const file = directory === null ? null : join(directory, 'kv.sqlite')
+    const machine = new KvStateMachine({ file })
+    return { kind: 'keys', name: 'sqlite-kv', machine, changes: machine.changes }
+  },
+  // Loaded only where they are used, so that other agents start sooner.
+  sql: async place => {
+    const { SqlStateMachine } = await import('./sql/sql-state-machine.ts')
+    const machine = new SqlStateMachine(place)
+    return { kind: 'plug-in', name: machine.name, machine, routes: machine.routes }
+  },
+  'level-kv': async place => {
+    const { LevelStateMachine } = await import('./level/level-state-machine.ts')
+    const machine = new LevelStateMachine(place)
+    const { name, routes } = machine
+    return { kind: 'plug-in', name, machine: asStateMachine(machine, place), routes }
+  },
+}
+
+/**
+ * Creates the state machine that the setting `machine` names. Does not open it.
+ * @param setting name of a built-in state machine, or absolute path of a module that exports
+ *   `createMachine`
+ * @throws Error for the operator if there is no such state machine, or the directory belongs to
+ *   another one
+ */
+export async function createStateMachine(
+  setting: string,
+  place: PlugInPlace,
+): Promise<ConfiguredMachine> {
+  const name = BUILT_IN_MACHINES.find(each => each === setting)
+  const machine =
+    name === undefined ? await createFromModule(setting, place) : await BUILT_IN[name](place)
+  if (place.directory !== null) await bindDirectory(place.directory, machine.name)
+  return machine
+}
+
+async function createFromModule(path: string, place: PlugInPlace): Promise<ConfiguredMachine> {
+  const choices = `use ${BUILT_IN_MACHINES.join(', ')}, or the path of a module`
+  if (!isAbsolute(path)) {
+    throw new Error(`machine: there is no built-in state machine "${path}"; ${choices}`)
+  }
+  if (!existsSync(path)) throw new Error(`machine: there is no module ${path}; ${choices}`)
+  const plugIn = await loadAsUser(async () => createPlugIn(path, await importModule(path), place))
+  const { name, routes } = plugIn
+  return {
+    kind: 'plug-in',
+    name,
+    machine: asStateMachine(plugIn, place),
+    routes: routes === undefined ? null : host => routes.call(plugIn, host),
+  }
+}
+
+/**
+ * Returns how the names of the state machine's files in `directory` begin, for example `kv.sqlite`
+ * for `kv.sqlite`, `kv.sqlite-wal` and `kv.sqlite.sums`. Works while the state machine is closed,
+ * too.
+ */
+export async function dataFilePrefixIn(directory: string): Promise<string> {
+  const name = (await readName(directory)) ?? DEFAULT_MACHINE
+  return { 'sqlite-kv': 'kv.sqlite', sql: 'sql.sqlite' }[name] ?? name
+}
+
+/**
+ * Binds a data directory to the state machine that uses it first: no other one can read the
+ * commands in its log. Directories without a name file hold the data of `sqlite-kv` if they hold
+ * any.
+ */
+async function bindDirectory(directory: string, name: string): Promise<void> {
+  const stored = await readName(directory)
+  const owner = stored ?? (existsSync(join(directory, 'kv.sqlite')) ? DEFAULT_MACHINE : null)
+  if (owner === null) await replaceDurably(join(directory, NAME_FILE), Buffer.from(`${name}\n`))
+  else if (owner !== name) {
+    throw new Error(
+      `machine: ${directory} holds the data of ${owner}, not of ${name}. A cluster cannot change its state machine: set "machine" back, or start with an empty directory`,
+    )
+  }
+}
+
+async function readName(directory: string): Promise<string | null> {
+  const stored = await readIfExists(join(directory, NAME_FILE))
+  return stored === null ? null : Buffer.from(stored).toString().trim()
+}

@@ -1,0 +1,358 @@
+import type Database from 'better-sqlite3'
+import { messageOf } from '../../../shared/lib/error-message.ts'
+import { codeOf } from '../../../shared/os/files.ts'
+import type { LogPosition } from '../../raft/types.ts'
+import type { PlugInAnswer } from '../plugin/api.ts'
+import type { Connection, Engine, EntryContext, UncommittedChanges } from '../sqlite/engine.ts'
+import { QueryFailed, type Result } from '../state-machine.ts'
+import {
+  type DecidedCommand,
+  type DecidedStatement,
+  decodeCommand,
+  exactJson,
+  type LoggedCommand,
+  parseQuery,
+  type Rows,
+  type SqlCommand,
+  type SqliteValue,
+  toBoundValues,
+  toJson,
+  usesForeignKeys,
+} from './command.ts'
+import { Decider } from './decision.ts'
+import {
+  DeterministicFunctions,
+  requireStableColumns,
+  SqlRejection,
+} from './deterministic-functions.ts'
+import { ForeignKeys } from './foreign-keys.ts'
+import { InMemoryReader } from './in-memory-reader.ts'
+import { LossWatch, unsafeDrop } from './loss-watch.ts'
+import { valueNotices, warningOf, withNotices } from './notices.ts'
+import { PlanCost, ROWS_VISITED_MAX } from './plan-cost.ts'
+import type { QueryResponse } from './query.ts'
+import { QueryProcess } from './query-process.ts'
+import { answerTo, RefusalDetails } from './result-codes.ts'
+import { RowidGuard } from './rowid-guard.ts'
+import { checkRead, checkWrite, type SqlError } from './statement-rules.ts'
+import { TableSizes } from './table-sizes.ts'
+import { changesSchema, firstWord, type Token, tokenize } from './tokenizer.ts'
+import { type Control, controlOf } from './transaction-plan.ts'
+import { EXPANDED_TOKENS_MAX, type ExpandedStatement, expandViews } from './view-expansion.ts'
+
+/** Result of one statement. */
+type StatementResult =
+  | { readonly changes: number }
+  /** rows that a statement with RETURNING gave */
+  | Rows
+  /** code of a failed statement, if each statement is a transaction of its own */
+  | { readonly error: string }
+
+/** Result of a statement as the driver gives it. */
+type RawResult =
+  | { readonly changes: number }
+  | { readonly columns: readonly string[]; readonly rows: readonly SqliteValue[][] }
+
+/** The command that is being executed. */
+interface Execution {
+  readonly command: LoggedCommand
+  /** tokens of each statement */
+  readonly texts: readonly (readonly Token[])[]
+  /** null for commands of older versions */
+  readonly watch: LossWatch | null
+}
+
+/**
+ * Limits for the results of a command: every node hashes them, and may store them by idempotency
+ * key.
+ */
+const ROWS_MAX = 1000
+const RESULT_BYTES_MAX = 256 * 1024
+
+/** Executes commands on the writer's connection, inside its open transaction. */
+class SqlExecutor {
+  readonly refusals = new RefusalDetails()
+  readonly #db: Database.Database
+  readonly #functions: DeterministicFunctions
+  readonly #rowidGuard: RowidGuard
+  readonly #foreignKeys: ForeignKeys
+  readonly #transaction: Database.Transaction<(run: () => unknown) => unknown>
+  /** rows that the present command may still visit */
+  #rowsLeft = ROWS_VISITED_MAX
+  #isOnlyStatement = true
+  /** whether a statement of the present command may have changed the schema */
+  #changesSchema = false
+
+  constructor(db: Database.Database) {
+    this.#db = db
+    // A trigger that fires itself could visit 2^1000 rows.
+    db.pragma('recursive_triggers = OFF')
+    this.#functions = new DeterministicFunctions(db)
+    this.#rowidGuard = new RowidGuard(db)
+    this.#foreignKeys = new ForeignKeys(db)
+    this.#transaction = db.transaction(run => run())
+  }
+
+  close(): void {
+    this.#functions.close()
+  }
+
+  unsafeDrop({ statements }: SqlCommand): number {
+    if (!statements.some(({ sql }) => firstWord(sql) === 'drop')) return -1
+    return unsafeDrop(
+      this.#db,
+      this.#foreignKeys,
+      statements.map(({ sql }) => tokenize(sql) ?? []),
+    )
+  }
+
+  /** @throws on errors of this node, such as a full disk */
+  execute(bytes: Uint8Array, context: EntryContext): Result {
+    const command = decodeCommand(bytes)
+    if (command === null) return { kind: 'rejected', code: 'UNDECODABLE' }
+    this.#functions.useEntry(context)
+    this.#rowsLeft = ROWS_VISITED_MAX
+    const { statements, transaction, isWatched, foreignKeys } = command
+    this.#isOnlyStatement = statements.length === 1
+    const texts = statements.map(({ sql }) => tokenize(sql) ?? [])
+    const watch = isWatched ? new LossWatch(this.#db, this.#foreignKeys, texts) : null
+    const execution = { command, texts, watch }
+    let place = ''
+    const run = (): Result => {
+      const results = statements.map((each, at) => {
+        place = `statements.${at}: `
+        return transaction ? this.#run(each, at, execution) : this.#tryRun(each, at, execution)
+      })
+      place = ''
+      if (!foreignKeys) this.#foreignKeys.check(texts)
+      const json = isWatched ? exactJson({ results }) : JSON.stringify({ results })
+      return { kind: 'done', value: withNotices(limited(json), watch?.finish() ?? []) }
+    }
+    const result = resultOrCode(
+      () => this.#inSavepoint(run),
+      (code, message) => this.refusals.add(bytes, code, `${place}${message}`),
+    )
+    if (this.#changesSchema) this.#rowidGuard.onSchemaChange()
+    this.#changesSchema = false
+    return typeof result === 'string' ? { kind: 'rejected', code: result } : result
+  }
+
+  /** Runs one statement as a transaction of its own. */
+  #tryRun(statement: DecidedStatement, at: number, execution: Execution): StatementResult {
+    const result = resultOrCode(() => this.#inSavepoint(() => this.#run(statement, at, execution)))
+    return typeof result === 'string' ? { error: result } : result
+  }
+
+  /** An error undoes everything that `run` did. */
+  #inSavepoint<T>(run: () => T): T {
+    return this.#transaction(run) as T
+  }
+
+  #run(
+    { sql, params, rowsMax }: DecidedStatement,
+    at: number,
+    { command, texts, watch }: Execution,
+  ): StatementResult {
+    const control = command.isWatched ? controlOf(sql) : null
+    if (control !== null) return resultOfControl(control)
+    const problem = checkWrite(sql)
+    if (problem !== null) throw new SqlRejection(problem.code, problem.detail)
+    const tokens = texts[at] ?? []
+    const expanded = expandViews(this.#db, tokens)
+    if (expanded.expandedTokens > EXPANDED_TOKENS_MAX) {
+      throw new SqlRejection('TOO_COSTLY', `views expand to over ${EXPANDED_TOKENS_MAX} tokens`)
+    }
+    const statement = this.#db.prepare<unknown[], SqliteValue[]>(sql)
+    if (statement.readonly) {
+      throw new SqlRejection(
+        'STATEMENT_NOT_ALLOWED',
+        'the statement writes nothing; send it to /fsm/sql/query',
+      )
+    }
+    const bound = toBoundValues(params)
+    if (!Array.isArray(bound)) throw new SqlRejection('BAD_STATEMENT', bound.problem)
+    if (!command.isDecided) this.#requireAffordable(expanded, sql, bound)
+    if (rowsMax !== undefined && new TableSizes(this.#db).largest > rowsMax) {
+      throw new SqlRejection('TOO_COSTLY', `a table has more than ${rowsMax} rows`)
+    }
+    if (changesSchema(tokens)) {
+      this.#changesSchema = true
+      this.#rowidGuard.onSchemaChange()
+    }
+    const execute = () => this.#rowidGuard.run(expanded, () => runStatement(statement, bound))
+    const result = watch === null ? execute() : watch.run(at, execute)
+    requireStableColumns(this.#db, tokens)
+    if ('changes' in result) return result
+    const { columns, rows } = result
+    watch?.add(at, valueNotices(columns, rows))
+    return { columns, rows: rows.map(row => row.map(toJson)) }
+  }
+
+  /** An expensive statement would block every node until it ends. @throws SqlRejection */
+  #requireAffordable(expanded: ExpandedStatement, sql: string, bound: readonly unknown[]): void {
+    this.#rowsLeft -= new PlanCost(this.#db, expanded).estimate(sql, bound, this.#isOnlyStatement)
+    if (this.#rowsLeft >= 0) return
+    throw new SqlRejection('TOO_COSTLY', `estimated cost exceeds ${ROWS_VISITED_MAX} rows`)
+  }
+}
+
+/** A command that violates a foreign key is rejected, so `PRAGMA foreign_key_check` has no rows. */
+function resultOfControl(control: Control): StatementResult {
+  if (control !== 'check') return { changes: 0 }
+  return { columns: ['table', 'rowid', 'parent', 'fkid'], rows: [] }
+}
+
+function runStatement(
+  statement: Database.Statement<unknown[], SqliteValue[]>,
+  bound: readonly unknown[],
+): RawResult {
+  if (!statement.reader) return { changes: statement.run(...bound).changes }
+  const rows: SqliteValue[][] = []
+  const returned = statement.raw().safeIntegers()
+  // Not `all`: the rows of a large table would not fit into memory, on every node.
+  for (const row of returned.iterate(...bound)) {
+    if (rows.length === ROWS_MAX) {
+      throw new SqlRejection('RESULT_TOO_LARGE', `RETURNING gives more than ${ROWS_MAX} rows`)
+    }
+    rows.push(row)
+  }
+  return { columns: statement.columns().map(column => column.name), rows }
+}
+
+function limited(results: string): Buffer {
+  const bytes = Buffer.from(results)
+  if (bytes.length <= RESULT_BYTES_MAX) return bytes
+  throw new SqlRejection('RESULT_TOO_LARGE', `the results exceed ${RESULT_BYTES_MAX} bytes`)
+}
+
+/**
+ * Returns the result of `run`, or the code of an error that all replicas get.
+ * @param onRefused gets that code and the error's message
+ * @throws other errors
+ */
+function resultOrCode<T>(
+  run: () => T,
+  onRefused: (code: string, message: string) => void = () => {},
+): T | string {
+  try {
+    return run()
+  } catch (error) {
+    const code = answerTo(error)
+    if (code === null) throw error
+    onRefused(code, messageOf(error))
+    return code
+  }
+}
+
+/** JSON answer to a query. */
+export type SqlAnswer =
+  (Rows & { readonly warnings?: readonly string[] }) | { readonly error: SqlError }
+
+/** Runs commands and queries on tables that clients create. */
+export class SqlEngine implements Engine<Uint8Array, Promise<PlugInAnswer>> {
+  readonly buffersWrites = false
+  readonly bufferedRows = 0
+  readonly nonRowBytes = 0
+  readonly #connection: Connection
+  readonly #executor: SqlExecutor
+  readonly #decider: Decider
+  readonly #reader: QueryProcess | InMemoryReader
+  /** number of commands since the last COMMIT; each counts as one row */
+  #commands = 0
+
+  constructor(connection: Connection) {
+    this.#connection = connection
+    this.#executor = new SqlExecutor(connection.db)
+    this.#decider = new Decider(connection.db)
+    const { db, file } = connection
+    this.#reader = file === null ? new InMemoryReader(db) : new QueryProcess(file)
+  }
+
+  onOpen(): void {}
+
+  /** Call it before the command is in the log. Null: each node decides */
+  decide(command: SqlCommand, foreignKeys: boolean): DecidedCommand | null {
+    return this.#decider.decide(command, foreignKeys)
+  }
+
+  /** Place of a DROP that seems to be a step of a rebuild and to endanger child rows; -1 if there is none. */
+  unsafeDrop(command: SqlCommand): number {
+    return this.#executor.unsafeDrop(command)
+  }
+
+  suspendsForeignKeys(command: Uint8Array): boolean {
+    return !usesForeignKeys(command)
+  }
+
+  /** Why this node refused a command with this code; null if that is not known. */
+  refusalDetail(command: Uint8Array, code: string): string | null {
+    return this.#executor.refusals.find(command, code)
+  }
+
+  execute(command: Uint8Array, context: EntryContext): Result {
+    this.#commands += 1
+    return this.#executor.execute(command, context)
+  }
+
+  onApplied(): void {}
+
+  get uncommitted(): UncommittedChanges {
+    return { rows: this.#commands, bytes: 0 }
+  }
+
+  flush(): void {}
+
+  onRollback(): void {}
+
+  beforeCommit(): void {
+    this.#commands = 0
+  }
+
+  async query(query: Uint8Array, applied: LogPosition): Promise<PlugInAnswer> {
+    try {
+      const value = Buffer.from(exactJson(await this.#answer(query)))
+      return { applied, value }
+    } catch (error) {
+      throw isTooLarge(error) ? new QueryFailed(error) : error
+    }
+  }
+
+  async closeReaders(): Promise<void> {
+    await this.#reader.close()
+  }
+
+  close(): void {
+    void this.#reader.close()
+    this.#executor.close()
+  }
+
+  async #answer(query: Uint8Array): Promise<SqlAnswer> {
+    const parsed = parseQuery(Buffer.from(query).toString(), 'exact')
+    if ('problem' in parsed) return { error: { code: 'BAD_BODY', detail: parsed.problem } }
+    const { sql, params } = parsed
+    const problem = checkRead(sql)
+    if (problem !== null) return { error: problem }
+    const bound = toBoundValues(params)
+    if (!Array.isArray(bound)) return { error: { code: 'BAD_BODY', detail: bound.problem } }
+    // The reader has a connection of its own, which sees committed data only.
+    this.#connection.commit()
+    return toAnswer(await this.#reader.run({ sql, params: bound }))
+  }
+}
+
+/** A limit of JavaScript, such as the length of a string. Only a database in memory returns such a result. */
+function isTooLarge(error: unknown): boolean {
+  return error instanceof RangeError || codeOf(error) === 'ERR_STRING_TOO_LONG'
+}
+
+function toAnswer(response: QueryResponse): SqlAnswer {
+  if (response.kind === 'refused') {
+    const { code, detail } = response
+    return { error: { code, detail } }
+  }
+  const { columns } = response
+  const values = response.rows as SqliteValue[][]
+  const rows = values.map(row => row.map(toJson))
+  const warnings = valueNotices(columns, values).map(warningOf)
+  return warnings.length === 0 ? { columns, rows } : { columns, rows, warnings }
+}

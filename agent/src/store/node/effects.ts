@@ -1,0 +1,195 @@
+import { unreachable } from '../../shared/lib/assert.ts'
+import type { Histogram } from '../../shared/lib/histogram.ts'
+import { LogCompacted } from '../log/log-store.ts'
+import { decodeConfiguration } from '../raft/codec.ts'
+import type { Configuration } from '../raft/configuration.ts'
+import type { Effect, Persist } from '../raft/inputs-and-effects.ts'
+import type { Message } from '../raft/messages.ts'
+import { type AppliedBatch, Applier } from './applier.ts'
+import { CommitNotices } from './commit-notices.ts'
+import { LogWriter } from './log-writer.ts'
+import type { Membership } from './membership.ts'
+import { type NodeCounters, Stopwatch } from './metrics.ts'
+import type { CoreHandle, NodeOptions } from './node-options.ts'
+import type { ClientRequests } from './requests.ts'
+import type { InstallEffect } from './snapshot-installer.ts'
+import { Snapshots } from './snapshots.ts'
+import type { StateHashChecker } from './state-hash-checker.ts'
+
+/** Parts of the node that are informed about completed effects. */
+export interface NodeParts {
+  readonly requests: ClientRequests
+  readonly membership: Membership
+  readonly counters: NodeCounters
+  readonly stateHashes: StateHashChecker
+}
+
+/**
+ * Carries out the effects that the Raft core returns, and posts their completion back to it. The
+ * effects of one event-loop tick are collected and started together by `flush`: one send, one write
+ * to the log, one batch for the state machine.
+ */
+export class EffectRunner {
+  readonly #options: NodeOptions<never, unknown>
+  readonly #parts: NodeParts
+  readonly #core: CoreHandle
+  readonly #logWriter: LogWriter
+  readonly #applier: Applier
+  readonly snapshots: Snapshots
+  #outgoing: Message[] = []
+  readonly #commitNotices: CommitNotices
+  readonly #appliedListeners = new Set<() => void>()
+
+  constructor(options: NodeOptions<never, unknown>, parts: NodeParts, core: CoreHandle) {
+    this.#options = options
+    this.#parts = parts
+    this.#core = core
+    const { log, machine, clock, reach = () => {} } = options
+    const stopwatch = (into: Histogram) => new Stopwatch(() => clock.now(), into)
+    const { persistSeconds, applySeconds } = parts.counters
+    const events = {
+      onError: core.fail,
+      onDurable: (persists: readonly Persist[]) => this.#onDurable(persists),
+      onApplied: (batch: AppliedBatch) => this.#onApplied(batch),
+      commitStored: () => this.#logWriter.written(),
+      reach,
+    }
+    this.snapshots = new Snapshots(options, core, install => this.#onInstalled(install))
+    this.#commitNotices = new CommitNotices(clock, notices => options.transport.send(notices))
+    this.#logWriter = new LogWriter(log, events, stopwatch(persistSeconds))
+    this.#applier = new Applier(log, machine, events, stopwatch(applySeconds))
+  }
+
+  /** Writes to the log that wait for the running one. */
+  get queuedPersists(): number {
+    return this.#logWriter.queued
+  }
+
+  /** @param configuration active membership before the next entry that is applied */
+  start(configuration: Configuration): void {
+    this.#applier.start(configuration, this.#options.skippedEntries)
+  }
+
+  /** Calls `listener` after each applied batch. @returns removes it */
+  onApplied(listener: () => void): () => void {
+    this.#appliedListeners.add(listener)
+    return () => void this.#appliedListeners.delete(listener)
+  }
+
+  perform(effect: Effect): void {
+    const { requests } = this.#parts
+    switch (effect.kind) {
+      case 'send':
+        if (effect.lowPriority === true) this.#commitNotices.add(effect.message)
+        else {
+          this.#commitNotices.onMessage(effect.message)
+          this.#outgoing.push(effect.message)
+        }
+        break
+      case 'persist':
+        this.#logWriter.submit(effect)
+        break
+      case 'apply':
+        this.#applier.submit(effect)
+        break
+      case 'load':
+        this.#load(effect)
+        break
+      case 'accepted':
+        requests.accepted(effect, this.#options.clock.now())
+        break
+      case 'unchanged':
+        requests.unchanged(effect.id)
+        break
+      case 'send-snapshot':
+        this.snapshots.send(effect)
+        break
+      case 'install-snapshot':
+        this.snapshots.install(effect)
+        break
+      case 'read-ready':
+        requests.readReady(effect, this.#core.state().applied)
+        break
+      case 'reject':
+        requests.rejected(effect)
+        break
+      default:
+        unreachable(effect)
+    }
+  }
+
+  /** Starts everything that this tick has collected. */
+  flush(): void {
+    if (this.#outgoing.length > 0) {
+      const messages = this.#outgoing
+      this.#outgoing = []
+      this.#options.transport.send(messages)
+    }
+    this.#logWriter.writeQueued(this.#core.state().applied)
+    // Applying may block this thread, so messages and the write to the log are started first.
+    if (this.#applier.hasQueued) queueMicrotask(() => this.#applier.applyQueued())
+  }
+
+  /** A resting leader makes a heartbeat and begins a read round at the same moment. The later message does for both. */
+  dropRepeatedHeartbeats(): void {
+    const last = new Map<string, Message>()
+    for (const message of this.#outgoing)
+      if (message.kind === 'heartbeat') last.set(message.to, message)
+    this.#outgoing = this.#outgoing.filter(
+      each => each.kind !== 'heartbeat' || last.get(each.to) === each,
+    )
+  }
+
+  /** Waits for running work. Queued work is dropped. */
+  async drained(): Promise<void> {
+    await this.#logWriter.drained()
+    await this.#applier.drained()
+    await this.snapshots.stop()
+  }
+
+  #load({ to, from, upTo, term, bytesMax }: Extract<Effect, { kind: 'load' }>): void {
+    const { post, fail } = this.#core
+    this.#options.log.read(from, upTo, bytesMax).then(
+      entries => post({ kind: 'loaded', to, term, entries }),
+      error => {
+        // Compacted after the core asked for it. An empty response makes the core send a snapshot.
+        if (error instanceof LogCompacted) post({ kind: 'loaded', to, term, entries: [] })
+        else fail(error)
+      },
+    )
+  }
+
+  /** The messages leave at once, not in the next tick: other nodes wait for them. */
+  #onDurable(persists: readonly Persist[]): void {
+    for (const { whenDurable } of persists) {
+      if (whenDurable.length > 0) this.#options.transport.send(whenDurable)
+    }
+    // A receipt covers all writes before it.
+    const receipt = persists.at(-1)?.receipt
+    if (receipt !== undefined) this.#core.post({ kind: 'persisted', receipt })
+  }
+
+  #onApplied({ entries, results, configurations, check, commandBytes }: AppliedBatch): void {
+    const last = entries.at(-1)
+    if (last === undefined) return
+    const configuration = configurations.at(-1) ?? null
+    this.#parts.membership.onApplied(configurations)
+    // Before the results: if the state hash is wrong, no client may get a result from this node.
+    if (check !== null) this.#parts.stateHashes.onCheckApplied(check)
+    this.#parts.requests.settleWrites(entries, results)
+    this.snapshots.onApplied(commandBytes)
+    this.#core.post({ kind: 'applied', position: last.position, configuration })
+    for (const listener of this.#appliedListeners) listener()
+  }
+
+  /** The skipped entries have no results on this node; everything else is as after an apply. */
+  #onInstalled({ header, whenInstalled }: InstallEffect): void {
+    const { position } = header
+    const configuration = decodeConfiguration(header.configuration)
+    this.#applier.onSnapshotInstalled(header.configuration)
+    this.#parts.membership.onApplied([configuration])
+    this.#parts.requests.onSnapshotInstalled(position.index)
+    this.#outgoing.push(...whenInstalled)
+    this.#core.post({ kind: 'snapshot-installed', position, configuration })
+  }
+}

@@ -1,0 +1,59 @@
+import { asCount, ByteReader, ByteWriter } from '../../shared/lib/bytes.ts'
+import type { Idempotency } from '../machine/state-machine.ts'
+
+/**
+ * The payload of a `command` entry in the log. It is stored data: never change how a field is
+ * encoded.
+ *
+ *     version u8 = 1 │ kind u8 │ time f64 │ key and request hash, if kind is IDEMPOTENT │ command
+ */
+export interface Envelope {
+  /** Unix time in ms, by the clock of the leader that proposed the command. */
+  readonly timeMs: number
+  readonly idempotency: Idempotency | null
+  readonly command: Uint8Array
+}
+
+const VERSION = 1
+const PLAIN = 0
+const IDEMPOTENT = 1
+const HASH_BYTES = 32
+/** Size of version, kind and time. */
+const HEADER_BYTES = 10
+
+export function encodeEnvelope({ timeMs, idempotency, command }: Envelope): Uint8Array {
+  const writer = new ByteWriter(HEADER_BYTES + command.length + (idempotency === null ? 0 : 320))
+  writer
+    .u8(VERSION)
+    .u8(idempotency === null ? PLAIN : IDEMPOTENT)
+    .f64(timeMs)
+  if (idempotency !== null) writer.ascii(idempotency.key).raw(idempotency.requestHash)
+  return writer.raw(command).view()
+}
+
+/**
+ * The result has views of the payload, not copies.
+ * @throws DecodeError for an envelope of another version. The node then stops, since it cannot know
+ * what a newer member has written
+ */
+export function decodeEnvelope(payload: Uint8Array): Envelope {
+  if (payload.length >= HEADER_BYTES && payload[0] === VERSION && payload[1] === PLAIN) {
+    return { timeMs: timeOf(payload), idempotency: null, command: payload.subarray(HEADER_BYTES) }
+  }
+  const reader = new ByteReader(payload)
+  reader.expect(VERSION, 'envelope version')
+  const kind = reader.u8()
+  const timeMs = reader.f64()
+  const idempotency =
+    kind === PLAIN ? null : { key: reader.ascii(), requestHash: reader.raw(HASH_BYTES) }
+  return { timeMs, idempotency, command: reader.raw(reader.remaining) }
+}
+
+/** Shared by all calls: a new view for each entry would cost more than the rest of the decoding. */
+const timeView = new DataView(new ArrayBuffer(8))
+
+/** Reads the time of a payload with a complete header. */
+function timeOf(payload: Uint8Array): number {
+  for (let at = 0; at < 8; at++) timeView.setUint8(at, payload[2 + at] as number)
+  return asCount(timeView.getFloat64(0, true))
+}

@@ -1,0 +1,73 @@
+/** One HTTP request to one agent. For a question to gateways, use gather.ts. */
+import { messageOf } from '../../../shared/lib/error-message.ts'
+import { codeOf } from '../../../shared/os/files.ts'
+import { RequestFailed } from '../../../shared/os/http-request.ts'
+import {
+  type AgentAddress,
+  problemDetail,
+  type SendToAgent,
+  sendToOperatorPort,
+} from '../agent-client.ts'
+
+export interface AgentQuestion<Value> {
+  /** Default: GET. */
+  readonly method?: 'GET' | 'POST'
+  readonly path: string
+  readonly body?: unknown
+  /** For an agent of an earlier release, which refuses `body` with 400. */
+  readonly olderBody?: unknown
+  /** of the client that wants to know; only agents that do not authenticate each other need it */
+  readonly token?: string | null
+  readonly timeoutMs: number
+  /** Checks the JSON of a response with status 200. */
+  parse(json: unknown): Value
+}
+
+/** The message says why, for an operator. */
+export class MemberFailed extends Error {
+  override readonly name = 'MemberFailed'
+  /** Null if no agent has responded. 404 usually means an older version. */
+  readonly status: number | null
+  /** The time limit has passed. */
+  readonly isLate: boolean
+
+  constructor(message: string, status: number | null = null, { isLate = false } = {}) {
+    super(message)
+    this.status = status
+    this.isLate = isLate
+  }
+}
+
+/** @throws MemberFailed */
+export async function askAgent<Value>(
+  send: SendToAgent,
+  to: AgentAddress,
+  question: AgentQuestion<Value>,
+): Promise<Value> {
+  const { method = 'GET', path, token, timeoutMs } = question
+  if (to.address === '') throw new MemberFailed('it has not connected to the cluster yet')
+  // A read replica must not learn an admin's token. A voter needs it for a replica's change, and in 1.0.0 also for a read.
+  const mayKnow = send === sendToOperatorPort || to.role === 'voter'
+  const headers = token && mayKnow ? { 'X-Consul-Token': token } : {}
+  const signal = AbortSignal.timeout(timeoutMs)
+  const sent = question.body === undefined ? '' : JSON.stringify(question.body)
+  const { status, body } = await send(to, { method, path, headers, signal }, sent).catch(error => {
+    if (signal.aborted)
+      throw new MemberFailed(`no response in ${timeoutMs / 1000} s`, null, { isLate: true })
+    throw new MemberFailed(
+      codeOf(error) === 'ECONNREFUSED' ? 'connection refused' : messageOf(error),
+      null,
+      { isLate: error instanceof RequestFailed && error.isLate },
+    )
+  })
+  if (status === 400 && question.olderBody !== undefined)
+    return askAgent(send, to, { ...question, body: question.olderBody, olderBody: undefined })
+  if (status !== 200) throw new MemberFailed(problemDetail(body), status)
+  try {
+    return question.parse(JSON.parse(body))
+  } catch {
+    throw new MemberFailed(
+      'the response at its address is not that of an agent: check which program listens there',
+    )
+  }
+}

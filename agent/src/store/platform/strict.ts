@@ -1,0 +1,36 @@
+/**
+ * Strict mode. Input that works, but looks like a mistake, gives a warning; in strict mode the change is refused instead. Input
+ * that cannot work, or that takes a site down, is refused in both modes.
+ *
+ *     --strict, --no-strict ─► cli/checks.ts ─► ?strict= ─► http/strict-mode.ts ─► the route refuses, or returns `warnings`
+ *                                   └────────── otherwise both use the cluster's setting: features/strict
+ *
+ * Warnings concern new input only. A stored rule is never left out for one.
+ */
+import { z } from 'zod'
+import type { Json } from '../../shared/lib/json-type.ts'
+
+export const STRICT_PATH = '/v1/strict'
+/** Maximum number of warnings of one kind that a command or a response lists. */
+const WARNINGS_MAX = 20
+
+export const strictSetting = z
+  .strictObject({
+    strict: z.boolean().describe('Changes that look like mistakes are refused, not warned of.'),
+  })
+  .meta({ id: 'StrictSetting' })
+
+export type StrictSetting = Json<typeof strictSetting>
+
+export function firstWarnings(warnings: readonly string[]): string[] {
+  const more = warnings.length - WARNINGS_MAX
+  return more > 0 ? [...warnings.slice(0, WARNINGS_MAX), `and ${more} more`] : [...warnings]
+}
+
+/** @param override what accepts the input all the same, such as `--allow-removal` */
+export function strictRefusal(warnings: readonly string[], override: string): string {
+  return `${firstWarnings(warnings).join('\n')}\nStrict mode refuses this; to accept it, add ${override}`
+}
+
+/** For the refusal of a route. */
+export const ROUTE_OVERRIDE = '--no-strict to the command, or ?strict=false to the request'

@@ -1,0 +1,25 @@
+import { join } from 'node:path'
+import { Certificates } from '../../../../src/fleet/features/certificates/certificates.ts'
+import type { LocalOptions } from '../../../../src/fleet/features/certificates/local-gateway.ts'
+import { SystemClock } from '../../../../src/shared/os/clock.ts'
+import type { ChangeFeed } from '../../../../src/store/machine/kv/change-feed.ts'
+import { sendToOperatorPort } from '../../../../src/store/platform/agent-client.ts'
+import { gatherOf } from '../../../store/platform/gather-fixture.ts'
+
+/** For an HTTP server in a test: it orders nothing, and has no nginx. */
+export function idleCertificates(
+  node: LocalOptions['node'],
+  feed: ChangeFeed,
+  directory = '/dev/null',
+): Certificates {
+  const settings = { keyFile: join(directory, 'certificates.key'), dnsHook: null, files: false }
+  const logger = { info: () => {}, warn: () => {}, error: () => {} }
+  const clock = new SystemClock()
+  const gather = gatherOf({ node, send: sendToOperatorPort })
+  const placement = () => Promise.reject(new Error('it has no edges'))
+  const options = { settings, node, gather, placement, sendToPeer: null, fill: null, clock, logger }
+  return new Certificates(options, feed, {
+    isOpen: () => true,
+    followsOpenKeys: () => true,
+  })
+}

@@ -1,0 +1,222 @@
+/** A pushed /etc/nginx, with a real `nginx -T`. One folder plays both hosts. package/own-files.process.ts has real ones. */
+import { execFileSync, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import {
+  chmodSync,
+  chownSync,
+  existsSync,
+  mkdirSync,
+  readFileSync,
+  readlinkSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
+import { dirname, join } from 'node:path'
+import t from 'tap'
+import { NGINX, temporaryFolder } from '../../../../../njs/test/gateway/mock-cluster.ts'
+import { until } from '../../../../../scripts/lib/until.ts'
+import { requireValidLayout } from '../../../../src/fleet/features/config-sync/cli/directory.ts'
+import { readNginxFolder } from '../../../../src/fleet/features/config-sync/cli/nginx-folder.ts'
+import type { ReleaseHistory } from '../../../../src/fleet/features/config-sync/companion/own-versions.ts'
+import { ReleaseNginx } from '../../../../src/fleet/features/config-sync/companion/release-nginx.ts'
+import { ReleaseStore } from '../../../../src/fleet/features/config-sync/companion/release-store.ts'
+import type { Files } from '../../../../src/fleet/features/config-sync/revisions/files.ts'
+
+const root = temporaryFolder(t)
+const folder = join(root, 'etc/nginx')
+const at = (name: string) => join(folder, name)
+const put = (name: string, text: string): void => {
+  mkdirSync(dirname(at(name)), { recursive: true })
+  writeFileSync(at(name), text)
+}
+const read = (name: string) => (existsSync(at(name)) ? readFileSync(at(name), 'utf8') : null)
+const TEMPORARY = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map(
+  name => `${name}_temp_path ${root}/${name};`,
+)
+const DEFAULT = `server { listen unix:${root}/socket default_server; }`
+const SHOP = `server { listen unix:${root}/socket default_server; root ${root}/www; auth_basic_user_file .htpasswd;
+  include ${folder}/snippets/a.conf; include ${root}/etc/letsencrypt/options.conf; }`
+
+function newHost(enabled: string): void {
+  rmSync(join(root, 'etc'), { recursive: true, force: true })
+  put('../raft-nginx/host.json', JSON.stringify({ nginx: NGINX }))
+  put(
+    'nginx.conf',
+    `pid ${root}/pid; error_log stderr; events {}
+    http { access_log off; ${TEMPORARY.join(' ')} include conf.d/*.conf; include ${folder}/sites-enabled/*; }`,
+  )
+  put('conf.d/raft-structure.conf', 'include raft-structure/http*.conf;')
+  put('sites-available/default', DEFAULT)
+  mkdirSync(at('sites-enabled'))
+  symlinkSync(at(`sites-available/${enabled}`), at(`sites-enabled/${enabled}`))
+}
+
+const work = join(root, 'companion')
+const store = new ReleaseStore(work, join(root, 'link'))
+const nginx = new ReleaseNginx({
+  binary: NGINX,
+  mainFile: at('nginx.conf'),
+  prefix: null,
+  pidFile: null,
+  linkName: 'raft-structure',
+  workDirectory: work,
+})
+store.open()
+
+/** @returns nginx's objection, or `installed` */
+async function arrive(files: Files, history?: ReleaseHistory): Promise<string> {
+  const layout = requireValidLayout(files, '')
+  const { directory } = store.write(layout.files, { index: 1, digest: layout.digest })
+  const result = await nginx.check(directory, history)
+  if (result.kind !== 'passed') return result.kind === 'refused' ? result.message : result.kind
+  await nginx.install(directory, history)
+  return 'installed'
+}
+
+newHost('shop')
+put('sites-available/shop', SHOP)
+put('sites-available/unused', '')
+put('snippets/a.conf', '# one')
+put('.htpasswd', 'ann:x')
+put('../letsencrypt/options.conf', '')
+put('../../www/index.html', '')
+const { files, needs } = await readNginxFolder(folder, [])
+const withSnippet = (text: string) =>
+  new Map(files).set('etc/nginx/snippets/a.conf', Buffer.from(text))
+
+t.test('a push has what nginx uses, and needs what is elsewhere', async t => {
+  t.strictSame(
+    [...files.keys()],
+    [
+      'etc/letsencrypt/options.conf',
+      'etc/nginx/.htpasswd',
+      'etc/nginx/nginx.conf',
+      'etc/nginx/sites-available/shop',
+      'etc/nginx/snippets/a.conf',
+      'links/nginx/sites-enabled/default',
+      'links/nginx/sites-enabled/shop',
+    ],
+  )
+  t.strictSame(needs.get('etc/nginx/sites-available/shop'), [`${root}/www`])
+  const again = await readNginxFolder(folder, ['etc/nginx/sites-available/unused'])
+  t.ok(again.files.has('etc/nginx/sites-available/unused'), 'a disabled site keeps its file')
+})
+
+t.test(
+  'another host tests the files before it installs them, and loses none of its own',
+  async t => {
+    newHost('default')
+    put('snippets/a.conf', '# of this host')
+    t.match(
+      await arrive(withSnippet('wrong;')),
+      `unknown directive "wrong" in ${at('snippets/a.conf')}:1`,
+    )
+    t.equal(read('sites-enabled/shop'), null)
+    t.equal(await arrive(files), 'installed')
+    const names = ['sites-enabled/shop', 'sites-enabled/default', 'snippets/a.conf']
+    t.strictSame(names.map(read), [SHOP, null, '# one'])
+    put('snippets/a.conf', '# edited here')
+    t.match(
+      await arrive(withSnippet('# two')),
+      'a.conf was changed on this host and in the cluster',
+    )
+    put('snippets/a.conf', '# one')
+    t.equal(await arrive(withSnippet('# two')), 'installed')
+    t.equal(await arrive(new Map()), 'installed')
+    t.strictSame(names.map(read), [null, DEFAULT, '# of this host'])
+  },
+)
+
+t.test('no file gets more readers than it has', { skip: process.getuid?.() !== 0 }, async t => {
+  newHost('shop')
+  put('sites-available/shop', SHOP)
+  put('../letsencrypt/options.conf', '')
+  put('snippets/a.conf', '# in a closed folder')
+  chmodSync(at('snippets'), 0o700)
+  put('.htpasswd', 'ann:x')
+  chownSync(at('.htpasswd'), 0, 4321)
+  chmodSync(at('.htpasswd'), 0o640)
+  const closed = (await readNginxFolder(folder, [])).files
+  newHost('default')
+  put('.htpasswd', 'ann:x')
+  put('../letsencrypt/options.conf', '# a secret of this host')
+  chmodSync(at('../letsencrypt/options.conf'), 0o600)
+  const names = ['.htpasswd', 'snippets/a.conf', '../letsencrypt/options.conf']
+  const modes = (paths: string[]) =>
+    execFileSync('stat', ['-c', '%a %G', ...paths.map(at)], { encoding: 'utf8' })
+  t.equal(await arrive(closed), 'installed')
+  t.equal(modes(names), '640 www-data\n600 root\n644 root\n')
+  t.equal(await arrive(new Map()), 'installed')
+  t.equal(modes(names.slice(2)), '600 root\n', "the host's own file comes back as it was")
+  const twice = new Map(closed).set('etc/nginx/.htpasswd', Buffer.from('a'))
+  t.throws(() => requireValidLayout(twice, ''), { message: 'has the same path' })
+})
+
+t.test('a pattern needs the files that it matches elsewhere', async t => {
+  newHost('shop')
+  put('sites-available/shop', `include ${root}/apps/*/nginx.conf;`)
+  put('../../apps/blog/nginx.conf', '')
+  const { needs } = await readNginxFolder(folder, [])
+  t.strictSame(needs.get('etc/nginx/sites-available/shop'), [`${root}/apps/blog/nginx.conf`])
+})
+
+t.test("a linked folder of certbot's is pushed as files, and certbot keeps its links", async t => {
+  newHost('shop')
+  put('sites-available/shop', `auth_basic_user_file ${folder}/ssl/cert.pem;`)
+  put('../letsencrypt/archive/shop/cert1.pem', 'one')
+  mkdirSync(at('../letsencrypt/live/shop'), { recursive: true })
+  symlinkSync('../../archive/shop/cert1.pem', at('../letsencrypt/live/shop/cert.pem'))
+  symlinkSync(at('../letsencrypt/live/shop'), at('ssl'))
+  const pushed = (await readNginxFolder(folder, [])).files
+  t.equal(await arrive(pushed), 'installed')
+  t.equal(readlinkSync(at('ssl/cert.pem')), '../../archive/shop/cert1.pem')
+  t.equal(await arrive(new Map()), 'installed')
+  newHost('default')
+  t.equal(await arrive(pushed), 'installed')
+  t.equal(read('ssl/cert.pem'), 'one')
+})
+
+t.test('a rollback leaves what a real nginx ran, although it was edited for the push', async t => {
+  newHost('default')
+  rmSync(join(work, 'host-files.json'))
+  rmSync(join(work, 'own-versions.json'))
+  const first = (await readNginxFolder(folder, [])).files
+  await arrive(first, { index: 1, revisions: [] })
+  const master = spawn(NGINX, ['-c', at('nginx.conf'), '-g', 'daemon off;'], { stdio: 'ignore' })
+  const watching = new AbortController()
+  t.teardown(async () => {
+    watching.abort()
+    master.kill()
+    await once(master, 'exit')
+  })
+  await until('nginx runs', () => nginx.workers().length > 0)
+  nginx.watchFiles(watching.signal)
+
+  put('conf.d/own.conf', '# ran')
+  t.strictSame(await nginx.reload(), { kind: 'reloaded' })
+  put('conf.d/own.conf', '# edited')
+  put('conf.d/new.conf', '# new')
+  await arrive((await readNginxFolder(folder, [])).files, { index: 2, revisions: [] })
+  const revisions = [3, 2, 1].map(number => ({
+    number,
+    index: number,
+    kind: number === 3 ? ('rollback' as const) : ('push' as const),
+    restored: number === 3 ? 1 : null,
+    changes: [],
+  }))
+  t.equal(await arrive(first, { index: 3, revisions }), 'installed')
+  t.strictSame(['conf.d/own.conf', 'conf.d/new.conf'].map(read), ['# ran', null])
+})
+
+t.test('a key cannot name any other file', async t => {
+  for (const name of [
+    'etc/passwd',
+    'etc/nginx/../passwd',
+    'etc/nginx//a',
+    'links/letsencrypt/a',
+    'etc/nginx/conf.d/raft-nginx.conf',
+    'etc/nginx/raft-compiled/sites.conf',
+  ])
+    t.throws(() => requireValidLayout(new Map([[name, Buffer.from('a')]]), ''), { message: name })
+})

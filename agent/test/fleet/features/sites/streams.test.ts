@@ -1,0 +1,161 @@
+/** Sites for TCP and UDP, without nginx. The fixture `tcp-and-udp` has their files. */
+import t from 'tap'
+import type { GuardContext } from '../../../../src/fleet/changes/guards/guard.ts'
+import { Neighbours } from '../../../../src/fleet/compiler/operator/neighbours.ts'
+import {
+  type StreamChances,
+  streamChancesOf,
+} from '../../../../src/fleet/compiler/operator/stream-ports.ts'
+import { parseSpec, planSite } from '../../../../src/fleet/features/sites/changes.ts'
+import { streamPortGuard } from '../../../../src/fleet/features/sites/checks/stream-ports.ts'
+import { STREAM_SWITCH_CHECK } from '../../../../src/fleet/features/sites/checks/stream-switch.ts'
+import { PLACEHOLDER_SETTINGS } from '../../../../src/fleet/features/sites/render/take-over.ts'
+import { requiredSiteRights } from '../../../../src/fleet/features/sites/rights.ts'
+import { withoutStreamLine, withStreamLine } from '../../../../src/host/stream-line.ts'
+import { HostNginx } from '../../../../src/shared/nginx/config/host-nginx.ts'
+import { findStreamModule, type StreamModule } from '../../../../src/shared/nginx/nginx-binary.ts'
+import { streamPlaceOf } from '../../../../src/shared/nginx/stream-line.ts'
+import { fixtureFiles } from '../compiler/render-fixture.ts'
+import { afterFlags } from './flags.ts'
+
+const DEBIAN = 'include /etc/nginx/modules-enabled/*.conf;\nevents {}\nhttp {}\n'
+const NGINX_ORG = 'load_module modules/ngx_http_js_module.so;\n\nevents {\n}\nhttp {}\n'
+const to = ['10.0.0.8']
+
+function plan(spec: object) {
+  return planSite('db.example', parseSpec(spec), () => new Map())
+}
+
+function chancesOf(main: string, streamModule: StreamModule = {}): StreamChances {
+  const neighbours = new Neighbours(
+    new HostNginx(`# configuration file /etc/nginx/nginx.conf:\n${main}`),
+  )
+  const host = { listeners: [], agentPorts: [], streamModule }
+  return streamChancesOf({ settings: PLACEHOLDER_SETTINGS, neighbours, host }, 'one host')
+}
+
+async function refusalsOf(answers: Record<string, StreamChances>): Promise<string[]> {
+  const guard = streamPortGuard({ streamChances: async () => new Map(Object.entries(answers)) })
+  const change = {
+    kind: 'site',
+    id: 'db.example',
+    before: null,
+    after: plan({ tcp: 5432, to }).site,
+  }
+  const found = await guard.check([change], { isRestoring: false } as GuardContext)
+  return (found as { message: string }[]).map(({ message }) => message)
+}
+
+t.test('each mistake gets one error', async t => {
+  const cases: readonly (readonly [spec: object, error: RegExp])[] = [
+    [{ tcp: 1, to, bodySize: '1m' }, /^bodySize: is only for HTTP[^;]*$/],
+    [{ tcp: 1, to, access: { passwords: { ann: 'x' } } }, /^access.passwords: is only for HTTP/],
+    [{ udp: 1, to, paths: [{ path: '/a', to }] }, /^paths: is only for HTTP/],
+    [{ tcp: 1, to: ['https://db.internal'] }, /^to.0: a URL is only for HTTP/],
+    [{ tcp: 1 }, /needs backends or a pool$/],
+    [{ tcp: 1, to, balance: 'sticky' }, /^balance: must be round-robin, least-conn or ip/],
+    [{ udp: 1, to, tls: 'internal' }, /^tls: needs a TCP port/],
+    [{ udp: 1, to: ['unix:/run/a.sock'] }, /^to.0: must be HOST:PORT/],
+    [{ to, proxyProtocol: true }, /^proxyProtocol: is only for a site with tcp/],
+    [{ tcp: 1, to, proxyProtocol: true, check: '/health' }, /^check: cannot be a path/],
+    [{ to, check: 'udp' }, /^check: can be udp only/],
+  ]
+  for (const [spec, message] of cases) t.throws(() => plan(spec), { message }, JSON.stringify(spec))
+})
+
+t.test('TLS is off unless it is asked for', async t => {
+  t.equal(plan({ tcp: 1, to }).site?.tls, 'off')
+  for (const word of ['auto', 'on'])
+    t.strictSame(afterFlags({ to }, ['--tls', word, '--tcp', '1']), { to, tcp: 1, tls: 'auto' })
+})
+
+t.test("the check and the backends' port follow the site's port", async t => {
+  const poolOf = (spec: object) => plan(spec).pools.get('db.example')
+  t.hasStrict(poolOf({ udp: 53, to }), {
+    check: { path: 'udp' },
+    servers: [{ address: '10.0.0.8:53' }],
+  })
+  t.equal(poolOf({ udp: 53, tcp: 53, to })?.check?.path, 'tcp')
+})
+
+t.test('a site with ACME answers challenges on the port of HTTP', async t => {
+  const files = fixtureFiles({ sites: { 'db.example': { tcp: 6380, to, tls: 'acme' } } })
+  t.match(files.get('sites/db.example.conf'), /listen 80;[^}]*server_name db.example;/)
+  t.notMatch(files.get('sites/db.example.conf'), /443|proxy_pass/)
+})
+
+t.test('a site that is its own backend is left out', async t => {
+  const problemOf = (backend: string, address: string | null = null) =>
+    fixtureFiles({
+      settings: { address },
+      sites: { 'db.example': { tcp: 5432, to: [backend] } },
+    }).get('problems')
+  for (const backend of ['localhost', '127.0.0.2:5432', '[::1]'])
+    t.match(problemOf(backend), /left out.*would connect to itself/, backend)
+  t.match(problemOf('10.0.0.1', '10.0.0.1'), /would connect to itself/)
+  t.equal(problemOf('localhost', '10.0.0.1'), '', 'the application has the port on loopback')
+  t.equal(problemOf('localhost:5433'), '')
+})
+
+t.test('only an administrator moves a port to other gateways', async t => {
+  const movesOf = (before: object, after: object) =>
+    requiredSiteRights(after, before).filter(
+      ({ what, scope }) => !scope && what.includes('other gateways'),
+    )
+  const inner = { tcp: 5432, group: 'inner' }
+  t.equal(movesOf(inner, { tcp: 5432 }).length, 1)
+  t.equal(movesOf(inner, { ...inner, group: 'public' }).length, 1)
+  t.strictSame(movesOf(inner, { ...inner, timeout: '5m' }), [])
+  t.strictSame(movesOf({ group: 'inner' }, {}), [], 'an HTTP site')
+})
+
+t.test('a change between HTTP and TCP is reported', async t => {
+  const remarksOf = (before: object | undefined, stored: object) =>
+    Array.from(
+      STREAM_SWITCH_CHECK.check(
+        { name: 'db.example', stored } as never,
+        { before: () => before } as never,
+      ),
+      ({ message }) => message,
+    )
+  const stream = { tcp: 1, tls: 'off' }
+  t.match(remarksOf({}, stream), [/stops serving HTTP/])
+  t.match(remarksOf(stream, { tls: 'off' }), [/no HTTPS/])
+  for (const [before, after] of [
+    [undefined, stream],
+    [stream, stream],
+    [stream, {}],
+  ] as const)
+    t.strictSame(remarksOf(before, after), [])
+})
+
+t.test('the gateways refuse a port that they cannot open', async t => {
+  const free = chancesOf(DEBIAN)
+  t.strictSame(await refusalsOf({ gw1: free, gw2: { ...free, network: 'other' } }), [])
+  t.match(await refusalsOf({ gw1: free, gw2: free }), [/^on gw1, gw2: these gateways share a host/])
+  t.match(await refusalsOf({ gw1: chancesOf(DEBIAN, null) }), [
+    /install the package libnginx-mod-stream/,
+  ])
+  t.match(await refusalsOf({ gw1: chancesOf(NGINX_ORG) }), [/before the events block/])
+  t.match(await refusalsOf({ gw1: chancesOf(`${DEBIAN}stream {}`) }), [/end of the stream block/])
+})
+
+t.test("nginx.org's layout has the module built in, and gets a line", async t => {
+  t.strictSame(findStreamModule('/usr/sbin/nginx', '--with-stream --with-stream_ssl_module'), {})
+  const edited = withStreamLine(NGINX_ORG)
+  t.match(
+    edited,
+    /js_module.so;\n\ninclude raft-compiled\/stream-block\*.conf; # raft-nginx\nevents/,
+  )
+  t.equal(chancesOf(edited).obstacle, null)
+  t.equal(withStreamLine(edited), edited)
+  t.equal(withoutStreamLine(edited), NGINX_ORG)
+})
+
+t.test('a folder of modules is of no use before a load_module line', async t => {
+  const folderOf = (main: string) =>
+    streamPlaceOf(new Map([['/etc/nginx/nginx.conf', main]])).folder
+  t.equal(folderOf(DEBIAN), '/etc/nginx/modules-enabled')
+  t.equal(folderOf(DEBIAN.replace('events', 'load_module a.so; events')), undefined)
+  t.equal(folderOf('include /usr/share/nginx/modules/*.conf; events {}'), undefined)
+})

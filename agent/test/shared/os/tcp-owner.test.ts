@@ -1,0 +1,102 @@
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { existsSync } from 'node:fs'
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
+import { join } from 'node:path'
+import t, { type Test } from 'tap'
+import { TcpOwners } from '../../../src/shared/os/tcp-owner.ts'
+import { findUser, parseUser } from '../../../src/shared/os/users.ts'
+
+const OWN = process.geteuid?.()
+const LINUX = { skip: !existsSync('/proc/net/tcp') && 'needs /proc/net/tcp' }
+const HAS_IPV6 = await new Promise(resolve => {
+  const server = createServer().on('error', () => resolve(false))
+  server.listen(0, '::1', () => server.close(() => resolve(true)))
+})
+
+/** Its sockets are not read, so they notice no reset. */
+async function listening(t: Test, host: string) {
+  const server = createServer({ pauseOnConnect: true, allowHalfOpen: true }).listen(0, host)
+  t.teardown(() => server.close())
+  await once(server, 'listening')
+  const accept = async (): Promise<Socket> => {
+    const [socket] = (await once(server, 'connection')) as [Socket]
+    t.teardown(() => socket.destroy())
+    return socket.on('error', () => {})
+  }
+  return { port: (server.address() as AddressInfo).port, accept }
+}
+
+async function pair(t: Test, listen = '127.0.0.1', host = listen) {
+  const { port, accept } = await listening(t, listen)
+  const client = connect({ host, port })
+  t.teardown(() => client.destroy())
+  const [socket] = await Promise.all([accept(), once(client, 'connect')])
+  return { client, socket, port, accept }
+}
+
+t.test('the owner is found at both ends, in both families', LINUX, async t => {
+  const mixed = [['::1'], ['::', '127.0.0.1'], ['127.0.0.1', '::ffff:127.0.0.1']]
+  const owners = new TcpOwners()
+  for (const [listen, host] of [['127.0.0.1'], ...(HAS_IPV6 ? mixed : [])]) {
+    const { client, socket } = await pair(t, listen, host)
+    const found = await Promise.all([socket, client].map(each => owners.ofOtherEnd(each)))
+    t.strictSame(found, [OWN, OWN], `${host} to ${listen}`)
+  }
+})
+
+t.test('a closed socket has no owner, one that has only finished sending has', LINUX, async t => {
+  const { client, socket } = await pair(t)
+  await once(client.end(), 'finish')
+  t.equal(await new TcpOwners().ofOtherEnd(socket), OWN)
+  await once(client.destroy(), 'close')
+  t.equal(await new TcpOwners().ofOtherEnd(socket), null)
+})
+
+t.test('a new connection from the same port does not speak for an old one', LINUX, async t => {
+  const { client, socket, port, accept } = await pair(t)
+  const { remotePort: localPort = 0 } = socket
+  await once(client.resetAndDestroy(), 'close')
+  const next = connect({ host: '127.0.0.1', port, localPort })
+  t.teardown(() => next.destroy())
+  const nextSocket = await accept()
+  t.equal(await new TcpOwners().ofOtherEnd(socket), null)
+  t.equal(await new TcpOwners().ofOtherEnd(nextSocket), OWN)
+})
+
+t.test('another user', { skip: LINUX.skip || (OWN !== 0 && 'needs root') }, async t => {
+  const { port, accept } = await listening(t, '127.0.0.1')
+  const script = `exec 3<>/dev/tcp/127.0.0.1/${port}; read`
+  const child = spawn('bash', ['-c', script], { uid: 65534, gid: 65534, cwd: '/' })
+  t.teardown(() => child.kill())
+  t.equal(await new TcpOwners().ofOtherEnd(await accept()), 65534)
+})
+
+t.test('a system without tables says so; one that cannot be read names nobody', async t => {
+  const directory = t.testdir({ empty: '  sl  local_address rem_address   st\n' })
+  const { socket } = await pair(t)
+  const ownerBy = (name: string) => new TcpOwners([join(directory, name)]).ofOtherEnd(socket)
+  t.equal(await ownerBy('missing'), 'untold')
+  t.equal(await ownerBy('empty'), 'untold')
+  t.equal(await ownerBy('.'), null)
+})
+
+t.test('people and services', async t => {
+  const passwd = [
+    'postgres:x:101:104::/var/lib/postgresql:/bin/bash',
+    'old:x:500:500::/home/old:/bin/bash',
+    'ann:x:1000:1000:Ann,,,:/home/ann:/bin/bash',
+    'app:x:1001:1001::/srv:/usr/sbin/nologin',
+    'dynamic:!*:61234:61234:Dynamic User:/:/usr/sbin/nologin',
+    'nobody:x:65534:65534::/:/bin/bash',
+    'bob@corp:*:1234567890:1234567890::/home/bob:',
+  ]
+  const people = (settings: string) =>
+    passwd
+      .map(line => parseUser(passwd.join('\n'), line.split(':')[2] ?? '', settings))
+      .flatMap(user => (user?.canLogIn ? user.name : []))
+  t.strictSame(people('#UID_MIN 1\nSYS_UID_MIN 100'), ['ann', 'bob@corp'])
+  t.strictSame(people('UID_MIN\t 500'), ['old', 'ann', 'bob@corp'])
+  t.match(await findUser('root'), { uid: 0, canLogIn: false })
+  t.equal(await findUser('no-such-user'), null)
+})

@@ -1,0 +1,75 @@
+/** What the agent of an edge does in its main thread, where a member has a lasting worker thread. */
+import { statSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import { EMPTY_CATALOG } from '../../../src/fleet/features/traffic/catalog.ts'
+import { History } from '../../../src/fleet/features/traffic/history/history.ts'
+import { toHistoryEntries, toRankingsEntries } from '../../../src/fleet/features/traffic/intake.ts'
+import { saveMemory } from '../../../src/shared/os/heap-growth.ts'
+import { EdgeStore } from '../../../src/store/edges/node/edge-store.ts'
+import { KvStateMachine } from '../../../src/store/machine/kv/kv-state-machine.ts'
+import { walOf } from '../../../src/store/machine/sqlite/checksums/wal-reader.ts'
+import { encodeEnvelope } from '../../../src/store/node/envelope.ts'
+import { asLogIndex, asTerm, type Entry } from '../../../src/store/raft/types.ts'
+import { temporaryDirectory } from '../../cluster/harness.ts'
+import { countsOf, START, tallyOf } from '../../fleet/features/traffic/fixtures.ts'
+import { IDENTITY } from '../machine/entries.ts'
+import { setText } from '../machine/kv/kv-subject.ts'
+import { ManualClock } from '../node/manual-clock.ts'
+
+const VALUE_BYTES = 128 * 1024
+const logger = { info() {}, warn: (_: object, line: string) => void t.fail(line), error() {} }
+
+saveMemory()
+let threads = 0
+process.on('worker', () => threads++)
+
+function entryAt(index: number): Entry {
+  const command = setText('k', String(index % 10).repeat(VALUE_BYTES))
+  const payload = encodeEnvelope({ timeMs: 1, idempotency: null, command })
+  return { kind: 'command', index: asLogIndex(index), term: asTerm(1), payload }
+}
+
+t.test('the WAL starts over at each upkeep, without a thread', async t => {
+  const directory = temporaryDirectory(t)
+  const file = join(directory, 'kv.db')
+  const store = new EdgeStore({
+    machine: new KvStateMachine({ file }),
+    directory,
+    identity: IDENTITY,
+    inMemory: false,
+    keep: null,
+    entriesOf: () => [],
+    clock: new ManualClock(),
+    logger,
+    onFatal: error => t.error(error),
+  })
+  await store.open()
+  const rounds = 20
+  for (let last = 1; last <= rounds; last++) {
+    await store.apply([entryAt(last)], { after: last - 1, last, bytes: Buffer.of(1) })
+    await store.upkeep()
+  }
+  const { size } = statSync(walOf(file))
+  t.ok(size < 5 * VALUE_BYTES, `${size} bytes after ${rounds} values`)
+  t.equal(store.durableIndex, rounds)
+  await store.close()
+  t.equal(threads, 0)
+})
+
+t.test('the history of traffic is kept without a thread', async t => {
+  const file = join(temporaryDirectory(t), 'history.sqlite')
+  const first = new History(file, logger)
+  const tally = tallyOf(START, countsOf(3), {})
+  await first.add({
+    entries: toHistoryEntries(tally, EMPTY_CATALOG),
+    notes: toRankingsEntries(tally),
+    gaps: [],
+  })
+  await first.commit('three', START)
+  await first.close()
+  const second = new History(file, logger)
+  t.equal(await second.position(), 'three')
+  await second.close()
+  t.equal(threads, 0)
+})

@@ -1,0 +1,202 @@
+import { mkdtempSync, rmSync } from 'node:fs'
+import type { NetConnectOpts } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { SiteCertificateReconciler } from '../../../src/fleet/features/certificates/sites/site-certificates.ts'
+import { FileCheck } from '../../../src/fleet/features/config-sync/file-check.ts'
+import { Revisions } from '../../../src/fleet/features/config-sync/revisions/revisions.ts'
+import type { ConfigSyncTracker } from '../../../src/fleet/features/config-sync/status.ts'
+import { type FleetOptions, FleetView } from '../../../src/fleet/features/overview/fleet-view.ts'
+import { mountFeatures, type Services } from '../../../src/main/features.ts'
+import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
+import type { BackupSource } from '../../../src/store/features/backup/backup-writer.ts'
+import { openBackups } from '../../../src/store/features/backup/feature.ts'
+import type { EdgeCacheStatus } from '../../../src/store/features/edge-reads/status.ts'
+import { Watches } from '../../../src/store/features/keys/watches.ts'
+import { Acl, aclSource } from '../../../src/store/features/tokens/acl.ts'
+import type { AllowedPages } from '../../../src/store/http/foreign-pages.ts'
+import { HostUsers } from '../../../src/store/http/host-users.ts'
+import type { HttpLimits } from '../../../src/store/http/limits.ts'
+import { type HttpServer, startHttp } from '../../../src/store/http/server.ts'
+import { type SendToAgent, sendToOperatorPort } from '../../../src/store/platform/agent-client.ts'
+import type { Gather } from '../../../src/store/platform/gather/gather.ts'
+import type { Tree } from '../../../src/store/platform/gather/tree.ts'
+import { idleCertificates } from '../../fleet/features/certificates/fixtures.ts'
+import { gatherOf } from '../platform/gather-fixture.ts'
+import { SimulatedNode } from './simulated-node.ts'
+
+export interface Harness {
+  readonly node: SimulatedNode
+  readonly http: HttpServer
+  readonly watches: Watches
+  readonly tcp: NetConnectOpts
+  readonly unix: NetConnectOpts
+  readonly socket: string
+  /** the agent's data directory */
+  readonly directory: string
+  /** messages that were logged as errors */
+  readonly errors: string[]
+  /** messages that were logged at level info or warn */
+  readonly notes: string[]
+}
+
+interface Settings {
+  /** stands in for the other members */
+  readonly sendToAgent?: SendToAgent
+  readonly fast?: boolean
+  readonly limits?: Partial<HttpLimits>
+  readonly backup?: BackupSource
+  readonly edgeCache?: () => EdgeCacheStatus
+  readonly edges?: Pick<FleetOptions, 'tree' | 'groups'> & {
+    readonly tree: { readonly tree: Tree }
+  }
+  readonly counts?: Services['limits']
+  readonly compiler?: Services['compiler']
+  readonly secure?: Services['secure']
+  readonly rollouts?: Services['rollouts']
+  readonly rotation?: Services['rotation']
+  readonly twoHosts?: Services['twoHosts']
+  readonly backups?: Services['backups']
+  /** Default: node0. */
+  readonly gather?: { readonly self: string }
+  readonly traffic?: { service(gather: Gather): NonNullable<Services['traffic']> }
+  readonly forwardsWrites?: boolean
+  readonly configSync?: ConfigSyncTracker
+  readonly reservedPrefix?: Uint8Array
+  readonly gatewayAccess?: boolean
+  readonly hostUsers?: HostUsers
+  /** services that the fleet's view reads too */
+  readonly reports?: Pick<Services, 'operators' | 'webhook'>
+  readonly allowedPages?: AllowedPages
+  /** Unix ms */
+  readonly wallMs?: () => number
+}
+
+/** A server with a `SimulatedNode`, on a free port and a unix socket. Closed at the end of the test. */
+export async function serve(
+  t: { teardown(end: () => Promise<void>): void },
+  settings: Settings = {},
+): Promise<Harness> {
+  const { fast = true, limits = {}, wallMs = () => 0 } = settings
+  const { backup, edgeCache, forwardsWrites = false, configSync, reservedPrefix } = settings
+  const { allowedPages, sendToAgent = null, rotation = null, compiler = null } = settings
+  const { rollouts = null, backups = null, twoHosts = null } = settings
+  const directory = mkdtempSync(join(tmpdir(), 'raft-http-'))
+  const socket = join(directory, 'agent.sock')
+  const node = new SimulatedNode()
+  const errors: string[] = []
+  const notes: string[] = []
+  const note = (_fields: object, message: string) => notes.push(message)
+  const { changes: feed } = node.machine
+  const tokens = new Acl(
+    aclSource({ stateMachine: node.machine, feed, wallMs, directory }),
+    RULE_KINDS,
+  )
+  const send = sendToAgent ?? sendToOperatorPort
+  const gather = gatherOf({ node, send, ...settings.gather, ...settings.edges?.tree })
+  const idle = async (): Promise<void> => {}
+  const edgeReads = edgeCache && {
+    status: edgeCache,
+    start: idle,
+    stop: idle,
+    stopAndClear: idle,
+    onStaleRead: idle,
+  }
+  const parts = { edgeCache: edgeReads ?? null, configSync: configSync ?? null }
+  const fleet = new FleetView({
+    ...parts,
+    ...settings.edges,
+    features: { ...settings.reports },
+    cluster: '',
+    machine: 'kv',
+    node,
+    version: '1.2.3',
+    gather,
+  })
+  const watches = new Watches(feed)
+  fleet.recorder.start({})
+  const certificates = idleCertificates(node, feed, directory)
+  const mounted = mountFeatures({
+    tokens,
+    fleet,
+    keys: watches,
+    limits: settings.counts ?? null,
+    compiler,
+    ...(settings.secure && { secure: settings.secure }),
+    ...settings.reports,
+    rotation,
+    rollouts,
+    backups,
+    twoHosts,
+    ...(settings.traffic && { traffic: settings.traffic.service(gather) }),
+    certificates: {
+      certificates,
+      sites: new SiteCertificateReconciler(certificates, {
+        read: async () => new Map(),
+        now: () => new Map(),
+        onChange: () => () => {},
+      }),
+      configPrefix: configSync?.prefix ?? null,
+    },
+    ...(backup && { backup: await openBackups(backup) }),
+    ...(edgeReads && { edgeReads }),
+    ...(configSync && {
+      configSync: {
+        tokens,
+        tracker: configSync,
+        fileCheck: new FileCheck(gather),
+        revisions: new Revisions(configSync.prefix, {
+          node,
+          gather,
+          ownReport: () => configSync.status(),
+        }),
+      },
+    }),
+  })
+  const http = await startHttp({
+    ...mounted,
+    node,
+    changeFeed: feed,
+    forwardsWrites,
+    sendToAgent,
+    ...(reservedPrefix && { reservedPrefix }),
+    gatewayAccess: settings.gatewayAccess ?? false,
+    hostUsers: settings.hostUsers ?? knownAsRoot(),
+    ...(allowedPages && { allowedPages }),
+    server: { listen: '127.0.0.1:0', socket, socketMode: 0o660 },
+    limits: { closeGraceMs: 100, ...limits },
+    version: '1.2.3',
+    log: { info: note, warn: note, error: (_fields, message) => errors.push(message) },
+    fast,
+  })
+  t.teardown(async () => {
+    await http.close()
+    await fleet.recorder.stop()
+    await node.machine.close()
+    rmSync(directory, { recursive: true, force: true })
+  })
+  const tcp = { host: '127.0.0.1', port: http.port }
+  return { node, http, watches, tcp, unix: { path: socket }, socket, directory, errors, notes }
+}
+
+/** Without a look-up, which would take connections off the fast path. */
+export function knownAsRoot(): HostUsers {
+  return Object.assign(new HostUsers(null), {
+    of: () => ({ uid: 0, name: 'root', canLogIn: false }),
+  })
+}
+
+/** The two HTTP servers, which share checks and handlers. */
+export const WAYS = [
+  { way: 'fast path', fast: true },
+  { way: "Node's server", fast: false },
+] as const
+
+/** Blocks all proposals until the returned function is called. */
+export function gate({ node }: Pick<Harness, 'node'>): () => void {
+  let open = (): void => {}
+  node.gate = new Promise(resolve => {
+    open = resolve
+  })
+  return open
+}

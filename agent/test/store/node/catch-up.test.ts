@@ -1,0 +1,13 @@
+import t from 'tap'
+import { catchUp } from '../../../src/main/catch-up.ts'
+import { asNodeId } from '../../../src/store/raft/types.ts'
+
+t.test('a started node leaves its gateway to the relay until it is ready', async t => {
+  let checks = 0
+  await catchUp(() => ({ leader: asNodeId('a'), ready: ++checks >= 3 }))
+  t.equal(checks, 3)
+})
+
+t.test('without a leader it serves what it has', async t => {
+  await t.resolves(catchUp(() => ({ leader: null, ready: false })))
+})

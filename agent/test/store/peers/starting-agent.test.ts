@@ -1,0 +1,34 @@
+import { once } from 'node:events'
+import { type AddressInfo, connect, createServer } from 'node:net'
+import { pino } from 'pino'
+import t from 'tap'
+import { createPeerConnections } from '../../../src/main/peer-connections.ts'
+import { SystemClock } from '../../../src/shared/os/clock.ts'
+import { listen } from '../../../src/shared/os/sockets.ts'
+import type { Config } from '../../../src/store/config/config.ts'
+import { StreamMultiplexer } from '../../../src/store/peers/stream-multiplexer.ts'
+import { asNodeId } from '../../../src/store/raft/types.ts'
+
+t.test('a starting agent answers forwarded writes with 421 until it serves HTTP', async t => {
+  const clock = new SystemClock()
+  const config = { peers: null } as Config
+  const peers = createPeerConnections(config, { clock, logger: pino({ level: 'silent' }) })
+  const server = createServer(socket => peers.onHttp(socket, asNodeId('node1'), 'gateway'))
+  await listen(server, { host: '127.0.0.1', port: 0 })
+  const { port } = server.address() as AddressInfo
+  const sender = new StreamMultiplexer(connect(port, '127.0.0.1'), { clock, onStream: null })
+  t.teardown(() => {
+    sender.socket.destroy()
+    server.close()
+  })
+  const forward = async () => {
+    const stream = sender.open()
+    if (stream === null) throw new Error('no stream')
+    stream.write('DELETE /key/a HTTP/1.1\r\nHost: a\r\n\r\n')
+    return String((await Promise.race([once(stream, 'data'), once(stream, 'close')]))[0])
+  }
+
+  t.match(await forward(), /^HTTP\/1.1 421/)
+  peers.attachHttp({ acceptPeer: () => {}, acceptForwarded: stream => stream.write('served') })
+  t.equal(await forward(), 'served', 'the same connection then carries requests')
+})
