@@ -9,6 +9,7 @@ import { once } from 'node:events'
 import { isIPv6 } from 'node:net'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { HostPort } from '../../../shared/os/sockets.ts'
+import { UDP_SILENCE } from '../../model/health/backend.ts'
 
 /** How long to wait for an ICMP "port unreachable", which arrives within one round trip. */
 const REFUSAL_MS_MAX = 500
@@ -24,7 +25,7 @@ export async function probeUdp({ host, port }: HostPort, timeoutMs: number): Pro
     await once(socket, 'connect')
     const response = once(socket, 'message').then(() => 'responds')
     socket.send(Buffer.alloc(0))
-    const silence = pause(Math.min(REFUSAL_MS_MAX, timeoutMs / 2), 'the port is not closed')
+    const silence = pause(Math.min(REFUSAL_MS_MAX, timeoutMs / 2), UDP_SILENCE)
     return await Promise.race([response, silence])
   } finally {
     socket.close()
